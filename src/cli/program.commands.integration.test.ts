@@ -312,7 +312,7 @@ test("the member, endpoint and status commands show a single member as leader", 
   assert.deepEqual([clusterStatus.members, clusterStatus.role], [[{ id: member.id, name: "default" }], "leader"]);
   await expectOutput(
     ["status"],
-    /^cluster +[0-9a-f]{16}\nleader +default \([0-9a-f]{16}\), term \d+\nmembers +default\nrevision +\d+\nkeys +\d+\n/,
+    /^cluster +[0-9a-f]{16}\nleader +default \([0-9a-f]{16}\), term \d+\nmembers +default\nrevision +\d+\nhistory +from revision \d+.*\nkeys +\d+\n/,
   );
   for (const args of [
     ["member", "promote", "zzz"],
