@@ -227,6 +227,15 @@ export const txn: fc.Arbitrary<ModelTxn> = fc.oneof(
   { weight: 5, arbitrary: anyTxn },
   // Among other writes, most moves overlap one.
   { weight: 1, arbitrary: fc.tuple(move, read).map((success) => ({ compare: [], success, failure: [] })) },
+  // A nested comparison rarely concerns a key that the transaction has already written.
+  {
+    weight: 1,
+    arbitrary: fc.tuple(write, compare, read).map(([first, nestedCompare, second]) => ({
+      compare: [],
+      success: [first, { op: "txn" as const, txn: { compare: [nestedCompare], success: [second], failure: [] } }],
+      failure: [],
+    })),
+  },
 );
 
 export const readOnlyTxn: fc.Arbitrary<ModelTxn> = fc.record({
