@@ -71,7 +71,8 @@ export function prefixEnd(prefix: Uint8Array): Uint8Array | undefined {
   let length = prefix.length;
   while (length > 0 && prefix[length - 1] === 0xff) length--;
   if (length === 0) return undefined;
-  const end = prefix.slice(0, length);
+  const end = new Uint8Array(length);
+  for (let i = 0; i < length; i++) end[i] = prefix[i]!;
   end[length - 1]!++;
   return end;
 }
@@ -108,6 +109,7 @@ export function copyBytes(from: Uint8Array, to: Uint8Array, at: number): void {
 }
 
 const EMPTY: Uint8Array<ArrayBuffer> = new Uint8Array(0);
+const EMPTY_VIEW: DataView = new DataView(EMPTY.buffer);
 
 /**
  * A growable buffer that doubles when full. `length` is the number of bytes written. It is
@@ -117,7 +119,7 @@ export class ByteWriter {
   length = 0;
   #capacityBytes: number;
   #buffer: Uint8Array<ArrayBuffer> = EMPTY;
-  #view: DataView = new DataView(EMPTY.buffer);
+  #view: DataView = EMPTY_VIEW;
 
   /** Allocation is deferred until the first write. */
   constructor(capacityBytes = 256) {
@@ -126,8 +128,10 @@ export class ByteWriter {
 
   /** Reserves capacity for `bytes` more bytes, so that the following writes need not grow the buffer. */
   reserve(bytes: number): void {
-    const needed = this.length + bytes;
-    if (needed <= this.#buffer.length) return;
+    if (this.length + bytes > this.#buffer.length) this.#grow(this.length + bytes);
+  }
+
+  #grow(needed: number): void {
     const resized = new Uint8Array(Math.max(needed, this.#buffer.length * 2, this.#capacityBytes));
     if (this.length > 0) resized.set(this.#buffer.subarray(0, this.length));
     this.#buffer = resized;
@@ -205,5 +209,18 @@ export interface KeyInterval {
 
 /** Formats a 64-bit value, given as two words, as 16 lowercase hex digits. */
 export function wordsToHex(high: number, low: number): string {
-  return high.toString(16).padStart(8, "0") + low.toString(16).padStart(8, "0");
+  // toString(16) is slow for numbers above 2^31, and a concatenated string is slow to hash.
+  // oxfmt-ignore
+  return String.fromCharCode(
+    hexDigit(high >>> 28), hexDigit(high >>> 24), hexDigit(high >>> 20), hexDigit(high >>> 16),
+    hexDigit(high >>> 12), hexDigit(high >>> 8), hexDigit(high >>> 4), hexDigit(high),
+    hexDigit(low >>> 28), hexDigit(low >>> 24), hexDigit(low >>> 20), hexDigit(low >>> 16),
+    hexDigit(low >>> 12), hexDigit(low >>> 8), hexDigit(low >>> 4), hexDigit(low),
+  );
+}
+
+/** Returns the character code of the hex digit for the lowest four bits. */
+function hexDigit(bits: number): number {
+  const digit = bits & 15;
+  return digit + (digit > 9 ? 0x57 : 0x30);
 }

@@ -18,7 +18,7 @@ export function createNodeClock(): Clock {
     now: monotonicMs,
     wallNow: () => Date.now(),
     // Only Linux reports uptime with subsecond precision and including time spent suspended.
-    ...(process.platform === "linux" ? { elapsedNow: () => monotonicMs() + suspended.ms() } : {}),
+    ...(process.platform === "linux" ? { elapsedNow: () => suspended.elapsedMs() } : {}),
     setTimer: (delayMs, callback) => new NodeTimer(delayMs, callback),
     defer: (callback) => {
       setImmediate(callback);
@@ -67,17 +67,18 @@ class SuspendTime {
   #refreshAt = Number.NEGATIVE_INFINITY;
   #wallOffset = 0;
 
-  ms(): number {
+  /** Returns the monotonic time plus the time spent suspended. */
+  elapsedMs(): number {
     const now = monotonicMs();
     const wallOffset = Date.now() - now;
-    if (now < this.#refreshAt && Math.abs(wallOffset - this.#wallOffset) < WALL_CLOCK_SHIFT_MS) return this.#suspendedMs;
+    if (now < this.#refreshAt && Math.abs(wallOffset - this.#wallOffset) < WALL_CLOCK_SHIFT_MS) return now + this.#suspendedMs;
     this.#refreshAt = now + UPTIME_REFRESH_MS;
     this.#wallOffset = wallOffset;
     // Read the monotonic clock last, so that a pause between the two reads does not count as a
     // suspend.
     const ms = uptime() * 1_000 - monotonicMs();
     if (ms > this.#suspendedMs + UPTIME_NOISE_MS) this.#suspendedMs = ms;
-    return this.#suspendedMs;
+    return now + this.#suspendedMs;
   }
 }
 

@@ -24,6 +24,8 @@ const valueScratch = Buffer.allocUnsafeSlow(4096);
  */
 export function toBytes(value: string | Uint8Array, argument: string): Uint8Array {
   if (typeof value === "string") {
+    const ascii = encodeShortAscii(value);
+    if (ascii !== undefined) return ascii;
     if (!(value as string & { isWellFormed(): boolean }).isWellFormed())
       throw invalidArgument(argument, "string contains a lone surrogate and cannot be encoded as UTF-8");
     return Buffer.from(value, "utf8");
@@ -38,6 +40,23 @@ export function toBytes(value: string | Uint8Array, argument: string): Uint8Arra
   if (bytes.byteLength === 0 && isDetached(value))
     throw invalidArgument(argument, "buffer is detached because it was transferred");
   return bytes;
+}
+
+/** Avoids Buffer.from(), whose calls into native code cost more than copying a short string. */
+function encodeShortAscii(text: string): Uint8Array | undefined {
+  if (text.length > SHORT_KEY_LENGTH_MAX) return undefined;
+  const bytes = new Uint8Array(text.length);
+  for (let i = 0; i < text.length; i++) {
+    const unit = text.charCodeAt(i);
+    if (unit > 0x7f) return undefined;
+    bytes[i] = unit;
+  }
+  return bytes;
+}
+
+/** Like toBytes(), but the result shares no memory with the argument or with other buffers. */
+function toOwnBytes(value: string | Uint8Array, argument: string): Uint8Array {
+  return (typeof value === "string" ? encodeShortAscii(value) : undefined) ?? new Uint8Array(toBytes(value, argument));
 }
 
 function isDetached(bytes: Uint8Array): boolean {
@@ -111,31 +130,36 @@ export function toInterval(range: KeyRange): KeyInterval {
   if (typeof range !== "object" || range === null)
     throw invalidArgument("range", `must be { prefix }, { start, end? } or { all: true }, got ${describeValue(range)}`);
   const fields = range as { prefix?: Key; start?: Key; end?: Key; all?: boolean };
-  const has = (name: string): boolean => Object.hasOwn(fields, name);
+  let hasPrefix = false;
+  let hasStart = false;
+  let hasEnd = false;
+  let hasAll = false;
   for (const name of Object.keys(fields)) {
-    if (!["prefix", "start", "end", "all"].includes(name)) throw invalidArgument("range", `unknown property ${name}`);
+    if (name === "prefix") hasPrefix = true;
+    else if (name === "start") hasStart = true;
+    else if (name === "end") hasEnd = true;
+    else if (name === "all") hasAll = true;
+    else throw invalidArgument("range", `unknown property ${name}`);
   }
-  if (Number(has("prefix")) + Number(has("start")) + Number(has("all")) !== 1) {
+  if (Number(hasPrefix) + Number(hasStart) + Number(hasAll) !== 1) {
     throw invalidArgument("range", "must have exactly one of prefix, start and all; use { all: true } to select all keys");
   }
-  if (has("all")) {
-    if (fields.all !== true || has("end"))
+  if (hasAll) {
+    if (fields.all !== true || hasEnd)
       throw invalidArgument("range", "all must be true and cannot be combined with other properties");
     return { start: EMPTY, end: undefined };
   }
-  if (has("prefix")) {
+  if (hasPrefix) {
     if (fields.prefix === undefined)
       throw invalidArgument("prefix", "must not be undefined; use { all: true } to select all keys");
-    if (has("end")) throw invalidArgument("range", "prefix cannot be combined with end");
-    const start = new Uint8Array(toBytes(fields.prefix, "prefix"));
+    if (hasEnd) throw invalidArgument("range", "prefix cannot be combined with end");
+    const start = toOwnBytes(fields.prefix, "prefix");
     if (start.byteLength === 0) throw invalidArgument("prefix", "must not be empty; use { all: true } to select all keys");
     return { start, end: prefixEnd(start) };
   }
   if (fields.start === undefined) throw invalidArgument("start", "must not be undefined; use { all: true } to select all keys");
-  if (has("end") && fields.end === undefined)
-    throw invalidArgument("end", "must not be undefined; omit it for an open-ended range");
-  const start = new Uint8Array(toBytes(fields.start, "start"));
-  return { start, end: fields.end === undefined ? undefined : new Uint8Array(toBytes(fields.end, "end")) };
+  if (hasEnd && fields.end === undefined) throw invalidArgument("end", "must not be undefined; omit it for an open-ended range");
+  return { start: toOwnBytes(fields.start, "start"), end: fields.end === undefined ? undefined : toOwnBytes(fields.end, "end") };
 }
 
 export function toTargetInterval(target: Target): KeyInterval {

@@ -22,6 +22,7 @@ import {
   BATCHED_COMMAND_BYTES_MAX,
   CALL_BATCH_BYTES_MAX,
   CALL_TIMEOUT_GRACE_MS,
+  EARLY_FLUSH_CALLS_MIN,
   RESPONSE_ACK_BYTES,
   CALL_SWEEP_INTERVAL_MS,
 } from "../limits.ts";
@@ -81,6 +82,12 @@ export class Calls extends CallSender {
   #isolateAboveBytes = Number.POSITIVE_INFINITY;
   /** Initial batch capacity: slightly more than the last batch's size, so that it rarely grows. */
   #capacityBytes = 0;
+  /**
+   * Callers that were answered together call again together, so this thread and the node would take
+   * turns. Transactions cost both enough to make it worth sending the first half while the node is
+   * idle. This is half of the last batch, or 0 if that was small.
+   */
+  #earlyFlushCalls = 0;
   #isFlushScheduled = false;
   #nextCallId: CallId;
   #pendingCount = 0;
@@ -161,7 +168,8 @@ export class Calls extends CallSender {
     if (caller !== undefined) batch.setCaller(caller);
     waiters.push(this.observeWrite === undefined ? waiter : this.observeWrite(batch, waiter, caller));
     this.#pendingCount++;
-    this.#scheduleFlush();
+    if (waiters.length === this.#earlyFlushCalls && this.#pendingCount === waiters.length && batch.hasTxn) this.flush();
+    else this.#scheduleFlush();
   }
 
   #isolateLast(): void {
@@ -409,6 +417,7 @@ export class Calls extends CallSender {
         onComplete();
       },
     });
+    this.#earlyFlushCalls = waiters.length >= EARLY_FLUSH_CALLS_MIN ? waiters.length >>> 1 : 0;
     const { isWide } = batch;
     const record = batch.finish();
     this.#capacityBytes = Math.min(record.length + (record.length >>> 3), CALL_BATCH_BYTES_MAX + (CALL_BATCH_BYTES_MAX >>> 3));

@@ -12,8 +12,10 @@ export function createRangeRequest(interval: KeyInterval, options: RangeOptions,
   checkFlag(keysOnly, "keysOnly");
   checkChoice(order, "order", ["ascending", "descending"]);
   checkChoice(sortBy, "sortBy", ["key", "version", "createRevision", "modRevision", "value"]);
-  for (const [argument, value] of Object.entries({ minModRevision, maxModRevision, minCreateRevision, maxCreateRevision }))
-    checkNumber(value, argument, { min: 0 });
+  checkNumber(minModRevision, "minModRevision", { min: 0 });
+  checkNumber(maxModRevision, "maxModRevision", { min: 0 });
+  checkNumber(minCreateRevision, "minCreateRevision", { min: 0 });
+  checkNumber(maxCreateRevision, "maxCreateRevision", { min: 0 });
   return {
     interval,
     limit: limit ?? 0,

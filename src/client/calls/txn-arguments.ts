@@ -195,10 +195,9 @@ function parseFlag(op: Readonly<Record<string, unknown>>, name: string): boolean
 }
 
 function toRange(op: Readonly<Record<string, unknown>>): RangeRequest {
-  const { range, ...options } = op;
   checkNumber(op["revision"] as number | undefined, "revision", { min: 1 });
   checkFlag(op["keysOnly"] as boolean | undefined, "keysOnly");
-  return createRangeRequest(toInterval(range as KeyRange), options as RangeOptions, false);
+  return createRangeRequest(toInterval(op["range"] as KeyRange), op as RangeOptions, false);
 }
 
 function parseTtl(op: Readonly<Record<string, unknown>>): number | undefined {

@@ -14,6 +14,7 @@ export class HoldDeadline {
   readonly #details: ErrorDetails["LOST"];
   readonly #controller = new AbortController();
   #timer: Timer | undefined;
+  #lostReason: string | undefined;
 
   /** The deadline in `slot` must already be set. `details` identifies the resource in the LOST error. */
   constructor(deps: { readonly slot: LeaseDeadline; readonly clock: Clock; readonly details: ErrorDetails["LOST"] }) {
@@ -28,7 +29,7 @@ export class HoldDeadline {
   }
 
   get isLost(): boolean {
-    return this.#controller.signal.aborted;
+    return this.#lostReason !== undefined;
   }
 
   remainingMs(): number {
@@ -37,7 +38,7 @@ export class HoldDeadline {
 
   throwIfLost(): void {
     if (this.remainingMs() === 0) this.markLost(undefined);
-    if (this.isLost) throw this.lostError(this.#lostReason);
+    if (this.#lostReason !== undefined) throw this.lostError(this.#lostReason);
   }
 
   /** Aborts the signal if the deadline has passed, and otherwise schedules another check at the deadline. */
@@ -66,8 +67,6 @@ export class HoldDeadline {
     this.#lostReason = reason ?? "not renewed in time";
     this.#controller.abort(this.lostError(this.#lostReason));
   }
-
-  #lostReason = "";
 
   lostError(reason: string): EngineError<"LOST"> {
     const { what, name } = this.#details;

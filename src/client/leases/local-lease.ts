@@ -38,11 +38,6 @@ export class LocalLease implements Lease {
     return this.#deadline.signal;
   }
 
-  /** For locks and leaderships built on this lease. */
-  get deadline(): HoldDeadline {
-    return this.#deadline;
-  }
-
   remainingMs(): number {
     return this.#deadline.remainingMs();
   }

@@ -44,7 +44,12 @@ export function checkTxn(txn: TxnCommand, opsMax: number): RejectionCode | undef
   if (rejection !== undefined) return rejection;
   // Fast path: most transactions have too few writes to touch a key twice.
   if (counts.puts === 0 || (counts.puts === 1 && counts.deletions === 0)) return undefined;
-  return collectWrites(txn.success) === undefined || collectWrites(txn.failure) === undefined ? "duplicateKey" : undefined;
+  return hasDuplicateKey(txn.success) || hasDuplicateKey(txn.failure) ? "duplicateKey" : undefined;
+}
+
+function hasDuplicateKey(ops: readonly TxnCommandOp[]): boolean {
+  if (ops.length === 0 || (ops.length === 1 && ops[0]!.kind === "put")) return false;
+  return collectWrites(ops) === undefined;
 }
 
 interface TxnCounts {

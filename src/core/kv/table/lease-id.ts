@@ -6,18 +6,34 @@ import { wordsToHex } from "../../bytes.ts";
 
 /** Pads an ID to 16 digits. Returns undefined if the string is not 1 to 16 hex digits or the ID is zero. */
 export function canonicalLease(id: string): string | undefined {
-  if (!/^[0-9a-f]{1,16}$/.test(id)) return undefined;
-  const padded = id.padStart(16, "0");
-  return padded === "0000000000000000" ? undefined : padded;
+  if (id.length > 16) return undefined;
+  let isZero = true;
+  for (let at = 0; at < id.length; at++) {
+    const code = id.charCodeAt(at);
+    if (!(code >= 0x30 && code <= 0x39) && !(code >= 0x61 && code <= 0x66)) return undefined;
+    isZero &&= code === 0x30;
+  }
+  if (isZero) return undefined;
+  return id.length === 16 ? id : id.padStart(16, "0");
 }
 
 /** This function and the next require a 16-digit ID. */
 export function leaseHigh(id: string): number {
-  return Number.parseInt(id.slice(0, 8), 16);
+  return parseWord(id, 0);
 }
 
 export function leaseLow(id: string): number {
-  return Number.parseInt(id.slice(8), 16);
+  return parseWord(id, 8);
+}
+
+/** Several times faster than slice() and parseInt(), and every write with a lease calls it repeatedly. */
+function parseWord(id: string, start: number): number {
+  let word = 0;
+  for (let at = start; at < start + 8; at++) {
+    const code = id.charCodeAt(at);
+    word = (word << 4) | (code > 0x39 ? code - 0x57 : code - 0x30);
+  }
+  return word >>> 0;
 }
 
 /** Formats an ID from its two words. Returns undefined for ID 0. */
