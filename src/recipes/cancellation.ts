@@ -20,7 +20,7 @@ export class Cancellation {
   #createReason: (() => EngineError) | undefined;
   #reason: EngineError | undefined;
   #controller: AbortController | undefined;
-  readonly #listeners = new Set<() => void>();
+  #listeners: Set<() => void> | undefined;
 
   isCancelled(): boolean {
     return this.#createReason !== undefined;
@@ -44,8 +44,9 @@ export class Cancellation {
     if (this.isCancelled()) return;
     this.#createReason = createReason;
     this.#controller?.abort(this.reason);
+    if (this.#listeners === undefined) return;
     for (const listener of this.#listeners) listener();
-    this.#listeners.clear();
+    this.#listeners = undefined;
   }
 
   throwIfCancelled(): void {
@@ -59,8 +60,8 @@ export class Cancellation {
   /** Calls the listener on cancellation, or immediately if already canceled. */
   onCancel(listener: () => void): Undo {
     if (this.isCancelled()) listener();
-    else this.#listeners.add(listener);
-    return () => void this.#listeners.delete(listener);
+    else (this.#listeners ??= new Set()).add(listener);
+    return () => void this.#listeners?.delete(listener);
   }
 
   /** Cancels when `other` is canceled, with the same reason. */

@@ -58,6 +58,23 @@ export const LOCK_HOLDER_LOOKUP_TIMEOUT_MS = 1_000;
  * by its key instead.
  */
 export const LOCK_OWNER_BYTES_MAX = 256;
+/**
+ * A holder that has not read its signal starts watching its key after this delay, so that a short
+ * hold needs no watch. The watch starts at the acquisition's revision and therefore misses nothing.
+ */
+export const LOCK_WATCH_DELAY_MS = 10;
+/**
+ * Number of a client's waiters for one lock that follow its queue: the next in line, and a successor
+ * that is ready by the time that one acquires the lock.
+ */
+export const LOCK_ACTIVE_WAITERS_MAX = 2;
+/**
+ * withLock() reuses a lease for this long after its grant, and revokes an idle one within this time.
+ * That amortizes the grant, but soon removes any key that someone else attached to the lease.
+ */
+export const LEASE_POOL_REUSE_MS = 1_000;
+/** Maximum number of idle leases per client. Further ones are revoked immediately. */
+export const LEASE_POOL_IDLE_MAX = 1_024;
 /** Number of keys fetched per read of a lock's queue. It also limits how many waiters a release wakes. */
 export const LOCK_QUEUE_PAGE_KEYS = 16;
 /**

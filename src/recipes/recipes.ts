@@ -14,6 +14,7 @@ import { Updates } from "./data/updates.ts";
 import { registerKey } from "./jobs/presence.ts";
 import { ScheduledJob } from "./jobs/schedule.ts";
 import { startSingleton } from "./jobs/singleton.ts";
+import type { LeasePool } from "./lease-pool.ts";
 import { NamedElection } from "./locks/election.ts";
 import { acquireLock, tryLock, withLock } from "./locks/locks.ts";
 import { JobQueue } from "./queues/job-queue.ts";
@@ -25,8 +26,8 @@ import { defineMethods } from "../client/define-methods.ts";
  * its own calls. The client's class declares the methods by merging with an interface of the same
  * name.
  */
-export function addRecipes(client: Primitives, host: RecipeHost, parent?: Scope): Scope {
-  const scope = new Scope(client, host, parent);
+export function addRecipes(client: Primitives, host: RecipeHost, parent?: Scope, leasePool?: LeasePool): Scope {
+  const scope = new Scope(client, host, parent, leasePool);
   defineMethods(client, createRecipes(scope));
   return scope;
 }
@@ -39,7 +40,7 @@ function createRecipes(scope: Scope): Recipes {
     update: (key, change, options) => updates.update(key, change, options),
     view: async (target, options) => new KeyView(await RangeCache.open(scope, target, options)),
     collection: (name, options) => new DocumentCollection(client, scope, name, options),
-    namespace: (prefix) => new Namespace(client, prefix, (inner) => addRecipes(inner, scope.host, scope)),
+    namespace: (prefix) => new Namespace(client, prefix, (inner) => addRecipes(inner, scope.host, scope, scope.leasePool)),
     lock: (name, options) => acquireLock(scope, name, options),
     tryLock: (name, options) => tryLock(scope, name, options),
     withLock: <T>(name: string, ...rest: CallbackLast<LockOptions, (lock: Lock) => T>) =>

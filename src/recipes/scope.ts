@@ -5,6 +5,7 @@ import type { Random } from "../host/random.ts";
 import { RETRY_AFTER_RESOURCE_MS } from "../host/limits.ts";
 import type { Primitives } from "../client/client.ts";
 import type { WorkerStats } from "../client/queue.ts";
+import { LeasePool } from "./lease-pool.ts";
 import { CLIENT_RESOURCES_MAX } from "./limits.ts";
 
 /** A recipe's dependencies other than its client. A namespace shares its parent's. */
@@ -39,6 +40,7 @@ export interface ScopedResource {
 export class Scope {
   readonly client: Primitives;
   readonly host: RecipeHost;
+  readonly leasePool: LeasePool;
   readonly #parent: Scope | undefined;
   readonly #resources = new Set<ScopedResource>();
   #isClosed = false;
@@ -46,9 +48,11 @@ export class Scope {
 
   /**
    * A namespace passes `parent`, which owns this scope only while it is non-empty. A namespace can
-   * therefore be created per request and need not be closed.
+   * therefore be created per request and need not be closed. It also passes its parent's
+   * `leasePool`, which a client with another identity must not share.
    */
-  constructor(client: Primitives, host: RecipeHost, parent?: Scope) {
+  constructor(client: Primitives, host: RecipeHost, parent?: Scope, leasePool?: LeasePool) {
+    this.leasePool = leasePool ?? new LeasePool(client, host.clock);
     this.#parent = parent;
     this.client = client;
     this.host = host;
@@ -97,6 +101,7 @@ export class Scope {
   close(): Promise<void> {
     if (!this.#isClosed) {
       this.#isClosed = true;
+      if (this.leasePool.client === this.client) void this.leasePool.drain();
       if (!this.isEmpty) this.#closing = this.#closeResources();
     }
     return this.#closing ?? Promise.resolve();

@@ -34,6 +34,7 @@ export class JobTenure {
     this.#clock = clock;
     this.#holdMsMax = holdMsMax;
     this.cancellation.cancelWith(holder.cancellation);
+    holder.watchKey();
     // Report the loss immediately, since a hung function would otherwise hide it.
     holder.cancellation.onCancel(() => {
       if (this.runs.size > 0) report(holder.cancellation.reason);

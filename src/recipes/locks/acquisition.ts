@@ -5,15 +5,16 @@
 import { EngineError } from "../../errors.ts";
 import { randomLeaseId } from "../../host/random.ts";
 import { decodeText } from "../../host/text.ts";
-import type { KeyValue } from "../../client/kv.ts";
+import type { KeyValue, Revision } from "../../client/kv.ts";
 import { Cancellation } from "../cancellation.ts";
-import { isOutage } from "../recipe-errors.ts";
+import { isLeaseMissing, isOutage } from "../recipe-errors.ts";
 import { OUTAGE_RETRY_DELAY_MS, LOCK_HOLDER_LOOKUP_TIMEOUT_MS, LOCK_OWNER_BYTES_MAX } from "../limits.ts";
 import type { Scope } from "../scope.ts";
 import type { Candidate } from "./candidate.ts";
+import { joinLocalWaiters } from "./local-waiters.ts";
 import { readHolder } from "./lock-keys.ts";
 import type { LockRequest } from "./lock-request.ts";
-import { enqueue, readPredecessors, waitForPredecessors, type Enqueued } from "./queue.ts";
+import { enqueue, enqueueWithLease, readPredecessors, waitForPredecessors, type Enqueued, type Predecessors } from "./queue.ts";
 
 export interface WaitOptions {
   /** May be Infinity. */
@@ -21,11 +22,15 @@ export interface WaitOptions {
   readonly signal?: AbortSignal | undefined;
   /** Don't wait if there is an older candidate. */
   readonly isTry?: boolean;
+  /** Use the scope's lease pool. The holder returns its lease with finish(). */
+  readonly isPooled?: boolean;
 }
 
 export class Acquisition {
   /** Cancels the wait, making run() reject with its reason. */
   readonly cancellation: Cancellation = new Cancellation();
+  /** Set once the lock is acquired. */
+  holder: Candidate | undefined;
   readonly #scope: Scope;
   readonly #request: LockRequest;
   readonly #waitOptions: WaitOptions;
@@ -41,12 +46,37 @@ export class Acquisition {
   }
 
   /** Resolves with the holder, or with undefined if a try fails. */
-  async run(): Promise<Candidate | undefined> {
-    const { timeoutMs, signal } = this.#waitOptions;
-    const undoAbort = this.cancellation.cancelOnAbort(signal);
-    const undoTimer = this.cancellation.cancelAfter(this.#scope.host.clock, timeoutMs, () => this.#timeoutError("quorum"));
+  run(): Promise<Candidate | undefined> {
+    const { host, leasePool } = this.#scope;
+    const { timeoutMs, signal, isPooled } = this.#waitOptions;
+    const idle = isPooled === true && signal?.aborted !== true ? leasePool.take(this.#request) : undefined;
+    if (idle === undefined) return this.#runUntil(host.clock.now() + timeoutMs, undefined);
+    const deadline = host.clock.now() + timeoutMs;
+    this.#leaseId = idle.lease.id;
+    const enqueuing = (this.#enqueuing = enqueueWithLease(this.#scope, this.#request, idle, this.#callTimeoutMs));
+    if (signal !== undefined) return this.#runUntil(deadline, enqueuing);
+    // If the lock is free, this is one call with its own timeout, so it needs no timer.
+    const resume = (): Promise<Candidate | undefined> => this.#runUntil(deadline, enqueuing);
+    return enqueuing.then(({ candidate, predecessors }) => {
+      if (predecessors?.older.length !== 0 || this.cancellation.isCancelled() || candidate.isLost()) return resume();
+      return this.#hold(candidate, predecessors.revision);
+    }, resume);
+  }
+
+  get #callTimeoutMs(): number {
+    const { timeoutMs } = this.#waitOptions;
+    return Number.isFinite(timeoutMs) ? timeoutMs : this.#scope.host.timeoutMs;
+  }
+
+  /** `started` is the first attempt, if it was sent with an idle lease. */
+  async #runUntil(deadline: number, started: Promise<Enqueued> | undefined): Promise<Candidate | undefined> {
+    const { clock } = this.#scope.host;
+    const undoAbort = this.cancellation.cancelOnAbort(this.#waitOptions.signal);
+    const undoTimer = this.cancellation.cancelAfter(clock, Math.max(0, deadline - clock.now()), () =>
+      this.#timeoutError("quorum"),
+    );
     try {
-      return await this.#acquireWithRetry();
+      return await this.#acquireWithRetry(started);
     } catch (error) {
       const dequeued = this.dequeue();
       // If the put is still in flight, the key is removed once it lands; the caller need not wait
@@ -67,13 +97,15 @@ export class Acquisition {
     await candidate?.close();
   }
 
-  async #acquireWithRetry(): Promise<Candidate | undefined> {
-    for (;;) {
+  async #acquireWithRetry(started: Promise<Enqueued> | undefined): Promise<Candidate | undefined> {
+    for (let enqueuing = started; ; enqueuing = undefined) {
       this.cancellation.throwIfCancelled();
       try {
-        return await this.#attempt();
+        return await this.#attempt(enqueuing ?? this.#enqueue());
       } catch (error) {
         this.cancellation.throwIfCancelled();
+        // The lease expired or was revoked while it was idle, which is no reason to back off.
+        if (enqueuing !== undefined && isLeaseMissing(error)) continue;
         if (!this.#shouldRetry(error)) throw error;
       }
       await this.dequeue();
@@ -89,28 +121,53 @@ export class Acquisition {
     return error.code === "LOST" || isOutage(error);
   }
 
-  async #attempt(): Promise<Candidate | undefined> {
-    const { client, host } = this.#scope;
-    const { timeoutMs, isTry } = this.#waitOptions;
+  #enqueue(): Promise<Enqueued> {
+    const { client, host, leasePool } = this.#scope;
+    const grantor = this.#waitOptions.isPooled === true ? leasePool.client : client;
     this.#candidate = undefined;
     this.#leaseId = randomLeaseId(host.random);
-    this.#enqueuing = enqueue(this.#scope, this.#request, this.#leaseId, Number.isFinite(timeoutMs) ? timeoutMs : host.timeoutMs);
-    const { candidate, predecessors: initialPredecessors } = await this.cancellation.race(this.#enqueuing);
+    return (this.#enqueuing = enqueue(this.#scope, this.#request, grantor, this.#leaseId, this.#callTimeoutMs));
+  }
+
+  async #attempt(enqueuing: Promise<Enqueued>): Promise<Candidate | undefined> {
+    const { candidate, predecessors } = await this.cancellation.race(enqueuing);
     this.#candidate = candidate;
-    let ahead = initialPredecessors;
-    for (;;) {
-      ahead ??= await this.cancellation.race(readPredecessors(client, candidate));
-      if (ahead.older.length === 0) break;
-      if (isTry === true) {
-        await candidate.close();
-        return undefined;
-      }
-      this.#hasWaited = true;
-      ahead = await this.cancellation.race(waitForPredecessors(client, candidate, ahead));
-    }
+    const revision = predecessors?.older.length === 0 ? predecessors.revision : await this.#wait(candidate, predecessors);
+    if (revision === undefined) return undefined;
     candidate.throwIfLost();
-    candidate.hold(ahead.revision);
+    return this.#hold(candidate, revision);
+  }
+
+  #hold(candidate: Candidate, revision: Revision): Candidate {
+    candidate.hold(revision);
+    this.#candidate = this.holder = candidate;
     return candidate;
+  }
+
+  /** Resolves with the revision at which the candidate is first, or with undefined if a try fails. */
+  async #wait(candidate: Candidate, initial: Predecessors | undefined): Promise<Revision | undefined> {
+    const { client } = this.#scope;
+    const local = this.#waitOptions.isTry === true ? undefined : joinLocalWaiters(this.#scope, candidate);
+    try {
+      let ahead = initial;
+      if (local?.activated !== undefined) {
+        this.#hasWaited = true;
+        await this.cancellation.race(candidate.cancellation.race(local.activated));
+        ahead = undefined;
+      }
+      for (;;) {
+        ahead ??= await this.cancellation.race(readPredecessors(client, candidate));
+        if (ahead.older.length === 0) return ahead.revision;
+        if (local === undefined) {
+          await candidate.close();
+          return undefined;
+        }
+        this.#hasWaited = true;
+        ahead = await this.cancellation.race(waitForPredecessors(client, candidate, ahead));
+      }
+    } finally {
+      local?.leave();
+    }
   }
 
   /** Adds the holder to a TIMEOUT. If the lookup fails, the error blames the cluster. */

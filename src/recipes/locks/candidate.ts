@@ -1,20 +1,23 @@
 /** One key in a lock's queue, with its lease: first as a waiter, then as the holder. */
 import { EngineError, messageOf } from "../../errors.ts";
-import type { Clock } from "../../host/clock.ts";
+import type { Clock, Timer } from "../../host/clock.ts";
 import type { Primitives } from "../../client/client.ts";
-import type { CallOptions, Revision } from "../../client/kv.ts";
+import type { CallOptions, DeleteOptions, KeyValue, Revision } from "../../client/kv.ts";
 import { LEASE_CLOSE_TIMEOUT_MS } from "../../client/limits.ts";
 import type { Lease } from "../../client/lease.ts";
 import type { Comparison, Op, Txn, TxnResult } from "../../client/transaction.ts";
 import type { WatchBatch } from "../../client/watch.ts";
-import { Cancellation, type Undo } from "../cancellation.ts";
+import { Cancellation } from "../cancellation.ts";
+import type { ObservedLease } from "../lease-pool.ts";
+import { LOCK_WATCH_DELAY_MS } from "../limits.ts";
 import type { Scope } from "../scope.ts";
-import { departedSuffix, formatCandidateKey } from "./lock-keys.ts";
+import { departedSuffix } from "./lock-keys.ts";
 import type { LockRequest } from "./lock-request.ts";
 
 export const KEY_LOST_REASON = "its key was deleted or overwritten, or its lease expired or was revoked";
 const LEASE_LOST_REASON = "its lease was not renewed in time or was revoked";
 const RELEASED_REASON = "released by its holder";
+const FINISH_OPTIONS: DeleteOptions = { prevKv: true, timeoutMs: LEASE_CLOSE_TIMEOUT_MS };
 
 export class Candidate {
   readonly request: LockRequest;
@@ -23,45 +26,64 @@ export class Candidate {
   readonly token: number;
   /** Canceled with LOST as soon as the candidate cannot rely on its key, including on release. */
   readonly cancellation: Cancellation = new Cancellation();
+  readonly #scope: Scope;
   readonly #client: Primitives;
   readonly #clock: Clock;
+  readonly #observedLease: ObservedLease;
   readonly #lease: Lease;
   #holdDeadline = Number.POSITIVE_INFINITY;
+  #holdTimer: Timer | undefined;
+  /** Pending while the lock is held and its key is not yet watched. */
+  #watchTimer: Timer | undefined;
+  #heldAtRevision = 0;
   #isReleased = false;
+  /** Set once finish() owns the lease, which may then pass to another lock. */
+  #isFinishing = false;
+  #finishing: Promise<void> | undefined;
 
-  constructor(scope: Scope, request: LockRequest, lease: Lease, createRevision: Revision) {
+  constructor(scope: Scope, request: LockRequest, observedLease: ObservedLease, key: string, createRevision: Revision) {
+    this.#scope = scope;
     this.#client = scope.client;
     this.#clock = scope.host.clock;
-    this.#lease = lease;
+    this.#observedLease = observedLease;
+    this.#lease = observedLease.lease;
     this.request = request;
-    this.key = formatCandidateKey(request.name, lease.id);
+    this.key = key;
     this.token = createRevision;
-    this.cancellation.onCancel(this.cancellation.cancelOnAbort(lease.signal, () => this.#lostError(LEASE_LOST_REASON)));
+    observedLease.onLost = () => this.markLost(LEASE_LOST_REASON);
+    if (observedLease.isLost) this.markLost(LEASE_LOST_REASON);
   }
 
   /** Starts holding the lock. At `revision`, the key existed and no older candidate did. */
   hold(revision: Revision): void {
-    const { name, holdMsMax } = this.request;
+    const { holdMsMax } = this.request;
+    this.#heldAtRevision = revision;
+    this.#watchTimer = this.#clock.setTimer(LOCK_WATCH_DELAY_MS, () => this.watchKey());
+    if (holdMsMax === Number.POSITIVE_INFINITY) return;
+    this.#holdDeadline = this.#clock.now() + holdMsMax;
+    this.#holdTimer = this.#clock.setTimer(holdMsMax, () => this.onHoldTimeout());
+  }
+
+  /** Starts watching the holder's key now, so that its deletion is noticed without delay. Idempotent. */
+  watchKey(): void {
+    if (this.#watchTimer === undefined) return;
+    this.#watchTimer.cancel();
+    this.#watchTimer = undefined;
+    const { name } = this.request;
     const isKeyLost = (batch: WatchBatch): boolean => {
       if (batch.kind === "progress") return false;
       if (batch.kind === "events") return batch.events.some((event) => departedSuffix(name, event) !== undefined);
       // Restoring a backup can resurrect an older candidate.
       return batch.reason === "restored" || batch.kvs[0]?.createRevision !== this.token || batch.kvs[0].lease !== this.#lease.id;
     };
-    const watch = this.#client.watch(this.key, { fromRevision: revision + 1, onGap: "reset", progressMs: 0 });
-    this.cancellation.consumeWatch(watch, isKeyLost).then(
+    const watchUntilLost = async (): Promise<void> => {
+      const options = { fromRevision: this.#heldAtRevision + 1, onGap: "reset", progressMs: 0 } as const;
+      await this.cancellation.consumeWatch(this.#client.watch(this.key, options), isKeyLost);
+    };
+    watchUntilLost().then(
       () => this.markLost(KEY_LOST_REASON),
       (error: unknown) => this.markLost(`failed to watch its key: ${messageOf(error)}`),
     );
-    this.#holdDeadline = this.#clock.now() + holdMsMax;
-    this.cancellation.onCancel(this.limitHoldTime(holdMsMax));
-  }
-
-  /** Releases the lock after `holdMsMax`, whatever its holder is doing. */
-  limitHoldTime(holdMsMax: number): Undo {
-    if (holdMsMax === Number.POSITIVE_INFINITY) return () => {};
-    const timer = this.#clock.setTimer(holdMsMax, () => this.onHoldTimeout());
-    return () => timer.cancel();
   }
 
   onHoldTimeout(): void {
@@ -76,8 +98,9 @@ export class Candidate {
 
   /** Checks the clocks directly, because the timers may not have fired yet. */
   isLost(): boolean {
-    if (this.#clock.now() >= this.#holdDeadline) this.onHoldTimeout();
-    else if (this.remainingMs() === 0) this.markLost(LEASE_LOST_REASON);
+    if (this.cancellation.isCancelled()) return true;
+    if (this.#holdTimer !== undefined && this.#clock.now() >= this.#holdDeadline) this.onHoldTimeout();
+    else if (this.#lease.remainingMs() === 0) this.markLost(LEASE_LOST_REASON);
     return this.cancellation.isCancelled();
   }
 
@@ -87,8 +110,8 @@ export class Candidate {
 
   /** Aborts the signal and stops the keep-alives. The holder has the remaining TTL to stop its work. */
   markLost(reason: string): void {
-    this.cancellation.cancel(() => this.#lostError(reason));
-    this.#lease.abandon();
+    this.#cancel(reason);
+    if (!this.#isFinishing) this.#lease.abandon();
   }
 
   async txn<S extends readonly Op[], F extends readonly Op[]>(txn: Txn<S, F>, options?: CallOptions): Promise<TxnResult<S, F>> {
@@ -100,33 +123,51 @@ export class Candidate {
   }
 
   /** Revokes the lease, which deletes the key in the same round trip. */
-  release(options?: CallOptions): Promise<void> {
+  async release(options?: CallOptions): Promise<void> {
+    if (this.#isFinishing) return await this.#finishing?.catch(() => {});
     this.#markReleased();
-    return this.#lease.revoke(options);
+    await this.#lease.revoke(options);
   }
 
-  close(): Promise<void> {
+  async close(): Promise<void> {
+    if (this.#isFinishing) return await this.#finishing?.catch(() => {});
     this.#markReleased();
-    return this.#lease.close();
+    await this.#lease.close();
   }
 
   /**
    * Deletes the key, and throws LOST if the lock had already been lost. The watch may not have
    * delivered a deletion yet, so this checks with the cluster, falling back to the lease deadline
-   * if it does not respond.
+   * if it does not respond. The lease then returns to the pool, or is revoked in the background.
    */
-  async finish(): Promise<void> {
-    if (this.#isReleased) return;
+  finish(): Promise<void> | undefined {
+    if (this.#isReleased) return undefined;
     this.throwIfLost();
-    this.#markReleased();
-    const txn = { compare: [this.#ownershipComparison()], success: [{ delete: this.key }] };
-    const result = await this.#client.txn(txn, { timeoutMs: LEASE_CLOSE_TIMEOUT_MS }).catch(() => undefined);
-    if (result?.succeeded === false) throw this.#lostError(KEY_LOST_REASON);
+    this.#isReleased = this.#isFinishing = true;
+    this.#cancel(RELEASED_REASON);
+    this.#finishing = this.#client.delete(this.key, FINISH_OPTIONS).then(
+      ({ prevKvs }) => this.#onDeleted(prevKvs[0]),
+      () => void this.#lease.close(),
+    );
+    return this.#finishing;
+  }
+
+  #onDeleted(deleted: KeyValue | undefined): void {
+    const wasHeld = deleted?.createRevision === this.token && deleted.lease === this.#lease.id;
+    if (!wasHeld || this.#scope.isClosed || !this.#scope.leasePool.offer(this.#observedLease)) void this.#lease.close();
+    if (!wasHeld) throw this.#lostError(KEY_LOST_REASON);
   }
 
   #markReleased(): void {
     this.#isReleased ||= this.remainingMs() > 0;
     this.markLost(this.#isReleased ? RELEASED_REASON : LEASE_LOST_REASON);
+  }
+
+  #cancel(reason: string): void {
+    this.#holdTimer?.cancel();
+    this.#watchTimer?.cancel();
+    this.#watchTimer = undefined;
+    this.cancellation.cancel(() => this.#lostError(reason));
   }
 
   #ownershipComparison(): Comparison {

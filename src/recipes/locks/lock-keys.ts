@@ -10,7 +10,7 @@ import { LOCK_QUEUE_PAGE_KEYS } from "../limits.ts";
 
 /** Returns the key for a positive lease ID, without leading zeros, as Go formats it. */
 export function formatCandidateKey(name: string, lease: LeaseId): string {
-  return `${name}/${lease.replace(/^0+/, "")}`;
+  return `${name}/${lease.startsWith("0") ? lease.replace(/^0+/, "") : lease}`;
 }
 
 /** Returns the part of a key after NAME/, as a byte string. */

@@ -3,7 +3,7 @@ import { checkOptions, checkSignal, checkTimeout } from "../../client/validation
 import type { CallOptions } from "../../client/kv.ts";
 import type { Lock, LockOptions } from "../../client/lock.ts";
 import { closedError } from "../recipe-errors.ts";
-import type { Scope } from "../scope.ts";
+import type { Scope, ScopedResource } from "../scope.ts";
 import { Acquisition, type WaitOptions } from "./acquisition.ts";
 import type { Candidate } from "./candidate.ts";
 import { HeldLock } from "./held-lock.ts";
@@ -33,19 +33,19 @@ export async function withLock<T>(
 ): Promise<Awaited<T>> {
   const request = parseLockOptions(name, options);
   checkCallback(work, "fn");
-  let onSettled!: () => void;
-  const settled = new Promise<void>((resolve) => (onSettled = resolve));
-  const holder = (await acquire(scope, request, toWaitOptions(options, request.ttlMs + LOCK_WAIT_MARGIN_MS), settled))!;
+  const { timeoutMs, signal } = toWaitOptions(options, request.ttlMs + LOCK_WAIT_MARGIN_MS);
+  const resource = new LockResource(scope, request, { timeoutMs, signal, isPooled: true });
+  resource.isInUse = true;
   try {
+    const holder = (await resource.acquire())!;
     holder.throwIfLost();
     const result = await work(new HeldLock(holder));
     await holder.finish();
-    // The key is already deleted, so the caller need not wait for the lease to be revoked.
-    holder.close().then(onSettled, onSettled);
+    resource.release();
     return result;
   } catch (error) {
-    await holder.close();
-    onSettled();
+    await resource.acquisition.holder?.close();
+    resource.release();
     throw error;
   }
 }
@@ -62,36 +62,52 @@ export function toWaitOptions({ timeoutMs, signal }: CallOptions, defaultMs: num
   return { timeoutMs: timeoutMs ?? defaultMs, signal };
 }
 
-/**
- * Acquires a lock that is released when its client closes. With `settled`, closing aborts the
- * signal immediately but releases the lock only after that promise resolves.
- */
-export async function acquire(
-  scope: Scope,
-  request: LockRequest,
-  waitOptions: WaitOptions,
-  settled?: Promise<void>,
-): Promise<Candidate | undefined> {
-  const acquisition = new Acquisition(scope, request, waitOptions);
-  let holder: Candidate | undefined;
-  const resource = {
-    close: async (): Promise<void> => {
-      acquisition.cancellation.cancel(() => closedError("client"));
-      holder?.markLost("its client was closed");
-      if (holder !== undefined) await settled;
-      await acquisition.dequeue();
-    },
-  };
-  const unregister = (): void => scope.unregister(resource);
-  scope.register(resource);
+/** Acquires a lock that is released when its client closes. */
+export async function acquire(scope: Scope, request: LockRequest, waitOptions: WaitOptions): Promise<Candidate | undefined> {
+  const resource = new LockResource(scope, request, waitOptions);
   try {
-    const acquiring = acquisition.run();
-    scope.host.keepAliveFor?.(acquiring);
-    holder = await acquiring;
-    return holder;
+    return await resource.acquire();
   } finally {
-    if (holder === undefined) acquisition.dequeue().then(unregister, unregister);
-    else if (settled === undefined) holder.cancellation.onCancel(unregister);
-    else settled.then(unregister, unregister);
+    const { holder } = resource.acquisition;
+    if (holder === undefined) resource.release();
+    else holder.cancellation.onCancel(() => resource.release());
+  }
+}
+
+/** Ties an acquisition, and then its lock, to the lifetime of the client. */
+class LockResource implements ScopedResource {
+  readonly acquisition: Acquisition;
+  /** While true, closing aborts the holder's signal but leaves the lock in place until release(). */
+  isInUse = false;
+  readonly #scope: Scope;
+  #onReleased: (() => void) | undefined;
+
+  /** Throws CLOSED or OVERLOADED. */
+  constructor(scope: Scope, request: LockRequest, waitOptions: WaitOptions) {
+    this.#scope = scope;
+    this.acquisition = new Acquisition(scope, request, waitOptions);
+    scope.register(this);
+  }
+
+  acquire(): Promise<Candidate | undefined> {
+    const acquiring = this.acquisition.run();
+    this.#scope.host.keepAliveFor?.(acquiring);
+    return acquiring;
+  }
+
+  /** Unregisters. After a failed acquisition, a closing client must first see the key removed. */
+  release(): void {
+    this.isInUse = false;
+    this.#onReleased?.();
+    if (this.acquisition.holder !== undefined) this.#scope.unregister(this);
+    else void this.acquisition.dequeue().then(() => this.#scope.unregister(this));
+  }
+
+  async close(): Promise<void> {
+    const { acquisition } = this;
+    acquisition.cancellation.cancel(() => closedError("client"));
+    acquisition.holder?.markLost("its client was closed");
+    if (acquisition.holder !== undefined && this.isInUse) await new Promise<void>((resolve) => (this.#onReleased = resolve));
+    await acquisition.dequeue();
   }
 }

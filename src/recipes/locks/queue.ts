@@ -9,7 +9,9 @@
 import { EngineError } from "../../errors.ts";
 import type { Primitives } from "../../client/client.ts";
 import type { KeyValue, LeaseId, RangeResult, Revision } from "../../client/kv.ts";
+import type { PutOp, TxnResult } from "../../client/transaction.ts";
 import type { WatchBatch } from "../../client/watch.ts";
+import { ObservedLease } from "../lease-pool.ts";
 import { isLeaseMissing } from "../recipe-errors.ts";
 import type { Scope } from "../scope.ts";
 import { Candidate, KEY_LOST_REASON } from "./candidate.ts";
@@ -26,41 +28,80 @@ export interface Predecessors {
   readonly revision: Revision;
 }
 
+const NO_PREDECESSORS: readonly KeyValue[] = [];
+
 export interface Enqueued {
   readonly candidate: Candidate;
-  /** Undefined if the name has too many keys for one read. */
+  /** Undefined if the queue has not been read, or has too many keys for one read. */
   readonly predecessors: Predecessors | undefined;
 }
 
-/** Grants a lease, puts its key and reads the queue, all in one round trip. */
-export async function enqueue(scope: Scope, request: LockRequest, id: LeaseId, timeoutMs: number): Promise<Enqueued> {
-  const { client } = scope;
-  const { name, value, ttlMs, appLagMsMax } = request;
-  // The range comes first, so every key in it is older.
-  const success = [
-    { range: { prefix: `${name}/` }, limit: LOCK_QUEUE_PAGE_KEYS },
-    { put: formatCandidateKey(name, id), value, lease: id },
-  ] as const;
-  const [granted, put] = await Promise.allSettled([
-    client.lease({ id, ttlMs, appLagMsMax, timeoutMs }),
-    client.txn({ success }, { timeoutMs }),
-  ]);
+/** Puts a key with an idle lease. If the put fails, the lease is revoked. */
+export function enqueueWithLease(scope: Scope, request: LockRequest, idle: ObservedLease, timeoutMs: number): Promise<Enqueued> {
+  const { lease } = idle;
+  const key = formatCandidateKey(request.name, lease.id);
+  return putCandidate(scope.client, request, { put: key, value: request.value, lease }, idle.wasContended, timeoutMs).then(
+    (result) => toEnqueued(scope, request, idle, key, result),
+    (error: unknown) => {
+      void lease.close();
+      throw error;
+    },
+  );
+}
+
+/** Grants a lease through `grantor`, puts its key and reads the queue, all in one round trip. */
+export async function enqueue(
+  scope: Scope,
+  request: LockRequest,
+  grantor: Primitives,
+  id: LeaseId,
+  timeoutMs: number,
+): Promise<Enqueued> {
+  const { ttlMs, appLagMsMax } = request;
+  const key = formatCandidateKey(request.name, id);
+  const putKey = (): Promise<TxnResult> =>
+    putCandidate(scope.client, request, { put: key, value: request.value, lease: id }, true, timeoutMs);
+  const [granted, put] = await Promise.allSettled([grantor.lease({ id, ttlMs, appLagMsMax, timeoutMs }), putKey()]);
   if (granted.status === "rejected") {
     // If only the response was lost, an orphaned key would block the lock for ttlMs.
-    if (EngineError.is(granted.reason) && granted.reason.mayHaveApplied) client.leases.revoke(id).catch(() => {});
+    if (EngineError.is(granted.reason) && granted.reason.mayHaveApplied) grantor.leases.revoke(id).catch(() => {});
     throw granted.reason;
   }
   try {
     if (put.status === "rejected" && !isLeaseMissing(put.reason)) throw put.reason;
     // Against etcd, the transaction can overtake the grant.
-    const { revision, results } = put.status === "fulfilled" ? put.value : await client.txn({ success }, { timeoutMs });
-    const candidate = new Candidate(scope, request, granted.value, revision);
-    const page = results[0]!;
-    return { candidate, predecessors: page.more ? undefined : findPredecessors({ ...page, revision }, candidate) };
+    const result = put.status === "fulfilled" ? put.value : await putKey();
+    return toEnqueued(scope, request, new ObservedLease(granted.value, request, scope.host.clock.now()), key, result);
   } catch (error) {
     await granted.value.close();
     throw error;
   }
+}
+
+/**
+ * Succeeds if there are no other keys under the name. Otherwise, with `readsQueue`, also returns the
+ * first of them, which saves a waiter one round trip. They are read before the put, so all are older.
+ */
+function putCandidate(
+  client: Primitives,
+  { name }: LockRequest,
+  put: PutOp,
+  readsQueue: boolean,
+  timeoutMs: number,
+): Promise<TxnResult> {
+  const range = { prefix: `${name}/` };
+  const success = [put];
+  const failure = readsQueue ? [{ range, limit: LOCK_QUEUE_PAGE_KEYS }, put] : success;
+  return client.txn({ compare: [{ range, exists: false }], success, failure }, { timeoutMs });
+}
+
+function toEnqueued(scope: Scope, request: LockRequest, lease: ObservedLease, key: string, result: TxnResult): Enqueued {
+  const { succeeded, revision, results } = result;
+  const candidate = new Candidate(scope, request, lease, key, revision);
+  lease.wasContended = !succeeded;
+  if (succeeded) return { candidate, predecessors: { older: NO_PREDECESSORS, isComplete: true, revision } };
+  const page = results.length === 1 ? undefined : (results[0] as RangeResult);
+  return { candidate, predecessors: page?.more === false ? findPredecessors({ ...page, revision }, candidate) : undefined };
 }
 
 function findPredecessors({ kvs, more, revision }: RangeResult, { request, token }: Candidate): Predecessors {

@@ -1,0 +1,74 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import type { Client } from "../client/client.ts";
+import type { LockOptions } from "../client/lock.ts";
+import { hasErrorCode } from "../client/test/error-code.ts";
+import { LEASE_POOL_REUSE_MS, LOCK_WATCH_DELAY_MS } from "./limits.ts";
+import { openCluster, until } from "./test/queue-fixture.ts";
+
+/** Holds a lock briefly, and returns the lease that it used. */
+function leaseOfHold(client: Client, name: string, options: LockOptions = {}): Promise<string> {
+  return client.withLock(name, options, async ({ key }) => (await client.get(key))!.lease!);
+}
+
+test("successive locks reuse a lease with the same settings, and concurrent ones never share it", async (context) => {
+  const engine = (await openCluster(context)).engine("n1");
+  const first = await leaseOfHold(engine, "a");
+  assert.equal(await leaseOfHold(engine, "b"), first);
+  assert.equal(await leaseOfHold(engine.namespace("tenant/"), "c"), first);
+  assert.notEqual(await leaseOfHold(engine, "a", { ttlMs: 3_000 }), first);
+  assert.notEqual(await leaseOfHold(engine, "a", { appLagMsMax: 5_000 }), first);
+  assert.equal(new Set(await Promise.all(["a", "a", "b"].map((name) => leaseOfHold(engine, name)))).size, 3);
+  assert.equal(await engine.count({ all: true }), 0);
+});
+
+test("a reused lease is revoked within two seconds, together with any key that was attached to it", async (context) => {
+  const cluster = await openCluster(context);
+  const engine = cluster.engine("n1");
+  await engine.put("attached", "", { lease: await leaseOfHold(engine, "a") });
+  for (let elapsedMs = 0; elapsedMs <= LEASE_POOL_REUSE_MS; elapsedMs += 100) {
+    await leaseOfHold(engine, "a");
+    await cluster.clock.advance(100);
+  }
+  assert.equal(await engine.get("attached"), undefined);
+  await leaseOfHold(engine, "a");
+  await cluster.clock.advance(LEASE_POOL_REUSE_MS + 100);
+  assert.deepEqual(await engine.leases.list(), []);
+});
+
+test("a lock whose idle lease was revoked takes a new one without delay", async (context) => {
+  const cluster = await openCluster(context);
+  const engine = cluster.engine("n1");
+  const revoked = await leaseOfHold(engine, "a");
+  const [, next] = await Promise.all([engine.leases.revoke(revoked), leaseOfHold(engine, "a", { timeoutMs: 50 })]);
+  assert.notEqual(next, revoked);
+});
+
+test("a lock that has been released cannot affect the next lock on its lease", async (context) => {
+  const engine = (await openCluster(context)).engine("n1");
+  const released = await engine.withLock("a", (lock) => lock);
+  await engine.withLock("a", async (lock) => {
+    assert.equal(lock.key, released.key);
+    assert.ok(lock.token > released.token && released.signal.aborted);
+    await released.release();
+    await released.close();
+    await assert.rejects(released.txn({ success: [{ put: "stale", value: "" }] }), hasErrorCode("LOST"));
+    await lock.txn({ success: [{ put: "fresh", value: "" }] });
+  });
+});
+
+test("a holder that has not read its signal still learns that its key was deleted", async (context) => {
+  const cluster = await openCluster(context);
+  const engine = cluster.engine("n1");
+  const lock = await engine.lock("a");
+  await engine.delete(lock.key);
+  await cluster.clock.advance(2 * LOCK_WATCH_DELAY_MS);
+  assert.throws(() => lock.throwIfLost(), hasErrorCode("LOST"));
+});
+
+test("closing a client revokes its idle leases", async (context) => {
+  const cluster = await openCluster(context, { nodes: 3 });
+  await leaseOfHold(cluster.engine("n1"), "a", { ttlMs: 3_600_000 });
+  await cluster.engine("n1").close();
+  await until(cluster, async () => (await cluster.engine("n2").leases.list()).length === 0);
+});
