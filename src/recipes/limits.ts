@@ -126,6 +126,10 @@ export const SCHEDULE_SKIP_GRACE_MS = 1_000;
 export const SCHEDULE_INTERVAL_MS_MIN = 10;
 /** Largest allowed everyMs: about ten years. */
 export const SCHEDULE_INTERVAL_MS_MAX: number = 3_660 * DAY_MS;
+/** Number of parsed cron expressions that a process caches. With more, evicted ones would reach V8's old generation. */
+export const CRON_CACHE_ENTRIES_MAX = 64;
+/** Number of time zone formatters that a process caches. It exceeds the number of IANA zones. */
+export const TIME_ZONE_CACHE_ENTRIES_MAX = 1_024;
 
 // Queues
 

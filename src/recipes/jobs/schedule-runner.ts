@@ -11,6 +11,7 @@ import type { RecipeHost } from "../scope.ts";
 import type { JobTenure } from "./job-tenure.ts";
 import { ScheduleRecord, type ScheduleOrigin } from "./schedule-record.ts";
 import { lastOccurrenceIn, parseTimetable, type NextOccurrence, type Timetable } from "./timetable.ts";
+import { pollWallClock } from "./wall-clock-poller.ts";
 import { SCHEDULE_CLOCK_POLL_MS, SCHEDULE_SKIP_REPORTS_MAX, SCHEDULE_CLOCK_SKEW_MS_MAX } from "../limits.ts";
 
 export interface SchedulePlan extends ScheduleOrigin {
@@ -158,7 +159,12 @@ export class ScheduleRunner {
         const reason = `the last occurrence is ${aheadMs} ms ahead of the local clock, so a clock is or was wrong`;
         this.#tenure.report(new EngineError("REJECTED", `schedule is stalled: ${reason}`, { reason }));
       }
-      await this.#tenure.cancellation.sleep(this.#clock, Math.min(SCHEDULE_CLOCK_POLL_MS, occurrence - now));
+      const { cancellation } = this.#tenure;
+      const stalledBefore = hasReported ? Number.NEGATIVE_INFINITY : this.#record.marks.claimed - SCHEDULE_CLOCK_SKEW_MS_MAX;
+      const dueFrom = occurrence - SCHEDULE_CLOCK_POLL_MS;
+      await (now >= dueFrom
+        ? cancellation.sleep(this.#clock, occurrence - now)
+        : pollWallClock(this.#clock, cancellation, (time) => time >= dueFrom || time < stalledBefore));
     }
   }
 }

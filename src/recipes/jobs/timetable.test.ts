@@ -1,5 +1,8 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { setFlagsFromString } from "node:v8";
+import { runInNewContext } from "node:vm";
+import { Cron } from "croner";
 import { hasErrorCode } from "../../client/test/error-code.ts";
 import { lastOccurrenceIn, parseTimetable } from "./timetable.ts";
 
@@ -92,4 +95,35 @@ test("a schedule that is invalid or never fires is rejected", () => {
     { cron: "@daily", timeZone: "Mars" },
   ];
   for (const options of [...crons, ...others]) assert.throws(() => parseTimetable(options), hasErrorCode("INVALID_ARGUMENT"));
+});
+
+test("a parsed cron expression retains only a few kilobytes", () => {
+  setFlagsFromString("--expose-gc");
+  const collectGarbage = runInNewContext("gc") as () => void;
+  const heapBytes = (): number => (collectGarbage(), process.memoryUsage().heapUsed);
+  const before = heapBytes();
+  const timetables = Array.from({ length: 600 }, (_, minute) =>
+    parseTimetable({ cron: `${minute % 60} ${Math.floor(minute / 60)} * * *`, timeZone: "Asia/Tokyo" }),
+  );
+  const retainedBytes = heapBytes() - before;
+  const midnight = Date.parse("2026-03-01T00:00+09:00");
+  for (const [minute, next] of timetables.entries()) assert.equal(next(midnight - 1), midnight + minute * 60_000);
+  assert.ok(retainedBytes < 600 * 10_000, `${retainedBytes} bytes retained`);
+});
+
+test("occurrences in UTC are those of croner's own scheduler", () => {
+  for (const cron of [
+    "0 0 13 * 5",
+    "0 0 L * *",
+    "0 0 29 2 *",
+    "*/7 * * * * *",
+    "0 9 * * 1#2",
+    "0 0 15W * *",
+    "0 0 1 * +1",
+    "@weekly",
+  ]) {
+    const [next, expected] = [parseTimetable({ cron }), new Cron(cron, { utcOffset: 0 })];
+    for (let after = Date.parse("2026-01-01T00:00:00.500Z"), step = 0; step < 20; after = next(after) - (step++ % 2))
+      assert.equal(next(after), expected.nextRun(new Date(after))?.getTime(), `${cron} after ${after}`);
+  }
 });

@@ -8,14 +8,19 @@
  *   - A repeated local time runs once, unless the minute field has a wildcard or step, or the hours
  *     before and after it also match. Such a job is periodic and keeps its cadence.
  */
-import type { Cron, CronPattern } from "croner";
+import type { CronDate, CronPattern } from "croner";
 import { invalidArgument, messageOf } from "../../errors.ts";
 import { dateOf } from "../../host/clock.ts";
 import { checkNumber, describeValue } from "../../client/validation.ts";
 import type { ScheduleOptions } from "../../client/job.ts";
 import { requireNonEmptyString } from "../locks/lock-request.ts";
 import loadCroner from "./load-croner.cts";
-import { SCHEDULE_INTERVAL_MS_MIN, SCHEDULE_INTERVAL_MS_MAX } from "../limits.ts";
+import {
+  SCHEDULE_INTERVAL_MS_MIN,
+  SCHEDULE_INTERVAL_MS_MAX,
+  CRON_CACHE_ENTRIES_MAX,
+  TIME_ZONE_CACHE_ENTRIES_MAX,
+} from "../limits.ts";
 import { HOUR_MS, DAY_MS } from "../../host/time-units.ts";
 
 /** No time zone sets its clocks back by more than this. */
@@ -51,10 +56,27 @@ export function lastOccurrenceIn(nextOccurrence: NextOccurrence, after: number, 
   return last;
 }
 
+/** Memoizes the most recently used results, so that schedules share them. */
+function memoize<T>(create: (key: string) => T, entriesMax: number): (key: string) => T {
+  const cache = new Map<string, T>();
+  return (key) => {
+    const value = cache.get(key) ?? create(key);
+    cache.delete(key);
+    cache.set(key, value);
+    if (cache.size > entriesMax) cache.delete(cache.keys().next().value!);
+    return value;
+  };
+}
+
+const localTimesOf = memoize(parseCron, CRON_CACHE_ENTRIES_MAX);
+const offsetLookupOf = memoize(createOffsetLookup, TIME_ZONE_CACHE_ENTRIES_MAX);
+
 function cronOccurrences(expression: string, timeZone: string | undefined): NextOccurrence {
-  const { nextLocal, isPeriodicAt } = parseCron(expression);
+  // Validates the expression. A schedule retains only its text, which is parsed again if the cache has evicted it.
+  localTimesOf(expression);
+  const nextLocal: NextOccurrence = (after) => localTimesOf(expression).nextLocal(after);
   if (timeZone === undefined) return nextLocal;
-  const offsetAt = createOffsetLookup(timeZone);
+  const offsetAt = offsetLookupOf(timeZone);
   const nextFirstPass = (after: number): number => {
     for (let local = nextLocal(after + offsetAt(after)); Number.isFinite(local); local = nextLocal(local)) {
       const instant = firstInstantOf(local, offsetAt);
@@ -70,7 +92,8 @@ function cronOccurrences(expression: string, timeZone: string | undefined): Next
     const transition = findTransition(after - DST_SHIFT_MS_MAX, after + DST_SHIFT_MS_MAX, offsetAt);
     const repeatEnd = transition + earlier;
     const local = nextLocal(Math.max(after, transition - 1) + later);
-    const secondPass = local < repeatEnd && isPeriodicAt(local) ? local - later : Number.POSITIVE_INFINITY;
+    const repeats = local < repeatEnd && localTimesOf(expression).isPeriodicAt(local);
+    const secondPass = repeats ? local - later : Number.POSITIVE_INFINITY;
     if (after < transition) return Math.min(secondPass, nextFirstPass(after));
     return Math.min(secondPass, nextFirstPass(Math.max(after, repeatEnd - later - 1)));
   };
@@ -83,19 +106,29 @@ interface LocalTimes {
   readonly isPeriodicAt: (local: number) => boolean;
 }
 
+/** As in cron, a day matches if either its day of the month or its day of the week does. */
+const CRON_OPTIONS = { domAndDow: false, legacyMode: true } as const;
+/** croner gives each pattern a table of 10,000 years, which takes 80 KB. Our syntax has no year field, so all share one. */
+let everyYear: number[] | undefined;
+
 function parseCron(expression: string): LocalTimes {
   requireNonEmptyString(expression, "cron");
-  const croner = (loadCroner as unknown as () => { readonly Cron: typeof Cron; readonly CronPattern: typeof CronPattern })();
+  const croner = (
+    loadCroner as unknown as () => { readonly CronDate: typeof CronDate; readonly CronPattern: typeof CronPattern }
+  )();
   try {
     // sloppyRanges allows a start with a step, such as 5/15, as in Quartz and Kubernetes.
     const syntax = { mode: "5-or-6-parts", sloppyRanges: true } as const;
-    const cron = new croner.Cron(expression, { ...syntax, utcOffset: 0 });
-    if (cron.getOnce() !== null) throw new Error("dates are not supported");
-    if (cron.nextRun(dateOf(0)) === null) throw new Error("it never matches");
-    const { hour } = new croner.CronPattern(expression, undefined, syntax);
+    if (expression.includes(":")) throw new Error("dates are not supported");
+    const pattern = new croner.CronPattern(expression, undefined, syntax);
+    pattern.year = everyYear ??= pattern.year;
+    const nextLocal: NextOccurrence = (after) =>
+      new croner.CronDate(dateOf(after), 0).increment(pattern, CRON_OPTIONS, false)?.getTime() ?? Number.POSITIVE_INFINITY;
+    if (!Number.isFinite(nextLocal(0))) throw new Error("it never matches");
+    const { hour } = pattern;
     const hasPeriodicMinutes = /[*/]/.test(expression.trim().split(/\s+/).at(-5) ?? "");
     return {
-      nextLocal: (after) => cron.nextRun(dateOf(after))?.getTime() ?? Number.POSITIVE_INFINITY,
+      nextLocal,
       isPeriodicAt: (local) =>
         hasPeriodicMinutes || [-HOUR_MS, HOUR_MS].every((step) => hour[dateOf(local + step).getUTCHours()] === 1),
     };
