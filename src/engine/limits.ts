@@ -115,7 +115,7 @@ export const PEER_AUTOPILOT_DELAY_MS_MIN = 1_000;
 
 /** Default for finishUpgradeAfterMs. It leaves one day in which any member can still be downgraded. */
 export const FINISH_UPGRADE_AFTER_MS_DEFAULT = 86_400_000;
-/** Size at which the WAL rolls over to a new segment. */
+/** Largest size at which the WAL rolls over to a new segment. */
 export const WAL_SEGMENT_BYTES_DEFAULT: number = 64 << 20;
 /**
  * Default for history.ms: automatic compaction retains revisions newer than this, subject to the

@@ -464,6 +464,11 @@ export const SNAPSHOT_WRITE_RETRY_MS = 5_000;
  * although it applies only the end.
  */
 export const CHECKPOINT_LOG_BYTES_MAX: number = 64 << 20;
+/**
+ * Below that maximum, a checkpoint is due once the log is as large as the state, because a follower
+ * is then cheaper to catch up from a snapshot. This is the lower bound, which every batch exceeds.
+ */
+export const CHECKPOINT_LOG_BYTES_MIN: number = 4 << 20;
 /** A batch is written to the record store once the log has grown by this much since the last one. */
 export const STORE_BATCH_LOG_BYTES: number = 4 << 20;
 /** If the checkpoint threshold is small, batches start sooner, so that about this many are written per checkpoint. */

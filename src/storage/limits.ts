@@ -40,18 +40,26 @@ export const GROUP_BUFFER_RETAINED_BYTES_MAX: number = 5 * 1024 * 1024;
  * do not wait long behind it.
  */
 export const WAL_SLICE_BYTES: number = 256 * 1024;
-/** Default size of a log segment, the unit in which the log is preallocated, recycled and removed. */
+/** Default for the largest size of a log segment, the unit in which the log is preallocated, recycled and removed. */
 export const SEGMENT_BYTES: number = 64 * 1024 * 1024;
 /** Minimum size of a log segment. The spare is not shrunk below it on a full disk. */
 export const SEGMENT_BYTES_MIN: number = 4096;
 /**
- * Minimum size of the spare, capped at the segment size. The spare grows with the active segment,
- * so a lightly used log needs little disk space.
+ * Size of a log segment and of the spare under light load, and thus the usual reserve for a full
+ * disk. It holds two of the largest group commits.
  */
-export const SPARE_BYTES_MIN: number = 8 * 1024 * 1024;
+export const SEGMENT_BYTES_LIGHT_LOAD: number = 8 * 1024 * 1024;
+/** A segment holds this many of the largest recent group, so that the reserve covers the writes in flight. */
+export const SEGMENT_GROUPS_MIN = 16;
+/** Segments grow once the log is this many times their size, which keeps the number of files small. */
+export const SEGMENTS_BEFORE_GROWTH = 4;
+/** Size of the spare in an empty data directory. It fits the largest value that the engine accepts by default. */
+export const SPARE_BYTES_MIN: number = 2 * 1024 * 1024;
+/** Up to SEGMENT_BYTES_LIGHT_LOAD, the spare is this many times the stored data, so it is complete after the first MiB. */
+export const SPARE_BYTES_PER_STORED_BYTE = 8;
 /**
  * The active segment is zero-filled up to this many bytes past its last group, so that appends
- * write to allocated space.
+ * write to allocated space. A directory that stores less is zero-filled only by that much.
  */
 export const WAL_ZERO_AHEAD_BYTES: number = 2 * 1024 * 1024;
 /** Zero-filling becomes urgent when less than this is left past the last group. A quarter of WAL_ZERO_AHEAD_BYTES. */
@@ -126,8 +134,12 @@ export const RECORD_INDEX_CHUNK_ENTRIES = 512;
 export const STORE_OTHER_KEYS_MAX = 65_536;
 /** Maximum size of a record's value, which every store must support. A record is written and read in one piece. */
 export const RECORD_VALUE_BYTES_MAX: number = 64 * 1024 * 1024;
-/** Default size at which the next batch starts a new store segment, the unit in which space is reclaimed. */
+/** Default for the largest size at which the next batch starts a new store segment, the unit in which space is reclaimed. */
 export const STORE_SEGMENT_BYTES: number = 32 * 1024 * 1024;
+/** Size of a small store's segments. Each segment costs a few syncs to create and remove. */
+export const STORE_SEGMENT_BYTES_SMALL: number = 1024 * 1024;
+/** Between those sizes, a segment is this fraction of the live records, so that unreclaimed space is proportional to the data. */
+export const STORE_SEGMENT_LIVE_FRACTION = 0.25;
 /** Minimum size of a store segment, the same as for a log segment. */
 export const STORE_SEGMENT_BYTES_MIN = 4096;
 /** The store syncs automatically at about this many unsynced bytes, which keeps every sync short. */

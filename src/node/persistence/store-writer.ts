@@ -37,6 +37,7 @@ import { STORE_PAGE_BYTES, RECORD_TAG, type StoreProgress } from "./stored-state
 import type { CheckpointLag } from "./checkpoint-lag.ts";
 import { SubRevisions } from "./sub-revisions.ts";
 import {
+  CHECKPOINT_LOG_BYTES_MIN,
   STORE_BATCH_LOG_BYTES,
   STORE_BATCHES_PER_CHECKPOINT,
   STORE_PREAMBLE_COST_FACTOR,
@@ -50,7 +51,7 @@ export interface StoreWriterOptions {
   readonly kv: KvMachine;
   /** What the store already holds. If undefined, the entire state is written to a new store. */
   readonly stored: StoreProgress | undefined;
-  /** Bytes of log after the last referenced state at which the next one is referenced. */
+  /** Bytes of log after the last referenced state at which the next one is referenced. A smaller state is referenced sooner. */
   readonly logBytesMin: number;
   readonly lag?: CheckpointLag | undefined;
   /** Describes the last applied entry, or returns undefined if it is currently unknown. */
@@ -247,8 +248,9 @@ export class StoreWriter {
   }
 
   async #checkpoint(store: StateStore, meta: SnapshotMeta, isNew: boolean): Promise<void> {
-    const { storage, logBytesMin } = this.#options;
-    if (this.#stopped || !(isNew || this.isReclaiming || storage.logBytes > logBytesMin)) return;
+    const { storage, logBytesMin, kv } = this.#options;
+    const dueBytes = Math.min(logBytesMin, Math.max(CHECKPOINT_LOG_BYTES_MIN, kv.usedBytes));
+    if (this.#stopped || !(isNew || this.isReclaiming || storage.logBytes > dueBytes)) return;
     try {
       await store.activate({ resetLog: false });
     } catch (error) {

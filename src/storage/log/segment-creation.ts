@@ -15,6 +15,8 @@ export interface SegmentLogOptions {
   readonly fileSystem: FileSystem;
   readonly directory: string;
   readonly segmentBytes: number;
+  /** Returns the size of the live records in the member's store. Default 0. */
+  stateBytes?(): number;
   readonly random: Random;
   /** Returns monotonic milliseconds, for measuring disk latency. */
   now(): number;

@@ -15,6 +15,9 @@
  * restoreReserve() tries to reserve a new spare, and clears `full` when it succeeds. releaseReserveAndRoll() releases
  * a quarter of the reserved space, so that the record store can be written and old segments then
  * removed.
+ *
+ * Segments and spares follow the load. Their size doubles, up to `segmentBytes`, with the state, the
+ * log and its groups, and halves at each roll once that is no longer needed.
  */
 import type { SnapshotMeta } from "../../core/raft/message.ts";
 import { FileError, type FileHandle } from "../../host/file-system.ts";
@@ -45,7 +48,11 @@ import { corruptFileError, isNoSpace } from "../storage-errors.ts";
 import {
   WAL_SLICE_BYTES,
   SEGMENT_BYTES_MIN,
+  SEGMENT_BYTES_LIGHT_LOAD,
+  SEGMENT_GROUPS_MIN,
+  SEGMENTS_BEFORE_GROWTH,
   SPARE_BYTES_MIN,
+  SPARE_BYTES_PER_STORED_BYTE,
   WAL_ZERO_AHEAD_BYTES,
   WAL_ZERO_AHEAD_URGENT_BYTES,
   WAL_RESERVE_RETAINED_FRACTION,
@@ -78,7 +85,11 @@ export class SegmentLog {
   #zeroedTo: number;
   #spareBytes: number;
   #spareFile: FileHandle | undefined;
-  #hasNextSpare = false;
+  #nextSpareBytes = 0;
+  /** The size of the next segment, and thus of a complete spare. */
+  #segmentBytes = 0;
+  /** The largest group in the active segment. */
+  #groupBytesMax = 0;
   /**
    * Whether the disk is full. If so, only restoreReserve() writes zeros, and the log continues for as
    * long as it can.
@@ -112,6 +123,7 @@ export class SegmentLog {
     this.#spareBytes = initial.spareBytes;
     this.#full = initial.full ?? false;
     this.#zeroedTo = this.#activeSegment.fileBytes;
+    this.#resizeSegments(0);
   }
 
   /** Creates a log that has only a base. */
@@ -178,8 +190,27 @@ export class SegmentLog {
     return bytes;
   }
 
-  get #nextSpareBytes(): number {
-    return this.#hasNextSpare ? this.#options.segmentBytes : 0;
+  /** The offset at which the active segment is full. A larger file from before the load fell is used up. */
+  get #activeEnd(): number {
+    return Math.max(this.#segmentBytes, Math.min(this.#activeSegment.fileBytes, this.#options.segmentBytes));
+  }
+
+  /** Size of the log's groups and the state together. */
+  get #storedBytes(): number {
+    return this.usedBytes + (this.#options.stateBytes?.() ?? 0);
+  }
+
+  /** Sets the segment size to what the load needs, but at least to `bytesMin`. Sizes are powers of two, so that files can be recycled. */
+  #resizeSegments(bytesMin: number): void {
+    const neededBytes = Math.max(
+      bytesMin,
+      SEGMENT_BYTES_LIGHT_LOAD,
+      // The node checkpoints a larger state less often, and only one segment is recycled per checkpoint.
+      this.#options.stateBytes?.() ?? 0,
+      this.usedBytes / SEGMENTS_BEFORE_GROWTH,
+      this.#groupBytesMax * SEGMENT_GROUPS_MIN,
+    );
+    this.#segmentBytes = Math.min(this.#options.segmentBytes, 2 ** Math.ceil(Math.log2(neededBytes)));
   }
 
   /**
@@ -215,7 +246,7 @@ export class SegmentLog {
     if (failure !== undefined) this.#switchToSpare(new FileError(failure));
     if (this.#full) return undefined;
     const { path, number: segment, nonce, usedBytes: offset } = this.#activeSegment;
-    const end = Math.min(this.#zeroedTo, this.#options.segmentBytes);
+    const end = Math.min(this.#zeroedTo, this.#activeEnd);
     return { path, segment, nonce, offset, end, groupNumber: this.#groupNumber };
   }
 
@@ -415,20 +446,22 @@ export class SegmentLog {
   }
 
   #zeroAhead(onlyUrgent: boolean): boolean {
-    const { segmentBytes } = this.#options;
+    const end = this.#activeEnd;
     const current = this.#activeSegment;
-    const target = Math.min(segmentBytes, current.usedBytes + (onlyUrgent ? WAL_ZERO_AHEAD_URGENT_BYTES : WAL_ZERO_AHEAD_BYTES));
-    if (this.#zeroedTo >= target) return false;
+    const aheadBytes = onlyUrgent ? WAL_ZERO_AHEAD_URGENT_BYTES : WAL_ZERO_AHEAD_BYTES;
+    if (this.#zeroedTo >= Math.min(end, current.usedBytes + aheadBytes)) return false;
+    if (this.#zeroedTo >= current.usedBytes + Math.max(WAL_SLICE_BYTES / 2, this.#storedBytes)) return false;
     // Write a whole slice at a time, or many small groups would each cause a sync of zeros.
-    this.#zeroedTo += writeZeros(current.file!, this.#zeroedTo, segmentBytes);
+    this.#zeroedTo += writeZeros(current.file!, this.#zeroedTo, end);
     current.fileBytes = Math.max(current.fileBytes, this.#zeroedTo);
     return true;
   }
 
   #zeroSpare(onlyUrgent: boolean): boolean {
-    const { fileSystem, directory, segmentBytes } = this.#options;
+    const { fileSystem, directory } = this.#options;
+    const segmentBytes = this.#segmentBytes;
     const { usedBytes } = this.#activeSegment;
-    const targetBytes = Math.min(segmentBytes, onlyUrgent ? usedBytes : Math.max(usedBytes * 2, SPARE_BYTES_MIN));
+    const targetBytes = Math.min(segmentBytes, onlyUrgent ? usedBytes : Math.max(usedBytes * 2, this.#spareBytesMin));
     if (this.#spareBytes >= targetBytes) return false;
     const path = `${directory}/${SPARE_NAME}`;
     if (this.#spareFile === undefined) {
@@ -441,6 +474,10 @@ export class SegmentLog {
     this.#spareBytes += writeZeros(this.#spareFile, this.#spareBytes, segmentBytes);
     if (this.#spareBytes === segmentBytes) this.#closeSpare();
     return true;
+  }
+
+  get #spareBytesMin(): number {
+    return Math.max(SPARE_BYTES_MIN, Math.min(SEGMENT_BYTES_LIGHT_LOAD, this.#storedBytes * SPARE_BYTES_PER_STORED_BYTE));
   }
 
   #closeSpare(): void {
@@ -460,7 +497,11 @@ export class SegmentLog {
     const isEmptySegment = current.usedBytes === current.headBytes;
     // A group larger than a segment gets its own segment.
     const end = current.usedBytes + storedBytes(LOG_FORMAT_VERSION, bytes);
-    if (end > this.#options.segmentBytes && !isEmptySegment) this.#roll(this.#nextHead());
+    if (end > this.#activeEnd && !isEmptySegment) this.#roll(this.#nextHead());
+    if (bytes > this.#groupBytesMax) {
+      this.#groupBytesMax = bytes;
+      this.#resizeSegments(this.#segmentBytes);
+    }
     try {
       this.#writeInto(this.#activeSegment, parts);
     } catch (error) {
@@ -525,6 +566,8 @@ export class SegmentLog {
     this.#groupNumber = groupNumber;
     this.#segments.push(segment);
     this.#zeroedTo = segment.fileBytes;
+    this.#resizeSegments(this.#segmentBytes / 2);
+    this.#groupBytesMax = 0;
     previous.file?.close();
     previous.file = undefined;
     // The log cannot use the rest of the old segment, so return it to the file system.
@@ -533,8 +576,8 @@ export class SegmentLog {
 
   /** Uses the spare if it is complete, or if there is no space for another segment. */
   #createSegment(spec: NewSegment<SegmentHead>): Segment {
-    const { segmentBytes, directory, fileSystem } = this.#options;
-    if (this.#spareBytes < segmentBytes && !(this.#full && this.#spareBytes > 0)) {
+    const { directory, fileSystem } = this.#options;
+    if (this.#spareBytes < this.#segmentBytes && !(this.#full && this.#spareBytes > 0)) {
       try {
         return createSegment(this.#options, spec);
       } catch (error) {
@@ -545,20 +588,20 @@ export class SegmentLog {
     this.#closeSpare();
     const segment = createSegment(this.#options, { ...spec, from: `${directory}/${SPARE_NAME}` });
     this.#spareBytes = this.#nextSpareBytes;
-    if (this.#hasNextSpare) fileSystem.rename(`${directory}/${SPARE_NEXT_NAME}`, `${directory}/${SPARE_NAME}`);
-    this.#hasNextSpare = false;
+    if (this.#nextSpareBytes > 0) fileSystem.rename(`${directory}/${SPARE_NEXT_NAME}`, `${directory}/${SPARE_NAME}`);
+    this.#nextSpareBytes = 0;
     return segment;
   }
 
   #removeSegments(count: number): void {
-    const { fileSystem, directory, segmentBytes } = this.#options;
+    const { fileSystem, directory } = this.#options;
     for (const segment of this.#segments.splice(0, count)) {
       segment.file?.close();
       // On a full disk, free the space instead of recycling the file.
-      const isReusable = segment.fileBytes === segmentBytes;
-      if (!this.#full && !this.#hasNextSpare && isReusable) {
+      const isReusable = segment.fileBytes === this.#segmentBytes;
+      if (!this.#full && this.#nextSpareBytes === 0 && isReusable) {
         fileSystem.rename(segment.path, `${directory}/${SPARE_NEXT_NAME}`);
-        this.#hasNextSpare = true;
+        this.#nextSpareBytes = segment.fileBytes;
       } else fileSystem.remove(segment.path);
       // Segments are removed oldest first and each removal is synced, so a crash leaves no gap
       // among the remaining ones.

@@ -14,7 +14,7 @@ export interface SegmentStoreOptions {
   readonly fileSystem: FileSystem;
   /** The store's directory. */
   readonly directory: string;
-  /** Size at which the next batch starts a new segment. */
+  /** Largest size at which the next batch starts a new segment. */
   readonly segmentBytes: number;
   readonly random: Random;
   onDiscarded?(tail: DiscardedTail): void;

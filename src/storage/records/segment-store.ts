@@ -23,6 +23,8 @@ import {
   BATCH_PART_BYTES_MAX,
   STORE_UNSYNCED_BYTES_MAX,
   STORE_REWRITE_PACE,
+  STORE_SEGMENT_BYTES_SMALL,
+  STORE_SEGMENT_LIVE_FRACTION,
   STORE_OPEN_FILES_MAX,
   STORE_READ_AHEAD_BYTES,
   STORE_PAGE_HEADROOM_BYTES,
@@ -99,6 +101,12 @@ export class SegmentStore {
     return this.#segments[this.#segments.length - 1]!;
   }
 
+  /** The size at which the next batch starts a new segment. It follows the size of the data. */
+  get #segmentBytes(): number {
+    const { used, free } = this.bytes;
+    return Math.min(this.#options.segmentBytes, Math.max(STORE_SEGMENT_BYTES_SMALL, (used - free) * STORE_SEGMENT_LIVE_FRACTION));
+  }
+
   get records(): number {
     return this.#index.count;
   }
@@ -136,7 +144,7 @@ export class SegmentStore {
   write(part: Uint8Array, last: boolean): void {
     const pending = this.#pending;
     if (this.#batchEndOffset === 0) {
-      if (this.#mustRoll || this.#activeSegment.usedBytes >= this.#options.segmentBytes) this.#roll();
+      if (this.#mustRoll || this.#activeSegment.usedBytes >= this.#segmentBytes) this.#roll();
       this.#batchEndOffset = this.#activeSegment.usedBytes;
     }
     const position = this.#activeSegment.slot * OFFSET_SPAN + this.#batchEndOffset;
@@ -323,7 +331,7 @@ export class SegmentStore {
    * many more segments than the data need.
    */
   #needsRewrite(): boolean {
-    const { segmentBytes } = this.#options;
+    const segmentBytes = this.#segmentBytes;
     let used = 0;
     let live = 0;
     for (let i = 0; i + 1 < this.#segments.length; i++) {
@@ -382,7 +390,7 @@ export class SegmentStore {
   /** The part starts with space for a header. */
   #writeMoved(part: Uint8Array): void {
     try {
-      if (this.#mustRoll || this.#activeSegment.usedBytes >= this.#options.segmentBytes) this.#roll();
+      if (this.#mustRoll || this.#activeSegment.usedBytes >= this.#segmentBytes) this.#roll();
       this.#append(part, { flags: PART_LAST | PART_MOVED, records: this.#index.count, offset: this.#activeSegment.usedBytes });
     } catch (error) {
       this.#mustRoll = true;

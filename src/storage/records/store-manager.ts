@@ -67,7 +67,7 @@ interface OpenStore {
   get(key: Uint8Array): Uint8Array | undefined | Promise<Uint8Array | undefined>;
   openCursor(range: { readonly start: Uint8Array; readonly end: Uint8Array }): number;
   read(cursor: number, bytesMax: number, into?: Uint8Array): Uint8Array | undefined | Promise<Uint8Array | undefined>;
-  readonly usedBytes: number;
+  readonly bytes: { readonly used: number; readonly free: number };
   runBackgroundSlice(onlyUrgent: boolean): boolean;
   reclaim(): void;
   close(): void | Promise<void>;
@@ -96,8 +96,16 @@ export class StoreManager {
 
   get diskBytes(): number {
     let bytes = 0;
-    for (const store of this.#openStores.values()) bytes += store.usedBytes;
+    for (const store of this.#openStores.values()) bytes += store.bytes.used;
     return bytes;
+  }
+
+  /** Size of the live records in the open stores. */
+  get liveBytes(): number {
+    let bytes = 0;
+    for (const { bytes: store } of this.#openStores.values()) bytes += store.used - store.free;
+    // A custom store may report nonsense.
+    return bytes > 0 ? bytes : 0;
   }
 
   /** Removes every store except `keep`, and all temporary files. No store may be open. */
@@ -253,8 +261,8 @@ class BuiltInStore implements OpenStore {
     this.#store = store;
   }
 
-  get usedBytes(): number {
-    return this.#store.bytes.used;
+  get bytes(): OpenStore["bytes"] {
+    return this.#store.bytes;
   }
 
   write(part: Uint8Array, last: boolean): void {
@@ -335,11 +343,12 @@ class CustomStore implements OpenStore {
     this.#store = store;
   }
 
-  get usedBytes(): number {
+  get bytes(): OpenStore["bytes"] {
     try {
-      return this.#store.bytes().used;
+      const { used, free } = this.#store.bytes();
+      return { used, free };
     } catch {
-      return 0;
+      return { used: 0, free: 0 };
     }
   }
 

@@ -31,7 +31,7 @@ import type { RecordStore } from "../records/record-store.ts";
 export interface DiskServerOptions {
   /** Generates segment nonces and file names. They are not secret, but must be unpredictable to callers. */
   readonly random: Random;
-  /** Size of log segments. Default 64 MiB, minimum 4 KiB. */
+  /** Largest size of a log segment. Default 64 MiB, minimum 4 KiB. */
   readonly segmentBytes?: number | undefined;
   /** Returns monotonic milliseconds, for measuring sync latency. If absent, all durations are 0. */
   now?(): number;
@@ -75,7 +75,14 @@ export class DiskServer {
     this.#directory = directory;
     this.#options = options;
     const segmentBytes = Math.max(SEGMENT_BYTES_MIN, options.segmentBytes ?? SEGMENT_BYTES);
-    this.#logOptions = { fileSystem, directory, segmentBytes, random: options.random, now: options.now ?? ((): number => 0) };
+    this.#logOptions = {
+      fileSystem,
+      directory,
+      segmentBytes,
+      random: options.random,
+      now: options.now ?? ((): number => 0),
+      stateBytes: () => this.#stores.liveBytes,
+    };
     this.#stores = new StoreManager({
       fileSystem,
       directory,

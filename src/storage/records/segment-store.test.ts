@@ -1,0 +1,37 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { STORE_SEGMENT_BYTES } from "../limits.ts";
+import { createSimFileSystem, seededRandom } from "../test/fixture.ts";
+import { numberKey } from "./record-index.ts";
+import { openSegmentStore } from "./segment-store-recovery.ts";
+import { SegmentStore } from "./segment-store.ts";
+import { packBatch } from "./store-format.ts";
+
+test("overwritten segments are reclaimed, so the files stay proportional to the live records", () => {
+  const fileSystem = createSimFileSystem();
+  const options = { fileSystem, directory: "/data/store", segmentBytes: STORE_SEGMENT_BYTES, random: seededRandom(1) };
+  const store = SegmentStore.create(options);
+  const put = (key: number, fill: number): void => {
+    const batch = { puts: [[numberKey(114, key, 0), new Uint8Array(100_000).fill(fill)] as const], deletes: [] };
+    for (const { part, last } of packBatch(batch)) store.write(part, last);
+    // Only the urgent work runs, as under sustained load.
+    while (store.runBackgroundSlice(true));
+  };
+  // Never overwritten, so it has to be moved out of each segment that is removed.
+  put(100, 255);
+  const firstSegment = store.end.path;
+  for (let round = 0; round < 150; round++) {
+    put(round % 5, round);
+    assert.ok(store.bytes.used < 4e6, `${store.bytes.used} bytes for 600 KB of records`);
+  }
+  assert.ok(!fileSystem.exists(firstSegment));
+  const fileBytes = fileSystem.paths().reduce((sum, path) => sum + fileSystem.contents(path).byteLength, 0);
+  assert.ok(fileBytes < 4e6, `${fileBytes} bytes in files`);
+  store.sync();
+  fileSystem.crash();
+  const reopened = openSegmentStore(options);
+  assert.deepEqual(
+    [0, 1, 2, 3, 4, 100].map((key) => reopened.get(numberKey(114, key, 0))?.[99_999]),
+    [145, 146, 147, 148, 149, 255],
+  );
+});
