@@ -16,6 +16,8 @@ export const ENTRY_POINTS = {
     testing: "src/testing/index.ts",
   },
   cli: { "cli/main": "src/cli/main.ts" },
+  /** CommonJS modules that load a dependency lazily. */
+  loaders: { "load-croner": "src/recipes/jobs/load-croner.cts", "load-ws": "src/server/http/load-ws.cts" },
   workers: {
     worker: "src/node/threads/worker.ts",
     "disk-worker": "src/storage/thread/disk-worker.ts",
@@ -25,6 +27,30 @@ export const ENTRY_POINTS = {
   },
 };
 
+/**
+ * Node spends a millisecond or two on each file that it loads, so the code that runs at startup is
+ * gathered into a few chunks. Each takes these files and directories under src/, and whatever they
+ * import that is not in an earlier chunk. test/package/startup.integration.test.ts checks the result.
+ */
+const CHUNKS = {
+  "client-core": [
+    "client/client-core",
+    "client/operations",
+    "recipes/recipes",
+    "protocol/call-permissions",
+    ...["clock", "compile-cache", "pem", "random"].map((name) => `host/node-${name}`),
+    "host/address",
+    "host/certificate-rules",
+    "protocol/limits",
+    "engine/limits",
+  ],
+  rpc: ["rpc/", "wire/", "server/limits", "server/grpc/versions", "server/grpc/etcd-errors"],
+  engine: ["engine/open-engine"],
+  "data-directory": ["engine/directory-in-use", "engine/member-identity"],
+  "server-core": ["server/serve"],
+  "cli-core": ["cli/process-io", "cli/run-command", "cli/commands/serve-command", "cli/config/peer-config", "cli/root-recovery"],
+};
+
 /** The module that looks for the worker bundles in its own directory. */
 export const WORKER_LOCATOR = "src/thread-files.ts";
 
@@ -32,7 +58,8 @@ const root = path.dirname(fileURLToPath(import.meta.url));
 const { dependencies } = JSON.parse(readFileSync(path.join(root, "package.json"), "utf8"));
 
 /** Returns the compiler's output for a source file. */
-export const compiled = (source, extension = ".js") => path.join(root, "build", source.replace(/\.ts$/, extension));
+export const compiled = (source, extension = ".js") =>
+  path.join(root, "build", source.replace(/\.ts$/, extension).replace(/\.cts$/, ".cjs"));
 
 const inputOf = (entries) => Object.fromEntries(Object.entries(entries).map(([name, source]) => [name, compiled(source)]));
 
@@ -48,17 +75,12 @@ function licenses({ moduleIds }) {
 }
 
 /**
- * Ships the CommonJS modules that load a dependency lazily as separate files. Inside an ES module,
+ * Keeps the CommonJS modules that load a dependency lazily in separate files. Inside an ES module,
  * their require() would become createRequire(), which an application's bundler cannot follow.
  */
 const keepCommonJs = {
   name: "keep-commonjs",
-  resolveId(source, importer) {
-    if (!source.endsWith(".cjs")) return null;
-    const fileName = path.basename(source);
-    this.emitFile({ type: "asset", fileName, source: readFileSync(path.resolve(path.dirname(importer), source)) });
-    return { id: `./${fileName}`, external: true };
-  },
+  resolveId: (source) => (source.endsWith(".cjs") ? { id: `./${path.basename(source)}`, external: true } : null),
 };
 
 // Relative to build/, the comment that the bundler puts before each module names its source.
@@ -66,6 +88,13 @@ const common = { cwd: path.join(root, "build"), platform: "node", tsconfig: fals
 const output = { dir: path.join(root, "dist"), comments: false, minify: false };
 // Chunks stay next to the worker bundles, which they locate by relative URL.
 const shared = { ...output, minifyInternalExports: false };
+const codeSplitting = {
+  groups: Object.entries(CHUNKS).map(([name, sources], index, all) => ({
+    name,
+    test: (id) => sources.some((source) => id.startsWith(compiled(`src/${source}${source.endsWith("/") ? "" : ".ts"}`))),
+    priority: all.length - index,
+  })),
+};
 const external = Object.keys(dependencies);
 
 export default [
@@ -75,13 +104,15 @@ export default [
     external,
     makeAbsoluteExternalsRelative: false,
     plugins: [keepCommonJs],
-    output: { ...shared, format: "esm" },
+    output: { ...shared, format: "esm", codeSplitting },
   },
   // For programs that implement their own require(), such as Jest. Node's require() loads the ES modules.
   {
     ...common,
     input: inputOf(ENTRY_POINTS.library),
     external,
+    makeAbsoluteExternalsRelative: false,
+    plugins: [keepCommonJs],
     output: { ...shared, format: "cjs", strict: true, entryFileNames: "[name].cjs", chunkFileNames: "[name]-[hash].cjs" },
   },
   // Each worker is self-contained, because an application's bundler copies it as a single file.
@@ -89,5 +120,11 @@ export default [
     ...common,
     input: { [name]: compiled(source) },
     output: { ...output, format: "esm", entryFileNames: "[name].mjs", codeSplitting: false, postFooter: licenses },
+  })),
+  ...Object.entries(ENTRY_POINTS.loaders).map(([name, source]) => ({
+    ...common,
+    input: { [name]: compiled(source) },
+    external,
+    output: { ...output, format: "cjs", entryFileNames: "[name].cjs" },
   })),
 ];

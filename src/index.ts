@@ -1,16 +1,17 @@
 /** d-engine: an embeddable, distributed coordination engine. */
 import type { Engine as EngineInterface } from "./engine/engine.ts";
 import type { EngineOptions } from "./engine/options/engine-options.ts";
+import { recoverLazily, restoreLazily } from "./engine/lazy-recovery.ts";
 import { openEngine } from "./engine/open-engine.ts";
-import { recoverEngine, type RecoverOptions, type RecoverResult } from "./engine/recover.ts";
-import { restoreEngine, type RestoreOptions, type RestoreResult } from "./engine/restore.ts";
+import type { RecoverOptions, RecoverResult } from "./engine/recover.ts";
+import type { RestoreOptions, RestoreResult } from "./engine/restore.ts";
 
 export type Engine = EngineInterface;
 export const Engine: {
   open(options: EngineOptions): Promise<EngineInterface>;
   restore(options: RestoreOptions): Promise<RestoreResult>;
   recover(options: RecoverOptions): Promise<RecoverResult>;
-} = { open: openEngine, restore: restoreEngine, recover: recoverEngine };
+} = { open: openEngine, restore: restoreLazily, recover: recoverLazily };
 
 export { connect } from "./remote/connect.ts";
 export type { ConnectAuthOptions, ConnectOptions, ConnectTlsOptions, RemoteClient } from "./remote/options.ts";

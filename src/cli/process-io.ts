@@ -1,6 +1,6 @@
 /** Binds the CLI to the real process: signals, standard streams and exit status. */
+// oxlint-disable node/no-process-env -- the CLI reads its environment here
 import { setMaxListeners } from "node:events";
-import process from "node:process";
 import { isatty } from "node:tty";
 import type { ProcessIo } from "./command.ts";
 import { EXIT, type ExitCode } from "./exit.ts";

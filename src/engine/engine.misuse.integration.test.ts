@@ -9,7 +9,7 @@ import { runInNewContext } from "node:vm";
 import { createNodeClock } from "../host/node-clock.ts";
 import { Engine, EngineError, type EngineOptions, type Watch } from "../index.ts";
 import { openInlineNode } from "../node/threads/inline-port.ts";
-import { createEnvironment } from "../node/real-environment.ts";
+import { createInlineEnvironment } from "../node/real-environment.ts";
 import { openEmbeddedEngine, type EmbeddedEngine } from "./embedded-engine.ts";
 import { resolveOptions } from "./options/engine-options.ts";
 
@@ -400,7 +400,7 @@ test("a log function that returns a rejected promise does not crash the process"
 
 test("after the node's thread crashes, every call is rejected and close() does not wait", async () => {
   const { node, settings } = resolveOptions({ dataDir: "memory:", thread: "inline" });
-  const port = await openInlineNode(createEnvironment(node, { thread: "inline", diskWorkerUrl: undefined }), node);
+  const port = await openInlineNode(createInlineEnvironment(node), node);
   let crash!: (reason: string | undefined) => void;
   const engine: EmbeddedEngine = await openEmbeddedEngine(
     { ...port, onExit: (callback) => (crash = callback) },

@@ -19,3 +19,8 @@ export function readMemberIdentity(dataDir: string): Identity | undefined {
     return undefined;
   }
 }
+
+/** Returns whether the member was removed from its cluster and has not rejoined yet. */
+export function isRemoved(identity: Identity | undefined): identity is Identity {
+  return identity?.phase === "active" && identity.removedFrom !== undefined;
+}

@@ -3,13 +3,10 @@ import { EngineError, asEngineError, invalidArgument, messageOf } from "../error
 import { createNodeClock } from "../host/node-clock.ts";
 import { checkLineDestination } from "../host/node-line-output.ts";
 import type { NodePort } from "../protocol/messages.ts";
-import { openInlineNode } from "../node/threads/inline-port.ts";
 import type { OpenStateMachine } from "../node/context/state-machine.ts";
-import { createEnvironment } from "../node/real-environment.ts";
 import { openNodeThread } from "../node/threads/thread-port.ts";
 import type { Engine } from "./engine.ts";
 import { openEmbeddedEngine } from "./embedded-engine.ts";
-import { replaceRemovedMember } from "./removed-member.ts";
 import { resolveOptions, type EngineOptions, type ResolvedOptions } from "./options/engine-options.ts";
 
 /**
@@ -36,9 +33,14 @@ export async function openNode(
   openMachine?: OpenStateMachine<void>,
 ): Promise<NodePort> {
   try {
-    await replaceRemovedMember(node);
+    // The dynamic imports keep the node's and the storage's code out of a thread that does not run them.
+    if (node.replacesLostDisk && node.peer !== undefined) await (await import("./removed-member.ts")).replaceRemovedMember(node);
     if (thread === "worker") return openNodeThread(node, workerUrl);
-    return await openInlineNode(createEnvironment(node, { thread, diskWorkerUrl: undefined }, openMachine), node);
+    const [{ openInlineNode }, { createInlineEnvironment }] = await Promise.all([
+      import("../node/threads/inline-port.ts"),
+      import("../node/real-environment.ts"),
+    ]);
+    return await openInlineNode(createInlineEnvironment(node, openMachine), node);
   } catch (cause) {
     if (thread === "inline" || EngineError.is(cause)) throw asEngineError(cause);
     throw invalidArgument("workerUrl", `failed to start worker thread: ${String(cause)}`);

@@ -6,14 +6,13 @@ import { join } from "node:path";
 import { FileError } from "../host/file-system.ts";
 import { createNodeFileSystem } from "../host/node-file-system.ts";
 import { createNodeRandom } from "../host/node-random.ts";
-import type { Identity } from "../node/context/node-context.ts";
 import type { NodeOptions } from "../node/context/node-options.ts";
 import { encodeIdentity } from "../node/membership/identity.ts";
 import { joiningIdentity } from "../node/membership/joining.ts";
 import { lockDataDirectory } from "../storage/data-directory-lock.ts";
 import { archiveMember } from "../storage/member-replacement.ts";
 import { diskError } from "../storage/storage-errors.ts";
-import { readMemberIdentity } from "./member-identity.ts";
+import { isRemoved, readMemberIdentity } from "./member-identity.ts";
 
 /**
  * No-op unless the directory holds a removed member and the options allow it to rejoin. Rejects
@@ -35,9 +34,4 @@ export async function replaceRemovedMember({ directory, replacesLostDisk, peer, 
   } finally {
     lock.release();
   }
-}
-
-/** Returns whether the member was removed from its cluster and has not rejoined yet. */
-export function isRemoved(identity: Identity | undefined): identity is Identity {
-  return identity?.phase === "active" && identity.removedFrom !== undefined;
 }

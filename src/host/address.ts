@@ -1,5 +1,5 @@
 /** Parses and formats "host:port" addresses and Unix socket paths, and detects loopback hosts. */
-import { isIP, isIPv4, isIPv6 } from "node:net";
+import { isIP, isIPv4, isIPv6 } from "./node-builtins.ts";
 import { ADDRESS_LENGTH_MAX, SOCKET_PATH_BYTES_MAX, MEMBER_ENDPOINTS_LENGTH_MAX } from "./limits.ts";
 
 export interface Address {

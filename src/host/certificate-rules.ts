@@ -4,7 +4,7 @@
  */
 // oxlint-disable-next-line no-restricted-imports -- only parses certificates and uses no randomness
 import type { X509Certificate } from "node:crypto";
-import { isIP } from "node:net";
+import { isIP } from "./node-builtins.ts";
 
 /** Certificate rules, as plain data that can be sent to other threads. */
 export interface CertificateRules {

@@ -5,11 +5,10 @@
  * * localhost means both 127.0.0.1 and ::1, because a client given "localhost" may use either.
  * * Any other name means one of its addresses.
  */
-import { lookup } from "node:dns/promises";
 import { lstatSync, unlinkSync } from "node:fs";
-import { connect, isIP, type AddressInfo, type ListenOptions, type Server } from "node:net";
+import type { AddressInfo, ListenOptions, Server } from "node:net";
 import { networkInterfaces } from "node:os";
-import process from "node:process";
+import { connectTcp, isIP, lookup } from "./node-builtins.ts";
 import { invalidArgument } from "../errors.ts";
 import { isWildcard, type Address } from "./address.ts";
 import { EPHEMERAL_PORT_ATTEMPTS_MAX } from "./limits.ts";
@@ -138,7 +137,7 @@ function isNetworkDenied(): boolean {
 async function removeStaleSocket(path: string): Promise<void> {
   if (process.platform === "win32" || lstatSync(path, { throwIfNoEntry: false })?.isSocket() !== true) return;
   const isLive = await new Promise<boolean>((resolve) => {
-    const socket = connect({ path });
+    const socket = connectTcp({ path });
     socket.once("connect", () => {
       socket.destroy();
       resolve(true);

@@ -2,7 +2,7 @@
  * Random numbers from the OS, fetched a kilobyte at a time. The call is synchronous and bypasses
  * libuv's thread pool.
  */
-import { randomFillSync } from "node:crypto";
+import { randomFillSync } from "./node-builtins.ts";
 import type { Random } from "./random.ts";
 
 const WORDS = 256;

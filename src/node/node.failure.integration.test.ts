@@ -16,7 +16,7 @@ import { openDiskStorage } from "../storage/thread/disk-storage.ts";
 import type { Environment } from "./context/environment.ts";
 import { openInlineNode } from "./threads/inline-port.ts";
 import type { NodeOptions } from "./context/node-options.ts";
-import { createEnvironment } from "./real-environment.ts";
+import { createInlineEnvironment } from "./real-environment.ts";
 import { FailingFileSystem, type FileOperation } from "./test/failing-file-system.ts";
 import { compiledUrl } from "../../test/support/paths.ts";
 
@@ -40,7 +40,7 @@ async function open(
   });
   const options: NodeOptions = { ...resolved.node, logSegmentBytes: 64 << 10, snapshotLogBytesMin: 32 << 10, ...overrides.node };
   const environment: Environment = {
-    ...createEnvironment(options, { thread: "inline", diskWorkerUrl: undefined }),
+    ...createInlineEnvironment(options),
     openStorage: () =>
       openDiskStorage({
         directory: options.directory!,

@@ -5,7 +5,10 @@ import { readHostsFile } from "../host/node-hosts-file.ts";
 import { machineAddresses } from "../host/node-listener.ts";
 import { createNodeRandom } from "../host/node-random.ts";
 import { createMemoryStorage } from "../storage/memory-storage.ts";
-import { openDiskStorage } from "../storage/thread/disk-storage.ts";
+import type { DiskPort } from "../storage/thread/disk-protocol.ts";
+import { openStorageOn } from "../storage/thread/disk-storage.ts";
+import { openDiskThread, openInlineDisk } from "../storage/thread/disk-thread.ts";
+import type { DiskOptions } from "../storage/thread/open-disk-server.ts";
 import type { TransportLimits } from "../transport/limits.ts";
 import { PeerResolver } from "../transport/peer-resolver.ts";
 import { createTcpTransport } from "../transport/tcp-transport.ts";
@@ -20,10 +23,23 @@ const PEER_LIMITS: Partial<TransportLimits> = {
   snapshotBytesMax: PEER_SNAPSHOT_LANE_BYTES_MAX,
 };
 
-export function createEnvironment(
+/** For a node on its own thread, with a disk thread. The worker's bundle therefore omits the disk's code. */
+export function createThreadEnvironment(options: NodeOptions, diskWorkerUrl: string): Environment {
+  const environment = createEnvironment(options, (disk) => openDiskThread({ ...disk, workerUrl: diskWorkerUrl }));
+  return { ...environment, onIteration: createBufferCollector() };
+}
+
+/**
+ * For a node and its disk on the application's thread, where the node does not manage garbage
+ * collection. `openMachine` opens a custom state machine that was passed as a function.
+ */
+export function createInlineEnvironment(options: NodeOptions, openMachine?: OpenStateMachine<void>): Environment {
+  return createEnvironment(options, openInlineDisk, openMachine);
+}
+
+function createEnvironment(
   options: NodeOptions,
-  disk: { readonly thread: "worker" | "inline"; readonly diskWorkerUrl: string | undefined },
-  /** Opens a custom state machine that was passed as a function on this thread. */
+  openDisk: (options: DiskOptions) => Promise<DiskPort>,
   openMachine?: OpenStateMachine<void>,
 ): Environment {
   const clock = createNodeClock();
@@ -33,22 +49,13 @@ export function createEnvironment(
     clockOrigin: monotonicOrigin(),
     random,
     machineAddresses,
-    // The node does not manage garbage collection on the application's own thread.
-    onIteration: disk.thread === "worker" ? createBufferCollector() : undefined,
-    openStorage: ({ unsafeNoFsync, isCorrupt, onProgress }) => {
-      if (options.directory === undefined) return Promise.resolve(createMemoryStorage());
-      return openDiskStorage({
-        directory: options.directory,
-        unsafeNoFsync,
-        isCorrupt,
-        waitForDirMs: options.waitForDirMs,
-        thread: disk.thread,
-        onProgress,
-        segmentBytes: options.logSegmentBytes,
-        tailBytesMax: Math.min(options.logMemoryBytesMax, OPEN_LOG_TAIL_BYTES_MAX),
-        ...(typeof options.store === "object" ? { store: options.store } : {}),
-        ...(disk.diskWorkerUrl === undefined ? {} : { workerUrl: new URL(disk.diskWorkerUrl) }),
-      });
+    openStorage: async ({ unsafeNoFsync, isCorrupt, onProgress }) => {
+      const { directory, waitForDirMs, logSegmentBytes: segmentBytes } = options;
+      if (directory === undefined) return createMemoryStorage();
+      const store = typeof options.store === "object" ? options.store : undefined;
+      const port = await openDisk({ directory, unsafeNoFsync, waitForDirMs, segmentBytes, store });
+      const tailBytesMax = Math.min(options.logMemoryBytesMax, OPEN_LOG_TAIL_BYTES_MAX);
+      return openStorageOn(port, { directory, unsafeNoFsync, isCorrupt, onProgress, tailBytesMax });
     },
     openStateMachine: () => {
       const dataDir = options.directory ?? "memory:";

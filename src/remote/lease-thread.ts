@@ -1,6 +1,7 @@
 /** Starts a remote client's lease renewal thread (lease-worker.ts). */
 // oxlint-disable-next-line no-restricted-imports -- this file starts the thread
 import { Worker } from "node:worker_threads";
+import { threadEnvironment } from "../host/node-compile-cache.ts";
 import { checkThreadFile, leaseThreadFile } from "../thread-files.ts";
 import { VERSION } from "../version.ts";
 import type { Credentials } from "./grpc/credentials.ts";
@@ -20,7 +21,7 @@ export function startLeaseThread(
   // A function cannot be sent to a worker, so this thread calls it and forwards each token.
   const plainAuth = auth !== undefined && "token" in auth ? { token: credentials.token ?? "" } : auth;
   const data: LeaseWorkerData = { version: VERSION, settings: { ...settings, auth: plainAuth }, addresses };
-  const worker = new Worker(file, { workerData: data, execArgv: [], env: {}, name: "d-engine leases" });
+  const worker = new Worker(file, { workerData: data, execArgv: [], env: threadEnvironment(), name: "d-engine leases" });
   const post = (message: LeaseWorkerMessage): void => worker.postMessage(message, []);
   let reason = "unknown reason";
   credentials.onToken = (token) => post({ token });

@@ -3,7 +3,6 @@
  * count is a plain addition, and the clock is read once for all calls that start or finish in the
  * same event-loop tick.
  */
-import { nextTick } from "node:process";
 import type { ServedMethod } from "./grpc/handlers.ts";
 import { DeferredResponse, RpcError, type DeferredResponseListener } from "../rpc/index.ts";
 import type { CallCounters } from "./call-counters.ts";
@@ -42,7 +41,7 @@ class CachedClock {
     if (!this.#isFresh) {
       this.#now = performance.now();
       this.#isFresh = true;
-      nextTick(this.#invalidate);
+      process.nextTick(this.#invalidate);
     }
     return this.#now;
   }

@@ -15,9 +15,9 @@
  *      candidate with a higher ID, it waits: that one will either abort or, having missed this
  *      candidate, become the holder.
  */
-import { createHash } from "node:crypto";
 import { closeSync, constants, openSync, readdirSync, realpathSync, renameSync, unlinkSync } from "node:fs";
-import { connect, createServer, type Server } from "node:net";
+import type { Server } from "node:net";
+import { connectTcp, createHash, createTcpServer } from "../host/node-builtins.ts";
 import { EngineError, invalidArgument } from "../errors.ts";
 import { randomId, type Random } from "../host/random.ts";
 import {
@@ -120,7 +120,7 @@ async function waitForRivals(directory: string, own: { readonly id: string; read
 }
 
 function createLockServer(state: () => "holder" | "candidate"): Server {
-  const server = createServer((socket) => {
+  const server = createTcpServer((socket) => {
     socket.on("error", () => socket.destroy());
     socket.end(`${JSON.stringify({ pid: process.pid, state: state() })}\n`);
   });
@@ -147,7 +147,7 @@ function listen(server: Server, path: string): Promise<void> {
 function probe(path: string): Promise<Holder> {
   return new Promise((resolve) => {
     let text = "";
-    const socket = connect(path);
+    const socket = connectTcp(path);
     const settle = (holder: Holder): void => {
       clearTimeout(timer);
       socket.destroy();

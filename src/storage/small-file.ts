@@ -6,7 +6,7 @@
  *
  * The CRC covers the first 12 bytes of the header and the content.
  */
-import { crc32 } from "node:zlib";
+import { zlibCrc32 } from "../host/node-builtins.ts";
 import type { FileSystem } from "../host/file-system.ts";
 import { corruptFileError, newerFormatError } from "./storage-errors.ts";
 
@@ -82,5 +82,5 @@ function replaceFile(fileSystem: FileSystem, directory: string, name: string, by
 }
 
 function checksum(bytes: Uint8Array): number {
-  return crc32(bytes.subarray(SMALL_FILE_HEADER_BYTES), crc32(bytes.subarray(0, 12)));
+  return zlibCrc32(bytes.subarray(SMALL_FILE_HEADER_BYTES), zlibCrc32(bytes.subarray(0, 12)));
 }

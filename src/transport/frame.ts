@@ -12,7 +12,7 @@
  * detects other protocols, such as an HTTP request line, before any memory is allocated. Bodies are
  * opaque to this file.
  */
-import { crc32 } from "node:zlib";
+import { zlibCrc32 } from "../host/node-builtins.ts";
 import type { Lane } from "./transport.ts";
 
 /** The lanes of a peer connection, plus one for its own control frames. */
@@ -30,7 +30,7 @@ export function writeFrameHeader(target: Uint8Array, offset: number, lane: Frame
   for (const part of body) length += part.byteLength;
   const headerHash = mixHeader(length, FRAME_VERSION, laneCode);
   let crc = headerHash;
-  for (const part of body) crc = crc32(part, crc);
+  for (const part of body) crc = zlibCrc32(part, crc);
   putUint32(target, offset, length);
   putUint32(target, offset + 4, crc);
   target[offset + 8] = FRAME_VERSION;
@@ -152,7 +152,7 @@ export class PeerFrameReader {
   }
 
   #deliver(body: Uint8Array): boolean {
-    if (crc32(body, this.#headerHash) !== this.#crc) return false;
+    if (zlibCrc32(body, this.#headerHash) !== this.#crc) return false;
     this.#onFrame(this.#lane, body);
     return true;
   }

@@ -3,9 +3,8 @@
  * as a TLS 1.3 pre-shared key (RFC 8446, section 2.2): it is never transmitted, and each side
  * proves that it has it. It therefore protects every peer connection, not just a join request.
  */
-// oxlint-disable-next-line no-restricted-imports -- used only for key derivation, which is deterministic
-import { createHmac } from "node:crypto";
 import type { ConnectionOptions, TlsOptions } from "node:tls";
+import { createHmac } from "../host/node-builtins.ts";
 
 /** A member dials with the first key and accepts all of them, so keys can be rotated without downtime. */
 export interface JoinKeys {

@@ -4,8 +4,9 @@
  * A connection is unauthenticated until its handshake is accepted, and gets few resources until
  * then: the number of such connections, their lifetime and their frame size are all limited.
  */
-import { createServer, type Server, type Socket } from "node:net";
-import { createServer as createTlsServer, type Server as TlsServer, type TLSSocket } from "node:tls";
+import type { Server, Socket } from "node:net";
+import type { Server as TlsServer, TLSSocket } from "node:tls";
+import { createTcpServer, createTlsServer } from "../host/node-builtins.ts";
 import type { MemberId } from "../core/raft/configuration.ts";
 import { EngineError, invalidArgument } from "../errors.ts";
 import type { Timer } from "../host/clock.ts";
@@ -138,7 +139,7 @@ export class Listener {
   /** `isLocal` is true for a Unix domain socket, whose connections have no port. */
   #createServer(isLocal: boolean): Server {
     const options = { noDelay: true, keepAlive: true, keepAliveInitialDelay: PEER_TCP_KEEP_ALIVE_MS };
-    return createServer(options, (socket) => this.#onConnection(socket, isLocal));
+    return createTcpServer(options, (socket) => this.#onConnection(socket, isLocal));
   }
 
   /** Numbers of handshaking and established connections. */

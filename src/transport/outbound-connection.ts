@@ -11,7 +11,7 @@
  * ends after a backoff, or when the peer dials this member (onInboundDial). For snapshots, it ends in
  * "idle".
  */
-import { isIP } from "node:net";
+import { isIP } from "../host/node-builtins.ts";
 import type { MemberId } from "../core/raft/configuration.ts";
 import type { Clock, Timer } from "../host/clock.ts";
 import type { Random } from "../host/random.ts";

@@ -8,9 +8,7 @@
  * A failed lookup keeps the previous addresses, so a cluster survives a DNS outage.
  */
 // Resolver is c-ares, which uses its own sockets.
-// oxlint-disable-next-line no-restricted-imports -- only `lookup` enters the thread pool
-import { Resolver } from "node:dns";
-import { isIP } from "node:net";
+import { createDnsResolver, isIP } from "../host/node-builtins.ts";
 import type { Clock, Timer } from "../host/clock.ts";
 import { nextBackoff } from "../host/backoff.ts";
 import {
@@ -187,7 +185,7 @@ export class PeerResolver {
 
 /** Each query uses a new resolver, so that changes to the machine's name servers take effect. */
 function queryCares(name: string, callback: (addresses: readonly string[], problem: string | undefined) => void): void {
-  const resolver = new Resolver({ timeout: PEER_DNS_TIMEOUT_MS, tries: PEER_DNS_TRIES });
+  const resolver = createDnsResolver({ timeout: PEER_DNS_TIMEOUT_MS, tries: PEER_DNS_TRIES });
   const results: string[] = [];
   let problem: string | undefined;
   let pending = 2;

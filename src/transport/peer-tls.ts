@@ -4,11 +4,9 @@
  * side also verifies that the certificate matches the dialed host, unless members are identified by
  * URI.
  */
-// oxlint-disable-next-line no-restricted-imports -- used only to parse certificates, which is deterministic
-import { X509Certificate } from "node:crypto";
-import { connect as connectPlain, type Socket } from "node:net";
-import { checkServerIdentity, connect as connectTls, createSecureContext } from "node:tls";
+import type { Socket } from "node:net";
 import type { PeerCertificate, SecureContext, SecureContextOptions, TlsOptions, TLSSocket } from "node:tls";
+import { checkServerIdentity, connectTcp, connectTls, createSecureContext, parseX509 } from "../host/node-builtins.ts";
 import { EngineError, messageOf } from "../errors.ts";
 import type { SocketPath } from "../host/address.ts";
 import { checkCertificateRules, type CertificateRules } from "../host/certificate-rules.ts";
@@ -146,9 +144,9 @@ export type DialTarget =
 /** Starts connecting. `onReady` runs once the socket is writable. Errors are emitted by the socket. */
 export function dial(target: DialTarget, tls: DialTls | undefined, onReady: () => void): Socket {
   // Unix domain sockets are not encrypted.
-  if ("path" in target) return connectPlain({ path: target.path }, onReady);
+  if ("path" in target) return connectTcp({ path: target.path }, onReady);
   const endpoint = { host: target.ip, port: target.port, lookup: neverLookup };
-  if (tls === undefined) return connectPlain(endpoint, onReady);
+  if (tls === undefined) return connectTcp(endpoint, onReady);
   if ("joinKeys" in tls) return connectTls({ ...endpoint, ...joinKeyClientOptions(tls) }, onReady);
   const name = tls.serverName ?? target.host;
   // A SPIFFE certificate identifies a workload by its URI alone, wherever it runs.
@@ -169,7 +167,7 @@ export function dial(target: DialTarget, tls: DialTls | undefined, onReady: () =
 }
 
 function checkRules({ raw }: PeerCertificate, rules: CertificateRules | undefined): Error | undefined {
-  const rejection = rules === undefined ? undefined : checkCertificateRules(new X509Certificate(raw), rules);
+  const rejection = rules === undefined ? undefined : checkCertificateRules(parseX509(raw), rules);
   return rejection === undefined ? undefined : new Error(rejection);
 }
 

@@ -5,8 +5,7 @@
  * Peer names are resolved ahead of time (peer-resolver.ts), and nothing here uses libuv's thread
  * pool. Frame bodies are interpreted by the node.
  */
-import { isIP } from "node:net";
-import { nextTick } from "node:process";
+import { isIP } from "../host/node-builtins.ts";
 import type { MemberId } from "../core/raft/configuration.ts";
 import { invalidArgument } from "../errors.ts";
 import type { Clock, Timer } from "../host/clock.ts";
@@ -216,7 +215,8 @@ class TcpPeerTransport implements TcpTransport {
     if (connection !== undefined && bytes <= this.#limits.frameBytesMax && connection.send(lane, frame, onWritten)) return true;
     const meter = this.#meters.get(to);
     if (meter !== undefined) meter.sendFailures++;
-    if (onWritten !== undefined) nextTick(onWritten);
+    // oxlint-disable-next-line no-restricted-globals -- importing node:process would initialize the standard streams
+    if (onWritten !== undefined) process.nextTick(onWritten);
     return false;
   }
 

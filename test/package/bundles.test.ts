@@ -44,3 +44,7 @@ test("no library chunk hides a dependency from an application's bundler", () => 
     [],
   );
 });
+
+test("no file refers to a source map, since none ships", () => {
+  assert.deepEqual(filesMatching(/^\/\/# sourceMappingURL=/m), []);
+});

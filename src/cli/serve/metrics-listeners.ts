@@ -2,9 +2,10 @@
  * Serves /metrics, /health, /livez and /readyz on separate ports (--listen-metrics-urls), so that
  * monitoring needs no access to the port that accepts writes.
  */
-import { createServer, type RequestListener, type Server as HttpServer } from "node:http";
+import type { RequestListener, Server as HttpServer } from "node:http";
 import { createServer as createHttpsServer, Server as HttpsServer } from "node:https";
 import type { Socket } from "node:net";
+import { nodeHttp } from "../../host/node-http.ts";
 import { FairShare } from "../../host/fair-share.ts";
 import { getCallPeer } from "../../rpc/index.ts";
 import { BodyBudget } from "../../server/http/body-budget.ts";
@@ -90,7 +91,7 @@ export async function openMetricsListeners(server: Server, { metrics: urls, serv
   const create = (isSecure: boolean): HttpServer => {
     const server = isSecure
       ? createHttpsServer({ ...HTTP_SERVER_OPTIONS, ...tls, allowHalfOpen: true }, onRequest)
-      : createServer(HTTP_SERVER_OPTIONS, onRequest);
+      : nodeHttp.createServer(HTTP_SERVER_OPTIONS, onRequest);
     if (server instanceof HttpsServer) {
       secureServers.push(server);
       handshakes.push(new HandshakeTracker(server));

@@ -5,6 +5,7 @@
 import { existsSync } from "node:fs";
 import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
+import { flushCompileCache } from "../../host/node-compile-cache.ts";
 import type { LogRecord } from "../../client/settings.ts";
 import { checkDirectoryInUse } from "../../engine/directory-in-use.ts";
 import { internalsOf } from "../../engine/engine-internals.ts";
@@ -126,6 +127,7 @@ async function runServer(settings: NodeConfig, log: ServerLog, io: ProcessIo): P
     server = await startServer(engine, settings.serve);
     metrics = await openMetricsListeners(server, settings);
     reloadCertificatesOnHangup(engine, log, io);
+    flushCompileCache();
     announceStartup(io, log, { engine, settings, dataDir, syncMs, server, metrics: metrics.addresses });
     if (syncMs !== undefined && syncMs > SLOW_FSYNC_MS)
       log.write("warn", "slow disk: every write waits for fsync", { syncMs: Math.round(syncMs * 100) / 100 });

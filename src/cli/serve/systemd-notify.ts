@@ -3,7 +3,6 @@
  * NOTIFY_SOCKET. Node.js has no Unix datagram sockets, so this delegates to systemd-notify, which
  * ships with systemd.
  */
-import { execFile } from "node:child_process";
 import type { ProcessIo } from "../command.ts";
 import type { ServerLog } from "./server-log.ts";
 import { SYSTEMD_NOTIFY_TIMEOUT_MS } from "../limits.ts";
@@ -16,20 +15,22 @@ export function notifyReady({ environment }: ProcessIo, log: ServerLog): void {
   const socket = environment["NOTIFY_SOCKET"];
   if (socket === undefined || socket === "") return;
   const { PATH = "" } = environment;
-  execFile(
-    "systemd-notify",
-    ["--ready"],
-    { env: { PATH, NOTIFY_SOCKET: socket }, timeout: SYSTEMD_NOTIFY_TIMEOUT_MS },
-    (error) => {
-      if (error !== null) {
-        const reason = (error as NodeJS.ErrnoException).code === "ENOENT" ? "systemd-notify not found" : error.message.trim();
-        log.write("error", "failed to notify systemd of readiness", { reason });
-      } else if (process.getuid?.() === 0) log.write("info", "notified systemd of readiness");
-      else
-        log.write(
-          "info",
-          "notified systemd of readiness; a server that does not run as root requires NotifyAccess=all in its unit",
-        );
-    },
-  );
+  process
+    .getBuiltinModule("node:child_process")
+    .execFile(
+      "systemd-notify",
+      ["--ready"],
+      { env: { PATH, NOTIFY_SOCKET: socket }, timeout: SYSTEMD_NOTIFY_TIMEOUT_MS },
+      (error) => {
+        if (error !== null) {
+          const reason = (error as NodeJS.ErrnoException).code === "ENOENT" ? "systemd-notify not found" : error.message.trim();
+          log.write("error", "failed to notify systemd of readiness", { reason });
+        } else if (process.getuid?.() === 0) log.write("info", "notified systemd of readiness");
+        else
+          log.write(
+            "info",
+            "notified systemd of readiness; a server that does not run as root requires NotifyAccess=all in its unit",
+          );
+      },
+    );
 }

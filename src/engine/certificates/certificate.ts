@@ -2,9 +2,8 @@
  * Loads a certificate, its key and its CAs from files or PEM strings. The parts are validated
  * together, so that a half-written file is caught here rather than by a peer.
  */
-import { createPrivateKey, X509Certificate } from "node:crypto";
-import { isIP } from "node:net";
-import { createSecureContext } from "node:tls";
+import type { X509Certificate } from "node:crypto";
+import { createPrivateKey, createSecureContext, isIP, parseX509 } from "../../host/node-builtins.ts";
 import { invalidArgument, messageOf } from "../../errors.ts";
 import { parseRevokedSerials } from "./crl.ts";
 import { readPem } from "../../host/node-pem.ts";
@@ -125,7 +124,7 @@ export function parseCertificates(pem: string, argument: string): readonly X509C
   if (blocks.length < headerCount) throw invalidArgument(argument, "certificate is truncated");
   return blocks.map((block, i) => {
     try {
-      return new X509Certificate(block);
+      return parseX509(block);
     } catch (cause) {
       throw invalidArgument(argument, `cannot parse certificate ${i + 1}: ${messageOf(cause)}`);
     }

@@ -5,7 +5,7 @@
  * CA in the chain lacks one. Here, as in etcd, a CRL is only a denylist: it is trusted because it
  * was configured, and applies until the file is replaced.
  */
-import { createSecureContext } from "node:tls";
+import { createSecureContext } from "../../host/node-builtins.ts";
 import { invalidArgument } from "../../errors.ts";
 
 const INTEGER = 0x02;

@@ -3,7 +3,7 @@
  * members cannot be detected here; the members detect and log that while waiting for each other
  * (node/membership/bootstrap-logger.ts).
  */
-import { isIP } from "node:net";
+import { isIP } from "../../host/node-builtins.ts";
 import { isMemberName } from "../../core/raft/configuration-codec.ts";
 import { invalidArgument } from "../../errors.ts";
 import { INITIAL_MEMBERS_MAX } from "../../node/limits.ts";

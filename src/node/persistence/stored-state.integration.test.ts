@@ -15,7 +15,7 @@ import { openDiskStorage } from "../../storage/thread/disk-storage.ts";
 import type { Environment } from "../context/environment.ts";
 import { openInlineNode } from "../threads/inline-port.ts";
 import type { NodeOptions } from "../context/node-options.ts";
-import { createEnvironment } from "../real-environment.ts";
+import { createInlineEnvironment } from "../real-environment.ts";
 import { FailingFileSystem } from "../test/failing-file-system.ts";
 import { compiledUrl } from "../../../test/support/paths.ts";
 
@@ -45,7 +45,7 @@ async function openSmall(
     store,
   };
   const environment: Environment = {
-    ...createEnvironment(options, { thread: "inline", diskWorkerUrl: undefined }),
+    ...createInlineEnvironment(options),
     openStorage: () =>
       openDiskStorage({
         directory: dataDir,

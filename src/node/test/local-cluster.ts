@@ -12,7 +12,7 @@ import { freeAddresses } from "../../host/node-free-ports.ts";
 import type { NodeInternals } from "../context/environment.ts";
 import { openInlineNode } from "../threads/inline-port.ts";
 import type { NodeOptions } from "../context/node-options.ts";
-import { createEnvironment } from "../real-environment.ts";
+import { createInlineEnvironment } from "../real-environment.ts";
 
 export class LocalCluster {
   readonly directory: string = mkdtempSync(join(tmpdir(), "d-engine-cluster-"));
@@ -48,7 +48,7 @@ export class LocalCluster {
       ...engineOptions,
     });
     const options: NodeOptions = { ...node, ...this.#overrides };
-    const environment = createEnvironment(options, { thread: "inline", diskWorkerUrl: undefined });
+    const environment = createInlineEnvironment(options);
     const port = await openInlineNode({ ...environment, observe: (inspect) => this.#inspectors.set(name, inspect) }, options);
     const engine = await openEmbeddedEngine(port, createNodeClock(), settings);
     this.engines.set(name, engine);

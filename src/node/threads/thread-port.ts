@@ -1,10 +1,11 @@
 /**
  * Runs a node on its own thread, so that a blocked application loses neither leadership nor leases.
- * The thread starts without execArgv and with an empty environment, which keeps out the
+ * The thread starts without execArgv or the application's environment, which keeps out the
  * application's instrumentation and loaders.
  */
 import { extname } from "node:path";
 import { MessageChannel, Worker } from "node:worker_threads";
+import { threadEnvironment } from "../../host/node-compile-cache.ts";
 import { getTransferList } from "./attached-port.ts";
 import type { FromNode, NodePort, ToNode } from "../../protocol/messages.ts";
 import { threadHeapLimits } from "../../host/node-memory.ts";
@@ -28,7 +29,7 @@ export function openNodeThread(options: NodeOptions, workerUrl: URL | undefined)
     workerData: start,
     execArgv: [],
     resourceLimits: threadHeapLimits(),
-    env: {},
+    env: threadEnvironment(),
     name: "d-engine",
   });
   let onExit: ((reason: string | undefined) => void) | undefined;

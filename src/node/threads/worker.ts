@@ -3,6 +3,7 @@
  * and its callers' threads.
  */
 import { parentPort, workerData, type MessagePort } from "node:worker_threads";
+import { flushCompileCache } from "../../host/node-compile-cache.ts";
 import { asEngineError, toWire } from "../../errors.ts";
 import { Attachments, type AttachmentPort } from "./attachments.ts";
 import { Mailbox, MAILBOX_FILLED, createWriteReceiver } from "./mailbox.ts";
@@ -10,7 +11,7 @@ import type { FromNode, ToNode } from "../../protocol/messages.ts";
 import { getResponseBytes } from "../../protocol/call-table.ts";
 import type { NodeOptions } from "../context/node-options.ts";
 import { Node } from "../node.ts";
-import { createEnvironment } from "../real-environment.ts";
+import { createThreadEnvironment } from "../real-environment.ts";
 import { checkThreadVersion } from "../../thread-files.ts";
 
 /** The thread's startup data. */
@@ -30,6 +31,7 @@ export interface AttachRequest {
 
 const port = parentPort;
 if (port !== null) {
+  flushCompileCache();
   const { version, options, diskWorkerUrl, mailboxes } = workerData as WorkerStart;
   // The mailboxes are used only after the version check, because another version may not have them.
   let responses: Mailbox | undefined;
@@ -44,7 +46,7 @@ if (port !== null) {
   };
   const open = async (): Promise<Node> => {
     checkThreadVersion(version);
-    return Node.open(createEnvironment(options, { thread: "worker", diskWorkerUrl }), options, deliver);
+    return Node.open(createThreadEnvironment(options, diskWorkerUrl), options, deliver);
   };
   open().then(
     (opened) => {

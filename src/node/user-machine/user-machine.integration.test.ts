@@ -14,7 +14,7 @@ import type { RaftNodeOptions } from "../../engine/raft-node/raft-node.ts";
 import { EngineError } from "../../errors.ts";
 import { createNodeClock } from "../../host/node-clock.ts";
 import { openInlineNode } from "../threads/inline-port.ts";
-import { createEnvironment } from "../real-environment.ts";
+import { createInlineEnvironment } from "../real-environment.ts";
 import { LocalCluster } from "../test/local-cluster.ts";
 import { RecordingMachine, type RecordingMachineOptions } from "./test/recording-machine.ts";
 
@@ -46,7 +46,7 @@ async function open(
     log: (record) => logRecords.push(record),
   });
   const nodeOptions = { ...resolved.node, snapshotLogBytesMin, logSegmentBytes: 8 << 10 };
-  const environment = createEnvironment(nodeOptions, { thread: "inline", diskWorkerUrl: undefined }, resolved.openMachine);
+  const environment = createInlineEnvironment(nodeOptions, resolved.openMachine);
   const node = await openEmbeddedRaftNode(await openInlineNode(environment, nodeOptions), createNodeClock(), resolved.settings);
   return { node, machine, logRecords };
 }

@@ -3,12 +3,12 @@
  * which takes neither a CA nor, before Node.js 24, a proxy.
  */
 import { once } from "node:events";
-import { request as requestHttp, type ClientRequest, type IncomingMessage, type OutgoingHttpHeaders } from "node:http";
-import { request as requestHttps, type RequestOptions } from "node:https";
+import type { ClientRequest, IncomingMessage, OutgoingHttpHeaders } from "node:http";
+import type { RequestOptions } from "node:https";
 import { BlockList, isIP, type Socket } from "node:net";
 import { pipeline, type Readable } from "node:stream";
 import { connect as connectTls } from "node:tls";
-import { createUnzip } from "node:zlib";
+import { nodeHttp } from "../../host/node-http.ts";
 import { messageOf } from "../../errors.ts";
 import { isLoopback } from "../../host/address.ts";
 import { isSafeUrl, type ResolvedOidcOptions, type ProxyVariables } from "./auth-options.ts";
@@ -36,7 +36,9 @@ export async function fetchDocument(initialUrl: URL, options: FetchOptions): Pro
         const { statusCode, headers } = response;
         if (statusCode === 200)
           return await readDocument(
-            headers["content-encoding"] === "gzip" ? pipeline(response, createUnzip(), () => {}) : response,
+            headers["content-encoding"] === "gzip"
+              ? pipeline(response, process.getBuiltinModule("node:zlib").createUnzip(), () => {})
+              : response,
           );
         if (!REDIRECT_STATUSES.has(statusCode) || headers.location === undefined) throw new Error(`HTTP status ${statusCode}`);
         const redirectUrl = resolveSecureUrl(headers.location, url, options);
@@ -103,7 +105,8 @@ async function get(url: URL, { ca, proxy: variables, bearerToken, signal }: Fetc
 
 function send(url: URL, options: RequestOptions): ClientRequest {
   // An error after the response has begun also ends its body, and is reported from there.
-  return (url.protocol === "https:" ? requestHttps : requestHttp)(url, options)
+  return (url.protocol === "https:" ? process.getBuiltinModule("node:https") : nodeHttp)
+    .request(url, options)
     .on("error", () => {})
     .end();
 }

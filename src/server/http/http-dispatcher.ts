@@ -1,10 +1,11 @@
 /** Plain HTTP on the gRPC port: decides which requests to accept, and routes them. */
 import { once } from "node:events";
-import { ServerResponse, type IncomingMessage, type Server } from "node:http";
+import type { IncomingMessage, Server, ServerResponse } from "node:http";
 import type { Socket } from "node:net";
 import type { Duplex } from "node:stream";
 import { TLSSocket } from "node:tls";
 import { setTimeout } from "node:timers/promises";
+import { nodeHttp } from "../../host/node-http.ts";
 import type { WebSocket } from "ws";
 import type { ServedMethod } from "../grpc/handlers.ts";
 import {
@@ -198,7 +199,7 @@ export class HttpDispatcher {
   async drain(timeoutMs: number): Promise<void> {
     const inFlight = [...this.#inFlight];
     for (const response of inFlight)
-      if (response instanceof ServerResponse && !response.headersSent) response.setHeader("connection", "close");
+      if (response instanceof nodeHttp.ServerResponse && !response.headersSent) response.setHeader("connection", "close");
     const closed = Promise.all(inFlight.map((response) => once(response, "close")));
     const timeout = new AbortController();
     await Promise.race([closed, setTimeout(timeoutMs, undefined, { signal: timeout.signal }).catch(() => {})]);

@@ -2,7 +2,8 @@
  * The HTTP/1.1 server on the gRPC port: a node:http server that is handed connections instead of
  * listening. Each connection has a deadline for sending its request.
  */
-import { createServer, STATUS_CODES, type RequestListener, type Server } from "node:http";
+import type { RequestListener, Server } from "node:http";
+import { nodeHttp } from "../../host/node-http.ts";
 import type { Duplex } from "node:stream";
 import { HTTP1_IDLE_TIMEOUT_MS, HTTP1_HEADER_BYTES_MAX, HTTP1_LINGER_MS } from "../limits.ts";
 
@@ -22,7 +23,7 @@ const DEFAULT_TIMEOUTS: Http1Timeouts = { headersMs: 20_000, requestMs: 60_000, 
  * stop its timer.
  */
 export function createHttp1Server(listener: RequestListener, timeouts: Http1Timeouts = DEFAULT_TIMEOUTS): Server {
-  const server = createServer(
+  const server = nodeHttp.createServer(
     {
       headersTimeout: timeouts.headersMs,
       requestTimeout: timeouts.requestMs,
@@ -62,7 +63,7 @@ const STATUS_BY_ERROR_CODE: Readonly<Record<string, number>> = { HPE_HEADER_OVER
 export function rejectWithStatus(status: number, socket: Duplex): void {
   socket.on("error", () => {});
   setTimeout(() => socket.destroy(), HTTP1_LINGER_MS).unref();
-  socket.end(`HTTP/1.1 ${status} ${STATUS_CODES[status]}\r\nconnection: close\r\ncontent-length: 0\r\n\r\n`);
+  socket.end(`HTTP/1.1 ${status} ${nodeHttp.STATUS_CODES[status]}\r\nconnection: close\r\ncontent-length: 0\r\n\r\n`);
 }
 
 /**

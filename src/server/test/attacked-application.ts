@@ -13,7 +13,7 @@ import { resolveOptions } from "../../engine/options/engine-options.ts";
 import { createNodeClock } from "../../host/node-clock.ts";
 import type { Environment } from "../../node/context/environment.ts";
 import type { NodeOptions } from "../../node/context/node-options.ts";
-import { createEnvironment } from "../../node/real-environment.ts";
+import { createInlineEnvironment } from "../../node/real-environment.ts";
 import { FailingFileSystem } from "../../node/test/failing-file-system.ts";
 import { openInlineNode } from "../../node/threads/inline-port.ts";
 import { openDiskStorage } from "../../storage/thread/disk-storage.ts";
@@ -34,7 +34,7 @@ async function runRound(seed: number): Promise<void> {
   });
   const options: NodeOptions = resolved.node;
   const environment: Environment = {
-    ...createEnvironment(options, { thread: "inline", diskWorkerUrl: undefined }),
+    ...createInlineEnvironment(options),
     openStorage: () =>
       openDiskStorage({
         directory: options.directory!,

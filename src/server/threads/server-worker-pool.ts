@@ -3,6 +3,7 @@
  * certificates, restarts any that exit unexpectedly, and closes them. All listen on the same ports,
  * and the kernel distributes the connections.
  */
+import { threadEnvironment } from "../../host/node-compile-cache.ts";
 import { TIMER_MS_MAX } from "../../host/clock.ts";
 import { Worker } from "node:worker_threads";
 import { createEngineHandle, getHandleTransferList, type EngineHandle } from "../../engine/attached-engine.ts";
@@ -102,7 +103,7 @@ export class ServerWorkerPool {
       workerData: data,
       transferList: getHandleTransferList(handle),
       execArgv: [],
-      env: {},
+      env: threadEnvironment(),
       name: `d-engine server thread ${threadIndex}`,
     });
     this.#workers.set(threadIndex, worker);

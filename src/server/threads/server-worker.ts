@@ -3,6 +3,7 @@
  * that engine.
  */
 import { parentPort, workerData } from "node:worker_threads";
+import { flushCompileCache } from "../../host/node-compile-cache.ts";
 import { attachEngine } from "../../engine/attached-engine.ts";
 import type { Engine } from "../../engine/engine.ts";
 import { asEngineError, toWire } from "../../errors.ts";
@@ -13,6 +14,7 @@ import type { ListenerTls } from "../serve-options.ts";
 
 const port = parentPort;
 if (port !== null) {
+  flushCompileCache();
   const report = (message: ServerWorkerReport): void => port.postMessage(message);
   run(workerData as ServerWorkerData, (...line) => report({ kind: "log", line })).then(
     ({ engine, stack }) => {

@@ -13,8 +13,8 @@
  * A backup's size is therefore 32 more than a multiple of 512, as etcd's tools expect of a
  * snapshot.
  */
+import { zlibCrc32 } from "../../host/node-builtins.ts";
 import { isCount } from "../../core/count.ts";
-import { crc32 } from "node:zlib";
 import { isFeatureLevel } from "../../core/raft/configuration-codec.ts";
 
 /** Backup metadata. */
@@ -46,7 +46,7 @@ export const BACKUP_DIGEST_BYTES = 32;
 
 /** Returns the CRC of the header's first 12 bytes and the description. */
 export function backupHeaderChecksum(start: Uint8Array, description: Uint8Array): number {
-  return crc32(description, crc32(start.subarray(0, 12)));
+  return zlibCrc32(description, zlibCrc32(start.subarray(0, 12)));
 }
 
 /**
@@ -56,7 +56,7 @@ export function backupHeaderChecksum(start: Uint8Array, description: Uint8Array)
 export function backupSliceChecksum(sliceNumber: number, bytes: Uint8Array): number {
   const salt = new Uint8Array(4);
   new DataView(salt.buffer).setUint32(0, sliceNumber, true);
-  return crc32(bytes, crc32(salt));
+  return zlibCrc32(bytes, zlibCrc32(salt));
 }
 
 /** Returns the size of the padding after `bytesBefore` bytes. */

@@ -3,7 +3,8 @@
  * end marker. Retains only the running digest.
  */
 // oxlint-disable-next-line no-restricted-imports -- used only for hashing, which is deterministic
-import { createHash, type Hash } from "node:crypto";
+import type { Hash } from "node:crypto";
+import { createHash } from "../../host/node-builtins.ts";
 import { encodeJson } from "../../host/text.ts";
 import { assert } from "../../core/assert.ts";
 import {

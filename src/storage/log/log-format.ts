@@ -29,8 +29,8 @@
  * The header, the CRC and the stamps stay the same in all later versions. Only the meaning of the
  * records may change, so that an old version can distinguish a newer format from a corrupt file.
  */
+import { zlibCrc32 } from "../../host/node-builtins.ts";
 import { encodeJson } from "../../host/text.ts";
-import { crc32 } from "node:zlib";
 import { GROUP_BUFFER_RETAINED_BYTES_MAX } from "../limits.ts";
 
 export const SECTOR_BYTES = 512;
@@ -93,7 +93,7 @@ function headerChecksum(position: GroupPosition, group: Uint8Array): number {
   saltedView.setFloat64(8, position.offset, true);
   for (let i = 0; i < GROUP_HEADER_BYTES; i++) salted[SALT_BYTES + i] = group[i]!;
   saltedView.setUint32(SALT_BYTES + 12, 0, true);
-  return crc32(salted);
+  return zlibCrc32(salted);
 }
 
 /** Writes the header at the start of `bytes`. The records follow it. */
@@ -109,7 +109,7 @@ export function sealGroup(group: NewGroup, bytes: Uint8Array): void {
   view.setFloat64(16, group.number, true);
   view.setUint32(24, group.position.nonce, true);
   view.setUint32(28, 0, true);
-  view.setUint32(12, crc32(bytes.subarray(GROUP_HEADER_BYTES), headerChecksum(group.position, bytes)), true);
+  view.setUint32(12, zlibCrc32(bytes.subarray(GROUP_HEADER_BYTES), headerChecksum(group.position, bytes)), true);
 }
 
 /** Reusable memory for one group at a time. */
@@ -223,7 +223,7 @@ export function readGroupHeader(bytes: Uint8Array): GroupHeader | undefined {
 /** Returns whether `group`, including its header, is what was written at `position`. */
 export function verifyGroup(position: GroupPosition, group: Uint8Array): boolean {
   const storedCrc = new DataView(group.buffer, group.byteOffset, GROUP_HEADER_BYTES).getUint32(12, true);
-  return crc32(group.subarray(GROUP_HEADER_BYTES), headerChecksum(position, group)) === storedCrc;
+  return zlibCrc32(group.subarray(GROUP_HEADER_BYTES), headerChecksum(position, group)) === storedCrc;
 }
 
 export function roundUpToSector(bytes: number): number {

@@ -8,7 +8,7 @@
  *   put      u32 CRC-32 of what follows | u8 length of the key | key | value
  *   delete   u8 length of the key | key
  */
-import { crc32 } from "node:zlib";
+import { zlibCrc32 } from "../../host/node-builtins.ts";
 import { crc32Between } from "../../core/checksum.ts";
 import { GROUP_HEADER_BYTES, LOG_RECORD_HEADER_BYTES, writeRecordHeader } from "../log/log-format.ts";
 import type { RecordBatch } from "./record-store.ts";
@@ -109,7 +109,7 @@ export function readRecords(bytes: Uint8Array, reader: PartReader): string | und
 export function putChecksum(view: DataView, offset: number, end: number): number {
   const from = offset + LOG_RECORD_HEADER_BYTES + 4;
   if (end - from <= PUT_INLINE_CRC_BYTES_MAX) return crc32Between(view, from, end);
-  return crc32(new Uint8Array(view.buffer, view.byteOffset + from, end - from));
+  return zlibCrc32(new Uint8Array(view.buffer, view.byteOffset + from, end - from));
 }
 
 /** Returns the key and value of a put read from a segment, or undefined if it is corrupt. */

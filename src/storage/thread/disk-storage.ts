@@ -1,6 +1,6 @@
 /** Opens a member's storage on real files: locks the directory and recovers the log. */
 import type { FileSystem } from "../../host/file-system.ts";
-import type { DiskProgress } from "./disk-protocol.ts";
+import type { DiskPort, DiskProgress } from "./disk-protocol.ts";
 import { openDiskThread, openInlineDisk } from "./disk-thread.ts";
 import { openStorage } from "./disk-client.ts";
 import type { ModuleRef } from "../records/record-store.ts";
@@ -24,7 +24,7 @@ export interface DiskStorageOptions {
   readonly thread: "worker" | "inline";
   /** Location of the disk thread's module. Required for bundled applications. */
   readonly workerUrl?: URL | string | undefined;
-  /** Size of log segments. Default 64 MiB. */
+  /** Largest size of a log segment. Default 64 MiB. Under light load, segments are at most 8 MiB. */
   readonly segmentBytes?: number | undefined;
   /** A custom record store. Default: the built-in store. */
   readonly store?: (ModuleRef & { readonly module: string }) | undefined;
@@ -43,6 +43,11 @@ export interface DiskStorageOptions {
  */
 export async function openDiskStorage(options: DiskStorageOptions): Promise<Storage> {
   const port = options.thread === "worker" ? await openDiskThread(options) : await openInlineDisk(options);
+  return openStorageOn(port, options);
+}
+
+/** Recovers the log of a disk that is already running. Rejects like openDiskStorage(). */
+export function openStorageOn(port: DiskPort, options: Omit<DiskStorageOptions, "thread">): Promise<Storage> {
   const fileSystem = options.fileSystem ?? createNodeFileSystem({ sync: !options.unsafeNoFsync });
   const inlineHost = { fileSystem, now: createNodeClock().now };
   const { tailBytesMax, isCorrupt, onProgress } = options;

@@ -3,6 +3,7 @@
  * thread. The directory is locked first and unlocked last.
  */
 import { Worker } from "node:worker_threads";
+import { threadEnvironment } from "../../host/node-compile-cache.ts";
 import { EngineError, fromWire, toWire } from "../../errors.ts";
 import type { FileSystem } from "../../host/file-system.ts";
 import { createNodeFileSystem } from "../../host/node-file-system.ts";
@@ -39,7 +40,7 @@ export async function openDiskThread(
     workerData,
     execArgv: [],
     resourceLimits: { maxYoungGenerationSizeMb: DISK_THREAD_YOUNG_GENERATION_MB },
-    env: {},
+    env: threadEnvironment(),
     name: "disk",
   });
   return new Promise((resolve, reject) => {

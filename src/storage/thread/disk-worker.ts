@@ -8,6 +8,7 @@
  * find the directory locked.
  */
 import { parentPort, receiveMessageOnPort, workerData, type Transferable } from "node:worker_threads";
+import { flushCompileCache } from "../../host/node-compile-cache.ts";
 import { EngineError, toWire, type WireError, asEngineError } from "../../errors.ts";
 import { createNodeFileSystem } from "../../host/node-file-system.ts";
 import { assert, InvariantError } from "../../core/assert.ts";
@@ -39,6 +40,7 @@ export type DiskWorkerStartup = { readonly kind: "ready" } | { readonly kind: "f
 if (parentPort !== null) void serve(parentPort, workerData as DiskWorkerData);
 
 async function serve(port: NonNullable<typeof parentPort>, data: DiskWorkerData): Promise<void> {
+  flushCompileCache();
   const fileSystem = createNodeFileSystem({ sync: !data.unsafeNoFsync, descriptorWaitMs: DISK_DESCRIPTOR_WAIT_MS });
   let opened: Awaited<ReturnType<typeof openDiskServer>>;
   try {

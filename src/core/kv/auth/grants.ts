@@ -13,8 +13,11 @@ export type Grant = readonly [access: Access, key: string, end: string];
 /** The key range [`start`, `end`), as encoded by intervalToSpan(). */
 export type Span = readonly [start: string, end: string];
 
-/** Sorts after every key, because it is greater than any byte. */
-export const AFTER_ALL_KEYS = "\u0100";
+/**
+ * Sorts after every key, because it is greater than any byte. The bundler would emit a literal
+ * unescaped, and V8 would then store the whole bundle's source at two bytes per character.
+ */
+export const AFTER_ALL_KEYS: string = String.fromCharCode(0x100);
 
 export function isGrant(value: unknown): value is Grant {
   if (!Array.isArray(value) || value.length !== 3) return false;

@@ -1,0 +1,43 @@
+/**
+ * Functions of Node's built-in modules that load their module on the first call. Each thread loads
+ * its own copy of a module, at a cost of several milliseconds, and an `import` also evaluates all
+ * of the module's lazy exports. Most threads never call these functions.
+ */
+import type * as crypto from "node:crypto";
+import type * as dns from "node:dns";
+import type * as net from "node:net";
+import type * as tls from "node:tls";
+import type * as zlib from "node:zlib";
+
+function lazy<F extends (...args: never[]) => unknown>(load: () => F): F {
+  let loaded: F | undefined;
+  return ((...args) => (loaded ??= load())(...args)) as F;
+}
+
+const loadCrypto = (): typeof crypto => process.getBuiltinModule("node:crypto");
+const loadDns = (): typeof dns => process.getBuiltinModule("node:dns");
+const loadNet = (): typeof net => process.getBuiltinModule("node:net");
+const loadTls = (): typeof tls => process.getBuiltinModule("node:tls");
+
+export const createHash: typeof crypto.createHash = lazy(() => loadCrypto().createHash);
+export const createHmac: typeof crypto.createHmac = lazy(() => loadCrypto().createHmac);
+export const createPrivateKey: typeof crypto.createPrivateKey = lazy(() => loadCrypto().createPrivateKey);
+export const randomFillSync: typeof crypto.randomFillSync = lazy(() => loadCrypto().randomFillSync);
+export const parseX509 = (certificate: crypto.BinaryLike): crypto.X509Certificate =>
+  new (loadCrypto().X509Certificate)(certificate);
+
+export const lookup: typeof dns.promises.lookup = lazy(() => loadDns().promises.lookup);
+export const createDnsResolver = (options: dns.ResolverOptions): dns.Resolver => new (loadDns().Resolver)(options);
+
+export const connectTcp: typeof net.connect = lazy(() => loadNet().connect);
+export const createTcpServer: typeof net.createServer = lazy(() => loadNet().createServer);
+export const isIP: typeof net.isIP = lazy(() => loadNet().isIP);
+export const isIPv4: typeof net.isIPv4 = lazy(() => loadNet().isIPv4);
+export const isIPv6: typeof net.isIPv6 = lazy(() => loadNet().isIPv6);
+
+export const checkServerIdentity: typeof tls.checkServerIdentity = lazy(() => loadTls().checkServerIdentity);
+export const connectTls: typeof tls.connect = lazy(() => loadTls().connect);
+export const createSecureContext: typeof tls.createSecureContext = lazy(() => loadTls().createSecureContext);
+export const createTlsServer: typeof tls.createServer = lazy(() => loadTls().createServer);
+
+export const zlibCrc32: typeof zlib.crc32 = lazy(() => process.getBuiltinModule("node:zlib").crc32);

@@ -1,0 +1,24 @@
+/**
+ * Extends Node's compile cache to the engine's threads, if the CLI or the application has enabled it.
+ * Node keeps one cache per thread, and enables it in a worker only through the environment.
+ */
+
+/** Missing from Node.js 20 and its type declarations. */
+interface CompileCache {
+  getCompileCacheDir?(): string | undefined;
+  flushCompileCache?(): void;
+}
+
+const compileCache = (): CompileCache => process.getBuiltinModule("node:module") as CompileCache;
+
+/** Returns the environment for a new thread. It has none of the application's variables, which could load instrumentation. */
+export function threadEnvironment(): Record<string, string> {
+  const directory = compileCache().getCompileCacheDir?.();
+  // oxlint-disable-next-line node/no-process-env -- Node appends its version to the directory that it reports
+  return directory === undefined ? {} : { NODE_COMPILE_CACHE: process.env["NODE_COMPILE_CACHE"] ?? directory };
+}
+
+/** Saves what this thread has compiled. Node otherwise waits for a clean exit, which a server may never have. */
+export function flushCompileCache(): void {
+  compileCache().flushCompileCache?.();
+}

@@ -1,0 +1,71 @@
+/** Checks what the package loads at startup. Each module costs CPU time in every process that opens an engine. */
+import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
+import { existsSync, readFileSync, readdirSync } from "node:fs";
+import module from "node:module";
+import path from "node:path";
+import { test } from "node:test";
+import { temporaryDirectory } from "../../src/cli/test/processes.ts";
+import { bundledModules } from "../support/bundles.ts";
+import { ROOT, repoPath } from "../support/paths.ts";
+
+const runModule = (source: string): string =>
+  execFileSync(process.execPath, ["--input-type=module", "--eval", source], { cwd: ROOT, encoding: "utf8", env: {} });
+
+const CHUNKS = readdirSync(repoPath("dist")).filter((name) => name.endsWith(".js"));
+
+for (const [entry, unneeded, filesMax] of [
+  ["index", /^src\/(?:node\/node\.js|storage\/(?:log|records|thread)|core\/kv\/machine|rpc|server|cli\/)/, 5],
+  ["remote/network-client", /^src\/(?:engine\/open-engine|server\/serve\.js|cli\/)/, 10],
+  ["cli/program", /^src\/(?:engine\/open-engine|server\/serve\.js)/, 15],
+  ["cli/serve-main", /^src\/(?:node\/node\.js|storage\/(?:records|thread)|remote\/network-client)/, 16],
+  ["server/serve", /^src\/cli\//, 8],
+] as const) {
+  test(`src/${entry}.ts loads few files, and no code that it does not need`, () => {
+    const chunks = new Set(CHUNKS.filter((chunk) => bundledModules(repoPath(`dist/${chunk}`)).includes(`src/${entry}.js`)));
+    assert.equal(chunks.size, 1);
+    for (const chunk of chunks)
+      for (const [, imported] of readFileSync(repoPath(`dist/${chunk}`), "utf8").matchAll(/^import .*"\.\/(.+\.js)";$/gm))
+        chunks.add(imported!);
+    const modules = [...chunks].flatMap((chunk) => bundledModules(repoPath(`dist/${chunk}`)));
+    assert.deepEqual(
+      modules.filter((name) => unneeded.test(name)),
+      [],
+    );
+    assert.ok(chunks.size <= filesMax, [...chunks].join(", "));
+  });
+}
+
+test("the node's worker does not contain the disk's code", () => {
+  assert.ok(bundledModules(repoPath("dist/disk-worker.mjs")).includes("src/storage/log/wal-recovery.js"));
+  assert.ok(!bundledModules(repoPath("dist/worker.mjs")).includes("src/storage/log/wal-recovery.js"));
+});
+
+test("a restore from a stream that fails while the code is loading rejects instead of crashing", (context) => {
+  const dataDir = JSON.stringify(path.join(temporaryDirectory(context), "data"));
+  const output = runModule(`
+    import { Readable } from "node:stream";
+    import { Engine } from "d-engine";
+    const from = new Readable().destroy(new Error("unreadable backup"));
+    await Engine.restore({ from, dataDir: ${dataDir} }).catch((error) => console.log(error.message, error.cause?.message));`);
+  assert.match(output, /unreadable backup/);
+});
+
+test(
+  "the engine's threads use the application's compile cache, even if the process is killed",
+  { skip: "flushCompileCache" in module ? false : "requires Node.js 22.10" },
+  (context) => {
+    const directory = temporaryDirectory(context);
+    const cache = path.join(directory, "cache");
+    const source = `
+      import module from "node:module";
+      import { Engine } from "d-engine";
+      module.enableCompileCache(${JSON.stringify(cache)});
+      await Engine.open({ dataDir: ${JSON.stringify(path.join(directory, "data"))} });
+      process.kill(process.pid, "SIGKILL");`;
+    assert.throws(() => runModule(source), { signal: "SIGKILL" });
+    assert.ok(existsSync(cache));
+    const files = readdirSync(cache, { recursive: true, withFileTypes: true }).filter((entry) => entry.isFile());
+    assert.equal(files.length, 2, "one file for each worker");
+  },
+);
