@@ -20,6 +20,7 @@ import { measureIncrements, measureViewReads } from "./data.ts";
 import { measureAuthorization } from "./authorization.ts";
 import { startEngine, type Mode } from "./engine.ts";
 import { startFloor, type Floor } from "./floor.ts";
+import { fixedCosts } from "./fixed-costs.ts";
 import { measureHop } from "./hop-floor.ts";
 import {
   measureSnapshotTransfer,
@@ -520,7 +521,10 @@ const sections: Readonly<Record<string, () => Promise<void>>> = {
 };
 
 async function main(): Promise<number> {
-  const parts = flags.against === undefined ? sections : comparisons(context, flags.against);
+  const parts = {
+    ...(flags.against === undefined ? sections : comparisons(context, flags.against)),
+    ...fixedCosts(context, flags.against ?? []),
+  };
   const names = flags.only?.split(",") ?? Object.keys(parts);
   const unknown = names.filter((name) => parts[name] === undefined);
   if (unknown.length > 0) {

@@ -62,7 +62,7 @@ export async function measureFootprint({ sides, directory, quick, isSelected, re
         firstResponseCpuMs(cluster, keyAt(2_999), 1),
       ),
     );
-    report({ name: "the same after kill -9, with 3,000 keys of 5,000 bytes in the log", max: 500 }, rounds);
+    report({ name: "the same after kill -9, with 3,000 keys of 5,000 bytes", max: 500 }, rounds);
   }
   const measureResidentMb = (keys: number, concurrency: number) => async (cluster: BenchCluster) => {
     await fill(cluster, { keys, value: VALUE, concurrency });

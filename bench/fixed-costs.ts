@@ -1,0 +1,88 @@
+/**
+ * What a small deployment pays regardless of its throughput: CPU time to start, memory for idle
+ * schedules, and disk space. Each figure comes from a fresh process. With other checkouts, the builds
+ * take turns, and the goals are relative to the first of them.
+ */
+import { execFileSync } from "node:child_process";
+import { mkdtempSync, rmSync } from "node:fs";
+import { fileURLToPath } from "node:url";
+import { createCheckoutHome } from "./compare-builds.ts";
+import type { BenchContext } from "./interruptions.ts";
+import { median, round, summarize } from "./report.ts";
+
+type Run = (name: string, flags?: readonly string[]) => readonly number[];
+
+interface FixedCost {
+  readonly title: string;
+  readonly unit: string;
+  /** The goal, relative to version 0.2.0. */
+  readonly ratioMax: number;
+  readonly rounds: { readonly quick: number; readonly full: number };
+  measure(run: Run): { readonly value: number; readonly note?: string };
+}
+
+const FIXED_COSTS: Readonly<Record<string, FixedCost>> = {
+  startup: {
+    title: "CPU time to import, open, put, get and close, less an empty process",
+    unit: "ms",
+    ratioMax: 0.5,
+    rounds: { quick: 7, full: 21 },
+    measure: (run) => ({ value: run("startup")[0]! - run("empty")[0]! }),
+  },
+  schedules: {
+    title: "resident memory for 10,000 cron schedules",
+    unit: "MB",
+    ratioMax: 0.2,
+    rounds: { quick: 1, full: 3 },
+    measure: (run) => ({ value: run("schedules", ["--expose-gc"])[0]! }),
+  },
+  disk: {
+    title: "disk use after 100,000 writes on 3 MB of data",
+    unit: "MB",
+    ratioMax: 0.25,
+    rounds: { quick: 1, full: 3 },
+    measure: (run) => {
+      const [empty = 0, ...sizes] = run("disk");
+      const peaks = [0, 25, 50, 75].map((from) => round(Math.max(...sizes.slice(from, from + 25))));
+      return { value: sizes.at(-1)!, note: `; empty ${round(empty)}, peak of each quarter ${peaks.join(", ")}` };
+    },
+  },
+};
+
+/** Returns the benchmarks, keyed by name. */
+export function fixedCosts(context: BenchContext, checkouts: readonly string[]): Readonly<Record<string, () => Promise<void>>> {
+  return Object.fromEntries(
+    Object.entries(FIXED_COSTS).map(([name, cost]) => [name, () => Promise.resolve(compare(context, checkouts, cost))]),
+  );
+}
+
+function compare({ directoryPrefix, quick, print, goals }: BenchContext, checkouts: readonly string[], cost: FixedCost): void {
+  const homes = [import.meta.url, ...checkouts.map((checkout) => createCheckoutHome(checkout, directoryPrefix))];
+  const rounds = Array.from({ length: quick ? cost.rounds.quick : cost.rounds.full }, () =>
+    homes.map((home) => cost.measure(createRun(home, directoryPrefix))),
+  );
+  print(`\n${cost.title} (median of ${rounds.length})`);
+  for (const [index, build] of ["this build", ...checkouts].entries()) {
+    const value = median(rounds.map((results) => results[index]!.value));
+    print(`  ${build}: ${round(value)} ${cost.unit}${rounds.at(-1)![index]!.note ?? ""}`);
+  }
+  if (checkouts.length === 0) return;
+  const ratios = rounds.map(([own, other]) => own!.value / other!.value);
+  goals.push(
+    summarize(`${cost.title}, vs. the other build`, ratios, { unit: "x", required: cost.ratioMax, comparison: "atMost" }),
+  );
+}
+
+function createRun(home: string, directoryPrefix: string): Run {
+  const program = fileURLToPath(new URL("fixed-cost-process.js", home));
+  return (name, flags = []) => {
+    const directory = mkdtempSync(directoryPrefix);
+    try {
+      // Variables such as NODE_OPTIONS and NODE_EXTRA_CA_CERTS would add work to every start.
+      const output = execFileSync(process.execPath, [...flags, program, name, directory], { encoding: "utf8", env: {} });
+      return JSON.parse(output) as readonly number[];
+    } finally {
+      rmSync(directory, { recursive: true, force: true });
+    }
+  };
+}
