@@ -53,7 +53,7 @@ export async function measureFootprint({ sides, directory, quick, isSelected, re
   if (isSelected("restart")) {
     const savedDataDir = (side: Side): string => path.join(directory, `kept-${side.name}`);
     await measureFresh(1, async (cluster) => {
-      await fill(cluster, { keys: 3_000, value: new Uint8Array(5_000).fill(120), concurrency: 1 });
+      await fill(cluster, { keys: 3_000, value: new Uint8Array(5_000).fill(120), concurrency: 50 });
       await cluster.killAndCopy(savedDataDir(cluster.side));
       return 0;
     });
