@@ -17,6 +17,7 @@ import type { Scope } from "../scope.ts";
 import { Candidate, KEY_LOST_REASON } from "./candidate.ts";
 import { departedSuffix, isCandidate, formatCandidateKey, readHolder, candidateSuffix } from "./lock-keys.ts";
 import { LOCK_QUEUE_PAGE_KEYS } from "../limits.ts";
+import { withQueueRead } from "./local-waiters.ts";
 import type { LockRequest } from "./lock-request.ts";
 
 /** The candidates ahead in the queue, as of a revision. */
@@ -40,7 +41,9 @@ export interface Enqueued {
 export function enqueueWithLease(scope: Scope, request: LockRequest, idle: ObservedLease, timeoutMs: number): Promise<Enqueued> {
   const { lease } = idle;
   const key = formatCandidateKey(request.name, lease.id);
-  return putCandidate(scope.client, request, { put: key, value: request.value, lease }, idle.wasContended, timeoutMs).then(
+  const putKey = (readsQueue: boolean): Promise<TxnResult> =>
+    putCandidate(scope.client, request, { put: key, value: request.value, lease }, readsQueue, timeoutMs);
+  return (idle.wasContended ? withQueueRead(scope, request.name, putKey) : putKey(false)).then(
     (result) => toEnqueued(scope, request, idle, key, result),
     (error: unknown) => {
       void lease.close();
@@ -60,7 +63,9 @@ export async function enqueue(
   const { ttlMs, appLagMsMax } = request;
   const key = formatCandidateKey(request.name, id);
   const putKey = (): Promise<TxnResult> =>
-    putCandidate(scope.client, request, { put: key, value: request.value, lease: id }, true, timeoutMs);
+    withQueueRead(scope, request.name, (readsQueue) =>
+      putCandidate(scope.client, request, { put: key, value: request.value, lease: id }, readsQueue, timeoutMs),
+    );
   const [granted, put] = await Promise.allSettled([grantor.lease({ id, ttlMs, appLagMsMax, timeoutMs }), putKey()]);
   if (granted.status === "rejected") {
     // If only the response was lost, an orphaned key would block the lock for ttlMs.
