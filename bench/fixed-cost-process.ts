@@ -42,6 +42,22 @@ async function schedules(): Promise<number[]> {
   return [residentMb() - before];
 }
 
+/** Returns the CPU milliseconds from the first of 5,000 calls for a held lock until all are queued and the process is idle. */
+async function waiters(): Promise<number[]> {
+  const count = 5_000;
+  const timeoutMs = 600_000;
+  const engine = await open();
+  await engine.lock("locks/a");
+  const before = cpuMs();
+  for (let index = 0; index < count; index++) void engine.withLock("locks/a", { timeoutMs }, () => {});
+  for (;;) {
+    const isQueued = (await engine.count({ prefix: "locks/a/" }, { timeoutMs })) > count;
+    const spentMs = cpuMs();
+    await new Promise((resolve) => setTimeout(resolve, 500));
+    if (isQueued && cpuMs() - spentMs < 50) return [spentMs - before];
+  }
+}
+
 /** Returns the directory's megabytes when empty, and after every 1,000 of 100,000 writes to 3,000 keys of 1,000 bytes. */
 async function disk(): Promise<number[]> {
   const { readdirSync, statSync } = await import("node:fs");
@@ -73,6 +89,7 @@ const measurements: Readonly<Record<string, () => number[] | Promise<number[]>>>
   empty: () => [cpuMs()],
   startup,
   schedules,
+  waiters,
   disk,
 };
 const result = JSON.stringify(await measurements[name]!());

@@ -36,6 +36,13 @@ const FIXED_COSTS: Readonly<Record<string, FixedCost>> = {
     rounds: { quick: 1, full: 3 },
     measure: (run) => ({ value: run("schedules", ["--expose-gc"])[0]! }),
   },
+  waiters: {
+    title: "CPU time for 5,000 callers to queue for one lock",
+    unit: "ms",
+    ratioMax: 0.2,
+    rounds: { quick: 1, full: 3 },
+    measure: (run) => ({ value: run("waiters")[0]! }),
+  },
   disk: {
     title: "disk use after 100,000 writes on 3 MB of data",
     unit: "MB",
