@@ -123,6 +123,7 @@ export type {
   WorkerStats,
   WorkOptions,
 } from "./client/queue.ts";
+export type { ConsumeOptions, RateLimiter, RateLimiterOptions, RateLimitResult, RateLimitWindow } from "./client/rate-limit.ts";
 export { type Watch, type WatchBatch, type WatchEvent, type WatchOptions } from "./client/watch.ts";
 export type { BaseView, View, ViewChange } from "./client/view.ts";
 export type {

@@ -7,14 +7,14 @@
  *   GET /metrics              returns Prometheus metrics
  */
 import { once } from "node:events";
-import { createServer } from "node:http";
+import { createServer, type OutgoingHttpHeaders } from "node:http";
 import type { AddressInfo } from "node:net";
 import { Engine, EngineError } from "d-engine";
 import { serve } from "d-engine/server";
 import { campaignForFrontDesk, startJobs, TTL_MS } from "./jobs.ts";
-import { createShop, isWithinLimit, sell } from "./shop.ts";
+import { createShop, sell } from "./shop.ts";
 
-type Reply = readonly [status: number, text: string];
+type Reply = readonly [status: number, text: string, headers?: OutgoingHttpHeaders];
 
 const [name = "", dataDir = "", members = "{}"] = process.argv.slice(2);
 const bootstrap = JSON.parse(members) as Record<string, string>;
@@ -28,7 +28,8 @@ async function handleRequest(request: string): Promise<Reply> {
   const [, show, user] = /^POST \/tickets\/(\w{1,40})\/(\w{1,40})$/.exec(request) ?? [];
   if (show === undefined || user === undefined) return [404, "not found"];
   if (flags.get("flags/sale")?.text() !== "open") return [403, "the sale is not open"];
-  if (!(await isWithinLimit(shop, user))) return [429, "too many requests"];
+  const { allowed, retryAfterMs } = await shop.requests.consume(user);
+  if (!allowed) return [429, "too many requests", { "retry-after": String(Math.ceil(retryAfterMs / 1_000)) }];
   return (await sell(shop, { show, user })) ? [201, "sold"] : [409, "sold out"];
 }
 
@@ -42,7 +43,7 @@ function toErrorReply(error: unknown): Reply {
 const http = createServer(({ method, url }, response) => {
   handleRequest(`${method} ${url}`)
     .catch(toErrorReply)
-    .then(([status, text]) => response.writeHead(status, { "content-type": "text/plain" }).end(text))
+    .then(([status, text, headers]) => response.writeHead(status, { "content-type": "text/plain", ...headers }).end(text))
     .catch(console.error);
 }).listen(0, "127.0.0.1");
 await once(http, "listening");

@@ -2,7 +2,7 @@
  * The ticket shop's data model and sales logic. It depends only on a Client, so it works unchanged
  * in a replica, a remote tool and a test cluster.
  */
-import type { Client, Collection, Queue } from "d-engine";
+import type { Client, Collection, Queue, RateLimiter } from "d-engine";
 import { z } from "zod";
 
 export interface Shop {
@@ -11,10 +11,9 @@ export interface Shop {
   readonly shows: Collection<{ seats: number }>;
   /** Tickets that are sold but not yet delivered. */
   readonly deliveries: Queue<{ show: string; user: string }>;
+  /** Ticket requests per user, across all replicas. */
+  readonly requests: RateLimiter;
 }
-
-/** Rate limit: ticket requests per user per minute, across all replicas. */
-const REQUESTS_MAX = 3;
 
 export function createShop(cluster: Client): Shop {
   const client = cluster.namespace("shop/");
@@ -22,11 +21,8 @@ export function createShop(cluster: Client): Shop {
     client,
     shows: client.collection("shows", { schema: z.object({ seats: z.int().min(0) }) }),
     deliveries: client.queue("deliveries", { schema: z.object({ show: z.string(), user: z.string() }) }),
+    requests: client.rateLimiter("requests", { max: 3, windowMs: 60_000 }),
   };
-}
-
-export async function isWithinLimit({ client }: Shop, user: string): Promise<boolean> {
-  return (await client.increment(`requests/${user}`, 1, { ttlMs: 60_000 })) <= REQUESTS_MAX;
 }
 
 /** Returns whether the user now has a ticket. Repeated requests are deduplicated for one day. */

@@ -230,3 +230,10 @@ export const LOCK_MARGIN_MS_MAX = 86_400_000;
 
 /** Maximum number of queues that `queue list` shows. Finding each takes a round trip. */
 export const CLI_QUEUES_MAX = 10_000;
+
+// Rate limiters
+
+/** Maximum number of limiters that `rate-limit list` shows. Finding each takes a round trip. */
+export const CLI_RATE_LIMITERS_MAX = 10_000;
+/** Default number of keys that `rate-limit top` shows: about one screen. */
+export const CLI_RATE_LIMIT_KEYS_DEFAULT = 20;

@@ -22,6 +22,7 @@ import type {
 import type { Election, LockContext, Lock, LockOptions } from "./lock.ts";
 import type { Collection, CollectionOptions } from "./collection.ts";
 import type { Queue, QueueOptions } from "./queue.ts";
+import type { RateLimiter, RateLimiterOptions } from "./rate-limit.ts";
 import type { View } from "./view.ts";
 import type { WatchOptions, Watch } from "./watch.ts";
 import type {
@@ -121,6 +122,12 @@ export interface Recipes {
    * level 2, and does not work against etcd.
    */
   queue<In = unknown, Out = In, Result = unknown>(name: string, options?: QueueOptions<In, Out>): Queue<In, Out, Result>;
+  /**
+   * Returns the rate limiter `name`, whose keys are under `__d-engine/rate-limits/name/`. Sends no
+   * request and does not need to be closed. The name must not contain a slash. Requires feature
+   * level 2, and does not work against etcd.
+   */
+  rateLimiter(name: string, options: RateLimiterOptions): RateLimiter;
 }
 
 /** The core operations, which each kind of client implements itself. */

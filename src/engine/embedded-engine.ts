@@ -15,6 +15,7 @@ import { ClientAddresses } from "./client-addresses.ts";
 import { exposeInternals } from "./engine-internals.ts";
 import { engineMetrics } from "./metrics/engine-metrics.ts";
 import { queueMetrics } from "./metrics/queue-metrics.ts";
+import { rateLimitMetrics } from "./metrics/rate-limit-metrics.ts";
 import { NodeClient } from "./node-client.ts";
 import { openNodeClient } from "./node-opening.ts";
 import type { Client, Recipes } from "../client/client.ts";
@@ -143,7 +144,11 @@ export class EmbeddedEngine extends NodeClient implements Engine {
   async metrics(): Promise<string> {
     const { context, status, reads } = this.#core;
     return (
-      await Promise.all([engineMetrics(context.calls, status, reads, this.#authCache.audit), queueMetrics(this.#scope)])
+      await Promise.all([
+        engineMetrics(context.calls, status, reads, this.#authCache.audit),
+        queueMetrics(this.#scope),
+        rateLimitMetrics(this.#scope),
+      ])
     ).join("");
   }
 

@@ -95,6 +95,28 @@ export const OUTAGE_RETRY_DELAY_MS = 250;
  */
 export const CLIENT_RESOURCES_MAX = 100_000;
 
+// Rate limiters
+
+/** Maximum amount in one window. With its offset and the window's end, it must fit in a safe integer. */
+export const RATE_LIMIT_AMOUNT_MAX = 800_000_000;
+/** Maximum length of a window: about ten years. */
+export const RATE_LIMIT_WINDOW_MS_MAX: number = 3_660 * DAY_MS;
+/** A longer key is stored as its hash, so that whoever chooses the keys cannot choose their size. */
+export const RATE_LIMIT_KEY_BYTES_MAX = 128;
+/**
+ * Maximum number of open windows of all limiters in a namespace. Each holds a lease, so it is below
+ * USER_LEASES_MAX, which leaves leases for locks.
+ */
+export const RATE_LIMIT_KEYS_MAX = 200_000;
+/** A window takes less than 512 bytes, so one per this many bytes leaves seven eighths of a small quota. */
+export const RATE_LIMIT_QUOTA_BYTES_PER_KEY = 4_096;
+/** Maximum number of exhausted keys that a client remembers. Forgetting one costs a write that changes nothing. */
+export const RATE_LIMIT_EXHAUSTED_KEYS_MAX = 100_000;
+/** How long a limiter reads before it writes after it has found itself full, or an exhausted window overdue. */
+export const RATE_LIMIT_RECHECK_MS = 1_000;
+/** Maximum number of limiters in the metrics, which bounds the cost and the cardinality of a scrape. */
+export const RATE_LIMIT_METRICS_LIMITERS_MAX = 100;
+
 // Schedules
 
 /**

@@ -18,6 +18,7 @@ import type { LeasePool } from "./lease-pool.ts";
 import { NamedElection } from "./locks/election.ts";
 import { acquireLock, tryLock, withLock } from "./locks/locks.ts";
 import { JobQueue } from "./queues/job-queue.ts";
+import { WindowLimiter } from "./rate-limits/window-limiter.ts";
 import { Scope, type RecipeHost } from "./scope.ts";
 import { defineMethods } from "../client/define-methods.ts";
 
@@ -53,6 +54,7 @@ function createRecipes(scope: Scope): Recipes {
       return new ScheduledJob(scope, name, when, work);
     },
     queue: (name, options) => new JobQueue(scope, name, options) as never,
+    rateLimiter: (name, options) => new WindowLimiter(scope, name, options),
     register: (key, value, options) => registerKey(scope, key, value, options),
   };
 }

@@ -25,6 +25,7 @@ const HANDLES: ReadonlySet<string | symbol> = new Set([
   "namespace",
   "as",
   "queue",
+  "rateLimiter",
   "work",
 ]);
 /** The results of isLeader(), leader() and health() after the machine has crashed. */
@@ -64,7 +65,12 @@ export function createDrivenEngine<C extends Client>(target: C, driver: TimeDriv
     if (result === target) return proxy;
     if (typeof result !== "object" || result === null) return result;
     if ("then" in result) return driver.wait((result as Promise<unknown>).then(wrapHandle), onCrash).catch(rethrowToCaller);
-    return Symbol.asyncIterator in result || "next" in result || "campaign" in result || "putOp" in result || "addOp" in result
+    return Symbol.asyncIterator in result ||
+      "next" in result ||
+      "campaign" in result ||
+      "putOp" in result ||
+      "addOp" in result ||
+      "consume" in result
       ? wrap(result)
       : wrapHandle(result);
   };

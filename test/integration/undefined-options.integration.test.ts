@@ -30,6 +30,8 @@ import {
   type QueueOptions,
   type Retention,
   type WorkOptions,
+  type ConsumeOptions,
+  type RateLimiterOptions,
   type LeaseOptions,
   type LockOptions,
   type PeerOptions,
@@ -216,6 +218,9 @@ test("an engine and its calls ignore undefined options", async () => {
     assert.equal(await queue.result((await queue.add(0, add)).id, call), 1);
     assert.equal((await queue.list("completed", page)).jobs.length, 1);
     await worker.close({ timeoutMs: undefined });
+    const limit: Undefined<RateLimiterOptions> = { keysMax: undefined };
+    const consume: Undefined<ConsumeOptions> = { ...call, cost: undefined, max: undefined, windowMs: undefined };
+    assert.ok((await engine.rateLimiter("r", { ...limit, max: 1, windowMs: 1_000 }).consume("a", consume)).allowed);
     const stream = engine.watch("b", watch);
     await stream.ready();
     await stream.close();

@@ -23,6 +23,7 @@ import { locks } from "./locks.ts";
 import { tree } from "./tree.ts";
 import { put } from "./put.ts";
 import { queueCommands } from "./queue.ts";
+import { rateLimitCommands } from "./rate-limit.ts";
 import { recover } from "./recover.ts";
 import { roleCommands } from "./role.ts";
 import { serve } from "./serve.ts";
@@ -53,6 +54,7 @@ export const commands: readonly CliCommand[] = [
   tree,
   locks,
   ...queueCommands,
+  ...rateLimitCommands,
   ...memberCommands,
   endpointStatus,
   endpointHealth,

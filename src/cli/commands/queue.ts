@@ -1,48 +1,20 @@
 /** Commands that inspect and administer job queues. */
 import type { Client } from "../../client/client.ts";
 import type { JobInfo, JobState, Queue } from "../../client/queue.ts";
-import { EngineError, messageOf } from "../../errors.ts";
+import { messageOf } from "../../errors.ts";
 import { JOB_STATES } from "../../recipes/queues/job-store.ts";
 import { readQueueNames } from "../../recipes/queues/queue-counts.ts";
-import { withClient } from "../client.ts";
-import type { CommandLine, CommandSpec, OptionSpec } from "../command-line.ts";
-import { printResult, type CliCommand } from "../command.ts";
+import type { CommandLine } from "../command-line.ts";
+import type { CliCommand } from "../command.ts";
 import { parseDurationMs } from "../duration.ts";
 import { EXIT, ExitError, usageError } from "../exit.ts";
 import { CLI_QUEUES_MAX } from "../limits.ts";
-import { escapeControlChars, formatTable } from "../output.ts";
-import { REQUEST_OPTIONS } from "../remote.ts";
+import { escapeControlChars } from "../output.ts";
+import { formatRows, recipeCommands } from "../recipe-command.ts";
 
-const NAMESPACE_OPTION: OptionSpec = {
-  name: "namespace",
-  kind: "text",
-  value: "PREFIX",
-  help: "The namespace that the queue is in",
-};
+const queueCommand = recipeCommands("queue");
 const QUEUE = { name: "queue" };
 const ID = { name: "id" };
-
-interface Output {
-  readonly json: unknown;
-  readonly text: string;
-}
-
-function queueCommand(spec: CommandSpec, run: (client: Client, line: CommandLine) => Promise<Output>): CliCommand {
-  return {
-    spec: { ...spec, options: [...spec.options, NAMESPACE_OPTION, ...REQUEST_OPTIONS] },
-    run: (line, io) =>
-      withClient(line, io, async ({ client }) => {
-        const namespace = line.text("namespace");
-        try {
-          const { json, text } = await run(namespace === undefined ? client : client.namespace(namespace), line);
-          await printResult(line, io, json, text);
-          return EXIT.ok;
-        } catch (error) {
-          throw EngineError.is(error, "INVALID_ARGUMENT") ? usageError(error.message) : error;
-        }
-      }),
-  };
-}
 
 function queueOf(client: Client, line: CommandLine): Queue {
   return client.queue(line.positional("queue"));
@@ -55,10 +27,6 @@ function notFound(what: string, line: CommandLine): ExitError {
 function formatTime(ms: number | undefined): string {
   const date = new Date(ms ?? Number.NaN);
   return Number.isNaN(date.getTime()) ? "" : date.toISOString();
-}
-
-function formatRows(rows: readonly (readonly (string | number)[])[]): string {
-  return formatTable(rows.map((row) => row.map((cell) => escapeControlChars(String(cell)))));
 }
 
 const list = queueCommand(

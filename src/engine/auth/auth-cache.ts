@@ -24,7 +24,7 @@ import type { ClientContext } from "../../client/calls/client-context.ts";
 import { cloneError } from "../../client/calls/calls.ts";
 import { RESERVED_CALLS } from "../../client/calls/reserved-capacity.ts";
 import type { UsageMeters } from "./usage-meters.ts";
-import { RateLimiter } from "./rate-limiter.ts";
+import { UserRateLimiter } from "./rate-limiter.ts";
 import type { AuditLog } from "../audit/audit-log.ts";
 import {
   AUTH_CACHE_STALE_MS_MAX,
@@ -54,7 +54,7 @@ export interface LoginListener {
 export class AuthCache {
   /** The cached auth store. Only this class may modify it. A snapshot replaces the object. */
   authStore: AuthStore = new AuthStore();
-  readonly rateLimiter: RateLimiter;
+  readonly rateLimiter: UserRateLimiter;
   /** Records users' calls and denials. Undefined unless the `audit` option is set. */
   readonly audit: AuditLog | undefined;
   readonly #context: ClientContext;
@@ -75,7 +75,7 @@ export class AuthCache {
   /** On an attached thread, `meters` are those of the thread that opened the node. */
   constructor(context: ClientContext, meters?: UsageMeters, audit?: AuditLog) {
     this.audit = audit;
-    this.rateLimiter = new RateLimiter(this, context.clock, meters);
+    this.rateLimiter = new UserRateLimiter(this, context.clock, meters);
     this.#context = context;
   }
 

@@ -13,10 +13,10 @@ import type { LimitExcess } from "../../core/kv/rejections.ts";
 import { FEATURE_LEVEL } from "../../core/feature-levels.ts";
 import type { ToNode } from "../../protocol/messages.ts";
 import { limitError } from "../../client/calls/limit-errors.ts";
-import type { RateLimiter } from "./rate-limiter.ts";
+import type { UserRateLimiter } from "./rate-limiter.ts";
 
 /** Returns, for each packed command, the limit it exceeds, or undefined. */
-export function chargeCommands(rateLimiter: RateLimiter, caller: Caller, commands: Uint8Array): (LimitExcess | undefined)[] {
+export function chargeCommands(rateLimiter: UserRateLimiter, caller: Caller, commands: Uint8Array): (LimitExcess | undefined)[] {
   const reader = new CommandReader();
   reader.open(commands, FEATURE_LEVEL);
   const excesses = [];
@@ -32,7 +32,7 @@ export function chargeCommands(rateLimiter: RateLimiter, caller: Caller, command
  * they are replaced by their rejections and the rest proceed.
  */
 export function applyRateLimits(
-  rateLimiter: RateLimiter,
+  rateLimiter: UserRateLimiter,
   caller: Caller,
   call: ToNode,
   required: readonly RequiredPermission[],

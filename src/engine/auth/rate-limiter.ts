@@ -33,7 +33,7 @@ interface CountedWatch {
 const NO_LIMITS: readonly UsageLimit[] = [];
 
 /** One per auth cache. */
-export class RateLimiter {
+export class UserRateLimiter {
   readonly #authCache: { readonly authStore: AuthStore };
   readonly #clock: Clock;
   #meters: UsageMeters | undefined;

@@ -7,18 +7,14 @@ import type { ReadOptions } from "../../client/kv.ts";
 import { QUEUE_METRICS_QUEUES_MAX } from "../../recipes/limits.ts";
 import { countedRanges, readQueueNames } from "../../recipes/queues/queue-counts.ts";
 import { QueueKeys } from "../../recipes/queues/queue-keys.ts";
-import type { Scope } from "../../recipes/scope.ts";
+import type { RecipeHost, Scope } from "../../recipes/scope.ts";
 import { METRICS_INSPECT_TIMEOUT_MS } from "../limits.ts";
 import { metric, type MetricSample } from "./prometheus-format.ts";
 
 /** Never rejects. Returns nothing if there are no queues, and omits gauges that cannot be read. */
 export async function queueMetrics({ client, host }: Scope): Promise<string> {
-  const { cheapestConsistency: consistency, queueStats = new Map<string, never>() } = host;
-  const read: ReadOptions = {
-    consistency,
-    stalenessMsMax: consistency && Number.POSITIVE_INFINITY,
-    timeoutMs: METRICS_INSPECT_TIMEOUT_MS,
-  };
+  const { queueStats = new Map<string, never>() } = host;
+  const read = localReadOptions(host);
   const clients = new Map<string, Primitives>();
   for (const [name, stats] of queueStats) clients.set(name, stats.client);
   for (const name of await readQueueNames(client, QUEUE_METRICS_QUEUES_MAX, read).catch(() => [])) clients.set(name, client);
@@ -58,6 +54,10 @@ export async function queueMetrics({ client, host }: Scope): Promise<string> {
   ].join("");
 }
 
-function escapeLabel(text: string): string {
+export function localReadOptions({ cheapestConsistency: consistency }: RecipeHost): ReadOptions {
+  return { consistency, stalenessMsMax: consistency && Number.POSITIVE_INFINITY, timeoutMs: METRICS_INSPECT_TIMEOUT_MS };
+}
+
+export function escapeLabel(text: string): string {
   return text.replaceAll(/["\\]/g, String.raw`\$&`).replaceAll("\n", String.raw`\n`);
 }

@@ -2,6 +2,7 @@
 import type { Primitives } from "../../client/client.ts";
 import type { CallOptions, KeyRange, ReadOptions } from "../../client/kv.ts";
 import type { QueueCounts } from "../../client/queue.ts";
+import { readRecipeNames } from "../recipe-names.ts";
 import { QUEUES_PREFIX, type QueueKeys } from "./queue-keys.ts";
 
 /** Returns the keys to count for each field of QueueCounts. */
@@ -25,13 +26,6 @@ export async function readCounts(client: Primitives, keys: QueueKeys, options: C
 }
 
 /** Returns the names of the first `limit` queues that have any keys. Takes one read per queue. */
-export async function readQueueNames(client: Primitives, limit: number, options?: ReadOptions): Promise<string[]> {
-  const names: string[] = [];
-  const end = `${QUEUES_PREFIX.slice(0, -1)}0`;
-  for (let start = QUEUES_PREFIX; names.length < limit; start = `${QUEUES_PREFIX}${names.at(-1)}0`) {
-    const [first] = (await client.range({ start, end }, { ...options, limit: 1, keysOnly: true })).kvs;
-    if (first === undefined) break;
-    names.push(first.key.slice(QUEUES_PREFIX.length).split("/", 1)[0]!);
-  }
-  return names;
+export function readQueueNames(client: Primitives, limit: number, options?: ReadOptions): Promise<string[]> {
+  return readRecipeNames(client, QUEUES_PREFIX, limit, options);
 }

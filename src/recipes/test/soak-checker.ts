@@ -14,6 +14,8 @@ export type SoakGuarantee =
   | "view"
   | "progress"
   | "error"
+  | "rate limit"
+  | "rate limit progress"
   | QueueGuarantee;
 
 export interface SoakHolder {

@@ -9,6 +9,7 @@ import type { SimRandom } from "../../testing/simulated/sim-random.ts";
 import type { KeyValue } from "../../client/kv.ts";
 import { SoakChecker, type SoakGuarantee } from "./soak-checker.ts";
 import { SoakQueue } from "./soak-queue.ts";
+import { SoakRateLimiter } from "./soak-rate-limiter.ts";
 import { SOAK_SCHEDULE_INTERVAL_MS, SOAK_VIEW_RANGE, SoakReplica } from "./soak-replica.ts";
 
 export const SOAK_FAULTS = ["kill", "power cut", "partition", "pause", "suspension", "clock step"] as const;
@@ -43,6 +44,7 @@ class SoakSimulation {
   readonly #random: SimRandom;
   readonly #checker = new SoakChecker();
   readonly #queue = new SoakQueue(this.#checker);
+  readonly #limiter = new SoakRateLimiter(this.#checker);
   readonly #replicas = new Map<SimNode, SoakReplica>();
   /** What the views showed at each revision since the last quiet period. */
   readonly #viewContents = new Map<number, Set<string>>();
@@ -56,6 +58,7 @@ class SoakSimulation {
     this.#cluster.onOpened = (node, engine) => {
       const owner = `${node.name}/${node.boot}`;
       const dependencies = { engine, owner, process: node.process!, random: this.#random.split(owner), checker: this.#checker };
+      this.#limiter.start({ ...dependencies, random: this.#random.split(`limiter/${owner}`) });
       const replica = new SoakReplica(dependencies);
       this.#replicas.set(node, replica);
       this.#queue.start({ ...dependencies, random: this.#random.split(`queue/${owner}`) }, () => replica.isAwake());
@@ -137,6 +140,7 @@ class SoakSimulation {
       this.#uncheckedOccurrenceMs += SOAK_SCHEDULE_INTERVAL_MS
     )
       checker.checkReported(WALL_EPOCH_MS + this.#uncheckedOccurrenceMs);
+    this.#limiter.check(when);
     let isDone = false;
     const queueChecked = this.#queue.check(this.#cluster.nodes[0]!.engine!, when);
     const checked = Promise.all([this.#checkPresence(when), this.#checkViews(), queueChecked]).finally(() => (isDone = true));

@@ -108,6 +108,7 @@ describe("connect() to a real etcd", { concurrency: 4, skip: skipWithout() }, ()
         () => client.txn({ success: [{ move: { prefix: "a" }, limit: 1, strip: 1, to: "b" }] }),
         () => client.txn({ compare: [{ range: { prefix: "a" }, count: 1 }] }),
         () => client.txn({ failure: [{ abort: () => new Error("unreachable") }] }),
+        () => client.rateLimiter("r", { max: 1, windowMs: 60_000 }).consume("a"),
         () => client.queue("q").add(1),
         () => new Promise((_, onError) => void client.queue("q").work({ onError }, () => {})),
         () => client.lease({ ttlMs: 2_500 }),

@@ -1,0 +1,20 @@
+/** Finds the instances of a recipe that keeps its keys under PREFIX/NAME/. */
+import type { Primitives } from "../client/client.ts";
+import type { ReadOptions } from "../client/kv.ts";
+
+/** Returns the first `limit` names that have any keys. `prefix` ends with a slash. Takes one read per name. */
+export async function readRecipeNames(
+  client: Primitives,
+  prefix: string,
+  limit: number,
+  options?: ReadOptions,
+): Promise<string[]> {
+  const names: string[] = [];
+  const end = `${prefix.slice(0, -1)}0`;
+  for (let start = prefix; names.length < limit; start = `${prefix}${names.at(-1)}0`) {
+    const [first] = (await client.range({ start, end }, { ...options, limit: 1, keysOnly: true })).kvs;
+    if (first === undefined) break;
+    names.push(first.key.slice(prefix.length).split("/", 1)[0]!);
+  }
+  return names;
+}
