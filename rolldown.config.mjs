@@ -14,6 +14,13 @@ export const ENTRY_POINTS = {
     server: "src/server/index.ts",
     storage: "src/storage/index.ts",
     testing: "src/testing/index.ts",
+    "express-rate-limit": "src/adapters/express-rate-limit.ts",
+    fastify: "src/adapters/fastify.ts",
+    "fastify-rate-limit": "src/adapters/fastify-rate-limit.ts",
+    nestjs: "src/adapters/nestjs.ts",
+    "nestjs-throttler": "src/adapters/nestjs-throttler.ts",
+    "node-cron": "src/adapters/node-cron.ts",
+    "rate-limiter-flexible": "src/adapters/rate-limiter-flexible.ts",
   },
   cli: { "cli/main": "src/cli/main.ts" },
   /** CommonJS modules that load a dependency lazily. */
@@ -55,7 +62,7 @@ const CHUNKS = {
 export const WORKER_LOCATOR = "src/thread-files.ts";
 
 const root = path.dirname(fileURLToPath(import.meta.url));
-const { dependencies } = JSON.parse(readFileSync(path.join(root, "package.json"), "utf8"));
+const { dependencies, peerDependencies } = JSON.parse(readFileSync(path.join(root, "package.json"), "utf8"));
 
 /** Returns the compiler's output for a source file. */
 export const compiled = (source, extension = ".js") =>
@@ -65,8 +72,8 @@ const inputOf = (entries) => Object.fromEntries(Object.entries(entries).map(([na
 
 /** Returns a comment with the licenses of the packages in a chunk, as those licenses require. */
 function licenses({ moduleIds }) {
-  const packages = new Set(moduleIds.flatMap((id) => /^.*[\\/]node_modules[\\/](?:@[^\\/]+[\\/])?[^\\/]+/.exec(id) ?? []));
-  const notices = [...packages].map((directory) => {
+  const bundled = new Set(moduleIds.flatMap((id) => /^.*[\\/]node_modules[\\/](?:@[^\\/]+[\\/])?[^\\/]+/.exec(id) ?? []));
+  const notices = [...bundled].map((directory) => {
     const file = readdirSync(directory).find((name) => /^licen[sc]e/i.test(name));
     const text = file === undefined ? "" : readFileSync(path.join(directory, file), "utf8");
     return `/*\n${path.basename(directory)}\n\n${text.replaceAll("*/", "* /").trim()}\n*/`;
@@ -95,7 +102,8 @@ const codeSplitting = {
     priority: all.length - index,
   })),
 };
-const external = Object.keys(dependencies);
+const packages = Object.keys({ ...dependencies, ...peerDependencies });
+const external = (id) => packages.some((name) => id === name || id.startsWith(`${name}/`));
 
 export default [
   {

@@ -27,6 +27,7 @@ const LAYERS = {
   server: "errors.ts version.ts thread-files.ts core core/raft core/kv host rpc protocol client engine wire",
   "index.ts": "errors.ts core/raft storage client engine remote",
   "raft.ts": "storage node engine",
+  adapters: "errors.ts host client recipes engine",
   cli: "errors.ts version.ts index.ts core core/kv host rpc client recipes engine wire remote server",
   testing: "errors.ts core core/raft core/kv host storage transport protocol node client engine wire remote server",
 };

@@ -32,6 +32,7 @@ test("every TypeScript block in the documentation compiles", (context) => {
         target: "es2023",
         module: "nodenext",
         strict: true,
+        experimentalDecorators: true,
         noEmit: true,
         skipLibCheck: true,
         types: ["node"],

@@ -33,7 +33,18 @@ export function extractBlocks(document: string): readonly Block[] {
 }
 
 /** The other packages that a block may use. */
-const LINKED_PACKAGES: readonly string[] = ["@types", "zod", "etcd3"];
+const LINKED_PACKAGES: readonly string[] = [
+  "@types",
+  "zod",
+  "etcd3",
+  "@fastify",
+  "@nestjs",
+  "express",
+  "express-rate-limit",
+  "fastify",
+  "node-cron",
+  "rate-limiter-flexible",
+];
 
 /** Creates a temporary project in which "d-engine" resolves to this package. */
 export function createApplication(context: TestContext): string {
@@ -49,7 +60,11 @@ export function createApplication(context: TestContext): string {
 /** Runs a block in its own process, which must exit with status 0. */
 export async function runBlock(context: TestContext, { code }: Block): Promise<void> {
   const cwd = createApplication(context);
-  writeFileSync(path.join(cwd, "block.js"), (await transform(code, { loader: "ts", format: "esm", target: "node20" })).code);
+  const tsconfigRaw = { compilerOptions: { experimentalDecorators: true } };
+  writeFileSync(
+    path.join(cwd, "block.js"),
+    (await transform(code, { loader: "ts", format: "esm", target: "node20", tsconfigRaw })).code,
+  );
   const program = new CliProcess(context, ["block.js"], { command: [process.execPath], cwd });
   assert.equal(await program.exited, 0, `${program.stdout}\n${program.stderr}`);
 }

@@ -46,6 +46,11 @@ import {
   type PeerTlsOptions,
   type WatchOptions,
 } from "d-engine";
+import { createExpressStore, type RateLimitStoreOptions } from "d-engine/express-rate-limit";
+import { dEnginePlugin, type DEnginePluginOptions } from "d-engine/fastify";
+import { D_ENGINE, DEngineModule, type DEngineModuleOptions } from "d-engine/nestjs";
+import { NestFactory } from "@nestjs/core";
+import { fastify } from "fastify";
 import { z } from "zod";
 import { connect, type ConnectAuthOptions, type ConnectOptions, type ConnectTlsOptions } from "d-engine/client";
 import { RaftNode, type QueryOptions, type RaftNodeOptions } from "d-engine/raft";
@@ -396,4 +401,25 @@ test("connect() ignores undefined options", async () => {
   await client.put("a", "1");
   const secure = connect({ endpoints: server.addresses, tls, auth: { ...auth, token: "t" }, connectTimeoutMs: 20 });
   await assert.rejects(secure, { code: "UNAVAILABLE" });
+});
+
+test("the adapters ignore undefined options", async () => {
+  await using engine = await Engine.open({ dataDir: "memory:", thread: "inline" });
+  const open = () => engine.namespace("app/");
+  const store: Undefined<RateLimitStoreOptions> = { name: undefined, keysMax: undefined, timeoutMs: undefined };
+  assert.equal((await createExpressStore(engine, store).increment("a")).totalHits, 1);
+  const plugin: Undefined<DEnginePluginOptions> = { healthPath: undefined };
+  const app = fastify();
+  await app.register(dEnginePlugin, { ...plugin, open });
+  await app.engine.put("a", "1");
+  await app.close();
+  const module: Undefined<DEngineModuleOptions> = {
+    inject: undefined,
+    imports: undefined,
+    queues: undefined,
+    drainTimeoutMs: undefined,
+  };
+  const nest = await NestFactory.createApplicationContext(DEngineModule.forRoot({ ...module, open }), { logger: false });
+  assert.equal((await nest.get<Engine>(D_ENGINE).get("a"))?.text(), "1");
+  await nest.close();
 });

@@ -48,3 +48,32 @@ test("no library chunk hides a dependency from an application's bundler", () => 
 test("no file refers to a source map, since none ships", () => {
   assert.deepEqual(filesMatching(/^\/\/# sourceMappingURL=/m), []);
 });
+
+test("an adapter is only in its own entry point, and loads no engine", () => {
+  const adapters = readdirSync(repoPath("src/adapters")).map((name) => name.replace(/\.ts$/, ""));
+  const entryPoints = files.filter((file) => adapters.some((name) => new RegExp(`[\\\\/]${name}\\.c?js$`).test(file)));
+  assert.equal(entryPoints.length, 14);
+  const loadedBy = (file: string): ReadonlySet<string> => {
+    const loaded = new Set([file]);
+    for (const each of loaded)
+      for (const [, name] of readFileSync(each, "utf8").matchAll(/(?:from |import |require\(|import\()"\.\/([^"]+\.c?js)"/g))
+        loaded.add(repoPath(`dist/${name}`));
+    return loaded;
+  };
+  for (const file of entryPoints) {
+    const modules = [...loadedBy(file)].flatMap(bundledModules);
+    assert.deepEqual(
+      modules.filter((module) => /^src\/(?:engine\/open-engine|node\/node\.js|server\/|remote\/)/.test(module)),
+      [],
+      file,
+    );
+  }
+  for (const name of ["index", "client", "server", "testing"].flatMap((entry) => [`${entry}.js`, `${entry}.cjs`])) {
+    const modules = [...loadedBy(repoPath(`dist/${name}`))].flatMap(bundledModules);
+    assert.ok(modules.length > 50, name);
+    assert.deepEqual(
+      modules.filter((module) => module.includes("adapters/")),
+      [],
+    );
+  }
+});

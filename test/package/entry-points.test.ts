@@ -219,6 +219,43 @@ const ENTRY_POINTS: Readonly<Record<string, EntryPoint>> = {
       "Vote",
     ],
   },
+  "d-engine/express-rate-limit": {
+    source: "src/adapters/express-rate-limit.ts",
+    values: ["createExpressStore"],
+    types: ["RateLimitStoreOptions"],
+  },
+  "d-engine/fastify": { source: "src/adapters/fastify.ts", values: ["dEnginePlugin"], types: ["DEnginePluginOptions"] },
+  "d-engine/fastify-rate-limit": {
+    source: "src/adapters/fastify-rate-limit.ts",
+    values: ["createFastifyStore"],
+    types: ["RateLimitStoreOptions"],
+  },
+  "d-engine/nestjs": {
+    source: "src/adapters/nestjs.ts",
+    values: [
+      "ClusterCron",
+      "ClusterSingleton",
+      "DEngineHealth",
+      "DEngineModule",
+      "D_ENGINE",
+      "InjectEngine",
+      "InjectQueue",
+      "QueueProcessor",
+      "getQueueToken",
+    ],
+    types: ["DEngineModuleOptions"],
+  },
+  "d-engine/nestjs-throttler": {
+    source: "src/adapters/nestjs-throttler.ts",
+    values: ["createThrottlerStorage"],
+    types: ["RateLimitStoreOptions"],
+  },
+  "d-engine/node-cron": { source: "src/adapters/node-cron.ts", values: ["createRunCoordinator"], types: [] },
+  "d-engine/rate-limiter-flexible": {
+    source: "src/adapters/rate-limiter-flexible.ts",
+    values: ["RateLimiterDEngine"],
+    types: ["FlexibleLimiterSettings", "RateLimitStoreOptions"],
+  },
 };
 
 /** Extracts the type names that an index exports. Index files are handwritten and contain little else. */
@@ -268,6 +305,13 @@ test("the package has exactly these entry points", () => {
     "./raft",
     "./server",
     "./testing",
+    "./express-rate-limit",
+    "./fastify",
+    "./fastify-rate-limit",
+    "./nestjs",
+    "./nestjs-throttler",
+    "./node-cron",
+    "./rate-limiter-flexible",
     "./worker",
     "./disk-worker",
     "./package.json",

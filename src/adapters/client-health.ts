@@ -1,0 +1,25 @@
+/** Readiness of any kind of client, for the health checks of frameworks. */
+import { messageOf } from "../errors.ts";
+import type { Client } from "../client/client.ts";
+import type { Engine } from "../engine/engine.ts";
+import { HEALTH_CHECK_TIMEOUT_MS } from "./limits.ts";
+
+export interface ClientHealth {
+  readonly ready: boolean;
+  /** Why the client is not ready. */
+  readonly reasons: readonly string[];
+}
+
+/** An embedded engine knows its readiness. Any other client makes a call that needs a quorum but no permission. Never rejects. */
+export async function checkClientHealth(client: Client): Promise<ClientHealth> {
+  try {
+    if ("health" in client) {
+      const { ready, reasons } = (client as Engine).health();
+      return { ready, reasons };
+    }
+    await client.members({ timeoutMs: HEALTH_CHECK_TIMEOUT_MS });
+    return { ready: true, reasons: [] };
+  } catch (error) {
+    return { ready: false, reasons: [messageOf(error)] };
+  }
+}

@@ -1,0 +1,4 @@
+/** Limits and timeouts of src/adapters. */
+
+/** Timeout for the health check of a remote client. It is below the default timeout of a Kubernetes probe. */
+export const HEALTH_CHECK_TIMEOUT_MS = 900;

@@ -1,0 +1,68 @@
+/** d-engine/rate-limiter-flexible: a limiter for rate-limiter-flexible. */
+import { RateLimiterRes, type IRateLimiterStoreOptions, type RateLimiterStoreAbstract } from "rate-limiter-flexible";
+// @ts-expect-error -- the index declares this class but does not export it, and its file has no types
+import untypedStoreBase from "rate-limiter-flexible/lib/RateLimiterStoreAbstract.js";
+import type { Client } from "../client/client.ts";
+import type { RateLimitWindow } from "../client/rate-limit.ts";
+import { RATE_LIMIT_WINDOW_MS_MAX } from "../recipes/limits.ts";
+import { HitCounter, type RateLimitStoreOptions } from "./hit-counter.ts";
+
+export type { RateLimitStoreOptions } from "./hit-counter.ts";
+
+/** The library's options, with a d-engine client as `storeClient`. */
+export type FlexibleLimiterSettings = Omit<IRateLimiterStoreOptions, "storeClient"> &
+  RateLimitStoreOptions & { readonly storeClient: Client };
+
+const StoreBase: typeof RateLimiterStoreAbstract = untypedStoreBase as typeof RateLimiterStoreAbstract;
+
+/**
+ * A limiter that all replicas share. Limiters with the same `keyPrefix` share their counters.
+ *
+ *   const limiter = new RateLimiterDEngine({ storeClient: engine, keyPrefix: "logins", points: 5, duration: 60 });
+ */
+export class RateLimiterDEngine extends StoreBase {
+  readonly #counter: HitCounter;
+  readonly #memoryBlockThreshold: number;
+
+  constructor(settings: FlexibleLimiterSettings) {
+    super(settings);
+    const { storeClient, name, keysMax, timeoutMs, inMemoryBlockOnConsumed = 0 } = settings;
+    this.#counter = new HitCounter(storeClient, "rate-limiter-flexible", { name, keysMax, timeoutMs });
+    this.#memoryBlockThreshold = inMemoryBlockOnConsumed;
+  }
+
+  override penalty(key: string | number, points?: number, options?: object): Promise<RateLimiterRes> {
+    return super.penalty(key, points, { ...options, isPenalty: true });
+  }
+
+  protected async _upsert(
+    name: string | number,
+    points: number,
+    durationMs: number,
+    replacesWindow: boolean,
+    options?: { readonly isPenalty?: boolean },
+  ): Promise<RateLimitWindow> {
+    const key = String(name);
+    // A duration of 0 means forever.
+    const windowMs = durationMs > 0 ? durationMs : RATE_LIMIT_WINDOW_MS_MAX;
+    if (replacesWindow) return this.#counter.set(key, points, windowMs);
+    if (points <= 0) return (await this.#counter.refund(key, 0 - points)) ?? { used: 0, resetAfterMs: 0 };
+    // The library acts when the count crosses a threshold, so the hit that crosses the last one is still written.
+    const threshold = Math.max(this.points, this.blockOnConsumed - 1, this.#memoryBlockThreshold - 1);
+    const hitsMax = options?.isPenalty === true ? Number.POSITIVE_INFINITY : threshold + points;
+    return this.#counter.hit(key, { windowMs, hitsMax, cost: points });
+  }
+
+  protected _get(key: string | number): Promise<RateLimitWindow | undefined> {
+    return this.#counter.get(String(key));
+  }
+
+  protected _delete(key: string | number): Promise<boolean> {
+    return this.#counter.reset(String(key));
+  }
+
+  protected _getRateLimiterRes(_key: string, points: number, { used, resetAfterMs }: RateLimitWindow): RateLimiterRes {
+    const msBeforeNext = resetAfterMs > RATE_LIMIT_WINDOW_MS_MAX / 2 ? -1 : resetAfterMs;
+    return new RateLimiterRes(Math.max(0, this.points - used), msBeforeNext, used, used === points);
+  }
+}

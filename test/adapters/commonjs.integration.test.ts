@@ -1,0 +1,17 @@
+/** The CommonJS builds, which Jest loads. Node's own require() would choose the ES modules. */
+import assert from "node:assert/strict";
+import { createRequire } from "node:module";
+import { test } from "node:test";
+import type * as main from "d-engine";
+import type * as flexible from "d-engine/rate-limiter-flexible";
+import { repoPath } from "../support/paths.ts";
+
+const load = (name: string): object => createRequire(import.meta.url)(repoPath(`dist/${name}.cjs`)) as object;
+
+test("the CommonJS builds of the adapters load their libraries and have the same exports", async () => {
+  for (const name of ["express-rate-limit", "fastify", "fastify-rate-limit", "nestjs", "nestjs-throttler", "node-cron"])
+    assert.deepEqual(Object.keys(load(name)).toSorted(), Object.keys((await import(`d-engine/${name}`)) as object));
+  await using storeClient = await (load("index") as typeof main).Engine.open({ dataDir: "memory:", thread: "inline" });
+  const { RateLimiterDEngine } = load("rate-limiter-flexible") as typeof flexible;
+  assert.equal((await new RateLimiterDEngine({ storeClient, points: 2, duration: 60 }).consume("a")).remainingPoints, 1);
+});
