@@ -35,7 +35,7 @@ export interface CallStream {
 }
 
 export interface CallStreamListener {
-  onMessage(response: ProtoMessage<"d_engine.remote.Answer">): void;
+  onMessage(response: ProtoMessage<"d_engine.remote.Response">): void;
   onEnd(error: EngineError): void;
 }
 
@@ -97,7 +97,7 @@ class NativeConnection implements MemberConnection, CallStreamListener {
     this.#emitter.end();
   }
 
-  onMessage(message: ProtoMessage<"d_engine.remote.Answer">): void {
+  onMessage(message: ProtoMessage<"d_engine.remote.Response">): void {
     try {
       const response = unpackRemoteResponse(message);
       this.revision = Math.max(this.revision, message.revision);

@@ -49,7 +49,7 @@ const PACKED_FIELDS: ReadonlyMap<string, readonly string[]> = new Map([
 const EMPTY = new Uint8Array(0);
 
 /** `revision` is the member's latest applied revision. */
-export function packRemoteResponse(response: RemoteResponse, revision: number): MessageInit<"d_engine.remote.Answer"> {
+export function packRemoteResponse(response: RemoteResponse, revision: number): MessageInit<"d_engine.remote.Response"> {
   const fields: Record<string, unknown> = { ...response };
   const packed: Uint8Array[] = [];
   for (const name of PACKED_FIELDS.get(response.kind) ?? []) {
@@ -65,7 +65,7 @@ export function packRemoteResponse(response: RemoteResponse, revision: number): 
 }
 
 /** Throws if `fields` is not a JSON object. The result aliases the message's bytes. */
-export function unpackRemoteResponse({ fields, packed }: ProtoMessage<"d_engine.remote.Answer">): RemoteResponse {
+export function unpackRemoteResponse({ fields, packed }: ProtoMessage<"d_engine.remote.Response">): RemoteResponse {
   const response = JSON.parse(fields) as RemoteResponse;
   PACKED_FIELDS.get(response.kind)?.forEach((name, i) => Reflect.set(response, name, packed[i] ?? EMPTY));
   if (response.kind === "leases")

@@ -49,7 +49,7 @@ export const FAULT_KINDS = [
   "fullDisk",
   "corruption",
   "wipe",
-  "stranger",
+  "impostor",
   "fullMajority",
 ] as const;
 
@@ -159,7 +159,7 @@ const WEIGHTS: Readonly<Record<DrawnFaultKind, number>> = {
   fullDisk: 0.5,
   corruption: 0.5,
   wipe: 0.5,
-  stranger: 0.5,
+  impostor: 0.5,
   fullMajority: 0.5,
 };
 

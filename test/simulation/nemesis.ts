@@ -191,7 +191,7 @@ export class Nemesis<E extends SimNodeClient = Engine> {
         cluster.kill(node);
         this.#scheduleRecovery(() => cluster.start(node));
         return true;
-      case "stranger":
+      case "impostor":
         return this.#impersonate(node);
       case "close":
         if (node.engine === undefined) return false;

@@ -11,7 +11,7 @@ for (const { name, edits, profile, firstSeed = 1, seedsMax } of AUTH_MUTANTS) {
     await assert.rejects(async () => {
       // oxlint-disable-next-line no-await-in-loop -- seeds run one after the other
       for (; seed < firstSeed + seedsMax; seed++) await simulator.simulate({ seed, profile });
-    }, /^CheckFailure: rights: /);
+    }, /^CheckFailure: permissions: /);
     context.diagnostic(`seed ${seed}`);
   });
 }

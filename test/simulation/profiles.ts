@@ -453,7 +453,7 @@ export const STALE: SwarmProfile = {
 export const BOOTSTRAPS: SwarmProfile = { ...SHORT, hasEarlyFaults: true, faults: { wipe: 2, crash: 1 } };
 
 /** An impostor responds at the address of a member that is down, and rejects the others. */
-export const IMPOSTORS: SwarmProfile = { ...SHORT, faults: { stranger: 2, isolateLeader: 1 } };
+export const IMPOSTORS: SwarmProfile = { ...SHORT, faults: { impostor: 2, isolateLeader: 1 } };
 
 const USERS: PermissionPlan = { changeEveryMs: 150, thinkMs: 20, enablesAuth: true, remoteShare: 0.3, watchEndsMsMax: undefined };
 
@@ -503,7 +503,7 @@ export const STALE_PERMISSIONS: SwarmProfile = {
 /** All profiles by name, for the command line. */
 export const PROFILES: Readonly<Record<string, SwarmProfile>> = {
   watches: WATCHES,
-  parts: SPLIT_WATCH_BATCHES,
+  splitWatchBatches: SPLIT_WATCH_BATCHES,
   calm: { ...SHORT, faults: {} },
   elections: ELECTIONS,
   disks: DISKS,
@@ -515,12 +515,12 @@ export const PROFILES: Readonly<Record<string, SwarmProfile>> = {
   holders: LEASE_HOLDERS,
   failovers: FAILOVERS,
   restarts: RESTARTS,
-  alone: SINGLE_MEMBER,
+  singleMember: SINGLE_MEMBER,
   growing: GROWING,
-  lateAnswers: LATE_RESPONSES,
+  lateResponses: LATE_RESPONSES,
   stranded: STRANDED,
   forgetful: FORGETFUL,
-  handovers: LATE_TRANSFERS,
+  lateTransfers: LATE_TRANSFERS,
   severedLeaders: SEVERED_LEADERS,
   mixedTimeouts: MIXED_TIMEOUTS,
   killedLeaders: KILLED_LEADERS,
@@ -534,15 +534,15 @@ export const PROFILES: Readonly<Record<string, SwarmProfile>> = {
   lostDisks: LOST_DISKS,
   corruptions: CORRUPTIONS,
   removals: REMOVALS,
-  goneMembers: UNREACHABLE_MEMBERS,
-  dataChecks: CORRUPTION_CHECKS,
-  foundings: BOOTSTRAPS,
-  strangers: IMPOSTORS,
+  unreachableMembers: UNREACHABLE_MEMBERS,
+  corruptionChecks: CORRUPTION_CHECKS,
+  bootstraps: BOOTSTRAPS,
+  impostors: IMPOSTORS,
   transactions: TRANSACTIONS,
   increments: INCREMENTS,
-  pasts: HISTORICAL_READS,
+  historicalReads: HISTORICAL_READS,
   stale: STALE,
-  rights: PERMISSION_CHANGES,
-  calmRights: CALM_PERMISSIONS,
-  staleRights: STALE_PERMISSIONS,
+  permissionChanges: PERMISSION_CHANGES,
+  calmPermissions: CALM_PERMISSIONS,
+  stalePermissions: STALE_PERMISSIONS,
 };

@@ -41,7 +41,7 @@ export interface RemoteStreamOptions {
   readonly writes: WriteWindow;
   readonly messageBytesMax: number;
   /** Returns false to signal backpressure. onWritable() must then be called once the buffer has drained. */
-  send(response: MessageInit<"d_engine.remote.Answer">): boolean;
+  send(response: MessageInit<"d_engine.remote.Response">): boolean;
   /** Ends the stream. Any error other than an EngineError is an internal server error. */
   end(error: unknown): void;
 }

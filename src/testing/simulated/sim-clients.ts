@@ -97,10 +97,10 @@ export class SimClients {
       messageBytesMax: SIM_CLIENT_MESSAGE_BYTES_MAX,
       end: hangUp,
       send: (response) => {
-        const bytes = new Uint8Array(encodeProto("d_engine.remote.Answer", response));
+        const bytes = new Uint8Array(encodeProto("d_engine.remote.Response", response));
         toClient(() => {
           stream.bytesReceived++;
-          listener.onMessage(decodeProto("d_engine.remote.Answer", bytes));
+          listener.onMessage(decodeProto("d_engine.remote.Response", bytes));
         });
         return true;
       },

@@ -425,7 +425,7 @@ export const PROTO_MESSAGES = {
     peer_address: [4, "string"],
     promotable: [5, "bool"],
   },
-  "d_engine.remote.Answer": { revision: [1, "uint64"], fields: [2, "string"], packed: [3, "repeated bytes"] },
+  "d_engine.remote.Response": { revision: [1, "uint64"], fields: [2, "string"], packed: [3, "repeated bytes"] },
   "d_engine.remote.HistoryRequest": { key: [1, "bytes"], from_revision: [2, "uint64"], to_revision: [3, "uint64"] },
   "d_engine.remote.HistoryResponse": {
     versions: [1, "repeated message d_engine.remote.Version"],
@@ -599,7 +599,7 @@ export const SERVICES = {
     ChangeMember: ["unary", "d_engine.server.cluster.ChangeMemberRequest", "d_engine.server.cluster.ChangeMemberResponse"],
   },
   "d_engine.remote.Remote": {
-    Calls: ["bidi", "d_engine.remote.Request", "d_engine.remote.Answer"],
+    Calls: ["bidi", "d_engine.remote.Request", "d_engine.remote.Response"],
     History: ["unary", "d_engine.remote.HistoryRequest", "d_engine.remote.HistoryResponse"],
   },
   "grpc.health.v1.Health": {

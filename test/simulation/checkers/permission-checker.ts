@@ -76,7 +76,7 @@ export function checkPermissionHistory(
       const finding = findLeak(grant, use, model, guarantees) ?? findLateEnd(grant, useUntilNow, confirmed, guarantees);
       if (finding !== undefined)
         throw new CheckFailure(
-          "rights",
+          "permissions",
           [finding, JSON.stringify({ ...grant, uses: undefined }), JSON.stringify(use)].join("\n  "),
         );
     }
