@@ -90,7 +90,7 @@ test("only administrators can set limits or see those of others", async (t) => {
     await assert.rejects(engine.auth.setLimits(subject as never, limits as never), { code: "INVALID_ARGUMENT" });
 });
 
-test("a rate-limited user is told when to retry, and can still delete and renew", async (t) => {
+test("a rate-limited user receives a retry delay, and can still delete and renew", async (t) => {
   const { cluster, engine } = await openCluster(t);
   await engine.auth.setLimits({ user: "u" }, { operationsPerSecondMax: 4 });
   const user = engine.as("u");

@@ -162,7 +162,7 @@ void describe("authentication works as in etcd", { concurrency: true }, () => {
     for (const [name, read, list] of [
       ["root", OK, OK],
       ["u", OK, DENIED],
-      ["stranger", DENIED, s.differs(difference, { etcd: failed("user name not found"), ours: DENIED })],
+      ["unknown", DENIED, s.differs(difference, { etcd: failed("user name not found"), ours: DENIED })],
       ["", DENIED, s.differs(difference, { etcd: NO_USER, ours: DENIED })],
     ] as const) {
       const transports = new RpcTransports(context, s.address, issue(name));

@@ -91,7 +91,7 @@ test("a job that keeps crashing its worker ends up failed", async (context) => {
   await assert.rejects(cluster.engine("n1").queue("q").result(id), /its worker died/);
 });
 
-test("jobs whose claim was applied but not answered are run by the same worker, once", async (context) => {
+test("jobs whose claim was applied but whose response was lost are run by the same worker, once", async (context) => {
   const cluster = await openCluster(context);
   const queue = cluster.engine("n1").queue("q");
   const runs: unknown[] = [];
