@@ -84,7 +84,7 @@ function toConnectOptions(line: CommandLine, io: ProcessIo): ConnectOptions & { 
     connectTimeoutMs: Math.max(CONNECT_TIMEOUT_RANGE_MS.min, Math.min(timeoutMs, CONNECT_TIMEOUT_RANGE_MS.max)),
     // --endpoints selects the members, for example to inspect one with an eventual read.
     discovery: false,
-    // A command never blocks its event loop.
+    // A CLI command never blocks its event loop, so lease renewals need no separate thread.
     thread: "inline",
   };
 }

@@ -60,18 +60,20 @@ export interface UsageLimits {
    */
   readonly operationsPerSecondMax?: number | undefined;
   /**
-   * Only for users: the live leases that the user has created, including those of keys with `ttlMs`. One
-   * more rejects with OVERLOADED. Default: 250,000, and no limit with the role "root".
+   * Maximum number of live leases created by the user, including those of keys with `ttlMs`.
+   * Additional grants reject with OVERLOADED. Applies only to users. Defaults to 250,000, or
+   * unlimited with the "root" role.
    */
   readonly leasesMax?: number | undefined;
   /**
-   * Only for users: the sessions that deduplicate retried writes, one for each client of connect() that
-   * writes. A further client works without retries. Default: 1,024, and no limit with the role "root".
+   * Maximum number of deduplication sessions. Each connect() client that writes uses one;
+   * additional clients still work, but do not retry writes. Applies only to users. Defaults to
+   * 1,024, or unlimited with the "root" role.
    */
   readonly sessionsMax?: number | undefined;
   /**
-   * Only for users: the open scans and multi-page ranges on each member. One more rejects with OVERLOADED.
-   * Default: 2,500, and no limit with the role "root".
+   * Maximum number of open scans and multi-page ranges per member. Additional ones reject with
+   * OVERLOADED. Applies only to users. Defaults to 2,500, or unlimited with the "root" role.
    */
   readonly scansMax?: number | undefined;
 }

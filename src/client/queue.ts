@@ -5,7 +5,7 @@ import type { CallOptions } from "./kv.ts";
 import type { HoldOptions } from "./lock.ts";
 import type { Comparison, Op, TxnOp } from "./transaction.ts";
 
-/** The delay before retry number n is `delayMs * factor ** (n - 1)`, at most `delayMsMax`, less the jitter. */
+/** The delay before retry number n is `delayMs * factor ** (n - 1)`, at most `delayMsMax`, minus jitter. */
 export interface Backoff {
   /** Defaults to 1,000. */
   readonly delayMs?: number | undefined;
@@ -26,14 +26,14 @@ export interface JobPolicy {
   readonly backoff?: Backoff | undefined;
   /** After this long, the attempt's signal aborts with TIMEOUT and the attempt fails. Unlimited by default. */
   readonly attemptTimeoutMs?: number | undefined;
-  /** How many times the job is requeued because its worker died. The next time, it fails. Defaults to 3. */
+  /** Maximum number of times that the job is requeued after its worker dies, beyond which it fails. Defaults to 3. */
   readonly stallsMax?: number | undefined;
 }
 
 export interface AddOptions extends JobPolicy {
   /**
-   * Up to 256 characters; defaults to a unique ID. While a job with this ID exists, also a finished
-   * one that is still retained, adding another does nothing.
+   * Up to 256 characters; defaults to a unique ID. Adding a job is a no-op while one with the same
+   * ID exists, including a finished job that is still retained.
    */
   readonly id?: string | undefined;
   /** The job does not start until this long after the call. Defaults to 0. */
@@ -46,7 +46,7 @@ export interface Retention {
   readonly ageMs?: number | undefined;
 }
 
-/** None of these options is stored, so give all replicas the same. */
+/** These options are not stored in the cluster, so use the same values on all replicas. */
 export interface QueueOptions<In = unknown, Out = In> {
   /** A Standard Schema that validates each payload when it is added and before it runs. */
   readonly schema?: DocumentSchema<In, Out> | undefined;
@@ -124,9 +124,9 @@ export type QueueHandler<Data = unknown, Result = unknown> = (
 export interface WorkOptions extends Pick<HoldOptions, "ttlMs" | "appLagMsMax"> {
   /** Maximum number of jobs that this worker runs at once. Defaults to 1. */
   readonly concurrency?: number | undefined;
-  /** Maximum number of active jobs in the whole cluster. Give all workers the same. Unlimited by default. */
+  /** Maximum number of active jobs across all workers. Use the same value on every worker. Unlimited by default. */
   readonly globalConcurrency?: number | undefined;
-  /** At most `max` attempts are claimed in any `perMs` in the whole cluster. Give all workers the same. */
+  /** Allows at most `max` claims in any `perMs` window, across all workers. Use the same value on every worker. */
   readonly rateLimit?: { readonly max: number; readonly perMs: number } | undefined;
   /**
    * Called for each failed attempt, with its job, and for the worker's own errors other than
@@ -145,7 +145,7 @@ export interface WorkerStats {
   readonly failed: number;
   /** Jobs of dead workers that this one requeued or failed. */
   readonly stalled: number;
-  /** Requests for jobs, and how many of them got none. */
+  /** The number of claim requests, and how many of them returned no job. */
   readonly claims: number;
   readonly wastedClaims: number;
 }
@@ -168,7 +168,7 @@ export interface QueueWorker extends AsyncDisposable {
 export interface JobInfo<Result = unknown> {
   readonly id: string;
   readonly state: JobState;
-  /** The payload as stored, not validated. A completed job does not keep one of more than 1 KiB. */
+  /** The stored payload, not validated. A payload larger than 1 KiB is discarded when the job completes. */
   readonly data: unknown;
   readonly priority: number | undefined;
   readonly addedAt: number | undefined;

@@ -526,8 +526,10 @@ export const REPLICATION_IDLE_MS = 20;
 
 // Token revocation
 
-/** Maximum total number of revoked tokens recorded for an external issuer. Replicated. */
-/** Maximum number of revoked OpenID Connect tokens. Evicting one raises a cutoff, so it stays invalid. Replicated. */
+/**
+ * Maximum number of revoked OpenID Connect tokens. An evicted token stays invalid, because eviction
+ * raises a cutoff. Replicated.
+ */
 export const ISSUER_REVOCATIONS_MAX = 8_192;
 
 // History retention

@@ -15,7 +15,7 @@ export interface CertificateRules {
    * allow any.
    */
   readonly hosts: readonly string[] | undefined;
-  /** The URIs of which the certificate must have one. "PREFIX/*" matches all below it. undefined allows any. */
+  /** Allowed URIs, or undefined to allow any. "PREFIX/*" matches every URI under PREFIX. */
   readonly uris?: readonly string[] | undefined;
   /** Revoked serial numbers, in Node.js's format. They also apply to the certificate's issuers. */
   readonly revoked: ReadonlySet<string>;
@@ -54,7 +54,7 @@ export function commonNameOf(certificate: X509Certificate): string {
   return typeof CN === "string" ? CN : "";
 }
 
-/** Matches one name of a list. Node.js writes a name as JSON if it has a comma or a quote in it. */
+/** Matches one subject alternative name in a list. Node.js JSON-encodes a name that contains a comma or a quote. */
 const ALT_NAME = /([^:,]+):(?:("(?:[^"\\]|\\.)*")|([^,]*))(?:, |$)/gy;
 
 /** Returns the subject alternative names with their kinds, such as "DNS:a" and "URI:spiffe://b". */

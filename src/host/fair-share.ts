@@ -1,7 +1,8 @@
 /**
- * A budget that unauthenticated clients share. It never rejects a newcomer, because then whoever filled
- * it first could lock everybody out. Instead it evicts the oldest holder of the largest connection of
- * the largest network source, so a flood displaces only itself.
+ * A budget shared by unauthenticated clients. It never rejects a new holder, because whoever filled
+ * it first could then lock everyone else out. Instead it evicts the oldest holder on the connection
+ * with the highest usage, within the network source with the highest usage, so a flood displaces
+ * only itself.
  */
 
 /** One holder's part of a FairShare. Both methods do nothing after a release or an eviction. */

@@ -41,9 +41,9 @@ export const PROPOSAL_RESERVED_BYTES: number = 4 << 20;
  */
 export const PROPOSAL_BATCH_DELAY_MS_MAX = 1;
 /**
- * Number of wide writes per thread that may have a result of the maximum size. The rest of the
- * window is admitted on the evidence of earlier small results, and is truncated if the thread falls
- * far behind.
+ * Number of wide writes per thread that may have a result of the maximum size. The other writes in
+ * the window are admitted because earlier results were small, and their results are truncated if
+ * the thread falls far behind.
  */
 export const WIDE_WRITES_GUARANTEED_MAX = 4;
 
@@ -177,8 +177,8 @@ export const POINT_READ_BYTES_MIN = 65_536;
 /** One read of the values that a write's result omitted stops after this many bytes. */
 export const OMITTED_VALUES_READ_BYTES_MAX: number = 1 << 20;
 /**
- * Maximum number of pins for omitted values. Further results get none, but older pins retain their
- * history too for as long as they last.
+ * Maximum number of pins for omitted values. Beyond it, results are not pinned, although their
+ * history is still retained as long as an older pin exists.
  */
 export const VALUE_PINS_MAX = 4_096;
 /**
@@ -465,8 +465,9 @@ export const SNAPSHOT_WRITE_RETRY_MS = 5_000;
  */
 export const CHECKPOINT_LOG_BYTES_MAX: number = 64 << 20;
 /**
- * Below that maximum, a checkpoint is due once the log is as large as the state, because a follower
- * is then cheaper to catch up from a snapshot. This is the lower bound, which every batch exceeds.
+ * Minimum log size that triggers a checkpoint; every batch exceeds it. Between this and the
+ * maximum, a checkpoint is due once the log is as large as the state, because a snapshot is then
+ * the cheaper way to catch up a follower.
  */
 export const CHECKPOINT_LOG_BYTES_MIN: number = 4 << 20;
 /** A batch is written to the record store once the log has grown by this much since the last one. */

@@ -106,7 +106,7 @@ export type ToNode =
       readonly pin: boolean;
       /** The call whose pinned revision to read at, or 0 for none. */
       readonly pinned: CallId;
-      /** Limits the pins of the user who asks. */
+      /** The requesting user's limit on pins. */
       readonly quota?: UserQuota | undefined;
       readonly timeoutMs: number;
     }
@@ -222,9 +222,9 @@ export type ToNode =
   | { readonly kind: "close"; readonly timeoutMs: number };
 
 /**
- * A newly opened node replays its log and passes through old states of the auth store, so until it
- * has caught up they cannot prove that auth is disabled. "all": auth was enabled when this member
- * last knew. "data": the member is new and knows nothing yet.
+ * A newly opened node replays old states of the auth store from its log, so until it has caught up,
+ * it cannot conclude that auth is disabled. "all": auth was enabled in this member's last known
+ * state. "data": the member is new and has no state yet.
  */
 export type AuthStaleness = "all" | "data" | "none";
 

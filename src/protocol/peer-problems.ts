@@ -1,4 +1,4 @@
-/** Explains an error with the peers that a node cannot reach. */
+/** Adds a node's unreachable peers to error messages. */
 import { PEER_PROBLEMS_LISTED_MAX } from "./limits.ts";
 
 /** Appends the peer connection problems to a message. */

@@ -1,4 +1,4 @@
-/** The error of a user who has reached a limit of core/kv/auth/user-quota.ts. */
+/** The error returned when a user reaches a quota (core/kv/auth/user-quota.ts). */
 import { EngineError } from "../errors.ts";
 import { RETRY_AFTER_RESOURCE_MS } from "../host/limits.ts";
 

@@ -163,7 +163,7 @@ export const QUEUE_JOB_BYTES_MAX: number = 1 << 20;
 export const QUEUE_RESULT_BYTES_MAX = 65_536;
 /** A larger job gets an extra key that counts toward `backlogBytesMax`, and loses its payload when it completes. */
 export const QUEUE_SMALL_JOB_BYTES_MAX = 1_024;
-/** What a job's two keys cost in addition to its record, for `backlogBytesMax`. */
+/** Overhead of a job's two keys, charged against `backlogBytesMax` in addition to its record. */
 export const QUEUE_JOB_OVERHEAD_BYTES = 256;
 /** Default limit on waiting and delayed jobs. With two keys each, they take an eighth of KEYS_MAX. */
 export const QUEUE_BACKLOG_MAX = 1_000_000;
@@ -181,13 +181,16 @@ export const QUEUE_PRIORITY_MAX = 8_000_000;
 export const QUEUE_DELAY_MS_MAX: number = 3_660 * DAY_MS;
 /** Default number of attempts, enough to outlast a brief failure of a dependency. */
 export const QUEUE_ATTEMPTS_DEFAULT = 3;
-/** Default number of requeues after worker deaths. The innocent jobs of a crashing worker are charged too, so it exceeds 1. */
+/**
+ * Default number of requeues after worker deaths. It exceeds 1 because a crash counts against all
+ * of a worker's jobs, not only the one that caused it.
+ */
 export const QUEUE_STALLS_MAX_DEFAULT = 3;
 /** The jitter keeps jobs that failed together from being retried together. */
 export const QUEUE_BACKOFF_DEFAULT = { delayMs: 1_000, factor: 2, delayMsMax: 3_600_000, jitter: 0.25 };
 /** Limits on the errors stored with a job, which keep its state below 5 KB of ASCII text. */
 export const QUEUE_ERRORS = { countMax: 5, messageLengthMax: 500, stackLengthMax: 2_000 };
-/** Maximum `concurrency`, and `rateLimit.max`, each of whose claims holds a lease for the window. */
+/** Upper limit of `concurrency` and `rateLimit.max`. Each rate-limited claim holds a lease for the length of the window. */
 export const QUEUE_CONCURRENCY_MAX = 100_000;
 /** Maximum number of jobs per claim. With a rate limit, each takes one of a transaction's operations. */
 export const QUEUE_CLAIM_JOBS_MAX = 120;
@@ -197,11 +200,11 @@ export const QUEUE_BATCH = { opsMax: 128, bytesMax: 131_072 };
 export const QUEUE_PAGE_JOBS = 1_000;
 /** Default page size of list(). */
 export const QUEUE_LIST_JOBS_DEFAULT = 100;
-/** Number of due times that a worker keeps in memory. It reads the next ones when these have passed. */
+/** Number of due times that a worker keeps in memory. It loads more once they have passed. */
 export const QUEUE_DUE_TIMES_MAX = 256;
 /**
- * How long each worker waits for the one ahead of it to claim, promote or requeue a job before it
- * steps in. It exceeds a normal commit, and is the delay that a hung worker adds.
+ * How long each worker waits for its predecessor to claim, promote or requeue a job before taking
+ * over. It exceeds normal commit latency, and is the delay that a hung worker adds.
  */
 export const QUEUE_TAKEOVER_MS = 100;
 /** If claims are slow, the takeover delay is this multiple of their latency instead. */

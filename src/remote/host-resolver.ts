@@ -3,8 +3,8 @@
  * that outlasts an attempt serves the next one, and the last known addresses are used while DNS is
  * slow or down.
  *
- * Unlike members (transport/peer-resolver.ts), a client uses the system resolver, so that a name
- * means what it means to the rest of the application. That takes a thread of libuv's pool, so each
+ * Unlike members (transport/peer-resolver.ts), a client uses the system resolver, so that names
+ * resolve as they do in the rest of the application. That takes a thread of libuv's pool, so each
  * name has at most one lookup in flight.
  */
 // oxlint-disable-next-line no-restricted-imports -- see above
@@ -26,7 +26,7 @@ interface HostEntry {
   error: unknown;
   pending: Promise<void> | undefined;
   nextLookupAt: number;
-  /** The number of times that the addresses were handed out. */
+  /** How many times the addresses have been returned. Used to rotate them. */
   uses: number;
 }
 

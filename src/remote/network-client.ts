@@ -10,7 +10,7 @@ import { startLeaseThread } from "./lease-thread.ts";
 import { resolveConnectOptions, type ConnectOptions, type RemoteClient } from "./options.ts";
 import { openRemoteClient, type RemoteHost } from "./remote-client.ts";
 
-/** Does what connect() promises. `lookup` replaces the system resolver. */
+/** Implements connect(). `lookup` replaces the system resolver. */
 export function connectOverNetwork(options: ConnectOptions | string, lookup?: Lookup): Promise<RemoteClient> {
   const settings = resolveConnectOptions(options);
   const clock = createNodeClock();

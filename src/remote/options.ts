@@ -1,4 +1,4 @@
-/** The options of connect(), their checks and their defaults, and its result. */
+/** The options of connect(), with their validation and defaults, and the type of the client that it returns. */
 import { TOKEN_LENGTH_MAX } from "../wire/limits.ts";
 import {
   checkChoice,
@@ -63,7 +63,7 @@ export interface ConnectOptions {
    * are never dropped.
    */
   readonly endpoints: readonly string[];
-  /** With false, the client connects only to `endpoints`, and not to the addresses that members advertise. Default: true. */
+  /** If false, the client connects only to `endpoints`, and not to the addresses that members advertise. Default: true. */
   readonly discovery?: boolean | undefined;
   /** Enables TLS for addresses without a scheme. With TLS, no member is ever dialed in plaintext. */
   readonly tls?: ConnectTlsOptions | true | undefined;

@@ -59,7 +59,7 @@ class RemotePort implements NodePort, RouterListener {
   readonly #settle: (client: RemoteClient | PromiseLike<never>) => void;
   readonly #router: Router;
   readonly #leaseRenewer: LeaseRenewer;
-  /** Runs when connect() has waited long enough. It is undefined once connect() has settled. */
+  /** Fires when connect() times out. Undefined once connect() has settled. */
   #connectTimer: Timer | undefined;
   /** Undefined until the first connection is established. */
   #core: ClientCore | undefined;

@@ -504,13 +504,13 @@ export const HASH_RPC_TIMEOUT_MS = 60_000;
 /** Minimum and maximum token TTL, in milliseconds. */
 export const TOKEN_TTL_MS_RANGE = { min: 1_000, max: 31_536_000_000 } as const;
 
-/** Anybody can log out with an unknown token, so each thread limits the rate of the resulting writes. */
+/** Minimum interval between logouts with an unknown token, per thread. Any client can send one, and each causes a write. */
 export const UNKNOWN_LOGOUT_INTERVAL_MS = 100;
 
-/** Maximum number of such logouts that wait for their turn, which bounds their delay to a few seconds. */
+/** Maximum number of queued logouts with an unknown token, which bounds their delay to a few seconds. */
 export const UNKNOWN_LOGOUTS_WAITING_MAX = 32;
 
-/** Minimum sizes from RFC 7518. A short secret could be brute-forced from a single token. */
+/** Minimum HMAC secret size, from RFC 7518. A short secret could be brute-forced from a single token. */
 export const TOKEN_SECRET_BYTES_MIN = 32;
 
 /** The minimum RSA key size of RFC 7518. */
@@ -518,5 +518,8 @@ export const TOKEN_RSA_BITS_MIN = 2_048;
 
 // Login backlog
 
-/** How long a failure waits after the checks ahead of it. Exceeds the duration of its own check, and so hides it. */
+/**
+ * Delay of a failed login after the checks queued ahead of it finish. It exceeds the duration of a
+ * password check, which hides whether one was run.
+ */
 export const BACKLOG_FAILURE_MS = 1_000;

@@ -51,8 +51,8 @@ export interface ServerTlsOptions {
   /** A client certificate must have one of these common names. Default: any. Requires `requireClientCert`. */
   readonly certNames?: readonly string[] | undefined;
   /**
-   * A client's certificate must have one of these URIs, such as a SPIFFE ID. One that ends in "/*"
-   * matches every URI below it. Default: any. It needs `requireClientCert`.
+   * A client certificate must have one of these URIs, such as a SPIFFE ID. A URI ending in "/*"
+   * matches every URI under that prefix. Default: any. Requires `requireClientCert`.
    */
   readonly certUris?: readonly string[] | undefined;
   /** Cipher list in node:tls format. Default: the Node.js preferences, for TLS 1.2 and later. */
@@ -61,7 +61,7 @@ export interface ServerTlsOptions {
   readonly maxVersion?: "TLSv1.2" | "TLSv1.3" | undefined;
 }
 
-/** What is served besides gRPC, and who may access it. */
+/** The plain HTTP endpoints, and who may access them. */
 export interface HttpOptions {
   readonly allowedHosts?: readonly string[] | undefined;
   readonly allowedOrigins?: readonly string[] | undefined;

@@ -55,11 +55,15 @@ export const SEGMENT_GROUPS_MIN = 16;
 export const SEGMENTS_BEFORE_GROWTH = 4;
 /** Size of the spare in an empty data directory. It fits the largest value that the engine accepts by default. */
 export const SPARE_BYTES_MIN: number = 2 * 1024 * 1024;
-/** Up to SEGMENT_BYTES_LIGHT_LOAD, the spare is this many times the stored data, so it is complete after the first MiB. */
+/**
+ * Size of the spare as a multiple of the stored data, capped at SEGMENT_BYTES_LIGHT_LOAD. The spare
+ * reaches that cap after the first MiB of data.
+ */
 export const SPARE_BYTES_PER_STORED_BYTE = 8;
 /**
  * The active segment is zero-filled up to this many bytes past its last group, so that appends
- * write to allocated space. A directory that stores less is zero-filled only by that much.
+ * write to allocated space. If the directory holds less data than this, its data size is used
+ * instead.
  */
 export const WAL_ZERO_AHEAD_BYTES: number = 2 * 1024 * 1024;
 /** Zero-filling becomes urgent when less than this is left past the last group. A quarter of WAL_ZERO_AHEAD_BYTES. */

@@ -32,7 +32,7 @@ export interface TlsConfig {
   readonly rules?: CertificateRules | undefined;
   /** If false, connections are encrypted but the peer is not verified. */
   readonly rejectUnauthorized?: boolean | undefined;
-  /** Also accepts plaintext connections, and falls back to plaintext when dialling. */
+  /** Also accepts plaintext connections, and falls back to plaintext when dialing. */
   readonly optional?: boolean | undefined;
 }
 
@@ -172,7 +172,7 @@ function checkRules({ raw }: PeerCertificate, rules: CertificateRules | undefine
 }
 
 function neverLookup(hostname: string): never {
-  throw new InvariantError(`peers are dialled by IP address, not as ${hostname}`);
+  throw new InvariantError(`peers are dialed by IP address, not as ${hostname}`);
 }
 
 function invalidTls(reason: string, cause?: unknown): EngineError<"INVALID_ARGUMENT"> {

@@ -17,7 +17,7 @@ export interface Hello {
   readonly peerAddress: string;
   /** A random number, new for each start of the node. */
   readonly bootId: number;
-  /** The peer protocol versions that this member supports, and the features that its state can express. */
+  /** The range of peer protocol versions and the highest feature level that this member supports. */
   readonly protocolMin: number;
   readonly protocolMax: number;
   readonly featureLevel: number;

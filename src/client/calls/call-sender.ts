@@ -24,7 +24,7 @@ export interface InFlightCall<K extends FromNode["kind"]> {
  * EngineError, the write rejects with it.
  */
 export interface WriteWaiter {
-  /** Where the response goes. The long values of the result are not read while that is congested. */
+  /** The response's destination. While it is congested, the result's omitted values are not fetched. */
   readonly outlet?: { readonly isCongested?: boolean } | undefined;
   onResult(reader: ResultReader): void;
   reject(error: EngineError): void;

@@ -40,7 +40,7 @@ export interface CallsOptions {
   readonly clock: Clock;
   readonly pendingCallsMax: number;
   readonly requestBytesMax: number;
-  /** The limit on the result of a write that has a caller. Default: that of the application. */
+  /** Result size limit for writes made on behalf of a user. Defaults to the application's limit. */
   readonly userResultBytesMax?: number | undefined;
   /** The first call ID; defaults to 1. Threads that share a node must use distinct IDs. */
   readonly firstCall?: CallId | undefined;
@@ -83,9 +83,10 @@ export class Calls extends CallSender {
   /** Initial batch capacity: slightly more than the last batch's size, so that it rarely grows. */
   #capacityBytes = 0;
   /**
-   * Callers that were answered together call again together, so this thread and the node would take
-   * turns. Transactions cost both enough to make it worth sending the first half while the node is
-   * idle. This is half of the last batch, or 0 if that was small.
+   * The number of calls at which a batch of transactions is flushed early: half of the last batch,
+   * or 0 if that was small. Callers whose responses arrive together issue their next calls
+   * together, so this thread and the node would otherwise alternate, each idle while the other
+   * works. Transactions are expensive enough on both sides that overlapping the work pays off.
    */
   #earlyFlushCalls = 0;
   #isFlushScheduled = false;

@@ -4,13 +4,13 @@
  */
 import type { MemberId } from "./configuration.ts";
 
-/** How the followers of a lost leader take turns to campaign (election-timer.ts). */
+/** The staggered campaign schedule that followers use after losing their leader (election-timer.ts). */
 export interface Stagger {
   /** The lost leader's term. */
   readonly term: number;
   /** The interval between the campaigns of two members. */
   readonly stepMs: number;
-  /** Until this time, a pre-vote is repeated after every member has had its turn. */
+  /** Until this time, a failed pre-vote is retried once every other member has had a chance to campaign. */
   readonly retryUntil: number;
 }
 

@@ -51,7 +51,7 @@ export function onLeaderDown(state: RaftState, peer: MemberId, roundTripMs: numb
   election.deadline = Math.min(election.deadline, Math.max(state.now, election.stickyUntil) + delayMs);
 }
 
-/** After granting a pre-vote, leaves its candidate time to win, even if that takes a slow sync. */
+/** Postpones this member's campaign after it grants a pre-vote, so that the candidate can win even with a slow fsync. */
 export function yieldTurn({ election, now, term, timing }: RaftState): void {
   if (election.stagger?.term === term)
     election.deadline = Math.max(election.deadline, now + timing.heartbeatMs + election.stagger.stepMs);

@@ -56,10 +56,10 @@ function maybeAppend(state: RaftState, message: AppendEntries): void {
 /**
  * Adopts the leader's commit index and lease clock. A heartbeat with round 0 needs no reply.
  *
- * The commit index may cover entries that have not arrived yet. And if the disk has lost the tail of
- * the log, the entries that the tail had overwritten are back. The index is therefore used only if
- * the log ends in the leader's term, which makes it a prefix of the leader's log (Raft 5.3). It is
- * also remembered for the appends that the heartbeat has overtaken.
+ * The commit index may cover entries that have not arrived yet. Also, if the disk has lost the tail
+ * of the log, stale entries that the tail had overwritten may have reappeared. The index is
+ * therefore used only if the log ends in the leader's term, which makes it a prefix of the leader's
+ * log (Raft 5.3). It is also remembered for the appends that the heartbeat has overtaken.
  */
 export function onHeartbeat(state: RaftState, message: Heartbeat): void {
   trackCatchUp(state, message);

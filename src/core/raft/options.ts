@@ -29,7 +29,7 @@ export interface RaftOptions {
   readonly id: MemberId;
   readonly recovered: RecoveredLog;
   readonly timing: RaftTiming;
-  /** The election timeout before this start, if it was longer. Promises made under it are kept. */
+  /** The election timeout before the restart, if it was longer. Promises not to vote that were based on it are honored. */
   readonly previousTimeoutMs?: number | undefined;
   readonly limits?: Partial<RaftLimits>;
   /** Returns random integers x with 0 <= x < 2^32. */

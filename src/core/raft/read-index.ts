@@ -72,7 +72,7 @@ export function flushReads(state: RaftState): void {
   }
 }
 
-/** Requests one index for the oldest waiting reads, as far as they agree on whether a lease is enough. */
+/** Requests one read index for the oldest run of waiting reads that have the same `allowsLease`. */
 function forwardReads(state: RaftState, to: MemberId): void {
   const { reads, id: from, term } = state;
   const { sentAt, allowsLease } = reads.waiting[0] as ReadIndexBatch;

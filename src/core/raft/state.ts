@@ -163,8 +163,9 @@ export class RaftState {
   }
 
   /**
-   * Returns the promise that this member makes as a follower. It goes by the committed feature
-   * level, which its leader has in its log, and thus already uses for its lease.
+   * Returns how long this member promises not to vote after hearing from a leader. It uses the
+   * committed feature level, because the leader is certain to have that level in its log and to
+   * base its lease on it.
    */
   ownPromiseMs(electionTimeoutMs: number): number {
     return promiseMs(electionTimeoutMs, this.configurations.at(this.commitIndex).featureLevel);

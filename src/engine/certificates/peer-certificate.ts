@@ -56,15 +56,16 @@ export interface PeerTlsOptions {
   /** A peer's certificate must cover one of these hosts or IP addresses. By default any is accepted. */
   readonly certHosts?: readonly string[] | undefined;
   /**
-   * Another member's certificate must have one of these URIs, such as the SPIFFE ID
-   * "spiffe://example.org/d-engine". One that ends in "/*" matches every URI below it. Certificates
-   * then need no host name, unless `serverName` is set. By default any URI is accepted.
+   * Allowed URIs for peer certificates, such as the SPIFFE ID "spiffe://example.org/d-engine". A
+   * URI ending in "/*" matches every URI under that prefix. When this is set, certificates need no
+   * host name unless `serverName` is also set. By default any URI is accepted.
    */
   readonly certUris?: readonly string[] | undefined;
   /**
-   * With true, this member also accepts plaintext connections, and falls back to plaintext for members
-   * without TLS. It protects nothing, and is the intermediate step when a running cluster enables or
-   * disables TLS. Beyond loopback it needs `insecure: true`. The default is false.
+   * If true, this member also accepts plaintext connections, and falls back to plaintext for
+   * members without TLS. This mode provides no security; it is the intermediate step for enabling
+   * or disabling TLS on a running cluster. Listening beyond loopback requires `insecure: true`.
+   * Defaults to false.
    */
   readonly optional?: boolean | undefined;
   /** The name expected in peer certificates, if it differs from the host in their address. */

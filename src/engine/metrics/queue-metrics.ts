@@ -1,6 +1,6 @@
 /**
- * Metrics of the queues outside namespaces, and of those for which this engine has started a worker.
- * The gauges come from the local state, so they are available without a quorum.
+ * Job queue metrics. They cover all queues outside namespaces, plus any for which this engine has
+ * started a worker. The gauges come from the local state, so they are available without a quorum.
  */
 import type { Primitives } from "../../client/client.ts";
 import type { ReadOptions } from "../../client/kv.ts";

@@ -114,11 +114,11 @@ export interface HistoryOptions {
 
 export interface LimitOptions {
   /**
-   * Quota for keys, values and history, in logical bytes (docs/formats.md). Beyond that,
-   * writes that make the data grow reject with NO_SPACE. The default is a quarter of the memory
-   * that this process may use beyond the first 96 MiB, and 2 GiB at most. At most 4 GiB are
-   * allowed. Use the same value on all members, because the leader's limit applies. A node also
-   * checks its own callers' writes against its own limit.
+   * Quota for keys, values and history, in logical bytes (docs/formats.md). Once it is reached,
+   * writes that grow the data reject with NO_SPACE. Defaults to a quarter of the process's
+   * available memory after the first 96 MiB, capped at 2 GiB. The maximum is 4 GiB. Use the same
+   * value on all members, because the leader's limit applies. A node also checks its own callers'
+   * writes against its own limit.
    */
   readonly dataBytesMax?: number | undefined;
   /** Maximum number of keys. The default and maximum is 16,777,216. Use the same value on all members. */

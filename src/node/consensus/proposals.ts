@@ -86,7 +86,7 @@ export interface ProposalsOptions {
    * Default: never.
    */
   isCheckpointLagging?(): boolean;
-  /** Returns whether the thread of a call has too many unread results. Default: it never has. */
+  /** Returns whether the calling thread has too many unread results. Default: always false. */
   isCallerBehind?(call: CallId): boolean;
   /** Returns whether this node knows a leader. */
   hasLeader(): boolean;
@@ -505,7 +505,7 @@ export class Proposals implements PolledComponent, PendingCalls {
     if (ack.attempt === lane.attempt && this.#forwardTo !== undefined) this.#resend(lane, this.#forwardTo);
   }
 
-  /** Handles another member's question about the batches that it has forwarded. */
+  /** Handles a peer's probe for the batches that it has forwarded. */
   onForwardProbe(from: MemberId, frame: Uint8Array, raft: Raft): void {
     this.#forwarded.onProbe(from, frame, raft);
   }

@@ -1,8 +1,9 @@
 /**
- * Backpressure for writes whose results can be long (core/kv/commands/wide-commands.ts). A result cannot
- * wait once its write is committed, because all later entries would wait with it. So such a write is
- * proposed only while its thread keeps up with its results, and only a window is in flight. The thread's
- * later writes wait behind it, which preserves their order. Other threads are not affected.
+ * Backpressure for writes that can have large results (core/kv/commands/wide-commands.ts). Once a
+ * write is committed, its result cannot be delayed without blocking all later entries. A wide write
+ * is therefore proposed only while the calling thread keeps up with its results, and a window
+ * limits how many are in flight. The thread's later writes queue behind it, which preserves their
+ * order. Other threads are unaffected.
  */
 import { assert } from "../../core/assert.ts";
 import { WideWindow } from "../../core/kv/commands/wide-commands.ts";

@@ -84,11 +84,11 @@ export interface Identity {
   /** This member has diverged from the majority, and serves nothing until it is repaired. */
   readonly isDiverged?: true | undefined;
   /**
-   * Auth was enabled when this member last knew, so after a restart it serves no clients until it
-   * has caught up.
+   * Set if auth was enabled in this member's last known state. After a restart, it then serves no
+   * clients until it has caught up.
    */
   readonly hasAuth?: true | undefined;
-  /** The election timeout that this member's promises not to vote were made under (timeout-record.ts). */
+  /** The election timeout on which this member based its promises not to vote (timeout-record.ts). */
   readonly electionTimeoutMs?: number | undefined;
   /** The backup that the cluster was restored from. Undefined if it started empty. */
   readonly restored?: RestoredBackup | undefined;

@@ -82,7 +82,7 @@ export interface StateHost {
   featureLevel(): number;
   /** Empty until the cluster has been bootstrapped. */
   clusterId(): string;
-  /** Returns what this member could not know about the auth store when it was opened. */
+  /** Returns how stale this member's auth store may have been at startup. */
   authStaleness(): AuthStaleness;
   /** Persists whether auth is enabled. */
   saveAuthEnabled(isEnabled: boolean): void;
@@ -108,7 +108,7 @@ export interface ReplicatedState extends PendingCalls {
   results(): Uint8Array<ArrayBuffer>;
   /** Reports that results of this size are being sent to a call's thread. */
   onResultsSent?(call: CallId, bytes: number): void;
-  /** Returns whether the thread of a call has too many unread results to be sent a long one. */
+  /** Returns whether the calling thread has too many unread results to accept a large one. */
   isCallerBehind?(call: CallId): boolean;
   /** Returns the lease clock reading of the next expiry, which takes an entry carrying that reading. */
   nextExpiry(): number | undefined;
@@ -217,7 +217,7 @@ export interface StateRestorer {
   finish(meta: SnapshotMeta): string | undefined;
 }
 
-/** How the results of a batch are delivered. The call "write" explains both fields. */
+/** How a batch's results are delivered. The fields are documented on the "write" call in protocol/messages.ts. */
 export interface ResultDelivery {
   readonly isWide: boolean;
   readonly isRelayed: boolean;

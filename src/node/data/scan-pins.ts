@@ -39,9 +39,9 @@ export class ScanPins {
   }
 
   /**
-   * Pins a revision for a new scan. Returns when the scan loses the pin if nobody reads it. Throws
-   * OVERLOADED if there are SCANS_MAX scans, or if the user's `quota` is used up. `createPin` returns undefined if the revision cannot be
-   * pinned.
+   * Pins a revision for a new scan, and returns the time at which the pin expires if the scan stays
+   * idle. Throws OVERLOADED if SCANS_MAX scans are open or the user's `quota` is exhausted.
+   * `createPin` returns undefined if the revision cannot be pinned.
    */
   acquire(scan: CallId, createPin: () => Pin | undefined, now: number, quota?: UserQuota): number {
     const count = quota === undefined ? 0 : (this.#countByOwner.get(quota.owner) ?? 0);

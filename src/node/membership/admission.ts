@@ -3,8 +3,8 @@
  * directory).
  *
  * A rejection never stops a member that has a log. The log lists the member with its current data
- * directory, so nothing was lost. Besides, anything may respond at the address of a member that is
- * down, such as an old copy of its disk with an outdated view of the others.
+ * directory, so nothing was lost. Also, any process may be listening at the address of a member
+ * that is down, such as an old copy of its disk with an outdated view of the others.
  */
 import { FEATURE_LEVEL } from "../../core/feature-levels.ts";
 import type { MemberId } from "../../core/raft/configuration.ts";
@@ -139,8 +139,8 @@ export class Admission implements PolledComponent {
   }
 
   /**
-   * Limits the leader lease to the shortest time for which any follower stays with its leader,
-   * which each follower configures separately. An unknown peer may turn out to be a member.
+   * Caps the leader lease by the shortest election timeout among the peers, since each member
+   * configures its own. Unknown peers count too, because they may turn out to be members.
    */
   limitLeaderLease(): void {
     const { raft } = this.#context;
@@ -172,9 +172,9 @@ export class Admission implements PolledComponent {
 
   /**
    * Returns whether the cluster has removed this member. A majority of voters must say so, because
-   * anything may respond at the address of a member that is down. The last configuration that a
-   * removed member receives is often the joint one, in which case a majority of the remaining
-   * voters suffices.
+   * any process may be listening at the address of a member that is down. The last configuration
+   * that a removed member receives is often the joint one, in which case a majority of the
+   * remaining voters suffices.
    */
   isRemoved(raft: Raft): boolean {
     const { identity, environment } = this.#context;

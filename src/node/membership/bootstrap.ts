@@ -297,9 +297,9 @@ export class ClusterBootstrap {
         return this.#options.onOtherCluster(peer.name, response.reason);
       case "lost": {
         this.#options.onRejected(peer.name, response.reason);
-        // Anything may respond at the address of a member that is down, so one rejection proves
-        // little, and only concurrent rejections count. One suffices, however, if a quorum of the
-        // current members backs it, since many members of the list may have left.
+        // Any process may be listening at the address of a member that is down, so one rejection
+        // proves little, and only concurrent rejections count. One suffices, however, if a quorum
+        // of the current members backs it, since many members of the list may have left.
         const rejections = this.#peers.filter(({ lastResponse }) => lastResponse === "lost").length;
         const hasLeaderMs = this.#options.clock.now() - (peer.hasLeaderSince ?? Number.POSITIVE_INFINITY);
         const hasLeader = hasLeaderMs >= BOOTSTRAP_LEADER_PROOF_TIMEOUTS * this.#options.electionTimeoutMs;

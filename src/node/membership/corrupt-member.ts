@@ -37,7 +37,7 @@ export function replacementIdentity(
   const state = stateKind(options);
   if (previous !== undefined) checkIdentity(previous, { name: options.name || undefined, bootstrap: undefined, state });
   if (previous?.restored !== undefined && previous.phase !== "active") throw corruption;
-  // Under any other name, the replacement would join beside the old member instead of taking its vote.
+  // Under any other name, the node would join as an additional member instead of replacing the old one.
   const name = previous?.name ?? options.name;
   if (name === "") throw corruption;
   const initialMembers = previous?.initialBase?.configuration.members.map((member) => [member.name, member.peerAddress] as const);

@@ -176,7 +176,7 @@ export class CorruptionCheck implements PolledComponent {
     if (majorityHash !== undefined) {
       if (localHash !== majorityHash && identity.isDiverged !== true)
         post({ kind: "log", level: "error", message: "this member's data has diverged from the majority's", fields });
-      // A snapshot that is still on its way would be older than the data, which is now correct.
+      // A snapshot that is still in flight would be older than the data, which is now correct.
       if (localHash === majorityHash && !this.#options.isReceiving()) raft.needsSnapshot = false;
       this.#options.onChecked(localHash === majorityHash);
     } else if (raft.role === "leader" && raft.configuration.members.every(({ id }) => this.#hashes.has(id)))

@@ -228,8 +228,8 @@ function reject(reason: string): JoinResponse {
 
 /**
  * Returns the base of the new log. It precedes the first entry, so the leader sends everything. Its
- * configuration tells the node which peers to accept until its log does. It has no voters, because
- * only the log determines who votes.
+ * configuration determines which peers the node accepts until its log has one. It has no voters,
+ * because only the log determines who votes.
  */
 function createJoinBase({ configuration }: Raft): SnapshotMeta {
   // Client addresses could make the response too large.
@@ -301,8 +301,9 @@ export class Joiner {
   }
 
   /**
-   * Asks again without waiting for the first response. A distant leader has often committed the
-   * change by the time this arrives, which saves the round trips of another connection.
+   * Repeats the request without waiting for the first response. With a distant leader, the change
+   * has often committed by the time this request arrives, which saves the round trips of a later
+   * connection.
    */
   #followUp(address: string): void {
     const { transport, defer } = this.#context;

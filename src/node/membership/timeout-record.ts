@@ -1,9 +1,9 @@
 /**
- * Keeps the member's election timeout in its identity. A promise not to vote lasts for a time that
- * depends on the timeout, and must also be kept by a process that is restarted with a lower one.
+ * Persists the member's election timeout in its identity. The duration of a promise not to vote
+ * depends on the timeout, and the promise must hold even if the process restarts with a lower one.
  *
- * A higher timeout is recorded before any promise is made under it. A lower one is recorded once
- * the earlier promises have expired.
+ * A higher timeout is recorded before any promise is based on it. A lower one is recorded once the
+ * earlier promises have expired.
  */
 import type { Identity, NodeContext } from "../context/node-context.ts";
 import type { PolledComponent } from "../context/node-component.ts";

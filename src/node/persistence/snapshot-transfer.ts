@@ -3,7 +3,8 @@
  *
  * The sender streams the snapshot over a dedicated connection. If the stream stalls, it resumes
  * from the last acknowledged byte, so a dropped connection costs little. The window of bytes in
- * flight follows the rate of acknowledgments, so that it fills a long link without flooding a thin one.
+ * flight follows the rate of acknowledgments, so that it saturates a high-latency link without
+ * overloading a low-bandwidth one.
  *
  * The receiver builds the new state from the stream and writes it to a new store on disk. The new
  * state replaces the old one once the log references that store.

@@ -1,9 +1,9 @@
 /**
- * Divides the claimable jobs among the workers, so that a job is requested by only one of them. In the
- * order of their turns, each worker takes as many as it has capacity for. A claim that lands removes
- * exactly its share, so the shares of the claims that are still in flight stay valid.
+ * Divides the claimable jobs among the workers, so that only one worker requests each job. In
+ * round-robin order, each worker takes as many jobs as it has capacity for. A committed claim
+ * removes exactly its own share, so the shares of the claims still in flight stay valid.
  *
- * This only avoids wasted claims. The claim's transaction is what enforces the limits.
+ * This only avoids wasted claims. The limits are enforced by the claim's transaction.
  */
 import type { WorkOptions } from "../../client/queue.ts";
 import { QUEUE_CLAIM_JOBS_MAX } from "../limits.ts";
@@ -39,8 +39,9 @@ export function claimShare(
     else if (mine === undefined && free > 0) ahead++;
   }
   if (mine === undefined) return { mine: remaining, claimable, ahead };
-  // Replacing a job in the commit that completes it saves a round trip. The other workers may be doing
-  // the same unseen, so this needs a surplus that covers all of their jobs too.
+  // Claiming a new job in the same commit that completes the old one saves a round trip. Other
+  // workers may be doing so concurrently, so this is allowed only if enough jobs remain to replace
+  // all of theirs too.
   const othersActive = view.active.size - (view.owned.get(id) ?? 0);
   const surplus = available - (claimable - remaining) - othersActive;
   return { mine: mine + Math.max(0, Math.min(finishing, surplus)), claimable, ahead };

@@ -18,11 +18,11 @@ import type { JobBatcher } from "./job-batcher.ts";
 export interface ClaimContext {
   readonly queue: QueueContext;
   readonly batcher: JobBatcher;
-  /** Ends retries. Another worker then requeues the job. */
+  /** Canceled when the worker's session is lost, which stops retries. Another worker then requeues the job. */
   readonly lost: Cancellation;
 }
 
-/** What a handler has added to its job's completion. */
+/** The comparisons and writes that a handler has added to its job's completion transaction. */
 export interface StagedWrites {
   readonly compare: Comparison[];
   readonly success: Op[];
@@ -81,7 +81,7 @@ export class ClaimedJob {
     return await this.#commitOr(ops, () => [...removal(), ...payload], staged);
   }
 
-  /** Ends a failed attempt. Resolves with what became of the job, or undefined if it has another owner. */
+  /** Ends a failed attempt. Resolves with the job's outcome, or undefined if it has another owner. */
   async fail(error: unknown, mayRetry: boolean): Promise<"retried" | "failed" | undefined> {
     const { keys, scope } = this.#context.queue;
     const { record } = this;
@@ -91,7 +91,7 @@ export class ClaimedJob {
     const delayMs = retryDelayMs(record ?? { rank: "", addedAt: 0 }, attemptsMade, scope.host.random);
     const isFinal = !mayRetry || attemptsMade >= (record?.attempts ?? QUEUE_ATTEMPTS_DEFAULT);
     const ops = isFinal ? this.#finish("failed", state) : this.#requeue(state, delayMs === 0 ? undefined : now + delayMs);
-    // Without space for the count, the job is retried. The delay keeps that from becoming a busy loop.
+    // If the store is full, the attempt cannot be counted and the job is retried. The delay prevents a busy loop.
     const uncounted = (): Op[] => [keys.release(this.#slot, now + Math.max(delayMs, OUTAGE_RETRY_DELAY_MS))];
     if (!(await this.#commitOr(ops, uncounted))) return undefined;
     return isFinal ? "failed" : "retried";

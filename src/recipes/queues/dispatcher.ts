@@ -13,9 +13,9 @@ export class Dispatcher {
   readonly #key: string;
   /** The revision of this worker's last write. No decision is made until the view includes it. */
   #minRevision = 1;
-  /** After a write that had no effect, the same decision is not repeated until the view changes or the time has passed. */
+  /** Backoff after a write that had no effect. It is not retried until the view changes or `until` passes. */
   #futile = { revision: 0, until: 0 };
-  /** Set while jobs are claimable, but by a worker that is ahead. */
+  /** Set while this worker leaves claimable jobs to the workers ahead of it. */
   #deferred: { readonly since: number; readonly claimEvents: number } | undefined;
   #registerAt = 0;
   #isClaimUncertain = false;
@@ -142,8 +142,9 @@ export class Dispatcher {
   }
 
   /**
-   * Keeps to the rate limit in a full store, which still grants leases. All workers compete for one
-   * lease ID, whose TTL is the interval between two claims. Resolves with whether this one got it.
+   * Enforces the rate limit when the store is full and only leases can still be created. All
+   * workers compete for one lease ID, whose TTL is the interval between two claims. Resolves with
+   * whether this worker acquired it.
    */
   async #pace(): Promise<boolean> {
     const { queue, worker, stopping, clock } = this.#session;
@@ -161,8 +162,8 @@ export class Dispatcher {
   }
 
   /**
-   * A claim whose reply was lost may have been applied, or may still be. Rewriting the worker's key
-   * fences it, after which the active jobs show what it got.
+   * A claim whose response was lost may have been applied, or may still be. Rewriting the worker's
+   * key fences the claim, after which the active pointers show which jobs it acquired.
    */
   async #recoverClaim(): Promise<void> {
     const session = this.#session;
@@ -182,7 +183,7 @@ export class Dispatcher {
       }
     } catch (error) {
       if (!EngineError.is(error, "NO_SPACE")) throw error;
-      session.abandon("the reply to a claim was lost, and the store is full");
+      session.abandon("the response to a claim was lost, and the store is full");
     }
     this.#isClaimUncertain = false;
   }

@@ -9,13 +9,13 @@ import { QUEUE_BATCH } from "../limits.ts";
 import { isOutage } from "../recipe-errors.ts";
 import type { QueueContext } from "./queue-options.ts";
 
-/** It may compare and write only the keys of one job. */
+/** A write that can be merged with others. It must compare and write only the keys of one job. */
 export interface BatchedWrite {
   readonly compare: readonly Comparison[];
   readonly success: readonly Op[];
   /** The approximate size of its values. */
   readonly bytes: number;
-  /** For a new job, the size at which the backlog has no space for it. */
+  /** For a new job, the backlog length at which it is rejected. */
   readonly backlogMax?: number;
 }
 

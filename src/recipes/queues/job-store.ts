@@ -79,7 +79,7 @@ export class JobStore {
 
   async remove(id: string, options: CallOptions | undefined): Promise<boolean> {
     const { keys, scope, name } = this.#queue;
-    // Each further round means that a run of the job has ended in the meantime.
+    // The loop repeats only if a run of the job has ended in the meantime.
     for (;;) {
       const job = await this.#read(id, options);
       if (job === undefined) return false;

@@ -13,7 +13,7 @@ import { createRank, DELAYED_VALUE, READY_VALUE } from "./queue-keys.ts";
 import { checkAddOptions, type QueueContext } from "./queue-options.ts";
 import { JobBatcher } from "./job-batcher.ts";
 
-/** Jobs are ordered by the time in these units, which leaves space for a counter within each millisecond. */
+/** Resolution of the timestamp that orders jobs. The sub-millisecond part serves as a counter. */
 const ORDERS_PER_MS = 1_024;
 
 /** One per client, shared by its namespaces and Queue objects. */
@@ -122,7 +122,8 @@ export class Producer {
 
   /**
    * The store can count keys but not bytes, and a counter could not be decremented in a full store.
-   * So a job is admitted if the jobs of a similar or larger size would fit at its size.
+   * The byte limit is therefore approximated: a job is admitted if its size times the number of
+   * jobs of a similar or larger size is within the limit.
    */
   #toOp({ id, bytes, puts }: NewJob): TxnOp {
     const { keys, backlogMax } = this.#queue;
@@ -196,7 +197,7 @@ export class Producer {
       return undefined;
     }
     const validation = result.then(check);
-    // The caller may throw for another job before it awaits this one.
+    // Prevent an unhandled rejection if the caller throws for another job before awaiting this one.
     validation.catch(() => {});
     return validation;
   }

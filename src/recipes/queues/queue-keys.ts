@@ -101,7 +101,7 @@ export class QueueKeys {
     return { move: { prefix: this.ready }, limit, strip: Buffer.byteLength(this.ready), to: this.active, value: owner };
   }
 
-  /** Makes the jobs ready that are due at `now`. */
+  /** Promotes the delayed jobs that are due at `now`. */
   promote(now: number, limit: number): MoveOp {
     const strip = Buffer.byteLength(this.backlog) + TIME_DIGITS;
     return { move: { start: this.backlog, end: this.delayed(now + 1, "") }, limit, strip, to: this.ready, value: READY_VALUE };

@@ -25,7 +25,7 @@ const KNOWN_BACKOFF: ReadonlySet<string> = new Set(["delayMs", "factor", "delayM
 const DURATION = { min: 0, max: QUEUE_DELAY_MS_MAX, integer: false };
 const UNLIMITED = { min: 0, max: Number.POSITIVE_INFINITY, integer: false };
 
-/** What all parts of one Queue object share. */
+/** State shared by the components of one Queue object. */
 export interface QueueContext {
   readonly scope: Scope;
   readonly name: string;

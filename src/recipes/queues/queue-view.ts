@@ -25,10 +25,10 @@ export class QueueView {
   ready = 0;
   /** The number of claims in the rate limit's window. */
   rate = 0;
-  /** These only signal that a claim or the end of a run has been seen. */
+  /** Change counters, incremented for each claim and each finished run that the view observes. */
   claimEvents = 0;
   finishEvents = 0;
-  /** By lease ID, in the order of their turns: a worker goes to the back when it claims or stops being full. */
+  /** Keyed by lease ID, in round-robin order. A worker moves to the back when it claims a job or regains capacity. */
   readonly workers: Map<string, WorkerEntry> = new Map();
   /** The owner of each active job, by the key of its pointer. */
   readonly active: Map<string, string> = new Map();
@@ -88,7 +88,7 @@ export class QueueView {
     this.rate = rate.count;
     this.#delayed = delayed.kvs.map(({ key }) => key);
     this.#hasMoreDelayed = delayed.more;
-    // After a reload, the workers that are still there keep their turns, as they do in other views.
+    // After a reload, the remaining workers keep their order, so that it still matches other workers' views.
     const previous = new Map(this.workers);
     for (const map of [this.workers, this.active, this.owned]) map.clear();
     for (const kv of [...workers.kvs, ...active.kvs]) this.#onPut(kv, true);
@@ -152,7 +152,7 @@ export class QueueView {
     if (owned === 1) this.owned.delete(owner);
     else this.owned.set(owner, owned - 1);
     this.finishEvents++;
-    // Otherwise it would overtake workers whose claims are already in flight.
+    // A worker that regains capacity must not overtake workers whose claims are already in flight.
     if (owned === this.workers.get(owner)?.concurrency) this.#moveToBack(owner);
   }
 
@@ -171,7 +171,7 @@ export class QueueView {
     if (worker !== undefined && this.workers.delete(id)) this.workers.set(id, worker);
   }
 
-  /** Returns the number of workers ahead of this one. One that is not registered comes last. */
+  /** Returns the number of workers ahead of this one. An unregistered worker comes last. */
   positionOf(id: string): number {
     const position = [...this.workers.keys()].indexOf(id);
     return position < 0 ? this.workers.size : position;

@@ -1,4 +1,4 @@
-/** Removes finished jobs that exceed the queue's retention. The oldest worker does this for all. */
+/** Removes finished jobs that exceed the queue's retention. Only the oldest worker runs the sweep. */
 import type { KeyValue } from "../../client/kv.ts";
 import type { Op } from "../../client/transaction.ts";
 import { QUEUE_BATCH, QUEUE_PAGE_JOBS, QUEUE_RETENTION_INTERVAL_MS } from "../limits.ts";

@@ -1,6 +1,7 @@
 /**
- * A worker's life under one lease, whose ID names it as the owner of its jobs. Only the worker's own
- * key is attached to the lease, because an expiry must not delete jobs.
+ * A worker session, which lasts as long as one lease. The lease ID identifies the worker as the
+ * owner of its jobs. Only the worker's own key is attached to the lease, because its expiry must
+ * not delete jobs.
  */
 import { EngineError } from "../../errors.ts";
 import { nextBackoff } from "../../host/backoff.ts";
@@ -36,7 +37,7 @@ export class WorkerSession implements ClaimContext {
   readonly lost: Cancellation = new Cancellation();
   /** Canceled when the session is lost or the worker closes. */
   readonly stopping: Cancellation = new Cancellation();
-  /** By claim, until their outcome is recorded. */
+  /** The attempts whose outcome has not been recorded yet, in claim order. */
   readonly attempts: Map<Attempt, Promise<void>> = new Map();
   /** The number of this session's running handlers. */
   running = 0;

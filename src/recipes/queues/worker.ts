@@ -153,7 +153,7 @@ export class Worker implements QueueWorker, SessionHost {
     const drained = dispatched.then(async () => {
       if (session.attempts.size === 0) return;
       if (this.#aborting.isCancelled()) session.abortAttempts(this.#aborting.reason!);
-      // Tells the other workers not to wait for this one's turn. They take over anyway if it fails.
+      // Advertise zero capacity, so that other workers skip this one. If the put fails, they take over after a delay.
       if (!session.lost.isCancelled()) scope.client.put(keys.workers + session.id, "0", { lease: session.lease }).catch(() => {});
       await Promise.all(session.attempts.values());
     });
@@ -171,7 +171,7 @@ export class Worker implements QueueWorker, SessionHost {
   }
 }
 
-/** A cluster that lacks the feature level is not such a case, because it gets it when its upgrade is finished. */
+/** Returns whether retrying cannot help. A missing feature level is temporary, because finishing the upgrade raises it. */
 function isPermanent(error: unknown): boolean {
   if (!EngineError.is(error)) return false;
   if (error.code === "UNSUPPORTED") return error.details.server === "etcd";

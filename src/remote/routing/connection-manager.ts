@@ -24,7 +24,7 @@ export interface ConnectionManagerOptions extends LivenessOptions {
   readonly random: Random;
   readonly dial: Dial;
   readonly addresses: EndpointList;
-  /** With false, only the configured addresses are dialed. */
+  /** If false, only the configured addresses are dialed. */
   readonly discovery?: boolean;
   log(record: LogRecord): void;
 }

@@ -2,9 +2,9 @@
  * Recovers from a proxy that resets the stream of calls. A proxy treats the stream as one request,
  * so a limit on the request body (nginx's client_max_body_size) applies to the sum of all calls.
  *
- * Resending everything at once would exceed the limit again before any response arrives. So the calls
- * that were in flight, the suspects, are resent a few at a time. If a large one causes another reset
- * at the start of a new stream, it can never pass, and only that call fails.
+ * Resending everything at once would exceed the limit again before any response arrives, so the
+ * calls that were in flight (the suspects) are resent a few at a time. If a large one causes
+ * another reset at the start of a new stream, it can never succeed, and only that call fails.
  */
 import { EngineError } from "../../errors.ts";
 import { GrpcStatus, RpcError } from "../../rpc/grpc/status.ts";
@@ -43,7 +43,7 @@ export class StreamResetRecovery {
 
   /** Returns the calls in flight that must not be resent, each with its error. */
   onConnectionLost({ cause }: EngineError, inFlight: Iterable<RoutedCall>): ReadonlyMap<RoutedCall, EngineError> {
-    // A lost connection, and a server that stops, are UNAVAILABLE.
+    // A lost connection or a server shutdown is reported as UNAVAILABLE instead.
     const isReset = RpcError.is(cause) && cause.code === GrpcStatus.INTERNAL;
     const rejected = new Map<RoutedCall, EngineError>();
     for (const routed of inFlight) {

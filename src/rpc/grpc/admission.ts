@@ -27,7 +27,7 @@ export interface Ticket {
   deny(): RpcError;
 }
 
-/** What is known of a request before its body. */
+/** The parts of a request that are available before its body. */
 export interface RequestHeaders {
   readonly isGrpc: boolean;
   readonly path: string;

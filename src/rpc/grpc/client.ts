@@ -59,7 +59,7 @@ export interface RpcClientOptions {
   readonly onDataDirectoryMismatch?: (isDraining: boolean) => void;
   /** IP addresses to dial instead of resolving the host of the only endpoint. They are tried in order, with a stagger. */
   readonly ipAddresses?: readonly string[] | undefined;
-  /** With false, neither sockets nor timers keep the process alive. Default: true. */
+  /** If false, neither sockets nor timers keep the process alive. Default: true. */
   readonly keepsAlive?: boolean;
 }
 

@@ -1,6 +1,6 @@
 import { HTTP2_CLOSED_STREAMS_MAX } from "../limits.ts";
 
-/** What is known about a stream that is not open. */
+/** The state of a stream that is not open. */
 export type ClosedStream = "ended" | "reset" | "skipped" | "forgotten";
 
 /** The recently closed streams of one connection. */

@@ -11,19 +11,22 @@ import { TOKEN_TTL_MS_DEFAULT, TOKEN_TTL_MS_RANGE } from "../limits.ts";
 /** An external OpenID Connect token issuer. */
 export interface OidcOptions {
   /**
-   * The issuer, exactly as its tokens name it. Without `jwksUrl` and `jwksFile` it is the base URL
-   * for discovery, and needs https unless it is on this machine.
+   * The issuer, exactly as it appears in the `iss` claim. Unless `jwksUrl` or `jwksFile` is set, it
+   * is also the base URL for discovery, and must use https except on a loopback address.
    */
   readonly issuer: string;
   /** Other values of `iss` to accept with the same keys, such as that of Entra's v1 tokens. */
   readonly issuerAliases?: readonly string[] | undefined;
-  /** A token must name one of these in `aud`, or in `client_id` if it has no `aud`. Usually a client id at the issuer. */
+  /**
+   * Accepted values of `aud`, or of `client_id` for a token without `aud`. Usually a client ID
+   * registered with the issuer.
+   */
   readonly audience: string | readonly string[];
   /** Fetches the key set (JWKS) from this URL, without discovery. */
   readonly jwksUrl?: string | undefined;
-  /** Reads the key set (JWKS) from this file, again at each refresh. */
+  /** Reads the key set (JWKS) from this file. The file is reread at each refresh. */
   readonly jwksFile?: string | undefined;
-  /** A file with a bearer token for the discovery document and the key set. It is read again at each refresh. */
+  /** A file containing the bearer token for fetching the discovery document and key set. Reread at each refresh. */
   readonly bearerTokenFile?: string | undefined;
   /** Permits fetching keys over plain http. Anyone on that network can then forge tokens. Default false. */
   readonly allowHttp?: boolean | undefined;
@@ -155,7 +158,7 @@ function checkReadable(file: string, name: string): void {
   try {
     accessSync(file, constants.R_OK);
   } catch (error) {
-    // The message would repeat the value, which may be a token given in place of its path.
+    // Omit the system's error message, which quotes the value. A token may have been passed in place of the path.
     throw invalidArgument(`auth.oidc.${name}`, `must be the path of a readable file (${(error as NodeJS.ErrnoException).code})`);
   }
 }

@@ -51,7 +51,7 @@ export class OidcVerifier {
     return this.#issuers.includes((await decodeIssuer(token)) as string);
   }
 
-  /** Logs a rejected token that this issuer did not claim, if it names another issuer. */
+  /** Logs a rejected token whose `iss` claim names a different issuer. */
   async logForeignIssuer(token: string, requester: Requester): Promise<void> {
     const issuer = await decodeIssuer(token);
     if (issuer !== undefined)

@@ -8,8 +8,8 @@
  * only a correct one is refunded.
  *
  * An unknown user costs a bcrypt run too, so that response times do not reveal which users exist.
- * Guessed names would then fill their address's queue and starve its valid logins. So once a queue
- * has a backlog, unknown users are not hashed, and every failure is delayed instead.
+ * Guessed names would then fill their address's queue and starve its valid logins. Once a queue has
+ * a backlog, bcrypt is therefore skipped for unknown users, and every failure is delayed instead.
  */
 import { createHmac, randomBytes } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -36,7 +36,7 @@ export interface PasswordAttempt {
   /** Undefined if the user does not exist or has no password. */
   readonly hash: string | undefined;
   readonly address: string;
-  /** The connection has another failed or pending login. Such attempts queue apart from the address's first attempts. */
+  /** Whether the connection has another failed or pending login. Repeated attempts are queued separately from first ones. */
   readonly isRepeated?: boolean;
 }
 

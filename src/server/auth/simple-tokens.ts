@@ -85,8 +85,9 @@ export class SimpleTokens implements TokenProvider {
   }
 
   /**
-   * Revokes a token that this thread does not know. Others may, for example if this member has restarted.
-   * Only they know its user, so they write the revocation. Rejects with OVERLOADED, UNAVAILABLE or TIMEOUT.
+   * Revokes a token that is unknown to this thread. Other threads or members may still hold it, for
+   * example if this member has restarted. Only they know the token's user, so they are asked to
+   * write the revocation. Rejects with OVERLOADED, UNAVAILABLE or TIMEOUT.
    */
   revokeUnknown(text: string, requester: Requester): Promise<void> {
     return this.#unknownLogouts.run(requester, async () => {
@@ -101,7 +102,7 @@ export class SimpleTokens implements TokenProvider {
     const token = this.#tokens.get(digest);
     if (token === undefined) return;
     this.#evict(digest);
-    // This fails if another thread was first. Either way, this thread no longer accepts the token.
+    // This fails if another thread has already revoked it. Either way, this thread no longer accepts the token.
     this.#authCache.revoke(token.caller).catch(() => {});
   }
 

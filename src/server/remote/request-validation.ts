@@ -103,7 +103,7 @@ function parseWrite(
   limits: MemberLimits,
 ): Pick<Call<"write">, "record" | "commands" | "inSessions" | "isUrgent" | "isAuthChange" | "isWide" | "isRelayed"> {
   const reader = new command.CommandReader();
-  // Whether the cluster has reached a command's feature level is for the members to check.
+  // Accept any feature level that this build supports. The state machine checks the cluster's level.
   reader.open(bytes, FEATURE_LEVEL);
   let commands = 0;
   let isUrgent = true;

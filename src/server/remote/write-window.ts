@@ -1,6 +1,7 @@
 /**
- * Backpressure for the writes of connect(). A write reserves memory for its results before it is passed
- * to the node, and waits in its stream while there is none. So no result has to be dropped afterwards.
+ * Backpressure for writes from connect() clients. A write reserves memory for its results before it
+ * is passed to the node, and stays queued in its stream until the reservation succeeds, so no
+ * result has to be dropped later.
  */
 import { BATCH_PREFIX_BYTES } from "../../core/batch.ts";
 import { CommandReader, FLAG_PREV_KV, OP_TXN } from "../../core/kv/commands/command.ts";

@@ -132,7 +132,7 @@ function toTxnCompare(compare: CompareMessage): TxnCompare | undefined {
   const where = compare.range_end.length === 0 ? compare.key : readInterval(compare.key, compare.range_end);
   const result = RESULTS[compare.result];
   const target = TARGETS[compare.target];
-  // Etcd treats an unknown result as true, except when it compares the value of a missing key. It
+  // etcd treats an unknown result as true, except when it compares the value of a missing key. It
   // treats an unknown target as equal.
   if (result === undefined) {
     if (target !== "value") return undefined;

@@ -16,8 +16,8 @@
  * a quarter of the reserved space, so that the record store can be written and old segments then
  * removed.
  *
- * Segments and spares follow the load. Their size doubles, up to `segmentBytes`, with the state, the
- * log and its groups, and halves at each roll once that is no longer needed.
+ * Segments and spares are sized to the load. The size doubles, up to `segmentBytes`, as the state,
+ * the log and its groups grow, and halves at each roll once a smaller size suffices.
  */
 import type { SnapshotMeta } from "../../core/raft/message.ts";
 import { FileError, type FileHandle } from "../../host/file-system.ts";
@@ -190,7 +190,7 @@ export class SegmentLog {
     return bytes;
   }
 
-  /** The offset at which the active segment is full. A larger file from before the load fell is used up. */
+  /** The offset at which the active segment is full. A larger file left over from heavier load is used in full. */
   get #activeEnd(): number {
     return Math.max(this.#segmentBytes, Math.min(this.#activeSegment.fileBytes, this.#options.segmentBytes));
   }

@@ -35,7 +35,7 @@ export class SimClients {
   readonly #streams = new WeakMap<SimProcess, Set<() => void>>();
   readonly #advertises: boolean;
 
-  /** With `advertises` false, members do not advertise their addresses, so that the caller can choose them. */
+  /** If `advertises` is false, members do not advertise their addresses, so that the caller can choose them. */
   constructor(cluster: SimCluster, { advertises = true }: { readonly advertises?: boolean } = {}) {
     this.#advertises = advertises;
     this.#cluster = cluster;
@@ -92,7 +92,7 @@ export class SimClients {
       engine: internalsOf(node.engine!)!,
       caller,
       budget: new ByteBudget(SIM_CLIENT_CALLS_BYTES_MAX),
-      // Small, so that writes have to wait for it.
+      // The window is small, to exercise backpressure.
       writes: new WriteWindow(32_768, SIM_CLIENT_CALLS_BYTES_MAX),
       messageBytesMax: SIM_CLIENT_MESSAGE_BYTES_MAX,
       end: hangUp,

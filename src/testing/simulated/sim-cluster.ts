@@ -73,7 +73,7 @@ export interface SimClusterOptions<E extends SimNodeClient = Engine> {
 /** One machine, and what runs on it. */
 export interface SimNode<E extends SimNodeClient = Engine> {
   readonly name: string;
-  /** Empty until the node's disk has an identity. A new disk brings a new ID. */
+  /** Empty until the node's disk has an identity. Changes when the disk is replaced. */
   memberId: string;
   readonly machine: SimMachine;
   readonly disk: SimDisk;

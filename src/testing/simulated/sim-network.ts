@@ -171,7 +171,7 @@ export interface Impostor {
 
 interface SimPeerConnection {
   readonly peer: PeerAddress;
-  state: "down" | "waiting" | "dialling" | "up";
+  state: "down" | "waiting" | "dialing" | "up";
   /** The connection's generation. Frames sent in an earlier generation never arrive. */
   generation: number;
   redialMs: number;
@@ -419,7 +419,7 @@ export class SimEndpoint implements Transport {
   /** The peer's response takes another event, and requires its process to be running. */
   #dial(connection: SimPeerConnection): void {
     const generation = connection.generation;
-    connection.state = "dialling";
+    connection.state = "dialing";
     connection.wasDialedByPeer = false;
     const remote = this.#network.endpointAt(connection.peer.address);
     const impostor = remote?.isOpen === true ? undefined : this.#network.impostorAt(connection.peer.address);
@@ -455,7 +455,7 @@ export class SimEndpoint implements Transport {
     // Without a response, for example because the other process is paused, the member times out and
     // redials.
     this.#scheduler.after(5_000, () => {
-      if (connection.generation === generation && connection.state === "dialling" && this.isOpen) this.#redial(connection);
+      if (connection.generation === generation && connection.state === "dialing" && this.isOpen) this.#redial(connection);
     });
   }
 

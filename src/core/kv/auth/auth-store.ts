@@ -23,10 +23,10 @@ import { IssuerRevocations } from "./issuer-revocations.ts";
 import { KeyRangeSet } from "./key-range-set.ts";
 import { SpeckCipher } from "./speck-cipher.ts";
 
-/** The high word of the cipher blocks from which a restore derives its key. No lease id is made from them. */
+/** The high word of the cipher blocks from which a restore derives its new key. Never used for a lease ID. */
 const SECRET_BLOCK = 0xffffffff;
 
-/** What a restore adds to the revision. Exceeds the number of changes that can have been made since the backup. */
+/** The auth revision bump applied by a restore. It exceeds any plausible number of changes since the backup. */
 export const RESTORE_REVISION_STEP = 1_000_000_000;
 /** An offset has 48 bits, so revisions remain safe integers. */
 const OFFSET_HEX_DIGITS = 12;
@@ -95,8 +95,9 @@ export class AuthStore {
   }
 
   /**
-   * Returns what is added to a revision in AuthStatus and in signed tokens. Two restores of one backup have the
-   * same revisions but different cluster ids, so the offset keeps a token of one from being valid in the other.
+   * Returns the offset added to auth revisions in AuthStatus and in signed tokens. Two clusters
+   * restored from the same backup have the same revisions but different IDs, so the offset prevents
+   * a token issued by one from being valid in the other.
    */
   revisionOffset(clusterId: string): number {
     return this.tokensFrom > RESTORE_REVISION_STEP ? Number.parseInt(`0${clusterId.slice(-OFFSET_HEX_DIGITS)}`, 16) : 0;
@@ -144,7 +145,7 @@ export class AuthStore {
     this.leaseCipher = new SpeckCipher(secret);
   }
 
-  /** Invalidates all tokens, including those that were issued up to `revisions` changes later in another history. */
+  /** Invalidates all tokens after a restore, including those issued up to `revisions` changes after the backup. */
   invalidateTokens(revisions: number): void {
     this.revision += revisions;
     this.tokensFrom = this.revision;
@@ -199,8 +200,9 @@ export class AuthStore {
   }
 
   /**
-   * The list of revocations needs no clock: when one is dropped, `since` rises above its token. Each logout
-   * has its own revision, so later tokens stay valid.
+   * Revokes a token. The revocation list is bounded without a clock: evicting an entry raises
+   * `since` above that token's revision. Each logout increments the revision, so later tokens stay
+   * valid.
    */
   #logOut(user: UserRecord, token: string, issuedAt: number): RejectionCode | undefined {
     const revoked = new Map(user.revoked).set(token, Math.min(issuedAt, this.revision));

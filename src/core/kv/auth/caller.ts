@@ -22,7 +22,7 @@ export interface CallerAttributes {
   readonly revision?: number | undefined;
   /** For a token of this cluster: its id, by which it can be revoked. */
   readonly token?: string | undefined;
-  /** For a token of an external issuer: what is needed to revoke it. */
+  /** For a token from an external issuer, the fields needed to revoke it. */
   readonly issuerToken?: IssuerToken | undefined;
   /** Roles granted by an external issuer. If set, `user` is just a name, not a user in the auth store. */
   readonly roles?: readonly string[] | undefined;

@@ -2,9 +2,9 @@
  * The revoked tokens of an external (OpenID Connect) issuer. Their users need not exist in the auth
  * store, so the revocations are kept apart from it.
  *
- * The list is bounded and needs no clock. A revocation that is evicted raises a cutoff, which
- * invalidates every token that was issued no later and expires no later: first the cutoff of its
- * user, and when the user is evicted too, the cutoff of all users. New tokens are never below one.
+ * The list is bounded without a clock. Evicting a revocation raises its user's cutoff, and evicting
+ * a user raises the global cutoff. A cutoff invalidates every token whose issue and expiry times
+ * are both at or before it, so newly issued tokens are unaffected.
  */
 import { isCount } from "../../count.ts";
 import { ISSUER_REVOCATIONS_MAX, USER_REVOCATIONS_MAX } from "../../limits.ts";
@@ -19,11 +19,11 @@ interface UserRevocations {
   readonly tokens: readonly IssuerToken[];
 }
 
-/** Every token expires after 1970. */
+/** Matches no token, because every token expires after the Unix epoch. */
 const NO_CUTOFF: Cutoff = [0, 0];
 
 export class IssuerRevocations {
-  /** The user whose last logout is oldest comes first. */
+  /** Ordered by each user's most recent logout, oldest first. */
   readonly #users = new Map<string, UserRevocations>();
   #cutoff = NO_CUTOFF;
   #count = 0;

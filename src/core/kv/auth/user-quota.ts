@@ -1,4 +1,7 @@
-/** Each user's share of the leases, sessions and scans. These pools are fixed, so one user could otherwise take all of them. */
+/**
+ * Per-user quotas on leases, sessions and scans. These pools have a fixed size, so one user could
+ * otherwise exhaust them.
+ */
 import { USER_LEASES_MAX, USER_SCANS_MAX, USER_SESSIONS_MAX } from "../../limits.ts";
 import type { USER_LIMIT_NAMES } from "./usage-limits.ts";
 import type { AuthStore } from "./auth-store.ts";

@@ -35,8 +35,8 @@ import {
 
 /**
  * Returns the reason for rejecting a transaction, or undefined if it is valid. `opsMax` limits the
- * number of comparisons and the number of operations in each branch. A nested transaction gets what
- * its parent leaves of that limit.
+ * number of comparisons and the number of operations in each branch. A nested transaction gets the
+ * remainder of its parent's limit.
  */
 export function checkTxn(txn: TxnCommand, opsMax: number): RejectionCode | undefined {
   const counts: TxnCounts = { total: 0, puts: 0, deletions: 0 };

@@ -1,8 +1,9 @@
 /**
- * The size of a write's result is unknown until the write is applied, and then it is too late to reject
- * it. So results omit long values (table/packed-kv.ts) and stay small. A key and its modRevision identify
- * a value in the MVCC history of every member, so the values are added later, as fast as the caller
- * consumes them. That also works for a result that a session replays.
+ * Fills in the values omitted from write results. A result's size is unknown until the write is
+ * applied, when it is too late to reject the write, so results omit long values
+ * (table/packed-kv.ts). A key and its modRevision identify a value in every member's MVCC history,
+ * so the values can be fetched later, at the caller's pace. This also works for a result replayed
+ * from a session.
  */
 import { ByteWriter } from "../../bytes.ts";
 import { OP_PUT, OP_TXN } from "../commands/command.ts";
@@ -11,7 +12,7 @@ import { decodeKv, writeUnpackedKv, type UnpackedKv } from "../table/packed-kv.t
 import { FLAG_RESULT_TRUNCATED, FLAG_RESULT_OMITS, FLAG_SUCCEEDED, RESULT_HEADER_BYTES } from "./result.ts";
 import { OP_RESULT_HEADER_BYTES } from "./txn-result.ts";
 
-/** A deletion has its counts of deleted and of returned keys before its key-values. */
+/** Size of the two counts (keys deleted and keys returned) that precede a deletion's key-values. */
 const DELETION_BYTES = 12;
 
 /** A key-value without its value, and its offset in its result. */

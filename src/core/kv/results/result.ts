@@ -71,7 +71,7 @@ export class ResultWriter {
   #mayOmit = false;
   /** The results before the last command, which do not count against its limit. */
   #earlierBytes = 0;
-  /** Some result since beginEntry() lacks values. */
+  /** Whether any result since beginEntry() has omitted values. */
   omitsValues = false;
   /**
    * Size limit for an entry's results, beyond which large parts are omitted. See beginResult() for
@@ -107,7 +107,7 @@ export class ResultWriter {
     this.bytesMax = hasWaiter ? Math.max(this.#earlierBytes + this.#entryBytesMax, guaranteedEnd) : guaranteedEnd;
   }
 
-  /** Gives the last command of an entry the whole limit for itself. A wide command is always the last. */
+  /** Exempts an entry's last command from the size of the earlier results. A wide command always comes last. */
   beginLastCommand(): void {
     if (this.#mayOmit) this.#earlierBytes = this.#writer.length;
   }

@@ -493,7 +493,7 @@ export class WatchHub {
     const machine = this.#machine;
     for (const watcher of this.#progress) {
       if (watcher.cohort !== synced) {
-        this.#progress.delete(watcher); // Added again when it is synced again.
+        this.#progress.delete(watcher); // Re-added once it has caught up.
         continue;
       }
       const next = synced.nextOf(watcher);
