@@ -332,7 +332,7 @@ test("a member logs that its machine's address has changed", async (context) => 
   await engine.close();
   const warning = records.find(({ message }) => message.startsWith("this member's advertised peer address no longer belongs"));
   assert.equal(warning?.fields["peerAddress"], "10.9.9.9:2380");
-  assert.match(String(warning.fields["has"]), /127\.0\.0\.1/);
+  assert.match(String(warning.fields["localAddresses"]), /127\.0\.0\.1/);
   await using moved = await Engine.open({ dataDir, thread: "inline", peer: { ...peer, advertise: peer.listen } });
   await until(async () => (await moved.members()).members[0]?.peerAddress === peer.listen, 60_000);
 });

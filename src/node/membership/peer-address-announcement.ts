@@ -37,5 +37,5 @@ function warnIfMoved({ identity: { advertised, name }, environment, post }: Node
   const message =
     "this member's advertised peer address no longer belongs to this machine: set peer.advertise to the new address, and the member will announce it";
   const localAddresses = environment.machineAddresses?.().join(", ") ?? "";
-  post({ kind: "log", level: "warn", message, fields: { name, peerAddress: peer.advertise, has: localAddresses } });
+  post({ kind: "log", level: "warn", message, fields: { name, peerAddress: peer.advertise, localAddresses } });
 }
