@@ -1,7 +1,7 @@
 /**
- * What a small deployment pays regardless of its throughput: CPU time to start, memory for idle
- * schedules, and disk space. Each figure comes from a fresh process. With other checkouts, the builds
- * take turns, and the goals are relative to the first of them.
+ * Measures the fixed costs of a small deployment: CPU time at startup, memory for idle schedules,
+ * and disk space. Each figure comes from a fresh process. With other checkouts, the builds are
+ * interleaved, and the goals are relative to the first of them.
  */
 import { execFileSync } from "node:child_process";
 import { mkdtempSync, rmSync } from "node:fs";

@@ -81,7 +81,7 @@ async function added(queue: BenchQueue, seconds: number): Promise<number> {
   return result.operations / result.seconds;
 }
 
-/** All callers and workers run in this process, and the sides take turns. Each server is a process of its own. */
+/** All callers and workers run in this process, and the sides alternate. Each server runs in its own process. */
 export async function measureQueues(context: BenchContext): Promise<void> {
   const { directoryPrefix, print } = context;
   const cleanups: (() => unknown)[] = [];

@@ -32,7 +32,7 @@ const onRedis =
     await mutex.release();
   };
 
-/** All callers run in this process, and the four sides take turns. Each server is a process of its own. */
+/** All callers run in this process, and the four sides alternate. Each server runs in its own process. */
 export async function measureLocksAgainstRedis({ directoryPrefix, quick, print, goals }: BenchContext): Promise<void> {
   const version = redisVersion();
   if (version === undefined) return print("\nRedis is not installed; skipping the comparison of locks");

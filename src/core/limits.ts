@@ -82,8 +82,8 @@ export const MOVE_KEYS_MAX = 1_000;
 /** Maximum size of the value that a move assigns, because it is written once per key but logged only once. Replicated. */
 export const MOVE_VALUE_BYTES_MAX = 256;
 /**
- * A move that assigns a value and lengthens its keys by at most this much is admitted when the store
- * is full, like a deletion. It is enough to add a timestamp to a key.
+ * A move that assigns a value and lengthens its keys by at most this much is admitted when the
+ * store is full, like a deletion. This leaves enough space to add a timestamp to a key.
  */
 export const MOVE_EXEMPT_GROWTH_BYTES = 32;
 
@@ -105,8 +105,8 @@ export const WIDE_WINDOW_WRITES_MAX = 256;
  */
 export const WIDE_WINDOW_BYTES: number = 1 << 20;
 /**
- * A write's result includes long values only within this many bytes, and the rest are fetched from
- * history (kv/results/omitted-values.ts). It is below CACHED_RESULT_BYTES_MAX.
+ * Size of the leading part of a write's result in which long values are inlined. The rest are
+ * fetched from history (kv/results/omitted-values.ts). It is below CACHED_RESULT_BYTES_MAX.
  * Replicated.
  */
 export const RESULT_INLINE_BYTES = 3_072;
@@ -491,15 +491,17 @@ export const SUSPENSION_MS = 50;
  */
 export const VOTE_PROMISE_FRACTION = 0.25;
 /**
- * The shortest such promise, unless the election timeout is shorter. Less the default drift margin,
- * it leaves a lease of one and a half default heartbeat intervals. The same on all members.
+ * Minimum duration of that promise, unless the election timeout is shorter. After subtracting the
+ * default drift margin, it leaves a lease of 1.5 default heartbeat intervals. It must be the same
+ * on all members.
  */
 export const VOTE_PROMISE_MS_MIN = 250;
 /** The part of the interval between staggered campaigns that covers scheduling delays, in heartbeat intervals. */
 export const CAMPAIGN_STAGGER_HEARTBEATS = 0.25;
 /**
- * The part that covers the network, in round trips. A vote request arrives one and a half round
- * trips after a campaign starts, and members notice a failure up to half of one apart.
+ * The part of that interval that covers network delay, in round trips. A vote request arrives 1.5
+ * round trips after a campaign starts, and members may detect a failure up to half a round trip
+ * apart.
  */
 export const CAMPAIGN_STAGGER_ROUND_TRIPS = 2;
 /**
@@ -554,7 +556,7 @@ export const RETAINED_HISTORY_LIMITS: HistoryLimits = { revisionsMax: 100_000, b
 
 // Large revisions
 
-/** Size limits for a part. A part ends with the event that fills it. */
+/** Size limits for one part of a large revision. A part ends with the event that fills it. */
 export interface PartLimits {
   events: number;
   bytes: number;

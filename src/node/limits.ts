@@ -355,7 +355,7 @@ export const PEER_BULK_LANE_BYTES_MAX: number = COMMAND_BYTES_MAX + RAFT_LIMITS_
 
 /** Default interval at which the leader has all members compare hashes of their data. */
 export const CORRUPTION_CHECK_INTERVAL_MS = 600_000;
-/** Fraction of the interval after which a new leader starts its first round. */
+/** Delay before a new leader's first corruption check, as a fraction of the check interval. */
 export const CORRUPTION_CHECK_FIRST_FRACTION = 0.1;
 /** Records hashed per slice, a few tenths of a millisecond of work. */
 export const CORRUPTION_CHECK_SLICE_RECORDS = 1_000;
@@ -442,10 +442,7 @@ export const SNAPSHOT_WINDOW_BYTES_MIN: number = 2 << 20;
  * and receiver. It allows 200 MB/s at a round-trip time of 150 ms.
  */
 export const SNAPSHOT_WINDOW_BYTES_MAX: number = 32 << 20;
-/**
- * Each recently acknowledged byte widens the window by this many, so it grows fourfold per round
- * trip while the link keeps up.
- */
+/** Window growth per recently acknowledged byte. The window quadruples each round trip while the link keeps up. */
 export const SNAPSHOT_WINDOW_GAIN = 3;
 /** The snapshot lane must fit the largest window, which the last chunk may overshoot. */
 export const PEER_SNAPSHOT_LANE_BYTES_MAX: number = SNAPSHOT_WINDOW_BYTES_MAX + (2 << 20);

@@ -3,7 +3,7 @@
  * packed into one buffer per event-loop tick, and rare ones are objects. Both directions have
  * backpressure: calls are limited by `pendingCallsMax`, and watch events by byte credits.
  */
-// oxlint-disable-next-line no-restricted-imports -- a type alone
+// oxlint-disable-next-line no-restricted-imports -- type-only import
 import type { MessagePort } from "node:worker_threads";
 import type { MemberRecord } from "../core/raft/configuration.ts";
 import type { ClusterChange } from "../core/raft/membership.ts";

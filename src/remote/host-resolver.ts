@@ -88,7 +88,8 @@ export class HostResolver {
     const startedAt = this.#clock.now();
     try {
       const resolved = await this.#lookup(host);
-      // A server that rotates its records must not cancel out the rotation in resolve().
+      // Keep the existing order if the set is unchanged, or round-robin DNS could cancel out the
+      // rotation in resolve().
       const isSame = resolved.length === entry.addresses.length && resolved.every((address) => entry.addresses.includes(address));
       if (!isSame) entry.addresses = resolved.slice(0, DNS_ADDRESSES_PER_NAME_MAX);
     } catch (error) {

@@ -5,7 +5,10 @@ import { REMOTE_STREAM_CALLS_MAX } from "../wire/limits.ts";
 
 /** Delay before repeating a request to etcd, which checks for lagging watches ten times a second. */
 export const ETCD_RETRY_MS = 50;
-/** Minimum TTL of a kept-alive lease on etcd, which does not report one: three of its default heartbeats. */
+/**
+ * Minimum TTL of a kept-alive lease on etcd, which does not report its own minimum. It is three
+ * times etcd's default heartbeat interval.
+ */
 export const ETCD_KEEP_ALIVE_TTL_MS_MIN = 300;
 /** After a graceful GOAWAY, writes in flight have this long to complete. New calls wait meanwhile. */
 export const ETCD_DRAIN_MS_MAX = 2_000;
@@ -16,9 +19,9 @@ export const ETCD_WATCH_FRAGMENT_EVENTS = 8_192;
 /** A large revision is delivered in fragments of at most this many bytes, as a node does. */
 export const ETCD_WATCH_FRAGMENT_BYTES: number = 2 << 20;
 /**
- * Where progress cannot be requested, the last known revision is reported only after this delay.
- * etcd reports compaction shortly after creating a watch, and a gap after progress would reopen the
- * watch forever.
+ * On servers that do not support progress requests, the delay before a new watch reports its last
+ * known revision. etcd reports compaction shortly after creating a watch, and reporting progress
+ * before that would make the watch reopen forever.
  */
 export const ETCD_WATCH_SETTLE_MS = 2_000;
 
@@ -115,7 +118,7 @@ export const REMOTE_WATCHES_MAX = 100_000;
 
 // Reconnecting
 
-/** First step of the exponential backoff between searches for a member. The very first search starts immediately. */
+/** First step of the exponential backoff between attempts to find a member. The first attempt starts immediately. */
 export const RECONNECT_BACKOFF_MS_MIN = 20;
 /**
  * Maximum backoff between searches while the client has no member with a leader. It is short
@@ -181,7 +184,7 @@ export const ROUTER_WATCH_RETRY_MS = 500;
  */
 export const STREAM_RESET_WINDOW_BYTES: number = 64 << 10;
 /**
- * A request counts as the start of its stream, and so as the cause of a reset, if it is this many
- * times larger than everything sent before it.
+ * A stream reset is attributed to a request only if it is this many times larger than everything
+ * sent before it on the stream.
  */
 export const STREAM_RESET_DOMINANCE_FACTOR = 16;

@@ -49,7 +49,7 @@ export const SEGMENT_BYTES_MIN: number = 4096;
  * disk. It holds two of the largest group commits.
  */
 export const SEGMENT_BYTES_LIGHT_LOAD: number = 8 * 1024 * 1024;
-/** A segment holds this many of the largest recent group, so that the reserve covers the writes in flight. */
+/** Minimum segment size, as a multiple of the largest recent group, so that the reserve covers the writes in flight. */
 export const SEGMENT_GROUPS_MIN = 16;
 /** Segments grow once the log is this many times their size, which keeps the number of files small. */
 export const SEGMENTS_BEFORE_GROWTH = 4;

@@ -37,7 +37,7 @@ export class ChaosEtcdClient {
     this.#client = new WireClient({ after: (cleanup) => this.#cleanups.push(cleanup) }, address);
   }
 
-  /** Performs one operation, treating "lease" reads as "linearizable". Rejects with an NodeCommandError. */
+  /** Performs one operation, treating "lease" reads as "linearizable". Rejects with a NodeCommandError. */
   async perform(body: OperationBody, consistency: Consistency): Promise<PerformResult> {
     try {
       return await this.#perform(body, consistency === "eventual");

@@ -99,7 +99,7 @@ async function assertNoWarnings(machines: Machines): Promise<void> {
 
 async function stop(members: readonly CliProcess[]): Promise<void> {
   for (const { child } of members) child.kill("SIGTERM");
-  // oxlint-disable-next-line no-await-in-loop -- they end together
+  // oxlint-disable-next-line no-await-in-loop -- the members exit concurrently
   for (const { exited, stderr } of members) assert.equal(await exited, 0, stderr);
 }
 
@@ -108,7 +108,7 @@ test(
   { skip, timeout: 300_000 },
   async (context) => {
     const machines = await Machines.create(context);
-    // oxlint-disable-next-line no-await-in-loop -- in their order
+    // oxlint-disable-next-line no-await-in-loop -- intentionally sequential
     for (const command of cliCommands("TLS between members")) await machines.run(command);
     const unit = codeBlock("systemd", "ini");
     const [, args = ""] = /^ExecStart=\S+\/d-engine (.*)$/m.exec(unit) ?? [];
@@ -122,7 +122,7 @@ test(
         .replace("name: n1", `name: n${member}`)
         .replace(/^(listen-.*)10\.0\.0\.1/gm, `$110.0.0.${member}`);
       writeFileSync(machines.localize(file, member), machines.localize(memberSettings, member));
-      // oxlint-disable-next-line no-await-in-loop -- one after the other
+      // oxlint-disable-next-line no-await-in-loop -- intentionally sequential
       assert.match(await machines.run(args.replace("serve", "config check"), member), /^ok$/m);
     }
     const start = (): readonly CliProcess[] =>
@@ -143,7 +143,7 @@ test(
     for (const member of numbers) {
       const data = machines.localize("/var/lib/d-engine/member", member);
       renameSync(data, `${data}-aside`);
-      // oxlint-disable-next-line no-await-in-loop -- one after the other
+      // oxlint-disable-next-line no-await-in-loop -- intentionally sequential
       await machines.run(restore.replace("--name n1", `--name n${member}`), member);
     }
     const restored = start();
@@ -215,7 +215,7 @@ test(
     assert.equal(set.spec.podManagementPolicy, "Parallel");
 
     const machines = await Machines.create(context);
-    // oxlint-disable-next-line no-await-in-loop -- in their order
+    // oxlint-disable-next-line no-await-in-loop -- intentionally sequential
     for (const command of cliCommands("Kubernetes")) await machines.run(command);
     const startPod = (pod: number): CliProcess => {
       const member = pod + 1;
@@ -245,7 +245,7 @@ test(
     const pods = [first, ...Array.from({ length: replicas - 1 }, (_, at) => startPod(at + 1))];
     await waitReady(pods);
     for (const pod of pods.keys()) {
-      assert.equal(await probe(container.livenessProbe, pod), 200); // oxlint-disable-line no-await-in-loop -- one after the other
+      assert.equal(await probe(container.livenessProbe, pod), 200); // oxlint-disable-line no-await-in-loop -- intentionally sequential
       assert.equal(await probe(container.readinessProbe, pod), 200); // oxlint-disable-line no-await-in-loop -- the same
     }
 
@@ -272,7 +272,7 @@ test("the documented image starts with settings that the CLI accepts", { timeout
   const [, args = ""] = /^docker run .* d-engine (serve .*)$/m.exec(codeBlock("Docker", "sh").replaceAll("\\\n", " ")) ?? [];
   for (const commandLine of ["serve", args]) {
     const program = new CliProcess(context, ["config", "check", ...commandLine.split(" ").slice(1)], { environment });
-    assert.equal(await program.exited, 0, program.stderr); // oxlint-disable-line no-await-in-loop -- one after the other
+    assert.equal(await program.exited, 0, program.stderr); // oxlint-disable-line no-await-in-loop -- intentionally sequential
     assert.match(program.stdout, /^ok$/m);
   }
   assert.equal(existsSync("/data/member"), false);

@@ -31,7 +31,7 @@ async function fetchFromApp(directory: string): Promise<string> {
   const exited = once(server, "exit");
   try {
     for (let attempts = 0; attempts < 600 && server.exitCode === null; attempts++) {
-      // oxlint-disable-next-line no-await-in-loop -- one question after the other
+      // oxlint-disable-next-line no-await-in-loop -- polling is sequential
       const response = await fetch(`http://127.0.0.1:${port}/api/value`).catch(() => undefined);
       if (response !== undefined) return await response.text();
       await sleep(100); // oxlint-disable-line no-await-in-loop -- the server is starting
@@ -68,7 +68,7 @@ test(
       // traced.
       const standaloneDir = path.join(createTempDirectory(), name);
       cpSync(path.join(directory, ".next/standalone"), standaloneDir, { recursive: true });
-      assert.equal(await fetchFromApp(standaloneDir), "served", name); // oxlint-disable-line no-await-in-loop -- one build after the other
+      assert.equal(await fetchFromApp(standaloneDir), "served", name); // oxlint-disable-line no-await-in-loop -- one build at a time
       rmSync(path.join(directory, ".next"), { recursive: true });
     }
   },

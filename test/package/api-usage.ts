@@ -66,15 +66,15 @@ export async function opening(): Promise<void> {
     log: ({ level, message, fields }: LogRecord) => void [level, message, fields],
   };
   await Engine.open(options);
-  // @ts-expect-error A data directory is needed.
+  // @ts-expect-error `dataDir` is required.
   await Engine.open({});
   // @ts-expect-error This option does not exist.
   await Engine.open({ dataDir: "./data", datadir: "./data" });
-  // @ts-expect-error The option `insecure` is true, or it is left out.
+  // @ts-expect-error `insecure` must be true or omitted.
   await Engine.open({ dataDir: "./data", peer: { listen: "0.0.0.0:2380", insecure: false } });
   // @ts-expect-error An application's own storage cannot be sent to the worker.
   await Engine.open({ dataDir: "./data", storage: createMemoryStorage() });
-  // @ts-expect-error Engine.open makes an engine, and its constructor does not.
+  // @ts-expect-error An engine is created by Engine.open, not by a constructor.
   void new Engine();
   await engine.close();
 }
@@ -102,12 +102,12 @@ export async function data(client: Client): Promise<void> {
   const scan: Scan = client.scan({ start: "a", end: "n" }, { revision: page.revision });
   for await (const entry of scan) void entry.text();
   for await (const entry of client.scan({ start: "a" }, { keysOnly: true })) void entry.key;
-  // @ts-expect-error A scan is always in the order of keys.
+  // @ts-expect-error A scan is always in key order.
   client.scan({ all: true }, { sortBy: "version" });
   const count: number = await client.count({ all: true }, { consistency: "lease" });
   // @ts-expect-error This consistency does not exist.
   await client.get("a", { consistency: "strong" });
-  // @ts-expect-error A read has no time to live.
+  // @ts-expect-error A read has no TTL.
   await client.get("a", { ttlMs: 1 });
   const { deleted, prevKvs } = await client.delete({ prefix: "sessions/" }, { prevKv: true });
   void [count, deleted, prevKvs[0]?.text()];
@@ -129,12 +129,12 @@ export async function invalidCalls(client: Client): Promise<void> {
   await client.range({ start: "a", end: tenant });
   // @ts-expect-error The option `all` can only be true.
   await client.delete({ all: false });
-  // @ts-expect-error A value is text or bytes.
+  // @ts-expect-error A value must be a string or bytes.
   await client.put("a", 1);
   // @ts-expect-error A value cannot be null.
   await client.put("a", null);
   await client.put("a", "1", { lease: "694d7f2c1a3b5e09" });
-  // @ts-expect-error A lease needs a time to live.
+  // @ts-expect-error A lease requires a TTL.
   await client.lease({});
   // @ts-expect-error getMany takes an array.
   await client.getMany("a");
@@ -178,7 +178,7 @@ export async function transactions(client: Client): Promise<void> {
     void [revisions, texts];
   } else {
     void moved.results[0]?.text();
-    // @ts-expect-error The other branch has a second result, and this one has not.
+    // @ts-expect-error Only the other branch has a second result.
     String(moved.results[1]);
   }
   const none = await client.txn({ compare: [{ key: "a", version: 0 }] });
@@ -360,9 +360,9 @@ export async function coordination(client: Client): Promise<number> {
   await using lock = await client.lock("a");
   const guarded = await lock.txn({ success: [{ get: "b" }] });
   if (guarded.succeeded) void guarded.results[0]?.text();
-  // @ts-expect-error Somebody else may have the lock.
+  // @ts-expect-error Another client may hold the lock.
   void (await client.tryLock("c")).token;
-  // @ts-expect-error Only a schedule has ticks.
+  // @ts-expect-error Only a schedule's callback receives `scheduledAt`.
   client.singleton("d", ({ scheduledAt }) => scheduledAt);
   client.schedule("e", "0 3 * * *", ({ scheduledAt }) => scheduledAt.getTime());
   return await client.withLock("f", { ttlMs: 5_000 }, async ({ token }) => token);
@@ -373,7 +373,7 @@ export async function coordination(client: Client): Promise<number> {
 export async function storage(): Promise<void> {
   const memory: Storage = createMemoryStorage();
   const disk: LogStore = await openDiskStorage({ directory: "./data", unsafeNoFsync: false, thread: "worker" });
-  // @ts-expect-error The option about syncing must be given.
+  // @ts-expect-error `unsafeNoFsync` is required.
   await openDiskStorage({ directory: "./data", thread: "worker" });
   for (const { name, run } of logStoreSuite(() => Promise.resolve(disk))) void [name, run];
   await memory.close();

@@ -16,7 +16,7 @@ const PAUSE_MS = 4;
 const now = (): number => performance.now();
 
 /**
- * Performs and records one operation and its result. An NodeCommandError does not cause a rejection,
+ * Performs and records one operation and its result. A NodeCommandError does not cause a rejection,
  * because failures are part of the history.
  */
 export async function recordCall(

@@ -17,11 +17,11 @@ const ALARM_CORRUPT = 2;
 export const MEMBER_NOTE = "Specify a member by name or ID.";
 
 /**
- * Resolves a member's id or name. A word that could be either is a name if a member has that name,
- * unless it is also the id of a different member.
+ * Resolves a member ID or name. An argument that could be either is treated as a name if a member
+ * has that name, unless it is also the ID of a different member.
  */
 export async function resolveMemberId(remote: Remote, nameOrId: string): Promise<string> {
-  // A full id needs no lookup, so it also works where the member list is out of date.
+  // A full ID needs no lookup, so it also works where the member list is out of date.
   if (/^[0-9a-f]{16}$/.test(nameOrId)) return nameOrId;
   const { members } = await remote.call("etcdserverpb.Cluster", "MemberList", {});
   const id = /^[0-9a-f]{1,16}$/.test(nameOrId) ? nameOrId.padStart(16, "0") : undefined;

@@ -233,7 +233,7 @@ test(
     assert.equal(await stopped.exited, EXIT.ok);
     for (const signal of ["SIGKILL", "SIGTERM"] as const) {
       const next = start("1m");
-      // oxlint-disable-next-line no-await-in-loop -- one process after the other
+      // oxlint-disable-next-line no-await-in-loop -- one process at a time
       await next.waitForOutput(/waiting for it to be released/);
       // oxlint-disable-next-line no-await-in-loop -- the same
       assert.equal((await runAt(`127.0.0.1:${client}`, "put", "k", signal)).code, EXIT.ok);

@@ -49,13 +49,13 @@ async function tryPort(endpoint: Address, deadline: number): Promise<void> {
     try {
       // oxlint-disable-next-line no-await-in-loop -- attempts are sequential
       const { servers } = await listenAt(createServer, endpoint, { exclusive: true });
-      // oxlint-disable-next-line no-await-in-loop -- the same
+      // oxlint-disable-next-line no-await-in-loop -- as above
       await Promise.all(servers.map((server) => new Promise((resolve) => server.close(resolve))));
       return;
     } catch (error) {
       if ((error as NodeJS.ErrnoException).code !== "EADDRINUSE" || performance.now() >= deadline) throw error;
     }
-    // oxlint-disable-next-line no-await-in-loop -- the same
+    // oxlint-disable-next-line no-await-in-loop -- as above
     await sleep(PORT_POLL_MS);
   }
 }

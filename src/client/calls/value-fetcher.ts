@@ -135,12 +135,12 @@ export class ValueFetcher {
   }
 }
 
-/** Shorter results are limited by the number of pending calls. */
+/** Only large results count toward the byte limit. Small ones are bounded by the number of pending calls. */
 function largeResultBytes({ length }: Uint8Array): number {
   return length > RESULT_BYTES_GUARANTEED ? length : 0;
 }
 
-/** A result from the network may be malformed. It then lists nothing. */
+/** Returns an empty list for a malformed result, which may arrive over the network. */
 function listOmitted(result: Uint8Array): readonly OmittedValue[] {
   try {
     return listOmittedValues(result);

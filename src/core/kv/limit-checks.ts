@@ -43,5 +43,5 @@ export function isSessionIdleTimeout(lifeMs: number): boolean {
   return Number.isSafeInteger(lifeMs) && lifeMs >= SESSION_LIFE_MS_MIN && lifeMs <= SESSION_LIFE_MS_MAX;
 }
 
-/** The length of a token's id. */
+/** The length of a token's ID. */
 export const TOKEN_ID_LENGTH = 16;

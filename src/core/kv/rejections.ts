@@ -79,9 +79,8 @@ export type RejectionCode = (typeof REJECTION_CODES)[number];
  *
  * `max` is the limit that was exceeded, or 0 if the code has none. It is the oldest readable
  * revision for "compacted", the current revision for "future", and the revision at which the
- * command was first applied for "resultNotCached". For "aborted", it is the tag of the operation.
- * `lease` is the lease that was not found or already
- * exists.
+ * command was first applied for "resultNotCached". For "aborted", it is the abort operation's tag.
+ * `lease` is the lease that was not found or already exists.
  */
 export interface Rejection {
   readonly code: RejectionCode;

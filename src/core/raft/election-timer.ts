@@ -3,7 +3,8 @@
  * has died, as soon as it may.
  *
  * All followers get that evidence at about the same time. To avoid a split vote, they campaign in
- * ID order, far enough apart for one member's vote request to arrive before the next one's turn.
+ * ID order, far enough apart for one member's vote request to arrive before the next member
+ * campaigns.
  */
 import { CAMPAIGN_STAGGER_HEARTBEATS, CAMPAIGN_STAGGER_ROUND_TRIPS } from "../limits.ts";
 import type { MemberId } from "./configuration.ts";
@@ -26,8 +27,8 @@ export function resetElectionTimer(state: RaftState): void {
 
 /**
  * Handles a broken connection to the leader. The leader may be healthy and about to reconnect, so
- * this member still waits for T, but then takes its turn instead of a random time. `roundTripMs` is
- * the longest round-trip time to another voter.
+ * this member still waits for T, but then campaigns at its staggered time instead of a random one.
+ * `roundTripMs` is the longest round-trip time to another voter.
  */
 export function shortenElectionTimer(state: RaftState, lostPeer: MemberId, roundTripMs: number): void {
   const { election, timing } = state;

@@ -33,7 +33,7 @@ test(
       mkdirSync(path.join(directory, name), { recursive: true });
       for (const [file, text] of Object.entries({ key, cert, clientKey, clientCert, ca: ca.cert })) {
         writeFileSync(path.join(directory, name, `${file}.pem`), text);
-        // oxlint-disable-next-line no-await-in-loop -- one after another
+        // oxlint-disable-next-line no-await-in-loop -- intentionally sequential
         await sleep(20);
       }
     };

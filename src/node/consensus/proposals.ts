@@ -81,10 +81,7 @@ export interface ProposalsOptions {
   readonly session?: NodeSession | undefined;
   /** Returns whether the state is holding back callers' writes (ReplicatedState.holdsCalls). */
   isHeld(): boolean;
-  /**
-   * Returns whether the on-disk copy of the state lags so far that a leader stops proposing.
-   * Default: never.
-   */
+  /** Returns whether the checkpoint is so far behind that a leader must stop proposing. Default: always false. */
   isCheckpointLagging?(): boolean;
   /** Returns whether the calling thread has too many unread results. Default: always false. */
   isCallerBehind?(call: CallId): boolean;
@@ -155,7 +152,10 @@ export class Proposals implements PolledComponent, PendingCalls {
     return this.#batches.size;
   }
 
-  /** The number of writes that failed without a result from the log. The node adds those that it rejects without a quorum. */
+  /**
+   * Number of writes that failed without a result from the log, including those that the node
+   * rejects for lack of a quorum.
+   */
   failedCount = 0;
 
   /** Returns whether nothing is queued, awaiting resend, or accepted on behalf of other members. */
@@ -232,7 +232,7 @@ export class Proposals implements PolledComponent, PendingCalls {
     if (!isHeldBack) this.#waiting.add(sequence, call.isUrgent === true);
   }
 
-  /** Some batches wait until earlier wide ones have been applied. */
+  /** Whether any batch is waiting for earlier wide writes to be applied. */
   get hasHeldBack(): boolean {
     return this.#wideWrites.hasHeldBack;
   }

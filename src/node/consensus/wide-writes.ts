@@ -20,7 +20,7 @@ interface ThreadWrites {
 }
 
 export class WideWrites {
-  /** Only threads with batches in either collection. */
+  /** Has an entry only for threads with batches that are held back or in flight. */
   readonly #threads = new Map<number, ThreadWrites>();
 
   /** Whether a batch was removed since the last admit(), so that another may be admitted. */
@@ -72,7 +72,7 @@ export class WideWrites {
     this.#threads.get(threadOfCall(call))?.window.onResult(bytes);
   }
 
-  /** The batch was applied or abandoned. */
+  /** Must be called when a batch has been applied or abandoned. */
   remove(call: CallId, sequence: number): void {
     const thread = this.#threads.get(threadOfCall(call));
     if (thread === undefined) return;

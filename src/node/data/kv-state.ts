@@ -90,7 +90,7 @@ export class KvState implements ReplicatedState {
   /** Whether onCaughtUp() has been called. */
   #caughtUp = false;
   #deferredWatches: (ToNode & { readonly kind: "watch" })[] = [];
-  /** Total size of their intervals. */
+  /** Total size of the deferred watches' intervals. */
   #deferredBytes = 0;
   /** How many bytes of omitted values are added to the results of the current entry. */
   #valueBytesMax = 0;
@@ -206,7 +206,8 @@ export class KvState implements ReplicatedState {
   begin(entry: StateEntry, call: CallId | undefined, delivery?: ResultDelivery): void {
     const { kv } = this.#machine;
     const { unread } = this.#ranges;
-    // Every command that is not wide still has space for its result. A wide one was already subject to backpressure.
+    // A tighter result limit is safe unless the command is wide, and wide commands are already
+    // subject to backpressure.
     const isCallerFarBehind = call !== undefined && delivery?.isWide !== true && unread.isFarBehind(call);
     const isPulled = call === undefined || delivery?.isRelayed === true;
     this.#valueBytesMax = isPulled ? 0 : PUSHED_VALUE_BYTES_MAX - (this.#responseBytesMax - unread.freeBytes(call));

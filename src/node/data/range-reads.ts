@@ -44,7 +44,7 @@ export class RangeReads {
   /** Bounded by the limit on callers' pending calls. */
   #queue: QueuedRead[] = [];
   readonly #scanPins = new ScanPins();
-  /** The history that holds the omitted values of results, by the call of the write. */
+  /** Pins on the history that holds results' omitted values, keyed by the write's call ID. */
   readonly #valuePins = new ScanPins();
   readonly #responseBytesMax: number;
   readonly #iterationRecords: number;

@@ -30,8 +30,9 @@ export interface ForwardFrame {
 }
 
 /**
- * The position in one of the two sequences. In an acknowledgment, the leader has accepted all batches
- * below `nextOrdinal`. In a probe, which follows the batches on their lane, the member has sent them.
+ * A position in the urgent or the regular sequence of forwarded batches. In an acknowledgment, the
+ * leader has accepted all batches below `nextOrdinal`. In a probe, which is sent behind the batches
+ * on the same lane, the member has sent all of them.
  */
 export interface ForwardAckFrame {
   readonly term: number;

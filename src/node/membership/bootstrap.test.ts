@@ -109,7 +109,7 @@ async function settle(...members: readonly Member[]): Promise<void> {
           );
         else respond(other?.bootstrapper.handleRequest(request));
       }
-      // oxlint-disable-next-line no-await-in-loop -- one disk after the other
+      // oxlint-disable-next-line no-await-in-loop -- one disk at a time
       await member.sync();
       member.tick();
     }
@@ -135,7 +135,7 @@ test("the coordinator generates a fresh cluster ID each time, and the others ado
   const ids = new Set<string>();
   for (let time = 0; time < 2; time++) {
     const members = openAll();
-    // oxlint-disable-next-line no-await-in-loop -- one cluster after the other
+    // oxlint-disable-next-line no-await-in-loop -- one cluster at a time
     await settle(...members);
     assert.ok(members.every(({ isActive }) => isActive));
     const [{ identity }] = members;

@@ -49,7 +49,10 @@ export class PeerProblems {
     this.refresh();
   }
 
-  /** A peer connection is up. Startup scripts for etcd wait for this line. A flapping peer is logged rarely. */
+  /**
+   * Logs an established peer connection, rate-limited in case the peer is flapping. Startup scripts
+   * for etcd wait for this line.
+   */
   onConnected(peer: MemberId): void {
     const { environment, post } = this.#context;
     const times = this.#connectionLogLimiter.record(peer, environment.clock.now());

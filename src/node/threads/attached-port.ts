@@ -3,7 +3,7 @@
  * transferred to whichever thread needs it. Closing it releases only that thread's resources on the
  * node.
  */
-// oxlint-disable-next-line no-restricted-imports -- a type alone
+// oxlint-disable-next-line no-restricted-imports -- type-only import
 import type { MessagePort } from "node:worker_threads";
 import type { FromNode, NodePort, ToNode } from "../../protocol/messages.ts";
 import { getCallBytes } from "../../protocol/call-table.ts";

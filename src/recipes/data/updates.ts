@@ -136,7 +136,7 @@ class QueuedUpdate {
       const { enqueuedCount } = this.#queue;
       const result = await this.#call((options) => client.txn({ compare, success, failure: [{ get: key }] }, options)).catch(
         (error: unknown) => {
-          // The race was lost, and only the winner's value is missing.
+          // The comparison failed, and the current value was too large to return with the result.
           if (EngineError.is(error, "OVERLOADED") && error.details.limit === "responseBytes" && !error.mayHaveApplied)
             return undefined;
           throw error;

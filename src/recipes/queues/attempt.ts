@@ -82,7 +82,7 @@ export class Attempt {
     const data = validation === undefined ? record.data : validation.value;
     const job = { id, data, priority: priorityOf(record.rank), addedAt, attempt: state.attemptsMade + 1, attempts };
     if (timeoutMs === undefined) return await handler(job, this.#createContext());
-    // The race is separate from the signal, because only a timeout stops waiting for the handler.
+    // The timeout has its own Cancellation, because it is the only reason to stop waiting for the handler.
     const timeout = new Cancellation();
     this.cancellation.cancelWith(timeout);
     const undo = timeout.cancelAfter(queue.scope.host.clock, timeoutMs, () => {

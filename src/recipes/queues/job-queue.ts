@@ -1,4 +1,4 @@
-/** The Queue interface. docs/decisions/067-build-queues-from-moving-pointers.md explains the design. */
+/** Implements Queue. docs/decisions/067-build-queues-from-moving-pointers.md explains the design. */
 import type { Client } from "../../client/client.ts";
 import type { Schedule, ScheduleOptions } from "../../client/job.ts";
 import type { CallOptions } from "../../client/kv.ts";

@@ -20,7 +20,7 @@ interface StoredJob {
   readonly record: JobRecord | undefined;
   readonly state: StateRecord;
   readonly slot: string;
-  /** Holds until either record changes. */
+  /** Comparisons that hold as long as neither of the job's records changes. */
   readonly unchanged: readonly Comparison[];
 }
 

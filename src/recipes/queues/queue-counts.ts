@@ -1,4 +1,4 @@
-/** Counts a queue's jobs and finds the queues of a client. Neither depends on the number of jobs. */
+/** Counts a queue's jobs and finds the queues of a client. The cost of both is independent of the number of jobs. */
 import type { Primitives } from "../../client/client.ts";
 import type { CallOptions, KeyRange, ReadOptions } from "../../client/kv.ts";
 import type { QueueCounts } from "../../client/queue.ts";

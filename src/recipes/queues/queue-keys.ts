@@ -40,7 +40,7 @@ export function idOfSlot(slot: string): string {
   return slot.slice(RANK_LENGTH);
 }
 
-/** Splits a key that continues after `prefix` with a time. */
+/** Splits the part of a key after `prefix` into its leading timestamp and the rest. */
 export function splitTime(key: string, prefix: string): { readonly time: number; readonly rest: string } {
   const end = prefix.length + TIME_DIGITS;
   return { time: Number.parseInt(key.slice(prefix.length, end), 16) || 0, rest: key.slice(end) };
@@ -50,7 +50,7 @@ export function splitTime(key: string, prefix: string): { readonly time: number;
 export class QueueKeys {
   readonly prefix: string;
   readonly run: string;
-  /** Delayed pointers, which start with a digit, followed by `ready`. One count covers both. */
+  /** The common prefix of delayed pointers, which continue with a digit, and `ready`, so that one count covers both. */
   readonly backlog: string;
   readonly ready: string;
   readonly active: string;

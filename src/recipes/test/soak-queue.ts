@@ -111,7 +111,7 @@ export class SoakQueue {
     this.#checkRate();
   }
 
-  /** Tokens order the claims, so a claim came after the adding of every job that was claimed up to then. */
+  /** Tokens order the claims, so each claim happened after every job claimed up to that point was added. */
   #checkRate(): void {
     const claims = this.#claims.toSorted((a, b) => a.token - b.token);
     let earliest = 0;

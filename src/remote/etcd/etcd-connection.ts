@@ -85,7 +85,7 @@ class EtcdMemberConnection implements MemberConnection {
     return this.#drainTimer !== undefined;
   }
 
-  /** Proxies retire connections routinely: nginx does after 1,000 requests, and on each reload. */
+  /** Proxies recycle connections routinely. For example, nginx does so after 1,000 requests and on each reload. */
   #drain(): void {
     if (!this.#emitter.isEnded) this.#drainTimer ??= this.#connection.clock.setTimer(ETCD_DRAIN_MS_MAX, this.#retire);
     if (this.#inFlightChanges.size === 0) this.#retire();

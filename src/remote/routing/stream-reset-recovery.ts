@@ -34,7 +34,7 @@ export class StreamResetRecovery {
     this.#streamBytes += bytes;
   }
 
-  /** The call has a response, has failed, or must be resent for another reason. */
+  /** Must be called when a call has completed, has failed, or must be resent for another reason. */
   forget(routed: RoutedCall): void {
     if (this.#suspects.size === 0) return;
     if (this.#suspects.get(routed) !== undefined) this.#inFlightBytes -= requestBytesOf(routed);

@@ -29,9 +29,9 @@ import { GRPC_PREFIX_LENGTH_MAX } from "./message-framing.ts";
 
 export interface RpcClientOptions {
   /**
-   * The endpoints: "host:port", "http://host:port", "https://host:port", "[::1]:port",
-   * "unix:/path", or "unixs:/path" with TLS. The port of a URL defaults to 80 or 443. There must be at least one. There is one connection,
-   * to the first endpoint that can be reached.
+   * One or more endpoints: "host:port", "http://host:port", "https://host:port", "[::1]:port",
+   * "unix:/path", or "unixs:/path" with TLS. The port of a URL defaults to 80 or 443. The client
+   * keeps a single connection, to the first reachable endpoint.
    */
   readonly endpoints: readonly string[];
   /** Options for node:tls. They apply to https endpoints and to endpoints without a scheme. */

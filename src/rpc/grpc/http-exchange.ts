@@ -45,7 +45,7 @@ export class HttpExchange implements StreamListener {
   readonly peer: CallPeer;
   /** Set if the request is unauthenticated. */
   readonly ticket: Ticket | undefined;
-  /** The body is incomplete, and the listener must respond with `ticket.deny()`. */
+  /** If set, the body is incomplete and the listener must respond with `ticket.deny()`. */
   isDenied = false;
   /** Called if the client disconnects before the response has ended. */
   onCancel: (() => void) | undefined = undefined;

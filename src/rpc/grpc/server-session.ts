@@ -50,7 +50,7 @@ export class ServerSession implements CallSession {
   readonly messageBytesMax: number;
   readonly deadlines: Deadlines;
   readonly peer: CallPeer;
-  /** At least one request was authenticated, or needed no ticket. */
+  /** Whether any request on this connection was authenticated or needed no ticket. */
   isTrusted = false;
   readonly #tickets = new Map<Stream, Ticket>();
   readonly #owner: SessionOwner;

@@ -45,7 +45,7 @@ export interface Login {
 export interface AuthenticatorEnvironment {
   /** Number of server threads that share the machine's cores. Default 1. */
   readonly serverThreads?: number | undefined;
-  /** Returns the id that signed tokens are bound to. */
+  /** Returns the cluster ID that signed tokens are bound to. */
   readonly clusterId?: (() => string) | undefined;
   readonly log?: ((level: "warn", message: string, fields: Readonly<Record<string, string | number>>) => void) | undefined;
 }

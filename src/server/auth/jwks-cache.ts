@@ -53,7 +53,7 @@ export class JwksCache {
     return this.#clock.now() - this.#refreshedAt < JWKS_STALE_MS_MAX ? this.#keys : undefined;
   }
 
-  /** Refreshes the keys, unless that has just been tried. Resolves with undefined if there are none, or if it takes too long. */
+  /** Refreshes the keys unless a refresh was attempted recently. Resolves with undefined if there are none or on timeout. */
   async getLatest(): Promise<JWTVerifyGetKey | undefined> {
     if (this.#clock.now() - this.#attemptedAt >= JWKS_FETCH_INTERVAL_MS_MIN) this.#startRefresh();
     return (await this.#refresh?.isDoneInTime) === false ? undefined : this.current;

@@ -1,7 +1,7 @@
 /**
  * Signed tokens (JWT) with etcd's claims: `username`, `revision` and `exp`. Each member verifies
- * them locally, and they survive restarts. `jti` lets each token be revoked individually.
- * `cluster` invalidates it after a restore, which always creates a new cluster id.
+ * them locally, and they survive restarts. `jti` lets each token be revoked individually. `cluster`
+ * invalidates it after a restore, which always creates a new cluster ID.
  */
 import { randomBytes } from "node:crypto";
 import type { JWTPayload } from "jose";

@@ -40,7 +40,7 @@ export function digestOfJwt(token: string): string {
   return hashToken(token.slice(0, token.lastIndexOf(".")));
 }
 
-/** Returns the caller with the id by which its token can be revoked. */
+/** Returns the caller with the ID by which its token can be revoked. */
 export function withToken(identity: CallerAttributes, digest: string): Caller {
   return createCaller({ ...identity, token: digest.slice(0, TOKEN_ID_LENGTH) });
 }

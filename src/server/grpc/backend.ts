@@ -355,7 +355,7 @@ class BackendNode {
     return this.#internals.status.node.term;
   }
 
-  /** The ids of the members without a peer connection. Before the cluster has formed there are no ids. */
+  /** IDs of the members to which there is no peer connection. Empty until the cluster has formed. */
   get unreachableMembers(): readonly string[] {
     const { members, unreachableMembers = [] } = this.#internals.status.node;
     return unreachableMembers.filter((id) => members.members.some((member) => member.id === id));

@@ -303,7 +303,7 @@ export class RemoteStream implements WatchTransport {
     if (this.#deferredReads.delete(relayed)) this.#retryDeferredRead();
   }
 
-  /** The node keeps the omitted values until the client has read them and cancels the write's id. */
+  /** The node keeps the omitted values until the client has read them and cancels the write's ID. */
   #pinValues({ call, id }: RelayedCall): void {
     const canPin = this.#pinnedWrites.size < REMOTE_STREAM_CALLS_MAX && !this.#pinnedWrites.has(call.call);
     if (canPin) this.#pinnedWrites.set(call.call, id);
@@ -352,7 +352,7 @@ export class RemoteStream implements WatchTransport {
     this.#dequeueWrite(relayed);
     this.#options.writes.release(relayed.resultBytes);
     this.#wideWrites.delete(relayed);
-    // The result is sent first, and may fill the stream.
+    // Flush in a microtask, so that this write's result is sent first. It may fill the stream.
     if (this.#queuedWrites.size > 0) queueMicrotask(this.#flushWrites);
   }
 

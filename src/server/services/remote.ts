@@ -39,7 +39,7 @@ export function remoteService(context: ServiceContext, messageBytesMax: number):
           return writable === undefined;
         },
       });
-      // The loop below may be waiting for the window, and not for a request.
+      // The loop below would miss a cancellation while it waits for the write window instead of a request.
       call.onCancel(() => stream.close());
       const unregisterStop = context.onStop(() => fail(etcdError("stopped")));
       try {

@@ -82,7 +82,7 @@ async function callOverGrpc(address: string, random: SimRandom, bursts: number):
     const [service, name, row] = rows.pop()!;
     for (let burst = random.below(8); burst >= 0; burst--)
       calls.push(callOnce({ rpc, grpcJs }, `/${service}/${name}`, row, random));
-    // oxlint-disable-next-line no-await-in-loop -- the next burst comes in a later turn, or a little later
+    // oxlint-disable-next-line no-await-in-loop -- the next burst comes in a later tick or after a short delay
     await pause(random.chance(0.9) ? 0 : random.below(10));
   }
   if (random.chance(0.5)) await Promise.all(calls);

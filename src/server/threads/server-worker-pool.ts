@@ -165,7 +165,7 @@ export class ServerWorkerPool {
   }
 
   #broadcast(command: ServerWorkerCommand): void {
-    // oxlint-disable-next-line unicorn/require-post-message-target-origin -- to a thread, not to a window
+    // oxlint-disable-next-line unicorn/require-post-message-target-origin -- the target is a worker, not a window
     for (const worker of this.#workers.values()) worker.postMessage(command);
   }
 }

@@ -12,9 +12,9 @@
  * spare. More groups can follow while `reserveBytes` remain; the caller decides which writes are
  * important enough. If a group does not fit there either, the log fails.
  *
- * restoreReserve() tries to reserve a new spare, and clears `full` when it succeeds. releaseReserveAndRoll() releases
- * a quarter of the reserved space, so that the record store can be written and old segments then
- * removed.
+ * restoreReserve() tries to reserve a new spare, and clears `full` when it succeeds.
+ * releaseReserveAndRoll() releases a quarter of the reserved space, so that the record store can be
+ * written and old segments then removed.
  *
  * Segments and spares are sized to the load. The size doubles, up to `segmentBytes`, as the state,
  * the log and its groups grow, and halves at each roll once a smaller size suffices.
@@ -200,7 +200,10 @@ export class SegmentLog {
     return this.usedBytes + (this.#options.stateBytes?.() ?? 0);
   }
 
-  /** Sets the segment size to what the load needs, but at least to `bytesMin`. Sizes are powers of two, so that files can be recycled. */
+  /**
+   * Sizes segments for the current load, with a minimum of `bytesMin`. Sizes are powers of two, so
+   * that files can be recycled.
+   */
   #resizeSegments(bytesMin: number): void {
     const neededBytes = Math.max(
       bytesMin,

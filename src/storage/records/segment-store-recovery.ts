@@ -13,7 +13,8 @@
  *     and is not opened.
  *   - Otherwise it was lost in the power failure, and is dropped along with everything after it.
  *
- * No group records the final sync. The caller must track elsewhere what it has synced, and compare.
+ * The final sync is not recorded in any group, so the caller must record it elsewhere and check the
+ * recovered state against it.
  *
  * Groups after the last known sync may come from the page cache without ever having reached the
  * disk, for example after a failed sync. They are therefore rewritten to a new segment, in which

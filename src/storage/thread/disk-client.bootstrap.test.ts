@@ -51,7 +51,7 @@ for (const withSnapshot of [false, true]) {
     const incarnations = new Set<string | undefined>();
     for (let operations = 0; ; operations++) {
       const fileSystem = template.clone();
-      // oxlint-disable-next-line no-await-in-loop -- one crash after the other
+      // oxlint-disable-next-line no-await-in-loop -- one crash at a time
       const { storage, port } = await openSim(fileSystem, { background: false });
       fileSystem.crashAfterOperations(operations);
       // oxlint-disable-next-line no-await-in-loop -- the same

@@ -158,7 +158,7 @@ for (const hasSpare of [true, false]) {
     const operations = reference.fileSystem.operations - operationsBefore;
     assert.ok(operations > 20, `${operations} calls`);
     for (let crashPoint = 0; crashPoint < operations; crashPoint++) {
-      // oxlint-disable-next-line no-await-in-loop -- one disk after another
+      // oxlint-disable-next-line no-await-in-loop -- one disk at a time
       await crashAt(crashPoint, await fullLog(hasSpare));
     }
   });

@@ -83,7 +83,7 @@ class DiskClient implements Storage {
   readonly #pending = new Map<number, PendingDiskRequest>();
   readonly #appendsInFlight = new Map<number, AppendBatch>();
   readonly #inlineAppender: InlineAppender | undefined;
-  /** appendInline() had no space, so the append that follows requests some. */
+  /** Set if appendInline() had no space granted, so that the next append requests a grant. */
   #wantsGrant = false;
   /** Syncs performed by this thread, which the disk's gauges do not include. */
   readonly #inlineSyncs = { count: 0, ms: 0 };

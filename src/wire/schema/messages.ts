@@ -75,7 +75,7 @@ export const MESSAGES: Readonly<Record<string, Readonly<Record<string, FieldRow>
 /** All enums, by fully qualified name. */
 export const ENUMS: Readonly<Record<string, Readonly<Record<string, number>>>> = PROTO_ENUMS;
 
-/** The id that means "none". */
+/** The ID that means "none". */
 export const NO_ID = "0000000000000000";
 
 /** A parsed field type. */

@@ -41,7 +41,7 @@ export interface UserRecord {
   readonly passwordHash: string | undefined;
   /** Tokens from an earlier auth revision are invalid. Set on creation and password change. */
   readonly since: number;
-  /** The ids of revoked tokens, each with the revision at which it was issued. The oldest revocation is first. */
+  /** The IDs of revoked tokens, each with the revision at which it was issued. The oldest revocation is first. */
   readonly revoked: ReadonlyMap<string, number>;
   /** Sorted by name. */
   readonly roles: readonly string[];
@@ -79,7 +79,7 @@ export class AuthStore {
   revision = 1;
   /** The revision at which auth was last disabled. Earlier tokens are invalid. */
   tokensFrom = 1;
-  /** Encrypts the ids of the leases that puts create, so that users cannot predict them. Enabling auth sets it. */
+  /** Encrypts the IDs of the leases that puts create, so that users cannot predict them. Enabling auth sets it. */
   leaseCipher: SpeckCipher | undefined = undefined;
   #secret: string | undefined = undefined;
   /** Only apply() and restore() may modify these. */
@@ -149,7 +149,7 @@ export class AuthStore {
   invalidateTokens(revisions: number): void {
     this.revision += revisions;
     this.tokensFrom = this.revision;
-    // The log is rewound too, so the old key would repeat lease ids that users have already seen.
+    // The log is rewound too, so the old key would repeat lease IDs that users have already seen.
     const cipher = this.leaseCipher;
     if (cipher === undefined) return;
     const secret = [1, 2].map((block) => cipher.encrypt(SECRET_BLOCK, block)).map(({ high, low }) => wordsToHex(high, low));

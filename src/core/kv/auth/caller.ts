@@ -20,7 +20,7 @@ export interface CallerAttributes {
   readonly user: string;
   /** For a token, the auth revision at authentication. A later password change invalidates the token. */
   readonly revision?: number | undefined;
-  /** For a token of this cluster: its id, by which it can be revoked. */
+  /** For a token issued by this cluster, the ID by which it can be revoked. */
   readonly token?: string | undefined;
   /** For a token from an external issuer, the fields needed to revoke it. */
   readonly issuerToken?: IssuerToken | undefined;

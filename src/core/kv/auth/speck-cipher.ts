@@ -1,6 +1,7 @@
 /**
  * The block cipher Speck64/128 (Beaulieu et al., "The SIMON and SPECK Families of Lightweight Block
- * Ciphers", 2013). The state machine needs a keyed permutation of 64-bit ids, and cannot use node:crypto.
+ * Ciphers", 2013). The state machine needs a keyed permutation of 64-bit IDs, and cannot use
+ * node:crypto.
  */
 const ROUNDS = 27;
 

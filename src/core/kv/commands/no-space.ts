@@ -175,7 +175,10 @@ function canGrow(view: DataView, at: number): boolean {
   return typeof txn !== "string" && hasOp(txn, isGrowingOp);
 }
 
-/** A move adds no keys. One that only renames small markers must pass, or a full store could not be drained. */
+/**
+ * A move adds no keys, so one that only renames small marker keys is exempt. Otherwise a full store
+ * could not be drained.
+ */
 function isGrowingOp(op: TxnCommandOp): boolean {
   if (op.kind === "move") return op.value === undefined || op.to.length > op.strip + MOVE_EXEMPT_GROWTH_BYTES;
   return op.kind === "put" || op.kind === "increment";

@@ -12,7 +12,7 @@ import {
 import { KV_HEADER_BYTES } from "../table/packed-kv.ts";
 import { isOneKey, type TxnCommand, type TxnCommandOp } from "./txn-command.ts";
 
-/** The headers of an operation's result and of a key-value, and a value that is never omitted. */
+/** Sizes of an operation's result header, and of a key-value header plus the largest value that is never omitted. */
 const OP_BYTES = 24;
 const KV_BYTES = KV_HEADER_BYTES + VALUE_INLINE_BYTES;
 

@@ -69,7 +69,7 @@ export class ResultWriter {
   #truncated = false;
   #hasOmittedValues = false;
   #mayOmit = false;
-  /** The results before the last command, which do not count against its limit. */
+  /** Size of the results before the last command, which does not count against that command's limit. */
   #earlierBytes = 0;
   /** Whether any result since beginEntry() has omitted values. */
   omitsValues = false;

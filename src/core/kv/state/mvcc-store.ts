@@ -90,7 +90,7 @@ export class MvccStore {
     const counters = this.usageCounters.forKey(key).filter((counter) => limitAppliesTo(counter, user));
     if (counters.length === 0) return undefined;
     const growth = this.growthOf(key, valueBytes);
-    // Index order differs between members, but all must cache the same result.
+    // Sort by slot. The index's order differs between members, but all must cache the same rejection.
     const [first] = counters
       .filter((counter) => findLimitExcess(counter, growth))
       .toSorted((a, b) => a.limit.slot - b.limit.slot);
@@ -98,8 +98,9 @@ export class MvccStore {
   }
 
   /**
-   * Returns the `ordinal` of leaseIdOf() for the next lease of a command, from `from` on. While auth is
-   * enabled, it skips IDs in use. Otherwise a user could grant them in advance and make other users' puts fail.
+   * Returns the ordinal to pass to leaseIdOf() for a command's next lease, searching upward from
+   * `from`. While auth is enabled, IDs in use are skipped, because a user could otherwise grant
+   * them in advance and make other users' puts fail.
    */
   nextFreeLeaseOrdinal(index: number, command: number, from: number): number {
     let ordinal = from;
@@ -108,15 +109,18 @@ export class MvccStore {
     return ordinal;
   }
 
-  /** Returns the id of the `ordinal` lease that a command creates. Once auth has been enabled, users cannot predict it. */
+  /**
+   * Returns the ID of the lease that a command creates with this ordinal. Once auth has been
+   * enabled, the ID is encrypted so that users cannot predict it.
+   */
   leaseIdOf(index: number, command: number, ordinal: number): string {
     const plainId = implicitLeaseId(index, command, ordinal);
     const encrypted = this.authStore.leaseCipher?.encrypt(leaseHigh(plainId), leaseLow(plainId));
-    // etcd's clients expect a positive id.
+    // etcd's clients expect a positive ID.
     return (encrypted && leaseFromWords(encrypted.high & 0x7fff_ffff, encrypted.low)) ?? plainId;
   }
 
-  /** Returns whether the user may not have `count` more leases. */
+  /** Returns whether `count` more leases would exceed the user's quota. */
   exceedsLeaseQuota(quota: UserQuota | undefined, count: number): boolean {
     return quota !== undefined && this.leases.countOf(quota.owner) + count > quota.max;
   }

@@ -112,7 +112,7 @@ interface LatePlan {
   nested: LatePlan[];
 }
 
-/** Makes nested transactions evaluate their comparisons when they are reached, instead of up synced. */
+/** Makes nested transactions evaluate their comparisons when they are reached, instead of up front. */
 function evaluateComparesLate(run: object): void {
   replace(run, "enter", (original) => (frame) => {
     const { plan, nested } = frame as { readonly plan: LatePlan; readonly nested: number };
