@@ -5,11 +5,28 @@ import { buildSimulator, type Edit } from "../../../test/simulation/mutants/muta
 import type { SoakGuarantee } from "../test/soak-checker.ts";
 import type { simulate } from "../test/soak-simulation.ts";
 
-const file = "recipes/rate-limits/window-limiter.ts";
 const MUTANTS: readonly (Edit & { readonly name: string; readonly violates: SoakGuarantee })[] = [
-  { name: "a rate limit is off by one", violates: "rate limit", file, find: "max - cost + 1", replace: "max - cost + 2" },
-  { name: "a window ends early", violates: "rate limit", file, find: "ttlMs: windowMs", replace: "ttlMs: windowMs / 2" },
-  { name: "a window never ends", violates: "rate limit progress", file, find: ", ttlMs: windowMs", replace: "" },
+  {
+    name: "a rate limit is off by one",
+    violates: "rate limit",
+    file: "recipes/rate-limits/window-limiter.ts",
+    find: "max - cost + 1",
+    replace: "max - cost + 2",
+  },
+  {
+    name: "a window ends early",
+    violates: "rate limit",
+    file: "recipes/rate-limits/window-limiter.ts",
+    find: "ttlMs: windowMs",
+    replace: "ttlMs: windowMs / 2",
+  },
+  {
+    name: "a window never ends",
+    violates: "rate limit progress",
+    file: "recipes/rate-limits/window-limiter.ts",
+    find: ", ttlMs: windowMs",
+    replace: "",
+  },
 ];
 
 for (const { name, violates, ...edit } of MUTANTS) {
