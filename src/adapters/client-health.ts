@@ -10,7 +10,10 @@ export interface ClientHealth {
   readonly reasons: readonly string[];
 }
 
-/** An embedded engine knows its readiness. Any other client makes a call that needs a quorum but no permission. Never rejects. */
+/**
+ * Checks readiness. An embedded engine reports it locally; any other client is probed with a call
+ * that requires a quorum but no permission. Never rejects.
+ */
 export async function checkClientHealth(client: Client): Promise<ClientHealth> {
   try {
     if ("health" in client) {

@@ -17,8 +17,9 @@ export function createExpressStore(client: Client, options?: RateLimitStoreOptio
   return {
     prefix: `${counter.name}/`,
     init({ windowMs, limit, skipFailedRequests, skipSuccessfulRequests }) {
-      // With either option, the middleware may decrement for a request that it has denied. Unless
-      // that hit was written, this would refund another one. A function's limit is unknown here.
+      // With either option, the middleware may decrement the count for a denied request. That hit
+      // must have been written, or the decrement would refund a different one. Every hit is also
+      // written if `limit` is a function, whose value is unknown here.
       const countsEveryHit = skipFailedRequests || skipSuccessfulRequests || typeof limit !== "number";
       hit = { windowMs, hitsMax: countsEveryHit ? Number.POSITIVE_INFINITY : limit };
     },

@@ -26,7 +26,7 @@ async function register(app: FastifyInstance, { open, healthPath }: DEnginePlugi
   const client = await opening;
   app.decorate("engine", client);
   if (healthPath === undefined) return;
-  // A rate limit would deny probes, and fail them in an outage before they could report it.
+  // Exempt probes from rate limiting, which could deny them and would itself fail during an outage.
   app.get(healthPath, { config: { rateLimit: false } }, async (_request, reply) => {
     const health = await checkClientHealth(client);
     return reply.code(health.ready ? 200 : 503).send(health);

@@ -1,4 +1,4 @@
-/** What the rate-limit stores share. Their libraries expect a count of hits, and decide for themselves. */
+/** The hit counter behind all rate-limit stores. Their libraries expect a hit count and enforce the limit themselves. */
 import type { Client } from "../client/client.ts";
 import type { CallOptions } from "../client/kv.ts";
 import type { RateLimiter, RateLimitWindow } from "../client/rate-limit.ts";
@@ -16,7 +16,7 @@ export interface RateLimitStoreOptions {
 
 interface Hit {
   readonly windowMs: number;
-  /** The count beyond which the library no longer needs to see it grow. Further hits are not written. */
+  /** The highest count that the library needs to observe. Further hits are not written. */
   readonly hitsMax: number;
   readonly cost?: number;
 }
@@ -37,7 +37,7 @@ export class HitCounter {
     const { name = library, keysMax, timeoutMs } = options;
     checkTimeout(timeoutMs);
     this.name = name;
-    // Each hit brings its own limit and window.
+    // `max` and `windowMs` are placeholders, because each hit overrides them.
     this.#limiter = client.rateLimiter(name, { max: 0, windowMs: 1, keysMax });
     this.#call = { timeoutMs };
   }

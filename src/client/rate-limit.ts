@@ -56,7 +56,7 @@ export interface RateLimiter {
   consume(key: string, options?: ConsumeOptions): Promise<RateLimitResult>;
   /** Resolves with undefined if the key has no open window. */
   get(key: string, options?: CallOptions): Promise<RateLimitWindow | undefined>;
-  /** Gives back up to `amount` of what was consumed in the key's current window, and resolves with that window. */
+  /** Refunds up to `amount` of what was consumed in the key's current window, and resolves with that window. */
   refund(key: string, amount?: number, options?: CallOptions): Promise<RateLimitWindow | undefined>;
   /** Replaces the key's window. With a `used` of at least `max`, this blocks the key. Rejects with OVERLOADED like consume(). */
   set(key: string, window: RateLimitWindow, options?: CallOptions): Promise<void>;

@@ -108,11 +108,17 @@ export const RATE_LIMIT_KEY_BYTES_MAX = 128;
  * USER_LEASES_MAX, which leaves leases for locks.
  */
 export const RATE_LIMIT_KEYS_MAX = 200_000;
-/** A window takes less than 512 bytes, so one per this many bytes leaves seven eighths of a small quota. */
+/**
+ * Storage quota required per open window. A window takes less than 512 bytes, so limiters use at
+ * most an eighth of the quota.
+ */
 export const RATE_LIMIT_QUOTA_BYTES_PER_KEY = 4_096;
 /** Maximum number of exhausted keys that a client remembers. Forgetting one costs a write that changes nothing. */
 export const RATE_LIMIT_EXHAUSTED_KEYS_MAX = 100_000;
-/** How long a limiter reads before it writes after it has found itself full, or an exhausted window overdue. */
+/**
+ * How long a limiter checks with a read before writing, after it reaches `keysMax` or finds an
+ * exhausted window that should have expired.
+ */
 export const RATE_LIMIT_RECHECK_MS = 1_000;
 /** Maximum number of limiters in the metrics, which bounds the cost and the cardinality of a scrape. */
 export const RATE_LIMIT_METRICS_LIMITERS_MAX = 100;

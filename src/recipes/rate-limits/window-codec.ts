@@ -12,10 +12,10 @@ import { RATE_LIMIT_KEY_BYTES_MAX } from "../limits.ts";
 
 export const RATE_LIMITS_PREFIX = "__d-engine/rate-limits/";
 
-/** What consuming 1 adds to the value. */
+/** The increment of the stored value per unit consumed. */
 export const AMOUNT_UNIT = 10_000_000;
 const AMOUNT_OFFSET = 100_000_000;
-/** The end is stored in ticks, modulo this. A tick is a power of ten of milliseconds. */
+/** The window's end is stored in ticks, modulo this value. A tick is 10^n milliseconds. */
 const TICKS_MODULUS = 1_000_000;
 /** The longest window in ticks. The rest of the modulus absorbs clock skew. */
 const WINDOW_TICKS_MAX = 100_000;
@@ -24,7 +24,10 @@ export function limiterPrefix(name: string): string {
   return `${RATE_LIMITS_PREFIX}${name}/`;
 }
 
-/** A hashed key is short enough to stand for itself, so the CLI accepts the keys that it lists. */
+/**
+ * Returns the key of a window. A hash is never long enough to be hashed again, so the CLI accepts
+ * the keys that it lists.
+ */
 export function windowKey(prefix: string, key: string): string {
   if (typeof key !== "string") throw invalidArgument("key", `must be a string, got ${describeValue(key)}`);
   const isPlain = Buffer.byteLength(key) <= RATE_LIMIT_KEY_BYTES_MAX && !/\p{Surrogate}/u.test(key);
@@ -41,7 +44,7 @@ function tickExponent(windowMs: number): number {
   return Math.max(0, Math.ceil(Math.log10(windowMs / WINDOW_TICKS_MAX)));
 }
 
-/** The end is rounded up to a tick, which must not make a new window appear longer than it is. */
+/** Caps `resetAfterMs` so that rounding the end up to a tick does not make a new window appear longer than it is. */
 export function withoutRounding(resetAfterMs: number, windowMs: number): number {
   return resetAfterMs <= windowMs + 10 ** tickExponent(windowMs) ? Math.min(resetAfterMs, windowMs) : resetAfterMs;
 }

@@ -1,4 +1,4 @@
-/** The RateLimiter interface. docs/decisions/073-keep-a-rate-limit-window-in-one-expiring-counter.md explains the design. */
+/** Implements RateLimiter. docs/decisions/073-keep-a-rate-limit-window-in-one-expiring-counter.md explains the design. */
 import { EngineError, invalidArgument } from "../../errors.ts";
 import type { CallOptions, KeyValue } from "../../client/kv.ts";
 import type {
@@ -149,7 +149,7 @@ export class WindowLimiter implements RateLimiter {
   async refund(name: string, amount = 1, options?: CallOptions): Promise<RateLimitWindow | undefined> {
     checkNumber(amount, "amount", { min: 0 });
     const key = windowKey(this.#prefix, name);
-    // If less was used, try again with that amount. It shrinks in every iteration.
+    // If less than `refunded` has been consumed, retry with the consumed amount, which decreases in every iteration.
     for (let refunded = Math.min(amount, RATE_LIMIT_AMOUNT_MAX); ;) {
       const isTooMuch = { key, value: { lessThan: encodeAmount(refunded) } };
       const subtract = { compare: [isTooMuch], failure: [{ increment: key, by: 0 - refunded * AMOUNT_UNIT }] };
