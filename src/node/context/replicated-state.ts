@@ -123,15 +123,15 @@ export interface ReplicatedState extends PendingCalls {
   readonly keys: number;
   /** Number of active watches. */
   readonly watches?: number;
-  /** Returns how many of a batch's commands can grow the state. Safe on arbitrary bytes. */
-  growth(record: Uint8Array, commands: number): "none" | "some" | "all";
+  /** Returns how many of a batch's commands can grow the state, with `countsMoves` including all moves. Safe on arbitrary bytes. */
+  growth(record: Uint8Array, commands: number, countsMoves?: boolean): "none" | "some" | "all";
   /** Returns an upper bound on what a batch adds to the state. Safe on arbitrary bytes. */
   growthCost(record: Uint8Array, commands: number): GrowthCost;
   /**
    * Returns a copy of the batch with every growing command replaced by a rejection that all members
    * understand, or undefined if the state has no such rejections.
    */
-  withoutGrowth(record: Uint8Array, commands: number, rejection: SpaceRejection): Uint8Array | undefined;
+  withoutGrowth(record: Uint8Array, commands: number, rejection: SpaceRejection, countsMoves: boolean): Uint8Array | undefined;
   /**
    * Builds a batch that frees `bytes` of history, or as much as is allowed. Undefined if there is
    * nothing to free.

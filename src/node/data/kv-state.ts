@@ -256,16 +256,16 @@ export class KvState implements ReplicatedState {
     return this.#machine.table.keys;
   }
 
-  growth(record: Uint8Array, commands: number): "none" | "some" | "all" {
-    return classifyGrowth(record, commands);
+  growth(record: Uint8Array, commands: number, countsMoves?: boolean): "none" | "some" | "all" {
+    return classifyGrowth(record, commands, countsMoves);
   }
 
   growthCost(record: Uint8Array, commands: number): GrowthCost {
     return growthCost(record, commands, this.#machine.kv);
   }
 
-  withoutGrowth(record: Uint8Array, commands: number, rejection: SpaceRejection): Uint8Array {
-    return rejectGrowth(record, commands, rejection);
+  withoutGrowth(record: Uint8Array, commands: number, rejection: SpaceRejection, countsMoves: boolean): Uint8Array {
+    return rejectGrowth(record, commands, rejection, countsMoves);
   }
 
   autoCompaction(clockMs: number): StateBatch | undefined {

@@ -19,6 +19,7 @@ import type { Raft } from "../../core/raft/raft.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import type { PolledComponent } from "../context/node-component.ts";
 import {
+  QUOTA_MOVE_FACTOR,
   QUOTA_RESUME_FRACTION,
   QUOTA_COMPACT_ABOVE_FRACTION,
   QUOTA_COMPACT_TARGET_FRACTION,
@@ -107,7 +108,7 @@ export class Quota implements PolledComponent {
     }
     const exceedsBytes = this.#projectedBytes + cost > options.dataBytesMax;
     if (!exceedsBytes && keys <= options.keysMax && this.#exceeded === undefined && !isDiskFull) return "none";
-    const growth = state.growth(record, commands);
+    const growth = state.growth(record, commands, this.#countsMoves);
     if (growth !== "none" && (exceedsBytes || keys > options.keysMax))
       this.#exceeded ??= exceedsBytes
         ? { of: "quota", neededFree: resumeThreshold(cost, options.dataBytesMax) }
@@ -120,7 +121,8 @@ export class Quota implements PolledComponent {
    * state has no such rejections.
    */
   withoutGrowth(record: Uint8Array, commands: number): Uint8Array | undefined {
-    return this.#context.state.withoutGrowth(record, commands, this.rejection ?? this.#describeExcess("quota"));
+    const rejection = this.rejection ?? this.#describeExcess("quota");
+    return this.#context.state.withoutGrowth(record, commands, rejection, this.#countsMoves);
   }
 
   /** Records a batch that this leader has proposed. */
@@ -165,6 +167,12 @@ export class Quota implements PolledComponent {
     const { historyMs, historyRevisionsMax, historyBytesMax } = this.#context.options;
     const unlimited = Number.MAX_SAFE_INTEGER;
     return historyMs === Number.POSITIVE_INFINITY && historyRevisionsMax === unlimited && historyBytesMax === unlimited;
+  }
+
+  /** Whether the moves that are admitted over quota have used up their allowance. */
+  get #countsMoves(): boolean {
+    const { state, options } = this.#context;
+    return state.usedBytes >= options.dataBytesMax * QUOTA_MOVE_FACTOR;
   }
 
   /** Logical bytes, including in-flight entries. */

@@ -57,9 +57,9 @@ export function shortageOf(code: RejectionCode): Shortage | undefined {
 
 /**
  * Returns whether none, some or all of a batch's commands can grow the data. The commands start at
- * offset BATCH_PREFIX_BYTES of the record.
+ * offset BATCH_PREFIX_BYTES of the record. Small moves are exempt, unless `countsMoves` is set.
  */
-export function classifyGrowth(record: Uint8Array, count: number): "none" | "some" | "all" {
+export function classifyGrowth(record: Uint8Array, count: number, countsMoves = false): "none" | "some" | "all" {
   const view = new DataView(record.buffer, record.byteOffset, record.byteLength);
   let growing = 0;
   let others = 0;
@@ -67,7 +67,7 @@ export function classifyGrowth(record: Uint8Array, count: number): "none" | "som
   for (let remaining = count; remaining > 0; remaining--) {
     const length = lengthAt(view, at);
     if (length === 0) break;
-    if (canGrow(view, at)) growing++;
+    if (canGrow(view, at, countsMoves)) growing++;
     else others++;
     at += length;
   }
@@ -79,7 +79,12 @@ export function classifyGrowth(record: Uint8Array, count: number): "none" | "som
  * Returns a copy of the batch with each growing command replaced by its rejection. The batch header
  * and the callers are unchanged.
  */
-export function rejectGrowth(record: Uint8Array, count: number, rejection: SpaceRejection): Uint8Array<ArrayBuffer> {
+export function rejectGrowth(
+  record: Uint8Array,
+  count: number,
+  rejection: SpaceRejection,
+  countsMoves = false,
+): Uint8Array<ArrayBuffer> {
   const view = new DataView(record.buffer, record.byteOffset, record.byteLength);
   // A stub can be larger than the command that it replaces, so reserve one per command. `count`
   // comes from the sender, so cap it at what the record can hold.
@@ -93,7 +98,7 @@ export function rejectGrowth(record: Uint8Array, count: number, rejection: Space
   for (let remaining = count; remaining > 0; remaining--) {
     const length = lengthAt(view, readOffset);
     if (length === 0) break;
-    if (canGrow(view, readOffset)) {
+    if (canGrow(view, readOffset, countsMoves)) {
       writeStub(outView, writeOffset, rejection);
       writeOffset += STUB_BYTES;
     } else {
@@ -167,19 +172,19 @@ function lengthAt(view: DataView, at: number): number {
   return length < COMMAND_HEADER_BYTES || length > remaining ? 0 : length;
 }
 
-function canGrow(view: DataView, at: number): boolean {
+function canGrow(view: DataView, at: number, countsMoves: boolean): boolean {
   const op = view.getUint8(at + 4);
   if (op !== OP_TXN) return op === OP_PUT || op === OP_COMPARE_AND_SWAP || op === OP_INCREMENT;
   const bytes = new Uint8Array(view.buffer, view.byteOffset + at, view.getUint32(at, true));
   const txn = readTxn(bytes.subarray(COMMAND_HEADER_BYTES));
-  return typeof txn !== "string" && hasOp(txn, isGrowingOp);
+  return typeof txn !== "string" && hasOp(txn, (each) => isGrowingOp(each, countsMoves));
 }
 
 /**
  * A move adds no keys, so one that only renames small marker keys is exempt. Otherwise a full store
  * could not be drained.
  */
-function isGrowingOp(op: TxnCommandOp): boolean {
-  if (op.kind === "move") return op.value === undefined || op.to.length > op.strip + MOVE_EXEMPT_GROWTH_BYTES;
+function isGrowingOp(op: TxnCommandOp, countsMoves: boolean): boolean {
+  if (op.kind === "move") return countsMoves || op.value === undefined || op.to.length > op.strip + MOVE_EXEMPT_GROWTH_BYTES;
   return op.kind === "put" || op.kind === "increment";
 }
