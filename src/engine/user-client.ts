@@ -8,6 +8,7 @@ import { createUserContext } from "./auth/user-calls.ts";
 import type { Client, Primitives } from "../client/client.ts";
 import { LocalReads } from "../client/data/reads.ts";
 import { Cancellation } from "../recipes/cancellation.ts";
+import { LeasePool } from "../recipes/lease-pool.ts";
 import { closedError } from "../recipes/recipe-errors.ts";
 import { addRecipes } from "../recipes/recipes.ts";
 import type { Engine } from "./engine.ts";
@@ -35,6 +36,7 @@ export function createUserClient(engine: Engine, caller: Caller): Client {
     close,
     [Symbol.asyncDispose]: close,
   };
-  const scope = addRecipes(client, parent.host, parent);
+  // This client may serve a single request, and its idle leases would then only use up the user's limit.
+  const scope = addRecipes(client, parent.host, parent, new LeasePool(client, parent.host.clock, 0));
   return client as Client;
 }

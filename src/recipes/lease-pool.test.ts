@@ -72,3 +72,14 @@ test("closing a client revokes its idle leases", async (context) => {
   await cluster.engine("n1").close();
   await until(cluster, async () => (await cluster.engine("n2").leases.list()).length === 0);
 });
+
+test("a client that is created per request leaves no idle lease that counts toward its user's limit", async (context) => {
+  const engine = (await openCluster(context)).engine("n1");
+  await engine.auth.addUser({ name: "root", roles: ["root"] });
+  await engine.auth.addRole({ name: "locks" });
+  await engine.auth.grantPermission("locks", { access: "readwrite", target: { prefix: "a/" } });
+  await engine.auth.addUser({ name: "ann", roles: ["locks"] });
+  await engine.auth.setLimits({ user: "ann" }, { leasesMax: 2 });
+  await engine.auth.enable();
+  for (let request = 0; request < 5; request++) await leaseOfHold(engine.as("ann"), "a");
+});

@@ -43,10 +43,12 @@ export class LeasePool {
   readonly client: Primitives;
   readonly #clock: Clock;
   readonly #idle = new Map<number | string, ObservedLease[]>();
+  readonly #idleMax: number;
   #idleCount = 0;
   #timer: Timer | undefined;
 
-  constructor(client: Primitives, clock: Clock) {
+  constructor(client: Primitives, clock: Clock, idleMax: number = LEASE_POOL_IDLE_MAX) {
+    this.#idleMax = idleMax;
     this.client = client;
     this.#clock = clock;
   }
@@ -60,7 +62,7 @@ export class LeasePool {
 
   /** Keeps a lease that has no keys for reuse. Returns false if the caller must revoke it instead. */
   offer(observed: ObservedLease): boolean {
-    if (this.#idleCount >= LEASE_POOL_IDLE_MAX || this.#clock.now() - observed.grantedAt >= LEASE_POOL_REUSE_MS) return false;
+    if (this.#idleCount >= this.#idleMax || this.#clock.now() - observed.grantedAt >= LEASE_POOL_REUSE_MS) return false;
     observed.onLost = undefined;
     const key = poolKey(observed.settings);
     if (this.#idle.get(key)?.push(observed) === undefined) this.#idle.set(key, [observed]);
