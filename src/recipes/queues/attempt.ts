@@ -55,7 +55,11 @@ export class Attempt {
     if (reason?.code === "CLOSED") return void (await job.release());
     if (reason?.code === "TIMEOUT") return await this.#fail(reason);
     if (reason !== undefined) return;
-    if ("error" in outcome) return this.#lease.remainingMs() > 0 ? await this.#fail(outcome.error) : undefined;
+    if ("error" in outcome) {
+      // Makes an expiry final. A late renewal would otherwise leave the job active with nobody running it.
+      this.#lease.throwIfLost();
+      return await this.#fail(outcome.error);
+    }
     try {
       if (await job.complete(outcome.result, this.#staged)) this.#host.count("completed");
     } catch (error) {

@@ -11,6 +11,7 @@ import type { Cancellation } from "../cancellation.ts";
 import { OUTAGE_RETRY_DELAY_MS, QUEUE_ATTEMPTS_DEFAULT, QUEUE_RESULT_BYTES_MAX, QUEUE_STALLS_MAX_DEFAULT } from "../limits.ts";
 import { isLeaseMissing, isOutage } from "../recipe-errors.ts";
 import { parseJob, parseState, retryDelayMs, withError, type JobRecord, type StateRecord } from "./job-records.ts";
+import { isBacklogFull } from "./producer.ts";
 import { idOfSlot, type FinishedState } from "./queue-keys.ts";
 import type { QueueContext } from "./queue-options.ts";
 import type { JobBatcher } from "./job-batcher.ts";
@@ -168,8 +169,8 @@ export class ClaimedJob {
       try {
         return await call();
       } catch (error) {
-        // A missing lease can only be one that the handler's writes refer to.
-        if (!isOutage(error) || isLeaseMissing(error)) throw error;
+        // A missing lease or a full backlog can only be one that the handler's writes refer to.
+        if (!isOutage(error) || isLeaseMissing(error) || isBacklogFull(error)) throw error;
       }
       await lost.sleep(queue.scope.host.clock, OUTAGE_RETRY_DELAY_MS);
       lost.throwIfCancelled();

@@ -2,7 +2,9 @@
 import { EngineError } from "../../errors.ts";
 import type { Comparison, Op } from "../../client/transaction.ts";
 import { OUTAGE_RETRY_DELAY_MS, QUEUE_CLAIM_JOBS_MAX, QUEUE_PAGE_JOBS } from "../limits.ts";
+import { isLeaseMissing } from "../recipe-errors.ts";
 import { claimShare } from "./claim-share.ts";
+import { textOf } from "./job-records.ts";
 import { idOfSlot } from "./queue-keys.ts";
 import type { WorkerSession } from "./worker-session.ts";
 
@@ -55,6 +57,8 @@ export class Dispatcher {
       this.#minRevision = (await queue.scope.client.put(this.#key, String(worker.options.concurrency), { lease })).revision;
       return true;
     } catch (error) {
+      // Other workers are already requeuing this one's jobs, and its next keep-alive may be seconds away.
+      if (isLeaseMissing(error)) this.#session.abandon("its lease expired or was revoked");
       if (!EngineError.is(error, "NO_SPACE")) throw error;
       this.#registerAt = clock.now() + OUTAGE_RETRY_DELAY_MS;
       return false;
@@ -179,7 +183,7 @@ export class Dispatcher {
       this.#minRevision = result.revision;
       for (const pointer of result.succeeded ? result.results[1].kvs : []) {
         const claim = `${pointer.modRevision}/${idOfSlot(pointer.key.slice(keys.active.length))}`;
-        if (pointer.text() === session.id && !known.has(claim)) session.start(pointer);
+        if (textOf(pointer) === session.id && !known.has(claim)) session.start(pointer);
       }
     } catch (error) {
       if (!EngineError.is(error, "NO_SPACE")) throw error;

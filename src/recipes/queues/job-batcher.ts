@@ -39,7 +39,7 @@ export class JobBatcher {
     this.#opsMax = Math.min(QUEUE_BATCH.opsMax, queue.scope.host.txnOpsMax);
   }
 
-  /** Resolves with whether the write was applied. Rejects only in an outage. */
+  /** Resolves with whether the write was applied. Rejects only in an outage, or if that is unknown. */
   submit(write: BatchedWrite): Promise<boolean> {
     if (this.#batch !== undefined && !this.#fits(this.#batch, write)) this.flush();
     const batch = (this.#batch ??= this.#open());
@@ -81,7 +81,7 @@ export class JobBatcher {
     try {
       return (await scope.client.txn({ compare, success })).succeeded;
     } catch (error) {
-      if (isOutage(error) || !EngineError.is(error)) throw error;
+      if (!EngineError.is(error) || error.mayHaveApplied || isOutage(error)) throw error;
       return false;
     }
   }

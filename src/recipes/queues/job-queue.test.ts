@@ -279,3 +279,41 @@ test("permissions on a queue's prefix suffice, and other queues stay closed", as
     code: "PERMISSION_DENIED",
   });
 });
+
+test("a full backlog fails the attempt or the occurrence that adds to it", async (context) => {
+  const cluster = await openCluster(context);
+  const queue = cluster.engine("n1").queue("q");
+  const full = cluster.engine("n1").queue("full", { backlogMax: 1 });
+  await full.add(null);
+  queue.work((_job, { txn }) => txn({ success: [full.addOp(null)] }));
+  const { id } = await queue.add(null, { attempts: 1 });
+  await assert.rejects(queue.result(id, { timeoutMs: 1_000 }), /failed: the backlog of queue full is full/);
+  const errors: unknown[] = [];
+  full.schedule("tick", { everyMs: 100, onError: (error) => void errors.push(error) }, null);
+  await cluster.clock.advance(300);
+  assert.match(String(errors[0]), /the backlog of queue full is full/);
+});
+
+test("a schedule whose name leaves no space for the time in its jobs' IDs is rejected", async (context) => {
+  const queue = (await openCluster(context)).engine("n1").queue("q");
+  assert.throws(() => queue.schedule("n".repeat(232), { everyMs: 100 }, null), { code: "INVALID_ARGUMENT" });
+});
+
+test("a value that is not text among a queue's keys does not stop its workers", async (context) => {
+  const cluster = await openCluster(context);
+  const engine = cluster.engine("n1");
+  const queue = engine.queue("q");
+  for (const key of ["run/workers/x", "run/active/x", "completed/000000000000x"])
+    await engine.put(queue.prefix + key, Uint8Array.of(0xff));
+  queue.work(() => "done");
+  assert.equal(await queue.result((await queue.add(null)).id, { timeoutMs: 1_000 }), "done");
+  await cluster.clock.advance(500);
+  const { active, completed } = await queue.counts();
+  assert.deepEqual([active, completed], [0, 1]);
+});
+
+test("an add that is in flight when its node fails reports that it may have been applied", async (context) => {
+  const cluster = await openCluster(context);
+  cluster.disk("n1", "failing");
+  await assert.rejects(cluster.engine("n1").queue("q").add(null), { mayHaveApplied: true });
+});

@@ -18,12 +18,12 @@ import type {
   WorkOptions,
 } from "../../client/queue.ts";
 import type { TxnOp } from "../../client/transaction.ts";
-import { OUTAGE_RETRY_DELAY_MS } from "../limits.ts";
+import { OUTAGE_RETRY_DELAY_MS, QUEUE_NAME_LENGTH_MAX } from "../limits.ts";
 import { Cancellation } from "../cancellation.ts";
 import { isOutage } from "../recipe-errors.ts";
 import type { Scope } from "../scope.ts";
 import { JobStore } from "./job-store.ts";
-import { Producer } from "./producer.ts";
+import { isBacklogFull, Producer } from "./producer.ts";
 import { readCounts } from "./queue-counts.ts";
 import { checkName, checkPolicyOptions, createQueueContext, type QueueContext } from "./queue-options.ts";
 import { Worker } from "./worker.ts";
@@ -57,7 +57,7 @@ export class JobQueue implements Queue {
 
   schedule(name: string, when: string | ScheduleOptions, data: unknown, options: JobPolicy = {}): Schedule {
     const { scope } = this.#queue;
-    checkName(name, "name");
+    checkName(name, "name", QUEUE_NAME_LENGTH_MAX - "@YYYY-MM-DDThh:mm:ss.sssZ".length);
     checkPolicyOptions(options, "options");
     return (scope.client as Client).schedule(`${this.prefix}schedules/${name}`, when, async ({ scheduledAt, signal }) => {
       // The ID makes the retries idempotent.
@@ -66,7 +66,7 @@ export class JobQueue implements Queue {
         try {
           return await this.add(data, { ...options, id });
         } catch (error) {
-          if (!isOutage(error) || signal.aborted) throw error;
+          if (!isOutage(error) || isBacklogFull(error) || signal.aborted) throw error;
         }
         await new Cancellation().sleep(scope.host.clock, OUTAGE_RETRY_DELAY_MS);
       }

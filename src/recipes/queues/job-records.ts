@@ -31,6 +31,15 @@ export interface StateRecord {
 
 const INITIAL_STATE: StateRecord = { attemptsMade: 0, stalls: 0, errors: [] };
 
+/** Returns the value of one of a queue's other keys, or "" if it is not text. */
+export function textOf(kv: KeyValue): string {
+  try {
+    return kv.text();
+  } catch {
+    return "";
+  }
+}
+
 /** Returns undefined if the record is missing or malformed. */
 export function parseJob(kv: KeyValue | undefined): JobRecord | undefined {
   try {

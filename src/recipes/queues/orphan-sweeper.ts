@@ -4,6 +4,7 @@
  */
 import { QUEUE_PAGE_JOBS } from "../limits.ts";
 import { ClaimedJob } from "./claimed-job.ts";
+import { textOf } from "./job-records.ts";
 import type { WorkerSession } from "./worker-session.ts";
 
 export class OrphanSweeper {
@@ -38,7 +39,7 @@ export class OrphanSweeper {
     if (lease !== undefined) return lease.remainingMs;
     const keys = [...session.view.active].filter((entry) => entry[1] === owner).map(([key]) => key);
     const requeues = (await client.getMany(keys.slice(0, QUEUE_PAGE_JOBS))).map(async (pointer) => {
-      if (pointer?.text() !== owner) return;
+      if (pointer === undefined || textOf(pointer) !== owner) return;
       const job = new ClaimedJob(session, pointer);
       if ((await job.load()) && (await job.stall())) session.worker.count("stalled");
     });

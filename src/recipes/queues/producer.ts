@@ -203,6 +203,11 @@ export class Producer {
   }
 }
 
+/** Unlike other overloads, a full backlog may never clear if the caller waits for it while holding a job. */
+export function isBacklogFull(error: unknown): boolean {
+  return EngineError.is(error, "OVERLOADED") && ["backlogMax", "backlogBytesMax"].includes(error.details.limit);
+}
+
 function toJson(data: unknown, key: string): string | undefined {
   try {
     return JSON.stringify(data);

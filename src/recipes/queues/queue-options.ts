@@ -70,10 +70,9 @@ function toRetention(retention: Retention | undefined, defaults: Limits, argumen
   return { count, ageMs };
 }
 
-export function checkName(name: string, argument: string): void {
-  const isValid = typeof name === "string" && name !== "" && name.length <= QUEUE_NAME_LENGTH_MAX && !/\p{Surrogate}/u.test(name);
-  if (!isValid)
-    throw invalidArgument(argument, `must be a string of 1 to ${QUEUE_NAME_LENGTH_MAX} characters, got ${describeValue(name)}`);
+export function checkName(name: string, argument: string, lengthMax: number = QUEUE_NAME_LENGTH_MAX): void {
+  const isValid = typeof name === "string" && name !== "" && name.length <= lengthMax && !/\p{Surrogate}/u.test(name);
+  if (!isValid) throw invalidArgument(argument, `must be a string of 1 to ${lengthMax} characters, got ${describeValue(name)}`);
 }
 
 export function checkPolicyOptions(policy: JobPolicy, argument: string): void {

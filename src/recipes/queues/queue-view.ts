@@ -8,6 +8,7 @@ import type { KeyValue } from "../../client/kv.ts";
 import type { WatchBatch } from "../../client/watch.ts";
 import type { Cancellation } from "../cancellation.ts";
 import { QUEUE_DUE_TIMES_MAX } from "../limits.ts";
+import { textOf } from "./job-records.ts";
 import { splitTime } from "./queue-keys.ts";
 import type { QueueContext } from "./queue-options.ts";
 
@@ -113,13 +114,13 @@ export class QueueView {
       const id = key.slice(keys.workers.length);
       this.workers.delete(id);
       this.workers.set(id, {
-        concurrency: Number(kv.text()) || 0,
+        concurrency: Number(textOf(kv)) || 0,
         createRevision: kv.createRevision,
         modRevision: kv.modRevision,
       });
     } else if (!isNew) return;
     else if (key.startsWith(keys.ready)) this.ready++;
-    else if (key.startsWith(keys.active)) this.#onClaimed(key, kv.text());
+    else if (key.startsWith(keys.active)) this.#onClaimed(key, textOf(kv));
     else if (key.startsWith(keys.backlog)) this.#onDelayed(key);
     else if (key.startsWith(keys.rate)) this.rate++;
     else if (key === keys.paused) this.isPaused = true;

@@ -2,6 +2,7 @@
 import type { KeyValue } from "../../client/kv.ts";
 import type { Op } from "../../client/transaction.ts";
 import { QUEUE_BATCH, QUEUE_PAGE_JOBS, QUEUE_RETENTION_INTERVAL_MS } from "../limits.ts";
+import { textOf } from "./job-records.ts";
 import { splitTime, type FinishedState } from "./queue-keys.ts";
 import type { WorkerSession } from "./worker-session.ts";
 
@@ -67,7 +68,7 @@ export class RetentionSweeper {
     const success: Op[] = [{ delete: range }];
     for (const entry of entries) {
       const id = splitTime(entry.key, prefix).rest;
-      const sizeKey = keys.size(Number(entry.text()), id);
+      const sizeKey = keys.size(Number(textOf(entry)), id);
       success.push({ delete: keys.data + id }, { delete: keys.state + id });
       if (sizeKey !== undefined) success.push({ delete: sizeKey });
     }

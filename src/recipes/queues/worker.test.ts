@@ -143,3 +143,16 @@ test("a closing worker finishes its jobs, and requeues those that outlast the ti
     await Promise.all(jobs.map(({ id }) => queue.remove(id)));
   }
 });
+
+test("a worker whose lease is revoked aborts its jobs without waiting for its next keep-alive", async (context) => {
+  const cluster = await openCluster(context);
+  const engine = cluster.engine("n1");
+  const queue = engine.queue("q");
+  const signals: AbortSignal[] = [];
+  (await cluster.connect()).queue("q").work((_job, { signal }) => untilAborted(signals[signals.push(signal) - 1]!));
+  await queue.add(null);
+  await until(cluster, () => signals.length === 1);
+  await engine.leases.revoke((await engine.range({ prefix: `${queue.prefix}run/workers/` })).kvs[0]!.lease!);
+  await cluster.clock.advance(50);
+  assert.equal(signals[0]!.aborted, true);
+});
