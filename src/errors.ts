@@ -46,7 +46,9 @@ export interface ErrorDetails {
    * learner has not caught up.
    */
   REJECTED: { readonly reason: string; readonly tag?: number };
-  LOST: { readonly what: "lease" | "lock" | "leadership"; readonly name: string; readonly token?: number };
+  LOST: { readonly what: "lease" | "lock" | "leadership" | "permit" | "item"; readonly name: string; readonly token?: number };
+  /** A lock was requested by a function that holds it and is waiting for that request. */
+  DEADLOCK: { readonly name: string };
   UNAUTHENTICATED: { readonly reason: string };
   PERMISSION_DENIED: { readonly access: "read" | "write" | "admin"; readonly target?: string };
   /** The data directory or port is in use by another process. */

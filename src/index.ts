@@ -91,7 +91,17 @@ export {
   type Status,
 } from "./client/cluster.ts";
 export { type HeldResource, type Lease, type LeaseInfo, type LeaseOptions, type Leases } from "./client/lease.ts";
-export type { CampaignOptions, Election, LockContext, Leadership, Lock, LockOptions } from "./client/lock.ts";
+export type {
+  CampaignOptions,
+  Election,
+  LockContext,
+  Leadership,
+  Lock,
+  LockOptions,
+  PermitOptions,
+  Semaphore,
+  SemaphoreOptions,
+} from "./client/lock.ts";
 export type {
   Presence,
   RegisterOptions,
@@ -125,6 +135,14 @@ export type {
 } from "./client/queue.ts";
 export type { ConsumeOptions, RateLimiter, RateLimiterOptions, RateLimitResult, RateLimitWindow } from "./client/rate-limit.ts";
 export { type Watch, type WatchBatch, type WatchEvent, type WatchOptions } from "./client/watch.ts";
+export type {
+  DistributeOptions,
+  Distribution,
+  DistributionStatus,
+  Distributor,
+  ItemHandler,
+  ItemOwner,
+} from "./client/distribution.ts";
 export type { BaseView, View, ViewChange } from "./client/view.ts";
 export type {
   Collection,

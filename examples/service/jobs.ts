@@ -7,11 +7,20 @@ import type { Shop } from "./shop.ts";
 /** Failover delay after a replica dies. */
 export const TTL_MS = 3_000;
 
-export function startJobs({ client, deliveries }: Shop): void {
+export function startJobs({ client, shows, deliveries }: Shop): void {
   deliveries.work({ concurrency: 4, globalConcurrency: 8, ttlMs: TTL_MS }, (_job, { txn }) => {
     // A real shop would send an email here, and a crash could send it twice. The count is exact,
     // because it commits with the job's completion.
     txn({ success: [{ increment: "totals/delivered" }] });
+  });
+
+  // The operator adds each show. One replica then keeps its poster up to date.
+  client.distribute("posters", [], { ttlMs: TTL_MS }, async (show, { signal, txn }) => {
+    for await (const batch of client.watch(shows.key(show), { initial: true, onGap: "reset", signal })) {
+      if (batch.kind === "progress") continue;
+      const seats = (await shows.get(show))?.value.seats ?? 0;
+      await txn({ success: [{ put: `posters/${show}`, value: seats === 0 ? "sold out" : `${seats} seats left` }] });
+    }
   });
 
   client.schedule("jobs/report", { cron: "* * * * * *", ttlMs: TTL_MS }, async (job) => {
@@ -26,7 +35,9 @@ export function startJobs({ client, deliveries }: Shop): void {
 export async function campaignForFrontDesk({ client }: Shop, url: string): Promise<void> {
   for (;;) {
     try {
-      const desk = await client.election("desk").campaign({ value: url, ttlMs: TTL_MS, timeoutMs: Number.POSITIVE_INFINITY });
+      const desk = await client
+        .election("elections/desk")
+        .campaign({ value: url, ttlMs: TTL_MS, timeoutMs: Number.POSITIVE_INFINITY });
       if (!desk.signal.aborted) await once(desk.signal, "abort");
       await desk.close();
     } catch (error) {

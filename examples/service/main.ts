@@ -46,12 +46,13 @@ async function buy(url: string, user: string): Promise<string> {
 async function runSale({ client, shows }: Shop, processes: ReadonlyMap<string, ChildProcess>): Promise<void> {
   const replicas = await client.namespace("replicas/").view({ all: true });
   const urlOf = (index: number): string => [...replicas][index % replicas.size]!.text();
-  const deskUrl = async (): Promise<string | undefined> => (await client.election("desk").leader())?.text();
+  const deskUrl = async (): Promise<string | undefined> => (await client.election("elections/desk").leader())?.text();
   await waitFor(async () => replicas.size === 3 && (await deskUrl()) !== undefined);
   console.log("before the flag is set:", await (await fetch(`${urlOf(0)}/tickets/opera/ann`, { method: "POST" })).text());
 
   await shows.create("opera", { seats: 3 });
   await shows.update("opera", (show) => ({ seats: (show?.seats ?? 0) + 2 }));
+  await client.distribution("posters").add("opera");
   await client.put("flags/sale", "open");
   for (let index = 0; index < 4; index++) console.log("ann requests a ticket:", await buy(urlOf(index), "ann"));
 
@@ -66,6 +67,8 @@ async function runSale({ client, shows }: Shop, processes: ReadonlyMap<string, C
   const report = await client.view("report");
   await waitFor(() => report.get("report")?.text().endsWith(" 5 delivered") === true);
   console.log("report:", report.get("report")?.text());
+  await waitFor(async () => (await client.get("posters/opera"))?.text() === "sold out");
+  console.log("the poster says that the opera is sold out");
   console.log(/^etcd_server_has_leader .*/m.exec(await (await fetch(`${urlOf(0)}/metrics`)).text())?.[0]);
 }
 

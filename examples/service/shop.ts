@@ -2,7 +2,7 @@
  * The ticket shop's data model and sales logic. It depends only on a Client, so it works unchanged
  * in a replica, a remote tool and a test cluster.
  */
-import type { Client, Collection, Queue, RateLimiter } from "d-engine";
+import type { Client, Collection, Queue, RateLimiter, Semaphore } from "d-engine";
 import { z } from "zod";
 
 export interface Shop {
@@ -13,6 +13,8 @@ export interface Shop {
   readonly deliveries: Queue<{ show: string; user: string }>;
   /** Ticket requests per user, across all replicas. */
   readonly requests: RateLimiter;
+  /** The payment provider accepts only a few concurrent requests, from all replicas together. */
+  readonly payments: Semaphore;
 }
 
 export function createShop(cluster: Client): Shop {
@@ -22,17 +24,20 @@ export function createShop(cluster: Client): Shop {
     shows: client.collection("shows", { schema: z.object({ seats: z.int().min(0) }) }),
     deliveries: client.queue("deliveries", { schema: z.object({ show: z.string(), user: z.string() }) }),
     requests: client.rateLimiter("requests", { max: 3, windowMs: 60_000 }),
+    payments: client.semaphore("payments", { permits: 4 }),
   };
 }
 
 /** Returns whether the user now has a ticket. Repeated requests are deduplicated for one day. */
-export function sell({ client, shows, deliveries }: Shop, order: { show: string; user: string }): Promise<boolean> {
+export function sell({ client, shows, deliveries, payments }: Shop, order: { show: string; user: string }): Promise<boolean> {
   const id = `${order.show}/${order.user}`;
   return client.withLock(`locks/${order.show}`, async (lock) => {
     if ((await client.get(`bought/${id}`)) !== undefined) return true;
     const seats = (await shows.get(order.show))?.value.seats ?? 0;
     if (seats === 0) return false;
-    // A real shop would take the payment here, passing `lock.token` as the fencing token.
+    await payments.withPermit(() => {
+      // A real shop would take the payment here, passing `lock.token` as the fencing token.
+    });
     await lock.txn({
       success: [
         await shows.putOp(order.show, { seats: seats - 1 }),

@@ -230,6 +230,8 @@ export const LOCK_MARGIN_MS_MAX = 86_400_000;
 
 /** Maximum number of queues that `queue list` shows. Finding each takes a round trip. */
 export const CLI_QUEUES_MAX = 10_000;
+/** Maximum number of distributions that `distribution list` shows. It reads all keys of each. */
+export const CLI_DISTRIBUTIONS_MAX = 1_000;
 
 // Rate limiters
 

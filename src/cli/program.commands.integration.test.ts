@@ -281,7 +281,7 @@ test("tree and locks list existing keys and locks", async () => {
   await expectOutput(["put", "none/0", "the id of no lease"], /./);
   const [lock] = await json(["locks", "locks/"]);
   assert.deepEqual([lock.name, lock.lease, lock.value, lock.waiting], ["locks/x", id, "me", 0]);
-  await expectOutput(["locks", "locks/"], /^name +holder lease +token +waiting +value\nlocks\/x /);
+  await expectOutput(["locks", "locks/"], /^name +mode +holder lease +token +waiting +value\nlocks\/x /);
   await expectOutput(["locks", "none/"], "", EXIT.negative);
   await runCli(["lease", "revoke", id as string]);
 });

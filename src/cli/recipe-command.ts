@@ -10,11 +10,14 @@ import { REQUEST_OPTIONS } from "./remote.ts";
 
 type Run = (client: Client, line: CommandLine) => Promise<{ readonly json: unknown; readonly text: string }>;
 
+export function namespaceOption(noun: string): OptionSpec {
+  return { name: "namespace", kind: "text", value: "PREFIX", help: `The namespace that the ${noun} is in` };
+}
+
 /** Returns a function that defines a command of the recipe `noun`. */
 export function recipeCommands(noun: string): (spec: CommandSpec, run: Run) => CliCommand {
-  const option: OptionSpec = { name: "namespace", kind: "text", value: "PREFIX", help: `The namespace that the ${noun} is in` };
   return (spec, run) => ({
-    spec: { ...spec, options: [...spec.options, option, ...REQUEST_OPTIONS] },
+    spec: { ...spec, options: [...spec.options, namespaceOption(noun), ...REQUEST_OPTIONS] },
     run: (line, io) =>
       withClient(line, io, async ({ client }) => {
         const namespace = line.text("namespace");

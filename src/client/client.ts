@@ -19,8 +19,9 @@ import type {
   Singleton,
   SingletonOptions,
 } from "./job.ts";
-import type { Election, LockContext, Lock, LockOptions } from "./lock.ts";
+import type { Election, LockContext, Lock, LockOptions, Semaphore, SemaphoreOptions } from "./lock.ts";
 import type { Collection, CollectionOptions } from "./collection.ts";
+import type { DistributeOptions, Distribution, Distributor, ItemHandler } from "./distribution.ts";
 import type { Queue, QueueOptions } from "./queue.ts";
 import type { RateLimiter, RateLimiterOptions } from "./rate-limit.ts";
 import type { View } from "./view.ts";
@@ -87,21 +88,38 @@ export interface Recipes {
    * Acquires a distributed lock. Waiters are served in FIFO order, and the lock is not reentrant.
    * By default, waits for `ttlMs` plus five seconds and then rejects with a TIMEOUT that names the
    * holder.
+   *
+   * Each caller writes a key under `name/`, so choose a name such as "locks/invoices" that is not a
+   * prefix of your data. Up to 32 names can be locked together, in any order, without deadlock.
    */
-  lock(name: string, options?: LockOptions): Promise<Lock>;
-  /** Resolves with undefined if the lock is held or has waiters. */
-  tryLock(name: string, options?: LockOptions): Promise<Lock | undefined>;
+  lock(name: string | readonly string[], options?: LockOptions): Promise<Lock>;
+  /** Resolves with undefined if the request would have to wait. */
+  tryLock(name: string | readonly string[], options?: LockOptions): Promise<Lock | undefined>;
   /**
    * Runs `fn` while holding the lock and releases it once `fn` settles. Rejects with the error from
-   * `fn`, if any, or else with LOST if the lock was lost in the meantime.
+   * `fn`, if any, or else with LOST if the lock was lost in the meantime. If `fn` awaits a
+   * conflicting request for the same name, that request rejects with DEADLOCK.
+   *
+   *   await client.withLock(["locks/accounts/a", "locks/accounts/b"], ({ txn }) => transfer(txn));
+   *   await client.withLock("locks/catalog", { mode: "shared" }, () => exportCatalog());
    */
-  withLock<T>(name: string, fn: (lock: Lock) => T): Promise<Awaited<T>>;
-  withLock<T>(name: string, options: LockOptions | undefined, fn: (lock: Lock) => T): Promise<Awaited<T>>;
+  withLock<T>(name: string | readonly string[], fn: (lock: Lock) => T): Promise<Awaited<T>>;
+  withLock<T>(name: string | readonly string[], options: LockOptions | undefined, fn: (lock: Lock) => T): Promise<Awaited<T>>;
+  /**
+   * Returns the semaphore `name`, whose keys are under `__d-engine/semaphores/name/`. Sends no
+   * request and does not need to be closed.
+   *
+   *   await client.semaphore("exports", { permits: 3 }).withPermit(({ signal }) => runExport(signal));
+   */
+  semaphore(name: string, options: SemaphoreOptions): Semaphore;
+  /** Uses the same keys as the lock `name`, so choose a name such as "elections/billing". */
   election(name: string): Election;
 
   /**
    * Runs `fn` under the lock `name` on one of the replicas that make this call. `fn` must stop when
-   * its signal aborts. Throws INVALID_ARGUMENT or CLOSED; later errors go to `onError`.
+   * its signal aborts. Throws INVALID_ARGUMENT or CLOSED; later errors go to `onError`. Several
+   * singletons are spread over the replicas. Keys are written under `name/`, so choose a name such
+   * as "jobs/outbox" that is not a prefix of your data.
    */
   singleton(name: string, fn: (context: LockContext) => unknown): Singleton;
   singleton(name: string, options: SingletonOptions | undefined, fn: (context: LockContext) => unknown): Singleton;
@@ -110,6 +128,22 @@ export interface Recipes {
    * cron expression in UTC or an options object. Errors are reported as for singleton().
    */
   schedule(name: string, when: string | ScheduleOptions, fn: (context: ScheduleContext) => unknown): Schedule;
+  /**
+   * Spreads items evenly over the replicas that make this call, and runs `fn` for each item on its
+   * owner until its signal aborts. `items` is compared with the list of the previous call in the
+   * cluster: new entries are added and missing ones are removed. The name must not contain a slash.
+   * Throws INVALID_ARGUMENT or CLOSED; later errors go to `onError`.
+   *
+   *   const tenants = client.distribute("tenants", ["acme", "globex"], (tenant, { signal }) => sync(tenant, signal));
+   *   await tenants.add("initech");
+   */
+  distribute(name: string, items: readonly string[], fn: ItemHandler): Distributor;
+  distribute(name: string, items: readonly string[], options: DistributeOptions | undefined, fn: ItemHandler): Distributor;
+  /**
+   * Returns a handle for inspecting and changing a distribution without running any of its items.
+   * Sends no request and does not need to be closed. The keys are under `__d-engine/distributions/name/`.
+   */
+  distribution(name: string): Distribution;
   /**
    * Registers an ephemeral key that is deleted when this process dies and restored automatically
    * after an outage. Overwrites any current value. If another process later overwrites the key,

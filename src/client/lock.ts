@@ -1,4 +1,4 @@
-/** Public types for locks and leader election. See docs/guides/locks.md for what a lock cannot guarantee. */
+/** Public types for locks, semaphores and leader election. See docs/guides/locks.md for what a lock cannot guarantee. */
 import type { CallOptions, KeyValue, ReadOptions, Value } from "./kv.ts";
 import type { HeldResource } from "./lease.ts";
 import type { Op, Txn, TxnResult } from "./transaction.ts";
@@ -19,14 +19,23 @@ export interface HoldOptions {
 }
 
 /** `signal` and `timeoutMs` apply only to acquisition and have no effect once the lock is held. */
-export interface LockOptions extends HoldOptions, CallOptions {}
+export interface PermitOptions extends HoldOptions, CallOptions {}
+
+export interface LockOptions extends PermitOptions {
+  /**
+   * Any number of "shared" holders can hold the lock together, but never with an "exclusive" one,
+   * which is the default. A shared request waits for earlier exclusive ones, so writers do not starve.
+   */
+  readonly mode?: "exclusive" | "shared" | undefined;
+}
 
 /** The context passed to code that runs under a lock. Safe to destructure. */
 export interface LockContext extends Pick<HeldResource, "signal" | "remainingMs" | "throwIfLost"> {
   /**
    * The fencing token: the create revision of the holder's key, which is higher than that of every
    * earlier holder of the same name. Send it with every write to an external system, and have that
-   * system reject lower tokens.
+   * system reject lower tokens. Holders that may run concurrently, such as shared ones, have
+   * distinct tokens in the order of their requests.
    */
   readonly token: number;
   /**
@@ -41,8 +50,9 @@ export interface LockContext extends Pick<HeldResource, "signal" | "remainingMs"
 
 /** A held lock. Its signal also aborts if its key is deleted or its lease is revoked. */
 export interface Lock extends HeldResource, LockContext {
+  /** Several names are joined with commas. */
   readonly name: string;
-  /** The name, a slash and the lock's lease ID, as in etcd's `concurrency` package. */
+  /** The (first) name, a slash and the lock's lease ID, as in etcd's `concurrency` package. */
   readonly key: string;
   /**
    * Aborts the signal and passes the lock to the next waiter. Rejects if the cluster does not
@@ -53,7 +63,30 @@ export interface Lock extends HeldResource, LockContext {
   close(): Promise<void>;
 }
 
-export interface CampaignOptions extends LockOptions {
+export interface SemaphoreOptions {
+  /**
+   * The maximum number of concurrent holders, from 1 to 10,000. It is not stored: each caller waits
+   * until fewer than its own `permits` earlier callers remain.
+   */
+  readonly permits: number;
+}
+
+/**
+ * A fair counting semaphore. A permit behaves like a lock, and is released within `ttlMs` if its
+ * holder dies. The methods correspond to lock(), tryLock() and withLock().
+ */
+export interface Semaphore {
+  readonly name: string;
+  /** The prefix of all its keys. Permission to read and write it is sufficient. */
+  readonly prefix: string;
+  acquire(options?: PermitOptions): Promise<Lock>;
+  /** Resolves with undefined if every permit is held. */
+  tryAcquire(options?: PermitOptions): Promise<Lock | undefined>;
+  withPermit<T>(fn: (permit: Lock) => T): Promise<Awaited<T>>;
+  withPermit<T>(options: PermitOptions | undefined, fn: (permit: Lock) => T): Promise<Awaited<T>>;
+}
+
+export interface CampaignOptions extends PermitOptions {
   /** The value that observers see while this candidate leads. Defaults to `owner`. */
   readonly value?: Value | undefined;
 }

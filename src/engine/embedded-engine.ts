@@ -16,6 +16,7 @@ import { exposeInternals } from "./engine-internals.ts";
 import { engineMetrics } from "./metrics/engine-metrics.ts";
 import { queueMetrics } from "./metrics/queue-metrics.ts";
 import { rateLimitMetrics } from "./metrics/rate-limit-metrics.ts";
+import { usageMetrics } from "./metrics/usage-metrics.ts";
 import { NodeClient } from "./node-client.ts";
 import { openNodeClient } from "./node-opening.ts";
 import type { Client, Recipes } from "../client/client.ts";
@@ -144,12 +145,14 @@ export class EmbeddedEngine extends NodeClient implements Engine {
   async metrics(): Promise<string> {
     const { context, status, reads } = this.#core;
     return (
-      await Promise.all([
-        engineMetrics(context.calls, status, reads, this.#authCache.audit),
-        queueMetrics(this.#scope),
-        rateLimitMetrics(this.#scope),
-      ])
-    ).join("");
+      (
+        await Promise.all([
+          engineMetrics(context.calls, status, reads, this.#authCache.audit),
+          queueMetrics(this.#scope),
+          rateLimitMetrics(this.#scope),
+        ])
+      ).join("") + usageMetrics(this.#scope.host)
+    );
   }
 
   close(options?: CloseOptions): Promise<void> {

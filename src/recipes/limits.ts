@@ -75,6 +75,17 @@ export const LOCK_ACTIVE_WAITERS_MAX = 2;
 export const LEASE_POOL_REUSE_MS = 1_000;
 /** Maximum number of idle leases per client. Further ones are revoked immediately. */
 export const LEASE_POOL_IDLE_MAX = 1_024;
+/** Maximum number of names in one lock. Each is a comparison in its holder's transactions, and a watch. */
+export const LOCK_NAMES_MAX = 32;
+/**
+ * When a waiter checks whether it is nested in a holder, each relative to the previous check. Most
+ * waits end before the first. The later ones cover a holder that awaits the request only later.
+ */
+export const LOCK_NESTING_CHECKS_MS: readonly number[] = [50, 200, 750, 4_000, 8_000];
+/** Depth of the async stack that is searched for enclosing holders. */
+export const LOCK_NESTING_FRAMES_MAX = 200;
+/** Maximum permits of a semaphore. An acquisition reads up to this many keys. */
+export const SEMAPHORE_PERMITS_MAX = 10_000;
 /** Number of keys fetched per read of a lock's queue. It also limits how many waiters a release wakes. */
 export const LOCK_QUEUE_PAGE_KEYS = 16;
 /**
@@ -94,6 +105,22 @@ export const OUTAGE_RETRY_DELAY_MS = 250;
  * are rejected with OVERLOADED.
  */
 export const CLIENT_RESOURCES_MAX = 100_000;
+/**
+ * A replica yields its surplus jobs after their TTL plus up to this margin, which covers the expiry
+ * of a crashed replica's leases. It is also the retry interval while no job can move.
+ */
+export const JOB_REBALANCE_MARGIN_MS = 2_000;
+/** Maximum number of singletons, and of schedules, whose queues a client watches to balance them. A watch takes kilobytes. */
+export const JOB_WATCHES_MAX = 128;
+
+// Distributions
+
+/** Maximum number of items. Each replica keeps a copy of their keys, and scans it on every change. */
+export const DISTRIBUTION_ITEMS_MAX = 10_000;
+/** Number of items per transaction, which keeps it within etcd's default of 128 operations. */
+export const DISTRIBUTION_BATCH_ITEMS_MAX = 60;
+/** Maximum number of distributions, and of semaphores, in the metrics. It bounds their cardinality. */
+export const USAGE_METRICS_NAMES_MAX = 100;
 
 // Rate limiters
 
@@ -125,6 +152,8 @@ export const RATE_LIMIT_METRICS_LIMITERS_MAX = 100;
 
 // Schedules
 
+/** A schedule does not move if its next occurrence is sooner than this, or than half of its interval. */
+export const SCHEDULE_MOVE_LEAD_MS = 1_000;
 /**
  * Interval at which a schedule polls the wall clock, because timers notice neither clock
  * adjustments nor a suspend.

@@ -15,7 +15,15 @@ test("five replicas uphold the guarantees of locks, schedules, presence and view
   const { violations, counts } = await simulate({ seed, hours });
   context.diagnostic(`seed ${seed}, ${hours} hours: ${JSON.stringify(counts)}`);
   assert.deepEqual(violations.slice(0, 5), []);
-  for (const counter of [...SOAK_FAULTS, "occurrences started", "jobs completed", "view revisions compared"])
+  for (const counter of [
+    ...SOAK_FAULTS,
+    "occurrences started",
+    "jobs completed",
+    "view revisions compared",
+    "items started",
+    "locks held together",
+    "permits held together",
+  ])
     assert.ok(counter in counts, counter);
 });
 

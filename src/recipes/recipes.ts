@@ -4,19 +4,24 @@
  */
 import { invalidArgument } from "../errors.ts";
 import type { Client, Primitives, Recipes } from "../client/client.ts";
+import type { DistributeOptions, ItemHandler } from "../client/distribution.ts";
 import type { SingletonOptions } from "../client/job.ts";
 import type { LockContext, Lock, LockOptions } from "../client/lock.ts";
+import { withOptions, type CallbackLast } from "./callback-last.ts";
 import { DocumentCollection } from "./data/document-collection.ts";
 import { RangeCache } from "./data/range-cache.ts";
 import { KeyView } from "./data/key-view.ts";
 import { Namespace } from "./data/namespace.ts";
 import { Updates } from "./data/updates.ts";
+import { ItemDistributor } from "./distributions/item-distributor.ts";
+import { ItemSet } from "./distributions/item-set.ts";
 import { registerKey } from "./jobs/presence.ts";
 import { ScheduledJob } from "./jobs/schedule.ts";
 import { startSingleton } from "./jobs/singleton.ts";
 import type { LeasePool } from "./lease-pool.ts";
 import { NamedElection } from "./locks/election.ts";
-import { acquireLock, tryLock, withLock } from "./locks/locks.ts";
+import { acquireLock, parseLockOptions, tryLock, withLock } from "./locks/locks.ts";
+import { NamedSemaphore } from "./locks/semaphore.ts";
 import { JobQueue } from "./queues/job-queue.ts";
 import { WindowLimiter } from "./rate-limits/window-limiter.ts";
 import { Scope, type RecipeHost } from "./scope.ts";
@@ -42,10 +47,11 @@ function createRecipes(scope: Scope): Recipes {
     view: async (target, options) => new KeyView(await RangeCache.open(scope, target, options)),
     collection: (name, options) => new DocumentCollection(client, scope, name, options),
     namespace: (prefix) => new Namespace(client, prefix, (inner) => addRecipes(inner, scope.host, scope, scope.leasePool)),
-    lock: (name, options) => acquireLock(scope, name, options),
-    tryLock: (name, options) => tryLock(scope, name, options),
-    withLock: <T>(name: string, ...rest: CallbackLast<LockOptions, (lock: Lock) => T>) =>
-      withLock(scope, name, ...withOptions(rest)),
+    lock: (name, options) => acquireLock(scope, parseLockOptions, name, options),
+    tryLock: (name, options) => tryLock(scope, parseLockOptions, name, options),
+    withLock: <T>(name: string | readonly string[], ...rest: CallbackLast<LockOptions, (lock: Lock) => T>) =>
+      withLock(scope, parseLockOptions, name, ...withOptions(rest)),
+    semaphore: (name, options) => new NamedSemaphore(scope, name, options),
     election: (name) => new NamedElection(scope, name),
     singleton: (name: string, ...rest: CallbackLast<SingletonOptions, (context: LockContext) => unknown>) =>
       startSingleton(scope, name, ...withOptions(rest)),
@@ -53,17 +59,11 @@ function createRecipes(scope: Scope): Recipes {
       if (extraArgs.length > 0) throw invalidArgument("options", "must be passed before the function, as in { cron, timeZone }");
       return new ScheduledJob(scope, name, when, work);
     },
+    distribute: (name: string, items: readonly string[], ...rest: CallbackLast<DistributeOptions, ItemHandler>) =>
+      new ItemDistributor(scope, name, items, ...withOptions(rest)),
+    distribution: (name) => new ItemSet(scope, name),
     queue: (name, options) => new JobQueue(scope, name, options) as never,
     rateLimiter: (name, options) => new WindowLimiter(scope, name, options),
     register: (key, value, options) => registerKey(scope, key, value, options),
   };
-}
-
-/** The trailing arguments of a call whose options are optional. */
-type CallbackLast<Options, Callback> = readonly [Callback] | readonly [Options | undefined, Callback];
-
-function withOptions<Options, Callback>(rest: CallbackLast<Options, Callback>): readonly [Partial<Options>, Callback] {
-  if (rest.length === 1) return [{}, rest[0]];
-  const [options = {}, callback] = rest;
-  return [options as Partial<Options>, callback];
 }

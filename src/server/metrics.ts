@@ -69,9 +69,9 @@ export class Metrics {
 
   async #render(): Promise<Uint8Array> {
     let engineText = await this.#backend.client.metrics();
-    // The names of queues and rate limiters are data, which auth protects.
+    // The names of queues and other recipes are data, which auth protects.
     if (this.#isOpen && this.#backend.mayRequireAuth)
-      engineText = engineText.replaceAll(/^d_engine_(?:queue|rate_limit)_[^\n]*\n/gm, "");
+      engineText = engineText.replaceAll(/^d_engine_(?:queue|rate_limit|distribution|semaphore)_[^\n]*\n/gm, "");
     const text = [engineText, ...processMetrics(), ...this.#callMetrics()].join("");
     return new TextEncoder().encode(text);
   }

@@ -19,8 +19,11 @@ const VIEW_READS: ReadonlySet<string | symbol> = new Set(["get", "has", "range",
 /** Methods that return a handle synchronously. They throw after a crash. */
 const HANDLES: ReadonlySet<string | symbol> = new Set([
   "election",
+  "semaphore",
   "singleton",
   "schedule",
+  "distribute",
+  "distribution",
   "collection",
   "namespace",
   "as",
@@ -28,6 +31,8 @@ const HANDLES: ReadonlySet<string | symbol> = new Set([
   "rateLimiter",
   "work",
 ]);
+/** An object with one of these methods is a stream or a handle, although it is not disposable. */
+const HANDLE_METHODS = [Symbol.asyncIterator, "next", "campaign", "putOp", "addOp", "consume", "ownerOf", "withPermit"];
 /** The results of isLeader(), leader() and health() after the machine has crashed. */
 const RESULTS_AFTER_CRASH: ReadonlyMap<string | symbol, unknown> = new Map<string, unknown>([
   ["isLeader", false],
@@ -65,14 +70,7 @@ export function createDrivenEngine<C extends Client>(target: C, driver: TimeDriv
     if (result === target) return proxy;
     if (typeof result !== "object" || result === null) return result;
     if ("then" in result) return driver.wait((result as Promise<unknown>).then(wrapHandle), onCrash).catch(rethrowToCaller);
-    return Symbol.asyncIterator in result ||
-      "next" in result ||
-      "campaign" in result ||
-      "putOp" in result ||
-      "addOp" in result ||
-      "consume" in result
-      ? wrap(result)
-      : wrapHandle(result);
+    return HANDLE_METHODS.some((name) => name in result) ? wrap(result) : wrapHandle(result);
   };
   /** Wraps values that have methods of their own, for example a lease. */
   const wrapHandle = (value: unknown): unknown =>

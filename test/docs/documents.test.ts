@@ -65,6 +65,7 @@ test("docs/errors.md has exactly one heading per error code", () => {
     ALREADY_EXISTS: true,
     REJECTED: true,
     LOST: true,
+    DEADLOCK: true,
     UNAUTHENTICATED: true,
     PERMISSION_DENIED: true,
     IN_USE: true,

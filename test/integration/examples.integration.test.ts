@@ -62,6 +62,7 @@ test("the service sells each seat once even though one of its three replicas is 
     "the front desk was killed, and one of 2 replicas has taken over",
     "4 of 10 guests got the last 4 seats",
     "report: 5 sold, 5 delivered",
+    "the poster says that the opera is sold out",
     "etcd_server_has_leader 1",
   ]);
   assert.equal(code, 0);

@@ -20,6 +20,7 @@ import {
   type CloseOptions,
   type CollectionOptions,
   type DeleteOptions,
+  type DistributeOptions,
   type EngineOptions,
   type HistoryOptions,
   type IncrementOptions,
@@ -35,6 +36,7 @@ import {
   type LeaseOptions,
   type LockOptions,
   type PeerOptions,
+  type PermitOptions,
   type PutOptions,
   type RangeOptions,
   type ReadOptions,
@@ -42,6 +44,7 @@ import {
   type RegisterOptions,
   type RestoreOptions,
   type ScheduleOptions,
+  type SemaphoreOptions,
   type SingletonOptions,
   type PeerTlsOptions,
   type WatchOptions,
@@ -246,10 +249,11 @@ test("an engine and its calls ignore undefined options", async () => {
 test("locks, jobs and presence ignore undefined options", async () => {
   await using engine = await Engine.open({ dataDir: "memory:", thread: "inline" });
   const lockDefaults = { ttlMs: undefined, owner: undefined, appLagMsMax: undefined, holdMsMax: undefined, signal: undefined };
-  const lock: Undefined<LockOptions> = { ...call, ...lockDefaults };
-  const campaign: Undefined<CampaignOptions> = { ...lock, value: undefined };
+  const permit: Undefined<PermitOptions> = { ...call, ...lockDefaults };
+  const lock: Undefined<LockOptions> = { ...permit, mode: undefined };
+  const campaign: Undefined<CampaignOptions> = { ...permit, value: undefined };
   const register: Undefined<RegisterOptions> = { ...call, ttlMs: undefined, appLagMsMax: undefined };
-  const job = { ...lockDefaults, onError: undefined };
+  const job = { ...lockDefaults, onError: undefined, rebalance: undefined };
   const singleton: Undefined<SingletonOptions> = { ...job, onReturn: undefined, restartDelayMs: undefined };
   const timing = { cron: undefined, everyMs: undefined, timeZone: undefined };
   const schedule: Undefined<ScheduleOptions> = {
@@ -262,6 +266,20 @@ test("locks, jobs and presence ignore undefined options", async () => {
   };
   await engine.withLock("lock", lock, (held) => held.release(call));
   await engine.withLock("lock", undefined, () => {});
+  const semaphore: Undefined<SemaphoreOptions> = {};
+  await engine.semaphore("semaphore", { ...semaphore, permits: 1 }).withPermit(permit, () => {});
+  const distribute: Undefined<DistributeOptions> = {
+    ttlMs: undefined,
+    owner: undefined,
+    appLagMsMax: undefined,
+    graceMs: undefined,
+    restartDelayMs: undefined,
+    onError: undefined,
+    signal: undefined,
+  };
+  const items = engine.distribute("items", [], distribute, () => {});
+  await items.add("item", call);
+  await items.close(call);
   await engine.election("election").campaign(campaign);
   assert.notEqual(await engine.election("election").leader(read), undefined);
   await (await engine.register("key", "1", register)).update("2", call);

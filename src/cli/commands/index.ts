@@ -13,13 +13,14 @@ import { createCompletionCommand } from "./completion.ts";
 import { configCheck, configPrint } from "./config.ts";
 import { del } from "./del.ts";
 import { createDevCommand } from "./dev.ts";
+import { distributionCommands } from "./distribution.ts";
 import { elect } from "./elect.ts";
 import { get } from "./get.ts";
 import { history } from "./history.ts";
 import { leaseGrant, leaseKeepAlive, leaseList, leaseRevoke, leaseTimeToLive } from "./lease.ts";
 import { limitCommands } from "./limit.ts";
 import { lock } from "./lock.ts";
-import { locks } from "./locks.ts";
+import { locks, semaphores } from "./locks.ts";
 import { tree } from "./tree.ts";
 import { put } from "./put.ts";
 import { queueCommands } from "./queue.ts";
@@ -53,6 +54,8 @@ export const commands: readonly CliCommand[] = [
   status,
   tree,
   locks,
+  semaphores,
+  ...distributionCommands,
   ...queueCommands,
   ...rateLimitCommands,
   ...memberCommands,

@@ -10,6 +10,7 @@ import { counterSuite } from "./counter-suite.ts";
 import { dataSuite } from "./data-suite.ts";
 import { hasErrorCode } from "./error-code.ts";
 import { jobSuite } from "./job-suite.ts";
+import { coordinationSuite } from "./coordination-suite.ts";
 import { lockSuite } from "./lock-suite.ts";
 import { maintenanceSuite } from "./maintenance-suite.ts";
 import { transactionSuite } from "./transaction-suite.ts";
@@ -52,6 +53,7 @@ export const clientSuite: readonly ClientCase[] = [
   ...dataSuite,
   ...maintenanceSuite,
   ...lockSuite,
+  ...coordinationSuite,
   ...jobSuite,
   {
     name: "a written key is read back at every consistency level, with its MVCC metadata",

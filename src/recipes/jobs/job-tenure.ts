@@ -5,36 +5,42 @@ import { Cancellation } from "../cancellation.ts";
 import { closedError } from "../recipe-errors.ts";
 import type { Candidate } from "../locks/candidate.ts";
 
-export interface JobTenureOptions {
-  readonly holder: Candidate;
-  readonly clock: Clock;
-  /** Time limit for each run. */
+/** What a tenure is based on: a job's lock, or the ownership of an item. */
+export type TenureHolder = Pick<Candidate, "token" | "cancellation" | "isLost" | "throwIfLost" | "remainingMs" | "txn">;
+
+interface RunLimit {
   readonly holdMsMax: number;
-  /** Reports an error to the user. Never throws. */
-  readonly report: (error: unknown) => void;
-  /** Takes ownership of a run that exceeded its limit. The promise resolves if the function ever settles. */
-  readonly onAbandoned: (run: Promise<unknown>) => void;
+  /** Takes ownership of a run that exceeded the limit. The promise resolves if the function ever settles. */
+  onExceeded(run: Promise<unknown>): void;
 }
 
-export class JobTenure {
-  readonly holder: Candidate;
-  readonly report: JobTenureOptions["report"];
+export interface JobTenureOptions<Holder> {
+  readonly holder: Holder;
+  readonly clock: Clock;
+  /** Time limit for each run. */
+  readonly limit?: RunLimit;
+  /** Reports an error to the user. Never throws. */
+  readonly report: (error: unknown) => void;
+}
+
+export class JobTenure<Holder extends TenureHolder = Candidate> {
+  readonly holder: Holder;
+  readonly report: (error: unknown) => void;
   /** Canceled when the lock is lost or the job closes. A closing job still holds the lock and can write. */
   readonly cancellation: Cancellation = new Cancellation();
   /** Runs that have neither settled nor exceeded their limit. They never reject. */
   readonly runs: Set<Promise<boolean>> = new Set();
   readonly #clock: Clock;
   readonly #holdMsMax: number;
-  readonly #onAbandoned: JobTenureOptions["onAbandoned"];
+  readonly #limit: RunLimit | undefined;
 
-  constructor({ holder, clock, holdMsMax, report, onAbandoned }: JobTenureOptions) {
-    this.#onAbandoned = onAbandoned;
+  constructor({ holder, clock, limit, report }: JobTenureOptions<Holder>) {
+    this.#limit = limit;
     this.holder = holder;
     this.report = report;
     this.#clock = clock;
-    this.#holdMsMax = holdMsMax;
+    this.#holdMsMax = limit?.holdMsMax ?? Number.POSITIVE_INFINITY;
     this.cancellation.cancelWith(holder.cancellation);
-    holder.watchKey();
     // Report the loss immediately, since a hung function would otherwise hide it.
     holder.cancellation.onCancel(() => {
       if (this.runs.size > 0) report(holder.cancellation.reason);
@@ -59,8 +65,7 @@ export class JobTenure {
     if (this.#holdMsMax === Number.POSITIVE_INFINITY) return this.#call(work);
     return new Promise((resolve) => {
       const timer = this.#clock.setTimer(this.#holdMsMax, () => {
-        this.holder.onHoldTimeout();
-        this.#onAbandoned(call);
+        this.#limit!.onExceeded(call);
         resolve(false);
       });
       const call = this.#call(work).finally(() => timer.cancel());

@@ -5,23 +5,29 @@
  */
 import { EngineError } from "../../errors.ts";
 import { nextBackoff } from "../../host/backoff.ts";
-import { checkOptions, checkSignal } from "../../client/validation.ts";
+import { checkFlag, checkOptions, checkSignal } from "../../client/validation.ts";
 import type { JobOptions, Singleton } from "../../client/job.ts";
 import type { CallOptions } from "../../client/kv.ts";
 import { Cancellation } from "../cancellation.ts";
 import { invokeCallback, closedError, warnAboutError } from "../recipe-errors.ts";
 import { Acquisition } from "../locks/acquisition.ts";
+import type { Candidate } from "../locks/candidate.ts";
 import { checkCallback, HOLD_OPTIONS, toLockRequest, type LockRequest } from "../locks/lock-request.ts";
 import { toWaitOptions } from "../locks/locks.ts";
 import type { Scope } from "../scope.ts";
+import { JobBalancer, type BalancedJob } from "./job-balancer.ts";
 import { JobTenure } from "./job-tenure.ts";
 import { JOB_BACKOFF_MS_MAX } from "../limits.ts";
 
-export const JOB_OPTIONS: readonly string[] = [...HOLD_OPTIONS, "onError", "signal"];
+export const JOB_OPTIONS: readonly string[] = [...HOLD_OPTIONS, "onError", "rebalance", "signal"];
 const KNOWN_CLOSE: ReadonlySet<string> = new Set(["signal", "timeoutMs"]);
 
 /** What a kind of job does while it holds the lock. */
 export interface JobStrategy {
+  /** Each kind is balanced on its own, so that schedules never cause a singleton to restart. */
+  readonly kind: "singleton" | "schedule";
+  readonly rebalancesByDefault: boolean;
+  isMovable(tenure: JobTenure): boolean;
   /** Delay after the first failure. */
   readonly restartDelayMs: number;
   runTenure(tenure: JobTenure): Promise<"again" | "failed" | "stop">;
@@ -35,7 +41,11 @@ export class Job implements Singleton {
   readonly #onError: JobOptions["onError"];
   readonly #closing = new Cancellation();
   readonly #done: Promise<void>;
+  readonly #balancer: JobBalancer;
+  readonly #balanced: BalancedJob;
   #tenure: JobTenure | undefined;
+  /** Whether the current tenure ends so that another replica can take the job. */
+  #isMoving = false;
   /** The backoff after the last of consecutive failures, or 0. */
   #backoffMs = 0;
   /** Number of unsettled runs that exceeded holdMsMax, and the wakeup for close(). */
@@ -44,7 +54,8 @@ export class Job implements Singleton {
 
   /** Starts immediately. Throws INVALID_ARGUMENT, CLOSED or OVERLOADED. */
   constructor(scope: Scope, name: string, options: JobOptions, strategy: JobStrategy) {
-    const { onError, signal } = options;
+    const { onError, signal, rebalance = strategy.rebalancesByDefault } = options;
+    checkFlag(rebalance, "rebalance");
     this.#request = toLockRequest(name, options);
     if (onError !== undefined) checkCallback(onError, "onError");
     checkSignal(signal);
@@ -53,6 +64,19 @@ export class Job implements Singleton {
     this.#strategy = strategy;
     this.#onError = onError;
     scope.register(this);
+    this.#balancer = JobBalancer.of(scope.host, strategy.kind);
+    this.#balanced = {
+      scope,
+      name,
+      ttlMs: this.#request.ttlMs,
+      isMovable: () => this.#tenure !== undefined && !this.#tenure.hasEnded() && strategy.isMovable(this.#tenure),
+      move: () => {
+        this.#isMoving = true;
+        this.#tenure?.cancellation.cancel(() => new EngineError("CLOSED", `job ${name} is moving to another replica`, {}));
+      },
+    };
+    if (rebalance) this.#balancer.add(this.#balanced);
+    this.#closing.onCancel(() => this.#balancer.remove(this.#balanced));
     this.#closing.onCancel(this.#closing.cancelOnAbort(signal));
     this.#done = this.#runLoop();
   }
@@ -64,17 +88,11 @@ export class Job implements Singleton {
     return this.#closing.isCancelled() ? "closed" : "waiting";
   }
 
-  async close(options: CallOptions = {}): Promise<void> {
-    checkOptions(options, KNOWN_CLOSE, "options");
-    const { timeoutMs, signal } = toWaitOptions(options, Number.POSITIVE_INFINITY);
-    this.#stop();
-    const waiting = new Cancellation();
-    const undoAbort = waiting.cancelOnAbort(signal);
-    const undoTimer = waiting.cancelAfter(this.#scope.host.clock, timeoutMs, () => {
-      const message = `job ${this.name} did not stop within ${timeoutMs} ms`;
-      return new EngineError("TIMEOUT", message, { timeoutMs, waitedFor: "lock" });
+  close(options: CallOptions = {}): Promise<void> {
+    return waitWithin(this.#scope, options, `job ${this.name} did not stop`, () => {
+      this.#stop();
+      return this.#done;
     });
-    await waiting.race(this.#done).finally(undoAbort).finally(undoTimer);
   }
 
   [Symbol.asyncDispose](): Promise<void> {
@@ -103,7 +121,8 @@ export class Job implements Singleton {
     this.#scope.unregister(this);
   }
 
-  #onAbandoned(run: Promise<unknown>): void {
+  #abandon(holder: Candidate, run: Promise<unknown>): void {
+    holder.onHoldTimeout();
     this.#abandonedRuns++;
     void run.then(() => --this.#abandonedRuns === 0 && this.#onAbandonedRunsSettled?.());
   }
@@ -115,13 +134,15 @@ export class Job implements Singleton {
     const undo = acquisition.cancellation.cancelWith(this.#closing);
     try {
       const holder = (await acquisition.run())!;
+      this.#isMoving = !this.#balancer.accept(this.#balanced);
+      if (this.#isMoving) return "again";
+      holder.watchKey();
       const startedAt = clock.now();
       this.#tenure = new JobTenure({
         holder,
         clock,
-        holdMsMax: this.#request.holdMsMax,
+        limit: { holdMsMax: this.#request.holdMsMax, onExceeded: (run) => this.#abandon(holder, run) },
         report: (error) => this.#report(error),
-        onAbandoned: (run) => this.#onAbandoned(run),
       });
       this.#tenure.cancellation.cancelWith(acquisition.cancellation);
       const outcome = await this.#strategy.runTenure(this.#tenure);
@@ -134,6 +155,10 @@ export class Job implements Singleton {
     } finally {
       if (this.#tenure !== undefined) await Promise.all(this.#tenure.runs);
       this.#tenure = undefined;
+      this.#balancer.onReleased(this.#balanced, this.#isMoving);
+      if (this.#isMoving && !this.#closing.isCancelled())
+        await acquisition.cancellation.race(announceRequeue(acquisition.holder!)).catch(() => {});
+      this.#isMoving = false;
       undo();
       await acquisition.dequeue();
     }
@@ -145,4 +170,24 @@ export class Job implements Singleton {
     if (onError === undefined) warn(error);
     else invokeCallback(() => onError(error), warn);
   }
+}
+
+/** Rewrites the holder's key, from which the other replicas' balancers infer that it will requeue. */
+function announceRequeue(holder: Candidate): Promise<unknown> {
+  return holder.txn({ success: [{ put: holder.key, value: holder.request.value, ignoreLease: true }] });
+}
+
+/** Validates `options`, then starts something and waits for it. The options end only the wait. */
+export async function waitWithin(scope: Scope, options: CallOptions, failure: string, start: () => Promise<void>): Promise<void> {
+  checkOptions(options, KNOWN_CLOSE, "options");
+  const { timeoutMs, signal } = toWaitOptions(options, Number.POSITIVE_INFINITY);
+  const done = start();
+  const waiting = new Cancellation();
+  const undoAbort = waiting.cancelOnAbort(signal);
+  const undoTimer = waiting.cancelAfter(
+    scope.host.clock,
+    timeoutMs,
+    () => new EngineError("TIMEOUT", `${failure} within ${timeoutMs} ms`, { timeoutMs, waitedFor: "lock" }),
+  );
+  await waiting.race(done).finally(undoAbort).finally(undoTimer);
 }

@@ -5,7 +5,7 @@ import type { Schedule, ScheduleOptions } from "../../client/job.ts";
 import { checkCallback } from "../locks/lock-request.ts";
 import type { RecipeHost, Scope } from "../scope.ts";
 import { Job, JOB_OPTIONS } from "./job.ts";
-import { JOB_RESTART_DELAY_MS, SCHEDULE_CONCURRENT_RUNS_MAX, SCHEDULE_SKIP_GRACE_MS } from "../limits.ts";
+import { JOB_RESTART_DELAY_MS, SCHEDULE_CONCURRENT_RUNS_MAX, SCHEDULE_MOVE_LEAD_MS, SCHEDULE_SKIP_GRACE_MS } from "../limits.ts";
 import { ScheduleRunner, type SchedulePlan } from "./schedule-runner.ts";
 import { parseTimetable, type NextOccurrence } from "./timetable.ts";
 
@@ -29,6 +29,9 @@ export class ScheduledJob extends Job implements Schedule {
     const { clock } = scope.host;
     const plan = createPlan(options, work, scope.host);
     super(scope, name, options, {
+      kind: "schedule",
+      rebalancesByDefault: true,
+      isMovable: (tenure) => tenure.runs.size === 0 && !isImminent(plan.nextOccurrence, clock.wallNow()),
       restartDelayMs: JOB_RESTART_DELAY_MS,
       runTenure: async (tenure) => {
         await new ScheduleRunner(tenure, scope.host, plan).run();
@@ -43,6 +46,11 @@ export class ScheduledJob extends Job implements Schedule {
     const occurrence = this.#nextOccurrence(this.#clock.wallNow());
     return this.state === "closed" || !Number.isFinite(occurrence) ? undefined : dateOf(occurrence);
   }
+}
+
+function isImminent(nextOccurrence: NextOccurrence, now: number): boolean {
+  const next = nextOccurrence(now);
+  return next - now < SCHEDULE_MOVE_LEAD_MS && next - now < (nextOccurrence(next) - next) / 2;
 }
 
 function createPlan(options: ScheduleOptions, work: SchedulePlan["work"], host: RecipeHost): SchedulePlan {

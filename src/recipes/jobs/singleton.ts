@@ -22,6 +22,9 @@ export function startSingleton(
   checkNumber(restartDelayMs, "restartDelayMs", { min: 0, integer: false });
   checkCallback(work, "fn");
   return new Job(scope, name, options, {
+    kind: "singleton",
+    rebalancesByDefault: onReturn === "restart",
+    isMovable: () => true,
     restartDelayMs,
     runTenure: async (tenure) => {
       if (tenure.hasEnded()) return "again";

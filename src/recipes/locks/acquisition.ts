@@ -13,7 +13,8 @@ import type { Scope } from "../scope.ts";
 import type { Candidate } from "./candidate.ts";
 import { joinLocalWaiters } from "./local-waiters.ts";
 import { readHolder } from "./lock-keys.ts";
-import type { LockRequest } from "./lock-request.ts";
+import { describeRequest, type LockRequest } from "./lock-request.ts";
+import { parseLockValue } from "./lock-values.ts";
 import { enqueue, enqueueWithLease, readPredecessors, waitForPredecessors, type Enqueued, type Predecessors } from "./queue.ts";
 
 export interface WaitOptions {
@@ -31,17 +32,21 @@ export class Acquisition {
   readonly cancellation: Cancellation = new Cancellation();
   /** Set once the lock is acquired. */
   holder: Candidate | undefined;
+  /** Called when the caller first has to wait for other candidates. */
+  onFirstWait: (() => void) | undefined;
   readonly #scope: Scope;
   readonly #request: LockRequest;
   readonly #waitOptions: WaitOptions;
   #enqueuing: Promise<Enqueued> | undefined;
   #candidate: Candidate | undefined;
   #leaseId = "";
+  #awaitedName: string;
   #hasWaited = false;
 
   constructor(scope: Scope, request: LockRequest, waitOptions: WaitOptions) {
     this.#scope = scope;
     this.#request = request;
+    this.#awaitedName = request.names[0]!;
     this.#waitOptions = waitOptions;
   }
 
@@ -61,6 +66,11 @@ export class Acquisition {
       if (predecessors?.older.length !== 0 || this.cancellation.isCancelled() || candidate.isLost()) return resume();
       return this.#hold(candidate, predecessors.revision);
     }, resume);
+  }
+
+  /** The current entry in the queue, if any. */
+  get candidate(): Candidate | undefined {
+    return this.#candidate;
   }
 
   get #callTimeoutMs(): number {
@@ -132,7 +142,7 @@ export class Acquisition {
   async #attempt(enqueuing: Promise<Enqueued>): Promise<Candidate | undefined> {
     const { candidate, predecessors } = await this.cancellation.race(enqueuing);
     this.#candidate = candidate;
-    const revision = predecessors?.older.length === 0 ? predecessors.revision : await this.#wait(candidate, predecessors);
+    const revision = predecessors?.older.length === 0 ? predecessors.revision : await this.#waitForAll(candidate, predecessors);
     if (revision === undefined) return undefined;
     candidate.throwIfLost();
     return this.#hold(candidate, revision);
@@ -144,37 +154,57 @@ export class Acquisition {
     return candidate;
   }
 
-  /** Resolves with the revision at which the candidate is first, or with undefined if a try fails. */
-  async #wait(candidate: Candidate, initial: Predecessors | undefined): Promise<Revision | undefined> {
+  /**
+   * A candidate joins all of its queues at one revision, so any two candidates have the same order
+   * in every queue that they share, and cannot wait for each other.
+   */
+  async #waitForAll(candidate: Candidate, initial: Predecessors | undefined): Promise<Revision | undefined> {
+    let earliest = Number.POSITIVE_INFINITY;
+    for (const name of this.#request.names) {
+      this.#awaitedName = name;
+      const revision = await this.#wait(candidate, name, initial);
+      if (revision === undefined) return undefined;
+      earliest = Math.min(earliest, revision);
+    }
+    return earliest;
+  }
+
+  /** Resolves with the revision at which nothing blocks the candidate, or with undefined if a try fails. */
+  async #wait(candidate: Candidate, name: string, initial: Predecessors | undefined): Promise<Revision | undefined> {
     const { client } = this.#scope;
-    const local = this.#waitOptions.isTry === true ? undefined : joinLocalWaiters(this.#scope, candidate);
+    const local = this.#waitOptions.isTry === true ? undefined : joinLocalWaiters(this.#scope, name, candidate.token);
     try {
       let ahead = initial;
       if (local?.activated !== undefined) {
-        this.#hasWaited = true;
+        this.#noteWait();
         await this.cancellation.race(candidate.cancellation.race(local.activated));
         ahead = undefined;
       }
       for (;;) {
-        ahead ??= await this.cancellation.race(readPredecessors(client, candidate));
+        ahead ??= await this.cancellation.race(readPredecessors(client, candidate, name));
         if (ahead.older.length === 0) return ahead.revision;
         if (local === undefined) {
           await candidate.close();
           return undefined;
         }
-        this.#hasWaited = true;
-        ahead = await this.cancellation.race(waitForPredecessors(client, candidate, ahead));
+        this.#noteWait();
+        ahead = await this.cancellation.race(waitForPredecessors(client, candidate, name, ahead));
       }
     } finally {
       local?.leave();
     }
   }
 
+  #noteWait(): void {
+    if (!this.#hasWaited) this.onFirstWait?.();
+    this.#hasWaited = true;
+  }
+
   /** Adds the holder to a TIMEOUT. If the lookup fails, the error blames the cluster. */
   async #enrichError(error: unknown): Promise<unknown> {
     if (!EngineError.is(error, "TIMEOUT")) return error;
     try {
-      const { holder } = await readHolder(this.#scope.client, this.#request.name, { timeoutMs: LOCK_HOLDER_LOOKUP_TIMEOUT_MS });
+      const { holder } = await readHolder(this.#scope.client, this.#awaitedName, { timeoutMs: LOCK_HOLDER_LOOKUP_TIMEOUT_MS });
       if (holder !== undefined && holder.lease !== this.#leaseId) return this.#timeoutError("lock", describeHolder(holder));
       return this.#hasWaited ? this.#timeoutError("lock") : error;
     } catch {
@@ -183,15 +213,19 @@ export class Acquisition {
   }
 
   #timeoutError(waitedFor: "quorum" | "lock", holder?: string): EngineError {
-    const { what, name } = this.#request;
     const { timeoutMs } = this.#waitOptions;
     const reason = waitedFor === "quorum" ? "the cluster did not respond in time" : `held by ${holder ?? "another client"}`;
     const details = { timeoutMs, waitedFor, ...(holder === undefined ? {} : { holder }) };
-    return new EngineError("TIMEOUT", `timed out after ${timeoutMs} ms waiting for ${what} ${name}: ${reason}`, details);
+    return new EngineError(
+      "TIMEOUT",
+      `timed out after ${timeoutMs} ms waiting for ${describeRequest(this.#request)}: ${reason}`,
+      details,
+    );
   }
 }
 
 /** Identifies a holder by its value, or by its key for etcd's own clients, whose values are empty. */
 function describeHolder({ key, value }: KeyValue): string {
-  return (value.length > 0 && value.length <= LOCK_OWNER_BYTES_MAX ? decodeText(value) : undefined) ?? key;
+  const { owner } = parseLockValue(value);
+  return (owner.length > 0 && owner.length <= LOCK_OWNER_BYTES_MAX ? decodeText(owner) : undefined) ?? key;
 }

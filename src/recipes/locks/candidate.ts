@@ -1,4 +1,4 @@
-/** One key in a lock's queue, with its lease: first as a waiter, then as the holder. */
+/** One entry in a lock's queue, with its lease: first as a waiter, then as the holder. */
 import { EngineError, messageOf } from "../../errors.ts";
 import type { Clock, Timer } from "../../host/clock.ts";
 import type { Primitives } from "../../client/client.ts";
@@ -11,8 +11,8 @@ import { Cancellation } from "../cancellation.ts";
 import type { ObservedLease } from "../lease-pool.ts";
 import { LOCK_WATCH_DELAY_MS } from "../limits.ts";
 import type { Scope } from "../scope.ts";
-import { departedSuffix } from "./lock-keys.ts";
-import type { LockRequest } from "./lock-request.ts";
+import { departedSuffix, formatCandidateKey } from "./lock-keys.ts";
+import { describeRequest, type LockRequest } from "./lock-request.ts";
 
 export const KEY_LOST_REASON = "its key was deleted or overwritten, or its lease expired or was revoked";
 const LEASE_LOST_REASON = "its lease was not renewed in time or was revoked";
@@ -21,6 +21,7 @@ const FINISH_OPTIONS: DeleteOptions = { prevKv: true, timeoutMs: LEASE_CLOSE_TIM
 
 export class Candidate {
   readonly request: LockRequest;
+  /** The key in the first of the request's queues. */
   readonly key: string;
   /** The fencing token: the key's create revision. */
   readonly token: number;
@@ -54,7 +55,12 @@ export class Candidate {
     if (observedLease.isLost) this.markLost(LEASE_LOST_REASON);
   }
 
-  /** Starts holding the lock. At `revision`, the key existed and no older candidate did. */
+  /** Returns the key that this candidate has, or would have, in a queue. */
+  keyIn(name: string): string {
+    return formatCandidateKey(name, this.#lease.id);
+  }
+
+  /** Starts holding the lock, which no older candidate blocks any more. The keys existed at `revision`. */
   hold(revision: Revision): void {
     const { holdMsMax } = this.request;
     this.#heldAtRevision = revision;
@@ -69,7 +75,10 @@ export class Candidate {
     if (this.#watchTimer === undefined) return;
     this.#watchTimer.cancel();
     this.#watchTimer = undefined;
-    const { name } = this.request;
+    for (const name of this.request.names) this.#watchKeyIn(name);
+  }
+
+  #watchKeyIn(name: string): void {
     const isKeyLost = (batch: WatchBatch): boolean => {
       if (batch.kind === "progress") return false;
       if (batch.kind === "events") return batch.events.some((event) => departedSuffix(name, event) !== undefined);
@@ -78,7 +87,7 @@ export class Candidate {
     };
     const watchUntilLost = async (): Promise<void> => {
       const options = { fromRevision: this.#heldAtRevision + 1, onGap: "reset", progressMs: 0 } as const;
-      await this.cancellation.consumeWatch(this.#client.watch(this.key, options), isKeyLost);
+      await this.cancellation.consumeWatch(this.#client.watch(this.keyIn(name), options), isKeyLost);
     };
     watchUntilLost().then(
       () => this.markLost(KEY_LOST_REASON),
@@ -116,7 +125,7 @@ export class Candidate {
 
   async txn<S extends readonly Op[], F extends readonly Op[]>(txn: Txn<S, F>, options?: CallOptions): Promise<TxnResult<S, F>> {
     this.throwIfLost();
-    const outer = await this.#client.txn({ compare: [this.#ownershipComparison()], success: [{ txn: txn as Txn }] }, options);
+    const outer = await this.#client.txn({ compare: this.#ownershipComparisons(), success: [{ txn: txn as Txn }] }, options);
     if (outer.succeeded) return { ...outer.results[0], revision: outer.revision } as TxnResult<S, F>;
     this.markLost(KEY_LOST_REASON);
     throw this.cancellation.reason!;
@@ -145,15 +154,26 @@ export class Candidate {
     this.throwIfLost();
     this.#isReleased = this.#isFinishing = true;
     this.#cancel(RELEASED_REASON);
-    this.#finishing = this.#client.delete(this.key, FINISH_OPTIONS).then(
-      ({ prevKvs }) => this.#onDeleted(prevKvs[0]),
+    this.#finishing = this.#deleteKeys().then(
+      ({ prevKvs }) => this.#onDeleted(prevKvs),
       () => void this.#lease.close(),
     );
     return this.#finishing;
   }
 
-  #onDeleted(deleted: KeyValue | undefined): void {
-    const wasHeld = deleted?.createRevision === this.token && deleted.lease === this.#lease.id;
+  #deleteKeys(): Promise<{ readonly prevKvs: readonly KeyValue[] }> {
+    const { names } = this.request;
+    if (names.length === 1) return this.#client.delete(this.key, FINISH_OPTIONS);
+    const success = names.map((name) => ({ delete: this.keyIn(name), prevKv: true }));
+    return this.#client
+      .txn({ success }, { timeoutMs: LEASE_CLOSE_TIMEOUT_MS })
+      .then(({ results }) => ({ prevKvs: results.flatMap(({ prevKvs }) => prevKvs) }));
+  }
+
+  #onDeleted(deleted: readonly KeyValue[]): void {
+    const wasHeld =
+      deleted.length === this.request.names.length &&
+      deleted.every(({ createRevision, lease }) => createRevision === this.token && lease === this.#lease.id);
     if (!wasHeld || this.#scope.isClosed || !this.#scope.leasePool.offer(this.#observedLease)) void this.#lease.close();
     if (!wasHeld) throw this.#lostError(KEY_LOST_REASON);
   }
@@ -170,12 +190,12 @@ export class Candidate {
     this.cancellation.cancel(() => this.#lostError(reason));
   }
 
-  #ownershipComparison(): Comparison {
-    return { key: this.key, createRevision: this.token, lease: this.#lease.id };
+  #ownershipComparisons(): Comparison[] {
+    return this.request.names.map((name) => ({ key: this.keyIn(name), createRevision: this.token, lease: this.#lease.id }));
   }
 
   #lostError(reason: string): EngineError {
     const { what, name } = this.request;
-    return new EngineError("LOST", `${what} ${name} was lost: ${reason}`, { what, name, token: this.token });
+    return new EngineError("LOST", `${describeRequest(this.request)} was lost: ${reason}`, { what, name, token: this.token });
   }
 }

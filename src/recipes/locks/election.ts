@@ -12,9 +12,9 @@ import type { Scope } from "../scope.ts";
 import { isCandidate, readHolder } from "./lock-keys.ts";
 import { HeldLeadership } from "./held-lock.ts";
 import { requireNonEmptyString, toLockRequest } from "./lock-request.ts";
-import { acquire, LOCK_OPTIONS, toWaitOptions } from "./locks.ts";
+import { acquire, ACQUIRE_OPTIONS, toWaitOptions } from "./locks.ts";
 
-const KNOWN_CAMPAIGN: ReadonlySet<string> = new Set([...LOCK_OPTIONS, "value"]);
+const KNOWN_CAMPAIGN: ReadonlySet<string> = new Set([...ACQUIRE_OPTIONS, "value"]);
 const KNOWN_LEADER: ReadonlySet<string> = new Set([
   "signal",
   "timeoutMs",

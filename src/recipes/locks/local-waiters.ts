@@ -5,7 +5,6 @@
  */
 import { LOCK_ACTIVE_WAITERS_MAX } from "../limits.ts";
 import type { Scope } from "../scope.ts";
-import type { Candidate } from "./candidate.ts";
 
 export interface LocalWaiter {
   /** Resolves when the waiter must start following the queue. Undefined if it must do so now. */
@@ -43,7 +42,7 @@ export async function withQueueRead<T>(scope: Scope, name: string, put: (readsQu
   }
 }
 
-export function joinLocalWaiters(scope: Scope, { request: { name }, token }: Candidate): LocalWaiter {
+export function joinLocalWaiters(scope: Scope, name: string, token: number): LocalWaiter {
   const list = openWaitList(scope, name);
   // Responses can arrive out of order, and a waiter must never sleep behind a younger one.
   if (token < list.newestToken) return UNLISTED;

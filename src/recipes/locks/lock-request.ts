@@ -1,16 +1,24 @@
 /** Validates the arguments of locks, elections and jobs, and applies defaults. */
 import { invalidArgument } from "../../errors.ts";
 import { processName } from "../../host/node-process.ts";
-import { checkNumber, describeValue } from "../../client/validation.ts";
+import { checkChoice, checkNumber, describeValue } from "../../client/validation.ts";
 import type { Value } from "../../client/kv.ts";
-import type { HoldOptions } from "../../client/lock.ts";
-import { LOCK_TTL_MS_DEFAULT } from "../limits.ts";
+import type { HoldOptions, LockOptions } from "../../client/lock.ts";
+import { LOCK_NAMES_MAX, LOCK_TTL_MS_DEFAULT } from "../limits.ts";
+import { formatSharedValue } from "./lock-values.ts";
 
 export const HOLD_OPTIONS: readonly string[] = ["ttlMs", "owner", "appLagMsMax", "holdMsMax"];
 
 export interface LockRequest {
-  readonly what: "lock" | "leadership";
+  readonly what: "lock" | "leadership" | "permit";
+  /** For the holder and for messages. */
   readonly name: string;
+  /** The queues to join. Except for a semaphore or a lock over several names, this is just `name`. */
+  readonly names: readonly string[];
+  /** Whether only exclusive candidates block this one. */
+  readonly isShared: boolean;
+  /** The candidate holds once fewer than this many older ones block it. */
+  readonly permits: number;
   readonly value: Value;
   readonly ttlMs: number;
   readonly appLagMsMax: number | undefined;
@@ -23,10 +31,31 @@ export function toLockRequest(name: string, options: HoldOptions): LockRequest {
   const { ttlMs = LOCK_TTL_MS_DEFAULT, owner = processName(), appLagMsMax, holdMsMax = Number.POSITIVE_INFINITY } = options;
   requireNonEmptyString(name, "name");
   requireNonEmptyString(owner, "owner");
+  if (owner.startsWith("\0")) throw invalidArgument("owner", "must not start with a NUL character, which marks a lock's mode");
   checkNumber(ttlMs, "ttlMs", { min: 1 });
   checkNumber(appLagMsMax, "appLagMsMax", { min: 1, integer: false });
   checkNumber(holdMsMax, "holdMsMax", { min: 1, max: Number.POSITIVE_INFINITY, integer: false });
-  return { what: "lock", name, value: owner, ttlMs, appLagMsMax, holdMsMax };
+  return { what: "lock", name, names: [name], isShared: false, permits: 1, value: owner, ttlMs, appLagMsMax, holdMsMax };
+}
+
+/** Like toLockRequest(), but also accepts several names and a mode. */
+export function toGeneralLockRequest(name: string | readonly string[], options: LockOptions): LockRequest {
+  const request = Array.isArray(name) ? toMultiLockRequest(name, options) : toLockRequest(name as string, options);
+  if (options.mode === undefined) return request;
+  checkChoice(options.mode, "mode", ["exclusive", "shared"]);
+  return options.mode === "shared" ? { ...request, isShared: true, value: formatSharedValue(request.value as string) } : request;
+}
+
+function toMultiLockRequest(list: readonly string[], options: HoldOptions): LockRequest {
+  if (list.length === 0 || list.length > LOCK_NAMES_MAX)
+    throw invalidArgument("name", `must list 1 to ${LOCK_NAMES_MAX} names, got ${list.length}`);
+  for (const name of list) requireNonEmptyString(name, "name");
+  const names = [...new Set(list)];
+  return { ...toLockRequest(names.join(", "), options), names };
+}
+
+export function describeRequest({ what, name }: LockRequest): string {
+  return what === "permit" ? `a permit of semaphore ${name}` : `${what} ${name}`;
 }
 
 /** Requires a non-empty string. */

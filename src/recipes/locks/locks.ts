@@ -4,34 +4,53 @@ import type { CallOptions } from "../../client/kv.ts";
 import type { Lock, LockOptions } from "../../client/lock.ts";
 import { closedError } from "../recipe-errors.ts";
 import type { Scope, ScopedResource } from "../scope.ts";
+import { usageSourcesOf, type UsageSample } from "../usage.ts";
 import { Acquisition, type WaitOptions } from "./acquisition.ts";
 import type { Candidate } from "./candidate.ts";
 import { HeldLock } from "./held-lock.ts";
-import { checkCallback, HOLD_OPTIONS, toLockRequest, type LockRequest } from "./lock-request.ts";
+import { checkCallback, HOLD_OPTIONS, toGeneralLockRequest, type LockRequest } from "./lock-request.ts";
+import { callWhileHolding, waitUnlessNested } from "./nested-locks.ts";
 import { LOCK_WAIT_MARGIN_MS } from "../limits.ts";
 
-export const LOCK_OPTIONS: ReadonlySet<string> = new Set([...HOLD_OPTIONS, "signal", "timeoutMs"]);
+export const ACQUIRE_OPTIONS: ReadonlySet<string> = new Set([...HOLD_OPTIONS, "signal", "timeoutMs"]);
+const LOCK_OPTIONS: ReadonlySet<string> = new Set([...ACQUIRE_OPTIONS, "mode"]);
 
-export async function acquireLock(scope: Scope, name: string, options: LockOptions = {}): Promise<Lock> {
-  const request = parseLockOptions(name, options);
+type Names = string | readonly string[];
+
+/** Validates a call's arguments. It runs inside the async functions, so that they reject instead of throwing. */
+type Parse<Target> = (target: Target, options: LockOptions) => LockRequest;
+
+export async function acquireLock<Target>(
+  scope: Scope,
+  parse: Parse<Target>,
+  target: Target,
+  options: LockOptions = {},
+): Promise<Lock> {
+  const request = parse(target, options);
   return new HeldLock((await acquire(scope, request, toWaitOptions(options, request.ttlMs + LOCK_WAIT_MARGIN_MS)))!);
 }
 
-export async function tryLock(scope: Scope, name: string, options: LockOptions = {}): Promise<Lock | undefined> {
-  const holder = await acquire(scope, parseLockOptions(name, options), {
+export async function tryLock<Target>(
+  scope: Scope,
+  parse: Parse<Target>,
+  target: Target,
+  options: LockOptions = {},
+): Promise<Lock | undefined> {
+  const holder = await acquire(scope, parse(target, options), {
     ...toWaitOptions(options, scope.host.timeoutMs),
     isTry: true,
   });
   return holder === undefined ? undefined : new HeldLock(holder);
 }
 
-export async function withLock<T>(
+export async function withLock<Target, T>(
   scope: Scope,
-  name: string,
+  parse: Parse<Target>,
+  target: Target,
   options: LockOptions,
   work: (lock: Lock) => T,
 ): Promise<Awaited<T>> {
-  const request = parseLockOptions(name, options);
+  const request = parse(target, options);
   checkCallback(work, "fn");
   const { timeoutMs, signal } = toWaitOptions(options, request.ttlMs + LOCK_WAIT_MARGIN_MS);
   const resource = new LockResource(scope, request, { timeoutMs, signal, isPooled: true });
@@ -39,7 +58,7 @@ export async function withLock<T>(
   try {
     const holder = (await resource.acquire())!;
     holder.throwIfLost();
-    const result = await work(new HeldLock(holder));
+    const result = await callWhileHolding(holder, work, new HeldLock(holder));
     await holder.finish();
     resource.release();
     return result;
@@ -50,9 +69,9 @@ export async function withLock<T>(
   }
 }
 
-function parseLockOptions(name: string, options: LockOptions): LockRequest {
+export function parseLockOptions(name: Names, options: LockOptions): LockRequest {
   checkOptions(options, LOCK_OPTIONS, "options");
-  return toLockRequest(name, options);
+  return toGeneralLockRequest(name, options);
 }
 
 /** Throws INVALID_ARGUMENT. */
@@ -81,23 +100,35 @@ class LockResource implements ScopedResource {
   isInUse = false;
   readonly #scope: Scope;
   #onReleased: (() => void) | undefined;
+  /** Set for a semaphore's permit. */
+  readonly #sampleUsage: (() => UsageSample) | undefined;
 
   /** Throws CLOSED or OVERLOADED. */
   constructor(scope: Scope, request: LockRequest, waitOptions: WaitOptions) {
     this.#scope = scope;
     this.acquisition = new Acquisition(scope, request, waitOptions);
     scope.register(this);
+    if (request.what !== "permit") return;
+    this.#sampleUsage = () => {
+      const held = Number(this.acquisition.holder !== undefined);
+      return { kind: "semaphore", name: request.name, values: { held, waiting: 1 - held } };
+    };
+    usageSourcesOf(scope.host).add(this.#sampleUsage);
   }
 
   acquire(): Promise<Candidate | undefined> {
     const acquiring = this.acquisition.run();
     this.#scope.host.keepAliveFor?.(acquiring);
-    return acquiring;
+    return new Promise((resolve, reject) => {
+      acquiring.then(resolve, reject);
+      this.acquisition.onFirstWait = () => resolve(waitUnlessNested(this.#scope, this.acquisition, acquiring));
+    });
   }
 
   /** Unregisters. After a failed acquisition, a closing client must first see the key removed. */
   release(): void {
     this.isInUse = false;
+    if (this.#sampleUsage !== undefined) usageSourcesOf(this.#scope.host).delete(this.#sampleUsage);
     this.#onReleased?.();
     if (this.acquisition.holder !== undefined) this.#scope.unregister(this);
     else void this.acquisition.dequeue().then(() => this.#scope.unregister(this));

@@ -1,5 +1,7 @@
 /**
- * Enqueues a candidate for a lock and waits until it is the oldest.
+ * Enqueues a candidate for a lock and waits until the older ones no longer block it. All of them
+ * block an exclusive candidate, only the exclusive ones block a shared one, and a semaphore's
+ * candidate tolerates one fewer than its permits.
  *
  * No new key can be older than an existing one, so a waiter that knows all older candidates just
  * counts them off in a watch and takes over without another round trip. The same watch covers its
@@ -9,20 +11,22 @@
 import { EngineError } from "../../errors.ts";
 import type { Primitives } from "../../client/client.ts";
 import type { KeyValue, LeaseId, RangeResult, Revision } from "../../client/kv.ts";
+import type { Lease } from "../../client/lease.ts";
 import type { PutOp, TxnResult } from "../../client/transaction.ts";
 import type { WatchBatch } from "../../client/watch.ts";
 import { ObservedLease } from "../lease-pool.ts";
 import { isLeaseMissing } from "../recipe-errors.ts";
 import type { Scope } from "../scope.ts";
 import { Candidate, KEY_LOST_REASON } from "./candidate.ts";
-import { departedSuffix, isCandidate, formatCandidateKey, readHolder, candidateSuffix } from "./lock-keys.ts";
+import { departedSuffix, isCandidate, formatCandidateKey, candidateSuffix } from "./lock-keys.ts";
 import { LOCK_QUEUE_PAGE_KEYS } from "../limits.ts";
 import { withQueueRead } from "./local-waiters.ts";
 import type { LockRequest } from "./lock-request.ts";
+import { parseLockValue } from "./lock-values.ts";
 
-/** The candidates ahead in the queue, as of a revision. */
+/** The candidates that block another one, as of a revision. */
 export interface Predecessors {
-  /** Oldest first. Empty only if there are none. */
+  /** Oldest first. Empty only if the candidate may hold. */
   readonly older: readonly KeyValue[];
   /** Whether the list includes all of them. */
   readonly isComplete: boolean;
@@ -40,10 +44,10 @@ export interface Enqueued {
 /** Puts a key with an idle lease. If the put fails, the lease is revoked. */
 export function enqueueWithLease(scope: Scope, request: LockRequest, idle: ObservedLease, timeoutMs: number): Promise<Enqueued> {
   const { lease } = idle;
-  const key = formatCandidateKey(request.name, lease.id);
+  const key = formatCandidateKey(request.names[0]!, lease.id);
   const putKey = (readsQueue: boolean): Promise<TxnResult> =>
     putCandidate(scope.client, request, { put: key, value: request.value, lease }, readsQueue, timeoutMs);
-  return (idle.wasContended ? withQueueRead(scope, request.name, putKey) : putKey(false)).then(
+  return (idle.wasContended ? withQueueRead(scope, request.names[0]!, putKey) : putKey(false)).then(
     (result) => toEnqueued(scope, request, idle, key, result),
     (error: unknown) => {
       void lease.close();
@@ -61,9 +65,9 @@ export async function enqueue(
   timeoutMs: number,
 ): Promise<Enqueued> {
   const { ttlMs, appLagMsMax } = request;
-  const key = formatCandidateKey(request.name, id);
+  const key = formatCandidateKey(request.names[0]!, id);
   const putKey = (): Promise<TxnResult> =>
-    withQueueRead(scope, request.name, (readsQueue) =>
+    withQueueRead(scope, request.names[0]!, (readsQueue) =>
       putCandidate(scope.client, request, { put: key, value: request.value, lease: id }, readsQueue, timeoutMs),
     );
   const [granted, put] = await Promise.allSettled([grantor.lease({ id, ttlMs, appLagMsMax, timeoutMs }), putKey()]);
@@ -89,12 +93,18 @@ export async function enqueue(
  */
 function putCandidate(
   client: Primitives,
-  { name }: LockRequest,
-  put: PutOp,
+  { names }: LockRequest,
+  put: PutOp & { readonly lease: Lease | LeaseId },
   readsQueue: boolean,
   timeoutMs: number,
 ): Promise<TxnResult> {
-  const range = { prefix: `${name}/` };
+  if (names.length > 1) {
+    const id = typeof put.lease === "string" ? put.lease : put.lease.id;
+    const puts = names.map((name) => ({ ...put, put: formatCandidateKey(name, id) }));
+    const compare = names.map((name) => ({ range: { prefix: `${name}/` }, exists: false }));
+    return client.txn({ compare, success: puts, failure: puts }, { timeoutMs });
+  }
+  const range = { prefix: `${names[0]}/` };
   const success = [put];
   const failure = readsQueue ? [{ range, limit: LOCK_QUEUE_PAGE_KEYS }, put] : success;
   return client.txn({ compare: [{ range, exists: false }], success, failure }, { timeoutMs });
@@ -105,51 +115,65 @@ function toEnqueued(scope: Scope, request: LockRequest, lease: ObservedLease, ke
   const candidate = new Candidate(scope, request, lease, key, revision);
   lease.wasContended = !succeeded;
   if (succeeded) return { candidate, predecessors: { older: NO_PREDECESSORS, isComplete: true, revision } };
-  const page = results.length === 1 ? undefined : (results[0] as RangeResult);
-  return { candidate, predecessors: page?.more === false ? findPredecessors({ ...page, revision }, candidate) : undefined };
+  const page = results.length === request.names.length ? undefined : (results[0] as RangeResult);
+  if (page?.more !== false) return { candidate, predecessors: undefined };
+  return { candidate, predecessors: findPredecessors({ ...page, revision }, candidate, request.names[0]!) };
 }
 
-function findPredecessors({ kvs, more, revision }: RangeResult, { request, token }: Candidate): Predecessors {
-  const older = kvs.filter((kv) => kv.createRevision < token && isCandidate(request.name, kv));
+/** If the page is incomplete, an empty list proves nothing. */
+function findPredecessors(
+  { kvs, more, revision }: Pick<RangeResult, "kvs" | "more" | "revision">,
+  { request: { isShared, permits }, token }: Candidate,
+  name: string,
+): Predecessors {
+  const isBlocking = (kv: KeyValue): boolean => !isShared || !parseLockValue(kv.value).isShared;
+  const older = kvs.filter((kv) => kv.createRevision < token && isCandidate(name, kv) && isBlocking(kv));
+  if (older.length < permits) return { older: NO_PREDECESSORS, isComplete: !more, revision };
   return { older: older.toSorted((a, b) => a.createRevision - b.createRevision), isComplete: !more, revision };
 }
 
-/** Reads the nearest older candidates. Throws LOST if the candidate's own key is gone. */
-export async function readPredecessors(client: Primitives, candidate: Candidate): Promise<Predecessors> {
-  const { token } = candidate;
-  const { name } = candidate.request;
+/** Reads the nearest candidates that block this one. Throws LOST if its own key is gone. */
+export async function readPredecessors(client: Primitives, candidate: Candidate, name: string): Promise<Predecessors> {
+  const { token, request } = candidate;
+  const range = { prefix: `${name}/` };
+  const isOwn = (kv: KeyValue): boolean => kv.createRevision === token && isCandidate(name, kv);
   // The client may default to "eventual" reads. Any result that includes our own put is safe.
-  const freshness = { minRevision: token };
-  const page = await client.range(
-    { prefix: `${name}/` },
-    { ...freshness, sortBy: "createRevision", order: "descending", maxCreateRevision: token, limit: LOCK_QUEUE_PAGE_KEYS },
-  );
-  if (page.kvs[0]?.createRevision === token && isCandidate(name, page.kvs[0])) {
-    const predecessors = findPredecessors(page, candidate);
-    if (predecessors.isComplete || predecessors.older.length > 0) return predecessors;
-    const { holder, revision } = await readHolder(client, name, freshness);
-    if (holder?.createRevision === token) return { older: [], isComplete: true, revision };
-    if (holder !== undefined && holder.createRevision < token) return { older: [holder], isComplete: false, revision };
+  const options = { minRevision: token, maxCreateRevision: token };
+  const limit = LOCK_QUEUE_PAGE_KEYS + request.permits - 1;
+  const page = await client.range(range, { ...options, sortBy: "createRevision", order: "descending", limit });
+  const nearest = findPredecessors(page, candidate, name);
+  if (page.kvs.some(isOwn) && (nearest.isComplete || nearest.older.length > 0)) return nearest;
+  if (page.more) {
+    // The page is full of shared candidates or unrelated keys. Many keys may have one create
+    // revision, so they can only be paginated by key.
+    const scan = client.scan(range, options);
+    const { revision } = await scan.ready();
+    const kvs: KeyValue[] = [];
+    for await (const kv of scan) if (isCandidate(name, kv)) kvs.push(kv);
+    if (kvs.some(isOwn)) return findPredecessors({ kvs, more: false, revision }, candidate, name);
   }
   candidate.markLost(KEY_LOST_REASON);
   throw candidate.cancellation.reason!;
 }
 
 /**
- * Waits for the queue to advance. Resolves with an empty list if the candidate is now first, or
+ * Waits for the queue to advance. Resolves with an empty list if the candidate may now hold, or
  * with undefined if it must reread the queue. Throws LOST.
  */
 export async function waitForPredecessors(
   client: Primitives,
   candidate: Candidate,
+  name: string,
   predecessors: Predecessors,
 ): Promise<Predecessors | undefined> {
-  const { name } = candidate.request;
+  const { permits } = candidate.request;
   const { older, isComplete } = predecessors;
-  const ownSuffix = candidate.key.slice(name.length + 1);
-  const awaited = new Set((isComplete ? older : older.slice(0, 1)).map((kv) => candidateSuffix(name, kv)));
+  const ownSuffix = candidate.keyIn(name).slice(name.length + 1);
+  // A semaphore's candidate cannot know which of the older ones will leave.
+  const watchesAll = isComplete || permits > 1;
+  const awaited = new Set((watchesAll ? older : older.slice(0, 1)).map((kv) => candidateSuffix(name, kv)));
   let { revision } = predecessors;
-  const haveAllDeparted = (batch: WatchBatch): boolean => {
+  const haveEnoughDeparted = (batch: WatchBatch): boolean => {
     if (batch.kind !== "events") return false;
     revision = batch.revision;
     for (const event of batch.events) {
@@ -157,18 +181,18 @@ export async function waitForPredecessors(
       if (departed === ownSuffix) candidate.markLost(KEY_LOST_REASON);
       else if (departed !== undefined) awaited.delete(departed);
     }
-    return awaited.size === 0 && batch.more !== true;
+    return awaited.size < permits && batch.more !== true;
   };
-  const target = isComplete ? { prefix: `${name}/` } : older[0]!.keyBytes;
+  const target = watchesAll ? { prefix: `${name}/` } : older[0]!.keyBytes;
   try {
     await candidate.cancellation.consumeWatch(
       client.watch(target, { fromRevision: revision + 1, progressMs: 0 }),
-      haveAllDeparted,
+      haveEnoughDeparted,
     );
   } catch (error) {
     if (EngineError.is(error, "COMPACTED")) return undefined;
     throw error;
   }
   candidate.throwIfLost();
-  return isComplete && awaited.size === 0 ? { older: [], isComplete, revision } : undefined;
+  return isComplete && awaited.size < permits ? { older: [], isComplete, revision } : undefined;
 }

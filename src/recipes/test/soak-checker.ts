@@ -4,6 +4,15 @@ import type { LockContext } from "../../client/lock.ts";
 
 type QueueGuarantee = "job lost" | "job owner" | "job completed twice" | "job concurrency" | "job rate";
 
+export const COORDINATION_GUARANTEES = [
+  "item owner",
+  "item unowned",
+  "item balance",
+  "permits",
+  "exclusion",
+  "lock progress",
+] as const;
+
 export type SoakGuarantee =
   | "signal"
   | "token"
@@ -16,7 +25,8 @@ export type SoakGuarantee =
   | "error"
   | "rate limit"
   | "rate limit progress"
-  | QueueGuarantee;
+  | QueueGuarantee
+  | (typeof COORDINATION_GUARANTEES)[number];
 
 export interface SoakHolder {
   readonly held: LockContext;

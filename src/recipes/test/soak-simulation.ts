@@ -7,7 +7,8 @@ import { SimCluster, type SimNode } from "../../testing/simulated/sim-cluster.ts
 import { WALL_EPOCH_MS } from "../../testing/simulated/sim-process.ts";
 import type { SimRandom } from "../../testing/simulated/sim-random.ts";
 import type { KeyValue } from "../../client/kv.ts";
-import { SoakChecker, type SoakGuarantee } from "./soak-checker.ts";
+import { COORDINATION_GUARANTEES, SoakChecker, type SoakGuarantee } from "./soak-checker.ts";
+import { SoakCoordination } from "./soak-coordination.ts";
 import { SoakQueue } from "./soak-queue.ts";
 import { SoakRateLimiter } from "./soak-rate-limiter.ts";
 import { SOAK_SCHEDULE_INTERVAL_MS, SOAK_VIEW_RANGE, SoakReplica } from "./soak-replica.ts";
@@ -34,7 +35,19 @@ interface SoakOptions {
 
 /** Runs until the time is up or a guarantee is violated. */
 export async function simulate({ seed, hours, stopOn }: SoakOptions): Promise<SoakResult> {
-  return new SoakSimulation(seed).run(hours * 3_600_000, stopOn);
+  return new SoakSimulation(seed, workloadsFor(stopOn)).run(hours * 3_600_000, stopOn);
+}
+
+interface Workloads {
+  /** Plain locks, elections, jobs, presence, views and the queue. */
+  readonly basic: boolean;
+  readonly coordination: boolean;
+}
+
+/** A run that looks for one violation omits the workloads that cannot cause it, which halves its cost. */
+function workloadsFor(stopOn: SoakGuarantee | undefined): Workloads {
+  const isCoordination = COORDINATION_GUARANTEES.some((guarantee) => guarantee === stopOn);
+  return { basic: !isCoordination, coordination: isCoordination || stopOn === undefined };
 }
 
 const textOf = (kvs: Iterable<KeyValue>): string => Array.from(kvs, (kv) => `${kv.key}=${kv.text()}@${kv.modRevision}`).join(" ");
@@ -42,9 +55,11 @@ const textOf = (kvs: Iterable<KeyValue>): string => Array.from(kvs, (kv) => `${k
 class SoakSimulation {
   readonly #cluster: SimCluster;
   readonly #random: SimRandom;
+  readonly #workloads: Workloads;
   readonly #checker = new SoakChecker();
   readonly #queue = new SoakQueue(this.#checker);
   readonly #limiter = new SoakRateLimiter(this.#checker);
+  readonly #coordination = new SoakCoordination(this.#checker);
   readonly #replicas = new Map<SimNode, SoakReplica>();
   /** What the views showed at each revision since the last quiet period. */
   readonly #viewContents = new Map<number, Set<string>>();
@@ -52,12 +67,16 @@ class SoakSimulation {
   #faults: (typeof SOAK_FAULTS)[number][] = [];
   #uncheckedOccurrenceMs = SOAK_SCHEDULE_INTERVAL_MS;
 
-  constructor(seed: number) {
+  constructor(seed: number, workloads: Workloads) {
+    this.#workloads = workloads;
     this.#cluster = new SimCluster({ seed, nodes: 5, clockDrift: 0.02, engine: TIMING, node: SHORT_RETENTION });
     this.#random = this.#cluster.random.split("day");
     this.#cluster.onOpened = (node, engine) => {
       const owner = `${node.name}/${node.boot}`;
       const dependencies = { engine, owner, process: node.process!, random: this.#random.split(owner), checker: this.#checker };
+      if (workloads.coordination)
+        this.#coordination.start({ ...dependencies, random: this.#random.split(`coordination/${owner}`) });
+      if (!workloads.basic) return;
       this.#limiter.start({ ...dependencies, random: this.#random.split(`limiter/${owner}`) });
       const replica = new SoakReplica(dependencies);
       this.#replicas.set(node, replica);
@@ -107,7 +126,8 @@ class SoakSimulation {
       case "suspension":
         cluster[fault === "pause" ? "pause" : "suspend"](node);
         return () => {
-          this.#replicas.get(node)!.wokeAt = cluster.scheduler.now;
+          const replica = this.#replicas.get(node);
+          if (replica !== undefined) replica.wokeAt = cluster.scheduler.now;
           cluster[fault === "pause" ? "resume" : "wake"](node, this.#random);
         };
       case "clock step":
@@ -132,6 +152,8 @@ class SoakSimulation {
     const before = { ...checker.counts };
     await this.#advance(QUIET_MS);
     const when = `at ${Math.round(this.#cluster.scheduler.now)} ms`;
+    if (this.#workloads.coordination) this.#coordination.check(when);
+    if (!this.#workloads.basic) return;
     for (const counter of PROGRESS_COUNTERS)
       checker.check(checker.counts[counter] !== before[counter], "progress", `no ${counter} ${when}`);
     for (

@@ -123,6 +123,24 @@ describe("connect() to a real etcd", { concurrency: 4, skip: skipWithout() }, ()
       assert.ok(many.length === 257 && many.every((kv, i) => kv?.text() === (i % 2 === 0 ? "1" : undefined)));
     });
 
+    test(`shared locks and locks over several names exclude etcd's own mutex: ${version}`, async (context) => {
+      const { addresses } = await start(context);
+      const client = await connectForTest(context, { endpoints: addresses, ...LONG_TIMEOUTS });
+      const ours = await client.lock(["a", "b"], { mode: "shared", ttlMs: 600_000 });
+      const order: string[] = [];
+      const theirs = new WireClient(context, addresses[0]!)
+        .call("v3lockpb.Lock", "Lock", { name: bytes("b") })
+        .then(() => order.push("locked"));
+      await until(async () => (await client.count({ prefix: "b/" })) === 2);
+      await client.put("delay", "");
+      order.push("released");
+      await ours.release();
+      await theirs;
+      assert.deepEqual(order, ["released", "locked"]);
+      assert.equal(await client.tryLock("b", { mode: "shared" }), undefined);
+      assert.equal(await client.tryLock(["a", "b"]), undefined);
+    });
+
     test(`a client sees membership changes and can remove a member: ${version}`, async (context) => {
       const address = (await start(context)).addresses[0]!;
       const client = await connectForTest(context, address);

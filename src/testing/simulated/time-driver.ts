@@ -51,9 +51,12 @@ export class TimeDriver {
       };
       const cleanup = onAbort?.(fail);
       this.#failureListeners.add(fail);
-      promise.then((value) => {
-        if (trySettle()) resolve(value);
-      }, fail);
+      const settled = promise.then((value) => {
+        trySettle();
+        return value;
+      });
+      // V8 follows an async stack only through `resolve` itself, and nested locks are detected by it.
+      settled.then(resolve, fail);
       this.#run();
     });
   }

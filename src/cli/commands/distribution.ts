@@ -1,0 +1,60 @@
+/** Commands that inspect distributions and change their items. */
+import { DISTRIBUTIONS_PREFIX } from "../../recipes/distributions/distribution-keys.ts";
+import { readRecipeNames } from "../../recipes/recipe-names.ts";
+import type { CliCommand } from "../command.ts";
+import { CLI_DISTRIBUTIONS_MAX } from "../limits.ts";
+import { escapeControlChars } from "../output.ts";
+import { formatRows, recipeCommands } from "../recipe-command.ts";
+
+const distributionCommand = recipeCommands("distribution");
+const NAME = { name: "name" };
+
+const list = distributionCommand(
+  {
+    name: "distribution list",
+    summary: "Show the number of items and replicas of each distribution.",
+    positionals: [],
+    options: [],
+  },
+  async (client) => {
+    const json = [];
+    for (const name of await readRecipeNames(client, DISTRIBUTIONS_PREFIX, CLI_DISTRIBUTIONS_MAX)) {
+      const { replicas, vacancies, unowned } = await client.distribution(name).status();
+      const items = replicas.reduce((sum, replica) => sum + replica.items.length, unowned.length);
+      json.push({ name, items, unowned: unowned.length, replicas: replicas.length, vacancies });
+    }
+    const rows = json.map((row) => [row.name, row.items, row.unowned, row.replicas, row.vacancies]);
+    return { json, text: formatRows([["NAME", "ITEMS", "UNOWNED", "REPLICAS", "VACANCIES"], ...rows]) };
+  },
+);
+
+const get = distributionCommand(
+  {
+    name: "distribution get",
+    summary: "Show which replica owns which items of a distribution.",
+    positionals: [NAME],
+    options: [],
+  },
+  async (client, line) => {
+    const json = await client.distribution(line.positional("name")).status();
+    const rows = json.replicas.map(({ owner, isStandby, items }) => [owner, isStandby ? "standby" : "active", items.join(" ")]);
+    if (json.unowned.length > 0) rows.push(["-", "unowned", json.unowned.join(" ")]);
+    return { json, text: formatRows([["OWNER", "STATE", "ITEMS"], ...rows]) };
+  },
+);
+
+function changeCommand(method: "add" | "remove", summary: string, outcome: string): CliCommand {
+  const positionals = [NAME, { name: "item" }];
+  return distributionCommand({ name: `distribution ${method}`, summary, positionals, options: [] }, async (client, line) => {
+    const [name, item] = [line.positional("name"), line.positional("item")];
+    await client.distribution(name)[method](item);
+    return { json: { name, item }, text: `item ${escapeControlChars(item)} ${outcome}\n` };
+  });
+}
+
+export const distributionCommands: readonly CliCommand[] = [
+  list,
+  get,
+  changeCommand("add", "Add ITEM to a distribution. One of its replicas starts it.", "added"),
+  changeCommand("remove", "Remove ITEM from a distribution. Its owner stops it.", "removed"),
+];

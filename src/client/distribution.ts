@@ -1,0 +1,77 @@
+/** Public types for spreading items over replicas. See docs/guides/distribution.md. */
+import type { CallOptions } from "./kv.ts";
+import type { HoldOptions, LockContext } from "./lock.ts";
+
+/** `ttlMs` and `appLagMsMax` apply to one lease, under which this replica owns all of its items. */
+export interface DistributeOptions extends Omit<HoldOptions, "holdMsMax"> {
+  /**
+   * How long the number of replicas must stay changed before items are rebalanced. Until then, the
+   * items of a departed replica wait for its replacement, and an additional replica stands by. 0
+   * rebalances immediately. Defaults to `ttlMs`, which covers a restart after a crash.
+   */
+  readonly graceMs?: number | undefined;
+  /**
+   * Delay before a function that has settled runs again on the same replica; defaults to 1,000. It
+   * doubles with each consecutive failure, up to one minute.
+   */
+  readonly restartDelayMs?: number | undefined;
+  /**
+   * Receives the function's errors, with their item. Also receives LOST if running items are lost,
+   * and any error other than an outage that keeps this replica from joining. By default, these are
+   * emitted as process warnings.
+   */
+  readonly onError?: ((error: unknown, item: string | undefined) => unknown) | undefined;
+  /** Closes the distributor when aborted. */
+  readonly signal?: AbortSignal | undefined;
+}
+
+/**
+ * Works on one item until `signal` aborts. `token` is higher than that of the item's earlier owners.
+ * When the item is moved or removed, `txn` works until the function settles, so it can save a
+ * checkpoint.
+ */
+export type ItemHandler = (item: string, context: LockContext) => unknown;
+
+export interface ItemOwner {
+  /** The `owner` option of the replica, which can be its address. */
+  readonly owner: string;
+  /** The fencing token. */
+  readonly token: number;
+}
+
+export interface DistributionStatus {
+  /** Oldest first. A standby replica is waiting for a vacancy or for the end of the grace period. */
+  readonly replicas: readonly { readonly owner: string; readonly isStandby: boolean; readonly items: readonly string[] }[];
+  /** The number of departed replicas whose items are waiting for a replacement. */
+  readonly vacancies: number;
+  /** The items that no listed replica owns. */
+  readonly unowned: readonly string[];
+}
+
+/** A durable, cluster-wide set of items. An item is a string of 1 to 256 characters. */
+export interface Distribution {
+  readonly name: string;
+  /** The prefix of all its keys. Permission to read and write it is sufficient. */
+  readonly prefix: string;
+  /**
+   * Adds items for all replicas. Idempotent, but not atomic for many items. Rejects with OVERLOADED
+   * beyond 10,000 items.
+   */
+  add(items: string | readonly string[], options?: CallOptions): Promise<void>;
+  /** Removes items. Their owners stop them, which this call does not wait for. Idempotent. */
+  remove(items: string | readonly string[], options?: CallOptions): Promise<void>;
+  /** Resolves with undefined while the item has no owner. A dead replica remains the owner for up to `ttlMs`. */
+  ownerOf(item: string, options?: CallOptions): Promise<ItemOwner | undefined>;
+  status(options?: CallOptions): Promise<DistributionStatus>;
+}
+
+/** One replica's handle on a distribution in which it takes part. */
+export interface Distributor extends Distribution, AsyncDisposable {
+  /** The items that this replica owns, including those that it is stopping. */
+  readonly owned: readonly string[];
+  /**
+   * Aborts the signals, and releases each item once its function has settled. A function must
+   * therefore not await this. Rejects only on `timeoutMs` or `signal`, which end only the wait.
+   */
+  close(options?: CallOptions): Promise<void>;
+}

@@ -1,0 +1,28 @@
+/**
+ * Debounces the number of replicas. The number of shares drops only to the most replicas, and rises
+ * only to the fewest, that were live during the last grace period. A restart, in either order of
+ * leaving and joining, therefore leaves it unchanged.
+ */
+export class GraceWindow {
+  readonly #graceMs: number;
+  /** When each earlier count was last current. */
+  readonly #endedAt = new Map<number, number>();
+  #count: number | undefined;
+
+  constructor(graceMs: number) {
+    this.#graceMs = graceMs;
+  }
+
+  /** Records the current count. Returns the proper number of shares, and when to ask again. */
+  observe(count: number, shares: number, now: number): { readonly shares: number; readonly waitMs: number } {
+    // What happened before the first observation is unknown, so assume that nothing had changed.
+    if (count !== this.#count) this.#endedAt.set(this.#count ?? shares, now);
+    this.#count = count;
+    for (const [earlier, endedAt] of this.#endedAt) if (endedAt + this.#graceMs <= now) this.#endedAt.delete(earlier);
+    const counts = [count, ...this.#endedAt.keys()];
+    return {
+      shares: Math.min(Math.max(shares, Math.min(...counts)), Math.max(...counts)),
+      waitMs: Math.min(...this.#endedAt.values()) + this.#graceMs - now,
+    };
+  }
+}

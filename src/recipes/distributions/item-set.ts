@@ -1,0 +1,120 @@
+/** Reads and changes a distribution's items. See the Distribution interface. */
+import { EngineError, invalidArgument } from "../../errors.ts";
+import { checkOptions, describeValue } from "../../client/validation.ts";
+import type { Distribution, DistributionStatus, ItemOwner } from "../../client/distribution.ts";
+import type { CallOptions } from "../../client/kv.ts";
+import type { Op } from "../../client/transaction.ts";
+import { DISTRIBUTION_BATCH_ITEMS_MAX, DISTRIBUTION_ITEMS_MAX } from "../limits.ts";
+import { checkName } from "../queues/queue-options.ts";
+import type { Scope } from "../scope.ts";
+import { itemsByReplica } from "./assignment.ts";
+import { DistributionKeys } from "./distribution-keys.ts";
+
+const KNOWN_CALL: ReadonlySet<string> = new Set(["signal", "timeoutMs"]);
+
+export class ItemSet implements Distribution {
+  readonly name: string;
+  readonly prefix: string;
+  readonly #scope: Scope;
+  readonly #keys: DistributionKeys;
+
+  constructor(scope: Scope, name: string) {
+    checkName(name, "name");
+    if (name.includes("/")) throw invalidArgument("name", `must not contain a slash, got ${describeValue(name)}`);
+    this.#scope = scope;
+    this.#keys = new DistributionKeys(name);
+    this.name = name;
+    this.prefix = this.#keys.prefix;
+  }
+
+  async add(items: string | readonly string[], options: CallOptions = {}): Promise<void> {
+    checkOptions(options, KNOWN_CALL, "options");
+    const added = toItems(typeof items === "string" ? [items] : items);
+    const prefix = this.#keys.items;
+    // Concurrent calls can exceed the limit, which is harmless.
+    if ((await this.#scope.client.count({ prefix }, options)) + added.length > DISTRIBUTION_ITEMS_MAX)
+      checkItemCount(this.name, new Set([...added, ...(await readItems(this.#scope, prefix, options))]).size);
+    await writeItems(this.#scope, added, (item) => [{ put: prefix + item, value: "" }], options);
+  }
+
+  async remove(items: string | readonly string[], options: CallOptions = {}): Promise<void> {
+    checkOptions(options, KNOWN_CALL, "options");
+    const removed = toItems(typeof items === "string" ? [items] : items);
+    await writeItems(this.#scope, removed, (item) => [{ delete: this.#keys.items + item }], options);
+  }
+
+  async ownerOf(item: string, options: CallOptions = {}): Promise<ItemOwner | undefined> {
+    checkOptions(options, KNOWN_CALL, "options");
+    checkName(item, "item");
+    const kv = await this.#scope.client.get(this.#keys.owners + item, options);
+    return kv && { owner: kv.text(), token: kv.createRevision };
+  }
+
+  async status(options: CallOptions = {}): Promise<DistributionStatus> {
+    checkOptions(options, KNOWN_CALL, "options");
+    const kvs = [];
+    for await (const kv of this.#scope.client.scan({ prefix: this.prefix }, options)) kvs.push(kv);
+    const state = this.#keys.parse(kvs);
+    const owned = itemsByReplica(state);
+    return {
+      replicas: state.replicas.map((kv, at) => ({
+        owner: kv.text(),
+        isStandby: at >= state.shares,
+        items: owned.get(kv.lease)!,
+      })),
+      vacancies: Math.max(0, state.shares - state.replicas.length),
+      unowned: [...state.items].filter((item) => !owned.has(state.owners.get(item)?.lease)),
+    };
+  }
+}
+
+/**
+ * Applies the difference between `list` and the previous list. A restart with the same list thus
+ * changes nothing, and does not undo add() or remove().
+ */
+export async function applyList(scope: Scope, name: string, list: readonly string[], options: CallOptions): Promise<void> {
+  const { items, listed } = new DistributionKeys(name);
+  const previous = await readItems(scope, listed, options);
+  const current = new Set(list);
+  const dropped = [...previous].filter((item) => !current.has(item));
+  await writeItems(scope, dropped, (item) => [{ delete: items + item }, { delete: listed + item }], options);
+  const added = list.filter((item) => !previous.has(item));
+  if (added.length > 0) checkItemCount(name, new Set([...added, ...(await readItems(scope, items, options))]).size);
+  await writeItems(scope, added, (item) => [items, listed].map((prefix) => ({ put: prefix + item, value: "" })), options);
+}
+
+/** Returns a copy without duplicates. Throws INVALID_ARGUMENT. */
+export function toItems(items: readonly string[]): string[] {
+  if (!Array.isArray(items)) throw invalidArgument("items", `must be an array of strings, got ${describeValue(items)}`);
+  if (items.length > DISTRIBUTION_ITEMS_MAX)
+    throw invalidArgument("items", `must have at most ${DISTRIBUTION_ITEMS_MAX} elements, got ${items.length}`);
+  for (const item of items) checkName(item, "items");
+  return [...new Set<string>(items)];
+}
+
+/** Splits items into groups that fit in a transaction with two operations or comparisons per item. */
+export function toBatches({ host }: Scope, items: readonly string[]): string[][] {
+  const size = Math.max(1, Math.min(DISTRIBUTION_BATCH_ITEMS_MAX, Math.floor(host.txnOpsMax / 2)));
+  return Array.from({ length: Math.ceil(items.length / size) }, (_, at) => items.slice(at * size, (at + 1) * size));
+}
+
+async function writeItems(
+  scope: Scope,
+  items: readonly string[],
+  toOps: (item: string) => Op[],
+  options: CallOptions,
+): Promise<void> {
+  await Promise.all(toBatches(scope, items).map((batch) => scope.client.txn({ success: batch.flatMap(toOps) }, options)));
+}
+
+async function readItems({ client }: Scope, prefix: string, options: CallOptions): Promise<Set<string>> {
+  // A transaction is linearizable regardless of the client's default.
+  const { results } = await client.txn({ success: [{ range: { prefix }, keysOnly: true }] }, options);
+  return new Set(results[0]!.kvs.map(({ key }) => key.slice(prefix.length)));
+}
+
+function checkItemCount(name: string, count: number): void {
+  if (count <= DISTRIBUTION_ITEMS_MAX) return;
+  const message = `distribution ${name} would have ${count} items (limit ${DISTRIBUTION_ITEMS_MAX}); group them into partitions`;
+  throw new EngineError("OVERLOADED", message, { limit: "distributionItems", max: DISTRIBUTION_ITEMS_MAX, retryAfterMs: 0 });
+}

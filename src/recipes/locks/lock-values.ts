@@ -1,0 +1,39 @@
+/**
+ * The value of a candidate's key. That of an exclusive candidate is just its owner. Other modes put
+ * a marker between two NUL bytes in front, so clients that know nothing of them, such as etcd's, see
+ * an ordinary candidate and wait for it.
+ */
+import type { KeyValue } from "../../client/kv.ts";
+
+export interface LockValue {
+  readonly owner: Uint8Array;
+  readonly isShared: boolean;
+  readonly permits: number;
+}
+
+export function formatSharedValue(owner: string): string {
+  return `\0shared\0${owner}`;
+}
+
+export function formatPermitValue(owner: string, permits: number): string {
+  return `\0permits=${permits}\0${owner}`;
+}
+
+export function parseLockValue(value: Uint8Array): LockValue {
+  const end = value[0] === 0 ? value.indexOf(0, 1) : -1;
+  const match = end === -1 ? null : /^(?:shared|permits=(\d+))$/.exec(Buffer.from(value.subarray(1, end)).toString("latin1"));
+  if (match === null) return { owner: value, isShared: false, permits: 1 };
+  return { owner: value.subarray(end + 1), isShared: match[1] === undefined, permits: Number(match[1] ?? 1) };
+}
+
+/** Returns the candidates of one queue that no older one blocks, oldest first. */
+export function findHolders(candidates: readonly KeyValue[]): KeyValue[] {
+  let exclusiveCount = 0;
+  return candidates
+    .toSorted((a, b) => a.createRevision - b.createRevision)
+    .filter(({ value }, olderCount) => {
+      const { isShared, permits } = parseLockValue(value);
+      if (!isShared) exclusiveCount++;
+      return isShared ? exclusiveCount === 0 : olderCount < permits;
+    });
+}
