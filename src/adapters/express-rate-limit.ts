@@ -17,9 +17,9 @@ export function createExpressStore(client: Client, options?: RateLimitStoreOptio
   return {
     prefix: `${counter.name}/`,
     init({ windowMs, limit, skipFailedRequests, skipSuccessfulRequests }) {
-      // With either option, the middleware may decrement the count for a denied request. That hit
-      // must have been written, or the decrement would refund a different one. Every hit is also
-      // written if `limit` is a function, whose value is unknown here.
+      // With either option, the middleware may decrement the count for a denied request. The denied hit must therefore be
+      // written, or the decrement would refund another request's hit. Every hit is also written if `limit` is a function, whose
+      // value is unknown here.
       const countsEveryHit = skipFailedRequests || skipSuccessfulRequests || typeof limit !== "number";
       hit = { windowMs, hitsMax: countsEveryHit ? Number.POSITIVE_INFINITY : limit };
     },

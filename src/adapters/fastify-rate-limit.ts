@@ -6,13 +6,13 @@ import { HitCounter, type RateLimitStoreOptions } from "./hit-counter.ts";
 
 export type { RateLimitStoreOptions } from "./hit-counter.ts";
 
-/** What the plugin passes to the constructor and to child(). Its own types describe neither. */
+/** The settings that the plugin passes to the store's constructor and to child(). The plugin's type declarations omit them. */
 interface LimitSettings {
   readonly ban?: number;
   readonly continueExceeding?: boolean;
   readonly exponentialBackoff?: boolean;
   readonly groupId?: string;
-  /** Absent for the global limit, and empty for one from `createRateLimit()` or `rateLimit()`. */
+  /** Absent for the global limit, and empty for a limit created by `createRateLimit()` or `rateLimit()`. */
   readonly routeInfo?: { readonly method?: string | readonly string[]; readonly url?: string };
 }
 

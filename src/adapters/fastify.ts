@@ -20,7 +20,8 @@ export interface DEnginePluginOptions {
 
 async function register(app: FastifyInstance, { open, healthPath }: DEnginePluginOptions): Promise<void> {
   if (typeof open !== "function") throw invalidArgument("open", "must be a function, such as () => Engine.open(options)");
-  // Added first, so that the client is closed even if it opens after Fastify's `pluginTimeout`.
+  // The close hook is added before opening completes, so that the client is closed even if it opens after Fastify's
+  // `pluginTimeout`.
   const opening = Promise.resolve(open());
   app.addHook("onClose", async () => (await opening.catch(() => {}))?.close());
   const client = await opening;
@@ -40,7 +41,8 @@ async function register(app: FastifyInstance, { open, healthPath }: DEnginePlugi
  *   await app.register(dEnginePlugin, { open: () => Engine.open({ dataDir: "./data" }), healthPath: "/readyz" });
  */
 export const dEnginePlugin: FastifyPluginAsync<DEnginePluginOptions> = Object.assign(register, {
-  // What fastify-plugin would set: the decoration is visible outside the plugin, and others can depend on its name.
+  // The properties that fastify-plugin would set. They make the decoration visible outside the plugin, and let other plugins
+  // depend on this one by name.
   [Symbol.for("skip-override")]: true,
   [Symbol.for("plugin-meta")]: { name: "d-engine" },
 });

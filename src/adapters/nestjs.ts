@@ -56,7 +56,7 @@ interface RunningJob {
 
 type StartJob = (setup: JobSetup) => RunningJob;
 
-/** The metadata is on the function, where decorators that wrap a method know to copy it from. */
+/** The metadata is stored on the function, because decorators that wrap a method copy its metadata from there. */
 function jobsOf(method: object): readonly StartJob[] {
   return (Reflect.getMetadata(JOBS_METADATA, method) ?? []) as readonly StartJob[];
 }
@@ -81,7 +81,7 @@ export function QueueProcessor(name: string, options?: WorkOptions): MethodDecor
   return jobDecorator(({ queue, run, onError }) => queue(name).work({ onError, ...options }, run));
 }
 
-/** An injectable health indicator. Its result has the format of @nestjs/terminus, which it does not require. */
+/** An injectable health indicator. Its result has the format of @nestjs/terminus, but that package need not be installed. */
 export class DEngineHealth {
   readonly #client: Client;
 
@@ -96,7 +96,7 @@ export class DEngineHealth {
   }
 }
 
-/** Nest runs the shutdown hooks of a global module last, so those of the application can still use the client. */
+/** Nest runs the shutdown hooks of a global module last, so the application's hooks can still use the client. */
 class JobHost {
   readonly #client: Client;
   readonly #discovery: DiscoveryService;
@@ -112,7 +112,7 @@ class JobHost {
 
   onApplicationBootstrap(): void {
     const scanner = new MetadataScanner();
-    // An alias is another provider with the same instance.
+    // An alias provider shares its instance with another provider, so visit each instance only once.
     const seen = new Set<unknown>();
     for (const wrapper of [...this.#discovery.getProviders(), ...this.#discovery.getControllers()]) {
       const instance = wrapper.instance as Record<string, JobSetup["run"]> | undefined;

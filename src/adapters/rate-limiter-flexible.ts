@@ -47,7 +47,7 @@ export class RateLimiterDEngine extends StoreBase {
     const windowMs = durationMs > 0 ? durationMs : RATE_LIMIT_WINDOW_MS_MAX;
     if (replacesWindow) return this.#counter.set(key, points, windowMs);
     if (points <= 0) return (await this.#counter.refund(key, 0 - points)) ?? { used: 0, resetAfterMs: 0 };
-    // The library acts when the count crosses a threshold, so the hit that crosses the last one is still written.
+    // The library acts when the count crosses a threshold, so the hit that crosses the highest threshold must still be written.
     const threshold = Math.max(this.points, this.blockOnConsumed - 1, this.#memoryBlockThreshold - 1);
     const hitsMax = options?.isPenalty === true ? Number.POSITIVE_INFINITY : threshold + points;
     return this.#counter.hit(key, { windowMs, hitsMax, cost: points });

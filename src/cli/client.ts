@@ -1,4 +1,7 @@
-/** Runs a command with a connect() client. Locks, elections, watches and paging use it; single requests use remote.ts. */
+/**
+ * Runs a command with a connect() client. Locks, elections, watches and paging need one, whereas single requests go through
+ * remote.ts.
+ */
 import { toWireError } from "../server/grpc/etcd-errors.ts";
 import type { Client } from "../client/client.ts";
 import type { LogRecord } from "../client/settings.ts";
@@ -71,7 +74,7 @@ export async function withClient<T>(
 
 function toConnectOptions(line: CommandLine, io: ProcessIo): ConnectOptions & { readonly timeoutMs: number } {
   const { endpoints, timeoutMs, tls, credentials } = connectionOf(line, io.environment);
-  // ETCDCTL_CACERT may be set while the endpoints are http URLs, which connect() does not accept together.
+  // ETCDCTL_CACERT may be set even though the endpoints are http URLs. connect() rejects that combination.
   const secure = tls === undefined ? [] : endpoints.filter(isSecure);
   return {
     ...(secure.length === 0 ? { endpoints } : { endpoints: secure, tls }),

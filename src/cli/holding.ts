@@ -57,7 +57,7 @@ export function withLockHold(
         if (lock.signal.aborted) throw lostError(name, await diagnoseLoss(client, lock));
         return code;
       } finally {
-        // If this fails, the lease expires.
+        // If resigning fails, the lock is released when its lease expires.
         await lock.resign({ timeoutMs: lock.signal.aborted ? LOST_LOCK_CALL_TIMEOUT_MS : timeoutMs }).catch(() => {});
       }
     },

@@ -31,9 +31,9 @@ export async function readPassword(io: ProcessIo, prompt: string): Promise<strin
 }
 
 /**
- * Node.js stops reading stdin on the "pause" event, but a pipe that was paused while delivering
- * data starts again, and would keep the process alive until its writer exits. The event is
- * therefore emitted again.
+ * Node.js stops reading stdin on the "pause" event, but a pipe that was paused while delivering data resumes
+ * reading, and would keep this process alive until the pipe's writer exits. This function therefore emits the
+ * event again.
  */
 async function stopReading(stdin: Readable): Promise<void> {
   await setImmediate();

@@ -1,4 +1,4 @@
-/** What the commands of queues and other named recipes share: the namespace option and the output. */
+/** The parts that the commands of queues and other named recipes share: the namespace option and the output format. */
 import type { Client } from "../client/client.ts";
 import { EngineError } from "../errors.ts";
 import { withClient } from "./client.ts";
@@ -11,7 +11,7 @@ import { REQUEST_OPTIONS } from "./remote.ts";
 type Run = (client: Client, line: CommandLine) => Promise<{ readonly json: unknown; readonly text: string }>;
 
 export function namespaceOption(noun: string): OptionSpec {
-  return { name: "namespace", kind: "text", value: "PREFIX", help: `The namespace that the ${noun} is in` };
+  return { name: "namespace", kind: "text", value: "PREFIX", help: `Namespace of the ${noun}` };
 }
 
 /** Returns a function that defines a command of the recipe `noun`. */

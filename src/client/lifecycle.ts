@@ -61,7 +61,9 @@ export class Lifecycle {
     closeStreams(new EngineError("CLOSED", error.message, {}, { cause: error }));
   }
 
-  /** Settles within closeTimeoutMs, whatever the node does. `elapsedMs` of that has already elapsed. */
+  /**
+   * Settles within closeTimeoutMs, whatever the node does. `elapsedMs` is the part of that timeout that has already been used.
+   */
   close(elapsedMs = 0): Promise<void> {
     this.#closing ??= this.#close(elapsedMs);
     return this.#closing;

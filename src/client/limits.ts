@@ -45,7 +45,7 @@ export const SHORT_KEY_LENGTH_MAX = 64;
  */
 export const CALL_BATCH_BYTES_MAX: number = 256 << 10;
 /**
- * A batch is also sealed once its commands exceed this size on average. They gain nothing from
+ * A batch is also sealed once its commands exceed this size on average. Large commands gain nothing from
  * sharing an entry, and on a slow link each would wait for the others at every hop.
  */
 export const BATCHED_COMMAND_BYTES_MAX: number = 48 << 10;
@@ -190,8 +190,8 @@ export const WATCH_WINDOW_BYTES: number = 256 << 10;
  */
 export const FEED_ENTRY_OVERHEAD_BYTES = 200;
 /**
- * Maximum size of a shared feed's log, and its size whenever any reader batches. A watch that needs
- * an evicted entry falls back to history.
+ * Maximum size of a shared feed's log. A feed with a batching reader always gets this size. A watch that
+ * needs an evicted entry falls back to history.
  */
 export const FEED_LOG_BYTES_MAX: number = 16 << 20;
 /**
@@ -241,7 +241,9 @@ export const WATCH_DELIVERY_FIRST_SLICE_BYTES: number = 32 << 10;
 export const WATCH_DELIVERY_COST_BYTES = 1_024;
 /** Watches served per feed before moving on to the next feed, so that a large feed does not starve the others. */
 export const WATCH_DELIVERIES_PER_FEED = 64;
-/** Credit for more feeds than this is sent to the node as typed arrays, which is nearly free for long lists. */
+/**
+ * If more feeds than this return credit at once, the list is sent to the node as typed arrays, which are much cheaper to post.
+ */
 export const WATCH_CREDIT_PLAIN_ARRAY_MAX = 16;
 /**
  * Maximum delay before credit is returned to the node. A feed that has consumed half of its credit

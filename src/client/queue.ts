@@ -13,7 +13,7 @@ export interface Backoff {
   readonly factor?: number | undefined;
   /** Defaults to one hour, or to `delayMs` if that is longer. */
   readonly delayMsMax?: number | undefined;
-  /** Each delay is shortened by a random fraction up to this one, from 0 to 1. Defaults to 0.25. */
+  /** Each delay is shortened by a random fraction of at most this value, from 0 to 1. Defaults to 0.25. */
   readonly jitter?: number | undefined;
 }
 
@@ -54,7 +54,7 @@ export interface QueueOptions<In = unknown, Out = In> {
   readonly defaults?: JobPolicy | undefined;
   /** Maximum number of waiting and delayed jobs. Defaults to 1,000,000. */
   readonly backlogMax?: number | undefined;
-  /** Approximate limit on their total size. Defaults to a quarter of the storage quota. */
+  /** Approximate limit on the total size of waiting and delayed jobs. Defaults to a quarter of the storage quota. */
   readonly backlogBytesMax?: number | undefined;
   /** Defaults to 1,000 jobs and one day. */
   readonly keepCompleted?: Retention | undefined;
@@ -143,7 +143,7 @@ export interface WorkerStats {
   /** Failed attempts that will be retried. */
   readonly retried: number;
   readonly failed: number;
-  /** Jobs of dead workers that this one requeued or failed. */
+  /** Jobs of dead workers that this worker requeued or marked as failed. */
   readonly stalled: number;
   /** The number of claim requests, and how many of them returned no job. */
   readonly claims: number;
@@ -151,9 +151,9 @@ export interface WorkerStats {
 }
 
 export interface QueueWorker extends AsyncDisposable {
-  /** "starting" while it has no lease, which is also the case during an outage. */
+  /** "starting" while the worker has no lease, including during an outage. */
   readonly state: "starting" | "running" | "closing" | "closed";
-  /** The number of jobs that it is running. */
+  /** The number of jobs that the worker is running. */
   readonly active: number;
   readonly stats: WorkerStats;
   /**
@@ -177,7 +177,7 @@ export interface JobInfo<Result = unknown> {
   readonly finishedAt: number | undefined;
   /** The number of attempts that have ended. */
   readonly attemptsMade: number;
-  /** How many times its worker died. */
+  /** How many times a worker died while running the job. */
   readonly stalls: number;
   /** The last five errors, oldest first. */
   readonly errors: readonly JobError[];

@@ -40,8 +40,8 @@ export interface RateLimitResult extends RateLimitWindow {
 }
 
 /**
- * A fixed-window rate limiter that all replicas share. A key is any string. One of more than 128
- * bytes is stored as its SHA-256 hash.
+ * A fixed-window rate limiter that all replicas share. A key is any string. A key longer than 128 bytes is
+ * stored as its SHA-256 hash.
  *
  *   const logins = client.rateLimiter("logins", { max: 5, windowMs: 60_000 });
  *   const { allowed, retryAfterMs } = await logins.consume(user);
@@ -51,7 +51,7 @@ export interface RateLimiter {
   /**
    * Consumes from the key's allowance if enough remains, in one round trip. Once this client has
    * seen that a key is exhausted, it denies that key with a read instead of a write. Rejects with
-   * OVERLOADED if the key has no open window and `keysMax` others have.
+   * OVERLOADED if the key has no open window and `keysMax` other keys already have one.
    */
   consume(key: string, options?: ConsumeOptions): Promise<RateLimitResult>;
   /** Resolves with undefined if the key has no open window. */

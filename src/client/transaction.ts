@@ -103,7 +103,7 @@ export interface MoveOp {
   readonly limit: number;
   /** The number of leading bytes to drop from each key. */
   readonly strip: number;
-  /** The non-empty prefix that replaces them. */
+  /** The non-empty prefix that replaces the stripped bytes. */
   readonly to: Key;
   /** The value of the new keys, at most 256 bytes. By default, each key keeps its value. */
   readonly value?: Value | undefined;

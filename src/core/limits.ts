@@ -491,17 +491,17 @@ export const SUSPENSION_MS = 50;
  */
 export const VOTE_PROMISE_FRACTION = 0.25;
 /**
- * Minimum duration of that promise, unless the election timeout is shorter. After subtracting the
- * default drift margin, it leaves a lease of 1.5 default heartbeat intervals. It must be the same
- * on all members.
+ * Minimum duration of a follower's promise not to vote, unless the election timeout is shorter. After
+ * subtracting the default drift margin, it leaves a lease of 1.5 default heartbeat intervals. It must be the
+ * same on all members.
  */
 export const VOTE_PROMISE_MS_MIN = 250;
 /** The part of the interval between staggered campaigns that covers scheduling delays, in heartbeat intervals. */
 export const CAMPAIGN_STAGGER_HEARTBEATS = 0.25;
 /**
- * The part of that interval that covers network delay, in round trips. A vote request arrives 1.5
- * round trips after a campaign starts, and members may detect a failure up to half a round trip
- * apart.
+ * The part of the interval between staggered campaigns that covers network delay, in round trips. A vote
+ * request arrives 1.5 round trips after a campaign starts, and members may detect a failure up to half a
+ * round trip apart.
  */
 export const CAMPAIGN_STAGGER_ROUND_TRIPS = 2;
 /**
@@ -511,8 +511,8 @@ export const CAMPAIGN_STAGGER_ROUND_TRIPS = 2;
 export const TERM_MAX: number = 2 ** 52;
 /**
  * How many bytes of applied entries stay in memory even if no peer needs them, so that a new leader
- * can send recent entries without reading the disk. With a higher limit, entries would outlive the
- * heap's young generation.
+ * can send recent entries without reading the disk. With a higher limit, entries would be promoted out of
+ * V8's young generation, which makes them more expensive to collect.
  */
 export const MATCHED_ENTRIES_BYTES_MAX: number = 512 << 10;
 /**

@@ -92,7 +92,8 @@ export async function recoverWithConfirmation(options: RecoverOptions, confirm: 
     if (inPlace && isRecoveryInterrupted(from)) return resumeRecovery(from, signal);
     const source = await readMemberState(from, signal);
     if (!(await confirm(toRecoveryCandidate(from, source)))) return undefined;
-    // This can only be left over from a recovery that changed nothing else.
+    // An existing staging directory can only be left over from an interrupted recovery that changed nothing else, so it is safe
+    // to remove.
     if (inPlace) rmSync(stagingDir, { recursive: true, force: true });
     const directory = inPlace ? stagingDir : dataDir;
     const { name } = source.identity;

@@ -164,7 +164,7 @@ async function writeMember(directory: string, { signal, ...member }: MemberSeed)
   const storage = await openDiskStorage({ directory, unsafeNoFsync: false, thread: "inline" });
   try {
     const { identity, log } = storage.recovered;
-    // The directory was empty a moment ago.
+    // The directory was empty when it was checked, so these files were written concurrently.
     if (identity !== undefined || log !== undefined)
       throw new EngineError("IN_USE", `${directory} was initialized concurrently by another process or call`, {
         what: "dataDir",
@@ -176,7 +176,7 @@ async function writeMember(directory: string, { signal, ...member }: MemberSeed)
   }
 }
 
-/** Removes everything in the directory. It is all ours, because the directory was empty and then locked. */
+/** Removes everything in the directory. This call created all of it, because the directory was empty before it was locked. */
 function removeCreatedFiles(directory: string, existed: boolean): void {
   try {
     if (!existed) return rmSync(directory, { recursive: true, force: true });

@@ -31,6 +31,7 @@ function signalMemoryPressure(): void {
     // Reading the length keeps bundlers from removing the allocation as unused.
     void new ArrayBuffer(2 * V8_THRESHOLD_BYTES).byteLength;
   } catch {
-    // The address space is limited. V8 has already collected all it could before giving up.
+    // The allocation failed because the address space is limited. V8 collects garbage before it gives up, so the goal is still
+    // met.
   }
 }

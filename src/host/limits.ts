@@ -33,8 +33,9 @@ export const BUFFER_GC_HEAP_BYTES_MAX: number = 96 << 20;
 /** Typical size of V8's young generation, which is added to --max-old-space-size to estimate the heap limit. */
 export const YOUNG_GENERATION_BYTES: number = 48 << 20;
 /**
- * Maximum young generation of a node's thread. It is collected before about 10 MB of dead buffers
- * make V8 mark the whole heap, and at half the size transaction entries would outlive it.
+ * Maximum size of the young generation of a node's thread. A larger one would accumulate about 10 MB of dead
+ * buffers between collections, which makes V8 mark the whole heap. At half this size, transaction entries
+ * would be promoted to the old generation.
  */
 export const NODE_YOUNG_MB_MAX = 12;
 /**

@@ -49,7 +49,7 @@ export class LineOutput {
   constructor(destination: string, listener: LineOutputListener) {
     this.#destination = destination;
     this.#listener = listener;
-    // Node.js makes a pipe non-blocking when it creates this stream.
+    // Accessing process.stdout creates the stream, which makes Node.js put a pipe in non-blocking mode.
     if (destination === STANDARD_OUTPUT) void process.stdout;
   }
 
@@ -122,7 +122,7 @@ export class LineOutput {
 export function checkLineDestination(path: string): void {
   if (path === STANDARD_OUTPUT) return;
   try {
-    // A pipe's reader would see the close as end of file.
+    // Do not open a FIFO here, because its reader would see the close as end of file.
     if (statSync(path, { throwIfNoEntry: false })?.isFIFO() !== true) closeSync(openSync(path, FLAGS, MODE));
   } catch (error) {
     if (!TRANSIENT_ERRORS.has(codeOf(error))) throw error;

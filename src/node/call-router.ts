@@ -125,7 +125,7 @@ export class CallRouter {
     const { membership, transfers, status, parts } = this.#options;
     return {
       write: (call, now) => {
-        // Write results depend on the data too.
+        // A diverged member rejects writes too, because their results depend on its data.
         if (membership.identity.isDiverged !== true) this.#write(call, now);
         else this.#postFailure(call.call, divergedError(false));
       },

@@ -41,7 +41,7 @@ export const PROPOSAL_RESERVED_BYTES: number = 4 << 20;
  */
 export const PROPOSAL_BATCH_DELAY_MS_MAX = 1;
 /**
- * Number of wide writes per thread that may have a result of the maximum size. The other writes in
+ * Number of wide writes per thread whose results are never truncated, however large. The other writes in
  * the window are admitted because earlier results were small, and their results are truncated if
  * the thread falls far behind.
  */

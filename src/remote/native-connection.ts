@@ -150,7 +150,7 @@ function toWireTimeoutMs({ timeoutMs }: { readonly timeoutMs: number }): number 
 }
 
 function toRequest(call: ToNode): Request {
-  // A resumed watch sends credit only for itself.
+  // A remote client's credit message always refers to a single watch (routing/resumable-watch.ts).
   if (call.kind === "watchCredit") return { id: call.watches[0], credit: call.bytes[0] };
   if (call.kind === "watchProgress") return { id: call.watch, progress: true };
   const id = "call" in call ? call.call : 0;

@@ -150,7 +150,7 @@ class RemotePort implements NodePort, RouterListener {
     core.receive({ kind: "status", status: connection.status });
     if (!isRestored) return;
     watches.onRestored();
-    // The backup may contain a lease but not the lock that was acquired with it.
+    // The cluster was restored from a backup, which may contain a lease but not the lock that was acquired with it.
     this.#leaseRenewer.loseAll();
   }
 

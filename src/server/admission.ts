@@ -83,7 +83,7 @@ export class RequestAdmission implements AdmissionControl {
         header: (name) => credentials.header(name),
         onCancel: (callback) => (isReleased ? callback(CANCELLED) : (cancel = () => callback(CANCELLED))),
       });
-      // A denial needs the leader's confirmation, because auth may just have been disabled.
+      // Catch up with the leader before denying the request, because auth may just have been disabled.
       const { authCache } = backend.internals;
       if (authCache.check(login.caller, REQUIRES_USER) !== undefined) await authCache.admit(login.caller, REQUIRES_USER);
       share.release();

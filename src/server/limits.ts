@@ -319,8 +319,8 @@ export const JSON_EXPANSION_FACTOR = 2;
  */
 export const JSON_RESPONSE_BUDGET_FRACTION: number = 3 / 4;
 /**
- * Idle timeout between requests on an HTTP/1.1 connection. It closes an idle unauthenticated
- * connection between its drain and close deadlines.
+ * Idle timeout between requests on an HTTP/1.1 connection. For an idle unauthenticated connection, it expires
+ * between the drain and close deadlines of unauthenticated-connections.ts.
  */
 export const HTTP1_IDLE_TIMEOUT_MS = 60_000;
 /** Maximum size of an HTTP/1.1 request's headers, the same as the default header list limit of HTTP/2. */

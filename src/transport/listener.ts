@@ -272,8 +272,8 @@ export class Listener {
     if (hello.memberId === local.memberId) return `a process with the same member ID dialed ${local.name}`;
     if (this.#accepted.size >= this.#context.limits.acceptedMax) return `${local.name} has too many connections`;
     const rejection = checkProtocol(local, hello) ?? this.#context.admit(hello);
-    // The dialer must not mistake this rejection for one from the member that it wanted. A member
-    // of another cluster may still say so, because its ID means nothing to the dialer.
+    // A rejection for the wrong target takes precedence, so that the dialer does not attribute any other rejection to the member
+    // that it wanted. A cluster mismatch is still reported, because member IDs from another cluster mean nothing to the dialer.
     return rejection?.startsWith("cluster:") === true ? rejection : (this.#checkTarget(target) ?? rejection);
   }
 

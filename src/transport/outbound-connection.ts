@@ -229,10 +229,10 @@ export class OutboundConnection {
   }
 
   /**
-   * Returns the dial targets for the peer's addresses. `called` lists where its last inbound dial
-   * shows it to be instead, for example when a container has restarted with a new address and DNS
-   * still has the old one. `guessed` is for a peer that still advertises its old IP address, or
-   * that has moved together with all the others.
+   * Returns the dial targets for the peer's addresses. `own` lists its known addresses. `called` lists other
+   * addresses that its last inbound dial revealed, for example when a container has restarted with a new
+   * address and DNS still has the old one. `guessed` is for a peer that still advertises its old IP address,
+   * or that has moved together with all the others.
    */
   #targets(): Readonly<Record<"own" | "called" | "guessed", readonly DialTarget[]>> {
     const { resolver, hints } = this.#context;

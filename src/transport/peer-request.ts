@@ -53,8 +53,8 @@ function sendOnce(
         },
         onClosed: (reason) => {
           timer.cancel();
-          // Has no effect if a response has arrived.
           for (const host of hosts) resolver.refresh(host);
+          // Rejecting has no effect if a response has arrived.
           reject(unavailable(explainClosed(reason, tls !== undefined)));
         },
       },

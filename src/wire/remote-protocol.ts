@@ -6,7 +6,7 @@
 import type { CallId, FromNode, NodeStatus, WatchUpdate } from "../protocol/messages.ts";
 import type { MessageInit, ProtoMessage } from "./schema/messages.ts";
 
-/** This window lets the log hold the sessions of about 3,000 clients. */
+/** The parameters of a remote client's session. With this window, the session table has capacity for about 3,000 clients. */
 export const CLIENT_SESSION = { window: 1_024, lifeMs: 120_000 } as const;
 /**
  * A call ID that refers to the stream itself. UNAUTHENTICATED for it means that the stream's token

@@ -1,4 +1,4 @@
-/** `cluster` runs a throwaway local cluster for experimenting. */
+/** `dev` runs a throwaway local cluster for experimenting. */
 import { mkdtempSync, rmSync } from "node:fs";
 import os from "node:os";
 import path from "node:path";
@@ -38,7 +38,7 @@ export const createDevCommand = (getCommands: () => readonly CliCommand[]): CliC
     ],
     notes: [
       "Each member uses two consecutive ports on 127.0.0.1, for clients and peers: 2379 and 2380 for n1, 2381 and 2382 for n2.",
-      "The prompt takes the commands of this program, and also nodes, stop NAME, start NAME and exit. Ctrl-D exits too.",
+      "The prompt accepts d-engine commands, plus nodes, stop NAME, start NAME and exit. Ctrl-D also exits.",
     ],
   },
   run: async (line, io) => {

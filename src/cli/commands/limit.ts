@@ -28,19 +28,19 @@ const LIMIT_OPTIONS: readonly OptionSpec[] = [
   { name: "bytes", kind: "number", value: "N", help: "Maximum total size of keys and values, in bytes" },
   { name: "keys", kind: "number", value: "N", help: "Maximum number of keys" },
   { name: "watches", kind: "number", value: "N", help: "Maximum number of watches per member" },
-  { name: "operations", kind: "number", value: "N", help: "Maximum operations per second per member" },
-  { name: "leases", kind: "number", value: "N", help: `Allows a user this many leases (default: ${USER_LEASES_MAX})` },
+  { name: "operations", kind: "number", value: "N", help: "Maximum number of operations per second per member" },
+  { name: "leases", kind: "number", value: "N", help: `Maximum number of leases. Users only. Default: ${USER_LEASES_MAX}` },
   {
     name: "sessions",
     kind: "number",
     value: "N",
-    help: `Allows a user this many sessions of connect() (default: ${USER_SESSIONS_MAX})`,
+    help: `Maximum number of connect() sessions. Users only. Default: ${USER_SESSIONS_MAX}`,
   },
   {
     name: "scans",
     kind: "number",
     value: "N",
-    help: `Allows a user this many open scans on each member (default: ${USER_SCANS_MAX})`,
+    help: `Maximum number of open scans per member. Users only. Default: ${USER_SCANS_MAX}`,
   },
 ];
 

@@ -45,7 +45,8 @@ async function runWhileLocked(
   const env = { ...io.environment, D_ENGINE_LOCK_KEY: heldLock.key, D_ENGINE_LOCK_TOKEN: String(heldLock.token) };
   const child = spawn(file, args, { env, stdio: "inherit" });
   const marginMs = Math.min(ttlMs * MARGIN_SHARE, LOCK_MARGIN_MS_MAX);
-  // The deadline cannot be read after a loss. A process that was suspended past it must not wait for another margin.
+  // Record when the lease expires, because remainingMs() returns 0 once the lock is lost. If this process was suspended past the
+  // expiry, the command must be killed without waiting for another margin.
   let expiresAt = 0;
   const recordDeadline = (): void => {
     const remainingMs = heldLock.remainingMs();

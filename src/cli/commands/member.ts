@@ -64,7 +64,10 @@ async function printMembers(
   return io.print(formatTable([["id", "name", "role", "peer urls", "client urls"], ...rows]));
 }
 
-/** Lists the members, and marks those that the server cannot reach. That matters most after quorum loss, so it works then too. */
+/**
+ * Lists the members, and marks those that the server cannot reach. This needs no quorum, because it is most useful after quorum
+ * loss.
+ */
 async function listMembers(remote: Remote, line: CommandLine, io: ProcessIo): Promise<void> {
   // etcd allows Status only to root.
   const status = await remote.call("etcdserverpb.Maintenance", "Status", {}).catch((error: unknown) => {
@@ -137,8 +140,8 @@ async function changeMember(
 }
 
 /**
- * Uses etcd's RPC only against a real etcd, because it gives no reason for a rejection. Lists the
- * members first, since the server may be the member being removed.
+ * Uses etcd's MemberRemove only against a real etcd, because that RPC does not report why a removal was
+ * rejected. Lists the members first, since the server may be the member being removed.
  */
 async function removeMember(remote: Remote, id: string): Promise<{ readonly members: readonly Member[] }> {
   const { members } = await remote.call("etcdserverpb.Cluster", "MemberList", { linearizable: true });

@@ -35,7 +35,7 @@ const list = queueCommand(
     summary: "Show the number of jobs in each state, for QUEUE or for all queues.",
     positionals: [{ ...QUEUE, optional: true }],
     options: [],
-    notes: ["A user who may read only some queues must name one."],
+    notes: ["QUEUE is required for a user who may read only some queues."],
   },
   async (client, line) => {
     const only = line.optionalPositional("queue");
@@ -105,7 +105,7 @@ const add = queueCommand(
     summary: "Add a job whose payload is JSON, and print its ID.",
     positionals: [QUEUE, { name: "json" }],
     options: [
-      { name: "id", kind: "text", value: "ID", help: "Do nothing if a job with this ID exists" },
+      { name: "id", kind: "text", value: "ID", help: "Job ID. Nothing is added if a job with this ID exists" },
       { name: "delay", kind: "text", value: "TIME", help: "Delay before the job can run, such as 30s" },
       { name: "priority", kind: "text", value: "N", help: "Lower numbers run first. Default: 0" },
       { name: "attempts", kind: "number", value: "N", help: "Maximum number of attempts. Default: 3" },
@@ -151,7 +151,9 @@ const retry = queueCommand(
   },
 );
 
-/** Stops after as many jobs as had failed at the start, because retried jobs may fail again. */
+/**
+ * Retries at most as many jobs as had failed at the start. Retried jobs may fail again, so the loop might otherwise never end.
+ */
 async function retryAll(queue: Queue): Promise<number> {
   let retried = 0;
   let cursor: string | undefined = "";
@@ -191,5 +193,5 @@ export const queueCommands: readonly CliCommand[] = [
   retry,
   remove,
   pauseCommand("pause", "Stop all workers from claiming jobs. Active jobs continue."),
-  pauseCommand("resume", "Let workers claim jobs again."),
+  pauseCommand("resume", "Allow workers to claim jobs again."),
 ];

@@ -69,7 +69,7 @@ export const status: CliCommand = {
         const quota = response.dbSizeQuota > 0 ? ` of ${formatSize(response.dbSizeQuota)}` : "";
         await io.print(
           formatTable([
-            // The first write has revision 2.
+            // The first write has revision 2, so revision 1 means that nothing has ever been written.
             ["cluster", `${response.header?.cluster_id ?? ""}${Number(revision) === 1 ? ", new and empty" : ""}`],
             ["leader", leader === undefined ? "none" : `${leader.name} (${leader.ID}), term ${response.raftTerm}`],
             [

@@ -19,7 +19,7 @@ export function parseAuditOptions(settings: SettingsReader): AuditOptions | unde
   const bufferBytesMax = settings.number("audit-buffer-bytes", { min: AUDIT_BUFFER_BYTES_MIN, max: AUDIT_BUFFER_BYTES_MAX });
   const rejectionsPerSecondMax = settings.number("audit-rejections-per-second", { min: 1 });
   if (to !== undefined) return { to, omit, bufferBytesMax, rejectionsPerSecondMax };
-  // Otherwise an operator could assume that audit logging is on.
+  // Reject audit settings without audit-log, or an operator could assume that audit logging is on.
   if ((omit ?? bufferBytesMax ?? rejectionsPerSecondMax) !== undefined) throw usageError("audit log settings require audit-log");
   return undefined;
 }

@@ -70,7 +70,7 @@ function parseClientTls(settings: SettingsReader, urls: readonly ListenUrl[]): S
   checkMutuallyExclusive("client-cert-allowed-cn", certNames, "client-cert-allowed-hostname", certHosts);
   const secure = urls.find(({ isSecure }) => isSecure);
   if (secure === undefined) {
-    // Otherwise an operator could wrongly assume that the listener verifies certificates.
+    // Reject the setting, or an operator could wrongly assume that the listener verifies certificates.
     if (settingNeedingCa !== undefined) throw usageError(`${settingNeedingCa} requires an https URL in listen-client-urls`);
     if (isSelfSigned) settings.warn("auto-tls is ignored because listen-client-urls has no https URL");
     if (cert !== undefined) settings.warn("cert-file is ignored because listen-client-urls has no https URL");

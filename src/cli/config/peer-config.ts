@@ -41,7 +41,7 @@ export function parsePeerOptions(
   checkMutuallyExclusive("join-key-file", joinKey, "peer-cert-file", cert);
   if (isSecure && cert === undefined && !isSelfSigned && joinKey === undefined)
     throw usageError("https in listen-peer-urls requires peer-cert-file, peer-key-file and peer-trusted-ca-file");
-  // These settings require more than a valid signature. Fail rather than silently verify less.
+  // Certificate rules cannot be enforced without TLS and a configured certificate. Fail rather than silently ignore them.
   if (rule !== undefined && (!isSecure || cert === undefined))
     throw usageError(`${SETTING_BY_RULE[rule]} requires peer-cert-file and https in listen-peer-urls`);
   if (isSelfSigned && ca !== undefined)

@@ -99,7 +99,8 @@ export async function openMetricsListeners(server: Server, { metrics: urls, serv
       server.prependListener("secureConnection", (socket) => rejectByCertificateRules(socket, tls) || getCallPeer(socket));
     }
     allowHalfClose(server);
-    // Rejecting new connections instead would let idle ones keep health probes out.
+    // At the connection limit, evict an existing connection. Rejecting the new one would let idle connections lock out health
+    // probes.
     server.on("connection", (socket: Socket) => {
       const share = connections.add(socket.remoteAddress ?? "local", connections, () => socket.destroy());
       socket.once("close", () => share.release());

@@ -1,6 +1,7 @@
 /**
  * Multiplexes abort listeners for signals shared by many calls. Node.js warns when a signal has
- * more than ten listeners, and an engine must not print anything, so each signal gets just one.
+ * more than ten listeners, and an engine must not print anything, so each signal gets a single shared
+ * listener.
  */
 
 const listenersBySignal: WeakMap<AbortSignal, Set<() => void>> = new WeakMap();

@@ -116,7 +116,7 @@ export class Calls extends CallSender {
         fail: done,
         succeed: (message) => done((message as FromNode & { readonly kind: "read" }).results),
       });
-      // Sent at once, so that a client that is closing does not look idle in between.
+      // Post the read immediately. Otherwise a closing client could appear idle between a write's response and this read.
       options.post([read(call)]);
     });
   }
@@ -356,7 +356,7 @@ export class Calls extends CallSender {
 
   #post(message: ToNode): void {
     // Seal the open batches first to preserve ordering. A cancellation never refers to an open
-    // batch, so it may overtake them; otherwise every lock release would become its own log entry.
+    // batch, so it may overtake them; sealing for cancellations would put every lock release in its own log entry.
     if (message.kind !== "cancel") {
       this.#sealWrites();
       this.#sealReads();

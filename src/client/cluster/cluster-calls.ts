@@ -45,7 +45,7 @@ export class ClusterCalls implements Cluster {
     const id = randomId(this.#random);
     const added: Member = { id, name: "", peerAddress, clientAddresses: [], role: "learner", promotable: role === "voter" };
     const { members } = await this.#changeMember({ what: "add", id, peerAddress, promotable: added.promotable }, options);
-    // An earlier attempt may have added it under a different ID.
+    // An earlier attempt may have added the member under a different ID.
     return members.find((other) => other.id === id) ?? members.find((other) => other.peerAddress === peerAddress) ?? added;
   }
 

@@ -33,8 +33,8 @@ export class LocalMaintenance implements Maintenance {
   }
 
   /**
-   * Limits are omitted unless `limitsFor` is given, because a thousand of them are too expensive for
-   * etcd's Status.
+   * Usage limits are omitted unless `limitsFor` is given, because listing up to a thousand of them is too
+   * expensive for etcd's Status RPC.
    */
   async readStatus(options: CallOptions, limitsFor?: "all"): Promise<Status> {
     checkOptions(options, CALL_OPTIONS, "options");

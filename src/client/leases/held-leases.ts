@@ -111,8 +111,8 @@ export class HeldLeases {
   #scheduleHeartbeat(): Timer {
     const timer = this.#context.clock.setTimer(this.#heartbeatIntervalMs, () => {
       this.#heartbeat.beat(this.#context.clock.now());
-      // While the machine is suspended, only the wall clock advances, and timers ignore it, so
-      // check leases near expiry here.
+      // Timers follow the monotonic clock, which stops while the machine is suspended, so a lease's own timer may fire late.
+      // Check the leases that are near expiry on every heartbeat.
       for (const handle of this.#keptAlive.values()) handle.checkIfExpiring(2 * APP_PULSE_INTERVAL_MS_MAX);
       this.#heartbeatTimer = this.#keptAlive.size > 0 ? this.#scheduleHeartbeat() : undefined;
     });

@@ -56,7 +56,7 @@ export class HoldDeadline {
   }
 
   /**
-   * Marks the resource as lost regardless of the deadline. The default `lostReason` is that it was not
+   * Marks the resource as lost regardless of the deadline. The default `reason` is that it was not
    * renewed in time. Only the first call has any effect.
    */
   markLost(reason: string | undefined): void {

@@ -56,7 +56,7 @@ export class LocalLeases implements Leases {
     const deadline = clock.now() + timeoutMs;
     const slot = new LeaseDeadline();
     try {
-      // Writes share a batch only if their timeouts are equal, so the grant gets the full timeout.
+      // Pass the full timeout rather than the remaining time, because writes share a batch only if their timeouts are equal.
       const granted = await this.#grant(requestedId, ttlMs, timeoutMs, signal);
       slot.extend(granted.sentAt, ttlMs);
       let { sentAt } = granted;

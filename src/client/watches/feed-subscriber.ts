@@ -83,8 +83,8 @@ export class FeedSubscription implements FeedSubscriber {
 
   #joinFeed(): void {
     const { fromRevision, initial } = this.#spec;
-    // When replaying history, one-by-one readers would only drift apart, so they do not share a
-    // feed.
+    // Non-batching readers do not share a feed when replaying history, because they read at different speeds and would drift
+    // apart.
     const isShared = !initial && (fromRevision === undefined || this.reader.isBatching);
     if (fromRevision !== undefined) this.deliveredRevision = fromRevision - 1;
     const existing = isShared ? this.#registry.findFeed(this.#spec) : undefined;

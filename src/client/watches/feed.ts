@@ -245,7 +245,7 @@ export class WatchFeed {
    */
   wake(subscriber: FeedSubscriber): void {
     subscriber.isBlocked = false;
-    // The reader's own reason for declining entries may no longer apply.
+    // The reader may have been waiting for more entries. Offer it the existing ones again.
     subscriber.waitingAtHead = -1;
     this.#serve(subscriber);
   }
@@ -469,8 +469,8 @@ export class WatchFeed {
   }
 
   /**
-   * Detaches the non-batching readers that still need the first entry. Each takes its next entries
-   * to a private feed, because history may no longer have them.
+   * Detaches the non-batching readers that still need the first entry. Each reader's next entries are copied
+   * to its private feed, because they may already have been compacted from history.
    */
   #detachLaggards(): boolean {
     if (this.entry(this.#firstPosition).subscriberCount === 0 || this.#batchingCount === this.#subscribers.size) return false;

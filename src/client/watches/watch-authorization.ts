@@ -45,7 +45,7 @@ export class PlaceholderReader implements WatchReader {
     this.#registeredRevision = revision;
   }
 
-  // A feed calls these two only on a ready reader.
+  // A feed calls onProgress() and onCompacted() only on a ready reader.
   onProgress(): void {}
   onCompacted(): void {}
 

@@ -229,8 +229,8 @@ export class LocalWatches implements FeedOwner, WatchRegistry {
     // Messages that arrived together are delivered together.
     void Promise.resolve().then(() => {
       this.#serve(WATCH_DELIVERY_FIRST_SLICE_BYTES);
-      // Wait two event-loop ticks: calls that the application makes now are sent on the next one
-      // and must not wait behind thousands of readers.
+      // Wait two event-loop ticks. Calls that the application makes now are sent on the next tick, and must not wait behind
+      // thousands of readers.
       if (this.#isRunning) this.clock.defer(() => this.clock.defer(this.#serveNextSlice));
     });
   }
@@ -293,7 +293,7 @@ export class LocalWatches implements FeedOwner, WatchRegistry {
     }
     this.#feedsToCredit = [];
     if (watches.length === 0) return undefined;
-    // Send long lists as typed arrays, which is nearly free.
+    // Send long lists as typed arrays, which are much cheaper to post.
     if (watches.length <= WATCH_CREDIT_PLAIN_ARRAY_MAX) return { kind: "watchCredit", watches, bytes };
     return { kind: "watchCredit", watches: Float64Array.from(watches), bytes: Float64Array.from(bytes) };
   }

@@ -19,7 +19,8 @@ export function resetElectionTimer(state: RaftState): void {
   const { electionTimeoutMs } = state.timing;
   election.timeoutMs = electionTimeoutMs + electionTimeoutMs * (state.random() / 2 ** 32);
   election.deadline = now + election.timeoutMs;
-  // An early pre-vote fails if it reaches the others before they have found the leader down.
+  // A staggered pre-vote fails if it reaches the other members before they have detected that the leader is down, so retry it
+  // soon.
   const { stagger } = election;
   if (stagger?.term === state.term && now < stagger.retryUntil)
     election.deadline = Math.min(election.deadline, now + Math.max(1, state.configuration.incoming.length) * stagger.stepMs);
@@ -41,8 +42,8 @@ export function shortenElectionTimer(state: RaftState, lostPeer: MemberId, round
 
 /**
  * Handles a failed attempt to reconnect to the leader. This member now votes and campaigns as soon
- * as its promise has expired, unless it hears from the leader first. It cannot win before a quorum
- * has come to the same conclusion.
+ * as its promise has expired, unless it hears from the leader first. It cannot win until a quorum also
+ * considers the leader down.
  */
 export function onLeaderDown(state: RaftState, peer: MemberId, roundTripMs: number): void {
   const { election } = state;

@@ -78,8 +78,8 @@ export function onLeaderContact(state: RaftState, leader: MemberId): void {
   election.stagger = undefined;
   if (state.role !== "follower" || state.leader !== leader) becomeFollower(state, state.term, leader);
   else election.deadline = now + election.timeoutMs;
-  // Appends renew the promise too. After a membership change, they are the only guarantee that the
-  // new quorum honors a lease that the old one confirmed.
+  // Appends renew the promise, not only heartbeats. After a membership change, the append that carried it is the only guarantee
+  // that the new quorum honors a lease that the old quorum confirmed.
   election.promisedUntil = Math.max(election.promisedUntil, now + state.ownPromiseMs(timing.electionTimeoutMs));
   election.stickyUntil = Math.max(election.promisedUntil, now + timing.electionTimeoutMs);
 }

@@ -4,8 +4,8 @@
  *
  * The lease is measured from when the latest confirmed heartbeat round was sent. Each member of the
  * confirming quorum promises not to vote for promiseMs() after receiving the round, even across a
- * restart (election.ts). A round trip that takes longer than the lease confirms none, and reads
- * fall back to ReadIndex.
+ * restart (election.ts). If a round trip takes longer than the lease duration, the lease is never valid, and
+ * reads fall back to ReadIndex.
  *
  * Two events end the lease early:
  *

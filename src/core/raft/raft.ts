@@ -345,7 +345,8 @@ export class Raft {
 
   /**
    * Records that a peer has sent this leader something other than a Raft message in the current
-   * term. On a slow link, its replies may be queued behind that for longer than an election timeout.
+   * term. This counts as contact because, on a slow link, the peer's Raft replies may be queued behind such
+   * traffic for longer than an election timeout.
    */
   onPeerActive(peer: MemberId): void {
     const progress = this.#state.progress.get(peer);
@@ -542,8 +543,8 @@ export class Raft {
     state.appliedIndex = Math.max(state.appliedIndex, Math.min(index, state.commitIndex));
     const bytesMax = state.limits.entriesInMemoryBytesMax;
     state.log.release(state.appliedIndex, bytesMax);
-    // Evict entries that every member has early, and read them from disk if one is needed after
-    // all. Short-lived memory is cheapest for the garbage collector.
+    // Evict an entry early once every member has it, and read it from disk if it is needed after all. Short-lived memory is
+    // cheapest for the garbage collector.
     let matchedIndex = state.appliedIndex;
     for (const progress of state.progress.values()) matchedIndex = Math.min(matchedIndex, progress.matchIndex);
     state.log.release(matchedIndex, Math.min(bytesMax, MATCHED_ENTRIES_BYTES_MAX));

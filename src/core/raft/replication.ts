@@ -229,7 +229,7 @@ function canDelayAppend(state: RaftState, progress: Progress): boolean {
   const { now, log, configuration } = state;
   if (now >= progress.entriesSentAt + state.timing.batchDelayMs || now < progress.expeditedUntil) return false;
   if (progress.state !== "replicate" || progress.nextIndex > log.lastIndex) return false;
-  // The quorum then relies on the leader's own disk, which must be keeping up.
+  // With appends to this member delayed, the quorum relies on the leader's own disk, which must therefore be keeping up.
   if (state.transfer !== undefined || isJoint(configuration) || log.persistedIndex < state.commitIndex) return false;
   if (log.slice(progress.nextIndex, log.lastIndex, state.batchBytesMax).at(-1)?.index !== log.lastIndex) return false;
   if (!configuration.incoming.includes(progress.id)) return true;

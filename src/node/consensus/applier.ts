@@ -170,7 +170,7 @@ export class Applier implements PolledComponent {
         return false;
       }
       const entry = this.#peek(next);
-      // Completing the copy schedules another iteration.
+      // If the copy of the state is what blocks applying, its completion schedules another iteration.
       if (entry === undefined || this.#options.copyLag?.blocksApply === true) return false;
       if (now() >= deadline) return true;
       this.#blockOffset++;

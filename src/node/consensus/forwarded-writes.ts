@@ -82,8 +82,8 @@ export class ForwardedWrites {
     }
     if (header.commands > 0) {
       const bytes = this.#waitingBytes.get(from) ?? 0;
-      // The forwarder will resend it. Members enforce this limit themselves, unless their callers
-      // have abandoned batches that are still queued here.
+      // Drop the batch; the forwarder will resend it. Members enforce this limit themselves, so it is exceeded only if their
+      // callers have abandoned batches that are still queued here.
       if (bytes >= FORWARDED_BYTES_MAX && !forward.isUrgent) return;
       this.#waitingBytes.set(from, bytes + record.byteLength);
       this.waiting.add({ from, commands: header.commands, record }, forward.isUrgent);

@@ -260,8 +260,8 @@ export class Proposals implements PolledComponent, PendingCalls {
    */
   onApplied(header: { readonly sequence: number }, results: Uint8Array): boolean {
     const batch = this.#batches.get(header.sequence);
-    // If the batch was forwarded twice in this term, the applied copy may be the first, which
-    // implies nothing about the batches between the two.
+    // If the batch was forwarded twice in this term, the applied copy may be the first, in which case the batches sent between
+    // the two copies may not have reached the leader.
     if (batch !== undefined && batch.ordinal > 0 && batch.term === this.#forwardTerm && !batch.mayHaveApplied)
       this.#acknowledge(this.#getLane(batch), batch.ordinal);
     const { session } = this.#options;

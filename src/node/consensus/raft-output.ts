@@ -117,8 +117,8 @@ export class RaftOutput implements PolledComponent {
   #persistInline({ vote, entries, messagesAfterPersist }: Ready, raft: Raft): boolean {
     if (!raft.isSoleMember || vote !== undefined || messagesAfterPersist.length > 0) return false;
     const { state, storage } = this.#context;
-    // Nothing already durable may wait behind this sync. Callers would also be unable to read
-    // shared memory.
+    // Do not block on this sync while earlier entries are being written or applied. Their callers would have to wait for it, and
+    // shared-memory reads are impossible until the node has applied everything committed.
     if (this.#writesInFlight > 0 || this.#persistedWrites.length > 0 || state.appliedIndex < raft.commitIndex) return false;
     assert(this.#heldMessages.length === 0, "messages are held only behind a write in flight");
     if ((state.nextExpiry() ?? Number.POSITIVE_INFINITY) < raft.leaseClock() + INLINE_APPEND_TTL_MS_MIN) return false;

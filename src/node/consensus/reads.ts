@@ -142,7 +142,8 @@ export class Reads implements PolledComponent, PendingCalls {
       this.#arrived = linearizable;
       return;
     }
-    // On the leader, lease reads get here only without a lease, and share the others' round.
+    // On the leader, lease reads reach this point only if there is no valid lease, so they share the heartbeat round of the
+    // linearizable reads.
     const isLease = (read: PendingRead): boolean => read.consistency === "lease";
     if (raft.role === "leader" || !linearizable.some(isLease)) return this.#requestIndex(raft, linearizable, false, now);
     this.#requestIndex(raft, linearizable.filter(isLease), true, now);

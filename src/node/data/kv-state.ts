@@ -282,7 +282,7 @@ export class KvState implements ReplicatedState {
 
   compaction(bytes: number): StateBatch | undefined {
     const { kv } = this.#machine;
-    // A manual compaction up to the current revision leaves no history to preserve.
+    // With manual compaction only, keep the history unless it has already been compacted up to the current revision.
     if (this.#compactor.isManualOnly && kv.readableFrom < kv.revision) return undefined;
     const revision = kv.revisionToFree(bytes);
     if (revision === 0) return undefined;

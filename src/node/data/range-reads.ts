@@ -142,7 +142,7 @@ export class RangeReads {
       revision === 0 ? this.#machine.read(reads, count, bytesMax) : this.#machine.readAt(reads, count, revision, bytesMax);
     if (!(results instanceof Uint8Array)) return this.#fail(call.call, readRejectionError(results, revision));
     this.unread.onSent(call.call, results.length);
-    // Keys read at a specific revision are returned all together or not at all.
+    // A read at a specific revision returns all of its keys or fails, so it never omits any.
     const omitted = revision === 0 && results.length >= bytesMax ? omittedReads(reads, count, results) : undefined;
     this.#post({ kind: "read", call: call.call, results, ...(omitted === undefined ? {} : { omitted }) });
   }

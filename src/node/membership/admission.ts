@@ -157,7 +157,7 @@ export class Admission implements PolledComponent {
     this.#featureLevels.onRejected(peer, reason);
     const [kind, ...rest] = reason.split(": ");
     const name = raft?.configuration.members.find(({ id }) => id === peer)?.name ?? peer;
-    // Startup scripts for etcd wait for this error.
+    // Startup scripts written for etcd look for the text "cluster ID mismatch" in the log.
     if (kind === "cluster") this.#bootstrapLogger.onClusterMismatch(name, rest.join(": "), "cluster ID mismatch");
     if (kind === "incarnation") this.#bootstrapLogger.onDataDirectoryMismatch(name, rest.join(": "));
     if (kind === "unknown") this.#onDenied(peer);

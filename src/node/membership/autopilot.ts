@@ -120,8 +120,8 @@ export class Autopilot implements PolledComponent {
       if (voters.includes(member.id)) return [{ ...member, promotable: false }];
       if (!learners.includes(member.id)) return [];
       if (!unreachable.includes(member.id)) return [member];
-      // It is promoted again only if that makes the number of voters odd, even if an operator added
-      // it.
+      // Clear `isAdded`, so that a demoted voter is promoted again only if that makes the number of voters odd, even if an
+      // operator added it.
       const { isAdded: _, ...record } = member;
       return [{ ...record, promotable: true }];
     });

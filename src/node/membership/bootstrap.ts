@@ -135,7 +135,7 @@ interface BootstrapPeer {
   lastRequest: BootstrapRequest | undefined;
   /** The kind of the member's last response. Undefined if there was none, and `problem` says why. */
   lastResponse: BootstrapResponse["kind"] | undefined;
-  /** Since when it has continuously reported a cluster with a leader. */
+  /** Since when the member has continuously reported a cluster with a leader. */
   hasLeaderSince: number | undefined;
   problem: string;
   isPolling: boolean;
@@ -330,7 +330,8 @@ export class ClusterBootstrap {
   #onProposal({ clusterId, initialBase }: BootstrapResponse & { readonly kind: "propose" }): void {
     const { memberId, incarnation, restored } = this.#identity;
     if (this.#identity.clusterId === clusterId) return;
-    // The coordinator heard from this member before it restarted with an older version.
+    // Ignore a level that this build does not support. The coordinator may have heard from this member before it restarted with
+    // an older version.
     if (initialBase.configuration.featureLevel > FEATURE_LEVEL) return;
     const ownRecord = initialBase.configuration.members.find(({ id }) => id === memberId);
     if (ownRecord?.incarnation !== incarnation) return;

@@ -73,7 +73,8 @@ export class MemberAddresses implements PolledComponent {
     for (const [id, clientAddresses] of this.#announced) {
       const recorded = raft.configuration.members.find((member) => member.id === id);
       if (recorded !== undefined && !areEqual(recorded.clientAddresses, clientAddresses)) {
-        // Retried in a later iteration, once something has been committed or abandoned.
+        // If Raft rejects the proposal, it is retried in a later iteration, once the pending change has been committed or
+        // abandoned.
         if (raft.proposeAddresses(id, { clientAddresses }) !== undefined) return;
       }
       this.#announced.delete(id);
@@ -95,7 +96,7 @@ export class MemberAddresses implements PolledComponent {
     send(raft.leader, "urgent", encodeAnnounce(this.#localAddresses!));
   }
 
-  /** Whatever the leader is waiting for triggers an iteration automatically. */
+  /** The leader needs no deadline, because any event that unblocks its proposal triggers an iteration. */
   deadline(raft: Raft): number {
     if (
       this.#localAddresses === undefined ||

@@ -53,7 +53,7 @@ export class CorruptionCheck implements PolledComponent {
   #nextCheckAt = 0;
   /** When a diverged member next requests the leader's state or transfers leadership. */
   #repairRetryAt = 0;
-  /** When it stops requesting, unless a caller asks for the repair again. */
+  /** When a diverged member stops requesting the leader's state, unless a caller asks for the repair again. */
   #repairDeadline = 0;
 
   constructor(context: NodeContext, options: CorruptionCheckOptions) {

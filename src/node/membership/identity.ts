@@ -119,7 +119,7 @@ export function checkIdentity(
     (stored !== undefined && listDigest(configured, state) === listDigest(stored, state))
   )
     return;
-  // Lists change as members join, leave and move. But a list of only unknown members describes a
+  // Tolerate a changed list, because members join, leave and move. However, a list of only unknown members describes a
   // cluster that this directory will never be part of.
   if (options.members?.some((name) => name !== identity.name && Object.hasOwn(configured, name)) === true) return;
   const message =

@@ -120,7 +120,7 @@ export class JoinRequests implements PolledComponent {
     return { kind: "wait" };
   }
 
-  /** A member that has just joined is not responding yet, but its address is taken. */
+  /** A member that has just joined counts as alive even though it is not responding yet, so that its address stays reserved. */
   #validate(raft: Raft, applicant: Applicant): string | undefined {
     const now = this.#context.environment.clock.now();
     for (const [id, deadline] of this.#connectDeadlines) if (now > deadline) this.#connectDeadlines.delete(id);

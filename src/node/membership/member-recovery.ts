@@ -32,7 +32,7 @@ export async function recoverMember(
     bytes === undefined
       ? await initializeIdentity(storage, options, environment.random)
       : withCorrectedList(decodeIdentity(bytes), options);
-  // The others learn the current address when they admit this member.
+  // A member that is not active yet adopts the configured address, which the other members learn when they admit it.
   const keepsStoredAddress = stored.phase === "active" || options.peer === undefined;
   const identity = keepsStoredAddress ? stored : { ...stored, advertised: toAdvertised(options.peer, environment) };
   const state = stateKind(options);
@@ -161,7 +161,7 @@ export async function createInitialLog(storage: Storage, identity: Identity): Pr
  */
 export async function readClockMark(storage: Storage, log: RecoveredLog): Promise<ClockMark | undefined> {
   const { index } = log.terms.at(-1)!;
-  // The log's first run of entries may have started before the log does.
+  // The term's first entry may have been compacted. This is always possible if the log holds only one term.
   if (log.terms.length < 2 || index < log.firstIndex) return log.base.clockMark;
   const cached = log.tail.find((entry) => entry.index === index);
   const termStart = cached ?? (await storage.read({ from: index, through: index, bytesMax: 1 }))[0];

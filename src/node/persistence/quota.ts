@@ -149,8 +149,7 @@ export class Quota implements PolledComponent {
     this.#removeApplied(state.appliedIndex);
     const exceeded = this.#exceeded;
     if (exceeded !== undefined) {
-      // The leader frees history when a write needs the space, so other members need not wait for
-      // that.
+      // A follower does not count history, because the leader frees it as soon as a write needs the space.
       const bytes = raft.role === "leader" || this.#keepsHistory ? this.#projectedBytes : state.usedBytes - state.historyBytes;
       const [used, max] =
         exceeded.of === "quota" ? [bytes, options.dataBytesMax] : [state.keys + this.#proposedKeys, options.keysMax];
@@ -205,7 +204,7 @@ export class Quota implements PolledComponent {
       : { of, used: state.usedBytes, max: options.dataBytesMax };
   }
 
-  /** Entries left in this log by earlier terms may still be applied. */
+  /** Counts the entries left by earlier terms as in-flight growth, because they may still be applied. */
   #startTerm(raft: Raft): void {
     this.#clearProposed();
     this.#term = raft.term;

@@ -51,7 +51,7 @@ export interface StoreWriterOptions {
   readonly kv: KvMachine;
   /** What the store already holds. If undefined, the entire state is written to a new store. */
   readonly stored: StoreProgress | undefined;
-  /** Bytes of log after the last referenced state at which the next one is referenced. A smaller state is referenced sooner. */
+  /** A checkpoint is taken once the log has grown by this many bytes since the last one, or sooner if the state is small. */
   readonly logBytesMin: number;
   readonly lag?: CheckpointLag | undefined;
   /** Describes the last applied entry, or returns undefined if it is currently unknown. */

@@ -19,8 +19,7 @@ export function openAttachedPort(port: MessagePort): NodePort {
     },
     onExit: (listener) => {
       port.once("close", () => {
-        // A thread's last messages may be lost when it exits. They usually report that the node has
-        // closed.
+        // Synthesize "closed", which is usually the node's last message and may be lost when its thread exits.
         receiver?.([{ kind: "closed" }]);
         listener("its port was closed");
       });

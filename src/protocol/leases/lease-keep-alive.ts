@@ -249,7 +249,7 @@ export class KeepAliveManager {
     this.#options.write({
       record: batch.finish(),
       commands: 1,
-      // After this the lease can no longer be relied on anyway.
+      // By the time this timeout expires, the leases can no longer be relied on anyway.
       timeoutMs: Math.max(1, timeoutMs),
       done: (results) => this.#onRenewed(renewed, sentAt, results),
       failed: () => this.#onFailed(renewed),

@@ -209,8 +209,8 @@ class EtcdMemberConnection implements MemberConnection {
       }
     }
     this.#remove(call.call);
-    // A read that GOAWAY rejected was retried on a new connection, perhaps to a lagging member. The
-    // next member connection resends it.
+    // While the connection is draining, drop a read's response: a read that GOAWAY rejected was retried on a new HTTP/2
+    // connection, perhaps to a lagging member. The router resends it on the next member connection.
     if (isChange || !this.isDraining) this.#emitter.emit(response);
     if (this.isDraining) this.#drain();
   }

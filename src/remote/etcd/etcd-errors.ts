@@ -37,7 +37,8 @@ export async function translateEtcdError(cause: unknown, etcd: EtcdCalls, call: 
   if (rejection !== undefined) return rejection;
   const { timeoutMs, access } = call;
   const options = { mayHaveApplied: access !== "read" && mayHaveRun };
-  // etcd also sees the call's deadline, and reports its expiry in several ways. A connect timeout is not one of them.
+  // etcd also sees the call's deadline, and reports its expiry in several ways. A connection timeout is a different failure and
+  // must not match.
   if (
     code === GrpcStatus.DEADLINE_EXCEEDED ||
     etcd.remainingMs <= 1 ||

@@ -20,8 +20,8 @@ const SMALL_PAGE_KEYS = 16;
 
 /**
  * Waits until the member has reached `minRevision`, and resolves to whether it may serve the read
- * without its leader. It may not for "lease" or bounded staleness, both of which a linearizable
- * read satisfies.
+ * without its leader. etcd has neither lease reads nor bounded staleness, so both fall back to a linearizable
+ * read.
  */
 async function mayReadLocally(etcd: EtcdCalls, { consistency, minRevision, stalenessMsMax }: Freshness): Promise<boolean> {
   while (etcd.connection.revision < minRevision && (await etcd.revision()) < minRevision) await etcd.pause();

@@ -38,7 +38,7 @@ export interface EtcdStatus {
 
 /** Some etcd versions reveal their status only to root, so the leader is unknown to other users. */
 export async function readEtcdStatus(etcd: EtcdCalls, tracker: EtcdMembers): Promise<EtcdStatus> {
-  // Goes first, because the other two calls do not reliably report an expired token.
+  // Send this request first, because the two below do not reliably report an expired token.
   const { header } = await etcd.request("KV", "Txn", {});
   const [statusResponse, list] = await Promise.all([
     etcd.request("Maintenance", "Status", {}).catch(ignoreDenied),

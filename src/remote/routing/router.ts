@@ -206,11 +206,10 @@ export class Router implements ConnectionConsumer {
   /** Makes a change safe to retry, if possible. Returns false if it must wait for sequence numbers. */
   #assignSequenceNumbers(routed: RoutedCall, connection: MemberConnection): boolean {
     if (connection.protocol === "etcd") return true;
-    // Removal is safe to retry because member IDs are never reused. It often ends the connection,
-    // when it removes the connected member.
+    // Removal is safe to retry because member IDs are never reused. Retries matter because removing the connected member ends the
+    // connection.
     if (routed.call.kind === "changeMember") routed.isRetryable = routed.call.change.what === "remove";
-    // A leadership transfer can also end its own connection. It is a no-op if the target already
-    // leads.
+    // A leadership transfer can also end the connection that carries it. A retry is a no-op if the target is already the leader.
     if (routed.call.kind === "moveLeader") routed.isRetryable = routed.call.to !== undefined;
     if (routed.call.kind !== "write" || routed.sequence !== undefined) return true;
     const numbers = this.#session.assignSequence(routed.call);
@@ -319,8 +318,8 @@ export class Router implements ConnectionConsumer {
   #onTokenRejected(response: FromNode, routed: RoutedCall | undefined): void {
     this.#isTokenRejected = true;
     if (routed?.isChange !== true) return;
-    // An earlier attempt may still arrive, so the write must keep its sequence numbers. But the
-    // session caches a rejection that came through the log, so a retry would only repeat it.
+    // An earlier attempt may still arrive, so the write must keep its sequence numbers. If the rejection came through the log,
+    // the session has cached it under those numbers. A retry would only repeat it, so report it to the caller.
     if (routed.isInDoubt && response.kind === "written") return this.#onCallResponse(routed, response);
     if (!routed.isInDoubt && routed.call.kind === "write" && routed.sequence !== undefined) {
       this.#session.clearSequence(routed.call, routed.sequence);

@@ -174,7 +174,7 @@ export class ServerSession implements CallSession {
       this.deadlines.add(call);
     }
     // A bidirectional call starts its handler here, before the connection knows the listener.
-    // Nothing is delivered until it does.
+    // No frame is delivered until this method returns.
     stream.listener = call;
     call.start(end);
     return call;

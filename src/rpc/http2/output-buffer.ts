@@ -40,7 +40,7 @@ export class OutputBuffer {
   readonly #socket: Socket;
   readonly #pool: ChunkPool;
   #chunk: Chunk | undefined;
-  /** The bytes from #start to `position` have not been passed to the socket yet. */
+  /** The bytes from #regionStart to `position` have not been passed to the socket yet. */
   #regionStart = 0;
   #segments: Buffer[] | undefined;
   #segmentChunks: (Chunk | undefined)[] | undefined;

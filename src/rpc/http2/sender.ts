@@ -261,8 +261,8 @@ export class Sender {
     this.window -= length;
     this.#release(length);
     stream.stalledAtMs = 0;
-    // A frame truncated by a window earns the peer no credit. Otherwise tiny windows would pay for
-    // their own updates with the frames that they cause.
+    // A frame truncated by a window earns the peer no credit. Otherwise a peer could send tiny WINDOW_UPDATEs indefinitely, each
+    // paid for by the frame that it triggers.
     if (last || length === FRAME_BYTES_DEFAULT) this.#creditPeer();
     if (length <= HTTP2_COPIED_PAYLOAD_BYTES_MAX) {
       const offset = output.reserveData(stream.id, length, flags);

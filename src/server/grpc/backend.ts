@@ -184,7 +184,7 @@ export class Backend {
     const { reads, authCache } = this.#internals;
     const kv = reads.peek(key, consistency);
     if (kv === "retry" || reads.revision() !== revision) return "retry";
-    // The data may be ahead of this thread's auth cache, which authorized the call.
+    // Use the result only if this thread's auth cache, which authorized the call, is as recent as the data.
     return reads.authVersion() === authCache.authStore.version ? kv : "retry";
   }
 

@@ -37,7 +37,8 @@ export function createHttp1Server(listener: RequestListener, timeouts: Http1Time
   const usedSockets = new WeakSet<Duplex>();
   server.on("request", ({ socket }) => usedSockets.add(socket));
   server.on("clientError", (error: NodeJS.ErrnoException, socket) => {
-    // The client would mistake this for the response to its earlier request.
+    // On a connection that has carried a request, send no error response, because the client would mistake it for the response to
+    // that request.
     if (usedSockets.has(socket) || !socket.writable) socket.destroy();
     else rejectWithStatus(STATUS_BY_ERROR_CODE[error.code ?? ""] ?? 400, socket);
   });

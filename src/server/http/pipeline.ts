@@ -20,7 +20,7 @@ export class Pipeline {
   #queued: { readonly response: ServerResponse; readonly run: () => void }[] = [];
   #timer: NodeJS.Timeout | undefined;
 
-  /** Queued requests are charged to `bodyBudget`. */
+  /** Queued requests are charged to `bodies`. */
   constructor(socket: Socket, bodies: BodyBudget, onFault: (error: unknown, path: string) => void) {
     this.#socket = socket;
     this.#bodyBudget = bodies;

@@ -17,8 +17,8 @@ const CHECKS: Readonly<Record<string, Check>> = {
   data_corruption: (backend) => (backend.node.corrupt ? "data or files are corrupt" : undefined),
   serializable_read: (backend) => (backend.node.live ? undefined : backend.node.reasons.join(", ")),
   linearizable_read: (backend) => linearizableRead(backend),
-  // Learners serve every call here, unlike in etcd. Only one that is replacing a lost voter fails
-  // this check, because it reports "starting" until it is promoted.
+  // Learners serve every call here, unlike in etcd. Only a learner that is replacing a lost voter fails this check, because it
+  // reports "starting" until it is promoted.
   non_learner: (backend) => backend.node.reasons.find((reason) => reason.startsWith("starting")),
 };
 

@@ -61,7 +61,8 @@ function createRouteTable({ backend, authenticator, methods, metrics, metricsAcc
   const pageLimiter = new ConcurrencyLimiter(HTTP_LIST_CONCURRENT_PAGES_MAX);
   const authenticate = methods.find(({ method }) => method.path === "/etcdserverpb.Auth/Authenticate")!;
   const continuousRead: Rule<HttpCall> = { mode: "continuous", requiredPermissions: requiredKeyPermissions("read") };
-  // The caller's own client authorizes these calls again where they take effect.
+  // Both rules use mode "write", in which the guard does not check the response, because the caller's own client authorizes these
+  // calls again where they take effect.
   const read: Rule<HttpCall> = { mode: "write", requiredPermissions: requiredKeyPermissions("read") };
   const write: Rule<HttpCall> = { mode: "write", requiredPermissions: requiredKeyPermissions("write") };
   const probe = { method: "GET", rule: OPEN, isMonitoring: true } as const;

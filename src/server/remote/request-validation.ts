@@ -47,7 +47,10 @@ const CLIENT_OPS: ReadonlySet<number> = new Set([
   command.OP_SESSION_CLOSE,
   command.OP_AUTH,
 ]);
-/** A client needs a session before it can change users and roles. */
+/**
+ * The operations allowed in an auth change. They include the session commands, because a client needs a session before it can
+ * change users and roles.
+ */
 const AUTH_OPS: ReadonlySet<number> = new Set([command.OP_AUTH, command.OP_SESSION_OPEN, command.OP_SESSION_CLOSE]);
 
 /** Returns the validated call, which still uses the client's IDs but owns its bytes. */
@@ -93,7 +96,7 @@ export function parseRemoteWatch(watch: ProtoMessage<"d_engine.remote.Watch">, w
     prevKv: watch.prev_kv,
     only: WIRE_FILTERS[watch.only],
     onGap: watch.reset_on_gap ? "reset" : "throw",
-    // The minimum rises in steps, because only watches with the same interval can share a feed.
+    // The minimum interval rises in steps of a thousand watches, because only watches with the same interval can share a feed.
     progressMs: watch.progress_ms && Math.max(watch.progress_ms, Math.floor(watchCount / 1_000) * REMOTE_WATCH_PROGRESS_MS_MIN),
   };
 }

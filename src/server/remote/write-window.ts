@@ -55,7 +55,10 @@ export class WriteWindow {
   }
 }
 
-/** Returns the memory that the results of a batch may need. Those of plain writes are shorter than their commands. */
+/**
+ * Returns the memory that the results of a batch may need. Plain writes are not counted, because their results are shorter than
+ * their commands.
+ */
 export function estimateResultBytes(record: Uint8Array): number {
   const reader = new CommandReader();
   reader.open(record.subarray(BATCH_PREFIX_BYTES), FEATURE_LEVEL);

@@ -86,7 +86,6 @@ export class Side {
     throw new Error("no member is running");
   }
 
-  /** Executes a step and returns its outcome. The step's revisions must be resolved to numbers. */
   /** Returns whether an Unlock's key exists with a lease that does not match its name. */
   async isOtherKey(unlock: Step & { readonly kind: "call" | "recipe" }): Promise<boolean> {
     const { key } = unlock.request as { readonly key: Uint8Array };
@@ -95,6 +94,7 @@ export class Side {
     return kv !== undefined && BigInt.asIntN(64, BigInt(`0x${kv.lease}`)).toString(16) !== leaseInName;
   }
 
+  /** Executes a step and returns its outcome. The step's revisions must be resolved to numbers. */
   async runStep(step: Step): Promise<unknown> {
     switch (step.kind) {
       case "call":

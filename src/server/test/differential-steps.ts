@@ -16,7 +16,7 @@ export class RelativeRevision {
   }
 }
 
-/** A message that may have a Back in place of a revision. */
+/** A message that may have a RelativeRevision in place of a revision. */
 export type Template<T> = T extends Uint8Array
   ? T
   : T extends readonly (infer Element)[]

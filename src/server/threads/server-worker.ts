@@ -57,7 +57,6 @@ function setCertificates(stack: ServerStack, tls: ListenerTls): void {
   try {
     stack.setCertificates(tls);
   } catch {
-    // The first server thread has tried the same certificates. If they failed there, no other
-    // thread uses them either.
+    // Not expected, because the first server thread has already accepted the same certificates. Keep the old ones.
   }
 }

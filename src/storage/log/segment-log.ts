@@ -208,7 +208,8 @@ export class SegmentLog {
     const neededBytes = Math.max(
       bytesMin,
       SEGMENT_BYTES_LIGHT_LOAD,
-      // The node checkpoints a larger state less often, and only one segment is recycled per checkpoint.
+      // The node checkpoints a larger state less often, and only one segment is recycled per checkpoint, so segments grow with
+      // the state.
       this.#options.stateBytes?.() ?? 0,
       this.usedBytes / SEGMENTS_BEFORE_GROWTH,
       this.#groupBytesMax * SEGMENT_GROUPS_MIN,
@@ -413,7 +414,7 @@ export class SegmentLog {
     try {
       this.#shrinkReserve();
     } catch (error) {
-      // On some file systems, even this needs free space.
+      // On some file systems, even truncating a file needs free space.
       if (!isNoSpace(error)) throw error;
     }
     return this.reserveBytes < previousReserveBytes;
@@ -552,8 +553,8 @@ export class SegmentLog {
     assert(typeof firstIndex === "number", `appended records continue the log: ${firstIndex}`);
     if (firstIndex === Infinity) return;
     markReplacedSegments(this.#segments, firstIndex);
-    // These may be two parts of one group. One item covers both, unless the second part starts at
-    // or below the first index of the first.
+    // This part and the previous one may belong to the same group. One index item then covers both, unless this part starts at or
+    // below the previous part's first index.
     const last = this.#index.count - 1;
     if (last >= 0 && firstIndex > this.#index.firstIndexOf(last)) {
       const location = this.#index.locationOf(last);

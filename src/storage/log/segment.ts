@@ -54,7 +54,7 @@ export function truncateSegment(fileSystem: FileSystem, segment: Segment): void 
     if (file.size() > segment.usedBytes) file.truncate(segment.usedBytes);
     segment.fileBytes = file.size();
   } catch (error) {
-    // On some file systems, even this needs free space.
+    // On some file systems, even truncating a file needs free space.
     if (!isNoSpace(error)) throw error;
   } finally {
     file.close();
@@ -183,7 +183,7 @@ export class SegmentReader {
    */
   tornBytes(offset: number, number: number): number | undefined {
     const { nonce } = this;
-    // A group that is invalid although none of its sectors is missing may have been acknowledged.
+    // If all of the group's sectors were written, it is not torn: it may have been acknowledged and then corrupted.
     for (let position = offset; ; position += SECTOR_BYTES) {
       const state = sectorState({ nonce, offset: position }, this.view(position, SECTOR_BYTES));
       if (state === "unwritten") break;

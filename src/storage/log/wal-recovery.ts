@@ -208,7 +208,8 @@ export function recoverLog(
     groupNumber++;
     old.usedBytes = copied.offset;
     truncateSegment(fileSystem, old);
-    // Otherwise the head alone would satisfy the record, and the copy could be truncated unnoticed.
+    // Record the copy's number. The new head alone would satisfy the old shutdown record, so the copy could be truncated
+    // unnoticed.
     try {
       saveShutdownRecord(fileSystem, directory, groupNumber);
     } catch (error) {

@@ -117,7 +117,7 @@ interface OtherEntry {
 }
 
 /**
- * The result of the last parse(), reused to avoid an allocation per key. `tagIndex` is -1 if the key was
+ * The result of the last parse(), reused to avoid an allocation per key. `tag` is -1 if the key was
  * not a number key.
  */
 const parsed = { tag: -1, high: 0, low: 0 };
@@ -135,7 +135,7 @@ function parse(bytes: Uint8Array, offset: number, length: number): void {
     ((bytes[offset + 9]! << 24) | (bytes[offset + 10]! << 16) | (bytes[offset + 11]! << 8) | bytes[offset + 12]!) >>> 0;
 }
 
-/** Creates a number key. Number keys sort by `tagIndex`, then `high`, then `low`. */
+/** Creates a number key. Number keys sort by `tag`, then `high`, then `low`. */
 export function numberKey(tag: number, high: number, low: number): Uint8Array<ArrayBuffer> {
   const key = new Uint8Array(NUMBER_KEY_BYTES);
   const upper = Math.floor(high / 4294967296);

@@ -79,8 +79,7 @@ export function openSegmentStore(
     const scan = new SegmentScan();
     let scannedBytes = 0;
     for (const [i, segment] of opened.entries()) {
-      // The file may end with its last group, while a group's size is rounded up to a sector, so
-      // this can exceed the total.
+      // Cap the progress at the total. Group sizes are rounded up to a sector, but a file may end right after its last group.
       scan.read(segment, {
         validBytes: opened[i + 1]?.head.previousBytes,
         onProgress: (bytes) => onProgress?.(Math.min(scannedBytes + bytes, totalBytes), totalBytes),

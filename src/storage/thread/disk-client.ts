@@ -174,7 +174,7 @@ class DiskClient implements Storage {
       throw corruptFileError({ path: file, offset: 0, expected, found: `the state at entry ${index} of term ${term}` });
     }
     // A log can be bootstrapped again with a different configuration, which is then recorded only
-    // in the log. A store that has advanced since has its own.
+    // in the log. A store that has advanced past the log's base has the current configuration in its own header.
     const meta = index === log.base.lastIncludedIndex ? log.base : header.meta;
     return Object.assign(this.#createStoreClient(file), { header: { ...header, meta } });
   }

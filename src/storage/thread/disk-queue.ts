@@ -99,7 +99,7 @@ export class DiskQueue {
     if (this.#server.failure !== undefined) return false;
     const { full } = this.#server;
     const hasMore = this.#server.runBackgroundSlice(onlyUrgent);
-    // The node must know this before its next write.
+    // The node must learn that the disk is full before its next write.
     if (this.#server.full !== full) this.#respond({ id: 0, gauges: this.#server.gauges });
     if (this.#server.failure !== undefined) this.#respond({ id: 0, error: this.#server.failure, fatal: true });
     return hasMore;

@@ -109,7 +109,7 @@ class ThreadPort implements DiskPort {
   }
 
   async #close(): Promise<void> {
-    // A failed storage has not sent this request yet, and a duplicate is harmless.
+    // Send "close" in case the storage has failed and never sent it. A duplicate is harmless.
     this.post({ id: 0, kind: "close" });
     let timer: NodeJS.Timeout | undefined;
     const timeout = new Promise<"timeout">((resolve) => {

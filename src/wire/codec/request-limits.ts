@@ -11,7 +11,7 @@ import { READ_KEYS_MAX, REQUEST_FIELDS_MAX } from "../limits.ts";
 const FIELDS_MAX_BY_MESSAGE: Readonly<Partial<Record<MessageName, number>>> = {
   // Comparisons and operations have six fields each.
   "etcdserverpb.TxnRequest": 6 * TXN_OPS_CEILING,
-  // The handler rejects a few keys too many with a better message.
+  // Leave some slack, so that a request with slightly too many keys reaches the handler, which has a clearer error message.
   "d_engine.client.ClientReadRequest": READ_KEYS_MAX + 512,
 };
 

@@ -14,8 +14,9 @@ export type Grant = readonly [access: Access, key: string, end: string];
 export type Span = readonly [start: string, end: string];
 
 /**
- * Sorts after every key, because it is greater than any byte. The bundler would emit a literal
- * unescaped, and V8 would then store the whole bundle's source at two bytes per character.
+ * Sorts after every key, because it is greater than any byte. It is not a string literal because the bundler
+ * would emit the character unescaped, and V8 would then store the whole bundle's source at two bytes per
+ * character.
  */
 export const AFTER_ALL_KEYS: string = String.fromCharCode(0x100);
 

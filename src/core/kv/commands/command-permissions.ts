@@ -55,7 +55,7 @@ export function commandPermissions(reader: command.CommandReader): readonly Requ
     case command.OP_AUTH: {
       const change = readAuthChange(reader.value());
       if (change?.kind === "logOut") return [{ kind: "self", name: change.user }];
-      // A server derives both from the caller's own token, and clients cannot send them.
+      // Any user may make these two changes: a server derives them from the caller's own token, and clients cannot send them.
       return change?.kind === "logIn" || change?.kind === "revokeIssuerToken" ? REQUIRES_USER : REQUIRES_ADMIN;
     }
     default:

@@ -247,7 +247,7 @@ export function readTxn(bytes: Uint8Array, featureLevel: number = FEATURE_LEVEL)
  * leave the reason in `#rejection`.
  */
 export class TxnReader {
-  /** Anything newer than this level is malformed, as it is for a member that does not know it. */
+  /** Features above this level are treated as malformed, just as a member running an older version would treat them. */
   featureLevel: number = FEATURE_LEVEL;
   #rejection: RejectionCode = "malformed";
   #bytes: Uint8Array = EMPTY_BYTES;

@@ -1,6 +1,6 @@
 /**
- * The state that the command handlers share. There is one instance per state machine, which is
- * updated in place, so that applying a command allocates nothing for it.
+ * The state that the command handlers share. Each state machine has one instance and updates it in place, so
+ * that no context is allocated per command.
  */
 import type { Caller } from "../auth/caller.ts";
 import { CommandReader } from "../commands/command.ts";
@@ -27,7 +27,7 @@ export class CommandContext implements WritePosition {
   /** The current command's position in its entry, and its caller, which is undefined for the application. */
   command = 0;
   caller: Caller | undefined = undefined;
-  /** Whether the current command's result is encoded, if only for its session to cache. */
+  /** Whether the current command's result must be encoded, either for a waiting caller or for its session to cache. */
   wantsResult = false;
   /** Total size of the values that this entry's puts have kept. */
   keptBytes = 0;

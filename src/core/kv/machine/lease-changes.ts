@@ -92,7 +92,7 @@ export class LeaseChanges {
   }
 
   /**
-   * Starts a renewal. `renewalIds` must not change until isRenewing is false again. Leases in `deniedLeases` are
+   * Starts a renewal. `ids` must not change until isRenewing is false again. Leases in `denied` are
    * reported as if they did not exist.
    */
   beginRenewal(ids: Uint8Array, denied: ReadonlySet<string>): void {

@@ -123,7 +123,10 @@ export class TxnPlanner {
     return this.#holds(compare, ref) ? undefined : false;
   }
 
-  /** The index counts only the newest records, so a read that a write has overtaken scans instead. */
+  /**
+   * The index counts only the newest records. If a write has been applied since the read's revision, the keys are scanned
+   * instead.
+   */
   #evaluateCount({ result, number }: TxnCompare, interval: KeyInterval): boolean | undefined {
     if (this.#cursor === undefined) {
       if (this.#isNewest?.() !== false) return matchesResult(result, this.#table.count(interval) - number);

@@ -42,7 +42,7 @@ export class TxnScanCost {
     const resultCount = limit === 0 ? liveCount : Math.min(limit, liveCount);
     const comparisons = sortBy === "key" || countOnly ? 0 : 32 - Math.clz32(resultCount);
     this.#costPerKey = 1 + (sortBy === "value" ? comparisons : comparisons >>> TXN_SORT_COMPARISONS_PER_KEY_LOG2);
-    // Each value costs at least one key, so skip the scan if that alone exceeds the limit.
+    // Every live key costs at least `#costPerKey`, so skip the scan if that minimum already exceeds the limit.
     const isTooLarge = !isPast && this.keys + this.#costPerKey * liveCount > TXN_KEYS_MAX;
     if (isPast || (sortBy === "value" && !isTooLarge)) {
       this.#cursor = table.cursor(interval, "ascending");

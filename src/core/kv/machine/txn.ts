@@ -446,7 +446,7 @@ export class TxnExecutor implements PreviousSink {
   #deleteKeys(initialBudget: number): number {
     const writer = this.#writer;
     const budget = writer.deleteSome(initialBudget, this.#context.revision + 1);
-    // The writer has charged for the previous values.
+    // deleteSome() has already charged the budget for copying the previous values.
     this.#extraCost = 0;
     this.changed ||= writer.deleted > 0;
     if (!writer.isDeleting) this.#closeResult(0, writer.deleted);

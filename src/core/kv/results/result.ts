@@ -290,7 +290,7 @@ export class ResultWriter {
   /** Returns the results so far in a dedicated ArrayBuffer, which may have unused space at the end. */
   take(): Uint8Array<ArrayBuffer> {
     const results = this.#writer.take();
-    // A truncated result leaves a large buffer behind, but results are accounted for only by
+    // A truncated result leaves a mostly empty buffer. Copy the results out of it, because memory accounting counts only their
     // length.
     return results.buffer.byteLength > 2 * results.length + RESULT_SLACK_BYTES_MAX ? results.slice() : results;
   }

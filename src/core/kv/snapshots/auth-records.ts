@@ -36,7 +36,7 @@ export function leaseOwnerText(owner: string | undefined): string {
   return asciiJson({ leasesOf: owner ?? "" });
 }
 
-/** Reads such a record. Returns false if the JSON is anything else. */
+/** Reads a record written by leaseOwnerText(). Returns false if the JSON is anything else. */
 export function readLeaseOwner(json: Uint8Array): string | undefined | false {
   const { leasesOf } = parsedFields(parseAsciiJson(json));
   return leasesOf === "" ? undefined : isSessionOwner(leasesOf) && leasesOf;

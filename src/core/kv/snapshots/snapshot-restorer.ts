@@ -77,7 +77,7 @@ export class SnapshotRestorer {
   readonly #isFromRecordStore: boolean;
   #data: MvccStore | undefined = undefined;
   #fault: SnapshotFault | undefined = undefined;
-  /** The start of a partially received record. */
+  /** The bytes received so far of an incomplete record. */
   readonly #pending: ByteWriter = new ByteWriter();
   #offset = 0;
   #crc = 0;
@@ -100,7 +100,7 @@ export class SnapshotRestorer {
   /**
    * Takes an empty table, which will belong to the restored state machine.
    *
-   * `isFromRecordStore` means that the stream comes from a record store, which has already verified its
+   * `isStored` means that the stream comes from a record store, which has already verified its
    * integrity. The base records are then ordered by revision instead of by key, and there is no end
    * record.
    */

@@ -17,7 +17,7 @@ export function canonicalLease(id: string): string | undefined {
   return id.length === 16 ? id : id.padStart(16, "0");
 }
 
-/** This function and the next require a 16-digit ID. */
+/** leaseHigh() and leaseLow() require a 16-digit ID. */
 export function leaseHigh(id: string): number {
   return parseWord(id, 0);
 }
@@ -26,7 +26,7 @@ export function leaseLow(id: string): number {
   return parseWord(id, 8);
 }
 
-/** Several times faster than slice() and parseInt(), and every write with a lease calls it repeatedly. */
+/** Several times faster than slice() and parseInt(), which matters because every write with a lease calls this repeatedly. */
 function parseWord(id: string, start: number): number {
   let word = 0;
   for (let at = start; at < start + 8; at++) {

@@ -485,9 +485,8 @@ export class PackedTable implements Table {
   /**
    * Prefetches the next events and their previous records.
    *
-   * The assertions are a side benefit. The point is to touch one word of each record, which halves
-   * compaction time: records are scattered in memory, and loading many in a row lets the CPU
-   * overlap the cache misses.
+   * The assertions serve mainly to touch one word of each record, which halves compaction time: records are
+   * scattered in memory, and loading many in a row lets the CPU overlap the cache misses.
    */
   #prefetch(events: number): void {
     const first = this.#events.first;

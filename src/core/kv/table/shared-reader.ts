@@ -128,8 +128,8 @@ export class SharedTableReader {
     for (let attempt = 0; attempt < SHARED_READ_ATTEMPTS_MAX; attempt++) {
       const reclamations = Atomics.load(this.#control, CONTROL_RECLAMATIONS);
       const result = this.#read(key, keyBytes, hash);
-      // Atomics.add with 0 counts as a write, so it cannot be reordered before the plain reads
-      // above. On arm64, a load could be.
+      // Atomics.add with 0 counts as a write, so it cannot be reordered before the plain reads above. On arm64, an atomic load
+      // could be reordered.
       if (Atomics.add(this.#control, CONTROL_RECLAMATIONS, 0) !== reclamations || result === AGAIN) continue;
       return result;
     }

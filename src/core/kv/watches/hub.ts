@@ -407,7 +407,7 @@ export class WatchHub {
     let remaining = cohort.advance(this.#synced.boundary, budget);
     for (const watcher of cohort.members) {
       if (remaining-- <= 0) return;
-      // Members without credit have already left.
+      // Members without credit have already left the cohort.
       cohort.leave(watcher);
       this.#assign(watcher);
     }
@@ -463,7 +463,7 @@ export class WatchHub {
     }
     const { revision, kvs, count, more } = part;
     this.#send(watcher, { ...EMPTY, id: watcher.request.id, kind: "reset", revision, bytes: kvs, count, reason: reset, more });
-    // A watcher that is being reset also has to wait for credit.
+    // Reassign the watcher. If its reset has more parts, the next one waits for credit like any other output.
     this.#assign(watcher);
     return budget;
   }
