@@ -51,7 +51,7 @@ export class Channel {
       // The layer above has its own pings, and etcd disconnects clients that send too many HTTP/2
       // pings.
       limits: { keepaliveTimeMs: 0, unreadBytesMax: REMOTE_UNREAD_BYTES_MAX },
-      onDataDirectoryMismatch: (isDraining) =>
+      onConnectionLost: (isDraining) =>
         queueMicrotask(() => {
           if (isDraining && this.onDraining !== undefined) return this.onDraining();
           this.onLost?.();

@@ -56,7 +56,7 @@ export interface RpcClientOptions {
    */
   readonly sendMemoryBytesMax?: number;
   /** Called when a connection is lost, or accepts no further calls but completes those in flight (`isDraining`). */
-  readonly onDataDirectoryMismatch?: (isDraining: boolean) => void;
+  readonly onConnectionLost?: (isDraining: boolean) => void;
   /** IP addresses to dial instead of resolving the host of the only endpoint. They are tried in order, with a stagger. */
   readonly ipAddresses?: readonly string[] | undefined;
   /** If false, neither sockets nor timers keep the process alive. Default: true. */
@@ -127,7 +127,7 @@ export class RpcClient implements CallOwner {
           onReady: (endpoint) => this.#onReady(endpoint),
           onFailed: (_endpoint, error) => this.#onFailed(error),
           onLost: (_endpoint, isDraining) => {
-            options.onDataDirectoryMismatch?.(isDraining);
+            options.onConnectionLost?.(isDraining);
             this.#onLost();
           },
           onCapacity: () => {
