@@ -82,9 +82,9 @@ const text = `/**
 export const PROTO_FILES = [
 ${[...files.values()].map((file) => `  { name: ${quoted(file.name)}, package: ${quoted(file.package)}, imports: [${file.imports.map(quoted).join(", ")}] },\n`).join("")}] as const;
 
-${table("The messages by their full names. messages.ts explains the rows.", "PROTO_MESSAGES", protobuf.Type, (type) => type.fieldsArray.map(fieldRow))}
-${table("The enumerations by their full names.", "PROTO_ENUMS", protobuf.Enum, ({ values }) => Object.entries(values).map(([name, number]) => `${name}: ${number}`))}
-${table("The services by their full names. A method has its kind, its request and its response.", "SERVICES", protobuf.Service, ({ methodsArray }) => methodsArray.map(methodRow))}`;
+${table("All messages, by fully qualified name. messages.ts explains the rows.", "PROTO_MESSAGES", protobuf.Type, (type) => type.fieldsArray.map(fieldRow))}
+${table("All enums, by fully qualified name.", "PROTO_ENUMS", protobuf.Enum, ({ values }) => Object.entries(values).map(([name, number]) => `${name}: ${number}`))}
+${table("All services, by fully qualified name. Each method lists its kind, request type and response type.", "SERVICES", protobuf.Service, ({ methodsArray }) => methodsArray.map(methodRow))}`;
 
 if (!process.argv.includes("--check")) writeFileSync(target, text);
 else if (readFileSync(target, "utf8") !== text) {

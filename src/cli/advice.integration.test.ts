@@ -1,8 +1,8 @@
 /**
  * Follows the advice in the CLI's errors and warnings: each case makes a mistake, checks the message,
- * does what it says, and expects success. engine/advice.integration.test.ts does so for the API.
+ * does what it says, and expects success. engine/advice.integration.test.ts does the same for the API.
  *
- * Advice that needs a cluster or a failure is followed beside its subject: --if-wiped in
+ * Advice that needs a cluster or a failure is tested with the feature that it concerns: --if-wiped in
  * serve.corrections, `recover` and --force-new-cluster in recover.cluster, `auth recover` in
  * auth-recover, `certs ca` in certs, the note of `member add` in serve.member-add, --port of
  * `dev` in main, and the peer port warning in peer-port and production.
@@ -25,7 +25,7 @@ import { run, type CliResult } from "./test/run-cli.ts";
 /** A mistake, its message, and the remedies. A remedy that starts with "+" is appended to the mistake. */
 type Case = readonly [mistake: string, advice: RegExp, ...remedies: string[]];
 
-/** Names of the API, which a user of the CLI cannot act on. */
+/** Matches the names of API options, which a CLI user cannot act on. */
 const OPTION_NAME = /\b(peer|tls|auth|limits)\.[a-z]|\bbootstrap\b|\b[a-z]+[A-Z][a-z]+\b|: true\b/;
 
 /** A remedy may have several commands, separated by ";". */
@@ -194,7 +194,7 @@ test("the advice about TLS, endpoints and missing arguments leads to success", a
   const execute = (line: string): Promise<CliResult> => run(line.replaceAll("@", directory).split(" "), { environment });
   const client = "--cacert @/app/ca.pem --cert @/app/cert.pem --key @/app/key.pem";
   assert.match((await execute(`check perf --prefix perf/ ${client}`)).stderr, /choose another with --prefix/);
-  // Its exit status depends on the speed of the machine.
+  // The exit status of `check perf` depends on the speed of the machine.
   assert.match((await execute(`check perf --prefix other/ --seconds 1 --clients 1 ${client}`)).stdout, /writes per second/);
   await followAdvice(
     [

@@ -14,7 +14,7 @@ test("the CLI exits cleanly if its reader closes the pipe: get --all | head -1",
   const { address } = await startServer(context);
   const value = "v".repeat(20_000);
   for (let i = 0; i < 20; i += 1)
-    // oxlint-disable-next-line no-await-in-loop -- few, and in order
+    // oxlint-disable-next-line no-await-in-loop -- intentionally sequential
     await run(["put", `k${i}`, value, "--endpoints", address]);
   const script = `"$0" "$1" get --all --endpoints ${address} | head -1; echo "codes \${PIPESTATUS[0]}"`;
   const piped = spawnSync("bash", ["-c", script, process.execPath, CLI], { encoding: "utf8", timeout: 30_000 });
@@ -61,7 +61,7 @@ test("a slow reader receives all of a large output", { timeout: 60_000 }, async 
   const { address } = await startServer(context);
   const value = "v".repeat(1_000_000);
   for (let i = 0; i < 5; i += 1)
-    // oxlint-disable-next-line no-await-in-loop -- few, and in order
+    // oxlint-disable-next-line no-await-in-loop -- intentionally sequential
     await run(["put", `k${i}`, "-", "--endpoints", address], { stdin: value });
   const reading = new CliProcess(context, ["get", "--all", "--endpoints", address]);
   assert.equal(await reading.exited, EXIT.ok);

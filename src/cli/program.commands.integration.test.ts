@@ -128,7 +128,7 @@ test("get reads ranges with an order, a limit, a count or a past revision", asyn
 test("get prints multiple pages at a single revision", async () => {
   const lines = Array.from({ length: 2_500 }, (_, i) => `many/${String(i).padStart(5, "0")}`);
   for (let i = 0; i < lines.length; i += 100)
-    // oxlint-disable-next-line no-await-in-loop -- few, and in order
+    // oxlint-disable-next-line no-await-in-loop -- intentionally sequential
     await expectOutput(["txn"], /^SUCCESS/, EXIT.ok, {
       stdin: `\n${lines
         .slice(i, i + 100)

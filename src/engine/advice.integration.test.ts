@@ -1,10 +1,9 @@
 /**
  * Follows the advice in the API's errors: each case makes a mistake, checks the message, does what
- * it says, and expects success. cli/advice.integration.test.ts does so for the CLI.
- *
- * Advice that needs more is followed beside its subject: finishUpgrade() in writes.level and
- * upgrade, cluster.repair() in data-check, a lost address in node.cluster, a foreign schedule record
- * in schedule, bundlers in next and toolchains, and the body limit of a proxy in connect.proxies.
+ * it says, and expects success. cli/advice.integration.test.ts does the same for the CLI. Advice that needs
+ * more setup is tested with the feature that it concerns: finishUpgrade() in writes.level and upgrade,
+ * cluster.repair() in data-check, a lost address in node.cluster, a foreign schedule record in schedule,
+ * bundlers in next and toolchains, and the body limit of a proxy in connect.proxies.
  */
 import assert from "node:assert/strict";
 import { rmSync } from "node:fs";

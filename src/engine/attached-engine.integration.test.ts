@@ -86,7 +86,7 @@ test("an attached engine keeps its lease alive until it is closed", async () => 
     const unrenewed = await engine.lease({ ttlMs: 4_500, keepAlive: false });
     await engine.put("unkept", "1", { lease: unrenewed });
     const deletions = engine.watch("held", { only: "deletes" });
-    // By now, three times its TTL has elapsed.
+    // By now, three times the lease's TTL has elapsed.
     assert.equal(await countEvents(engine.watch("unkept", { only: "deletes" }), 1), 1);
     assert.equal((await engine.get("held"))?.text(), "1");
     await attached.close();

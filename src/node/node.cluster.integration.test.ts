@@ -358,7 +358,7 @@ test("every member accepts the largest possible request, even if the leader has 
       }
     }
     await assert.rejects(opened[0]!.put("large", largest), { code: "INVALID_ARGUMENT" });
-    // It does not block later writes.
+    // The large request does not block later writes.
     for (const engine of opened) await engine.put("after", engine.name);
   } finally {
     await cluster.destroy();

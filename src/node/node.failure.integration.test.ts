@@ -100,7 +100,7 @@ for (const thread of ["worker", "inline"] as const) {
     rmSync(join(directory, "data"), { recursive: true });
     await assert.rejects(writing.put("a", "2"), (error) => EngineError.is(error, "UNAVAILABLE") && /deleted/.test(error.message));
     await writing.close();
-    // An idle node detects it automatically.
+    // An idle node detects the problem on its own.
     const idle = await open();
     await idle.put("a", "1");
     rmSync(join(directory, "data"), { recursive: true });

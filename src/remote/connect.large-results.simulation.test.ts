@@ -1,4 +1,4 @@
-/** Writes whose results are larger than any buffer between the node and the caller. None may fail for that. */
+/** Tests writes whose results are larger than any buffer between the node and the caller. None may fail because of its size. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { internalsOf } from "../engine/engine-internals.ts";

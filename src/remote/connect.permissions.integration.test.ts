@@ -1,4 +1,4 @@
-/** What each recipe needs of its user, through every kind of client. */
+/** Tests the permissions that each recipe requires, through every kind of client. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { z } from "zod";

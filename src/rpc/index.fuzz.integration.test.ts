@@ -230,7 +230,7 @@ test("a client survives random frames and corrupted traffic from a server", asyn
           client.serverStream(Flood, Buffer.alloc(10), { timeoutMs: 200 })[Symbol.asyncIterator]().next(),
           stream[Symbol.asyncIterator]().next(),
         ]);
-        // The client contains its own bugs, so they only show in the errors of its calls.
+        // The client catches its own internal errors, so they show up only in the errors of its calls.
         for (const result of results)
           if (result.status === "rejected") assert.doesNotMatch(String(result.reason), /INTERNAL_ERROR: internal error/);
         await client.close();

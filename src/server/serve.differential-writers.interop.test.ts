@@ -69,7 +69,7 @@ const gateway =
     return (await fetch(`http://${address}/v3/kv/${path}`, { method: "POST", body: text })).json();
   };
 
-/** Etcd has no GET /kv, so a Range stands in for it. */
+/** etcd has no GET /kv, so a Range stands in for it. */
 const httpList =
   (prefix: string, interval: RangeInit): Request =>
   async ({ address, client, isEtcd }) => {
@@ -199,7 +199,7 @@ async function record(endpoints: readonly Endpoint[]): Promise<readonly Recorded
 }
 
 const etcd = ETCDS.find(({ version }) => version === "3.7")?.program ?? "";
-// Etcd is also compared with itself, which shows that the test demands no more than etcd provides.
+// etcd is also compared with itself, which shows that the test demands no more than etcd provides.
 for (const [title, program, members] of [
   ["one member", "ours", 1],
   ["three members", "ours", 3],

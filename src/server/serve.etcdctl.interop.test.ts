@@ -196,7 +196,7 @@ void test(
   },
 );
 
-/** The etcdctl from etcd 3.7 (test/peers/etcd). */
+/** The etcdctl from etcd 3.7 (test/interop/peers/etcd). */
 const NEWEST_ETCDCTL = process.env["NEWEST_ETCDCTL"];
 
 void test(

@@ -66,7 +66,7 @@ for (const operation of ["create", "write", "dataSync"] as const) {
         fileSystem.paths().filter((path) => path.includes("store-")),
         [],
       );
-      // oxlint-disable-next-line no-await-in-loop -- the same
+      // oxlint-disable-next-line no-await-in-loop -- as above
       await storage.append({ vote: undefined, entries: [entry(storage.lastIndex + 1, 1)] });
       assert.equal(storage.store, undefined);
     }

@@ -100,7 +100,7 @@ test("members are admitted by the URI in their certificate, which needs no host 
 test("a certificate from another CA is rejected, whichever side dials", TEST_TIMEOUT, async (t) => {
   const a = await open(t, 1, { tls: MEMBER_TLS });
   const untrusted = await open(t, 2, { tls: UNTRUSTED_TLS });
-  // This one trusts the members but has no certificate that they trust.
+  // This impostor trusts the members, but has no certificate that they trust.
   const impostor = await open(t, 3, { tls: { ...UNTRUSTED_TLS, ca: MEMBER_TLS.ca } });
   a.transport.setPeers([untrusted.address]);
   untrusted.transport.setPeers([a.address]);

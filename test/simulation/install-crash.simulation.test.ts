@@ -51,7 +51,7 @@ class Installation {
     while (!condition()) {
       if (this.#failure !== undefined) throw this.#failure;
       assert.ok(scheduler.now < deadline, `timed out after a minute with the ${this.#store} store`);
-      // oxlint-disable-next-line no-await-in-loop -- time goes on step by step
+      // oxlint-disable-next-line no-await-in-loop -- virtual time advances in steps
       await scheduler.advance(1);
     }
   }
@@ -87,7 +87,7 @@ class Installation {
     cluster.network.partition(names, [names.filter((name) => name !== follower.name), [follower.name]]);
     for (let round = 0; round < ROUNDS; round++) {
       this.write();
-      // oxlint-disable-next-line no-await-in-loop -- one after the other
+      // oxlint-disable-next-line no-await-in-loop -- intentionally sequential
       await cluster.scheduler.advance(50);
     }
     await this.waitUntil(() => cluster.inspect(this.#leader)!.raft!.firstIndex > cluster.inspect(follower)!.raft!.lastIndex + 1);

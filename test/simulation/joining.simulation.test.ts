@@ -169,7 +169,7 @@ test("a learner that does not catch up is reported once, and stays removed after
   assert.ok((await settle(voter.engine!.maintenance.status())).warnings.includes("learner n2 is not catching up"));
 
   await settle(voter.engine!.cluster.remove(memberId));
-  // The second time, no member is available to tell it.
+  // The second time, no member is available to notify the node.
   for (const stopped of [[learner, voter], []]) {
     cluster.start(learner);
     await scheduler.advance(10_000);

@@ -45,7 +45,7 @@ class SingleMember {
 
   async start(): Promise<void> {
     this.cluster.start(this.node);
-    // oxlint-disable-next-line no-await-in-loop -- time goes on step by step
+    // oxlint-disable-next-line no-await-in-loop -- virtual time advances in steps
     while (this.node.engine?.state.kind !== "ready") await this.cluster.scheduler.advance(5);
   }
 
@@ -74,7 +74,7 @@ class SingleMember {
       const { kvs } = await engine.range({ prefix: "ttl/" });
       ttls = kvs.map(({ key }) => Number(Buffer.from(key).toString().slice(4))).toSorted((a, b) => a - b);
     });
-    // oxlint-disable-next-line no-await-in-loop -- time goes on step by step
+    // oxlint-disable-next-line no-await-in-loop -- virtual time advances in steps
     while (ttls === undefined) await this.cluster.scheduler.advance(5);
     return ttls;
   }

@@ -9,7 +9,7 @@ for (const { name, edits, profile, firstSeed = 1, seedsMax } of AUTH_MUTANTS) {
     context.after(() => simulator.close());
     let seed = firstSeed;
     await assert.rejects(async () => {
-      // oxlint-disable-next-line no-await-in-loop -- seeds run one after the other
+      // oxlint-disable-next-line no-await-in-loop -- seeds run sequentially
       for (; seed < firstSeed + seedsMax; seed++) await simulator.simulate({ seed, profile });
     }, /^CheckFailure: permissions: /);
     context.diagnostic(`seed ${seed}`);

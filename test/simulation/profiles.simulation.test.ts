@@ -9,7 +9,7 @@ const PROFILE_SEEDS = 2;
 for (const [name, profile] of Object.entries(PROFILES)) {
   test(`the mutant profile ${name} finds nothing in the unchanged code`, async () => {
     for (let seed = 1; seed <= PROFILE_SEEDS; seed++) {
-      // oxlint-disable-next-line no-await-in-loop -- seeds run one after the other
+      // oxlint-disable-next-line no-await-in-loop -- seeds run sequentially
       const result = await simulate({ seed, profile });
       assert.ok(result.operations.succeeded > 50, `only ${result.operations.succeeded} responses`);
     }

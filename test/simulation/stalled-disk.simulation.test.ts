@@ -27,7 +27,7 @@ class StallFixture {
     const deadline = scheduler.now + 60_000;
     while (!condition()) {
       assert.ok(scheduler.now < deadline, "timed out after a minute");
-      // oxlint-disable-next-line no-await-in-loop -- time goes on step by step
+      // oxlint-disable-next-line no-await-in-loop -- virtual time advances in steps
       await scheduler.advance(5);
     }
   }
@@ -108,7 +108,7 @@ test("a leader keeps leading and serving reads while its disk takes five seconds
       stall.call(`a historical read at ${member.name}`, member, (engine) => engine.get("k/1", { revision: 20 }));
     }
     stall.call("an eventual read at the lagging follower", lagging, (engine) => engine.get("k/1", { consistency: "eventual" }));
-    // oxlint-disable-next-line no-await-in-loop -- time goes on step by step
+    // oxlint-disable-next-line no-await-in-loop -- virtual time advances in steps
     await cluster.scheduler.advance(50);
   }
   assert.ok(leader.disk.isHung);
@@ -145,7 +145,7 @@ test("a member whose disk takes five seconds to open does not delay the others, 
     stall.readEverywhere();
     for (const node of [leader, ...cluster.nodes.filter(({ engine }) => engine !== undefined)])
       stall.call(`put at ${node.name}`, node, (engine) => engine.put("k/1", "1"));
-    // oxlint-disable-next-line no-await-in-loop -- time goes on step by step
+    // oxlint-disable-next-line no-await-in-loop -- virtual time advances in steps
     await cluster.scheduler.advance(50);
   }
   assert.ok(opening.disk.isHung);
@@ -159,20 +159,20 @@ test("a member whose disk takes five seconds to open does not delay the others, 
 test("a former leader with a stalled disk learns from the new leader what is committed, and responds to its callers", async () => {
   for (let seed = 1; seed <= 5; seed++) {
     const stall = new StallFixture(seed);
-    // oxlint-disable-next-line no-await-in-loop -- one after the other
+    // oxlint-disable-next-line no-await-in-loop -- intentionally sequential
     await stall.ready();
     const { cluster, leader } = stall;
     leader.disk.hang();
     // A leader steps down only after waiting an election timeout for a write, so it needs one.
     stall.call("the first write", leader, (engine) => engine.put("k/0", "0"));
-    // oxlint-disable-next-line no-await-in-loop -- the same
+    // oxlint-disable-next-line no-await-in-loop -- as above
     await stall.waitUntil(() => stall.leader !== undefined && stall.leader !== leader);
-    // oxlint-disable-next-line no-await-in-loop -- the same
+    // oxlint-disable-next-line no-await-in-loop -- as above
     await cluster.scheduler.advance(TIMING.heartbeatMs);
     for (let elapsedMs = 0; elapsedMs < STALL_MS; elapsedMs += 47) {
       for (const node of cluster.nodes) stall.call(`put at ${node.name}`, node, (engine) => engine.put("k/1", String(elapsedMs)));
       stall.readEverywhere();
-      // oxlint-disable-next-line no-await-in-loop -- time goes on step by step
+      // oxlint-disable-next-line no-await-in-loop -- virtual time advances in steps
       await cluster.scheduler.advance(47);
     }
     assert.ok(leader.disk.isHung);
@@ -180,7 +180,7 @@ test("a former leader with a stalled disk learns from the new leader what is com
     stall.assertUnder(TIMING.heartbeatMs + 20);
     assert.equal(cluster.inspect(leader)?.raft?.role, "follower");
     leader.disk.release();
-    // oxlint-disable-next-line no-await-in-loop -- one after the other
+    // oxlint-disable-next-line no-await-in-loop -- intentionally sequential
     await cluster.scheduler.advance(2_000);
     for (const node of cluster.nodes) assert.equal(cluster.inspect(node)?.appliedIndex, cluster.inspect(leader)?.appliedIndex);
   }

@@ -235,12 +235,12 @@ test(
       const next = start("1m");
       // oxlint-disable-next-line no-await-in-loop -- one process at a time
       await next.waitForOutput(/waiting for it to be released/);
-      // oxlint-disable-next-line no-await-in-loop -- the same
+      // oxlint-disable-next-line no-await-in-loop -- as above
       assert.equal((await runAt(`127.0.0.1:${client}`, "put", "k", signal)).code, EXIT.ok);
       serving.child.kill(signal);
-      // oxlint-disable-next-line no-await-in-loop -- the same
+      // oxlint-disable-next-line no-await-in-loop -- as above
       await next.waitForOutput(READY);
-      // oxlint-disable-next-line no-await-in-loop -- the same
+      // oxlint-disable-next-line no-await-in-loop -- as above
       assert.match((await runAt(`127.0.0.1:${client}`, "get", "k")).stdout, new RegExp(signal));
       serving = next;
     }
@@ -696,7 +696,7 @@ test(
     assert.equal(after.filter((line) => before.includes(line)).length, 2, "n2 has a new member ID");
     await stop(third, "SIGTERM");
     assert.equal((await list()).length, 2);
-    // It restarts from the directory of a member that has left, which does not require --join.
+    // The server restarts from the directory of a member that has left, which does not require --join.
     third = start(2, "--if-wiped", "replace");
     await third.waitForOutput(READY);
     assert.equal((await list()).length, 3);

@@ -39,7 +39,7 @@ test("new members start with the variables that etcdctl member add prints", { sk
     await run("member", "add", "n2", "--peer-urls", peerUrl(2)),
     await run("member", "add", "n1", "--peer-urls", peerUrl(1)),
   ];
-  // etcdctl 3.4 never prints "as learner", but its JSON has the field from which later versions do.
+  // etcdctl 3.4 never prints "as learner", but its JSON output has the field from which later versions derive that text.
   for (const learner of [[], ["--learner"]]) {
     const out = await run("member", "add", "n9", "--peer-urls", "http://127.0.0.1:9", "-w", "json", ...learner);
     assert.equal(/"member":\{[^}]*"isLearner":true/.test(out), learner.length > 0, out);

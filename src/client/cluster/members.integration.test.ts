@@ -431,7 +431,7 @@ test("a removed member rejoins with its old directory, and its files are kept", 
   const stillRemoved = await openMember(2, {});
   await until(() => stillRemoved.state.kind === "removed");
   await stillRemoved.close();
-  // It already knows which members to contact.
+  // The removed member already knows which members to contact.
   const rejoined = await openMember(2, { ifWiped: "replace" });
   await rejoined.waitReady({ timeoutMs: 20_000 });
   assert.notEqual(rejoined.memberId, c.memberId);

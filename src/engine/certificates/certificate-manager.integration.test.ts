@@ -67,7 +67,7 @@ test(
       for (; !isDone; written += 1) {
         // oxlint-disable-next-line no-await-in-loop -- stops at the first failure
         await engines[0]!.put(`k${written}`, "v");
-        // oxlint-disable-next-line no-await-in-loop -- the same
+        // oxlint-disable-next-line no-await-in-loop -- as above
         await sleep(5);
       }
     })();

@@ -1,4 +1,4 @@
-/** Tests two features for high-throughput handlers: a Later instead of a promise, and three-part messages. */
+/** Tests two features for high-throughput handlers: a DeferredResponse instead of a promise, and three-part messages. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { DeferredResponse } from "./deferred-response.ts";
@@ -45,7 +45,7 @@ test("a Later completes or fails its call, whether it settles before or after be
   assert.deepEqual(await calls[0], Uint8Array.of(7));
   await assert.rejects(calls[1]!, { code: GrpcStatus.UNKNOWN, message: "internal error in handler" });
   assert.equal(seen.failures.length, 1);
-  // If the call has already ended, the Later only finishes the handler.
+  // If the call has already ended, the DeferredResponse only finishes the handler.
   await assert.rejects(call(5, 20), { code: GrpcStatus.DEADLINE_EXCEEDED });
   await until(() => waiting.length === 3);
   assert.equal(server.runningCalls, 1);

@@ -138,7 +138,7 @@ class Client {
 }
 
 async function until(condition: () => boolean): Promise<void> {
-  // oxlint-disable-next-line no-await-in-loop -- one turn at a time
+  // oxlint-disable-next-line no-await-in-loop -- polling is sequential
   while (!condition()) await turn();
 }
 

@@ -102,7 +102,7 @@ test("space requested before another request is not used", async () => {
   await readAll(storage);
   const [first, second] = [entry(21, 1), entry(22, 1)];
   assert.equal(storage.appendInline!([first]), false);
-  // The reply about the space falls between the two appends, and names the second one's position.
+  // The response that grants the space arrives between the two appends, and refers to the second append's position.
   await Promise.all([first, second].map((item) => storage.append({ vote: undefined, entries: [item] })));
   writer.acknowledged.push(first, second);
   assert.equal(await writer.write(3), 2);

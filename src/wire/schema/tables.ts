@@ -19,7 +19,7 @@ export const PROTO_FILES = [
   { name: "v3lock.proto", package: "v3lockpb", imports: ["rpc.proto"] },
 ] as const;
 
-/** The messages by their full names. messages.ts explains the rows. */
+/** All messages, by fully qualified name. messages.ts explains the rows. */
 export const PROTO_MESSAGES = {
   "mvccpb.KeyValue": {
     key: [1, "bytes"],
@@ -477,7 +477,7 @@ export const PROTO_MESSAGES = {
   "v3lockpb.UnlockResponse": { header: [1, "message etcdserverpb.ResponseHeader"] },
 } as const;
 
-/** The enumerations by their full names. */
+/** All enums, by fully qualified name. */
 export const PROTO_ENUMS = {
   "mvccpb.Event.EventType": { PUT: 0, DELETE: 1 },
   "authpb.Permission.Type": { READ: 0, WRITE: 1, READWRITE: 2 },
@@ -532,7 +532,7 @@ export const PROTO_ENUMS = {
   "grpc.health.v1.HealthCheckResponse.ServingStatus": { UNKNOWN: 0, SERVING: 1, NOT_SERVING: 2, SERVICE_UNKNOWN: 3 },
 } as const;
 
-/** The services by their full names. A method has its kind, its request and its response. */
+/** All services, by fully qualified name. Each method lists its kind, request type and response type. */
 export const SERVICES = {
   "etcdserverpb.KV": {
     Range: ["unary", "etcdserverpb.RangeRequest", "etcdserverpb.RangeResponse"],

@@ -3,7 +3,7 @@
  * missing tools are skipped with a message.
  *
  * Tools are looked up in PATH. RPC_PYTHON points to a Python interpreter with grpcio, RPC_GO_PEER
- * to the binary built from peers/go, and RPC_H2SPEC to h2spec.
+ * to the binary built from peers/grpc-go, and RPC_H2SPEC to h2spec.
  */
 import assert from "node:assert/strict";
 import { execFile, spawn, spawnSync, type ChildProcess } from "node:child_process";
