@@ -27,8 +27,8 @@ export interface DistributeOptions extends Omit<HoldOptions, "holdMsMax"> {
 
 /**
  * Works on one item until `signal` aborts. `token` is higher than that of the item's earlier owners.
- * When the item is moved or removed, `txn` works until the function settles, so it can save a
- * checkpoint.
+ * When the item is moved or removed, `txn` keeps working until the function settles, so the function can save
+ * a checkpoint.
  */
 export type ItemHandler = (item: string, context: LockContext) => unknown;
 
@@ -51,14 +51,14 @@ export interface DistributionStatus {
 /** A durable, cluster-wide set of items. An item is a string of 1 to 256 characters. */
 export interface Distribution {
   readonly name: string;
-  /** The prefix of all its keys. Permission to read and write it is sufficient. */
+  /** The prefix of all of the distribution's keys. Read and write permission on it is all that a user needs. */
   readonly prefix: string;
   /**
    * Adds items for all replicas. Idempotent, but not atomic for many items. Rejects with OVERLOADED
    * beyond 10,000 items.
    */
   add(items: string | readonly string[], options?: CallOptions): Promise<void>;
-  /** Removes items. Their owners stop them, which this call does not wait for. Idempotent. */
+  /** Removes items. Each owner stops working on its item, but this call does not wait for that. Idempotent. */
   remove(items: string | readonly string[], options?: CallOptions): Promise<void>;
   /** Resolves with undefined while the item has no owner. A dead replica remains the owner for up to `ttlMs`. */
   ownerOf(item: string, options?: CallOptions): Promise<ItemOwner | undefined>;
@@ -70,8 +70,9 @@ export interface Distributor extends Distribution, AsyncDisposable {
   /** The items that this replica owns, including those that it is stopping. */
   readonly owned: readonly string[];
   /**
-   * Aborts the signals, and releases each item once its function has settled. A function must
-   * therefore not await this. Rejects only on `timeoutMs` or `signal`, which end only the wait.
+   * Aborts the signals, and releases each item once its function has settled. An item's function must
+   * therefore not await this call. Rejects only on `timeoutMs` or `signal`, which end the wait but not the
+   * shutdown.
    */
   close(options?: CallOptions): Promise<void>;
 }

@@ -14,9 +14,9 @@ export interface JobOptions extends HoldOptions {
    */
   readonly onError?: ((error: unknown) => unknown) | undefined;
   /**
-   * Whether the job may move to another replica to even out the load. A singleton is restarted for
-   * that, but only on a replica that runs more than its share of singletons. A schedule moves between
-   * runs. Defaults to true, or to false with `onReturn: "stop"`.
+   * Whether the job may move to another replica to even out the load. Moving a singleton restarts it, and
+   * happens only on a replica that runs more than its share of singletons. A schedule moves between runs.
+   * Defaults to true, or to false with `onReturn: "stop"`.
    */
   readonly rebalance?: boolean | undefined;
   /** Closes the job when aborted. */

@@ -77,7 +77,7 @@ export interface SemaphoreOptions {
  */
 export interface Semaphore {
   readonly name: string;
-  /** The prefix of all its keys. Permission to read and write it is sufficient. */
+  /** The prefix of all of the semaphore's keys. Read and write permission on it is all that a user needs. */
   readonly prefix: string;
   acquire(options?: PermitOptions): Promise<Lock>;
   /** Resolves with undefined if every permit is held. */

@@ -36,7 +36,7 @@ export function createUserClient(engine: Engine, caller: Caller): Client {
     close,
     [Symbol.asyncDispose]: close,
   };
-  // This client may serve a single request, and its idle leases would then only use up the user's limit.
+  // This client may serve only a single request, so it keeps no idle leases, which would count against the user's limit.
   const scope = addRecipes(client, parent.host, parent, new LeasePool(client, parent.host.clock, 0));
   return client as Client;
 }

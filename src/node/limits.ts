@@ -412,8 +412,9 @@ export const PEER_PROBLEMS_LOGGED_MAX = 4;
 /** Fraction of a limit below which growth is allowed again. The hysteresis prevents flapping. */
 export const QUOTA_RESUME_FRACTION = 0.95;
 /**
- * Small moves are admitted until the store has this multiple of its quota. That is enough to drain a
- * queue, but unlike deletions they can be repeated, and each adds history and can lengthen keys.
+ * Small moves are admitted until the store reaches this multiple of its quota, which is enough to drain a
+ * queue. They need a limit because, unlike deletions, they can be repeated, and each adds history and can
+ * lengthen keys.
  */
 export const QUOTA_MOVE_FACTOR = 2;
 /** Fraction of the quota above which a leader compacts history early, before rejecting any write. */

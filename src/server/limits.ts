@@ -272,8 +272,8 @@ export const RANGE_PAGE_INITIAL_BYTES: number = 64 << 10;
 /** Maximum page size of a range sorted by key. A range holds only one page in memory at a time. */
 export const SERVER_RANGE_PAGE_BYTES: number = 256 << 10;
 /**
- * Maximum number of concurrent passes that only compute the size of a range. Too many first pages
- * would not fit in memory.
+ * Maximum number of concurrent passes that only compute the size of a range. Each holds a page in memory, so
+ * too many at once would exhaust it.
  */
 export const RANGE_SIZING_CONCURRENCY_MAX = 4;
 /** A Range response up to about this size is read once and buffered. A larger one is read twice, page by page. */

@@ -55,6 +55,6 @@ function changeCommand(method: "add" | "remove", summary: string, outcome: strin
 export const distributionCommands: readonly CliCommand[] = [
   list,
   get,
-  changeCommand("add", "Add ITEM to a distribution. One of its replicas starts it.", "added"),
-  changeCommand("remove", "Remove ITEM from a distribution. Its owner stops it.", "removed"),
+  changeCommand("add", "Add ITEM to a distribution. One of the replicas starts working on it.", "added"),
+  changeCommand("remove", "Remove ITEM from a distribution. Its owner stops working on it.", "removed"),
 ];

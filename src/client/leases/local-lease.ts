@@ -10,7 +10,7 @@ import { HoldDeadline } from "./hold-deadline.ts";
 export interface LocalLeaseDependencies {
   readonly id: LeaseId;
   readonly ttlMs: number;
-  /** Its deadline is already set. */
+  /** The lease's deadline in shared memory, which must already be set. */
   readonly slot: LeaseDeadline;
   readonly clock: Clock;
   renew(options: CallOptions): Promise<{ readonly ttlMs: number; readonly sentAt: ClockReading }>;

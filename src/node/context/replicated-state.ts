@@ -123,7 +123,10 @@ export interface ReplicatedState extends PendingCalls {
   readonly keys: number;
   /** Number of active watches. */
   readonly watches?: number;
-  /** Returns how many of a batch's commands can grow the state, with `countsMoves` including all moves. Safe on arbitrary bytes. */
+  /**
+   * Returns how many of a batch's commands can grow the state. With `countsMoves`, every move counts as growth. Safe on arbitrary
+   * bytes.
+   */
   growth(record: Uint8Array, commands: number, countsMoves?: boolean): "none" | "some" | "all";
   /** Returns an upper bound on what a batch adds to the state. Safe on arbitrary bytes. */
   growthCost(record: Uint8Array, commands: number): GrowthCost;

@@ -1,9 +1,9 @@
 /**
  * Transfers leadership away from a leader whose own disk is slow or full.
  *
- * Entries can commit without the leader's disk, so a slow leader would keep going while ever more
- * entries exist only on its followers. Their number is limited, and at the limit all writes would
- * stall. A leader with a full disk rejects writes that others have space for.
+ * Entries can commit without the leader's disk, so a slow leader would accumulate entries that only its
+ * followers have persisted. The size of that backlog is limited, and at the limit all writes would stall. A
+ * leader with a full disk rejects writes that others have space for.
  *
  * The target is the voter with the longest log. If that does not help, the leader retries with
  * backoff, because the other disks may be no better. It stays leader while a majority of disks are

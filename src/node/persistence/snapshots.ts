@@ -228,7 +228,7 @@ export class Snapshots implements PolledComponent {
   #maintain(): void {
     assert(
       (this.#snapshotter === undefined) !== (this.#writer === undefined),
-      "a node has either a snapshot maker or a store writer",
+      "a node has either a snapshotter or a store writer",
     );
     if (!this.#context.state.maintain()) this.#context.wake();
     this.#abortStaleReceiver();
@@ -245,7 +245,7 @@ export class Snapshots implements PolledComponent {
   reclaimDisk(): void {
     const { storage, state } = this.#context;
     if (this.#writer === undefined || this.#receiver !== undefined || this.#writer.reclaim()) return;
-    // Followers may have caught up since the log was last discarded, so more of it may go now.
+    // Followers may have caught up since the log was last discarded, so more entries may be discardable now.
     storage.discard(this.#discardable(state.appliedIndex)).then(
       () => this.#onDiscarded(),
       () => {}, // Storage reports its own failures.
@@ -329,7 +329,7 @@ export class Snapshots implements PolledComponent {
       raft.term === begin.term;
     const current = this.#receiver;
     if (current !== undefined && current.from === from && current.transfer === begin.transfer) return current.onDuplicateBegin();
-    // The leader resends this message, so the node can wait until there is space.
+    // Ignore the offer for now. The leader resends it, for example once this node's disk has space again.
     if (current?.installing === true || !isExpected || !state.isReady || storage.full) return;
     current?.abort("superseded by another transfer");
     const fields = { from, index: begin.meta.lastIncludedIndex };

@@ -22,8 +22,8 @@ export class ServiceContext {
   readonly headerEncoder: ResponseHeaderEncoder;
   readonly largeRevisions: LargeRevisionLimiter = new LargeRevisionLimiter();
   /**
-   * Limits concurrent passes that only compute a range's size. Too many first pages would not fit
-   * in memory.
+   * Limits concurrent passes that only compute a range's size. Each holds a page in memory, so too many at
+   * once would exhaust it.
    */
   readonly sizingLimiter: ConcurrencyLimiter = new ConcurrencyLimiter(RANGE_SIZING_CONCURRENCY_MAX);
 
@@ -82,8 +82,8 @@ export class ServiceContext {
   }
 
   /**
-   * Rejects the call if the client requires a leader and there is none. Learners serve all
-   * requests, since they forward to the leader.
+   * Rejects the call if the client requires a leader and there is none. Unlike in etcd, a learner does not
+   * reject calls, because it forwards them to the leader.
    */
   admit(call: CallContext): void {
     if (this.backend.node.leader === undefined && call.header("hasleader") === "true") throw etcdError("noLeader");

@@ -45,15 +45,15 @@ export async function readKeyHistory(
 }
 
 /**
- * Starts with the version that the key had at the start of the retained history, which may have
- * been written earlier.
+ * Reads the first page. It starts with the version that the key had at the start of the retained history,
+ * even if that version was written earlier.
  */
 async function readFirstPage(backend: Backend, key: Uint8Array, to: number, signal: AbortSignal): Promise<Page> {
   const { client } = backend;
   // Each retry starts at a later revision, and the signal bounds the loop.
   for (let from = 1; ;) {
     try {
-      // After a restore, history starts after the current revision until the first write.
+      // Cap the revision, because after a restore the retained history starts above the current revision until the first write.
       const oldest = await client.get(key, { revision: Math.min(from, backend.revision()), signal });
       const { versions, next } = await readPage(client, key, { from, to }, signal);
       return {

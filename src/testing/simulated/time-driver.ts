@@ -55,7 +55,8 @@ export class TimeDriver {
         trySettle();
         return value;
       });
-      // V8 follows an async stack only through `resolve` itself, and nested locks are detected by it.
+      // Pass `resolve` directly, because V8 follows an async stack only through the function itself, and the detection of nested
+      // locks depends on that stack.
       settled.then(resolve, fail);
       this.#run();
     });

@@ -54,7 +54,7 @@ function estimateKvBytes(op: TxnCommandOp): number {
     case "abort":
       return 0;
     case "move":
-      // The quota cannot charge for kept values in advance, so few such moves may be in flight.
+      // The quota cannot charge for kept values in advance, so treat the move as wide to limit how many are in flight.
       if (op.value === undefined) return Number.POSITIVE_INFINITY;
       return op.limit * (KV_BYTES + op.to.length + RANGE_KEY_SUFFIX_BYTES);
     case "get":
