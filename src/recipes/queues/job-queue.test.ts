@@ -317,3 +317,12 @@ test("an add that is in flight when its node fails reports that it may have been
   cluster.disk("n1", "failing");
   await assert.rejects(cluster.engine("n1").queue("q").add(null), { mayHaveApplied: true });
 });
+
+test("add(name, data, options) is rejected instead of storing the name as the payload", async (context) => {
+  const queue = (await openCluster(context, { nodes: 1 })).engine("n1").queue("q");
+  const add = queue.add.bind(queue) as (...args: unknown[]) => Promise<unknown>;
+  const expected = { code: "INVALID_ARGUMENT", message: /add\(\) takes \(data, options\)/ };
+  await assert.rejects(add("welcome", { id: "ann" }, { attempts: 5 }), expected);
+  await assert.rejects(add("welcome", { to: "ann" }), expected);
+  assert.deepEqual(await queue.add("text", { id: "a" }), { id: "a", added: true });
+});

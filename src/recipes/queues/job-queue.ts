@@ -43,8 +43,8 @@ export class JobQueue implements Queue {
     this.prefix = this.#queue.keys.prefix;
   }
 
-  add(data: unknown, options: AddOptions = {}): Promise<AddResult> {
-    return this.#producer.add(data, options);
+  add(data: unknown, options: AddOptions = {}, thirdArgument?: unknown): Promise<AddResult> {
+    return this.#producer.add(data, options, thirdArgument);
   }
 
   addBulk(jobs: readonly (AddOptions & { readonly data: unknown })[]): Promise<readonly AddResult[]> {

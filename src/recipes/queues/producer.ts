@@ -10,7 +10,7 @@ import { QUEUE_JOB_BYTES_MAX, QUEUE_JOB_OVERHEAD_BYTES, QUEUE_PAGE_JOBS, QUEUE_S
 import type { RecipeHost } from "../scope.ts";
 import { issuesOf, type JobRecord } from "./job-records.ts";
 import { createRank, DELAYED_VALUE, READY_VALUE } from "./queue-keys.ts";
-import { checkAddOptions, type QueueContext } from "./queue-options.ts";
+import { checkAddOptions, checkNotNamed, type QueueContext } from "./queue-options.ts";
 import { JobBatcher } from "./job-batcher.ts";
 
 /** Resolution of the timestamp that orders jobs. The sub-millisecond part serves as a counter. */
@@ -49,7 +49,8 @@ export class Producer {
     sequences.set(host, this.#sequence);
   }
 
-  async add(data: unknown, options: AddOptions): Promise<AddResult> {
+  async add(data: unknown, options: AddOptions, thirdArgument?: unknown): Promise<AddResult> {
+    if (typeof data === "string") checkNotNamed(options, thirdArgument);
     const job = this.#prepare(data, options);
     if (job.validation !== undefined) await job.validation;
     return await this.#send(job);

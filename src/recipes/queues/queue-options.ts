@@ -100,6 +100,17 @@ export function checkAddOptions(options: AddOptions): void {
   checkNumber(options.delayMs, "delayMs", DURATION);
 }
 
+/** Explains the mistake of calling add(name, data, options) as in BullMQ, which could store the name as the payload. */
+export function checkNotNamed(options: AddOptions, thirdArgument: unknown): void {
+  const unknown = Object.keys(typeof options === "object" ? (options ?? {}) : {}).find((key) => !KNOWN_ADD.has(key));
+  if (unknown === undefined && thirdArgument === undefined) return;
+  const problem =
+    thirdArgument === undefined
+      ? `unknown option ${unknown}; valid options are ${[...KNOWN_ADD].join(", ")}`
+      : "must be the last argument";
+  throw invalidArgument("options", `${problem}. add() takes (data, options); if a job needs a name, put it in the data`);
+}
+
 export function checkWorkOptions(options: WorkOptions): void {
   const known = ["concurrency", "globalConcurrency", "rateLimit", "ttlMs", "appLagMsMax", "onError", "signal"];
   checkOptions(options, new Set(known), "options");
