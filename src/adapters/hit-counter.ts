@@ -4,6 +4,7 @@ import type { CallOptions } from "../client/kv.ts";
 import type { RateLimiter, RateLimitWindow } from "../client/rate-limit.ts";
 import { checkOptions, checkTimeout } from "../client/validation.ts";
 import { RATE_LIMIT_AMOUNT_MAX, RATE_LIMIT_WINDOW_MS_MAX } from "../recipes/limits.ts";
+import { checkClient } from "./client-argument.ts";
 
 export interface RateLimitStoreOptions {
   /** The name of the underlying rate limiter. Stores with the same name share their counters. Defaults to the library's name. */
@@ -33,6 +34,7 @@ export class HitCounter {
   readonly #call: CallOptions;
 
   constructor(client: Client, library: string, options: RateLimitStoreOptions = {}) {
+    checkClient(client);
     checkOptions(options, STORE_OPTIONS, "options");
     const { name = library, keysMax, timeoutMs } = options;
     checkTimeout(timeoutMs);

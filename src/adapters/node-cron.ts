@@ -2,6 +2,7 @@
 import type { RunCoordinator } from "node-cron";
 import type { Client } from "../client/client.ts";
 import { processName } from "../host/node-process.ts";
+import { checkClient } from "./client-argument.ts";
 
 const CLAIMS_PREFIX = "__d-engine/node-cron/";
 
@@ -12,6 +13,7 @@ const CLAIMS_PREFIX = "__d-engine/node-cron/";
  *   schedule("0 3 * * *", backUp, { name: "backup", distributed: true });
  */
 export function createRunCoordinator(client: Client): RunCoordinator {
+  checkClient(client);
   // There is no onComplete(). A claim must outlive a short run, or a replica whose clock is behind
   // would run the occurrence again.
   return {

@@ -1,0 +1,12 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { createExpressStore } from "./express-rate-limit.ts";
+import { createFastifyStore } from "./fastify-rate-limit.ts";
+import { createRunCoordinator } from "./node-cron.ts";
+
+test("an adapter rejects a client that is missing or was not awaited", () => {
+  for (const create of [createExpressStore, createFastifyStore, createRunCoordinator]) {
+    assert.throws(() => create(undefined as never), { code: "INVALID_ARGUMENT", message: /got undefined/ });
+    assert.throws(() => create(Promise.resolve() as never), { code: "INVALID_ARGUMENT", message: /await .* got a Promise/ });
+  }
+});
