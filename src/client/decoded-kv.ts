@@ -101,7 +101,8 @@ class StoredKeyValue implements KeyValue {
     try {
       return JSON.parse(text);
     } catch (cause) {
-      throw invalidArgument("value", `not valid JSON: ${String(cause)}`);
+      const key = JSON.stringify(Buffer.from(this.keyBytes).toString());
+      throw invalidArgument("value", `not valid JSON in key ${key}: ${String(cause)}`);
     }
   }
 
