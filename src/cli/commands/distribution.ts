@@ -47,8 +47,12 @@ function changeCommand(method: "add" | "remove", summary: string, outcome: strin
   const positionals = [NAME, { name: "item" }];
   return distributionCommand({ name: `distribution ${method}`, summary, positionals, options: [] }, async (client, line) => {
     const [name, item] = [line.positional("name"), line.positional("item")];
-    await client.distribution(name)[method](item);
-    return { json: { name, item }, text: `item ${escapeControlChars(item)} ${outcome}\n` };
+    const distribution = client.distribution(name);
+    await distribution[method](item);
+    // Items may be added before the first replica starts, but a mistyped name is more likely.
+    const isUnused = (await distribution.status()).replicas.length === 0;
+    const note = isUnused ? ", but the distribution has no replicas; check its name with d-engine distribution list" : "";
+    return { json: { name, item }, text: `item ${escapeControlChars(item)} ${outcome}${note}\n` };
   });
 }
 

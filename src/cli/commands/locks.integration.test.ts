@@ -39,6 +39,7 @@ test("the CLI and the metrics show shared locks, semaphores and distributions", 
   await until(() => tenants.owned.join() === "b,c");
   await expectOutput("distribution list --namespace app/", /\ntenants +2 +0 +1 +0\n$/);
   await expectOutput("distribution get tenants --namespace app/", /\ncat +active +b c\n$/);
+  await expectOutput("distribution add tenant c", /^item c added, but the distribution has no replicas/);
   await expectOutput("distribution get a/b", /must not contain a slash/, EXIT.usage);
 
   const scrape = async (): Promise<string> => (await fetch(`http://${address}/metrics`)).text();

@@ -4,6 +4,7 @@ import { isLockKey } from "../../recipes/locks/lock-keys.ts";
 import { findHolders, parseLockValue } from "../../recipes/locks/lock-values.ts";
 import { SEMAPHORES_PREFIX } from "../../recipes/locks/semaphore.ts";
 import { DISTRIBUTIONS_PREFIX } from "../../recipes/distributions/distribution-keys.ts";
+import { QUEUES_PREFIX } from "../../recipes/queues/queue-keys.ts";
 import { decodeText } from "../../host/text.ts";
 import { withClient } from "../client.ts";
 import type { CommandLine } from "../command-line.ts";
@@ -37,7 +38,7 @@ export const locks: CliCommand = {
   },
   run: async (line, io) => {
     const holders = (await readHolders(line, io, prefixOf(line)))
-      .filter(({ name }) => !name.includes(SEMAPHORES_PREFIX) && !name.includes(DISTRIBUTIONS_PREFIX))
+      .filter(({ name }) => isLockName(name))
       .map(({ name, lease, token, value, waiting, isShared }) => {
         return { name, lease, token, value, waiting, mode: isShared ? "shared" : "exclusive" };
       });
@@ -69,6 +70,12 @@ export const semaphores: CliCommand = {
     return print(line, io, holders, [["name", "permits", "holder lease", "token", "waiting", "owner"], ...rows]);
   },
 };
+
+/** Returns false for the keys of other recipes that are laid out like a lock. */
+function isLockName(name: string): boolean {
+  const isQueueWorker = name.includes(QUEUES_PREFIX) && name.endsWith("/run/workers");
+  return !isQueueWorker && !name.includes(SEMAPHORES_PREFIX) && !name.includes(DISTRIBUTIONS_PREFIX);
+}
 
 async function readHolders(line: CommandLine, io: ProcessIo, range: KeyRange): Promise<Holder[]> {
   const byName = new Map<string, KeyValue[]>();

@@ -3,7 +3,7 @@ import { REQUEST_OPTIONS, withRemote } from "../remote.ts";
 import { callEachEndpoint } from "./endpoint.ts";
 import { MEMBER_NOTE, resolveMemberId } from "./member.ts";
 import { printResult, type CliCommand } from "../command.ts";
-import { EXIT } from "../exit.ts";
+import { EXIT, ExitError } from "../exit.ts";
 
 export const moveLeader: CliCommand = {
   spec: {
@@ -21,6 +21,11 @@ export const moveLeader: CliCommand = {
       return status.leader === status.header?.member_id;
     });
     const leader = results.find(({ response: isLeader }) => isLeader === true)?.endpoint;
+    if (leader === undefined && results.some(({ response: isLeader }) => isLeader === false))
+      throw new ExitError(
+        EXIT.rejected,
+        "none of the reachable endpoints is the leader; list all members in --endpoints, or use d-engine member lead, which works through any member",
+      );
     const endpoints = leader === undefined ? undefined : [leader];
     await withRemote(
       line,

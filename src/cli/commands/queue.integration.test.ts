@@ -1,5 +1,6 @@
 import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";
+import { until } from "../../host/test/until.ts";
 import { connect, Engine } from "../../index.ts";
 import { serve } from "../../server/index.ts";
 import { EXIT } from "../exit.ts";
@@ -30,7 +31,9 @@ test("the CLI and the metrics show a queue, and the CLI administers it", { timeo
   const worker = queue.work(() => assert.fail("no mailbox"));
   await assert.rejects(queue.result("a"));
   await worker.close();
-  await expectOutput(["queue", "pause", "mail"], /queue mail paused/);
+  await expectOutput(["queue", "pause", "mail"], /queue mail paused\n/);
+  await expectOutput(["queue", "pause", "mial"], /queue mial paused, but it has no jobs or workers/);
+  await expectOutput(["queue", "resume", "mial"], /queue mial resumed/);
   await expectOutput(["queue", "list"], /mail"2 +0 +1 +0 +0 +0 +0 +no\nmail +0 +0 +0 +0 +1 +0 +yes\n$/);
   await expectOutput(["queue", "jobs", "mail", "failed"], /\na +\S+Z +1 +no mailbox\n$/);
   await expectOutput(["queue", "jobs", "mail", "lost"], /must be one of/, EXIT.usage);
@@ -81,5 +84,20 @@ test("large payloads and full batches pass through connect()", { timeout: 120_00
   assert.deepEqual(
     await Promise.all(jobs.map(({ id }) => queue.result(id))),
     payloads.map(({ length }) => length),
+  );
+});
+
+test("locks does not list the workers of a queue, but lists its schedules", { timeout: 120_000 }, async (context) => {
+  const { engine, address } = await open(context);
+  for (const client of [engine, engine.namespace("app/")]) {
+    const queue = client.queue("mail");
+    queue.work(() => {});
+    queue.schedule("workers", { everyMs: 100 }, null);
+    await until(async () => (await queue.counts()).completed > 0);
+  }
+  const { stdout } = await run(["locks", "-o", "json", "--endpoints", address, "--timeout", "30s"]);
+  assert.deepEqual(
+    (JSON.parse(stdout) as { name: string }[]).map(({ name }) => name),
+    ["__d-engine/queues/mail/schedules/workers", "app/__d-engine/queues/mail/schedules/workers"],
   );
 });

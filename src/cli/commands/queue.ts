@@ -178,9 +178,13 @@ function pauseCommand(action: "pause" | "resume", summary: string): CliCommand {
   return queueCommand({ name: `queue ${action}`, summary, positionals: [QUEUE], options: [] }, async (client, line) => {
     const queue = queueOf(client, line);
     await queue[action]();
+    // A queue may be paused before its first use, but a mistyped name is more likely.
+    const counts = await queue.counts();
+    const isUnused = counts.workers === 0 && JOB_STATES.every((state) => counts[state] === 0);
+    const note = isUnused ? ", but it has no jobs or workers; check its name with d-engine queue list" : "";
     return {
       json: { name: queue.name, isPaused: action === "pause" },
-      text: `queue ${escapeControlChars(queue.name)} ${action}d\n`,
+      text: `queue ${escapeControlChars(queue.name)} ${action}d${note}\n`,
     };
   });
 }

@@ -38,7 +38,7 @@ for (const hasList of [true, false]) {
       rmSync(path.join(directory, "n3"), { recursive: true });
       const rejected = start("n3", "--initial-cluster", list);
       assert.notEqual(await rejected.exited, 0);
-      assert.match(rejected.stderr, /if-wiped=replace/);
+      assert.match(rejected.stderr, /member failed: .*--if-wiped=replace/);
       await start("n3", "--if-wiped", "replace", ...(hasList ? ["--initial-cluster", list] : [])).waitForOutput(READY);
     },
   );

@@ -188,7 +188,7 @@ async function waitForShutdown(engine: Engine, signal: AbortSignal): Promise<voi
   try {
     for await (const state of engine.stateChanges({ signal })) {
       if (state.kind === "failed")
-        throw new ExitError(EXIT.rejected, `member failed: ${state.error.message}`, { cause: state.error });
+        throw new ExitError(EXIT.rejected, `member failed: ${translateOptionNames(state.error.message)}`, { cause: state.error });
       if (state.kind === "removed")
         throw new ExitError(EXIT.rejected, "the member has been permanently removed from the cluster");
     }
