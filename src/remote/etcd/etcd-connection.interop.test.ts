@@ -117,6 +117,7 @@ describe("connect() to a real etcd", { concurrency: 4, skip: skipWithout() }, ()
       ]) {
         await assert.rejects(call(), { code: "UNSUPPORTED", mayHaveApplied: false });
       }
+      await assert.rejects(client.rateLimiter("r", { max: 1, windowMs: 60_000 }).consume("a"), /rate limiters require/);
       for (const end of ["", "\0", "a"]) assert.equal((await client.delete({ start: "a", end })).revision, revision);
       assert.deepEqual([await client.leases.list(), (await client.range({ all: true }, { maxModRevision: 0 })).kvs], [[], []]);
       const many = await client.getMany(Array.from({ length: 257 }, (_, i) => (i % 2 === 0 ? "a" : "b")));

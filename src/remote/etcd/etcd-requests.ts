@@ -75,7 +75,7 @@ export function toEtcdTxn({ compare, success, failure }: TxnCommand): MessageIni
 }
 
 export function incrementUnsupported(): EngineError {
-  return unsupportedByEtcd("increment", "use update()");
+  return unsupportedByEtcd("increment", "use update() for a counter; rate limiters require a d-engine server");
 }
 
 function toEtcdOp(op: TxnCommandOp): MessageInit<"etcdserverpb.RequestOp"> {
