@@ -121,8 +121,8 @@ export class Cancellation {
   }
 
   /**
-   * Returns the lease, arranging to abandon it on cancellation. A closed engine likewise does not
-   * revoke its leases, because a job may still be running under one.
+   * Returns the lease, and abandons it on cancellation. The lease is not revoked, just as when an engine
+   * closes, because a job may still be running under it.
    */
   abandonOnCancel(lease: Lease): Lease {
     const undo = this.onCancel(() => lease.abandon());

@@ -64,8 +64,8 @@ export const LOCK_OWNER_BYTES_MAX = 256;
  */
 export const LOCK_WATCH_DELAY_MS = 10;
 /**
- * Number of a client's waiters for one lock that follow its queue: the next in line, and a successor
- * that is ready by the time that one acquires the lock.
+ * Number of a client's waiters for one lock that watch its queue: the next in line, and a successor, which is
+ * then ready by the time the first acquires the lock.
  */
 export const LOCK_ACTIVE_WAITERS_MAX = 2;
 /**
@@ -78,8 +78,8 @@ export const LEASE_POOL_IDLE_MAX = 1_024;
 /** Maximum number of names in one lock. Each is a comparison in its holder's transactions, and a watch. */
 export const LOCK_NAMES_MAX = 32;
 /**
- * When a waiter checks whether it is nested in a holder, each relative to the previous check. Most
- * waits end before the first. The later ones cover a holder that awaits the request only later.
+ * Delays between a waiter's successive checks for whether it is nested in a holder of the same lock. Most
+ * waits end before the first check. The later checks cover a holder that starts awaiting the request later.
  */
 export const LOCK_NESTING_CHECKS_MS: readonly number[] = [50, 200, 750, 4_000, 8_000];
 /** Depth of the async stack that is searched for enclosing holders. */
@@ -183,7 +183,10 @@ export const SCHEDULE_SKIP_GRACE_MS = 1_000;
 export const SCHEDULE_INTERVAL_MS_MIN = 10;
 /** Largest allowed everyMs: about ten years. */
 export const SCHEDULE_INTERVAL_MS_MAX: number = 3_660 * DAY_MS;
-/** Number of parsed cron expressions that a process caches. With more, evicted ones would reach V8's old generation. */
+/**
+ * Number of parsed cron expressions that a process caches. In a larger cache, entries would be promoted to V8's old generation
+ * before they are evicted.
+ */
 export const CRON_CACHE_ENTRIES_MAX = 64;
 /** Number of time zone formatters that a process caches. It exceeds the number of IANA zones. */
 export const TIME_ZONE_CACHE_ENTRIES_MAX = 1_024;

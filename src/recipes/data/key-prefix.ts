@@ -54,7 +54,7 @@ export class KeyPrefix {
     if ("move" in part) {
       part["move"] = this.range(part["move"] as KeyRange);
       const { strip } = part;
-      // A negative number must stay invalid.
+      // A negative `strip` is left unchanged, so that the client still rejects it.
       if (typeof strip === "number" && strip >= 0) part["strip"] = strip + this.#bytes.length;
     }
     if ("delete" in part) part["delete"] = this.target(part["delete"] as Target);

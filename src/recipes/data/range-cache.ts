@@ -219,7 +219,7 @@ function checkCall(options: CallOptions): void {
   checkTimeout(options.timeoutMs);
 }
 
-/** Changes are shared by all consumers, and their key-values with the copy. */
+/** Freezes a change, because all consumers share it and its key-values are also part of the copy. */
 function freezeChange(change: ViewChange): ViewChange {
   if (change.kind === "reset") return Object.freeze({ ...change, kvs: Object.freeze(change.kvs.map(freezeKeyValue)) });
   const events = change.events.map((event) => (event.kind === "put" ? { ...event, kv: freezeKeyValue(event.kv) } : event));

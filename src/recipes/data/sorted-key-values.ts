@@ -98,7 +98,7 @@ class FrozenKeyValue implements KeyValue {
     this.modRevision = kv.modRevision;
     this.version = kv.version;
     this.lease = kv.lease;
-    // The original would retain the whole message that it arrived in.
+    // Copy the bytes, because the original key-value would retain the whole message that it arrived in.
     const { keyBytes } = kv;
     this.#kv = createKeyValueWithKey(decodeText(keyBytes) ?? keyBytes, kv);
     Object.freeze(this);

@@ -25,8 +25,8 @@ export function assign(state: DistributionState, lease: LeaseId): Assignment {
   const seated = Array.from(itemsByReplica(state), ([id, { length }]) => ({ id, count: length })).slice(0, shares);
   const base = Math.floor(items.size / shares);
   const remainder = items.size % shares;
-  // The remainder stays with those that already own more than the base, so that it does not move.
-  // The rest of it goes to vacancies and then to the youngest, so that a replacement inherits it.
+  // Each extra item of the remainder stays with a replica that already owns more than the base, so that it does not move. Any
+  // others go to vacancies and then to the youngest replicas, so that a replacement inherits them.
   const keepers = seated.filter(({ count }) => count > base).slice(0, remainder);
   const spare = Math.max(0, remainder - keepers.length - (shares - seated.length));
   const takers = seated.filter(({ count }) => count <= base).toReversed();

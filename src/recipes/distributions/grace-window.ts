@@ -1,7 +1,7 @@
 /**
- * Debounces the number of replicas. The number of shares drops only to the most replicas, and rises
- * only to the fewest, that were live during the last grace period. A restart, in either order of
- * leaving and joining, therefore leaves it unchanged.
+ * Debounces the number of replicas. The number of shares is clamped between the lowest and the highest
+ * replica count seen during the last grace period. A restart therefore leaves it unchanged, whether the old
+ * replica leaves before or after the new one joins.
  */
 export class GraceWindow {
   readonly #graceMs: number;
@@ -13,7 +13,7 @@ export class GraceWindow {
     this.#graceMs = graceMs;
   }
 
-  /** Records the current count. Returns the proper number of shares, and when to ask again. */
+  /** Records the current replica count. Returns the number of shares to use, and how long until that number may change. */
   observe(count: number, shares: number, now: number): { readonly shares: number; readonly waitMs: number } {
     // What happened before the first observation is unknown, so assume that nothing had changed.
     if (count !== this.#count) this.#endedAt.set(this.#count ?? shares, now);

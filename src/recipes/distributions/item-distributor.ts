@@ -114,7 +114,7 @@ export class ItemDistributor extends ItemSet implements Distributor {
     usageSources.add(sample);
     for (let backoffMs = 0; !this.#closing.isCancelled();) {
       const error: unknown = await this.#join().catch((thrown: unknown) => thrown);
-      // Running items have reported a loss themselves.
+      // LOST is not reported here, because the running items have already reported it.
       const isTransient = isOutage(error) || EngineError.is(error, "LOST");
       if (!isTransient && !this.#closing.isCancelled()) this.#report(error, undefined);
       backoffMs = isTransient ? OUTAGE_RETRY_DELAY_MS : nextBackoff(backoffMs, JOB_RESTART_DELAY_MS, JOB_BACKOFF_MS_MAX);
@@ -146,7 +146,7 @@ export class ItemDistributor extends ItemSet implements Distributor {
   }
 
   #report(error: unknown, item: string | undefined): void {
-    // Every running item reports the loss of the lease that they share.
+    // All running items report the loss of their shared lease, so suppress the duplicates.
     if (item === undefined && error === this.#lastReported) return;
     if (item === undefined) this.#lastReported = error;
     const onError = this.#onError;

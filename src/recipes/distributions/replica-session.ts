@@ -1,8 +1,8 @@
 /**
  * One replica's membership of a distribution, which lasts as long as one lease. It follows the
  * distribution's keys and reconciles: it claims or stops items to meet its quota, and runs those
- * whose owner key has its lease. Items start only from that copy, never from a claim's response, so
- * a claim with an unknown outcome needs no recovery.
+ * whose owner key has its lease. An item starts only when the local copy of the keys shows the
+ * claim, never on the claim's response, so a claim with an unknown outcome needs no recovery.
  */
 import { asEngineError, EngineError } from "../../errors.ts";
 import type { ItemHandler } from "../../client/distribution.ts";
@@ -43,7 +43,10 @@ export class ReplicaSession implements ItemHost {
   readonly #wakeup: Wakeup;
   readonly #window: GraceWindow;
   readonly #startedAt: number;
-  /** An entry outlives its release until the copy shows it, so that a token is never started twice. */
+  /**
+   * A released item stays here until the local copy shows the release, so that it is never started
+   * twice with the same token.
+   */
   readonly #items = new Map<string, OwnedItem>();
   /** The items that have not finished running, by name. */
   readonly #runs = new Map<string, Promise<void>>();
@@ -144,7 +147,8 @@ export class ReplicaSession implements ItemHost {
   #decideShares({ replicas, shares }: DistributionState): ReturnType<GraceWindow["observe"]> {
     const now = this.scope.host.clock.now();
     const decision = this.#window.observe(replicas.length, shares, now);
-    // Replicas that start together are not restarts, and need not stand by.
+    // During the first replica's grace period, additional replicas are part of the same startup rather than restarts, so they
+    // need not stand by.
     const isStartup = replicas[0]?.lease === this.lease.id && now - this.#startedAt < this.#settings.graceMs;
     return shares === 0 || (isStartup && replicas.length > shares) ? { ...decision, shares: replicas.length } : decision;
   }

@@ -1,10 +1,10 @@
 /**
  * Spreads a client's singletons, or its schedules, over the replicas, using only the jobs' lock
- * queues. A job with n candidates adds 1/n to each one's fair share. A replica that holds more than
- * its share, rounded up, yields the surplus by requeuing, and one that is at its share passes a job
- * on without starting it. A lone job therefore never moves, and replicas that know nothing of this
- * simply keep what they get. Of very many jobs, only a sample is watched, and the others are assumed
- * to have as many candidates.
+ * queues. A job with n candidates adds 1/n to each candidate's fair share. A replica that holds more than
+ * its share, rounded up, yields the surplus by requeuing, and a replica that is at its share passes a job
+ * on without starting it. A lone job therefore never moves, and replicas without a balancer keep the jobs
+ * that they acquire. If there are very many jobs, only a sample is watched, and the others are assumed to
+ * have the same number of candidates.
  */
 import { withJitter } from "../../host/backoff.ts";
 import type { Timer } from "../../host/clock.ts";
@@ -33,12 +33,15 @@ interface Entry {
   readonly candidates: Map<string, boolean>;
   /** The number of replicas that are between yielding and requeuing. */
   requeuing: number;
-  /** The number of replicas, as included in the fair share. */
+  /** The number of replicas that compete for the job, as counted in the fair share. */
   replicas: number;
   isWatched: boolean;
   /** When this replica last yielded or passed on the job. */
   yieldedAt: number;
-  /** Set to `replicas` if no other replica accepted the job. It then stays until their number changes. */
+  /**
+   * Set to `replicas` if no other replica accepted the job. The job then stays on this replica until the number of replicas
+   * changes.
+   */
   pinnedAt: number | undefined;
 }
 
@@ -152,8 +155,8 @@ export class JobBalancer {
   }
 
   /**
-   * A surplus must outlast the TTL. Until then, it may be due to the keys of a crashed replica that
-   * has restarted, or to a rolling deployment.
+   * Rebalance only if a surplus outlasts the TTL. A shorter one may be due to the stale keys of a crashed
+   * replica that has restarted, or to a rolling deployment.
    */
   #updateTimer(): void {
     if (this.#surplus() <= 0) {
@@ -208,7 +211,8 @@ export class JobBalancer {
         return false;
       });
     };
-    // The job reports whatever also keeps it from running. Until the retry, it counts as unshared.
+    // Watch errors are not reported here, because the job reports any error that also keeps it from running. Until the retry, the
+    // job counts as having no other candidates.
     follow().catch(async () => {
       if (entry.removed.isCancelled()) return;
       this.#apply(entry, { kind: "reset", kvs: [], revision: 0, reason: "initial" });

@@ -88,7 +88,8 @@ class PresenceKey implements Presence {
       if (this.#lease.remainingMs() > 0) await this.#put(options);
     } catch (error) {
       if (isLeaseMissing(error)) return;
-      // A rejected value must neither be restored with the key nor prevent its restoration.
+      // Revert a rejected value. Otherwise it would be written when the key is restored, or be rejected again and prevent the
+      // restoration.
       if (EngineError.is(error) && !error.mayHaveApplied && this.#value === newValue) this.#value = previous;
       throw error;
     }
@@ -138,7 +139,10 @@ class PresenceKey implements Presence {
     return revision;
   }
 
-  /** Puts can be reordered, so put again if the value changed in the meantime. */
+  /**
+   * Writes the key if it is absent or already ours. Concurrent puts can be reordered, so it repeats if the value changed in the
+   * meantime.
+   */
   async #put(options: CallOptions): Promise<{ readonly isOurs: boolean; readonly revision: Revision }> {
     const key = this.#key;
     for (;;) {
@@ -160,7 +164,7 @@ class PresenceKey implements Presence {
       return event.kind === "delete";
     };
     const watch = this.#scope.client.watch(this.#key, { fromRevision: revision + 1, onGap: "reset", progressMs: 0 });
-    // close() also aborts the lease's signal.
+    // Only the lease's signal is needed to stop the watch, because close() aborts that signal too.
     const cancellation = new Cancellation();
     await cancellation.consumeWatch(watch, needsRestore).finally(cancellation.cancelOnAbort(this.#lease.signal));
   }

@@ -50,9 +50,10 @@ export class ScheduleRecord {
     this.#tenure = tenure;
     this.#host = host;
     this.#origin = origin;
-    // Below NAME/, so that the permission for the lock covers it. It has no lease, so it is no candidate.
+    // The key is under NAME/, so that the permission for the lock covers it. It has no lease, so it is not mistaken for a lock
+    // candidate.
     this.#key = `${tenure.holder.request.name}/last-run`;
-    // A backup may predate the record.
+    // A restored backup may predate the record, so after a restore the schedule starts from the current time.
     const isRestored = origin.clusterId !== "" && origin.clusterId !== host.clusterId();
     const since = isRestored ? Math.floor(host.clock.wallNow()) : origin.since;
     this.#marks = { claimed: since, confirmed: since };

@@ -11,13 +11,13 @@ export const HOLD_OPTIONS: readonly string[] = ["ttlMs", "owner", "appLagMsMax",
 
 export interface LockRequest {
   readonly what: "lock" | "leadership" | "permit";
-  /** For the holder and for messages. */
+  /** The name shown to the holder and in error messages. */
   readonly name: string;
   /** The queues to join. Except for a semaphore or a lock over several names, this is just `name`. */
   readonly names: readonly string[];
   /** Whether only exclusive candidates block this one. */
   readonly isShared: boolean;
-  /** The candidate holds once fewer than this many older ones block it. */
+  /** The candidate acquires the lock once fewer than this many older candidates block it. */
   readonly permits: number;
   readonly value: Value;
   readonly ttlMs: number;

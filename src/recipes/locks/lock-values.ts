@@ -1,6 +1,6 @@
 /**
- * The value of a candidate's key. That of an exclusive candidate is just its owner. Other modes put
- * a marker between two NUL bytes in front, so clients that know nothing of them, such as etcd's, see
+ * The value of a candidate's key. An exclusive candidate's value is just its owner. Other modes prefix the
+ * owner with a marker between two NUL bytes, so clients that do not support these modes, such as etcd's, see
  * an ordinary candidate and wait for it.
  */
 import type { KeyValue } from "../../client/kv.ts";

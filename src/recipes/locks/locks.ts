@@ -125,7 +125,10 @@ class LockResource implements ScopedResource {
     });
   }
 
-  /** Unregisters. After a failed acquisition, a closing client must first see the key removed. */
+  /**
+   * Unregisters the resource. After a failed acquisition this waits until the candidate's key is removed, so that a closing
+   * client waits for that too.
+   */
   release(): void {
     this.isInUse = false;
     if (this.#sampleUsage !== undefined) usageSourcesOf(this.#scope.host).delete(this.#sampleUsage);

@@ -1,5 +1,5 @@
 /**
- * Detects a request for a lock that the function of an enclosing withLock() is waiting for.
+ * Detects self-deadlock: a lock request that the function of an enclosing withLock() is awaiting.
  *
  * Each such function is awaited by a marker function with a unique name. V8's async stack trace
  * lists the functions that are waiting for the current one, so a waiter that finds a marker in its
@@ -65,7 +65,7 @@ export async function waitUnlessNested<T>({ client, host }: Scope, acquisition: 
       timer = host.clock.setTimer(delayMs, () => resolve(false));
     });
     if (hasSettled) break;
-    // If the lookup fails, the next one or the timeout takes over.
+    // If the lookup fails, the next check or the request's timeout handles the deadlock.
     for (const holder of findEnclosingHolders()) cancelIfBlocked(client, acquisition, holder).catch(() => {});
   }
   try {
@@ -97,7 +97,7 @@ async function cancelIfBlocked(client: Primitives, acquisition: Acquisition, hol
   for (const name of waiter.request.names) {
     const kv = await client.get(holder.keyIn(name), { minRevision: waiter.token });
     if (kv?.createRevision !== holder.token) continue;
-    // Two shared requests conflict only through an exclusive one between them.
+    // Two shared requests conflict only if an exclusive request is queued between them.
     const isBlocked =
       !(holder.request.isShared && waiter.request.isShared) ||
       (await readPredecessors(client, waiter, name)).older.some(({ createRevision }) => createRevision > holder.token);

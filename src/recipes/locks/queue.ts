@@ -26,7 +26,7 @@ import { parseLockValue } from "./lock-values.ts";
 
 /** The candidates that block another one, as of a revision. */
 export interface Predecessors {
-  /** Oldest first. Empty only if the candidate may hold. */
+  /** Oldest first. Empty only if the candidate may acquire the lock. */
   readonly older: readonly KeyValue[];
   /** Whether the list includes all of them. */
   readonly isComplete: boolean;
@@ -120,7 +120,7 @@ function toEnqueued(scope: Scope, request: LockRequest, lease: ObservedLease, ke
   return { candidate, predecessors: findPredecessors({ ...page, revision }, candidate, request.names[0]!) };
 }
 
-/** If the page is incomplete, an empty list proves nothing. */
+/** Returns the blocking candidates in a page. An empty list is conclusive only if `more` is false. */
 function findPredecessors(
   { kvs, more, revision }: Pick<RangeResult, "kvs" | "more" | "revision">,
   { request: { isShared, permits }, token }: Candidate,
@@ -157,7 +157,7 @@ export async function readPredecessors(client: Primitives, candidate: Candidate,
 }
 
 /**
- * Waits for the queue to advance. Resolves with an empty list if the candidate may now hold, or
+ * Waits for the queue to advance. Resolves with an empty list if the candidate may now acquire the lock, or
  * with undefined if it must reread the queue. Throws LOST.
  */
 export async function waitForPredecessors(

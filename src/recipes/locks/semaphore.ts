@@ -1,4 +1,4 @@
-/** A semaphore is a lock queue whose oldest `permits` candidates all hold. See the Semaphore interface. */
+/** A semaphore is a lock queue in which each of the oldest `permits` candidates holds a permit. See the Semaphore interface. */
 import { invalidArgument } from "../../errors.ts";
 import { checkNumber, checkOptions } from "../../client/validation.ts";
 import type { Lock, PermitOptions, Semaphore, SemaphoreOptions } from "../../client/lock.ts";

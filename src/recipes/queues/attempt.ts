@@ -56,7 +56,8 @@ export class Attempt {
     if (reason?.code === "TIMEOUT") return await this.#fail(reason);
     if (reason !== undefined) return;
     if ("error" in outcome) {
-      // Makes an expiry final. A late renewal would otherwise leave the job active with nobody running it.
+      // If the lease has expired, mark it as lost now. A late renewal would otherwise leave the job active with no worker running
+      // it.
       this.#lease.throwIfLost();
       return await this.#fail(outcome.error);
     }

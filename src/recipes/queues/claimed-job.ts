@@ -131,7 +131,7 @@ export class ClaimedJob {
     return [
       { delete: this.#pointer },
       { put: keys.state + this.id, value: JSON.stringify({ ...state, dueAt: undefined, finished, finishedAt }) },
-      // Retention needs the size to find the size key.
+      // Store a failed job's size, from which the retention sweep derives the name of its size key.
       { put: keys.finished(finished, finishedAt, this.id), value: finished === "failed" ? String(this.#bytes) : "" },
     ];
   }
@@ -169,7 +169,7 @@ export class ClaimedJob {
       try {
         return await call();
       } catch (error) {
-        // A missing lease or a full backlog can only be one that the handler's writes refer to.
+        // A missing lease or a full backlog is not retried, because only the handler's own writes can cause either error.
         if (!isOutage(error) || isLeaseMissing(error) || isBacklogFull(error)) throw error;
       }
       await lost.sleep(queue.scope.host.clock, OUTAGE_RETRY_DELAY_MS);

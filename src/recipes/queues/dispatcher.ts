@@ -41,7 +41,7 @@ export class Dispatcher {
     const promoteInMs =
       nextDueAt === NEVER ? NEVER : nextDueAt + view.positionOf(id) * this.#session.takeoverMs - clock.wallNow();
     const { count, delayMs } = this.#planClaim();
-    // Sent together, so that the claim already sees the due jobs.
+    // The promotion and the claim are sent together, so that the claim already sees the due jobs.
     if (promoteInMs <= 0 || count > 0) {
       const outcomes = await Promise.allSettled([promoteInMs <= 0 && this.#promote(), count > 0 && this.#claim(count)]);
       for (const outcome of outcomes) if (outcome.status === "rejected") throw outcome.reason;
@@ -57,7 +57,8 @@ export class Dispatcher {
       this.#minRevision = (await queue.scope.client.put(this.#key, String(worker.options.concurrency), { lease })).revision;
       return true;
     } catch (error) {
-      // Other workers are already requeuing this one's jobs, and its next keep-alive may be seconds away.
+      // The lease is gone, so other workers are already requeuing this worker's jobs. Abandon the session now, since its next
+      // keep-alive may be seconds away.
       if (isLeaseMissing(error)) this.#session.abandon("its lease expired or was revoked");
       if (!EngineError.is(error, "NO_SPACE")) throw error;
       this.#registerAt = clock.now() + OUTAGE_RETRY_DELAY_MS;
@@ -89,7 +90,7 @@ export class Dispatcher {
     const owned = view.owned.get(id) ?? 0;
     const batchMax =
       rateLimit === undefined ? QUEUE_CLAIM_JOBS_MAX : Math.min(QUEUE_CLAIM_JOBS_MAX, queue.scope.host.txnOpsMax - 1);
-    // The second term bounds the jobs whose outcome is still being recorded.
+    // `2 * concurrency - owned` limits the number of finished jobs whose outcome is still being recorded.
     const free = Math.min(concurrency - worker.active, 2 * concurrency - owned, batchMax);
     const { mine, claimable, ahead } = claimShare(view, id, Math.max(0, owned - running), worker.options);
     if (free <= 0 || mine > 0 || claimable === 0) {

@@ -39,7 +39,7 @@ export class JobBatcher {
     this.#opsMax = Math.min(QUEUE_BATCH.opsMax, queue.scope.host.txnOpsMax);
   }
 
-  /** Resolves with whether the write was applied. Rejects only in an outage, or if that is unknown. */
+  /** Resolves with whether the write was applied. Rejects only in an outage, or if the outcome is unknown. */
   submit(write: BatchedWrite): Promise<boolean> {
     if (this.#batch !== undefined && !this.#fits(this.#batch, write)) this.flush();
     const batch = (this.#batch ??= this.#open());

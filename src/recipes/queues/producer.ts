@@ -204,7 +204,10 @@ export class Producer {
   }
 }
 
-/** Unlike other overloads, a full backlog may never clear if the caller waits for it while holding a job. */
+/**
+ * Returns whether the error reports a full backlog. Unlike other OVERLOADED errors, it may never clear if the caller waits for it
+ * while holding a job.
+ */
 export function isBacklogFull(error: unknown): boolean {
   return EngineError.is(error, "OVERLOADED") && ["backlogMax", "backlogBytesMax"].includes(error.details.limit);
 }

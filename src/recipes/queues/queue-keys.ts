@@ -50,7 +50,10 @@ export function splitTime(key: string, prefix: string): { readonly time: number;
 export class QueueKeys {
   readonly prefix: string;
   readonly run: string;
-  /** The common prefix of delayed pointers, which continue with a digit, and `ready`, so that one count covers both. */
+  /**
+   * The common prefix of the delayed pointers and `ready`, so that one count covers both. In a delayed pointer, a digit follows
+   * it.
+   */
   readonly backlog: string;
   readonly ready: string;
   readonly active: string;

@@ -62,7 +62,7 @@ export class Worker implements QueueWorker, SessionHost {
       queueStats.set(name, { client: scope.client, counters: this.#totals });
     this.#closing.onCancel(this.#closing.cancelOnAbort(options.signal));
     this.#done = this.#run();
-    // An explicit close() has set its own timeout.
+    // Call close() only if the signal aborted. An explicit close() is already running with its own timeout.
     this.#closing.onCancel(() => options.signal?.aborted === true && void this.close());
   }
 

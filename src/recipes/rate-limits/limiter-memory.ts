@@ -1,4 +1,7 @@
-/** What the limiters of one client and its namespaces remember. It outlives them, so a limiter can be created per request. */
+/**
+ * State shared by the rate limiters of one client and its namespaces. It outlives the limiter objects, so a limiter can be
+ * created per request.
+ */
 import type { Primitives } from "../../client/client.ts";
 import type { RateLimitWindow } from "../../client/rate-limit.ts";
 import { RATE_LIMIT_EXHAUSTED_KEYS_MAX, RATE_LIMIT_METRICS_LIMITERS_MAX, RATE_LIMIT_RECHECK_MS } from "../limits.ts";

@@ -25,8 +25,8 @@ export function limiterPrefix(name: string): string {
 }
 
 /**
- * Returns the key of a window. A hash is never long enough to be hashed again, so the CLI accepts
- * the keys that it lists.
+ * Returns the key of a window. A hashed key is too short to be hashed again, so the CLI can pass the keys
+ * that it lists back to this function.
  */
 export function windowKey(prefix: string, key: string): string {
   if (typeof key !== "string") throw invalidArgument("key", `must be a string, got ${describeValue(key)}`);
