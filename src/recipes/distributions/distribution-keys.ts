@@ -1,5 +1,7 @@
 /** A distribution's key layout (docs/formats.md), and the state that its keys describe. */
-import type { KeyValue, LeaseId } from "../../client/kv.ts";
+import { decodeText } from "../../host/text.ts";
+import type { KeyMeta, KeyValue, LeaseId } from "../../client/kv.ts";
+import { QUEUE_NAME_LENGTH_MAX } from "../limits.ts";
 
 export const DISTRIBUTIONS_PREFIX = "__d-engine/distributions/";
 
@@ -8,6 +10,8 @@ export interface DistributionState {
   readonly items: ReadonlySet<string>;
   /** The owner key of each item that has one. A removed item keeps it until it has stopped. */
   readonly owners: ReadonlyMap<string, KeyValue>;
+  /** Owner keys without a lease, as left by an overwrite or a mirror. They never expire, so replicas delete them. */
+  readonly orphans: readonly KeyValue[];
   /** The key of each live replica, oldest first. */
   readonly replicas: readonly KeyValue[];
   /** The number of shares into which the items are divided. The oldest replicas get one each. */
@@ -43,18 +47,37 @@ export class DistributionKeys {
   parse(kvs: Iterable<KeyValue>): DistributionState {
     const items = new Set<string>();
     const owners = new Map<string, KeyValue>();
+    const orphans: KeyValue[] = [];
     const replicas: KeyValue[] = [];
     let stored: KeyValue | undefined;
     for (const kv of kvs) {
-      const { key } = kv;
-      if (key.startsWith(this.items)) items.add(key.slice(this.items.length));
-      else if (key.startsWith(this.owners)) owners.set(key.slice(this.owners.length), kv);
-      else if (key.startsWith(this.replicas) && kv.lease !== undefined) replicas.push(kv);
-      else if (key === this.shares) stored = kv;
+      const item = itemOf(kv, this.items);
+      const ownedItem = itemOf(kv, this.owners);
+      if (item !== undefined) items.add(item);
+      else if (ownedItem !== undefined && kv.lease === undefined) orphans.push(kv);
+      else if (ownedItem !== undefined) owners.set(ownedItem, kv);
+      else if (keyOf(kv).startsWith(this.replicas) && kv.lease !== undefined) replicas.push(kv);
+      else if (keyOf(kv) === this.shares) stored = kv;
     }
     replicas.sort((a, b) => a.createRevision - b.createRevision);
-    const shares = Number(stored?.text());
+    const shares = Number(stored && decodeText(stored.value));
     const isValid = Number.isSafeInteger(shares) && shares > 0;
-    return { items, owners, replicas, shares: isValid ? shares : 0, sharesRevision: stored?.modRevision ?? 0 };
+    return { items, owners, orphans, replicas, shares: isValid ? shares : 0, sharesRevision: stored?.modRevision ?? 0 };
+  }
+}
+
+/** Returns the item that a key under `prefix` names. Ignores keys that add() would have rejected. */
+export function itemOf(kv: KeyMeta, prefix: string): string | undefined {
+  const key = keyOf(kv);
+  const length = key.length - prefix.length;
+  return length > 0 && length <= QUEUE_NAME_LENGTH_MAX && key.startsWith(prefix) ? key.slice(prefix.length) : undefined;
+}
+
+/** Returns "" for a key that is not valid UTF-8. */
+function keyOf(kv: KeyMeta): string {
+  try {
+    return kv.key;
+  } catch {
+    return "";
   }
 }

@@ -1,9 +1,12 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import type { EngineError } from "../../errors.ts";
 import type { Client } from "../../client/client.ts";
 import type { DistributeOptions, Distributor } from "../../client/distribution.ts";
 import { whenAborted } from "../../client/test/wait-helpers.ts";
 import { createTestCluster } from "../../testing/test-cluster.ts";
+import { FILLER_PREFIX, fillStore } from "../test/full-store.ts";
+import { openCluster } from "../test/queue-fixture.ts";
 import { Replicas } from "../test/replicas.ts";
 
 const GRACE_MS = 3_000;
@@ -120,6 +123,57 @@ test("a stopping item can save a checkpoint, and an owner whose key is deleted i
   await sim.advance(500);
   await sim.wait(items.close());
   assert.match(outcomes.join(), /item x was lost.*,saved$/);
+});
+
+test("replacing items in the list does not move the others", async (context) => {
+  const sim = await Replicas.open(context);
+  const fleet = new Fleet(sim);
+  const items = ITEMS.slice(0, 9);
+  const [first] = sim.engines.map((engine) => fleet.join(engine, engine.name, items));
+  await fleet.after(GRACE_MS + 1_000);
+  const kept = items.filter((item) => !first!.owned.includes(item));
+  fleet.join(sim.engines[0], "standby", [...kept, "u1", "u2", "u3"]);
+  assert.deepEqual(await fleet.after(1_000), [{ n1: 3, n2: 3, n3: 3 }, 3]);
+});
+
+test("in a full store, replicas keep their items, and claim the others once there is space", async (context) => {
+  const cluster = await openCluster(context, { nodes: 1, engine: { limits: { dataBytesMax: 1 << 20 } } });
+  const engine = cluster.engine("n1");
+  const errors: unknown[] = [];
+  const options = { owner: "o".repeat(4_000), graceMs: 2_000, onError: (error: unknown) => errors.push(error) };
+  const [stays, leaves] = [1, 2].map(() => engine.distribute("d", ITEMS, options, (_, { signal }) => whenAborted(signal)));
+  await cluster.clock.advance(3_000);
+  await leaves!.close();
+  await fillStore(engine);
+  await cluster.clock.advance(6_000);
+  assert.deepEqual([stays!.owned.length, errors.map((error) => (error as EngineError).code)], [5, ["NO_SPACE"]]);
+  await engine.delete({ prefix: FILLER_PREFIX });
+  await cluster.clock.advance(2_000);
+  assert.equal(stays!.owned.length, 10);
+});
+
+test("foreign keys and values under a distribution's prefix leave no item without an owner", async (context) => {
+  const cluster = await openCluster(context);
+  const engine = cluster.engine("n1");
+  const started: string[] = [];
+  const items = engine.distribute("d", ["x", "y"], { onError: () => {} }, (item, { signal }) => {
+    started.push(item);
+    return whenAborted(signal);
+  });
+  await cluster.clock.advance(500);
+  const notText = Buffer.from([0xff]);
+  await engine.put(`${items.prefix}owners/x`, "without a lease");
+  await engine.put(Buffer.concat([Buffer.from(`${items.prefix}items/`), notText]), "");
+  await engine.put(`${items.prefix}items/${"z".repeat(257)}`, "");
+  await engine.put(`${items.prefix}shares`, notText);
+  await cluster.clock.advance(2_000);
+  assert.deepEqual(
+    [started, items.owned.toSorted()],
+    [
+      ["x", "y", "x"],
+      ["x", "y"],
+    ],
+  );
 });
 
 test("a failing item restarts with a backoff, and does not disturb the others", async (context) => {

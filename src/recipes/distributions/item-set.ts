@@ -8,7 +8,7 @@ import { DISTRIBUTION_BATCH_ITEMS_MAX, DISTRIBUTION_ITEMS_MAX } from "../limits.
 import { checkName } from "../queues/queue-options.ts";
 import type { Scope } from "../scope.ts";
 import { itemsByReplica } from "./assignment.ts";
-import { DistributionKeys } from "./distribution-keys.ts";
+import { DistributionKeys, itemOf } from "./distribution-keys.ts";
 
 const KNOWN_CALL: ReadonlySet<string> = new Set(["signal", "timeoutMs"]);
 
@@ -47,7 +47,7 @@ export class ItemSet implements Distribution {
     checkOptions(options, KNOWN_CALL, "options");
     checkName(item, "item");
     const kv = await this.#scope.client.get(this.#keys.owners + item, options);
-    return kv && { owner: kv.text(), token: kv.createRevision };
+    return kv?.lease === undefined ? undefined : { owner: kv.text(), token: kv.createRevision };
   }
 
   async status(options: CallOptions = {}): Promise<DistributionStatus> {
@@ -77,10 +77,18 @@ export async function applyList(scope: Scope, name: string, list: readonly strin
   const previous = await readItems(scope, listed, options);
   const current = new Set(list);
   const dropped = [...previous].filter((item) => !current.has(item));
-  await writeItems(scope, dropped, (item) => [{ delete: items + item }, { delete: listed + item }], options);
   const added = list.filter((item) => !previous.has(item));
-  if (added.length > 0) checkItemCount(name, new Set([...added, ...(await readItems(scope, items, options))]).size);
-  await writeItems(scope, added, (item) => [items, listed].map((prefix) => ({ put: prefix + item, value: "" })), options);
+  if (added.length > 0) {
+    const resulting = await readItems(scope, items, options);
+    for (const item of dropped) resulting.delete(item);
+    checkItemCount(name, new Set([...added, ...resulting]).size);
+  }
+  // Removals and additions share their transactions. A temporary dip in the number of items would lower the quotas, and
+  // move items that could have stayed.
+  const changed = [...dropped.flatMap((item, at) => [item, ...added.slice(at, at + 1)]), ...added.slice(dropped.length)];
+  const toOps = (item: string): Op[] =>
+    [items + item, listed + item].map((key) => (current.has(item) ? { put: key, value: "" } : { delete: key }));
+  await writeItems(scope, changed, toOps, options);
 }
 
 /** Returns a copy without duplicates. Throws INVALID_ARGUMENT. */
@@ -93,7 +101,7 @@ export function toItems(items: readonly string[]): string[] {
 }
 
 /** Splits items into groups that fit in a transaction with two operations or comparisons per item. */
-export function toBatches({ host }: Scope, items: readonly string[]): string[][] {
+export function toBatches<T>({ host }: Scope, items: readonly T[]): T[][] {
   const size = Math.max(1, Math.min(DISTRIBUTION_BATCH_ITEMS_MAX, Math.floor(host.txnOpsMax / 2)));
   return Array.from({ length: Math.ceil(items.length / size) }, (_, at) => items.slice(at * size, (at + 1) * size));
 }
@@ -110,7 +118,7 @@ async function writeItems(
 async function readItems({ client }: Scope, prefix: string, options: CallOptions): Promise<Set<string>> {
   // A transaction is linearizable regardless of the client's default.
   const { results } = await client.txn({ success: [{ range: { prefix }, keysOnly: true }] }, options);
-  return new Set(results[0]!.kvs.map(({ key }) => key.slice(prefix.length)));
+  return new Set(results[0]!.kvs.flatMap((kv) => itemOf(kv, prefix) ?? []));
 }
 
 function checkItemCount(name: string, count: number): void {

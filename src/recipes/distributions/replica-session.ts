@@ -11,7 +11,7 @@ import type { Lease } from "../../client/lease.ts";
 import type { Txn } from "../../client/transaction.ts";
 import { Cancellation } from "../cancellation.ts";
 import { RangeCache } from "../data/range-cache.ts";
-import { OUTAGE_RETRY_DELAY_MS } from "../limits.ts";
+import { JOB_RESTART_DELAY_MS, OUTAGE_RETRY_DELAY_MS } from "../limits.ts";
 import { Wakeup } from "../queues/wakeup.ts";
 import { closedError, isOutage } from "../recipe-errors.ts";
 import type { Scope } from "../scope.ts";
@@ -52,6 +52,7 @@ export class ReplicaSession implements ItemHost {
   readonly #runs = new Map<string, Promise<void>>();
   /** Decisions wait until the copy includes this replica's last write. */
   #writtenRevision: Revision = 0;
+  #hasReportedNoSpace = false;
 
   constructor(scope: Scope, lease: Lease, settings: ReplicaSettings) {
     this.scope = scope;
@@ -128,20 +129,35 @@ export class ReplicaSession implements ItemHost {
     if (!state.replicas.some(({ lease }) => lease === this.lease.id)) this.#markLost("its key was deleted");
     this.ended.throwIfCancelled();
     const { quota, claims } = assign(state, this.lease.id);
-    this.#syncItems(state, quota);
+    // Without a valid number of shares there is no quota, so items stay until it has been rewritten.
+    this.#syncItems(state, state.shares === 0 ? Number.POSITIVE_INFINITY : quota);
     const { shares, waitMs } = this.#decideShares(state);
     if (cache.revision < this.#writtenRevision) return waitMs;
-    const key = this.#keys.shares;
-    const resize = { compare: [{ key, modRevision: state.sharesRevision }], success: [{ put: key, value: String(shares) }] };
-    const txns = shares === state.shares ? toBatches(this.scope, claims).map((batch) => this.#toClaim(batch)) : [resize];
+    const txns = this.#planWrites(state, shares, claims);
     try {
       // A failed comparison means that the copy is behind, so another change will wake the loop.
       await this.ended.race(Promise.all(txns.map((txn) => this.#write(txn))));
+      this.#hasReportedNoSpace = false;
       return waitMs;
     } catch (error) {
-      if (!isOutage(error)) throw error;
-      return OUTAGE_RETRY_DELAY_MS;
+      if (isOutage(error)) return OUTAGE_RETRY_DELAY_MS;
+      if (!EngineError.is(error, "NO_SPACE")) throw error;
+      // Ending the session would stop the running items, and a full store would not let this replica join again.
+      if (!this.#hasReportedNoSpace) this.report(error);
+      this.#hasReportedNoSpace = true;
+      return JOB_RESTART_DELAY_MS;
     }
+  }
+
+  #planWrites(state: DistributionState, shares: number, claims: readonly string[]): Txn[] {
+    if (state.orphans.length > 0)
+      return toBatches(this.scope, state.orphans).map((batch) => ({
+        compare: batch.map(({ key, modRevision }) => ({ key, modRevision })),
+        success: batch.map(({ key }) => ({ delete: key })),
+      }));
+    if (shares === state.shares) return toBatches(this.scope, claims).map((batch) => this.#toClaim(batch));
+    const key = this.#keys.shares;
+    return [{ compare: [{ key, modRevision: state.sharesRevision }], success: [{ put: key, value: String(shares) }] }];
   }
 
   #decideShares({ replicas, shares }: DistributionState): ReturnType<GraceWindow["observe"]> {
