@@ -3,6 +3,9 @@ import { test } from "node:test";
 import type { Client } from "../../client/client.ts";
 import type { SingletonOptions } from "../../client/job.ts";
 import { whenAborted } from "../../client/test/wait-helpers.ts";
+import { JOB_WATCHES_MAX } from "../limits.ts";
+import { fillStore } from "../test/full-store.ts";
+import { openCluster } from "../test/queue-fixture.ts";
 import { Replicas } from "../test/replicas.ts";
 
 const TTL_MS = 3_000;
@@ -90,6 +93,51 @@ test("a job that no other replica accepts stops moving", async (context) => {
   const { starts } = jobs;
   await sim.advance(5 * SETTLE_MS);
   assert.deepEqual([jobs.hosts.size, jobs.starts], [6, starts]);
+});
+
+test("a singleton that runs once does not count a move as its completion", async (context) => {
+  const cluster = await openCluster(context, { nodes: 2 });
+  const jobs = new Singletons();
+  const [first, second] = cluster.engines;
+  const options = { onReturn: "stop", rebalance: true } as const;
+  jobs.start(first!, 0, namesOf(2), options);
+  await cluster.clock.advance(100);
+  jobs.start(second!, 1, namesOf(2), options);
+  await cluster.clock.advance(SETTLE_MS);
+  assert.deepEqual(jobs.loads, [1, 1, 0]);
+  assert.equal(await first!.count({ prefix: "jobs/" }), 4, "both replicas are still candidates for both jobs");
+});
+
+test("in a full store, a replica keeps a job that it would otherwise pass on", async (context) => {
+  const cluster = await openCluster(context, { nodes: 3, engine: { limits: { dataBytesMax: 1 << 20 } } });
+  const jobs = new Singletons();
+  // The last job is not watched, so no replica can tell that it is that job's only remaining candidate.
+  const names = namesOf(JOB_WATCHES_MAX + 1);
+  const handles = [];
+  for (const [host, engine] of cluster.engines.entries()) {
+    handles.push(jobs.start(engine, host, names, { owner: "o".repeat(1_000), onError: () => {} }));
+    await cluster.clock.advance(100);
+  }
+  await cluster.clock.advance(2 * SETTLE_MS);
+  assert.deepEqual(jobs.loads, [43, 43, 43]);
+  const engine = cluster.engine("n1");
+  await fillStore(engine);
+  // The application keeps writing, and takes whatever space a replica frees.
+  const state = { isWriting: true };
+  const write = async (key: string): Promise<void> => {
+    while (state.isWriting)
+      await engine
+        .put(key, "x".repeat(900))
+        .catch(() => {})
+        .then(() => cluster.clock.sleep(1));
+  };
+  const writers = Promise.all(["a", "b", "c", "d"].map(write));
+  await handles[jobs.hosts.get(names.at(-1)!)!]!.at(-1)![Symbol.asyncDispose]();
+  await cluster.clock.advance(200);
+  state.isWriting = false;
+  await writers;
+  await cluster.clock.advance(2_000);
+  assert.equal(jobs.hosts.size, names.length);
 });
 
 test("schedules in namespaces spread between runs, without aborting or missing one", async (context) => {

@@ -106,22 +106,27 @@ export class JobBalancer {
     this.#updateTimer();
   }
 
-  /** Called with the lock held. Returns false if the job should pass to the next replica without starting. */
-  accept(job: BalancedJob): boolean {
+  /** Called with the lock held. Returns whether the job should pass to the next replica without starting. */
+  shouldPass(job: BalancedJob): boolean {
     const entry = this.#entries.get(job);
-    if (entry === undefined) return true;
+    if (entry === undefined || !this.#isFullFor(entry)) return false;
     const now = this.#host.clock.now();
-    const replicas = this.#replicasOf(entry);
-    const isFull = this.#surplus() >= 0 && replicas > 1;
     const hasReturned = now - entry.yieldedAt < job.ttlMs + JOB_REBALANCE_MARGIN_MS;
-    if (isFull && !hasReturned) {
-      entry.yieldedAt = now;
-      return false;
-    }
-    entry.pinnedAt = isFull ? replicas : undefined;
+    if (!hasReturned) entry.yieldedAt = now;
+    return !hasReturned;
+  }
+
+  /** Called at the start of a tenure. */
+  onAccepted(job: BalancedJob): void {
+    const entry = this.#entries.get(job);
+    if (entry === undefined) return;
+    entry.pinnedAt = this.#isFullFor(entry) ? this.#replicasOf(entry) : undefined;
     this.#held.add(entry);
     this.#updateTimer();
-    return true;
+  }
+
+  #isFullFor(entry: Entry): boolean {
+    return this.#surplus() >= 0 && this.#replicasOf(entry) > 1;
   }
 
   /** Called at the end of a tenure. */

@@ -134,8 +134,9 @@ export class Job implements Singleton {
     const undo = acquisition.cancellation.cancelWith(this.#closing);
     try {
       const holder = (await acquisition.run())!;
-      this.#isMoving = !this.#balancer.accept(this.#balanced);
-      if (this.#isMoving) return "again";
+      // A replica that could not requeue keeps the job. If all of them passed it on, it would have no candidate left.
+      if (this.#balancer.shouldPass(this.#balanced) && (await announceRequeue(acquisition))) return "again";
+      this.#balancer.onAccepted(this.#balanced);
       holder.watchKey();
       const startedAt = clock.now();
       this.#tenure = new JobTenure({
@@ -156,8 +157,7 @@ export class Job implements Singleton {
       if (this.#tenure !== undefined) await Promise.all(this.#tenure.runs);
       this.#tenure = undefined;
       this.#balancer.onReleased(this.#balanced, this.#isMoving);
-      if (this.#isMoving && !this.#closing.isCancelled())
-        await acquisition.cancellation.race(announceRequeue(acquisition.holder!)).catch(() => {});
+      if (this.#isMoving && !this.#closing.isCancelled()) await announceRequeue(acquisition);
       this.#isMoving = false;
       undo();
       await acquisition.dequeue();
@@ -172,9 +172,16 @@ export class Job implements Singleton {
   }
 }
 
-/** Rewrites the holder's key, from which the other replicas' balancers infer that it will requeue. */
-function announceRequeue(holder: Candidate): Promise<unknown> {
-  return holder.txn({ success: [{ put: holder.key, value: holder.request.value, ignoreLease: true }] });
+/**
+ * Rewrites the holder's key, from which the other replicas' balancers infer that it will requeue. Resolves with false if
+ * the store is too full for that. Never rejects.
+ */
+function announceRequeue({ holder, cancellation }: Acquisition): Promise<boolean> {
+  const { key, request } = holder!;
+  return cancellation.race(holder!.txn({ success: [{ put: key, value: request.value, ignoreLease: true }] })).then(
+    () => true,
+    (error: unknown) => !EngineError.is(error, "NO_SPACE"),
+  );
 }
 
 /** Validates `options`, then starts something and waits for it. The options end only the wait. */

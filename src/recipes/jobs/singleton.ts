@@ -29,7 +29,8 @@ export function startSingleton(
     runTenure: async (tenure) => {
       if (tenure.hasEnded()) return "again";
       const hasReturned = await tenure.run(work);
-      if (hasReturned && onReturn === "stop") return "stop";
+      // A function that returns because the job is moving has not finished its work.
+      if (hasReturned && onReturn === "stop" && !tenure.cancellation.isCancelled()) return "stop";
       // Hold the lock during the delay; otherwise the next replica would start immediately.
       await tenure.cancellation.sleep(scope.host.clock, restartDelayMs);
       return hasReturned || tenure.hasEnded() ? "again" : "failed";
