@@ -3,7 +3,8 @@
  * owner with a marker between two NUL bytes, so clients that do not support these modes, such as etcd's, see
  * an ordinary candidate and wait for it.
  */
-import type { KeyValue } from "../../client/kv.ts";
+import type { KeyRange, KeyValue } from "../../client/kv.ts";
+import type { Comparison } from "../../client/transaction.ts";
 
 export interface LockValue {
   readonly owner: Uint8Array;
@@ -13,6 +14,14 @@ export interface LockValue {
 
 export function formatSharedValue(owner: string): string {
   return `\0shared\0${owner}`;
+}
+
+/** Returns comparisons that hold if the range is not empty and all of its values are those of shared candidates. */
+export function allSharedComparisons(range: KeyRange): Comparison[] {
+  return [
+    { range, value: { greaterThan: "\0shared\0" } },
+    { range, value: { lessThan: "\0shared\u0001" } },
+  ];
 }
 
 export function formatPermitValue(owner: string, permits: number): string {

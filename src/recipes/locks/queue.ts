@@ -12,7 +12,7 @@ import { EngineError } from "../../errors.ts";
 import type { Primitives } from "../../client/client.ts";
 import type { KeyValue, LeaseId, RangeResult, Revision } from "../../client/kv.ts";
 import type { Lease } from "../../client/lease.ts";
-import type { PutOp, TxnResult } from "../../client/transaction.ts";
+import type { Op, PutOp, TxnResult } from "../../client/transaction.ts";
 import type { WatchBatch } from "../../client/watch.ts";
 import { ObservedLease } from "../lease-pool.ts";
 import { isLeaseMissing } from "../recipe-errors.ts";
@@ -22,7 +22,7 @@ import { departedSuffix, isCandidate, formatCandidateKey, candidateSuffix } from
 import { LOCK_QUEUE_PAGE_KEYS } from "../limits.ts";
 import { withQueueRead } from "./local-waiters.ts";
 import type { LockRequest } from "./lock-request.ts";
-import { parseLockValue } from "./lock-values.ts";
+import { allSharedComparisons, parseLockValue } from "./lock-values.ts";
 
 /** The candidates that block another one, as of a revision. */
 export interface Predecessors {
@@ -93,7 +93,7 @@ export async function enqueue(
  */
 function putCandidate(
   client: Primitives,
-  { names }: LockRequest,
+  { names, isShared, permits }: LockRequest,
   put: PutOp & { readonly lease: Lease | LeaseId },
   readsQueue: boolean,
   timeoutMs: number,
@@ -106,7 +106,10 @@ function putCandidate(
   }
   const range = { prefix: `${names[0]}/` };
   const success = [put];
-  const failure = readsQueue ? [{ range, limit: LOCK_QUEUE_PAGE_KEYS }, put] : success;
+  // Even a caller that would be dormant must learn whether it can join the current holders. Otherwise, a burst of callers
+  // would be admitted a few per round trip.
+  const reads: Op[] = readsQueue || permits > 1 ? [{ range, limit: readsQueue ? LOCK_QUEUE_PAGE_KEYS : 1 }] : [];
+  const failure = isShared ? [...reads, { txn: { compare: allSharedComparisons(range) } }, put] : [...reads, put];
   return client.txn({ compare: [{ range, exists: false }], success, failure }, { timeoutMs });
 }
 
@@ -114,8 +117,11 @@ function toEnqueued(scope: Scope, request: LockRequest, lease: ObservedLease, ke
   const { succeeded, revision, results } = result;
   const candidate = new Candidate(scope, request, lease, key, revision);
   lease.wasContended = !succeeded;
-  if (succeeded) return { candidate, predecessors: { older: NO_PREDECESSORS, isComplete: true, revision } };
-  const page = results.length === request.names.length ? undefined : (results[0] as RangeResult);
+  const reads = results.slice(0, -request.names.length) as (RangeResult | TxnResult)[];
+  const page = reads.find((read) => "kvs" in read);
+  const areAllShared = reads.some((read) => "succeeded" in read && read.succeeded);
+  if (succeeded || areAllShared || (page !== undefined && page.count < request.permits))
+    return { candidate, predecessors: { older: NO_PREDECESSORS, isComplete: true, revision } };
   if (page?.more !== false) return { candidate, predecessors: undefined };
   return { candidate, predecessors: findPredecessors({ ...page, revision }, candidate, request.names[0]!) };
 }

@@ -54,6 +54,19 @@ test("more shared holders than fit in a page admit another, and hide no exclusiv
   await sim.wait(late);
 });
 
+test("a burst of callers that need not wait for each other is admitted in one round trip", async () => {
+  await using cluster = await createTestCluster({ seed: 1, nodes: 1 });
+  const client = (await cluster.connect()).namespace("app/");
+  await client.get("warm-up");
+  cluster.link("c1", "n1", { delayMs: 100 });
+  const semaphore = client.semaphore("s", { permits: 40 });
+  const burst = (acquire: () => Promise<unknown>): Promise<unknown> => Promise.all(Array.from({ length: 40 }, acquire));
+  await burst(() => semaphore.acquire({ timeoutMs: 500 }));
+  assert.equal(await semaphore.tryAcquire(), undefined);
+  await burst(() => client.lock("rw", { mode: "shared", timeoutMs: 500 }));
+  assert.equal(await client.tryLock("rw"), undefined);
+});
+
 test("permissions on a semaphore's prefix suffice, a denial names the key, and bad arguments are rejected", async () => {
   await using cluster = await createTestCluster({ seed: 1, nodes: 1 });
   const engine = cluster.engine("n1");
