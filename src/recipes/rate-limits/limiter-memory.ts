@@ -45,6 +45,15 @@ export class LimiterMemory {
     this.#exhaustedUntil.set(key, now + (resetAfterMs > 1 ? resetAfterMs : RATE_LIMIT_RECHECK_MS));
   }
 
+  /** Returns whether the limiter recently had no capacity for another key. Its name has no slash, so it cannot equal a key. */
+  isFull(name: string, now: number): boolean {
+    return this.isExhausted(name, now);
+  }
+
+  markFull(name: string, now: number): void {
+    this.markExhausted(name, { used: 0, resetAfterMs: RATE_LIMIT_RECHECK_MS }, now);
+  }
+
   forget(key: string): void {
     this.#exhaustedUntil.delete(key);
   }

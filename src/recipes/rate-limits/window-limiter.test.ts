@@ -1,6 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { Client } from "../../client/client.ts";
+import type { RateLimiter } from "../../client/rate-limit.ts";
 import { EngineError } from "../../errors.ts";
 import { RATE_LIMIT_AMOUNT_MAX, RATE_LIMIT_WINDOW_MS_MAX } from "../limits.ts";
 import { openCluster } from "../test/queue-fixture.ts";
@@ -119,6 +120,30 @@ test("a flood of long keys on many limiters is bounded, stops writing, and leave
   await engine.withLock("locks/a", () => {});
   await cluster.clock.advance(6_000);
   assert.equal(await flood(2), 128);
+});
+
+test("a full limiter stops writing even if it is created per request, and admits a key as soon as there is capacity", async (context) => {
+  const engine = (await openCluster(context)).engine("n1");
+  const open = (): RateLimiter => engine.rateLimiter("api", { ...LIMIT, keysMax: 1 });
+  const limiter = open();
+  await limiter.consume("ann");
+  await assert.rejects(limiter.consume("bob"), { code: "OVERLOADED" });
+  const before = await logLength(engine);
+  for (let at = 0; at < 20; at++) await assert.rejects(open().consume(`new${at}`), { code: "OVERLOADED" });
+  assert.ok((await logLength(engine)) - before <= 1);
+  await limiter.reset("ann");
+  assert.ok((await limiter.consume("bob")).allowed);
+});
+
+test("a replica with eventual reads does not deny a key that has been reset", async (context) => {
+  const cluster = await openCluster(context, { nodes: 3, engine: { consistency: "eventual" } });
+  const leader = await cluster.leader();
+  const follower = cluster.engines.find((engine) => engine !== leader)!;
+  const limiter = follower.rateLimiter("api", { ...LIMIT, max: 1 });
+  await limiter.consume("ann");
+  cluster.link(leader.name, follower.name, { delayMs: 100 });
+  await leader.rateLimiter("api", LIMIT).reset("ann");
+  assert.ok((await limiter.consume("ann")).allowed);
 });
 
 test("a limiter works in a namespace with the documented permissions", async (context) => {

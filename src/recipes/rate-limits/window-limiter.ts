@@ -53,8 +53,6 @@ export class WindowLimiter implements RateLimiter {
   readonly #keysMax: number;
   readonly #totalKeysMax: number;
   readonly #hasCapacity: readonly Comparison[];
-  /** Until this time, a key without a window is rejected after a read, so that a flood causes no writes. */
-  #fullUntil = Number.NEGATIVE_INFINITY;
 
   constructor(scope: Scope, name: string, options: RateLimiterOptions) {
     checkName(name, "name");
@@ -89,11 +87,14 @@ export class WindowLimiter implements RateLimiter {
     const request = { key: windowKey(this.#prefix, key), cost, max, windowMs };
     const { client, host } = this.#scope;
     const now = host.clock.now();
-    const isFull = now < this.#fullUntil;
+    const isFull = this.#memory.isFull(this.name, now);
     if (cost > max || isFull || this.#memory.isExhausted(request.key, now)) {
-      const window = this.#decode(await client.get(request.key, call));
+      // A read-only transaction is linearizable regardless of the client's default, so it cannot miss a reset.
+      const get = [{ get: request.key }] as const;
+      const read = await client.txn({ compare: isFull ? this.#hasCapacity : [], success: get, failure: get }, call);
+      const window = this.#decode(read.results[0]);
       if ((window?.used ?? 0) + cost > max) return this.#finish(request, false, window ?? { used: 0, resetAfterMs: windowMs });
-      if (isFull && window === undefined) throw this.#overloaded();
+      if (!read.succeeded && window === undefined) throw this.#overloaded();
       if (call.timeoutMs !== undefined) call.timeoutMs = Math.max(0, call.timeoutMs - (host.clock.now() - now));
     }
     return this.#write(request, call);
@@ -114,7 +115,6 @@ export class WindowLimiter implements RateLimiter {
     );
     const window = this.#decode(results[1]);
     if (window !== undefined) return this.#finish(request, results[0].succeeded, window);
-    this.#fullUntil = host.clock.now() + RATE_LIMIT_RECHECK_MS;
     throw this.#overloaded();
   }
 
@@ -130,6 +130,7 @@ export class WindowLimiter implements RateLimiter {
 
   #overloaded(): EngineError {
     this.#memory.count(this.#scope.client, this.name, "overloaded");
+    this.#memory.markFull(this.name, this.#scope.host.clock.now());
     return new EngineError(
       "OVERLOADED",
       `rate limiter ${describeValue(this.name)} cannot open a window for another key (keysMax is ${this.#keysMax}, and all ` +
@@ -185,8 +186,6 @@ export class WindowLimiter implements RateLimiter {
   }
 
   async resetAll(options?: CallOptions): Promise<number> {
-    const { deleted } = await this.#scope.client.delete({ prefix: this.#prefix }, options);
-    this.#fullUntil = Number.NEGATIVE_INFINITY;
-    return deleted;
+    return (await this.#scope.client.delete({ prefix: this.#prefix }, options)).deleted;
   }
 }
