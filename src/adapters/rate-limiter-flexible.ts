@@ -48,7 +48,9 @@ export class RateLimiterDEngine extends StoreBase {
     if (replacesWindow) return this.#counter.set(key, points, windowMs);
     if (points <= 0) return (await this.#counter.refund(key, 0 - points)) ?? { used: 0, resetAfterMs: 0 };
     // The library acts when the count crosses a threshold, so the hit that crosses the highest threshold must still be written.
-    const threshold = Math.max(this.points, this.blockOnConsumed - 1, this.#memoryBlockThreshold - 1);
+    // Early releases of version 11 have no `blockOnConsumed`.
+    const { blockOnConsumed = 0 } = this as { readonly blockOnConsumed?: number };
+    const threshold = Math.max(this.points, blockOnConsumed - 1, this.#memoryBlockThreshold - 1);
     const hitsMax = options?.isPenalty === true ? Number.POSITIVE_INFINITY : threshold + points;
     return this.#counter.hit(key, { windowMs, hitsMax, cost: points });
   }

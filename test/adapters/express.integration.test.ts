@@ -130,6 +130,9 @@ test("two replicas share the limits of rate-limiter-flexible", TEST_TIMEOUT, asy
         res instanceof RateLimiterRes ? [res.consumedPoints, res.remainingPoints, Math.round(res.msBeforeNext / HOUR_MS)] : res,
       (error: unknown) => (error instanceof RateLimiterRes ? ["denied", Math.round(error.msBeforeNext / HOUR_MS)] : error),
     );
+  const [early] = pair({ keyPrefix: "early" });
+  Object.defineProperty(early, "blockOnConsumed", { value: undefined });
+  assert.equal((await early!.consume("ann")).remainingPoints, 4, "version 11.0 has no blockOnConsumed");
   // The library's own limiter is the reference.
   const reference = new RateLimiterMemory({ points: 5, duration: 3_600 });
   const limiters = pair({ keyPrefix: "" });
