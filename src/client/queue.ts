@@ -126,8 +126,8 @@ export interface WorkOptions extends Pick<HoldOptions, "ttlMs" | "appLagMsMax"> 
   readonly concurrency?: number | undefined;
   /** Maximum number of active jobs across all workers. Use the same value on every worker. Unlimited by default. */
   readonly globalConcurrency?: number | undefined;
-  /** Allows at most `max` claims in any `perMs` window, across all workers. Use the same value on every worker. */
-  readonly rateLimit?: { readonly max: number; readonly perMs: number } | undefined;
+  /** Allows at most `max` claims in any `windowMs` window, across all workers. Use the same value on every worker. */
+  readonly rateLimit?: { readonly max: number; readonly windowMs: number } | undefined;
   /**
    * Called for each failed attempt, with its job, and for the worker's own errors other than
    * outages. By default, the latter are emitted as process warnings.

@@ -124,7 +124,7 @@ export class Dispatcher {
       compare.push({ range: { prefix: keys.rate }, count: { lessThan: rateLimit.max - count + 1 } });
       compare.push({ range: { prefix: keys.ready }, count: { greaterThan: count - 1 } });
       for (let i = 0; i < count && !isPaced; i++)
-        rateKeys.push({ put: `${keys.rate}${session.id}-${this.#rateKeys++}`, value: "", ttlMs: rateLimit.perMs });
+        rateKeys.push({ put: `${keys.rate}${session.id}-${this.#rateKeys++}`, value: "", ttlMs: rateLimit.windowMs });
     }
     // Completions go first, because they free capacity.
     session.batcher.flush();
@@ -153,8 +153,8 @@ export class Dispatcher {
    */
   async #pace(): Promise<boolean> {
     const { queue, worker, stopping, clock } = this.#session;
-    const { max, perMs } = worker.options.rateLimit!;
-    const ttlMs = Math.ceil(perMs / max);
+    const { max, windowMs } = worker.options.rateLimit!;
+    const ttlMs = Math.ceil(windowMs / max);
     const hash = Buffer.from(queue.name).reduce((sum, byte) => (sum * 31 + byte) >>> 0, 0);
     try {
       await queue.scope.client.lease({ id: `71756575${hash.toString(16).padStart(8, "0")}`, ttlMs, keepAlive: false });

@@ -237,7 +237,7 @@ for (const limit of ["quota", "prefix limit"]) {
     const errors: unknown[] = [];
     const options = {
       concurrency: 2,
-      rateLimit: { max: 5, perMs: 500 },
+      rateLimit: { max: 5, windowMs: 500 },
       onError: (error: unknown) => errors.push(String(error)),
     };
     for (const _ of [1, 2])
@@ -269,7 +269,7 @@ test("permissions on a queue's prefix suffice, and other queues stay closed", as
     success: [{ move: { prefix: `${prefix}run/wait/ready/` }, limit: 1, strip, to: `${prefix}run/active/`, value: lease.id }],
   });
   queue.work(
-    { rateLimit: { max: 10, perMs: 100 } },
+    { rateLimit: { max: 10, windowMs: 100 } },
     ({ data }, { txn }) => data === "escape" && txn({ success: [{ put: "other", value: "" }] }),
   );
   await queue.result(orphan.id);

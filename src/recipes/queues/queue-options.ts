@@ -122,8 +122,9 @@ export function checkWorkOptions(options: WorkOptions): void {
   checkSignal(options.signal);
   if (onError !== undefined) checkCallback(onError, "onError");
   if (rateLimit === undefined) return;
-  checkOptions(rateLimit, new Set(["max", "perMs"]), "rateLimit");
-  if (rateLimit.max === undefined || rateLimit.perMs === undefined) throw invalidArgument("rateLimit", "must have max and perMs");
+  checkOptions(rateLimit, new Set(["max", "windowMs"]), "rateLimit");
+  if (rateLimit.max === undefined || rateLimit.windowMs === undefined)
+    throw invalidArgument("rateLimit", "must have max and windowMs");
   checkNumber(rateLimit.max, "rateLimit.max", { min: 1, max: QUEUE_CONCURRENCY_MAX });
-  checkNumber(rateLimit.perMs, "rateLimit.perMs", { min: 1, max: QUEUE_DELAY_MS_MAX });
+  checkNumber(rateLimit.windowMs, "rateLimit.windowMs", { min: 1, max: QUEUE_DELAY_MS_MAX });
 }

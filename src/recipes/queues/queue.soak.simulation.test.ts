@@ -47,7 +47,9 @@ const MUTANTS: readonly { readonly name: string; readonly violates: SoakGuarante
   {
     name: "the rate limit's window is too short",
     violates: "job rate",
-    edits: [{ file: "recipes/queues/dispatcher.ts", find: "ttlMs: rateLimit.perMs", replace: "ttlMs: rateLimit.perMs / 2" }],
+    edits: [
+      { file: "recipes/queues/dispatcher.ts", find: "ttlMs: rateLimit.windowMs", replace: "ttlMs: rateLimit.windowMs / 2" },
+    ],
   },
 ];
 

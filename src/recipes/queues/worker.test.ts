@@ -9,7 +9,7 @@ test("the concurrency and rate limits hold across the cluster", async (context) 
   const queues = cluster.engines.map((engine) => engine.queue("q"));
   await queues[0]!.addBulk(numberedJobs(35));
   for (const queue of queues) {
-    queue.work({ concurrency: 3, globalConcurrency: 4, rateLimit: { max: 10, perMs: 1_000 } }, async () => {
+    queue.work({ concurrency: 3, globalConcurrency: 4, rateLimit: { max: 10, windowMs: 1_000 } }, async () => {
       starts.push(cluster.clock.now().getTime());
       runningMax = Math.max(runningMax, ++running);
       await cluster.clock.sleep(100);

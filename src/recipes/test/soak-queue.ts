@@ -7,9 +7,9 @@ import type { QueueJobContext } from "../../client/queue.ts";
 import type { SoakChecker } from "./soak-checker.ts";
 
 const GLOBAL_CONCURRENCY = 4;
-const RATE_LIMIT = { max: 5, perMs: 2_000 };
+const RATE_LIMIT = { max: 5, windowMs: 2_000 };
 /** The leader's clock may run 2% fast, and is rounded. */
-const RATE_WINDOW_MS_MIN = 0.97 * RATE_LIMIT.perMs;
+const RATE_WINDOW_MS_MIN = 0.97 * RATE_LIMIT.windowMs;
 const COMPLETIONS = "completions/";
 /** A clock step can delay a job beyond one quiet period, and a backlog beyond the next. */
 const QUIET_PERIODS_MAX = 3;
