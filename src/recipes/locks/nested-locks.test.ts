@@ -30,7 +30,7 @@ test("a request that its own holder awaits rejects with DEADLOCK, however it is 
   const single = engine.semaphore("s", { permits: 1 });
   await assert.rejects(
     single.withPermit(() => single.acquire()),
-    { code: "DEADLOCK" },
+    { code: "DEADLOCK", message: /^a permit of semaphore s was requested/, details: { name: "s" } },
   );
   assert.equal(await engine.count({ all: true }), 0);
 });

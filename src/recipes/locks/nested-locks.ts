@@ -14,6 +14,7 @@ import { LOCK_NESTING_CHECKS_MS, LOCK_NESTING_FRAMES_MAX } from "../limits.ts";
 import type { Scope } from "../scope.ts";
 import type { Acquisition } from "./acquisition.ts";
 import type { Candidate } from "./candidate.ts";
+import type { LockRequest } from "./lock-request.ts";
 import { readPredecessors } from "./queue.ts";
 
 /** Markers are reused, because creating a named function costs more than the rest of this file. */
@@ -102,7 +103,15 @@ async function cancelIfBlocked(client: Primitives, acquisition: Acquisition, hol
       !(holder.request.isShared && waiter.request.isShared) ||
       (await readPredecessors(client, waiter, name)).older.some(({ createRevision }) => createRevision > holder.token);
     if (!isBlocked || holder.isLost()) continue;
-    const message = `lock ${name} was requested by a function that already holds it; locks are not reentrant, so pass the held lock down instead`;
-    acquisition.cancellation.cancel(() => new EngineError("DEADLOCK", message, { name }));
+    acquisition.cancellation.cancel(() => deadlockError(waiter.request, name));
   }
+}
+
+/** `queue` is the one of the request's names that is blocked. A semaphore's is internal. */
+function deadlockError({ what, name }: LockRequest, queue: string): EngineError {
+  const message =
+    what === "permit"
+      ? `a permit of semaphore ${name} was requested by a function that already holds its only permit; pass the held permit down instead`
+      : `lock ${queue} was requested by a function that already holds it; locks are not reentrant, so pass the held lock down instead`;
+  return new EngineError("DEADLOCK", message, { name: what === "permit" ? name : queue });
 }
