@@ -1,7 +1,9 @@
 /** Validation helpers for the options and arguments of the public API. */
 import { types } from "node:util";
+import { TTL_MS_MAX } from "../core/limits.ts";
 import { invalidArgument } from "../errors.ts";
 import type { Key, Target } from "./kv.ts";
+import { APP_LAG_MS_MIN } from "./limits.ts";
 
 export function isKey(target: Target): target is Key {
   return typeof target === "string" || types.isUint8Array(target);
@@ -85,4 +87,18 @@ export function describeObject(value: object): string {
   const name: unknown = value.constructor?.name;
   if (typeof name !== "string" || name === "" || name === "Object") return "an object";
   return `${/^[AEIOU]/.test(name) ? "an" : "a"} ${name}`;
+}
+
+/** Validates a lease's durations. Recipes that grant their leases in the background call this up front. */
+export function checkLeaseTiming(
+  { ttlMs, appLagMsMax }: { readonly ttlMs: number; readonly appLagMsMax: number | undefined },
+  ttlMsMin: number,
+): void {
+  checkNumber(appLagMsMax, "appLagMsMax", { min: APP_LAG_MS_MIN, integer: false });
+  checkNumber(ttlMs, "ttlMs", { min: 1, max: TTL_MS_MAX });
+  if (ttlMs < ttlMsMin)
+    throw invalidArgument(
+      "ttlMs",
+      `must be at least ${ttlMsMin} (three times heartbeatMs) for a lease that is kept alive, got ${ttlMs}`,
+    );
 }

@@ -89,6 +89,7 @@ export class EmbeddedEngine extends NodeClient implements Engine {
       timeoutMs: settings.timeoutMs,
       closeTimeoutMs: settings.closeTimeoutMs,
       txnOpsMax: settings.txnOpsMax,
+      keepAliveTtlMsMin: settings.keepAliveTtlMsMin,
       dataBytesMax: settings.dataBytesMax,
       cheapestConsistency: settings.allowConsistencyOverride ? "eventual" : undefined,
       queueStats: new Map(),

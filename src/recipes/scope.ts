@@ -18,6 +18,7 @@ export interface RecipeHost {
   readonly closeTimeoutMs: number;
   /** The limits of the member. */
   readonly txnOpsMax: number;
+  readonly keepAliveTtlMsMin: number;
   readonly dataBytesMax: number | undefined;
   /** For reads that a `minRevision` makes safe at any level. Undefined if only the default may be used. */
   readonly cheapestConsistency: "eventual" | undefined;

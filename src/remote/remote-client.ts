@@ -201,6 +201,7 @@ class RemotePort implements NodePort, RouterListener {
       timeoutMs: this.#settings.timeoutMs,
       closeTimeoutMs: CLOSE_TIMEOUT_MS_DEFAULT,
       txnOpsMax: context.settings.txnOpsMax,
+      keepAliveTtlMsMin: context.settings.keepAliveTtlMsMin,
       dataBytesMax: context.settings.dataBytesMax,
       cheapestConsistency: "eventual",
       clusterId: () => this.#router.clusterId,

@@ -5,14 +5,14 @@ import { EngineError, invalidArgument, withOverallTimeout } from "../../errors.t
 import { randomLeaseId, type Random } from "../../host/random.ts";
 import { LeaseDeadline, readClocks, type ClockReading } from "../../protocol/leases/lease-deadline.ts";
 import { RETRY_AFTER_RESOURCE_MS } from "../../host/limits.ts";
-import { checkFlag, checkNumber, checkOptions } from "../validation.ts";
+import { checkLeaseTiming, checkFlag, checkOptions } from "../validation.ts";
 import { toLeaseId } from "../calls/arguments.ts";
 import { CALL_OPTIONS, type SenderContext } from "../calls/client-context.ts";
 import type { CallOptions, LeaseId } from "../kv.ts";
 import type { Lease, LeaseInfo, LeaseOptions, Leases } from "../lease.ts";
 import type { Caller } from "../../core/kv/auth/caller.ts";
 import type { HeldLeases } from "./held-leases.ts";
-import { KEEP_ALIVE_LEASES_MAX, APP_LAG_MS_DEFAULT, APP_LAG_MS_MIN, CLIENT_LEASE_ID_ATTEMPTS_MAX } from "../limits.ts";
+import { KEEP_ALIVE_LEASES_MAX, APP_LAG_MS_DEFAULT, CLIENT_LEASE_ID_ATTEMPTS_MAX } from "../limits.ts";
 
 const KNOWN_GET: ReadonlySet<string> = new Set([...CALL_OPTIONS, "keys"]);
 const KNOWN_LEASE: ReadonlySet<string> = new Set([...CALL_OPTIONS, "ttlMs", "id", "keepAlive", "appLagMsMax"]);
@@ -37,14 +37,8 @@ export class LocalLeases implements Leases {
     const requestedId = options.id === undefined ? undefined : toLeaseId(options.id);
     const { clock, settings } = this.#context;
     checkFlag(keepAlive, "keepAlive");
-    checkNumber(appLagMsMax, "appLagMsMax", { min: APP_LAG_MS_MIN, integer: false });
     if (ttlMs === undefined) throw invalidArgument("ttlMs", "is required");
-    checkNumber(ttlMs, "ttlMs", { min: 1 });
-    if (keepAlive && ttlMs < settings.keepAliveTtlMsMin)
-      throw invalidArgument(
-        "ttlMs",
-        `must be at least ${settings.keepAliveTtlMsMin} (three times heartbeatMs) for a lease that is kept alive, got ${ttlMs}`,
-      );
+    checkLeaseTiming({ ttlMs, appLagMsMax }, keepAlive ? settings.keepAliveTtlMsMin : 1);
     if (keepAlive && this.#heldLeases.count >= KEEP_ALIVE_LEASES_MAX) {
       throw new EngineError("OVERLOADED", `too many kept-alive leases on this engine (limit ${KEEP_ALIVE_LEASES_MAX})`, {
         limit: "keepAliveLeases",

@@ -1,7 +1,7 @@
 /** Implements distribute(): applies the list of items, then joins the distribution again whenever a session ends. */
 import { EngineError } from "../../errors.ts";
 import { nextBackoff } from "../../host/backoff.ts";
-import { checkNumber, checkOptions, checkSignal } from "../../client/validation.ts";
+import { checkLeaseTiming, checkNumber, checkOptions, checkSignal } from "../../client/validation.ts";
 import type { DistributeOptions, Distributor, ItemHandler } from "../../client/distribution.ts";
 import type { CallOptions } from "../../client/kv.ts";
 import type { LeaseOptions } from "../../client/lease.ts";
@@ -44,6 +44,7 @@ export class ItemDistributor extends ItemSet implements Distributor {
     super(scope, name);
     checkOptions(options, KNOWN_OPTIONS, "options");
     const { ttlMs, appLagMsMax, value } = toLockRequest(name, options);
+    checkLeaseTiming({ ttlMs, appLagMsMax }, scope.host.keepAliveTtlMsMin);
     const { graceMs = ttlMs, restartDelayMs = JOB_RESTART_DELAY_MS, onError, signal } = options;
     checkNumber(graceMs, "graceMs", { min: 0, integer: false });
     checkNumber(restartDelayMs, "restartDelayMs", { min: 0, integer: false });

@@ -5,7 +5,7 @@
  */
 import { EngineError } from "../../errors.ts";
 import { nextBackoff } from "../../host/backoff.ts";
-import { checkFlag, checkOptions, checkSignal } from "../../client/validation.ts";
+import { checkLeaseTiming, checkFlag, checkOptions, checkSignal } from "../../client/validation.ts";
 import type { JobOptions, Singleton } from "../../client/job.ts";
 import type { CallOptions } from "../../client/kv.ts";
 import { Cancellation } from "../cancellation.ts";
@@ -57,6 +57,7 @@ export class Job implements Singleton {
     const { onError, signal, rebalance = strategy.rebalancesByDefault } = options;
     checkFlag(rebalance, "rebalance");
     this.#request = toLockRequest(name, options);
+    checkLeaseTiming(this.#request, scope.host.keepAliveTtlMsMin);
     if (onError !== undefined) checkCallback(onError, "onError");
     checkSignal(signal);
     this.name = name;

@@ -65,8 +65,11 @@ test("a run's signal aborts when its function settles, stopping anything that it
 test("a job that can never acquire its lock reports why, and its signal closes it", async (context) => {
   const sim = await Replicas.open(context);
   const stop = new AbortController();
-  const job = sim.engines[0].singleton("job", { ttlMs: 1, signal: stop.signal, onError: (error) => stop.abort(error) }, () => {});
-  await sim.advance(100);
-  assert.match(String(stop.signal.reason), /ttlMs/);
+  const limited = sim.engines[0].auth.setLimits({ prefix: "job/" }, { bytesMax: 1 });
+  await sim.advance(500);
+  await limited;
+  const job = sim.engines[0].singleton("job", { signal: stop.signal, onError: (error) => stop.abort(error) }, () => {});
+  await sim.advance(500);
+  assert.match(String(stop.signal.reason), /quota of prefix/);
   assert.equal(job.state, "closed");
 });

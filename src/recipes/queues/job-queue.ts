@@ -59,6 +59,7 @@ export class JobQueue implements Queue {
     const { scope } = this.#queue;
     checkName(name, "name", QUEUE_NAME_LENGTH_MAX - "@YYYY-MM-DDThh:mm:ss.sssZ".length);
     checkPolicyOptions(options, "options");
+    this.#producer.checkPayload(data, name);
     return (scope.client as Client).schedule(`${this.prefix}schedules/${name}`, when, async ({ scheduledAt, signal }) => {
       // The ID makes the retries idempotent.
       const id = `${name}@${scheduledAt.toISOString()}`;

@@ -88,6 +88,11 @@ export class Producer {
     return Object.defineProperty(this.#toOp(job), "id", { value: job.id }) as TxnOp & { readonly id: string };
   }
 
+  /** Throws what add() would reject with for this payload, except that an asynchronous schema is not awaited. */
+  checkPayload(data: unknown, id: string): void {
+    this.#prepare(data, { id });
+  }
+
   async #send(job: NewJob): Promise<AddResult> {
     const { id, bytes, puts } = job;
     if (bytes <= QUEUE_SMALL_JOB_BYTES_MAX) {

@@ -1,9 +1,10 @@
 /** Validates the options of queues, jobs and workers, and applies defaults. All functions throw INVALID_ARGUMENT. */
 import { invalidArgument } from "../../errors.ts";
-import { checkNumber, checkOptions, checkSignal, describeValue } from "../../client/validation.ts";
+import { checkLeaseTiming, checkNumber, checkOptions, checkSignal, describeValue } from "../../client/validation.ts";
 import type { DocumentSchema } from "../../client/collection.ts";
 import type { AddOptions, JobPolicy, QueueOptions, Retention, WorkOptions } from "../../client/queue.ts";
 import {
+  LOCK_TTL_MS_DEFAULT,
   QUEUE_BACKLOG_MAX,
   QUEUE_BACKLOG_QUOTA_FRACTION,
   QUEUE_CONCURRENCY_MAX,
@@ -15,7 +16,7 @@ import {
   QUEUE_QUOTA_BYTES_ASSUMED,
 } from "../limits.ts";
 import { checkCallback } from "../locks/lock-request.ts";
-import type { Scope } from "../scope.ts";
+import type { RecipeHost, Scope } from "../scope.ts";
 import { QueueKeys, type FinishedState } from "./queue-keys.ts";
 
 const POLICY_OPTIONS = ["priority", "attempts", "backoff", "attemptTimeoutMs", "stallsMax"];
@@ -111,14 +112,13 @@ export function checkNotNamed(options: AddOptions, thirdArgument: unknown): void
   throw invalidArgument("options", `${problem}. add() takes (data, options); if a job needs a name, put it in the data`);
 }
 
-export function checkWorkOptions(options: WorkOptions): void {
+export function checkWorkOptions(options: WorkOptions, host: RecipeHost): void {
   const known = ["concurrency", "globalConcurrency", "rateLimit", "ttlMs", "appLagMsMax", "onError", "signal"];
   checkOptions(options, new Set(known), "options");
-  const { rateLimit, onError } = options;
+  const { rateLimit, onError, ttlMs = LOCK_TTL_MS_DEFAULT, appLagMsMax } = options;
   checkNumber(options.concurrency, "concurrency", { min: 1, max: QUEUE_CONCURRENCY_MAX });
   checkNumber(options.globalConcurrency, "globalConcurrency", { min: 1 });
-  checkNumber(options.ttlMs, "ttlMs", { min: 1 });
-  checkNumber(options.appLagMsMax, "appLagMsMax", { min: 1, integer: false });
+  checkLeaseTiming({ ttlMs, appLagMsMax }, host.keepAliveTtlMsMin);
   checkSignal(options.signal);
   if (onError !== undefined) checkCallback(onError, "onError");
   if (rateLimit === undefined) return;

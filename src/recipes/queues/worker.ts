@@ -45,7 +45,7 @@ export class Worker implements QueueWorker, SessionHost {
 
   /** Starts immediately. Throws INVALID_ARGUMENT, CLOSED or OVERLOADED. */
   constructor(queue: QueueContext, options: WorkOptions, handler: QueueHandler) {
-    checkWorkOptions(options);
+    checkWorkOptions(options, queue.scope.host);
     checkCallback(handler, "handler");
     const { scope, name } = queue;
     const { queueStats, closeTimeoutMs } = scope.host;
