@@ -20,6 +20,8 @@ export interface RecipeHost {
   readonly txnOpsMax: number;
   readonly keepAliveTtlMsMin: number;
   readonly dataBytesMax: number | undefined;
+  /** Whether the server is etcd, which cannot run queues. */
+  readonly isEtcd?: boolean;
   /** For reads that a `minRevision` makes safe at any level. Undefined if only the default may be used. */
   readonly cheapestConsistency: "eventual" | undefined;
   /** Totals of the queue workers by queue name, if the client has metrics. */

@@ -203,6 +203,7 @@ class RemotePort implements NodePort, RouterListener {
       txnOpsMax: context.settings.txnOpsMax,
       keepAliveTtlMsMin: context.settings.keepAliveTtlMsMin,
       dataBytesMax: context.settings.dataBytesMax,
+      isEtcd: protocol === "etcd",
       cheapestConsistency: "eventual",
       clusterId: () => this.#router.clusterId,
       keepAliveFor: (pending) => void this.#keepAliveFor(pending),

@@ -1,4 +1,5 @@
 /** Implements Queue. docs/decisions/067-build-queues-from-moving-pointers.md explains the design. */
+import { EngineError } from "../../errors.ts";
 import type { Client } from "../../client/client.ts";
 import type { Schedule, ScheduleOptions } from "../../client/job.ts";
 import type { CallOptions } from "../../client/kv.ts";
@@ -79,35 +80,50 @@ export class JobQueue implements Queue {
     return new Worker(this.#queue, options, handler);
   }
 
-  get(id: string, options?: CallOptions): Promise<JobInfo | undefined> {
-    return this.#store.get(id, options);
+  async get(id: string, options?: CallOptions): Promise<JobInfo | undefined> {
+    this.#checkSupported();
+    return await this.#store.get(id, options);
   }
 
-  result(id: string, options: CallOptions = {}): Promise<unknown> {
-    return this.#store.result(id, options);
+  async result(id: string, options: CallOptions = {}): Promise<unknown> {
+    this.#checkSupported();
+    return await this.#store.result(id, options);
   }
 
-  counts(options?: CallOptions): Promise<QueueCounts> {
-    return readCounts(this.#queue.scope.client, this.#queue.keys, options);
+  async counts(options?: CallOptions): Promise<QueueCounts> {
+    this.#checkSupported();
+    return await readCounts(this.#queue.scope.client, this.#queue.keys, options);
   }
 
-  list(state: JobState, options: ListJobsOptions = {}): Promise<JobPage> {
-    return this.#store.list(state, options);
+  async list(state: JobState, options: ListJobsOptions = {}): Promise<JobPage> {
+    this.#checkSupported();
+    return await this.#store.list(state, options);
   }
 
-  retry(id: string, options?: CallOptions): Promise<boolean> {
-    return this.#store.retry(id, options);
+  async retry(id: string, options?: CallOptions): Promise<boolean> {
+    this.#checkSupported();
+    return await this.#store.retry(id, options);
   }
 
-  remove(id: string, options?: CallOptions): Promise<boolean> {
-    return this.#store.remove(id, options);
+  async remove(id: string, options?: CallOptions): Promise<boolean> {
+    this.#checkSupported();
+    return await this.#store.remove(id, options);
   }
 
   async pause(options?: CallOptions): Promise<void> {
+    this.#checkSupported();
     await this.#queue.scope.client.put(this.#queue.keys.paused, "", options);
   }
 
   async resume(options?: CallOptions): Promise<void> {
+    this.#checkSupported();
     await this.#queue.scope.client.delete(this.#queue.keys.paused, options);
+  }
+
+  /** For the calls that use only operations that etcd has. Adding and claiming jobs fails there by itself. */
+  #checkSupported(): void {
+    if (this.#queue.scope.host.isEtcd !== true) return;
+    const details = { feature: "queues", server: "etcd" };
+    throw new EngineError("UNSUPPORTED", "etcd does not support queues: they require a d-engine server", details);
   }
 }
