@@ -43,6 +43,11 @@ export type Comparison = ({ readonly key: Key } | { readonly range: KeyRange }) 
   readonly lease?: Match<LeaseId>;
   /** The number of keys in the range. It takes logarithmic time. Requires feature level 2. */
   readonly count?: Match<number>;
+  /**
+   * The logical size of all keys and values in the store, excluding history, even in a namespace. The
+   * key or range only determines the required permission. Takes constant time. Requires feature level 2.
+   */
+  readonly storeBytes?: Match<number>;
 };
 
 export interface GetOp {

@@ -25,7 +25,7 @@ export interface FeatureLevel {
 const FEATURE_LEVELS: readonly FeatureLevel[] = [
   // Level 1 is the baseline: everything that the first release writes and sends.
   { since: "0.2.0", operationMax: 16 },
-  // Level 2 adds move, abort and count to transactions. See also "Feature levels" in docs/formats.md.
+  // Level 2 adds move, abort, count and storeBytes to transactions. See also "Feature levels" in docs/formats.md.
   { since: "0.3.0", operationMax: 16 },
 ];
 

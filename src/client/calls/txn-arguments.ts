@@ -25,6 +25,7 @@ const COMPARE_FIELDS: ReadonlySet<string> = new Set([
   "value",
   "lease",
   "count",
+  "storeBytes",
 ]);
 const RANGE_FIELDS = [
   "limit",

@@ -43,6 +43,19 @@ test("a move renames the lowest keys, also in a namespace, and a count guards it
   }
 });
 
+test("storeBytes compares the size of all live keys, without history, also from a namespace", async (context) => {
+  const engine = await open(context);
+  await engine.put("a", "x".repeat(1_000));
+  await engine.put("a", "123");
+  await engine.put("gone", "");
+  await engine.delete("gone");
+  for (const success of [[], [{ delete: "missing" }]]) {
+    const holds = async (storeBytes: number): Promise<boolean> =>
+      (await engine.namespace("app/").txn({ compare: [{ key: "k", storeBytes }], success })).succeeded;
+    assert.deepEqual([await holds(67), await holds(68)], [false, true]);
+  }
+});
+
 test("an abort in a nested transaction rejects the outer one with the caller's error", async (context) => {
   const engine = await open(context);
   const veto = { txn: { failure: [{ abort: () => new Error("first") }], success: [{ abort: () => new Error("second") }] } };
@@ -84,6 +97,7 @@ test("an entry of feature level 1 treats move, abort and count as malformed, as 
     { success: [CLAIM] },
     { failure: [{ abort: () => new Error("unused") }] },
     { success: [{ txn: { compare: [{ range: { all: true }, count: 0 }] } }] },
+    { compare: [{ key: "a", storeBytes: 0 }] },
   ];
   const machine = new KvMachine({ table: createTable({ hashSeed: { low: 1, high: 2 } }) });
   for (const featureLevel of [1, 2]) {

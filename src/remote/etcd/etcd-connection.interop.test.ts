@@ -107,6 +107,7 @@ describe("connect() to a real etcd", { concurrency: 4, skip: skipWithout() }, ()
         () => client.txn({ success: [{ put: "a", value: "2" }], failure: [{ increment: "b" }] }),
         () => client.txn({ success: [{ move: { prefix: "a" }, limit: 1, strip: 1, to: "b" }] }),
         () => client.txn({ compare: [{ range: { prefix: "a" }, count: 1 }] }),
+        () => client.txn({ compare: [{ key: "a", storeBytes: 1 }] }),
         () => client.txn({ failure: [{ abort: () => new Error("unreachable") }] }),
         () => client.rateLimiter("r", { max: 1, windowMs: 60_000 }).consume("a"),
         () => client.queue("q").add(1),

@@ -99,7 +99,8 @@ function toEtcdOp(op: TxnCommandOp): MessageInit<"etcdserverpb.RequestOp"> {
 }
 
 function toEtcdCompare({ where, target, result, number, value, lease }: TxnCompare): MessageInit<"etcdserverpb.Compare"> {
-  if (target === "count") throw unsupportedByEtcd("the count comparison", "it requires a d-engine server, and so do queues");
+  if (target === "count" || target === "storeBytes")
+    throw unsupportedByEtcd(`the ${target} comparison`, "it requires a d-engine server, and so do queues");
   const operand = {
     version: { version: number },
     createRevision: { create_revision: number },

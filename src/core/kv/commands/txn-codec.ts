@@ -40,6 +40,7 @@ import type { RangeRequest } from "./range-request.ts";
 import { checkTxn } from "./txn-validation.ts";
 import {
   isOneKey,
+  isAggregate,
   MOVE_FEATURE_LEVEL,
   type CompareResult,
   type CompareTarget,
@@ -52,7 +53,7 @@ import {
 } from "./txn-command.ts";
 
 /** A value's position in its list is its encoding, so these lists are append-only. */
-const TARGETS: readonly CompareTarget[] = ["version", "createRevision", "modRevision", "value", "lease", "count"];
+const TARGETS: readonly CompareTarget[] = ["version", "createRevision", "modRevision", "value", "lease", "count", "storeBytes"];
 const RESULTS: readonly CompareResult[] = ["equal", "not", "less", "greater"];
 const SORTS: readonly RangeRequest["sortBy"][] = ["key", "version", "createRevision", "modRevision", "value"];
 const ORDERS: readonly RangeRequest["order"][] = ["ascending", "descending"];
@@ -317,7 +318,7 @@ export class TxnReader {
     const valueBytes = view.getUint32(at + 12, true);
     const keyAt = at + COMPARE_HEADER_BYTES;
     if (target === undefined || result === undefined || view.getUint8(at + 3) !== 0) return undefined;
-    if (target === "count" && this.featureLevel < MOVE_FEATURE_LEVEL) return undefined;
+    if (isAggregate(target) && this.featureLevel < MOVE_FEATURE_LEVEL) return undefined;
     if (keyBytes + endBytes + valueBytes > end - keyAt || (target !== "value" && valueBytes > 0)) return undefined;
     const where = this.#where(flags, keyAt, keyBytes, endBytes);
     if (where === undefined) return undefined;

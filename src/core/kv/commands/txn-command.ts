@@ -7,11 +7,11 @@
 import type { RangeRequest } from "./range-request.ts";
 import { prefixEnd, type KeyInterval } from "../../bytes.ts";
 
-/** The feature level that adds the "move" and "abort" operations and the "count" comparison. */
+/** The feature level that adds the "move" and "abort" operations and the "count" and "storeBytes" comparisons. */
 export const MOVE_FEATURE_LEVEL = 2;
 
-/** The field of a key that a comparison tests, or the number of live keys. */
-export type CompareTarget = "version" | "createRevision" | "modRevision" | "value" | "lease" | "count";
+/** The field of a key that a comparison tests, the number of live keys, or the logical size of all live keys in the store. */
+export type CompareTarget = "version" | "createRevision" | "modRevision" | "value" | "lease" | "count" | "storeBytes";
 export type CompareResult = "equal" | "not" | "less" | "greater";
 
 /**
@@ -24,7 +24,7 @@ export interface TxnCompare {
   readonly where: Uint8Array | KeyInterval;
   readonly target: CompareTarget;
   readonly result: CompareResult;
-  /** The operand if `target` is the version, a revision or the count. */
+  /** The operand if `target` is the version, a revision, the count or the size of the store. */
   readonly number: number;
   /** The operand if `target` is the value. Compared lexicographically as unsigned bytes. */
   readonly value: Uint8Array;
@@ -152,9 +152,15 @@ export function hasOp({ success, failure }: TxnCommand, predicate: (op: TxnComma
   return success.some(matches) || failure.some(matches);
 }
 
+/** Returns whether the target requires MOVE_FEATURE_LEVEL. */
+export function isAggregate(target: CompareTarget): boolean {
+  return target === "count" || target === "storeBytes";
+}
+
 /** Returns the lowest feature level at which members understand the transaction. */
 export function featureLevelOfTxn(txn: TxnCommand): number {
-  const counts = ({ compare }: TxnCommand): boolean => compare.some(({ target }) => target === "count");
-  const isNew = (op: TxnCommandOp): boolean => op.kind === "move" || op.kind === "abort" || (op.kind === "txn" && counts(op.txn));
-  return counts(txn) || hasOp(txn, isNew) ? MOVE_FEATURE_LEVEL : 1;
+  const aggregates = ({ compare }: TxnCommand): boolean => compare.some(({ target }) => isAggregate(target));
+  const isNew = (op: TxnCommandOp): boolean =>
+    op.kind === "move" || op.kind === "abort" || (op.kind === "txn" && aggregates(op.txn));
+  return aggregates(txn) || hasOp(txn, isNew) ? MOVE_FEATURE_LEVEL : 1;
 }

@@ -33,6 +33,7 @@ export class TxnPlanner {
   keys = 0;
   readonly #table: Table;
   readonly #revision: number;
+  readonly #storeBytes: number;
   readonly #isExclusive: boolean;
   readonly #isNewest: (() => boolean) | undefined;
   /** Stack of undecided transactions. The last one is being evaluated. */
@@ -47,15 +48,20 @@ export class TxnPlanner {
 
   /**
    * `isNewest` returns whether the newest records are the ones at `revision`. It is undefined if nothing is
-   * written during planning.
+   * written during planning. `storeBytes` is the logical size of all live keys.
    */
   constructor(
     table: Table,
     txn: TxnCommand,
-    { revision, isNewest }: { readonly revision: number; readonly isNewest: (() => boolean) | undefined },
+    {
+      revision,
+      storeBytes,
+      isNewest,
+    }: { readonly revision: number; readonly storeBytes: number; readonly isNewest: (() => boolean) | undefined },
   ) {
     this.#table = table;
     this.#revision = revision;
+    this.#storeBytes = storeBytes;
     this.#isExclusive = isNewest === undefined;
     this.#isNewest = isNewest;
     this.root = createPlan(txn);
@@ -108,6 +114,7 @@ export class TxnPlanner {
   /** Evaluates a comparison. Returns undefined if it checked one key of an interval and more may follow. */
   #evaluate(compare: TxnCompare): boolean | undefined {
     const table = this.#table;
+    if (compare.target === "storeBytes") return this.#holds(compare, 0);
     if (isOneKey(compare.where)) return this.#holds(compare, this.#asOf(table.find(compare.where)));
     if (compare.target === "count") return this.#evaluateCount(compare, compare.where);
     if (this.#cursor === undefined) {
@@ -159,6 +166,8 @@ export class TxnPlanner {
         return matchesResult(result, compareLeases(ref === 0 ? undefined : table.lease(ref), compare.lease));
       case "count":
         return matchesResult(result, (ref === 0 ? 0 : 1) - compare.number);
+      case "storeBytes":
+        return matchesResult(result, this.#storeBytes - compare.number);
       case "version":
         return matchesResult(result, (ref === 0 ? 0 : table.version(ref)) - compare.number);
       case "createRevision":

@@ -145,7 +145,8 @@ export class TxnExecutor implements PreviousSink {
   constructor(context: TxnContext, txn: TxnCommand, growth?: TxnGrowth) {
     this.#growth = growth;
     this.#context = context;
-    this.#planner = new TxnPlanner(context.data.table, txn, { revision: context.revision, isNewest: context.isNewest });
+    const { data, revision, isNewest } = context;
+    this.#planner = new TxnPlanner(data.table, txn, { revision, storeBytes: data.liveBytes, isNewest });
     this.#results = context.results;
     this.#resultsStart = context.results?.length ?? 0;
   }

@@ -187,12 +187,17 @@ function targetValue(kv: ModelKv | undefined, target: CompareTarget): number | b
   }
 }
 
+function storeBytes(state: ReadonlyMap<string, ModelKv>): number {
+  return [...state.values()].reduce((sum, { key, value }) => sum + 64 + key.length + value.length, 0);
+}
+
 function holds(compare: ModelCompare, state: ReadonlyMap<string, ModelKv>): boolean {
   const matches = [...state.values()].filter(({ key }) => covers(compare, key));
   const holdsFor = (kv: ModelKv | undefined): boolean => {
     const { target, result } = compare;
     if (target === "value" && kv === undefined) return false;
-    const left = target === "value" ? kv!.value : target === "count" ? matches.length : targetValue(kv, target);
+    const aggregate = target === "count" ? matches.length : target === "storeBytes" ? storeBytes(state) : undefined;
+    const left = target === "value" ? kv!.value : (aggregate ?? targetValue(kv, target));
     const right =
       target === "value"
         ? compare.value

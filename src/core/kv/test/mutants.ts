@@ -116,10 +116,14 @@ interface LatePlan {
 function evaluateComparesLate(run: object): void {
   replace(run, "enter", (original) => (frame) => {
     const { plan, nested } = frame as { readonly plan: LatePlan; readonly nested: number };
-    const { context, phase } = run as { readonly context: { readonly data: { readonly table: Table } }; readonly phase: string };
+    const { context, phase } = run as {
+      readonly context: { readonly data: { readonly table: Table; readonly liveBytes: number } };
+      readonly phase: string;
+    };
     if (phase === "run") {
       const planner = new TxnPlanner(context.data.table, plan.nested[nested]!.txn, {
         revision: (run as { readonly revision: number }).revision,
+        storeBytes: context.data.liveBytes,
         isNewest: undefined,
       });
       planner.step(1_000);

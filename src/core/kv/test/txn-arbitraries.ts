@@ -128,6 +128,7 @@ const compare: fc.Arbitrary<ModelCompare> = fc
         "value" as const,
         "lease" as const,
         "count" as const,
+        "storeBytes" as const,
       ),
       result: fc.constantFrom("equal" as const, "not" as const, "less" as const, "greater" as const),
       number: fc.oneof(fc.integer({ min: -1, max: 3 }), fc.integer({ min: 0, max: 30 })),
@@ -135,7 +136,8 @@ const compare: fc.Arbitrary<ModelCompare> = fc
       lease: fc.option(lease, { nil: undefined }),
     }),
   )
-  .map(([target, rest]) => ({ ...target, ...rest }));
+  // A key takes about 66 bytes, so this puts the operand among the sizes that the store reaches.
+  .map(([target, rest]) => ({ ...target, ...rest, number: rest.number * (rest.target === "storeBytes" ? 66 : 1) }));
 
 const bound: fc.Arbitrary<number | undefined> = fc.option(fc.integer({ min: 0, max: 30 }), { nil: undefined, freq: 1 });
 
