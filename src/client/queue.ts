@@ -54,8 +54,11 @@ export interface QueueOptions<In = unknown, Out = In> {
   readonly defaults?: JobPolicy | undefined;
   /** Maximum number of waiting and delayed jobs. Defaults to 1,000,000. */
   readonly backlogMax?: number | undefined;
-  /** Approximate limit on the total size of waiting and delayed jobs. Defaults to a quarter of the storage quota. */
-  readonly backlogBytesMax?: number | undefined;
+  /**
+   * Jobs are rejected if they would take the live data of the whole store beyond this many bytes, or beyond two thirds of it
+   * if this queue has 100 or more waiting and delayed jobs. Defaults to three quarters of the storage quota.
+   */
+  readonly storeBytesMax?: number | undefined;
   /** Defaults to 1,000 jobs and one day. */
   readonly keepCompleted?: Retention | undefined;
   /** Defaults to 10,000 jobs and seven days. */

@@ -199,14 +199,17 @@ export const QUEUE_NAME_LENGTH_MAX = 256;
 export const QUEUE_JOB_BYTES_MAX: number = 1 << 20;
 /** Maximum size of a result, so that the completed jobs retained by default take at most 64 MB. */
 export const QUEUE_RESULT_BYTES_MAX = 65_536;
-/** A larger job gets an extra key that counts toward `backlogBytesMax`, and loses its payload when it completes. */
+/** A larger job is added in a transaction of its own, and loses its payload when it completes. */
 export const QUEUE_SMALL_JOB_BYTES_MAX = 1_024;
-/** Overhead of a job's two keys, charged against `backlogBytesMax` in addition to its record. */
-export const QUEUE_JOB_OVERHEAD_BYTES = 256;
 /** Default limit on waiting and delayed jobs. With two keys each, they take an eighth of KEYS_MAX. */
 export const QUEUE_BACKLOG_MAX = 1_000_000;
-/** The default `backlogBytesMax` as a fraction of the quota, which leaves the rest for locks and other data. */
-export const QUEUE_BACKLOG_QUOTA_FRACTION = 0.25;
+/** The default `storeBytesMax` as a fraction of the quota, which leaves the rest for locks, other data and history. */
+export const QUEUE_STORE_QUOTA_FRACTION = 0.75;
+/**
+ * A backlog of this many jobs is rejected at this fraction of `storeBytesMax`. The rest is for queues whose workers keep up,
+ * and for counting failed attempts, which adds up to 60% to the smallest jobs.
+ */
+export const QUEUE_LONG_BACKLOG: { readonly jobs: number; readonly storeFraction: number } = { jobs: 100, storeFraction: 2 / 3 };
 /** The quota that is assumed for a member that does not report one: the default with 4 GiB of memory. */
 export const QUEUE_QUOTA_BYTES_ASSUMED: number = 2 ** 30;
 /** Completed jobs are kept long enough for their results to be read and for retried adds to be deduplicated. */

@@ -207,7 +207,7 @@ test("an engine and its calls ignore undefined options", async () => {
       schema: undefined,
       defaults: undefined,
       backlogMax: undefined,
-      backlogBytesMax: undefined,
+      storeBytesMax: undefined,
       keepCompleted: undefined,
       keepFailed: undefined,
     };

@@ -8,10 +8,16 @@ import { EngineError, invalidArgument } from "../../errors.ts";
 import type { KeyValue } from "../../client/kv.ts";
 import type { Comparison, Op } from "../../client/transaction.ts";
 import type { Cancellation } from "../cancellation.ts";
-import { OUTAGE_RETRY_DELAY_MS, QUEUE_ATTEMPTS_DEFAULT, QUEUE_RESULT_BYTES_MAX, QUEUE_STALLS_MAX_DEFAULT } from "../limits.ts";
+import {
+  OUTAGE_RETRY_DELAY_MS,
+  QUEUE_ATTEMPTS_DEFAULT,
+  QUEUE_RESULT_BYTES_MAX,
+  QUEUE_SMALL_JOB_BYTES_MAX,
+  QUEUE_STALLS_MAX_DEFAULT,
+} from "../limits.ts";
 import { isLeaseMissing, isOutage } from "../recipe-errors.ts";
 import { parseJob, parseState, retryDelayMs, withError, type JobRecord, type StateRecord } from "./job-records.ts";
-import { isBacklogFull } from "./producer.ts";
+import { isBacklogFull, isCrowded } from "./backlog-limits.ts";
 import { idOfSlot, type FinishedState } from "./queue-keys.ts";
 import type { QueueContext } from "./queue-options.ts";
 import type { JobBatcher } from "./job-batcher.ts";
@@ -71,15 +77,13 @@ export class ClaimedJob {
     if (bytes > QUEUE_RESULT_BYTES_MAX)
       throw invalidArgument("result", `must be at most ${QUEUE_RESULT_BYTES_MAX} bytes of JSON, got ${bytes}`);
     const ops = this.#finish("completed", { ...this.state, attemptsMade: this.state.attemptsMade + 1, result });
-    const sizeKey = keys.size(this.#bytes, this.id);
-    const payload: Op[] = sizeKey === undefined ? [] : [{ delete: sizeKey }, { delete: keys.data + this.id }];
-    ops.push(...payload);
+    if (this.#bytes > QUEUE_SMALL_JOB_BYTES_MAX) ops.push({ delete: keys.data + this.id });
     if (staged === undefined) {
       const submitted = this.#context.batcher.submit({ compare: [this.#isOwned()], success: ops, bytes });
       if (await submitted.catch(() => false)) return true;
     }
     const removal = (): Op[] => [this.#pointer, keys.data + this.id, keys.state + this.id].map((key) => ({ delete: key }));
-    return await this.#commitOr(ops, () => [...removal(), ...payload], staged);
+    return await this.#commitOr(ops, removal, staged);
   }
 
   /** Ends a failed attempt. Resolves with the job's outcome, or undefined if it has another owner. */
@@ -131,14 +135,20 @@ export class ClaimedJob {
     return [
       { delete: this.#pointer },
       { put: keys.state + this.id, value: JSON.stringify({ ...state, dueAt: undefined, finished, finishedAt }) },
-      // Store a failed job's size, from which the retention sweep derives the name of its size key.
-      { put: keys.finished(finished, finishedAt, this.id), value: finished === "failed" ? String(this.#bytes) : "" },
+      { put: keys.finished(finished, finishedAt, this.id), value: "" },
     ];
   }
 
+  /** Errors can be many times larger than their job, so a backlog that may not grow does not record new ones. */
   #requeue(state: StateRecord, dueAt: number | undefined): Op[] {
-    const { keys } = this.#context.queue;
-    return [keys.release(this.#slot, dueAt), { put: keys.state + this.id, value: JSON.stringify({ ...state, dueAt }) }];
+    const { queue } = this.#context;
+    const store = (errors: StateRecord["errors"]): Op[] => [
+      { put: queue.keys.state + this.id, value: JSON.stringify({ ...state, errors, dueAt }) },
+    ];
+    return [
+      queue.keys.release(this.#slot, dueAt),
+      { txn: { compare: isCrowded(queue, 0), success: store(this.state.errors), failure: store(state.errors) } },
+    ];
   }
 
   async #commitOr(ops: readonly Op[], withoutSpace: () => readonly Op[], staged?: StagedWrites): Promise<boolean> {

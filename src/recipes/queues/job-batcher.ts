@@ -7,6 +7,7 @@ import { EngineError } from "../../errors.ts";
 import type { Comparison, Op } from "../../client/transaction.ts";
 import { QUEUE_BATCH } from "../limits.ts";
 import { isOutage } from "../recipe-errors.ts";
+import { hasAmpleSpace } from "./backlog-limits.ts";
 import type { QueueContext } from "./queue-options.ts";
 
 /** A write that can be merged with others. It must compare and write only the keys of one job. */
@@ -15,16 +16,15 @@ export interface BatchedWrite {
   readonly success: readonly Op[];
   /** The approximate size of its values. */
   readonly bytes: number;
-  /** For a new job, the backlog length at which it is rejected. */
-  readonly backlogMax?: number;
+  /** Whether the limits on the backlog apply. */
+  readonly isNewJob?: boolean;
 }
 
 interface Batch {
   readonly compare: Comparison[];
   readonly success: Op[];
   bytes: number;
-  jobs: number;
-  backlogMax: number;
+  newJobs: number;
   readonly applied: Promise<boolean>;
   readonly settle: (applied: Promise<boolean>) => void;
 }
@@ -46,8 +46,7 @@ export class JobBatcher {
     batch.compare.push(...write.compare);
     batch.success.push(...write.success);
     batch.bytes += write.bytes;
-    batch.jobs++;
-    batch.backlogMax = Math.min(batch.backlogMax, write.backlogMax ?? Number.POSITIVE_INFINITY);
+    if (write.isNewJob === true) batch.newJobs++;
     return batch.applied;
   }
 
@@ -58,10 +57,10 @@ export class JobBatcher {
     batch?.settle(this.#send(batch));
   }
 
-  /** One comparison is reserved for the backlog. */
+  /** Two comparisons are reserved for the backlog. */
   #fits({ compare, success, bytes }: Batch, write: BatchedWrite): boolean {
     return (
-      compare.length + write.compare.length < this.#opsMax &&
+      compare.length + write.compare.length + 2 <= this.#opsMax &&
       success.length + write.success.length <= this.#opsMax &&
       bytes + write.bytes <= QUEUE_BATCH.bytesMax
     );
@@ -71,13 +70,12 @@ export class JobBatcher {
     let settle!: Batch["settle"];
     const applied = new Promise<boolean>((resolve) => (settle = resolve));
     this.#queue.scope.host.clock.defer(() => this.flush());
-    return { compare: [], success: [], bytes: 0, jobs: 0, backlogMax: Number.POSITIVE_INFINITY, applied, settle };
+    return { compare: [], success: [], bytes: 0, newJobs: 0, applied, settle };
   }
 
-  async #send({ compare, success, jobs, backlogMax }: Batch): Promise<boolean> {
-    const { scope, keys } = this.#queue;
-    if (Number.isFinite(backlogMax))
-      compare.push({ range: { prefix: keys.backlog }, count: { lessThan: backlogMax - jobs + 1 } });
+  async #send({ compare, success, bytes, newJobs }: Batch): Promise<boolean> {
+    const { scope } = this.#queue;
+    if (newJobs > 0) compare.push(...hasAmpleSpace(this.#queue, newJobs, bytes));
     try {
       return (await scope.client.txn({ compare, success })).succeeded;
     } catch (error) {

@@ -1,6 +1,8 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { DocumentSchema } from "../../client/collection.ts";
+import type { Queue } from "../../client/queue.ts";
+import { EngineError } from "../../errors.ts";
 import { numberedJobs, openCluster, until, untilAborted, untilCount } from "../test/queue-fixture.ts";
 
 const NUMBER: DocumentSchema<number> = {
@@ -205,17 +207,51 @@ test("finished jobs are removed by count and by age, and leave no keys", async (
 test("by default, a backlog is rejected before it takes the space that locks need", async (context) => {
   const cluster = await openCluster(context, { nodes: 1, engine: { limits: { dataBytesMax: 1 << 20 } } });
   const remote = await cluster.connect();
-  for (const bytes of [500, 20_000]) {
-    const jobs = numberedJobs(Math.ceil(2 ** 19 / bytes)).map(() => ({ data: "x".repeat(bytes) }));
-    await assert.rejects(remote.queue(`q${bytes}`).addBulk(jobs), { code: "OVERLOADED", message: /backlogBytesMax is 262144/ });
-  }
-  assert.ok(await remote.tryLock("locks/a"));
   const small = remote.queue("small", { backlogMax: 3 });
   const outcomes = await Promise.allSettled(numberedJobs(5).map(({ data }) => small.add(data)));
   assert.deepEqual(
     outcomes.map(({ status }) => status === "fulfilled"),
     [true, true, true, false, false],
   );
+  const isFull = (error: unknown): boolean => EngineError.is(error, "OVERLOADED") && error.details.limit === "storeBytesMax";
+  const fill = (queue: Queue, bytes: number): Promise<void> =>
+    assert.rejects(async () => {
+      for (;;) await queue.addBulk(numberedJobs(bytes < 1_000 ? 50 : 1).map(() => ({ data: "x".repeat(bytes) })));
+    }, isFull);
+  await fill(remote.queue("runaway"), 900);
+  assert.ok((await small.remove((await small.list("waiting")).jobs[0]!.id)) && (await small.add(0)).added);
+  for (const client of [remote, cluster.engine("n1").namespace("app/")])
+    for (const name of ["a", "b", "c"]) for (const bytes of [60_000, 9_000, 2_000, 500, 1]) await fill(client.queue(name), bytes);
+  await assert.rejects(remote.txn({ success: [remote.queue("new").addOp("x".repeat(500))] }), isFull);
+  assert.ok(await remote.tryLock("locks/a"));
+  await remote.put("other", "x".repeat(100_000));
+  remote.queue("runaway", { keepCompleted: { count: 0 } }).work({ concurrency: 100 }, () => {});
+  await until(cluster, () =>
+    remote
+      .queue("new")
+      .add(null)
+      .then(
+        () => true,
+        () => false,
+      ),
+  );
+});
+
+test("the errors of a full backlog do not take the space that locks need", async (context) => {
+  const cluster = await openCluster(context, { nodes: 1, engine: { limits: { dataBytesMax: 1 << 18 } } });
+  const engine = cluster.engine("n1");
+  const queue = engine.queue("q", { defaults: { backoff: { delayMs: 3_600_000 } } });
+  await assert.rejects(
+    async () => {
+      for (;;) await queue.addBulk(numberedJobs(20));
+    },
+    { code: "OVERLOADED" },
+  );
+  const { waiting } = await queue.counts();
+  queue.work({ concurrency: 5 }, () => assert.fail("x".repeat(500)));
+  await untilCount(cluster, queue, "delayed", waiting);
+  assert.ok((await queue.list("delayed", { limit: 1_000 })).jobs.every(({ attemptsMade }) => attemptsMade === 1));
+  assert.ok(await engine.tryLock("locks/a"));
 });
 
 for (const limit of ["quota", "prefix limit"]) {

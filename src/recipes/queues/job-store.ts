@@ -1,7 +1,7 @@
 /** Reads and administers stored jobs. See the Queue interface. */
 import { EngineError, invalidArgument } from "../../errors.ts";
 import { checkChoice, checkNumber, checkOptions, checkSignal, checkTimeout, describeValue } from "../../client/validation.ts";
-import type { CallOptions, KeyValue } from "../../client/kv.ts";
+import type { CallOptions } from "../../client/kv.ts";
 import type { JobInfo, JobPage, JobState, ListJobsOptions } from "../../client/queue.ts";
 import type { Comparison, Op } from "../../client/transaction.ts";
 import { Cancellation } from "../cancellation.ts";
@@ -16,7 +16,6 @@ export const JOB_STATES: readonly JobState[] = ["waiting", "delayed", "active", 
 /** A job's keys at one revision. */
 interface StoredJob {
   readonly revision: number;
-  readonly data: KeyValue | undefined;
   readonly record: JobRecord | undefined;
   readonly state: StateRecord;
   readonly slot: string;
@@ -89,7 +88,6 @@ export class JobStore {
         keys.data + id,
         keys.state + id,
         keys.ready + slot,
-        keys.size(job.data?.value.length ?? 0, id),
         dueAt === undefined ? undefined : keys.delayed(dueAt, slot),
         state.finished && keys.finished(state.finished, state.finishedAt ?? 0, id),
       ].flatMap((key) => (key === undefined ? [] : [{ delete: key }]));
@@ -175,7 +173,7 @@ export class JobStore {
       { key: keys.data + id, modRevision: data?.modRevision ?? 0 },
       { key: keys.state + id, modRevision: state?.modRevision ?? 0 },
     ];
-    return { revision, data, record, state: parseState(state), slot: (record?.rank ?? createRank(0, 0)) + id, unchanged };
+    return { revision, record, state: parseState(state), slot: (record?.rank ?? createRank(0, 0)) + id, unchanged };
   }
 }
 

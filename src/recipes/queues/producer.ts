@@ -1,13 +1,13 @@
 /** Validates new jobs and adds them. */
 import { EngineError, invalidArgument, invalidValue, messageOf } from "../../errors.ts";
-import { RETRY_AFTER_RESOURCE_MS } from "../../host/limits.ts";
 import { randomId } from "../../host/random.ts";
 import { describeValue } from "../../client/validation.ts";
 import type { SchemaResult } from "../../client/collection.ts";
 import type { AddOptions, AddResult } from "../../client/queue.ts";
 import type { Comparison, Op, TxnOp } from "../../client/transaction.ts";
-import { QUEUE_JOB_BYTES_MAX, QUEUE_JOB_OVERHEAD_BYTES, QUEUE_PAGE_JOBS, QUEUE_SMALL_JOB_BYTES_MAX } from "../limits.ts";
+import { QUEUE_JOB_BYTES_MAX, QUEUE_PAGE_JOBS, QUEUE_SMALL_JOB_BYTES_MAX } from "../limits.ts";
 import type { RecipeHost } from "../scope.ts";
+import { backlogGuards } from "./backlog-limits.ts";
 import { issuesOf, type JobRecord } from "./job-records.ts";
 import { createRank, DELAYED_VALUE, READY_VALUE } from "./queue-keys.ts";
 import { checkAddOptions, checkNotNamed, type QueueContext } from "./queue-options.ts";
@@ -96,12 +96,7 @@ export class Producer {
   async #send(job: NewJob): Promise<AddResult> {
     const { id, bytes, puts } = job;
     if (bytes <= QUEUE_SMALL_JOB_BYTES_MAX) {
-      const write = {
-        compare: job.mayExist ? this.#isAbsent(id) : [],
-        success: puts,
-        bytes,
-        backlogMax: this.#backlogMax(bytes),
-      };
+      const write = { compare: job.mayExist ? this.#isAbsent(id) : [], success: puts, bytes, isNewJob: true };
       if (await this.#batcher.submit(write)) return { id, added: true };
     }
     this.#batcher.flush();
@@ -116,44 +111,8 @@ export class Producer {
     ];
   }
 
-  /** Returns how many jobs of this size the backlog may have. */
-  #jobsWithinBytes(bytes: number): number {
-    return Math.max(1, Math.floor(this.#queue.backlogBytesMax / (bytes + QUEUE_JOB_OVERHEAD_BYTES)));
-  }
-
-  #backlogMax(bytes: number): number {
-    const { backlogMax } = this.#queue;
-    return bytes > QUEUE_SMALL_JOB_BYTES_MAX ? backlogMax : Math.min(backlogMax, this.#jobsWithinBytes(bytes));
-  }
-
-  /**
-   * The store can count keys but not bytes, and a counter could not be decremented in a full store.
-   * The byte limit is therefore approximated: a job is admitted if its size times the number of
-   * jobs of a similar or larger size is within the limit.
-   */
   #toOp({ id, bytes, puts }: NewJob): TxnOp {
-    const { keys, backlogMax } = this.#queue;
-    const jobsMax = this.#backlogMax(bytes);
-    const guard = (comparison: Comparison, limit: "backlogMax" | "backlogBytesMax"): Op => ({
-      txn: { compare: [comparison], failure: [{ abort: () => this.#backlogError(limit) }] },
-    });
-    const guards = [
-      guard(
-        { range: { prefix: keys.backlog }, count: { lessThan: jobsMax } },
-        jobsMax < backlogMax ? "backlogBytesMax" : "backlogMax",
-      ),
-    ];
-    if (bytes > QUEUE_SMALL_JOB_BYTES_MAX)
-      guards.push(
-        guard({ range: keys.sizesFrom(bytes >>> 1), count: { lessThan: this.#jobsWithinBytes(bytes) } }, "backlogBytesMax"),
-      );
-    return { txn: { compare: this.#isAbsent(id), success: [...guards, ...puts] } };
-  }
-
-  #backlogError(limit: "backlogMax" | "backlogBytesMax"): EngineError {
-    const { name, [limit]: max } = this.#queue;
-    const message = `the backlog of queue ${name} is full (${limit} is ${max}): add workers, retry later or raise the limit`;
-    return new EngineError("OVERLOADED", message, { limit, max, retryAfterMs: RETRY_AFTER_RESOURCE_MS });
+    return { txn: { compare: this.#isAbsent(id), success: [...backlogGuards(this.#queue, bytes), ...puts] } };
   }
 
   #prepare(data: unknown, options: AddOptions): NewJob {
@@ -185,8 +144,6 @@ export class Producer {
         ? { put: keys.ready + slot, value: READY_VALUE }
         : { put: keys.delayed(header.dueAt, slot), value: DELAYED_VALUE },
     ];
-    const sizeKey = keys.size(bytes, id);
-    if (sizeKey !== undefined) puts.push({ put: sizeKey, value: "" });
     return { id, mayExist: options.id !== undefined, bytes, puts, validation: this.#validate(json, id) };
   }
 
@@ -207,14 +164,6 @@ export class Producer {
     validation.catch(() => {});
     return validation;
   }
-}
-
-/**
- * Returns whether the error reports a full backlog. Unlike other OVERLOADED errors, it may never clear if the caller waits for it
- * while holding a job.
- */
-export function isBacklogFull(error: unknown): boolean {
-  return EngineError.is(error, "OVERLOADED") && ["backlogMax", "backlogBytesMax"].includes(error.details.limit);
 }
 
 function toJson(data: unknown, key: string): string | undefined {

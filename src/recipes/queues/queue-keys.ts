@@ -5,14 +5,13 @@
  */
 import type { KeyRange } from "../../client/kv.ts";
 import type { MoveOp } from "../../client/transaction.ts";
-import { QUEUE_PRIORITY_MAX, QUEUE_SMALL_JOB_BYTES_MAX } from "../limits.ts";
+import { QUEUE_PRIORITY_MAX } from "../limits.ts";
 
 export const QUEUES_PREFIX = "__d-engine/queues/";
 
 const PRIORITY_DIGITS = 6;
 const ORDER_DIGITS = 14;
 const TIME_DIGITS = 12;
-const SIZE_DIGITS = 6;
 const RANK_LENGTH = PRIORITY_DIGITS + ORDER_DIGITS;
 
 /**
@@ -89,15 +88,6 @@ export class QueueKeys {
   /** Returns the key that orders a finished job for retention. */
   finished(state: FinishedState, finishedAt: number, id: string): string {
     return this[state] + hex(finishedAt, TIME_DIGITS) + id;
-  }
-
-  /** Returns the key that counts a large job by the size of its record, or undefined for a small one. */
-  size(bytes: number, id: string): string | undefined {
-    return bytes > QUEUE_SMALL_JOB_BYTES_MAX ? `${this.prefix}size/${hex(bytes, SIZE_DIGITS)}${id}` : undefined;
-  }
-
-  sizesFrom(bytes: number): KeyRange {
-    return { start: `${this.prefix}size/${hex(bytes, SIZE_DIGITS)}`, end: `${this.prefix}size0` };
   }
 
   claim(owner: string, limit: number): MoveOp {

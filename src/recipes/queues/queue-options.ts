@@ -6,7 +6,7 @@ import type { AddOptions, JobPolicy, QueueOptions, Retention, WorkOptions } from
 import {
   LOCK_TTL_MS_DEFAULT,
   QUEUE_BACKLOG_MAX,
-  QUEUE_BACKLOG_QUOTA_FRACTION,
+  QUEUE_STORE_QUOTA_FRACTION,
   QUEUE_CONCURRENCY_MAX,
   QUEUE_DELAY_MS_MAX,
   QUEUE_KEEP_COMPLETED,
@@ -34,31 +34,27 @@ export interface QueueContext {
   readonly schema: DocumentSchema | undefined;
   readonly defaults: JobPolicy;
   readonly backlogMax: number;
-  readonly backlogBytesMax: number;
+  readonly storeBytesMax: number;
   readonly retention: Readonly<Record<FinishedState, { readonly count: number; readonly ageMs: number }>>;
 }
 
 export function createQueueContext(scope: Scope, name: string, options: QueueOptions): QueueContext {
   checkName(name, "name");
   if (name.includes("/")) throw invalidArgument("name", `must not contain a slash, got ${describeValue(name)}`);
-  checkOptions(
-    options,
-    new Set(["schema", "defaults", "backlogMax", "backlogBytesMax", "keepCompleted", "keepFailed"]),
-    "options",
-  );
+  checkOptions(options, new Set(["schema", "defaults", "backlogMax", "storeBytesMax", "keepCompleted", "keepFailed"]), "options");
   const { schema, defaults = {}, backlogMax = QUEUE_BACKLOG_MAX } = options;
-  const { backlogBytesMax = Math.ceil((scope.host.dataBytesMax ?? QUEUE_QUOTA_BYTES_ASSUMED) * QUEUE_BACKLOG_QUOTA_FRACTION) } =
+  const { storeBytesMax = Math.ceil((scope.host.dataBytesMax ?? QUEUE_QUOTA_BYTES_ASSUMED) * QUEUE_STORE_QUOTA_FRACTION) } =
     options;
   if (schema !== undefined && typeof schema?.["~standard"]?.validate !== "function")
     throw invalidArgument("schema", "must be a Standard Schema, such as one from zod, valibot or arktype");
   checkPolicyOptions(defaults, "defaults");
   checkNumber(backlogMax, "backlogMax", { min: 1 });
-  checkNumber(backlogBytesMax, "backlogBytesMax", { min: 1 });
+  checkNumber(storeBytesMax, "storeBytesMax", { min: 1 });
   const retention = {
     completed: toRetention(options.keepCompleted, QUEUE_KEEP_COMPLETED, "keepCompleted"),
     failed: toRetention(options.keepFailed, QUEUE_KEEP_FAILED, "keepFailed"),
   };
-  return { scope, name, keys: new QueueKeys(name), schema, defaults: { ...defaults }, backlogMax, backlogBytesMax, retention };
+  return { scope, name, keys: new QueueKeys(name), schema, defaults: { ...defaults }, backlogMax, storeBytesMax, retention };
 }
 
 type Limits = QueueContext["retention"][FinishedState];

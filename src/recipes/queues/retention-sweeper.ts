@@ -2,7 +2,6 @@
 import type { KeyValue } from "../../client/kv.ts";
 import type { Op } from "../../client/transaction.ts";
 import { QUEUE_BATCH, QUEUE_PAGE_JOBS, QUEUE_RETENTION_INTERVAL_MS } from "../limits.ts";
-import { textOf } from "./job-records.ts";
 import { splitTime, type FinishedState } from "./queue-keys.ts";
 import type { WorkerSession } from "./worker-session.ts";
 
@@ -53,7 +52,7 @@ export class RetentionSweeper {
     const limit = expiryOf(head.kvs[0]) > now ? Math.min(excess + 1, QUEUE_PAGE_JOBS) : QUEUE_PAGE_JOBS;
     const { kvs, revision } = await client.range({ prefix }, { ...freshness, limit });
     const expired = kvs.filter((kv, at) => at < excess || expiryOf(kv) <= now);
-    const jobsMax = Math.max(1, Math.floor((Math.min(QUEUE_BATCH.opsMax, host.txnOpsMax) - 1) / 3));
+    const jobsMax = Math.max(1, Math.floor((Math.min(QUEUE_BATCH.opsMax, host.txnOpsMax) - 1) / 2));
     const removals: Promise<void>[] = [];
     for (let at = 0; at < expired.length; at += jobsMax)
       removals.push(this.#remove(prefix, expired.slice(at, at + jobsMax), revision));
@@ -68,9 +67,7 @@ export class RetentionSweeper {
     const success: Op[] = [{ delete: range }];
     for (const entry of entries) {
       const id = splitTime(entry.key, prefix).rest;
-      const sizeKey = keys.size(Number(textOf(entry)), id);
       success.push({ delete: keys.data + id }, { delete: keys.state + id });
-      if (sizeKey !== undefined) success.push({ delete: sizeKey });
     }
     await scope.client.txn({ compare: [{ range, count: entries.length, modRevision: { lessThan: revision + 1 } }], success });
   }
