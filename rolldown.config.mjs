@@ -49,9 +49,11 @@ const CHUNKS = {
     "host/address",
     "host/certificate-rules",
     "protocol/limits",
-    "engine/limits",
   ],
-  rpc: ["rpc/", "wire/", "server/limits", "server/grpc/versions", "server/grpc/etcd-errors"],
+  rpc: ["rpc/grpc/client", "wire/"],
+  // The CLI needs these without an engine or a server, and connect() must not load them.
+  "engine-limits": ["engine/limits"],
+  "server-constants": ["server/limits", "server/grpc/versions", "server/grpc/etcd-errors"],
   engine: ["engine/open-engine"],
   "data-directory": ["engine/directory-in-use", "engine/member-identity"],
   "server-core": ["server/serve"],

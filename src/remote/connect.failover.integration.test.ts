@@ -51,6 +51,6 @@ test("d-engine/client loads no node or server, starts a thread only for a lease,
     await client.close();
     console.log("threads", before, threads);`);
   assert.match(output, /remote\/routing\/router\.js[^]*threads 0 1/);
-  assert.doesNotMatch(output, /src\/(server\/|rpc\/grpc\/server|node\/(node\.js|threads)|core\/raft\/raft\.js)|dist\/.*worker/);
+  assert.doesNotMatch(output, /src\/(server\/|engine\/|node\/|rpc\/grpc\/server|core\/raft\/raft\.js)|dist\/.*worker/);
   assert.doesNotMatch(run(`await import("d-engine");`), /src\/(rpc|wire|server|remote\/(?!connect\.js))/);
 });
