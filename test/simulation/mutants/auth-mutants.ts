@@ -104,14 +104,14 @@ export const AUTH_MUTANTS: readonly AuthMutant[] = [
     name: "a member without a quorum keeps serving reads",
     edits: [authCache("this.#ageMs() <= AUTH_CACHE_STALE_MS_MAX && authorize(", "this.#ageMs() < Infinity && authorize(")],
     profile: STALE_PERMISSIONS,
-    firstSeed: 3,
+    firstSeed: 22,
     seedsMax: 10,
   },
   {
     name: "a member without a quorum keeps its watches open",
     edits: [authCache("if (remainingMs() <= 0)\n          this.#cancelTracked(", "if (false) this.#cancelTracked(")],
     profile: STALE_PERMISSIONS,
-    firstSeed: 3,
+    firstSeed: 22,
     seedsMax: 10,
   },
 ];

@@ -76,7 +76,9 @@ class Comparison {
     this.verdicts[expected]++;
     if (real === expected) return;
     const details = inspect({ caller: model, wishes: accesses, accounts: this.#machine.authStore.copy() }, { depth: 4 });
-    throw new Error(`${real === "allowed" ? "a leak" : "a spurious denial"}: ${real} instead of ${expected}\n${details}`);
+    // Accepting an invalid token is a leak even if its user lacks the permission for this call.
+    const isLeak = real === "allowed" || (real === "denied" && expected === "badToken");
+    throw new Error(`${isLeak ? "a leak" : "a spurious denial"}: ${real} instead of ${expected}\n${details}`);
   }
 
   /**
