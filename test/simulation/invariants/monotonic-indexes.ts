@@ -19,6 +19,11 @@ export class MonotonicIndexes implements Invariant {
       this.#promisedTerms.set(member.name, message.term);
   }
 
+  /** A new disk belongs to a different member, even if a restore gives it a log before it is first opened. */
+  onWiped(member: MemberView): void {
+    this.#promisedTerms.delete(member.name);
+  }
+
   onRecovered(member: MemberView, recovered: Recovered): void {
     if (recovered.log === undefined) {
       // A new directory: the old one was wiped, so this is a different member.
