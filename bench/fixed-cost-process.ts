@@ -42,7 +42,10 @@ async function schedules(): Promise<number[]> {
   return [residentMb() - before];
 }
 
-/** Returns the CPU milliseconds from the first of 5,000 calls for a held lock until all are queued and the process is idle. */
+/**
+ * Returns the CPU milliseconds from the first of 5,000 calls for a held lock until all are queued and
+ * the process is idle. A build that is still busy after 30 s reports what it has used so far.
+ */
 async function waiters(): Promise<number[]> {
   const count = 5_000;
   const timeoutMs = 600_000;
@@ -50,12 +53,16 @@ async function waiters(): Promise<number[]> {
   await engine.lock("locks/a");
   const before = cpuMs();
   for (let index = 0; index < count; index++) void engine.withLock("locks/a", { timeoutMs }, () => {});
-  for (;;) {
-    const isQueued = (await engine.count({ prefix: "locks/a/" }, { timeoutMs })) > count;
-    const spentMs = cpuMs();
-    await new Promise((resolve) => setTimeout(resolve, 500));
-    if (isQueued && cpuMs() - spentMs < 50) return [spentMs - before];
-  }
+  const untilIdle = async (): Promise<number> => {
+    for (;;) {
+      const isQueued = (await engine.count({ prefix: "locks/a/" }, { timeoutMs })) > count;
+      const spentMs = cpuMs();
+      await new Promise((resolve) => setTimeout(resolve, 500));
+      if (isQueued && cpuMs() - spentMs < 50) return spentMs;
+    }
+  };
+  const untilDeadline = new Promise((resolve) => setTimeout(resolve, 30_000)).then(cpuMs);
+  return [(await Promise.race([untilIdle(), untilDeadline])) - before];
 }
 
 /** Returns the directory's megabytes when empty, and after every 1,000 of 100,000 writes to 3,000 keys of 1,000 bytes. */
