@@ -1,5 +1,5 @@
-// A real etcd of the version that go.mod names. Tests compare this package's server with it. It takes
-// etcd's own flags.
+// An etcd server at the version pinned in go.mod, used as the reference in differential tests. It
+// accepts etcd's flags.
 package main
 
 import (
@@ -27,7 +27,7 @@ func main() {
 		fmt.Println("etcd Version:", version.Version)
 		return
 	}
-	// The configuration leaves the flags with URLs to its caller.
+	// embed.Config registers the URL flags, but leaves it to the caller to apply their values.
 	for name, urls := range map[string]*[]url.URL{
 		"listen-client-urls":          &config.ListenClientUrls,
 		"advertise-client-urls":       &config.AdvertiseClientUrls,

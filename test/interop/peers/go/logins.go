@@ -11,7 +11,7 @@ import (
 	"go.etcd.io/etcd/client/v3/concurrency"
 )
 
-// Uses a server that has users. serve.auth-clients.interop.test.ts says which users it has.
+// logins tests a server with auth enabled. serve.auth-clients.interop.test.ts defines its users.
 func logins(endpoint string) {
 	connect := func(user, password string) (*clientv3.Client, error) {
 		return clientv3.New(clientv3.Config{Endpoints: []string{endpoint}, DialTimeout: 20 * time.Second, Username: user, Password: password})
@@ -27,7 +27,7 @@ func logins(endpoint string) {
 	_, err = app.Get(ctx, "other")
 	check(errors.Is(err, rpctypes.ErrPermissionDenied), "a foreign key: %v", err)
 
-	// A change of the password ends the token, even if the password is the same.
+	// Changing the password invalidates the token, even if the new password is the same.
 	must(root.UserChangePassword(ctx, "app", "password of app"))
 	check(string(must(app.Get(ctx, "app/k")).Kvs[0].Value) == "1", "a read after the token has ended")
 	must(root.UserChangePassword(ctx, "app", "password of app"))

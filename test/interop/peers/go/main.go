@@ -1,13 +1,13 @@
-// Uses a server as programs in Go do, through clientv3 and its concurrency package. If something is
-// wrong, it prints a line that says what, and exits with 1.
+// Tests a server through clientv3 and its concurrency package.
+// On failure, it prints the reason and exits with status 1.
 //
 //	clientv3-peer ENDPOINT[,ENDPOINT...]
 //	clientv3-peer sync ENDPOINT
 //	clientv3-peer compete ENDPOINT
 //	clientv3-peer logins ENDPOINT
 //
-// The second form learns the endpoints of a cluster of three members from one of them, and uses each.
-// The third takes turns with other programs at a lock and an election. The fourth logs in.
+// "sync" discovers the endpoints of a three-member cluster from one member, and tests each of them.
+// "compete" contends with other clients for a lock and an election. "logins" tests authentication.
 package main
 
 import (
@@ -201,7 +201,7 @@ func watches(ctx context.Context, client *clientv3.Client) {
 	check(errors.Is(err, rpctypes.ErrCompacted), "compacted read: %v", err)
 }
 
-// A hundred watches share streams. Some are cancelled, and each has its own progress.
+// manyWatches multiplexes a hundred watches over shared streams and cancels half of them.
 func manyWatches(ctx context.Context, client *clientv3.Client) {
 	inner, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -224,7 +224,7 @@ func manyWatches(ctx context.Context, client *clientv3.Client) {
 	must(client.Txn(ctx).Then(clientv3.OpPut("many/1", "1"), clientv3.OpPut("many/99", "1"), clientv3.OpPut("many/2", "1")).Commit())
 	first, last := <-channels[1], <-channels[99]
 	check(first.Events[0].Kv.ModRevision == last.Events[0].Kv.ModRevision && first.Header.Revision == last.Header.Revision, "one revision: %v, %v", first, last)
-	// From one revision on, again and again, is the same each time.
+	// Watching repeatedly from the same revision returns the same events each time.
 	revision := first.Header.Revision
 	for i := range 5 {
 		must(client.Put(ctx, "again", fmt.Sprint(i)))
@@ -247,7 +247,8 @@ func manyWatches(ctx context.Context, client *clientv3.Client) {
 	check(refused.Canceled && refused.Err() != nil, "empty range: %v", refused)
 }
 
-// A session is done when another client revokes its lease. Then the next one that waits continues.
+// orphans checks that a session ends when another client revokes its lease, and that the next waiter
+// then proceeds.
 func orphans(ctx context.Context, client *clientv3.Client) {
 	one := must(concurrency.NewSession(client, concurrency.WithTTL(10)))
 	two := must(concurrency.NewSession(client, concurrency.WithTTL(10)))
@@ -262,7 +263,7 @@ func orphans(ctx context.Context, client *clientv3.Client) {
 	<-one.Done()
 	check(held.Unlock(ctx) != nil || must(client.Get(ctx, held.Key())).Count == 0, "the lock of a session that is done")
 	check(waiting.Unlock(ctx) == nil, "unlock")
-	// A lease with a short time that nobody keeps alive ends.
+	// A lease with a short TTL expires if it is not kept alive.
 	lease := must(client.Grant(ctx, 2))
 	put := must(client.Put(ctx, "short", "x", clientv3.WithLease(lease.ID)))
 	gone := <-client.Watch(ctx, "short", clientv3.WithRev(put.Header.Revision+1), clientv3.WithPrevKV())
@@ -338,6 +339,6 @@ func operator(ctx context.Context, client *clientv3.Client) {
 	check(len(must(client.AlarmList(ctx)).Alarms) == 0, "alarms")
 	check(client.Sync(ctx) == nil, "sync of endpoints")
 	auth, err := client.AuthStatus(ctx)
-	// An etcd 3.4 does not know it.
+	// etcd 3.4 does not implement AuthStatus.
 	check((err == nil && !auth.Enabled) || (err != nil && strings.Contains(err.Error(), "unknown method AuthStatus")), "authentication: %v", err)
 }

@@ -1,4 +1,4 @@
-// grpc-go as a peer of the interoperability tests.
+// A grpc-go server and client for the interoperability tests.
 //
 //	peer serve            serves test.Interop on a free port and prints the port
 //	peer call PORT [gzip] calls test.Interop on that port and prints one line for each case: "ok NAME" or "failed NAME: why"

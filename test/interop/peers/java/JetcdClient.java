@@ -33,8 +33,7 @@ import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicInteger;
 
 /**
- * Uses a server as programs in Java do, through jetcd. If something is wrong, it prints a line that
- * says what, and exits with 1.
+ * Tests a server through jetcd. On failure, it prints the reason and exits with status 1.
  *
  * <p>JetcdClient [compete | logins] HOST:PORT
  */
@@ -60,7 +59,7 @@ public final class JetcdClient {
     return future.get(WAIT_SECONDS, TimeUnit.SECONDS);
   }
 
-  /** The call must end with this text. */
+  /** Asserts that the call fails with this message. */
   private static void refused(String text, CompletableFuture<?> future) throws Exception {
     try {
       await(future);
@@ -129,7 +128,7 @@ public final class JetcdClient {
     watcher.requestProgress();
     while (!take(told).isProgressNotify()) {}
     watcher.close();
-    // Each of many watches gets only the events of its own key.
+    // With many watches open, each receives only the events for its own key.
     List<BlockingQueue<WatchResponse>> queues = new ArrayList<>();
     List<Watch.Watcher> watchers = new ArrayList<>();
     for (int i = 0; i < 50; i++) {
@@ -157,8 +156,8 @@ public final class JetcdClient {
     await(kv.put(bytes("leased"), bytes("x"), PutOption.builder().withLeaseId(lease).build()));
     BlockingQueue<LeaseKeepAliveResponse> kept = new LinkedBlockingQueue<>();
     CloseableClient keeping = leases.keepAlive(lease, Observers.observer(kept::add));
-    // A renewal comes at once, and then after each third of the time. The second one shows that the
-    // stream continues.
+    // jetcd sends a keep-alive immediately, and then every third of the TTL. The second response
+    // shows that the stream stays open.
     for (int i = 0; i < 2; i++) check(take(kept).getTTL() == 5, "kept alive");
     keeping.close();
     var left = await(leases.timeToLive(lease, LeaseOption.builder().withAttachedKeys().build()));
@@ -190,7 +189,7 @@ public final class JetcdClient {
     }
     for (var one : all) await(one);
     check(most.get() == 1, "inside at once:", most);
-    // When the lease of the holder ends, the next client gets the lock.
+    // When the holder's lease ends, the next waiter acquires the lock.
     long ending = await(client.getLeaseClient().grant(30)).getID();
     long next = await(client.getLeaseClient().grant(30)).getID();
     await(client.getLockClient().lock(bytes("passed"), ending));
@@ -245,7 +244,7 @@ public final class JetcdClient {
     await(kv.put(bytes(key), bytes(turns + "j")));
   }
 
-  /** Takes turns with other programs at a lock and an election. */
+  /** Contends with other clients for a lock and an election. */
   private static void compete(Client client) throws Exception {
     long lease = await(client.getLeaseClient().grant(120)).getID();
     for (int turn = 0; turn < 10; turn++) {
@@ -264,7 +263,7 @@ public final class JetcdClient {
     return Client.builder().endpoints("http://" + address).user(bytes(user)).password(bytes(password)).build();
   }
 
-  /** Uses a server that has users. serve.auth-clients.interop.test.ts says which users it has. */
+  /** Tests a server with auth enabled. serve.auth-clients.interop.test.ts defines its users. */
   private static void logins(String address) throws Exception {
     refused("UNAUTHENTICATED", logIn(address, "app", "wrong").getKVClient().get(bytes("app/k")));
     Client root = logIn(address, "root", "password of root");
@@ -273,7 +272,7 @@ public final class JetcdClient {
     await(kv.put(bytes("app/k"), bytes("1")));
     refused("permission denied", kv.get(bytes("other")));
 
-    // A change of the password ends the token, even if the password is the same.
+    // Changing the password invalidates the token, even if the new password is the same.
     await(root.getAuthClient().userChangePassword(bytes("app"), bytes("password of app")));
     check(await(kv.get(bytes("app/k"))).getCount() == 1, "a read after the token has ended");
 

@@ -1,7 +1,7 @@
-// Package testserver replaces the package of this name in k8s.io/apiserver. With that package,
-// Kubernetes' own storage tests start an etcd in their process. This one starts a program instead. So
-// the tests can run with any server that takes etcd's flags. STORAGE_SERVER has its command, with one
-// argument on each line.
+// Package testserver replaces the package of the same name in k8s.io/apiserver, with which Kubernetes'
+// storage tests start an embedded etcd. The replacement starts an external process instead, so that the
+// tests can run against any server that accepts etcd's flags. STORAGE_SERVER holds the command line,
+// one argument per line.
 package testserver
 
 import (
@@ -24,14 +24,14 @@ import (
 
 const startTimeout = 60 * time.Second
 
-// NewTestConfig returns the settings of a server. A test may change them before it starts one. RunEtcd
-// uses those that the storage tests change.
+// NewTestConfig returns a server configuration, which a test may modify before starting the server.
+// RunEtcd honors only the fields that the storage tests set.
 func NewTestConfig(testing.TB) *embed.Config {
 	return embed.NewConfig()
 }
 
 // RunEtcd starts a server for one test, and returns a client that counts its requests, as the tests
-// expect. Both end with the test.
+// expect. Both are closed when the test ends.
 func RunEtcd(t testing.TB, config *embed.Config) *kubernetes.Client {
 	t.Helper()
 	if config == nil {
@@ -70,8 +70,8 @@ const firstPort, portCount = 24000, 8000
 
 var portsTried atomic.Int32
 
-// freeURL returns the URL of an unused port. It is below the ephemeral range, where the kernel could
-// assign it to another socket before the server has started.
+// freeURL returns the URL of an unused port. The port is below the ephemeral range, so that the kernel
+// cannot assign it to another socket before the server has started.
 func freeURL(t testing.TB) string {
 	for range portCount {
 		address := "127.0.0.1:" + strconv.Itoa(firstPort+int(portsTried.Add(1))%portCount)
@@ -84,8 +84,8 @@ func freeURL(t testing.TB) string {
 	return ""
 }
 
-// waitUntilListening must be called before the first connection of a client. If that connection were
-// refused, the client would wait a second.
+// waitUntilListening must be called before a client first connects. If that connection were refused,
+// the client would back off for a second.
 func waitUntilListening(t testing.TB, endpoint string) {
 	address, err := url.Parse(endpoint)
 	for deadline := time.Now().Add(startTimeout); err == nil; time.Sleep(5 * time.Millisecond) {
@@ -101,7 +101,7 @@ func waitUntilListening(t testing.TB, endpoint string) {
 	t.Fatal("the server does not listen: ", err)
 }
 
-// waitUntilServing returns when the server has a leader.
+// waitUntilServing blocks until the server has a leader.
 func waitUntilServing(t testing.TB, client *kubernetes.Client) {
 	ctx, cancel := context.WithTimeout(context.Background(), startTimeout)
 	defer cancel()

@@ -1,14 +1,14 @@
-"""Uses a server as programs in Python do, through the package `etcd3` (over grpcio).
+"""Tests a server through the `etcd3` package, which uses grpcio.
 
-If something is wrong, it prints a line that says what, and exits with 1.
+On failure, it prints the reason and exits with status 1.
 
     client.py HOST:PORT
     client.py gateway HOST:PORT
     client.py compete HOST:PORT
     client.py logins HOST:PORT
 
-The second form uses etcd3-py, another package with the same name, which sends JSON to the gateway.
-Python must find it before the first one.
+"gateway" uses etcd3-py, which has the same module name but talks to the JSON gateway. It must come
+first on the module search path.
 """
 import io
 import os
@@ -17,8 +17,8 @@ import sys
 import threading
 import time
 
-# The package has code that was generated for an older protobuf. It works only with the Python version
-# of protobuf.
+# The package's generated code targets an older protobuf, and works only with protobuf's pure-Python
+# implementation.
 os.environ.setdefault("PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION", "python")
 
 import etcd3  # noqa: E402
@@ -35,7 +35,7 @@ def check(holds, text, *more):
 
 
 def refused(code, text, call):
-    """Checks that the call ends with this code and text."""
+    """Asserts that the call fails with this status code and message."""
     try:
         call()
     except grpc.RpcError as error:
@@ -105,7 +105,7 @@ def watches(client):
     timer = threading.Timer(0.2, lambda: client.put("once", "came"))
     timer.start()
     check(client.watch_once("once", timeout=WAIT_SECONDS).value == b"came", "watch once")
-    # Each of many watches on one stream gets only the events of its own key.
+    # With many watches on one stream, each receives only the events for its own key.
     queues = [queue.Queue() for _ in range(50)]
     ids = [client.add_watch_callback(f"many/{i}", queues[i].put) for i in range(50)]
     check(len(set(ids)) == 50, "ids", ids)
@@ -174,7 +174,7 @@ def varint(number):
 
 
 def encode(fields):
-    """Encodes a message. Its fields are given by number, and are numbers, bytes or messages."""
+    """Encodes a message. Fields are keyed by number, and their values are integers, bytes or messages."""
     out = b""
     for number, value in fields.items():
         if isinstance(value, int):
@@ -186,7 +186,7 @@ def encode(fields):
 
 
 def decode(data):
-    """Returns the last value of each field. Messages within the message stay bytes."""
+    """Returns the last value of each field. Nested messages are left as bytes."""
     at = 0
 
     def number():
@@ -213,7 +213,7 @@ def decode(data):
 
 
 def recipes(client, address):
-    """Tests locks and elections of the server. The package does not have them, so grpcio is used directly."""
+    """Tests the Lock and Election services through grpcio, because the package does not support them."""
     channel = grpc.insecure_channel(address)
 
     def method(name):
@@ -230,7 +230,7 @@ def recipes(client, address):
     unlock({1: first[2]}, timeout=WAIT_SECONDS)
     check(waits.result()[2] == b"L/%x" % two.id, "the next of the queue")
     impatient = lock.future({1: b"L", 2: one.id}, timeout=0.3)
-    # If a real etcd notices the deadline before the client does, it returns UNKNOWN. Our server must not.
+    # If a real etcd notices the deadline before the client does, it returns UNKNOWN. d-engine must not.
     is_etcds = "IS_REAL_ETCD" in os.environ and impatient.code() == grpc.StatusCode.UNKNOWN
     check(is_etcds or impatient.code() == grpc.StatusCode.DEADLINE_EXCEEDED, "a lock that nobody waits for any more", impatient.code())
     refused(grpc.StatusCode.UNKNOWN, "etcdserver: requested lease not found", lambda: lock({1: b"M", 2: 12345}, timeout=WAIT_SECONDS))
@@ -257,10 +257,10 @@ def recipes(client, address):
 
 
 def compete(client):
-    """Takes turns with other programs at a lock and an election.
+    """Contends with other clients for a lock and an election.
 
-    The package's own lock is the single key /locks/NAME, which excludes no client of another package.
-    So this calls the services of the server over the package's channel.
+    The package's own lock is the single key /locks/NAME, which does not exclude clients of other libraries.
+    This function therefore calls the server's Lock and Election services over the package's channel.
     """
     def call(name, request):
         return client.channel.unary_unary(name, request_serializer=encode, response_deserializer=decode)(request, timeout=100)
@@ -335,11 +335,11 @@ def gateway(host, port):
 
 
 def logins(host, port):
-    """Uses a server that has users. serve.auth-clients.interop.test.ts says which users it has."""
+    """Tests a server with auth enabled. serve.auth-clients.interop.test.ts defines its users."""
 
     def log_in(user, password):
         client = etcd3.client(host=host, port=port, timeout=WAIT_SECONDS, user=user, password=password)
-        # The package sends the token as a header and as credentials. grpcio rejects the latter without TLS.
+        # The package sends the token both as a header and as call credentials. grpcio rejects the latter without TLS.
         client.call_credentials = client.watcher._credentials = None
         return client
 
@@ -353,7 +353,7 @@ def logins(host, port):
     app.put("app/k", "1")
     refused(codes.PERMISSION_DENIED, "etcdserver: permission denied", lambda: app.get("other"))
 
-    # A change of the password ends the token. This package does not log in again by itself.
+    # Changing the password invalidates the token, and this package does not reauthenticate automatically.
     manage("UserChangePassword", {1: b"app", 2: b"password of app"})
     refused(codes.UNAUTHENTICATED, "etcdserver: invalid auth token", lambda: app.get("app/k"))
     app = log_in("app", "password of app")
@@ -367,8 +367,8 @@ def logins(host, port):
     manage("UserRevokeRole", {1: b"app", 2: b"news"})
     if "IS_REAL_ETCD" in os.environ:
         return
-    # The package does not report that a watch was cancelled. A later event of another watch on the
-    # same stream shows that the first has got nothing.
+    # The package does not report that a watch was cancelled. A later event for another watch on the
+    # same stream proves that the first watch received nothing.
     app.add_watch_callback("app/k", told.put)
     root.put("news", "2")
     root.put("app/k", "2")

@@ -1,7 +1,7 @@
-"""Uses a server as Patroni does, which keeps PostgreSQL available.
+"""Tests a server through Patroni, the high-availability manager for PostgreSQL.
 
-Two members of Patroni, without their databases, share the keys of one cluster through Patroni's own
-client. If something is wrong, the program prints a line that says what, and exits with 1.
+Two Patroni members, without their databases, share the keys of one cluster through Patroni's own
+client. On failure, the program prints the reason and exits with status 1.
 
     patroni_members.py HOST:PORT
 """
@@ -14,7 +14,7 @@ from patroni.dcs import get_dcs
 
 WAIT_SECONDS = 30
 
-# The lease must not end between two steps that renew it, even on a busy machine.
+# The lease must not expire between two renewals, even on a busy machine.
 TTL_SECONDS = 5
 
 
@@ -26,7 +26,7 @@ def check(holds, text, *more):
 
 
 def member(name, address):
-    """Returns Patroni's client of the store, as its daemon creates it. It watches the keys in a thread."""
+    """Creates Patroni's DCS client as its daemon does. The client watches the keys in a background thread."""
     return get_dcs(
         {
             "scope": "main",
@@ -41,7 +41,7 @@ def member(name, address):
 
 
 def seen(dcs, text, holds):
-    """Waits until the cluster is as expected, as this member's watch shows it, and returns it."""
+    """Waits until this member's view of the cluster meets the condition, and returns that view."""
     until = time.monotonic() + WAIT_SECONDS
     while True:
         cluster = dcs.get_cluster()
@@ -73,7 +73,7 @@ def leader_lock(first, second):
 
 
 def wishes(first, second):
-    """Tests keys that are replaced only if nobody has written them since they were read."""
+    """Tests the keys that Patroni updates with compare-and-swap."""
     check(second.manual_failover("first", "second"), "a failover is asked for")
     cluster = seen(first, "the failover", lambda cluster: cluster.failover)
     check((cluster.failover.leader, cluster.failover.candidate) == ("first", "second"), "whom it names", cluster.failover)
@@ -93,7 +93,7 @@ def wishes(first, second):
 
 
 def handover(first, second):
-    """The leader steps down. The watch of the other member must wake it before its wait ends."""
+    """The leader steps down. The other member's watch must wake it before the timeout."""
     cluster = seen(first, "the leader", lambda cluster: cluster.leader_name == "first")
     second.event.clear()
     check(first.delete_leader(cluster.leader, 200), "the leader gives its lock back")
@@ -104,7 +104,7 @@ def handover(first, second):
 
 
 def expiry(first, second):
-    """The leader stops, as after a crash. Its lock and its own key must be deleted when its lease ends."""
+    """The leader stops, as after a crash. Its lock and its own key must be deleted when its lease expires."""
     cluster = seen(second, "the new leader", lambda cluster: cluster.leader_name == "second")
     check(second.update_leader(cluster, 300), "the new leader renews its lock")
     renewed = time.monotonic()
@@ -129,7 +129,7 @@ def main(address):
     seen(first, "no keys", lambda cluster: cluster.is_empty())
     print("ok")
     sys.stdout.flush()
-    # Patroni's threads never end by themselves.
+    # Patroni's threads never exit on their own.
     os._exit(0)
 
 

@@ -1,9 +1,9 @@
-"""grpcio as a peer of the interoperability tests.
+"""A grpcio server and client for the interoperability tests.
 
     peer.py serve            serves test.Interop on a free port and prints the port
     peer.py call PORT [gzip] calls test.Interop on that port and prints one line for each case: "ok NAME" or "failed NAME: why"
 
-Messages are google.protobuf.BytesValue, coded here by hand so that only grpcio is needed.
+Messages are google.protobuf.BytesValue, encoded by hand so that only grpcio is needed.
 """
 import concurrent.futures
 import struct
@@ -179,7 +179,7 @@ def call(port, compression):
         try:
             case()
             print(f"ok {case.__name__}", flush=True)
-        except Exception as error:  # Whatever it is, the test that started us reports it.
+        except Exception as error:  # The test that started this process reports any error.
             print(f"failed {case.__name__}: {error!r}", flush=True)
 
 

@@ -1,5 +1,5 @@
-//! Uses a server as programs in Rust do that were written for d-engine's own server, through its
-//! client. If something is wrong, it prints a line that says what, and exits with 1.
+//! Tests a server through d-engine's Rust client, which speaks the native client protocol.
+//! On failure, it prints the reason and exits with status 1.
 //!
 //!     d-engine-peer HOST:PORT
 
@@ -49,7 +49,7 @@ async fn keys(client: &Client) -> Result<(), Failure> {
     check(client.get("b").await?.is_none(), "delete")
 }
 
-/// The client waits for the response headers, so a watch exists before its first event.
+/// The client waits for the response headers, so a watch is registered before its first event.
 async fn watches(client: &Client) -> Result<(), Failure> {
     let mut one = client.watch("watched").await?;
     let mut below = client.watch_prefix("/watched/").await?;
