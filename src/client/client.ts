@@ -37,6 +37,7 @@ import type {
   KeyValue,
   RangeOptions,
   RangeResult,
+  Revision,
   Scan,
   IncrementOptions,
   PutOptions,
@@ -209,6 +210,21 @@ export interface Primitives extends AsyncDisposable {
   ): Promise<TxnResult<S, F>>;
 
   watch(target: Target, options?: WatchOptions): Watch;
+
+  /**
+   * Returns the revision that was current at `time`: a Date, ISO 8601 text (local time unless it has an
+   * offset), or text such as "10 minutes ago". Rejects with COMPACTED if history starts later, and with
+   * UNSUPPORTED against etcd or below feature level 2.
+   *
+   *   const before = await client.get("config/port", { revision: await client.revisionAt("1 hour ago") });
+   */
+  revisionAt(time: Date | string, options?: CallOptions): Promise<Revision>;
+  /**
+   * Returns when a revision was written. Timestamps are the same on all members and never go backwards.
+   * Resolves with undefined if the revision is compacted, does not exist yet, or was written below feature
+   * level 2 or by etcd.
+   */
+  timeOf(revision: Revision, options?: CallOptions): Promise<Date | undefined>;
 
   /**
    * Grants a lease and keeps it alive until it is closed, revoked or abandoned. Attached keys are

@@ -9,6 +9,7 @@ import { ClusterCalls } from "./cluster/cluster-calls.ts";
 import { LocalMaintenance } from "./cluster/maintenance.ts";
 import type { StatusTracker } from "./cluster/status-tracker.ts";
 import type { LocalReads } from "./data/reads.ts";
+import { revisionAt, timeOf } from "./data/timestamps.ts";
 import { LocalTransactions } from "./data/transactions.ts";
 import { LocalWrites } from "./data/writes.ts";
 import type { HeldLeases } from "./leases/held-leases.ts";
@@ -49,6 +50,8 @@ export function createOperations(parts: OperationParts): Operations {
     increment: writes.increment.bind(writes),
     txn: transactions.txn.bind(transactions) as Primitives["txn"],
     watch: (target, options) => watches.watch(target, options, user),
+    revisionAt: (time, options) => revisionAt(context, time, options),
+    timeOf: (revision, options) => timeOf(context, revision, options),
     lease: leases.lease.bind(leases),
     leases,
     auth: new AuthCalls(context, random, hashPassword),

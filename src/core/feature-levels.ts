@@ -25,12 +25,15 @@ export interface FeatureLevel {
 const FEATURE_LEVELS: readonly FeatureLevel[] = [
   // Level 1 is the baseline: everything that the first release writes and sends.
   { since: "0.2.0", operationMax: 16 },
-  // Level 2 adds move, abort, count and storeBytes to transactions. See also "Feature levels" in docs/formats.md.
+  // Level 2 adds timestamps, and move, abort, count and storeBytes in transactions. See also "Feature levels" in docs/formats.md.
   { since: "0.3.0", operationMax: 16 },
 ];
 
 /** The highest level that this build supports. */
 export const FEATURE_LEVEL: number = FEATURE_LEVELS.length;
+
+/** The level at which leaders append time marks, which give revisions their timestamps. */
+export const TIMESTAMPS_FEATURE_LEVEL = 2;
 
 /** Returns the definition of a level that this build supports. */
 export function featureLevelOf(level: number): FeatureLevel {

@@ -39,6 +39,22 @@ export const LEASE_DENIED_KEYS_MAX = 256;
  * 500,000 revisions that they wrote.
  */
 export const AUTHORS_BYTES_MAX: number = 1 << 20;
+/** Number of distinct timestamps in a page, the unit in which they are encoded and discarded. Replicated. */
+export const TIME_PAGE_RUNS = 1_024;
+/**
+ * Maximum number of timestamp pages, of 4 to 10 KiB each. They cover an engine's default history of
+ * 1,000,000 revisions. Beyond that, the oldest revisions may lose their timestamps. Replicated.
+ */
+export const TIME_PAGES_MAX = 1_024;
+/**
+ * Timestamps that are further than this ahead of the cluster's clock are dropped after a compaction, instead
+ * of being waited out. It exceeds any time zone error. Replicated.
+ */
+export const TIMESTAMP_AHEAD_MS_MAX = 86_400_000;
+/** The latest valid wall-clock time, the end of the year 9999. Replicated. */
+export const WALL_MS_MAX = 253_402_300_799_999;
+/** Maximum number of revisions whose timestamps and authors one call looks up, in about a millisecond. */
+export const REVISION_LOOKUPS_MAX = 256;
 /** Maximum length of a user or role name, in UTF-16 code units. Replicated. */
 export const AUTH_NAME_LENGTH_MAX = 256;
 /** Maximum number of users. AUTH_STORE_BYTES_MAX also limits their total size. Replicated. */

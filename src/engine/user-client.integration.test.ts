@@ -7,6 +7,7 @@ import { Engine, type Client } from "../index.ts";
 import { createTestCluster, type TestCluster } from "../testing/test-cluster.ts";
 import { AUTH_CACHE_STALE_MS_MAX } from "./limits.ts";
 import { whenAborted } from "../client/test/wait-helpers.ts";
+import { describeRevisions } from "../client/data/timestamps.ts";
 import { internalsOf } from "./engine-internals.ts";
 
 const DENIED = { code: "PERMISSION_DENIED", mayHaveApplied: false };
@@ -181,6 +182,8 @@ test("users, roles and authors survive a restart and a restore", async (t) => {
   const first = await Engine.open({ dataDir: join(directory, "first") });
   await addUser(first);
   await Promise.all([first.as("u").put("w/a", "1"), first.put("w/a", "2")]);
+  const time = await first.timeOf(2);
+  assert.ok(Math.abs(Number(time) - Date.now()) < 60_000);
   await Engine.restore({ from: first.maintenance.backup(), dataDir: join(directory, "second") });
   await first.close();
   for (const name of ["first", "second"]) {
@@ -188,7 +191,13 @@ test("users, roles and authors survive a restart and a restore", async (t) => {
     try {
       await engine.as("u").get("r/a");
       await assert.rejects(engine.as("u").get("w/a"), DENIED);
-      assert.deepEqual((await internalsOf(engine)!.context.calls.authors([2, 3], 1_000).reply).authors, ["u", ""]);
+      const keys = ["w/a", "w/a", "r/a"].map((key) => Buffer.from(key));
+      const infos = await describeRevisions(internalsOf(engine)!.context, [2, 3, 2], keys, {});
+      assert.deepEqual(
+        infos.map(({ author }) => author),
+        ["u", undefined, undefined],
+      );
+      assert.deepEqual(infos[0]!.time, time);
     } finally {
       await engine.close();
     }

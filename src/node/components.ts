@@ -12,7 +12,7 @@ import { isPolled, type FrameHandlers, type NodeComponent, type PolledComponent 
 import type { InternalWrite } from "../protocol/internal-write.ts";
 import type { StateRestorer } from "./context/replicated-state.ts";
 import { FRAME_FULL_DISK, FRAME_MOVE_LEADER, FRAME_MOVE_LEADER_RESPONSE, FRAME_PRIORITY } from "./frames/cluster-frames.ts";
-import { decodeSnapshotRequest, FRAME_SNAPSHOT_REQUEST } from "./frames/member-frames.ts";
+import { decodeSnapshotRequest, FRAME_SNAPSHOT_REQUEST, FRAME_WALL_CLOCK } from "./frames/member-frames.ts";
 import {
   FRAME_FORWARD,
   FRAME_FORWARD_ACK,
@@ -21,6 +21,7 @@ import {
   FRAME_SNAPSHOT_BEGIN,
   FRAME_SNAPSHOT_CHUNK,
 } from "./frames/peer-frames.ts";
+import { TimeMarks } from "./leadership/time-marks.ts";
 import { LeaderProposals } from "./leadership/leader-proposals.ts";
 import { LeadershipTransfers } from "./leadership/leadership-transfers.ts";
 import { LeaderPriorities } from "./leadership/leader-priorities.ts";
@@ -85,7 +86,7 @@ export function createComponents(context: NodeContext, host: ComponentHost): Com
     resendMs: options.electionTimeoutMs / 2,
     pendingBytesMax: options.pendingBytesMax,
     quota,
-    isHeld,
+    isHeld: () => isHeld() || timeMarks.holdsWrites,
     isCheckpointLagging: () => snapshots.lag?.blocksProposals === true,
     hasLeader: () => context.raft?.leader !== undefined,
     isCallerBehind: (call) => state.isCallerBehind?.(call) === true,
@@ -106,6 +107,7 @@ export function createComponents(context: NodeContext, host: ComponentHost): Com
   );
   const fullDisk = new FullDisk({ context, snapshots, write });
   const priorities = new LeaderPriorities(context);
+  const timeMarks = new TimeMarks(context);
   const status = new StatusReporter(context, { quota, membership, reads });
 
   const beforeApplying: readonly NodeComponent[] = [
@@ -113,6 +115,8 @@ export function createComponents(context: NodeContext, host: ComponentHost): Com
     ...membership.parts,
     // Must determine whether a quorum has space before anything is proposed.
     fullMembers,
+    // A time mark must precede the writes that it timestamps.
+    timeMarks,
     proposals,
     reads,
     // Start the disk write and replication first, so that they overlap with applying.
@@ -158,6 +162,7 @@ export function createComponents(context: NodeContext, host: ComponentHost): Com
     [FRAME_MOVE_LEADER]: (from, bytes, raft) => transfers.onMoveLeader(from, bytes, raft),
     [FRAME_MOVE_LEADER_RESPONSE]: (from, bytes, raft, at) => transfers.onResponse(from, bytes, raft, at),
     [FRAME_PRIORITY]: (from, bytes, raft, at) => priorities.onPriority(from, bytes, raft, at),
+    [FRAME_WALL_CLOCK]: (from, bytes, raft, at) => timeMarks.onWallClock(from, bytes, raft, at),
     [FRAME_FULL_DISK]: (from, bytes, _raft, at) => fullMembers.onFullDisk(from, bytes, at),
   };
   const getPolledComponents = (applier: PolledComponent): readonly PolledComponent[] =>

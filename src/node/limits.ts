@@ -116,6 +116,12 @@ export const HISTORY_SAMPLES_PER_PERIOD = 60;
 export const HISTORY_SAMPLES_MAX: number = HISTORY_SAMPLES_PER_PERIOD + 4;
 /** Minimum interval between revision samples, for very short retention periods. */
 export const HISTORY_SAMPLE_INTERVAL_MS_MIN = 10;
+/** How far timestamps may drift from the leader's wall clock. A lower value would react to scheduling delays. */
+export const WALL_CLOCK_DRIFT_MS_MAX = 50;
+/** How far a leader's wall clock may be from the majority's and still be used. It exceeds any message delay. */
+export const WALL_CLOCK_SKEW_MS_MAX = 5_000;
+/** How often a follower reports an unchanged clock, in case the last report was lost or delayed. */
+export const WALL_CLOCK_REPORT_INTERVAL_MS = 10_000;
 /**
  * Backups and scans may retain as much compacted history as the current data size, and at least
  * this much. The quota does not count it.

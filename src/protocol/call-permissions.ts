@@ -25,6 +25,8 @@ const PERMISSIONS_BY_CALL: { readonly [K in CallKind]: (call: Call<K>) => readon
   },
   range: ({ request }) => [{ kind: "read", where: request.interval }],
   watch: ({ interval }) => [{ kind: "read", where: interval }],
+  revisions: ({ keys }) => permissionsForKeys(keys),
+  revisionAt: requiresUser,
   lease: requiresUser,
   members: requiresUser,
   inspect: requiresUser,
@@ -32,7 +34,6 @@ const PERMISSIONS_BY_CALL: { readonly [K in CallKind]: (call: Call<K>) => readon
   leases: requiresAdmin,
   hash: requiresAdmin,
   backup: requiresAdmin,
-  authors: requiresAdmin,
   moveLeader: requiresAdmin,
   changeMember: requiresAdmin,
   // A user's client never sends the following calls.

@@ -200,8 +200,19 @@ export type ToNode =
   | { readonly kind: "subscribeAuth"; readonly call: CallId }
   /** A linearizable read of whether auth is enabled, and of a list of users or roles without passwords. */
   | { readonly kind: "authInfo"; readonly call: CallId; readonly list: "none" | "users" | "roles"; readonly timeoutMs: number }
-  /** Looks up the authors of these revisions, as far as this node has applied them. */
-  | { readonly kind: "authors"; readonly call: CallId; readonly revisions: readonly number[]; readonly timeoutMs: number }
+  /**
+   * A linearizable read of the timestamps and authors of these revisions. `keys` is packed like point
+   * reads. An author is reported only if the revision wrote the key at the same position.
+   */
+  | {
+      readonly kind: "revisions";
+      readonly call: CallId;
+      readonly revisions: readonly number[];
+      readonly keys: Uint8Array;
+      readonly timeoutMs: number;
+    }
+  /** A linearizable read of the revision that was current at this wall-clock time. */
+  | { readonly kind: "revisionAt"; readonly call: CallId; readonly timeMs: number; readonly timeoutMs: number }
   /** Inspects the node. Per-user and per-prefix limits are included only with `limitsFor`. */
   | {
       readonly kind: "inspect";
@@ -421,8 +432,9 @@ export type FromNode =
       /** JSON for each listed user (`{ user, roles }`) or role (`{ role, grants }`). */
       readonly texts: readonly string[];
     }
-  /** A name is empty if the author is not a user or is no longer known. */
-  | { readonly kind: "authors"; readonly call: CallId; readonly authors: readonly string[] }
+  /** A time is 0 if it is unknown. A name is empty if the author is not a user or is no longer known. */
+  | { readonly kind: "revisions"; readonly call: CallId; readonly times: readonly number[]; readonly authors: readonly string[] }
+  | { readonly kind: "revisionAt"; readonly call: CallId; readonly revision: number }
   /** The "moveLeader" transfer has completed. */
   | { readonly kind: "leaderMoved"; readonly call: CallId }
   /** The "changeMember" change has taken effect. */

@@ -188,6 +188,10 @@ function toRequestBody(call: ToNode): Request {
       return { lease: { id: call.lease, keys: call.keys } };
     case "authInfo":
       return { accounts: call.list };
+    case "revisions":
+      return { revisions: { revisions: call.revisions, keys: call.keys } };
+    case "revisionAt":
+      return { revision_at: call.timeMs };
     case "hash":
       return { hash: call.revision };
     case "backup":

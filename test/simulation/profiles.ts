@@ -183,6 +183,9 @@ export const RESTARTS: SwarmProfile = {
   leaseGuarantees: { lateMsMax: 3_000, keepAliveHolds: false },
 };
 
+/** The wall clock of a single member keeps stepping, and there is no majority to outvote it. */
+export const CLOCK_STEPS: SwarmProfile = { ...RESTARTS, faults: { wallJump: 4, kill: 1 } };
+
 /** A single member uses inline appends, and loses power or its process. */
 export const SINGLE_MEMBER: SwarmProfile = {
   ...STORES,
@@ -515,6 +518,7 @@ export const PROFILES: Readonly<Record<string, SwarmProfile>> = {
   holders: LEASE_HOLDERS,
   failovers: FAILOVERS,
   restarts: RESTARTS,
+  clockSteps: CLOCK_STEPS,
   singleMember: SINGLE_MEMBER,
   growing: GROWING,
   lateResponses: LATE_RESPONSES,

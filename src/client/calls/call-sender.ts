@@ -155,9 +155,4 @@ export abstract class CallSender {
   authInfo(list: "none" | "users" | "roles", timeoutMs: number): InFlightCall<"authInfo"> {
     return this.request(timeoutMs, (call) => ({ kind: "authInfo", call, list, timeoutMs }));
   }
-
-  /** Requests the authors of these revisions. */
-  authors(revisions: readonly number[], timeoutMs: number): InFlightCall<"authors"> {
-    return this.request(timeoutMs, (call) => ({ kind: "authors", call, revisions, timeoutMs }));
-  }
 }

@@ -1,5 +1,5 @@
 import assert from "node:assert/strict";
-import { test } from "node:test";
+import { after, test } from "node:test";
 import { pathToFileURL } from "node:url";
 import type { createTestCluster } from "../../testing/test-cluster.ts";
 import { buildEdited, type Edit } from "../../../test/simulation/mutants/mutant-bundle.ts";
@@ -21,10 +21,11 @@ const NEXT: readonly Edit[] = [
   },
 ];
 
+const { file, close } = await buildEdited(NEXT, "src/testing/test-cluster.ts");
+after(close);
+const built = (await import(pathToFileURL(file).href)) as { readonly createTestCluster: typeof createTestCluster };
+
 test("a call that requires a higher feature level does not reach the log until the upgrade is finalized", async (context) => {
-  const { file, close } = await buildEdited(NEXT, "src/testing/test-cluster.ts");
-  context.after(close);
-  const built = (await import(pathToFileURL(file).href)) as { readonly createTestCluster: typeof createTestCluster };
   const cluster = await built.createTestCluster({ seed: 1 });
   context.after(() => cluster.close());
   const engine = await cluster.leader();
@@ -46,4 +47,25 @@ test("a call that requires a higher feature level does not reach the log until t
   const increment = (await cluster.restart(name)).increment("n");
   cluster.heal();
   assert.equal(await increment, 2);
+});
+
+test("revisions get timestamps only once the upgrade is finalized", async (context) => {
+  const cluster = await built.createTestCluster({ seed: 1 });
+  context.after(() => cluster.close());
+  const engine = await cluster.leader();
+  const before = await engine.put("key", "");
+  assert.equal(await engine.timeOf(before.revision), undefined);
+  await assert.rejects(engine.revisionAt("now"), { code: "UNSUPPORTED", message: /upgrade is finished/ });
+  await cluster.clock.advance(2_000);
+
+  await engine.cluster.finishUpgrade();
+  await cluster.clock.advance(2_000);
+  const { revision } = await engine.put("key", "");
+  const time = await engine.timeOf(revision);
+  assert.ok(Math.abs(Number(time) - Number(cluster.clock.now())) < 200);
+  for (const member of cluster.engines) {
+    assert.deepEqual([await member.timeOf(before.revision), await member.timeOf(revision)], [undefined, time]);
+    assert.equal(await member.revisionAt("1 second ago"), before.revision);
+    await assert.rejects(member.revisionAt("3 seconds ago"), { code: "COMPACTED" });
+  }
 });

@@ -8,10 +8,12 @@
  * in every heartbeat so that a restarted member learns it too.
  */
 import { ENTRY_HEADER_BYTES, entryPayload, type Entry } from "./entry.ts";
-import { CLOCK_ORIGIN_BYTES_MAX } from "../limits.ts";
+import { CLOCK_ORIGIN_BYTES_MAX, WALL_MS_MAX } from "../limits.ts";
 
 /** Size of the two timestamps in the payload of a term's first entry. */
 const TIMES_BYTES = 16;
+/** Size of the payload of a time mark. */
+const TIME_MARK_BYTES = 8;
 
 /** One member's lease clock. `now` is always the local monotonic time. */
 export class LeaseClock {
@@ -127,4 +129,28 @@ export function decodeClockMark(termStart: Entry): ClockMark | undefined {
   const view = new DataView(payload.buffer, payload.byteOffset);
   const origin = String.fromCharCode(...payload.subarray(TIMES_BYTES, TIMES_BYTES + CLOCK_ORIGIN_BYTES_MAX));
   return { term, clockMs, now: view.getFloat64(0, true), wallNow: view.getFloat64(8, true), origin };
+}
+
+/** Returns whether the value is a valid wall-clock time, in milliseconds since the Unix epoch. */
+export function isWallMs(value: unknown): value is number {
+  return typeof value === "number" && Number.isInteger(value) && value > 0 && value <= WALL_MS_MAX;
+}
+
+/**
+ * Creates the record of a time mark, an "empty" entry that pairs its lease clock reading with the
+ * cluster's wall clock. Unlike the machine time in a term's first entry, a majority has confirmed it.
+ *
+ *   f64 wall-clock milliseconds
+ */
+export function timeMarkRecord(wallMs: number): Uint8Array {
+  const record = new Uint8Array(ENTRY_HEADER_BYTES + TIME_MARK_BYTES);
+  new DataView(record.buffer).setFloat64(ENTRY_HEADER_BYTES, wallMs, true);
+  return record;
+}
+
+/** Returns the wall-clock time in a time mark, or undefined for any other entry. */
+export function decodeTimeMark({ kind, record }: Entry): number | undefined {
+  if (kind !== "empty" || record.length !== ENTRY_HEADER_BYTES + TIME_MARK_BYTES) return undefined;
+  const wallMs = new DataView(record.buffer, record.byteOffset).getFloat64(ENTRY_HEADER_BYTES, true);
+  return isWallMs(wallMs) ? wallMs : undefined;
 }

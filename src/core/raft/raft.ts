@@ -323,6 +323,11 @@ export class Raft {
     else if (message.kind === "AppendEntries" && !state.installingSnapshot) onAppendEntries(state, message);
   }
 
+  /** The wall-clock time that was passed to the last advance(). */
+  get wallNow(): number {
+    return this.#state.wallNow;
+  }
+
   /**
    * Appends an entry on the leader. Returns undefined if the proposal is rejected: see
    * proposalRejection().

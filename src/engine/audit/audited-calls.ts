@@ -84,7 +84,8 @@ const REQUEST_NAMES: Readonly<Partial<Record<ToNode["kind"], string>>> = {
   hash: "HashKV",
   backup: "Snapshot",
   authInfo: "UserList",
-  authors: "History",
+  revisions: "History",
+  revisionAt: "History",
 };
 
 /** Records the error if it is a denial. Other errors are skipped because the call changed nothing. */

@@ -6,6 +6,7 @@
 import { assert } from "../../core/assert.ts";
 import { BATCH_HEADER_BYTES, BATCH_VERSION, readBatchCallers, readBatchHeader, type BatchHeader } from "../../core/batch.ts";
 import { entryPayload, type Entry } from "../../core/raft/entry.ts";
+import { decodeTimeMark } from "../../core/raft/lease-clock.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import type { Storage } from "../../storage/storage.ts";
 import { EngineError } from "../../errors.ts";
@@ -43,15 +44,20 @@ export interface ApplierOptions {
 }
 
 /** The commands that an entry carries for the state machine. `header` is undefined if it has none. */
-export interface EntryCommands extends Pick<StateEntry, "commands" | "count" | "session" | "callers" | "featureLevel"> {
+export interface EntryCommands extends Pick<
+  StateEntry,
+  "commands" | "count" | "session" | "callers" | "featureLevel" | "wallMs"
+> {
   readonly header: BatchHeader | undefined;
 }
 
 /** Throws INCOMPATIBLE if the commands were written by a later version. */
 export function readCommands(entry: Entry): EntryCommands {
   const { featureLevel } = entry;
-  if (entry.kind !== "command")
-    return { header: undefined, commands: undefined, count: 0, session: undefined, callers: undefined, featureLevel };
+  if (entry.kind !== "command") {
+    const wallMs = decodeTimeMark(entry);
+    return { header: undefined, commands: undefined, count: 0, session: undefined, callers: undefined, featureLevel, wallMs };
+  }
   const payload = entryPayload(entry);
   const header = readBatchHeader(payload);
   if (header === undefined) {
@@ -69,6 +75,7 @@ export function readCommands(entry: Entry): EntryCommands {
     session: header.session,
     callers: readBatchCallers(payload),
     featureLevel,
+    wallMs: undefined,
   };
 }
 
@@ -186,7 +193,7 @@ export class Applier implements PolledComponent {
       this.#term = entry.term;
       this.#options.onTerm(entry.term);
     }
-    const { header, commands, count, session, callers, featureLevel } = readCommands(entry);
+    const { header, commands, count, session, callers, featureLevel, wallMs } = readCommands(entry);
     const call = header === undefined ? undefined : this.#options.callOf(header);
     const stateEntry = {
       index: entry.index,
@@ -197,6 +204,7 @@ export class Applier implements PolledComponent {
       session,
       callers,
       featureLevel,
+      wallMs,
     };
     this.#state.begin(stateEntry, call, call === undefined ? undefined : this.#options.getDelivery?.(header!));
     this.#current = { entry, awaitedBatch: call === undefined ? undefined : header };

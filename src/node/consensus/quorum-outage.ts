@@ -35,6 +35,7 @@ function toleratedOutageMs(call: ToNode, hasCaughtUp: boolean): number {
   const { kind } = call;
   if (kind === "write" || kind === "members" || kind === "authInfo" || kind === "moveLeader" || kind === "changeMember")
     return call.timeoutMs;
+  if (kind === "revisions" || kind === "revisionAt") return call.timeoutMs;
   if (!("consistency" in call)) return Number.POSITIVE_INFINITY;
   if (call.consistency !== "eventual") return call.timeoutMs;
   // An eventual read needs a quorum only if the local data may be too stale for it.

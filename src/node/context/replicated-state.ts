@@ -31,6 +31,8 @@ export interface StateEntry {
   readonly session: BatchSession | undefined;
   /** Identifies the commands' callers (core/kv/auth/caller.ts). */
   readonly callers?: Uint8Array | undefined;
+  /** The wall-clock time, if the entry is a time mark. */
+  readonly wallMs?: number | undefined;
 }
 
 /** A batch that the state itself wants proposed. Its header is not yet written. */

@@ -28,7 +28,7 @@ import {
   type FromNode,
   type ToNode,
 } from "../../protocol/messages.ts";
-import type { Call } from "../../protocol/call-table.ts";
+import type { Call, UnaryNodeCall } from "../../protocol/call-table.ts";
 import { PinnedHistoryLimiter } from "./pinned-history.ts";
 import { AutoCompactor, type RetentionPolicy } from "./auto-compaction.ts";
 import { KeepAliveManager } from "../../protocol/leases/lease-keep-alive.ts";
@@ -36,6 +36,7 @@ import { LeaseQueries } from "./lease-queries.ts";
 import { MaintenanceCalls } from "./maintenance-calls.ts";
 import { MachineRestorer, type NodeMachine } from "../persistence/node-machine.ts";
 import { RangeReads } from "./range-reads.ts";
+import { describeRevisions, findRevisionAt } from "./revision-queries.ts";
 import type {
   ReplicatedState,
   ResultDelivery,
@@ -145,6 +146,10 @@ export class KvState implements ReplicatedState {
     const addLeaseQuery = (call: Call<"lease"> | Call<"leases">, now: number): void => {
       if (!rejectIfDiverged(call)) this.#host.read(call, now, () => this.#leases.add(call, now));
     };
+    const readLinearizably = ({ call, timeoutMs }: UnaryNodeCall, now: number, serve: () => void): void => {
+      if (!rejectIfDiverged({ call }))
+        this.#host.read({ call, timeoutMs, consistency: "linearizable", minRevision: 0 }, now, serve);
+    };
     // A diverged member cannot catch up, and operators need its hash.
     const whenCaughtUp = ({ call, timeoutMs }: Call<"hash"> | Call<"backup">, now: number, serve: () => void): void => {
       if (this.#caughtUp || this.#createDivergedError !== undefined) return serve();
@@ -162,12 +167,10 @@ export class KvState implements ReplicatedState {
       lease: addLeaseQuery,
       leases: addLeaseQuery,
       subscribeAuth: ({ call }) => this.#authSubscribers.subscribe(call),
-      authInfo: (call, now) => {
-        const read = { ...call, consistency: "linearizable", minRevision: 0 } as const;
-        if (!rejectIfDiverged(call)) this.#host.read(read, now, () => this.#authSubscribers.list(call));
-      },
-      authors: ({ call, revisions }) =>
-        this.#host.post({ kind: "authors", call, authors: revisions.map((revision) => this.kv.authorOf(revision)) }),
+      authInfo: (call, now) => readLinearizably(call, now, () => this.#authSubscribers.list(call)),
+      revisions: (call, now) => readLinearizably(call, now, () => this.#host.post(describeRevisions(this.kv, call))),
+      revisionAt: (call, now) =>
+        readLinearizably(call, now, () => this.#host.post(findRevisionAt(this.kv, call, this.#host.featureLevel()))),
       hash: (call, now) => whenCaughtUp(call, now, () => this.#maintenance.onHash(call, now)),
       backup: (call, now) => {
         if (!rejectIfDiverged(call)) whenCaughtUp(call, now, () => this.#maintenance.onBackup(call, now));

@@ -1,11 +1,12 @@
 /**
- * Frames for membership change requests and the leader's rejections, and for comparing and
- * repairing members' data. They are rare, so the payload is JSON. Decoders never throw and return
- * undefined for malformed input.
+ * Frames for membership change requests and the leader's rejections, for comparing and repairing
+ * members' data, and for comparing their clocks. They are rare, so the payload is JSON. Decoders never
+ * throw and return undefined for malformed input.
  */
 import { decodeJson, encodeJson } from "../../host/text.ts";
 import { isCount } from "../../core/count.ts";
 import { isFeatureLevel, isMemberId } from "../../core/raft/configuration-codec.ts";
+import { isWallMs } from "../../core/raft/lease-clock.ts";
 import type { ClusterChange } from "../../core/raft/membership.ts";
 import { areDialable } from "../../host/address.ts";
 import { CHANGE_REJECTION_LENGTH_MAX } from "../limits.ts";
@@ -15,6 +16,7 @@ export const FRAME_CHANGE_REJECTED = 39;
 export const FRAME_REPAIRED = 43;
 export const FRAME_DATA_HASH = 44;
 export const FRAME_SNAPSHOT_REQUEST = 45;
+export const FRAME_WALL_CLOCK = 48;
 
 const CHANGES = ["remove", "promote", "demote", "repair"] as const;
 
@@ -104,6 +106,21 @@ export function encodeSnapshotRequest(index: number): readonly Uint8Array[] {
 export function decodeSnapshotRequest(frame: Uint8Array): number | undefined {
   const { index } = decode(frame);
   return isCount(index) ? index : undefined;
+}
+
+/** A follower's wall clock, reported to the leader of `term`. */
+export interface WallClockFrame {
+  readonly term: number;
+  readonly wallMs: number;
+}
+
+export function encodeWallClock({ term, wallMs }: WallClockFrame): readonly Uint8Array[] {
+  return encode(FRAME_WALL_CLOCK, { term, wallMs });
+}
+
+export function decodeWallClock(frame: Uint8Array): WallClockFrame | undefined {
+  const { term, wallMs } = decode(frame);
+  return isCount(term) && isWallMs(wallMs) ? { term, wallMs } : undefined;
 }
 
 function encode(type: number, content: object): readonly Uint8Array[] {

@@ -21,6 +21,7 @@ import type {
   RangeOptions,
   RangeResult,
   ReadOptions,
+  Revision,
   Scan,
   Target,
   Value,
@@ -165,6 +166,14 @@ export class Namespace implements Client {
     const watch = this.#parent.watch(this.#prefix.target(target), options);
     const stream = this.#wrapStream(watch, options?.signal, (batch) => this.#prefix.batch(batch));
     return { ...stream, requestProgress: () => watch.requestProgress() };
+  }
+
+  async revisionAt(time: Date | string, options?: CallOptions): Promise<Revision> {
+    return await this.#parent.revisionAt(time, options);
+  }
+
+  async timeOf(revision: Revision, options?: CallOptions): Promise<Date | undefined> {
+    return await this.#parent.timeOf(revision, options);
   }
 
   async lease(options: LeaseOptions): Promise<Lease> {

@@ -231,6 +231,9 @@ class EtcdMemberConnection implements MemberConnection {
         return readEtcdLeases(etcd, call);
       case "authInfo":
         return readEtcdAuth(etcd, call);
+      case "revisions":
+      case "revisionAt":
+        throw unsupportedByEtcd("timestamps", "specify a revision instead of a time");
       case "members":
         await etcd.catchUp();
         await this.#readStatus(etcd);

@@ -14,7 +14,7 @@ import { isReadOnly, type TxnCommand } from "../../core/kv/commands/txn-command.
 import { isWideTxn } from "../../core/kv/commands/wide-commands.ts";
 import { CLIENT_SESSION_POSITION, truncateBounds } from "../../core/kv/limit-checks.ts";
 import { PointReadDecoder } from "../../core/kv/reads/point-reads.ts";
-import { POINT_READS_MAX } from "../../core/limits.ts";
+import { POINT_READS_MAX, REVISION_LOOKUPS_MAX, WALL_MS_MAX } from "../../core/limits.ts";
 import { limitForCode, type RejectionCode } from "../../core/kv/rejections.ts";
 import { canonicalLease } from "../../core/kv/table/lease-id.ts";
 import { FEATURE_LEVEL } from "../../core/feature-levels.ts";
@@ -76,6 +76,14 @@ export function parseRemoteCall(request: RemoteRequest, limits: MemberLimits): U
     ensure(list === "none" || list === "users" || list === "roles", "unknown auth store list");
     return { kind: "authInfo", ...common, list };
   }
+  if (request.revisions !== undefined) {
+    const { revisions, keys } = request.revisions;
+    ensure(revisions.length <= REVISION_LOOKUPS_MAX, `cannot look up more than ${REVISION_LOOKUPS_MAX} revisions at once`);
+    ensure(countKeys(keys) <= revisions.length, "keys must contain at most one key per revision");
+    return { kind: "revisions", ...common, revisions, keys: new Uint8Array(keys) };
+  }
+  if (request.revision_at !== undefined)
+    return { kind: "revisionAt", ...common, timeMs: Math.min(request.revision_at, WALL_MS_MAX) };
   if (request.inspect !== undefined) return { kind: "inspect", ...common, limitsFor: "all" };
   if (hash !== undefined) return { kind: "hash", ...common, revision: hash };
   if (backup !== undefined) return { kind: "backup", ...common, backup };
@@ -168,12 +176,18 @@ function parseReadKeys({
   revision,
   mod_revisions: modRevisions,
 }: ProtoMessage<"d_engine.remote.Read">): Pick<Call<"read">, "reads" | "count" | "revision" | "modRevisions"> {
-  const reader = new PointReadDecoder(keys);
-  let count = 0;
-  while (count <= POINT_READS_MAX && reader.next() !== undefined) count++;
+  const count = countKeys(keys);
   ensure(count > 0 && count <= POINT_READS_MAX, `read must contain 1 to ${POINT_READS_MAX} keys`);
   ensure(modRevisions.length === 0 || modRevisions.length === count, "mod_revisions must contain one revision per key");
   return { reads: new Uint8Array(keys), count, revision, modRevisions: modRevisions.length === 0 ? undefined : modRevisions };
+}
+
+/** Stops counting above POINT_READS_MAX. */
+function countKeys(keys: Uint8Array): number {
+  const reader = new PointReadDecoder(keys);
+  let count = 0;
+  while (count <= POINT_READS_MAX && reader.next() !== undefined) count++;
+  return count;
 }
 
 function parseRange(

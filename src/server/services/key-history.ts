@@ -3,6 +3,7 @@
  * with a historical watch, so they include deletions. The caller learns the authors of this key's
  * revisions only.
  */
+import { describeRevisions } from "../../client/data/timestamps.ts";
 import type { KeyValue } from "../../client/kv.ts";
 import { EngineError } from "../../errors.ts";
 import { SERVER_REQUEST_TIMEOUT_MS, HISTORY_PAGE_VERSIONS_MAX, HISTORY_PAGE_BYTES_MAX } from "../limits.ts";
@@ -40,8 +41,17 @@ export async function readKeyHistory(
     ? readFirstPage(backend, key, to, signal)
     : readPage(client, key, { from, to }, signal));
   const revisions = versions.map(({ revision }) => revision);
-  const { authors } = await internals.context.calls.authors(revisions, SERVER_REQUEST_TIMEOUT_MS).reply;
-  return { versions: versions.map((version, i) => ({ ...version, author: authors[i] })), next_revision: next, to_revision: to };
+  const infos = await describeRevisions(
+    internals.context,
+    revisions,
+    revisions.map(() => key),
+    { signal },
+  );
+  return {
+    versions: versions.map((version, i) => ({ ...version, author: infos[i]!.author })),
+    next_revision: next,
+    to_revision: to,
+  };
 }
 
 /**

@@ -396,6 +396,8 @@ export const PROTO_MESSAGES = {
     move_leader: [20, "string", "call"],
     change: [21, "message d_engine.remote.Change", "call"],
     accounts: [22, "string", "call"],
+    revisions: [23, "message d_engine.remote.Revisions", "call"],
+    revision_at: [24, "uint64", "call"],
   },
   "d_engine.remote.Freshness": {
     consistency: [1, "enum d_engine.remote.Freshness.Consistency"],
@@ -417,6 +419,7 @@ export const PROTO_MESSAGES = {
     progress_ms: [8, "uint32"],
     credit_bytes: [9, "int32"],
   },
+  "d_engine.remote.Revisions": { revisions: [1, "repeated uint64"], keys: [2, "bytes"] },
   "d_engine.remote.Lease": { id: [1, "string"], keys: [2, "bool"] },
   "d_engine.remote.Change": {
     what: [1, "string"],

@@ -18,6 +18,7 @@ import { DurableFirst } from "../invariants/durable-first.ts";
 import { ElectedByQuorum } from "../invariants/elected-by-quorum.ts";
 import { ElectionSafety } from "../invariants/election-safety.ts";
 import { MonotonicIndexes } from "../invariants/monotonic-indexes.ts";
+import { Timestamps } from "../invariants/timestamps.ts";
 import { HistoryRetentionInvariant } from "../invariants/history-retention.ts";
 import type { Invariant, MachineView, MemberView, RaftView } from "../invariants/invariant.ts";
 import { LeaderAppendOnly } from "../invariants/leader-append-only.ts";
@@ -129,6 +130,7 @@ export class ClusterObserver {
       new StateMachineSafety(committed),
       this.#replicasEqual,
       this.history,
+      new Timestamps(),
     ];
   }
 

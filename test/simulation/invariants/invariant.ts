@@ -35,6 +35,8 @@ export interface MachineView {
   /** Whether an entry is being applied. */
   readonly applying: boolean;
   readonly table: Table;
+  timeOf(revision: number): number | undefined;
+  revisionAt(timeMs: number): number | undefined;
   copy(): SnapshotView;
 }
 

@@ -5,6 +5,7 @@
 import type { SwarmProfile } from "../fault-plan.ts";
 import {
   SINGLE_MEMBER,
+  CLOCK_STEPS,
   CORRUPTIONS,
   CROWDED,
   DISKS,
@@ -855,6 +856,21 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
     ],
     profile: RESTARTS,
     seedsMax: 5,
+  },
+  {
+    name: "timestamps follow the wall clock when it steps back",
+    edits: [
+      kv("state/revision-times.ts", "Math.max(this.#lastTimeMs, wallMs)", "wallMs"),
+      kv("state/revision-times.ts", "&& timeMs > this.#lastTimeMs)", "&& timeMs !== this.#lastTimeMs)"),
+    ],
+    profile: CLOCK_STEPS,
+    seedsMax: 5,
+  },
+  {
+    name: "snapshots omit timestamps",
+    edits: [kv("snapshots/auth-records.ts", "  yield* times;", "  yield* times.slice(0, 0);")],
+    profile: STORES,
+    seedsMax: 10,
   },
   ...TXN_MUTANTS,
 ];

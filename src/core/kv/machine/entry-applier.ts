@@ -68,6 +68,8 @@ export interface MachineEntry {
   readonly session?: BatchSession | undefined;
   /** The callers of the commands (auth/caller.ts). If absent, all commands belong to the application. */
   readonly callers?: Uint8Array | undefined;
+  /** Set if the entry is a time mark: the wall-clock time at `clockMs` (state/revision-times.ts). */
+  readonly wallMs?: number | undefined;
 }
 
 /** One per state machine. Call begin(), then step() until it returns true. */
@@ -122,6 +124,7 @@ export class EntryApplier {
     context.index = entry.index;
     context.featureLevel = entry.featureLevel;
     context.clockMs = Math.max(context.clockMs, entry.clockMs);
+    if (entry.wallMs !== undefined) context.data.times.mark(entry.wallMs, context.clockMs, context.revision);
     context.wantsResult = wantsResults;
     context.keptBytes = 0;
     context.results.beginEntry();

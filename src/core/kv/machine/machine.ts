@@ -209,6 +209,36 @@ export class KvMachine {
     return this.data.authors.get(revision);
   }
 
+  /**
+   * Returns a revision's timestamp, in milliseconds since the Unix epoch. Returns undefined if the
+   * revision is not readable or has no timestamp (state/revision-times.ts).
+   */
+  timeOf(revision: number): number | undefined {
+    return revision >= this.readableFrom && revision <= this.revision ? this.data.times.timeOf(revision) : undefined;
+  }
+
+  /** Returns the revision that was current at this time, or undefined if it is compacted or unknown. */
+  revisionAt(timeMs: number): number | undefined {
+    const revision = this.data.times.revisionAt(timeMs, this.revision);
+    return revision !== undefined && revision >= this.readableFrom ? revision : undefined;
+  }
+
+  /** The earliest time for which revisionAt() returns a revision. */
+  get oldestTimeMs(): number | undefined {
+    return this.timeOf(this.readableFrom) ?? this.data.times.firstTimeMs;
+  }
+
+  /** Returns the timestamp that the next entry will give to its revisions, so that a replay can stop before it. */
+  timeOfEntry({ clockMs, wallMs }: Pick<MachineEntry, "clockMs" | "wallMs">): number | undefined {
+    return this.data.times.timeAt(Math.max(this.clockMs, clockMs), wallMs);
+  }
+
+  /** Returns the cluster's wall clock at this lease clock reading. Unlike timestamps, it can step back. */
+  wallClockAt(clockMs: number): number | undefined {
+    const { offsetMs } = this.data.times;
+    return offsetMs === undefined ? undefined : clockMs + offsetMs;
+  }
+
   get leases(): number {
     return this.data.leases.count;
   }
@@ -236,9 +266,12 @@ export class KvMachine {
   step(recordsMax: number): boolean {
     const { entry } = this.#applier;
     const finished = this.#applier.step(recordsMax);
+    const { revision, clockMs } = this.#context;
+    if (this.#publishedRevision !== revision) this.data.times.record(this.#publishedRevision + 1, clockMs);
     if (finished) {
       this.#appliedIndex = entry!.index;
       this.#appliedTerm = entry!.term;
+      this.data.times.compact(this.readableFrom, revision, clockMs);
     }
     if (this.#publishedRevision !== this.#context.revision) this.#publish();
     return finished;
@@ -408,6 +441,7 @@ export class KvMachine {
       sessions: this.data.sessions.copy(),
       authStore: this.data.authStore.copy(),
       authors: this.data.authors.copy(),
+      times: this.data.times.copy(),
       pin: this.#pins.acquire(this.compactRevision),
     };
   }

@@ -146,6 +146,8 @@ export class SnapshotRestorer {
     if (this.#fault === undefined && (!this.#ended || data === undefined)) this.#fail("truncated", this.#offset);
     if (this.#fault === undefined && !data!.leases.finishRestore()) this.#fail("lease", this.#offset);
     if (this.#fault === undefined && !data!.sessions.isComplete) this.#fail("session", this.#offset);
+    if (this.#fault === undefined && !data!.times.isConsistent(this.#revision, this.#clockMs))
+      this.#fail("malformed", this.#offset);
     if (this.#fault !== undefined) return this.#fault;
     this.#syncUsageCounters();
     return new KvMachine({

@@ -7,6 +7,7 @@ import { EVENT_BYTES, RECORD_OVERHEAD_BYTES } from "../table/logical-bytes.ts";
 import { HistoryLedger } from "../table/history-ledger.ts";
 import { type HistoryLimits, DATA_BYTES_MAX, KEYS_MAX } from "../../limits.ts";
 import { LeaseTable } from "./lease-table.ts";
+import { RevisionTimes } from "./revision-times.ts";
 import { SessionTable } from "./session-table.ts";
 import type { DeletionCause, RecordRef, Table } from "../table/table.ts";
 import { AuthStore } from "../auth/auth-store.ts";
@@ -26,6 +27,7 @@ export class MvccStore {
   readonly sessions: SessionTable = new SessionTable();
   readonly authStore: AuthStore = new AuthStore();
   readonly authors: RevisionAuthors = new RevisionAuthors();
+  readonly times: RevisionTimes = new RevisionTimes();
   readonly leaseWriters: LeaseWriterCache = new LeaseWriterCache(this.authStore);
   readonly ledger: HistoryLedger;
   readonly usageCounters: UsageCounters;

@@ -16,6 +16,8 @@ export interface SnapshotView {
   /** The results of AuthStore.copy() and RevisionAuthors.copy(). */
   readonly authStore: readonly string[];
   readonly authors: readonly (() => string)[];
+  /** The result of RevisionTimes.copy(). */
+  readonly times: readonly string[];
   /** Pins the compact revision. */
   readonly pin: Pin;
 }

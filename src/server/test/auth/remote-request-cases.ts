@@ -176,6 +176,11 @@ const REQUESTS: Cases<Exclude<RequestKind, "write">> = {
     ["root", { accounts: "users" }, reveals],
     ["root", { accounts: "roles" }, reveals],
   ],
+  revisions: [
+    ["any user", { revisions: { revisions: [2] } }],
+    ["read", { revisions: { revisions: [2], keys: packedKeys(KEY) } }],
+  ],
+  revision_at: [["any user", { revision_at: Number.MAX_SAFE_INTEGER }]],
   inspect: [["any user", { inspect: true }]],
   hash: [["root", { hash: 0 }]],
   backup: [["root", { backup: 0 }]],

@@ -1,0 +1,55 @@
+/** Translates between revisions and wall-clock times. */
+import { EngineError } from "../../errors.ts";
+import { dateOf } from "../../host/clock.ts";
+import { parseTime } from "../../host/time-text.ts";
+import { ReadBatch } from "../../core/kv/reads/point-reads.ts";
+import { CALL_OPTIONS, type SenderContext } from "../calls/client-context.ts";
+import type { CallOptions, Revision } from "../kv.ts";
+import { checkNumber, checkOptions } from "../validation.ts";
+
+/** What is known about a revision besides its changes. */
+export interface RevisionInfo {
+  readonly time: Date | undefined;
+  readonly author: string | undefined;
+}
+
+export async function revisionAt(context: SenderContext, time: Date | string, options: CallOptions = {}): Promise<Revision> {
+  checkOptions(options, CALL_OPTIONS, "options");
+  const timeMs = parseTime(time, "time", context.clock.wallNow());
+  const timeoutMs = context.timeout(options.timeoutMs, options.signal);
+  const request = context.calls.request<"revisionAt">(timeoutMs, (call) => ({ kind: "revisionAt", call, timeMs, timeoutMs }));
+  return (await context.cancellable(options.signal, request.call, request.reply)).revision;
+}
+
+export async function timeOf(context: SenderContext, revision: Revision, options: CallOptions = {}): Promise<Date | undefined> {
+  checkOptions(options, CALL_OPTIONS, "options");
+  checkNumber(revision ?? null, "revision", { min: 1 });
+  const [info] = await describeRevisions(context, [revision], [], options);
+  return info!.time;
+}
+
+/**
+ * Looks up at most REVISION_LOOKUPS_MAX revisions. An author is returned only if `keys` has, at the
+ * same position, a key that the revision wrote.
+ */
+export async function describeRevisions(
+  context: SenderContext,
+  revisions: readonly Revision[],
+  keys: readonly Uint8Array[],
+  { signal, timeoutMs: requestedMs }: CallOptions,
+): Promise<readonly RevisionInfo[]> {
+  const timeoutMs = context.timeout(requestedMs, signal);
+  const batch = new ReadBatch();
+  for (const key of keys) batch.get(key);
+  const request = context.calls.request<"revisions">(timeoutMs, (call) => {
+    return { kind: "revisions", call, revisions, keys: batch.finish(), timeoutMs };
+  });
+  // etcd and version 0.2 do not know the call.
+  const response = await context.cancellable(signal, request.call, request.reply).catch((error: unknown) => {
+    if (!EngineError.is(error, "UNSUPPORTED")) throw error;
+  });
+  return revisions.map((_, at) => ({
+    time: response?.times[at] ? dateOf(response.times[at]) : undefined,
+    author: response?.authors[at] || undefined,
+  }));
+}

@@ -1,0 +1,71 @@
+/**
+ * Parses durations and points in time. The grammar is strict on purpose: the result decides which data
+ * a restore or revert brings back, so anything ambiguous is an error instead of a guess.
+ */
+import { WALL_MS_MAX } from "../core/limits.ts";
+import { invalidArgument } from "../errors.ts";
+import { DAY_MS, HOUR_MS } from "./time-units.ts";
+
+export { formatTime } from "./clock.ts";
+
+const UNIT_MS: Readonly<Record<string, number>> = { ns: 1e-6, us: 1e-3, µs: 1e-3, ms: 1, s: 1000, m: 60_000, h: HOUR_MS };
+const WORD_MS: Readonly<Record<string, number>> = {
+  ...UNIT_MS,
+  d: DAY_MS,
+  sec: 1000,
+  second: 1000,
+  min: 60_000,
+  minute: 60_000,
+  hour: HOUR_MS,
+  day: DAY_MS,
+  week: 7 * DAY_MS,
+};
+const ISO_8601 = /^(\d{4}-\d\d-\d\d)(?:[t ](\d\d:\d\d(?::\d\d(?:\.\d+)?)?) ?(z|[+-]\d\d:?\d\d)?)?$/;
+/** Longer than any valid time, and short enough for the patterns to fail quickly. */
+const TIME_LENGTH_MAX = 100;
+
+/** Parses a Go-style duration, such as "300ms" or "1h30m". Returns milliseconds, or undefined if it is invalid. */
+export function parseDuration(text: string): number | undefined {
+  return sumParts(text, /(\d+(?:\.\d+)?)(ns|us|µs|ms|s|m|h)/g, UNIT_MS);
+}
+
+/**
+ * Returns milliseconds since the Unix epoch. Accepts a Date, "now", a duration followed by "ago"
+ * ("10 minutes ago", "1h30m ago"), and ISO 8601, which is in local time unless it has an offset.
+ * Throws INVALID_ARGUMENT for `name` otherwise.
+ */
+export function parseTime(time: unknown, name: string, nowMs: number): number {
+  // oxlint-disable-next-line no-restricted-globals -- this reads no clock
+  const timeMs = typeof time === "string" ? parseText(time, nowMs) : time instanceof Date ? time.getTime() : Number.NaN;
+  if (timeMs >= 0 && timeMs <= WALL_MS_MAX) return Math.floor(timeMs);
+  const got = typeof time === "string" ? JSON.stringify(time.slice(0, TIME_LENGTH_MAX)) : String(time);
+  throw invalidArgument(name, `must be a time such as "10 minutes ago" or "2026-03-01T14:02:00Z", got ${got}`);
+}
+
+function parseText(original: string, nowMs: number): number {
+  if (original.length > TIME_LENGTH_MAX) return Number.NaN;
+  const text = original.trim().toLowerCase();
+  if (text === "now") return nowMs;
+  if (text.endsWith(" ago")) {
+    const duration = text.slice(0, -" ago".length).replace(/^an? /, "1 ");
+    const parts = /(\d+(?:\.\d+)?) ?(?:(second|sec|minute|min|hour|day|week)s?|(ms|s|m|h|d)) ?/g;
+    return nowMs - (sumParts(duration, parts, WORD_MS) ?? Number.NaN);
+  }
+  const [, date, time = "00:00", offset = ""] = ISO_8601.exec(text) ?? [];
+  /* oxlint-disable no-restricted-globals -- this reads no clock */
+  // Date.parse() moves a day such as February 30 into the next month.
+  if (new Date(`${date}T00:00Z`).toJSON()?.slice(0, 10) !== date) return Number.NaN;
+  return Date.parse(`${date}T${time}${offset.toUpperCase()}`);
+  /* oxlint-enable no-restricted-globals */
+}
+
+/** Returns undefined unless the text consists of matches alone. A match captures a count and then a unit. */
+function sumParts(text: string, pattern: RegExp, units: Readonly<Record<string, number>>): number | undefined {
+  let ms = 0;
+  let matched = "";
+  for (const [part, count, unit, shortUnit] of text.matchAll(pattern)) {
+    ms += Number(count) * units[unit ?? shortUnit!]!;
+    matched += part;
+  }
+  return matched === text && text !== "" && Number.isSafeInteger(Math.ceil(ms)) ? ms : undefined;
+}

@@ -1,0 +1,51 @@
+/** Serves the calls that translate between revisions and times, and that look up authors. */
+import { TIMESTAMPS_FEATURE_LEVEL } from "../../core/feature-levels.ts";
+import type { KvMachine } from "../../core/kv/machine/machine.ts";
+import { PointReadDecoder } from "../../core/kv/reads/point-reads.ts";
+import { EngineError, toWire } from "../../errors.ts";
+import { formatTime } from "../../host/clock.ts";
+import type { Call } from "../../protocol/call-table.ts";
+import type { FromNode } from "../../protocol/messages.ts";
+
+export function describeRevisions(kv: KvMachine, { call, revisions, keys }: Call<"revisions">): FromNode {
+  const times = revisions.map((revision) => kv.timeOf(revision) ?? 0);
+  return { kind: "revisions", call, times, authors: findAuthors(kv, revisions, keys) };
+}
+
+/** The caller may read the keys, so it learns an author only if that revision wrote the corresponding key. */
+function findAuthors(kv: KvMachine, revisions: readonly number[], keys: Uint8Array): readonly string[] {
+  const { table } = kv;
+  const decoder = new PointReadDecoder(keys);
+  const newest = revisions.map(() => {
+    const key = decoder.next();
+    return key === undefined ? 0 : table.find(key);
+  });
+  const authors = revisions.map((revision) => kv.authorOf(revision));
+  // Revisions usually ascend, so going backwards walks each key's chain of versions only once.
+  const positions = new Map<number, number>();
+  for (let at = revisions.length - 1; at >= 0; at--) {
+    if (authors[at] === "") continue;
+    const [revision, position] = [revisions[at]!, positions.get(newest[at]!) ?? 0];
+    const ref = table.asOf(position !== 0 && table.revision(position) >= revision ? position : newest[at]!, revision);
+    positions.set(newest[at]!, ref);
+    if (ref === 0 || table.revision(ref) !== revision) authors[at] = "";
+  }
+  return authors;
+}
+
+export function findRevisionAt(kv: KvMachine, { call, timeMs }: Call<"revisionAt">, featureLevel: number): FromNode {
+  const revision = kv.revisionAt(timeMs);
+  if (revision !== undefined) return { kind: "revisionAt", call, revision };
+  if (featureLevel < TIMESTAMPS_FEATURE_LEVEL) {
+    const message = "revisions have no timestamps until the cluster's upgrade is finished: specify a revision instead of a time";
+    return {
+      kind: "failed",
+      call,
+      error: toWire(new EngineError("UNSUPPORTED", message, { feature: "timestamps", server: "cluster" })),
+    };
+  }
+  const { readableFrom: compactRevision, oldestTimeMs } = kv;
+  const start = oldestTimeMs === undefined ? "" : `: timestamped history starts at ${formatTime(oldestTimeMs)}`;
+  const error = new EngineError("COMPACTED", `no revision is retained for ${formatTime(timeMs)}${start}`, { compactRevision });
+  return { kind: "failed", call, error: toWire(error) };
+}
