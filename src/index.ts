@@ -133,6 +133,16 @@ export type {
   WorkerStats,
   WorkOptions,
 } from "./client/queue.ts";
+export type {
+  ExportOptions,
+  ImportOptions,
+  ImportResult,
+  KeyVersion,
+  RevertChange,
+  RevertOptions,
+  RevertPlan,
+  RevertSource,
+} from "./client/undo.ts";
 export type { ConsumeOptions, RateLimiter, RateLimiterOptions, RateLimitResult, RateLimitWindow } from "./client/rate-limit.ts";
 export { type Watch, type WatchBatch, type WatchEvent, type WatchOptions } from "./client/watch.ts";
 export type {

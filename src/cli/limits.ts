@@ -239,3 +239,8 @@ export const CLI_DISTRIBUTIONS_MAX = 1_000;
 export const CLI_RATE_LIMITERS_MAX = 10_000;
 /** Default number of keys that `rate-limit top` shows: about one screen. */
 export const CLI_RATE_LIMIT_KEYS_DEFAULT = 20;
+
+/** Number of changes, and of skipped keys, that the preview of `revert` lists. More would scroll the summary out of sight. */
+export const REVERT_PREVIEW_ROWS_MAX = 100;
+/** Length at which the preview of `revert` truncates a value, so that two fit on a line. */
+export const REVERT_PREVIEW_VALUE_LENGTH_MAX = 40;

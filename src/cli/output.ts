@@ -22,6 +22,9 @@ export const escapeControlChars = (text: string): string =>
 /** Formats bytes for JSON: a string for text, and { base64 } for anything else. */
 export const jsonBytes = (bytes: Uint8Array): unknown => decodeText(bytes) ?? { base64: Buffer.from(bytes).toString("base64") };
 
+/** Formats a key that may already be text for JSON. */
+export const jsonKey = (key: string | Uint8Array): unknown => (typeof key === "string" ? key : jsonBytes(key));
+
 const NO_LEASE = "0000000000000000";
 
 /** Returns one key-value as JSON. */
@@ -70,4 +73,10 @@ export function formatSize(bytes: number): string {
   let unit = 0;
   for (; value >= 1024 && unit < units.length - 1; unit += 1) value /= 1024;
   return `${value >= 100 || unit === 0 ? Math.round(value) : value.toPrecision(3)} ${units[unit] ?? ""}`;
+}
+
+/** Formats a key or text for a table. Multi-line text is quoted, so that it cannot forge a row. */
+export function formatCell(cell: string | Uint8Array): string {
+  const text = typeof cell === "string" ? cell : formatBytes(cell);
+  return /[\n\r]/.test(text) ? JSON.stringify(text) : text;
 }

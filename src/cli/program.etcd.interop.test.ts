@@ -28,7 +28,9 @@ test(
     await expectOutput(["get", "a"], "a\n1\n");
     await expectOutput(["get", "--all"], "a\n1\n");
     await expectOutput(["txn"], "SUCCESS\n\nOK\n", { stdin: 'value("a") = "1"\n\nput a 2\n' });
-    assert.match((await runCli(["history", "a"])).stderr, /try watch KEY --rev REVISION/);
+    assert.match((await runCli(["history", "a"])).stdout, /\n\d+ +- +put +- /);
+    assert.match((await runCli(["revert", "--all", "--to", "1m ago"])).stderr, /specify a revision instead of a time/);
+    assert.match((await runCli(["revert", "--all", "--to", "1", "--dry-run"])).stdout, /\ndelete +a /);
     await expectOutput(["watch", "a", "--rev", "2", "--count", "2"], "PUT\na\n1\nPUT\na\n2\n");
     await expectOutput(["lease", "grant", "60", "--id", "abc"], "0000000000000abc\n");
     await expectOutput(["lease", "keep-alive", "abc", "--once"], "renewed for 60 seconds\n");

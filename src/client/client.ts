@@ -24,6 +24,7 @@ import type { Collection, CollectionOptions } from "./collection.ts";
 import type { DistributeOptions, Distribution, Distributor, ItemHandler } from "./distribution.ts";
 import type { Queue, QueueOptions } from "./queue.ts";
 import type { RateLimiter, RateLimiterOptions } from "./rate-limit.ts";
+import type { ExportOptions, ImportOptions, ImportResult, KeyVersion, RevertOptions, RevertPlan } from "./undo.ts";
 import type { View } from "./view.ts";
 import type { WatchOptions, Watch } from "./watch.ts";
 import type {
@@ -84,6 +85,31 @@ export interface Recipes {
    * only what it created.
    */
   namespace(prefix: string): Client;
+
+  /**
+   * Previews the writes that would return a range to its state at an earlier time or revision. Rejects
+   * with COMPACTED if history starts later.
+   *
+   *   const plan = await client.revert({ prefix: "config/" }, { to: "10 minutes ago" });
+   *   const { applied, conflicts } = await plan.apply();
+   */
+  revert(range: KeyRange, options: RevertOptions): Promise<RevertPlan>;
+  /**
+   * Streams a range from one revision as JSON lines, each ending in a newline.
+   *
+   *   await pipeline(client.export({ prefix: "config/" }), createWriteStream("config.jsonl"));
+   */
+  export(range: KeyRange, options?: ExportOptions): AsyncIterable<string>;
+  /**
+   * Writes the JSON lines of an export, given in chunks of any size. It is not atomic, but can be repeated.
+   * Rejects with INVALID_ARGUMENT at the first malformed line.
+   *
+   *   await client.import(createReadStream("config.jsonl"), { overwrite: true });
+   */
+  import(
+    lines: AsyncIterable<string | Uint8Array> | Iterable<string | Uint8Array>,
+    options?: ImportOptions,
+  ): Promise<ImportResult>;
 
   /**
    * Acquires a distributed lock. Waiters are served in FIFO order, and the lock is not reentrant.
@@ -225,6 +251,14 @@ export interface Primitives extends AsyncDisposable {
    * level 2 or by etcd.
    */
   timeOf(revision: Revision, options?: CallOptions): Promise<Date | undefined>;
+  /**
+   * Streams the retained versions of a key or range in revision order, up to the current revision. They are
+   * preceded, in key order, by the versions that were current when the retained history starts. Throws
+   * COMPACTED if a compaction overtakes the reader. `timeoutMs` applies to each request.
+   *
+   *   for await (const { time, kind, key } of client.history({ prefix: "config/" })) console.log(time, kind, key);
+   */
+  history(target: Target, options?: CallOptions): AsyncIterable<KeyVersion>;
 
   /**
    * Grants a lease and keeps it alive until it is closed, revoked or abandoned. Attached keys are

@@ -260,3 +260,6 @@ export const BCRYPT_COSTS = { min: 4, max: 31, default: 10 } as const;
 
 /** bcrypt ignores any bytes beyond this length. */
 export const PASSWORD_BYTES_MAX = 72;
+
+/** Size of the versions that history() buffers before it looks up their timestamps. It keeps the request small. */
+export const HISTORY_BUFFER_BYTES_MAX: number = 256 << 10;

@@ -38,7 +38,7 @@ export function createOperations(parts: OperationParts): Operations {
   const writes = new LocalWrites(context);
   const transactions = new LocalTransactions(context);
   const leases = new LocalLeases(context, random, heldLeases, user?.caller);
-  return {
+  const operations: Operations = {
     get: reads.get.bind(reads),
     getMany: reads.getMany.bind(reads),
     range: reads.range.bind(reads),
@@ -52,6 +52,9 @@ export function createOperations(parts: OperationParts): Operations {
     watch: (target, options) => watches.watch(target, options, user),
     revisionAt: (time, options) => revisionAt(context, time, options),
     timeOf: (revision, options) => timeOf(context, revision, options),
+    async *history(target, options) {
+      yield* (await import("./data/history.ts")).readHistory(operations, context, target, options);
+    },
     lease: leases.lease.bind(leases),
     leases,
     auth: new AuthCalls(context, random, hashPassword),
@@ -61,4 +64,5 @@ export function createOperations(parts: OperationParts): Operations {
     members: (options) => status.readMembers(options),
     watchMembers: (options = {}) => status.members.subscribe(checkSubscribeOptions(options)),
   };
+  return operations;
 }

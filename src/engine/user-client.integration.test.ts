@@ -184,7 +184,7 @@ test("users, roles and authors survive a restart and a restore", async (t) => {
   await Promise.all([first.as("u").put("w/a", "1"), first.put("w/a", "2")]);
   const time = await first.timeOf(2);
   assert.ok(Math.abs(Number(time) - Date.now()) < 60_000);
-  await Engine.restore({ from: first.maintenance.backup(), dataDir: join(directory, "second") });
+  await Engine.restore({ from: first.maintenance.backup(), dataDir: join(directory, "second"), bumpRevision: 0 });
   await first.close();
   for (const name of ["first", "second"]) {
     const engine = await Engine.open({ dataDir: join(directory, name) });

@@ -46,8 +46,3 @@ export function dateOf(wallMs: number): Date {
   // oxlint-disable-next-line no-restricted-globals -- this reads no clock
   return new Date(wallMs);
 }
-
-/** Formats a wall-clock time as ISO 8601 in UTC. */
-export function formatTime(wallMs: number): string {
-  return dateOf(wallMs).toISOString();
-}

@@ -4,9 +4,8 @@
  */
 import { WALL_MS_MAX } from "../core/limits.ts";
 import { invalidArgument } from "../errors.ts";
+import { dateOf } from "./clock.ts";
 import { DAY_MS, HOUR_MS } from "./time-units.ts";
-
-export { formatTime } from "./clock.ts";
 
 const UNIT_MS: Readonly<Record<string, number>> = { ns: 1e-6, us: 1e-3, µs: 1e-3, ms: 1, s: 1000, m: 60_000, h: HOUR_MS };
 const WORD_MS: Readonly<Record<string, number>> = {
@@ -40,6 +39,11 @@ export function parseTime(time: unknown, name: string, nowMs: number): number {
   if (timeMs >= 0 && timeMs <= WALL_MS_MAX) return Math.floor(timeMs);
   const got = typeof time === "string" ? JSON.stringify(time.slice(0, TIME_LENGTH_MAX)) : String(time);
   throw invalidArgument(name, `must be a time such as "10 minutes ago" or "2026-03-01T14:02:00Z", got ${got}`);
+}
+
+/** Formats a wall-clock time as ISO 8601 in UTC. */
+export function formatTime(wallMs: number): string {
+  return dateOf(wallMs).toISOString();
 }
 
 function parseText(original: string, nowMs: number): number {

@@ -258,3 +258,14 @@ export const QUEUE_CLOSE_TIMEOUT_MS = 30_000;
 export const QUEUE_ABORT_GRACE_MS = 1_000;
 /** Maximum number of queues in the metrics, which bounds the cost and the cardinality of a scrape. */
 export const QUEUE_METRICS_QUEUES_MAX = 100;
+
+/** Keys per transaction of a revert or an import. etcd allows 128 operations by default, and does not report its limit. */
+export const UNDO_TXN_KEYS_MAX = 64;
+/** Size of such a transaction, unless a single key is larger. It is well below the default request limit. */
+export const UNDO_TXN_BYTES_MAX: number = 256 << 10;
+/** Memory for the changes of a revert, which are held from the preview until they are applied. */
+export const REVERT_PLAN_BYTES_MAX: number = 1 << 30;
+/** Estimated memory per change, besides its key and values. */
+export const REVERT_CHANGE_OVERHEAD_BYTES = 400;
+/** Maximum size of an imported line: a value of 16 MiB in which JSON escapes every byte, and its key. */
+export const IMPORT_LINE_BYTES_MAX: number = 100 << 20;

@@ -47,6 +47,15 @@ function createRecipes(scope: Scope): Recipes {
     view: async (target, options) => new KeyView(await RangeCache.open(scope, target, options)),
     collection: (name, options) => new DocumentCollection(client, scope, name, options),
     namespace: (prefix) => new Namespace(client, prefix, (inner) => addRecipes(inner, scope.host, scope, scope.leasePool)),
+    revert: async (range, options) => {
+      // A relative time counts from the call, however long loading takes.
+      const nowMs = scope.host.clock.wallNow();
+      return (await import("./undo/revert.ts")).planRevert(scope, range, options, nowMs);
+    },
+    async *export(range, options) {
+      yield* (await import("./undo/json-lines.ts")).exportLines(scope, range, options);
+    },
+    import: async (lines, options) => (await import("./undo/json-lines.ts")).importLines(scope, lines, options),
     lock: (name, options) => acquireLock(scope, parseLockOptions, name, options),
     tryLock: (name, options) => tryLock(scope, parseLockOptions, name, options),
     withLock: <T>(name: string | readonly string[], ...rest: CallbackLast<LockOptions, (lock: Lock) => T>) =>

@@ -41,7 +41,7 @@ const RESULTS_AFTER_CRASH: ReadonlyMap<string | symbol, unknown> = new Map<strin
 ]);
 /** Methods that return a stream. After a crash, reading from the stream rejects. */
 const STREAMS: ReadonlySet<string | symbol> = new Set([
-  ...["scan", "watch", "watchMembers", "stateChanges", "leaderChanges", "observe", "changes"],
+  ...["scan", "watch", "watchMembers", "stateChanges", "leaderChanges", "observe", "changes", "history", "export"],
   Symbol.asyncIterator,
 ]);
 
@@ -74,7 +74,9 @@ export function createDrivenEngine<C extends Client>(target: C, driver: TimeDriv
   };
   /** Wraps values that have methods of their own, for example a lease. */
   const wrapHandle = (value: unknown): unknown =>
-    typeof value === "object" && value !== null && Symbol.asyncDispose in value && value !== target ? wrap(value) : value;
+    typeof value === "object" && value !== null && (Symbol.asyncDispose in value || "toRevision" in value) && value !== target
+      ? wrap(value)
+      : value;
   const wrap = <T extends object>(object: T): T =>
     new Proxy(object, {
       get: (_, name) => {

@@ -32,6 +32,9 @@ import {
   type Retention,
   type WorkOptions,
   type ConsumeOptions,
+  type ExportOptions,
+  type ImportOptions,
+  type RevertOptions,
   type RateLimiterOptions,
   type LeaseOptions,
   type LockOptions,
@@ -229,6 +232,11 @@ test("an engine and its calls ignore undefined options", async () => {
     const limit: Undefined<RateLimiterOptions> = { keysMax: undefined };
     const consume: Undefined<ConsumeOptions> = { ...call, cost: undefined, max: undefined, windowMs: undefined };
     assert.ok((await engine.rateLimiter("r", { ...limit, max: 1, windowMs: 1_000 }).consume("a", consume)).allowed);
+    const exportOptions: Undefined<ExportOptions> = { ...call, revision: undefined };
+    const importOptions: Undefined<ImportOptions> = { ...call, overwrite: undefined, dryRun: undefined };
+    assert.equal((await engine.import(engine.export({ all: true }, exportOptions), importOptions)).created, 0);
+    const revert: Undefined<RevertOptions> = { ...call, from: undefined };
+    await engine.revert({ all: true }, { ...revert, to: "now" });
     const stream = engine.watch("b", watch);
     await stream.ready();
     await stream.close();

@@ -22,23 +22,25 @@ test("history shows each version of a key and its author to users who may read t
   await engine.put("app/k", "two\n9  put  root  forged", { lease });
   await app.expectOutput(`lease revoke ${lease.id}`, "revision 6\n");
   await app.expectOutput("put app/k", "revision 7\n", { stdin: Uint8Array.of(255) });
+  const time = async (revision: number): Promise<string> => (await engine.timeOf(revision))!.toISOString();
   const rows = [
-    "revision  kind        author  value",
-    "7         put         app     0xff",
-    "6         revocation  app",
-    '5         put         -       "two\\n9  put  root  forged"',
-    "4         delete      root",
-    "2         put         app     one",
+    "revision  time                      kind        author  value",
+    `7         ${await time(7)}  put         app     0xff`,
+    `6         ${await time(6)}  revocation  app`,
+    `5         ${await time(5)}  put         -       "two\\n9  put  root  forged"`,
+    `4         ${await time(4)}  delete      root`,
+    `2         ${await time(2)}  put         app     one`,
   ];
   await app.expectOutput("history app/k", `${rows.join("\n")}\n`);
-  const oldest = '{"revision":2,"kind":"put","value":"one","author":"app"},{"revision":4,"kind":"delete","author":"root"}';
+  const oldest = `{"revision":2,"time":"${await time(2)}","kind":"put","value":"one","author":"app"},{"revision":4,"time":"${await time(4)}","kind":"delete","author":"root"}`;
+  await app.expectOutput("history app/ --prefix --limit 1", /key +value\n7 +\S+Z +put +app +app\/k +0xff\n$/);
   await app.expectOutput("history app/k --order ascend --limit 2 -o json", `{"versions":[${oldest}],"more":true}\n`);
   await app.expectFailure("history other", EXIT.rejected, /permission denied/);
   await createCliClient(address).expectFailure("history app/k", EXIT.rejected, /specify --user/);
 
   await root.expectOutput("compact 7", /7/);
-  await app.expectOutput("history app/k", /value\n7 +put +app +0xff\n$/);
-  await root.expectOutput("history other", /value\n3 +put +root +v\n$/);
+  await app.expectOutput("history app/k", /value\n7 +\S+Z +put +app +0xff\n$/);
+  await root.expectOutput("history other", /value\n3 +- +put +root +v\n$/);
 });
 
 test("history paginates many large versions without skipping any", async (context) => {
@@ -63,6 +65,6 @@ test("history shows a key's version right after a restore, before any write", as
   await Engine.restore({ from: engine.maintenance.backup(), dataDir, name: "n1" });
   const { address } = await startServed(context, {}, { dataDir, thread: "inline" });
   context.after(() => rmSync(dataDir, { recursive: true }));
-  await createCliClient(address).expectOutput("history k", /value\n2 +put +- +saved\n$/);
+  await createCliClient(address).expectOutput("history k", /value\n2 +- +put +- +saved\n$/);
   await createCliClient(address).expectFailure("history none", EXIT.negative, /^$/);
 });

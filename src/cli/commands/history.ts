@@ -1,24 +1,19 @@
-/** `history` shows the versions of a key and their authors. */
-import type { ProtoMessage } from "../../wire/schema/messages.ts";
-import { encodeText } from "../../host/text.ts";
-import { GrpcStatus, RpcError } from "../../rpc/index.ts";
+/** `history` shows the versions of keys, with their timestamps and authors. */
+import type { KeyVersion } from "../../client/undo.ts";
+import { withClient } from "../client.ts";
 import { printResult, type CliCommand } from "../command.ts";
-import { EXIT, ExitError, usageError } from "../exit.ts";
-import { jsonBytes, formatBytes, formatTable } from "../output.ts";
-import { REQUEST_OPTIONS, withRemote, type Remote } from "../remote.ts";
+import { EXIT, usageError } from "../exit.ts";
+import { jsonBytes, jsonKey, formatBytes, formatTable, formatCell } from "../output.ts";
+import { REQUEST_OPTIONS } from "../remote.ts";
 import { HISTORY_LIMIT_DEFAULT } from "../limits.ts";
-
-type Version = ProtoMessage<"d_engine.remote.Version">;
-
-/** The index in this list is the wire value. */
-const KINDS = ["put", "delete", "expiry", "revocation"];
 
 export const history: CliCommand = {
   spec: {
     name: "history",
-    summary: "Show the retained versions of KEY and the author of each. Exits with status 1 if there are none.",
+    summary: "Show the retained versions of KEY, with the time and author of each. Exits with status 1 if there are none.",
     positionals: [{ name: "key" }],
     options: [
+      { name: "prefix", short: "p", kind: "flag", help: "Match all keys with the prefix KEY" },
       { name: "limit", kind: "number", help: `Maximum number of versions, or 0 for all. Default: ${HISTORY_LIMIT_DEFAULT}` },
       {
         name: "order",
@@ -30,67 +25,51 @@ export const history: CliCommand = {
     ],
     notes: [
       "The kind is put, delete, expiry (TTL elapsed) or revocation (lease revoked). The author is - if no user made the change: auth",
-      "was disabled, or the embedding application made it. Authors of old revisions are discarded. etcd does not support this command.",
+      "was disabled, or the embedding application made it. Times and authors of old revisions are discarded. etcd has neither.",
     ],
   },
   run: (line, io) => {
-    const key = line.positional("key");
+    const name = line.positional("key");
+    const isPrefix = line.flag("prefix");
+    const isOldestFirst = line.text("order") === "ascend";
     const limit = line.number("limit") ?? HISTORY_LIMIT_DEFAULT;
-    if (key === "") throw usageError("KEY must not be empty");
+    if (name === "") throw usageError("KEY must not be empty");
     if (limit < 0) throw usageError("--limit cannot be negative");
-    return withRemote(line, io, async (remote) => {
-      const { versions, more } = await readVersions(
-        remote,
-        key,
-        limit || Number.POSITIVE_INFINITY,
-        line.text("order") === "ascend",
-      );
-      const json = versions.map(({ revision, kind, value, author }) => ({
-        revision,
-        kind: KINDS[kind],
-        ...(kind === 0 ? { value: jsonBytes(value) } : {}),
-        ...(author === "" ? {} : { author }),
-      }));
-      const rows = versions.map(({ revision, kind, value, author }) => [
+    return withClient(line, io, async ({ client, signal }) => {
+      const all = client.history(isPrefix ? { prefix: name } : name, { signal });
+      const { versions, more } = await selectVersions(all, limit || Number.POSITIVE_INFINITY, isOldestFirst);
+      const json = versions.map(({ revision, time, key, kind, value, author }) => {
+        return { revision, time, key: isPrefix ? jsonKey(key) : undefined, kind, value: value && jsonBytes(value), author };
+      });
+      const rows = versions.map(({ revision, time, key, kind, value, author }) => [
         String(revision),
-        KINDS[kind] ?? "",
-        quoteMultiline(author || "-"),
-        quoteMultiline(formatBytes(value)),
+        time?.toISOString() ?? "-",
+        kind,
+        formatCell(author ?? "-"),
+        ...(isPrefix ? [formatCell(key)] : []),
+        formatCell(value === undefined ? "" : formatBytes(value)),
       ]);
-      const text = rows.length === 0 ? "" : formatTable([["revision", "kind", "author", "value"], ...rows]);
-      await printResult(line, io, { versions: json, more }, text);
+      const header = ["revision", "time", "kind", "author", ...(isPrefix ? ["key"] : []), "value"];
+      await printResult(line, io, { versions: json, more }, rows.length === 0 ? "" : formatTable([header, ...rows]));
       if (more) io.printStderr(`showing only ${limit} versions; use --limit 0 to show all`);
       return versions.length === 0 ? EXIT.negative : EXIT.ok;
     });
   },
 };
 
-/** Quotes multi-line text, so that a value cannot forge a row attributed to another user. */
-const quoteMultiline = (text: string): string => (/[\n\r]/.test(text) ? JSON.stringify(text) : text);
-
-async function readVersions(
-  remote: Remote,
-  key: string,
+/** Keeps at most twice `limit` versions in memory. Those from before the start of history arrive in key order. */
+async function selectVersions(
+  all: AsyncIterable<KeyVersion>,
   limit: number,
   isOldestFirst: boolean,
-): Promise<{ readonly versions: readonly Version[]; readonly more: boolean }> {
-  const versions: Version[] = [];
-  let more = false;
-  let bounds = { from_revision: 0, to_revision: 0 };
-  do {
-    const page = await remote
-      .call("d_engine.remote.Remote", "History", { key: encodeText(key), ...bounds })
-      .catch(explainUnsupported);
-    bounds = { from_revision: page.next_revision, to_revision: page.to_revision };
-    versions.push(...page.versions);
-    const excess = Math.max(0, versions.length - limit);
-    versions.splice(isOldestFirst ? limit : 0, excess);
-    more ||= excess > 0;
-  } while (bounds.from_revision !== 0 && !(more && isOldestFirst));
-  return { versions: isOldestFirst ? versions : versions.toReversed(), more };
-}
-
-function explainUnsupported(error: unknown): never {
-  if (!RpcError.is(error) || error.code !== GrpcStatus.UNIMPLEMENTED) throw error;
-  throw new ExitError(EXIT.rejected, "this server does not support key history: try watch KEY --rev REVISION");
+): Promise<{ readonly versions: readonly KeyVersion[]; readonly more: boolean }> {
+  const select = (some: readonly KeyVersion[]): KeyVersion[] =>
+    some.toSorted((a, b) => (isOldestFirst ? a.revision - b.revision : b.revision - a.revision)).slice(0, limit);
+  let versions: KeyVersion[] = [];
+  let count = 0;
+  for await (const version of all) {
+    count++;
+    if (versions.push(version) > 2 * limit) versions = select(versions);
+  }
+  return { versions: select(versions), more: count > limit };
 }

@@ -31,6 +31,7 @@ import { serve } from "./serve.ts";
 import { snapshotSave } from "./snapshot-save.ts";
 import { snapshotRestore, snapshotStatus } from "./snapshot-file.ts";
 import { txn } from "./txn.ts";
+import { undoCommands } from "./undo.ts";
 import { upgradeFinish } from "./upgrade.ts";
 import { userCommands } from "./user.ts";
 import { version } from "./version.ts";
@@ -43,6 +44,7 @@ export const commands: readonly CliCommand[] = [
   del,
   watch,
   history,
+  ...undoCommands,
   txn,
   leaseGrant,
   leaseRevoke,

@@ -7,7 +7,7 @@ import { formatSize, formatTable } from "../output.ts";
 import { BACKUP_FILE_READ_BYTES } from "../limits.ts";
 
 /** Rejects with an ExitError if the file cannot be read. */
-async function withFile<T>(file: string, use: (stream: ReadStream) => Promise<T>): Promise<T> {
+export async function withFile<T>(file: string, use: (stream: ReadStream) => Promise<T>): Promise<T> {
   const stream = createReadStream(file, { highWaterMark: BACKUP_FILE_READ_BYTES });
   try {
     return await use(stream);

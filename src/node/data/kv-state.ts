@@ -36,7 +36,7 @@ import { LeaseQueries } from "./lease-queries.ts";
 import { MaintenanceCalls } from "./maintenance-calls.ts";
 import { MachineRestorer, type NodeMachine } from "../persistence/node-machine.ts";
 import { RangeReads } from "./range-reads.ts";
-import { describeRevisions, findRevisionAt } from "./revision-queries.ts";
+import { lookUpRevisions, findRevisionAt } from "./revision-queries.ts";
 import type {
   ReplicatedState,
   ResultDelivery,
@@ -168,7 +168,7 @@ export class KvState implements ReplicatedState {
       leases: addLeaseQuery,
       subscribeAuth: ({ call }) => this.#authSubscribers.subscribe(call),
       authInfo: (call, now) => readLinearizably(call, now, () => this.#authSubscribers.list(call)),
-      revisions: (call, now) => readLinearizably(call, now, () => this.#host.post(describeRevisions(this.kv, call))),
+      revisions: (call, now) => readLinearizably(call, now, () => this.#host.post(lookUpRevisions(this.kv, call))),
       revisionAt: (call, now) =>
         readLinearizably(call, now, () => this.#host.post(findRevisionAt(this.kv, call, this.#host.featureLevel()))),
       hash: (call, now) => whenCaughtUp(call, now, () => this.#maintenance.onHash(call, now)),

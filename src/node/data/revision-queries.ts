@@ -3,11 +3,11 @@ import { TIMESTAMPS_FEATURE_LEVEL } from "../../core/feature-levels.ts";
 import type { KvMachine } from "../../core/kv/machine/machine.ts";
 import { PointReadDecoder } from "../../core/kv/reads/point-reads.ts";
 import { EngineError, toWire } from "../../errors.ts";
-import { formatTime } from "../../host/clock.ts";
+import { formatTime } from "../../host/time-text.ts";
 import type { Call } from "../../protocol/call-table.ts";
 import type { FromNode } from "../../protocol/messages.ts";
 
-export function describeRevisions(kv: KvMachine, { call, revisions, keys }: Call<"revisions">): FromNode {
+export function lookUpRevisions(kv: KvMachine, { call, revisions, keys }: Call<"revisions">): FromNode {
   const times = revisions.map((revision) => kv.timeOf(revision) ?? 0);
   return { kind: "revisions", call, times, authors: findAuthors(kv, revisions, keys) };
 }

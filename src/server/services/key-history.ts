@@ -1,7 +1,7 @@
 /**
  * Implements the History RPC: the versions of one key, with their authors. Versions are collected
  * with a historical watch, so they include deletions. The caller learns the authors of this key's
- * revisions only.
+ * revisions only. The CLI of version 0.2 calls it; later versions use Client.history.
  */
 import { describeRevisions } from "../../client/data/timestamps.ts";
 import type { KeyValue } from "../../client/kv.ts";

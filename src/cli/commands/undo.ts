@@ -1,0 +1,199 @@
+/** `revert` restores the earlier state of a prefix. `export` and `import` move a prefix as JSON lines. */
+import { mkdtemp, open, rm } from "node:fs/promises";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { createInterface } from "node:readline";
+import { addAbortSignal } from "node:stream";
+import type { Client } from "../../client/client.ts";
+import type { KeyRange } from "../../client/kv.ts";
+import type { RevertPlan } from "../../client/undo.ts";
+import { EngineError, messageOf } from "../../errors.ts";
+import { withClient, type CommandClient } from "../client.ts";
+import type { CommandLine, OptionSpec } from "../command-line.ts";
+import { isJson, printResult, type CliCommand, type ProcessIo } from "../command.ts";
+import { EXIT, ExitError, usageError, type ExitCode } from "../exit.ts";
+import { REVERT_PREVIEW_ROWS_MAX, REVERT_PREVIEW_VALUE_LENGTH_MAX } from "../limits.ts";
+import { formatBytes, formatCell, formatTable, jsonBytes, jsonKey } from "../output.ts";
+import { namespaceOption } from "../recipe-command.ts";
+import { REQUEST_OPTIONS } from "../remote.ts";
+import { withFile } from "./snapshot-file.ts";
+
+const RANGE_OPTIONS: readonly OptionSpec[] = [
+  { name: "prefix", short: "p", kind: "text", value: "PREFIX", help: "Match all keys with this prefix" },
+  { name: "all", kind: "flag", help: "Match all keys" },
+];
+const CLIENT_OPTIONS: readonly OptionSpec[] = [namespaceOption("keys"), ...REQUEST_OPTIONS];
+
+function rangeOf(line: CommandLine): KeyRange {
+  const prefix = line.text("prefix");
+  if (prefix === "" || (prefix === undefined) !== line.flag("all")) throw usageError("specify either --prefix PREFIX or --all");
+  return prefix === undefined ? { all: true } : { prefix };
+}
+
+/** Reports errors with the API's messages, which say more than etcd's. */
+function withKeys(line: CommandLine, io: ProcessIo, use: (connected: CommandClient) => Promise<ExitCode>): Promise<ExitCode> {
+  return withClient(line, io, async (connected) => {
+    const namespace = line.text("namespace");
+    try {
+      return await use(namespace === undefined ? connected : { ...connected, client: connected.client.namespace(namespace) });
+    } catch (error) {
+      if (EngineError.is(error, "INVALID_ARGUMENT"))
+        throw usageError(error.message.replace(/^to:/, "--to:").replace(/^lines: /, ""));
+      if (EngineError.is(error, "COMPACTED") || EngineError.is(error, "UNSUPPORTED"))
+        throw new ExitError(EXIT.rejected, error.message);
+      throw error;
+    }
+  });
+}
+
+const revert: CliCommand = {
+  spec: {
+    name: "revert",
+    summary: "Preview and restore the earlier values of a prefix, as new writes. Exits with status 1 if a key changed meanwhile.",
+    positionals: [],
+    options: [
+      ...RANGE_OPTIONS,
+      { name: "to", kind: "text", value: "WHEN", help: 'A revision, an ISO 8601 time, or a time such as "10 minutes ago"' },
+      {
+        name: "from",
+        kind: "text",
+        value: "FILE",
+        help: "Read the earlier state from this backup. With --to now, its last state",
+      },
+      { name: "yes", short: "y", kind: "flag", help: "Apply the changes without asking" },
+      { name: "dry-run", kind: "flag", help: "Only show the preview" },
+      ...CLIENT_OPTIONS,
+    ],
+    notes: ["Leased keys, such as locks, and the keys of queues and schedules are skipped."],
+  },
+  run: (line, io) => {
+    const range = rangeOf(line);
+    const to = line.text("to");
+    if (to === undefined) throw usageError('specify --to, for example --to "10 minutes ago"');
+    return withKeys(line, io, async ({ client, signal }) => {
+      const preview = (from?: Client): Promise<RevertPlan> =>
+        client.revert(range, { to: /^\d+$/.test(to) ? Number(to) : to, from, signal });
+      const plan = await (line.text("from") === undefined ? preview() : withBackup(line, preview));
+      if (!isJson(line, io)) await io.print(formatPreview(plan));
+      const isWanted = plan.changes.length > 0 && !line.flag("dry-run");
+      const isConfirmed = isWanted && (line.flag("yes") || (!isJson(line, io) && (await confirm(io))));
+      const { applied, conflicts } = isConfirmed ? await plan.apply({ signal }) : { applied: 0, conflicts: [] };
+      const json = {
+        toRevision: plan.toRevision,
+        changes: plan.changes.map(({ key, kind, current, value }) => {
+          return { key: jsonKey(key), kind, current: current && jsonBytes(current), value: value && jsonBytes(value) };
+        }),
+        skipped: plan.skipped.map(({ key, reason }) => ({ key: jsonKey(key), reason })),
+        applied,
+        conflicts: conflicts.map(jsonKey),
+      };
+      const kept = conflicts.map((key) => `kept ${formatCell(key)}, which changed after the preview\n`).join("");
+      await printResult(line, io, json, isConfirmed ? `${kept}applied ${applied} of ${plan.changes.length} changes\n` : "");
+      if (isWanted && !isConfirmed)
+        throw new ExitError(EXIT.negative, "nothing was changed; use --yes to apply without confirmation");
+      return conflicts.length > 0 ? EXIT.negative : EXIT.ok;
+    });
+  },
+};
+
+/** Restores the file of --from to a temporary engine, with its history. */
+async function withBackup<T>(line: CommandLine, use: (backup: Client) => Promise<T>): Promise<T> {
+  // Loaded lazily, so that other commands start faster.
+  const { Engine } = await import("../../index.ts");
+  const dataDir = await mkdtemp(join(tmpdir(), "d-engine-revert-"));
+  try {
+    await withFile(line.text("from")!, (from) => Engine.restore({ from, dataDir, bumpRevision: 0 }));
+    const engine = await Engine.open({ dataDir, history: "forever" });
+    const namespace = line.text("namespace");
+    try {
+      return await use(namespace === undefined ? engine : engine.namespace(namespace));
+    } finally {
+      await engine.close();
+    }
+  } finally {
+    await rm(dataDir, { recursive: true, force: true });
+  }
+}
+
+function formatPreview({ toRevision, changes, skipped }: RevertPlan): string {
+  const formatValue = (value: Uint8Array | undefined): string => {
+    const text = value === undefined ? "-" : formatBytes(value);
+    return formatCell(
+      text.length > REVERT_PREVIEW_VALUE_LENGTH_MAX ? `${text.slice(0, REVERT_PREVIEW_VALUE_LENGTH_MAX)}...` : text,
+    );
+  };
+  const rows = [
+    ...changes
+      .slice(0, REVERT_PREVIEW_ROWS_MAX)
+      .map(({ kind, key, current, value }) => [kind, formatCell(key), formatValue(current), formatValue(value)]),
+    ...skipped.slice(0, REVERT_PREVIEW_ROWS_MAX).map(({ key, reason }) => [`skip (${reason})`, formatCell(key)]),
+  ];
+  const table = rows.length === 0 ? "" : formatTable([["action", "key", "current", "restored"], ...rows]);
+  const omitted = changes.length + skipped.length - rows.length;
+  const count = (kind: string): number => changes.filter((change) => change.kind === kind).length;
+  const summary = `${count("create")} to create, ${count("update")} to update, ${count("delete")} to delete, ${skipped.length} skipped`;
+  return `${table}${omitted > 0 ? `and ${omitted} more, which --output json lists\n` : ""}revision ${toRevision}: ${summary}\n`;
+}
+
+async function confirm(io: ProcessIo): Promise<boolean> {
+  if (!io.isTerminal.stdin) return false;
+  await io.print("Apply these changes? [y/N] ");
+  const lines = createInterface({ input: io.stdin, signal: io.signal });
+  try {
+    for await (const reply of lines) return /^y(es)?$/i.test(reply.trim());
+    return false;
+  } finally {
+    lines.close();
+  }
+}
+
+const exportKeys: CliCommand = {
+  spec: {
+    name: "export",
+    summary: "Print the keys of a prefix as JSON lines, all from one revision.",
+    positionals: [],
+    options: [
+      ...RANGE_OPTIONS,
+      { name: "rev", kind: "number", value: "REVISION", help: "Revision to export. Default: the current one" },
+      ...CLIENT_OPTIONS,
+    ],
+  },
+  run: (line, io) => {
+    const range = rangeOf(line);
+    return withKeys(line, io, async ({ client, signal }) => {
+      for await (const text of client.export(range, { revision: line.number("rev"), signal })) await io.print(text);
+      return EXIT.ok;
+    });
+  },
+};
+
+const importKeys: CliCommand = {
+  spec: {
+    name: "import",
+    summary: "Write the JSON lines in FILE or on standard input. Exits with status 1 if a key was kept with another value.",
+    positionals: [{ name: "file", optional: true }],
+    options: [
+      { name: "overwrite", kind: "flag", help: "Replace keys that exist with another value" },
+      { name: "dry-run", kind: "flag", help: "Validate and count without writing" },
+      ...CLIENT_OPTIONS,
+    ],
+  },
+  run: (line, io) =>
+    withKeys(line, io, async ({ client, signal }) => {
+      const file = line.optionalPositional("file") ?? "-";
+      const fail = (error: unknown): never => {
+        throw usageError(`failed to read ${file}: ${messageOf(error)}`);
+      };
+      const input = addAbortSignal(signal, file === "-" ? io.stdin : (await open(file).catch(fail)).createReadStream());
+      const options = { overwrite: line.flag("overwrite"), dryRun: line.flag("dry-run"), signal };
+      const result = await client.import(input, options).catch((error: unknown) => {
+        if (EngineError.is(error)) throw error;
+        return fail(error);
+      });
+      const counts = Object.entries(result).map(([outcome, count]) => `${count} ${outcome}`);
+      await printResult(line, io, result, `${counts.join(", ")}\n`);
+      return result.conflicts > 0 ? EXIT.negative : EXIT.ok;
+    }),
+};
+
+export const undoCommands: readonly CliCommand[] = [revert, exportKeys, importKeys];

@@ -1,0 +1,87 @@
+/** Public types for history, revert, export and import. */
+import type { Bytes, CallOptions, Key, KeyRange, KeyValue, LeaseId, RangeOptions, ReadOptions, Revision } from "./kv.ts";
+
+/** One version of a key. Here and below, `key` is a string unless it is not valid UTF-8. */
+export interface KeyVersion {
+  readonly key: Key;
+  readonly revision: Revision;
+  /** "expiry" and "revocation" are deletions caused by the key's lease. */
+  readonly kind: "put" | "delete" | "expiry" | "revocation";
+  /** Undefined for a deletion. */
+  readonly value: Bytes | undefined;
+  /** Undefined if the revision has no timestamp. */
+  readonly time: Date | undefined;
+  /** Undefined if no user made the change, or the author is no longer known. */
+  readonly author: string | undefined;
+}
+
+/** A key and its value in another data set, such as a backup. */
+export interface SourceKeyValue {
+  readonly key: Uint8Array;
+  readonly value: Uint8Array;
+  readonly lease?: LeaseId | undefined;
+}
+
+/** The methods of a client that a revert reads from. */
+export interface RevertSource {
+  range(range: KeyRange, options: RangeOptions): Promise<{ readonly revision: Revision }>;
+  scan(range: KeyRange, options: ReadOptions): AsyncIterable<KeyValue>;
+  revisionAt(time: Date, options: CallOptions): Promise<Revision>;
+}
+
+/** `timeoutMs` applies to each request. */
+export interface RevertOptions extends CallOptions {
+  /** A revision, or a time in any form that revisionAt() accepts. */
+  readonly to: Revision | Date | string;
+  /** The client to read that state from, such as an engine that was restored from a backup. Default: this client. */
+  readonly from?: RevertSource | undefined;
+}
+
+export interface RevertChange {
+  readonly key: Key;
+  readonly kind: "create" | "update" | "delete";
+  /** The value at the time of the preview, or undefined if the key did not exist. */
+  readonly current: Bytes | undefined;
+  /** The value to restore, or undefined to delete the key. */
+  readonly value: Bytes | undefined;
+}
+
+/** A preview of a revert. Nothing is written until apply() is called. */
+export interface RevertPlan {
+  /** The revision whose data will be restored. */
+  readonly toRevision: Revision;
+  /** In key order. */
+  readonly changes: readonly RevertChange[];
+  /** Keys that differ but are left alone, because they are or were leased, or hold the state of a queue or another recipe. */
+  readonly skipped: readonly { readonly key: Key; readonly reason: "leased" | "reserved" }[];
+  /**
+   * Writes the changes, atomically in groups of up to 64 keys. A key that has changed since the preview is
+   * left alone and listed in `conflicts`. After an error, preview again to see what remains.
+   */
+  apply(options?: CallOptions): Promise<{ readonly applied: number; readonly conflicts: readonly Key[] }>;
+}
+
+/** `timeoutMs` applies to each request. */
+export interface ExportOptions extends CallOptions {
+  /** Defaults to the current revision. */
+  readonly revision?: Revision | undefined;
+}
+
+/** `timeoutMs` applies to each request. */
+export interface ImportOptions extends CallOptions {
+  /** Replaces keys that exist with another value. Default: false. */
+  readonly overwrite?: boolean | undefined;
+  /** Validates and counts without writing. Default: false. */
+  readonly dryRun?: boolean | undefined;
+}
+
+/** The number of lines by outcome. */
+export interface ImportResult {
+  readonly created: number;
+  readonly updated: number;
+  readonly unchanged: number;
+  /** Keys that were kept because they have another value and `overwrite` is off, or changed during the import. */
+  readonly conflicts: number;
+  /** Leased keys and the state of recipes, which are never imported or overwritten. */
+  readonly skipped: number;
+}

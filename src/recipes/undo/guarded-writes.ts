@@ -1,0 +1,58 @@
+/** What revert and import share: which keys they leave alone, and writes that never overwrite a concurrent change. */
+import type { CallOptions, Key, Revision } from "../../client/kv.ts";
+import type { SourceKeyValue } from "../../client/undo.ts";
+import { mapKey } from "../../core/bytes.ts";
+import { UNDO_TXN_BYTES_MAX, UNDO_TXN_KEYS_MAX } from "../limits.ts";
+import type { Scope } from "../scope.ts";
+
+export interface GuardedWrite {
+  readonly key: Key;
+  /** Undefined deletes the key. */
+  readonly value: Uint8Array | undefined;
+  /** The key's modRevision when it was read, or 0 if it did not exist. */
+  readonly modRevision: Revision;
+}
+
+/**
+ * Returns why a key must not be rewritten, given its versions. Restoring a leased key would resurrect a lock
+ * without a holder, and restoring the state of a queue or a schedule would run its jobs again.
+ */
+export function findSkipReason(
+  key: Uint8Array,
+  ...versions: readonly (Omit<SourceKeyValue, "key"> | undefined)[]
+): "leased" | "reserved" | undefined {
+  if (versions.some((version) => version?.lease !== undefined)) return "leased";
+  // The reserved prefix may follow that of a namespace.
+  const name = mapKey(key);
+  const isSchedule = name.endsWith("/last-run") && versions.some((kv) => kv && mapKey(kv.value).includes('"claimed":'));
+  return isSchedule || name.includes("__d-engine/") ? "reserved" : undefined;
+}
+
+/** Applies the writes in as few transactions as fit. Returns those whose key had changed. */
+export async function writeGuarded(
+  scope: Scope,
+  writes: readonly GuardedWrite[],
+  options: CallOptions,
+): Promise<readonly GuardedWrite[]> {
+  const conflicts: GuardedWrite[] = [];
+  const write = async (group: readonly GuardedWrite[]): Promise<void> => {
+    const compare = group.map(({ key, modRevision }) => ({ key, modRevision }));
+    const success = group.map(({ key, value }) => (value === undefined ? { delete: key } : { put: key, value }));
+    if ((await scope.client.txn({ compare, success }, options)).succeeded) return;
+    if (group.length === 1) return void conflicts.push(group[0]!);
+    await write(group.slice(0, group.length >> 1));
+    await write(group.slice(group.length >> 1));
+  };
+  const keysMax = Math.min(UNDO_TXN_KEYS_MAX, scope.host.txnOpsMax);
+  let [start, bytes] = [0, 0];
+  for (const [at, { key, value }] of writes.entries()) {
+    const writeBytes = 2 * key.length + (value?.length ?? 0);
+    if (at > start && (at - start >= keysMax || bytes + writeBytes > UNDO_TXN_BYTES_MAX)) {
+      await write(writes.slice(start, at));
+      [start, bytes] = [at, 0];
+    }
+    bytes += writeBytes;
+  }
+  if (start < writes.length) await write(writes.slice(start));
+  return conflicts;
+}
