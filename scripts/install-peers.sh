@@ -24,6 +24,7 @@ peers="
 tools       apt-get
 etcd-3.4    apt-get
 etcd-3.7    go      $peer_sources/etcd
+etcdutl     go
 go-clients  go      $peer_sources/go
 grpc-go     go      $peer_sources/grpc-go
 python      python3
@@ -33,6 +34,7 @@ etcd-3.6    go
 etcd-tests  go      $peer_sources/etcd
 robustness  go      $root/test/interop/robustness/driver
 kubernetes  go      $peer_sources/kubernetes
+apiserver   micromamba
 rust        cargo   $peer_sources/rust
 chromium    apt-get
 proxies     apt-get
@@ -93,6 +95,13 @@ install_etcd-3.7() {
   provide "NEWEST_ETCD=$PWD/etcd-peer" "NEWEST_ETCDCTL=$PWD/etcdctl"
 }
 
+install_etcdutl() {
+  go mod init peer
+  go get go.etcd.io/etcd/etcdutl/v3@v3.7.4
+  go build -o etcdutl go.etcd.io/etcd/etcdutl/v3
+  provide "NEWEST_ETCDUTL=$PWD/etcdutl"
+}
+
 install_etcd-tests() {
   copy_module "go.etcd.io/etcd/tests/v3@$(sed -n 's|^\tgo.etcd.io/etcd/server/v3 ||p' "$1/go.mod")"
   # The module replaces its siblings with relative paths, which do not exist beside the copy.
@@ -113,6 +122,11 @@ install_kubernetes() {
   cp "$1/test_server.go" module/pkg/storage/etcd3/testserver/
   go -C module/pkg/storage/etcd3 test -vet=off -c -o storage-tests .
   provide "KUBERNETES_STORAGE_TESTS=$PWD/module/pkg/storage/etcd3/storage-tests"
+}
+
+install_apiserver() {
+  micromamba create --yes --quiet --prefix "$PWD/conda" --override-channels --channel conda-forge kubernetes-server=1.34
+  provide "KUBE_APISERVER=$PWD/conda/bin/kube-apiserver"
 }
 
 install_go-clients() {

@@ -129,8 +129,15 @@ export const MEMBER_WATCH_RECONNECT_INTERVAL_MS = 200;
 
 // Backups
 
-/** Read size for a backup file, which is streamed and never held in memory as a whole. */
+/** Read size for a file that is streamed and never held in memory as a whole. */
 export const BACKUP_FILE_READ_BYTES: number = 1 << 20;
+/** `compare` reads pages of about this size. Pages are large because etcd counts all remaining keys for each one. */
+export const COMPARE_PAGE_BYTES: number = 8 << 20;
+export const COMPARE_PAGE_KEYS_MAX = 20_000;
+/** Number of leases, users or roles that `compare` requests at once. */
+export const COMPARE_CONCURRENT_CALLS = 64;
+/** `compare` prints this many differences, and only counts the rest. */
+export const COMPARE_DIFFERENCES_SHOWN = 20;
 /** Minimum interval between the progress lines that `snapshot save` prints on a terminal. */
 export const SNAPSHOT_SAVE_PROGRESS_MS = 1_000;
 

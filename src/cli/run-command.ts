@@ -21,6 +21,7 @@ const READ_ONLY_COMMANDS: ReadonlySet<string> = new Set([
   "endpoint health",
   "endpoint hashkv",
   "snapshot save",
+  "compare",
   "user get",
   "user list",
   "role get",

@@ -164,7 +164,8 @@ export interface Maintenance {
    */
   compact(revision: Revision, options?: CallOptions): Promise<void>;
   /**
-   * Streams a checksummed, point-in-time backup that Engine.restore can read. For example: `await
+   * Streams a checksummed, point-in-time backup in etcd's snapshot format, which Engine.restore and etcdutl
+   * can read. For example: `await
    * pipeline(engine.maintenance.backup(), createWriteStream(file))`.
    *
    * The backup contains everything this node has applied at the time of the call, including every
@@ -173,7 +174,7 @@ export interface Maintenance {
    *
    * The result can be iterated once. Breaking out of the loop or aborting the signal cancels the
    * backup. `timeoutMs` covers the whole backup and is unlimited by default. The node buffers a few
-   * 128 KiB chunks, plus any data overwritten in the meantime. Fails with OVERLOADED if four other
+   * 128 KiB chunks and about 30 bytes per key, plus any data overwritten in the meantime. Fails with OVERLOADED if four other
    * backups are running, and with TIMEOUT if nothing is read for five minutes.
    */
   backup(options?: CallOptions): AsyncIterable<Bytes>;

@@ -4,15 +4,15 @@
  * in short steps on the caller's thread. On failure or abort, everything it created is removed.
  */
 // oxlint-disable-next-line no-restricted-imports -- runs before any node or disk thread exists
-import { lstatSync, readdirSync, rmSync, type Stats } from "node:fs";
+import { existsSync, lstatSync, readdirSync, rmSync, type Stats } from "node:fs";
 // oxlint-disable-next-line no-restricted-imports -- the default member name is the hostname, as in Engine.open
-import { hostname } from "node:os";
-import { join } from "node:path";
+import { hostname, tmpdir } from "node:os";
+import { dirname, join } from "node:path";
 import { EngineError, asEngineError, invalidArgument } from "../errors.ts";
 import type { Clock } from "../host/clock.ts";
 import { createNodeClock } from "../host/node-clock.ts";
 import { createNodeRandom } from "../host/node-random.ts";
-import { loadBackup, writeRestoredMember, type InitialState, type LoadedBackup } from "../node/membership/restored-member.ts";
+import { writeRestoredMember, type InitialState } from "../node/membership/restored-member.ts";
 import { RECOVERY_REVISION_BUMP } from "../node/limits.ts";
 import { openDiskStorage } from "../storage/thread/disk-storage.ts";
 import { MEMBER_NAME_LENGTH_MAX } from "../core/limits.ts";
@@ -21,11 +21,16 @@ import { checkBootstrap, checkMemberName } from "./options/bootstrap.ts";
 import { removeSharedAbortListener, addSharedAbortListener } from "../client/calls/abort-listeners.ts";
 import { abortedError } from "../client/calls/client-context.ts";
 import { resolveDirectory } from "./options/engine-options.ts";
+import type { LoadedEtcdSnapshot } from "../etcd-snapshot/snapshot-reader.ts";
+import type { BackupInput } from "./backup-source.ts";
 import type { Revision } from "../client/kv.ts";
 
 export interface RestoreOptions {
-  /** The backup, in chunks of any size, such as `createReadStream(file)`. */
-  readonly from: AsyncIterable<Uint8Array>;
+  /**
+   * A backup of d-engine or a snapshot of etcd 3.4 to 3.7: the path of a file, or a stream in chunks of
+   * any size. A stream of more than 32 MiB is spooled to a temporary file next to `dataDir`.
+   */
+  readonly from: AsyncIterable<Uint8Array> | string | URL;
   /** The new data directory, which must be empty or not exist. */
   readonly dataDir: string | URL;
   /**
@@ -39,19 +44,31 @@ export interface RestoreOptions {
    * Advances the revision by this amount and discards all history. Defaults to 1,000,000,000. It
    * must exceed the number of writes since the backup, so that no fencing token is reissued and
    * clients that saw later revisions in the old cluster get COMPACTED. With 0, the backup's history
-   * is kept and new revisions continue from it.
+   * is kept and new revisions continue from it. For a snapshot that etcd wrote, the default is 0, as in etcdutl.
    */
   readonly bumpRevision?: number | undefined;
+  /** Accepts a snapshot whose trailing SHA-256 is missing or wrong, such as a copy of etcd's `member/snap/db`. */
+  readonly skipHashCheck?: boolean | undefined;
   readonly signal?: AbortSignal | undefined;
 }
 
 export interface RestoreResult {
   readonly revision: Revision;
   readonly keys: number;
+  /** Describes what could not be restored from an etcd snapshot. Absent if everything was. */
+  readonly warnings?: readonly string[];
 }
 
 const clock: Clock = createNodeClock();
-const KNOWN_OPTIONS: ReadonlySet<string> = new Set(["from", "dataDir", "bootstrap", "name", "bumpRevision", "signal"]);
+const KNOWN_OPTIONS: ReadonlySet<string> = new Set([
+  "from",
+  "dataDir",
+  "bootstrap",
+  "name",
+  "bumpRevision",
+  "skipHashCheck",
+  "signal",
+]);
 
 /**
  * Rejects with CORRUPT (including the offset) or INCOMPATIBLE for a bad backup, and with
@@ -59,12 +76,15 @@ const KNOWN_OPTIONS: ReadonlySet<string> = new Set(["from", "dataDir", "bootstra
  * ABORTED and anything `from` throws. Leaves nothing behind on failure.
  */
 export async function restoreEngine(options: RestoreOptions): Promise<RestoreResult> {
-  const { from, name, bootstrap, directory, bumpRevision, signal } = checkRestore(options);
-  const backup = await loadBackupAbortable(from, signal);
+  const { from, name, bootstrap, directory, signal } = checkRestore(options);
+  let spoolDirectory = directory;
+  while (!existsSync(spoolDirectory) && dirname(spoolDirectory) !== spoolDirectory) spoolDirectory = dirname(spoolDirectory);
+  const backup = await loadBackupAbortable(from, signal, { skipHashCheck: options.skipHashCheck === true, spoolDirectory });
+  const bumpRevision = (options.bumpRevision ?? (backup.isFromEtcd ? 0 : RECOVERY_REVISION_BUMP)) + backup.bumpedBy;
   if (!Number.isSafeInteger(backup.description.revision + bumpRevision))
     throw invalidArgument("bumpRevision", `is too large to add to revision ${backup.description.revision}`);
   const revision = await createMemberDirectory(directory, { backup, name, bootstrap, bumpRevision, signal });
-  return { revision, keys: backup.keys };
+  return { revision, keys: backup.keys, ...(backup.warnings.length === 0 ? {} : { warnings: backup.warnings }) };
 }
 
 /** Creates a new data directory and returns its revision. Leaves nothing behind on failure. */
@@ -80,15 +100,19 @@ export async function createMemberDirectory(directory: string, member: MemberSee
 }
 
 /** Reads a whole backup and describes its contents. Rejects as a restore would. */
-export async function inspectBackup(
-  from: AsyncIterable<Uint8Array>,
+export function inspectBackup(
+  from: BackupInput,
   signal?: AbortSignal,
-): Promise<Pick<LoadedBackup, "description" | "bytes" | "digest" | "keys">> {
-  const { description, bytes, digest, keys } = await loadBackupAbortable(from, signal);
-  return { description, bytes, digest, keys };
+  skipHashCheck = false,
+): Promise<Omit<LoadedEtcdSnapshot, "kv">> {
+  return loadBackupAbortable(from, signal, { skipHashCheck, spoolDirectory: tmpdir() });
 }
 
-async function loadBackupAbortable(from: AsyncIterable<Uint8Array>, signal: AbortSignal | undefined): Promise<LoadedBackup> {
+async function loadBackupAbortable(
+  from: BackupInput,
+  signal: AbortSignal | undefined,
+  input: { readonly skipHashCheck: boolean; readonly spoolDirectory: string },
+): Promise<LoadedEtcdSnapshot> {
   if (signal?.aborted === true) throw abortedError(signal, false);
   let onAbort = (): void => {};
   const stop = new Promise<never>((_, reject) => {
@@ -97,7 +121,9 @@ async function loadBackupAbortable(from: AsyncIterable<Uint8Array>, signal: Abor
   stop.catch(() => {}); // The backup reader reports the error.
   if (signal !== undefined) addSharedAbortListener(signal, onAbort);
   try {
-    return await loadBackup(from, { random: createNodeRandom(), pause: () => yieldUnlessAborted(signal), stop });
+    // Loaded lazily, because a recovery reads no backup.
+    const { loadBackupInput } = await import("./backup-source.ts");
+    return await loadBackupInput(from, { ...input, random: createNodeRandom(), pause: () => yieldUnlessAborted(signal), stop });
   } finally {
     if (signal !== undefined) removeSharedAbortListener(signal, onAbort);
   }
@@ -110,11 +136,10 @@ export async function yieldUnlessAborted(signal: AbortSignal | undefined): Promi
 }
 
 interface CheckedRestore {
-  readonly from: AsyncIterable<Uint8Array>;
+  readonly from: BackupInput;
   readonly name: string;
   readonly bootstrap: Readonly<Record<string, string>> | undefined;
   readonly directory: string;
-  readonly bumpRevision: number;
   readonly signal: AbortSignal | undefined;
 }
 
@@ -122,11 +147,13 @@ function checkRestore(options: RestoreOptions): CheckedRestore {
   if (typeof options !== "object" || options === null)
     throw invalidArgument("options", "must be an object with from and dataDir");
   checkOptions(options, KNOWN_OPTIONS, "options");
-  const { from, name, bumpRevision = RECOVERY_REVISION_BUMP, signal } = options;
+  const { from, name, bumpRevision, skipHashCheck, signal } = options;
   checkSignal(signal);
   if (signal?.aborted === true) throw abortedError(signal, false);
   if (name !== undefined) checkMemberName(name, "name");
   checkNumber(bumpRevision, "bumpRevision", { min: 0 });
+  if (skipHashCheck !== undefined && typeof skipHashCheck !== "boolean")
+    throw invalidArgument("skipHashCheck", "must be a boolean");
   const directory = resolveDirectory(options.dataDir);
   if (directory === undefined) throw invalidArgument("dataDir", 'cannot restore into "memory:", which persists nothing');
   const bootstrap = options.bootstrap === undefined ? undefined : { ...options.bootstrap };
@@ -140,12 +167,12 @@ function checkRestore(options: RestoreOptions): CheckedRestore {
     name: name ?? (hostname().slice(0, MEMBER_NAME_LENGTH_MAX) || "node"),
     bootstrap,
     directory,
-    bumpRevision,
     signal,
   };
 }
 
-interface MemberSeed extends Pick<CheckedRestore, "name" | "bootstrap" | "bumpRevision" | "signal"> {
+interface MemberSeed extends Pick<CheckedRestore, "name" | "bootstrap" | "signal"> {
+  readonly bumpRevision: number;
   readonly backup: InitialState;
 }
 

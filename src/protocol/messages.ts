@@ -226,7 +226,14 @@ export type ToNode =
    * Requests the next chunk of a backup. `backup` 0 starts a new one, identified from then on by
    * this call's ID. Chunks arrive in request order.
    */
-  | { readonly kind: "backup"; readonly call: CallId; readonly backup: CallId; readonly timeoutMs: number }
+  | {
+      readonly kind: "backup";
+      readonly call: CallId;
+      readonly backup: CallId;
+      readonly timeoutMs: number;
+      /** In the first call, requests an etcd database instead of the snapshot stream. It records this cluster ID. */
+      readonly etcdClusterId?: string | undefined;
+    }
   /** Attaches another thread, whose first ID is `call`. The response is "opened" or "failed". */
   | { readonly kind: "attach"; readonly call: CallId }
   /** Closes the node if sent by the thread that opened it. From any other thread, detaches that thread. */
@@ -463,6 +470,8 @@ export type FromNode =
       readonly kind: "backup";
       readonly call: CallId;
       readonly description: Omit<BackupDescription, "clusterId"> | undefined;
+      /** Set in the first chunk if an etcd database follows. A member of version 0.2 ignores the request for one. */
+      readonly isEtcdFormat?: boolean | undefined;
       readonly bytes: Uint8Array;
       readonly last: boolean;
     }

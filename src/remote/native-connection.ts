@@ -195,7 +195,7 @@ function toRequestBody(call: ToNode): Request {
     case "hash":
       return { hash: call.revision };
     case "backup":
-      return { backup: call.backup };
+      return { backup: call.backup, etcd_cluster_id: call.etcdClusterId ?? "" };
     case "moveLeader":
       return { move_leader: call.to ?? "" };
     case "changeMember":

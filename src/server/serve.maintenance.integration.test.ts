@@ -27,7 +27,7 @@ void test("a snapshot is streamed in chunks that report the remaining bytes, end
   const snapshot = Buffer.concat(blobs);
   assert.equal(snapshot.byteLength % 512, 32);
   assert.deepEqual(Buffer.from(blobs.at(-1)!), createHash("sha256").update(snapshot.subarray(0, -32)).digest());
-  assert.deepEqual(remainingBytes.slice(-2), [32, 0]);
+  assert.deepEqual(remainingBytes.slice(-2), [0, 0]);
   for (const [i, remaining] of remainingBytes.entries()) assert.ok(i === 0 || remaining <= remainingBytes[i - 1]!);
   const directory = mkdtempSync(path.join(tmpdir(), "d-engine-"));
   context.after(() => rmSync(directory, { recursive: true }));

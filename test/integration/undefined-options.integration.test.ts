@@ -175,6 +175,7 @@ test("an engine and its calls ignore undefined options", async () => {
       bootstrap: undefined,
       name: undefined,
       bumpRevision: undefined,
+      skipHashCheck: undefined,
       signal: undefined,
     };
     await Engine.restore({ ...restore, dataDir: path.join(directory, "restored"), from: first.maintenance.backup(call) });

@@ -5,7 +5,7 @@
  */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { loadBackup } from "../../src/node/membership/restored-member.ts";
+import { loadBackupInput } from "../../src/engine/backup-source.ts";
 import { EngineError } from "../../src/errors.ts";
 import { Nemesis } from "./nemesis.ts";
 import { ELECTIONS } from "./profiles.ts";
@@ -72,7 +72,9 @@ async function takeBackup(seed: number, store: "segments" | "memory"): Promise<B
   nemesis.stop();
   if (failure !== undefined) throw failure;
   assert.ok(backups.length > 0, "a backup was taken");
-  const backup = await loadBackup(toChunks(writerRandom.pick(backups)), {
+  const backup = await loadBackupInput(toChunks(writerRandom.pick(backups)), {
+    skipHashCheck: false,
+    spoolDirectory: "",
     random: random.split("loading"),
     pause: () => Promise.resolve(),
     stop: new Promise<never>(() => {}),

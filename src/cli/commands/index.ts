@@ -5,6 +5,7 @@ import { authRecover } from "./auth-recover.ts";
 import { certsCommands } from "./certs.ts";
 import { checkPerf } from "./check-perf.ts";
 import { compact } from "./compact.ts";
+import { compare } from "./compare.ts";
 import { endpointHashKv, endpointHealth, endpointStatus } from "./endpoint.ts";
 import { memberCommands } from "./member.ts";
 import { moveLeader } from "./move-leader.ts";
@@ -69,6 +70,7 @@ export const commands: readonly CliCommand[] = [
   snapshotSave,
   snapshotStatus,
   snapshotRestore,
+  compare,
   recover,
   compact,
   ...userCommands,

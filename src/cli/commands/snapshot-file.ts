@@ -1,22 +1,34 @@
 /** Offline commands that operate on a backup file. */
 import { createReadStream, type ReadStream } from "node:fs";
+import { BACKUP_FILE_READ_BYTES } from "../limits.ts";
 import { OUTPUT_OPTION, printResult, type CliCommand } from "../command.ts";
 import { parseBootstrapMembers } from "../config/peer-config.ts";
 import { EXIT, ExitError, usageError } from "../exit.ts";
 import { formatSize, formatTable } from "../output.ts";
-import { BACKUP_FILE_READ_BYTES } from "../limits.ts";
+
+const SKIP_HASH_CHECK_OPTION = {
+  name: "skip-hash-check",
+  kind: "flag",
+  help: "Accept a file whose trailing SHA-256 is missing or wrong, such as a copy of etcd's member/snap/db",
+} as const;
 
 /** Rejects with an ExitError if the file cannot be read. */
 export async function withFile<T>(file: string, use: (stream: ReadStream) => Promise<T>): Promise<T> {
   const stream = createReadStream(file, { highWaterMark: BACKUP_FILE_READ_BYTES });
   try {
-    return await use(stream);
+    return await withPath(file, () => use(stream));
+  } finally {
+    stream.destroy();
+  }
+}
+
+async function withPath<T>(file: string, use: (file: string) => Promise<T>): Promise<T> {
+  try {
+    return await use(file);
   } catch (error) {
     const { syscall, code } = error as NodeJS.ErrnoException;
     if (syscall === undefined) throw error;
     throw new ExitError(EXIT.usage, `failed to read ${file}: ${code ?? String(error)}`, { cause: error });
-  } finally {
-    stream.destroy();
   }
 }
 
@@ -25,22 +37,27 @@ export const snapshotStatus: CliCommand = {
     name: "snapshot status",
     summary: "Verify the backup in FILE and summarize its contents.",
     positionals: [{ name: "file" }],
-    options: [OUTPUT_OPTION],
+    options: [SKIP_HASH_CHECK_OPTION, OUTPUT_OPTION],
   },
   run: async (line, io) => {
     // Loaded lazily, so that other commands start faster.
     const { inspectBackup } = await import("../../engine/restore.ts");
-    const backup = await withFile(line.positional("file"), (stream) => inspectBackup(stream, io.signal));
-    const { bytes, digest, keys } = backup;
-    const { clusterId, revision } = backup.description;
+    const backup = await withPath(line.positional("file"), (file) =>
+      inspectBackup(file, io.signal, line.flag("skip-hash-check")),
+    );
+    const { bytes, fileDigest: digest, keys } = backup;
+    const { clusterId } = backup.description;
+    const revision = backup.description.revision + backup.bumpedBy;
+    const verified = digest !== undefined;
+    for (const warning of backup.warnings) io.printStderr(warning);
     const rows = [
       ["revision", String(revision)],
       ["keys", String(keys)],
       ["size", formatSize(bytes)],
-      ["cluster", clusterId],
-      ["verified", "yes"],
+      ["cluster", clusterId || "etcd"],
+      ["verified", verified ? "yes" : "no"],
     ];
-    await printResult(line, io, { revision, keys, bytes, clusterId, digest, verified: true }, formatTable(rows));
+    await printResult(line, io, { revision, keys, bytes, clusterId, digest, verified }, formatTable(rows));
     return EXIT.ok;
   },
 };
@@ -63,8 +80,13 @@ export const snapshotRestore: CliCommand = {
         name: "bump-revision",
         kind: "number",
         value: "COUNT",
-        help: "Increase the revision by this amount and discard the history. Default: 1000000000",
+        help: "Increase the revision by this amount and discard the history. Default: 1000000000, or 0 if etcd wrote FILE",
       },
+      SKIP_HASH_CHECK_OPTION,
+      { name: "wal-dir", kind: "text", help: "Ignored: the WAL is stored in the data directory", hidden: true },
+      { name: "initial-memory-map-size", kind: "text", help: "Ignored: no file is mapped into memory", hidden: true },
+      { name: "timeout", kind: "text", help: "Ignored: FILE is not locked", hidden: true },
+      { name: "write-out", short: "w", kind: "text", help: "Ignored: use --output", hidden: true },
       { name: "mark-compacted", kind: "flag", help: "Implied by --bump-revision", hidden: true },
       { name: "initial-advertise-peer-urls", kind: "text", help: "Implied by --initial-cluster", hidden: true },
       {
@@ -76,6 +98,7 @@ export const snapshotRestore: CliCommand = {
       OUTPUT_OPTION,
     ],
     notes: [
+      "FILE is a backup of d-engine or a snapshot of etcd 3.4 to 3.7. All flags of etcdutl snapshot restore are accepted.",
       "To restore a cluster, restore the same file on every member with the same --initial-cluster, then start all members with it.",
       "All leases restart with their full TTL. --bump-revision 0 preserves the history, but fencing tokens may then repeat.",
     ],
@@ -86,16 +109,19 @@ export const snapshotRestore: CliCommand = {
     const name = line.text("name") ?? "default";
     const bootstrap = parseBootstrapMembers(line.text("initial-cluster"), name);
     const { Engine } = await import("../../index.ts");
-    const restored = await withFile(line.positional("file"), (from) =>
+    const restored = await withPath(line.positional("file"), (from) =>
       Engine.restore({
         from,
         dataDir,
         name,
         bootstrap,
         bumpRevision: line.number("bump-revision"),
+        skipHashCheck: line.flag("skip-hash-check"),
         signal: io.signal,
       }),
     );
+    if (line.text("wal-dir") !== undefined) io.printStderr("--wal-dir is ignored: the WAL is stored in the data directory");
+    for (const warning of restored.warnings ?? []) io.printStderr(warning);
     await printResult(
       line,
       io,

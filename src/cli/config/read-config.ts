@@ -23,6 +23,8 @@ export interface ValidatedConfig {
   readonly config: Config;
   readonly settings: NodeConfig;
   readonly notices: readonly Notice[];
+  /** Whether the data directory was produced by `etcdutl snapshot restore` and has yet to be imported. */
+  readonly importsEtcd: boolean;
 }
 
 /**
@@ -34,7 +36,10 @@ export async function readConfig(line: CommandLine, { environment }: ProcessIo, 
   const dataDir = String(loaded.config.get("data-dir")?.value);
   const existing = readMemberIdentity(dataDir);
   const { notices } = loaded;
-  const config = withStoredName(loaded.config, existing?.name);
+  const importsEtcd = dataDir !== "memory:" && isEtcdDataDir(dataDir);
+  const config = importsEtcd
+    ? await withRestoredMembers(loaded.config, path.resolve(dataDir))
+    : withStoredName(loaded.config, existing?.name);
   const discovered = await discoverMembers(config, existing);
   // The peers' addresses are still needed by a node that has no cluster yet, and by a removed one
   // that may rejoin.
@@ -53,6 +58,7 @@ export async function readConfig(line: CommandLine, { environment }: ProcessIo, 
   return {
     config,
     settings,
+    importsEtcd,
     notices: [...notices, ...discovered.notices, ...settings.notices, ...(mismatch === undefined ? [] : [mismatch])],
   };
 }
@@ -70,12 +76,29 @@ function checkDirectory(dataDir: string, { isExistingCluster, engine }: NodeConf
       `initial-cluster-state is existing, but ${dataDir} is empty and neither join nor initial-cluster lists another member to join`,
     );
   }
-  if (isEtcdDataDir(dataDir)) {
+}
+
+/**
+ * Takes the membership from a directory that etcdutl restored. As in etcd, it overrides the bootstrap
+ * settings. Throws if etcd has run there, because its database may then lack entries that are only in its WAL.
+ */
+async function withRestoredMembers(config: Config, dataDir: string): Promise<Config> {
+  const { readRestoredMembers } = await import("../../engine/etcd-import.ts");
+  const members = readRestoredMembers(dataDir);
+  if (members === undefined)
     throw new ExitError(
       EXIT.rejected,
-      `${dataDir} contains etcd data, which d-engine cannot read, so it would start empty: use a separate data directory`,
+      `${dataDir} contains the data of an etcd that has run, which d-engine cannot import: use a separate data directory. While etcd is running, run \`etcdctl snapshot save snapshot.db\`, then \`d-engine snapshot restore snapshot.db --data-dir NEW_DIRECTORY\`, and start with --data-dir NEW_DIRECTORY`,
     );
-  }
+  const restored = new Map(config);
+  for (const setting of ["initial-cluster", "initial-cluster-state", "join", "discovery-srv"]) restored.delete(setting);
+  if (members.length === 1) return restored;
+  const { name } = members.find(({ isSelf }) => isSelf)!;
+  const value = members.flatMap((member) => member.peerUrls.map((url) => `${member.name}=${url}`)).join(",");
+  const result = withStoredName(restored.set("initial-cluster", { value, source: "data-dir" }), name);
+  if (result.get("name")?.value !== name)
+    throw new ExitError(EXIT.rejected, `${dataDir} was restored for member ${name}: start with --name ${name}`);
+  return result;
 }
 
 function hasData(directory: string): boolean {

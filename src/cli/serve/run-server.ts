@@ -33,7 +33,7 @@ import { PORT_RELEASE_WAIT_MS, DATA_DIR_POLL_MS, SLOW_FSYNC_MS, SELF_SIGNED_RENE
  * log exists.
  */
 export async function runServe(line: CommandLine, io: ProcessIo): Promise<ExitCode> {
-  const { settings, notices } = await readConfig(line, io, true);
+  const { settings, notices, importsEtcd } = await readConfig(line, io, true);
   const log = createServerLog(io, settings);
   // Register this first: log rotation can send SIGHUP at any time, and an unhandled SIGHUP would
   // kill the server.
@@ -46,6 +46,7 @@ export async function runServe(line: CommandLine, io: ProcessIo): Promise<ExitCo
     if (io.signal.aborted) return EXIT.ok;
     // Check the ports first, because opening the engine may bootstrap a new cluster.
     await checkPorts(settings, hasWaited ? PORT_RELEASE_WAIT_MS : 0);
+    if (importsEtcd) await importEtcd(settings.engine, log, io.signal);
     if (settings.forcesNewCluster) await forceNewCluster(settings.engine, log, io.signal);
     await runServer(settings, log, io);
     return EXIT.ok;
@@ -78,6 +79,22 @@ async function waitForDataDir(
     // The next iteration checks the signal.
     await sleep(DATA_DIR_POLL_MS, undefined, { signal }).catch(() => {});
   }
+}
+
+async function importEtcd(
+  { dataDir, name, bootstrap }: NodeConfig["engine"],
+  log: ServerLog,
+  signal: AbortSignal,
+): Promise<void> {
+  const directory = path.resolve(String(dataDir));
+  const { importEtcdDirectory } = await import("../../engine/etcd-import.ts");
+  const { warnings = [], ...imported } = (await importEtcdDirectory(directory, { name, bootstrap, signal })) ?? {};
+  for (const warning of warnings) log.write("warn", warning);
+  log.write(
+    "info",
+    `imported the etcd snapshot; ${path.join(directory, "member")} is no longer used and can be removed`,
+    imported,
+  );
 }
 
 /**

@@ -147,8 +147,8 @@ export abstract class CallSender {
    * Requests the next chunk of a backup. A `backup` of 0 starts a new one, which that call's ID
    * then identifies.
    */
-  backup(backup: CallId, timeoutMs: number): InFlightCall<"backup"> {
-    return this.request(timeoutMs, (call) => ({ kind: "backup", call, backup, timeoutMs }));
+  backup(backup: CallId, timeoutMs: number, etcdClusterId?: string): InFlightCall<"backup"> {
+    return this.request(timeoutMs, (call) => ({ kind: "backup", call, backup, timeoutMs, etcdClusterId }));
   }
 
   /** Requests the auth status and, optionally, the users or roles. */

@@ -85,6 +85,7 @@ export class LocalMaintenance implements Maintenance {
     return new LocalBackup({
       context: this.#context,
       clusterId: this.#status.node.clusterId,
+      isEtcdFormat: true,
       signal,
       timeoutMs: this.#context.timeout(timeoutMs, signal),
     });

@@ -4,6 +4,7 @@
  * stops, the node releases the backup's resources.
  */
 import { EngineError } from "../../errors.ts";
+import { createHash } from "../../host/node-builtins.ts";
 import { BackupWriter } from "../../storage/backup/writer.ts";
 import { removeSharedAbortListener, addSharedAbortListener } from "../calls/abort-listeners.ts";
 import { abortedError, type SenderContext } from "../calls/client-context.ts";
@@ -11,14 +12,27 @@ import type { InFlightCall } from "../calls/call-sender.ts";
 import type { Bytes } from "../kv.ts";
 import { BACKUP_PREFETCH_CHUNKS, BACKUP_CHUNK_TIMEOUT_MS } from "../limits.ts";
 
-export { BACKUP_DIGEST_BYTES } from "../../storage/backup/format.ts";
-
 export interface LocalBackupOptions {
   readonly context: SenderContext;
   readonly clusterId: string;
+  /** Produces a snapshot in etcd's format. By default, the backup has the stream format (storage/backup/format.ts). */
+  readonly isEtcdFormat?: boolean;
   readonly signal: AbortSignal | undefined;
   /** Timeout for the whole backup, in milliseconds. */
   readonly timeoutMs: number;
+}
+
+/** The node sends a complete etcd database, which lacks only its digest. */
+function createDigestAppender(): { slice(bytes: Uint8Array): Bytes; end(): Bytes } {
+  const hash = createHash("sha256");
+  return {
+    slice: (bytes) => {
+      hash.update(bytes);
+      // A remote chunk is a view of its message.
+      return bytes.byteLength === bytes.buffer.byteLength ? (bytes as Bytes) : new Uint8Array(bytes);
+    },
+    end: () => new Uint8Array(hash.digest()),
+  };
 }
 
 /** Starts immediately and can be iterated once. */
@@ -47,7 +61,11 @@ export class LocalBackup implements AsyncIterable<Bytes> {
       this.#rejectAborted = reject;
     });
     this.#aborted.catch(() => {}); // The iterator reports the error.
-    this.#firstCall = context.calls.backup(0, this.#chunkTimeoutMs());
+    this.#firstCall = context.calls.backup(
+      0,
+      this.#chunkTimeoutMs(),
+      options.isEtcdFormat === true ? options.clusterId.padStart(16, "0") : undefined,
+    );
     this.#firstCall.reply.catch(() => this.#close()); // The iterator reports the error.
     if (signal !== undefined) addSharedAbortListener(signal, this.#onAbort);
   }
@@ -64,11 +82,11 @@ export class LocalBackup implements AsyncIterable<Bytes> {
 
   async *#chunks(): AsyncGenerator<Bytes, void> {
     const { clusterId } = this.#options;
-    const writer = new BackupWriter();
     try {
-      const { description } = await this.#awaitResponse(this.#firstCall.reply);
+      const { description, isEtcdFormat } = await this.#awaitResponse(this.#firstCall.reply);
       for (let i = 0; i < BACKUP_PREFETCH_CHUNKS; i++) this.#requestChunk();
-      yield writer.begin({ clusterId, ...description! });
+      const writer = isEtcdFormat === true ? createDigestAppender() : new BackupWriter();
+      if (writer instanceof BackupWriter) yield writer.begin({ clusterId, ...description! });
       for (;;) {
         const { bytes, last } = await this.#awaitResponse(this.#prefetched[0]!.reply);
         this.#prefetched.shift();

@@ -14,6 +14,7 @@ import { readSnapshot, type SnapshotSerializer } from "../../core/kv/snapshots/s
 import type { KvHasher } from "../../core/kv/reads/kv-hasher.ts";
 import type { KvMachine } from "../../core/kv/machine/machine.ts";
 import { EngineError, toWire } from "../../errors.ts";
+import { EtcdSnapshotWriter } from "../../etcd-snapshot/snapshot-writer.ts";
 import { BACKUP_SLICE_BYTES_MAX } from "../../storage/backup/format.ts";
 import { VERSION } from "../../version.ts";
 import { RETRY_AFTER_RESOURCE_MS } from "../../host/limits.ts";
@@ -40,7 +41,7 @@ interface PendingHash {
 }
 
 interface Backup {
-  readonly reader: SnapshotSerializer;
+  readonly reader: SnapshotSerializer | EtcdSnapshotWriter;
   isFinished: boolean;
   usedAt: number;
 }
@@ -188,9 +189,14 @@ export class MaintenanceCalls {
     assert(!this.#machine.applying, "a backup starts between entries");
     if (this.#backups.size >= BACKUPS_MAX) return this.#reject(call.call, "backups", BACKUPS_MAX);
     const { revision, compactRevision, appliedIndex: index, clockMs } = this.#machine;
-    this.#backups.set(call.call, { reader: readSnapshot(this.#machine), isFinished: false, usedAt: now });
     const description = { revision, compactRevision, index, clockMs, featureLevel: this.#featureLevel(), writtenBy: VERSION };
-    this.#post({ kind: "backup", call: call.call, description, bytes: new Uint8Array(0), last: false });
+    const { etcdClusterId: clusterId } = call;
+    const isEtcdFormat = clusterId !== undefined;
+    const reader = isEtcdFormat
+      ? new EtcdSnapshotWriter(this.#machine.copy(), { clusterId, ...description })
+      : readSnapshot(this.#machine);
+    this.#backups.set(call.call, { reader, isFinished: false, usedAt: now });
+    this.#post({ kind: "backup", call: call.call, description, isEtcdFormat, bytes: new Uint8Array(0), last: false });
   }
 
   #readChunk(call: BackupCall, now: number): void {

@@ -5,7 +5,7 @@
  */
 import { KV_HEADER_BYTES, type UnpackedKv } from "../../core/kv/table/packed-kv.ts";
 import type { LeaseIds } from "../../core/kv/reads/lease-reads.ts";
-import { varintBytes, varint64Bytes, writeVarint, writeVarint64 } from "../../wire/codec/proto-writer.ts";
+import { varintBytes, varint64Bytes, writeVarint, writeVarint64 } from "../../core/varint.ts";
 
 const EMPTY = new Uint8Array(0);
 

@@ -9,7 +9,7 @@ import type { SharedResponse } from "../../client/watches/feed-entry.ts";
 import { FLAG_EVENT_DELETE, FLAG_EVENT_PREV_KV } from "../../core/kv/watches/event.ts";
 import type { PackedEvents } from "./backend.ts";
 import { packedEnd, protoKvBytes, writePackedKv, type ResponseHeaderEncoder } from "./kv-responses.ts";
-import { varintBytes, varint64Bytes, writeVarint, writeVarint64 } from "../../wire/codec/proto-writer.ts";
+import { varintBytes, varint64Bytes, writeVarint, writeVarint64 } from "../../core/varint.ts";
 import { WATCH_FRAGMENT_BYTES_MAX, WATCH_COALESCE_BYTES_MAX } from "../limits.ts";
 
 /** The encoded `fragment` field, which indicates that the revision continues in the next response. */

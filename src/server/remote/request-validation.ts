@@ -86,7 +86,10 @@ export function parseRemoteCall(request: RemoteRequest, limits: MemberLimits): U
     return { kind: "revisionAt", ...common, timeMs: Math.min(request.revision_at, WALL_MS_MAX) };
   if (request.inspect !== undefined) return { kind: "inspect", ...common, limitsFor: "all" };
   if (hash !== undefined) return { kind: "hash", ...common, revision: hash };
-  if (backup !== undefined) return { kind: "backup", ...common, backup };
+  if (backup !== undefined) {
+    ensure(/^(?:[\da-f]{16})?$/.test(request.etcd_cluster_id), "cluster ID must be 16 hex digits");
+    return { kind: "backup", ...common, backup, etcdClusterId: request.etcd_cluster_id || undefined };
+  }
   if (to !== undefined) return { kind: "moveLeader", ...common, to: to === "" ? undefined : parseMemberId(to) };
   if (change !== undefined) return { kind: "changeMember", ...common, change: parseMemberChange(change) };
   throw new EngineError("UNSUPPORTED", "this member does not support the call", { feature: "call", server: "member" });

@@ -6,7 +6,7 @@
 import type { Caller } from "../../core/kv/auth/caller.ts";
 import { LongMessage, type ResponseStream } from "../../rpc/index.ts";
 import { keyAfter } from "../../core/bytes.ts";
-import { varintBytes, writeVarint } from "../../wire/codec/proto-writer.ts";
+import { varintBytes, writeVarint } from "../../core/varint.ts";
 import { etcdError, toWireError } from "../grpc/etcd-errors.ts";
 import type { RangeRequest } from "../../core/kv/commands/range-request.ts";
 import type { ServiceResponse } from "../grpc/handlers.ts";

@@ -1,10 +1,6 @@
-/**
- * The Maintenance methods that operate on the serving member's data: hashes and snapshots. A
- * snapshot uses this package's backup format, so etcd's tools can verify only its length and
- * digest.
- */
+/** The Maintenance methods that operate on the serving member's data: hashes and snapshots. */
 import type { ResponseStream } from "../../rpc/index.ts";
-import { BACKUP_DIGEST_BYTES } from "../../client/data/backup.ts";
+import { databaseBytes } from "../../etcd-snapshot/format.ts";
 import { toWireError } from "../grpc/etcd-errors.ts";
 import type { ServiceResponse } from "../grpc/handlers.ts";
 import type { ProtoMessage, MessageInit } from "../../wire/schema/messages.ts";
@@ -50,47 +46,23 @@ async function hashAt(
   }
 }
 
-/**
- * Streams a backup in chunks. The remaining byte count is estimated from the size that counts
- * against the quota. It stays at or above the digest size until the digest is sent, because clients
- * treat 0 as the end.
- */
+/** Streams a snapshot. As in etcd, the remaining byte count excludes the digest, which is the last message. */
 export async function snapshot(
   { backend }: ServiceContext,
   call: ResponseStream<ServiceResponse<"etcdserverpb.SnapshotResponse">>,
 ): Promise<void> {
   try {
-    const { maintenance } = backend.client;
-    let { dataBytes: remainingBytes } = await maintenance.status();
-    const send = async (blob: Uint8Array, remaining_bytes: number): Promise<void> => {
-      if (!call.send({ blob, remaining_bytes, version: ETCD_VERSION })) await call.writable();
-    };
-    let previousPart: Uint8Array | undefined;
-    for await (const part of maintenance.backup()) {
-      if (previousPart !== undefined) remainingBytes = await sendPart(previousPart, remainingBytes, send);
-      previousPart = part;
+    let remainingBytes: number | undefined;
+    for await (const part of backend.client.maintenance.backup()) {
+      remainingBytes ??= databaseBytes(part);
+      for (let offset = 0; offset < part.byteLength; offset += SNAPSHOT_RPC_CHUNK_BYTES) {
+        const blob = part.subarray(offset, offset + SNAPSHOT_RPC_CHUNK_BYTES);
+        remainingBytes = Math.max(0, remainingBytes - blob.byteLength);
+        // oxlint-disable-next-line no-await-in-loop -- chunks are sent in order, with backpressure
+        if (!call.send({ blob, remaining_bytes: remainingBytes, version: ETCD_VERSION })) await call.writable();
+      }
     }
-    if (previousPart === undefined) return;
-    const digestOffset = previousPart.byteLength - BACKUP_DIGEST_BYTES;
-    await sendPart(previousPart.subarray(0, digestOffset), 0, send);
-    await send(previousPart.subarray(digestOffset), 0);
   } catch (error) {
     throw toWireError(error);
   }
-}
-
-/** Sends one part in chunks, and returns the estimated remaining bytes. */
-async function sendPart(
-  part: Uint8Array,
-  initialRemainingBytes: number,
-  send: (blob: Uint8Array, remainingBytes: number) => Promise<void>,
-): Promise<number> {
-  let remainingBytes = initialRemainingBytes;
-  for (let offset = 0; offset < part.byteLength; offset += SNAPSHOT_RPC_CHUNK_BYTES) {
-    const blob = part.subarray(offset, offset + SNAPSHOT_RPC_CHUNK_BYTES);
-    remainingBytes = Math.max(BACKUP_DIGEST_BYTES, remainingBytes - blob.byteLength);
-    // oxlint-disable-next-line no-await-in-loop -- chunks are sent in order, with backpressure
-    await send(blob, remainingBytes);
-  }
-  return remainingBytes;
 }

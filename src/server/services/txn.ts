@@ -17,7 +17,7 @@ import {
   NESTED_HEADER_ENCODER,
 } from "../grpc/kv-responses.ts";
 import { encodeProto } from "../../wire/codec/message-codec.ts";
-import { varintBytes, writeVarint } from "../../wire/codec/proto-writer.ts";
+import { varintBytes, writeVarint } from "../../core/varint.ts";
 import { NO_ID, type ProtoMessage } from "../../wire/schema/messages.ts";
 import { toPackingError, type ServiceContext } from "../grpc/service-context.ts";
 import { checkPutRequest, checkRangeRequest, isSortedAfterLimit, toRangeRequest, sortAfterLimit } from "./kv-requests.ts";

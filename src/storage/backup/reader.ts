@@ -5,7 +5,7 @@
  * memory.
  */
 // oxlint-disable-next-line no-restricted-imports -- used only for hashing, which is deterministic
-import { createHash } from "node:crypto";
+import { createHash, type Hash } from "node:crypto";
 import { types } from "node:util";
 import { decodeJson } from "../../host/text.ts";
 import { FEATURE_LEVEL } from "../../core/feature-levels.ts";
@@ -56,8 +56,8 @@ export function corruptBackupError(offset: number, expected: string, found: stri
 }
 
 /**
- * Reads and verifies a whole backup. Rejects with CORRUPT, or with INCOMPATIBLE if another program
- * or a later version wrote it. Errors from `from` and `visitor` propagate, as does a rejection of
+ * Reads and verifies a whole backup. Rejects with CORRUPT, or with INCOMPATIBLE if
+ * a later version wrote it. Errors from `from` and `visitor` propagate, as does a rejection of
  * `stop` while waiting for input.
  */
 export async function readBackup(
@@ -87,18 +87,7 @@ export async function readBackup(
 async function readHeader(source: ByteSource): Promise<BackupDescription> {
   const header = await source.readExactly(BACKUP_HEADER_BYTES, "a header");
   const view = new DataView(header.buffer, header.byteOffset, header.byteLength);
-  if (view.getUint32(0, true) !== BACKUP_MAGIC) {
-    const etcdMagic = await source.read(4);
-    // An etcd database file has this magic number at byte 16.
-    if (etcdMagic.byteLength === 4 && new DataView(etcdMagic.buffer, etcdMagic.byteOffset).getUint32(0, true) === 0xed0cdaed) {
-      throw new EngineError("INCOMPATIBLE", "file is an etcd snapshot, not a d-engine backup", {
-        what: "backup",
-        found: "an etcd snapshot",
-        supported: "a d-engine backup",
-      });
-    }
-    throw corruptBackupError(0, "the backup magic number", "nonzero padding");
-  }
+  if (view.getUint32(0, true) !== BACKUP_MAGIC) throw corruptBackupError(0, "the backup magic number", "other bytes");
   const bytes = view.getUint32(8, true);
   if (bytes > BACKUP_DESCRIPTION_BYTES_MAX)
     throw corruptBackupError(8, `at most ${BACKUP_DESCRIPTION_BYTES_MAX} bytes`, `${bytes}`);
@@ -150,17 +139,18 @@ async function readSlices(source: ByteSource, visitor: BackupVisitor): Promise<v
 }
 
 /** Joins chunks into one byte sequence, and hashes the bytes as they are consumed. */
-class ByteSource {
+export class ByteSource {
   /** The offset of the next byte in the backup. */
   offset = 0;
   readonly #chunks: AsyncIterator<Uint8Array>;
-  readonly #digest = createHash("sha256");
-  #isDigested = false;
+  readonly #digest: Hash = createHash("sha256");
+  #isDigested: boolean;
   #chunk: Uint8Array = new Uint8Array(0);
   #isDone = false;
   readonly #stop: Promise<never> | undefined;
 
-  constructor(from: AsyncIterable<Uint8Array>, stop: Promise<never> | undefined) {
+  constructor(from: AsyncIterable<Uint8Array>, stop: Promise<never> | undefined, isHashed = true) {
+    this.#isDigested = !isHashed;
     this.#chunks = toIterator(from);
     this.#stop = stop;
   }

@@ -35,7 +35,7 @@ import {
   TAG_SESSION,
 } from "./format.ts";
 import { CAUSES } from "../table/event-queue.ts";
-import type { Table } from "../table/table.ts";
+import type { DeletionCause, Table } from "../table/table.ts";
 import { readLeaseOwner, restoreAuthRecord } from "./auth-records.ts";
 
 export { SnapshotSerializer } from "./snapshot-serializer.ts";
@@ -275,9 +275,9 @@ export class SnapshotRestorer {
         return restoreAuthRecord(this.#data!, json) ? undefined : "account";
       }
       case TAG_BASE:
-        return this.#readBase(decodeKv(this.#bytes, at + 1));
+        return this.addBase(decodeKv(this.#bytes, at + 1));
       case TAG_PUT:
-        return this.#readPut(decodeKv(this.#bytes, at + 1));
+        return this.addPut(decodeKv(this.#bytes, at + 1));
       case TAG_DELETE:
         return this.#readDelete(at);
       default:
@@ -308,7 +308,14 @@ export class SnapshotRestorer {
     return undefined;
   }
 
-  #readBase(kv: UnpackedKv): SnapshotFaultReason | undefined {
+  /** Whether the header has been read and no record is incomplete. The add methods require this. */
+  get isBetweenRecords(): boolean {
+    return this.#data !== undefined && this.#pending.length === 0;
+  }
+
+  /** addBase(), addPut() and addDeletion() take a decoded record, and return why it is invalid, if it is. */
+  addBase(kv: UnpackedKv): SnapshotFaultReason | undefined {
+    this.#syncUsageCounters();
     if (!isValidKv(kv)) return "malformed";
     if (this.#leasesRemaining > 0 || this.#sessionsRemaining > 0 || this.#events > 0 || kv.modRevision > this.#compactRevision)
       return "order";
@@ -325,7 +332,8 @@ export class SnapshotRestorer {
     return undefined;
   }
 
-  #readPut(kv: UnpackedKv): SnapshotFaultReason | undefined {
+  addPut(kv: UnpackedKv): SnapshotFaultReason | undefined {
+    this.#syncUsageCounters();
     if (!isValidKv(kv)) return "malformed";
     const data = this.#data;
     const table = this.#table;
@@ -341,13 +349,17 @@ export class SnapshotRestorer {
   }
 
   #readDelete(at: number): SnapshotFaultReason | undefined {
-    const data = this.#data;
-    const table = this.#table;
     const view = this.#view;
     const cause = CAUSES[this.#bytes[at + 1]!];
     const revision = view.getFloat64(at + 4, true);
     const keyAt = at + DELETE_HEADER_BYTES;
     const key = this.#bytes.subarray(keyAt, keyAt + view.getUint32(at + 12, true));
+    return this.addDeletion(key, revision, cause);
+  }
+
+  addDeletion(key: Uint8Array, revision: number, cause: DeletionCause | undefined): SnapshotFaultReason | undefined {
+    const data = this.#data;
+    const table = this.#table;
     if (cause === undefined || key.length === 0 || key.length > KEY_BYTES_MAX) return "malformed";
     const newest = table.find(key);
     if (!this.#acceptRevision(revision, newest)) return "order";
@@ -369,7 +381,9 @@ export class SnapshotRestorer {
       revision <= this.#compactRevision
     )
       return false;
-    if (revision !== this.#lastRevision && revision !== this.#lastRevision + 1) return false;
+    // The oldest readable revision has no events if etcd compacted them before an import.
+    const skipsOldest = this.#events === 0 && this.#compactRevision > 0 && revision === this.#compactRevision + 2;
+    if (!skipsOldest && revision !== this.#lastRevision && revision !== this.#lastRevision + 1) return false;
     if (newest !== 0 && this.#table.revision(newest) >= revision) return false;
     this.#lastRevision = revision;
     return true;

@@ -5,6 +5,7 @@
  * follows. A deletion's cause starts at bit 4. The events of a revision, or of one part of it, are
  * concatenated in operation order.
  */
+import { isPlaceholder } from "../table/placeholder.ts";
 import type { ByteWriter } from "../../bytes.ts";
 import { decodeKv, KV_HEADER_BYTES, writeKv, type UnpackedKv } from "../table/packed-kv.ts";
 import { CAUSES } from "../table/event-queue.ts";
@@ -34,7 +35,7 @@ export interface UnpackedEvent {
 export function watchEventBytes(table: Table, ref: RecordRef, withPrevious: boolean): number {
   const bytes = 1 + KV_HEADER_BYTES + table.keyBytes(ref) + table.valueBytes(ref);
   const previous = withPrevious ? table.previous(ref) : 0;
-  if (previous === 0 || table.version(previous) === 0) return bytes;
+  if (previous === 0 || table.version(previous) === 0 || isPlaceholder(table, previous)) return bytes;
   return bytes + KV_HEADER_BYTES + table.keyBytes(previous) + table.valueBytes(previous);
 }
 
@@ -48,7 +49,7 @@ export function writeWatchEvent(writer: ByteWriter, table: Table, ref: RecordRef
   if (cause !== undefined) flags = FLAG_EVENT_DELETE | (CAUSES.indexOf(cause) << EVENT_CAUSE_SHIFT);
   else if (table.version(ref) === 1) flags = FLAG_CREATED;
   const previous = withPrevious ? table.previous(ref) : 0;
-  const hasPrevious = previous !== 0 && table.version(previous) > 0;
+  const hasPrevious = previous !== 0 && table.version(previous) > 0 && !isPlaceholder(table, previous);
   writer.u8(hasPrevious ? flags | FLAG_EVENT_PREV_KV : flags);
   writeKv(writer, table, ref, false);
   if (hasPrevious) writeKv(writer, table, previous, false);

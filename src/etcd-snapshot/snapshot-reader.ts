@@ -1,0 +1,464 @@
+/**
+ * Loads an untrusted snapshot in etcd's format. A first pass validates the trees and computes the digest
+ * that decides whether the extra bucket is trusted. The second pass builds the state.
+ */
+import { ByteWriter, mapKey, wordsToHex } from "../core/bytes.ts";
+import { FEATURE_LEVEL } from "../core/feature-levels.ts";
+import { asciiJson } from "../core/kv/auth/ascii-json.ts";
+import type { KvMachine } from "../core/kv/machine/machine.ts";
+import { writeAuthRecord } from "../core/kv/snapshots/auth-records.ts";
+import { SNAPSHOT_MAGIC, SNAPSHOT_VERSION, TAG_LEASE } from "../core/kv/snapshots/format.ts";
+import { SnapshotFault, SnapshotRestorer } from "../core/kv/snapshots/snapshot-restorer.ts";
+import { LEASE_GRANTED } from "../core/kv/state/lease-table.ts";
+import { CAUSES } from "../core/kv/table/event-queue.ts";
+import type { UnpackedKv } from "../core/kv/table/packed-kv.ts";
+import { createTable, type PackedTable } from "../core/kv/table/packed-table.ts";
+import { PLACEHOLDER_LEASE } from "../core/kv/table/placeholder.ts";
+import { AUTH_STORE_BYTES_MAX, COMMAND_BYTES_MAX, KEY_BYTES_MAX, KEYS_MAX, LEASES_MAX } from "../core/limits.ts";
+import { EngineError } from "../errors.ts";
+import { createHash } from "../host/node-builtins.ts";
+import type { Random } from "../host/random.ts";
+import { decodeJson } from "../host/text.ts";
+import { BACKUP_DESCRIPTION_BYTES_MAX, readBackupDescription, type BackupDescription } from "../storage/backup/format.ts";
+import { corruptBackupError } from "../storage/backup/reader.ts";
+import { newerFeatureLevelError } from "../storage/storage-errors.ts";
+import { MalformedMessage } from "../wire/codec/malformed-message.ts";
+import { ProtoReader } from "../wire/codec/proto-reader.ts";
+import { NO_ID } from "../wire/schema/messages.ts";
+import { forEachField, roleRecordText, userRecordText } from "./auth-messages.ts";
+import { BboltReader, readBboltMeta, type BboltLeaf, type LeafExtent, type RandomAccessFile } from "./bbolt-reader.ts";
+import {
+  DIGESTED_BUCKETS,
+  EXTRA_BUCKET,
+  EXTRA_KEYS,
+  FILE_DIGEST_BYTES,
+  REVISION_KEY_BYTES,
+  REVISION_SEPARATOR,
+  TOMBSTONE_MARK,
+} from "./format.ts";
+import { BBOLT_PAGE_BYTES_MAX, ETCD_LEASE_TTL_SECONDS_MAX, SNAPSHOT_READ_STEP_BYTES, SNAPSHOT_WARNINGS_MAX } from "./limits.ts";
+
+export interface EtcdSnapshotOptions {
+  readonly random: Random;
+  readonly skipHashCheck: boolean;
+  /** Yields to other work on this thread. Rejects to abort. */
+  pause(): Promise<void>;
+}
+
+export interface LoadedEtcdSnapshot {
+  readonly kv: KvMachine;
+  /** `clusterId` is empty unless the extra bucket is trusted. */
+  readonly description: BackupDescription;
+  readonly keys: number;
+  readonly bytes: number;
+  /** Identifies the contents regardless of the page layout, which differs between the members that etcdutl restores. */
+  readonly digest: string;
+  /** The verified SHA-256 at the end of the file. Undefined if the check was skipped. */
+  readonly fileDigest: string | undefined;
+  /** False if the file came directly from d-engine. */
+  readonly isFromEtcd: boolean;
+  /** What `etcdutl snapshot restore --bump-revision` added to the revision of a d-engine snapshot. */
+  readonly bumpedBy: number;
+  readonly warnings: readonly string[];
+}
+
+const EMPTY = new Uint8Array(0);
+/** Far above any real log index, and far below the 48 bits that lease IDs have for it. */
+const INHERITED_INDEX_MAX = 2 ** 40;
+
+/** Rejects with CORRUPT, which has the offset, or with INCOMPATIBLE if valid data exceeds a limit of d-engine. */
+export function loadEtcdSnapshot(file: RandomAccessFile, options: EtcdSnapshotOptions): Promise<LoadedEtcdSnapshot> {
+  return new SnapshotLoader(file, options).load();
+}
+
+class SnapshotLoader {
+  readonly #file: RandomAccessFile;
+  readonly #options: EtcdSnapshotOptions;
+  readonly #database: BboltReader;
+  readonly #databaseBytes: number;
+  readonly #leaves = new Map<string, LeafExtent[]>();
+  readonly #hash = createHash("sha256");
+  readonly #warnings: string[] = [];
+  #stepBytes = 0;
+  /** The position of the entry being read, for errors. */
+  #offset = 0;
+  #lastRevision = 1;
+  /** Like #lastRevision, but not counting a revision bump. */
+  #lastChange = 1;
+  /** etcd's compaction revision, which is the oldest readable one. */
+  #compactedAt = 0;
+  #leaseCount = 0;
+  #hasEtcdRun = false;
+  #storedDigest: string | undefined;
+  #storedDescription: BackupDescription | undefined;
+
+  constructor(file: RandomAccessFile, options: EtcdSnapshotOptions) {
+    this.#file = file;
+    this.#options = options;
+    const meta = readBboltMeta(file.read(0, Math.min(file.size, 2 * BBOLT_PAGE_BYTES_MAX)));
+    const end = meta.pageBytes * meta.pageCount;
+    if (file.size < end) throw corruptBackupError(file.size, `${meta.pageCount} pages`, "end of file");
+    if (!options.skipHashCheck && file.size !== end + FILE_DIGEST_BYTES)
+      throw corruptBackupError(
+        Math.min(file.size, end + FILE_DIGEST_BYTES),
+        "a SHA-256 digest at the end",
+        `${file.size < end + FILE_DIGEST_BYTES ? "end of file" : "trailing bytes"}; for a copy of member/snap/db, skip the hash check`,
+      );
+    this.#databaseBytes = end;
+    this.#database = new BboltReader(file, meta);
+  }
+
+  async load(): Promise<LoadedEtcdSnapshot> {
+    try {
+      await this.#survey();
+      const fileDigest = this.#options.skipHashCheck ? undefined : await this.#verifyFileDigest();
+      return { ...(await this.#build()), fileDigest, bytes: this.#file.size, warnings: this.#warnings };
+    } catch (error) {
+      throw error instanceof MalformedMessage ? this.#corrupt("a valid protobuf message", error.message) : error;
+    }
+  }
+
+  #corrupt(expected: string, found: string): EngineError {
+    return corruptBackupError(this.#offset, expected, found);
+  }
+
+  #unsupported(found: string, supported: string): EngineError {
+    const message = `the snapshot has ${found} at byte ${this.#offset}, but d-engine supports ${supported}; remove it in etcd, compact, and save a new snapshot`;
+    return new EngineError("INCOMPATIBLE", message, { what: "snapshot", found, supported });
+  }
+
+  #warn(text: string): void {
+    if (this.#warnings.length < SNAPSHOT_WARNINGS_MAX) this.#warnings.push(text);
+  }
+
+  #isStepDone(bytes: number): boolean {
+    this.#stepBytes += bytes;
+    if (this.#stepBytes < SNAPSHOT_READ_STEP_BYTES) return false;
+    this.#stepBytes = 0;
+    return true;
+  }
+
+  async #verifyFileDigest(): Promise<string> {
+    const hash = createHash("sha256");
+    const end = this.#databaseBytes;
+    for (let offset = 0; offset < end; offset += SNAPSHOT_READ_STEP_BYTES) {
+      hash.update(this.#file.read(offset, Math.min(SNAPSHOT_READ_STEP_BYTES, end - offset)));
+      await this.#options.pause();
+    }
+    const digest = hash.digest();
+    if (!digest.equals(this.#file.read(end, FILE_DIGEST_BYTES)))
+      throw corruptBackupError(end, "a matching SHA-256 digest", "another");
+    return digest.toString("hex");
+  }
+
+  async #survey(): Promise<void> {
+    const buckets = [EXTRA_BUCKET, ...DIGESTED_BUCKETS, "meta"];
+    for (const leaf of this.#database.findBuckets(buckets)) if (this.#isStepDone(leaf.bytes.length)) await this.#options.pause();
+    if (!this.#database.has("meta")) throw corruptBackupError(32, "an etcd database", "one without a meta bucket");
+    for (const bucket of buckets) {
+      const extents: LeafExtent[] = [];
+      this.#leaves.set(bucket, extents);
+      for (const leaf of this.#database.leaves(bucket)) {
+        if (leaf.count > 0) {
+          extents.push({ offset: leaf.offset, length: leaf.valueEnd(leaf.count - 1) });
+          this.#surveyLeaf(bucket, leaf);
+        }
+        if (this.#isStepDone(leaf.bytes.length)) await this.#options.pause();
+      }
+    }
+  }
+
+  #surveyLeaf(bucket: string, leaf: BboltLeaf): void {
+    let hashedFrom = leaf.keyStart(0);
+    for (let index = 0; index < leaf.count; index++) {
+      this.#offset = leaf.offsetOf(index);
+      if (this.#surveyEntry(bucket, leaf, index)) continue;
+      this.#hash.update(leaf.bytes.subarray(hashedFrom, leaf.keyStart(index)));
+      hashedFrom = leaf.valueEnd(index);
+    }
+    this.#hash.update(leaf.bytes.subarray(hashedFrom, leaf.valueEnd(leaf.count - 1)));
+  }
+
+  /** Returns whether the digest covers the entry. */
+  #surveyEntry(bucket: string, leaf: BboltLeaf, index: number): boolean {
+    if (bucket === "key") {
+      this.#lastRevision = Math.max(1, this.#readRevision(leaf, leaf.keyStart(index), leaf.valueStart(index)));
+      // A revision bump is an entry without a value.
+      if (leaf.valueEnd(index) === leaf.valueStart(index)) return false;
+      this.#lastChange = this.#lastRevision;
+      return true;
+    }
+    if (bucket === "lease" && ++this.#leaseCount > LEASES_MAX) throw this.#unsupported("too many leases", `up to ${LEASES_MAX}`);
+    if (bucket !== "meta" && bucket !== EXTRA_BUCKET) return true;
+    const name = entryName(leaf, index);
+    if (bucket === "meta") {
+      this.#hasEtcdRun ||= name === "consistent_index";
+      if (name === "scheduledCompactRev" || name === "finishedCompactRev")
+        this.#compactedAt = Math.max(this.#compactedAt, this.#readRevision(leaf, leaf.valueStart(index), leaf.valueEnd(index)));
+      return false;
+    }
+    const value = leaf.value(index).subarray(0, BACKUP_DESCRIPTION_BYTES_MAX);
+    if (name === EXTRA_KEYS.description) this.#storedDescription = readBackupDescription(decodeJson(value));
+    if (name === EXTRA_KEYS.digest) this.#storedDigest = Buffer.from(value).toString("hex");
+    return name !== EXTRA_KEYS.digest;
+  }
+
+  #readRevision({ bytes, view }: BboltLeaf, start: number, end: number): number {
+    const length = end - start - (end - start > REVISION_KEY_BYTES && bytes[end - 1] === TOMBSTONE_MARK ? 1 : 0);
+    if (length !== REVISION_KEY_BYTES || bytes[start + 8] !== REVISION_SEPARATOR)
+      throw this.#corrupt("a revision", "other bytes");
+    const revision = view.getUint32(start) * 2 ** 32 + view.getUint32(start + 4);
+    if (revision >= Number.MAX_SAFE_INTEGER) throw this.#corrupt("a revision below 2^53", String(view.getBigUint64(start)));
+    return revision;
+  }
+
+  /** Visits a bucket's entries until `visit` returns false. Returns whether it reached the end. */
+  async #visit(bucket: string, visit: (leaf: BboltLeaf, index: number) => boolean | void, isReversed = false): Promise<boolean> {
+    const extents = this.#leaves.get(bucket)!;
+    for (const extent of isReversed ? extents.toReversed() : extents) {
+      const leaf = this.#database.leafAt(extent);
+      for (let i = 0; i < leaf.count; i++) {
+        const index = isReversed ? leaf.count - 1 - i : i;
+        this.#offset = leaf.offsetOf(index);
+        if (visit(leaf, index) === false) return false;
+      }
+      if (this.#isStepDone(extent.length)) await this.#options.pause();
+    }
+    return true;
+  }
+
+  async #build(): Promise<Omit<LoadedEtcdSnapshot, "fileDigest" | "bytes" | "warnings">> {
+    const contentDigest = this.#hash.digest("hex");
+    const revision = Math.max(this.#lastRevision, this.#compactedAt);
+    const stored = this.#storedDescription;
+    const isTrusted = stored !== undefined && contentDigest === this.#storedDigest && this.#hasRevisionsOf(stored, revision);
+    if (isTrusted && stored.featureLevel > FEATURE_LEVEL)
+      throw newerFeatureLevelError("the backup", { found: stored.featureLevel, writtenBy: stored.writtenBy });
+    const hasExtra = this.#database.has(EXTRA_BUCKET);
+    if (hasExtra && !isTrusted)
+      this.#warn(
+        "the data has changed since d-engine wrote it, so its usage limits, authors, timestamps and exact TTLs are ignored",
+      );
+    let description: BackupDescription = isTrusted
+      ? stored
+      : {
+          clusterId: "",
+          revision,
+          compactRevision: this.#lastChange < this.#compactedAt ? revision : Math.max(0, this.#compactedAt - 1),
+          // Lease IDs are derived from the log index, and leases that d-engine created may have survived in etcd.
+          index: stored !== undefined && stored.index < INHERITED_INDEX_MAX ? stored.index : 1,
+          clockMs: 0,
+          featureLevel: FEATURE_LEVEL,
+          writtenBy: "etcd",
+        };
+    let kv = await this.#buildState(description, isTrusted, contentDigest);
+    if (kv === undefined && !isTrusted) {
+      // etcd tolerates gaps between revisions, and a transaction can put and delete the same key.
+      this.#warn(`the history at byte ${this.#offset} has a gap or a conflicting change, so only the latest revision is kept`);
+      description = { ...description, compactRevision: revision };
+      kv = await this.#buildState(description, false, contentDigest);
+    }
+    if (kv === undefined) throw this.#corrupt("a consistent history", "a gap or a conflicting change");
+    if (
+      kv.revision !== description.revision ||
+      kv.compactRevision !== description.compactRevision ||
+      kv.clockMs !== description.clockMs
+    )
+      throw this.#corrupt("a description that matches the data", "the description of a different state");
+    const identity = `${contentDigest} ${isTrusted} ${revision} ${description.compactRevision} ${description.featureLevel}`;
+    return {
+      kv,
+      description,
+      keys: kv.table.keys,
+      digest: createHash("sha256").update(identity).digest("hex"),
+      isFromEtcd: !hasExtra || this.#hasEtcdRun,
+      bumpedBy: revision - description.revision,
+    };
+  }
+
+  /** Returns whether the file's revisions are the described ones, or the result of a revision bump. */
+  #hasRevisionsOf(stored: BackupDescription, revision: number): boolean {
+    if (revision > stored.revision) return this.#compactedAt === revision;
+    const compactedAt = stored.compactRevision === 0 ? 0 : Math.min(stored.compactRevision + 1, revision);
+    return revision === stored.revision && this.#compactedAt === compactedAt;
+  }
+
+  #createTable(): PackedTable {
+    const { random } = this.#options;
+    return createTable({ hashSeed: { low: random.uint32(), high: random.uint32() } });
+  }
+
+  /** Returns undefined if the history after the compact revision cannot be replayed. */
+  async #buildState(description: BackupDescription, isTrusted: boolean, contentDigest: string): Promise<KvMachine | undefined> {
+    const table = this.#createTable();
+    const restorer = new SnapshotRestorer({ table, isStored: true });
+    const causes = new ByteWriter();
+    if (isTrusted) await this.#loadExtraBucket(restorer, causes);
+    else await this.#loadLeasesAndAuth(restorer, description, contentDigest);
+    if (!restorer.isBetweenRecords) throw this.#corrupt("complete records in the extra bucket", "a partial one");
+    await this.#loadBase(restorer, table, description.compactRevision);
+    const causeCodes = causes.written();
+    let deletions = 0;
+    const isComplete = await this.#visit("key", (leaf, index) => {
+      if (this.#revisionOf(leaf, index) <= description.compactRevision) return true;
+      const kv = this.#readKv(leaf, index, table);
+      if (kv === undefined) return true;
+      if (kv.version > 0) return restorer.addPut(kv) === undefined;
+      return restorer.addDeletion(kv.key, kv.modRevision, CAUSES[causeCodes[deletions++] ?? 0]) === undefined;
+    });
+    const kv = isComplete ? restorer.finish({ index: description.index, term: 1 }) : undefined;
+    return kv instanceof SnapshotFault ? undefined : kv;
+  }
+
+  #revisionOf(leaf: BboltLeaf, index: number): number {
+    return this.#readRevision(leaf, leaf.keyStart(index), leaf.valueStart(index));
+  }
+
+  /**
+   * Loads the keys that were live at the compact revision. A compaction that etcd has only scheduled leaves
+   * superseded records in the file, so they are read backward, and each key's newest one counts.
+   */
+  async #loadBase(restorer: SnapshotRestorer, table: PackedTable, compactRevision: number): Promise<void> {
+    if (compactRevision === 0) return;
+    const deleted = this.#createTable();
+    const add = (kv: UnpackedKv): void => {
+      if (restorer.addBase(kv) !== undefined) throw this.#corrupt("consistent revisions and a version", "contradictory ones");
+    };
+    const loadNewest = (leaf: BboltLeaf, index: number): void => {
+      const kv = this.#revisionOf(leaf, index) > compactRevision ? undefined : this.#readKv(leaf, index, table);
+      if (kv === undefined || table.find(kv.key) !== 0 || (deleted.keys > 0 && deleted.find(kv.key) !== 0)) return;
+      if (kv.version > 0) add(kv);
+      else if (!deleted.fits(kv.key.length)) throw this.#unsupported("too much history", "less");
+      else deleted.put({ key: kv.key, value: EMPTY, revision: 1, lease: undefined });
+    };
+    await this.#visit("key", loadNewest, true);
+    const addPlaceholder = (leaf: BboltLeaf, index: number): boolean => {
+      const revision = this.#revisionOf(leaf, index);
+      const kv = revision === compactRevision + 1 && compactRevision > 1 ? this.#readKv(leaf, index, table) : undefined;
+      if (kv !== undefined && kv.version !== 1 && kv.createRevision <= compactRevision && table.find(kv.key) === 0) {
+        const previous = kv.version === 0 ? { createRevision: compactRevision, version: 1 } : { version: kv.version - 1 };
+        add({ ...kv, ...previous, modRevision: compactRevision, value: EMPTY, lease: PLACEHOLDER_LEASE });
+      }
+      return revision > compactRevision;
+    };
+    await this.#visit("key", addPlaceholder, true);
+  }
+
+  /** Decodes an mvccpb.KeyValue. A deletion has version 0. Returns undefined for a revision bump. */
+  #readKv(leaf: BboltLeaf, index: number, table: PackedTable): UnpackedKv | undefined {
+    const reader = new ProtoReader(leaf.bytes, leaf.valueStart(index), leaf.valueEnd(index));
+    if (reader.offset === reader.end) return undefined;
+    let key: Uint8Array = EMPTY;
+    let value: Uint8Array = EMPTY;
+    let createRevision = 0;
+    let modRevision = 0;
+    let version = 0;
+    let lease = NO_ID;
+    while (reader.offset < reader.end) {
+      const tag = reader.tag();
+      if (tag === 0x0a) key = reader.view();
+      else if (tag === 0x10) createRevision = reader.int64();
+      else if (tag === 0x18) modRevision = reader.int64();
+      else if (tag === 0x20) version = reader.int64();
+      else if (tag === 0x2a) value = reader.view();
+      else if (tag === 0x30) lease = reader.id();
+      else reader.skip(tag);
+    }
+    if (key.length === 0) throw this.#corrupt("a key", "none");
+    if (key.length > KEY_BYTES_MAX) throw this.#unsupported(`a key of ${key.length} bytes`, `up to ${KEY_BYTES_MAX}`);
+    if (value.length > COMMAND_BYTES_MAX)
+      throw this.#unsupported(`a value of ${value.length} bytes`, `up to ${COMMAND_BYTES_MAX}`);
+    if (table.keys > KEYS_MAX || !table.fits(key.length + value.length))
+      throw this.#unsupported("too much data", `up to ${KEYS_MAX} keys`);
+    const revision = this.#revisionOf(leaf, index);
+    if (leaf.valueStart(index) - leaf.keyStart(index) > REVISION_KEY_BYTES)
+      return { key, value: EMPTY, createRevision: 0, modRevision: revision, version: 0, lease: undefined, next: 0 };
+    if (modRevision !== revision || createRevision < 2 || createRevision > revision || version < 1)
+      throw this.#corrupt(
+        `a put at revision ${revision}`,
+        `revisions ${createRevision} to ${modRevision} and version ${version}`,
+      );
+    return { key, value, createRevision, modRevision, version, lease: lease === NO_ID ? undefined : lease, next: 0 };
+  }
+
+  #feed(restorer: SnapshotRestorer, bytes: Uint8Array, expected: string): void {
+    const fault = restorer.write(bytes);
+    if (fault !== undefined) throw this.#corrupt(expected, `an invalid one (${fault.reason})`);
+  }
+
+  async #loadExtraBucket(restorer: SnapshotRestorer, causes: ByteWriter): Promise<void> {
+    await this.#visit(EXTRA_BUCKET, (leaf, index) => {
+      const name = entryName(leaf, index);
+      if (name.startsWith(EXTRA_KEYS.causes)) causes.raw(leaf.value(index));
+      if (name.startsWith(EXTRA_KEYS.records)) this.#feed(restorer, leaf.value(index), "a valid record");
+    });
+  }
+
+  /** Converts etcd's leases, users and roles to the start of an internal snapshot stream. */
+  async #loadLeasesAndAuth(restorer: SnapshotRestorer, description: BackupDescription, contentDigest: string): Promise<void> {
+    const writer = new ByteWriter();
+    const flush = (expected: string): void => {
+      this.#feed(restorer, writer.written(), expected);
+      writer.length = 0;
+    };
+    writer.u32(SNAPSHOT_MAGIC);
+    writer.u32(SNAPSHOT_VERSION);
+    // The history is unlimited until a leader applies its own settings.
+    const unlimited = Number.MAX_SAFE_INTEGER;
+    for (const value of [description.revision, description.compactRevision, 0, unlimited, unlimited, this.#leaseCount, 0])
+      writer.f64(value);
+    flush("a valid revision");
+    await this.#visit("lease", (leaf, index) => {
+      let id = NO_ID;
+      let ttl = 0;
+      forEachField(leaf.value(index), (tag, reader) =>
+        tag === 0x08 ? (id = reader.id()) : tag === 0x10 && (ttl = reader.int64()),
+      );
+      if (leaf.key(index).length !== 8) throw this.#corrupt("a lease ID of 8 bytes", `${leaf.key(index).length} bytes`);
+      const [high, low] = [leaf.view.getUint32(leaf.keyStart(index)), leaf.view.getUint32(leaf.keyStart(index) + 4)];
+      if (wordsToHex(high, low) !== id) throw this.#corrupt(`lease ${wordsToHex(high, low)}`, `lease ${id}`);
+      const ttlMs = Math.min(Math.max(1, ttl), ETCD_LEASE_TTL_SECONDS_MAX) * 1_000;
+      writer.u8(TAG_LEASE);
+      writer.u8(LEASE_GRANTED);
+      writer.u32(high);
+      writer.u32(low);
+      writer.f64(ttlMs);
+      writer.f64(ttlMs);
+      flush("a valid lease");
+    });
+    let isEnabled = false;
+    let revision = 1;
+    await this.#visit("auth", (leaf, index) => {
+      const value = Buffer.from(leaf.value(index));
+      const name = entryName(leaf, index);
+      if (name === "authEnabled" && (value.length !== 1 || value[0]! > 1))
+        throw this.#corrupt("authEnabled as 0 or 1", "other bytes");
+      if (name === "authEnabled") isEnabled = value[0] === 1;
+      if (name === "authRevision" && (value.length !== 8 || value.readUInt32BE() >= 2 ** 20))
+        throw this.#corrupt("an auth revision", "other bytes");
+      if (name === "authRevision") revision = Number(value.readBigUInt64BE());
+    });
+    if (!isEnabled && revision <= 1 && this.#leaves.get("authUsers")!.length + this.#leaves.get("authRoles")!.length === 0)
+      return;
+    // All members must derive the same secret. Users cannot, because the digest covers the password hashes.
+    const secret = isEnabled ? createHash("sha256").update(`lease IDs ${contentDigest}`).digest("hex").slice(0, 32) : undefined;
+    writeAuthRecord(writer, asciiJson({ revision: Math.max(2, revision), isEnabled, tokensFrom: 1, secret }));
+    flush("a valid auth state");
+    for (const bucket of ["authRoles", "authUsers"]) {
+      await this.#visit(bucket, (leaf, index) => {
+        const message = leaf.value(index);
+        if (message.length > AUTH_STORE_BYTES_MAX) throw this.#corrupt("a user or role", `${message.length} bytes`);
+        writeAuthRecord(
+          writer,
+          bucket === "authRoles" ? roleRecordText(message) : userRecordText(message, (text) => this.#warn(text)),
+        );
+        flush("a user or role within the limits on names, roles and permissions");
+      });
+    }
+  }
+}
+
+/** Returns the start of a key as text, which is enough to recognize the known ones. */
+function entryName(leaf: BboltLeaf, index: number): string {
+  return mapKey(leaf.key(index).subarray(0, 64));
+}
