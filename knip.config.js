@@ -23,7 +23,15 @@ export default {
   ],
   project: ["{src,test,bench,examples}/**/*.ts", "scripts/**/*.mjs"],
   ignoreExportsUsedInFile: true,
-  ignoreDependencies: ["@arethetypeswrong/cli", "@grpc/proto-loader", "oxfmt", "oxlint", "oxlint-tsgolint", "publint"],
+  ignoreDependencies: [
+    "@aws-sdk/credential-provider-node",
+    "@arethetypeswrong/cli",
+    "@grpc/proto-loader",
+    "oxfmt",
+    "oxlint",
+    "oxlint-tsgolint",
+    "publint",
+  ],
   ignoreBinaries: [
     "taskset",
     "h2load",

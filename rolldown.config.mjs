@@ -30,6 +30,7 @@ export const ENTRY_POINTS = {
     "disk-worker": "src/storage/thread/disk-worker.ts",
     "server-worker": "src/server/threads/server-worker.ts",
     "lease-worker": "src/remote/lease-worker.ts",
+    "backup-worker": "src/backup/upload/backup-worker.ts",
     "password-worker": "src/client/auth/password-worker.ts",
   },
 };

@@ -21,16 +21,17 @@ const LAYERS = {
   "etcd-snapshot": "errors.ts core core/kv host storage wire",
   node: "etcd-snapshot errors.ts version.ts thread-files.ts core core/raft core/kv host storage transport protocol",
   client: "errors.ts version.ts thread-files.ts core core/raft core/kv host storage protocol",
+  backup: "errors.ts version.ts thread-files.ts core core/raft core/kv host storage protocol node client",
   recipes: "errors.ts core host client",
   engine:
-    "etcd-snapshot errors.ts version.ts thread-files.ts core core/raft core/kv host storage transport protocol node client recipes",
+    "etcd-snapshot errors.ts version.ts thread-files.ts core core/raft core/kv host storage transport protocol node client backup recipes",
   wire: "errors.ts core core/kv host rpc protocol",
   remote: "errors.ts version.ts thread-files.ts index.ts core core/raft core/kv host rpc protocol client recipes wire",
   server: "etcd-snapshot errors.ts version.ts thread-files.ts core core/raft core/kv host rpc protocol client engine wire",
-  "index.ts": "errors.ts core/raft storage client engine remote",
+  "index.ts": "errors.ts core/raft storage client backup engine remote",
   "raft.ts": "storage node engine",
   adapters: "errors.ts host client recipes engine",
-  cli: "errors.ts version.ts index.ts core core/kv host rpc client recipes engine wire remote server",
+  cli: "errors.ts version.ts index.ts core core/kv host rpc client backup recipes engine wire remote server",
   testing: "errors.ts core core/raft core/kv host storage transport protocol node client engine wire remote server",
 };
 

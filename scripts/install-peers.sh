@@ -36,6 +36,7 @@ robustness  go      $root/test/interop/robustness/driver
 kubernetes  go      $peer_sources/kubernetes
 apiserver   micromamba
 rust        cargo   $peer_sources/rust
+s3          micromamba
 chromium    apt-get
 proxies     apt-get
 "
@@ -61,6 +62,11 @@ copy_module() {
 }
 
 install_tools() { apt_install h2load=nghttp2-client ip=iproute2 zsh=zsh fish=fish; }
+
+install_s3() {
+  micromamba create --yes --quiet --prefix "$PWD/conda" --override-channels --channel conda-forge seaweedfs=4.18 rclone=1.73
+  provide "S3_SEAWEEDFS=$PWD/conda/bin/weed" "S3_RCLONE=$PWD/conda/bin/rclone"
+}
 
 install_chromium() { apt_install chromium=chromium; }
 

@@ -39,7 +39,10 @@ export interface ErrorDetails {
   CORRUPT: { readonly path: string; readonly offset: number; readonly expected: string; readonly found: string };
   COMPACTED: { readonly compactRevision: number };
   FUTURE_REVISION: { readonly currentRevision: number };
-  NOT_FOUND: { readonly what: "key" | "lease" | "member" | "user" | "role" | "permission" | "job"; readonly id: string };
+  NOT_FOUND: {
+    readonly what: "key" | "lease" | "member" | "user" | "role" | "permission" | "job" | "backup";
+    readonly id: string;
+  };
   ALREADY_EXISTS: { readonly what: "key" | "lease" | "member" | "user" | "role"; readonly id: string };
   /**
    * The cluster cannot do this in its current state, for example because it would lose quorum or a

@@ -4,11 +4,13 @@ import type { EngineOptions } from "./engine/options/engine-options.ts";
 import { recoverLazily, restoreLazily } from "./engine/lazy-recovery.ts";
 import { openEngine } from "./engine/open-engine.ts";
 import type { RecoverOptions, RecoverResult } from "./engine/recover.ts";
+import type { BucketRestoreOptions, BucketRestoreResult } from "./engine/restore-from-bucket.ts";
 import type { RestoreOptions, RestoreResult } from "./engine/restore.ts";
 
 export type Engine = EngineInterface;
 export const Engine: {
   open(options: EngineOptions): Promise<EngineInterface>;
+  restore(options: BucketRestoreOptions): Promise<BucketRestoreResult>;
   restore(options: RestoreOptions): Promise<RestoreResult>;
   recover(options: RecoverOptions): Promise<RecoverResult>;
 } = { open: openEngine, restore: restoreLazily, recover: recoverLazily };
@@ -49,6 +51,8 @@ export type { CloseOptions } from "./engine/engine.ts";
 export type { EngineState, LeaderInfo } from "./client/cluster.ts";
 export type { RecoverOptions, RecoverResult } from "./engine/recover.ts";
 export type { RestoreOptions, RestoreResult } from "./engine/restore.ts";
+export type { BucketRestoreOptions, BucketRestoreResult } from "./engine/restore-from-bucket.ts";
+export type { BackupLocation, BackupOptions, S3Credentials } from "./backup/options.ts";
 export type { PeerTlsOptions } from "./engine/certificates/peer-certificate.ts";
 export type { AuditOptions, AuditOutcome, AuditRule } from "./engine/audit/audit-options.ts";
 export type { EngineOptions, HistoryOptions, PeerOptions } from "./engine/options/engine-options.ts";
@@ -80,6 +84,7 @@ export {
 export type { MemberId } from "./core/raft/configuration.ts";
 export { type Client } from "./client/client.ts";
 export {
+  type BackupStatus,
   type CertificateStatus,
   type Cluster,
   type FeatureLevelState,

@@ -1,6 +1,6 @@
 /**
  * Locates the entry files of the package's worker threads: the node, its disk, server threads, a
- * remote client's lease renewals, and password hashing. The build makes them self-contained, so
+ * remote client's lease renewals, backups, and password hashing. The build makes them self-contained, so
  * that they can be copied next to an application's bundle.
  *
  * Each file is referenced by a literal `new URL("./NAME", import.meta.url)`, which lets Webpack and
@@ -42,6 +42,14 @@ export function leaseThreadFile(): URL {
     return toAbsoluteUrl(new URL("./lease-worker.mjs", import.meta.url));
   } catch {
     return resolveNextToBundle("lease-worker.mjs");
+  }
+}
+
+export function backupThreadFile(): URL {
+  try {
+    return toAbsoluteUrl(new URL("./backup-worker.mjs", import.meta.url));
+  } catch {
+    return resolveNextToBundle("backup-worker.mjs");
   }
 }
 

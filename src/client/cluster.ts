@@ -1,4 +1,6 @@
 /** Types for cluster status, membership changes and maintenance. */
+import type { BackupStatus } from "../protocol/backup-messages.ts";
+export type { BackupStatus };
 import type { Bytes, Revision, ClusterId, CallOptions } from "./kv.ts";
 import type { MemberId } from "../core/raft/configuration.ts";
 import type { CertificateStatus, FeatureLevelState } from "../protocol/messages.ts";
@@ -147,6 +149,8 @@ export interface Status {
   readonly warnings: readonly string[];
   /** Progress of a version upgrade. */
   readonly featureLevels: FeatureLevelState;
+  /** The cluster's continuous backup. Absent if it has none. */
+  readonly backup?: BackupStatus;
   /** The certificates that this process presents to peers and clients. */
   readonly certificates: readonly CertificateStatus[];
   /** Per-user and per-prefix limits with their usage. A user without the "root" role sees only their own. */

@@ -3,6 +3,7 @@
  * has: reads from shared memory, authorization, the audit log, certificates and metrics.
  */
 import { SharedTableReader } from "../core/kv/table/shared-reader.ts";
+import type { BackupHost, RunningBackup } from "../backup/upload/start-backup.ts";
 import { EngineError } from "../errors.ts";
 import type { Clock } from "../host/clock.ts";
 import { createNodeRandom } from "../host/node-random.ts";
@@ -12,7 +13,7 @@ import { createAuditLog } from "./audit/audit-writer.ts";
 import type { CloseOptions, Engine } from "./engine.ts";
 import type { EngineSettings } from "./options/engine-options.ts";
 import { ClientAddresses } from "./client-addresses.ts";
-import { exposeInternals } from "./engine-internals.ts";
+import { exposeInternals, internalsOf } from "./engine-internals.ts";
 import { engineMetrics } from "./metrics/engine-metrics.ts";
 import { queueMetrics } from "./metrics/queue-metrics.ts";
 import { rateLimitMetrics } from "./metrics/rate-limit-metrics.ts";
@@ -56,6 +57,18 @@ export class EmbeddedEngine extends NodeClient implements Engine {
   readonly #certificates: CertificateManager;
   readonly #scope: Scope;
   #closing: Promise<void> | undefined;
+  #backup: RunningBackup | undefined;
+
+  /** The engine flushes and stops the backup when it closes. */
+  static startBackup(engine: EmbeddedEngine, start: (host: BackupHost) => RunningBackup): void {
+    const { context, status, attach } = internalsOf(engine)!;
+    engine.#backup = start({
+      calls: context.calls,
+      clock: context.clock,
+      attach,
+      log: ({ level, message, fields }) => status.log(level, message, fields),
+    });
+  }
 
   constructor(port: NodePort, clock: Clock, settings: EngineSettings, random: Random, opened: Opened) {
     const core = new ClientCore({
@@ -67,6 +80,7 @@ export class EmbeddedEngine extends NodeClient implements Engine {
       onEnd: () => {
         // The node can also stop without close() being called.
         this.#certificates.close();
+        this.#backup?.stop();
         this.#scope.close().catch(() => {}); // Never rejects.
       },
       finishClosing: (remainingMs) => this.#authCache.audit?.close(Math.min(AUDIT_FLUSH_MS_MAX, remainingMs)),
@@ -167,9 +181,26 @@ export class EmbeddedEngine extends NodeClient implements Engine {
     const recipesClosed = this.#scope.close();
     // If there is nothing to wait for, skip the await so that calls are rejected from this tick on.
     if (!this.#scope.isEmpty) await recipesClosed;
+    if (this.#backup !== undefined) await this.#flushBackup(this.#backup, startedAt);
     const elapsedMs = clock.now() - startedAt;
     if (leave && !this.#core.lifecycle.isClosing) await this.#leave();
     await this.#core.lifecycle.close(elapsedMs);
+  }
+
+  /** Uploads the last writes, within the first half of closeTimeoutMs. */
+  async #flushBackup(backup: RunningBackup, startedAt: number): Promise<void> {
+    const { clock, settings } = this.#core.context;
+    await new Promise<void>((resolve) => {
+      const timer = clock.setTimer(startedAt + settings.closeTimeoutMs / 2 - clock.now(), () => {
+        this.#core.status.log("warn", "closing before the backup has the latest writes", {});
+        resolve();
+      });
+      void backup
+        .flush()
+        .finally(() => timer.cancel())
+        .then(() => resolve());
+    });
+    backup.stop();
   }
 
   async #leave(): Promise<void> {

@@ -4,14 +4,26 @@
  */
 import { EventEmitter } from "node:events";
 import type { RecoverOptions, RecoverResult } from "./recover.ts";
+import type { BucketRestoreOptions, BucketRestoreResult } from "./restore-from-bucket.ts";
 import type { RestoreOptions, RestoreResult } from "./restore.ts";
 
-export async function restoreLazily(options: RestoreOptions): Promise<RestoreResult> {
+export function restoreLazily(options: BucketRestoreOptions): Promise<BucketRestoreResult>;
+export function restoreLazily(options: RestoreOptions): Promise<RestoreResult>;
+export async function restoreLazily(
+  options: RestoreOptions | BucketRestoreOptions,
+): Promise<RestoreResult | BucketRestoreResult> {
+  if (isFromBucket(options)) return await (await import("./restore-from-bucket.ts")).restoreFromBucket(options);
   // A stream that fails before it is read would otherwise crash the process. Reading it reports the error.
   const from = (options as RestoreOptions | undefined)?.from;
   if (from instanceof EventEmitter) from.once("error", () => {});
   const { restoreEngine } = await import("./restore.ts");
   return await restoreEngine(options);
+}
+
+/** An HTTP response has a `url` too, but is a stream. */
+function isFromBucket(options: RestoreOptions | BucketRestoreOptions): options is BucketRestoreOptions {
+  const from: unknown = options?.from;
+  return typeof from === "object" && from !== null && "url" in from && !(Symbol.asyncIterator in from);
 }
 
 export async function recoverLazily(options: RecoverOptions): Promise<RecoverResult> {

@@ -6,7 +6,7 @@ import type { NodePort } from "../protocol/messages.ts";
 import type { OpenStateMachine } from "../node/context/state-machine.ts";
 import { openNodeThread } from "../node/threads/thread-port.ts";
 import type { Engine } from "./engine.ts";
-import { openEmbeddedEngine } from "./embedded-engine.ts";
+import { EmbeddedEngine, openEmbeddedEngine } from "./embedded-engine.ts";
 import { resolveOptions, type EngineOptions, type ResolvedOptions } from "./options/engine-options.ts";
 
 /**
@@ -21,7 +21,11 @@ export async function openEngine(options: EngineOptions): Promise<Engine> {
   } catch (cause) {
     throw invalidArgument("audit.to", messageOf(cause));
   }
-  return openEmbeddedEngine(await openNode(resolved), createNodeClock(), resolved.settings);
+  const startBackup =
+    resolved.backup && (await (await import("../backup/upload/start-backup.ts")).prepareBackup(resolved.backup, resolved));
+  const engine = await openEmbeddedEngine(await openNode(resolved), createNodeClock(), resolved.settings);
+  if (startBackup !== undefined) EmbeddedEngine.startBackup(engine, startBackup);
+  return engine;
 }
 
 /**

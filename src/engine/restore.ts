@@ -135,7 +135,7 @@ export async function yieldUnlessAborted(signal: AbortSignal | undefined): Promi
   if (signal?.aborted === true) throw abortedError(signal, false);
 }
 
-interface CheckedRestore {
+export interface CheckedRestore {
   readonly from: BackupInput;
   readonly name: string;
   readonly bootstrap: Readonly<Record<string, string>> | undefined;
@@ -143,7 +143,7 @@ interface CheckedRestore {
   readonly signal: AbortSignal | undefined;
 }
 
-function checkRestore(options: RestoreOptions): CheckedRestore {
+export function checkRestore(options: RestoreOptions): CheckedRestore {
   if (typeof options !== "object" || options === null)
     throw invalidArgument("options", "must be an object with from and dataDir");
   checkOptions(options, KNOWN_OPTIONS, "options");

@@ -20,6 +20,7 @@ import { inspect } from "./inspection.ts";
 import type { LeadershipTransfers } from "./leadership/leadership-transfers.ts";
 import type { Membership } from "./membership/membership.ts";
 import type { StatusReporter } from "./status-reporter.ts";
+import type { BackupFeed } from "./persistence/backup-feed.ts";
 import type { Quota } from "./persistence/quota.ts";
 import { CALL_EXPIRY_INTERVAL_MS } from "./limits.ts";
 
@@ -29,6 +30,7 @@ export interface CallRouterOptions {
   readonly reads: Reads;
   readonly transfers: LeadershipTransfers;
   readonly quota: Quota;
+  readonly backup: BackupFeed;
   readonly status: StatusReporter;
   /** Every component that may hold pending calls. */
   readonly parts: readonly NodeComponent[];
@@ -122,7 +124,7 @@ export class CallRouter {
 
   #createHandlers(): CallHandlers<NodeCall> {
     const { post, state } = this.#context;
-    const { membership, transfers, status, parts } = this.#options;
+    const { membership, transfers, status, backup, parts } = this.#options;
     return {
       write: (call, now) => {
         // A diverged member rejects writes too, because their results depend on its data.
@@ -147,6 +149,9 @@ export class CallRouter {
         this.#peerPortWarning = peerPortWarning;
         this.#certificates = certificates;
       },
+      backupPosition: (call, now) => backup.onPositionCall(call, now),
+      backupEntries: (call) => backup.onEntriesCall(call),
+      backupReport: (call, now) => backup.onLocalReport(call, now),
       inspect: (call) => this.#inspect(call),
       attach: ({ call }) => post({ kind: "opened", status: status.status, shared: state.shared(), firstCall: call }),
       close: ({ timeoutMs }) => this.#options.close(timeoutMs),
@@ -205,7 +210,7 @@ export class CallRouter {
       featureLevels: membership.featureLevels(),
       limitsFor,
     });
-    this.#context.post({ kind: "inspect", call, inspection });
+    this.#context.post({ kind: "inspect", call, inspection: { ...inspection, ...this.#options.backup.inspect() } });
   }
 
   #postFailure(call: CallId, error: EngineError): void {

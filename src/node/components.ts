@@ -29,6 +29,8 @@ import { SlowDiskTransfer } from "./leadership/slow-disk-transfer.ts";
 import { FullMembers } from "./membership/full-members.ts";
 import type { Membership } from "./membership/membership.ts";
 import { StatusReporter } from "./status-reporter.ts";
+import { FRAME_BACKUP_REPORT } from "./frames/backup-frames.ts";
+import { BackupFeed } from "./persistence/backup-feed.ts";
 import { FullDisk } from "./persistence/full-disk.ts";
 import { Quota } from "./persistence/quota.ts";
 import { Snapshots } from "./persistence/snapshots.ts";
@@ -72,8 +74,10 @@ export function createComponents(context: NodeContext, host: ComponentHost): Com
 
   const fullMembers = new FullMembers(context);
   const quota = new Quota(context, fullMembers);
+  const backup = new BackupFeed(context, host.isBetweenEntries);
   const snapshots = new Snapshots({
     context,
+    backedUpIndex: () => backup.discardableIndex,
     stored: host.stored,
     isBetweenEntries: host.isBetweenEntries,
     install: host.install,
@@ -132,6 +136,7 @@ export function createComponents(context: NodeContext, host: ComponentHost): Com
     // Flush whatever the components above have proposed or requested since.
     output,
     snapshots,
+    backup,
     state,
   ];
   const parts = [...beforeApplying, ...afterApplying];
@@ -141,6 +146,7 @@ export function createComponents(context: NodeContext, host: ComponentHost): Com
     reads,
     transfers,
     quota,
+    backup,
     status,
     parts,
     now,
@@ -163,6 +169,7 @@ export function createComponents(context: NodeContext, host: ComponentHost): Com
     [FRAME_MOVE_LEADER_RESPONSE]: (from, bytes, raft, at) => transfers.onResponse(from, bytes, raft, at),
     [FRAME_PRIORITY]: (from, bytes, raft, at) => priorities.onPriority(from, bytes, raft, at),
     [FRAME_WALL_CLOCK]: (from, bytes, raft, at) => timeMarks.onWallClock(from, bytes, raft, at),
+    [FRAME_BACKUP_REPORT]: (from, bytes, raft, at) => backup.onPeerReport(from, bytes, raft, at),
     [FRAME_FULL_DISK]: (from, bytes, _raft, at) => fullMembers.onFullDisk(from, bytes, at),
   };
   const getPolledComponents = (applier: PolledComponent): readonly PolledComponent[] =>

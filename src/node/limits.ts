@@ -144,6 +144,8 @@ export const BACKUPS_MAX = 4;
  * revision costs memory.
  */
 export const BACKUP_IDLE_MS = 300_000;
+/** The uploader reports every second. After this long without a report, no member is running the continuous backup. */
+export const BACKUP_REPORT_STALE_MS = 30_000;
 /** Maximum number of queued and running hashes. Further ones are rejected. */
 export const HASHES_MAX = 64;
 /**

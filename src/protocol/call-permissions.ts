@@ -47,6 +47,9 @@ const PERMISSIONS_BY_CALL: { readonly [K in CallKind]: (call: Call<K>) => readon
   announce: requiresAdmin,
   reloadPeerTls: requiresAdmin,
   certificates: requiresAdmin,
+  backupPosition: requiresAdmin,
+  backupEntries: requiresAdmin,
+  backupReport: requiresAdmin,
   attach: requiresAdmin,
   close: requiresAdmin,
 };

@@ -53,6 +53,9 @@ const CALLS: { readonly [K in CallKind]: CallRule<Call<K>> } = {
   inspect: UNARY,
   hash: UNARY,
   backup: { expectsResponse: true, isLongLived: ({ backup }) => backup === 0 },
+  backupPosition: UNARY,
+  backupEntries: UNARY,
+  backupReport: ONE_WAY,
   attach: UNARY,
   close: ONE_WAY,
 };
@@ -71,6 +74,7 @@ const RESPONSE_BYTES: {
   lease: ({ info }) => info?.keys,
   watchUpdate: ({ bytes }) => bytes,
   backup: ({ bytes }) => bytes,
+  backupEntries: ({ bytes }) => bytes,
 };
 
 function getRule(call: ToNode): CallRule<ToNode> {

@@ -16,6 +16,7 @@ import type { RangeRequest } from "../core/kv/commands/range-request.ts";
 import type { SharedTableGrowth, SharedTableHandle } from "../core/kv/table/shared-reader.ts";
 import type { WireError } from "../errors.ts";
 import type { BackupDescription } from "../storage/backup/format.ts";
+import type { BackupPosition, BackupReport, BackupStatus } from "./backup-messages.ts";
 import type { LatencyCounts } from "../core/latency-histogram.ts";
 import type { TlsConfig } from "../transport/peer-tls.ts";
 import type { PeerTraffic } from "../transport/transport.ts";
@@ -234,6 +235,18 @@ export type ToNode =
       /** In the first call, requests an etcd database instead of the snapshot stream. It records this cluster ID. */
       readonly etcdClusterId?: string | undefined;
     }
+  /** Asks whether this member should upload the continuous backup, and how far it has applied the log. */
+  | { readonly kind: "backupPosition"; readonly call: CallId; readonly timeoutMs: number }
+  /** Requests one chunk of the committed entries in this range. */
+  | {
+      readonly kind: "backupEntries";
+      readonly call: CallId;
+      readonly from: number;
+      readonly through: number;
+      readonly timeoutMs: number;
+    }
+  /** Reports the uploader's progress. No response. */
+  | { readonly kind: "backupReport"; readonly report: BackupReport }
   /** Attaches another thread, whose first ID is `call`. The response is "opened" or "failed". */
   | { readonly kind: "attach"; readonly call: CallId }
   /** Closes the node if sent by the thread that opened it. From any other thread, detaches that thread. */
@@ -346,6 +359,9 @@ export interface NodeInspection {
   readonly featureLevels: FeatureLevelState;
   /** Names of the learners that are not catching up. Known only to the leader. */
   readonly laggingLearners: readonly string[];
+  readonly backup?: BackupStatus;
+  /** Set if this member has the backup settings, but no member has ever reported an upload. */
+  readonly backupWarning?: string;
   /** The limits that the call requested. */
   readonly limits: readonly LimitInspection[];
 }
@@ -474,7 +490,18 @@ export type FromNode =
       readonly isEtcdFormat?: boolean | undefined;
       readonly bytes: Uint8Array;
       readonly last: boolean;
+      /** With `last`, the hash of the state (SnapshotSerializer.hash). */
+      readonly stateHash?: number;
     }
+  /** `position` is undefined unless this member leads. */
+  | {
+      readonly kind: "backupPosition";
+      readonly call: CallId;
+      readonly position: BackupPosition | undefined;
+      readonly report: BackupReport | undefined;
+    }
+  /** The records of `count` entries. There are none if the log no longer has the first. */
+  | { readonly kind: "backupEntries"; readonly call: CallId; readonly bytes: Uint8Array; readonly count: number }
   /** The lease that this call keeps alive is gone or can no longer be relied on. */
   | { readonly kind: "lost"; readonly call: CallId }
   | { readonly kind: "failed"; readonly call: CallId; readonly error: WireError }

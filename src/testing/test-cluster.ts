@@ -31,7 +31,9 @@ export interface TestClusterOptions {
    * With "real", time follows the wall clock. Use it for code that waits on anything else.
    */
   readonly time?: "virtual" | "real" | undefined;
-  readonly engine?: Partial<Omit<EngineOptions, "dataDir" | "name" | "bootstrap" | "peer" | "thread" | "workerUrl">> | undefined;
+  readonly engine?:
+    | Partial<Omit<EngineOptions, "dataDir" | "name" | "bootstrap" | "peer" | "thread" | "workerUrl" | "backup">>
+    | undefined;
 }
 
 export interface LinkFault {

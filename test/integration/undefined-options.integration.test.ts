@@ -10,6 +10,8 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { test } from "node:test";
+import { pathToFileURL } from "node:url";
+import type { BackupOptions, BucketRestoreOptions } from "d-engine";
 import {
   Engine,
   EngineError,
@@ -155,7 +157,13 @@ const node = {
   limits: undefined,
   log: undefined,
 } satisfies Undefined<RaftNodeOptions>;
-const engineOptions: Undefined<EngineOptions> = { ...node, store: undefined, history: undefined, audit: undefined };
+const engineOptions: Undefined<EngineOptions> = {
+  backup: undefined,
+  ...node,
+  store: undefined,
+  history: undefined,
+  audit: undefined,
+};
 
 async function inDirectory(body: (directory: string) => Promise<void>): Promise<void> {
   const directory = mkdtempSync(path.join(tmpdir(), "d-engine-undefined-"));
@@ -450,3 +458,30 @@ test("the adapters ignore undefined options", async () => {
   assert.equal((await nest.get<Engine>(D_ENGINE).get("a"))?.text(), "1");
   await nest.close();
 });
+
+test("continuous backup and its restore ignore undefined options", () =>
+  inDirectory(async (directory) => {
+    const url = pathToFileURL(path.join(directory, "bucket")).href;
+    const backup: Undefined<BackupOptions> = {
+      encryptionKey: undefined,
+      credentials: undefined,
+      intervalMs: undefined,
+      baseIntervalMs: undefined,
+      retentionMs: undefined,
+    };
+    await using engine = await Engine.open({ dataDir: "memory:", closeTimeoutMs: 60_000, backup: { ...backup, url } });
+    await engine.put("a", "1");
+    await engine.close();
+    const options: Undefined<BucketRestoreOptions> = {
+      bootstrap: undefined,
+      name: undefined,
+      bumpRevision: undefined,
+      signal: undefined,
+      toRevision: undefined,
+      toTime: undefined,
+      timeline: undefined,
+      dryRun: undefined,
+      onProgress: undefined,
+    };
+    assert.equal((await Engine.restore({ ...options, from: { url }, dataDir: path.join(directory, "new") })).keys, 1);
+  }));

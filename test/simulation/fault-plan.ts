@@ -3,6 +3,7 @@
  * often. A run in which everything fails at once finds little, because it makes little progress
  * between faults. Many runs with a few kinds each find more.
  */
+import type { BackupPolicy } from "../../src/backup/options.ts";
 import type { SimRandom } from "../../src/testing/simulated/sim-random.ts";
 import type { LeaseGuarantees } from "./checkers/lease-history.ts";
 import type { ProgressGuarantees } from "./checkers/progress-checker.ts";
@@ -111,6 +112,8 @@ export interface SwarmPlan {
   readonly membershipEveryMs: number | undefined;
   /** How often a member advertises a new client address, or leadership is transferred. */
   readonly operatorEveryMs: number | undefined;
+  /** If set, the members back up to a bucket with faults. */
+  readonly backup?: BackupPolicy;
   readonly workload: WorkloadOptions;
   /** With a small credit, the node serves slow readers from history. */
   readonly watchCreditBytes: number;

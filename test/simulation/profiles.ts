@@ -156,6 +156,17 @@ export const LATE_RESPONSES: SwarmProfile = {
   leases: { ...NO_LEASES, holdersPerNode: 6, ttlMsMin: 600, ttlMsMax: 900, keepAliveShare: 1 },
 };
 
+/** Continuous backup to a faulty bucket, while leaders are deposed and members crash. */
+export const BACKUPS: SwarmProfile = {
+  ...SHORT,
+  faultsMs: 8_000,
+  faults: { isolateLeader: 2, pauseLeader: 1, crashLeader: 1, crash: 1 },
+  backup: { intervalMs: 200, baseIntervalMs: 1_500, retentionMs: Number.POSITIVE_INFINITY },
+};
+
+/** The same, with a retention period that ends in the middle of the run. */
+export const PRUNED_BACKUPS: SwarmProfile = { ...BACKUPS, backup: { intervalMs: 200, baseIntervalMs: 500, retentionMs: 6_000 } };
+
 /**
  * The only fault is losing the leader once a second, for a few hundred milliseconds. An unrenewed
  * lease must expire soon after a failover, and a kept-alive lease must not expire.
@@ -549,4 +560,6 @@ export const PROFILES: Readonly<Record<string, SwarmProfile>> = {
   permissionChanges: PERMISSION_CHANGES,
   calmPermissions: CALM_PERMISSIONS,
   stalePermissions: STALE_PERMISSIONS,
+  backups: BACKUPS,
+  prunedBackups: PRUNED_BACKUPS,
 };

@@ -5,6 +5,7 @@
  * received all of its events. Finally, the client histories are checked.
  */
 import { checkBankAccounts, checkWatchedBankAccounts, TXN_PREFIX } from "./workloads/bank.ts";
+import { BackupChecker } from "./checkers/backup-checker.ts";
 import { CheckFailure, type Operation } from "./checkers/history.ts";
 import { LEASE_PREFIX, LeaseHistory } from "./checkers/lease-history.ts";
 import { LeaseWorkload } from "./workloads/lease-workload.ts";
@@ -89,6 +90,7 @@ class Simulation {
   readonly #leaseHistory: LeaseHistory;
   readonly #transactions: TxnWorkload;
   readonly #permissions: PermissionWorkload | undefined;
+  readonly #backup: BackupChecker | undefined;
   readonly #nemesis: Nemesis;
   readonly #operator: Operator;
   readonly #removals: Removals;
@@ -167,6 +169,7 @@ class Simulation {
       isRequested: (revision) => this.#transactions.compactions.some((compaction) => compaction.revision === revision),
       wasDiskFull: () => (this.#nemesis.counts.fullDisk ?? 0) + (this.#nemesis.counts.fullMajority ?? 0) > 0,
     };
+    this.#backup = plan.backup && new BackupChecker(this.#cluster, plan.backup);
     this.#nemesis = new Nemesis(this.#cluster, plan);
     this.#operator = new Operator(this.#cluster, (error) => this.onRejection(error));
     this.#removals = new Removals(this.#cluster, (error) => this.onRejection(error));
@@ -182,6 +185,7 @@ class Simulation {
       this.#leases.attach(workloadNode);
       this.#transactions.attach(workloadNode);
       this.#permissions?.attach(node, engine);
+      this.#backup?.attach(node);
     };
   }
 
@@ -215,6 +219,7 @@ class Simulation {
     this.#nemesis.onLeaderKilled = () => progress?.onLeaderKilled();
     this.#nemesis.start();
     this.#permissions?.start();
+    this.#backup?.injectFaults(this.#plan.faultsMs);
     if (this.#plan.operatorEveryMs !== undefined) this.#operator.start(this.#plan.operatorEveryMs);
     if (this.#plan.removesMembers) this.#removals.start();
     await scheduler.advance(this.#plan.faultsMs);
@@ -224,6 +229,11 @@ class Simulation {
     await this.#recover();
     await this.#settle();
     this.#check();
+    if (this.#backup !== undefined) {
+      const { reported } = this.#backup;
+      await this.#waitUntil("the last revision is restorable", () => reported.has(this.#cluster.observer.model.revision));
+      await this.#backup.check();
+    }
     const { counts } = this.#cluster.network;
     return {
       seed: this.#options.seed,

@@ -29,6 +29,7 @@ import { rateLimitCommands } from "./rate-limit.ts";
 import { recover } from "./recover.ts";
 import { roleCommands } from "./role.ts";
 import { serve } from "./serve.ts";
+import { backupList, backupVerify } from "./backup.ts";
 import { snapshotSave } from "./snapshot-save.ts";
 import { snapshotRestore, snapshotStatus } from "./snapshot-file.ts";
 import { txn } from "./txn.ts";
@@ -71,6 +72,8 @@ export const commands: readonly CliCommand[] = [
   snapshotStatus,
   snapshotRestore,
   compare,
+  backupList,
+  backupVerify,
   recover,
   compact,
   ...userCommands,

@@ -1,6 +1,8 @@
 /** Offline commands that operate on a backup file. */
 import { createReadStream, type ReadStream } from "node:fs";
 import { BACKUP_FILE_READ_BYTES } from "../limits.ts";
+import { isBackupUrl } from "../backup-location.ts";
+import { rejectUrlOptions, RESTORE_URL_OPTIONS, restoreUrl } from "./restore-url.ts";
 import { OUTPUT_OPTION, printResult, type CliCommand } from "../command.ts";
 import { parseBootstrapMembers } from "../config/peer-config.ts";
 import { EXIT, ExitError, usageError } from "../exit.ts";
@@ -87,6 +89,7 @@ export const snapshotRestore: CliCommand = {
       { name: "initial-memory-map-size", kind: "text", help: "Ignored: no file is mapped into memory", hidden: true },
       { name: "timeout", kind: "text", help: "Ignored: FILE is not locked", hidden: true },
       { name: "write-out", short: "w", kind: "text", help: "Ignored: use --output", hidden: true },
+      ...RESTORE_URL_OPTIONS,
       { name: "mark-compacted", kind: "flag", help: "Implied by --bump-revision", hidden: true },
       { name: "initial-advertise-peer-urls", kind: "text", help: "Implied by --initial-cluster", hidden: true },
       {
@@ -99,6 +102,7 @@ export const snapshotRestore: CliCommand = {
     ],
     notes: [
       "FILE is a backup of d-engine or a snapshot of etcd 3.4 to 3.7. All flags of etcdutl snapshot restore are accepted.",
+      "FILE can also be the URL of a continuous backup. The new cluster then starts above every revision in the bucket.",
       "To restore a cluster, restore the same file on every member with the same --initial-cluster, then start all members with it.",
       "All leases restart with their full TTL. --bump-revision 0 preserves the history, but fencing tokens may then repeat.",
     ],
@@ -108,6 +112,8 @@ export const snapshotRestore: CliCommand = {
     if (dataDir === undefined) throw usageError("--data-dir is required");
     const name = line.text("name") ?? "default";
     const bootstrap = parseBootstrapMembers(line.text("initial-cluster"), name);
+    if (isBackupUrl(line.positional("file"))) return restoreUrl(line.positional("file"), { dataDir, name, bootstrap }, line, io);
+    rejectUrlOptions(line);
     const { Engine } = await import("../../index.ts");
     const restored = await withPath(line.positional("file"), (from) =>
       Engine.restore({

@@ -7,6 +7,7 @@ import { isJson, type CliCommand } from "../command.ts";
 import { EXIT, ExitError } from "../exit.ts";
 import { formatSize, formatTable } from "../output.ts";
 import { toLimitStatuses } from "../../client/calls/limit-errors.ts";
+import type { BackupStatus } from "../../client/cluster.ts";
 import { inspectMember, limitRows, limitsJson } from "./limit.ts";
 
 /** Shows the feature level and any members that hold back an upgrade. A real etcd has no feature level. */
@@ -19,6 +20,11 @@ function featureLevelRows(levels: ProtoMessage<"etcdserverpb.FeatureLevels"> | u
     level,
     ["upgrade", outdated === "" ? "ready to finish: run d-engine upgrade finish" : `blocked by an older version on ${outdated}`],
   ];
+}
+
+function formatBackup({ url, restorableRevision, lastSuccessAtMs }: BackupStatus): string {
+  if (restorableRevision === undefined) return `${url}, nothing restorable yet`;
+  return `${url}, restorable through revision ${restorableRevision}, last success ${new Date(lastSuccessAtMs ?? 0).toISOString()}`;
 }
 
 function formatAge(ms: number): string {
@@ -58,12 +64,12 @@ export const status: CliCommand = {
       const inspection =
         unknownText !== undefined || response.featureLevels === undefined ? undefined : await inspectMember(remote, io);
       const limits = toLimitStatuses(inspection?.limits ?? []);
-      const { compactRevision, oldestRevisionAgeMs } = inspection ?? {};
+      const { compactRevision, oldestRevisionAgeMs, backup } = inspection ?? {};
       const leader = members.find(({ ID }) => ID === response.leader);
       if (isJson(line, io)) {
         const { endpoint: __, ...node } = statusJson({ endpoint: "", response }) as Record<string, unknown>;
         await io.print(
-          `${JSON.stringify({ ...node, compactRevision, oldestRevisionAgeMs, keys: count, members: members.map(({ ID, name }) => ({ id: ID, name })), limits: limits.length === 0 ? undefined : limitsJson(limits) })}\n`,
+          `${JSON.stringify({ ...node, compactRevision, oldestRevisionAgeMs, backup, keys: count, members: members.map(({ ID, name }) => ({ id: ID, name })), limits: limits.length === 0 ? undefined : limitsJson(limits) })}\n`,
         );
       } else {
         const quota = response.dbSizeQuota > 0 ? ` of ${formatSize(response.dbSizeQuota)}` : "";
@@ -87,6 +93,7 @@ export const status: CliCommand = {
             ["data", unknownText ?? `${formatSize(response.dbSizeInUse)}${quota}`],
             ["on disk", formatSize(response.diskBytes || response.dbSize)],
             ["alarms", response.errors.length === 0 ? "none" : response.errors.join(", ")],
+            ...(backup === undefined ? [] : [["backup", formatBackup(backup)]]),
             ...featureLevelRows(response.featureLevels),
             ...limitRows(limits).map((row) => ["limit", row.join(": ")]),
             ...response.warnings.map((warning) => ["warning", warning]),

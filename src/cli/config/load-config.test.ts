@@ -348,6 +348,23 @@ const EFFECTS: Readonly<
     httpOf,
     { allowedHosts: [], allowedOrigins: [], gateway: true, metrics: "root" },
   ],
+  "backup-url": [["--backup-url", "s3://b"], ({ engine }) => engine.backup?.url, "s3://b"],
+  "backup-encryption-key-file": [
+    ["--backup-url", "s3://b", "--backup-encryption-key-file", writeConfigFile("backup-key", "secret")],
+    ({ engine }) => engine.backup?.encryptionKey,
+    "secret",
+  ],
+  "backup-interval": [["--backup-url", "s3://b", "--backup-interval", "5s"], ({ engine }) => engine.backup?.intervalMs, 5_000],
+  "backup-base-interval": [
+    ["--backup-url", "s3://b", "--backup-base-interval", "1h"],
+    ({ engine }) => engine.backup?.baseIntervalMs,
+    3_600_000,
+  ],
+  "backup-retention": [
+    ["--backup-url", "s3://b", "--backup-retention", "1h"],
+    ({ engine }) => engine.backup?.retentionMs,
+    3_600_000,
+  ],
   "audit-log": [["--audit-log", "stdout"], ({ engine }) => engine.audit?.to, "stdout"],
   "audit-omit": [
     ["--audit-log", "stdout", "--audit-omit", "user=a+b&user=c&prefix=/d%2C,outcome=ok&operation=Put"],

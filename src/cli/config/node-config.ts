@@ -9,6 +9,7 @@ import { SERVER_THREADS_MAX, CONCURRENT_STREAMS_CEILING } from "../../server/lim
 import { parseDurationMs } from "../duration.ts";
 import { type SelfSignedCertificateRequest, ensureSelfSignedCertificate } from "../certificates/self-signed-certificate.ts";
 import { usageError } from "../exit.ts";
+import { parseBackupOptions } from "./backup-config.ts";
 import { parseAuditOptions } from "./audit-config.ts";
 import { parseClientListeners } from "./client-config.ts";
 import type { Config, Notice } from "./load-config.ts";
@@ -92,6 +93,7 @@ export function buildNodeConfig(config: Config, isBootstrapped = false): NodeCon
       waitForDirMs: settings.number("wait-for-dir", { max: HOUR_MS }) || undefined,
       unsafeNoFsync: settings.flag("unsafe-no-fsync") || undefined,
       audit: parseAuditOptions(settings),
+      backup: parseBackupOptions(settings),
       limits: {
         dataBytesMax: parseQuota(settings),
         txnOpsMax: settings.number("max-txn-ops", { max: TXN_OPS_CEILING }),

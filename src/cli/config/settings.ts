@@ -477,6 +477,25 @@ const SUPPORTED: readonly Setting[] = [
     defaultValue: "stderr",
   },
   {
+    name: "backup-url",
+    kind: "text",
+    value: "URL",
+    help: "Back up continuously to s3://BUCKET/PREFIX or file:///DIRECTORY. Set it on every member",
+  },
+  {
+    name: "backup-encryption-key-file",
+    kind: "text",
+    value: "FILE",
+    help: "Random secret of at least 32 characters that encrypts the backup",
+  },
+  { name: "backup-interval", kind: "duration", help: "Time between backup increments while there are writes. Default: 2s" },
+  { name: "backup-base-interval", kind: "duration", help: "Time between base snapshots while there are writes. Default: 24h" },
+  {
+    name: "backup-retention",
+    kind: "duration",
+    help: "Period in which every revision stays restorable, or 0 to delete nothing. Default: 168h",
+  },
+  {
     name: "audit-log",
     kind: "text",
     value: "stdout|FILE",

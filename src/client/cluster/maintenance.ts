@@ -1,5 +1,6 @@
 /** Implements maintenance operations on an embedded engine's data and node. */
 import type { NodeInspection, NodeStatus } from "../../protocol/messages.ts";
+import { unencryptedBackupWarning } from "../../protocol/backup-messages.ts";
 import { EngineError, invalidArgument } from "../../errors.ts";
 import { VERSION } from "../../version.ts";
 import { checkNumber, checkOptions, describeValue } from "../validation.ts";
@@ -65,6 +66,7 @@ export class LocalMaintenance implements Maintenance {
       peerProblems,
       warnings: collectWarnings(this.#status.node, inspection),
       featureLevels: inspection.featureLevels,
+      ...(inspection.backup === undefined ? {} : { backup: inspection.backup }),
       certificates: inspection.certificates,
       limits: toLimitStatuses(inspection.limits),
     };
@@ -113,7 +115,7 @@ export class LocalMaintenance implements Maintenance {
 
 function collectWarnings(
   { state, members: { members } }: NodeStatus,
-  { laggingLearners, peerPortWarning }: NodeInspection,
+  { laggingLearners, peerPortWarning, backup, backupWarning }: NodeInspection,
 ): readonly string[] {
   const warnings = laggingLearners.map((name) => `learner ${name} is not catching up`);
   const [voter, secondVoter] = members.filter(({ role }) => role === "voter");
@@ -124,5 +126,8 @@ function collectWarnings(
   if (state.kind === "starting")
     warnings.push(`this node has not ${state.phase === "joining" ? "joined its cluster" : "caught up"} yet`);
   if (peerPortWarning !== undefined) warnings.push(peerPortWarning);
+  if (backup?.error !== undefined) warnings.push(`backup is failing: ${backup.error}`);
+  for (const warning of [backupWarning, backup && unencryptedBackupWarning(backup)])
+    if (warning !== undefined) warnings.push(warning);
   return warnings;
 }

@@ -18,6 +18,7 @@ export async function engineMetrics(calls: Calls, status: StatusTracker, reads: 
   return [
     ...memberMetrics(status, reads),
     ...nodeMetrics(node),
+    ...backupMetrics(node),
     ...certificateMetrics(node?.certificates ?? []),
     ...peerMetrics(status.node.memberId, node?.peers ?? []),
     ...(audit === undefined ? [] : [counter("d_engine_audit_dropped_lines_total", DROPPED_HELP, audit.droppedLines)]),
@@ -82,6 +83,29 @@ function nodeMetrics(node: NodeInspection | undefined): string[] {
     gauge("d_engine_disk_bytes", "Size of the WAL and the record store on disk in bytes.", node?.diskBytes),
     diskHistogram("etcd_disk_wal_fsync_duration_seconds", "Latency of WAL fdatasync calls.", "sync"),
     diskHistogram("etcd_disk_backend_commit_duration_seconds", "Latency of batch writes to the record store.", "commit"),
+  ];
+}
+
+/** Returns nothing unless the cluster has a continuous backup. */
+function backupMetrics(node: NodeInspection | undefined): string[] {
+  if (node?.backup === undefined && node?.backupWarning === undefined) return [];
+  const { backup } = node;
+  return [
+    gauge(
+      "d_engine_backup_failing",
+      "1 while the continuous backup is failing, otherwise 0.",
+      backup === undefined || backup.error !== undefined,
+    ),
+    gauge(
+      "d_engine_backup_restorable_revision",
+      "The newest revision that can be restored, or 0 if there is none.",
+      backup?.restorableRevision ?? 0,
+    ),
+    gauge(
+      "d_engine_backup_last_success_timestamp_seconds",
+      "When the backup last advanced, as a Unix timestamp.",
+      (backup?.lastSuccessAtMs ?? 0) / 1e3,
+    ),
   ];
 }
 

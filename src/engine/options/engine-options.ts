@@ -12,6 +12,7 @@ import {
   COMMAND_BYTES_MAX,
   TXN_OPS_MAX,
 } from "../../core/limits.ts";
+import { resolveBackup, type BackupOptions, type ResolvedBackup } from "../../backup/options.ts";
 import { invalidArgument } from "../../errors.ts";
 import { usableMemory } from "../../host/node-memory.ts";
 import type { NodeOptions, PeerListener } from "../../node/context/node-options.ts";
@@ -231,6 +232,11 @@ export interface EngineOptions {
    * member, and for every denied call. Disabled by default.
    */
   readonly audit?: AuditOptions | undefined;
+  /**
+   * Backs up the cluster continuously, as in `{ url: "s3://bucket/prefix", encryptionKey }`. The leader
+   * uploads, so use the same value on all members. See docs/guides/backups.md.
+   */
+  readonly backup?: BackupOptions | undefined;
 }
 
 /** The settings for the caller's thread. */
@@ -267,6 +273,7 @@ const KNOWN_OPTIONS: ReadonlySet<string> = new Set([
   "limits",
   "log",
   "audit",
+  "backup",
 ]);
 const KNOWN_HISTORY: ReadonlySet<string> = new Set(["ms", "revisionsMin", "revisionsMax", "bytesMax"]);
 const KNOWN_PEER: ReadonlySet<string> = new Set([
@@ -294,6 +301,7 @@ export interface ResolvedOptions {
   readonly settings: EngineSettings;
   readonly thread: "worker" | "inline";
   readonly workerUrl: URL | undefined;
+  readonly backup?: ResolvedBackup | undefined;
 }
 
 /**
@@ -415,6 +423,7 @@ export function resolveOptions(input: EngineOptions): ResolvedOptions {
     },
     thread,
     workerUrl: resolveWorkerUrl(options.workerUrl),
+    backup: resolveBackup(options.backup),
   };
 }
 

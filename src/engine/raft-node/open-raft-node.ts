@@ -39,6 +39,7 @@ export function resolveRaftOptions(
   const resolved = resolveOptions(options);
   if (resolved.settings.audit !== undefined)
     throw invalidArgument("audit", "is not supported with a custom state machine, which has no users");
+  if (resolved.backup !== undefined) throw invalidArgument("backup", "is not supported with a custom state machine");
   const isFunction = typeof stateMachine === "function";
   if (isFunction && resolved.thread !== "inline")
     throw invalidArgument(

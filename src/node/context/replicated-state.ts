@@ -53,6 +53,9 @@ export type NodeCall =
   | "moveLeader"
   | "changeMember"
   | "inspect"
+  | "backupPosition"
+  | "backupEntries"
+  | "backupReport"
   | "attach"
   | "cancel"
   | "close";

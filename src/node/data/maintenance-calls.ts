@@ -227,6 +227,7 @@ export class MaintenanceCalls {
       description: undefined,
       bytes: bytes ?? new Uint8Array(0),
       last: bytes === undefined,
+      ...(bytes === undefined && "hash" in backup.reader ? { stateHash: backup.reader.hash } : {}),
     });
   }
 

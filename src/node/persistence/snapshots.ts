@@ -36,6 +36,8 @@ export interface SnapshotsOptions {
   readonly context: NodeContext;
   /** What the store held when it was read on open, if it holds records. */
   readonly stored: StoreProgress | undefined;
+  /** Returns the index after which the continuous backup needs the log, if it does. */
+  backedUpIndex(): number | undefined;
   /** Returns whether a member has reported a full disk, in which case it accepts no snapshot. */
   hasFullDisk(id: MemberId): boolean;
   /** Returns whether a peer's data at this feature level must be dropped. */
@@ -57,6 +59,7 @@ export class Snapshots implements PolledComponent {
   readonly #isBetweenEntries: () => boolean;
   readonly #install: (restored: StateRestorer, meta: SnapshotMeta) => void;
   readonly #hasFullDisk: (id: MemberId) => boolean;
+  readonly #backedUpIndex: () => number | undefined;
   readonly #isTooNew: SnapshotsOptions["isTooNew"];
   /** Members that need a snapshot but are not being offered one yet. */
   readonly #waitingMembers = new Set<MemberId>();
@@ -72,7 +75,8 @@ export class Snapshots implements PolledComponent {
   /** The latest time for polling the senders again. */
   #nextSendAt = Number.POSITIVE_INFINITY;
 
-  constructor({ context, stored, isBetweenEntries, install, hasFullDisk, isTooNew }: SnapshotsOptions) {
+  constructor({ context, stored, isBetweenEntries, install, hasFullDisk, isTooNew, backedUpIndex }: SnapshotsOptions) {
+    this.#backedUpIndex = backedUpIndex;
     this.#isTooNew = isTooNew;
     this.#hasFullDisk = hasFullDisk;
     this.#context = context;
@@ -174,7 +178,10 @@ export class Snapshots implements PolledComponent {
     const followers =
       raft.role === "leader" ? raft.progress().filter((follower) => follower.active && follower.state !== "snapshot") : [];
     const inFlightIndexes = [...this.#senders.values()].map(({ lastIncludedIndex }) => lastIncludedIndex);
-    return Math.min(this.#retention.discardable(index, followers, thresholdBytes), ...inFlightIndexes);
+    // The backup counts as a follower, so the same limit keeps a slow bucket from filling the disk.
+    const matchIndex = this.#backedUpIndex();
+    const readers = matchIndex === undefined ? followers : [...followers, { id: "backup", matchIndex }];
+    return Math.min(this.#retention.discardable(index, readers, thresholdBytes), ...inFlightIndexes);
   }
 
   #onDiscarded(): void {

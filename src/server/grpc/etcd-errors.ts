@@ -167,7 +167,8 @@ function engineErrorToRpc(error: AnyEngineError): RpcError {
     case "FUTURE_REVISION":
       return etcdError("futureRevision");
     case "NOT_FOUND":
-      if (error.details.what === "job") return new RpcError(GrpcStatus.NOT_FOUND, `etcdserver: ${error.message}`);
+      if (error.details.what === "job" || error.details.what === "backup")
+        return new RpcError(GrpcStatus.NOT_FOUND, `etcdserver: ${error.message}`);
       return etcdError(error.details.what === "permission" ? "permissionNotGranted" : `${error.details.what}NotFound`);
     case "ALREADY_EXISTS":
       if (error.details.what === "key") return new RpcError(GrpcStatus.ALREADY_EXISTS, `etcdserver: ${error.message}`);

@@ -166,6 +166,12 @@ export class EntryApplier {
     return false;
   }
 
+  /** See KvMachine.skipRestOfEntry(). */
+  skipRest(): void {
+    this.#expiryDone = true;
+    this.#commandsDone = COMMANDS_MAX;
+  }
+
   #finish(): void {
     const context = this.#context;
     this.entry = undefined;

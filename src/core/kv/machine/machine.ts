@@ -277,6 +277,11 @@ export class KvMachine {
     return finished;
   }
 
+  /** Makes step() finish the entry without starting another command or expiry. Only for a replay that stops at a revision. */
+  skipRestOfEntry(): void {
+    this.#applier.skipRest();
+  }
+
   /**
    * Lowers the limit on one entry's results below RESULT_BYTES_MAX. This affects only the
    * responses, never the state.

@@ -1,0 +1,82 @@
+/** Completes a backup's location from the process's environment, following the conventions of the AWS tools. */
+import { EngineError, invalidArgument, messageOf } from "../../errors.ts";
+import { isS3Endpoint, type BackupLocation, type S3Credentials } from "../options.ts";
+import type { BucketAddress } from "./open-bucket.ts";
+
+export type Variables = Readonly<Record<string, string | undefined>>;
+
+/** In a variable, so that a bundler does not require this optional package. */
+const PROVIDER_CHAIN_PACKAGE: string = ["@aws-sdk", "credential-provider-node"].join("/");
+
+function processVariables(): Variables {
+  // oxlint-disable-next-line node/no-process-env -- the AWS variables are the standard way to configure S3
+  return process.env;
+}
+
+/** The URL must have passed checkBackupLocation(). Throws INVALID_ARGUMENT. */
+export function resolveBucketAddress(text: string, env: Variables = processVariables()): BucketAddress {
+  const { protocol, hostname: bucket, pathname, searchParams } = new URL(text);
+  if (protocol === "file:") return { kind: "file", url: text };
+  let prefix: string;
+  try {
+    prefix = pathname
+      .split("/")
+      .map((segment) => (segment === "" ? "" : `${decodeURIComponent(segment)}/`))
+      .join("");
+  } catch {
+    throw invalidArgument("url", `the prefix of ${text} is not valid UTF-8`);
+  }
+  const region = searchParams.get("region") ?? (env["AWS_REGION"] || env["AWS_DEFAULT_REGION"] || "us-east-1");
+  const custom = searchParams.get("endpoint") ?? (env["AWS_ENDPOINT_URL_S3"] || env["AWS_ENDPOINT_URL"] || undefined);
+  const endpoint = custom ?? `https://s3.${region}.amazonaws.com${region.startsWith("cn-") ? ".cn" : ""}`;
+  if (!isS3Endpoint(endpoint)) throw invalidArgument("AWS_ENDPOINT_URL", "must be an http: or https: URL without credentials");
+  // A wildcard certificate does not cover a bucket name with dots.
+  const isPathStyle = (searchParams.get("pathStyle") ?? String(custom !== undefined || bucket.includes("."))) === "true";
+  const origin = endpoint.replace(/\/$/, "");
+  const root = isPathStyle ? `${origin}/${bucket}/` : `${origin.replace("://", `://${bucket}.`)}/`;
+  return { kind: "s3", url: `s3://${bucket}/${prefix}`.slice(0, -1), root, prefix, region };
+}
+
+/**
+ * Returns a function that gets credentials from the callback, else from the environment, else from the AWS
+ * provider chain. It rejects with UNAUTHENTICATED.
+ */
+export function createCredentialsLoader(
+  callback: BackupLocation["credentials"],
+  env: Variables = processVariables(),
+): () => Promise<S3Credentials> {
+  let provider = callback;
+  return async () => {
+    try {
+      provider ??= env["AWS_ACCESS_KEY_ID"] ? () => readCredentials(env) : await loadProviderChain();
+      const { accessKeyId, secretAccessKey, sessionToken, expiration } = await provider();
+      if (typeof accessKeyId !== "string" || typeof secretAccessKey !== "string" || secretAccessKey === "")
+        throw new Error("the access key ID or the secret access key is missing");
+      return {
+        accessKeyId,
+        secretAccessKey,
+        sessionToken: typeof sessionToken === "string" && sessionToken !== "" ? sessionToken : undefined,
+        expiration: expiration === undefined ? undefined : new Date(expiration),
+      };
+    } catch (cause) {
+      const reason = messageOf(cause);
+      throw new EngineError("UNAUTHENTICATED", `failed to get credentials for S3: ${reason}`, { reason }, { cause });
+    }
+  };
+}
+
+function readCredentials(env: Variables): S3Credentials {
+  return {
+    accessKeyId: env["AWS_ACCESS_KEY_ID"] ?? "",
+    secretAccessKey: env["AWS_SECRET_ACCESS_KEY"] ?? "",
+    sessionToken: env["AWS_SESSION_TOKEN"],
+  };
+}
+
+async function loadProviderChain(): Promise<() => Promise<S3Credentials>> {
+  const chain = (await import(PROVIDER_CHAIN_PACKAGE).catch((cause: unknown) => {
+    const advice = `set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or install ${PROVIDER_CHAIN_PACKAGE} to use profiles and IAM roles`;
+    throw new Error(advice, { cause });
+  })) as { defaultProvider(): () => Promise<S3Credentials> };
+  return chain.defaultProvider();
+}

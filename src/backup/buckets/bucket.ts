@@ -1,0 +1,43 @@
+/** An object store: S3, a directory, or the simulator's. Names are relative to the prefix of its URL. */
+import { EngineError } from "../../errors.ts";
+import { BACKUP_OBJECTS_MAX } from "../limits.ts";
+
+export interface ListedObject {
+  readonly name: string;
+  readonly bytes: number;
+}
+
+/**
+ * No method retries. Each rejects with UNAVAILABLE if the failure may be temporary, and otherwise with
+ * PERMISSION_DENIED, NOT_FOUND (the bucket), NO_SPACE, DISK_FAILED or REJECTED. A write that rejects may
+ * still take effect.
+ */
+export interface Bucket {
+  /** For messages. It contains no secret. */
+  readonly url: string;
+  /**
+   * Stores an object atomically and durably, unless one has this name. Returns whether it was stored. Some
+   * servers ignore the condition and return true, so a caller that depends on it must first check that a
+   * second create() of one name returns false.
+   */
+  create(name: string, bytes: Uint8Array): Promise<boolean>;
+  /** Returns undefined if there is no such object. */
+  get(name: string): Promise<Uint8Array | undefined>;
+  has(name: string): Promise<boolean>;
+  /** Returns all objects under a prefix, in no particular order. The prefix is empty or ends with a slash. */
+  list(prefix: string): Promise<readonly ListedObject[]>;
+  /** Succeeds if there is no such object. */
+  delete(name: string): Promise<void>;
+  /** Aborts the requests in flight and releases the connections. */
+  close(): void;
+}
+
+/** Throws OVERLOADED if a listing has grown too long to keep in memory. */
+export function checkListingSize(url: string, count: number): void {
+  if (count <= BACKUP_OBJECTS_MAX) return;
+  throw new EngineError("OVERLOADED", `${url} has more than ${BACKUP_OBJECTS_MAX} objects; delete old timelines`, {
+    limit: "backupObjects",
+    max: BACKUP_OBJECTS_MAX,
+    retryAfterMs: 0,
+  });
+}

@@ -1,0 +1,127 @@
+/** A bucket in a directory, such as a network mount. An object is a file that only its owner can read. */
+import { randomUUID } from "node:crypto";
+import { link, mkdir, open, readdir, readFile, rename, rm, stat } from "node:fs/promises";
+import { dirname, join } from "node:path";
+import { fileURLToPath } from "node:url";
+import { EngineError, messageOf } from "../../errors.ts";
+import { checkListingSize, type Bucket, type ListedObject } from "./bucket.ts";
+
+const TEMPORARY_SUFFIX = ".tmp";
+
+export class FileBucket implements Bucket {
+  readonly url: string;
+  readonly #root: string;
+
+  constructor(url: string) {
+    this.url = url;
+    this.#root = fileURLToPath(url);
+  }
+
+  create(name: string, bytes: Uint8Array): Promise<boolean> {
+    return this.#run("write", name, async (path) => {
+      const firstCreated = await mkdir(dirname(path), { recursive: true, mode: 0o700 });
+      const temporary = `${path}.${randomUUID()}${TEMPORARY_SUFFIX}`;
+      try {
+        await writeDurably(temporary, bytes);
+        const isCreated = await publish(temporary, path);
+        const top = dirname(firstCreated ?? path);
+        for (let directory = dirname(path); ; directory = dirname(directory)) {
+          await syncDirectory(directory);
+          if (directory.length <= top.length) return isCreated;
+        }
+      } finally {
+        await rm(temporary, { force: true });
+      }
+    });
+  }
+
+  get(name: string): Promise<Uint8Array | undefined> {
+    return this.#run("read", name, (path) => unlessMissing(readFile(path)));
+  }
+
+  has(name: string): Promise<boolean> {
+    return this.#run("read", name, async (path) => (await unlessMissing(stat(path))) !== undefined);
+  }
+
+  list(prefix: string): Promise<readonly ListedObject[]> {
+    return this.#run("list", prefix, async () => {
+      const objects: ListedObject[] = [];
+      const directories = [prefix];
+      for (const directory of directories) {
+        for (const entry of (await unlessMissing(readdir(join(this.#root, directory), { withFileTypes: true }))) ?? []) {
+          const name = directory + entry.name;
+          // The root of a mount has this directory, which only the superuser can read.
+          if (entry.isDirectory() && name !== "lost+found") directories.push(`${name}/`);
+          if (entry.isDirectory() || name.endsWith(TEMPORARY_SUFFIX)) continue;
+          const stats = await unlessMissing(stat(join(this.#root, name)));
+          if (stats !== undefined) checkListingSize(this.url, objects.push({ name, bytes: stats.size }));
+        }
+      }
+      return objects;
+    });
+  }
+
+  delete(name: string): Promise<void> {
+    return this.#run("delete", name, (path) => rm(path, { force: true }));
+  }
+
+  close(): void {}
+
+  async #run<T>(operation: string, name: string, run: (path: string) => Promise<T>): Promise<T> {
+    const path = join(this.#root, name);
+    try {
+      return await run(path);
+    } catch (cause) {
+      if (EngineError.is(cause)) throw cause;
+      const errno = codeOf(cause) ?? messageOf(cause);
+      const message = `failed to ${operation} ${path}: ${errno}`;
+      if (errno === "ENOSPC" || errno === "EDQUOT")
+        throw new EngineError("NO_SPACE", message, { of: "disk", used: 0, max: 0 }, { cause });
+      throw new EngineError("DISK_FAILED", message, { operation, path, errno }, { cause });
+    }
+  }
+}
+
+function codeOf(error: unknown): string | undefined {
+  return (error as NodeJS.ErrnoException).code;
+}
+
+function unlessMissing<T>(operation: Promise<T>): Promise<T | undefined> {
+  return operation.catch((error: unknown) => {
+    if (codeOf(error) !== "ENOENT") throw error;
+    return undefined;
+  });
+}
+
+async function writeDurably(path: string, bytes: Uint8Array): Promise<void> {
+  const file = await open(path, "wx", 0o600);
+  try {
+    await file.writeFile(bytes);
+    await file.sync();
+  } finally {
+    await file.close();
+  }
+}
+
+/** Unlike a rename, a hard link fails if the name is taken. A file system without links ignores the condition. */
+async function publish(temporary: string, path: string): Promise<boolean> {
+  try {
+    await link(temporary, path);
+  } catch (error) {
+    if (codeOf(error) === "EEXIST") return false;
+    if (!["EPERM", "ENOTSUP", "ENOSYS"].includes(codeOf(error) ?? "")) throw error;
+    await rename(temporary, path);
+  }
+  return true;
+}
+
+async function syncDirectory(path: string): Promise<void> {
+  // Windows cannot open a directory.
+  if (process.platform === "win32") return;
+  const directory = await open(path, "r");
+  try {
+    await directory.sync();
+  } finally {
+    await directory.close();
+  }
+}

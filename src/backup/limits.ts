@@ -1,0 +1,73 @@
+/** Limits, timeouts and defaults of src/backup. */
+import { DAY_MS } from "../host/time-units.ts";
+
+// Options
+
+/** Default time between increments. With up to three seconds for the upload, a disaster loses at most five. */
+export const BACKUP_INTERVAL_MS_DEFAULT = 2_000;
+/** Shorter intervals would only multiply the number of objects. */
+export const BACKUP_INTERVAL_MS_MIN = 10;
+/** Default time between bases. It limits a restore to about 43,000 increments. */
+export const BACKUP_BASE_INTERVAL_MS_DEFAULT: number = DAY_MS;
+/** Default period in which every revision stays restorable. A week covers a mistake that is noticed after a holiday. */
+export const BACKUP_RETENTION_MS_DEFAULT: number = 7 * DAY_MS;
+/** The key is not stretched, so it must be random and too long to guess. */
+export const BACKUP_KEY_LENGTH_MIN = 32;
+
+// Objects
+
+/** A part is closed at this size, before compression. It needs no multipart upload, and is cheap to retry. */
+export const BACKUP_PART_BYTES: number = 8 << 20;
+/** Maximum size of an object, compressed or not: a full part plus the largest log entry, with a wide margin. */
+export const BACKUP_OBJECT_BYTES_MAX: number = 128 << 20;
+/** Maximum number of objects in a listing, each of which takes a few hundred bytes of memory. It covers 90 days of increments. */
+export const BACKUP_OBJECTS_MAX = 4_000_000;
+
+// Uploading
+
+/** How often a member checks whether it leads, and the leader reports its progress to the others. */
+export const BACKUP_POLL_MS = 1_000;
+/** Timeout of a call to the local node. */
+export const BACKUP_CALL_TIMEOUT_MS = 10_000;
+/** Delays between attempts. The maximum is short, because it adds to the exposure after an outage. */
+export const BACKUP_RETRY_MS_MIN = 250;
+export const BACKUP_RETRY_MS_MAX = 10_000;
+/**
+ * Entries that a restore does not need, such as lease renewals, are uploaded on their own only beyond this
+ * size. It is far below CHECKPOINT_LOG_BYTES_MAX, so that the log still has them.
+ */
+export const BACKUP_DEFERRED_BYTES_MAX: number = 4 << 20;
+/** A base is taken early once its increments exceed both this size and this multiple of its own, which limits the time to restore. */
+export const BACKUP_CHAIN_BYTES_MIN: number = 64 << 20;
+export const BACKUP_CHAIN_FACTOR = 4;
+/** Objects whose existence is checked after each increment. With two, the check gains on a chain that grows by one. */
+export const BACKUP_CHECKS_PER_INCREMENT = 2;
+/** Minimum time between log messages about routine uploads, and about a persistent failure. */
+export const BACKUP_LOG_INTERVAL_MS = 600_000;
+/** Delay before a backup thread that has crashed is replaced. */
+export const BACKUP_THREAD_RESTART_MS = 5_000;
+/** How much the backup thread lowers its priority. It yields to the node, but is not starved under full load. */
+export const BACKUP_THREAD_NICE_INCREMENT = 5;
+
+// Restoring
+
+/** Concurrent downloads. Increments are small, so their latency would otherwise dominate. */
+export const BACKUP_DOWNLOADS_MAX = 8;
+/** Attempts per request. An operator is waiting, so a persistent failure is reported quickly. */
+export const BACKUP_READ_ATTEMPTS_MAX = 4;
+/** Attempts to reserve a starting revision, each of which only a concurrent restore can defeat. */
+export const BACKUP_CLAIM_ATTEMPTS_MAX = 8;
+/** A replay yields to the event loop after this many bytes or records, a few milliseconds of work. */
+export const BACKUP_REPLAY_SLICE_BYTES: number = 256 << 10;
+export const BACKUP_REPLAY_SLICE_RECORDS = 4_096;
+/** Limits how far a restore advances the log index, of which a lease ID holds 48 bits. */
+export const BACKUP_INDEX_BUMP_MAX: number = 2 ** 40;
+
+// S3
+
+/** A request fails once it has made no progress for this long. There is no limit on a slow one that progresses. */
+export const S3_STALL_MS = 15_000;
+/** A body is written in pieces of this size, each of which counts as progress. */
+export const S3_WRITE_BYTES: number = 64 << 10;
+/** Credentials are requested again after this long, and this long before they expire. */
+export const S3_CREDENTIALS_REFRESH_MS = 300_000;

@@ -1,0 +1,127 @@
+/** The options of continuous backup, and their validation. Unlike the rest of this directory, this file is loaded at startup. */
+import { checkNumber, checkOptions, describeValue } from "../client/validation.ts";
+import { invalidArgument } from "../errors.ts";
+import {
+  BACKUP_BASE_INTERVAL_MS_DEFAULT,
+  BACKUP_INTERVAL_MS_DEFAULT,
+  BACKUP_INTERVAL_MS_MIN,
+  BACKUP_KEY_LENGTH_MIN,
+  BACKUP_RETENTION_MS_DEFAULT,
+} from "./limits.ts";
+
+/** Has the shape that the AWS SDK's credential providers return. */
+export interface S3Credentials {
+  readonly accessKeyId: string;
+  readonly secretAccessKey: string;
+  readonly sessionToken?: string | undefined;
+  readonly expiration?: Date | undefined;
+}
+
+/** Where a continuous backup is stored, and how to access it. */
+export interface BackupLocation {
+  /**
+   * "s3://BUCKET/PREFIX" or "file:///DIRECTORY". An S3 URL accepts the parameters `endpoint`, `region` and
+   * `pathStyle`, as in "s3://backups/app?endpoint=https://storage.example.com". The first two default to
+   * AWS_ENDPOINT_URL_S3 or AWS_ENDPOINT_URL, and to AWS_REGION or AWS_DEFAULT_REGION.
+   */
+  readonly url: string;
+  /**
+   * Encrypts the backup with AES-256-GCM. A random secret of at least 32 characters, such as the output of
+   * `openssl rand -hex 32`. The backup cannot be restored without it.
+   */
+  readonly encryptionKey?: string | undefined;
+  /**
+   * Returns the credentials for S3. It is called again every five minutes, and after the server rejects them.
+   * The default is AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_SESSION_TOKEN, and then the AWS provider
+   * chain if the package `@aws-sdk/credential-provider-node` is installed.
+   */
+  readonly credentials?: (() => S3Credentials | Promise<S3Credentials>) | undefined;
+}
+
+export interface BackupOptions extends BackupLocation {
+  /** Time between increments while there are writes, in milliseconds. Defaults to 2,000. */
+  readonly intervalMs?: number | undefined;
+  /** Time between base snapshots while there are writes, in milliseconds. Defaults to one day. */
+  readonly baseIntervalMs?: number | undefined;
+  /**
+   * Every revision in this period before the latest write stays restorable, and older objects are deleted.
+   * In milliseconds. Defaults to seven days; Infinity deletes nothing.
+   */
+  readonly retentionMs?: number | undefined;
+}
+
+/** When the uploader uploads and deletes. */
+export interface BackupPolicy {
+  readonly intervalMs: number;
+  readonly baseIntervalMs: number;
+  readonly retentionMs: number;
+}
+
+export interface ResolvedBackup {
+  readonly location: BackupLocation;
+  readonly policy: BackupPolicy;
+}
+
+const KNOWN_LOCATION: ReadonlySet<string> = new Set(["url", "encryptionKey", "credentials"]);
+const KNOWN_BACKUP: ReadonlySet<string> = new Set([...KNOWN_LOCATION, "intervalMs", "baseIntervalMs", "retentionMs"]);
+const S3_PARAMETERS: readonly string[] = ["endpoint", "region", "pathStyle"];
+
+/** Throws INVALID_ARGUMENT. */
+export function resolveBackup(options: BackupOptions | undefined): ResolvedBackup | undefined {
+  if (options === undefined) return undefined;
+  const location = checkBackupLocation(options, "backup", KNOWN_BACKUP);
+  const {
+    intervalMs = BACKUP_INTERVAL_MS_DEFAULT,
+    baseIntervalMs = BACKUP_BASE_INTERVAL_MS_DEFAULT,
+    retentionMs = BACKUP_RETENTION_MS_DEFAULT,
+  } = options;
+  checkNumber(intervalMs, "backup.intervalMs", { min: BACKUP_INTERVAL_MS_MIN, integer: false });
+  checkNumber(baseIntervalMs, "backup.baseIntervalMs", { min: BACKUP_INTERVAL_MS_MIN, integer: false });
+  if (retentionMs !== Number.POSITIVE_INFINITY) checkNumber(retentionMs, "backup.retentionMs", { min: 0, integer: false });
+  return { location, policy: { intervalMs, baseIntervalMs, retentionMs } };
+}
+
+/** Returns a copy. Throws INVALID_ARGUMENT, without revealing the key or a password in the URL. */
+export function checkBackupLocation(
+  location: BackupLocation,
+  argument: string,
+  known: ReadonlySet<string> = KNOWN_LOCATION,
+): BackupLocation {
+  checkOptions(location, known, argument);
+  const { url, encryptionKey, credentials } = location;
+  const problem = findUrlProblem(url);
+  if (problem !== undefined) throw invalidArgument(`${argument}.url`, problem);
+  const key = typeof encryptionKey === "string" ? encryptionKey.trim() : undefined;
+  if (encryptionKey !== undefined && (key === undefined || key.length < BACKUP_KEY_LENGTH_MIN || /\s/.test(key))) {
+    const reason = `must be a random string of at least ${BACKUP_KEY_LENGTH_MIN} characters without whitespace; generate one with \`openssl rand -hex 32\``;
+    throw invalidArgument(`${argument}.encryptionKey`, reason);
+  }
+  if (credentials !== undefined && typeof credentials !== "function")
+    throw invalidArgument(`${argument}.credentials`, "must be a function that returns { accessKeyId, secretAccessKey }");
+  return { url, encryptionKey: key, credentials };
+}
+
+function findUrlProblem(text: string): string | undefined {
+  const expected = "must be s3://BUCKET/PREFIX or file:///DIRECTORY";
+  if (typeof text !== "string") return `${expected}, got ${describeValue(text)}`;
+  if (/^[^?]*\/\/[^/]*@|^s3:\/\/[^/]*:.*@/.test(text)) return "must not contain credentials; pass them in the environment";
+  if (
+    !/^(?:s3:\/\/[\w.-]+(?:[/?]|$)|file:\/\/\/.)/.test(text) ||
+    !URL.canParse(text) ||
+    /%(?![0-9a-f]{2})|%2f|#/i.test(text.split("?")[0]!)
+  )
+    return `${expected}, got ${describeValue(text)}`;
+  const { protocol, searchParams } = new URL(text);
+  for (const [name, value] of searchParams) {
+    if (protocol === "file:") return "a file: URL has no parameters";
+    if (!S3_PARAMETERS.includes(name)) return `unknown parameter ${name}; valid parameters are ${S3_PARAMETERS.join(", ")}`;
+    if (name === "endpoint" && !isS3Endpoint(value)) return "the endpoint must be an http: or https: URL without credentials";
+    if (name === "region" && !/^[\w-]+$/.test(value)) return `invalid region ${describeValue(value)}`;
+    if (name === "pathStyle" && value !== "true" && value !== "false") return "pathStyle must be true or false";
+  }
+  return undefined;
+}
+
+export function isS3Endpoint(text: string): boolean {
+  return /^https?:\/\/[^@?#]+$/.test(text) && URL.canParse(text);
+}

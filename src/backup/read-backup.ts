@@ -1,0 +1,65 @@
+/** The entry points for reading a continuous backup by its URL. Load this file with import(). */
+import { ByteWriter, type KeyInterval } from "../core/bytes.ts";
+import type { KvMachine } from "../core/kv/machine/machine.ts";
+import { decodeKv, writeKv, type UnpackedKv } from "../core/kv/table/packed-kv.ts";
+import { createNodeClock } from "../host/node-clock.ts";
+import { createNodeRandom } from "../host/node-random.ts";
+import { createCredentialsLoader, resolveBucketAddress } from "./buckets/bucket-environment.ts";
+import { openBucket } from "./buckets/open-bucket.ts";
+import { ObjectCodec } from "./object-codec.ts";
+import { checkBackupLocation, type BackupLocation } from "./options.ts";
+import { BackupReader, type BackupReaderOptions } from "./restore/backup-reader.ts";
+import { replayPlan } from "./restore/replay.ts";
+import { planRestore, type BackupTarget } from "./restore/restore-plan.ts";
+import { readTimelines } from "./timeline.ts";
+
+export type BackupReadOptions = Pick<BackupReaderOptions, "signal" | "onProgress">;
+
+/** Opens the bucket for the duration of `use`. */
+export async function withBackupReader<T>(
+  from: BackupLocation,
+  { signal, onProgress }: BackupReadOptions,
+  use: (reader: BackupReader) => Promise<T>,
+): Promise<T> {
+  const { url, encryptionKey, credentials } = checkBackupLocation(from, "from");
+  const clock = createNodeClock();
+  const bucket = openBucket(resolveBucketAddress(url), createCredentialsLoader(credentials), clock);
+  const close = (): void => bucket.close();
+  signal?.addEventListener("abort", close);
+  try {
+    const codec = new ObjectCodec(encryptionKey);
+    return await use(new BackupReader({ bucket, codec, clock, random: createNodeRandom(), signal, onProgress }));
+  } finally {
+    signal?.removeEventListener("abort", close);
+    close();
+  }
+}
+
+/** A past state, in memory. */
+export interface BackupState {
+  readonly revision: number;
+  readonly timeline: string;
+  readonly kv: KvMachine;
+  /** Returns the live keys of an interval, in key order. */
+  range(interval: KeyInterval): Iterable<UnpackedKv>;
+}
+
+/** Replays a backup to a revision or a time. It writes nothing, and rejects as a restore would. */
+export function readBackupAt(from: BackupLocation, options: BackupTarget & BackupReadOptions = {}): Promise<BackupState> {
+  return withBackupReader(from, options, async (reader) => {
+    const { bucket, codec } = reader.options;
+    const plan = planRestore(bucket.url, readTimelines(await reader.list()), codec.keyId, options);
+    const { kv } = await replayPlan(reader, plan, options);
+    return { revision: kv.revision, timeline: plan.timeline.id, kv, range: (interval) => liveKeys(kv, interval) };
+  });
+}
+
+function* liveKeys({ table }: KvMachine, interval: KeyInterval): Generator<UnpackedKv, void> {
+  const cursor = table.cursor(interval, "ascending");
+  for (let ref = cursor.next(); ref !== 0; ref = cursor.next()) {
+    if (table.version(ref) === 0) continue;
+    const writer = new ByteWriter();
+    writeKv(writer, table, ref, false);
+    yield decodeKv(writer.written(), 0);
+  }
+}

@@ -1,0 +1,94 @@
+/** Reads a bucket on an operator's behalf: with a few retries, concurrent downloads, and an abort signal. */
+import { abortedError } from "../../client/calls/client-context.ts";
+import { EngineError } from "../../errors.ts";
+import type { Clock } from "../../host/clock.ts";
+import type { Random } from "../../host/random.ts";
+import type { Bucket, ListedObject } from "../buckets/bucket.ts";
+import { BACKUP_DOWNLOADS_MAX, BACKUP_READ_ATTEMPTS_MAX, BACKUP_RETRY_MS_MIN } from "../limits.ts";
+import type { ObjectCodec, ObjectContents } from "../object-codec.ts";
+import type { Timeline, Upload } from "../timeline.ts";
+
+/** Progress of a download, in stored bytes. */
+export interface BackupProgress {
+  readonly doneBytes: number;
+  readonly totalBytes: number;
+}
+
+export interface BackupReaderOptions {
+  readonly bucket: Bucket;
+  readonly codec: ObjectCodec;
+  readonly clock: Clock;
+  readonly random: Random;
+  readonly signal?: AbortSignal | undefined;
+  readonly onProgress?: ((progress: BackupProgress) => void) | undefined;
+}
+
+export interface DownloadedPart extends ObjectContents {
+  readonly name: string;
+  readonly upload: Upload;
+  readonly isLast: boolean;
+}
+
+export function backupNotFoundError(id: string, message: string): EngineError<"NOT_FOUND"> {
+  return new EngineError("NOT_FOUND", message, { what: "backup", id });
+}
+
+export class BackupReader {
+  readonly options: BackupReaderOptions;
+
+  constructor(options: BackupReaderOptions) {
+    this.options = options;
+  }
+
+  /** Yields to the event loop. Rejects with ABORTED. */
+  async pause(): Promise<void> {
+    await new Promise<void>((resolve) => this.options.clock.defer(resolve));
+    this.#checkAborted();
+  }
+
+  /** Retries a request while it fails with UNAVAILABLE. */
+  async request<T>(send: (bucket: Bucket) => Promise<T>): Promise<T> {
+    for (let attempt = 1; ; attempt++) {
+      this.#checkAborted();
+      try {
+        return await send(this.options.bucket);
+      } catch (error) {
+        this.#checkAborted();
+        if (attempt === BACKUP_READ_ATTEMPTS_MAX || !EngineError.is(error, "UNAVAILABLE")) throw error;
+      }
+      await new Promise<void>((resolve) => this.options.clock.setTimer(attempt * BACKUP_RETRY_MS_MIN, resolve));
+    }
+  }
+
+  list(prefix = ""): Promise<readonly ListedObject[]> {
+    return this.request((bucket) => bucket.list(prefix));
+  }
+
+  /** Yields the verified parts of complete uploads, in order. */
+  async *download(timeline: Timeline, uploads: readonly Upload[]): AsyncGenerator<DownloadedPart, void> {
+    const { codec, onProgress } = this.options;
+    const parts = uploads.flatMap((upload) =>
+      timeline.objectNames(upload).map((name, part) => ({ name, upload, isLast: part === upload.partCount - 1 })),
+    );
+    const totalBytes = uploads.reduce((sum, { bytes }) => sum + bytes, 0);
+    const inFlight: Promise<Uint8Array | undefined>[] = [];
+    let [requested, doneBytes] = [0, 0];
+    for (const part of parts) {
+      while (inFlight.length < BACKUP_DOWNLOADS_MAX && requested < parts.length) {
+        const { name } = parts[requested++]!;
+        inFlight.push(this.request((bucket) => bucket.get(name)));
+        inFlight.at(-1)!.catch(() => {}); // Reported when its turn comes.
+      }
+      const object = await inFlight.shift();
+      if (object === undefined) throw backupNotFoundError(part.name, `backup object ${part.name} is missing`);
+      yield { ...part, ...codec.decode(part.name, object) };
+      doneBytes += object.byteLength;
+      onProgress?.({ doneBytes, totalBytes });
+    }
+  }
+
+  #checkAborted(): void {
+    const { signal } = this.options;
+    if (signal?.aborted === true) throw abortedError(signal, false);
+  }
+}

@@ -1,0 +1,136 @@
+/**
+ * Rebuilds a state from a base and increments. The entries go straight into the state machine, whose only
+ * clock is the one in the entries, so leases expire exactly where they did in the cluster.
+ */
+import { FEATURE_LEVEL } from "../../core/feature-levels.ts";
+import type { KvMachine } from "../../core/kv/machine/machine.ts";
+import { SnapshotFault, SnapshotRestorer } from "../../core/kv/snapshots/snapshot-restorer.ts";
+import { readSnapshot } from "../../core/kv/snapshots/snapshot-serializer.ts";
+import { createTable } from "../../core/kv/table/packed-table.ts";
+import { decodeEntry } from "../../core/raft/entry.ts";
+import { EngineError } from "../../errors.ts";
+import { readCommands } from "../../node/consensus/applier.ts";
+import { BACKUP_REPLAY_SLICE_BYTES, BACKUP_REPLAY_SLICE_RECORDS } from "../limits.ts";
+import { corruptObjectError } from "../object-codec.ts";
+import { fingerprintOf, type Upload } from "../timeline.ts";
+import type { BackupReader, DownloadedPart } from "./backup-reader.ts";
+import type { BackupTarget, RestorePlan } from "./restore-plan.ts";
+
+export interface ReplayedState {
+  readonly kv: KvMachine;
+  readonly featureLevel: number;
+}
+
+/** Rejects with CORRUPT, INCOMPATIBLE, NOT_FOUND, ABORTED, or a bucket's error. */
+export async function replayPlan(
+  reader: BackupReader,
+  { timeline, chain }: RestorePlan,
+  target: BackupTarget,
+): Promise<ReplayedState> {
+  const replay = new Replay(reader, target);
+  for await (const part of reader.download(timeline, chain)) await replay.add(part);
+  return { kv: replay.kv!, featureLevel: replay.featureLevel };
+}
+
+/** Returns the hash of a whole state, which is the same on every member that has applied the same entries. */
+export async function hashState(reader: BackupReader, kv: KvMachine): Promise<number> {
+  const serializer = readSnapshot(kv);
+  while (serializer.read(BACKUP_REPLAY_SLICE_BYTES) !== undefined) await reader.pause();
+  return serializer.hash;
+}
+
+/** Takes the parts of one chain, in order. */
+export class Replay {
+  /** Undefined until the base is complete. */
+  kv: KvMachine | undefined;
+  featureLevel = 1;
+  /** Called after each entry. */
+  onEntry: ((kv: KvMachine) => Promise<void> | undefined) | undefined;
+  readonly #reader: BackupReader;
+  readonly #target: BackupTarget;
+  readonly #restorer: SnapshotRestorer;
+  #isAtTarget = false;
+  /** The increment being read, and the index of its next entry. */
+  #increment: Upload | undefined;
+  #nextIndex = 0;
+
+  constructor(reader: BackupReader, target: BackupTarget) {
+    const { random } = reader.options;
+    this.#reader = reader;
+    this.#target = target;
+    this.#restorer = new SnapshotRestorer({ table: createTable({ hashSeed: { low: random.uint32(), high: random.uint32() } }) });
+  }
+
+  async add(part: DownloadedPart): Promise<void> {
+    const { name, upload, isLast } = part;
+    await (upload.kind === "base" ? this.#addBase(part) : this.#addEntries(part));
+    if (!isLast || this.#isAtTarget) return;
+    const { appliedIndex, revision, clockMs } = this.kv!;
+    if (appliedIndex !== upload.last || revision !== upload.revision || fingerprintOf(clockMs) !== upload.fingerprint)
+      throw corruptObjectError(
+        name,
+        `revision ${upload.revision} at entry ${upload.last}`,
+        `revision ${revision} at entry ${appliedIndex}`,
+      );
+  }
+
+  async #addBase({ name, upload, isLast, metadata, payload }: DownloadedPart): Promise<void> {
+    for (let offset = 0; offset < payload.byteLength; offset += BACKUP_REPLAY_SLICE_BYTES) {
+      const fault = this.#restorer.write(payload.subarray(offset, offset + BACKUP_REPLAY_SLICE_BYTES));
+      if (fault !== undefined) throw corruptObjectError(name, "a valid snapshot stream", fault.reason);
+      await this.#reader.pause();
+    }
+    if (!isLast) return;
+    const kv = this.#restorer.finish({ index: upload.last, term: 1 });
+    if (kv instanceof SnapshotFault) throw corruptObjectError(name, "a valid snapshot stream", kv.reason);
+    this.kv = kv;
+    this.featureLevel = metadata.featureLevel;
+  }
+
+  async #addEntries({ name, upload, metadata, payload }: DownloadedPart): Promise<void> {
+    const kv = this.kv!;
+    const { toRevision = Number.POSITIVE_INFINITY, toTimeMs } = this.#target;
+    const checkLink = (index: number, fingerprint: string | undefined): void => {
+      if (index === kv.appliedIndex && fingerprint !== fingerprintOf(kv.clockMs))
+        throw corruptObjectError(name, `the history through entry ${index}`, "that of another copy of the cluster");
+    };
+    if (upload !== this.#increment) {
+      [this.#increment, this.#nextIndex] = [upload, upload.first];
+      checkLink(upload.first - 1, metadata.follows);
+    }
+    // Only the last increment can pass the target revision, so only it is applied one command at a time.
+    const records = upload.revision >= toRevision ? 1 : BACKUP_REPLAY_SLICE_RECORDS;
+    let pausedAt = 0;
+    for (let offset = 0; offset < payload.byteLength && !this.#isAtTarget;) {
+      const entry = decodeEntry(payload, offset);
+      if (entry?.index !== this.#nextIndex++ || entry.featureLevel > FEATURE_LEVEL)
+        throw corruptObjectError(name, `entry ${this.#nextIndex - 1}`, "other data");
+      offset += entry.record.byteLength;
+      const { index, term, clockMs } = entry;
+      if (index <= kv.appliedIndex) {
+        checkLink(index, fingerprintOf(clockMs));
+        continue;
+      }
+      const machineEntry = { index, term, clockMs, ...readCommands(entry) };
+      const timeMs = toTimeMs === undefined ? undefined : kv.timeOfEntry(machineEntry);
+      this.#isAtTarget = timeMs !== undefined && timeMs > toTimeMs!;
+      if (this.#isAtTarget) break;
+      const revisionBefore = kv.revision;
+      kv.begin(machineEntry, false);
+      while (!kv.step(records)) if (kv.revision === toRevision) kv.skipRestOfEntry();
+      if (toTimeMs !== undefined && timeMs === undefined && kv.revision > revisionBefore) throw untimedError(kv.revision);
+      this.#isAtTarget = kv.revision === toRevision;
+      this.featureLevel = Math.max(this.featureLevel, entry.featureLevel);
+      await this.onEntry?.(kv);
+      if (offset - pausedAt < BACKUP_REPLAY_SLICE_BYTES && offset < payload.byteLength) continue;
+      pausedAt = offset;
+      do await this.#reader.pause();
+      while (!kv.maintain(BACKUP_REPLAY_SLICE_RECORDS));
+    }
+  }
+}
+
+function untimedError(revision: number): EngineError {
+  const message = `revision ${revision} has no timestamp, because its cluster had not finished an upgrade; restore to a revision instead`;
+  return new EngineError("UNSUPPORTED", message, { feature: "timestamps", server: "backup" });
+}

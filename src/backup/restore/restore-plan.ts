@@ -1,0 +1,81 @@
+/** Chooses the objects that restore a revision or a time, or explains why there are none. */
+import { invalidArgument } from "../../errors.ts";
+import { dateOf } from "../../host/clock.ts";
+import { NO_KEY_ID } from "../object-codec.ts";
+import { highestBy, type Chain, type Timeline, type Upload } from "../timeline.ts";
+import { backupNotFoundError } from "./backup-reader.ts";
+
+/** Without a revision or a time, the target is the newest revision. */
+export interface BackupTarget {
+  readonly toRevision?: number | undefined;
+  /** In milliseconds since the Unix epoch. */
+  readonly toTimeMs?: number | undefined;
+  readonly timeline?: string | undefined;
+}
+
+export interface RestorePlan {
+  readonly timeline: Timeline;
+  readonly chain: Chain;
+}
+
+/** An upload without its last part is still in progress or was abandoned. One that has it was complete once. */
+export function finishedUploads(timeline: Timeline): readonly Upload[] {
+  return timeline.uploads.filter(({ partCount }) => partCount > 0);
+}
+
+/** Throws NOT_FOUND, or INVALID_ARGUMENT for a wrong key or an ambiguous timeline. */
+export function planRestore(url: string, timelines: readonly Timeline[], keyId: string, target: BackupTarget): RestorePlan {
+  const timeline = chooseTimeline(url, timelines, target);
+  const chain = findChain(timeline, keyId, target);
+  if (chain !== undefined) return { timeline, chain };
+  const keyIds = [...new Set(timeline.uploads.map((upload) => upload.keyId))];
+  const needed =
+    keyIds.find((other) => findChain(timeline, other, target) !== undefined) ?? (keyIds.includes(keyId) ? undefined : keyIds[0]);
+  if (needed === NO_KEY_ID) throw invalidArgument("encryptionKey", "this part of the backup is not encrypted; omit the key");
+  if (needed !== undefined) {
+    const given = keyId === NO_KEY_ID ? "no key was given" : `the given key has ID ${keyId}`;
+    throw invalidArgument("encryptionKey", `wrong key: the backup is encrypted with the key with ID ${needed}, but ${given}`);
+  }
+  const { toRevision, toTimeMs } = target;
+  const goal =
+    toTimeMs === undefined ? `revision ${toRevision ?? newestOf(timeline, "revision")}` : dateOf(toTimeMs).toISOString();
+  const ranges = timeline.chains(keyId).map((each) => `${each[0].revision} to ${each.at(-1)!.revision}`);
+  const advice = ranges.length === 0 ? "it has no complete base" : `its restorable revisions are ${ranges.join(", ")}`;
+  const reason = "it is outside the backup, or behind a gap or a missing object";
+  throw backupNotFoundError(timeline.id, `cannot restore ${goal} from timeline ${timeline.id} because ${reason}; ${advice}`);
+}
+
+function newestOf(timeline: Timeline, field: "revision" | "timeMs"): number {
+  return highestBy(finishedUploads(timeline), field)?.[field] ?? 0;
+}
+
+function chooseTimeline(url: string, all: readonly Timeline[], { timeline: id, toRevision, toTimeMs }: BackupTarget): Timeline {
+  const timelines = all.filter((timeline) => finishedUploads(timeline).length > 0 && (id === undefined || timeline.id === id));
+  if (timelines.length === 0)
+    throw backupNotFoundError(url, `${url} has no backup${id === undefined ? "" : ` with timeline ${id}`}`);
+  const [field, value] = toTimeMs === undefined ? (["revision", toRevision] as const) : (["timeMs", toTimeMs] as const);
+  const started = timelines.filter(
+    (timeline) => value === undefined || timeline.uploads.some((upload) => upload.kind === "base" && upload[field] <= value),
+  );
+  const covering = started.filter((timeline) => value !== undefined && newestOf(timeline, field) >= value);
+  const candidates = [covering, started, timelines].find((list) => list.length > 0)!;
+  const best = (by: "revision" | "timeMs"): Timeline => candidates.reduce((a, b) => (newestOf(b, by) > newestOf(a, by) ? b : a));
+  // A restored cluster is ahead in both. One that started empty by mistake is newer only in time, and must not win silently.
+  if (covering.length <= 1 && best("revision") === best("timeMs")) return best("revision");
+  const choices = candidates.map((timeline) => `${timeline.id} (through revision ${newestOf(timeline, "revision")})`);
+  throw invalidArgument("timeline", `${url} has several timelines that could be meant; choose one of ${choices.join(", ")}`);
+}
+
+function findChain(timeline: Timeline, keyId: string, { toRevision, toTimeMs }: BackupTarget): Chain | undefined {
+  const newest = newestOf(timeline, "revision");
+  const base = timeline
+    .bases(keyId)
+    .findLast(({ revision, timeMs }) => (toTimeMs === undefined ? revision <= (toRevision ?? newest) : timeMs <= toTimeMs));
+  if (base === undefined) return undefined;
+  const chain = timeline.chainFrom(base);
+  const end = chain.findIndex(({ revision, timeMs }) =>
+    toRevision === undefined ? timeMs > (toTimeMs ?? timeMs) : revision >= toRevision,
+  );
+  if (end >= 0) return chain.slice(0, end + 1) as Chain;
+  return toRevision === undefined && chain.at(-1)!.revision >= newest ? chain : undefined;
+}

@@ -1,0 +1,194 @@
+/**
+ * The layout of a backup (docs/formats.md), and what can be restored from it. Everything here follows from
+ * the names of the objects, so a single listing is enough to plan a restore or to prune.
+ *
+ * A timeline is the history of one cluster. It consists of uploads: bases, which hold the state at one log
+ * index, and increments, which hold a range of log entries. An upload has one or more parts, which are
+ * stored in order, and the name of the last one is marked. Increments may overlap. A base and the increments
+ * that continue it without a gap form a chain.
+ */
+import { crc32 } from "../core/checksum.ts";
+import type { ListedObject } from "./buckets/bucket.ts";
+
+export interface UploadHeader {
+  readonly kind: "base" | "log";
+  /** The log indexes that it covers. For a base, `first` is 0. */
+  readonly first: number;
+  readonly last: number;
+  /** Identifies the entry at `last` (fingerprintOf). */
+  readonly fingerprint: string;
+  /** The revision after that entry. */
+  readonly revision: number;
+  /** For an increment, that revision's timestamp. For a base, the time at which it was taken. */
+  readonly timeMs: number;
+  readonly keyId: string;
+  /** Random, so that the parts of different attempts are never mixed. */
+  readonly id: string;
+}
+
+export interface Upload extends UploadHeader {
+  /** The numbers of the parts that are stored. */
+  parts: readonly number[];
+  /** Known once the last part is stored, and 0 until then. */
+  partCount: number;
+  bytes: number;
+}
+
+/** A base, followed by its increments. */
+export type Chain = [Upload, ...Upload[]];
+
+const NAME =
+  /^([0-9a-f]{16})\/([1-9]\d{0,8})\/(base|log)_(\d{16})-(\d{16})_([0-9a-f]{8})_r([1-9]\d{0,15})_t(0|[1-9]\d{0,14})_(plain|[0-9a-f]{8})_([0-9a-f]{12})_(0|[1-9]\d{0,5})(_end)?$/;
+
+/**
+ * Distinguishes entries that have the same index in different histories, such as before and after a disk
+ * was rolled back. Their lease clock readings differ.
+ */
+export function fingerprintOf(clockMs: number): string {
+  const bytes = new Uint8Array(8);
+  new DataView(bytes.buffer).setFloat64(0, clockMs, true);
+  return crc32(bytes).toString(16).padStart(8, "0");
+}
+
+export function isComplete({ parts, partCount }: Upload): boolean {
+  return partCount > 0 && parts.length === partCount && parts.every((part) => part < partCount);
+}
+
+export class Timeline {
+  readonly clusterId: string;
+  /** 1, unless the cluster's log stopped matching its backup because its disks were rolled back or copied. */
+  readonly branch: number;
+  readonly #bases = new Map<string, Upload>();
+  readonly #increments = new Map<string, Upload>();
+
+  constructor(clusterId: string, branch: number) {
+    this.clusterId = clusterId;
+    this.branch = branch;
+  }
+
+  get id(): string {
+    return this.branch === 1 ? this.clusterId : `${this.clusterId}-${this.branch}`;
+  }
+
+  /** The prefix of its objects. */
+  get prefix(): string {
+    return `${this.clusterId}/${this.branch}/`;
+  }
+
+  get uploads(): readonly Upload[] {
+    return [...this.#bases.values(), ...this.#increments.values()];
+  }
+
+  objectName(
+    { kind, first, last, fingerprint, revision, timeMs, keyId, id }: UploadHeader,
+    part: number,
+    isLast: boolean,
+  ): string {
+    const range = [first, last].map((index) => String(index).padStart(16, "0")).join("-");
+    return `${this.prefix}${kind}_${range}_${fingerprint}_r${revision}_t${timeMs}_${keyId}_${id}_${part}${isLast ? "_end" : ""}`;
+  }
+
+  /** Returns the names of an upload's stored parts, in order. */
+  objectNames(upload: Upload): readonly string[] {
+    return upload.parts.toSorted((a, b) => a - b).map((part) => this.objectName(upload, part, part === upload.partCount - 1));
+  }
+
+  /** Records a stored part, and returns its upload. */
+  add(header: UploadHeader, part: number, isLast: boolean, bytes: number): Upload {
+    const uploads = header.kind === "base" ? this.#bases : this.#increments;
+    const { kind, first, last, fingerprint, revision, timeMs, keyId, id } = header;
+    const upload = uploads.get(id) ?? {
+      kind,
+      first,
+      last,
+      fingerprint,
+      revision,
+      timeMs,
+      keyId,
+      id,
+      parts: [],
+      partCount: 0,
+      bytes: 0,
+    };
+    uploads.set(id, upload);
+    if (upload.parts.includes(part)) return upload;
+    upload.parts = upload.parts.concat(part);
+    upload.bytes += bytes;
+    if (isLast) upload.partCount = part + 1;
+    return upload;
+  }
+
+  remove({ kind, id }: UploadHeader): void {
+    (kind === "base" ? this.#bases : this.#increments).delete(id);
+  }
+
+  /** Returns the complete bases that this key can read, oldest first. */
+  bases(keyId: string): readonly Upload[] {
+    return [...this.#bases.values()].filter((base) => base.keyId === keyId && isComplete(base)).sort((a, b) => a.last - b.last);
+  }
+
+  /** Returns the longest chain from a base. It reaches at least as far as the chain from any older base that overlaps it. */
+  chainFrom(base: Upload): Chain {
+    const chain: Chain = [base];
+    const later = [...this.#increments.values()].filter(
+      (upload) => upload.last > base.last && upload.keyId === base.keyId && isComplete(upload),
+    );
+    for (const increment of later.sort((a, b) => a.first - b.first || b.last - a.last)) {
+      const { last } = chain.at(-1)!;
+      if (increment.first > last + 1) break;
+      if (increment.last > last) chain.push(increment);
+    }
+    return chain;
+  }
+
+  /** Returns the chains that cover everything restorable with this key, oldest first. There are gaps between them. */
+  chains(keyId: string): readonly Chain[] {
+    const chains: Chain[] = [];
+    for (const base of this.bases(keyId)) if (base.last > (chains.at(-1)?.at(-1)?.last ?? -1)) chains.push(this.chainFrom(base));
+    return chains;
+  }
+
+  /** Returns the oldest base that must be kept so that every time from `horizonMs` on stays restorable. */
+  oldestNeededBase(keyId: string, horizonMs: number): Upload | undefined {
+    return this.bases(keyId).findLast(({ timeMs }) => timeMs <= horizonMs);
+  }
+
+  /**
+   * Returns the uploads that a base makes unnecessary, bases first. Another base at the same index is kept,
+   * because two members that prune at once might otherwise each delete the one that the other keeps.
+   */
+  supersededBy(base: Upload): readonly Upload[] {
+    return this.uploads.filter(({ kind, last }) => (kind === "base" ? last < base.last : last <= base.last));
+  }
+}
+
+/** Groups a listing by timeline, in addition to those that are `known`. Ignores objects that are not part of a backup. */
+export function readTimelines(objects: readonly ListedObject[], known: readonly Timeline[] = []): readonly Timeline[] {
+  const timelines = new Map(known.map((timeline) => [timeline.prefix, timeline]));
+  for (const { name, bytes } of objects) {
+    const [, clusterId, branch, kind, first, last, fingerprint, revision, timeMs, keyId, id, part, end] = NAME.exec(name) ?? [];
+    if (clusterId === undefined || !Number.isSafeInteger(Number(revision)) || !Number.isSafeInteger(Number(last))) continue;
+    const timeline = timelines.get(`${clusterId}/${branch}/`) ?? new Timeline(clusterId, Number(branch));
+    timelines.set(timeline.prefix, timeline);
+    const header: UploadHeader = {
+      kind: kind === "base" ? "base" : "log",
+      first: Number(first),
+      last: Number(last),
+      fingerprint: fingerprint!,
+      revision: Number(revision),
+      timeMs: Number(timeMs),
+      keyId: keyId!,
+      id: id!,
+    };
+    timeline.add(header, Number(part), end !== undefined, bytes);
+  }
+  return [...timelines.values()].sort((a, b) => a.clusterId.localeCompare(b.clusterId) || a.branch - b.branch);
+}
+
+/** Returns the upload with the highest value of a field. */
+export function highestBy(uploads: readonly Upload[], field: "last" | "revision" | "timeMs"): Upload | undefined {
+  return uploads.reduce<Upload | undefined>(
+    (best, upload) => (best === undefined || upload[field] > best[field] ? upload : best),
+    undefined,
+  );
+}

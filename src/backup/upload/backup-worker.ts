@@ -1,0 +1,101 @@
+/**
+ * Entry point of the backup thread, which compresses, encrypts and uploads. It has its own port to the node,
+ * and needs the application's thread only for logging and for new credentials.
+ */
+import { parentPort, workerData, type MessagePort } from "node:worker_threads";
+import { Calls } from "../../client/calls/calls.ts";
+import { PENDING_CALLS_DEFAULT } from "../../client/limits.ts";
+import type { LogRecord } from "../../client/settings.ts";
+import { REQUEST_BYTES_MAX } from "../../core/limits.ts";
+import { EngineError, fromWire, type WireError } from "../../errors.ts";
+import { createNodeClock } from "../../host/node-clock.ts";
+import { lowerThreadPriority } from "../../host/node-thread-priority.ts";
+import { createNodeRandom } from "../../host/node-random.ts";
+import { openAttachedPort } from "../../node/threads/attached-port.ts";
+import { checkThreadVersion } from "../../thread-files.ts";
+import { openBucket, type BucketAddress } from "../buckets/open-bucket.ts";
+import { BACKUP_THREAD_NICE_INCREMENT } from "../limits.ts";
+import { ObjectCodec } from "../object-codec.ts";
+import type { BackupPolicy, S3Credentials } from "../options.ts";
+import { Uploader } from "./uploader.ts";
+
+export interface BackupWorkerStart {
+  readonly version: string;
+  /** From NodePort.attach(). */
+  readonly nodePort: MessagePort;
+  readonly address: BucketAddress;
+  readonly encryptionKey: string | undefined;
+  readonly policy: BackupPolicy;
+}
+
+export type ToBackupWorker =
+  | { readonly kind: "flush" }
+  | { readonly kind: "credentials"; readonly credentials: S3Credentials }
+  | { readonly kind: "noCredentials"; readonly error: WireError };
+
+export type FromBackupWorker =
+  | { readonly kind: "log"; readonly record: LogRecord }
+  | { readonly kind: "getCredentials" }
+  | { readonly kind: "flushed"; readonly isComplete: boolean };
+
+if (parentPort !== null) run(parentPort, workerData as BackupWorkerStart);
+
+function run(parent: MessagePort, { version, nodePort, address, encryptionKey, policy }: BackupWorkerStart): void {
+  checkThreadVersion(version);
+  const post = (message: FromBackupWorker): void => parent.postMessage(message, []);
+  const clock = createNodeClock();
+  // One response settles all requests, so a callback that never returns does not hold up later ones.
+  let credentials: { readonly promise: Promise<S3Credentials>; settle(result: S3Credentials | EngineError): void } | undefined;
+  const loadCredentials = (): Promise<S3Credentials> => {
+    post({ kind: "getCredentials" });
+    if (credentials === undefined) {
+      let settle: (result: S3Credentials | EngineError) => void;
+      const promise = new Promise<S3Credentials>((resolve, reject) => {
+        settle = (result) => (EngineError.is(result) ? reject(result) : resolve(result as S3Credentials));
+      });
+      credentials = { promise, settle: settle! };
+    }
+    return credentials.promise;
+  };
+
+  const port = openAttachedPort(nodePort);
+  let calls: Calls | undefined;
+  const opened = new Promise<Uploader>((resolve) => {
+    port.onMessages((messages) => {
+      for (const message of messages) {
+        if (message.kind === "closed") parent.close();
+        if (message.kind === "closed") calls?.close(() => new EngineError("CLOSED", "engine is closed", {}));
+        else if (message.kind === "openFailed") throw fromWire(message.error);
+        else if (message.kind !== "opened") calls?.receive(message);
+        else {
+          const limits = { pendingCallsMax: PENDING_CALLS_DEFAULT, requestBytesMax: REQUEST_BYTES_MAX };
+          calls = new Calls({ clock, ...limits, firstCall: message.firstCall! + 1, post: port.post });
+          const bucket = openBucket(address, loadCredentials, clock);
+          const log = (record: LogRecord): void => post({ kind: "log", record });
+          resolve(
+            new Uploader({
+              calls,
+              bucket,
+              codec: new ObjectCodec(encryptionKey),
+              policy,
+              clock,
+              random: createNodeRandom(),
+              log,
+            }),
+          );
+        }
+      }
+    });
+  });
+  port.onExit(() => {});
+
+  parent.on("message", (message: ToBackupWorker) => {
+    if (message.kind === "flush") {
+      void opened.then((uploader) => uploader.flush()).then((isComplete) => post({ kind: "flushed", isComplete }));
+      return;
+    }
+    credentials?.settle(message.kind === "credentials" ? message.credentials : fromWire(message.error));
+    credentials = undefined;
+  });
+  lowerThreadPriority(BACKUP_THREAD_NICE_INCREMENT);
+}

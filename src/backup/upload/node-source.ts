@@ -1,0 +1,109 @@
+/** Reads what the uploader needs from the local node (node/persistence/backup-feed.ts). */
+import type { CallSender } from "../../client/calls/call-sender.ts";
+import { CommandReader, OP_AUTH, OP_LEASE_GRANT, OP_LEASE_REVOKE } from "../../core/kv/commands/command.ts";
+import { decodeEntry } from "../../core/raft/entry.ts";
+import { readCommands } from "../../node/consensus/applier.ts";
+import type { BackupPosition, BackupReport } from "../../protocol/backup-messages.ts";
+import { BACKUP_CALL_TIMEOUT_MS as timeoutMs } from "../limits.ts";
+
+/** The log no longer has an entry that the backup lacks. */
+export class LogGap extends Error {}
+
+/** A snapshot in progress. It pins the node's history until it is closed. */
+export interface SnapshotReader {
+  readonly description: {
+    readonly index: number;
+    readonly clockMs: number;
+    readonly revision: number;
+    readonly featureLevel: number;
+  };
+  readonly chunks: AsyncIterable<Uint8Array>;
+  /** Set once all chunks have been read. */
+  stateHash: number | undefined;
+  close(): void;
+}
+
+export class NodeSource {
+  readonly #calls: CallSender;
+
+  constructor(calls: CallSender) {
+    this.#calls = calls;
+  }
+
+  /** Returns the position if this member should upload, and the last report that it has seen. */
+  async poll(): Promise<{ readonly position: BackupPosition | undefined; readonly report: BackupReport | undefined }> {
+    return this.#calls.request<"backupPosition">(timeoutMs, (call) => ({ kind: "backupPosition", call, timeoutMs })).reply;
+  }
+
+  report(report: BackupReport): void {
+    this.#calls.send({ kind: "backupReport", report });
+  }
+
+  /** Resolves once the node has applied every entry that was committed before the call. */
+  async catchUp(): Promise<void> {
+    await this.#calls.members(timeoutMs).reply;
+  }
+
+  /** Yields the records of these committed entries, in chunks of whole entries. Throws LogGap. */
+  async *entries(first: number, through: number): AsyncGenerator<Uint8Array, void> {
+    for (let next = first; next <= through;) {
+      const from = next;
+      const request = this.#calls.request<"backupEntries">(timeoutMs, (call) => ({
+        kind: "backupEntries",
+        call,
+        from,
+        through,
+        timeoutMs,
+      }));
+      const { bytes, count } = await request.reply;
+      if (count === 0) throw new LogGap(`the log no longer has entry ${from}`);
+      next += count;
+      yield bytes;
+    }
+  }
+
+  /** Returns the lease clock reading of a committed entry, or undefined if the log no longer has it. */
+  async clockAt(index: number): Promise<number | undefined> {
+    try {
+      for await (const bytes of this.entries(index, index)) return decodeEntry(bytes, 0)!.clockMs;
+    } catch (error) {
+      if (!(error instanceof LogGap)) throw error;
+    }
+    return undefined;
+  }
+
+  async openSnapshot(): Promise<SnapshotReader> {
+    const calls = this.#calls;
+    const { call, reply } = calls.backup(0, timeoutMs);
+    const close = (): void => calls.send({ kind: "cancel", call });
+    const { description } = await reply.catch((error: unknown) => {
+      close();
+      throw error;
+    });
+    async function* chunks(): AsyncGenerator<Uint8Array, void> {
+      for (;;) {
+        const { bytes, last, stateHash } = await calls.backup(call, timeoutMs).reply;
+        reader.stateHash = stateHash;
+        if (last) return;
+        yield bytes;
+      }
+    }
+    const reader: SnapshotReader = { description: description!, chunks: chunks(), stateHash: undefined, close };
+    return reader;
+  }
+}
+
+/** Returns whether entries change users, roles or the set of leases, which a restore needs although they have no revision. */
+export function changesAuthOrLeases(records: Uint8Array): boolean {
+  const reader = new CommandReader();
+  for (let offset = 0; offset < records.byteLength;) {
+    const entry = decodeEntry(records, offset)!;
+    offset += entry.record.byteLength;
+    const { commands, count, featureLevel } = readCommands(entry);
+    if (commands === undefined) continue;
+    reader.open(commands, featureLevel);
+    for (let done = 0; done < count && reader.next() !== "end"; done++)
+      if (reader.op === OP_AUTH || reader.op === OP_LEASE_GRANT || reader.op === OP_LEASE_REVOKE) return true;
+  }
+  return false;
+}

@@ -1,0 +1,148 @@
+/** Starts an engine's continuous backup: on its own thread, or on this one if the node runs inline. */
+import { Worker } from "node:worker_threads";
+import type { CallSender } from "../../client/calls/call-sender.ts";
+import type { LogRecord } from "../../client/settings.ts";
+import { asEngineError, messageOf, toWire } from "../../errors.ts";
+import type { Clock, Timer } from "../../host/clock.ts";
+import { threadEnvironment } from "../../host/node-compile-cache.ts";
+import { createNodeRandom } from "../../host/node-random.ts";
+import { unencryptedBackupWarning } from "../../protocol/backup-messages.ts";
+import type { NodePort } from "../../protocol/messages.ts";
+import { backupThreadFile, checkThreadFile } from "../../thread-files.ts";
+import { VERSION } from "../../version.ts";
+import { createCredentialsLoader, resolveBucketAddress } from "../buckets/bucket-environment.ts";
+import { BACKUP_THREAD_RESTART_MS } from "../limits.ts";
+import type { ResolvedBackup, S3Credentials } from "../options.ts";
+import type { BackupWorkerStart, FromBackupWorker, ToBackupWorker } from "./backup-worker.ts";
+
+export interface RunningBackup {
+  /** See Uploader.flush(). */
+  flush(): Promise<boolean>;
+  stop(): void;
+}
+
+/** What a backup needs from its engine. */
+export interface BackupHost {
+  readonly calls: CallSender;
+  readonly attach: NodePort["attach"];
+  readonly clock: Clock;
+  log(record: LogRecord): void;
+}
+
+/**
+ * Does everything that can fail, so that it can run before the node opens, and returns the function that
+ * starts the backup. `workerUrl` is that of the node's thread, if it was moved. Rejects with INVALID_ARGUMENT.
+ */
+export async function prepareBackup(
+  { location, policy }: ResolvedBackup,
+  { thread, workerUrl }: { readonly thread: "worker" | "inline"; readonly workerUrl: URL | undefined },
+): Promise<(host: BackupHost) => RunningBackup> {
+  const { encryptionKey } = location;
+  const address = resolveBucketAddress(location.url);
+  const loadCredentials = createCredentialsLoader(location.credentials);
+  let start: (host: BackupHost) => RunningBackup;
+  if (thread === "worker") {
+    const file =
+      workerUrl === undefined
+        ? backupThreadFile()
+        : new URL(`backup-worker${/\.\w+$/.exec(workerUrl.pathname)?.[0] ?? ""}`, workerUrl);
+    checkThreadFile(file);
+    start = (host) => new BackupThread(file, { version: VERSION, address, encryptionKey, policy }, loadCredentials, host);
+  } else {
+    const [{ Uploader }, { openBucket }, { ObjectCodec }] = await Promise.all([
+      import("./uploader.ts"),
+      import("../buckets/open-bucket.ts"),
+      import("../object-codec.ts"),
+    ]);
+    start = ({ calls, clock, log }) => {
+      const bucket = openBucket(address, loadCredentials, clock);
+      return new Uploader({
+        calls,
+        bucket,
+        codec: new ObjectCodec(encryptionKey),
+        policy,
+        clock,
+        random: createNodeRandom(),
+        log,
+      });
+    };
+  }
+  return (host) => {
+    const warning = unencryptedBackupWarning({ url: address.url, isEncrypted: encryptionKey !== undefined });
+    if (warning !== undefined) host.log({ level: "warn", message: warning, fields: {} });
+    return start(host);
+  };
+}
+
+/** Keeps a backup thread running until it is stopped. It does not keep the process alive. */
+class BackupThread implements RunningBackup {
+  readonly #file: URL;
+  readonly #start: Omit<BackupWorkerStart, "nodePort">;
+  readonly #loadCredentials: () => Promise<S3Credentials>;
+  readonly #host: BackupHost;
+  #worker: Worker | undefined;
+  #restart: Timer | undefined;
+  readonly #flushes: ((isComplete: boolean) => void)[] = [];
+
+  constructor(
+    file: URL,
+    start: Omit<BackupWorkerStart, "nodePort">,
+    loadCredentials: () => Promise<S3Credentials>,
+    host: BackupHost,
+  ) {
+    this.#file = file;
+    this.#start = start;
+    this.#loadCredentials = loadCredentials;
+    this.#host = host;
+    this.#spawn();
+  }
+
+  flush(): Promise<boolean> {
+    if (this.#worker === undefined) return Promise.resolve(false);
+    this.#post({ kind: "flush" });
+    return new Promise((resolve) => this.#flushes.push(resolve));
+  }
+
+  stop(): void {
+    this.#restart?.cancel();
+    void this.#worker?.terminate();
+    this.#worker = undefined;
+  }
+
+  #spawn(): void {
+    try {
+      const nodePort = this.#host.attach!();
+      const workerData: BackupWorkerStart = { ...this.#start, nodePort };
+      const options = { workerData, transferList: [nodePort], execArgv: [], env: threadEnvironment(), name: "d-engine backup" };
+      const worker = (this.#worker = new Worker(this.#file, options));
+      worker.on("message", (message: FromBackupWorker) => this.#onMessage(message));
+      worker.on("error", (error) => this.#worker === worker && this.#onFailed(error));
+      worker.on("exit", () => {
+        if (this.#worker === worker) this.#worker = undefined;
+        for (const resolve of this.#flushes.splice(0)) resolve(false);
+      });
+      worker.unref();
+    } catch (error) {
+      this.#onFailed(error);
+    }
+  }
+
+  #onFailed(error: unknown): void {
+    this.#host.log({ level: "error", message: "backup thread failed; restarting it", fields: { reason: messageOf(error) } });
+    this.#restart = this.#host.clock.setTimer(BACKUP_THREAD_RESTART_MS, () => this.#spawn());
+    this.#restart.unref?.();
+  }
+
+  #onMessage(message: FromBackupWorker): void {
+    if (message.kind === "log") return this.#host.log(message.record);
+    if (message.kind === "flushed") return this.#flushes.shift()?.(message.isComplete);
+    this.#loadCredentials().then(
+      (credentials) => this.#post({ kind: "credentials", credentials }),
+      (error: unknown) => this.#post({ kind: "noCredentials", error: toWire(asEngineError(error)) }),
+    );
+  }
+
+  #post(message: ToBackupWorker): void {
+    this.#worker?.postMessage(message, []);
+  }
+}

@@ -1,0 +1,436 @@
+/**
+ * Uploads during one term of this member's leadership. Three loops run independently, so that a large base
+ * does not delay the increments and a full bucket does not prevent pruning:
+ *
+ *   increments  upload the committed entries after the cursor
+ *   bases       upload a snapshot when one is due or the chain does not reach the cursor, and check that
+ *               the chain's objects still exist
+ *   pruning     deletes what the retention period no longer needs
+ *
+ * A deposed leader may keep uploading for a while. That is harmless: it uploads only committed entries,
+ * under names that no other member uses, and a restore tolerates overlaps.
+ */
+import type { LogRecord } from "../../client/settings.ts";
+import { equalBytes, wordsToHex } from "../../core/bytes.ts";
+import { messageOf } from "../../errors.ts";
+import { nextBackoff, withJitter } from "../../host/backoff.ts";
+import { dateOf, type Clock } from "../../host/clock.ts";
+import type { Random } from "../../host/random.ts";
+import type { BackupCursor, BackupPosition, BackupReport } from "../../protocol/backup-messages.ts";
+import { VERSION } from "../../version.ts";
+import type { Bucket } from "../buckets/bucket.ts";
+import {
+  BACKUP_CHAIN_BYTES_MIN,
+  BACKUP_CHAIN_FACTOR,
+  BACKUP_CHECKS_PER_INCREMENT,
+  BACKUP_DEFERRED_BYTES_MAX,
+  BACKUP_LOG_INTERVAL_MS,
+  BACKUP_PART_BYTES,
+  BACKUP_RETRY_MS_MAX,
+  BACKUP_RETRY_MS_MIN,
+} from "../limits.ts";
+import { NO_KEY_ID, type ObjectCodec, type ObjectMetadata } from "../object-codec.ts";
+import type { BackupPolicy } from "../options.ts";
+import { fingerprintOf, highestBy, readTimelines, Timeline, type Chain, type Upload, type UploadHeader } from "../timeline.ts";
+import { Alarm } from "./alarm.ts";
+import { changesAuthOrLeases, LogGap, type NodeSource } from "./node-source.ts";
+
+export interface UploadContext {
+  readonly source: NodeSource;
+  readonly bucket: Bucket;
+  readonly codec: ObjectCodec;
+  readonly policy: BackupPolicy;
+  readonly clock: Clock;
+  readonly random: Random;
+  /** Replaces BACKUP_PART_BYTES. Simulations need it because they have little data. */
+  readonly partBytes?: number | undefined;
+  log(record: LogRecord): void;
+}
+
+/** One of the three loops. */
+interface Loop {
+  readonly alarm: Alarm;
+  /** Why its last attempt failed. */
+  error: string | undefined;
+}
+
+/** Unwinds a loop when the term ends. */
+class TermEnded extends Error {}
+
+export class UploadTerm {
+  readonly term: number;
+  readonly #context: UploadContext;
+  readonly #increments: Loop;
+  readonly #bases: Loop;
+  readonly #pruning: Loop;
+  /** Resolves whenever the chain changes or the term ends. */
+  #changed = createSignal();
+  #isStopped = false;
+  #position: BackupPosition;
+  #timeline: Timeline;
+  #isListed = false;
+  /** The last entry that the increments have covered or skipped. Undefined until it is known where to continue. */
+  #cursor: BackupCursor | undefined;
+  /** The entries after the cursor that a restore does not need. */
+  #deferred = { through: 0, bytes: 0 };
+  /** Entries through this index are uploaded even if they could be deferred. */
+  #flushIndex = 0;
+  /** The newest base with its increments, and their total size. */
+  #chain: Chain | undefined;
+  #incrementBytes = 0;
+  #isChainDamaged = false;
+  #checksDue = 0;
+  #nextCheck = { upload: 0, part: 0 };
+  #prunedBy: Upload | undefined;
+  /** Uploads that this member gave up before their last part. */
+  readonly #abandoned: Upload[] = [];
+  #progress: Pick<BackupReport["status"], "restorableRevision" | "lastSuccessAtMs">;
+  #loggedAt = Number.NEGATIVE_INFINITY;
+
+  /** `previous` is the last report of this member or an earlier leader. */
+  constructor(context: UploadContext, position: BackupPosition, previous: BackupReport | undefined) {
+    this.term = position.term;
+    this.#context = context;
+    this.#position = position;
+    // Continuing from the report keeps increments flowing while a large bucket is being listed.
+    const isContinued = previous?.keyId === context.codec.keyId && previous.status.url === context.bucket.url;
+    const report = isContinued ? previous : undefined;
+    this.#cursor = report?.cursor;
+    this.#timeline = new Timeline(position.clusterId, report?.branch ?? 1);
+    this.#progress = { restorableRevision: report?.status.restorableRevision, lastSuccessAtMs: report?.status.lastSuccessAtMs };
+    const createLoop = (): Loop => ({ alarm: new Alarm(context.clock), error: undefined });
+    [this.#increments, this.#bases, this.#pruning] = [createLoop(), createLoop(), createLoop()];
+    void this.#run(this.#increments, () => this.#stepIncrements());
+    void this.#run(this.#bases, () => this.#stepBases());
+    void this.#run(this.#pruning, () => this.#stepPruning());
+  }
+
+  /** Called periodically with the node's current position. */
+  onPosition(position: BackupPosition): void {
+    if (position.revision > this.#position.revision && this.#pruning.error === undefined) this.#pruning.alarm.ring();
+    this.#position = position;
+    this.#report();
+  }
+
+  /** See Uploader.flush(). */
+  async flush(): Promise<boolean> {
+    const { index } = this.#position;
+    this.#flushIndex = index;
+    this.#increments.alarm.ring();
+    this.#bases.alarm.ring();
+    while (!this.#isStopped && (this.#chain?.at(-1)?.last ?? -1) < index) await this.#changed.promise;
+    if (!this.#isStopped) this.#log("info", "backup is complete");
+    return !this.#isStopped;
+  }
+
+  stop(): void {
+    this.#isStopped = true;
+    for (const { alarm } of [this.#increments, this.#bases, this.#pruning]) alarm.ring();
+    this.#changed.resolve();
+  }
+
+  /** Repeats a step, which returns the delay before the next, until the term ends. */
+  async #run(loop: Loop, step: () => Promise<number>): Promise<void> {
+    try {
+      for (;;) await loop.alarm.wait(await this.#retry(loop, step));
+    } catch {
+      // Only TermEnded escapes #retry().
+    }
+  }
+
+  async #retry<T>(loop: Loop, attempt: () => Promise<T>): Promise<T> {
+    for (let delayMs = 0; ;) {
+      if (this.#isStopped) throw new TermEnded();
+      try {
+        const result = await attempt();
+        this.#setError(loop, undefined);
+        return result;
+      } catch (error) {
+        if (error instanceof TermEnded) throw error;
+        this.#setError(loop, messageOf(error));
+      }
+      delayMs = nextBackoff(delayMs, BACKUP_RETRY_MS_MIN, BACKUP_RETRY_MS_MAX);
+      await loop.alarm.wait(withJitter(delayMs, this.#context.random));
+    }
+  }
+
+  async #currentPosition(): Promise<BackupPosition> {
+    const { position } = await this.#context.source.poll();
+    if (position?.term !== this.term) throw new TermEnded();
+    return position;
+  }
+
+  async #stepIncrements(): Promise<number> {
+    const { source, clock, policy } = this.#context;
+    const cursor = this.#cursor;
+    if (cursor === undefined) return Number.POSITIVE_INFINITY;
+    const dueAt = clock.now() + policy.intervalMs;
+    const position = await this.#currentPosition();
+    if (position.index <= cursor.index) return policy.intervalMs;
+    const { index: last, revision, timeMs, featureLevel } = position;
+    try {
+      if (await this.#canDefer(cursor, position)) return policy.intervalMs;
+      const header = {
+        kind: "log",
+        first: cursor.index + 1,
+        last,
+        fingerprint: fingerprintOf(position.clockMs),
+        revision,
+        timeMs,
+      } as const;
+      const metadata = (): ObjectMetadata => ({ featureLevel, writtenBy: VERSION, follows: cursor.fingerprint });
+      this.#onIncrement(await this.#upload(this.#increments, header, source.entries(header.first, last), metadata));
+    } catch (error) {
+      if (!(error instanceof LogGap)) throw error;
+      this.#log("warn", "backup has fallen behind the log; a new base will follow the gap", { reason: error.message });
+    }
+    this.#moveCursor(cursorAt(position));
+    return Math.max(0, dueAt - clock.now());
+  }
+
+  /** Returns whether the entries after the cursor change nothing that a restore keeps, as in an idle cluster that renews leases. */
+  async #canDefer(cursor: BackupCursor, position: BackupPosition): Promise<boolean> {
+    if (position.revision !== cursor.revision || this.#flushIndex > cursor.index) return false;
+    let { bytes } = this.#deferred;
+    for await (const records of this.#context.source.entries(
+      Math.max(cursor.index, this.#deferred.through) + 1,
+      position.index,
+    )) {
+      bytes += records.byteLength;
+      if (bytes > BACKUP_DEFERRED_BYTES_MAX || changesAuthOrLeases(records)) return false;
+    }
+    this.#deferred = { through: position.index, bytes };
+    return true;
+  }
+
+  #moveCursor(cursor: BackupCursor): void {
+    this.#cursor = cursor;
+    this.#deferred = { through: 0, bytes: 0 };
+    if (this.#bases.error === undefined) this.#bases.alarm.ring();
+    this.#report();
+  }
+
+  #onIncrement(increment: Upload): void {
+    const tip = this.#chain?.at(-1);
+    if (tip === undefined || increment.first > tip.last + 1 || increment.last <= tip.last) return;
+    this.#chain!.push(increment);
+    this.#incrementBytes += increment.bytes;
+    this.#checksDue = BACKUP_CHECKS_PER_INCREMENT;
+    this.#onChainChanged(this.#context.clock.wallNow());
+    if (this.#context.clock.now() >= this.#loggedAt + BACKUP_LOG_INTERVAL_MS) this.#log("info", "uploaded a backup increment");
+  }
+
+  async #stepBases(): Promise<number> {
+    if (!this.#isListed) await this.#list();
+    while (this.#checksDue > 0 && !this.#isBaseDue()) await this.#checkNextObject();
+    if (!this.#isBaseDue()) return Number.POSITIVE_INFINITY;
+    await this.#uploadBase();
+    return 0;
+  }
+
+  /** Reads the timeline from the bucket, and decides where to continue unless a report has. */
+  async #list(): Promise<void> {
+    const { bucket } = this.#context;
+    const { clusterId, prefix } = this.#timeline;
+    if (this.#cursor === undefined)
+      await this.#resume(readTimelines(await bucket.list(`${clusterId}/`)).at(-1) ?? this.#timeline);
+    else readTimelines(await bucket.list(prefix), [this.#timeline]);
+    this.#isListed = true;
+    this.#rebuildChain();
+    this.#onChainChanged(this.#progress.lastSuccessAtMs ?? this.#chain?.at(-1)?.timeMs);
+    this.#log("info", "this member now uploads the backup");
+    this.#increments.alarm.ring();
+    this.#pruning.alarm.ring();
+  }
+
+  /** Continues a timeline if it is a prefix of this cluster's log, and otherwise starts the next one. */
+  async #resume(timeline: Timeline): Promise<void> {
+    const { source } = this.#context;
+    // Without this, a deposed leader would mistake its successor's uploads for another history.
+    await source.catchUp();
+    const position = await this.#currentPosition();
+    const newest = highestBy(timeline.uploads, "last");
+    let isForked = newest !== undefined && newest.last > position.index;
+    if (newest !== undefined && !isForked) {
+      const clockMs = newest.last === position.index ? position.clockMs : await source.clockAt(newest.last);
+      isForked = clockMs !== undefined && fingerprintOf(clockMs) !== newest.fingerprint;
+    }
+    this.#timeline = isForked ? new Timeline(timeline.clusterId, timeline.branch + 1) : timeline;
+    if (isForked)
+      this.#log(
+        "warn",
+        "the backup has entries that this cluster's log lacks, as after a disk rollback; starting a new timeline",
+      );
+    this.#rebuildChain();
+    const tip = this.#chain?.at(-1);
+    this.#moveCursor(
+      tip === undefined ? cursorAt(position) : { index: tip.last, fingerprint: tip.fingerprint, revision: tip.revision },
+    );
+  }
+
+  #isBaseDue(): boolean {
+    if (this.#chain === undefined || this.#isChainDamaged) return true;
+    const [base] = this.#chain;
+    const tip = this.#chain.at(-1)!;
+    if (tip.last < this.#cursor!.index) return true;
+    const isLong = this.#incrementBytes > Math.max(BACKUP_CHAIN_BYTES_MIN, BACKUP_CHAIN_FACTOR * base.bytes);
+    return isLong || tip.timeMs - base.timeMs >= this.#context.policy.baseIntervalMs;
+  }
+
+  async #uploadBase(): Promise<void> {
+    const { source, clock } = this.#context;
+    const snapshot = await source.openSnapshot();
+    try {
+      const { index: last, clockMs, revision, featureLevel } = snapshot.description;
+      // No revision in the base may be later than its time, which a restore to a time relies on.
+      const timeMs = Math.max((await this.#currentPosition()).timeMs, Math.floor(clock.wallNow()));
+      const header = { kind: "base", first: 0, last, fingerprint: fingerprintOf(clockMs), revision, timeMs } as const;
+      const metadata = (): ObjectMetadata => ({ featureLevel, writtenBy: VERSION, stateHash: snapshot.stateHash });
+      const { bytes } = await this.#upload(this.#bases, header, snapshot.chunks, metadata);
+      this.#isChainDamaged = false;
+      this.#rebuildChain();
+      this.#onChainChanged(clock.wallNow());
+      this.#log("info", "uploaded a backup base", { bytes });
+      this.#pruning.alarm.ring();
+    } finally {
+      snapshot.close();
+    }
+  }
+
+  /** Checks the chain's objects in rotation, to notice one that a lifecycle rule or a person has deleted. */
+  async #checkNextObject(): Promise<void> {
+    const chain = this.#chain!;
+    const { upload: at, part } = this.#nextCheck;
+    const upload = chain[at]!;
+    const name = this.#timeline.objectNames(upload)[part]!;
+    const exists = await this.#context.bucket.has(name);
+    this.#checksDue--;
+    this.#nextCheck = part + 1 < upload.partCount ? { upload: at, part: part + 1 } : { upload: (at + 1) % chain.length, part: 0 };
+    if (exists) return;
+    upload.parts = upload.parts.filter((stored) => stored !== part);
+    this.#isChainDamaged = true;
+    this.#rebuildChain();
+    this.#onChainChanged(this.#progress.lastSuccessAtMs);
+    this.#log("error", "a backup object has disappeared; uploading a new base", { object: name });
+  }
+
+  async #stepPruning(): Promise<number> {
+    if (!this.#isListed) return Number.POSITIVE_INFINITY;
+    const { codec, policy, clock } = this.#context;
+    for (; this.#abandoned.length > 0; this.#abandoned.shift()) await this.#delete(this.#abandoned[0]!);
+    // The period ends at the last write, so that an idle cluster keeps its history.
+    const horizonMs = Math.min(this.#position.timeMs, clock.wallNow()) - policy.retentionMs;
+    const base = this.#timeline.oldestNeededBase(codec.keyId, horizonMs);
+    if (base !== undefined && base !== this.#prunedBy) {
+      for (const upload of this.#timeline.supersededBy(base)) await this.#delete(upload);
+      this.#prunedBy = base;
+    }
+    return Number.POSITIVE_INFINITY;
+  }
+
+  /** Deletes the last part first, so that an interrupted deletion looks like an unfinished upload and not like damage. */
+  async #delete(upload: Upload): Promise<void> {
+    for (const name of this.#timeline.objectNames(upload).toReversed()) {
+      if (this.#isStopped) throw new TermEnded();
+      await this.#context.bucket.delete(name);
+    }
+    this.#timeline.remove(upload);
+  }
+
+  /** Stores the chunks as parts, holding one in memory. It retries each part until the term ends, and fails only if `chunks` does. */
+  async #upload(
+    loop: Loop,
+    fields: Omit<UploadHeader, "keyId" | "id">,
+    chunks: AsyncIterable<Uint8Array>,
+    metadata: () => ObjectMetadata,
+  ): Promise<Upload> {
+    const { codec, random, partBytes = BACKUP_PART_BYTES } = this.#context;
+    const header = { ...fields, keyId: codec.keyId, id: wordsToHex(random.uint32(), random.uint32()).slice(4) };
+    let payload: Uint8Array[] = [];
+    let payloadBytes = 0;
+    let part = 0;
+    let upload: Upload | undefined;
+    const store = async (isLast: boolean): Promise<Upload> => {
+      const name = this.#timeline.objectName(header, part, isLast);
+      const object = codec.encode(name, metadata(), payload);
+      [payload, payloadBytes] = [[], 0];
+      await this.#retry(loop, () => this.#create(name, object));
+      return this.#timeline.add(header, part++, isLast, object.byteLength);
+    };
+    try {
+      for await (const chunk of chunks) {
+        if (payloadBytes >= partBytes) upload = await store(false);
+        payload.push(chunk);
+        payloadBytes += chunk.byteLength;
+      }
+    } catch (error) {
+      if (upload !== undefined) this.#abandoned.push(upload);
+      this.#pruning.alarm.ring();
+      throw error;
+    }
+    return store(true);
+  }
+
+  /** Only an earlier attempt can have taken the name, and a server that is not atomic may have kept half of it. */
+  async #create(name: string, object: Uint8Array): Promise<void> {
+    const { bucket } = this.#context;
+    if (await bucket.create(name, object)) return;
+    const stored = await bucket.get(name);
+    if (stored !== undefined && equalBytes(stored, object)) return;
+    await bucket.delete(name);
+    throw new Error(`an earlier attempt to upload ${name} left an incomplete object`);
+  }
+
+  #rebuildChain(): void {
+    const base = this.#timeline.bases(this.#context.codec.keyId).at(-1);
+    this.#chain = base && this.#timeline.chainFrom(base);
+    this.#incrementBytes = this.#chain?.slice(1).reduce((sum, { bytes }) => sum + bytes, 0) ?? 0;
+    this.#nextCheck = { upload: 0, part: 0 };
+  }
+
+  #onChainChanged(lastSuccessAtMs: number | undefined): void {
+    this.#progress = { restorableRevision: this.#chain?.at(-1)?.revision, lastSuccessAtMs };
+    this.#changed.resolve();
+    this.#changed = createSignal();
+    this.#report();
+  }
+
+  #setError(loop: Loop, error: string | undefined): void {
+    if (error === undefined && loop.error === undefined) return;
+    const wasFailing = this.#error !== undefined;
+    loop.error = error;
+    const isLogDue = !wasFailing || this.#context.clock.now() >= this.#loggedAt + BACKUP_LOG_INTERVAL_MS;
+    if (error !== undefined && isLogDue) this.#log("warn", "backup failed; retrying", { reason: error });
+    if (this.#error === undefined) this.#log("info", "backup has recovered");
+    this.#report();
+  }
+
+  get #error(): string | undefined {
+    return this.#increments.error ?? this.#bases.error ?? this.#pruning.error;
+  }
+
+  #report(): void {
+    if (this.#isStopped) return;
+    const { source, bucket, codec } = this.#context;
+    const { id: timeline, branch } = this.#timeline;
+    const status = { url: bucket.url, isEncrypted: codec.keyId !== NO_KEY_ID, timeline, ...this.#progress, error: this.#error };
+    source.report({ term: this.term, keyId: codec.keyId, branch, cursor: this.#cursor, status });
+  }
+
+  #log(level: LogRecord["level"], message: string, fields: LogRecord["fields"] = {}): void {
+    if (this.#isStopped) return;
+    const { restorableRevision = "none", lastSuccessAtMs } = this.#progress;
+    const lastSuccess = lastSuccessAtMs === undefined ? "never" : dateOf(lastSuccessAtMs).toISOString();
+    this.#loggedAt = this.#context.clock.now();
+    this.#context.log({ level, message, fields: { ...fields, timeline: this.#timeline.id, restorableRevision, lastSuccess } });
+  }
+}
+
+function cursorAt({ index, clockMs, revision }: BackupPosition): BackupCursor {
+  return { index, fingerprint: fingerprintOf(clockMs), revision };
+}
+
+function createSignal(): { readonly promise: Promise<void>; resolve(): void } {
+  let resolve = (): void => {};
+  return { promise: new Promise<void>((settle) => (resolve = settle)), resolve: () => resolve() };
+}

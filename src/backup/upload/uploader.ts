@@ -1,0 +1,67 @@
+/**
+ * Runs on every member that has a backup URL, and uploads while that member is the leader. It takes time,
+ * randomness and I/O only from its arguments, so the simulator runs it as it is.
+ */
+import type { CallSender } from "../../client/calls/call-sender.ts";
+import { EngineError } from "../../errors.ts";
+import { BACKUP_POLL_MS } from "../limits.ts";
+import { Alarm } from "./alarm.ts";
+import { NodeSource } from "./node-source.ts";
+import { UploadTerm, type UploadContext } from "./upload-term.ts";
+
+export interface UploaderOptions extends Omit<UploadContext, "source"> {
+  readonly calls: CallSender;
+}
+
+export class Uploader {
+  readonly #context: UploadContext;
+  readonly #alarm: Alarm;
+  #term: UploadTerm | undefined;
+  #isStopped = false;
+
+  /** Starts immediately, and runs until it is stopped or the node closes. */
+  constructor({ calls, ...context }: UploaderOptions) {
+    this.#context = { ...context, source: new NodeSource(calls) };
+    this.#alarm = new Alarm(context.clock);
+    void this.#run();
+  }
+
+  /**
+   * Resolves to true once everything that this member has applied is restorable, and to false if it is not
+   * the leader or stops being one. It waits for as long as the bucket fails.
+   */
+  async flush(): Promise<boolean> {
+    await this.#poll();
+    return (await this.#term?.flush()) ?? false;
+  }
+
+  stop(): void {
+    this.#isStopped = true;
+    this.#term?.stop();
+    this.#alarm.ring();
+    this.#context.bucket.close();
+  }
+
+  async #run(): Promise<void> {
+    while (!this.#isStopped) {
+      await this.#poll();
+      await this.#alarm.wait(Math.min(BACKUP_POLL_MS, this.#context.policy.intervalMs));
+    }
+  }
+
+  /** Never rejects. */
+  async #poll(): Promise<void> {
+    try {
+      const { position, report } = await this.#context.source.poll();
+      if (this.#isStopped) return;
+      if (position?.term !== this.#term?.term) {
+        this.#term?.stop();
+        this.#term = position && new UploadTerm(this.#context, position, report);
+      }
+      if (position !== undefined) this.#term!.onPosition(position);
+    } catch (error) {
+      // A node that is merely slow is asked again.
+      if (EngineError.is(error) && !error.isRetryable) this.stop();
+    }
+  }
+}

@@ -1,0 +1,54 @@
+/** What the commands that read a continuous backup share: its location, and a progress bar. */
+import { readFileSync } from "node:fs";
+import type { BackupLocation } from "../backup/options.ts";
+import { messageOf } from "../errors.ts";
+import type { CliCommand } from "./command.ts";
+import { usageError } from "./exit.ts";
+import { formatSize } from "./output.ts";
+
+type Invocation = Parameters<CliCommand["run"]>;
+
+export const BACKUP_LOCATION_OPTIONS: CliCommand["spec"]["options"] = [
+  {
+    name: "encryption-key-file",
+    kind: "text",
+    value: "FILE",
+    help: "File with the key that the continuous backup is encrypted with",
+  },
+  { name: "timeline", kind: "text", value: "ID", help: "Timeline of the backup, as backup list shows it. Default: the newest" },
+];
+
+export function isBackupUrl(text: string): boolean {
+  return /^(?:s3|file):\/\//.test(text);
+}
+
+export function readBackupLocation(url: string, line: Invocation[0]): BackupLocation {
+  const file = line.text("encryption-key-file");
+  try {
+    return { url, encryptionKey: file === undefined ? undefined : readFileSync(file, "utf8") };
+  } catch (error) {
+    throw usageError(`failed to read --encryption-key-file: ${messageOf(error)}`);
+  }
+}
+
+const BAR_WIDTH = 30;
+
+/** Runs `work` with a callback that draws a bar on standard error, if that is a terminal. */
+export async function withProgressBar<T>(
+  label: string,
+  io: Invocation[1],
+  work: (onProgress: (progress: { readonly doneBytes: number; readonly totalBytes: number }) => void) => Promise<T>,
+): Promise<T> {
+  let shown: number | undefined;
+  try {
+    return await work(({ doneBytes, totalBytes }) => {
+      const percent = Math.min(100, Math.floor((100 * doneBytes) / Math.max(1, totalBytes)));
+      if (!io.isTerminal.stderr || percent === shown) return;
+      shown = percent;
+      const bar = "#".repeat(Math.floor((BAR_WIDTH * percent) / 100)).padEnd(BAR_WIDTH, "-");
+      io.printStderr(`\r${label} [${bar}] ${percent}% of ${formatSize(totalBytes)}`);
+    });
+  } finally {
+    if (shown !== undefined) io.printStderr("\n");
+  }
+}

@@ -1,0 +1,81 @@
+/** Offline commands that read a continuous backup. */
+import { BACKUP_LOCATION_OPTIONS, readBackupLocation, withProgressBar } from "../backup-location.ts";
+import { OUTPUT_OPTION, printResult, type CliCommand } from "../command.ts";
+import { EXIT, ExitError } from "../exit.ts";
+import { formatSize, formatTable } from "../output.ts";
+
+export const backupList: CliCommand = {
+  spec: {
+    name: "backup list",
+    summary: "List the revisions and times that can be restored from the continuous backup at URL.",
+    positionals: [{ name: "url" }],
+    options: [OUTPUT_OPTION],
+  },
+  run: async (line, io) => {
+    const url = line.positional("url");
+    const [{ withBackupReader }, { readTimelines }] = await Promise.all([
+      import("../../backup/read-backup.ts"),
+      import("../../backup/timeline.ts"),
+    ]);
+    const timelines = readTimelines(await withBackupReader({ url }, { signal: io.signal }, (reader) => reader.list()));
+    const ranges = timelines.flatMap((timeline) =>
+      [...new Set(timeline.uploads.map(({ keyId }) => keyId))]
+        .flatMap((keyId) => timeline.chains(keyId))
+        .map((chain) => {
+          const [base, tip] = [chain[0], chain.at(-1)!];
+          return {
+            timeline: timeline.id,
+            fromRevision: base.revision,
+            toRevision: tip.revision,
+            fromTime: new Date(base.timeMs).toISOString(),
+            toTime: new Date(Math.max(base.timeMs, tip.timeMs)).toISOString(),
+            bytes: chain.reduce((sum, { bytes }) => sum + bytes, 0),
+            key: base.keyId,
+          };
+        }),
+    );
+    if (ranges.length === 0) throw new ExitError(EXIT.negative, `${url} has no restorable backup`);
+    ranges.sort((a, b) => a.fromTime.localeCompare(b.fromTime));
+    const rows = ranges.map((range) => [
+      range.timeline,
+      `${range.fromRevision} to ${range.toRevision}`,
+      range.fromTime,
+      range.toTime,
+      formatSize(range.bytes),
+      range.key,
+    ]);
+    await printResult(line, io, { ranges }, formatTable([["TIMELINE", "REVISIONS", "FROM", "TO", "SIZE", "KEY"], ...rows]));
+    return EXIT.ok;
+  },
+};
+
+export const backupVerify: CliCommand = {
+  spec: {
+    name: "backup verify",
+    summary: "Rehearse a restore of the continuous backup at URL in memory, and compare its hashes with those of the cluster.",
+    positionals: [{ name: "url" }],
+    options: [...BACKUP_LOCATION_OPTIONS, OUTPUT_OPTION],
+    notes: [
+      "Each base records the hash of the cluster's state. The printed hash equals that of endpoint hashkv at the printed revision.",
+    ],
+  },
+  run: async (line, io) => {
+    const location = readBackupLocation(line.positional("url"), line);
+    const [{ withBackupReader }, { verifyTimeline }] = await Promise.all([
+      import("../../backup/read-backup.ts"),
+      import("../../backup/restore/verify.ts"),
+    ]);
+    const result = await withProgressBar("verifying", io, (onProgress) =>
+      withBackupReader(location, { signal: io.signal, onProgress }, (reader) => verifyTimeline(reader, line.text("timeline"))),
+    );
+    const rows = [
+      ["timeline", result.timeline],
+      ["revisions", result.ranges.map(({ from, to }) => `${from} to ${to}`).join(", then a gap, then ")],
+      ["keys", String(result.keys)],
+      ["hash", `${result.hash} at revision ${result.revision}`],
+      ["verified", `${result.objects} objects and ${result.hashesCompared} state hashes`],
+    ];
+    await printResult(line, io, result, formatTable(rows));
+    return EXIT.ok;
+  },
+};

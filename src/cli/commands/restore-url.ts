@@ -1,0 +1,59 @@
+/** The part of `snapshot restore` that restores a continuous backup. */
+import type { BucketRestoreOptions } from "../../index.ts";
+import { parseTime } from "../../host/time-text.ts";
+import { BACKUP_LOCATION_OPTIONS, readBackupLocation, withProgressBar } from "../backup-location.ts";
+import { printResult, type CliCommand } from "../command.ts";
+import { EXIT, usageError, type ExitCode } from "../exit.ts";
+import { formatSize, formatTable } from "../output.ts";
+
+type Invocation = Parameters<CliCommand["run"]>;
+
+export const RESTORE_URL_OPTIONS: CliCommand["spec"]["options"] = [
+  { name: "to-revision", kind: "number", value: "REVISION", help: "With a URL, the revision to restore. Default: the newest" },
+  {
+    name: "to-time",
+    kind: "text",
+    value: "TIME",
+    help: 'With a URL, the time to restore: ISO 8601, or text such as "10 minutes ago"',
+  },
+  { name: "dry-run", kind: "flag", help: "With a URL, replay the backup and print the plan, but write nothing" },
+  ...BACKUP_LOCATION_OPTIONS,
+];
+
+/** Throws if a restore from a file was given an option that it would ignore. */
+export function rejectUrlOptions(line: Invocation[0]): void {
+  for (const { name, kind } of RESTORE_URL_OPTIONS) {
+    const isSet = kind === "flag" ? line.flag(name) : (kind === "number" ? line.number(name) : line.text(name)) !== undefined;
+    if (isSet) throw usageError(`--${name} requires the URL of a continuous backup, not a file`);
+  }
+}
+
+export async function restoreUrl(
+  url: string,
+  member: Pick<BucketRestoreOptions, "name" | "bootstrap"> & { readonly dataDir: string },
+  ...[line, io]: Invocation
+): Promise<ExitCode> {
+  const [time, toRevision, dryRun] = [line.text("to-time"), line.number("to-revision"), line.flag("dry-run")];
+  if (time !== undefined && toRevision !== undefined) throw usageError("--to-time cannot be combined with --to-revision");
+  const options = {
+    ...member,
+    from: readBackupLocation(url, line),
+    toRevision,
+    toTime: time === undefined ? undefined : new Date(parseTime(time, "--to-time", Date.now())),
+    timeline: line.text("timeline"),
+    bumpRevision: line.number("bump-revision"),
+    dryRun,
+    signal: io.signal,
+  };
+  const { Engine } = await import("../../index.ts");
+  const restored = await withProgressBar("restoring", io, (onProgress) => Engine.restore({ ...options, onProgress }));
+  const { source, keys, revision } = restored;
+  const plan = formatTable([
+    ["timeline", source.timeline],
+    ["revision", `${source.revision}${source.time === undefined ? "" : `, written at ${source.time.toISOString()}`}`],
+    ["objects", `the base at revision ${source.baseRevision} and ${source.increments} increments, ${formatSize(source.bytes)}`],
+  ]);
+  const outcome = `${dryRun ? "would restore" : "restored"} ${keys} keys at revision ${revision} to ${member.dataDir}\n`;
+  await printResult(line, io, { dataDir: member.dataDir, dryRun, ...restored }, plan + outcome);
+  return EXIT.ok;
+}

@@ -1,0 +1,90 @@
+/** Implements Engine.restore for a continuous backup. The state is rebuilt and verified in memory before anything is written. */
+import { withBackupReader } from "../backup/read-backup.ts";
+import { replayPlan } from "../backup/restore/replay.ts";
+import { planRestore } from "../backup/restore/restore-plan.ts";
+import { claimRevision } from "../backup/restore/revision-claim.ts";
+import { readTimelines } from "../backup/timeline.ts";
+import { BACKUP_INDEX_BUMP_MAX } from "../backup/limits.ts";
+import type { BackupLocation } from "../backup/options.ts";
+import type { Revision } from "../client/kv.ts";
+import { checkFlag, checkNumber } from "../client/validation.ts";
+import { invalidArgument } from "../errors.ts";
+import { dateOf } from "../host/clock.ts";
+import { createNodeClock } from "../host/node-clock.ts";
+import { parseTime } from "../host/time-text.ts";
+import { RECOVERY_REVISION_BUMP } from "../node/limits.ts";
+import { checkRestore, createMemberDirectory, type RestoreOptions, type RestoreResult } from "./restore.ts";
+
+/**
+ * Restores a continuous backup. The new cluster starts `bumpRevision` above every revision in the bucket and
+ * above every earlier restore, which it records there. With 0, it keeps the history and writes nothing to the bucket.
+ *
+ * @example
+ * await Engine.restore({ from: { url: "s3://backups/app", encryptionKey }, dataDir: "./data", toTime: "10 minutes ago" });
+ */
+export interface BucketRestoreOptions extends Pick<RestoreOptions, "dataDir" | "bootstrap" | "name" | "bumpRevision" | "signal"> {
+  readonly from: BackupLocation;
+  /** The revision to restore. Defaults to the newest. */
+  readonly toRevision?: Revision | undefined;
+  /** Restores the last revision at or before this time: a Date, ISO 8601, or text such as "10 minutes ago". */
+  readonly toTime?: Date | string | undefined;
+  /** The timeline to restore, if the bucket has several that could be meant. */
+  readonly timeline?: string | undefined;
+  /** Downloads and replays the backup, but writes nothing. */
+  readonly dryRun?: boolean | undefined;
+  /** Called after each downloaded object. */
+  readonly onProgress?: ((progress: { readonly doneBytes: number; readonly totalBytes: number }) => void) | undefined;
+}
+
+export interface BucketRestoreResult extends Pick<RestoreResult, "revision" | "keys"> {
+  /** What was restored: the revision in the old cluster with its timestamp, and the base and increments that it took. */
+  readonly source: {
+    readonly timeline: string;
+    readonly revision: Revision;
+    readonly time: Date | undefined;
+    readonly baseRevision: Revision;
+    readonly increments: number;
+    readonly bytes: number;
+  };
+}
+
+/**
+ * Rejects like a restore from a file, and also with NOT_FOUND (no backup, a gap or a missing object),
+ * INVALID_ARGUMENT (a wrong key or an ambiguous timeline), UNAVAILABLE, UNAUTHENTICATED and PERMISSION_DENIED.
+ */
+export async function restoreFromBucket(options: BucketRestoreOptions): Promise<BucketRestoreResult> {
+  const { from, toRevision, toTime, timeline, dryRun, onProgress, ...common } = options;
+  const { name, bootstrap, directory, signal } = checkRestore(common as RestoreOptions);
+  const margin = options.bumpRevision ?? RECOVERY_REVISION_BUMP;
+  checkNumber(toRevision, "toRevision", { min: 1 });
+  checkFlag(dryRun, "dryRun");
+  if (toRevision !== undefined && toTime !== undefined) throw invalidArgument("toTime", "cannot be combined with toRevision");
+  if (onProgress !== undefined && typeof onProgress !== "function") throw invalidArgument("onProgress", "must be a function");
+  const toTimeMs = toTime === undefined ? undefined : parseTime(toTime, "toTime", createNodeClock().wallNow());
+  const target = { toRevision, toTimeMs, timeline };
+  return await withBackupReader(from, { signal, onProgress }, async (reader) => {
+    const objects = await reader.list();
+    const plan = planRestore(reader.options.bucket.url, readTimelines(objects), reader.options.codec.keyId, target);
+    const { kv, featureLevel } = await replayPlan(reader, plan, target);
+    const digest = `${plan.timeline.id} ${kv.appliedIndex} ${kv.revision}`;
+    const cluster = JSON.stringify([digest, Object.keys(bootstrap ?? { [name]: "" }).sort()]);
+    const isDryRun = dryRun === true;
+    const revision =
+      margin === 0 ? kv.revision : await claimRevision(reader, objects, { cluster, member: name, margin, isDryRun });
+    const bumpRevision = revision - kv.revision;
+    // Lease and session IDs derive from the log index, so it also skips the entries that were not restored.
+    const index = kv.appliedIndex + Math.min(bumpRevision, BACKUP_INDEX_BUMP_MAX);
+    const backup = { kv, digest, description: { revision: kv.revision, index, clockMs: kv.clockMs, featureLevel } };
+    const timeMs = kv.timeOf(kv.revision);
+    const source = {
+      timeline: plan.timeline.id,
+      revision: kv.revision,
+      time: timeMs === undefined ? undefined : dateOf(timeMs),
+      baseRevision: plan.chain[0].revision,
+      increments: plan.chain.length - 1,
+      bytes: plan.chain.reduce((sum, { bytes }) => sum + bytes, 0),
+    };
+    if (!isDryRun) await createMemberDirectory(directory, { backup, name, bootstrap, bumpRevision, signal });
+    return { revision, keys: kv.table.keys, source };
+  });
+}

@@ -1,0 +1,22 @@
+/** The frame in which a leader reports the progress of the continuous backup. Its payload is JSON. */
+import { isCount } from "../../core/count.ts";
+import { decodeJson, encodeJson } from "../../host/text.ts";
+import type { BackupReport } from "../../protocol/backup-messages.ts";
+
+export const FRAME_BACKUP_REPORT = 49;
+
+export function encodeBackupReport(report: BackupReport): readonly Uint8Array[] {
+  return [Uint8Array.of(FRAME_BACKUP_REPORT), encodeJson(report)];
+}
+
+/** Returns undefined for malformed input. */
+export function decodeBackupReport(frame: Uint8Array): BackupReport | undefined {
+  const { term, keyId, branch, cursor, status } = (decodeJson(frame.subarray(1)) ?? {}) as Partial<BackupReport>;
+  const { url, isEncrypted, timeline, restorableRevision, lastSuccessAtMs, error } = status ?? {};
+  if (!isCount(term) || typeof keyId !== "string" || !isCount(branch) || branch === 0) return undefined;
+  if (cursor !== undefined && !(isCount(cursor?.index) && isCount(cursor.revision) && typeof cursor.fingerprint === "string"))
+    return undefined;
+  if (typeof url !== "string" || typeof isEncrypted !== "boolean" || typeof timeline !== "string") return undefined;
+  if (!isCount(restorableRevision ?? 0) || !isCount(lastSuccessAtMs ?? 0) || typeof (error ?? "") !== "string") return undefined;
+  return { term, keyId, branch, cursor, status: { url, isEncrypted, timeline, restorableRevision, lastSuccessAtMs, error } };
+}

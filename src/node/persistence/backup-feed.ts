@@ -1,0 +1,139 @@
+/**
+ * The node's side of continuous backup (src/backup). It gives the uploader the applied position and the
+ * committed entries, and relays the uploader's reports to the other members. Every member therefore shows the
+ * backup's status, and retains the entries that it would upload as the next leader.
+ */
+import type { MemberId } from "../../core/raft/configuration.ts";
+import type { Entry } from "../../core/raft/entry.ts";
+import type { Raft } from "../../core/raft/raft.ts";
+import { toWire, type EngineError } from "../../errors.ts";
+import type { BackupPosition, BackupReport, BackupStatus } from "../../protocol/backup-messages.ts";
+import type { Call } from "../../protocol/call-table.ts";
+import type { CallId } from "../../protocol/messages.ts";
+import type { PolledComponent } from "../context/node-component.ts";
+import type { NodeContext } from "../context/node-context.ts";
+import { decodeBackupReport, encodeBackupReport } from "../frames/backup-frames.ts";
+import { BACKUP_CHUNK_BYTES, BACKUP_REPORT_STALE_MS } from "../limits.ts";
+
+export class BackupFeed implements PolledComponent {
+  readonly #context: NodeContext;
+  readonly #isBetweenEntries: () => boolean;
+  /** Position requests that wait for the current entry to be applied. */
+  readonly #waiting = new Set<CallId>();
+  #report: BackupReport | undefined;
+  /** When the last report arrived, or else when the local uploader started. */
+  #reportedAt: number | undefined;
+  #hasUploader = false;
+
+  constructor(context: NodeContext, isBetweenEntries: () => boolean) {
+    this.#context = context;
+    this.#isBetweenEntries = isBetweenEntries;
+  }
+
+  /** The index through which the backup no longer needs the log. Undefined if retaining the log would not help it. */
+  get discardableIndex(): number | undefined {
+    const { storage } = this.#context;
+    const index = this.#report?.cursor?.index;
+    if (index === undefined || index + 1 < storage.firstIndex || storage.full || this.#isStale) return undefined;
+    // After a restart, the uploader compares the last uploaded entry with the log.
+    return Math.max(0, index - 1);
+  }
+
+  get #isStale(): boolean {
+    return this.#reportedAt !== undefined && this.#context.environment.clock.now() > this.#reportedAt + BACKUP_REPORT_STALE_MS;
+  }
+
+  /** Returns the last reported status, and a warning if this member expects reports but gets none. */
+  inspect(): { readonly backup?: BackupStatus; readonly backupWarning?: string } {
+    const backup = this.#report?.status;
+    if (!this.#isStale) return backup === undefined ? {} : { backup };
+    if (!this.#hasUploader) return {};
+    const error = "no member is uploading; the cluster needs a leader that has the backup settings";
+    return backup === undefined ? { backupWarning: `backup is failing: ${error}` } : { backup: { ...backup, error } };
+  }
+
+  onPositionCall({ call }: Call<"backupPosition">, now: number): void {
+    this.#hasUploader = true;
+    this.#reportedAt ??= now;
+    if (this.#context.raft?.role === "leader") this.#waiting.add(call);
+    else this.#respond(call, undefined);
+  }
+
+  isIdle(): boolean {
+    return this.#waiting.size === 0;
+  }
+
+  deadline(): number {
+    return Number.POSITIVE_INFINITY;
+  }
+
+  poll(raft: Raft): void {
+    if (!this.#isBetweenEntries()) return;
+    const position = this.#position(raft);
+    for (const call of this.#waiting) this.#respond(call, position);
+    this.#waiting.clear();
+  }
+
+  #position(raft: Raft): BackupPosition | undefined {
+    const { state, identity, environment } = this.#context;
+    const { kv } = state;
+    if (kv === undefined || raft.role !== "leader" || raft.termAt(kv.appliedIndex) !== raft.term) return undefined;
+    if (identity.phase !== "active" || identity.isDiverged === true) return undefined;
+    const { appliedIndex: index, clockMs, revision } = kv;
+    const timeMs = kv.timeOf(revision) ?? Math.max(0, Math.floor(environment.clock.wallNow()));
+    const { featureLevel } = raft.configurationAt(index);
+    return { clusterId: identity.clusterId, term: raft.term, index, clockMs, revision, timeMs, featureLevel };
+  }
+
+  #respond(call: CallId, position: BackupPosition | undefined): void {
+    this.#context.post({ kind: "backupPosition", call, position, report: this.#report });
+  }
+
+  /** Responds with one chunk of entries, or with none if the log no longer has the first. */
+  onEntriesCall({ call, from, through }: Call<"backupEntries">): void {
+    const { raft, storage, post, defer } = this.#context;
+    const respond = (entries: readonly Entry[]): void => {
+      const bytes = new Uint8Array(entries.reduce((sum, { record }) => sum + record.byteLength, 0));
+      let offset = 0;
+      for (const { record } of entries) {
+        bytes.set(record, offset);
+        offset += record.byteLength;
+      }
+      post({ kind: "backupEntries", call, bytes, count: entries.length });
+    };
+    if (raft === undefined || through > raft.commitIndex) return respond([]);
+    const inMemory = raft.entries(from, through, BACKUP_CHUNK_BYTES);
+    if (inMemory.length > 0 || from < storage.firstIndex) return respond(inMemory);
+    // Later entries may be committed without being on this member's disk yet.
+    storage.read({ from, through: Math.min(through, raft.persistedIndex), bytesMax: BACKUP_CHUNK_BYTES }).then(
+      (entries) => defer(() => respond(entries)),
+      // The entries were discarded meanwhile. Storage reports its own failures.
+      () => defer(() => respond([])),
+    );
+  }
+
+  onLocalReport({ report }: Call<"backupReport">, now: number): void {
+    const { raft, send } = this.#context;
+    if (raft?.role !== "leader" || raft.term !== report.term) return;
+    this.#report = report;
+    this.#reportedAt = now;
+    const frame = encodeBackupReport(report);
+    for (const { id } of raft.configuration.members) if (id !== raft.id) send(id, "urgent", frame);
+  }
+
+  onPeerReport(from: MemberId, frame: Uint8Array, raft: Raft, now: number): void {
+    const report = decodeBackupReport(frame);
+    if (from !== raft.leader || report?.term !== raft.term) return;
+    this.#report = report;
+    this.#reportedAt = now;
+  }
+
+  cancel(call: CallId): void {
+    this.#waiting.delete(call);
+  }
+
+  failAll(createError: (mayHaveApplied: boolean) => EngineError): void {
+    for (const call of this.#waiting) this.#context.post({ kind: "failed", call, error: toWire(createError(false)) });
+    this.#waiting.clear();
+  }
+}

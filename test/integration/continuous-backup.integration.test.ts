@@ -1,0 +1,190 @@
+/** Continuous backup with real engines, threads and files, and the S3 client against a server that misbehaves. */
+import assert from "node:assert/strict";
+import { createHash } from "node:crypto";
+import { once } from "node:events";
+import { cpSync, existsSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from "node:fs";
+import { createServer, type IncomingMessage, type RequestListener } from "node:http";
+import type { AddressInfo } from "node:net";
+import path from "node:path";
+import { test, type TestContext } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
+import { pathToFileURL } from "node:url";
+import { Engine, type BucketRestoreOptions } from "d-engine";
+import { createCredentialsLoader, resolveBucketAddress } from "../../src/backup/buckets/bucket-environment.ts";
+import { openBucket } from "../../src/backup/buckets/open-bucket.ts";
+import { readBackupAt } from "../../src/backup/read-backup.ts";
+import { temporaryDirectory } from "../../src/cli/test/processes.ts";
+import { run } from "../../src/cli/test/run-cli.ts";
+import { createNodeClock } from "../../src/host/node-clock.ts";
+
+const encryptionKey = "0123456789abcdef0123456789abcdef";
+
+function createFixture(context: TestContext) {
+  const root = temporaryDirectory(context);
+  const at = (name: string): string => path.join(root, name);
+  const from = { url: pathToFileURL(at("bucket")).href, encryptionKey };
+  const open = async (name: string, thread: "worker" | "inline" = "worker"): Promise<Engine> => {
+    const engine = await Engine.open({ dataDir: at(name), thread, closeTimeoutMs: 60_000, backup: { ...from, intervalMs: 20 } });
+    context.after(() => engine.close());
+    await engine.waitReady({ timeoutMs: 60_000 });
+    await backedUp(engine);
+    return engine;
+  };
+  const restore = (name: string, options: Partial<BucketRestoreOptions> = {}) =>
+    Engine.restore({ from, dataDir: at(name), ...options });
+  const objects = (kind: string): string[] =>
+    (readdirSync(at("bucket"), { recursive: true }) as string[])
+      .filter((name) => name.includes(kind))
+      .sort()
+      .map((name) => at(`bucket/${name}`));
+  return { at, from, open, restore, objects };
+}
+
+async function backedUp(engine: Engine): Promise<void> {
+  for (
+    let status = await engine.maintenance.status();
+    status.backup?.restorableRevision !== status.revision;
+    status = await engine.maintenance.status()
+  )
+    await sleep(10);
+}
+
+async function putEach(engine: Engine, ...keys: string[]): Promise<void> {
+  for (const key of keys) await engine.put(key, key).then(() => backedUp(engine));
+}
+
+test("a restore keeps leases and users, and a write whose lease has run out since the backup", async (context) => {
+  const { open, restore } = createFixture(context);
+  const engine = await open("old");
+  await engine.auth.addUser({ name: "alice", password: "correct horse battery" });
+  await engine.put("leased", "v", { ttlMs: 3_600_000 });
+  const { revision } = await engine.put("brief", "v", { ttlMs: 200 });
+  while ((await engine.get("brief")) !== undefined) await sleep(20);
+  await engine.close();
+  assert.equal((await restore("then", { toRevision: revision })).keys, 2);
+  assert.equal((await restore("new")).keys, 1);
+  const restored = await open("new", "inline");
+  assert.notEqual((await restored.get("leased"))?.lease, undefined);
+  await assert.rejects(restored.auth.addUser({ name: "alice", password: "correct horse battery" }), { code: "ALREADY_EXISTS" });
+  assert.match(await restored.metrics(), /^d_engine_backup_restorable_revision 2000000\d+$/m);
+});
+
+test("backups continue on a new timeline after a restore or a disk rollback, and no two restores share a revision", async (context) => {
+  const { at, open, restore } = createFixture(context);
+  await (await open("old")).close();
+  cpSync(at("old"), at("rolled-back"), { recursive: true });
+  const old = await open("old");
+  await putEach(old, "a", "b");
+  await old.close();
+  const rolledBack = await open("rolled-back");
+  assert.equal((await rolledBack.maintenance.status()).backup?.timeline, `${old.clusterId}-2`);
+  await rolledBack.close();
+  await assert.rejects(restore("ambiguous"), /several timelines/);
+  const timeline = old.clusterId;
+  const restores = await Promise.all(["first", "second"].map((name) => restore(name, { timeline })));
+  assert.notEqual(restores[0]!.revision, restores[1]!.revision);
+  const second = await open("second");
+  await putEach(second, "c");
+  await second.close();
+  const bootstrap = { n1: "127.0.0.1:1", n2: "127.0.0.1:2" };
+  const [n1, n2] = [await restore("n1", { name: "n1", bootstrap }), await restore("n2", { name: "n2", bootstrap })];
+  assert.deepEqual([n1.keys, n1.source.timeline, n1.revision], [3, second.clusterId, n2.revision]);
+  assert.ok(restores.every(({ revision }) => n1.revision >= revision + 1e9));
+});
+
+test("a wrong key, a missing object, an unreadable bucket or a used directory fails the restore and writes nothing", async (context) => {
+  const { at, from, open, restore, objects } = createFixture(context);
+  await assert.rejects(restore("new"), { code: "NOT_FOUND" });
+  const engine = await open("old");
+  await putEach(engine, "a", "b", "c");
+  await engine.close();
+  await assert.rejects(restore("old"), /not empty/);
+  await assert.rejects(restore("new", { from: { ...from, encryptionKey: "x".repeat(32) } }), /wrong key/);
+  await assert.rejects(restore("new", { from: { url: pathToFileURL(objects("base_")[0]!).href } }), { code: "DISK_FAILED" });
+  for (const object of objects("_r3_")) rmSync(object);
+  await assert.rejects(restore("new"), /gap or a missing object; its restorable revisions are 1 to 2/);
+  const base = objects("base_")[0]!;
+  writeFileSync(base, readFileSync(base).fill(0, 50, 60));
+  await assert.rejects(restore("new", { toRevision: 2 }), { code: "CORRUPT" });
+  assert.equal(existsSync(at("new")), false);
+});
+
+test("an object whose name states another revision than its content is rejected", async (context) => {
+  const { open, restore, objects } = createFixture(context);
+  const engine = await open("old");
+  await putEach(engine, "a");
+  await engine.close();
+  for (const object of objects("_r2_")) renameSync(object, object.replace("_r2_", "_r3_"));
+  await assert.rejects(restore("new"), { code: "CORRUPT" });
+});
+
+test("a replay stops at a revision in the middle of a log entry", async (context) => {
+  const { from, open } = createFixture(context);
+  const engine = await open("old");
+  await Promise.all(["a", "b", "c", "d"].map((key) => engine.put(key, key)));
+  await engine.close();
+  const state = await readBackupAt(from, { toRevision: 3 });
+  const keys = [...state.range({ start: new Uint8Array(0), end: undefined })].map(({ key }) => Buffer.from(key).toString());
+  assert.deepEqual([state.revision, keys], [3, ["a", "b"]]);
+});
+
+test("the CLI lists and verifies a backup, and restores it to a time", async (context) => {
+  const { at, from, open } = createFixture(context);
+  const engine = await open("old");
+  await putEach(engine, "a");
+  await sleep(5);
+  await putEach(engine, "b");
+  const [time, { hash }] = [await engine.timeOf(2), await engine.maintenance.hash()];
+  await engine.close();
+  writeFileSync(at("key"), `${encryptionKey}\n`);
+  const key = ["--encryption-key-file", at("key")];
+  assert.match((await run(["backup", "list", from.url])).stdout, /1 to 3/);
+  assert.match((await run(["backup", "verify", from.url, ...key])).stdout, new RegExp(`${hash} at revision 3`));
+  const restore = ["snapshot", "restore", from.url, "--data-dir", at("new"), "--to-time", time!.toISOString(), ...key];
+  assert.match((await run([...restore, "--dry-run"])).stdout, /would restore 1 keys at revision 1000000003/);
+  assert.equal(existsSync(at("new")), false);
+  assert.match((await run(restore)).stdout, /restored 1 keys at revision 1000000003/);
+});
+
+/** Returns a client of a server with this handler. Its timers run `speed` times as fast. */
+async function serveBucket(context: TestContext, handler: RequestListener, speed = 1) {
+  const server = createServer(handler).listen(0, "127.0.0.1");
+  await once(server, "listening");
+  const address = resolveBucketAddress(`s3://bucket/a b?endpoint=http://127.0.0.1:${(server.address() as AddressInfo).port}`);
+  const credentials = createCredentialsLoader(undefined, {
+    AWS_ACCESS_KEY_ID: "id",
+    AWS_SECRET_ACCESS_KEY: "secret",
+    AWS_SESSION_TOKEN: "token",
+  });
+  const clock = createNodeClock();
+  const bucket = openBucket(address, credentials, { ...clock, setTimer: (ms, callback) => clock.setTimer(ms / speed, callback) });
+  context.after(() => [bucket.close(), server.close()]);
+  return bucket;
+}
+
+test("an upload that the server receives but never confirms fails for lack of progress", async (context) => {
+  const bucket = await serveBucket(context, (request) => request.resume(), 100);
+  await assert.rejects(bucket.create("name", new Uint8Array(1 << 20)), { code: "UNAVAILABLE", message: /no progress/ });
+});
+
+test("a PUT is path-style, with a length and a signed payload hash, and without chunking or checksum headers", async (context) => {
+  const requests: IncomingMessage[] = [];
+  const bucket = await serveBucket(context, (request, response) =>
+    requests.push(request.resume().on("end", () => response.end())),
+  );
+  const body = new Uint8Array(200_000);
+  await bucket.create("name", body);
+  const { url, headers } = requests[0]!;
+  const sha256 = createHash("sha256").update(body).digest("hex");
+  assert.deepEqual([url, headers["content-length"], headers["x-amz-content-sha256"]], ["/bucket/a%20b/name", "200000", sha256]);
+  assert.match(headers.authorization!, /SignedHeaders=host;if-none-match;x-amz-content-sha256;x-amz-date;x-amz-security-token,/);
+  assert.doesNotMatch(Object.keys(headers).join(), /encoding|checksum|trailer/);
+  await assert.rejects(bucket.list(""), /not a bucket listing/);
+});
+
+test("without credentials in the environment, the AWS provider chain reads a profile", async (context) => {
+  const file = path.join(temporaryDirectory(context), "credentials");
+  writeFileSync(file, "[backup]\naws_access_key_id = from-profile\naws_secret_access_key = secret\n");
+  Object.assign(process.env, { AWS_SHARED_CREDENTIALS_FILE: file, AWS_PROFILE: "backup" });
+  assert.equal((await createCredentialsLoader(undefined, {})()).accessKeyId, "from-profile");
+});

@@ -1,0 +1,119 @@
+/**
+ * Runs the shipped uploader on every member, and checks that each revision that one of them reported as
+ * restorable can be restored and equals the cluster's state at that revision.
+ */
+import { ObjectCodec } from "../../../src/backup/object-codec.ts";
+import type { BackupPolicy } from "../../../src/backup/options.ts";
+import { BackupReader } from "../../../src/backup/restore/backup-reader.ts";
+import { replayPlan } from "../../../src/backup/restore/replay.ts";
+import { planRestore } from "../../../src/backup/restore/restore-plan.ts";
+import { verifyTimeline } from "../../../src/backup/restore/verify.ts";
+import { readTimelines } from "../../../src/backup/timeline.ts";
+import { Uploader } from "../../../src/backup/upload/uploader.ts";
+import type { CallSender } from "../../../src/client/calls/call-sender.ts";
+import { internalsOf } from "../../../src/engine/engine-internals.ts";
+import type { Clock } from "../../../src/host/clock.ts";
+import type { SimNode } from "../../../src/testing/simulated/sim-cluster.ts";
+import type { ObservedCluster } from "../observed-cluster.ts";
+import { SimBucket } from "../sim-bucket.ts";
+import { CheckFailure } from "./history.ts";
+
+const codec = new ObjectCodec("0123456789abcdef0123456789abcdef");
+/** A restore needs its clock only to yield. */
+const IMMEDIATE_CLOCK: Clock = { now: () => 0, wallNow: () => 0, setTimer: () => ({ cancel() {} }), defer: (run) => run() };
+
+export class BackupChecker {
+  readonly bucket: SimBucket;
+  /** Every revision that was reported as restorable. */
+  readonly reported: Set<number> = new Set();
+  readonly #cluster: ObservedCluster;
+  readonly #policy: BackupPolicy;
+
+  constructor(cluster: ObservedCluster, policy: BackupPolicy) {
+    this.#cluster = cluster;
+    this.#policy = policy;
+    this.bucket = new SimBucket(cluster.random.split("bucket"));
+  }
+
+  attach({ name, boot, process, engine }: SimNode): void {
+    const { calls, clock } = internalsOf(engine!)!.context;
+    const observed: Pick<CallSender, "request" | "send" | "members" | "backup"> = {
+      request: calls.request.bind(calls),
+      members: calls.members.bind(calls),
+      backup: calls.backup.bind(calls),
+      send: (message) => {
+        const revision = message.kind === "backupReport" ? message.report.status.restorableRevision : undefined;
+        if (revision !== undefined) this.reported.add(revision);
+        calls.send(message);
+      },
+    };
+    const random = this.#cluster.random.split(`uploader ${name} ${boot}`);
+    const log = ({ message }: { readonly message: string }): void => this.#cluster.scheduler.note(`${name}: ${message}`);
+    new Uploader({
+      calls: observed as CallSender,
+      clock,
+      random,
+      codec,
+      log,
+      bucket: this.bucket.open(process),
+      policy: this.#policy,
+      partBytes: 4_096,
+    });
+  }
+
+  /** Changes the bucket's faults twice a second, and heals it after `durationMs`. */
+  injectFaults(durationMs: number): void {
+    const random = this.#cluster.random.split("bucket faults");
+    const set = (failureRate: number, latencyMsMax: number, isFull: boolean): void =>
+      void Object.assign(this.bucket, { failureRate, latencyMsMax, isFull });
+    for (let atMs = 0; atMs < durationMs; atMs += 500)
+      this.#cluster.scheduler.after(atMs, () =>
+        set(random.pick([0, 0, 0, 0.2, 1]), random.pick([5, 20, 20, 600]), random.chance(0.1)),
+      );
+    this.#cluster.scheduler.after(durationMs, () => set(0, 5, false));
+  }
+
+  /** Checks the reported revisions that the retention period covers. Rejects with CheckFailure. */
+  async check(): Promise<void> {
+    const { model } = this.#cluster.observer;
+    const reader = new BackupReader({
+      bucket: this.bucket.open(),
+      codec,
+      clock: IMMEDIATE_CLOCK,
+      random: this.#cluster.random.split("restore"),
+    });
+    const timelines = readTimelines(await reader.list());
+    if (timelines.length !== 1) throw new CheckFailure("backup", `the bucket has ${timelines.length} timelines`);
+    // The margin covers the difference between a member's clock and the scheduler's.
+    const horizon = model.appliedAt(model.revision) - this.#policy.retentionMs + 100;
+    const text = new TextDecoder();
+    for (const revision of this.reported) {
+      if (revision < model.revision && model.appliedAt(revision + 1) < horizon) continue;
+      // A report also promises the revisions before it, which may be in the middle of an entry.
+      const isInChain = timelines[0]!
+        .chains(codec.keyId)
+        .some((chain) => chain[0].revision < revision && revision <= chain.at(-1)!.revision);
+      for (const toRevision of isInChain ? [revision, revision - 1] : [revision]) {
+        const { kv } = await (async () =>
+          replayPlan(reader, planRestore("bucket", timelines, codec.keyId, { toRevision }), { toRevision }))().catch(
+          (error: unknown) =>
+            Promise.reject(new CheckFailure("backup", `revision ${toRevision} cannot be restored: ${String(error)}`)),
+        );
+        const { table } = kv;
+        const restored: string[] = [];
+        const cursor = table.cursor({ start: new Uint8Array(0), end: undefined }, "ascending");
+        for (let ref = cursor.next(); ref !== 0; ref = cursor.next())
+          if (table.version(ref) > 0)
+            restored.push(
+              `${text.decode(table.key(ref))} ${table.revision(ref)} ${table.version(ref)} ${text.decode(table.value(ref))}`,
+            );
+        const expected = model
+          .range("", toRevision)
+          .map(({ key, modRevision, version, value }) => `${key} ${modRevision} ${version} ${value}`);
+        if (kv.revision !== toRevision || restored.join("\n") !== expected.join("\n"))
+          throw new CheckFailure("backup", `revision ${toRevision} was restored with different data, at revision ${kv.revision}`);
+      }
+    }
+    await verifyTimeline(reader, undefined);
+  }
+}

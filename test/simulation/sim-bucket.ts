@@ -1,0 +1,60 @@
+/** A bucket in memory with faults: slow requests, outages, lost responses, and a full quota. */
+import type { Bucket } from "../../src/backup/buckets/bucket.ts";
+import { EngineError } from "../../src/errors.ts";
+import type { SimProcess } from "../../src/testing/simulated/sim-process.ts";
+import type { SimRandom } from "../../src/testing/simulated/sim-random.ts";
+
+export class SimBucket {
+  readonly objects: Map<string, Uint8Array> = new Map();
+  /** The operations that were requested, in order. */
+  readonly requests: string[] = [];
+  /** The probability that a request fails before it takes effect, and also that it fails after. */
+  failureRate = 0;
+  latencyMsMax = 20;
+  isFull = false;
+  readonly #random: SimRandom;
+
+  constructor(random: SimRandom) {
+    this.#random = random;
+  }
+
+  /** Returns a process's client, whose requests take effect even if it dies meanwhile. Without one, there are no faults or delays. */
+  open(process?: SimProcess): Bucket {
+    const { objects } = this;
+    const send = <T>(operation: string, apply: () => T): Promise<T> => {
+      if (process === undefined) return Promise.resolve(apply());
+      this.requests.push(operation);
+      const { scheduler } = process.machine;
+      return new Promise((resolve, reject) => {
+        scheduler.after(this.#random.between(1, this.latencyMsMax), () => {
+          const isApplied = !this.#random.chance(this.failureRate) && !(this.isFull && operation === "create");
+          const result = isApplied ? apply() : undefined;
+          const isLost = !isApplied || this.#random.chance(this.failureRate);
+          scheduler.after(this.#random.between(1, this.latencyMsMax), () =>
+            process.deliver(
+              () =>
+                isLost
+                  ? reject(new EngineError("UNAVAILABLE", `${operation} failed`, { reason: "noEndpoint" }))
+                  : resolve(result as T),
+              "timer",
+            ),
+          );
+        });
+      });
+    };
+    return {
+      url: "s3://simulated",
+      create: (name, bytes) => send("create", () => !objects.has(name) && objects.set(name, bytes).has(name)),
+      get: (name) => send("get", () => objects.get(name)),
+      has: (name) => send("has", () => objects.has(name)),
+      list: (prefix) =>
+        send("list", () =>
+          this.#random.shuffle(
+            [...objects].flatMap(([name, { length }]) => (name.startsWith(prefix) ? [{ name, bytes: length }] : [])),
+          ),
+        ),
+      delete: (name) => send("delete", () => void objects.delete(name)),
+      close: () => {},
+    };
+  }
+}
