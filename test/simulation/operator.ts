@@ -24,12 +24,15 @@ export class Operator {
   /** How often each action was performed. */
   readonly counts: { announced: number; moved: number; notMoved: number } = { announced: 0, moved: 0, notMoved: 0 };
   readonly #cluster: SimCluster;
+  readonly #leaders: ReadonlyMap<number, string>;
   readonly #random: SimRandom;
   readonly #onFailure: (error: unknown) => void;
   readonly #withdrawals = new WeakMap<Engine, () => void>();
   #isStopped = false;
 
-  constructor(cluster: SimCluster, onFailure: (error: unknown) => void) {
+  /** `leaders` has the leader of each term as `name#boot`, in the order of their elections. */
+  constructor(cluster: SimCluster, leaders: ReadonlyMap<number, string>, onFailure: (error: unknown) => void) {
+    this.#leaders = leaders;
     this.#cluster = cluster;
     this.#random = cluster.random.split("operator");
     this.#onFailure = onFailure;
@@ -89,6 +92,8 @@ export class Operator {
 
   async #move(engine: Engine, to: string | undefined): Promise<void> {
     const before = engine.leader();
+    const electionsBefore = this.#leaders.size;
+    const target = this.#cluster.nodes.find(({ memberId }) => memberId === to);
     try {
       await engine.cluster.moveLeader(to, { timeoutMs: MOVE_TIMEOUT_MS });
     } catch (error) {
@@ -98,7 +103,11 @@ export class Operator {
     }
     this.counts.moved++;
     const after = engine.leader();
-    const hasMoved = to === undefined ? after?.term !== before?.term : after?.id === to;
+    // A caller that was suspended may learn of the transfer and of later elections at the same time.
+    const wasSucceeded = [...this.#leaders]
+      .slice(electionsBefore)
+      .some(([term, leader]) => leader.startsWith(`${target?.name}#`) && term < (after?.term ?? 0));
+    const hasMoved = to === undefined ? after?.term !== before?.term : after?.id === to || wasSucceeded;
     if (!hasMoved)
       throw new CheckFailure(
         "leadership transfer",

@@ -171,7 +171,7 @@ class Simulation {
     };
     this.#backup = plan.backup && new BackupChecker(this.#cluster, plan.backup);
     this.#nemesis = new Nemesis(this.#cluster, plan);
-    this.#operator = new Operator(this.#cluster, (error) => this.onRejection(error));
+    this.#operator = new Operator(this.#cluster, observer.elections.leaders, (error) => this.onRejection(error));
     this.#removals = new Removals(this.#cluster, (error) => this.onRejection(error));
     const checkInvariants = scheduler.afterEvent;
     scheduler.afterEvent = () => {

@@ -89,6 +89,7 @@ class ObservedMember implements MemberView {
 
 export class ClusterObserver {
   readonly model: DataModel = new DataModel();
+  readonly elections: ElectionSafety = new ElectionSafety();
   readonly #members = new Map<string, ObservedMember>();
   readonly #invariants: readonly Invariant[];
   readonly #replicasEqual: ReplicasEqual;
@@ -111,7 +112,7 @@ export class ClusterObserver {
     this.#replicasEqual = new ReplicasEqual(this.model);
     // The invariant that records committed entries must come after all that read them.
     this.#invariants = [
-      new ElectionSafety(),
+      this.elections,
       new ElectedByQuorum(),
       new LeaseSafety(() => this.#members.values()),
       new LeaderAppendOnly(),
