@@ -76,7 +76,8 @@ export class ClaimedJob {
     const bytes = result === undefined ? 0 : Buffer.byteLength(JSON.stringify(result) ?? "");
     if (bytes > QUEUE_RESULT_BYTES_MAX)
       throw invalidArgument("result", `must be at most ${QUEUE_RESULT_BYTES_MAX} bytes of JSON, got ${bytes}`);
-    const ops = this.#finish("completed", { ...this.state, attemptsMade: this.state.attemptsMade + 1, result });
+    const { attemptsMade, stalls, errors } = this.state;
+    const ops = this.#finish("completed", { attemptsMade: attemptsMade + 1, stalls, errors, result });
     if (this.#bytes > QUEUE_SMALL_JOB_BYTES_MAX) ops.push({ delete: keys.data + this.id });
     if (staged === undefined) {
       const submitted = this.#context.batcher.submit({ compare: [this.#isOwned()], success: ops, bytes });
@@ -129,12 +130,12 @@ export class ClaimedJob {
     return { key: this.#pointer, modRevision: this.token };
   }
 
-  #finish(finished: FinishedState, state: StateRecord): Op[] {
+  #finish(finished: FinishedState, { attemptsMade, stalls, errors, result }: StateRecord): Op[] {
     const { keys } = this.#context.queue;
     const finishedAt = this.#now();
     return [
       { delete: this.#pointer },
-      { put: keys.state + this.id, value: JSON.stringify({ ...state, dueAt: undefined, finished, finishedAt }) },
+      { put: keys.state + this.id, value: JSON.stringify({ attemptsMade, stalls, errors, result, finished, finishedAt }) },
       { put: keys.finished(finished, finishedAt, this.id), value: "" },
     ];
   }

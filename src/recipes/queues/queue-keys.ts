@@ -23,8 +23,10 @@ export const DELAYED_VALUE = "------";
 
 export type FinishedState = "completed" | "failed";
 
+/** Converts 28 bits at a time, because toString(16) is several times slower for numbers that are not small integers. */
 function hex(number: number, digits: number): string {
-  return number.toString(16).padStart(digits, "0");
+  if (digits <= 7) return number.toString(16).padStart(digits, "0");
+  return hex(Math.floor(number / 2 ** 28), digits - 7) + hex(number & (2 ** 28 - 1), 7);
 }
 
 export function createRank(priority: number, order: number): string {

@@ -20,6 +20,7 @@ import {
 } from "../../limits.ts";
 import { isTtl } from "../limit-checks.ts";
 import type { RejectionCode } from "../rejections.ts";
+import { hashKey } from "../table/key-hash.ts";
 import { canonicalLease } from "../table/lease-id.ts";
 import type { RangeRequest } from "./range-request.ts";
 import {
@@ -49,7 +50,25 @@ export function checkTxn(txn: TxnCommand, opsMax: number): RejectionCode | undef
 
 function hasDuplicateKey(ops: readonly TxnCommandOp[]): boolean {
   if (ops.length === 0 || (ops.length === 1 && ops[0]!.kind === "put")) return false;
-  return collectWrites(ops) === undefined;
+  return !writesDistinctKeys(ops) && collectWrites(ops) === undefined;
+}
+
+/**
+ * Fast path for the common branch that writes only single keys: if their hashes differ, so do the
+ * keys, and nothing needs to be sorted. False means that the full check must decide, so a hash
+ * collision costs time but never changes the outcome.
+ */
+function writesDistinctKeys(ops: readonly TxnCommandOp[]): boolean {
+  const hashes = new Set<number>();
+  for (const op of ops) {
+    if (op.kind === "move" || op.kind === "txn") return false;
+    const key = op.kind === "put" || op.kind === "increment" ? op.key : op.kind === "delete" ? op.where : undefined;
+    if (key === undefined) continue;
+    if (!isOneKey(key)) return false;
+    const { size } = hashes;
+    if (hashes.add(hashKey(key, 0, key.length, 0, 0)).size === size) return false;
+  }
+  return true;
 }
 
 interface TxnCounts {
