@@ -3,7 +3,7 @@ import type { Engine as EngineInterface } from "./engine/engine.ts";
 import type { EngineOptions } from "./engine/options/engine-options.ts";
 import { recoverLazily, restoreLazily } from "./engine/lazy-recovery.ts";
 import { openEngine } from "./engine/open-engine.ts";
-import type { RecoverOptions, RecoverResult } from "./engine/recover.ts";
+import type { RecoverOptions, RecoverResult } from "./engine/recover-options.ts";
 import type { BucketRestoreOptions, BucketRestoreResult } from "./engine/restore-from-bucket.ts";
 import type { RestoreOptions, RestoreResult } from "./engine/restore.ts";
 
@@ -49,7 +49,7 @@ export type {
 } from "./client/auth.ts";
 export type { CloseOptions } from "./engine/engine.ts";
 export type { EngineState, LeaderInfo } from "./client/cluster.ts";
-export type { RecoverOptions, RecoverResult } from "./engine/recover.ts";
+export type { RecoverOptions, RecoverResult } from "./engine/recover-options.ts";
 export type { RestoreOptions, RestoreResult } from "./engine/restore.ts";
 export type { BucketRestoreOptions, BucketRestoreResult } from "./engine/restore-from-bucket.ts";
 export type { BackupLocation, BackupOptions, S3Credentials } from "./backup/options.ts";

@@ -3,7 +3,7 @@
  * on the caller's thread, which otherwise needs neither.
  */
 import { EventEmitter } from "node:events";
-import type { RecoverOptions, RecoverResult } from "./recover.ts";
+import type { RecoverOptions, RecoverResult } from "./recover-options.ts";
 import type { BucketRestoreOptions, BucketRestoreResult } from "./restore-from-bucket.ts";
 import type { RestoreOptions, RestoreResult } from "./restore.ts";
 

@@ -24,29 +24,10 @@ import { openInlineDisk } from "../storage/thread/disk-thread.ts";
 import { abortedError } from "../client/calls/client-context.ts";
 import { checkOptions, checkSignal } from "../client/validation.ts";
 import { resolveDirectory } from "./options/engine-options.ts";
-import type { ClusterId, Revision } from "../client/kv.ts";
+import type { Revision } from "../client/kv.ts";
 import { readMemberIdentity } from "./member-identity.ts";
+import type { RecoverOptions, RecoverResult } from "./recover-options.ts";
 import { checkEmptyDirectory, yieldUnlessAborted, createMemberDirectory } from "./restore.ts";
-
-export interface RecoverOptions {
-  /** A surviving member's data directory. It must not be open in any process. */
-  readonly from: string | URL;
-  /**
-   * The new member's directory, which must be empty or not exist. By default the new member
-   * replaces the old one in `from`, and the old files are moved to a subdirectory.
-   */
-  readonly dataDir?: string | URL | undefined;
-  readonly signal?: AbortSignal | undefined;
-}
-
-export interface RecoverResult {
-  /** The new cluster's initial revision. */
-  readonly revision: Revision;
-  readonly keys: number;
-  readonly clusterId: ClusterId;
-  /** The directory containing the old member's files. */
-  readonly oldDataDir: string;
-}
 
 /** Describes a survivor's state, to help an operator choose between survivors. */
 export interface RecoveryCandidate extends Pick<

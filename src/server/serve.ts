@@ -16,7 +16,7 @@ import { serverThreadFile, hasThreadFile } from "../thread-files.ts";
 import { ServerStack, type ServerThreadLog } from "./threads/server-stack.ts";
 import { ServerWorkerPool } from "./threads/server-worker-pool.ts";
 import { canSharePort, findSharedPort } from "./listeners.ts";
-import type { Routes } from "./http/routes.ts";
+import { setServerRoutes } from "./server-routes.ts";
 import { formatListenAddress, sharePort, type ListenAddress } from "./listen-addresses.ts";
 import {
   toListenerTls,
@@ -103,7 +103,7 @@ export async function serve(engine: Engine, options: ServeOptions = {}): Promise
     certificate,
     withdrawAddresses,
   });
-  routes.set(server, mainStack.routes);
+  setServerRoutes(server, mainStack.routes);
   presentedCertificates.set(server, presented);
   return server;
 }
@@ -130,13 +130,6 @@ function watchCertificate(
  */
 function supportsMultipleThreads(engine: Engine, { listen }: ResolvedServeOptions): boolean {
   return canAttach(engine) && canSharePort() && hasThreadFile(serverThreadFile()) && listen.some(({ kind }) => kind === "tcp");
-}
-
-const routes = new WeakMap<Server, Routes>();
-
-/** Returns the plain HTTP routes of a server created by this copy of the package. */
-export function getServerRoutes(server: Server): Routes {
-  return routes.get(server)!;
 }
 
 /** The certificate presented to clients. Other listeners in the process can present it too. */

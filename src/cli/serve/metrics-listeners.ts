@@ -18,7 +18,8 @@ import { respondError } from "../../server/http/http-errors.ts";
 import { listenAt } from "../../host/node-listener.ts";
 import { formatListenAddress, parseListenAddress } from "../../server/listen-addresses.ts";
 import { rejectByCertificateRules } from "../../server/listeners.ts";
-import { getServerRoutes, subscribeToServerTls, type Server } from "../../server/serve.ts";
+import { subscribeToServerTls, type Server } from "../../server/serve.ts";
+import { getServerRoutes } from "../../server/server-routes.ts";
 import type { NodeConfig } from "../config/node-config.ts";
 import { listenFailure } from "./port-check.ts";
 import {

@@ -1,7 +1,10 @@
 /** Entry point of a password hashing worker (passwords.ts). It responds exactly once to each request. */
 import { randomBytes } from "node:crypto";
 import { parentPort, workerData } from "node:worker_threads";
-import { bcrypt, bcryptVerify } from "hash-wasm";
+// The main entry point cannot be tree-shaken, and its other algorithms would add 220 KB to this worker.
+// @ts-expect-error The builds for a single algorithm have no declarations.
+import bcryptBuild from "hash-wasm/dist/bcrypt.umd.min.js";
+import type * as HashWasm from "hash-wasm";
 import { asEngineError, toWire, type WireError } from "../../errors.ts";
 import { lowerThreadPriority } from "../../host/node-thread-priority.ts";
 import { checkThreadVersion } from "../../thread-files.ts";
@@ -12,6 +15,8 @@ export type PasswordRequest =
   | { readonly kind: "check"; readonly password: string; readonly hash: string };
 
 export type PasswordResponse = { readonly result: string | boolean } | { readonly error: WireError };
+
+const { bcrypt, bcryptVerify } = bcryptBuild as Pick<typeof HashWasm, "bcrypt" | "bcryptVerify">;
 
 const SALT_BYTES = 16;
 

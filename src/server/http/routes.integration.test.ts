@@ -7,7 +7,7 @@ import { request as httpsRequest, type RequestOptions } from "node:https";
 import { text } from "node:stream/consumers";
 import { test } from "node:test";
 import { WebSocket } from "ws";
-import { getServerRoutes } from "../serve.ts";
+import { getServerRoutes } from "../server-routes.ts";
 import { certificateFor, startWithUsers, fetchAuthToken } from "../test/http-users.ts";
 import { startServed } from "../test/wire.ts";
 

@@ -2,7 +2,7 @@
 import { request as httpRequest, type IncomingMessage } from "node:http";
 import { until } from "../../../host/test/until.ts";
 import type { HttpCall } from "../../http/http-call.ts";
-import { getServerRoutes } from "../../serve.ts";
+import { getServerRoutes } from "../../server-routes.ts";
 import { passwordOf } from "./auth-fixture.ts";
 import { KEY, reseed, type Attempt, type Expectation, type SeededServer, type Reply } from "./permission-matrix.ts";
 import { DENIED, OK } from "./outcomes.ts";
