@@ -1,5 +1,8 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { setImmediate } from "node:timers/promises";
+import { setFlagsFromString } from "node:v8";
+import { runInNewContext } from "node:vm";
 import { createTestCluster } from "../../testing/test-cluster.ts";
 
 const SHARED = { mode: "shared" } as const;
@@ -71,4 +74,21 @@ test("a shared lock nests in a shared one, unless an exclusive request has queue
     await assert.rejects(engine.withLock("a", SHARED, nothing), { code: "DEADLOCK" });
   });
   await writer;
+});
+
+test("a function that never settles does not retain its lock after the client has closed", async () => {
+  const abandonLock = async (): Promise<WeakRef<AbortSignal>> => {
+    await using cluster = await createTestCluster({ seed: 1 });
+    return await new Promise((resolve) => {
+      void cluster.engine("n1").withLock("app/a", ({ signal }) => new Promise(() => resolve(new WeakRef(signal))));
+    });
+  };
+  const signal = await abandonLock();
+  setFlagsFromString("--expose-gc");
+  const collectGarbage = runInNewContext("gc") as () => void;
+  for (let round = 0; round < 10 && signal.deref() !== undefined; round++) {
+    await setImmediate();
+    collectGarbage();
+  }
+  assert.equal(signal.deref(), undefined);
 });

@@ -26,8 +26,11 @@ interface Marker {
 /** Another copy of this package in the process must not produce the same names. */
 // oxlint-disable-next-line no-restricted-properties -- the name has no effect on a simulation
 const MARKER_PREFIX = `holdingLock_${Math.random().toString(36).slice(2, 10)}_`;
-const markersByName = new Map<string, Marker>();
+/** The references are weak, because a function that never settles would otherwise retain its holder and client forever. */
+const markersByName = new Map<string, WeakRef<Marker>>();
+const collectedMarkers = new FinalizationRegistry<string>((name) => markersByName.delete(name));
 const idleMarkers: Marker[] = [];
+let markerCount = 0;
 
 /** Calls the function so that the requests that it awaits can find `holder`. */
 export function callWhileHolding<A, T>(holder: Candidate, work: (argument: A) => T, argument: A): Promise<Awaited<T>> {
@@ -37,7 +40,7 @@ export function callWhileHolding<A, T>(holder: Candidate, work: (argument: A) =>
 }
 
 function createMarker(): Marker {
-  const name = MARKER_PREFIX + markersByName.size;
+  const name = MARKER_PREFIX + markerCount++;
   const call = async <A, T>(work: (argument: A) => T, argument: A): Promise<Awaited<T>> => {
     try {
       return await work(argument);
@@ -47,7 +50,8 @@ function createMarker(): Marker {
     }
   };
   const marker: Marker = { holder: undefined, call: Object.defineProperty(call, "name", { value: name }) };
-  markersByName.set(name, marker);
+  markersByName.set(name, new WeakRef(marker));
+  collectedMarkers.register(marker, name);
   return marker;
 }
 
@@ -88,7 +92,7 @@ function findEnclosingHolders(): Candidate[] {
   Reflect.set(Error, "stackTraceLimit", stackTraceLimit);
   Reflect.set(Error, "prepareStackTrace", prepareStackTrace);
   if (!Array.isArray(stack)) return [];
-  return (stack as NodeJS.CallSite[]).flatMap((site) => markersByName.get(site.getFunctionName() ?? "")?.holder ?? []);
+  return (stack as NodeJS.CallSite[]).flatMap((site) => markersByName.get(site.getFunctionName() ?? "")?.deref()?.holder ?? []);
 }
 
 /** Looks the holder up in the waiter's queues, because it may have used another client or namespace. */
