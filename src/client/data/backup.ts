@@ -4,6 +4,7 @@
  * stops, the node releases the backup's resources.
  */
 import { EngineError } from "../../errors.ts";
+import { Interruption } from "../../host/interruption.ts";
 import { createHash } from "../../host/node-builtins.ts";
 import { BackupWriter } from "../../storage/backup/writer.ts";
 import { removeSharedAbortListener, addSharedAbortListener } from "../calls/abort-listeners.ts";
@@ -46,21 +47,16 @@ export class LocalBackup implements AsyncIterable<Bytes> {
   #isClosed = false;
   readonly #onAbort = (): void => {
     this.#close();
-    this.#rejectAborted(abortedError(this.#options.signal!, false));
+    this.#interruption.interrupt(abortedError(this.#options.signal!, false));
   };
   /** Rejects when the signal aborts, whatever the node does. */
-  readonly #aborted: Promise<never>;
-  #rejectAborted: (error: EngineError) => void = () => {};
+  readonly #interruption = new Interruption();
 
   /** Throws errors detected before the request is sent. */
   constructor(options: LocalBackupOptions) {
     const { context, signal, timeoutMs } = options;
     this.#options = options;
     this.#deadline = context.clock.now() + timeoutMs;
-    this.#aborted = new Promise((_, reject) => {
-      this.#rejectAborted = reject;
-    });
-    this.#aborted.catch(() => {}); // The iterator reports the error.
     this.#firstCall = context.calls.backup(
       0,
       this.#chunkTimeoutMs(),
@@ -111,7 +107,7 @@ export class LocalBackup implements AsyncIterable<Bytes> {
   async #awaitResponse<T>(reply: Promise<T>): Promise<T> {
     const { timeoutMs, context } = this.#options;
     try {
-      const response = await Promise.race([this.#aborted, reply]);
+      const response = await this.#interruption.wait(reply);
       if (context.clock.now() < this.#deadline) return response;
     } catch (error) {
       if (context.clock.now() < this.#deadline || !EngineError.is(error, "TIMEOUT")) throw error;

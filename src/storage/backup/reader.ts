@@ -7,6 +7,7 @@
 // oxlint-disable-next-line no-restricted-imports -- used only for hashing, which is deterministic
 import { createHash, type Hash } from "node:crypto";
 import { types } from "node:util";
+import { Interruption } from "../../host/interruption.ts";
 import { decodeJson } from "../../host/text.ts";
 import { FEATURE_LEVEL } from "../../core/feature-levels.ts";
 import { EngineError, invalidArgument } from "../../errors.ts";
@@ -147,12 +148,12 @@ export class ByteSource {
   #isDigested: boolean;
   #chunk: Uint8Array = new Uint8Array(0);
   #isDone = false;
-  readonly #stop: Promise<never> | undefined;
+  readonly #interruption = new Interruption();
 
   constructor(from: AsyncIterable<Uint8Array>, stop: Promise<never> | undefined, isHashed = true) {
     this.#isDigested = !isHashed;
     this.#chunks = toIterator(from);
-    this.#stop = stop;
+    stop?.catch((error: unknown) => this.#interruption.interrupt(error));
   }
 
   /**
@@ -208,9 +209,7 @@ export class ByteSource {
   /** Fetches the next chunk. Returns false at the end. */
   async #fetchChunk(): Promise<boolean> {
     if (this.#isDone) return false;
-    const { done, value } = await (this.#stop === undefined
-      ? this.#chunks.next()
-      : Promise.race([this.#chunks.next(), this.#stop]));
+    const { done, value } = await this.#interruption.wait(this.#chunks.next());
     if (done === true) {
       this.#isDone = true;
       return false;
