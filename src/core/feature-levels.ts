@@ -35,6 +35,9 @@ export const FEATURE_LEVEL: number = FEATURE_LEVELS.length;
 /** The level at which leaders append time marks, which give revisions their timestamps. */
 export const TIMESTAMPS_FEATURE_LEVEL = 2;
 
+/** The level at which backups have etcd's format, and at which a state may come from an import of that format. */
+export const ETCD_SNAPSHOT_FEATURE_LEVEL = 2;
+
 /** Returns the definition of a level that this build supports. */
 export function featureLevelOf(level: number): FeatureLevel {
   return FEATURE_LEVELS[level - 1]!;

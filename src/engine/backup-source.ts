@@ -7,7 +7,7 @@ import { OpenFile, withSpooledStream } from "../etcd-snapshot/snapshot-input.ts"
 import { loadEtcdSnapshot, type LoadedEtcdSnapshot } from "../etcd-snapshot/snapshot-reader.ts";
 import { randomId } from "../host/random.ts";
 import { loadBackup, type LoadBackupOptions } from "../node/membership/restored-member.ts";
-import { BACKUP_MAGIC } from "../storage/backup/format.ts";
+import { isStreamFormat } from "../storage/backup/format.ts";
 import { ByteSource } from "../storage/backup/reader.ts";
 
 /** A stream of bytes, or the path of a file. */
@@ -18,9 +18,6 @@ interface BackupInputOptions extends LoadBackupOptions {
   /** An existing directory in which a long stream may be spooled. */
   readonly spoolDirectory: string;
 }
-
-const isStreamFormat = (start: Uint8Array): boolean =>
-  start.length >= 4 && Buffer.from(start.subarray(0, 4)).readUInt32LE() === BACKUP_MAGIC;
 
 /** Rejects with CORRUPT, INCOMPATIBLE, or the error of reading the input. */
 export async function loadBackupInput(from: BackupInput, options: BackupInputOptions): Promise<LoadedEtcdSnapshot> {

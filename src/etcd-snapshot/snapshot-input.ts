@@ -10,6 +10,11 @@ export class OpenFile implements RandomAccessFile {
   readonly size: number;
   readonly #descriptor: number;
   #buffer = new Uint8Array(0);
+  /** The part of the file that the buffer holds. */
+  #start = 0;
+  #end = 0;
+  /** Bytes that were requested since the buffer was filled. */
+  #usedBytes = 0;
 
   constructor(descriptor: number) {
     this.#descriptor = descriptor;
@@ -17,13 +22,25 @@ export class OpenFile implements RandomAccessFile {
   }
 
   read(offset: number, length: number): Uint8Array {
-    if (this.#buffer.length < length) this.#buffer = new Uint8Array(length);
-    for (let filled = 0; filled < length;) {
-      const count = readSync(this.#descriptor, this.#buffer, filled, length - filled, offset + filled);
-      if (count === 0) throw corruptBackupError(offset + filled, "more data", "end of file");
-      filled += count;
+    if (offset < this.#start || offset + length > this.#end) this.#fill(offset, length);
+    this.#usedBytes += length;
+    return this.#buffer.subarray(offset - this.#start, offset - this.#start + length);
+  }
+
+  /** Reads ahead, in either direction, by twice what was used of the last read. Scattered pages thus waste little. */
+  #fill(offset: number, length: number): void {
+    const ahead = Math.max(0, Math.min(2 * this.#usedBytes, SNAPSHOT_READ_STEP_BYTES) - length);
+    const isBackward = offset < this.#start;
+    const start = isBackward ? Math.max(0, offset - ahead) : offset;
+    const end = Math.max(offset + length, isBackward ? 0 : Math.min(this.size, offset + length + ahead));
+    if (this.#buffer.length < end - start) this.#buffer = new Uint8Array(end - start);
+    this.#start = start;
+    this.#usedBytes = 0;
+    for (this.#end = start; this.#end < end;) {
+      const count = readSync(this.#descriptor, this.#buffer, this.#end - start, end - this.#end, this.#end);
+      if (count === 0) throw corruptBackupError(this.#end, "more data", "end of file");
+      this.#end += count;
     }
-    return this.#buffer.subarray(0, length);
   }
 }
 

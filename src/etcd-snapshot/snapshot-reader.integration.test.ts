@@ -1,22 +1,48 @@
 import assert from "node:assert/strict";
-import { createHash } from "node:crypto";
-import { existsSync } from "node:fs";
 import path from "node:path";
 import { Readable } from "node:stream";
-import { buffer } from "node:stream/consumers";
-import { test } from "node:test";
+import { test, type TestContext } from "node:test";
 import { temporaryDirectory } from "../cli/test/processes.ts";
 import { LocalBackup } from "../client/data/backup.ts";
+import { readSnapshot } from "../core/kv/snapshots/snapshot-serializer.ts";
+import { loadBackupInput } from "../engine/backup-source.ts";
 import { internalsOf } from "../engine/engine-internals.ts";
 import { inspectBackup } from "../engine/restore.ts";
-import { Engine, EngineError } from "../index.ts";
+import { createNodeRandom } from "../host/node-random.ts";
+import { Engine, type RestoreOptions } from "../index.ts";
+import { BackupWriter } from "../storage/backup/writer.ts";
+import { encodeProto } from "../wire/codec/message-codec.ts";
+import { BboltWriter, listBucket, type BucketEntry } from "./bbolt-writer.ts";
+import { EtcdSnapshotWriter } from "./snapshot-writer.ts";
+import { checkBitFlips, checkForgeries, checkTruncations, openFilled } from "./test/damaged-snapshots.ts";
 
-async function openFilled(): Promise<Engine> {
-  const engine = await Engine.open({ dataDir: "memory:", thread: "inline" });
-  for (let i = 0; i < 150; i++) await engine.put(`k/${i % 90}`, `v${i}`, i % 40 === 0 ? { ttlMs: 600_500 } : {});
-  await engine.delete({ prefix: "k/1" });
-  await engine.maintenance.compact(120);
+async function openRestored(context: TestContext, from: RestoreOptions["from"], skipHashCheck = false): Promise<Engine> {
+  const dataDir = path.join(temporaryDirectory(context), "data");
+  assert.equal((await Engine.restore({ from, dataDir, bumpRevision: 0, skipHashCheck })).warnings, undefined);
+  const engine = await Engine.open({ dataDir, thread: "inline" });
+  context.after(() => engine.close());
   return engine;
+}
+
+const revisionKey = (revision: number): Buffer =>
+  Buffer.from(`${revision.toString(16).padStart(16, "0")}5f${"0".repeat(16)}`, "hex");
+
+/** Returns a database without a digest, in which each put creates a key at the given revision. */
+function createDatabase(puts: readonly { key: string; revision: number; lease?: string }[], compactedAt: number): Readable {
+  const entries = puts.map(({ key, revision, lease }): BucketEntry => {
+    const kv = { key: Buffer.from(key), create_revision: revision, mod_revision: revision, version: 1 };
+    return [revisionKey(revision), encodeProto("mvccpb.KeyValue", lease === undefined ? kv : { ...kv, lease })];
+  });
+  const writer = new BboltWriter();
+  const meta = listBucket("meta", [[Buffer.from("finishedCompactRev"), revisionKey(compactedAt)]]);
+  for (const _ of writer.write([listBucket("key", entries), meta]));
+  return Readable.from([writer.output.written()]);
+}
+
+function readAll(reader: { read(bytesMax: number): Uint8Array | undefined }): Buffer {
+  const slices: Uint8Array[] = [];
+  for (let slice = reader.read(65_536); slice !== undefined; slice = reader.read(65_536)) slices.push(slice);
+  return Buffer.concat(slices);
 }
 
 test("a snapshot and a backup in the stream format both restore the keys and their timestamps", async (context) => {
@@ -24,34 +50,60 @@ test("a snapshot and a backup in the stream format both restore the keys and the
   context.after(() => source.close());
   const options = { context: internalsOf(source)!.context, clusterId: source.clusterId, signal: undefined, timeoutMs: 60_000 };
   for (const from of [source.maintenance.backup(), new LocalBackup(options)]) {
-    const dataDir = path.join(temporaryDirectory(context), "data");
-    assert.equal((await Engine.restore({ from, dataDir, bumpRevision: 0 })).warnings, undefined);
-    const restored = await Engine.open({ dataDir, thread: "inline" });
-    context.after(() => restored.close());
+    const restored = await openRestored(context, from);
     assert.deepEqual(await restored.timeOf(130), await source.timeOf(130));
     assert.deepEqual(await restored.maintenance.hash(), await source.maintenance.hash());
   }
 });
 
-test("a mutated snapshot with a valid SHA-256 is rejected with an offset, or loses its extra bucket", async (context) => {
+test("a state that version 0.2 rejects never starts a cluster at feature level 1", async () => {
+  // Revision 5 is the oldest readable one, and has no events.
+  const puts = [2, 6].map((revision) => ({ key: `k${revision}`, revision }));
+  const { kv, description } = await loadBackupInput(createDatabase(puts, 5), {
+    skipHashCheck: true,
+    spoolDirectory: "",
+    random: createNodeRandom(),
+    pause: () => Promise.resolve(),
+    stop: new Promise<never>(() => {}),
+  });
+  assert.deepEqual([kv.compactRevision, description.featureLevel >= 2], [4, true]);
+  const claimed = { ...description, clusterId: "0123456789abcdef", featureLevel: 1 };
+  const snapshot = await inspectBackup(Readable.from([readAll(new EtcdSnapshotWriter(kv.copy(), claimed))]), undefined, true);
+  assert.deepEqual([snapshot.description.clusterId, snapshot.description.featureLevel], [claimed.clusterId, 2]);
+  const inspectStream = (featureLevel: number): Promise<unknown> => {
+    const writer = new BackupWriter();
+    const parts = [writer.begin({ ...claimed, featureLevel }), writer.slice(readAll(readSnapshot(kv))), writer.end()];
+    return inspectBackup(Readable.from(parts));
+  };
+  await inspectStream(2);
+  await assert.rejects(inspectStream(1), { code: "CORRUPT", message: /feature level/ });
+});
+
+test("a key whose lease is missing from the snapshot is kept, as in etcd, and can be changed", async (context) => {
+  const puts = ["a", "b", "c"].map((key, at) => ({ key, revision: at + 2, lease: "00000000000000ab" }));
+  const imported = await openRestored(context, createDatabase(puts, 3), true);
+  for (const engine of [await openRestored(context, imported.maintenance.backup()), imported]) {
+    assert.equal((await engine.get("a"))?.lease, "00000000000000ab");
+    await engine.put("a", "changed");
+    await engine.delete("b");
+    await (await engine.lease({ id: "ab", ttlMs: 60_000, keepAlive: false })).revoke();
+    await engine.delete("c");
+    assert.equal((await engine.maintenance.status()).keys, 1);
+  }
+});
+
+test("a key that looks like a placeholder survives a backup", async (context) => {
   const source = await openFilled();
   context.after(() => source.close());
-  const original = await buffer(source.maintenance.backup());
-  const { digest } = await inspectBackup(Readable.from([original]));
-  const dataDir = path.join(temporaryDirectory(context), "data");
-  const offsets = [...original.subarray(0, -32).keys()].filter((at) => original[at] !== 0 || at % 4_096 < 48);
-  const outcomes = { rejected: 0, untrusted: 0 };
-  for (let i = 0; i < 1_200; i++) {
-    const bytes = Buffer.from(original);
-    bytes[offsets[(i * 7_919) % offsets.length]!]! ^= 1 << (i % 8);
-    bytes.set(createHash("sha256").update(bytes.subarray(0, -32)).digest(), bytes.length - 32);
-    const result: unknown = await inspectBackup(Readable.from([bytes])).then(
-      (backup) => void (backup.description.clusterId === "" ? outcomes.untrusted++ : assert.equal(backup.digest, digest)),
-      (error: unknown) => error,
-    );
-    if (result === undefined) continue;
-    assert.ok(EngineError.is(result, "CORRUPT") && result.details.offset <= bytes.length, result as Error);
-    if (outcomes.rejected++ % 20 === 0) await assert.rejects(Engine.restore({ from: Readable.from([bytes]), dataDir }));
-  }
-  assert.ok(outcomes.rejected > 100 && outcomes.untrusted > 10 && !existsSync(dataDir), JSON.stringify(outcomes));
+  const lease = await source.lease({ id: "8000000000000000", ttlMs: 600_000, keepAlive: false });
+  await source.put("empty", "", { lease });
+  await source.maintenance.compact((await source.put("later", "")).revision);
+  const restored = await openRestored(context, source.maintenance.backup());
+  assert.equal((await restored.get("empty"))?.lease, lease.id);
+});
+
+test("a sample of truncated, corrupted and forged snapshots is rejected", async (context) => {
+  await checkTruncations(context, 251);
+  await checkBitFlips(context, 127);
+  await checkForgeries(context, 120);
 });

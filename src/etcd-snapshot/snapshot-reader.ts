@@ -3,7 +3,7 @@
  * that decides whether the extra bucket is trusted. The second pass builds the state.
  */
 import { ByteWriter, mapKey, wordsToHex } from "../core/bytes.ts";
-import { FEATURE_LEVEL } from "../core/feature-levels.ts";
+import { ETCD_SNAPSHOT_FEATURE_LEVEL, FEATURE_LEVEL } from "../core/feature-levels.ts";
 import { asciiJson } from "../core/kv/auth/ascii-json.ts";
 import type { KvMachine } from "../core/kv/machine/machine.ts";
 import { writeAuthRecord } from "../core/kv/snapshots/auth-records.ts";
@@ -147,7 +147,11 @@ class SnapshotLoader {
     }
     const digest = hash.digest();
     if (!digest.equals(this.#file.read(end, FILE_DIGEST_BYTES)))
-      throw corruptBackupError(end, "a matching SHA-256 digest", "another");
+      throw corruptBackupError(
+        end,
+        "a matching SHA-256 digest",
+        "another; if a tool such as etcdutl hashkv has written to the file, skip the hash check",
+      );
     return digest.toString("hex");
   }
 
@@ -239,8 +243,9 @@ class SnapshotLoader {
       this.#warn(
         "the data has changed since d-engine wrote it, so its usage limits, authors, timestamps and exact TTLs are ignored",
       );
+    // The state may have placeholders or lack the events of its oldest revision, which no member at level 1 may be sent.
     let description: BackupDescription = isTrusted
-      ? stored
+      ? { ...stored, featureLevel: Math.max(stored.featureLevel, ETCD_SNAPSHOT_FEATURE_LEVEL) }
       : {
           clusterId: "",
           revision,
@@ -319,7 +324,7 @@ class SnapshotLoader {
    * superseded records in the file, so they are read backward, and each key's newest one counts.
    */
   async #loadBase(restorer: SnapshotRestorer, table: PackedTable, compactRevision: number): Promise<void> {
-    if (compactRevision === 0) return;
+    if (compactRevision < 2) return; // The first change has revision 2.
     const deleted = this.#createTable();
     const add = (kv: UnpackedKv): void => {
       if (restorer.addBase(kv) !== undefined) throw this.#corrupt("consistent revisions and a version", "contradictory ones");

@@ -141,14 +141,18 @@ function* radixSort(
 /** Returns the state's records in revision order, and writes the cause of each deletion to `causes`. */
 function* collectRecords({ table, revision, compactRevision }: SnapshotView, causes: ByteWriter): SlicedWork<Uint32Array> {
   // A key that was live at the compact revision is either still live or has a retained deletion.
-  const baseMax = table.keys + table.endEvent - table.firstEvent;
+  // The first change has revision 2, so an uncompacted state has no such keys.
+  const baseMax = compactRevision < 2 ? 0 : table.keys + table.endEvent - table.firstEvent;
   const base = new Uint32Array(baseMax);
   const revisions = new Float64Array(baseMax);
   let baseCount = 0;
+  // A client's record can look like a placeholder, but a real one never outlives the compact revision.
+  const isSuperseded = (newest: number, ref: number): boolean =>
+    revision > compactRevision && table.asOf(newest, compactRevision + 1) !== ref;
   const cursor = table.cursor({ start: new Uint8Array(0), end: undefined }, "ascending");
-  for (let i = 0, newest = cursor.next(); newest !== 0; i++, newest = cursor.next()) {
+  for (let i = 0, newest = cursor.next(); newest !== 0 && baseMax > 0; i++, newest = cursor.next()) {
     const ref = table.asOf(newest, compactRevision);
-    if (ref !== 0 && table.version(ref) > 0 && !isPlaceholder(table, ref)) {
+    if (ref !== 0 && table.version(ref) > 0 && !(isPlaceholder(table, ref) && isSuperseded(newest, ref))) {
       base[baseCount] = ref;
       revisions[baseCount++] = table.revision(ref);
     }

@@ -1,7 +1,7 @@
 /**
- * Runs etcd's own end-to-end tests against this server: the user and role tests by default, or
+ * Runs etcd's own end-to-end tests against this server: the user, role and snapshot tests by default, or
  * those matching D_ENGINE_ETCD_TESTS. The known failures listed in docs/compatibility.md are
- * skipped. The tests use the real etcdctl and launch an `etcd` executable, which here is a wrapper
+ * skipped. The tests use the real etcdctl and etcdutl, and launch an `etcd` executable, which here is a wrapper
  * script for this server. ETCD_AUTH_TESTS is the path of a copy of their Go module, compiled by
  * scripts/install-peers.sh.
  */
@@ -12,7 +12,7 @@ import { test } from "node:test";
 import { CliProcess, temporaryDirectory } from "../cli/test/processes.ts";
 import { CLI, repoPath } from "../../test/support/paths.ts";
 
-const { ETCD_AUTH_TESTS: MODULE, NEWEST_ETCDCTL, D_ENGINE_ETCD_TESTS: PATTERN } = process.env;
+const { ETCD_AUTH_TESTS: MODULE, NEWEST_ETCDCTL, NEWEST_ETCDUTL, D_ENGINE_ETCD_TESTS: PATTERN } = process.env;
 /** The tests ask for the version, to choose the names of flags. The variables select etcd's defaults. Cheap hashes save time. */
 const SCRIPT = `#!/bin/sh
 if [ "$1" = --version ]; then echo "etcd Version: 3.7.0"; exit; fi
@@ -22,7 +22,10 @@ exec "${process.execPath}" "${CLI}" serve --bcrypt-cost 4 "$@"
 
 const TIMEOUT_MINUTES = PATTERN === undefined ? 9 : 19;
 /** The tests to run in each of the two packages. */
-const TEST_PATTERNS = { common: PATTERN ?? "Auth|^TestUser|Role", e2e: PATTERN ?? "Auth" };
+const TEST_PATTERNS = {
+  common: PATTERN ?? "Auth|^TestUser|Role",
+  e2e: PATTERN ?? "Auth|^TestCtlV3Snapshot|^TestIssue6361$",
+};
 
 /** Returns the tests in the documented table of failures, as patterns for -test.skip. */
 function knownFailures(): readonly string[] {
@@ -35,11 +38,14 @@ function knownFailures(): readonly string[] {
 }
 
 for (const [packageName, pattern] of Object.entries(TEST_PATTERNS)) {
-  const skip = (MODULE === undefined || NEWEST_ETCDCTL === undefined) && "ETCD_AUTH_TESTS or NEWEST_ETCDCTL is not set";
+  const skip =
+    [MODULE, NEWEST_ETCDCTL, NEWEST_ETCDUTL].includes(undefined) &&
+    "ETCD_AUTH_TESTS, NEWEST_ETCDCTL or NEWEST_ETCDUTL is not set";
   void test(`etcd's own tests pass: ${packageName}`, { skip, timeout: TIMEOUT_MINUTES * 60_000 }, async (context) => {
     const binDirectory = temporaryDirectory(context);
     writeFileSync(path.join(binDirectory, "etcd"), SCRIPT, { mode: 0o755 });
     symlinkSync(NEWEST_ETCDCTL!, path.join(binDirectory, "etcdctl"));
+    symlinkSync(NEWEST_ETCDUTL!, path.join(binDirectory, "etcdutl"));
     // Some tests leave a data directory where they run, and all look for ../fixtures.
     const cwd = path.join(binDirectory, packageName);
     mkdirSync(cwd);

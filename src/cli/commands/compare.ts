@@ -9,6 +9,8 @@ import { REQUEST_OPTIONS, splitEndpoints, withRemote, type Remote } from "../rem
 
 type Kv = ProtoMessage<"mvccpb.KeyValue">;
 type Report = (difference: string) => void;
+/** A lease's TTL in seconds, or a text that describes a user or role. */
+type Description = number | string;
 
 const ALL_KEYS = Uint8Array.of(0);
 const KV_FIELDS = ["create_revision", "mod_revision", "version", "lease"] as const;
@@ -40,8 +42,8 @@ export const compare: CliCommand = {
         const keys = await compareKeys(scanKeys(first, revisions[0]!), scanKeys(second, revisions[1]!), report);
         const [left, right] = await Promise.all([describeLeasesAndAuth(first), describeLeasesAndAuth(second)]);
         for (const name of new Set([...left.keys(), ...right.keys()]))
-          if (left.get(name) !== right.get(name))
-            report(`${name}: ${left.get(name) ?? "missing"} in the first cluster, ${right.get(name) ?? "missing"} in the second`);
+          if (!isSame(left.get(name), right.get(name)))
+            report(`${name}: ${toText(left.get(name))} in the first cluster, ${toText(right.get(name))} in the second`);
         const summary = `${count === 0 ? "the clusters hold the same data" : `the clusters differ in ${count} items`}: ${keys} keys, at revisions ${revisions.join(" and ")}`;
         const json = { equal: count === 0, keys, revisions, differenceCount: count, differences: shown };
         await printResult(line, io, json, `${[...shown, summary].join("\n")}\n`);
@@ -50,6 +52,12 @@ export const compare: CliCommand = {
       return withRemote(line, io, use, splitEndpoints(line.positional("other")));
     }),
 };
+
+/** d-engine reports a TTL rounded down to whole seconds, and exports it rounded up. */
+const isSame = (left: Description | undefined, right: Description | undefined): boolean =>
+  typeof left === "number" && typeof right === "number" ? Math.abs(left - right) <= 1 : left === right;
+
+const toText = (item: Description = "missing"): string => (typeof item === "number" ? `a TTL of ${item} s` : item);
 
 /** Yields all keys at one revision. The page size adapts to the size of the values. */
 async function* scanKeys(remote: Remote, revision: number): AsyncGenerator<Kv, undefined> {
@@ -96,16 +104,16 @@ async function compareKeys(
 }
 
 /** Returns a comparable description of each lease, user and role, by name. */
-async function describeLeasesAndAuth(remote: Remote): Promise<ReadonlyMap<string, string>> {
-  const items = new Map<string, string>();
-  const describe = async <T>(list: readonly T[], get: (item: T) => Promise<readonly [string, string]>): Promise<void> => {
+async function describeLeasesAndAuth(remote: Remote): Promise<ReadonlyMap<string, Description>> {
+  const items = new Map<string, Description>();
+  const describe = async <T>(list: readonly T[], get: (item: T) => Promise<readonly [string, Description]>): Promise<void> => {
     for (let at = 0; at < list.length; at += COMPARE_CONCURRENT_CALLS)
       for (const item of await Promise.all(list.slice(at, at + COMPARE_CONCURRENT_CALLS).map(get))) items.set(...item);
   };
   await describe((await remote.call("etcdserverpb.Lease", "LeaseLeases", {})).leases, async ({ ID }) => {
     const { grantedTTL } = await remote.call("etcdserverpb.Lease", "LeaseTimeToLive", { ID });
     // etcd raises shorter TTLs to its minimum, which is 2 seconds by default.
-    return [`lease ${ID}`, `a TTL of ${Math.max(2, grantedTTL)} s`];
+    return [`lease ${ID}`, Math.max(2, grantedTTL)];
   });
   await describe((await remote.call("etcdserverpb.Auth", "UserList", {})).users, async (name) => {
     const { roles } = await remote.call("etcdserverpb.Auth", "UserGet", { name });

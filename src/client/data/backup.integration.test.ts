@@ -15,8 +15,13 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
 import { pipeline } from "node:stream/promises";
+import { setImmediate as nextIteration } from "node:timers/promises";
+import { setFlagsFromString } from "node:v8";
+import { runInNewContext } from "node:vm";
 import { Engine, EngineError, type EngineOptions, type KeyValue, type RestoreOptions } from "../../index.ts";
 import { backupHeaderChecksum } from "../../storage/backup/format.ts";
+import { internalsOf } from "../../engine/engine-internals.ts";
+import { LocalBackup } from "./backup.ts";
 import { LocalCluster } from "../../node/test/local-cluster.ts";
 import { repoPath } from "../../../test/support/paths.ts";
 
@@ -52,11 +57,14 @@ async function dumpAll(engine: Engine): Promise<readonly unknown[]> {
 
 /**
  * Creates a backup of a few kilobytes containing keys with history, deletions, and both kinds of
- * lease, one without keys.
+ * lease, one without keys. `bytes` has etcd's format, and `streamBytes` the stream format.
  */
-async function createBackup(
-  options: Partial<EngineOptions> = {},
-): Promise<{ readonly bytes: Buffer; readonly kvs: readonly unknown[]; readonly revision: number }> {
+async function createBackup(options: Partial<EngineOptions> = {}): Promise<{
+  readonly bytes: Buffer;
+  readonly streamBytes: Buffer;
+  readonly kvs: readonly unknown[];
+  readonly revision: number;
+}> {
   const engine = await Engine.open({ dataDir: "memory:", thread: "inline", ...options });
   try {
     const lease = await engine.lease({ ttlMs: 60_000, keepAlive: false, id: "00000000000000ab" });
@@ -69,7 +77,11 @@ async function createBackup(
     await engine.delete({ prefix: "k/3" });
     const { revision } = await engine.maintenance.status();
     const bytes = await collect(engine.maintenance.backup());
-    return { bytes, kvs: await dumpAll(engine), revision };
+    const { context } = internalsOf(engine)!;
+    const streamBytes = await collect(
+      new LocalBackup({ context, clusterId: engine.clusterId, signal: undefined, timeoutMs: 60_000 }),
+    );
+    return { bytes, streamBytes, kvs: await dumpAll(engine), revision };
   } finally {
     await engine.close();
   }
@@ -84,9 +96,11 @@ const restore = (bytes: Uint8Array, options: Partial<RestoreOptions> = {}): Retu
   Engine.restore({ from: chunked(bytes), bumpRevision: 0, dataDir: newDirectory(), ...options });
 
 test("a restored engine has the same data, history and revision, however the backup is chunked", async () => {
-  for (const length of [1, 7, 100_000]) {
+  for (const from of [small.bytes, small.streamBytes].flatMap((bytes) =>
+    [1, 7, 100_000].map((length) => chunked(bytes, length)),
+  )) {
     const dataDir = newDirectory();
-    const restored = await Engine.restore({ from: chunked(small.bytes, length), bumpRevision: 0, dataDir });
+    const restored = await Engine.restore({ from, bumpRevision: 0, dataDir });
     assert.deepEqual(restored, { revision: small.revision, keys: small.kvs.length });
     const engine = await Engine.open({ dataDir, thread: "inline" });
     assert.deepEqual(await dumpAll(engine), small.kvs);
@@ -237,6 +251,28 @@ test("a backup is a point-in-time copy despite concurrent writes, deletes and co
   await restored.close();
 });
 
+test("neither a backup nor a restore retains the chunks that it has passed on", async (context) => {
+  setFlagsFromString("--expose-gc");
+  const collectGarbage = runInNewContext("gc") as () => void;
+  const engine = await Engine.open({ dataDir: "memory:", thread: "inline" });
+  context.after(() => engine.close());
+  await Promise.all(Array.from({ length: 400 }, (_, i) => engine.put(`key/${i}`, randomBytes(10_000))));
+  const chunks: WeakRef<ArrayBuffer>[] = [];
+  let retained = Number.NaN;
+  async function* observe(): AsyncGenerator<Uint8Array> {
+    for await (const chunk of engine.maintenance.backup()) {
+      if (chunks.push(new WeakRef(chunk.buffer)) === 25) {
+        await nextIteration();
+        collectGarbage();
+        retained = chunks.filter((weak) => weak.deref() !== undefined).length;
+      }
+      yield chunk;
+    }
+  }
+  await Engine.restore({ from: observe(), dataDir: newDirectory() });
+  assert.ok(retained < 10, `${retained} of 25 chunks were retained`);
+});
+
 test("four backups can run concurrently, and an abandoned or aborted one frees its slot", { timeout: 20_000 }, async () => {
   const engine = await Engine.open({ dataDir: "memory:", thread: "inline" });
   await engine.put("a", randomBytes(100_000));
@@ -271,10 +307,11 @@ const isCorruptBackup = (error: unknown): boolean => {
   return true;
 };
 
-test("a backup truncated at any byte is rejected and leaves no directory behind", async () => {
+// etcd-snapshot/snapshot-reader.simulation.test.ts does the same for etcd's format, whose smallest file is far larger.
+test("a backup in the stream format truncated at any byte is rejected and leaves no directory behind", async () => {
   const dataDir = newDirectory();
-  for (let length = 0; length < small.bytes.byteLength; length += length < 200 ? 1 : 251) {
-    await assert.rejects(restore(small.bytes.subarray(0, length), { dataDir }), (error) => {
+  for (let length = 0; length < small.streamBytes.byteLength; length++) {
+    await assert.rejects(restore(small.streamBytes.subarray(0, length), { dataDir }), (error) => {
       assert.equal(EngineError.is(error, "CORRUPT") && error.details.offset, length);
       return isCorruptBackup(error);
     });
@@ -282,10 +319,10 @@ test("a backup truncated at any byte is rejected and leaves no directory behind"
   }
 });
 
-test("a backup with any flipped bit is rejected", async () => {
+test("a backup in the stream format with any flipped bit is rejected", async () => {
   const dataDir = newDirectory();
-  for (let offset = 0; offset < small.bytes.byteLength; offset += 61) {
-    const bytes = Buffer.from(small.bytes);
+  for (let offset = 0; offset < small.streamBytes.byteLength; offset++) {
+    const bytes = Buffer.from(small.streamBytes);
     bytes[offset]! ^= 1 << (offset % 8);
     await assert.rejects(restore(bytes, { dataDir }), isCorruptBackup);
   }
@@ -293,8 +330,10 @@ test("a backup with any flipped bit is rejected", async () => {
 });
 
 test("a backup with trailing bytes is rejected, as is any other file", async () => {
-  await assert.rejects(restore(Buffer.concat([small.bytes, Buffer.alloc(1)])), isCorruptBackup);
-  await assert.rejects(restore(Buffer.concat([small.bytes, small.bytes])), isCorruptBackup);
+  for (const bytes of [small.bytes, small.streamBytes]) {
+    await assert.rejects(restore(Buffer.concat([bytes, Buffer.alloc(1)])), isCorruptBackup);
+    await assert.rejects(restore(Buffer.concat([bytes, bytes])), isCorruptBackup);
+  }
   await assert.rejects(restore(randomBytes(10_000)), isCorruptBackup);
   const database = Buffer.alloc(4_096);
   database.writeUInt32LE(0xed0cdaed, 16);
@@ -302,8 +341,7 @@ test("a backup with trailing bytes is rejected, as is any other file", async () 
 });
 
 test("a backup from a later version is rejected with INCOMPATIBLE", async () => {
-  const bytes = Buffer.alloc(16);
-  bytes.write("dbak");
+  const bytes = Buffer.from(small.streamBytes);
   bytes.writeUInt32LE(2, 4);
   bytes.writeUInt32LE(backupHeaderChecksum(bytes, bytes.subarray(16, 16 + bytes.readUInt32LE(8))), 12);
   await assert.rejects(restore(bytes), { code: "INCOMPATIBLE", details: { what: "backup", found: "2", supported: "1" } });

@@ -13,6 +13,8 @@ import type { InFlightCall } from "../calls/call-sender.ts";
 import type { Bytes } from "../kv.ts";
 import { BACKUP_PREFETCH_CHUNKS, BACKUP_CHUNK_TIMEOUT_MS } from "../limits.ts";
 
+export { isStreamFormat } from "../../storage/backup/format.ts";
+
 export interface LocalBackupOptions {
   readonly context: SenderContext;
   readonly clusterId: string;

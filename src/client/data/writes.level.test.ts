@@ -1,6 +1,8 @@
 import assert from "node:assert/strict";
+import { buffer } from "node:stream/consumers";
 import { after, test } from "node:test";
 import { pathToFileURL } from "node:url";
+import { isStreamFormat } from "../../storage/backup/format.ts";
 import type { createTestCluster } from "../../testing/test-cluster.ts";
 import { buildEdited, type Edit } from "../../../test/simulation/mutants/mutant-bundle.ts";
 import { NEXT_EDITS, NEXT_LEVEL } from "../../../test/simulation/mutants/next-version.ts";
@@ -68,4 +70,15 @@ test("revisions get timestamps only once the upgrade is finalized", async (conte
     assert.equal(await member.revisionAt("1 second ago"), before.revision);
     await assert.rejects(member.revisionAt("3 seconds ago"), { code: "COMPACTED" });
   }
+});
+
+test("backups keep the format that the older version reads until the upgrade is finalized", async (context) => {
+  const cluster = await built.createTestCluster({ seed: 1 });
+  context.after(() => cluster.close());
+  const engine = await cluster.leader();
+  await engine.put("key", "");
+  assert.ok(isStreamFormat(await buffer(engine.maintenance.backup())));
+  await cluster.clock.advance(2_000);
+  await engine.cluster.finishUpgrade();
+  assert.ok(!isStreamFormat(await buffer(engine.maintenance.backup())));
 });

@@ -60,6 +60,7 @@ test("a backup chunk is read on demand, and the backup's revision stays readable
     kind: "backup",
     call: 1,
     description: { revision, compactRevision, index, clockMs, featureLevel: 1, writtenBy: VERSION },
+    isEtcdFormat: false,
     bytes: new Uint8Array(0),
     last: false,
   });

@@ -13,6 +13,7 @@ import { assert } from "../../core/assert.ts";
 import { readSnapshot, type SnapshotSerializer } from "../../core/kv/snapshots/snapshot-serializer.ts";
 import type { KvHasher } from "../../core/kv/reads/kv-hasher.ts";
 import type { KvMachine } from "../../core/kv/machine/machine.ts";
+import { ETCD_SNAPSHOT_FEATURE_LEVEL } from "../../core/feature-levels.ts";
 import { EngineError, toWire } from "../../errors.ts";
 import { EtcdSnapshotWriter } from "../../etcd-snapshot/snapshot-writer.ts";
 import { BACKUP_SLICE_BYTES_MAX } from "../../storage/backup/format.ts";
@@ -191,7 +192,8 @@ export class MaintenanceCalls {
     const { revision, compactRevision, appliedIndex: index, clockMs } = this.#machine;
     const description = { revision, compactRevision, index, clockMs, featureLevel: this.#featureLevel(), writtenBy: VERSION };
     const { etcdClusterId: clusterId } = call;
-    const isEtcdFormat = clusterId !== undefined;
+    // Until an upgrade is finalized, a backup must be restorable by the version that the cluster may roll back to.
+    const isEtcdFormat = clusterId !== undefined && description.featureLevel >= ETCD_SNAPSHOT_FEATURE_LEVEL;
     const reader = isEtcdFormat
       ? new EtcdSnapshotWriter(this.#machine.copy(), { clusterId, ...description })
       : readSnapshot(this.#machine);

@@ -74,6 +74,8 @@ export async function loadBackup(
   if (kv instanceof SnapshotFault) throw streamFaultError(kv, lastOffset);
   if (kv.revision !== revision || kv.compactRevision !== compactRevision || kv.clockMs !== clockMs)
     throw corruptBackupError(0, "a description that matches the data", "the description of a different state");
+  if (restorer.featureLevel > read.description.featureLevel)
+    throw corruptBackupError(0, `feature level ${restorer.featureLevel}, which the data requires`, "a lower one");
   return { ...read, kv, keys: table.keys };
 }
 

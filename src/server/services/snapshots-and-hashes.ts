@@ -1,6 +1,9 @@
 /** The Maintenance methods that operate on the serving member's data: hashes and snapshots. */
 import type { ResponseStream } from "../../rpc/index.ts";
+import { varintBytes, writeVarint } from "../../core/varint.ts";
+import { encodeProto } from "../../wire/codec/message-codec.ts";
 import { databaseBytes } from "../../etcd-snapshot/format.ts";
+import { isStreamFormat } from "../../client/data/backup.ts";
 import { toWireError } from "../grpc/etcd-errors.ts";
 import type { ServiceResponse } from "../grpc/handlers.ts";
 import type { ProtoMessage, MessageInit } from "../../wire/schema/messages.ts";
@@ -46,7 +49,12 @@ async function hashAt(
   }
 }
 
-/** Streams a snapshot. As in etcd, the remaining byte count excludes the digest, which is the last message. */
+const SNAPSHOT_BLOB_TAG = 0x1a;
+
+/**
+ * Streams a snapshot. As in etcd, the remaining byte count excludes the digest, which is the last message.
+ * At feature level 1 the size is unknown, so the count is 1 until an empty last message.
+ */
 export async function snapshot(
   { backend }: ServiceContext,
   call: ResponseStream<ServiceResponse<"etcdserverpb.SnapshotResponse">>,
@@ -54,14 +62,20 @@ export async function snapshot(
   try {
     let remainingBytes: number | undefined;
     for await (const part of backend.client.maintenance.backup()) {
-      remainingBytes ??= databaseBytes(part);
+      remainingBytes ??= isStreamFormat(part) ? Number.POSITIVE_INFINITY : databaseBytes(part);
       for (let offset = 0; offset < part.byteLength; offset += SNAPSHOT_RPC_CHUNK_BYTES) {
         const blob = part.subarray(offset, offset + SNAPSHOT_RPC_CHUNK_BYTES);
         remainingBytes = Math.max(0, remainingBytes - blob.byteLength);
-        // oxlint-disable-next-line no-await-in-loop -- chunks are sent in order, with backpressure
-        if (!call.send({ blob, remaining_bytes: remainingBytes, version: ETCD_VERSION })) await call.writable();
+        const fields = { remaining_bytes: Number.isFinite(remainingBytes) ? remainingBytes : 1, version: ETCD_VERSION };
+        // The blob is sent as the last field, so that it is not copied.
+        const blobHeader = new Uint8Array(1 + varintBytes(blob.byteLength));
+        blobHeader[0] = SNAPSHOT_BLOB_TAG;
+        writeVarint(blobHeader, 1, blob.byteLength);
+        call.sendParts(encodeProto("etcdserverpb.SnapshotResponse", fields), blobHeader, blob);
       }
+      await call.writable();
     }
+    if (remainingBytes !== 0) call.send({ version: ETCD_VERSION });
   } catch (error) {
     throw toWireError(error);
   }

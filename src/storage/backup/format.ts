@@ -75,3 +75,8 @@ export function readBackupDescription(value: unknown): BackupDescription | undef
   if (!isFeatureLevel(featureLevel) || typeof writtenBy !== "string") return undefined;
   return { clusterId, revision, compactRevision, index, clockMs, featureLevel, writtenBy };
 }
+
+/** Returns whether a backup that starts with these bytes has this format rather than etcd's. */
+export function isStreamFormat(start: Uint8Array): boolean {
+  return start.length >= 4 && new DataView(start.buffer, start.byteOffset).getUint32(0, true) === BACKUP_MAGIC;
+}

@@ -28,6 +28,7 @@ import { SNAPSHOT_SLICE_RECORDS_MAX } from "../../limits.ts";
 /** Created by readSnapshot(). Call read() until it returns undefined, or cancel(). */
 export class SnapshotSerializer {
   readonly #source: SnapshotView;
+  readonly #isHashed: boolean;
   readonly #cursor: TableCursor;
   readonly #authTexts: Iterator<string, undefined>;
   readonly #writer: ByteWriter = new ByteWriter(65_536);
@@ -48,7 +49,9 @@ export class SnapshotSerializer {
   #event: number;
   #events = 0;
 
-  constructor(source: SnapshotView) {
+  /** Without `isHashed`, `hash` is meaningless, and each record is checksummed once instead of twice. */
+  constructor(source: SnapshotView, isHashed = true) {
+    this.#isHashed = isHashed;
     this.#source = source;
     this.#authTexts = authRecordTexts(source);
     this.#cursor = source.table.cursor({ start: new Uint8Array(0), end: undefined }, "ascending");
@@ -221,7 +224,8 @@ export class SnapshotSerializer {
   #writeNextBase(): void {
     const writer = this.#writer;
     const { table, compactRevision } = this.#source;
-    const newest = this.#cursor.next();
+    // The first change has revision 2, so an uncompacted state has no base.
+    const newest = compactRevision < 2 ? 0 : this.#cursor.next();
     if (newest === 0) {
       this.#phase = "events";
       return;
@@ -232,7 +236,7 @@ export class SnapshotSerializer {
     writer.u8(TAG_BASE);
     writeKv(writer, table, ref, false);
     this.#baseCount++;
-    this.#recordsCrc = crc32(writer.written(start), this.#recordsCrc);
+    if (this.#isHashed) this.#recordsCrc = crc32(writer.written(start), this.#recordsCrc);
   }
 
   #writeNextEvent(): void {
@@ -257,7 +261,7 @@ export class SnapshotSerializer {
     }
     this.#event++;
     this.#events++;
-    this.#recordsCrc = crc32(writer.written(start), this.#recordsCrc);
+    if (this.#isHashed) this.#recordsCrc = crc32(writer.written(start), this.#recordsCrc);
   }
 
   #writeEnd(): void {
@@ -281,7 +285,7 @@ export function readSnapshot(machine: Pick<KvMachine, "copy">): SnapshotSerializ
  * entries.
  */
 export function readBootstrapSnapshot(machine: KvMachine, bumpRevision: number): SnapshotSerializer {
-  return new SnapshotSerializer(createBootstrapState(machine.copy(), bumpRevision));
+  return new SnapshotSerializer(createBootstrapState(machine.copy(), bumpRevision), false);
 }
 
 /**
