@@ -4,7 +4,7 @@
  * Linux's /proc.
  */
 import { spawnSync } from "node:child_process";
-import { cpSync, readdirSync, readFileSync } from "node:fs";
+import { cpSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { RpcClient } from "../../src/rpc/index.ts";
 import { Servers } from "../../src/server/test/servers.ts";
@@ -57,6 +57,8 @@ export interface BenchClusterOptions {
   readonly directory: string;
   /** A data directory to copy as the member's initial state. */
   readonly initialData?: string;
+  /** Creates the member's data directory instead. Receives the value of --initial-cluster. */
+  readonly prepare?: (dataDir: string, cluster: string) => void;
 }
 
 /** The cluster of one side. */
@@ -71,12 +73,12 @@ export class BenchCluster {
     this.#cleanups = cleanups;
   }
 
-  static async start(side: Side, { members, directory, initialData }: BenchClusterOptions): Promise<BenchCluster> {
+  static async start(side: Side, { members, directory, initialData, prepare }: BenchClusterOptions): Promise<BenchCluster> {
     const cleanups: (() => unknown)[] = [];
     const options = {
       directoryPrefix: path.join(directory, `${side.name}-`),
       flags: () => ["--quota-backend-bytes", String(2 ** 32)],
-      prepare: (data: string) => initialData !== undefined && cpSync(initialData, data, { recursive: true }),
+      prepare: prepare ?? ((data: string) => initialData !== undefined && cpSync(initialData, data, { recursive: true })),
     };
     try {
       const context = { after: (cleanup: () => unknown) => cleanups.push(cleanup) };
@@ -123,10 +125,21 @@ export class BenchCluster {
     }
   }
 
-  /** Returns the resident memory of all members, in megabytes. */
-  residentMb(): number {
+  /** The client address of the first member. */
+  get address(): string {
+    return this.#servers.addresses[0]!;
+  }
+
+  /** Resets the peak resident memory to the current value, and returns that. */
+  resetPeakResidentMb(): number {
+    for (const { child } of this.#servers.programs()) writeFileSync(`/proc/${child.pid}/clear_refs`, "5");
+    return this.residentMb();
+  }
+
+  /** Returns the current or the peak resident memory of all members, in megabytes. */
+  residentMb(field: "VmRSS" | "VmHWM" = "VmRSS"): number {
     return this.#servers.programs().reduce((sum, { child }) => {
-      const kibibytes = /VmRSS:\s+([0-9]+) kB/.exec(readFileSync(`/proc/${child.pid}/status`, "latin1"))?.[1];
+      const kibibytes = new RegExp(`${field}:\\s+([0-9]+) kB`).exec(readFileSync(`/proc/${child.pid}/status`, "latin1"))?.[1];
       return sum + (Number(kibibytes) * 1024) / 1e6;
     }, 0);
   }

@@ -1,0 +1,86 @@
+/** Benchmarks saving and restoring a snapshot. Both sides restore the same file, which d-engine wrote. */
+import { execFile, execFileSync } from "node:child_process";
+import { randomBytes } from "node:crypto";
+import { createWriteStream, rmSync, statSync } from "node:fs";
+import path from "node:path";
+import { pipeline } from "node:stream/promises";
+import { promisify } from "node:util";
+import { Engine } from "d-engine";
+import { CLI } from "../../test/support/paths.ts";
+import { BenchCluster, type Side } from "./bench-cluster.ts";
+import { measureInterleaved, type Comparison, type Rounds } from "./comparison.ts";
+import { getRequest, parseKeyVersion, RANGE } from "./etcd-messages.ts";
+
+// oxlint-disable-next-line node/no-process-env -- scripts/install-peers.sh provides these
+const { NEWEST_ETCDCTL = "etcdctl", NEWEST_ETCDUTL = "etcdutl" } = process.env;
+
+/** The programs that these rows need in addition to etcd. */
+export const SNAPSHOT_TOOLS: readonly string[] = [NEWEST_ETCDCTL, NEWEST_ETCDUTL];
+
+const run = promisify(execFile);
+const keyAt = (number: number): string => `key/${String(number).padStart(8, "0")}`;
+
+/** Writes each key in its own revision, and not in key order, so that a save has to sort them. */
+async function createSnapshot(file: string, keys: number): Promise<void> {
+  const engine = await Engine.open({ dataDir: "memory:" });
+  const value = randomBytes(256);
+  let next = 0;
+  const writer = async (): Promise<void> => {
+    while (next < keys) await engine.put(keyAt((next++ * 7_919) % keys), value);
+  };
+  await Promise.all(Array.from({ length: 1_000 }, writer));
+  await pipeline(engine.maintenance.backup(), createWriteStream(file));
+  await engine.close();
+}
+
+function restore({ name, program }: Side, file: string, dataDir: string, cluster: string): void {
+  const args = ["snapshot", "restore", file, "--data-dir", dataDir, "--name", "n1", "--initial-cluster", cluster];
+  args.push("--initial-advertise-peer-urls", cluster.slice("n1=".length));
+  if (name === "etcd") execFileSync(NEWEST_ETCDUTL, args, { stdio: "pipe" });
+  else execFileSync(process.execPath, [program, ...args, "--bump-revision", "0"], { stdio: "pipe" });
+}
+
+export async function measureMigration({ sides, directory, quick, report }: Comparison): Promise<void> {
+  const keys = quick ? 200_000 : 1_000_000;
+  const file = path.join(directory, "original.db");
+  const saved = path.join(directory, "saved.db");
+  await createSnapshot(file, keys);
+  // An earlier build may not read this format.
+  const targets = sides.filter(({ name }) => name !== "before").map((side) => ({ side }));
+  const saveMs: Rounds = {};
+  const extraMb: Rounds = {};
+  const compareMs: Rounds = {};
+  const count = quick ? 1 : 3;
+  const lastRound: BenchCluster[] = [];
+  const started: BenchCluster[] = [];
+  try {
+    const restoreMs = await measureInterleaved(targets, count, async ({ side }) => {
+      const startedAt = performance.now();
+      const prepare = (dataDir: string, list: string): void => restore(side, file, dataDir, list);
+      const cluster = await BenchCluster.start(side, { members: 1, directory, prepare });
+      started.push(cluster);
+      const response = await cluster.withClient((client) => client.unary(RANGE, getRequest(keyAt(keys - 1), false)));
+      if (parseKeyVersion(response) !== 1) throw new Error(`${side.name} did not restore the last key`);
+      const readAt = performance.now();
+      const residentMb = cluster.resetPeakResidentMb();
+      await run(NEWEST_ETCDCTL, ["--endpoints", cluster.address, "snapshot", "save", saved]);
+      const rounds = (saveMs[side.name] ??= []).push(performance.now() - readAt);
+      (extraMb[side.name] ??= []).push(cluster.residentMb("VmHWM") - residentMb);
+      rmSync(saved);
+      if (rounds === count) lastRound.push(cluster);
+      else await cluster.stop();
+      return readAt - startedAt;
+    });
+    const size = `${keys.toLocaleString("en")} keys of 256 bytes (${Math.round(statSync(file).size / 1e6)} MB)`;
+    report({ name: `ms for etcdctl snapshot save, ${size}`, against: "etcd", max: 1 }, saveMs);
+    report({ name: "peak additional resident MB during the save", max: 100 }, extraMb);
+    report({ name: "ms to restore that file, start, and serve the first read", against: "etcd", max: 0.8 }, restoreMs);
+    const startedAt = performance.now();
+    // Fails unless etcd and d-engine hold the same data.
+    await run(process.execPath, [CLI, "compare", lastRound[0]!.address, "--endpoints", lastRound[1]!.address]);
+    compareMs.this = [performance.now() - startedAt];
+    report({ name: "ms for d-engine compare to verify both servers" }, compareMs);
+  } finally {
+    await Promise.all(started.map((cluster) => cluster.stop()));
+  }
+}
