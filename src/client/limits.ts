@@ -263,3 +263,5 @@ export const PASSWORD_BYTES_MAX = 72;
 
 /** Size of the versions that history() buffers before it looks up their timestamps. It keeps the request small. */
 export const HISTORY_BUFFER_BYTES_MAX: number = 256 << 10;
+/** Attempts of history() to get ahead of a moving compaction. Its lead at least doubles each time. */
+export const HISTORY_OPEN_ATTEMPTS_MAX = 12;

@@ -5,14 +5,24 @@ import { decodeText } from "../../host/text.ts";
 import { toTargetInterval } from "../calls/arguments.ts";
 import { CALL_OPTIONS, type SenderContext } from "../calls/client-context.ts";
 import type { Primitives } from "../client.ts";
-import type { Bytes, CallOptions, KeyRange, Target } from "../kv.ts";
-import { HISTORY_BUFFER_BYTES_MAX } from "../limits.ts";
+import type { Bytes, CallOptions, KeyRange, Revision, Scan, Target } from "../kv.ts";
+import { HISTORY_BUFFER_BYTES_MAX, HISTORY_OPEN_ATTEMPTS_MAX } from "../limits.ts";
 import type { KeyVersion } from "../undo.ts";
 import { checkOptions, isKey } from "../validation.ts";
+import type { Watch } from "../watch.ts";
 import { describeRevisions } from "./timestamps.ts";
 
 type Reader = Pick<Primitives, "range" | "scan" | "watch">;
 type Change = Pick<KeyVersion, "revision" | "kind" | "value"> & { readonly keyBytes: Bytes };
+
+interface Streams {
+  readonly first: Revision;
+  readonly last: Revision;
+  /** The keys at `first`. */
+  readonly scan: Scan;
+  /** The events from `first` on. Undefined if that is `last`. */
+  readonly watch: Watch | undefined;
+}
 
 export async function* readHistory(
   client: Reader,
@@ -38,17 +48,11 @@ export async function* readHistory(
 }
 
 async function* readChanges(client: Reader, target: Target, options: CallOptions): AsyncGenerator<Change> {
-  const range: KeyRange = isKey(target) ? (toTargetInterval(target) as KeyRange) : target;
-  const { revision: last } = await client.range(range, { ...options, limit: 1, keysOnly: true });
-  const first = await findFirstRevision(client, range, options);
-  // The current revision stays readable even if its events are gone, as after a restore, so it cannot be watched.
-  const hasEvents = first < last;
-  for await (const { keyBytes, modRevision, value } of client.scan(range, { ...options, revision: first }))
-    if (modRevision < first || !hasEvents) yield { keyBytes, revision: modRevision, kind: "put", value };
-  if (!hasEvents) return;
-  const watch = client.watch(target, { fromRevision: first, signal: options.signal });
+  const { first, last, scan, watch } = await openStreams(client, target, options);
   try {
-    await watch.ready();
+    for await (const { keyBytes, modRevision, value } of scan)
+      if (modRevision < first || watch === undefined) yield { keyBytes, revision: modRevision, kind: "put", value };
+    if (watch === undefined) return;
     // A progress batch shows that the watch has passed `last`. Any error surfaces in the loop.
     watch.requestProgress().catch(() => {});
     for await (const batch of watch) {
@@ -67,16 +71,32 @@ async function* readChanges(client: Reader, target: Target, options: CallOptions
       if (batch.kind === "progress") watch.requestProgress().catch(() => {});
     }
   } finally {
-    await watch.close();
+    await Promise.all([scan.close(), watch?.close()]);
   }
 }
 
-async function findFirstRevision(client: Reader, range: KeyRange, options: CallOptions): Promise<number> {
-  try {
-    await client.range(range, { ...options, revision: 1, limit: 1, keysOnly: true });
-    return 1;
-  } catch (error) {
-    if (EngineError.is(error, "COMPACTED")) return error.details.compactRevision;
-    throw error;
+/**
+ * Opens both streams before either is read, so that they pin their history. A cluster whose history is at its
+ * limit compacts after every write, so each attempt starts further ahead of the compaction than the last.
+ */
+async function openStreams(client: Reader, target: Target, options: CallOptions): Promise<Streams> {
+  const range: KeyRange = isKey(target) ? (toTargetInterval(target) as KeyRange) : target;
+  for (let [attempt, start, margin] = [1, 1, 0]; ; attempt++) {
+    const { revision: last } = await client.range(range, { ...options, limit: 1, keysOnly: true });
+    const first = Math.min(start, last);
+    const scan = client.scan(range, { ...options, revision: first });
+    // The current revision stays readable even if its events are gone, as after a restore, so it cannot be watched.
+    const watch = first < last ? client.watch(target, { fromRevision: first, signal: options.signal }) : undefined;
+    try {
+      await Promise.all([scan.ready(), watch?.ready()]);
+      return { first, last, scan, watch };
+    } catch (error) {
+      await Promise.all([scan.close(), watch?.close()]);
+      if (!EngineError.is(error, "COMPACTED") || attempt === HISTORY_OPEN_ATTEMPTS_MAX) throw error;
+      const { compactRevision } = error.details;
+      // The first attempt only finds out where history starts.
+      if (attempt > 1) margin = 2 * (margin + Math.max(1, compactRevision - first));
+      start = compactRevision + margin;
+    }
   }
 }

@@ -18,7 +18,14 @@ export async function revisionAt(context: SenderContext, time: Date | string, op
   const timeMs = parseTime(time, "time", context.clock.wallNow());
   const timeoutMs = context.timeout(options.timeoutMs, options.signal);
   const request = context.calls.request<"revisionAt">(timeoutMs, (call) => ({ kind: "revisionAt", call, timeMs, timeoutMs }));
-  return (await context.cancellable(options.signal, request.call, request.reply)).revision;
+  try {
+    return (await context.cancellable(options.signal, request.call, request.reply)).revision;
+  } catch (error) {
+    // Version 0.2 only reports that it does not know the call.
+    if (!EngineError.is(error, "UNSUPPORTED") || error.details.feature === "timestamps") throw error;
+    const message = "this member's version has no timestamps: specify a revision instead of a time";
+    throw new EngineError("UNSUPPORTED", message, { ...error.details, feature: "timestamps" }, { cause: error });
+  }
 }
 
 export async function timeOf(context: SenderContext, revision: Revision, options: CallOptions = {}): Promise<Date | undefined> {
