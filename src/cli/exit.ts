@@ -72,9 +72,28 @@ export function toExitError(error: unknown, isWrite: boolean): ExitError {
     const isUnavailable =
       error.code === "UNAVAILABLE" || error.code === "TIMEOUT" || error.code === "CLOSED" || error.code === "ABORTED";
     const code = error.code === "INVALID_ARGUMENT" ? EXIT.usage : isUnavailable ? EXIT.unavailable : EXIT.rejected;
-    return new ExitError(code, error.message, { cause: error });
+    return new ExitError(code, withFlagName(error), { cause: error });
   }
   return new ExitError(EXIT.rejected, messageOf(error), { cause: error });
+}
+
+/** The CLI's names for the API's options, for the commands that pass them on unchecked. */
+const FLAG_NAMES: ReadonlyMap<string, string> = new Map([
+  ["dataDir", "--data-dir"],
+  ["from.url", "URL"],
+  ["from.encryptionKey", "--encryption-key-file"],
+  ["encryptionKey", "--encryption-key-file"],
+  ["timeline", "--timeline"],
+  ["bumpRevision", "--bump-revision"],
+  ["toRevision", "--to-revision"],
+  ["to", "--to"],
+  ["lines", "input"],
+]);
+
+function withFlagName(error: EngineError): string {
+  if (!EngineError.is(error, "INVALID_ARGUMENT")) return error.message;
+  const flag = FLAG_NAMES.get(error.details.argument);
+  return flag === undefined ? error.message : `${flag}: ${error.details.reason}`;
 }
 
 /** Condenses a TLS certificate error to one line and names the option that can fix it. */

@@ -39,7 +39,9 @@ export function planRestore(url: string, timelines: readonly Timeline[], keyId: 
   const { toRevision, toTimeMs } = target;
   const goal =
     toTimeMs === undefined ? `revision ${toRevision ?? newestOf(timeline, "revision")}` : dateOf(toTimeMs).toISOString();
-  const ranges = timeline.chains(keyId).map((each) => `${each[0].revision} to ${each.at(-1)!.revision}`);
+  const describe = ({ revision, timeMs }: Upload): string =>
+    toTimeMs === undefined ? String(revision) : `${revision} (${dateOf(timeMs).toISOString()})`;
+  const ranges = timeline.chains(keyId).map((each) => `${describe(each[0])} to ${describe(each.at(-1)!)}`);
   const advice = ranges.length === 0 ? "it has no complete base" : `its restorable revisions are ${ranges.join(", ")}`;
   const reason = "it is outside the backup, or behind a gap or a missing object";
   throw backupNotFoundError(timeline.id, `cannot restore ${goal} from timeline ${timeline.id} because ${reason}; ${advice}`);

@@ -4,6 +4,7 @@ import { parseTime } from "../../host/time-text.ts";
 import { BACKUP_LOCATION_OPTIONS, readBackupLocation, withProgressBar } from "../backup-location.ts";
 import { printResult, type CliCommand } from "../command.ts";
 import { EXIT, usageError, type ExitCode } from "../exit.ts";
+import { RESTORE_TIME_AHEAD_MS_MAX } from "../limits.ts";
 import { formatSize, formatTable } from "../output.ts";
 
 type Invocation = Parameters<CliCommand["run"]>;
@@ -35,11 +36,17 @@ export async function restoreUrl(
 ): Promise<ExitCode> {
   const [time, toRevision, dryRun] = [line.text("to-time"), line.number("to-revision"), line.flag("dry-run")];
   if (time !== undefined && toRevision !== undefined) throw usageError("--to-time cannot be combined with --to-revision");
+  const toTime = time === undefined ? undefined : new Date(parseTime(time, "--to-time", Date.now()));
+  // A mistyped year or time zone would otherwise restore the newest revision, including the damage.
+  if (toTime !== undefined && toTime.getTime() > Date.now() + RESTORE_TIME_AHEAD_MS_MAX)
+    throw usageError(
+      `--to-time: ${toTime.toISOString()} is in the future; check the date and the time zone, or use --to-revision`,
+    );
   const options = {
     ...member,
     from: readBackupLocation(url, line),
     toRevision,
-    toTime: time === undefined ? undefined : new Date(parseTime(time, "--to-time", Date.now())),
+    toTime,
     timeline: line.text("timeline"),
     bumpRevision: line.number("bump-revision"),
     dryRun,

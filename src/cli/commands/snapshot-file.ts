@@ -30,7 +30,11 @@ async function withPath<T>(file: string, use: (file: string) => Promise<T>): Pro
   } catch (error) {
     const { syscall, code } = error as NodeJS.ErrnoException;
     if (syscall === undefined) throw error;
-    throw new ExitError(EXIT.usage, `failed to read ${file}: ${code ?? String(error)}`, { cause: error });
+    const hint =
+      code === "EISDIR" || file.includes("://")
+        ? "; a continuous backup is specified as s3://BUCKET/PREFIX or file:///DIRECTORY"
+        : "";
+    throw new ExitError(EXIT.usage, `failed to read ${file}: ${code ?? String(error)}${hint}`, { cause: error });
   }
 }
 
