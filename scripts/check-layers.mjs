@@ -22,7 +22,7 @@ const LAYERS = {
   node: "etcd-snapshot errors.ts version.ts thread-files.ts core core/raft core/kv host storage transport protocol",
   client: "errors.ts version.ts thread-files.ts core core/raft core/kv host storage protocol",
   backup: "errors.ts version.ts thread-files.ts core core/raft core/kv host storage protocol node client",
-  recipes: "errors.ts core host client",
+  recipes: "errors.ts core host client backup",
   engine:
     "etcd-snapshot errors.ts version.ts thread-files.ts core core/raft core/kv host storage transport protocol node client backup recipes",
   wire: "errors.ts core core/kv host rpc protocol",

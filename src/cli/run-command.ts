@@ -8,6 +8,7 @@ const READ_ONLY_COMMANDS: ReadonlySet<string> = new Set([
   "get",
   "watch",
   "history",
+  "export",
   "status",
   "tree",
   "locks",

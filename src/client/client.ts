@@ -88,7 +88,7 @@ export interface Recipes {
 
   /**
    * Previews the writes that would return a range to its state at an earlier time or revision. Rejects
-   * with COMPACTED if history starts later.
+   * with COMPACTED if history starts later. With a backup in `from`, it rejects as Engine.restore would.
    *
    *   const plan = await client.revert({ prefix: "config/" }, { to: "10 minutes ago" });
    *   const { applied, conflicts } = await plan.apply();
@@ -254,7 +254,8 @@ export interface Primitives extends AsyncDisposable {
   /**
    * Streams the retained versions of a key or range in revision order, up to the current revision. They are
    * preceded, in key order, by the versions that were current when the retained history starts. Throws
-   * COMPACTED if a compaction overtakes the reader. `timeoutMs` applies to each request.
+   * COMPACTED if a compaction overtakes the reader. While history is being compacted continuously, it
+   * starts slightly after the oldest revision. `timeoutMs` applies to each request.
    *
    *   for await (const { time, kind, key } of client.history({ prefix: "config/" })) console.log(time, kind, key);
    */

@@ -1,4 +1,5 @@
 /** Public types for history, revert, export and import. */
+import type { BackupLocation } from "./backup-access.ts";
 import type { Bytes, CallOptions, Key, KeyRange, KeyValue, LeaseId, RangeOptions, ReadOptions, Revision } from "./kv.ts";
 
 /** One version of a key. Here and below, `key` is a string unless it is not valid UTF-8. */
@@ -27,14 +28,21 @@ export interface RevertSource {
   range(range: KeyRange, options: RangeOptions): Promise<{ readonly revision: Revision }>;
   scan(range: KeyRange, options: ReadOptions): AsyncIterable<KeyValue>;
   revisionAt(time: Date, options: CallOptions): Promise<Revision>;
+  timeOf(revision: Revision, options: CallOptions): Promise<Date | undefined>;
 }
 
 /** `timeoutMs` applies to each request. */
 export interface RevertOptions extends CallOptions {
   /** A revision, or a time in any form that revisionAt() accepts. */
   readonly to: Revision | Date | string;
-  /** The client to read that state from, such as an engine that was restored from a backup. Default: this client. */
-  readonly from?: RevertSource | undefined;
+  /**
+   * Where to read that state: a continuous backup, which is replayed in this process's memory, or another
+   * client. In a namespace, the same namespace is read from a backup, whereas a client is read as it is.
+   * Default: this client's history.
+   */
+  readonly from?: BackupLocation | RevertSource | undefined;
+  /** The timeline of the backup in `from`. Required only if several could be meant. */
+  readonly timeline?: string | undefined;
 }
 
 export interface RevertChange {
@@ -50,6 +58,8 @@ export interface RevertChange {
 export interface RevertPlan {
   /** The revision whose data will be restored. */
   readonly toRevision: Revision;
+  /** When that revision was written, if it has a timestamp. */
+  readonly toTime: Date | undefined;
   /** In key order. */
   readonly changes: readonly RevertChange[];
   /** Keys that differ but are left alone, because they are or were leased, or hold the state of a queue or another recipe. */

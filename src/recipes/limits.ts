@@ -265,7 +265,9 @@ export const UNDO_TXN_KEYS_MAX = 64;
 export const UNDO_TXN_BYTES_MAX: number = 256 << 10;
 /** Memory for the changes of a revert, which are held from the preview until they are applied. */
 export const REVERT_PLAN_BYTES_MAX: number = 1 << 30;
-/** Estimated memory per change, besides its key and values. */
-export const REVERT_CHANGE_OVERHEAD_BYTES = 400;
+/** Estimated memory per change, besides its key and values. It was measured at 570 bytes with short values. */
+export const REVERT_CHANGE_OVERHEAD_BYTES = 700;
 /** Maximum size of an imported line: a value of 16 MiB in which JSON escapes every byte, and its key. */
 export const IMPORT_LINE_BYTES_MAX: number = 100 << 20;
+/** Maximum number of JSON values in an imported line. A valid one has five, and millions of them would exhaust the heap when parsed. */
+export const IMPORT_LINE_ELEMENTS_MAX = 1_000;

@@ -30,15 +30,15 @@ import { defineMethods } from "../client/define-methods.ts";
 /**
  * Adds the methods of Recipes to `client`, which must close the returned scope before shutting down
  * its own calls. The client's class declares the methods by merging with an interface of the same
- * name.
+ * name. `namespace` is the whole prefix that `client` adds to keys.
  */
-export function addRecipes(client: Primitives, host: RecipeHost, parent?: Scope, leasePool?: LeasePool): Scope {
+export function addRecipes(client: Primitives, host: RecipeHost, parent?: Scope, leasePool?: LeasePool, namespace = ""): Scope {
   const scope = new Scope(client, host, parent, leasePool);
-  defineMethods(client, createRecipes(scope));
+  defineMethods(client, createRecipes(scope, namespace));
   return scope;
 }
 
-function createRecipes(scope: Scope): Recipes {
+function createRecipes(scope: Scope, namespace: string): Recipes {
   // The recipes are installed before any of them can be called.
   const client = scope.client as Client;
   const updates = new Updates(scope);
@@ -46,11 +46,12 @@ function createRecipes(scope: Scope): Recipes {
     update: (key, change, options) => updates.update(key, change, options),
     view: async (target, options) => new KeyView(await RangeCache.open(scope, target, options)),
     collection: (name, options) => new DocumentCollection(client, scope, name, options),
-    namespace: (prefix) => new Namespace(client, prefix, (inner) => addRecipes(inner, scope.host, scope, scope.leasePool)),
+    namespace: (prefix) =>
+      new Namespace(client, prefix, (inner) => addRecipes(inner, scope.host, scope, scope.leasePool, namespace + prefix)),
     revert: async (range, options) => {
       // A relative time counts from the call, however long loading takes.
       const nowMs = scope.host.clock.wallNow();
-      return (await import("./undo/revert.ts")).planRevert(scope, range, options, nowMs);
+      return (await import("./undo/revert.ts")).planRevert(scope, range, options, { nowMs, namespace });
     },
     async *export(range, options) {
       yield* (await import("./undo/json-lines.ts")).exportLines(scope, range, options);

@@ -244,7 +244,7 @@ test("an engine and its calls ignore undefined options", async () => {
     const exportOptions: Undefined<ExportOptions> = { ...call, revision: undefined };
     const importOptions: Undefined<ImportOptions> = { ...call, overwrite: undefined, dryRun: undefined };
     assert.equal((await engine.import(engine.export({ all: true }, exportOptions), importOptions)).created, 0);
-    const revert: Undefined<RevertOptions> = { ...call, from: undefined };
+    const revert: Undefined<RevertOptions> = { ...call, from: undefined, timeline: undefined };
     await engine.revert({ all: true }, { ...revert, to: "now" });
     const stream = engine.watch("b", watch);
     await stream.ready();

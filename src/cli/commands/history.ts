@@ -4,6 +4,7 @@ import { withClient } from "../client.ts";
 import { printResult, type CliCommand } from "../command.ts";
 import { EXIT, usageError } from "../exit.ts";
 import { jsonBytes, jsonKey, formatBytes, formatTable, formatCell } from "../output.ts";
+import { namespaceOption } from "../recipe-command.ts";
 import { REQUEST_OPTIONS } from "../remote.ts";
 import { HISTORY_LIMIT_DEFAULT } from "../limits.ts";
 
@@ -21,6 +22,7 @@ export const history: CliCommand = {
         choices: ["descend", "ascend"],
         help: "Sort order: newest first (descend) or oldest first (ascend). Default: descend",
       },
+      namespaceOption("keys"),
       ...REQUEST_OPTIONS,
     ],
     notes: [
@@ -36,7 +38,10 @@ export const history: CliCommand = {
     if (name === "") throw usageError("KEY must not be empty");
     if (limit < 0) throw usageError("--limit cannot be negative");
     return withClient(line, io, async ({ client, signal }) => {
-      const all = client.history(isPrefix ? { prefix: name } : name, { signal });
+      const namespace = line.text("namespace");
+      const all = (namespace === undefined ? client : client.namespace(namespace)).history(isPrefix ? { prefix: name } : name, {
+        signal,
+      });
       const { versions, more } = await selectVersions(all, limit || Number.POSITIVE_INFINITY, isOldestFirst);
       const json = versions.map(({ revision, time, key, kind, value, author }) => {
         return { revision, time, key: isPrefix ? jsonKey(key) : undefined, kind, value: value && jsonBytes(value), author };
@@ -52,6 +57,7 @@ export const history: CliCommand = {
       const header = ["revision", "time", "kind", "author", ...(isPrefix ? ["key"] : []), "value"];
       await printResult(line, io, { versions: json, more }, rows.length === 0 ? "" : formatTable([header, ...rows]));
       if (more) io.printStderr(`showing only ${limit} versions; use --limit 0 to show all`);
+      if (versions.length === 0 && !isPrefix && name.endsWith("/")) io.printStderr("use --prefix to show the keys under KEY");
       return versions.length === 0 ? EXIT.negative : EXIT.ok;
     });
   },

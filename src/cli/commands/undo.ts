@@ -6,12 +6,13 @@ import { createInterface } from "node:readline";
 import { addAbortSignal } from "node:stream";
 import type { Client } from "../../client/client.ts";
 import type { KeyRange } from "../../client/kv.ts";
-import type { RevertPlan } from "../../client/undo.ts";
+import type { RevertOptions, RevertPlan } from "../../client/undo.ts";
 import { EngineError, messageOf } from "../../errors.ts";
+import { BACKUP_LOCATION_OPTIONS, isBackupUrl, readBackupLocation } from "../backup-location.ts";
 import { withClient, type CommandClient } from "../client.ts";
 import type { CommandLine, OptionSpec } from "../command-line.ts";
 import { isJson, printResult, type CliCommand, type ProcessIo } from "../command.ts";
-import { EXIT, ExitError, usageError, type ExitCode } from "../exit.ts";
+import { EXIT, ExitError, toExitError, usageError, type ExitCode } from "../exit.ts";
 import { REVERT_PREVIEW_ROWS_MAX, REVERT_PREVIEW_VALUE_LENGTH_MAX } from "../limits.ts";
 import { formatBytes, formatCell, formatTable, jsonBytes, jsonKey } from "../output.ts";
 import { namespaceOption } from "../recipe-command.ts";
@@ -23,6 +24,7 @@ const RANGE_OPTIONS: readonly OptionSpec[] = [
   { name: "all", kind: "flag", help: "Match all keys" },
 ];
 const CLIENT_OPTIONS: readonly OptionSpec[] = [namespaceOption("keys"), ...REQUEST_OPTIONS];
+const API_MESSAGE_CODES: readonly string[] = ["INVALID_ARGUMENT", "COMPACTED", "FUTURE_REVISION", "UNSUPPORTED"];
 
 function rangeOf(line: CommandLine): KeyRange {
   const prefix = line.text("prefix");
@@ -37,10 +39,7 @@ function withKeys(line: CommandLine, io: ProcessIo, use: (connected: CommandClie
     try {
       return await use(namespace === undefined ? connected : { ...connected, client: connected.client.namespace(namespace) });
     } catch (error) {
-      if (EngineError.is(error, "INVALID_ARGUMENT"))
-        throw usageError(error.message.replace(/^to:/, "--to:").replace(/^lines: /, ""));
-      if (EngineError.is(error, "COMPACTED") || EngineError.is(error, "UNSUPPORTED"))
-        throw new ExitError(EXIT.rejected, error.message);
+      if (EngineError.is(error) && API_MESSAGE_CODES.includes(error.code)) throw toExitError(error, false);
       throw error;
     }
   });
@@ -57,9 +56,10 @@ const revert: CliCommand = {
       {
         name: "from",
         kind: "text",
-        value: "FILE",
-        help: "Read the earlier state from this backup. With --to now, its last state",
+        value: "FILE|URL",
+        help: "Read the earlier state from a snapshot or a continuous backup. With --to now, its last state",
       },
+      ...BACKUP_LOCATION_OPTIONS,
       { name: "yes", short: "y", kind: "flag", help: "Apply the changes without asking" },
       { name: "dry-run", kind: "flag", help: "Only show the preview" },
       ...CLIENT_OPTIONS,
@@ -70,25 +70,28 @@ const revert: CliCommand = {
     const range = rangeOf(line);
     const to = line.text("to");
     if (to === undefined) throw usageError('specify --to, for example --to "10 minutes ago"');
+    const source = line.text("from");
+    const backup = source !== undefined && isBackupUrl(source) ? readBackupLocation(source, line) : undefined;
+    for (const { name } of backup === undefined ? BACKUP_LOCATION_OPTIONS : [])
+      if (line.text(name) !== undefined) throw usageError(`--${name} requires the URL of a continuous backup in --from`);
     return withKeys(line, io, async ({ client, signal }) => {
-      const preview = (from?: Client): Promise<RevertPlan> =>
-        client.revert(range, { to: /^\d+$/.test(to) ? Number(to) : to, from, signal });
-      const plan = await (line.text("from") === undefined ? preview() : withBackup(line, preview));
+      const preview = (from: RevertOptions["from"]): Promise<RevertPlan> =>
+        client.revert(range, { to: /^\d+$/.test(to) ? Number(to) : to, from, timeline: line.text("timeline"), signal });
+      const plan = await (
+        source === undefined || backup !== undefined ? preview(backup) : withSnapshot(source, line, signal, preview)
+      ).catch((error: unknown) => {
+        // An error of the backup must not be translated into one of etcd's, as if the server had returned it.
+        throw source === undefined || EngineError.is(error, "ABORTED") ? error : toExitError(error, false);
+      });
       if (!isJson(line, io)) await io.print(formatPreview(plan));
       const isWanted = plan.changes.length > 0 && !line.flag("dry-run");
       const isConfirmed = isWanted && (line.flag("yes") || (!isJson(line, io) && (await confirm(io))));
       const { applied, conflicts } = isConfirmed ? await plan.apply({ signal }) : { applied: 0, conflicts: [] };
-      const json = {
-        toRevision: plan.toRevision,
-        changes: plan.changes.map(({ key, kind, current, value }) => {
-          return { key: jsonKey(key), kind, current: current && jsonBytes(current), value: value && jsonBytes(value) };
-        }),
-        skipped: plan.skipped.map(({ key, reason }) => ({ key: jsonKey(key), reason })),
-        applied,
-        conflicts: conflicts.map(jsonKey),
-      };
-      const kept = conflicts.map((key) => `kept ${formatCell(key)}, which changed after the preview\n`).join("");
-      await printResult(line, io, json, isConfirmed ? `${kept}applied ${applied} of ${plan.changes.length} changes\n` : "");
+      if (isJson(line, io)) await printJson(io, plan, { applied, conflicts: conflicts.map(jsonKey) });
+      else if (isConfirmed) {
+        for (const key of conflicts) await io.print(`kept ${formatCell(key)}, which changed after the preview\n`);
+        await io.print(`applied ${applied} of ${plan.changes.length} changes\n`);
+      }
       if (isWanted && !isConfirmed)
         throw new ExitError(EXIT.negative, "nothing was changed; use --yes to apply without confirmation");
       return conflicts.length > 0 ? EXIT.negative : EXIT.ok;
@@ -96,13 +99,31 @@ const revert: CliCommand = {
   },
 };
 
-/** Restores the file of --from to a temporary engine, with its history. */
-async function withBackup<T>(line: CommandLine, use: (backup: Client) => Promise<T>): Promise<T> {
+/** Prints one object in pieces, because a large plan exceeds the maximum length of a string. */
+async function printJson(io: ProcessIo, { toRevision, toTime, changes, skipped }: RevertPlan, outcome: object): Promise<void> {
+  await io.print(`${JSON.stringify({ toRevision, toTime, ...outcome }).slice(0, -1)},"changes":[`);
+  for (const [at, { key, kind, current, value }] of changes.entries()) {
+    const change = { key: jsonKey(key), kind, current: current && jsonBytes(current), value: value && jsonBytes(value) };
+    await io.print(`${at > 0 ? "," : ""}${JSON.stringify(change)}`);
+  }
+  await io.print('],"skipped":[');
+  for (const [at, { key, reason }] of skipped.entries())
+    await io.print(`${at > 0 ? "," : ""}${JSON.stringify({ key: jsonKey(key), reason })}`);
+  await io.print("]}\n");
+}
+
+/** Restores a snapshot file to a temporary engine, with its history. */
+async function withSnapshot<T>(
+  file: string,
+  line: CommandLine,
+  signal: AbortSignal,
+  use: (backup: Client) => Promise<T>,
+): Promise<T> {
   // Loaded lazily, so that other commands start faster.
   const { Engine } = await import("../../index.ts");
   const dataDir = await mkdtemp(join(tmpdir(), "d-engine-revert-"));
   try {
-    await withFile(line.text("from")!, (from) => Engine.restore({ from, dataDir, bumpRevision: 0 }));
+    await withFile(file, (from) => Engine.restore({ from, dataDir, bumpRevision: 0, signal }));
     const engine = await Engine.open({ dataDir, history: "forever" });
     const namespace = line.text("namespace");
     try {
@@ -115,7 +136,7 @@ async function withBackup<T>(line: CommandLine, use: (backup: Client) => Promise
   }
 }
 
-function formatPreview({ toRevision, changes, skipped }: RevertPlan): string {
+function formatPreview({ toRevision, toTime, changes, skipped }: RevertPlan): string {
   const formatValue = (value: Uint8Array | undefined): string => {
     const text = value === undefined ? "-" : formatBytes(value);
     return formatCell(
@@ -129,10 +150,11 @@ function formatPreview({ toRevision, changes, skipped }: RevertPlan): string {
     ...skipped.slice(0, REVERT_PREVIEW_ROWS_MAX).map(({ key, reason }) => [`skip (${reason})`, formatCell(key)]),
   ];
   const table = rows.length === 0 ? "" : formatTable([["action", "key", "current", "restored"], ...rows]);
+  const written = toTime === undefined ? "" : `, written at ${toTime.toISOString()}`;
   const omitted = changes.length + skipped.length - rows.length;
   const count = (kind: string): number => changes.filter((change) => change.kind === kind).length;
   const summary = `${count("create")} to create, ${count("update")} to update, ${count("delete")} to delete, ${skipped.length} skipped`;
-  return `${table}${omitted > 0 ? `and ${omitted} more, which --output json lists\n` : ""}revision ${toRevision}: ${summary}\n`;
+  return `${table}${omitted > 0 ? `and ${omitted} more, which --output json lists\n` : ""}revision ${toRevision}${written}: ${summary}\n`;
 }
 
 async function confirm(io: ProcessIo): Promise<boolean> {

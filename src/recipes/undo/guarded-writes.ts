@@ -1,7 +1,9 @@
 /** What revert and import share: which keys they leave alone, and writes that never overwrite a concurrent change. */
 import type { CallOptions, Key, Revision } from "../../client/kv.ts";
 import type { SourceKeyValue } from "../../client/undo.ts";
+import { describeValue } from "../../client/validation.ts";
 import { mapKey } from "../../core/bytes.ts";
+import { EngineError, invalidArgument } from "../../errors.ts";
 import { UNDO_TXN_BYTES_MAX, UNDO_TXN_KEYS_MAX } from "../limits.ts";
 import type { Scope } from "../scope.ts";
 
@@ -28,18 +30,29 @@ export function findSkipReason(
   return isSchedule || name.includes("__d-engine/") ? "reserved" : undefined;
 }
 
-/** Applies the writes in as few transactions as fit. Returns those whose key had changed. */
+/**
+ * Applies the writes in as few transactions as fit. Returns those whose key had changed.
+ * A write that is too large even alone causes INVALID_ARGUMENT, but only after the others, so that it cannot block them on every attempt.
+ */
 export async function writeGuarded(
   scope: Scope,
   writes: readonly GuardedWrite[],
   options: CallOptions,
 ): Promise<readonly GuardedWrite[]> {
   const conflicts: GuardedWrite[] = [];
+  const oversized: GuardedWrite[] = [];
   const write = async (group: readonly GuardedWrite[]): Promise<void> => {
     const compare = group.map(({ key, modRevision }) => ({ key, modRevision }));
     const success = group.map(({ key, value }) => (value === undefined ? { delete: key } : { put: key, value }));
-    if ((await scope.client.txn({ compare, success }, options)).succeeded) return;
-    if (group.length === 1) return void conflicts.push(group[0]!);
+    try {
+      if ((await scope.client.txn({ compare, success }, options)).succeeded) return;
+      if (group.length === 1) return void conflicts.push(group[0]!);
+    } catch (error) {
+      // The server's limits may be lower than ours, and etcd does not report its own.
+      if (!EngineError.is(error, "INVALID_ARGUMENT") || !/too large|larger than|too many operations/.test(error.message))
+        throw error;
+      if (group.length === 1) return void oversized.push(group[0]!);
+    }
     await write(group.slice(0, group.length >> 1));
     await write(group.slice(group.length >> 1));
   };
@@ -54,5 +67,11 @@ export async function writeGuarded(
     bytes += writeBytes;
   }
   if (start < writes.length) await write(writes.slice(start));
-  return conflicts;
+  if (oversized.length === 0) return conflicts;
+  const { key, value } = oversized[0]!;
+  const others = oversized.length > 1 ? `, nor were ${oversized.length - 1} more` : "";
+  throw invalidArgument(
+    "value",
+    `key ${describeValue(typeof key === "string" ? key : Buffer.from(key).toString())} with ${value?.length ?? 0} bytes was not written${others}, because a guarded write of that size exceeds the server's request limit; write it with put, or raise the limit. Other keys may have been written`,
+  );
 }

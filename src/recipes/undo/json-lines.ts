@@ -2,16 +2,19 @@
 import type { KeyRange } from "../../client/kv.ts";
 import type { ExportOptions, ImportOptions, ImportResult, SourceKeyValue } from "../../client/undo.ts";
 import { checkFlag, checkOptions } from "../../client/validation.ts";
-import { equalBytes, mapKey } from "../../core/bytes.ts";
+import { ByteWriter, equalBytes, mapKey } from "../../core/bytes.ts";
+import { KEY_BYTES_MAX } from "../../core/limits.ts";
 import { invalidArgument } from "../../errors.ts";
 import { decodeJson, decodeText, encodeText } from "../../host/text.ts";
-import { IMPORT_LINE_BYTES_MAX, UNDO_TXN_BYTES_MAX, UNDO_TXN_KEYS_MAX } from "../limits.ts";
+import { IMPORT_LINE_BYTES_MAX, IMPORT_LINE_ELEMENTS_MAX, UNDO_TXN_BYTES_MAX, UNDO_TXN_KEYS_MAX } from "../limits.ts";
 import type { Scope } from "../scope.ts";
 import { findSkipReason, writeGuarded, type GuardedWrite } from "./guarded-writes.ts";
 
 const KNOWN_EXPORT: ReadonlySet<string> = new Set(["signal", "timeoutMs", "revision"]);
 const KNOWN_IMPORT: ReadonlySet<string> = new Set(["signal", "timeoutMs", "overwrite", "dryRun"]);
-const NEWLINE = 10;
+const [NEWLINE, QUOTE, BACKSLASH] = [10, 34, 92];
+const ELEMENT_STARTS = encodeText("[{,");
+const LONE_SURROGATE = /\p{Surrogate}/u;
 
 type Chunks = AsyncIterable<string | Uint8Array> | Iterable<string | Uint8Array>;
 
@@ -65,31 +68,65 @@ async function* readGroups(chunks: Chunks): AsyncGenerator<readonly SourceKeyVal
   yield [...group.values()];
 }
 
+/** A line is valid only until the next one is requested. */
 async function* splitLines(chunks: Chunks): AsyncGenerator<Uint8Array> {
-  let parts: Uint8Array[] = [];
-  let bytes = 0;
-  for await (const chunk of chunks) {
-    let rest = typeof chunk === "string" ? encodeText(chunk) : chunk;
-    if (!(rest instanceof Uint8Array)) throw invalidArgument("lines", "must yield strings or bytes");
-    for (let end = rest.indexOf(NEWLINE); end >= 0; end = rest.indexOf(NEWLINE)) {
-      yield Buffer.concat([...parts, rest.subarray(0, end)]);
-      [parts, bytes, rest] = [[], 0, rest.subarray(end + 1)];
+  const line = new ByteWriter();
+  let number = 1;
+  for await (const chunk of encodeChunks(chunks)) {
+    for (let start = 0; start < chunk.length;) {
+      const newline = chunk.indexOf(NEWLINE, start);
+      const end = newline < 0 ? chunk.length : newline;
+      if (line.length + end - start > IMPORT_LINE_BYTES_MAX)
+        throw lineError(number, `exceeds ${IMPORT_LINE_BYTES_MAX >> 20} MiB`);
+      line.raw(chunk.subarray(start, end));
+      if (newline < 0) break;
+      yield line.written();
+      [line.length, start] = [0, end + 1];
+      number++;
     }
-    if (rest.length > 0) parts.push(new Uint8Array(rest));
-    bytes += rest.length;
-    if (bytes > IMPORT_LINE_BYTES_MAX) throw invalidArgument("lines", `a line exceeds ${IMPORT_LINE_BYTES_MAX >> 20} MiB`);
   }
-  yield Buffer.concat(parts);
+  yield line.written();
+}
+
+/** Encoding would silently replace half of a surrogate pair, so a pair that spans two chunks is joined first. */
+async function* encodeChunks(chunks: Chunks): AsyncGenerator<Uint8Array> {
+  let half = "";
+  for await (const chunk of chunks) {
+    if (typeof chunk === "string") {
+      const text = half + chunk;
+      half = /[\uD800-\uDBFF]/.test(text.slice(-1)) ? text.slice(-1) : "";
+      const whole = text.slice(0, text.length - half.length);
+      if (LONE_SURROGATE.test(whole)) throw invalidArgument("lines", "must not contain a lone surrogate");
+      yield encodeText(whole);
+    } else if (chunk instanceof Uint8Array && half === "") yield chunk;
+    else throw invalidArgument("lines", "must yield either strings or bytes");
+  }
 }
 
 function parseLine(line: Uint8Array, number: number): SourceKeyValue {
-  const fields: Readonly<Record<string, unknown>> = { ...decodeJson(line) };
+  const fields: Readonly<Record<string, unknown>> = { ...(hasFewElements(line) ? decodeJson(line) : undefined) };
   const [key, value] = [decodeField(fields["key"]), decodeField(fields["value"])];
-  if (key === undefined || key.length === 0 || value === undefined) {
-    const reason = `line ${number} must be a JSON object with a non-empty "key" and a "value", each a string or { "base64": string }`;
-    throw invalidArgument("lines", `${reason}; earlier lines may have been imported`);
-  }
+  if (key === undefined || value === undefined)
+    throw lineError(number, 'must be one JSON object with a "key" and a "value", each a string or { "base64": string }');
+  if (key.length === 0 || key.length > KEY_BYTES_MAX)
+    throw lineError(number, `must be an object with a key of 1 to ${KEY_BYTES_MAX} bytes, got ${key.length}`);
   return { key, value, lease: typeof fields["lease"] === "string" ? fields["lease"] : undefined };
+}
+
+/** Counts the arrays, objects and commas outside strings, without parsing. */
+function hasFewElements(line: Uint8Array): boolean {
+  let [count, isInString] = [0, false];
+  for (let at = 0; at < line.length && count <= IMPORT_LINE_ELEMENTS_MAX; at++) {
+    const byte = line[at]!;
+    if (byte === QUOTE) isInString = !isInString;
+    else if (byte === BACKSLASH) at++;
+    else if (!isInString && ELEMENT_STARTS.includes(byte)) count++;
+  }
+  return count <= IMPORT_LINE_ELEMENTS_MAX;
+}
+
+function lineError(number: number, reason: string): Error {
+  return invalidArgument("lines", `line ${number} ${reason}${number > 1 ? "; earlier lines may have been imported" : ""}`);
 }
 
 function encodeField(bytes: Uint8Array): unknown {
@@ -101,7 +138,7 @@ function encodeField(bytes: Uint8Array): unknown {
 
 function decodeField(field: unknown): Uint8Array | undefined {
   // Encoding would silently replace a lone surrogate.
-  if (typeof field === "string") return /\p{Surrogate}/u.test(field) ? undefined : encodeText(field);
+  if (typeof field === "string") return LONE_SURROGATE.test(field) ? undefined : encodeText(field);
   const base64: unknown = Reflect.get(Object(field), "base64");
   const bytes = typeof base64 === "string" ? Buffer.from(base64, "base64") : undefined;
   // Buffer.from() skips invalid characters.

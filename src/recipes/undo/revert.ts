@@ -1,61 +1,100 @@
 /** Compares a range with its earlier state, and restores that state with new writes (decision 84). */
+import type { BackupLocation } from "../../client/backup-access.ts";
+import { toInterval } from "../../client/calls/arguments.ts";
 import type { Bytes, CallOptions, KeyRange, KeyValue, Revision } from "../../client/kv.ts";
-import type { RevertChange, RevertOptions, RevertPlan, SourceKeyValue } from "../../client/undo.ts";
+import type { RevertChange, RevertOptions, RevertPlan, RevertSource, SourceKeyValue } from "../../client/undo.ts";
 import { checkNumber, checkOptions } from "../../client/validation.ts";
 import { compareBytes, equalBytes } from "../../core/bytes.ts";
 import { EngineError, invalidArgument } from "../../errors.ts";
 import { dateOf } from "../../host/clock.ts";
 import { decodeText } from "../../host/text.ts";
 import { parseTime } from "../../host/time-text.ts";
+import { KeyPrefix } from "../data/key-prefix.ts";
 import { REVERT_CHANGE_OVERHEAD_BYTES, REVERT_PLAN_BYTES_MAX } from "../limits.ts";
 import type { Scope } from "../scope.ts";
 import { findSkipReason, writeGuarded, type GuardedWrite } from "./guarded-writes.ts";
 
 const KNOWN_APPLY: ReadonlySet<string> = new Set(["signal", "timeoutMs"]);
-const KNOWN_REVERT: ReadonlySet<string> = new Set(["signal", "timeoutMs", "to", "from"]);
+const KNOWN_REVERT: ReadonlySet<string> = new Set(["signal", "timeoutMs", "to", "from", "timeline"]);
 
-type Reader = NonNullable<RevertOptions["from"]>;
-type Source = AsyncIterable<SourceKeyValue>;
+type Source = AsyncIterable<SourceKeyValue> | Iterable<SourceKeyValue>;
 
-export async function planRevert(scope: Scope, range: KeyRange, options: RevertOptions, nowMs: number): Promise<RevertPlan> {
+/** The state to restore. */
+interface Past {
+  readonly revision: Revision;
+  readonly time: Date | undefined;
+  readonly kvs: Source;
+}
+
+/** Neither field is set for the latest revision, which needs no timestamps and no agreement between clocks. */
+interface Target {
+  readonly toRevision?: Revision;
+  readonly toTimeMs?: number;
+}
+
+export async function planRevert(
+  scope: Scope,
+  range: KeyRange,
+  options: RevertOptions,
+  { nowMs, namespace }: { readonly nowMs: number; readonly namespace: string },
+): Promise<RevertPlan> {
   checkOptions(options, KNOWN_REVERT, "options");
-  const { to, from = scope.client, signal, timeoutMs } = options ?? {};
+  const { to, from = scope.client, timeline, signal, timeoutMs } = options ?? {};
   const call = { signal, timeoutMs };
   if (typeof to === "number") checkNumber(to, "to", { min: 1 });
-  const target = typeof to === "number" ? to : dateOf(parseTime(to, "to", nowMs));
-  if (typeof from?.scan !== "function") throw invalidArgument("from", "must be an engine or a client");
+  const target = typeof to === "number" ? { toRevision: to } : to === "now" ? {} : { toTimeMs: parseTime(to, "to", nowMs) };
+  if (typeof from !== "object" || from === null || !("scan" in from || "url" in from))
+    throw invalidArgument("from", "must be the location of a backup, such as { url }, or an engine or a client");
+  if (timeline !== undefined && (typeof timeline !== "string" || "scan" in from))
+    throw invalidArgument("timeline", "must be a string, and requires the URL of a continuous backup");
+  if (!("scan" in from)) {
+    // Invalid arguments and missing permissions should not have to wait for a download.
+    await scope.client.range(range, { ...call, limit: 1, keysOnly: true });
+    return await compare(scope, range, await readBackup(from, range, namespace, { ...target, timeline, signal }), call);
+  }
   try {
-    const revision =
-      typeof target === "number" ? target : await findRevision(from, range, to === "now" ? undefined : target, call);
-    return await compare(scope, range, { revision, kvs: readHistory(from, range, { ...call, revision }) }, call);
+    return await compare(scope, range, await readHistory(from, range, target, call), call);
   } catch (error) {
     if (!EngineError.is(error, "COMPACTED")) throw error;
-    throw new EngineError("COMPACTED", `${error.message}; to go back further, revert from a backup`, error.details, {
-      cause: error,
-    });
+    const advice = `specify a retained revision, or revert from ${from === scope.client ? "a" : "an older"} backup`;
+    throw new EngineError("COMPACTED", `${error.message}; ${advice}`, error.details, { cause: error });
   }
 }
 
-/** Without a time, returns the latest revision, which needs no timestamps and no agreement between clocks. */
-async function findRevision(from: Reader, range: KeyRange, time: Date | undefined, call: CallOptions): Promise<Revision> {
-  if (time !== undefined) return from.revisionAt(time, call);
-  return (await from.range(range, { ...call, limit: 1, keysOnly: true })).revision;
-}
-
-async function* readHistory(
-  from: Reader,
+async function readHistory(
+  from: RevertSource,
   range: KeyRange,
-  options: CallOptions & { readonly revision: Revision },
-): AsyncGenerator<SourceKeyValue> {
-  for await (const { keyBytes: key, value, lease } of from.scan(range, options)) yield { key, value, lease };
-}
-
-async function compare(
-  scope: Scope,
-  range: KeyRange,
-  past: { readonly revision: Revision; readonly kvs: Source },
+  { toRevision, toTimeMs }: Target,
   call: CallOptions,
-): Promise<RevertPlan> {
+): Promise<Past> {
+  const revision =
+    toRevision ??
+    (toTimeMs === undefined
+      ? (await from.range(range, { ...call, limit: 1, keysOnly: true })).revision
+      : await from.revisionAt(dateOf(toTimeMs), call));
+  async function* scan(): AsyncGenerator<SourceKeyValue> {
+    for await (const { keyBytes: key, value, lease } of from.scan(range, { ...call, revision })) yield { key, value, lease };
+  }
+  return { revision, time: await from.timeOf(revision, call), kvs: scan() };
+}
+
+async function readBackup(
+  from: BackupLocation,
+  range: KeyRange,
+  namespace: string,
+  options: Target & Pick<RevertOptions, "timeline" | "signal">,
+): Promise<Past> {
+  const backup = await (await import("../../backup/read-backup.ts")).readBackupAt(from, options);
+  const prefix = namespace === "" ? undefined : new KeyPrefix(namespace);
+  function* scan(): Generator<SourceKeyValue> {
+    for (const { key, value, lease } of backup.range(toInterval(prefix?.range(range) ?? range)))
+      yield { key: prefix?.strip(key) ?? key, value, lease };
+  }
+  const timeMs = backup.kv.timeOf(backup.revision);
+  return { revision: backup.revision, time: timeMs === undefined ? undefined : dateOf(timeMs), kvs: scan() };
+}
+
+async function compare(scope: Scope, range: KeyRange, past: Past, call: CallOptions): Promise<RevertPlan> {
   const changes: RevertChange[] = [];
   const writes: GuardedWrite[] = [];
   const skipped: RevertPlan["skipped"][number][] = [];
@@ -81,7 +120,7 @@ async function compare(
     const conflicts = await writeGuarded(scope, writes, options);
     return { applied: writes.length - conflicts.length, conflicts: conflicts.map(({ key }) => key) };
   };
-  return { toRevision: past.revision, changes, skipped, apply };
+  return { toRevision: past.revision, toTime: past.time, changes, skipped, apply };
 }
 
 /** Merges two sequences that are in key order. */

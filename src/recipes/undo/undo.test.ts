@@ -81,6 +81,68 @@ test("an import restores the bytes of an export, however it is chunked, and over
     await assert.rejects(target.import(`\n${line}`), { code: "INVALID_ARGUMENT", message: /line 2 must be/ });
 });
 
+test("an import joins a character that is split between chunks, and rejects a line that would be costly to parse", async () => {
+  const client = engine.namespace("hostile/");
+  await client.import('{"key":"k","value":"\u{1F600}"}'.split(""));
+  assert.equal((await client.get("k"))?.text(), "\u{1F600}");
+  await assert.rejects(client.import('{"key":"k","value":"\uD83D"}'), { code: "INVALID_ARGUMENT", message: /surrogate/ });
+  const crowded = `{"key":"k","value":"","extra":[${"{},".repeat(2_000)}{}]}`;
+  await assert.rejects(client.import(crowded), { code: "INVALID_ARGUMENT", message: /line 1 must be/ });
+  const punctuated = JSON.stringify({ key: "p", value: '\\"[{,'.repeat(2_000) });
+  assert.equal((await client.import(punctuated)).created, 1);
+  await assert.rejects(client.import(JSON.stringify({ key: "k".repeat(40_000), value: "" })), /line 1 .* got 40000/);
+});
+
+test("a revert that races with writers loses none of their writes", async () => {
+  const [client, writer] = [remote.namespace("race/"), engine.namespace("race/")];
+  const keys = Array.from({ length: 200 }, (_, i) => `a/${i}`);
+  await Promise.all(keys.map((key) => writer.put(key, "old")));
+  const { revision } = await writer.put("mark", "");
+  await Promise.all(keys.map((key) => writer.put(key, "bad")));
+  const plan = await client.revert({ prefix: "a/" }, { to: revision });
+  // Re-created with the value of the preview.
+  await writer.delete("a/1");
+  await writer.put("a/1", "bad");
+  await writer.delete("a/2");
+  const racing = keys.filter((_, i) => i % 10 === 0).toReversed();
+  const applying = plan.apply();
+  for (const key of racing) await client.put(key, "new");
+  const { conflicts } = await applying;
+  assert.ok(conflicts.length > 2, "some of the writes overtook the revert");
+  assert.deepEqual(
+    (await writer.getMany(keys)).map((kv) => kv?.text()),
+    keys.map((key, i) => (i === 1 ? "bad" : i === 2 ? undefined : racing.includes(key) ? "new" : "old")),
+  );
+});
+
+test("a revert adapts to a low request limit, and a value at the limit does not block the other keys", async (context) => {
+  const small = await createTestCluster({ seed: 1, nodes: 1, engine: { limits: { requestBytesMax: 65_536 } } });
+  context.after(() => small.close());
+  const client = await small.connect();
+  await client.put("a", new Uint8Array(65_536 - 48));
+  for (const key of ["b", "c", "d"]) await client.put(key, new Uint8Array(30_000));
+  const { revision } = await client.delete({ all: true });
+  const plan = await client.revert({ all: true }, { to: revision - 1 });
+  await assert.rejects(plan.apply(), { code: "INVALID_ARGUMENT", message: /key "a" with 65488 bytes was not written/ });
+  assert.equal(await client.count({ all: true }), 3);
+});
+
+test("history keeps up with a cluster that compacts after every write", async (context) => {
+  const busy = await createTestCluster({ seed: 1, nodes: 1, engine: { history: { revisionsMax: 200, revisionsMin: 0 } } });
+  context.after(() => busy.close());
+  const [writer, reader] = [busy.engine("n1"), await busy.connect()];
+  for (let i = 0; i < 300; i++) await writer.put(`a/${i % 7}`, "");
+  const stop = new AbortController();
+  const writing = (async () => {
+    for (let i = 0; !stop.signal.aborted; i++) await writer.put(`a/${i % 7}`, "");
+  })();
+  const versions = await collect(reader.history({ prefix: "a/" })).finally(() => stop.abort());
+  await writing;
+  const revisions = versions.map(({ revision }) => revision).toSorted((a, b) => a - b);
+  assert.ok(revisions.length > 100);
+  assert.equal(revisions.at(-1)! - revisions[0]! + 1, revisions.length, "no revision is missing or repeated");
+});
+
 test("reverting beyond the retained history advises a backup", async () => {
   await engine.maintenance.compact((await engine.put("k", "")).revision);
   for (const to of [2, "1 hour ago"])

@@ -1,0 +1,30 @@
+/** Public types for the location of a continuous backup, which the engine's options, a restore and a revert share. */
+
+/** Has the shape that the AWS SDK's credential providers return. */
+export interface S3Credentials {
+  readonly accessKeyId: string;
+  readonly secretAccessKey: string;
+  readonly sessionToken?: string | undefined;
+  readonly expiration?: Date | undefined;
+}
+
+/** Where a continuous backup is stored, and how to access it. */
+export interface BackupLocation {
+  /**
+   * "s3://BUCKET/PREFIX" or "file:///DIRECTORY". An S3 URL accepts the parameters `endpoint`, `region` and
+   * `pathStyle`, as in "s3://backups/app?endpoint=https://storage.example.com". The first two default to
+   * AWS_ENDPOINT_URL_S3 or AWS_ENDPOINT_URL, and to AWS_REGION or AWS_DEFAULT_REGION.
+   */
+  readonly url: string;
+  /**
+   * Encrypts the backup with AES-256-GCM. A random secret of at least 32 characters, such as the output of
+   * `openssl rand -hex 32`. The backup cannot be restored without it.
+   */
+  readonly encryptionKey?: string | undefined;
+  /**
+   * Returns the credentials for S3. It is called again every five minutes, and after the server rejects them.
+   * The default is AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_SESSION_TOKEN, and then the AWS provider
+   * chain if the package `@aws-sdk/credential-provider-node` is installed.
+   */
+  readonly credentials?: (() => S3Credentials | Promise<S3Credentials>) | undefined;
+}
