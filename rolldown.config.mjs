@@ -93,6 +93,12 @@ const keepCommonJs = {
   resolveId: (source) => (source.endsWith(".cjs") ? { id: `./${path.basename(source)}`, external: true } : null),
 };
 
+/** A worker inlines its lazy imports. The server's worker has a client, but never calls revert(), which reads backups. */
+const omitBackupReader = {
+  name: "omit-backup-reader",
+  load: (id) => (id === compiled("src/backup/read-backup.ts") ? "export const readBackupAt = undefined;" : null),
+};
+
 // Relative to build/, the comment that the bundler puts before each module names its source.
 const common = { cwd: path.join(root, "build"), platform: "node", tsconfig: false };
 const output = { dir: path.join(root, "dist"), comments: false, minify: false };
@@ -130,6 +136,7 @@ export default [
   ...Object.entries(ENTRY_POINTS.workers).map(([name, source]) => ({
     ...common,
     input: { [name]: compiled(source) },
+    plugins: name === "server-worker" ? [omitBackupReader] : [],
     output: { ...output, format: "esm", entryFileNames: "[name].mjs", codeSplitting: false, postFooter: licenses },
   })),
   ...Object.entries(ENTRY_POINTS.loaders).map(([name, source]) => ({

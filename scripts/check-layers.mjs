@@ -26,7 +26,7 @@ const LAYERS = {
   engine:
     "etcd-snapshot errors.ts version.ts thread-files.ts core core/raft core/kv host storage transport protocol node client backup recipes",
   wire: "errors.ts core core/kv host rpc protocol",
-  remote: "errors.ts version.ts thread-files.ts index.ts core core/raft core/kv host rpc protocol client recipes wire",
+  remote: "errors.ts version.ts thread-files.ts index.ts core core/raft core/kv host rpc protocol client backup recipes wire",
   server: "etcd-snapshot errors.ts version.ts thread-files.ts core core/raft core/kv host rpc protocol client engine wire",
   "index.ts": "errors.ts core/raft storage client backup engine remote",
   "raft.ts": "storage node engine",

@@ -98,6 +98,7 @@ export class EmbeddedEngine extends NodeClient implements Engine {
     this.#certificates = watchCertificates(settings, context, status);
     defineMethods(this, createOperations({ context, status, reads, watches, heldLeases, random }));
     this.#scope = addRecipes(this, {
+      loadBackupReader: () => import("../backup/read-backup.ts"),
       clock,
       random,
       timeoutMs: settings.timeoutMs,

@@ -1,4 +1,5 @@
 /** A scope provides the recipes with their client and clock, and closes the resources that they create. */
+import type { readBackupAt } from "../backup/read-backup.ts";
 import { EngineError } from "../errors.ts";
 import type { Clock } from "../host/clock.ts";
 import type { Random } from "../host/random.ts";
@@ -26,6 +27,8 @@ export interface RecipeHost {
   readonly cheapestConsistency: "eventual" | undefined;
   /** Totals of the queue workers by queue name, if the client has metrics. */
   readonly queueStats?: Map<string, { readonly client: Primitives; readonly counters: Record<keyof WorkerStats, number> }>;
+  /** Loads the backup reader. The client supplies it, so that the adapters, which use only recipes, do not depend on the engine. */
+  loadBackupReader(): Promise<{ readonly readBackupAt: typeof readBackupAt }>;
   /** Returns the cluster ID, or "" while it is unknown. A restore changes it. */
   clusterId(): string;
   /** Keeps the process alive until the promise settles, even after unref(). */

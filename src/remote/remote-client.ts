@@ -196,6 +196,7 @@ class RemotePort implements NodePort, RouterListener {
       [Symbol.asyncDispose]: close,
     };
     const scope = addRecipes(client, {
+      loadBackupReader: () => import("../backup/read-backup.ts"),
       clock,
       random,
       timeoutMs: this.#settings.timeoutMs,

@@ -36,6 +36,12 @@ for (const [entry, unneeded, filesMax] of [
   });
 }
 
+test("the server's worker does not contain the code that reads a continuous backup", () => {
+  const modules = bundledModules(repoPath("dist/server-worker.mjs"));
+  assert.ok(modules.includes("src/recipes/undo/revert.js"));
+  assert.ok(!modules.includes("src/backup/restore/replay.js"));
+});
+
 test("the node's worker does not contain the disk's code", () => {
   assert.ok(bundledModules(repoPath("dist/disk-worker.mjs")).includes("src/storage/log/wal-recovery.js"));
   assert.ok(!bundledModules(repoPath("dist/worker.mjs")).includes("src/storage/log/wal-recovery.js"));

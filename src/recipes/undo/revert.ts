@@ -50,7 +50,7 @@ export async function planRevert(
   if (!("scan" in from)) {
     // Invalid arguments and missing permissions should not have to wait for a download.
     await scope.client.range(range, { ...call, limit: 1, keysOnly: true });
-    return await compare(scope, range, await readBackup(from, range, namespace, { ...target, timeline, signal }), call);
+    return await compare(scope, range, await readBackup(scope, from, range, namespace, { ...target, timeline, signal }), call);
   }
   try {
     return await compare(scope, range, await readHistory(from, range, target, call), call);
@@ -79,12 +79,13 @@ async function readHistory(
 }
 
 async function readBackup(
+  scope: Scope,
   from: BackupLocation,
   range: KeyRange,
   namespace: string,
   options: Target & Pick<RevertOptions, "timeline" | "signal">,
 ): Promise<Past> {
-  const backup = await (await import("../../backup/read-backup.ts")).readBackupAt(from, options);
+  const backup = await (await scope.host.loadBackupReader()).readBackupAt(from, options);
   const prefix = namespace === "" ? undefined : new KeyPrefix(namespace);
   function* scan(): Generator<SourceKeyValue> {
     for (const { key, value, lease } of backup.range(toInterval(prefix?.range(range) ?? range)))
