@@ -16,6 +16,7 @@ import type { Leadership } from "../test/support/process-cluster.ts";
 import { comparisons } from "./compare-builds.ts";
 import { measureAuth } from "./auth.ts";
 import { measureConnect } from "./connect.ts";
+import { measureContinuousBackup, measureDisaster } from "./continuous-backup.ts";
 import { measureIncrements, measureViewReads } from "./data.ts";
 import { measureAuthorization } from "./authorization.ts";
 import { startEngine, type Mode } from "./engine.ts";
@@ -509,6 +510,8 @@ const sections: Readonly<Record<string, () => Promise<void>>> = {
   steady: measureSteadyWrites,
   deletion: measureBulkDelete,
   backup: measureBackups,
+  continuous: () => measureContinuousBackup(context),
+  disaster: () => measureDisaster(context),
   kill: () => measureFailover(context),
   stop: () => measureLeaderShutdown(context),
   rolling: () => measureRollingRestart(context),

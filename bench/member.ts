@@ -3,6 +3,8 @@
  *
  *   node member.js OPTIONS        the options of Engine.open, as JSON
  */
+import { randomBytes } from "node:crypto";
+import { setTimeout as sleep } from "node:timers/promises";
 import { serveCommands } from "../test/support/process-cluster.ts";
 import { Engine, type EngineOptions } from "d-engine";
 import { runLoadWithBackups } from "./backup-load.ts";
@@ -34,6 +36,16 @@ const FILL_STEP = 10_000;
 const FILL_BYTES = 16 << 20;
 const FILL_MS_MAX = 60_000;
 
+let noise: Uint8Array | undefined;
+let noiseOffset = 0;
+
+/** Values repeat only after 16 MiB, which is beyond a compressor's window. */
+function randomValue(): Uint8Array {
+  noise ??= new Uint8Array(randomBytes(16 << 20));
+  noiseOffset = (noiseOffset + VALUE_BYTES) % noise.length;
+  return noise.subarray(noiseOffset, noiseOffset + VALUE_BYTES);
+}
+
 async function handleRequest(request: Request): Promise<unknown> {
   switch (request.kind) {
     case "cpu":
@@ -52,6 +64,12 @@ async function handleRequest(request: Request): Promise<unknown> {
     case "leader":
       await engine.waitReady({ timeoutMs: 60_000 });
       return { isLeader: engine.isLeader(), term: (await engine.maintenance.status()).term };
+    case "backedUp":
+      for (;;) {
+        const { backup, revision } = await engine.maintenance.status();
+        if (backup?.restorableRevision === revision) return {};
+        await sleep(50);
+      }
     case "voters":
       return (await engine.members()).members.filter(({ role }) => role === "voter").length;
     case "fill": {
@@ -62,7 +80,9 @@ async function handleRequest(request: Request): Promise<unknown> {
       for (let offset = 0; offset < request.keys; offset += step) {
         const count = Math.min(step, request.keys - offset);
         await Promise.all(
-          Array.from({ length: count }, (_, i) => engine.put(formatKey(offset + i), fillValue, { timeoutMs: FILL_MS_MAX })),
+          Array.from({ length: count }, (_, i) =>
+            engine.put(formatKey(offset + i), request.isRandom === true ? randomValue() : fillValue, { timeoutMs: FILL_MS_MAX }),
+          ),
         );
       }
       return {};
@@ -71,7 +91,8 @@ async function handleRequest(request: Request): Promise<unknown> {
       if (keys.length < request.keys) keys = createKeys(request.keys);
       const key = (client: number, count: number): string => keys[keyIndex(client, count, request.keys)] ?? "";
       if (request.operation === "put") {
-        const put = (client: number, count: number): Promise<unknown> => engine.put(key(client, count), value);
+        const put = (client: number, count: number): Promise<unknown> =>
+          engine.put(key(client, count), request.isRandom === true ? randomValue() : value);
         if (request.perSecond !== undefined) return runPacedLoad(request.perSecond, request.seconds, (count) => put(0, count));
         if (request.backups === true) return runLoadWithBackups(engine, request, put);
         return request.watchers === undefined ? runLoad(request, put) : runWatchedLoad(engine, request, request.watchers, put);

@@ -25,9 +25,13 @@ export type Request =
       readonly backups?: boolean;
       /** Calls issued per second. If omitted, the load is a closed loop. */
       readonly perSecond?: number;
+      /** Writes incompressible values. */
+      readonly isRandom?: boolean;
     }
   /** Writes every key once. The value size defaults to VALUE_BYTES. */
-  | { readonly kind: "fill"; readonly keys: number; readonly valueBytes?: number }
+  | { readonly kind: "fill"; readonly keys: number; readonly valueBytes?: number; readonly isRandom?: boolean }
+  /** Waits until the continuous backup has every revision. */
+  | { readonly kind: "backedUp" }
   /** Returns the process's cumulative user and system CPU time, in microseconds. */
   | { readonly kind: "cpu" }
   | { readonly kind: "memory" }

@@ -1,0 +1,54 @@
+/** An S3 server in memory that can become slow, full or unreachable. It has one bucket, and ignores signatures. */
+import { once } from "node:events";
+import { createServer, type IncomingMessage, type ServerResponse } from "node:http";
+import type { AddressInfo } from "node:net";
+
+/** The credentials that a client needs in its environment. */
+export const S3_ENVIRONMENT: Readonly<Record<string, string>> = { AWS_ACCESS_KEY_ID: "id", AWS_SECRET_ACCESS_KEY: "secret" };
+
+export interface MemoryS3 {
+  readonly url: string;
+  readonly objects: Map<string, readonly Buffer[]>;
+  /** A slow server neither reads nor responds, and an unreachable one resets each connection. */
+  fault: "slow" | "full" | "unreachable" | undefined;
+  onStored: ((name: string) => void) | undefined;
+  close(): void;
+}
+
+/** With the `objects` of another server, it is a second endpoint of the same bucket. */
+export async function startMemoryS3(objects: MemoryS3["objects"] = new Map()): Promise<MemoryS3> {
+  const sizeOf = (chunks: readonly Buffer[]): number => chunks.reduce((sum, { length }) => sum + length, 0);
+  const respond = (request: IncomingMessage, response: ServerResponse, body: readonly Buffer[]): unknown => {
+    const { pathname, searchParams } = new URL(request.url!, "http://localhost");
+    const name = pathname.slice("/bucket/".length);
+    if (searchParams.has("list-type")) {
+      const listed = [...objects].filter(([key]) => key.startsWith(searchParams.get("prefix") ?? ""));
+      const items = listed.map(([key, chunks]) => `<Contents><Key>${key}</Key><Size>${sizeOf(chunks)}</Size></Contents>`);
+      return response.end(`<ListBucketResult>${items.join("")}</ListBucketResult>`);
+    }
+    if (request.method === "DELETE") return response.writeHead(objects.delete(name) ? 204 : 404).end();
+    const stored = objects.get(name);
+    if (request.method !== "PUT")
+      return response.writeHead(stored ? 200 : 404).end(request.method === "GET" ? Buffer.concat(stored ?? []) : undefined);
+    if (s3.fault === "full") return response.writeHead(507).end("<Error><Code>StorageFull</Code></Error>");
+    if (stored !== undefined) return response.writeHead(412).end();
+    objects.set(name, body);
+    s3.onStored?.(name);
+    return response.end();
+  };
+  const server = createServer((request, response) => {
+    if (s3.fault === "unreachable") request.socket.destroy();
+    if (s3.fault === "unreachable" || s3.fault === "slow") return;
+    const body: Buffer[] = [];
+    request.on("data", (chunk: Buffer) => body.push(chunk)).on("end", () => respond(request, response, body));
+  }).listen(0, "127.0.0.1");
+  await once(server, "listening");
+  const s3: MemoryS3 = {
+    url: `s3://bucket?endpoint=http://127.0.0.1:${(server.address() as AddressInfo).port}`,
+    objects,
+    fault: undefined,
+    onStored: undefined,
+    close: () => server.close().closeAllConnections(),
+  };
+  return s3;
+}
