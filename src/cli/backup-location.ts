@@ -43,12 +43,12 @@ export async function withProgressBar<T>(
   try {
     return await work(({ doneBytes, totalBytes }) => {
       const percent = Math.min(100, Math.floor((100 * doneBytes) / Math.max(1, totalBytes)));
-      if (!io.isTerminal.stderr || percent === shown) return;
+      if (io.redrawStderr === undefined || percent === shown) return;
       shown = percent;
       const bar = "#".repeat(Math.floor((BAR_WIDTH * percent) / 100)).padEnd(BAR_WIDTH, "-");
-      io.printStderr(`\r${label} [${bar}] ${percent}% of ${formatSize(totalBytes)}`);
+      io.redrawStderr(`${label} [${bar}] ${percent}% of ${formatSize(totalBytes)}`);
     });
   } finally {
-    if (shown !== undefined) io.printStderr("\n");
+    if (shown !== undefined) io.printStderr("");
   }
 }

@@ -23,6 +23,8 @@ export interface ProcessIo {
   print(text: string | Uint8Array): Promise<void>;
   /** Prints anything other than a result, to stderr. */
   printStderr(text: string): void;
+  /** Overwrites the current line of stderr, without ending it. Undefined unless stderr is a terminal. */
+  readonly redrawStderr?: ((text: string) => void) | undefined;
 }
 
 /** A CLI command. */

@@ -69,6 +69,7 @@ function createProcessIo(): ProcessIo {
     printStderr: (text) => {
       process.stderr.write(`${process.stderr.isTTY ? escapeControlChars(text) : text}\n`);
     },
+    redrawStderr: process.stderr.isTTY ? (text) => void process.stderr.write(`\r${escapeControlChars(text)}`) : undefined,
   };
 }
 
