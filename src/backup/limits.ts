@@ -20,13 +20,21 @@ export const BACKUP_KEY_LENGTH_MIN = 32;
 export const BACKUP_PART_BYTES: number = 8 << 20;
 /** Maximum size of an object, compressed or not: a full part plus the largest log entry, with a wide margin. */
 export const BACKUP_OBJECT_BYTES_MAX: number = 128 << 20;
-/** Maximum number of objects in a listing, each of which takes a few hundred bytes of memory. It covers 90 days of increments. */
+/** Maximum number of objects that a restore lists, each of which takes a few hundred bytes of memory. It covers 90 days of increments. */
 export const BACKUP_OBJECTS_MAX = 4_000_000;
 
 // Uploading
 
 /** How often a member checks whether it leads, and the leader reports its progress to the others. */
 export const BACKUP_POLL_MS = 1_000;
+/** Entries are read in chunks that cost the node a few tenths of a millisecond each. */
+export const BACKUP_READ_BYTES: number = 128 << 10;
+/**
+ * A busy node serves one chunk per iteration, and may commit more than that in each. An increment that is still
+ * being read after this long therefore switches to chunks that are larger than any iteration's writes.
+ */
+export const BACKUP_CATCH_UP_AFTER_MS = 250;
+export const BACKUP_CATCH_UP_READ_BYTES: number = 4 << 20;
 /** Timeout of a call to the local node. */
 export const BACKUP_CALL_TIMEOUT_MS = 10_000;
 /** Delays between attempts. The maximum is short, because it adds to the exposure after an outage. */
@@ -40,10 +48,21 @@ export const BACKUP_DEFERRED_BYTES_MAX: number = 4 << 20;
 /** A base is taken early once its increments exceed both this size and this multiple of its own, which limits the time to restore. */
 export const BACKUP_CHAIN_BYTES_MIN: number = 64 << 20;
 export const BACKUP_CHAIN_FACTOR = 4;
+/**
+ * The uploader remembers this many of a timeline's oldest increments, for pruning, and as many of its newest, at
+ * about 250 bytes each. It lists the bucket again after pruning the oldest. A chain is kept shorter than this.
+ */
+export const BACKUP_INCREMENTS_KEPT = 60_000;
 /** Objects whose existence is checked after each increment. With two, the check gains on a chain that grows by one. */
 export const BACKUP_CHECKS_PER_INCREMENT = 2;
 /** Minimum time between log messages about routine uploads, and about a persistent failure. */
 export const BACKUP_LOG_INTERVAL_MS = 600_000;
+/** Time between a follower's probes of a bucket that the leader fails to write. It exceeds S3_STALL_MS plus BACKUP_RETRY_MS_MAX. */
+export const BACKUP_PROBE_MS_MIN = 30_000;
+/** That time doubles with each takeover up to this limit, so that takeovers that do not help become rare. */
+export const BACKUP_PROBE_MS_MAX = 3_600_000;
+/** It returns to the minimum after this long without a takeover. */
+export const BACKUP_PROBE_RESET_MS: number = DAY_MS;
 /** Delay before a backup thread that has crashed is replaced. */
 export const BACKUP_THREAD_RESTART_MS = 5_000;
 /** How much the backup thread lowers its priority. It yields to the node, but is not starved under full load. */

@@ -58,10 +58,15 @@ export class Timeline {
   readonly clusterId: string;
   /** 1, unless the cluster's log stopped matching its backup because its disks were rolled back or copied. */
   readonly branch: number;
+  /** The lowest `last` among the increments that it has forgotten. */
+  forgottenFrom: number = Number.POSITIVE_INFINITY;
+  readonly #incrementsKept: number;
   readonly #bases = new Map<string, Upload>();
   readonly #increments = new Map<string, Upload>();
 
-  constructor(clusterId: string, branch: number) {
+  /** To limit its memory, it may forget all increments but the `incrementsKept` oldest and as many of the newest. */
+  constructor(clusterId: string, branch: number, incrementsKept: number = Number.POSITIVE_INFINITY) {
+    this.#incrementsKept = incrementsKept;
     this.clusterId = clusterId;
     this.branch = branch;
   }
@@ -115,7 +120,17 @@ export class Timeline {
     upload.parts = upload.parts.concat(part);
     upload.bytes += bytes;
     if (isLast) upload.partCount = part + 1;
+    // The margin makes the sorting rare.
+    if (this.#increments.size > 2.25 * this.#incrementsKept) this.#forgetMiddle();
     return upload;
+  }
+
+  #forgetMiddle(): void {
+    const sorted = [...this.#increments.values()].sort((a, b) => a.last - b.last);
+    for (const { id, last } of sorted.slice(this.#incrementsKept, -this.#incrementsKept)) {
+      this.#increments.delete(id);
+      this.forgottenFrom = Math.min(this.forgottenFrom, last);
+    }
   }
 
   remove({ kind, id }: UploadHeader): void {
@@ -162,27 +177,37 @@ export class Timeline {
   }
 }
 
-/** Groups a listing by timeline, in addition to those that are `known`. Ignores objects that are not part of a backup. */
-export function readTimelines(objects: readonly ListedObject[], known: readonly Timeline[] = []): readonly Timeline[] {
-  const timelines = new Map(known.map((timeline) => [timeline.prefix, timeline]));
-  for (const { name, bytes } of objects) {
-    const [, clusterId, branch, kind, first, last, fingerprint, revision, timeMs, keyId, id, part, end] = NAME.exec(name) ?? [];
-    if (clusterId === undefined || !Number.isSafeInteger(Number(revision)) || !Number.isSafeInteger(Number(last))) continue;
-    const timeline = timelines.get(`${clusterId}/${branch}/`) ?? new Timeline(clusterId, Number(branch));
-    timelines.set(timeline.prefix, timeline);
-    const header: UploadHeader = {
-      kind: kind === "base" ? "base" : "log",
-      first: Number(first),
-      last: Number(last),
-      fingerprint: fingerprint!,
-      revision: Number(revision),
-      timeMs: Number(timeMs),
-      keyId: keyId!,
-      id: id!,
-    };
-    timeline.add(header, Number(part), end !== undefined, bytes);
+/** Groups a listing by timeline. Ignores objects that are not part of a backup. */
+export function readTimelines(objects: readonly ListedObject[]): readonly Timeline[] {
+  const timelines = new Map<string, Timeline>();
+  for (const object of objects) {
+    addObject(object, (clusterId, branch) => {
+      const timeline = timelines.get(`${clusterId}/${branch}/`) ?? new Timeline(clusterId, branch);
+      timelines.set(timeline.prefix, timeline);
+      return timeline;
+    });
   }
   return [...timelines.values()].sort((a, b) => a.clusterId.localeCompare(b.clusterId) || a.branch - b.branch);
+}
+
+/** Adds a listed object to the timeline that `select` returns for it, if it is part of a backup. */
+export function addObject(
+  { name, bytes }: ListedObject,
+  select: (clusterId: string, branch: number) => Timeline | undefined,
+): void {
+  const [, clusterId, branch, kind, first, last, fingerprint, revision, timeMs, keyId, id, part, end] = NAME.exec(name) ?? [];
+  if (clusterId === undefined || !Number.isSafeInteger(Number(revision)) || !Number.isSafeInteger(Number(last))) return;
+  const header: UploadHeader = {
+    kind: kind === "base" ? "base" : "log",
+    first: Number(first),
+    last: Number(last),
+    fingerprint: fingerprint!,
+    revision: Number(revision),
+    timeMs: Number(timeMs),
+    keyId: keyId!,
+    id: id!,
+  };
+  select(clusterId, Number(branch))?.add(header, Number(part), end !== undefined, bytes);
 }
 
 /** Returns the upload with the highest value of a field. */

@@ -243,6 +243,7 @@ export type ToNode =
       readonly call: CallId;
       readonly from: number;
       readonly through: number;
+      readonly bytesMax: number;
       readonly timeoutMs: number;
     }
   /** Reports the uploader's progress. No response. */
@@ -499,6 +500,8 @@ export type FromNode =
       readonly call: CallId;
       readonly position: BackupPosition | undefined;
       readonly report: BackupReport | undefined;
+      /** This member's ID, if it is a voter that follows another and is fit to lead. */
+      readonly candidate: string | undefined;
     }
   /** The records of `count` entries. There are none if the log no longer has the first. */
   | { readonly kind: "backupEntries"; readonly call: CallId; readonly bytes: Uint8Array; readonly count: number }

@@ -16,6 +16,7 @@ import { readBackupAt } from "../../src/backup/read-backup.ts";
 import { temporaryDirectory } from "../../src/cli/test/processes.ts";
 import { run } from "../../src/cli/test/run-cli.ts";
 import { createNodeClock } from "../../src/host/node-clock.ts";
+import { repoPath } from "../support/paths.ts";
 
 const encryptionKey = "0123456789abcdef0123456789abcdef";
 
@@ -146,6 +147,29 @@ test("the CLI lists and verifies a backup, and restores it to a time", async (co
   assert.match((await run(restore)).stdout, /restored 1 keys at revision 1000000003/);
 });
 
+test("the commands in the guide run", async (context) => {
+  const { at, from, open } = createFixture(context);
+  const engine = await open("old");
+  await putEach(engine, "a");
+  await engine.close();
+  writeFileSync(at("key"), encryptionKey);
+  const guide = readFileSync(repoPath("docs/guides/backups.md"), "utf8");
+  const commands = [...guide.matchAll(/`d-engine ([^`]* URL[^`]*)`/g)].map((match) => match[1]!);
+  assert.ok(commands.length >= 5);
+  for (const [i, command] of commands.entries()) {
+    // The backup is not ten minutes old yet.
+    const values: Record<string, string> = {
+      URL: from.url,
+      FILE: at("key"),
+      DIRECTORY: at(`new${i}`),
+      N: "2",
+      '"10 minutes ago"': "0 seconds ago",
+    };
+    const { code, stderr } = await run(command.match(/"[^"]*"|\S+/g)!.map((word) => values[word] ?? word));
+    assert.equal(code, 0, `${command}: ${stderr}`);
+  }
+});
+
 /** Returns a client of a server with this handler. Its timers run `speed` times as fast. */
 async function serveBucket(context: TestContext, handler: RequestListener, speed = 1) {
   const server = createServer(handler).listen(0, "127.0.0.1");
@@ -179,7 +203,10 @@ test("a PUT is path-style, with a length and a signed payload hash, and without 
   assert.deepEqual([url, headers["content-length"], headers["x-amz-content-sha256"]], ["/bucket/a%20b/name", "200000", sha256]);
   assert.match(headers.authorization!, /SignedHeaders=host;if-none-match;x-amz-content-sha256;x-amz-date;x-amz-security-token,/);
   assert.doesNotMatch(Object.keys(headers).join(), /encoding|checksum|trailer/);
-  await assert.rejects(bucket.list(""), /not a bucket listing/);
+  await assert.rejects(
+    bucket.list("", () => {}),
+    /not a bucket listing/,
+  );
 });
 
 test("without credentials in the environment, the AWS provider chain reads a profile", async (context) => {

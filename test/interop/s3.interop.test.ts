@@ -84,7 +84,7 @@ for (const [name, program, honorsConditions] of [
             [await bucket.has("pages/0"), await bucket.has("pages/1"), await bucket.get("pages/1")],
             [true, false, undefined],
           );
-          assert.equal(new Set((await bucket.list("pages/")).map((object) => object.name)).size, 1_049);
+          assert.equal(new Set((await reader.list("pages/")).map((object) => object.name)).size, 1_049);
         });
         const warnings: string[] = [];
         const engine = await Engine.open({

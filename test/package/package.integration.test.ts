@@ -8,6 +8,7 @@ import { cpSync, mkdirSync, mkdtempSync, readFileSync, readdirSync, rmSync, writ
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { after, before, test } from "node:test";
+import { pathToFileURL } from "node:url";
 import { build, type BuildOptions } from "esbuild";
 import { VERSION } from "../../src/version.ts";
 import { ROOT } from "../support/paths.ts";
@@ -244,6 +245,17 @@ test("an application bundled by esbuild starts its threads from adjacent files o
   copyWorkerFiles(path.join(directory, "workers"));
   const moved = await bundle("moved", `{ workerUrl: new URL("../workers/worker.mjs", import.meta.url) }`, { format: "esm" });
   assert.equal(runNode(moved), "works\n");
+});
+
+test("an application bundled by esbuild backs up from an adjacent worker file", async () => {
+  for (const format of ["esm", "cjs"] as const) {
+    const bucket = path.join(directory, `bucket-${format}`);
+    const options = JSON.stringify({ backup: { url: pathToFileURL(bucket).href }, closeTimeoutMs: 120_000 });
+    const file = await bundle(`backup-${format}`, options, { format });
+    copyWorkerFiles(path.dirname(file));
+    assert.equal(runNode(file), "works\n");
+    assert.match(readdirSync(bucket, { recursive: true }).join(), /_r2_/);
+  }
 });
 
 test("a bundle with missing or mismatched worker files fails with an actionable error", async () => {

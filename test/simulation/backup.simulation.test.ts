@@ -1,11 +1,24 @@
 /** Continuous backup under the simulator's faults, and the mutants that its checker must detect. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { readTimelines } from "../../src/backup/timeline.ts";
+import { startBackedUpCluster } from "./backup-fixture.ts";
+import type { SwarmProfile } from "./fault-plan.ts";
 import { buildSimulator } from "./mutants/mutant-bundle.ts";
-import { BACKUPS, PRUNED_BACKUPS } from "./profiles.ts";
+import { BACKUPS, CROWDED, PRUNED_BACKUPS } from "./profiles.ts";
 import { simulate } from "./simulation.ts";
 
 const SEEDS = [1, 2, 3, 4, 5, 6];
+/** Simulated clients' writes do not share log entries, but keys that expire together do. */
+const EXPIRING: SwarmProfile = {
+  ...BACKUPS,
+  faultsMs: 1_500,
+  workload: { ...CROWDED, clientsPerNode: 6, keys: 200, writeShare: 1, ttlShare: 1 },
+};
+
+test("a restore stops at a revision in the middle of a log entry", async () => {
+  await simulate({ seed: 1, profile: EXPIRING });
+});
 
 test("uploads that overlap because an old and a new leader both wrote them restore to the cluster's state", async () => {
   for (const seed of SEEDS) await simulate({ seed, profile: BACKUPS });
@@ -13,6 +26,107 @@ test("uploads that overlap because an old and a new leader both wrote them resto
 
 test("after any pruning, every revision in the retention period can be restored", async () => {
   for (const seed of SEEDS) await simulate({ seed, profile: PRUNED_BACKUPS });
+});
+
+test("the steady state sends no LIST, and an idle cluster that holds a lock sends no request", async () => {
+  const { cluster, backup, leader, write } = await startBackedUpCluster();
+  const { requests } = backup.bucket;
+  requests.length = 0;
+  leader().process!.deliver(() => void leader().engine!.lock("held"));
+  await write(60);
+  await cluster.scheduler.advance(2_000);
+  assert.deepEqual(new Set(requests.splice(0)), new Set(["create", "has"]));
+  const { appliedIndex } = cluster.inspect(leader())!;
+  await cluster.scheduler.advance(20_000);
+  assert.ok(cluster.inspect(leader())!.appliedIndex > appliedIndex, "the lease was renewed");
+  assert.deepEqual(requests, []);
+});
+
+test("a full bucket neither blocks writes nor grows the log without bound, and a new base heals the gap", async () => {
+  const { cluster, backup, leader, write, followerStatus } = await startBackedUpCluster();
+  backup.bucket.isFull = true;
+  await write(200, "v".repeat(2_000));
+  const { firstIndex, lastIndex } = cluster.inspect(leader())!.raft!;
+  assert.ok(lastIndex - firstIndex < 80, `the log has ${lastIndex - firstIndex} entries`);
+  const failing = await followerStatus();
+  assert.deepEqual([failing.revision, failing.backup?.restorableRevision], [201, 1]);
+  assert.match(failing.warnings.join(), /backup is failing: create failed/);
+  backup.bucket.isFull = false;
+  await cluster.scheduler.advance(12_000);
+  const { backup: status } = await followerStatus();
+  assert.deepEqual([status?.restorableRevision, status?.error], [201, undefined]);
+  await backup.check();
+});
+
+test("retention is keyed by cluster ID: a new leader prunes its predecessor's objects, and not another cluster's", async () => {
+  const { cluster, backup, leader, write } = await startBackedUpCluster(1_000);
+  await write(10);
+  const early = [...backup.bucket.objects.keys()];
+  const foreign = early[0]!.replace(/^\w+/, "f".repeat(16));
+  backup.bucket.objects.set(foreign, new Uint8Array(1));
+  cluster.kill(leader());
+  await cluster.scheduler.advance(5_000);
+  await write(100);
+  assert.deepEqual(
+    [...early, foreign].filter((name) => backup.bucket.objects.has(name)),
+    [foreign],
+  );
+});
+
+test("a follower that reaches the bucket takes over from a leader that does not, and keeps the leadership", async () => {
+  const { cluster, backup, leader, write, followerStatus } = await startBackedUpCluster();
+  const first = leader();
+  backup.bucket.cutOff.add(first.process!);
+  await write(5);
+  await cluster.scheduler.advance(100_000);
+  const { term, backup: status } = await followerStatus();
+  assert.notEqual(leader(), first);
+  assert.deepEqual([status?.restorableRevision, status?.error], [6, undefined]);
+  backup.bucket.requests.length = 0;
+  await cluster.scheduler.advance(200_000);
+  assert.deepEqual([(await followerStatus()).term, backup.bucket.requests], [term, []]);
+  await backup.check();
+});
+
+test("an outage that affects every member does not move the leadership", async () => {
+  const { cluster, backup, write, followerStatus } = await startBackedUpCluster();
+  const { term } = await followerStatus();
+  for (const outageMs of [29_000, 40_000, 70_000, 130_000]) {
+    backup.bucket.failureRate = 1;
+    await write(1);
+    await cluster.scheduler.advance(outageMs);
+    backup.bucket.failureRate = 0;
+    await cluster.scheduler.advance(15_000);
+  }
+  const status = await followerStatus();
+  assert.deepEqual([status.term, status.backup?.restorableRevision], [term, 5]);
+});
+
+test("takeovers that do not help become rare", async () => {
+  const { cluster, backup, write, followerStatus } = await startBackedUpCluster();
+  const { term } = await followerStatus();
+  backup.bucket.objectBytesMax = 1;
+  await write(1);
+  await cluster.scheduler.advance(1_800_000);
+  // Without the backoff, there would be more than 20.
+  const takeovers = (await followerStatus()).term - term;
+  assert.ok(takeovers > 1 && takeovers <= 12, `${takeovers} takeovers`);
+});
+
+test("pruning also deletes the increments that the leader has forgotten", async () => {
+  const { cluster, backup, write } = await startBackedUpCluster(40_000);
+  backup.bucket.requests.length = 0;
+  await write(2_000);
+  await cluster.scheduler.advance(2_000);
+  assert.ok(backup.bucket.requests.includes("list"), "the timeline outgrew the leader's memory");
+  const [timeline] = readTimelines([...backup.bucket.objects.keys()].map((name) => ({ name, bytes: 0 })));
+  const [oldest] = timeline!.bases(timeline!.uploads[0]!.keyId);
+  assert.ok(oldest!.revision > 1_000);
+  assert.deepEqual(timeline!.supersededBy(oldest!), []);
+  // The retention period covers the last 800 writes.
+  backup.reported.clear();
+  backup.reported.add(1_210).add(2_001);
+  await backup.check();
 });
 
 for (const [name, profile, file, find, replace] of [
@@ -29,6 +143,13 @@ for (const [name, profile, file, find, replace] of [
     "backup/restore/replay.ts",
     "this.#isAtTarget = kv.revision === toRevision;",
     "",
+  ],
+  [
+    "a restore runs past its revision to the end of the log entry",
+    EXPIRING,
+    "backup/restore/replay.ts",
+    "if (kv.revision === toRevision) kv.skipRestOfEntry();",
+    "continue;",
   ],
   ["pruning keeps only the newest base", PRUNED_BACKUPS, "backup/timeline.ts", "timeMs <= horizonMs", "true"],
 ] as const) {

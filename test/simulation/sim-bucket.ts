@@ -12,6 +12,10 @@ export class SimBucket {
   failureRate = 0;
   latencyMsMax = 20;
   isFull = false;
+  /** Larger objects are not stored, as in a bucket that is almost full. */
+  objectBytesMax: number = Number.POSITIVE_INFINITY;
+  /** Processes whose requests all fail. */
+  readonly cutOff: Set<SimProcess> = new Set();
   readonly #random: SimRandom;
 
   constructor(random: SimRandom) {
@@ -21,13 +25,17 @@ export class SimBucket {
   /** Returns a process's client, whose requests take effect even if it dies meanwhile. Without one, there are no faults or delays. */
   open(process?: SimProcess): Bucket {
     const { objects } = this;
-    const send = <T>(operation: string, apply: () => T): Promise<T> => {
+    const send = <T>(operation: string, apply: () => T, bytes = 0): Promise<T> => {
       if (process === undefined) return Promise.resolve(apply());
       this.requests.push(operation);
       const { scheduler } = process.machine;
       return new Promise((resolve, reject) => {
         scheduler.after(this.#random.between(1, this.latencyMsMax), () => {
-          const isApplied = !this.#random.chance(this.failureRate) && !(this.isFull && operation === "create");
+          const isApplied =
+            !this.cutOff.has(process) &&
+            !this.#random.chance(this.failureRate) &&
+            !(this.isFull && operation === "create") &&
+            bytes <= this.objectBytesMax;
           const result = isApplied ? apply() : undefined;
           const isLost = !isApplied || this.#random.chance(this.failureRate);
           scheduler.after(this.#random.between(1, this.latencyMsMax), () =>
@@ -44,15 +52,17 @@ export class SimBucket {
     };
     return {
       url: "s3://simulated",
-      create: (name, bytes) => send("create", () => !objects.has(name) && objects.set(name, bytes).has(name)),
+      create: (name, bytes) => send("create", () => !objects.has(name) && objects.set(name, bytes).has(name), bytes.length),
       get: (name) => send("get", () => objects.get(name)),
       has: (name) => send("has", () => objects.has(name)),
-      list: (prefix) =>
-        send("list", () =>
+      list: async (prefix, visit) => {
+        const listed = await send("list", () =>
           this.#random.shuffle(
             [...objects].flatMap(([name, { length }]) => (name.startsWith(prefix) ? [{ name, bytes: length }] : [])),
           ),
-        ),
+        );
+        for (const object of listed) visit(object);
+      },
       delete: (name) => send("delete", () => void objects.delete(name)),
       close: () => {},
     };

@@ -24,8 +24,8 @@ export interface Bucket {
   /** Returns undefined if there is no such object. */
   get(name: string): Promise<Uint8Array | undefined>;
   has(name: string): Promise<boolean>;
-  /** Returns all objects under a prefix, in no particular order. The prefix is empty or ends with a slash. */
-  list(prefix: string): Promise<readonly ListedObject[]>;
+  /** Visits all objects under a prefix, in no particular order. The prefix is empty or ends with a slash. */
+  list(prefix: string, visit: (object: ListedObject) => void): Promise<void>;
   /** Succeeds if there is no such object. */
   delete(name: string): Promise<void>;
   /** Aborts the requests in flight and releases the connections. */

@@ -1,10 +1,10 @@
 /** A bucket in a directory, such as a network mount. An object is a file that only its owner can read. */
 import { randomUUID } from "node:crypto";
-import { link, mkdir, open, readdir, readFile, rename, rm, stat } from "node:fs/promises";
+import { link, mkdir, open, opendir, readFile, rename, rm, stat } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { EngineError, messageOf } from "../../errors.ts";
-import { checkListingSize, type Bucket, type ListedObject } from "./bucket.ts";
+import { type Bucket, type ListedObject } from "./bucket.ts";
 
 const TEMPORARY_SUFFIX = ".tmp";
 
@@ -43,21 +43,19 @@ export class FileBucket implements Bucket {
     return this.#run("read", name, async (path) => (await unlessMissing(stat(path))) !== undefined);
   }
 
-  list(prefix: string): Promise<readonly ListedObject[]> {
+  list(prefix: string, visit: (object: ListedObject) => void): Promise<void> {
     return this.#run("list", prefix, async () => {
-      const objects: ListedObject[] = [];
       const directories = [prefix];
       for (const directory of directories) {
-        for (const entry of (await unlessMissing(readdir(join(this.#root, directory), { withFileTypes: true }))) ?? []) {
+        for await (const entry of (await unlessMissing(opendir(join(this.#root, directory)))) ?? []) {
           const name = directory + entry.name;
           // The root of a mount has this directory, which only the superuser can read.
           if (entry.isDirectory() && name !== "lost+found") directories.push(`${name}/`);
           if (entry.isDirectory() || name.endsWith(TEMPORARY_SUFFIX)) continue;
           const stats = await unlessMissing(stat(join(this.#root, name)));
-          if (stats !== undefined) checkListingSize(this.url, objects.push({ name, bytes: stats.size }));
+          if (stats !== undefined) visit({ name, bytes: stats.size });
         }
       }
-      return objects;
     });
   }
 

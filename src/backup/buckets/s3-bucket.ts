@@ -79,9 +79,8 @@ export class S3Bucket implements Bucket {
     return (await this.#send({ method: "HEAD", name }, [404])).status !== 404;
   }
 
-  async list(name: string): Promise<readonly ListedObject[]> {
+  async list(name: string, visit: (object: ListedObject) => void): Promise<void> {
     const { prefix } = this.#address;
-    const objects: ListedObject[] = [];
     const tokens = new Set<string>();
     for (let token: string | undefined; ;) {
       const query = { "list-type": "2", prefix: prefix + name, ...(token === undefined ? {} : { "continuation-token": token }) };
@@ -91,11 +90,10 @@ export class S3Bucket implements Bucket {
       if (!/<\/ListBucketResult>\s*$/.test(xml)) throw this.#unavailable(request, "the response is not a bucket listing");
       for (const item of xml.split("<Contents>").slice(1)) {
         const key = xmlField(item, "Key") ?? "";
-        if (key.startsWith(prefix + name))
-          objects.push({ name: key.slice(prefix.length), bytes: Number(xmlField(item, "Size")) || 0 });
+        if (key.startsWith(prefix + name)) visit({ name: key.slice(prefix.length), bytes: Number(xmlField(item, "Size")) || 0 });
       }
-      checkListingSize(this.url, objects.length + tokens.size);
-      if (xmlField(xml, "IsTruncated") !== "true") return objects;
+      checkListingSize(this.url, tokens.size);
+      if (xmlField(xml, "IsTruncated") !== "true") return;
       token = xmlField(xml, "NextContinuationToken");
       if (token === undefined || tokens.has(token)) throw this.#unavailable(request, "the listing cannot be continued");
       tokens.add(token);

@@ -3,7 +3,7 @@ import { abortedError } from "../../client/calls/client-context.ts";
 import { EngineError } from "../../errors.ts";
 import type { Clock } from "../../host/clock.ts";
 import type { Random } from "../../host/random.ts";
-import type { Bucket, ListedObject } from "../buckets/bucket.ts";
+import { checkListingSize, type Bucket, type ListedObject } from "../buckets/bucket.ts";
 import { BACKUP_DOWNLOADS_MAX, BACKUP_READ_ATTEMPTS_MAX, BACKUP_RETRY_MS_MIN } from "../limits.ts";
 import type { ObjectCodec, ObjectContents } from "../object-codec.ts";
 import type { Timeline, Upload } from "../timeline.ts";
@@ -61,7 +61,11 @@ export class BackupReader {
   }
 
   list(prefix = ""): Promise<readonly ListedObject[]> {
-    return this.request((bucket) => bucket.list(prefix));
+    return this.request(async (bucket) => {
+      const objects: ListedObject[] = [];
+      await bucket.list(prefix, (object) => checkListingSize(bucket.url, objects.push(object)));
+      return objects;
+    });
   }
 
   /** Yields the verified parts of complete uploads, in order. */

@@ -2,9 +2,16 @@
 import type { CallSender } from "../../client/calls/call-sender.ts";
 import { CommandReader, OP_AUTH, OP_LEASE_GRANT, OP_LEASE_REVOKE } from "../../core/kv/commands/command.ts";
 import { decodeEntry } from "../../core/raft/entry.ts";
+import type { Clock } from "../../host/clock.ts";
 import { readCommands } from "../../node/consensus/applier.ts";
-import type { BackupPosition, BackupReport } from "../../protocol/backup-messages.ts";
-import { BACKUP_CALL_TIMEOUT_MS as timeoutMs } from "../limits.ts";
+import type { BackupReport } from "../../protocol/backup-messages.ts";
+import type { FromNode } from "../../protocol/messages.ts";
+import {
+  BACKUP_CALL_TIMEOUT_MS as timeoutMs,
+  BACKUP_CATCH_UP_AFTER_MS,
+  BACKUP_CATCH_UP_READ_BYTES,
+  BACKUP_READ_BYTES,
+} from "../limits.ts";
 
 /** The log no longer has an entry that the backup lacks. */
 export class LogGap extends Error {}
@@ -25,18 +32,24 @@ export interface SnapshotReader {
 
 export class NodeSource {
   readonly #calls: CallSender;
+  readonly #clock: Clock;
 
-  constructor(calls: CallSender) {
+  constructor(calls: CallSender, clock: Clock) {
+    this.#clock = clock;
     this.#calls = calls;
   }
 
   /** Returns the position if this member should upload, and the last report that it has seen. */
-  async poll(): Promise<{ readonly position: BackupPosition | undefined; readonly report: BackupReport | undefined }> {
+  async poll(): Promise<Extract<FromNode, { kind: "backupPosition" }>> {
     return this.#calls.request<"backupPosition">(timeoutMs, (call) => ({ kind: "backupPosition", call, timeoutMs })).reply;
   }
 
   report(report: BackupReport): void {
     this.#calls.send({ kind: "backupReport", report });
+  }
+
+  async moveLeader(to: string): Promise<void> {
+    await this.#calls.moveLeader(to, timeoutMs).reply;
   }
 
   /** Resolves once the node has applied every entry that was committed before the call. */
@@ -46,13 +59,16 @@ export class NodeSource {
 
   /** Yields the records of these committed entries, in chunks of whole entries. Throws LogGap. */
   async *entries(first: number, through: number): AsyncGenerator<Uint8Array, void> {
+    const catchUpAt = this.#clock.now() + BACKUP_CATCH_UP_AFTER_MS;
     for (let next = first; next <= through;) {
+      const bytesMax = this.#clock.now() < catchUpAt ? BACKUP_READ_BYTES : BACKUP_CATCH_UP_READ_BYTES;
       const from = next;
       const request = this.#calls.request<"backupEntries">(timeoutMs, (call) => ({
         kind: "backupEntries",
         call,
         from,
         through,
+        bytesMax,
         timeoutMs,
       }));
       const { bytes, count } = await request.reply;

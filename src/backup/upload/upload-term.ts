@@ -24,6 +24,7 @@ import {
   BACKUP_CHAIN_FACTOR,
   BACKUP_CHECKS_PER_INCREMENT,
   BACKUP_DEFERRED_BYTES_MAX,
+  BACKUP_INCREMENTS_KEPT,
   BACKUP_LOG_INTERVAL_MS,
   BACKUP_PART_BYTES,
   BACKUP_RETRY_MS_MAX,
@@ -31,7 +32,7 @@ import {
 } from "../limits.ts";
 import { NO_KEY_ID, type ObjectCodec, type ObjectMetadata } from "../object-codec.ts";
 import type { BackupPolicy } from "../options.ts";
-import { fingerprintOf, highestBy, readTimelines, Timeline, type Chain, type Upload, type UploadHeader } from "../timeline.ts";
+import { addObject, fingerprintOf, highestBy, Timeline, type Chain, type Upload, type UploadHeader } from "../timeline.ts";
 import { Alarm } from "./alarm.ts";
 import { changesAuthOrLeases, LogGap, type NodeSource } from "./node-source.ts";
 
@@ -44,6 +45,8 @@ export interface UploadContext {
   readonly random: Random;
   /** Replaces BACKUP_PART_BYTES. Simulations need it because they have little data. */
   readonly partBytes?: number | undefined;
+  /** Replaces BACKUP_INCREMENTS_KEPT, for the same reason. */
+  readonly incrementsKept?: number | undefined;
   log(record: LogRecord): void;
 }
 
@@ -96,7 +99,7 @@ export class UploadTerm {
     const isContinued = previous?.keyId === context.codec.keyId && previous.status.url === context.bucket.url;
     const report = isContinued ? previous : undefined;
     this.#cursor = report?.cursor;
-    this.#timeline = new Timeline(position.clusterId, report?.branch ?? 1);
+    this.#timeline = this.#createTimeline(report?.branch ?? 1);
     this.#progress = { restorableRevision: report?.status.restorableRevision, lastSuccessAtMs: report?.status.lastSuccessAtMs };
     const createLoop = (): Loop => ({ alarm: new Alarm(context.clock), error: undefined });
     [this.#increments, this.#bases, this.#pruning] = [createLoop(), createLoop(), createLoop()];
@@ -230,17 +233,46 @@ export class UploadTerm {
 
   /** Reads the timeline from the bucket, and decides where to continue unless a report has. */
   async #list(): Promise<void> {
-    const { bucket } = this.#context;
-    const { clusterId, prefix } = this.#timeline;
-    if (this.#cursor === undefined)
-      await this.#resume(readTimelines(await bucket.list(`${clusterId}/`)).at(-1) ?? this.#timeline);
-    else readTimelines(await bucket.list(prefix), [this.#timeline]);
+    if (this.#cursor === undefined) await this.#resume(await this.#readNewestBranch());
+    else await this.#readTimeline();
     this.#isListed = true;
     this.#rebuildChain();
     this.#onChainChanged(this.#progress.lastSuccessAtMs ?? this.#chain?.at(-1)?.timeMs);
     this.#log("info", "this member now uploads the backup");
     this.#increments.alarm.ring();
     this.#pruning.alarm.ring();
+  }
+
+  get #incrementsKept(): number {
+    return this.#context.incrementsKept ?? BACKUP_INCREMENTS_KEPT;
+  }
+
+  #createTimeline(branch: number): Timeline {
+    return new Timeline(this.#position.clusterId, branch, this.#incrementsKept);
+  }
+
+  async #readNewestBranch(): Promise<Timeline> {
+    let newest = this.#createTimeline(this.#timeline.branch);
+    await this.#context.bucket.list(`${newest.clusterId}/`, (object) =>
+      addObject(object, (_, branch) => {
+        if (branch > newest.branch) newest = this.#createTimeline(branch);
+        return branch === newest.branch ? newest : undefined;
+      }),
+    );
+    return newest;
+  }
+
+  /** Adds the stored objects to the timeline, including those that it had forgotten. */
+  async #readTimeline(): Promise<void> {
+    const timeline = this.#timeline;
+    const { forgottenFrom } = timeline;
+    timeline.forgottenFrom = Number.POSITIVE_INFINITY;
+    try {
+      await this.#context.bucket.list(timeline.prefix, (object) => addObject(object, () => timeline));
+    } catch (error) {
+      timeline.forgottenFrom = Math.min(timeline.forgottenFrom, forgottenFrom);
+      throw error;
+    }
   }
 
   /** Continues a timeline if it is a prefix of this cluster's log, and otherwise starts the next one. */
@@ -255,7 +287,7 @@ export class UploadTerm {
       const clockMs = newest.last === position.index ? position.clockMs : await source.clockAt(newest.last);
       isForked = clockMs !== undefined && fingerprintOf(clockMs) !== newest.fingerprint;
     }
-    this.#timeline = isForked ? new Timeline(timeline.clusterId, timeline.branch + 1) : timeline;
+    this.#timeline = isForked ? this.#createTimeline(timeline.branch + 1) : timeline;
     if (isForked)
       this.#log(
         "warn",
@@ -273,6 +305,8 @@ export class UploadTerm {
     const [base] = this.#chain;
     const tip = this.#chain.at(-1)!;
     if (tip.last < this.#cursor!.index) return true;
+    // The next base must be stored before the timeline forgets the start of this chain.
+    if (this.#chain.length > 0.75 * this.#incrementsKept) return true;
     const isLong = this.#incrementBytes > Math.max(BACKUP_CHAIN_BYTES_MIN, BACKUP_CHAIN_FACTOR * base.bytes);
     return isLong || tip.timeMs - base.timeMs >= this.#context.policy.baseIntervalMs;
   }
@@ -323,6 +357,10 @@ export class UploadTerm {
     const base = this.#timeline.oldestNeededBase(codec.keyId, horizonMs);
     if (base !== undefined && base !== this.#prunedBy) {
       for (const upload of this.#timeline.supersededBy(base)) await this.#delete(upload);
+      if (this.#timeline.forgottenFrom <= base.last) {
+        await this.#readTimeline();
+        return 0;
+      }
       this.#prunedBy = base;
     }
     return Number.POSITIVE_INFINITY;

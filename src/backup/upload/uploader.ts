@@ -7,6 +7,7 @@ import { EngineError } from "../../errors.ts";
 import { BACKUP_POLL_MS } from "../limits.ts";
 import { Alarm } from "./alarm.ts";
 import { NodeSource } from "./node-source.ts";
+import { Standby } from "./standby.ts";
 import { UploadTerm, type UploadContext } from "./upload-term.ts";
 
 export interface UploaderOptions extends Omit<UploadContext, "source"> {
@@ -16,13 +17,15 @@ export interface UploaderOptions extends Omit<UploadContext, "source"> {
 export class Uploader {
   readonly #context: UploadContext;
   readonly #alarm: Alarm;
+  readonly #standby: Standby;
   #term: UploadTerm | undefined;
   #isStopped = false;
 
   /** Starts immediately, and runs until it is stopped or the node closes. */
   constructor({ calls, ...context }: UploaderOptions) {
-    this.#context = { ...context, source: new NodeSource(calls) };
+    this.#context = { ...context, source: new NodeSource(calls, context.clock) };
     this.#alarm = new Alarm(context.clock);
+    this.#standby = new Standby(this.#context);
     void this.#run();
   }
 
@@ -52,13 +55,14 @@ export class Uploader {
   /** Never rejects. */
   async #poll(): Promise<void> {
     try {
-      const { position, report } = await this.#context.source.poll();
+      const { position, report, candidate } = await this.#context.source.poll();
       if (this.#isStopped) return;
       if (position?.term !== this.#term?.term) {
         this.#term?.stop();
         this.#term = position && new UploadTerm(this.#context, position, report);
       }
       if (position !== undefined) this.#term!.onPosition(position);
+      this.#standby.onReport(report, candidate);
     } catch (error) {
       // A node that is merely slow is asked again.
       if (EngineError.is(error) && !error.isRetryable) this.stop();

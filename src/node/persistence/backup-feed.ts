@@ -13,7 +13,7 @@ import type { CallId } from "../../protocol/messages.ts";
 import type { PolledComponent } from "../context/node-component.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import { decodeBackupReport, encodeBackupReport } from "../frames/backup-frames.ts";
-import { BACKUP_CHUNK_BYTES, BACKUP_REPORT_STALE_MS } from "../limits.ts";
+import { BACKUP_REPORT_STALE_MS } from "../limits.ts";
 
 export class BackupFeed implements PolledComponent {
   readonly #context: NodeContext;
@@ -86,11 +86,14 @@ export class BackupFeed implements PolledComponent {
   }
 
   #respond(call: CallId, position: BackupPosition | undefined): void {
-    this.#context.post({ kind: "backupPosition", call, position, report: this.#report });
+    const { raft, storage, identity, post } = this.#context;
+    const canLead = raft?.role === "follower" && raft.configuration.incoming.includes(raft.id);
+    const candidate = canLead && !storage.full && identity.isDiverged !== true ? raft.id : undefined;
+    post({ kind: "backupPosition", call, position, report: this.#report, candidate });
   }
 
   /** Responds with one chunk of entries, or with none if the log no longer has the first. */
-  onEntriesCall({ call, from, through }: Call<"backupEntries">): void {
+  onEntriesCall({ call, from, through, bytesMax }: Call<"backupEntries">): void {
     const { raft, storage, post, defer } = this.#context;
     const respond = (entries: readonly Entry[]): void => {
       const bytes = new Uint8Array(entries.reduce((sum, { record }) => sum + record.byteLength, 0));
@@ -102,10 +105,10 @@ export class BackupFeed implements PolledComponent {
       post({ kind: "backupEntries", call, bytes, count: entries.length });
     };
     if (raft === undefined || through > raft.commitIndex) return respond([]);
-    const inMemory = raft.entries(from, through, BACKUP_CHUNK_BYTES);
+    const inMemory = raft.entries(from, through, bytesMax);
     if (inMemory.length > 0 || from < storage.firstIndex) return respond(inMemory);
     // Later entries may be committed without being on this member's disk yet.
-    storage.read({ from, through: Math.min(through, raft.persistedIndex), bytesMax: BACKUP_CHUNK_BYTES }).then(
+    storage.read({ from, through: Math.min(through, raft.persistedIndex), bytesMax }).then(
       (entries) => defer(() => respond(entries)),
       // The entries were discarded meanwhile. Storage reports its own failures.
       () => defer(() => respond([])),

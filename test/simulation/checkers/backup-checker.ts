@@ -5,10 +5,10 @@
 import { ObjectCodec } from "../../../src/backup/object-codec.ts";
 import type { BackupPolicy } from "../../../src/backup/options.ts";
 import { BackupReader } from "../../../src/backup/restore/backup-reader.ts";
-import { replayPlan } from "../../../src/backup/restore/replay.ts";
+import { Replay, replayPlan } from "../../../src/backup/restore/replay.ts";
 import { planRestore } from "../../../src/backup/restore/restore-plan.ts";
 import { verifyTimeline } from "../../../src/backup/restore/verify.ts";
-import { readTimelines } from "../../../src/backup/timeline.ts";
+import { readTimelines, type Timeline } from "../../../src/backup/timeline.ts";
 import { Uploader } from "../../../src/backup/upload/uploader.ts";
 import type { CallSender } from "../../../src/client/calls/call-sender.ts";
 import { internalsOf } from "../../../src/engine/engine-internals.ts";
@@ -19,6 +19,8 @@ import { SimBucket } from "../sim-bucket.ts";
 import { CheckFailure } from "./history.ts";
 
 const codec = new ObjectCodec("0123456789abcdef0123456789abcdef");
+/** Each sampled revision costs a restore. */
+const SAMPLES_MAX = 20;
 /** A restore needs its clock only to yield. */
 const IMMEDIATE_CLOCK: Clock = { now: () => 0, wallNow: () => 0, setTimer: () => ({ cancel() {} }), defer: (run) => run() };
 
@@ -37,9 +39,10 @@ export class BackupChecker {
 
   attach({ name, boot, process, engine }: SimNode): void {
     const { calls, clock } = internalsOf(engine!)!.context;
-    const observed: Pick<CallSender, "request" | "send" | "members" | "backup"> = {
+    const observed: Pick<CallSender, "request" | "send" | "members" | "backup" | "moveLeader"> = {
       request: calls.request.bind(calls),
       members: calls.members.bind(calls),
+      moveLeader: calls.moveLeader.bind(calls),
       backup: calls.backup.bind(calls),
       send: (message) => {
         const revision = message.kind === "backupReport" ? message.report.status.restorableRevision : undefined;
@@ -58,6 +61,7 @@ export class BackupChecker {
       bucket: this.bucket.open(process),
       policy: this.#policy,
       partBytes: 4_096,
+      incrementsKept: 20,
     });
   }
 
@@ -87,33 +91,46 @@ export class BackupChecker {
     // The margin covers the difference between a member's clock and the scheduler's.
     const horizon = model.appliedAt(model.revision) - this.#policy.retentionMs + 100;
     const text = new TextDecoder();
-    for (const revision of this.reported) {
-      if (revision < model.revision && model.appliedAt(revision + 1) < horizon) continue;
-      // A report also promises the revisions before it, which may be in the middle of an entry.
-      const isInChain = timelines[0]!
-        .chains(codec.keyId)
-        .some((chain) => chain[0].revision < revision && revision <= chain.at(-1)!.revision);
-      for (const toRevision of isInChain ? [revision, revision - 1] : [revision]) {
-        const { kv } = await (async () =>
-          replayPlan(reader, planRestore("bucket", timelines, codec.keyId, { toRevision }), { toRevision }))().catch(
-          (error: unknown) =>
-            Promise.reject(new CheckFailure("backup", `revision ${toRevision} cannot be restored: ${String(error)}`)),
-        );
-        const { table } = kv;
-        const restored: string[] = [];
-        const cursor = table.cursor({ start: new Uint8Array(0), end: undefined }, "ascending");
-        for (let ref = cursor.next(); ref !== 0; ref = cursor.next())
-          if (table.version(ref) > 0)
-            restored.push(
-              `${text.decode(table.key(ref))} ${table.revision(ref)} ${table.version(ref)} ${text.decode(table.value(ref))}`,
-            );
-        const expected = model
-          .range("", toRevision)
-          .map(({ key, modRevision, version, value }) => `${key} ${modRevision} ${version} ${value}`);
-        if (kv.revision !== toRevision || restored.join("\n") !== expected.join("\n"))
-          throw new CheckFailure("backup", `revision ${toRevision} was restored with different data, at revision ${kv.revision}`);
-      }
+    const isRetained = (revision: number): boolean => revision >= model.revision || model.appliedAt(revision + 1) >= horizon;
+    // A report also promises the revisions before it.
+    const inner = await findInnerRevisions(reader, timelines[0]!);
+    for (const toRevision of new Set([...[...this.reported].filter(isRetained), ...inner])) {
+      const { kv } = await (async () =>
+        replayPlan(reader, planRestore("bucket", timelines, codec.keyId, { toRevision }), { toRevision }))().catch(
+        (error: unknown) =>
+          Promise.reject(new CheckFailure("backup", `revision ${toRevision} cannot be restored: ${String(error)}`)),
+      );
+      const { table } = kv;
+      const restored: string[] = [];
+      const cursor = table.cursor({ start: new Uint8Array(0), end: undefined }, "ascending");
+      for (let ref = cursor.next(); ref !== 0; ref = cursor.next())
+        if (table.version(ref) > 0)
+          restored.push(
+            `${text.decode(table.key(ref))} ${table.revision(ref)} ${table.version(ref)} ${text.decode(table.value(ref))}`,
+          );
+      const expected = model
+        .range("", toRevision)
+        .map(({ key, modRevision, version, value }) => `${key} ${modRevision} ${version} ${value}`);
+      if (kv.revision !== toRevision || restored.join("\n") !== expected.join("\n"))
+        throw new CheckFailure("backup", `revision ${toRevision} was restored with different data, at revision ${kv.revision}`);
     }
     await verifyTimeline(reader, undefined);
   }
+}
+
+/** Returns a sample of the revisions at which a restore must stop early: inside a log entry, or inside an increment. */
+async function findInnerRevisions(reader: BackupReader, timeline: Timeline): Promise<readonly number[]> {
+  const [inEntries, inIncrements]: [number[], number[]] = [[], []];
+  for (const chain of timeline.chains(codec.keyId)) {
+    const replay = new Replay(reader, {});
+    let previous = chain[0].revision;
+    replay.onEntry = ({ revision }) => {
+      if (revision > previous + 1) inEntries.push(previous + 1, revision - 1);
+      previous = revision;
+      return undefined;
+    };
+    for await (const part of reader.download(timeline, chain)) await replay.add(part);
+    inIncrements.push(...chain.map(({ revision }) => revision - 1).filter((revision) => revision >= chain[0].revision));
+  }
+  return [inEntries, inIncrements].flatMap((all) => all.filter((_, at) => at % Math.ceil(all.length / SAMPLES_MAX) === 0));
 }

@@ -1,0 +1,76 @@
+/**
+ * Takes over from a leader that cannot write to the bucket when this member can, by asking for the leadership.
+ *
+ * A probe is sent only while the leader reports a failure and makes no progress. Two probes in a row must
+ * succeed, so that a leader has had time to recover from an outage that affected everyone. The time between
+ * probes doubles with each takeover, because a small probe can succeed where uploads fail, and because a
+ * member with a higher priority takes the leadership back.
+ */
+import { messageOf } from "../../errors.ts";
+import { nextBackoff, withJitter } from "../../host/backoff.ts";
+import type { BackupReport } from "../../protocol/backup-messages.ts";
+import { BACKUP_PROBE_MS_MAX, BACKUP_PROBE_MS_MIN, BACKUP_PROBE_RESET_MS } from "../limits.ts";
+import type { UploadContext } from "./upload-term.ts";
+
+/** A period in which one leader fails without progress. */
+interface Stall {
+  readonly report: BackupReport;
+  probeAt: number;
+  wasReachable: boolean;
+}
+
+export class Standby {
+  readonly #context: UploadContext;
+  #stall: Stall | undefined;
+  #delayMs = BACKUP_PROBE_MS_MIN;
+  #tookOverAt = Number.NEGATIVE_INFINITY;
+
+  constructor(context: UploadContext) {
+    this.#context = context;
+  }
+
+  /** Called periodically. `candidate` is this member's ID if it is a voter that follows another. */
+  onReport(report: BackupReport | undefined, candidate: string | undefined): void {
+    const { bucket, clock } = this.#context;
+    if (candidate === undefined || report?.status.error === undefined || report.status.url !== bucket.url) {
+      this.#stall = undefined;
+      return;
+    }
+    const stall = this.#stall;
+    if (stall?.report.term !== report.term || stall.report.status.lastSuccessAtMs !== report.status.lastSuccessAtMs)
+      this.#stall = { report, probeAt: this.#nextProbeAt(), wasReachable: false };
+    else if (clock.now() >= stall.probeAt) void this.#probe(stall, candidate);
+  }
+
+  /** The jitter keeps two followers from asking at once. */
+  #nextProbeAt(): number {
+    const { clock, random } = this.#context;
+    if (clock.now() > this.#tookOverAt + BACKUP_PROBE_RESET_MS) this.#delayMs = BACKUP_PROBE_MS_MIN;
+    return clock.now() + withJitter(this.#delayMs, random, 1, 1.5);
+  }
+
+  /** Never rejects. */
+  async #probe(stall: Stall, candidate: string): Promise<void> {
+    const { bucket, source, clock, log } = this.#context;
+    stall.probeAt = Number.POSITIVE_INFINITY;
+    const name = `probes/${candidate}`;
+    const isReachable = await bucket
+      .create(name, Uint8Array.of(0x0a))
+      .then(() => bucket.delete(name))
+      .then(
+        () => true,
+        () => false,
+      );
+    if (isReachable && stall.wasReachable && stall === this.#stall) {
+      this.#tookOverAt = clock.now();
+      this.#delayMs = nextBackoff(this.#delayMs, BACKUP_PROBE_MS_MIN, BACKUP_PROBE_MS_MAX);
+      const message = "requesting leadership, because this member can write to the backup and the leader cannot";
+      log({ level: "warn", message, fields: { reason: stall.report.status.error! } });
+      await source.moveLeader(candidate).catch((error: unknown) => {
+        log({ level: "warn", message: "failed to take over the backup", fields: { reason: messageOf(error) } });
+      });
+    }
+    stall.wasReachable = isReachable;
+    stall.probeAt = this.#nextProbeAt();
+  }
+}
