@@ -3,9 +3,14 @@ import type { Engine as EngineInterface } from "./engine/engine.ts";
 import type { EngineOptions } from "./engine/options/engine-options.ts";
 import { recoverLazily, restoreLazily } from "./engine/lazy-recovery.ts";
 import { openEngine } from "./engine/open-engine.ts";
-import type { RecoverOptions, RecoverResult } from "./engine/recover-options.ts";
-import type { BucketRestoreOptions, BucketRestoreResult } from "./engine/restore-from-bucket.ts";
-import type { RestoreOptions, RestoreResult } from "./engine/restore.ts";
+import type {
+  BucketRestoreOptions,
+  BucketRestoreResult,
+  RecoverOptions,
+  RecoverResult,
+  RestoreOptions,
+  RestoreResult,
+} from "./engine/restore-options.ts";
 
 export type Engine = EngineInterface;
 export const Engine: {
@@ -49,9 +54,14 @@ export type {
 } from "./client/auth.ts";
 export type { CloseOptions } from "./engine/engine.ts";
 export type { EngineState, LeaderInfo } from "./client/cluster.ts";
-export type { RecoverOptions, RecoverResult } from "./engine/recover-options.ts";
-export type { RestoreOptions, RestoreResult } from "./engine/restore.ts";
-export type { BucketRestoreOptions, BucketRestoreResult } from "./engine/restore-from-bucket.ts";
+export type {
+  BucketRestoreOptions,
+  BucketRestoreResult,
+  RecoverOptions,
+  RecoverResult,
+  RestoreOptions,
+  RestoreResult,
+} from "./engine/restore-options.ts";
 export type { BackupLocation, BackupOptions, S3Credentials } from "./backup/options.ts";
 export type { PeerTlsOptions } from "./engine/certificates/peer-certificate.ts";
 export type { AuditOptions, AuditOutcome, AuditRule } from "./engine/audit/audit-options.ts";

@@ -15,7 +15,8 @@ import { createNodeRandom } from "../host/node-random.ts";
 import { lockDataDirectory } from "../storage/data-directory-lock.ts";
 import { IDENTITY_FILE } from "../storage/identity-file.ts";
 import { parseSegmentNumber } from "../storage/log/segment.ts";
-import { restoreEngine, type RestoreOptions, type RestoreResult } from "./restore.ts";
+import type { RestoreOptions, RestoreResult } from "./restore-options.ts";
+import { restoreEngine } from "./restore.ts";
 
 export { readRestoredMembers } from "../etcd-snapshot/restored-directory.ts";
 

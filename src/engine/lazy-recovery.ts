@@ -3,9 +3,14 @@
  * on the caller's thread, which otherwise needs neither.
  */
 import { EventEmitter } from "node:events";
-import type { RecoverOptions, RecoverResult } from "./recover-options.ts";
-import type { BucketRestoreOptions, BucketRestoreResult } from "./restore-from-bucket.ts";
-import type { RestoreOptions, RestoreResult } from "./restore.ts";
+import type {
+  BucketRestoreOptions,
+  BucketRestoreResult,
+  RecoverOptions,
+  RecoverResult,
+  RestoreOptions,
+  RestoreResult,
+} from "./restore-options.ts";
 
 export function restoreLazily(options: BucketRestoreOptions): Promise<BucketRestoreResult>;
 export function restoreLazily(options: RestoreOptions): Promise<RestoreResult>;

@@ -26,7 +26,7 @@ import { checkOptions, checkSignal } from "../client/validation.ts";
 import { resolveDirectory } from "./options/engine-options.ts";
 import type { Revision } from "../client/kv.ts";
 import { readMemberIdentity } from "./member-identity.ts";
-import type { RecoverOptions, RecoverResult } from "./recover-options.ts";
+import type { RecoverOptions, RecoverResult } from "./restore-options.ts";
 import { checkEmptyDirectory, yieldUnlessAborted, createMemberDirectory } from "./restore.ts";
 
 /** Describes a survivor's state, to help an operator choose between survivors. */

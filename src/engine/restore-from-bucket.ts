@@ -5,48 +5,14 @@ import { planRestore } from "../backup/restore/restore-plan.ts";
 import { claimRevision } from "../backup/restore/revision-claim.ts";
 import { readTimelines } from "../backup/timeline.ts";
 import { BACKUP_INDEX_BUMP_MAX } from "../backup/limits.ts";
-import type { BackupLocation } from "../backup/options.ts";
-import type { Revision } from "../client/kv.ts";
 import { checkFlag, checkNumber } from "../client/validation.ts";
 import { invalidArgument } from "../errors.ts";
 import { dateOf } from "../host/clock.ts";
 import { createNodeClock } from "../host/node-clock.ts";
 import { parseTime } from "../host/time-text.ts";
 import { RECOVERY_REVISION_BUMP } from "../node/limits.ts";
-import { checkRestore, createMemberDirectory, type RestoreOptions, type RestoreResult } from "./restore.ts";
-
-/**
- * Restores a continuous backup. The new cluster starts `bumpRevision` above every revision in the bucket and
- * above every earlier restore, which it records there. With 0, it keeps the history and writes nothing to the bucket.
- *
- * @example
- * await Engine.restore({ from: { url: "s3://backups/app", encryptionKey }, dataDir: "./data", toTime: "10 minutes ago" });
- */
-export interface BucketRestoreOptions extends Pick<RestoreOptions, "dataDir" | "bootstrap" | "name" | "bumpRevision" | "signal"> {
-  readonly from: BackupLocation;
-  /** The revision to restore. Defaults to the newest. */
-  readonly toRevision?: Revision | undefined;
-  /** Restores the last revision at or before this time: a Date, ISO 8601, or text such as "10 minutes ago". */
-  readonly toTime?: Date | string | undefined;
-  /** The timeline to restore, if the bucket has several that could be meant. */
-  readonly timeline?: string | undefined;
-  /** Downloads and replays the backup, but writes nothing. */
-  readonly dryRun?: boolean | undefined;
-  /** Called after each downloaded object. */
-  readonly onProgress?: ((progress: { readonly doneBytes: number; readonly totalBytes: number }) => void) | undefined;
-}
-
-export interface BucketRestoreResult extends Pick<RestoreResult, "revision" | "keys"> {
-  /** What was restored: the revision in the old cluster with its timestamp, and the base and increments that it took. */
-  readonly source: {
-    readonly timeline: string;
-    readonly revision: Revision;
-    readonly time: Date | undefined;
-    readonly baseRevision: Revision;
-    readonly increments: number;
-    readonly bytes: number;
-  };
-}
+import type { BucketRestoreOptions, BucketRestoreResult, RestoreOptions } from "./restore-options.ts";
+import { checkRestore, createMemberDirectory } from "./restore.ts";
 
 /**
  * Rejects like a restore from a file, and also with NOT_FOUND (no backup, a gap or a missing object),

@@ -24,40 +24,7 @@ import { resolveDirectory } from "./options/engine-options.ts";
 import type { LoadedEtcdSnapshot } from "../etcd-snapshot/snapshot-reader.ts";
 import type { BackupInput } from "./backup-source.ts";
 import type { Revision } from "../client/kv.ts";
-
-export interface RestoreOptions {
-  /**
-   * A backup of d-engine or a snapshot of etcd 3.4 to 3.7: the path of a file, or a stream in chunks of
-   * any size. A stream of more than 32 MiB is spooled to a temporary file next to `dataDir`.
-   */
-  readonly from: AsyncIterable<Uint8Array> | string | URL;
-  /** The new data directory, which must be empty or not exist. */
-  readonly dataDir: string | URL;
-  /**
-   * The initial members of the new cluster. Restore the same file with the same list on each; the
-   * cluster bootstraps once all are open. Defaults to a single-member cluster.
-   */
-  readonly bootstrap?: Readonly<Record<string, string>> | undefined;
-  /** This member's name. Required with `bootstrap`, and otherwise defaults to the hostname. */
-  readonly name?: string | undefined;
-  /**
-   * Advances the revision by this amount and discards all history. Defaults to 1,000,000,000. It
-   * must exceed the number of writes since the backup, so that no fencing token is reissued and
-   * clients that saw later revisions in the old cluster get COMPACTED. With 0, the backup's history
-   * is kept and new revisions continue from it. For a snapshot that etcd wrote, the default is 0, as in etcdutl.
-   */
-  readonly bumpRevision?: number | undefined;
-  /** Accepts a snapshot whose trailing SHA-256 is missing or wrong, such as a copy of etcd's `member/snap/db`. */
-  readonly skipHashCheck?: boolean | undefined;
-  readonly signal?: AbortSignal | undefined;
-}
-
-export interface RestoreResult {
-  readonly revision: Revision;
-  readonly keys: number;
-  /** Describes what could not be restored from an etcd snapshot. Absent if everything was. */
-  readonly warnings?: readonly string[];
-}
+import type { RestoreOptions, RestoreResult } from "./restore-options.ts";
 
 const clock: Clock = createNodeClock();
 const KNOWN_OPTIONS: ReadonlySet<string> = new Set([

@@ -1,0 +1,93 @@
+/**
+ * The public types of Engine.restore and Engine.recover. They are separate from the implementations
+ * so that the package's declarations do not include the node's internals.
+ */
+import type { BackupLocation } from "../backup/options.ts";
+import type { ClusterId, Revision } from "../client/kv.ts";
+
+export interface RestoreOptions {
+  /**
+   * A backup of d-engine or a snapshot of etcd 3.4 to 3.7: the path of a file, or a stream in chunks of
+   * any size. A stream of more than 32 MiB is spooled to a temporary file next to `dataDir`.
+   */
+  readonly from: AsyncIterable<Uint8Array> | string | URL;
+  /** The new data directory, which must be empty or not exist. */
+  readonly dataDir: string | URL;
+  /**
+   * The initial members of the new cluster. Restore the same file with the same list on each; the
+   * cluster bootstraps once all are open. Defaults to a single-member cluster.
+   */
+  readonly bootstrap?: Readonly<Record<string, string>> | undefined;
+  /** This member's name. Required with `bootstrap`, and otherwise defaults to the hostname. */
+  readonly name?: string | undefined;
+  /**
+   * Advances the revision by this amount and discards all history. Defaults to 1,000,000,000. It
+   * must exceed the number of writes since the backup, so that no fencing token is reissued and
+   * clients that saw later revisions in the old cluster get COMPACTED. With 0, the backup's history
+   * is kept and new revisions continue from it. For a snapshot that etcd wrote, the default is 0, as in etcdutl.
+   */
+  readonly bumpRevision?: number | undefined;
+  /** Accepts a snapshot whose trailing SHA-256 is missing or wrong, such as a copy of etcd's `member/snap/db`. */
+  readonly skipHashCheck?: boolean | undefined;
+  readonly signal?: AbortSignal | undefined;
+}
+
+export interface RestoreResult {
+  readonly revision: Revision;
+  readonly keys: number;
+  /** Describes what could not be restored from an etcd snapshot. Absent if everything was. */
+  readonly warnings?: readonly string[];
+}
+
+/**
+ * Restores a continuous backup. The new cluster starts `bumpRevision` above every revision in the bucket and
+ * above every earlier restore, which it records there. With 0, it keeps the history and writes nothing to the bucket.
+ *
+ * @example
+ * await Engine.restore({ from: { url: "s3://backups/app", encryptionKey }, dataDir: "./data", toTime: "10 minutes ago" });
+ */
+export interface BucketRestoreOptions extends Pick<RestoreOptions, "dataDir" | "bootstrap" | "name" | "bumpRevision" | "signal"> {
+  readonly from: BackupLocation;
+  /** The revision to restore. Defaults to the newest. */
+  readonly toRevision?: Revision | undefined;
+  /** Restores the last revision at or before this time: a Date, ISO 8601, or text such as "10 minutes ago". */
+  readonly toTime?: Date | string | undefined;
+  /** The timeline to restore, if the bucket has several that could be meant. */
+  readonly timeline?: string | undefined;
+  /** Downloads and replays the backup, but writes nothing. */
+  readonly dryRun?: boolean | undefined;
+  /** Called after each downloaded object. */
+  readonly onProgress?: ((progress: { readonly doneBytes: number; readonly totalBytes: number }) => void) | undefined;
+}
+
+export interface BucketRestoreResult extends Pick<RestoreResult, "revision" | "keys"> {
+  /** What was restored: the revision in the old cluster with its timestamp, and the base and increments that it took. */
+  readonly source: {
+    readonly timeline: string;
+    readonly revision: Revision;
+    readonly time: Date | undefined;
+    readonly baseRevision: Revision;
+    readonly increments: number;
+    readonly bytes: number;
+  };
+}
+
+export interface RecoverOptions {
+  /** A surviving member's data directory. It must not be open in any process. */
+  readonly from: string | URL;
+  /**
+   * The new member's directory, which must be empty or not exist. By default the new member
+   * replaces the old one in `from`, and the old files are moved to a subdirectory.
+   */
+  readonly dataDir?: string | URL | undefined;
+  readonly signal?: AbortSignal | undefined;
+}
+
+export interface RecoverResult {
+  /** The new cluster's initial revision. */
+  readonly revision: Revision;
+  readonly keys: number;
+  readonly clusterId: ClusterId;
+  /** The directory containing the old member's files. */
+  readonly oldDataDir: string;
+}
