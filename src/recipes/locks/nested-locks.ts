@@ -28,6 +28,7 @@ interface Marker {
 const MARKER_PREFIX = `holdingLock_${Math.random().toString(36).slice(2, 10)}_`;
 /** The references are weak, because a function that never settles would otherwise retain its holder and client forever. */
 const markersByName = new Map<string, WeakRef<Marker>>();
+// oxlint-disable-next-line no-restricted-globals -- only a marker that can no longer run is collected
 const collectedMarkers = new FinalizationRegistry<string>((name) => markersByName.delete(name));
 const idleMarkers: Marker[] = [];
 let markerCount = 0;
@@ -50,6 +51,7 @@ function createMarker(): Marker {
     }
   };
   const marker: Marker = { holder: undefined, call: Object.defineProperty(call, "name", { value: name }) };
+  // oxlint-disable-next-line no-restricted-globals -- only a marker that can no longer run is collected
   markersByName.set(name, new WeakRef(marker));
   collectedMarkers.register(marker, name);
   return marker;
