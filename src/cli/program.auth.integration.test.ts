@@ -193,6 +193,6 @@ test("a watch, a lock and an observer continue when token expiry closes their st
 test("the dev prompt also authenticates", { timeout: 60_000 }, async () => {
   const typed = ["user add root:top", "auth enable", "put k refused", "put k v --user root:top", "history k --user root:top"];
   const { stdout, stderr } = await run(["dev", "--nodes", "1", "--port", "0"], { stdin: `${typed.join("\n")}\n` });
-  assert.match(stdout, /value\n2 +put +root +v\n$/);
+  assert.match(stdout, /value\n2 +\d{4}-\S+Z +put +root +v\n$/);
   assert.match(stderr, /authentication is enabled: specify --user/);
 });

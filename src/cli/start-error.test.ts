@@ -50,7 +50,7 @@ test("an etcd data directory is rejected and left untouched", async (context) =>
   mkdirSync(path.join(dataDir, "member", "wal"), { recursive: true });
   const { code, stderr } = await run(["serve", "--data-dir", dataDir, "--listen-client-urls", "http://127.0.0.1:0"]);
   assert.equal(code, EXIT.rejected);
-  assert.match(stderr, /contains etcd data/);
+  assert.match(stderr, /contains the data of an etcd that has run.*etcdctl snapshot save/);
   assert.deepEqual(readdirSync(dataDir), ["member"]);
 });
 
