@@ -159,6 +159,7 @@ test("the published package contains the library, types and documentation, but n
     "@peculiar/asn1-schema",
     "@peculiar/asn1-x509",
     "asn1js",
+    "aws4fetch",
     "croner",
     "hash-wasm",
     "jose",
