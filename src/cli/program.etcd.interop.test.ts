@@ -45,11 +45,7 @@ test(
     await expectOutput(["status"], /leader +n1/);
     const backup = path.join(directory, "backup");
     await expectOutput(["snapshot", "save", backup], /saved .+ to /);
-    assert.equal(
-      (await runCli(["snapshot", "status", backup])).code,
-      EXIT.rejected,
-      "the CLI cannot read etcd's snapshot format",
-    );
+    await expectOutput(["snapshot", "status", backup, "--output", "json"], /"revision":4\b/);
     const holder = new CliProcess(context, ["lock", "l", "--endpoints", address, "echo", "held"]);
     assert.equal(await holder.exited, EXIT.ok);
     assert.equal(holder.stdout, "held\n");
