@@ -23,12 +23,13 @@ export const ENTRY_POINTS = {
     "rate-limiter-flexible": "src/adapters/rate-limiter-flexible.ts",
   },
   cli: { "cli/main": "src/cli/main.ts" },
+  /** Threads that need most of the library, and therefore share its chunks. A bundled application runs without them. */
+  threads: { "server-thread": "src/server/threads/server-thread.ts" },
   /** CommonJS modules that load a dependency lazily. */
   loaders: { "load-croner": "src/recipes/jobs/load-croner.cts", "load-ws": "src/server/http/load-ws.cts" },
   workers: {
     worker: "src/node/threads/worker.ts",
     "disk-worker": "src/storage/thread/disk-worker.ts",
-    "server-worker": "src/server/threads/server-worker.ts",
     "lease-worker": "src/remote/lease-worker.ts",
     "backup-worker": "src/backup/upload/backup-worker.ts",
     "password-worker": "src/client/auth/password-worker.ts",
@@ -93,12 +94,6 @@ const keepCommonJs = {
   resolveId: (source) => (source.endsWith(".cjs") ? { id: `./${path.basename(source)}`, external: true } : null),
 };
 
-/** A worker inlines its lazy imports. The server's worker has a client, but never calls revert(), which reads backups. */
-const omitBackupReader = {
-  name: "omit-backup-reader",
-  load: (id) => (id === compiled("src/backup/read-backup.ts") ? "export const readBackupAt = undefined;" : null),
-};
-
 // Relative to build/, the comment that the bundler puts before each module names its source.
 const common = { cwd: path.join(root, "build"), platform: "node", tsconfig: false };
 const output = { dir: path.join(root, "dist"), comments: false, minify: false };
@@ -117,7 +112,7 @@ const external = (id) => packages.some((name) => id === name || id.startsWith(`$
 export default [
   {
     ...common,
-    input: inputOf({ ...ENTRY_POINTS.library, ...ENTRY_POINTS.cli }),
+    input: inputOf({ ...ENTRY_POINTS.library, ...ENTRY_POINTS.cli, ...ENTRY_POINTS.threads }),
     external,
     makeAbsoluteExternalsRelative: false,
     plugins: [keepCommonJs],
@@ -136,7 +131,6 @@ export default [
   ...Object.entries(ENTRY_POINTS.workers).map(([name, source]) => ({
     ...common,
     input: { [name]: compiled(source) },
-    plugins: name === "server-worker" ? [omitBackupReader] : [],
     output: { ...output, format: "esm", entryFileNames: "[name].mjs", codeSplitting: false, postFooter: licenses },
   })),
   ...Object.entries(ENTRY_POINTS.loaders).map(([name, source]) => ({

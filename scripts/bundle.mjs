@@ -42,3 +42,5 @@ for (const name of Object.keys(ENTRY_POINTS.workers)) {
   // Unit tests run the unbundled modules, but start the workers that ship.
   copyFileSync(path.join(dist, `${name}.mjs`), path.join(path.dirname(compiled(WORKER_LOCATOR)), `${name}.mjs`));
 }
+for (const name of Object.keys(ENTRY_POINTS.threads))
+  write(path.join(path.dirname(compiled(WORKER_LOCATOR)), `${name}.js`), `import "../../dist/${name}.js";\n`);

@@ -1,9 +1,9 @@
 /**
  * Locates the entry files of the package's worker threads: the node, its disk, server threads, a
- * remote client's lease renewals, backups, and password hashing. The build makes them self-contained, so
- * that they can be copied next to an application's bundle.
+ * remote client's lease renewals, backups, and password hashing. The build makes each *worker.mjs
+ * self-contained, so that it can be copied next to an application's bundle.
  *
- * Each file is referenced by a literal `new URL("./NAME", import.meta.url)`, which lets Webpack and
+ * Each of those is referenced by a literal `new URL("./NAME", import.meta.url)`, which lets Webpack and
  * Next.js detect and copy it. Next.js's `output: "standalone"` does so too, unless the literal is
  * inside an arrow function. Other bundlers leave the names unchanged, in which case the files are
  * expected next to the bundle.
@@ -29,12 +29,12 @@ export function diskThreadFile(): URL {
   }
 }
 
+/**
+ * This file imports the library's chunks, so it works only in the installed package. It is not
+ * referenced by the literal, so that no bundler copies it.
+ */
 export function serverThreadFile(): URL {
-  try {
-    return toAbsoluteUrl(new URL("./server-worker.mjs", import.meta.url));
-  } catch {
-    return resolveNextToBundle("server-worker.mjs");
-  }
+  return new URL("./server-thread.js", nodeThreadFile());
 }
 
 export function leaseThreadFile(): URL {

@@ -125,8 +125,8 @@ function watchCertificate(
 }
 
 /**
- * Returns whether multiple server threads are possible. A bundle may lack the thread's entry file,
- * in which case there is only one.
+ * Returns whether multiple server threads are possible. A bundle lacks the thread's entry file,
+ * so it has only one.
  */
 function supportsMultipleThreads(engine: Engine, { listen }: ResolvedServeOptions): boolean {
   return canAttach(engine) && canSharePort() && hasThreadFile(serverThreadFile()) && listen.some(({ kind }) => kind === "tcp");

@@ -84,14 +84,33 @@ test("docs/errors.md has exactly one heading per error code", () => {
   }
 });
 
+/** Returns the files that a document links to, relative to the repository. */
+function linkTargets(document: string): readonly string[] {
+  return [...readFileSync(path.join(ROOT, document), "utf8").matchAll(/\]\(([^)#\s]+)(?:#[^)]*)?\)/g)]
+    .map(([, target = ""]) => target)
+    .filter((target) => !/^[a-z]+:/.test(target))
+    .map((target) => path.posix.join(path.posix.dirname(document), target));
+}
+
 test("links between documents resolve", () => {
-  const broken: string[] = [];
-  for (const document of DOCUMENTS) {
-    const text = readFileSync(path.join(ROOT, document), "utf8");
-    for (const [, target = ""] of text.matchAll(/\]\(([^)#\s]+)(?:#[^)]*)?\)/g)) {
-      if (/^[a-z]+:/.test(target)) continue;
-      if (!existsSync(path.join(ROOT, path.dirname(document), target))) broken.push(`${document}: ${target}`);
-    }
-  }
+  const broken = DOCUMENTS.flatMap((document) =>
+    linkTargets(document).flatMap((target) => (existsSync(path.join(ROOT, target)) ? [] : [`${document}: ${target}`])),
+  );
   assert.deepEqual(broken, []);
+});
+
+test("the documents in the package link only to files in the package", () => {
+  const { files } = JSON.parse(readFileSync(path.join(ROOT, "package.json"), "utf8")) as { readonly files: readonly string[] };
+  const isPacked = (file: string): boolean => {
+    const isUnder = (entry: string): boolean => file === entry || file.startsWith(`${entry}/`);
+    return (
+      ["README.md", "LICENSE", ...files].some(isUnder) && !files.some((entry) => entry[0] === "!" && isUnder(entry.slice(1)))
+    );
+  };
+  const links = DOCUMENTS.filter(isPacked).flatMap((document) => linkTargets(document).map((target) => ({ document, target })));
+  assert.ok(links.length > 100);
+  assert.deepEqual(
+    links.filter(({ target }) => !isPacked(target)),
+    [],
+  );
 });

@@ -20,6 +20,7 @@ for (const [entry, unneeded, filesMax] of [
   ["cli/program", /^src\/(?:engine\/open-engine|server\/serve\.js)/, 15],
   ["cli/serve-main", /^src\/(?:node\/node\.js|storage\/(?:records|thread)|remote\/network-client)/, 16],
   ["server/serve", /^src\/cli\//, 8],
+  ["server/threads/server-thread", /^src\/(?:node\/node\.js|backup\/restore|cli\/)/, 9],
 ] as const) {
   test(`src/${entry}.ts loads few files, and no code that it does not need`, () => {
     const chunks = new Set(CHUNKS.filter((chunk) => bundledModules(repoPath(`dist/${chunk}`)).includes(`src/${entry}.js`)));
@@ -35,12 +36,6 @@ for (const [entry, unneeded, filesMax] of [
     assert.ok(chunks.size <= filesMax, [...chunks].join(", "));
   });
 }
-
-test("the server's worker does not contain the code that reads a continuous backup", () => {
-  const modules = bundledModules(repoPath("dist/server-worker.mjs"));
-  assert.ok(modules.includes("src/recipes/undo/revert.js"));
-  assert.ok(!modules.includes("src/backup/restore/replay.js"));
-});
 
 test("the node's worker does not contain the disk's code", () => {
   assert.ok(bundledModules(repoPath("dist/disk-worker.mjs")).includes("src/storage/log/wal-recovery.js"));

@@ -165,7 +165,7 @@ void test("a server thread that exits is restarted, and its calls and watches ar
       import { parentPort } from "node:worker_threads";
       parentPort.postMessage({ kind: "log", line: ["warn", "a line of a thread", {}] });
       parentPort.on("message", ({ kind }) => kind === "renew" && process.exit(1));
-      await import(${JSON.stringify(compiledUrl("src/server/threads/server-worker.ts").href)});
+      await import(${JSON.stringify(compiledUrl("src/server/threads/server-thread.ts").href)});
     `)}`,
   );
   const { address, threads } = await openThreads(

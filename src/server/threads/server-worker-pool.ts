@@ -56,7 +56,7 @@ export interface ServerWorkerPoolOptions {
   readonly serverThreads: number;
   readonly counters: SharedArrayBuffer;
   readonly log: ServerThreadLog;
-  /** The thread's entry point. Default: this package's server-worker.mjs. */
+  /** The thread's entry point. Default: this package's server-thread.js. */
   readonly entry?: URL;
 }
 
