@@ -55,6 +55,7 @@ const CHUNKS = {
   rpc: ["rpc/grpc/client", "wire/"],
   // The CLI needs these without an engine or a server, and connect() must not load them.
   "engine-limits": ["engine/limits"],
+  settings: ["engine/settings/setting", "engine/settings/member-settings"],
   "server-constants": ["server/limits", "server/grpc/versions", "server/grpc/etcd-errors"],
   engine: ["engine/open-engine"],
   "data-directory": ["engine/directory-in-use", "engine/member-identity"],

@@ -1,8 +1,9 @@
 /** d-engine: an embeddable, distributed coordination engine. */
 import type { Engine as EngineInterface } from "./engine/engine.ts";
-import type { EngineOptions } from "./engine/options/engine-options.ts";
 import { recoverLazily, restoreLazily } from "./engine/lazy-recovery.ts";
 import { openEngine } from "./engine/open-engine.ts";
+import type { OpenOptions } from "./engine/options/open-options.ts";
+import { withEnvironment } from "./engine/settings/with-environment.ts";
 import type {
   BucketRestoreOptions,
   BucketRestoreResult,
@@ -14,11 +15,11 @@ import type {
 
 export type Engine = EngineInterface;
 export const Engine: {
-  open(options: EngineOptions): Promise<EngineInterface>;
+  open(options?: OpenOptions): Promise<EngineInterface>;
   restore(options: BucketRestoreOptions): Promise<BucketRestoreResult>;
   restore(options: RestoreOptions): Promise<RestoreResult>;
   recover(options: RecoverOptions): Promise<RecoverResult>;
-} = { open: openEngine, restore: restoreLazily, recover: recoverLazily };
+} = { open: (options) => withEnvironment(options, openEngine), restore: restoreLazily, recover: recoverLazily };
 
 export { connect } from "./remote/connect.ts";
 export type { ConnectAuthOptions, ConnectOptions, ConnectTlsOptions, RemoteClient } from "./remote/options.ts";
@@ -66,6 +67,7 @@ export type { BackupLocation, BackupOptions, S3Credentials } from "./backup/opti
 export type { PeerTlsOptions } from "./engine/certificates/peer-certificate.ts";
 export type { AuditOptions, AuditOutcome, AuditRule } from "./engine/audit/audit-options.ts";
 export type { EngineOptions, HistoryOptions, PeerOptions } from "./engine/options/engine-options.ts";
+export type { OpenOptions } from "./engine/options/open-options.ts";
 export type { LogRecord } from "./client/settings.ts";
 export type { ModuleRef } from "./storage/records/record-store.ts";
 export {

@@ -3,6 +3,7 @@
  * ("words"), which also drives help and shell completion. The error for an unknown option suggests
  * the closest known one.
  */
+import { parseBooleanFlag } from "../engine/settings/setting.ts";
 import { usageError } from "./exit.ts";
 
 /**
@@ -101,16 +102,6 @@ export class CommandLine {
     return this.#positionals.get(name);
   }
 }
-
-/** The boolean flag values that Go programs accept. */
-const FLAG_VALUES: Readonly<Record<string, boolean>> = {
-  ...Object.fromEntries(["1", "t", "T", "true", "TRUE", "True"].map((text) => [text, true])),
-  ...Object.fromEntries(["0", "f", "F", "false", "FALSE", "False"].map((text) => [text, false])),
-};
-
-/** Returns undefined if the text is not a boolean. */
-export const parseBooleanFlag = (text: string): boolean | undefined =>
-  Object.hasOwn(FLAG_VALUES, text) ? FLAG_VALUES[text] : undefined;
 
 /** Throws ExitError (usage). Everything after "--" is positional. */
 export function parseCommandLine(spec: CommandSpec, args: readonly string[]): CommandLine {

@@ -1,5 +1,6 @@
 /** The CLI's exit statuses, and the error that carries one. */
 import { isPermissionDeniedError, isAuthFailedError, isInvalidTokenError } from "../wire/auth-errors.ts";
+import { SettingError } from "../engine/settings/setting.ts";
 import { EngineError, messageOf } from "../errors.ts";
 import { RpcError, GrpcStatus } from "../rpc/index.ts";
 
@@ -49,6 +50,7 @@ export function withAuthHint(message: string): string {
 /** Maps an error to a message and exit status. `isWrite` means that the call may have changed something. */
 export function toExitError(error: unknown, isWrite: boolean): ExitError {
   if (error instanceof ExitError) return error;
+  if (error instanceof SettingError) return usageError(error.message);
   if (error instanceof RpcError) {
     if (isAuthError(error)) return new ExitError(EXIT.rejected, withAuthHint(error.message), { cause: error });
     const isUnavailable =

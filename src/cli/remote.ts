@@ -9,7 +9,7 @@ import type { ProtoMessage, MessageInit, MessageName } from "../wire/schema/mess
 import type { SERVICES } from "../wire/schema/tables.ts";
 import { RpcClient, type Method, type MethodKind } from "../rpc/index.ts";
 import type { CommandLine, OptionSpec } from "./command-line.ts";
-import { parseDurationMs } from "./duration.ts";
+import { parseDurationMs } from "../engine/settings/setting.ts";
 import { usageError } from "./exit.ts";
 import { CREDENTIAL_OPTIONS, resolveCliCredentials, type CliCredentials } from "./credentials.ts";
 import { CliTokenCache } from "./token-cache.ts";

@@ -204,7 +204,7 @@ test("with allowConsistencyOverride: false, a read that requests another consist
 
 test("Engine.open rejects contradictory or missing options", async () => {
   const invalid = { code: "INVALID_ARGUMENT" };
-  await assert.rejects(Engine.open({} as EngineOptions), invalid);
+  await assert.rejects(Engine.open({ dataDir: "" }), invalid);
   await assert.rejects(Engine.open({ dataDir: "memory:", datadir: "x" } as EngineOptions), invalid);
   await assert.rejects(Engine.open({ dataDir: "memory:", heartbeatMs: 500 }), invalid);
   await assert.rejects(Engine.open({ dataDir: "memory:", peer: { listen: "0.0.0.0:0" } }), invalid);

@@ -374,7 +374,7 @@ test("Engine.open rejects options of the wrong type", async () => {
       (error) => EngineError.is(error, "INVALID_ARGUMENT") || assert.fail(`${JSON.stringify(options)}: ${String(error)}`),
     );
   }
-  await assert.rejects(Engine.open(undefined as unknown as EngineOptions), INVALID);
+  await assert.rejects(Engine.open(null as unknown as EngineOptions), INVALID);
 });
 
 test("options can be proxies, even though a proxy cannot be sent to another thread", async () => {

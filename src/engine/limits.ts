@@ -157,3 +157,8 @@ export const IDLE_WATCH_BYTES = 8_192;
  * authentication or administrators.
  */
 export const AUTH_CACHE_WAITING_MAX = { unauthenticated: 4_096, users: 16_384, admins: 16_384, logins: 16_384 } as const;
+
+/** Not "data", which many applications have for their own files. Relative to the working directory. */
+export const DATA_DIR_DEFAULT = "d-engine-data";
+/** Nesting of the deepest option, `audit.omit[0].users`. */
+export const OPTION_DEPTH_MAX = 5;

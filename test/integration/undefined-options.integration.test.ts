@@ -40,6 +40,7 @@ import {
   type RateLimiterOptions,
   type LeaseOptions,
   type LockOptions,
+  type OpenOptions,
   type PeerOptions,
   type PermitOptions,
   type PutOptions,
@@ -177,7 +178,8 @@ async function inDirectory(body: (directory: string) => Promise<void>): Promise<
 test("an engine and its calls ignore undefined options", async () => {
   await inDirectory(async (directory) => {
     const dataDir = path.join(directory, "data");
-    const first = await Engine.open({ ...engineOptions, dataDir });
+    const openOptions: Undefined<OpenOptions> = { ...engineOptions, dataDir: undefined, env: undefined };
+    const first = await Engine.open({ ...openOptions, dataDir });
     await first.put("a", "1", put);
     const restore: Undefined<RestoreOptions> = {
       bootstrap: undefined,

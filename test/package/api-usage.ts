@@ -66,8 +66,8 @@ export async function opening(): Promise<void> {
     log: ({ level, message, fields }: LogRecord) => void [level, message, fields],
   };
   await Engine.open(options);
-  // @ts-expect-error `dataDir` is required.
-  await Engine.open({});
+  await Engine.open();
+  await Engine.open({ env: process.env, peer: { joinKey: process.env["JOIN_KEY"] } });
   // @ts-expect-error This option does not exist.
   await Engine.open({ dataDir: "./data", datadir: "./data" });
   // @ts-expect-error `insecure` must be true or omitted.

@@ -121,6 +121,7 @@ const ENTRY_POINTS: Readonly<Record<string, EntryPoint>> = {
       "Op",
       "OpResult",
       "OpResults",
+      "OpenOptions",
       "PeerOptions",
       "PeerTlsOptions",
       "Permission",

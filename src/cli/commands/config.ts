@@ -2,8 +2,8 @@
 import type yaml from "yaml";
 import { isJson, OUTPUT_OPTION, type CliCommand, type ProcessIo } from "../command.ts";
 import type { CommandLine } from "../command-line.ts";
-import type { Config, ConfigEntry, SettingValue } from "../config/load-config.ts";
-import { SETTINGS, type Setting } from "../config/settings.ts";
+import type { Config, ConfigEntry, Setting, SettingValue } from "../../engine/settings/setting.ts";
+import { SETTINGS } from "../config/settings.ts";
 import { EXIT } from "../exit.ts";
 import { serve } from "./serve.ts";
 
@@ -39,7 +39,8 @@ function formatFileLine(setting: Setting, entry: ConfigEntry, stringify: typeof 
 export const configPrint: CliCommand = {
   spec: {
     name: "config print",
-    summary: "Print the effective settings for serve and the source of each. The output can be saved as a configuration file.",
+    summary:
+      "Print the effective settings for serve, except secrets, and the source of each. The output can be saved as a configuration file.",
     positionals: [],
     options,
   },
@@ -47,7 +48,7 @@ export const configPrint: CliCommand = {
     const config = await loadSettings(line, io);
     const entries = SETTINGS.flatMap((setting): (readonly [Setting, ConfigEntry])[] => {
       const entry = config.get(setting.name);
-      return entry === undefined ? [] : [[setting, entry]];
+      return entry === undefined || setting.isSecret === true ? [] : [[setting, entry]];
     });
     if (isJson(line, io))
       await io.print(

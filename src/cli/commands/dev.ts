@@ -53,6 +53,7 @@ export const createDevCommand = (getCommands: () => readonly CliCommand[]): CliC
     const nodes = names.map((name, i): DevNode => ({ name, client: `127.0.0.1:${ports[2 * i]}`, running: undefined }));
     const start = async (node: DevNode): Promise<void> => {
       const engine = await Engine.open({
+        env: false,
         dataDir: path.join(directory, node.name),
         name: node.name,
         ...(count === 1 ? {} : { bootstrap, peer: { listen: bootstrap[node.name] ?? "" } }),

@@ -6,7 +6,7 @@ import { JOB_STATES } from "../../recipes/queues/job-store.ts";
 import { readQueueNames } from "../../recipes/queues/queue-counts.ts";
 import type { CommandLine } from "../command-line.ts";
 import type { CliCommand } from "../command.ts";
-import { parseDurationMs } from "../duration.ts";
+import { parseDurationMs } from "../../engine/settings/setting.ts";
 import { EXIT, ExitError, usageError } from "../exit.ts";
 import { CLI_QUEUES_MAX } from "../limits.ts";
 import { escapeControlChars } from "../output.ts";

@@ -21,7 +21,7 @@ const spec: CliCommand["spec"] = {
       help: "Configuration file: TOML if the name ends in .toml, otherwise YAML",
     },
     { name: "version", kind: "flag", help: "Print the version and exit", hidden: true },
-    ...SETTINGS.flatMap((setting) =>
+    ...SETTINGS.filter(({ isSecret }) => isSecret !== true).flatMap((setting) =>
       [setting.name, ...(setting.aliases ?? [])].map((name) => ({
         name,
         kind: optionKind(setting.kind),
@@ -34,6 +34,7 @@ const spec: CliCommand["spec"] = {
   ],
   notes: [
     "Precedence, highest first: flags, D_ENGINE_ variables, ETCD_ variables, file. docs/cli.md lists the other etcd 3.4 to 3.7 flags.",
+    "D_ENGINE_JOIN_KEY and D_ENGINE_BACKUP_ENCRYPTION_KEY can hold the contents of the two key files. They have no flags.",
     "SIGINT or SIGTERM drains requests, transfers leadership and exits; a second one exits immediately. SIGHUP reloads certificates.",
   ],
 };

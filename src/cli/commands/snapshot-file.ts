@@ -4,7 +4,7 @@ import { BACKUP_FILE_READ_BYTES } from "../limits.ts";
 import { isBackupUrl } from "../backup-location.ts";
 import { rejectUrlOptions, RESTORE_URL_OPTIONS, restoreUrl } from "./restore-url.ts";
 import { OUTPUT_OPTION, printResult, type CliCommand } from "../command.ts";
-import { parseBootstrapMembers } from "../config/peer-config.ts";
+import { parseBootstrapMembers } from "../../engine/settings/peer-settings.ts";
 import { EXIT, ExitError, usageError } from "../exit.ts";
 import { formatSize, formatTable } from "../output.ts";
 

@@ -124,7 +124,7 @@ async function withSnapshot<T>(
   const dataDir = await mkdtemp(join(tmpdir(), "d-engine-revert-"));
   try {
     await withFile(file, (from) => Engine.restore({ from, dataDir, bumpRevision: 0, signal }));
-    const engine = await Engine.open({ dataDir, history: "forever" });
+    const engine = await Engine.open({ env: false, dataDir, history: "forever" });
     const namespace = line.text("namespace");
     try {
       return await use(namespace === undefined ? engine : engine.namespace(namespace));

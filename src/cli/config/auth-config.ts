@@ -3,9 +3,9 @@ import { TOKEN_TTL_MS_RANGE } from "../../server/limits.ts";
 import type { AuthOptions, OidcOptions } from "../../server/auth/auth-options.ts";
 import type { SignedTokenOptions } from "../../server/auth/token-keys.ts";
 import { BCRYPT_COSTS } from "../../client/limits.ts";
-import { parseDurationMs } from "../duration.ts";
+import { parseDurationMs } from "../../engine/settings/setting.ts";
 import { usageError } from "../exit.ts";
-import type { SettingsReader } from "./settings-reader.ts";
+import type { SettingsReader } from "../../engine/settings/settings-reader.ts";
 
 const JWT_OPTION_NAMES: readonly string[] = ["sign-method", "priv-key", "pub-key", "ttl"];
 

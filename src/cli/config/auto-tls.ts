@@ -4,8 +4,8 @@
  */
 import { parseAddress } from "../../host/address.ts";
 import type { SelfSignedCertificateRequest } from "../certificates/self-signed-certificate.ts";
-import type { ListenUrl } from "./listen-urls.ts";
-import type { SettingsReader } from "./settings-reader.ts";
+import type { ListenUrl } from "../../engine/settings/listen-urls.ts";
+import type { SettingsReader } from "../../engine/settings/settings-reader.ts";
 import { SELF_SIGNED_VALIDITY_YEARS_MAX } from "../limits.ts";
 
 /** Placeholder for the path of a file that has yet to be generated. */

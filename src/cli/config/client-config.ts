@@ -4,10 +4,10 @@ import type { MetricsAccess } from "../../server/serve-options.ts";
 import type { SelfSignedCertificateRequest } from "../certificates/self-signed-certificate.ts";
 import { usageError } from "../exit.ts";
 import { cipherList } from "./ciphers.ts";
-import { parseListenUrl, warnIfExposed, type ListenUrl } from "./listen-urls.ts";
+import { parseListenUrl, warnIfExposed, type ListenUrl } from "../../engine/settings/listen-urls.ts";
 import { needsSelfSigned, selfSignedRequest, PENDING_FILE } from "./auto-tls.ts";
-import { checkMutuallyExclusive, checkBothOrNeither, readAllowList } from "./peer-config.ts";
-import type { SettingsReader } from "./settings-reader.ts";
+import { checkMutuallyExclusive, checkBothOrNeither, readAllowList } from "../../engine/settings/peer-settings.ts";
+import type { SettingsReader } from "../../engine/settings/settings-reader.ts";
 
 /** Throws ExitError (usage). */
 export function parseClientListeners(settings: SettingsReader): {

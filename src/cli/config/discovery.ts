@@ -8,9 +8,9 @@
 import { lookup, resolveSrv } from "node:dns/promises";
 import { parseAddress } from "../../host/address.ts";
 import { EXIT, ExitError, usageError } from "../exit.ts";
-import { parseListenUrl } from "./listen-urls.ts";
-import type { Config, ConfigEntry, Notice } from "./load-config.ts";
-import { SettingsReader } from "./settings-reader.ts";
+import { parseListenUrl } from "../../engine/settings/listen-urls.ts";
+import type { Config, ConfigEntry, Notice } from "../../engine/settings/setting.ts";
+import { SettingsReader } from "../../engine/settings/settings-reader.ts";
 
 /** An SRV record's target, without the trailing dot. */
 interface SrvTarget {

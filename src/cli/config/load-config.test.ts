@@ -1,13 +1,13 @@
 /** Tests settings: their sources, precedence, validation and effects. */
 import assert from "node:assert/strict";
-import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { after, test } from "node:test";
 import { parseCommandLine } from "../command-line.ts";
 import { serve } from "../commands/serve.ts";
-import { parseDurationMs } from "../duration.ts";
-import { EXIT, ExitError } from "../exit.ts";
+import { parseDurationMs } from "../../engine/settings/setting.ts";
+import { EXIT, toExitError } from "../exit.ts";
 import { ETCD_FLAGS, type EtcdFlag } from "../test/etcd-flags.ts";
 import { run } from "../test/run-cli.ts";
 import { loadConfig } from "./load-config.ts";
@@ -40,8 +40,9 @@ const assertRejected = (args: readonly string[], message: RegExp, environment: E
   assert.throws(
     () => node(args, environment),
     (error: unknown) => {
-      assert.ok(error instanceof ExitError && error.code === EXIT.usage, String(error));
-      assert.match(error.message, message);
+      const exit = toExitError(error, false);
+      assert.equal(exit.code, EXIT.usage, String(error));
+      assert.match(exit.message, message);
       return true;
     },
   );
@@ -553,7 +554,13 @@ const WITH_DNS: ReadonlySet<string> = new Set(["discovery-srv", "discovery-srv-n
 
 for (const setting of SETTINGS.filter((candidate) => !WITH_DNS.has(candidate.name))) {
   const { name, kind, ignoredReason, equivalentValues = [], isStrict } = setting;
-  if (ignoredReason === undefined) {
+  if (setting.isSecret === true) {
+    test(`${name} has the same effect as its file`, () => {
+      const [args, observe, expected] = EFFECTS[`${name}-file`]!;
+      const environment = { [environmentNames(setting)[0]!]: readFileSync(args.at(-1)!, "utf8") };
+      assert.deepEqual(observe(node(args.slice(0, -2), environment)), expected);
+    });
+  } else if (ignoredReason === undefined) {
     test(`${name} takes effect`, () => {
       const effect = EFFECTS[name];
       assert.ok(effect !== undefined, "the setting must have an entry in EFFECTS");

@@ -7,28 +7,20 @@ import { createRequire } from "node:module";
 import path from "node:path";
 import type * as Toml from "smol-toml";
 import type * as Yaml from "yaml";
-import { parseBooleanFlag, closestMatch, type CommandLine } from "../command-line.ts";
-import { parseDurationMs } from "../duration.ts";
+import {
+  isServiceLink,
+  matchesBuiltInBehavior,
+  parseSettingValue,
+  type Config,
+  type ConfigEntry,
+  type Notice,
+  type Setting,
+  type SettingValue,
+} from "../../engine/settings/setting.ts";
+import { closestMatch, type CommandLine } from "../command-line.ts";
 import { ExitError, usageError } from "../exit.ts";
-import { environmentNames, findSetting, SETTINGS, type Setting } from "./settings.ts";
+import { environmentNames, findSetting, SETTINGS } from "./settings.ts";
 import { CONFIG_FILE_BYTES_MAX } from "../limits.ts";
-
-export type SettingValue = string | number | boolean | readonly string[];
-
-export interface ConfigEntry {
-  readonly value: SettingValue;
-  /** For example "flag", "ETCD_NAME" or "etcd.yml". */
-  readonly source: string;
-}
-
-/** Settings by name. An unset setting has its default or is absent. */
-export type Config = ReadonlyMap<string, ConfigEntry>;
-
-/** A notice about the settings, for the operator. */
-export interface Notice {
-  readonly level: "info" | "warn";
-  readonly text: string;
-}
 
 /** Variables with our prefix or etcd's that are not server settings. */
 const NON_SETTING_VARIABLES = new Set([
@@ -47,7 +39,7 @@ export const DEFAULT_SOURCE = "default";
 const NANOSECONDS_IN_MS = 1e6;
 
 /**
- * Throws ExitError (usage), naming the source of the invalid value. In every source, an empty value
+ * Throws SettingError or ExitError (usage), naming the source of the invalid value. In every source, an empty value
  * counts as unset.
  */
 export function loadConfig(
@@ -97,7 +89,7 @@ function unknownVariables(environment: Readonly<Record<string, string | undefine
   const known = SETTINGS.flatMap(environmentNames);
   return Object.keys(environment).flatMap((name) => {
     const hasKnownPrefix = name.startsWith("D_ENGINE_") || (name.startsWith("ETCD_") && !name.startsWith("ETCD_WATCH_"));
-    if (!hasKnownPrefix || NON_SETTING_VARIABLES.has(name) || known.includes(name)) return [];
+    if (!hasKnownPrefix || NON_SETTING_VARIABLES.has(name) || known.includes(name) || isServiceLink(name)) return [];
     const suggestion = closestMatch(name, known);
     return [
       {
@@ -120,11 +112,6 @@ function ignoredSettingNotices(config: Config): readonly Notice[] {
     level: "info",
     text: `${settingNames.join(", ")} ${settingNames.length === 1 ? "is" : "are"} ignored: ${reason}`,
   }));
-}
-
-/** Returns whether an ignored setting's value matches what this server does anyway. */
-function matchesBuiltInBehavior({ kind, equivalentValues = [] }: Setting, text: string): boolean {
-  return text === "" || equivalentValues.includes(kind === "flag" ? String(parseBooleanFlag(text)) : text);
 }
 
 function readConfigFile(file: string, config: Map<string, ConfigEntry>): void {
@@ -185,39 +172,6 @@ function parseFileValue(setting: Setting, value: unknown, origin: string): Setti
   if (typeof value === "number" || typeof value === "string" || typeof value === "boolean")
     return parseSettingValue(setting, String(value), origin);
   throw usageError(`${origin}: invalid value ${JSON.stringify(value)}`);
-}
-
-function parseSettingValue(setting: Setting, input: string, origin: string): SettingValue {
-  const { kind, choices, synonyms = {} } = setting;
-  const text = Object.hasOwn(synonyms, input) ? (synonyms[input] ?? "") : input;
-  if (setting.isStrict === true && !matchesBuiltInBehavior(setting, text))
-    throw usageError(`${origin}: ${JSON.stringify(text)} is not supported: ${setting.ignoredReason ?? ""}`);
-  if (choices?.includes(text) === false)
-    throw usageError(`${origin} must be one of ${choices.join(", ")}, not ${JSON.stringify(text)}`);
-  switch (kind) {
-    case "flag": {
-      const value = parseBooleanFlag(text);
-      if (value === undefined) throw usageError(`${origin} must be true or false, not ${JSON.stringify(text)}`);
-      return value;
-    }
-    case "number": {
-      const value = Number(text);
-      if (!/^-?\d+$/.test(text) || !Number.isSafeInteger(value))
-        throw usageError(`${origin} must be an integer, not ${JSON.stringify(text)}`);
-      return value;
-    }
-    case "milliseconds":
-      return /^\d{1,12}$/.test(text) ? Number(text) : parseDurationMs(text, origin);
-    case "duration":
-      return text === "0" ? 0 : parseDurationMs(text, origin);
-    case "list":
-      return text
-        .split(",")
-        .map((item) => item.trim())
-        .filter((item) => item !== "");
-    default:
-      return text;
-  }
 }
 
 /**

@@ -1,30 +1,24 @@
 /** Maps settings to the options of Engine.open and serve(). */
 import path from "node:path";
-import { COMMAND_BYTES_MAX, DATA_BYTES_MAX, TXN_OPS_CEILING } from "../../core/limits.ts";
-import type { EngineOptions, HistoryOptions } from "../../engine/options/engine-options.ts";
-import { HISTORY_REVISIONS_MIN_DEFAULT, WATCHERS_CEILING } from "../../engine/limits.ts";
+import type { EngineOptions } from "../../engine/options/engine-options.ts";
+import { parseMemberOptions } from "../../engine/settings/member-options.ts";
+import {
+  parseBootstrapMembers,
+  parseInitialCluster,
+  parseJoinAddresses,
+  type MemberAddressList,
+} from "../../engine/settings/peer-settings.ts";
+import type { Config, Notice } from "../../engine/settings/setting.ts";
+import { SettingsReader } from "../../engine/settings/settings-reader.ts";
 import type { ServeOptions } from "../../server/index.ts";
 import { TIMER_MS_MAX } from "../../host/clock.ts";
 import { SERVER_THREADS_MAX, CONCURRENT_STREAMS_CEILING } from "../../server/limits.ts";
-import { parseDurationMs } from "../duration.ts";
 import { type SelfSignedCertificateRequest, ensureSelfSignedCertificate } from "../certificates/self-signed-certificate.ts";
 import { usageError } from "../exit.ts";
-import { parseBackupOptions } from "./backup-config.ts";
-import { parseAuditOptions } from "./audit-config.ts";
 import { parseClientListeners } from "./client-config.ts";
-import type { Config, Notice } from "./load-config.ts";
 import { parseAuthOptions } from "./auth-config.ts";
-import {
-  parseBootstrapMembers,
-  parseJoinAddresses,
-  parseInitialCluster,
-  parsePeerOptions,
-  durationOrNever,
-  type MemberAddressList,
-} from "./peer-config.ts";
-import { SettingsReader } from "./settings-reader.ts";
+import { parsePeerOptions } from "./peer-config.ts";
 import { GRPC_OVERHEAD_BYTES } from "../limits.ts";
-import { HOUR_MS } from "../../host/time-units.ts";
 
 export interface NodeConfig {
   readonly engine: EngineOptions;
@@ -51,7 +45,7 @@ export interface NodeConfig {
 }
 
 /**
- * Throws ExitError (usage) if settings conflict. `isBootstrapped` means that the data directory already
+ * Throws SettingError or ExitError (usage) if settings conflict. `isBootstrapped` means that the data directory already
  * belongs to a member, in which case initial-cluster is ignored, as in etcd.
  */
 export function buildNodeConfig(config: Config, isBootstrapped = false): NodeConfig {
@@ -73,38 +67,22 @@ export function buildNodeConfig(config: Config, isBootstrapped = false): NodeCon
       : parseJoinAddresses(settings, (isBootstrapped ? replacesIfWiped : isExistingCluster) ? members : undefined, name);
   if (!isBootstrapped && peer === undefined && members !== undefined && Object.keys(members).length > 1)
     throw usageError("listen-peer-urls is required when initial-cluster lists other members");
-  const requestBytesMax = settings.number("max-request-bytes", { max: COMMAND_BYTES_MAX }) ?? 0;
+  const member = parseMemberOptions(settings);
   const { serve, metrics, selfSignedCertificate: clientSelfSigned } = parseClientListeners(settings);
   return {
     engine: {
-      dataDir: settings.text("data-dir") ?? "",
+      ...member,
+      dataDir: member.dataDir ?? "",
       name,
       peer,
       // A bootstrapped member uses its stored list, since the setting may have changed.
       bootstrap: peer === undefined || isBootstrapped || isExistingCluster || join !== undefined ? undefined : members,
-      bootstrapToken: settings.text("initial-cluster-token") || undefined,
       join,
-      role: settings.flag("learner") ? "learner" : undefined,
-      ifWiped: replacesIfWiped ? "replace" : undefined,
-      heartbeatMs: settings.number("heartbeat-interval"),
-      electionTimeoutMs: settings.number("election-timeout"),
-      history: parseHistoryOptions(settings),
-      finishUpgradeAfterMs: durationOrNever(settings, "finish-upgrade-after"),
-      waitForDirMs: settings.number("wait-for-dir", { max: HOUR_MS }) || undefined,
-      unsafeNoFsync: settings.flag("unsafe-no-fsync") || undefined,
-      audit: parseAuditOptions(settings),
-      backup: parseBackupOptions(settings),
-      limits: {
-        dataBytesMax: parseQuota(settings),
-        txnOpsMax: settings.number("max-txn-ops", { max: TXN_OPS_CEILING }),
-        requestBytesMax,
-        watchersMax: settings.number("max-watches", { max: WATCHERS_CEILING }),
-      },
     },
     serve: {
       ...serve,
       auth: parseAuthOptions(settings),
-      requestBytesMax: requestBytesMax + GRPC_OVERHEAD_BYTES,
+      requestBytesMax: (member.limits?.requestBytesMax ?? 0) + GRPC_OVERHEAD_BYTES,
       concurrentStreamsMax: settings.number("max-concurrent-streams", { max: CONCURRENT_STREAMS_CEILING }),
       watchProgressNotifyMs: parseProgressNotifyMs(settings),
       keepaliveMs: settings.number("grpc-keepalive-interval", { max: TIMER_MS_MAX }),
@@ -124,39 +102,10 @@ export function buildNodeConfig(config: Config, isBootstrapped = false): NodeCon
   };
 }
 
-/** As in etcd, 0 means the default and a negative number disables the quota. */
-function parseQuota(settings: SettingsReader): number | undefined {
-  const quota = settings.number("quota-backend-bytes", { min: Number.MIN_SAFE_INTEGER, max: DATA_BYTES_MAX }) ?? 0;
-  return quota === 0 ? undefined : quota < 0 ? DATA_BYTES_MAX : quota;
-}
-
 /** As in etcd, 0 means the default. */
 function parseProgressNotifyMs(settings: SettingsReader): number | undefined {
   const ms = settings.number("watch-progress-notify-interval", { max: TIMER_MS_MAX }) ?? 0;
   return ms === 0 ? undefined : Math.max(1, Math.round(ms));
-}
-
-/**
- * Maps etcd's auto-compaction settings to history retention. A bare number is hours, or revisions
- * if auto-compaction-mode says so.
- */
-function parseHistoryOptions(settings: SettingsReader): HistoryOptions | "forever" | undefined {
-  const retention = settings.text("auto-compaction-retention");
-  if (retention === undefined) return undefined;
-  if (/^0[a-z]*$/.test(retention)) return "forever";
-  if (settings.text("auto-compaction-mode") === "revision") {
-    if (!/^\d+$/.test(retention))
-      throw usageError(`auto-compaction-retention must be a number of revisions, not ${JSON.stringify(retention)}`);
-    const revisions = Number(retention);
-    if (!Number.isSafeInteger(revisions)) throw usageError(`auto-compaction-retention ${retention} is too large`);
-    return {
-      ms: Number.POSITIVE_INFINITY,
-      revisionsMin: Math.min(revisions, HISTORY_REVISIONS_MIN_DEFAULT),
-      revisionsMax: revisions,
-    };
-  }
-  const ms = /^\d+$/.test(retention) ? Number(retention) * HOUR_MS : parseDurationMs(retention, "auto-compaction-retention");
-  return { ms };
 }
 
 /**

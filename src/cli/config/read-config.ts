@@ -9,6 +9,7 @@ import { existsSync, readdirSync } from "node:fs";
 import path from "node:path";
 import { readMemberIdentity, hasJoined, isRemoved } from "../../engine/member-identity.ts";
 import { resolveOptions } from "../../engine/options/engine-options.ts";
+import type { Config, Notice } from "../../engine/settings/setting.ts";
 import { resolveServeOptions } from "../../server/serve-options.ts";
 import { SELF_SIGNED_DIRECTORY } from "../certificates/self-signed-certificate.ts";
 import type { CommandLine } from "../command-line.ts";
@@ -16,7 +17,7 @@ import type { ProcessIo } from "../command.ts";
 import { EXIT, ExitError } from "../exit.ts";
 import { toStartupError } from "../start-error.ts";
 import { discoverMembers } from "./discovery.ts";
-import { DEFAULT_SOURCE, loadConfig, type Config, type Notice } from "./load-config.ts";
+import { DEFAULT_SOURCE, loadConfig } from "./load-config.ts";
 import { buildNodeConfig, type NodeConfig, withOwnCertificates } from "./node-config.ts";
 
 export interface ValidatedConfig {

@@ -1,52 +1,19 @@
 /**
  * The table of `d-engine serve` settings. Each name serves as a flag (`--data-dir`), a
  * configuration file key (`data-dir`) and an environment variable (`D_ENGINE_DATA_DIR` or
- * `ETCD_DATA_DIR`). The table drives all three, and docs/cli.md is generated from it.
+ * `ETCD_DATA_DIR`). The table drives all three, and docs/cli.md is generated from it. The settings
+ * that Engine.open shares are in engine/settings/member-settings.ts.
  *
  * It covers every flag of etcd 3.4 to 3.7. Flags that apply here are honored. Flags that have no
  * effect are accepted with a log message (`ignoredReason`). Flags are rejected (`isStrict`) if the
  * operator would be relying on behavior that this server lacks.
  */
-import { AUDIT_BUFFER_BYTES_DEFAULT, AUDIT_REJECTIONS_PER_SECOND_DEFAULT } from "../../engine/limits.ts";
-import { TXN_OPS_CEILING } from "../../core/limits.ts";
+import { MEMBER_SETTINGS } from "../../engine/settings/member-settings.ts";
+import { variableName, type Setting, type SettingKind } from "../../engine/settings/setting.ts";
 import { CONCURRENT_STREAMS_CEILING } from "../../server/limits.ts";
 import type { OptionKind } from "../command-line.ts";
 
-/**
- * "milliseconds" is a bare number, like etcd's heartbeat-interval, or a value with a unit.
- * "duration" is a value with a unit, such as 5s; in a file, a bare number is nanoseconds, as in
- * etcd. "ignored" takes any value or none, because etcd ignores the flag too.
- */
-export type SettingKind = "text" | "number" | "flag" | "milliseconds" | "duration" | "list" | "ignored";
-
-export interface Setting {
-  readonly name: string;
-  readonly kind: SettingKind;
-  readonly help: string;
-  readonly value?: string;
-  readonly choices?: readonly string[];
-  /** Other values that etcd accepts, each mapped to one of `choices`. */
-  readonly synonyms?: Readonly<Record<string, string>>;
-  /** The default value. */
-  readonly defaultValue?: string | number | boolean;
-  /** Why the setting has no effect here. Included in the log message. */
-  readonly ignoredReason?: string;
-  /** With `ignoredReason`: values that match what this server does anyway, and are not logged. */
-  readonly equivalentValues?: readonly string[];
-  /** With `ignoredReason`: only `equivalentValues` are accepted. */
-  readonly isStrict?: true;
-  /** Aliases, for example from older versions of etcd. */
-  readonly aliases?: readonly string[];
-}
-
-const SUPPORTED: readonly Setting[] = [
-  { name: "name", kind: "text", value: "NAME", help: "Name of this member, stored with its data", defaultValue: "default" },
-  {
-    name: "data-dir",
-    kind: "text",
-    value: "DIR",
-    help: "Path to the data directory. Default: data, or data-NAME if the member has a name",
-  },
+const SERVER_SETTINGS: readonly Setting[] = [
   {
     name: "listen-client-urls",
     kind: "list",
@@ -62,36 +29,6 @@ const SUPPORTED: readonly Setting[] = [
     help: "URLs to advertise to clients. Default: the client listen URLs",
   },
   {
-    name: "listen-peer-urls",
-    kind: "list",
-    value: "URLS",
-    help: "URLs to listen on for peer traffic. Default: none (single-member cluster)",
-  },
-  {
-    name: "initial-advertise-peer-urls",
-    kind: "list",
-    value: "URLS",
-    help: "URLs to advertise to peers. Default: the peer listen URLs",
-  },
-  {
-    name: "initial-cluster",
-    kind: "text",
-    value: "NAME=URL,...",
-    help: "Initial members for bootstrapping a cluster. Must be the same on every member. Ignored if data already exists",
-  },
-  {
-    name: "initial-cluster-token",
-    kind: "text",
-    value: "TOKEN",
-    help: "Token that distinguishes a new cluster from an old one at the same addresses. Must be the same on every member",
-  },
-  {
-    name: "join",
-    kind: "list",
-    value: "URLS",
-    help: "Peer URLs or HOST:PORT addresses of members of the cluster to join. Also used to find members that have moved",
-  },
-  {
     name: "discovery-srv",
     kind: "text",
     value: "DOMAIN",
@@ -104,49 +41,6 @@ const SUPPORTED: readonly Setting[] = [
     help: "Suffix appended, after a dash, to the SRV record names _etcd-server and _etcd-server-ssl",
   },
   {
-    name: "initial-cluster-state",
-    kind: "text",
-    choices: ["new", "existing"],
-    help: "Initial cluster state. With existing, a member that has no data joins the existing cluster",
-    defaultValue: "new",
-  },
-  { name: "learner", kind: "flag", help: "Remain a learner after joining, to serve as a read replica" },
-  {
-    name: "if-wiped",
-    kind: "text",
-    choices: ["fail", "replace"],
-    help: "With replace, rejoin as a new member if this member's data is lost or corrupt, or it was removed",
-    defaultValue: "fail",
-  },
-  {
-    name: "replace-after",
-    kind: "duration",
-    value: "TIME",
-    help: "Replace a voter with a learner after it has been unreachable for this long (0s to disable)",
-    defaultValue: "10m",
-  },
-  {
-    name: "remove-after",
-    kind: "duration",
-    value: "TIME",
-    help: "Remove a learner after it has been unreachable for this long (0s to disable)",
-    defaultValue: "24h",
-  },
-  {
-    name: "finish-upgrade-after",
-    kind: "duration",
-    value: "TIME",
-    help: "Finish an upgrade automatically once all members have run the new version for this long (0s to disable)",
-    defaultValue: "24h",
-  },
-  {
-    name: "priority",
-    kind: "number",
-    value: "NUMBER",
-    help: "Leadership priority, 0 to 100. This member leads if no other voter has a higher one",
-    defaultValue: 0,
-  },
-  {
     name: "leave-on-stop",
     kind: "flag",
     help: "Leave the cluster when stopped by a signal, provided that the remaining members keep quorum",
@@ -155,61 +49,6 @@ const SUPPORTED: readonly Setting[] = [
     name: "force-new-cluster",
     kind: "flag",
     help: "Create a single-member cluster from this member's data, once, to recover from permanent quorum loss",
-  },
-  {
-    name: "heartbeat-interval",
-    kind: "milliseconds",
-    value: "MS",
-    help: "Interval between leader heartbeats",
-    defaultValue: 100,
-  },
-  {
-    name: "election-timeout",
-    kind: "milliseconds",
-    value: "MS",
-    help: "Time without a leader before starting an election",
-    defaultValue: 1000,
-  },
-  {
-    name: "quota-backend-bytes",
-    kind: "number",
-    value: "BYTES",
-    help: "Size quota for data and history, up to 4 GiB. 0 means a quarter of memory, capped at 2 GiB",
-    defaultValue: 0,
-  },
-  {
-    name: "max-request-bytes",
-    kind: "number",
-    value: "BYTES",
-    help: "Maximum size of a request, up to 16 MiB",
-    defaultValue: 1_572_864,
-  },
-  {
-    name: "max-txn-ops",
-    kind: "number",
-    value: "COUNT",
-    help: `Maximum number of operations in a transaction, up to ${TXN_OPS_CEILING}`,
-    defaultValue: 128,
-  },
-  {
-    name: "max-watches",
-    kind: "number",
-    value: "COUNT",
-    help: "Maximum number of watches. Default: one per 64 KiB of memory, 1,000 to 1,000,000",
-  },
-  {
-    name: "auto-compaction-mode",
-    kind: "text",
-    choices: ["periodic", "revision"],
-    help: "Interpret auto-compaction-retention as a duration or as a number of revisions",
-    defaultValue: "periodic",
-  },
-  {
-    name: "auto-compaction-retention",
-    kind: "text",
-    value: "TIME|COUNT",
-    help: "History to retain: 30m, 2h, 2 (hours), or a number of revisions. 0 retains all history",
-    defaultValue: "1h",
   },
   { name: "cert-file", kind: "text", value: "FILE", help: "TLS certificate presented to clients" },
   { name: "key-file", kind: "text", value: "FILE", help: "Private key for cert-file" },
@@ -329,51 +168,6 @@ const SUPPORTED: readonly Setting[] = [
     defaultValue: "TLS1.3",
   },
   {
-    name: "join-key-file",
-    kind: "text",
-    value: "FILE",
-    help: "Shared secret that encrypts peer connections without certificates. Only nodes that have it can connect or join",
-  },
-  { name: "peer-cert-file", kind: "text", value: "FILE", help: "TLS certificate presented to peers" },
-  { name: "peer-key-file", kind: "text", value: "FILE", help: "Private key for peer-cert-file" },
-  {
-    name: "peer-trusted-ca-file",
-    kind: "text",
-    value: "FILE",
-    help: "Require peer certificates signed by this CA",
-  },
-  {
-    name: "peer-client-cert-file",
-    kind: "text",
-    value: "FILE",
-    help: "TLS certificate presented when dialing a peer. Required if peer-cert-file is valid only for server authentication",
-  },
-  { name: "peer-client-key-file", kind: "text", value: "FILE", help: "Private key for peer-client-cert-file" },
-  {
-    name: "peer-cert-allowed-hostname",
-    kind: "list",
-    value: "HOSTS",
-    help: "Accept only peer certificates issued for one of these host names or IP addresses",
-  },
-  {
-    name: "peer-cert-allowed-cn",
-    kind: "list",
-    value: "NAMES",
-    help: "Accept only peer certificates with one of these common names",
-  },
-  {
-    name: "peer-cert-allowed-uri",
-    kind: "list",
-    value: "URIS",
-    help: "Accept only peer certificates with one of these URIs; no host name is then required. PREFIX/* matches any URI under PREFIX",
-  },
-  {
-    name: "peer-crl-file",
-    kind: "text",
-    value: "FILE",
-    help: "Certificate revocation list (PEM or DER) for peer certificates. Reloaded in the same way as certificates",
-  },
-  {
     name: "peer-auto-tls",
     kind: "flag",
     help: "Generate a self-signed certificate if peer-cert-file is not set. Peer traffic is encrypted, but anyone can connect",
@@ -384,11 +178,6 @@ const SUPPORTED: readonly Setting[] = [
     value: "YEARS",
     help: "Validity period of self-signed certificates, up to 100 years. They are renewed before they expire",
     defaultValue: 1,
-  },
-  {
-    name: "insecure",
-    kind: "flag",
-    help: "Suppress the warning about listeners without TLS that are reachable from other machines",
   },
   {
     name: "max-concurrent-streams",
@@ -475,61 +264,6 @@ const SUPPORTED: readonly Setting[] = [
     help: "Log destinations. Files are reopened on SIGHUP",
     aliases: ["log-output"],
     defaultValue: "stderr",
-  },
-  {
-    name: "backup-url",
-    kind: "text",
-    value: "URL",
-    help: "Back up continuously to s3://BUCKET/PREFIX or file:///DIRECTORY. Set it on every member",
-  },
-  {
-    name: "backup-encryption-key-file",
-    kind: "text",
-    value: "FILE",
-    help: "Random secret of at least 32 characters that encrypts the backup",
-  },
-  { name: "backup-interval", kind: "duration", help: "Time between backup increments while there are writes. Default: 2s" },
-  { name: "backup-base-interval", kind: "duration", help: "Time between base snapshots while there are writes. Default: 24h" },
-  {
-    name: "backup-retention",
-    kind: "duration",
-    help: "Period in which every revision stays restorable, or 0 to delete nothing. Default: 168h",
-  },
-  {
-    name: "audit-log",
-    kind: "text",
-    value: "stdout|FILE",
-    help: "Audit log destination: one JSON line per change or denied request. The file can be rotated at any time",
-  },
-  {
-    name: "audit-omit",
-    kind: "list",
-    value: "RULES",
-    help: "Omit audit lines that match a rule, such as user=kube&prefix=/leases/. Rules can also use operation= and outcome=",
-  },
-  {
-    name: "audit-buffer-bytes",
-    kind: "number",
-    value: "BYTES",
-    help: `Size of the audit log's write buffer. Lines that do not fit are dropped and counted. Default: ${AUDIT_BUFFER_BYTES_DEFAULT >> 20} MiB`,
-  },
-  {
-    name: "audit-rejections-per-second",
-    kind: "number",
-    value: "COUNT",
-    help: `Maximum audit lines per second for denied requests, per server thread. Default: ${AUDIT_REJECTIONS_PER_SECOND_DEFAULT}`,
-  },
-  {
-    name: "wait-for-dir",
-    kind: "duration",
-    value: "TIME",
-    help: "Time to wait for another process to release data-dir and the ports, up to 1h",
-    defaultValue: "0s",
-  },
-  {
-    name: "unsafe-no-fsync",
-    kind: "flag",
-    help: "Acknowledge writes before they are synced to disk. Acknowledged writes are lost on power failure",
   },
 ];
 
@@ -738,16 +472,14 @@ const REJECTED: readonly Setting[] = [
   ),
 ];
 
-export const SETTINGS: readonly Setting[] = [...SUPPORTED, ...IGNORED, ...REJECTED];
+export const SETTINGS: readonly Setting[] = [...MEMBER_SETTINGS, ...SERVER_SETTINGS, ...IGNORED, ...REJECTED];
 
 export const findSetting = (name: string): Setting | undefined =>
   SETTINGS.find((setting) => setting.name === name || setting.aliases?.includes(name) === true);
 
 /** Returns a setting's environment variables, such as D_ENGINE_DATA_DIR and ETCD_DATA_DIR. */
 export const environmentNames = ({ name, aliases = [] }: Setting): readonly string[] =>
-  [name, ...aliases].flatMap((alias) =>
-    ["D_ENGINE_", "ETCD_"].map((prefix) => prefix + alias.toUpperCase().replaceAll("-", "_")),
-  );
+  [name, ...aliases].flatMap((alias) => ["D_ENGINE_", "ETCD_"].map((prefix) => variableName(alias, prefix)));
 
 export const optionKind = (kind: SettingKind): OptionKind => (kind === "flag" || kind === "ignored" ? kind : "text");
 

@@ -1,6 +1,6 @@
 /** Parses the listener URLs in etcd's settings. */
 import { isLoopback, parseAddress } from "../../host/address.ts";
-import { usageError } from "../exit.ts";
+import { SettingError } from "./setting.ts";
 import type { SettingsReader } from "./settings-reader.ts";
 
 export type Scheme = "http" | "https" | "unix" | "unixs";
@@ -15,20 +15,20 @@ export interface ListenUrl {
 
 /**
  * Parses a URL with either a host and port or a path. As in etcd, everything after `unix://` is the
- * path: unix://name is relative and unix:///run/name is absolute. Throws ExitError (usage).
+ * path: unix://name is relative and unix:///run/name is absolute. Throws SettingError.
  */
 export function parseListenUrl(url: string, setting: string): ListenUrl {
   const [, scheme, rest = ""] = /^(https?|unixs?):\/\/(.*)$/s.exec(url) ?? [];
   if (scheme === undefined)
-    throw usageError(`${setting}: invalid URL ${JSON.stringify(url)}; expected a form such as http://127.0.0.1:2379`);
+    throw new SettingError(`${setting}: invalid URL ${JSON.stringify(url)}; expected a form such as http://127.0.0.1:2379`);
   const isSecure = scheme.endsWith("s");
   if (scheme.startsWith("unix")) {
-    if (rest === "") throw usageError(`${setting}: ${JSON.stringify(url)} has no socket path`);
+    if (rest === "") throw new SettingError(`${setting}: ${JSON.stringify(url)} has no socket path`);
     return { url, scheme: scheme as Scheme, address: rest, isSecure };
   }
   const address = rest.replace(/\/$/, "");
   if (parseAddress(address) === undefined)
-    throw usageError(`${setting}: ${JSON.stringify(url)} must have a host and a port, and no path`);
+    throw new SettingError(`${setting}: ${JSON.stringify(url)} must have a host and a port, and no path`);
   return { url, scheme: scheme as Scheme, address, isSecure };
 }
 

@@ -1,7 +1,7 @@
 /** Maps settings to the `audit` option of Engine.open. */
-import type { AuditOptions, AuditRule } from "../../index.ts";
-import { AUDIT_BUFFER_BYTES_MIN, AUDIT_BUFFER_BYTES_MAX } from "../../engine/limits.ts";
-import { usageError } from "../exit.ts";
+import type { AuditOptions, AuditRule } from "../audit/audit-options.ts";
+import { AUDIT_BUFFER_BYTES_MIN, AUDIT_BUFFER_BYTES_MAX } from "../limits.ts";
+import { SettingError } from "./setting.ts";
 import type { SettingsReader } from "./settings-reader.ts";
 
 /** Maps each key in the setting to the rule list that it appends to. */
@@ -12,7 +12,7 @@ const RULE_FIELDS: ReadonlyMap<string, keyof AuditRule> = new Map([
   ["outcome", "outcomes"],
 ] as const);
 
-/** Returns undefined unless audit-log is set. Throws ExitError (usage). */
+/** Returns undefined unless audit-log is set. Throws SettingError. */
 export function parseAuditOptions(settings: SettingsReader): AuditOptions | undefined {
   const to = settings.text("audit-log");
   const omit = settings.list("audit-omit")?.map(parseAuditRule);
@@ -20,7 +20,8 @@ export function parseAuditOptions(settings: SettingsReader): AuditOptions | unde
   const rejectionsPerSecondMax = settings.number("audit-rejections-per-second", { min: 1 });
   if (to !== undefined) return { to, omit, bufferBytesMax, rejectionsPerSecondMax };
   // Reject audit settings without audit-log, or an operator could assume that audit logging is on.
-  if ((omit ?? bufferBytesMax ?? rejectionsPerSecondMax) !== undefined) throw usageError("audit log settings require audit-log");
+  if ((omit ?? bufferBytesMax ?? rejectionsPerSecondMax) !== undefined)
+    throw new SettingError("audit log settings require audit-log");
   return undefined;
 }
 
@@ -30,7 +31,7 @@ function parseAuditRule(text: string): AuditRule {
   for (const [key, value] of new URLSearchParams(text.replaceAll("+", "%2B"))) {
     const field = RULE_FIELDS.get(key);
     if (field === undefined || value === "")
-      throw usageError(
+      throw new SettingError(
         `audit-omit: invalid rule ${JSON.stringify(text)}: expected only user=, operation=, prefix= and outcome=, each with a value`,
       );
     (rule[field] ??= []).push(value);

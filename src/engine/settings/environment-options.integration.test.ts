@@ -1,0 +1,185 @@
+/** Tests how `D_ENGINE_*` variables become options of Engine.open. */
+import assert from "node:assert/strict";
+import { existsSync, writeFileSync } from "node:fs";
+import path from "node:path";
+import { test } from "node:test";
+import { parseCommandLine } from "../../cli/command-line.ts";
+import { serve } from "../../cli/commands/serve.ts";
+import { loadConfig } from "../../cli/config/load-config.ts";
+import { buildNodeConfig } from "../../cli/config/node-config.ts";
+import { CliProcess, temporaryDirectory } from "../../cli/test/processes.ts";
+import { run } from "../../cli/test/run-cli.ts";
+import { freeAddresses } from "../../host/node-free-ports.ts";
+import { Engine, type EngineOptions, type LogRecord, type OpenOptions } from "../../index.ts";
+import { withEnvironment } from "./with-environment.ts";
+import { MEMBER_SETTINGS } from "./member-settings.ts";
+import { variableName } from "./setting.ts";
+
+const KEY = "0123456789abcdef".repeat(4);
+
+const withoutUndefined = (options: EngineOptions): EngineOptions => JSON.parse(JSON.stringify(options)) as EngineOptions;
+
+/** Returns the options that Engine.open would use. */
+const complete = (options: OpenOptions): Promise<EngineOptions> => withEnvironment(options, async (all) => withoutUndefined(all));
+
+test("Engine.open and serve derive the same options from every variable", async (context) => {
+  const keyFile = path.join(temporaryDirectory(context), "key");
+  writeFileSync(keyFile, `${KEY}\n`);
+  const common = {
+    D_ENGINE_NAME: "n1",
+    D_ENGINE_DATA_DIR: "/var/lib/n1",
+    D_ENGINE_LISTEN_PEER_URLS: "https://0.0.0.0:2380",
+    D_ENGINE_INITIAL_ADVERTISE_PEER_URLS: "https://n1:2380",
+    D_ENGINE_INITIAL_CLUSTER: "n1=https://n1:2380,n2=https://n2:2380",
+    D_ENGINE_INITIAL_CLUSTER_TOKEN: "blue",
+    D_ENGINE_LEARNER: "true",
+    D_ENGINE_IF_WIPED: "replace",
+    D_ENGINE_REPLACE_AFTER: "5m",
+    D_ENGINE_REMOVE_AFTER: "2h",
+    D_ENGINE_FINISH_UPGRADE_AFTER: "3h",
+    D_ENGINE_PRIORITY: "7",
+    D_ENGINE_HEARTBEAT_INTERVAL: "50",
+    D_ENGINE_ELECTION_TIMEOUT: "2s",
+    D_ENGINE_QUOTA_BACKEND_BYTES: "1000000",
+    D_ENGINE_MAX_REQUEST_BYTES: "2048",
+    D_ENGINE_MAX_TXN_OPS: "20",
+    D_ENGINE_MAX_WATCHES: "30",
+    D_ENGINE_AUTO_COMPACTION_MODE: "revision",
+    D_ENGINE_AUTO_COMPACTION_RETENTION: "500",
+    D_ENGINE_BACKUP_URL: "s3://bucket/app",
+    D_ENGINE_BACKUP_INTERVAL: "5s",
+    D_ENGINE_BACKUP_BASE_INTERVAL: "6h",
+    D_ENGINE_BACKUP_RETENTION: "48h",
+    D_ENGINE_AUDIT_LOG: "stdout",
+    D_ENGINE_AUDIT_OMIT: "user=kube",
+    D_ENGINE_AUDIT_BUFFER_BYTES: "1048576",
+    D_ENGINE_AUDIT_REJECTIONS_PER_SECOND: "9",
+    D_ENGINE_WAIT_FOR_DIR: "15s",
+    D_ENGINE_UNSAFE_NO_FSYNC: "1",
+  };
+  const tls = {
+    D_ENGINE_PEER_CERT_FILE: "cert.pem",
+    D_ENGINE_PEER_KEY_FILE: "key.pem",
+    D_ENGINE_PEER_TRUSTED_CA_FILE: "ca.pem",
+    D_ENGINE_PEER_CLIENT_CERT_FILE: "client.pem",
+    D_ENGINE_PEER_CLIENT_KEY_FILE: "client-key.pem",
+    D_ENGINE_PEER_CRL_FILE: "crl.pem",
+    D_ENGINE_PEER_CERT_ALLOWED_URI: "spiffe://example.org/*",
+  };
+  const environments = [
+    { D_ENGINE_JOIN_KEY: KEY, D_ENGINE_BACKUP_ENCRYPTION_KEY: KEY },
+    { D_ENGINE_JOIN_KEY_FILE: keyFile, D_ENGINE_BACKUP_ENCRYPTION_KEY_FILE: keyFile, D_ENGINE_JOIN: "n2:2380,https://n3:2380" },
+    { ...tls, D_ENGINE_PEER_CERT_ALLOWED_CN: "n1,n2", D_ENGINE_INITIAL_CLUSTER_STATE: "existing" },
+    { ...tls, D_ENGINE_PEER_CERT_ALLOWED_HOSTNAME: "n1,n2" },
+    { D_ENGINE_LISTEN_PEER_URLS: "http://0.0.0.0:2380", D_ENGINE_INSECURE: "true" },
+  ].map((variables) => ({ ...common, ...variables }));
+  for (const env of environments) {
+    const served = buildNodeConfig(loadConfig(parseCommandLine(serve.spec, []), env).config).engine;
+    assert.deepEqual(await complete({ env }), withoutUndefined(served));
+  }
+  const tested = environments.flatMap((env) => Object.keys(env));
+  assert.deepEqual(
+    MEMBER_SETTINGS.filter(({ name }) => !tested.includes(variableName(name))),
+    [],
+  );
+});
+
+test("an option overrides its variable, and groups of options merge field by field", async () => {
+  const env = {
+    D_ENGINE_NAME: "from-variable",
+    D_ENGINE_HEARTBEAT_INTERVAL: "50",
+    D_ENGINE_LISTEN_PEER_URLS: "https://10.0.0.1:2380",
+    D_ENGINE_PRIORITY: "1",
+    D_ENGINE_MAX_WATCHES: "30",
+    D_ENGINE_BACKUP_ENCRYPTION_KEY: KEY,
+    D_ENGINE_AUTO_COMPACTION_RETENTION: "2h",
+  };
+  const code = { dataDir: "here", name: "from-code", history: { revisionsMax: 5 } };
+  const groups = { peer: { joinKey: KEY, priority: 2 }, limits: { keysMax: 9 }, backup: { url: "s3://bucket" } };
+  assert.deepEqual(await complete({ env, ...code, ...groups, heartbeatMs: undefined }), {
+    ...code,
+    heartbeatMs: 50,
+    peer: { listen: "10.0.0.1:2380", joinKey: KEY, priority: 2 },
+    limits: { keysMax: 9, watchersMax: 30 },
+    backup: { url: "s3://bucket", encryptionKey: KEY },
+  });
+});
+
+test("changing the options after the call has no effect", async () => {
+  const options = { env: { D_ENGINE_NAME: "n1" }, peer: { listen: "a:1" }, join: ["b:1"] };
+  const completed = complete(options);
+  options.peer.listen = options.join[0] = options.env.D_ENGINE_NAME = "changed";
+  assert.deepEqual(await completed, { dataDir: "d-engine-data", name: "n1", peer: { listen: "a:1" }, join: ["b:1"], limits: {} });
+});
+
+test("empty variables, those of etcd, of the server and of Kubernetes Services set no option", async () => {
+  const links = {
+    D_ENGINE_PORT: "tcp://10.0.0.1:2379",
+    D_ENGINE_PORT_2379_TCP_ADDR: "10.0.0.1",
+    D_ENGINE_SERVICE_HOST: "10.0.0.1",
+  };
+  const env = { ...links, D_ENGINE_JOIN: "", ETCD_NAME: "etcd", D_ENGINE_LOG_LEVEL: "loud", D_ENGINE_FORCE_NEW_CLUSTER: "false" };
+  assert.deepEqual(await complete({ env }), { dataDir: "d-engine-data" });
+  assert.deepEqual(loadConfig(parseCommandLine(serve.spec, []), links).notices, []);
+
+  const records: LogRecord[] = [];
+  await complete({ env: { ...links, D_ENGINE_JOIN_KEY: KEY, D_ENGINE_JION: "a:1" }, log: (record) => records.push(record) });
+  assert.deepEqual(
+    records.map(({ fields }) => fields),
+    [{ used: "D_ENGINE_JOIN_KEY", ignored: "D_ENGINE_JION" }],
+  );
+});
+
+test("invalid and unsafe variables are rejected by name, before anything is created", async (context) => {
+  const dataDir = path.join(temporaryDirectory(context), "data");
+  const exposed = { D_ENGINE_LISTEN_PEER_URLS: "http://10.0.0.1:2380" };
+  for (const [env, message] of [
+    [{ D_ENGINE_ELECTION_TIMEOUT: "soon" }, /D_ENGINE_ELECTION_TIMEOUT must be a duration/],
+    [{ D_ENGINE_JOIN: "no-port" }, /D_ENGINE_JOIN: "http:\/\/no-port" must have a host and a port/],
+    [{ D_ENGINE_BACKUP_INTERVAL: "5s" }, /require D_ENGINE_BACKUP_URL/],
+    [{ D_ENGINE_JOIN_KEY: KEY, D_ENGINE_JOIN_KEY_FILE: "key" }, /D_ENGINE_JOIN_KEY and D_ENGINE_JOIN_KEY_FILE are mutually/],
+    [{ D_ENGINE_INITIAL_CLUSTER_STATE: "existing" }, /neither D_ENGINE_JOIN nor D_ENGINE_INITIAL_CLUSTER lists/],
+    [{ D_ENGINE_LISTEN_PEER_URLS: "https://127.0.0.1:2380" }, /requires D_ENGINE_PEER_CERT_FILE or D_ENGINE_JOIN_KEY_FILE/],
+    [exposed, /requires tls, a joinKey, or insecure: true \(the environment sets D_ENGINE_LISTEN_PEER_URLS\)/],
+    [{ ...exposed, D_ENGINE_JOIN_KEY: "hunter2" }, /^(?!.*hunter2).*at least 32 characters/],
+    [{ D_ENGINE_DISCOVERY_SRV: "example.org" }, /D_ENGINE_DISCOVERY_SRV applies only to `d-engine serve`/],
+    [{ D_ENGINE_DATA_DIR: `${dataDir}-other` }, /but D_ENGINE_DATA_DIR is .*pass env: false/],
+  ] as const)
+    await assert.rejects(Engine.open({ dataDir, env }), { code: "INVALID_ARGUMENT", message });
+  assert.equal(existsSync(dataDir), false);
+});
+
+test("the CLI takes no secret as a flag, and does not print one", async () => {
+  assert.match((await run(["config", "check", "--join-key", KEY])).stderr, /unknown/);
+  const environment = { D_ENGINE_LISTEN_PEER_URLS: "https://127.0.0.1:2380", D_ENGINE_JOIN_KEY: KEY };
+  const { stdout, stderr } = await run(["config", "print"], { environment });
+  assert.match(stdout, /^listen-peer-urls: /m, stderr);
+  assert.ok(!stdout.includes(KEY));
+});
+
+test("the same program runs alone without variables, and as a cluster with them", async (context) => {
+  const cwd = temporaryDirectory(context);
+  writeFileSync(
+    path.join(cwd, "app.mjs"),
+    `import { Engine } from ${JSON.stringify(new URL("../../index.js", import.meta.url))};
+    const quick = { thread: "inline", unsafeNoFsync: true, timeoutMs: Infinity };
+    const engines = [await Engine.open(quick), await Engine.open({ ...quick, dataDir: "memory:" })];
+    engines.push(await Engine.open({ ...quick, dataDir: String(process.pid), env: false }));
+    await Promise.all(engines.map((engine) => engine.put("a", "1")));
+    console.log("members:", (await Promise.all(engines.map(async (engine) => (await engine.members()).members.length))).join());`,
+  );
+  const addresses = Object.entries(await freeAddresses(["n1", "n2"]));
+  const start = (environment: Record<string, string>): CliProcess =>
+    new CliProcess(context, ["app.mjs"], { command: [process.execPath], cwd, environment });
+  const replicas = addresses.map(([name, address]) =>
+    start({
+      D_ENGINE_NAME: name,
+      D_ENGINE_DATA_DIR: name,
+      D_ENGINE_LISTEN_PEER_URLS: `https://${address}`,
+      D_ENGINE_INITIAL_CLUSTER: addresses.map((member) => member.join("=https://")).join(),
+      D_ENGINE_JOIN_KEY: KEY,
+    }),
+  );
+  await Promise.all([start({}).waitForOutput(/members: 1,1,1/), ...replicas.map((app) => app.waitForOutput(/members: 2,1,1/))]);
+  for (const dataDir of ["d-engine-data", "n1", "n2"]) assert.ok(existsSync(path.join(cwd, dataDir, "identity")), dataDir);
+});

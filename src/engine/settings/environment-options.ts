@@ -1,0 +1,119 @@
+/** Merges `D_ENGINE_*` variables into the options of Engine.open. Loaded only if there are any. */
+import { EngineError, invalidArgument } from "../../errors.ts";
+import { resolveDirectory } from "../options/engine-options.ts";
+import type { OpenOptions } from "../options/open-options.ts";
+import { parseMemberOptions } from "./member-options.ts";
+import { MEMBER_SETTINGS } from "./member-settings.ts";
+import { parseInitialCluster, parseJoinAddresses, parsePeerSettings } from "./peer-settings.ts";
+import { isServiceLink, parseBooleanFlag, parseSettingValue, SettingError, variableName, type ConfigEntry } from "./setting.ts";
+import { SettingsReader } from "./settings-reader.ts";
+
+/** Settings that only `serve` implements. Ignoring one could start a separate cluster, or an unencrypted one. */
+const SERVER_ONLY: readonly string[] = ["config-file", "discovery-srv", "force-new-cluster", "peer-auto-tls"];
+
+/** Options that are merged field by field. Any other option replaces its variables as a whole. */
+const MERGED_OPTIONS = ["peer", "limits", "backup", "audit"] as const;
+
+/** Calls `open` with the merged options. Rejects with INVALID_ARGUMENT, or like `open`. */
+export async function openWithVariables<T>(
+  options: OpenOptions,
+  variables: ReadonlyMap<string, string>,
+  open: (options: OpenOptions) => Promise<T>,
+): Promise<T> {
+  for (const name of SERVER_ONLY.map((setting) => variableName(setting)))
+    if (variables.has(name) && parseBooleanFlag(variables.get(name)!) !== false)
+      throw invalidArgument("env", `${name} applies only to \`d-engine serve\`; unset it, or pass env: false`);
+  const used = MEMBER_SETTINGS.map(({ name }) => variableName(name)).filter((name) => variables.has(name));
+  if (used.length === 0) return open(options);
+  const { merged, settings } = mergeVariables(options, variables);
+  const ignored = [...variables.keys()].filter((name) => !used.includes(name) && !isServiceLink(name));
+  try {
+    options.log?.({
+      level: "info",
+      message: "read options from the environment",
+      fields: { used: used.join(), ignored: ignored.join() },
+    });
+    for (const { level, text } of settings.notices) options.log?.({ level, message: withVariableNames(text), fields: {} });
+  } catch {
+    // As everywhere, errors of the callback are ignored.
+  }
+  try {
+    return await open(merged);
+  } catch (error) {
+    if (!EngineError.is(error, "INVALID_ARGUMENT")) throw error;
+    // The option may appear nowhere in the application's code.
+    throw invalidArgument(error.details.argument, `${error.details.reason} (the environment sets ${used.join(", ")})`);
+  }
+}
+
+function mergeVariables(
+  options: OpenOptions,
+  variables: ReadonlyMap<string, string>,
+): { readonly merged: OpenOptions; readonly settings: SettingsReader } {
+  try {
+    const config = new Map<string, ConfigEntry>();
+    for (const setting of MEMBER_SETTINGS) {
+      const source = variableName(setting.name);
+      const text = variables.get(source);
+      if (text !== undefined) config.set(setting.name, { value: parseSettingValue(setting, text, source), source });
+    }
+    // The other variables of these two groups require them.
+    if (typeof options.backup?.url === "string") config.set("backup-url", { value: options.backup.url, source: "options" });
+    if (options.audit?.to !== undefined) config.set("audit-log", { value: String(options.audit.to), source: "options" });
+    const settings = new SettingsReader(config);
+    return { merged: mergeSettings(options, settings), settings };
+  } catch (error) {
+    throw error instanceof SettingError ? invalidArgument("env", withVariableNames(error.message)) : error;
+  }
+}
+
+function mergeSettings(options: OpenOptions, settings: SettingsReader): OpenOptions {
+  const member = parseMemberOptions(settings);
+  checkSameDirectory(options.dataDir, member.dataDir);
+  const members = parseInitialCluster(settings.text("initial-cluster"));
+  const isExisting = settings.text("initial-cluster-state") === "existing";
+  const join = parseJoinAddresses(settings, isExisting ? members : undefined, options.name ?? member.name ?? "");
+  if (isExisting && (options.join ?? join) === undefined)
+    throw new SettingError(
+      "initial-cluster-state is existing, but neither D_ENGINE_JOIN nor initial-cluster lists another member",
+    );
+  const { peer: peerFields, isSecure } = parsePeerSettings(settings, members);
+  const hasPeer = options.peer !== undefined || Object.values(peerFields).some((value) => value !== undefined);
+  const peer = hasPeer ? { ...peerFields, insecure: settings.flag("insecure") || undefined } : undefined;
+  const base: OpenOptions = { ...member, peer, join, bootstrap: join === undefined ? members : undefined };
+  const merged = overlay(base, options);
+  for (const name of MERGED_OPTIONS) {
+    const [fromVariables, fromCode] = [base[name], options[name]];
+    // A value of the wrong type stays as it is, for `open` to reject.
+    if (fromVariables !== undefined && typeof fromCode === "object" && fromCode !== null && !Array.isArray(fromCode))
+      Object.assign(merged, { [name]: overlay(fromVariables, fromCode) });
+  }
+  if (isSecure && (merged.peer?.tls ?? merged.peer?.joinKey) === undefined)
+    throw new SettingError("https in listen-peer-urls requires peer-cert-file or join-key-file");
+  return merged;
+}
+
+/**
+ * The variables describe the member in D_ENGINE_DATA_DIR. With another directory, applying them would
+ * clone that member, and ignoring them would silently start a separate cluster.
+ */
+function checkSameDirectory(fromCode: string | URL | undefined, fromVariable: string | undefined): void {
+  if (fromCode === undefined || fromVariable === undefined || resolveDirectory(fromCode) === resolveDirectory(fromVariable))
+    return;
+  throw invalidArgument(
+    "dataDir",
+    `is ${String(fromCode)}, but D_ENGINE_DATA_DIR is ${fromVariable}; omit dataDir to use the variable, or pass env: false to ignore all D_ENGINE_* variables`,
+  );
+}
+
+/** Returns a copy of `base` with the defined fields of `overrides`. */
+function overlay<T extends object>(base: T, overrides: T): T {
+  return { ...base, ...Object.fromEntries(Object.entries(overrides).filter(([, value]) => value !== undefined)) };
+}
+
+/** Replaces the names of settings in a message, outside quoted values, with those of their variables. */
+function withVariableNames(text: string): string {
+  return text.replaceAll(/"[^"]*"|^[a-z]+(?=:| must)|[a-z]+(?:-[a-z]+)+/g, (word) =>
+    MEMBER_SETTINGS.some(({ name }) => name === word) ? variableName(word) : word,
+  );
+}

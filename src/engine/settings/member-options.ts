@@ -1,0 +1,65 @@
+/** Maps settings to the options of Engine.open, except for those in peer-settings.ts. */
+import { COMMAND_BYTES_MAX, DATA_BYTES_MAX, TXN_OPS_CEILING } from "../../core/limits.ts";
+import { HOUR_MS } from "../../host/time-units.ts";
+import { HISTORY_REVISIONS_MIN_DEFAULT, WATCHERS_CEILING } from "../limits.ts";
+import type { EngineOptions, HistoryOptions } from "../options/engine-options.ts";
+import { parseAuditOptions } from "./audit-config.ts";
+import { parseBackupOptions } from "./backup-config.ts";
+import { parseDurationMs, SettingError } from "./setting.ts";
+import type { SettingsReader } from "./settings-reader.ts";
+
+/** An option is undefined if its setting is unset. Throws SettingError. */
+export function parseMemberOptions(
+  settings: SettingsReader,
+): Omit<EngineOptions, "dataDir"> & { readonly dataDir: string | undefined } {
+  return {
+    dataDir: settings.text("data-dir"),
+    name: settings.text("name"),
+    bootstrapToken: settings.text("initial-cluster-token") || undefined,
+    role: settings.flag("learner") ? "learner" : undefined,
+    ifWiped: settings.text("if-wiped") === "replace" ? "replace" : undefined,
+    heartbeatMs: settings.number("heartbeat-interval"),
+    electionTimeoutMs: settings.number("election-timeout"),
+    history: parseHistoryOptions(settings),
+    finishUpgradeAfterMs: settings.durationOrNever("finish-upgrade-after"),
+    waitForDirMs: settings.number("wait-for-dir", { max: HOUR_MS }) || undefined,
+    unsafeNoFsync: settings.flag("unsafe-no-fsync") || undefined,
+    audit: parseAuditOptions(settings),
+    backup: parseBackupOptions(settings),
+    limits: {
+      dataBytesMax: parseQuota(settings),
+      txnOpsMax: settings.number("max-txn-ops", { max: TXN_OPS_CEILING }),
+      requestBytesMax: settings.number("max-request-bytes", { max: COMMAND_BYTES_MAX }),
+      watchersMax: settings.number("max-watches", { max: WATCHERS_CEILING }),
+    },
+  };
+}
+
+/** As in etcd, 0 means the default and a negative number disables the quota. */
+function parseQuota(settings: SettingsReader): number | undefined {
+  const quota = settings.number("quota-backend-bytes", { min: Number.MIN_SAFE_INTEGER, max: DATA_BYTES_MAX }) ?? 0;
+  return quota === 0 ? undefined : quota < 0 ? DATA_BYTES_MAX : quota;
+}
+
+/**
+ * Maps etcd's auto-compaction settings to history retention. A bare number is hours, or revisions
+ * if auto-compaction-mode says so.
+ */
+function parseHistoryOptions(settings: SettingsReader): HistoryOptions | "forever" | undefined {
+  const retention = settings.text("auto-compaction-retention");
+  if (retention === undefined) return undefined;
+  if (/^0[a-z]*$/.test(retention)) return "forever";
+  if (settings.text("auto-compaction-mode") === "revision") {
+    if (!/^\d+$/.test(retention))
+      throw new SettingError(`auto-compaction-retention must be a number of revisions, not ${JSON.stringify(retention)}`);
+    const revisions = Number(retention);
+    if (!Number.isSafeInteger(revisions)) throw new SettingError(`auto-compaction-retention ${retention} is too large`);
+    return {
+      ms: Number.POSITIVE_INFINITY,
+      revisionsMin: Math.min(revisions, HISTORY_REVISIONS_MIN_DEFAULT),
+      revisionsMax: revisions,
+    };
+  }
+  const ms = /^\d+$/.test(retention) ? Number(retention) * HOUR_MS : parseDurationMs(retention, "auto-compaction-retention");
+  return { ms };
+}

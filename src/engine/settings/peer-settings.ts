@@ -1,0 +1,203 @@
+/** Maps settings to the `peer`, `bootstrap` and `join` options of Engine.open. */
+import { formatAddress, isWildcard, parseAddress } from "../../host/address.ts";
+import type { PeerOptions } from "../options/engine-options.ts";
+import { parseListenUrl, type ListenUrl } from "./listen-urls.ts";
+import { SettingError } from "./setting.ts";
+import type { SettingsReader } from "./settings-reader.ts";
+
+/** Member addresses by name, in the format that Engine.open expects. */
+export type MemberAddressList = Readonly<Record<string, string>>;
+
+export interface PeerSettings {
+  /** Only what the settings specify. The caller supplies the rest. */
+  readonly peer: Omit<PeerOptions, "listen" | "insecure"> & { readonly listen: string | undefined };
+  readonly listenUrls: readonly ListenUrl[];
+  readonly advertisedUrls: readonly ListenUrl[];
+  /** Whether the listen URLs require encryption. */
+  readonly isSecure: boolean;
+  /** Whether a member with a certificate also accepts plaintext. */
+  readonly isTlsOptional: boolean;
+}
+
+/** Throws SettingError. */
+export function parsePeerSettings(settings: SettingsReader, members: MemberAddressList | undefined): PeerSettings {
+  const parseUrls = (name: string): readonly ListenUrl[] => (settings.list(name) ?? []).map((url) => parseListenUrl(url, name));
+  const listenUrls = parseUrls("listen-peer-urls");
+  const advertisedUrls = parseUrls("initial-advertise-peer-urls");
+  const cert = settings.text("peer-cert-file");
+  const key = settings.text("peer-key-file");
+  checkBothOrNeither("peer-cert-file", cert, "peer-key-file", key);
+  const client = parsePeerClientCert(settings, cert);
+  const rules = parseCertRules(settings);
+  const [rule] = Object.entries(rules).find(([, value]) => value !== undefined) ?? [];
+  const isSecure = listenUrls.some((url) => url.isSecure);
+  if (isSecure && !listenUrls.every((url) => url.isSecure))
+    throw new SettingError(
+      "listen-peer-urls: cannot mix https with other schemes. With peer-cert-file, an http URL also accepts TLS",
+    );
+  // One key per line.
+  const joinKey = settings
+    .secret("join-key")
+    ?.trim()
+    .split(/\s*\n\s*/);
+  checkMutuallyExclusive("join-key-file", joinKey, "peer-cert-file", cert);
+  // Without listen URLs, no scheme asks for plaintext.
+  const enforcesTls = isSecure || listenUrls.length === 0;
+  // As with etcd, a member with a certificate and an http URL can reach members that have switched to https.
+  const isTlsOptional =
+    !enforcesTls && joinKey === undefined && [...listenUrls, ...advertisedUrls].every(({ scheme }) => scheme.startsWith("http"));
+  // Certificate rules cannot be enforced without TLS and a configured certificate. Fail rather than silently ignore them.
+  if (rule !== undefined && (!enforcesTls || cert === undefined))
+    throw new SettingError(`${SETTING_BY_RULE[rule]} requires peer-cert-file and https in listen-peer-urls`);
+  if (!enforcesTls && cert !== undefined)
+    settings.warn("peer-cert-file is not enforced yet: the peer port accepts plaintext until listen-peer-urls uses https");
+  const advertise = toAddressList(advertisedUrls) || undefined;
+  const isSingleMember = members === undefined || Object.keys(members).length === 1;
+  const ca = settings.text("peer-trusted-ca-file");
+  const peer = {
+    listen: toAddressList(listenUrls) || undefined,
+    advertise: advertise !== undefined && isSingleMember ? toDialable(advertise) : advertise,
+    tls:
+      (enforcesTls || isTlsOptional) && cert !== undefined && key !== undefined
+        ? { cert, key, ca, client, ...rules, ...(isTlsOptional ? { optional: true } : {}) }
+        : undefined,
+    joinKey,
+    replaceAfterMs: settings.durationOrNever("replace-after"),
+    removeAfterMs: settings.durationOrNever("remove-after"),
+    priority: settings.number("priority"),
+  };
+  return { peer, listenUrls, advertisedUrls, isSecure, isTlsOptional };
+}
+
+/**
+ * Returns the certificate that this member presents on outgoing peer connections. It may be valid
+ * for client authentication only.
+ */
+function parsePeerClientCert(
+  settings: SettingsReader,
+  peerCertFile: string | undefined,
+): NonNullable<PeerOptions["tls"]>["client"] {
+  const cert = settings.text("peer-client-cert-file");
+  const key = settings.text("peer-client-key-file");
+  checkBothOrNeither("peer-client-cert-file", cert, "peer-client-key-file", key);
+  if (cert === undefined || key === undefined) return undefined;
+  if (peerCertFile === undefined)
+    throw new SettingError(
+      "peer-client-cert-file requires peer-cert-file, which this member presents on incoming peer connections",
+    );
+  const ca = settings.text("peer-trusted-ca-file");
+  const isRestricted = ["cn", "hostname", "uri"].some(
+    (kind) => readAllowList(settings, `peer-cert-allowed-${kind}`) !== undefined,
+  );
+  if (ca !== undefined && ca === settings.text("trusted-ca-file") && !isRestricted)
+    settings.warn(
+      "with peer-client-cert-file, any client certificate from this CA is accepted as a peer, so your clients could overwrite all data. Set peer-cert-allowed-cn, or use a separate CA for members",
+    );
+  return { cert, key };
+}
+
+const SETTING_BY_RULE: Readonly<Record<string, string>> = {
+  certHosts: "peer-cert-allowed-hostname",
+  certNames: "peer-cert-allowed-cn",
+  certUris: "peer-cert-allowed-uri",
+  crl: "peer-crl-file",
+};
+
+function parseCertRules(
+  settings: SettingsReader,
+): Pick<NonNullable<PeerOptions["tls"]>, "certHosts" | "certNames" | "certUris" | "crl"> {
+  const certHosts = readAllowList(settings, "peer-cert-allowed-hostname");
+  const certNames = readAllowList(settings, "peer-cert-allowed-cn");
+  checkMutuallyExclusive("peer-cert-allowed-cn", certNames, "peer-cert-allowed-hostname", certHosts);
+  return {
+    certHosts,
+    certNames,
+    certUris: readAllowList(settings, "peer-cert-allowed-uri"),
+    crl: settings.text("peer-crl-file"),
+  };
+}
+
+/** Returns undefined if every name is allowed. */
+export function readAllowList(settings: SettingsReader, setting: string): readonly string[] | undefined {
+  const names = settings.list(setting) ?? [];
+  return names.length === 0 ? undefined : names;
+}
+
+/** Throws SettingError if both settings are given. They are mutually exclusive in etcd too. */
+export function checkMutuallyExclusive(firstName: string, firstValue: unknown, secondName: string, secondValue: unknown): void {
+  if (firstValue !== undefined && secondValue !== undefined)
+    throw new SettingError(`${firstName} and ${secondName} are mutually exclusive`);
+}
+
+/** Throws SettingError if only one file of a pair is given. */
+export function checkBothOrNeither(
+  firstName: string,
+  firstValue: string | undefined,
+  secondName: string,
+  secondValue: string | undefined,
+): void {
+  if ((firstValue === undefined) !== (secondValue === undefined))
+    throw new SettingError(
+      `${firstValue === undefined ? secondName : firstName} requires ${firstValue === undefined ? firstName : secondName}`,
+    );
+}
+
+/**
+ * Parses "NAME=URL,...", in which a member with several URLs appears once for each. Throws
+ * SettingError.
+ */
+export function parseInitialCluster(list: string | undefined): MemberAddressList | undefined {
+  if (list === undefined) return undefined;
+  const urls = new Map<string, ListenUrl[]>();
+  for (const entry of list.split(",")) {
+    const [, member, url] = /^\s*([^=]+)=(.+?)\s*$/.exec(entry) ?? [];
+    if (member === undefined || url === undefined)
+      throw new SettingError(`initial-cluster: invalid entry ${JSON.stringify(entry)}; expected NAME=URL`);
+    urls.set(member, [...(urls.get(member) ?? []), parseListenUrl(url, "initial-cluster")]);
+  }
+  const members = [...urls].map(([name, memberUrls]) => [name, toAddressList(memberUrls)] as const);
+  return Object.fromEntries(members.length === 1 ? members.map(([name, address]) => [name, toDialable(address)]) : members);
+}
+
+/** Like parseInitialCluster(), but also throws SettingError if `name` is not among the members. */
+export function parseBootstrapMembers(list: string | undefined, name: string): MemberAddressList | undefined {
+  const members = parseInitialCluster(list);
+  if (members !== undefined && !Object.hasOwn(members, name))
+    throw new SettingError(`initial-cluster does not include this member, ${name}`);
+  return members;
+}
+
+/**
+ * Returns the addresses through which this node joins a cluster, or undefined if it joins none.
+ * `existing` lists the members of an existing cluster.
+ */
+export function parseJoinAddresses(
+  settings: SettingsReader,
+  existing: MemberAddressList | undefined,
+  name: string,
+): readonly string[] | undefined {
+  const urls = settings.list("join");
+  if (urls !== undefined)
+    return urls.map((url) => toAddressList([parseListenUrl(url.includes("://") ? url : `http://${url}`, "join")]));
+  const peers = Object.entries(existing ?? {}).flatMap(([member, address]) => (member === name ? [] : [address]));
+  return peers.length === 0 ? undefined : peers;
+}
+
+function toAddressList(urls: readonly ListenUrl[]): string {
+  return urls.map(({ scheme, address }) => (scheme.startsWith("unix") ? `unix:${address}` : address)).join(",");
+}
+
+/**
+ * Replaces a wildcard such as 0.0.0.0 with 127.0.0.1 in a single-member cluster. etcd's own
+ * examples use such addresses. No peer needs to reach this member, but the recorded address must be
+ * dialable.
+ */
+function toDialable(addresses: string): string {
+  return addresses
+    .split(",")
+    .map((text) => {
+      const address = parseAddress(text);
+      return address !== undefined && isWildcard(address.host) ? formatAddress({ host: "127.0.0.1", port: address.port }) : text;
+    })
+    .join(",");
+}

@@ -1,0 +1,116 @@
+/** Describes settings, and parses their values from text. This module knows their types but not their meaning. */
+import { parseDuration } from "../../host/time-text.ts";
+
+/**
+ * "milliseconds" is a bare number, like etcd's heartbeat-interval, or a value with a unit.
+ * "duration" is a value with a unit, such as 5s; in a file, a bare number is nanoseconds, as in
+ * etcd. "ignored" takes any value or none, because etcd ignores the flag too.
+ */
+export type SettingKind = "text" | "number" | "flag" | "milliseconds" | "duration" | "list" | "ignored";
+
+export interface Setting {
+  readonly name: string;
+  readonly kind: SettingKind;
+  readonly help: string;
+  readonly value?: string;
+  readonly choices?: readonly string[];
+  /** Other values that etcd accepts, each mapped to one of `choices`. */
+  readonly synonyms?: Readonly<Record<string, string>>;
+  /** The default value. */
+  readonly defaultValue?: string | number | boolean;
+  /** Why the setting has no effect here. Included in the log message. */
+  readonly ignoredReason?: string;
+  /** With `ignoredReason`: values that match what this server does anyway, and are not logged. */
+  readonly equivalentValues?: readonly string[];
+  /** With `ignoredReason`: only `equivalentValues` are accepted. */
+  readonly isStrict?: true;
+  /** A secret has no flag, because other users can read a command line, and is never printed. */
+  readonly isSecret?: true;
+  /** Aliases, for example from older versions of etcd. */
+  readonly aliases?: readonly string[];
+}
+
+export type SettingValue = string | number | boolean | readonly string[];
+
+export interface ConfigEntry {
+  readonly value: SettingValue;
+  /** For example "flag", "ETCD_NAME" or "etcd.yml". */
+  readonly source: string;
+}
+
+/** Settings by name. An unset setting has its default or is absent. */
+export type Config = ReadonlyMap<string, ConfigEntry>;
+
+/** A notice about the settings, for the operator. */
+export interface Notice {
+  readonly level: "info" | "warn";
+  readonly text: string;
+}
+
+/** An invalid setting. The CLI reports it as a usage error, and Engine.open as INVALID_ARGUMENT. */
+export class SettingError extends Error {}
+
+/** Returns a setting's environment variable, such as D_ENGINE_DATA_DIR for data-dir. */
+export const variableName = (setting: string, prefix = "D_ENGINE_"): string =>
+  prefix + setting.toUpperCase().replaceAll("-", "_");
+
+/** Returns whether Kubernetes may have set this variable for a Service whose name starts with "d-engine" or "etcd". */
+export const isServiceLink = (variable: string): boolean =>
+  /_(?:SERVICE_HOST|SERVICE_PORT_\w+|PORT|PORT_\d+_\w+)$/.test(variable);
+
+/** The boolean flag values that Go programs accept. */
+const FLAG_VALUES: Readonly<Record<string, boolean>> = {
+  ...Object.fromEntries(["1", "t", "T", "true", "TRUE", "True"].map((text) => [text, true])),
+  ...Object.fromEntries(["0", "f", "F", "false", "FALSE", "False"].map((text) => [text, false])),
+};
+
+/** Returns undefined if the text is not a boolean. */
+export const parseBooleanFlag = (text: string): boolean | undefined =>
+  Object.hasOwn(FLAG_VALUES, text) ? FLAG_VALUES[text] : undefined;
+
+/** Returns whether an ignored setting's value matches what this server does anyway. */
+export function matchesBuiltInBehavior({ kind, equivalentValues = [] }: Setting, text: string): boolean {
+  return text === "" || equivalentValues.includes(kind === "flag" ? String(parseBooleanFlag(text)) : text);
+}
+
+/** Parses a Go-style duration, such as "300ms" or "1h30m", to milliseconds. Throws SettingError. */
+export function parseDurationMs(text: string, origin: string): number {
+  const ms = parseDuration(text);
+  if (ms === undefined)
+    throw new SettingError(`${origin} must be a duration such as 300ms or 1h30m, not ${JSON.stringify(text)}`);
+  return ms;
+}
+
+/** Throws SettingError, which names `origin`. */
+export function parseSettingValue(setting: Setting, input: string, origin: string): SettingValue {
+  const { kind, choices, synonyms = {} } = setting;
+  const text = Object.hasOwn(synonyms, input) ? (synonyms[input] ?? "") : input;
+  if (setting.isStrict === true && !matchesBuiltInBehavior(setting, text))
+    throw new SettingError(`${origin}: ${JSON.stringify(text)} is not supported: ${setting.ignoredReason ?? ""}`);
+  if (choices?.includes(text) === false)
+    throw new SettingError(`${origin} must be one of ${choices.join(", ")}, not ${JSON.stringify(text)}`);
+  switch (kind) {
+    case "flag": {
+      const value = parseBooleanFlag(text);
+      if (value === undefined) throw new SettingError(`${origin} must be true or false, not ${JSON.stringify(text)}`);
+      return value;
+    }
+    case "number": {
+      const value = Number(text);
+      if (!/^-?\d+$/.test(text) || !Number.isSafeInteger(value))
+        throw new SettingError(`${origin} must be an integer, not ${JSON.stringify(text)}`);
+      return value;
+    }
+    case "milliseconds":
+      return /^\d{1,12}$/.test(text) ? Number(text) : parseDurationMs(text, origin);
+    case "duration":
+      return text === "0" ? 0 : parseDurationMs(text, origin);
+    case "list":
+      return text
+        .split(",")
+        .map((item) => item.trim())
+        .filter((item) => item !== "");
+    default:
+      return text;
+  }
+}

@@ -1,0 +1,37 @@
+/** Completes the options of Engine.open from the environment. */
+import { describeValue } from "../../client/validation.ts";
+import { invalidArgument } from "../../errors.ts";
+import { DATA_DIR_DEFAULT, OPTION_DEPTH_MAX } from "../limits.ts";
+import type { EngineOptions } from "../options/engine-options.ts";
+import type { OpenOptions } from "../options/open-options.ts";
+
+/** Calls `open` with the completed options, which it must validate. Rejects with INVALID_ARGUMENT. */
+export async function withEnvironment<T>(
+  input: OpenOptions | undefined = {},
+  open: (options: EngineOptions) => Promise<T>,
+): Promise<T> {
+  if (typeof input !== "object" || input === null || Array.isArray(input) || input instanceof URL)
+    throw invalidArgument("options", `must be an object, such as { dataDir: "./data" }, got ${describeValue(input)}`);
+  // oxlint-disable-next-line node/no-process-env, no-restricted-globals -- the application can opt out
+  const { env = input.dataDir === "memory:" ? false : process.env, ...options } = input;
+  if (env !== false && (typeof env !== "object" || env === null))
+    throw invalidArgument("env", `must be false or an object such as process.env, got ${describeValue(env)}`);
+  const variables = Object.entries(env).filter(
+    ([name, value]) => name.startsWith("D_ENGINE_") && value !== undefined && value !== "",
+  );
+  const openWithDefaults = ({ dataDir = DATA_DIR_DEFAULT, ...rest }: OpenOptions): Promise<T> =>
+    open({ ...rest, dataDir } as EngineOptions);
+  if (variables.length === 0) return openWithDefaults(options);
+  // The caller may change its objects while the module loads.
+  const copy = copyOptions(options, OPTION_DEPTH_MAX);
+  const { openWithVariables } = await import("./environment-options.ts");
+  return openWithVariables(copy, new Map(variables.map(([name, value]) => [name, String(value)])), openWithDefaults);
+}
+
+/** Copies plain objects and arrays. Unlike structuredClone(), it keeps functions and URLs. */
+function copyOptions<T>(value: T, depth: number): T {
+  if (depth === 0 || typeof value !== "object" || value === null) return value;
+  if (Array.isArray(value)) return value.map((item: unknown) => copyOptions(item, depth - 1)) as T;
+  if (Object.getPrototypeOf(value) !== Object.prototype) return value;
+  return Object.fromEntries(Object.entries(value).map(([name, item]) => [name, copyOptions(item, depth - 1)])) as T;
+}
