@@ -19,7 +19,7 @@ import { openInlineNode } from "../../node/threads/inline-port.ts";
 import { openDiskStorage } from "../../storage/thread/disk-storage.ts";
 import { SimRandom } from "../../testing/simulated/sim-random.ts";
 import { serve } from "../serve.ts";
-import { attack } from "./hostile-clients.ts";
+import { abandonCall, attack } from "./hostile-clients.ts";
 
 const BURSTS = 60;
 
@@ -54,7 +54,14 @@ async function runRound(seed: number): Promise<void> {
   if (shutdownMode === "engine first") await engine.close();
   if (shutdownMode === "server first") await server.close({ timeoutMs: random.pick([0, 50]) });
   await attackDone;
-  if (shutdownMode === "in order") await waitForWatchCleanup(engine);
+  if (shutdownMode === "in order") {
+    // The attack's calls must end first, because the limit on pending calls could reject this one.
+    await waitForWatchCleanup(engine);
+    await abandonCall(server.addresses[0]!);
+    // The handler's read completes before this later one.
+    await engine.get("abandoned");
+    await waitForWatchCleanup(engine);
+  }
   await server.close({ timeoutMs: 0 });
   await engine.close();
   rmSync(directory, { recursive: true, force: true });

@@ -9,6 +9,8 @@ import { encodeProto } from "../../wire/codec/message-codec.ts";
 import { ENUMS, fieldsOf, fieldTypeOf, type FieldType, type MessageName } from "../../wire/schema/messages.ts";
 import { gatewayPathsOf, methodRows, type MethodRow } from "../../wire/schema/services.ts";
 import { RpcClient, type ClientCall, type Method } from "../../rpc/index.ts";
+import { FLAG_END_HEADERS, FLAG_END_STREAM, FrameType, Http2ErrorCode } from "../../rpc/http2/protocol.ts";
+import { frame, grpcMessage, number32, RawPeer } from "../../rpc/test/raw-peer.ts";
 import type { SimRandom } from "../../testing/simulated/sim-random.ts";
 
 /** Many requests share these names, so that their keys, locks and watches collide. */
@@ -62,6 +64,22 @@ export async function attack(address: string, random: SimRandom, bursts: number)
     return i === 0 ? callOverHttp(address, clientRandom, bursts) : callOverGrpc(address, clientRandom, bursts);
   });
   await Promise.all(clients);
+}
+
+/**
+ * Sends a call and its cancellation in one write, so that the call ends while its handler is reading and
+ * before it opens a watch. Random cancellations hit that window only by luck.
+ */
+export async function abandonCall(address: string): Promise<void> {
+  const peer = await RawPeer.connect(Number(address.split(":")[1]));
+  const request = encodeProto("v3electionpb.LeaderRequest", { name: Buffer.from("abandoned") });
+  peer.send(
+    frame(FrameType.headers, FLAG_END_HEADERS, 1, peer.request("/v3electionpb.Election/Observe")),
+    frame(FrameType.data, FLAG_END_STREAM, 1, grpcMessage(request)),
+    frame(FrameType.rstStream, 0, 1, number32(Http2ErrorCode.CANCEL)),
+  );
+  await peer.sync();
+  peer.destroy();
 }
 
 const ROWS = methodRows();
