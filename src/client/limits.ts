@@ -32,8 +32,6 @@ export const PASSWORD_HASH_TIMEOUT_MS = 60_000;
 
 // Calls and batching
 
-/** Minimum size of a batch of transactions that is split in two. Below it, the extra sync costs more than it saves. */
-export const EARLY_FLUSH_CALLS_MIN = 64;
 /**
  * ASCII keys up to this length are encoded into cached buffer views, because creating a view costs
  * as much as packing a put.

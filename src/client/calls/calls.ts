@@ -22,7 +22,6 @@ import {
   BATCHED_COMMAND_BYTES_MAX,
   CALL_BATCH_BYTES_MAX,
   CALL_TIMEOUT_GRACE_MS,
-  EARLY_FLUSH_CALLS_MIN,
   RESPONSE_ACK_BYTES,
   CALL_SWEEP_INTERVAL_MS,
 } from "../limits.ts";
@@ -82,13 +81,6 @@ export class Calls extends CallSender {
   #isolateAboveBytes = Number.POSITIVE_INFINITY;
   /** Initial batch capacity: slightly more than the last batch's size, so that it rarely grows. */
   #capacityBytes = 0;
-  /**
-   * The number of calls at which a batch of transactions is flushed early: half of the last batch,
-   * or 0 if that was small. Callers whose responses arrive together issue their next calls
-   * together, so this thread and the node would otherwise alternate, each idle while the other
-   * works. Transactions are expensive enough on both sides that overlapping the work pays off.
-   */
-  #earlyFlushCalls = 0;
   #isFlushScheduled = false;
   #nextCallId: CallId;
   #pendingCount = 0;
@@ -169,8 +161,7 @@ export class Calls extends CallSender {
     if (caller !== undefined) batch.setCaller(caller);
     waiters.push(this.observeWrite === undefined ? waiter : this.observeWrite(batch, waiter, caller));
     this.#pendingCount++;
-    if (waiters.length === this.#earlyFlushCalls && this.#pendingCount === waiters.length && batch.hasTxn) this.flush();
-    else this.#scheduleFlush();
+    this.#scheduleFlush();
   }
 
   #isolateLast(): void {
@@ -418,7 +409,6 @@ export class Calls extends CallSender {
         onComplete();
       },
     });
-    this.#earlyFlushCalls = waiters.length >= EARLY_FLUSH_CALLS_MIN ? waiters.length >>> 1 : 0;
     const { isWide } = batch;
     const record = batch.finish();
     this.#capacityBytes = Math.min(record.length + (record.length >>> 3), CALL_BATCH_BYTES_MAX + (CALL_BATCH_BYTES_MAX >>> 3));

@@ -201,7 +201,6 @@ const amountView = new DataView(amountBytes.buffer);
 export class CommandBatch {
   /** The last command is wide (wide-commands.ts), so no other should follow it. */
   isWide = false;
-  hasTxn = false;
   readonly #requestBytesMax: number;
   readonly #featureLevel: number;
   #capacityBytes: number;
@@ -321,7 +320,6 @@ export class CommandBatch {
   txn(packed: Uint8Array, isWide = false): void {
     this.#append(OP_TXN, 0, EMPTY_BYTES, packed, EMPTY_BYTES, undefined, undefined);
     this.isWide ||= isWide;
-    this.hasTxn = true;
   }
 
   changeAuth(change: AuthChange): void {
