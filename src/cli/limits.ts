@@ -251,5 +251,3 @@ export const CLI_RATE_LIMIT_KEYS_DEFAULT = 20;
 export const REVERT_PREVIEW_ROWS_MAX = 100;
 /** Length at which the preview of `revert` truncates a value, so that two fit on a line. */
 export const REVERT_PREVIEW_VALUE_LENGTH_MAX = 40;
-/** How far in the future the time of a restore may be. It allows for skew between this machine's clock and the cluster's. */
-export const RESTORE_TIME_AHEAD_MS_MAX = 60_000;

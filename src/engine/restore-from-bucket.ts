@@ -9,7 +9,7 @@ import { checkFlag, checkNumber } from "../client/validation.ts";
 import { invalidArgument } from "../errors.ts";
 import { dateOf } from "../host/clock.ts";
 import { createNodeClock } from "../host/node-clock.ts";
-import { parseTime } from "../host/time-text.ts";
+import { parsePastTime } from "../host/time-text.ts";
 import { RECOVERY_REVISION_BUMP } from "../node/limits.ts";
 import type { BucketRestoreOptions, BucketRestoreResult, RestoreOptions } from "./restore-options.ts";
 import { checkRestore, createMemberDirectory } from "./restore.ts";
@@ -26,7 +26,7 @@ export async function restoreFromBucket(options: BucketRestoreOptions): Promise<
   checkFlag(dryRun, "dryRun");
   if (toRevision !== undefined && toTime !== undefined) throw invalidArgument("toTime", "cannot be combined with toRevision");
   if (onProgress !== undefined && typeof onProgress !== "function") throw invalidArgument("onProgress", "must be a function");
-  const toTimeMs = toTime === undefined ? undefined : parseTime(toTime, "toTime", createNodeClock().wallNow());
+  const toTimeMs = toTime === undefined ? undefined : parsePastTime(toTime, "toTime", createNodeClock().wallNow());
   const target = { toRevision, toTimeMs, timeline };
   return await withBackupReader(from, { signal, onProgress }, async (reader) => {
     const objects = await reader.list();

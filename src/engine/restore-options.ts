@@ -50,7 +50,7 @@ export interface BucketRestoreOptions extends Pick<RestoreOptions, "dataDir" | "
   readonly from: BackupLocation;
   /** The revision to restore. Defaults to the newest. */
   readonly toRevision?: Revision | undefined;
-  /** Restores the last revision at or before this time: a Date, ISO 8601, or text such as "10 minutes ago". */
+  /** Restores the last revision at or before this time: a Date, ISO 8601, or text such as "10 minutes ago". It must not be in the future. */
   readonly toTime?: Date | string | undefined;
   /** The timeline to restore, if the bucket has several that could be meant. */
   readonly timeline?: string | undefined;

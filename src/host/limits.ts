@@ -102,3 +102,6 @@ export const EPHEMERAL_PORT_ATTEMPTS_MAX = 20;
 
 /** Maximum size of a certificate, key or revocation list file. It fits any CA bundle. */
 export const PEM_FILE_BYTES_MAX: number = 4 << 20;
+
+/** How far ahead of this machine's clock a time in the past may appear, because it came from the cluster's clock. */
+export const PAST_TIME_SKEW_MS_MAX = 60_000;

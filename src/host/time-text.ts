@@ -5,6 +5,7 @@
 import { WALL_MS_MAX } from "../core/limits.ts";
 import { invalidArgument } from "../errors.ts";
 import { dateOf } from "./clock.ts";
+import { PAST_TIME_SKEW_MS_MAX } from "./limits.ts";
 import { DAY_MS, HOUR_MS } from "./time-units.ts";
 
 const UNIT_MS: Readonly<Record<string, number>> = { ns: 1e-6, us: 1e-3, µs: 1e-3, ms: 1, s: 1000, m: 60_000, h: HOUR_MS };
@@ -39,6 +40,16 @@ export function parseTime(time: unknown, name: string, nowMs: number): number {
   if (timeMs >= 0 && timeMs <= WALL_MS_MAX) return Math.floor(timeMs);
   const got = typeof time === "string" ? JSON.stringify(time.slice(0, TIME_LENGTH_MAX)) : String(time);
   throw invalidArgument(name, `must be a time such as "10 minutes ago" or "2026-03-01T14:02:00Z", got ${got}`);
+}
+
+/**
+ * Like parseTime(), but also rejects a time in the future. A mistyped year or time zone would otherwise
+ * restore the newest revision, including the damage.
+ */
+export function parsePastTime(time: unknown, name: string, nowMs: number): number {
+  const timeMs = parseTime(time, name, nowMs);
+  if (timeMs <= nowMs + PAST_TIME_SKEW_MS_MAX) return timeMs;
+  throw invalidArgument(name, `${formatTime(timeMs)} is in the future; check the date and the time zone, or specify a revision`);
 }
 
 /** Formats a wall-clock time as ISO 8601 in UTC. */

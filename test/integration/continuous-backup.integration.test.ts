@@ -62,6 +62,7 @@ test("a restore keeps leases and users, and a write whose lease has run out sinc
   const { revision } = await engine.put("brief", "v", { ttlMs: 200 });
   while ((await engine.get("brief")) !== undefined) await sleep(20);
   await engine.close();
+  await assert.rejects(restore("then", { toTime: "2200-01-01" }), { code: "INVALID_ARGUMENT", message: /in the future/ });
   assert.equal((await restore("then", { toRevision: revision })).keys, 2);
   assert.equal((await restore("new")).keys, 1);
   const restored = await open("new", "inline");

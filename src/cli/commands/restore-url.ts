@@ -1,10 +1,9 @@
 /** The part of `snapshot restore` that restores a continuous backup. */
 import type { BucketRestoreOptions } from "../../index.ts";
-import { parseTime } from "../../host/time-text.ts";
+import { parsePastTime } from "../../host/time-text.ts";
 import { BACKUP_LOCATION_OPTIONS, readBackupLocation, withProgressBar } from "../backup-location.ts";
 import { printResult, type CliCommand } from "../command.ts";
 import { EXIT, usageError, type ExitCode } from "../exit.ts";
-import { RESTORE_TIME_AHEAD_MS_MAX } from "../limits.ts";
 import { formatSize, formatTable } from "../output.ts";
 
 type Invocation = Parameters<CliCommand["run"]>;
@@ -36,12 +35,7 @@ export async function restoreUrl(
 ): Promise<ExitCode> {
   const [time, toRevision, dryRun] = [line.text("to-time"), line.number("to-revision"), line.flag("dry-run")];
   if (time !== undefined && toRevision !== undefined) throw usageError("--to-time cannot be combined with --to-revision");
-  const toTime = time === undefined ? undefined : new Date(parseTime(time, "--to-time", Date.now()));
-  // A mistyped year or time zone would otherwise restore the newest revision, including the damage.
-  if (toTime !== undefined && toTime.getTime() > Date.now() + RESTORE_TIME_AHEAD_MS_MAX)
-    throw usageError(
-      `--to-time: ${toTime.toISOString()} is in the future; check the date and the time zone, or use --to-revision`,
-    );
+  const toTime = time === undefined ? undefined : new Date(parsePastTime(time, "--to-time", Date.now()));
   const options = {
     ...member,
     from: readBackupLocation(url, line),
