@@ -65,8 +65,6 @@ export const BACKUP_PROBE_MS_MAX = 3_600_000;
 export const BACKUP_PROBE_RESET_MS: number = DAY_MS;
 /** Delay before a backup thread that has crashed is replaced. */
 export const BACKUP_THREAD_RESTART_MS = 5_000;
-/** How much the backup thread lowers its priority. It yields to the node, but is not starved under full load. */
-export const BACKUP_THREAD_NICE_INCREMENT = 5;
 
 // Restoring
 

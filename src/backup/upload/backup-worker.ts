@@ -9,15 +9,12 @@ import type { LogRecord } from "../../client/settings.ts";
 import { REQUEST_BYTES_MAX } from "../../core/limits.ts";
 import { EngineError, fromWire, type WireError } from "../../errors.ts";
 import { createNodeClock } from "../../host/node-clock.ts";
-import { lowerThreadPriority } from "../../host/node-thread-priority.ts";
-import { createNodeRandom } from "../../host/node-random.ts";
 import { openAttachedPort } from "../../node/threads/attached-port.ts";
 import { checkThreadVersion } from "../../thread-files.ts";
-import { openBucket, type BucketAddress } from "../buckets/open-bucket.ts";
-import { BACKUP_THREAD_NICE_INCREMENT } from "../limits.ts";
-import { ObjectCodec } from "../object-codec.ts";
+import type { BucketAddress } from "../buckets/open-bucket.ts";
 import type { BackupPolicy, S3Credentials } from "../options.ts";
-import { Uploader } from "./uploader.ts";
+import { createUploader } from "./create-uploader.ts";
+import type { Uploader } from "./uploader.ts";
 
 export interface BackupWorkerStart {
   readonly version: string;
@@ -70,19 +67,8 @@ function run(parent: MessagePort, { version, nodePort, address, encryptionKey, p
         else {
           const limits = { pendingCallsMax: PENDING_CALLS_DEFAULT, requestBytesMax: REQUEST_BYTES_MAX };
           calls = new Calls({ clock, ...limits, firstCall: message.firstCall! + 1, post: port.post });
-          const bucket = openBucket(address, loadCredentials, clock);
           const log = (record: LogRecord): void => post({ kind: "log", record });
-          resolve(
-            new Uploader({
-              calls,
-              bucket,
-              codec: new ObjectCodec(encryptionKey),
-              policy,
-              clock,
-              random: createNodeRandom(),
-              log,
-            }),
-          );
+          resolve(createUploader({ address, loadCredentials, encryptionKey, policy }, { calls, clock, log }));
         }
       }
     });
@@ -97,5 +83,4 @@ function run(parent: MessagePort, { version, nodePort, address, encryptionKey, p
     credentials?.settle(message.kind === "credentials" ? message.credentials : fromWire(message.error));
     credentials = undefined;
   });
-  lowerThreadPriority(BACKUP_THREAD_NICE_INCREMENT);
 }

@@ -5,7 +5,6 @@ import type { LogRecord } from "../../client/settings.ts";
 import { asEngineError, messageOf, toWire } from "../../errors.ts";
 import type { Clock, Timer } from "../../host/clock.ts";
 import { threadEnvironment } from "../../host/node-compile-cache.ts";
-import { createNodeRandom } from "../../host/node-random.ts";
 import { unencryptedBackupWarning } from "../../protocol/backup-messages.ts";
 import type { NodePort } from "../../protocol/messages.ts";
 import { backupThreadFile, checkThreadFile } from "../../thread-files.ts";
@@ -49,23 +48,8 @@ export async function prepareBackup(
     checkThreadFile(file);
     start = (host) => new BackupThread(file, { version: VERSION, address, encryptionKey, policy }, loadCredentials, host);
   } else {
-    const [{ Uploader }, { openBucket }, { ObjectCodec }] = await Promise.all([
-      import("./uploader.ts"),
-      import("../buckets/open-bucket.ts"),
-      import("../object-codec.ts"),
-    ]);
-    start = ({ calls, clock, log }) => {
-      const bucket = openBucket(address, loadCredentials, clock);
-      return new Uploader({
-        calls,
-        bucket,
-        codec: new ObjectCodec(encryptionKey),
-        policy,
-        clock,
-        random: createNodeRandom(),
-        log,
-      });
-    };
+    const { createUploader } = await import("./create-uploader.ts");
+    start = (host) => createUploader({ address, loadCredentials, encryptionKey, policy }, host);
   }
   return (host) => {
     const warning = unencryptedBackupWarning({ url: address.url, isEncrypted: encryptionKey !== undefined });
