@@ -494,8 +494,6 @@ export const CANDIDATE_LEASE_TTL_SECONDS = 60;
 
 // Maintenance
 
-/** Maximum size of a chunk of the Snapshot RPC, as in etcd. */
-export const SNAPSHOT_RPC_CHUNK_BYTES: number = 32 << 10;
 /** Timeout of Hash and HashKV. Hashing the whole store may take longer than SERVER_REQUEST_TIMEOUT_MS. */
 export const HASH_RPC_TIMEOUT_MS = 60_000;
 

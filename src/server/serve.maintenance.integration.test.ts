@@ -7,6 +7,9 @@ import { tmpdir } from "node:os";
 import path from "node:path";
 import { test } from "node:test";
 import { setTimeout } from "node:timers/promises";
+import { pathToFileURL } from "node:url";
+import { buildEdited } from "../../test/simulation/mutants/mutant-bundle.ts";
+import { isStreamFormat } from "../storage/backup/format.ts";
 import type { ProtoMessage } from "../wire/schema/messages.ts";
 import { Engine } from "../index.ts";
 import { bytes, startServed } from "./test/wire.ts";
@@ -14,11 +17,11 @@ import { bytes, startServed } from "./test/wire.ts";
 void test("a snapshot is streamed in chunks that report the remaining bytes, ends with its digest, and can be restored", async (context) => {
   const { client } = await startServed(context);
   for (let i = 0; i < 60; i++)
-    await client.call("etcdserverpb.KV", "Put", { key: bytes(`k${i}`), value: bytes("v".repeat(4_000)) });
+    await client.call("etcdserverpb.KV", "Put", { key: bytes(`k${i}`), value: bytes("v".repeat(20_000)) });
   const blobs: Uint8Array[] = [];
   const remainingBytes: number[] = [];
   for await (const part of client.serverStream("etcdserverpb.Maintenance", "Snapshot", {})) {
-    assert.ok(part.blob.byteLength > 0 && part.blob.byteLength <= 32 << 10);
+    assert.ok(part.blob.byteLength > 0 && part.blob.byteLength <= 256 << 10);
     assert.equal(part.header, undefined);
     assert.match(part.version, /^3\.\d+\.\d+$/);
     blobs.push(part.blob);
@@ -38,6 +41,27 @@ void test("a snapshot is streamed in chunks that report the remaining bytes, end
     revision: 61,
     keys: 60,
   });
+});
+
+void test("before an upgrade is finalized, a snapshot has the older format and ends with an empty message", async (context) => {
+  const atLevel1 = { file: "node/membership/bootstrap.ts", find: "restored?.featureLevel ?? FEATURE_LEVEL", replace: "1" };
+  const { file, close } = await buildEdited([atLevel1], "src/server/test/wire.ts");
+  context.after(close);
+  const built = (await import(pathToFileURL(file).href)) as { readonly startServed: typeof startServed };
+  const { engine, client } = await built.startServed(context, {}, { thread: "inline" });
+  await engine.put("key", "v".repeat(500_000));
+  const parts: ProtoMessage<"etcdserverpb.SnapshotResponse">[] = [];
+  for await (const part of client.serverStream("etcdserverpb.Maintenance", "Snapshot", {})) parts.push(part);
+  const last = parts.pop()!;
+  assert.deepEqual([last.remaining_bytes, last.blob.length], [0, 0]);
+  assert.ok(parts.every((part) => part.remaining_bytes === 1));
+  assert.ok(isStreamFormat(parts[0]!.blob));
+  const directory = mkdtempSync(path.join(tmpdir(), "d-engine-"));
+  context.after(() => rmSync(directory, { recursive: true }));
+  const from = (async function* () {
+    for (const { blob } of parts) yield blob;
+  })();
+  assert.equal((await Engine.restore({ from, dataDir: path.join(directory, "data") })).keys, 1);
 });
 
 /** Returns the total size of the files under a directory. */
