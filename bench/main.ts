@@ -33,7 +33,7 @@ import {
 } from "./interruptions.ts";
 import type { LoadResult } from "./load.ts";
 import { measureLocks } from "./locks.ts";
-import { measureQueues } from "./queues.ts";
+import { measureBacklog, measureQueues } from "./queues.ts";
 import { measureLocksAgainstRedis } from "./redis-locks.ts";
 import { measureAuthentication } from "./authentication.ts";
 import { measure, type Measurement } from "./measure.ts";
@@ -499,6 +499,7 @@ const sections: Readonly<Record<string, () => Promise<void>>> = {
   locks: () => measureLocks(context),
   redis: () => measureLocksAgainstRedis(context),
   queues: () => measureQueues(context),
+  backlog: () => measureBacklog(context),
   store: compareStores,
   keys: measureManyKeys,
   increment: () => measureIncrements(context),

@@ -101,7 +101,6 @@ export async function measureQueues(context: BenchContext): Promise<void> {
       });
     }
     await measureWastedClaims(context, [remote, await connectClient(), await connectClient(), await connectClient()]);
-    await measureBacklog(context, engine);
   } finally {
     for (const cleanup of cleanups) await cleanup();
   }
@@ -166,20 +165,30 @@ async function measureWastedClaims({ quick, print, goals }: BenchContext, client
   }
 }
 
-/** The baseline is measured before the backlog exists, because a larger store could slow down all queues. */
-async function measureBacklog({ quick, print, goals }: BenchContext, engine: Client): Promise<void> {
-  const backlog = quick ? 100_000 : 500_000;
-  const queue = onEngine(engine);
-  const measure = async (): Promise<number[]> => {
-    const rates: number[] = [];
-    for (let turn = 0; turn < (quick ? 3 : 7); turn++) rates.push(await processed(queue, 100, quick ? 10_000 : 30_000));
-    return rates;
-  };
-  const baseline = median(await measure());
-  await fill(queue, backlog);
-  const rates = await measure();
+/** Alternates between two engines that have processed the same number of jobs. Only one has the backlog, which could slow down a whole store. */
+export async function measureBacklog(context: BenchContext): Promise<void> {
+  const open = (): Promise<Engine> => Engine.open({ dataDir: mkdtempSync(context.directoryPrefix) });
+  const engines = [await open(), await open()] as const;
+  try {
+    await compareBacklog(context, onEngine(engines[0]), onEngine(engines[1]));
+  } finally {
+    await Promise.all(engines.map((engine) => engine.close()));
+  }
+}
+
+async function compareBacklog({ quick, print, goals }: BenchContext, empty: BenchQueue, backlogged: BenchQueue): Promise<void> {
+  const [backlog, jobs] = quick ? [100_000, 10_000] : [500_000, 20_000];
+  await fill(backlogged, backlog);
+  const [baselines, rates]: [number[], number[]] = [[], []];
+  // The first round warms up the JIT compiler and is discarded.
+  for (let turn = 0; turn <= (quick ? 3 : 7); turn++) {
+    const pair = [await processed(empty, 100, jobs), await processed(backlogged, 100, jobs)] as const;
+    if (turn === 0) continue;
+    baselines.push(pair[0]);
+    rates.push(pair[1]);
+  }
   const name = `backlog of ${backlog.toLocaleString("en")} jobs`;
-  print(`  jobs processed with a ${name}: ${round(median(rates))}; without: ${round(baseline)}`);
-  const ratios = rates.map((rate) => rate / baseline);
+  print(`\nJobs processed per second with a ${name}: ${round(median(rates))}; without: ${round(median(baselines))}`);
+  const ratios = rates.map((rate, turn) => rate / baselines[turn]!);
   goals.push(summarize(`jobs processed with a ${name} vs. none`, ratios, { unit: "x", required: 0.8, comparison: "atLeast" }));
 }

@@ -40,6 +40,15 @@ function restore({ name, program }: Side, file: string, dataDir: string, cluster
   else execFileSync(process.execPath, [program, ...args, "--bump-revision", "0"], { stdio: "pipe" });
 }
 
+/** Returns the duration in milliseconds. */
+async function save({ address }: BenchCluster, file: string): Promise<number> {
+  const startedAt = performance.now();
+  await run(NEWEST_ETCDCTL, ["--endpoints", address, "snapshot", "save", file]);
+  const durationMs = performance.now() - startedAt;
+  rmSync(file);
+  return durationMs;
+}
+
 export async function measureMigration({ sides, directory, quick, report }: Comparison): Promise<void> {
   const keys = quick ? 200_000 : 1_000_000;
   const file = path.join(directory, "original.db");
@@ -47,11 +56,11 @@ export async function measureMigration({ sides, directory, quick, report }: Comp
   await createSnapshot(file, keys);
   // An earlier build may not read this format.
   const targets = sides.filter(({ name }) => name !== "before").map((side) => ({ side }));
-  const saveMs: Rounds = {};
+  const firstSaveMs: Rounds = {};
   const extraMb: Rounds = {};
   const compareMs: Rounds = {};
   const count = quick ? 1 : 3;
-  const lastRound: BenchCluster[] = [];
+  const lastRound: { readonly side: Side; readonly cluster: BenchCluster }[] = [];
   const started: BenchCluster[] = [];
   try {
     const restoreMs = await measureInterleaved(targets, count, async ({ side }) => {
@@ -63,21 +72,22 @@ export async function measureMigration({ sides, directory, quick, report }: Comp
       if (parseKeyVersion(response) !== 1) throw new Error(`${side.name} did not restore the last key`);
       const readAt = performance.now();
       const residentMb = cluster.resetPeakResidentMb();
-      await run(NEWEST_ETCDCTL, ["--endpoints", cluster.address, "snapshot", "save", saved]);
-      const rounds = (saveMs[side.name] ??= []).push(performance.now() - readAt);
+      const rounds = (firstSaveMs[side.name] ??= []).push(await save(cluster, saved));
       (extraMb[side.name] ??= []).push(cluster.residentMb("VmHWM") - residentMb);
-      rmSync(saved);
-      if (rounds === count) lastRound.push(cluster);
+      if (rounds === count) lastRound.push({ side, cluster });
       else await cluster.stop();
       return readAt - startedAt;
     });
+    // The first save competes with the work that follows a restore.
+    const saveMs = await measureInterleaved(lastRound, quick ? 3 : 5, ({ cluster }) => save(cluster, saved));
     const size = `${keys.toLocaleString("en")} keys of 256 bytes (${Math.round(statSync(file).size / 1e6)} MB)`;
     report({ name: `ms for etcdctl snapshot save, ${size}`, against: "etcd", max: 1 }, saveMs);
+    report({ name: "the same, directly after a restore and start", against: "etcd" }, firstSaveMs);
     report({ name: "peak additional resident MB during the save", max: 100 }, extraMb);
     report({ name: "ms to restore that file, start, and serve the first read", against: "etcd", max: 0.8 }, restoreMs);
     const startedAt = performance.now();
     // Fails unless etcd and d-engine hold the same data.
-    await run(process.execPath, [CLI, "compare", lastRound[0]!.address, "--endpoints", lastRound[1]!.address]);
+    await run(process.execPath, [CLI, "compare", lastRound[0]!.cluster.address, "--endpoints", lastRound[1]!.cluster.address]);
     compareMs.this = [performance.now() - startedAt];
     report({ name: "ms for d-engine compare to verify both servers" }, compareMs);
   } finally {
