@@ -149,6 +149,8 @@ function* collectRecords({ table, revision, compactRevision }: SnapshotView, cau
   // A client's record can look like a placeholder, but a real one never outlives the compact revision.
   const isSuperseded = (newest: number, ref: number): boolean =>
     revision > compactRevision && table.asOf(newest, compactRevision + 1) !== ref;
+  // Finding a key's base walks its history, so long histories leave room for fewer keys in a slice.
+  const stepKeys = Math.ceil((SNAPSHOT_PLAN_STEP_ENTRIES * (table.keys + 1)) / (baseMax + 1));
   const cursor = table.cursor({ start: new Uint8Array(0), end: undefined }, "ascending");
   for (let i = 0, newest = cursor.next(); newest !== 0 && baseMax > 0; i++, newest = cursor.next()) {
     const ref = table.asOf(newest, compactRevision);
@@ -156,7 +158,7 @@ function* collectRecords({ table, revision, compactRevision }: SnapshotView, cau
       base[baseCount] = ref;
       revisions[baseCount++] = table.revision(ref);
     }
-    if (isStepEnd(i)) yield;
+    if ((i + 1) % stepKeys === 0) yield;
   }
   const scales = [1];
   while (scales.at(-1)! * RADIX <= compactRevision) scales.push(scales.at(-1)! * RADIX);
