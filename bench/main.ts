@@ -15,6 +15,7 @@ import { parseArgs } from "node:util";
 import type { Leadership } from "../test/support/process-cluster.ts";
 import { comparisons } from "./compare-builds.ts";
 import { measureAuth } from "./auth.ts";
+import { measureSharing } from "./sharing.ts";
 import { measureConnect } from "./connect.ts";
 import { measureContinuousBackup, measureDisaster } from "./continuous-backup.ts";
 import { measureIncrements, measureViewReads } from "./data.ts";
@@ -505,6 +506,7 @@ const sections: Readonly<Record<string, () => Promise<void>>> = {
   increment: () => measureIncrements(context),
   view: () => measureViewReads(context),
   connect: () => measureConnect(context),
+  sharing: () => measureSharing(context),
   auth: () => measureAuth(context),
   decisions: () => measureAuthorization(context),
   logins: () => measureAuthentication(context),

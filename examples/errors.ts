@@ -15,7 +15,7 @@ try {
 }
 
 try {
-  await Engine.open({ dataDir: "./data" });
+  await Engine.open({ dataDir: "./data", exclusive: true });
 } catch (error) {
   if (!EngineError.is(error, "IN_USE")) throw error;
   console.log("in use:", error.details.what);

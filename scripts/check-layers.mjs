@@ -28,10 +28,11 @@ const LAYERS = {
   wire: "errors.ts core core/kv host rpc protocol",
   remote: "errors.ts version.ts thread-files.ts index.ts core core/raft core/kv host rpc protocol client backup recipes wire",
   server: "etcd-snapshot errors.ts version.ts thread-files.ts core core/raft core/kv host rpc protocol client engine wire",
-  "index.ts": "errors.ts core/raft storage client backup engine remote",
+  sharing: "errors.ts version.ts thread-files.ts host storage protocol node client recipes engine wire remote",
+  "index.ts": "errors.ts core/raft storage client backup engine remote sharing",
   "raft.ts": "storage node engine",
   adapters: "errors.ts host client recipes engine",
-  cli: "errors.ts version.ts index.ts core core/kv host rpc client backup recipes engine wire remote server",
+  cli: "errors.ts version.ts index.ts core core/kv host rpc client backup recipes engine wire remote sharing server",
   testing: "errors.ts core core/raft core/kv host storage transport protocol node client engine wire remote server",
 };
 

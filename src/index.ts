@@ -1,7 +1,7 @@
 /** d-engine: an embeddable, distributed coordination engine. */
 import type { Engine as EngineInterface } from "./engine/engine.ts";
 import { recoverLazily, restoreLazily } from "./engine/lazy-recovery.ts";
-import { openEngine } from "./engine/open-engine.ts";
+import { openSharedEngine } from "./sharing/open-shared-engine.ts";
 import type { OpenOptions } from "./engine/options/open-options.ts";
 import { withEnvironment } from "./engine/settings/with-environment.ts";
 import type {
@@ -19,7 +19,7 @@ export const Engine: {
   restore(options: BucketRestoreOptions): Promise<BucketRestoreResult>;
   restore(options: RestoreOptions): Promise<RestoreResult>;
   recover(options: RecoverOptions): Promise<RecoverResult>;
-} = { open: (options) => withEnvironment(options, openEngine), restore: restoreLazily, recover: recoverLazily };
+} = { open: (options) => withEnvironment(options, openSharedEngine), restore: restoreLazily, recover: recoverLazily };
 
 export { connect } from "./remote/connect.ts";
 export type { ConnectAuthOptions, ConnectOptions, ConnectTlsOptions, RemoteClient } from "./remote/options.ts";

@@ -9,7 +9,7 @@ import { OUTPUT_OPTION, type CliCommand, type ProcessIo } from "./command.ts";
 import { isEtcdCommandLine } from "./config/etcd-command-line.ts";
 import { EXIT, usageError, type ExitCode } from "./exit.ts";
 import { withPassword } from "./credentials.ts";
-import { REMOTE_OPTIONS } from "./remote.ts";
+import { DATA_DIR_OPTION, REMOTE_OPTIONS } from "./remote.ts";
 import { reportFailure, runCommand } from "./run-command.ts";
 
 /** Runs one command line. Never rejects: errors are reported on stderr and through the exit status. */
@@ -29,7 +29,13 @@ export async function runProgram(args: readonly string[], io: ProcessIo): Promis
       return EXIT.ok;
     }
     const { command, rest } = findCommand(isEtcdCommandLine(first) ? ["serve", ...args] : moveCommandFirst(args));
-    const run: CliCommand["run"] = async (line) => command.run(await withPassword(line, command.spec.options, io), io);
+    const run: CliCommand["run"] = async (parsed) => {
+      const line = await withPassword(parsed, command.spec.options, io);
+      const dataDir = command.spec.options.includes(DATA_DIR_OPTION) ? line.text("data-dir") : undefined;
+      if (dataDir === undefined) return await command.run(line, io);
+      const { withDataDirectoryEndpoint } = await import("./data-directory-endpoint.ts");
+      return await withDataDirectoryEndpoint(line, dataDir, (local) => command.run(local, io));
+    };
     return await runCommand({ ...command, run }, rest, io);
   } catch (error) {
     return reportFailure(error, undefined, args, io);

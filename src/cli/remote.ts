@@ -15,6 +15,13 @@ import { CREDENTIAL_OPTIONS, resolveCliCredentials, type CliCredentials } from "
 import { CliTokenCache } from "./token-cache.ts";
 import { CLI_TIMEOUT_MS_DEFAULT, CLI_TIMEOUT_MS_MAX, CLI_CONNECT_TIMEOUT_MS, CLI_MESSAGE_BYTES_MAX } from "./limits.ts";
 
+export const DATA_DIR_OPTION: OptionSpec = {
+  name: "data-dir",
+  kind: "text",
+  value: "DIRECTORY",
+  help: "Data directory of an application running on this host, instead of --endpoints",
+};
+
 /** Options shared by all commands that contact a server. */
 export const REMOTE_OPTIONS: readonly OptionSpec[] = [
   {
@@ -23,6 +30,7 @@ export const REMOTE_OPTIONS: readonly OptionSpec[] = [
     value: "LIST",
     help: "Server endpoints. Default: D_ENGINE_ENDPOINTS, ETCDCTL_ENDPOINTS, 127.0.0.1:2379",
   },
+  DATA_DIR_OPTION,
   { name: "timeout", kind: "text", value: "TIME", help: "Timeout for each request, such as 300ms or 1m. Default: 5s" },
   {
     name: "cacert",

@@ -43,7 +43,7 @@ export function createEngineHandle(engine: Engine): EngineHandle {
   if (internals.context.isClosed) throw new EngineError("CLOSED", "engine is closed", {});
   // Functions cannot cross threads, so only the thread that opened the node logs its messages,
   // reloads its certificates and warns about its port.
-  const { log: _, peerCertificate: _certificate, peerAdmission: _admission, ...settings } = internals.settings;
+  const { log: _, peerCertificate: _certificate, peerAdmission: _admission, sharing: _sharing, ...settings } = internals.settings;
   const { audit } = internals.authCache;
   const meterMemory = internals.authCache.rateLimiter.meters.memory;
   return { port: internals.attach(), settings: { ...settings, meterMemory, audit: audit && attachAuditLog(audit) } };

@@ -15,6 +15,7 @@ import type { EngineSettings } from "./options/engine-options.ts";
 import { ClientAddresses } from "./client-addresses.ts";
 import { exposeInternals, internalsOf } from "./engine-internals.ts";
 import { engineMetrics } from "./metrics/engine-metrics.ts";
+import { gauge } from "./metrics/prometheus-format.ts";
 import { queueMetrics } from "./metrics/queue-metrics.ts";
 import { rateLimitMetrics } from "./metrics/rate-limit-metrics.ts";
 import { usageMetrics } from "./metrics/usage-metrics.ts";
@@ -56,6 +57,7 @@ export class EmbeddedEngine extends NodeClient implements Engine {
   readonly #authCache: AuthCache;
   readonly #certificates: CertificateManager;
   readonly #scope: Scope;
+  readonly #sharing: EngineSettings["sharing"];
   #closing: Promise<void> | undefined;
   #backup: RunningBackup | undefined;
 
@@ -88,6 +90,7 @@ export class EmbeddedEngine extends NodeClient implements Engine {
     const { context, status, reads, watches, heldLeases } = core;
     super(port, context, status);
     this.#core = core;
+    this.#sharing = settings.sharing;
     reads.shared = opened.shared && new SharedTableReader(opened.shared);
     const audit =
       settings.audit &&
@@ -109,6 +112,7 @@ export class EmbeddedEngine extends NodeClient implements Engine {
       cheapestConsistency: settings.allowConsistencyOverride ? "eventual" : undefined,
       queueStats: new Map(),
       clusterId: () => this.clusterId,
+      ...settings.sharing?.recipes,
     });
     exposeInternals(this, {
       settings,
@@ -160,6 +164,7 @@ export class EmbeddedEngine extends NodeClient implements Engine {
 
   async metrics(): Promise<string> {
     const { context, status, reads } = this.#core;
+    const runsNode = this.#sharing?.runsNode?.();
     return (
       (
         await Promise.all([
@@ -167,24 +172,30 @@ export class EmbeddedEngine extends NodeClient implements Engine {
           queueMetrics(this.#scope),
           rateLimitMetrics(this.#scope),
         ])
-      ).join("") + usageMetrics(this.#scope.host)
+      ).join("") +
+      usageMetrics(this.#scope.host) +
+      (runsNode === undefined
+        ? ""
+        : gauge("d_engine_runs_node", "1 if this process runs the node, 0 if it is attached.", runsNode))
     );
   }
 
   close(options?: CloseOptions): Promise<void> {
-    this.#closing ??= this.#close(options?.leave === true);
+    this.#closing ??= this.#close(options);
     return this.#closing;
   }
 
-  async #close(leave: boolean): Promise<void> {
+  async #close(options: CloseOptions | undefined): Promise<void> {
     const { clock } = this.#core.context;
     const startedAt = clock.now();
     const recipesClosed = this.#scope.close();
     // If there is nothing to wait for, skip the await so that calls are rejected from this tick on.
     if (!this.#scope.isEmpty) await recipesClosed;
+    // If another process goes on running the member, the backup and the membership are its concern.
+    if (this.#sharing?.handOver?.(options) === true) return await this.#core.lifecycle.close(clock.now() - startedAt);
     if (this.#backup !== undefined) await this.#flushBackup(this.#backup, startedAt);
     const elapsedMs = clock.now() - startedAt;
-    if (leave && !this.#core.lifecycle.isClosing) await this.#leave();
+    if (options?.leave === true && !this.#core.lifecycle.isClosing) await this.#leave();
     await this.#core.lifecycle.close(elapsedMs);
   }
 

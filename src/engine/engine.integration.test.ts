@@ -76,9 +76,9 @@ test("a watch opened right after a restart receives only new events", async () =
   rmSync(dataDir, { recursive: true });
 });
 
-test("opening a directory in use by another engine is rejected, and the error names its process", async () => {
+test("opening a directory in use by an exclusive engine is rejected, and the error names its process", async () => {
   const dataDir = temporaryDirectory();
-  const engine = await Engine.open({ dataDir });
+  const engine = await Engine.open({ dataDir, exclusive: true });
   await assert.rejects(
     Engine.open({ dataDir }),
     (error) => EngineError.is(error, "IN_USE") && error.details.what === "dataDir" && error.details.pid === process.pid,
@@ -94,7 +94,7 @@ test("opening a directory in use by another engine is rejected, and the error na
 test("with waitForDirMs, a second engine waits for the first to release the directory", async () => {
   const dataDir = temporaryDirectory();
   for (const thread of ["worker", "inline"] as const) {
-    const first = await Engine.open({ dataDir });
+    const first = await Engine.open({ dataDir, exclusive: true });
     await assert.rejects(Engine.open({ dataDir, thread, waitForDirMs: 300 }), { code: "IN_USE" });
     const second = Engine.open({ dataDir, thread, waitForDirMs: 60_000 });
     await first.put("a", thread);

@@ -47,7 +47,8 @@ export interface Engine extends Client {
   /**
    * With `leave`, the member first leaves the cluster permanently, which may take an additional
    * `closeTimeoutMs`. If the others would lose quorum, it stays a member and logs why. The data
-   * directory cannot be reused after leaving.
+   * directory cannot be reused after leaving. Of several processes that share the directory, only
+   * the last to close leaves.
    */
   close(options?: CloseOptions): Promise<void>;
   ref(): this;

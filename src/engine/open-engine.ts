@@ -1,4 +1,4 @@
-/** Implements Engine.open: starts a node, on its own thread or inline, and returns an engine backed by it. */
+/** Starts a node, on its own thread or inline, and returns an engine backed by it. */
 import { EngineError, asEngineError, invalidArgument, messageOf } from "../errors.ts";
 import { createNodeClock } from "../host/node-clock.ts";
 import { checkLineDestination } from "../host/node-line-output.ts";
@@ -9,18 +9,24 @@ import type { Engine } from "./engine.ts";
 import { EmbeddedEngine, openEmbeddedEngine } from "./embedded-engine.ts";
 import { resolveOptions, type EngineOptions, type ResolvedOptions } from "./options/engine-options.ts";
 
-/**
- * Resolves once the data directory is locked and recovered and the node is participating in its
- * cluster. It does not wait for a quorum, so three nodes can be opened sequentially. Rejects with
- * INVALID_ARGUMENT, IN_USE (directory or port), CORRUPT, INCOMPATIBLE, NO_SPACE or DISK_FAILED.
- */
+/** Like Engine.open with `exclusive`. */
 export async function openEngine(options: EngineOptions): Promise<Engine> {
+  return await openResolvedEngine(checkEngineOptions(options));
+}
+
+/** Throws INVALID_ARGUMENT. */
+export function checkEngineOptions(options: EngineOptions): ResolvedOptions {
   const resolved = resolveOptions(options);
   try {
     if (resolved.settings.audit !== undefined) checkLineDestination(resolved.settings.audit.to);
   } catch (cause) {
     throw invalidArgument("audit.to", messageOf(cause));
   }
+  return resolved;
+}
+
+/** Starts the node in this process. Rejects like Engine.open. */
+export async function openResolvedEngine(resolved: ResolvedOptions): Promise<EmbeddedEngine> {
   const startBackup =
     resolved.backup && (await (await import("../backup/upload/start-backup.ts")).prepareBackup(resolved.backup, resolved));
   const engine = await openEmbeddedEngine(await openNode(resolved), createNodeClock(), resolved.settings);
@@ -33,12 +39,13 @@ export async function openEngine(options: EngineOptions): Promise<Engine> {
  * thread. Rejects like Engine.open.
  */
 export async function openNode(
-  { node, thread, workerUrl }: ResolvedOptions,
+  { node, thread, workerUrl, openPort }: ResolvedOptions,
   openMachine?: OpenStateMachine<void>,
 ): Promise<NodePort> {
   try {
     // The dynamic imports keep the node's and the storage's code out of a thread that does not run them.
     if (node.replacesLostDisk && node.peer !== undefined) await (await import("./removed-member.ts")).replaceRemovedMember(node);
+    if (openPort !== undefined) return openPort((listener) => openNodeThread(node, workerUrl, listener));
     if (thread === "worker") return openNodeThread(node, workerUrl);
     const [{ openInlineNode }, { createInlineEnvironment }] = await Promise.all([
       import("../node/threads/inline-port.ts"),

@@ -11,6 +11,7 @@ import { dirname, join } from "node:path";
 import { EngineError, asEngineError, invalidArgument } from "../errors.ts";
 import type { Clock } from "../host/clock.ts";
 import { createNodeClock } from "../host/node-clock.ts";
+import { PROCESSES_DIRECTORY } from "../protocol/processes/process-messages.ts";
 import { createNodeRandom } from "../host/node-random.ts";
 import { writeRestoredMember, type InitialState } from "../node/membership/restored-member.ts";
 import { RECOVERY_REVISION_BUMP } from "../node/limits.ts";
@@ -149,9 +150,13 @@ export function checkEmptyDirectory(directory: string): boolean {
   if (stats === undefined) return false;
   if (!stats.isDirectory() && !stats.isSymbolicLink())
     throw invalidArgument("dataDir", `${directory} is a file; specify a new or empty directory`);
-  if (readdirSync(directory).length > 0)
+  if (listContents(directory).length > 0)
     throw invalidArgument("dataDir", `${directory} is not empty and will not be overwritten; specify a new or empty directory`);
   return true;
+}
+
+function listContents(directory: string): string[] {
+  return readdirSync(directory).filter((name) => name !== PROCESSES_DIRECTORY);
 }
 
 async function writeMember(directory: string, { signal, ...member }: MemberSeed): Promise<Revision> {
@@ -174,7 +179,7 @@ async function writeMember(directory: string, { signal, ...member }: MemberSeed)
 function removeCreatedFiles(directory: string, existed: boolean): void {
   try {
     if (!existed) return rmSync(directory, { recursive: true, force: true });
-    for (const name of readdirSync(directory)) rmSync(join(directory, name), { recursive: true, force: true });
+    for (const name of listContents(directory)) rmSync(join(directory, name), { recursive: true, force: true });
   } catch {
     // The disk has failed. Opening will reject the leftover files, and the caller gets the original
     // error.

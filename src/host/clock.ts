@@ -46,3 +46,15 @@ export function dateOf(wallMs: number): Date {
   // oxlint-disable-next-line no-restricted-globals -- this reads no clock
   return new Date(wallMs);
 }
+
+/** Returns a clock whose timers do not keep the process alive. */
+export function withUnrefTimers(clock: Clock): Clock {
+  return {
+    ...clock,
+    setTimer: (delayMs, run) => {
+      const timer = clock.setTimer(delayMs, run);
+      timer.unref?.();
+      return timer;
+    },
+  };
+}

@@ -311,6 +311,11 @@ export class Node {
     this.#polledComponents = this.#components.getPolledComponents(this.#applier);
   }
 
+  /** The latest applied revision. */
+  get revision(): number {
+    return this.#state.revision;
+  }
+
   receive(messages: readonly ToNode[]): void {
     this.#inbox.addCalls(messages);
     this.#wake();

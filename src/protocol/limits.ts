@@ -8,6 +8,21 @@
  */
 export const ATTACHMENTS_MAX = 64;
 
+// Processes
+
+/**
+ * Maximum number of connections from other engines on the same data directory. An engine has one,
+ * and a second while it holds leases. They take the ranges of call IDs that remain below 2^53.
+ */
+export const PROCESS_ATTACHMENTS_MAX = 446;
+/** Maximum size of one call from another process: four times the largest command. */
+export const PROCESS_CALL_BYTES_MAX: number = 64 << 20;
+/**
+ * A process that leaves this much unread is disconnected, and resumes when it runs again. Responses
+ * and watches have much lower limits of their own, so this only catches notifications.
+ */
+export const PROCESS_UNSENT_BYTES_MAX: number = 1 << 30;
+
 // Leases
 
 /**

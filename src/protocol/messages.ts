@@ -2,6 +2,7 @@
  * The plain-data messages between a caller's thread and the node's thread. Frequent calls are
  * packed into one buffer per event-loop tick, and rare ones are objects. Both directions have
  * backpressure: calls are limited by `pendingCallsMax`, and watch events by byte credits.
+ * Most of them also pass between processes of different versions (processes/process-messages.ts).
  */
 // oxlint-disable-next-line no-restricted-imports -- type-only import
 import type { MessagePort } from "node:worker_threads";
@@ -525,6 +526,8 @@ export type FromNode =
        */
       readonly more: boolean;
     }
+  /** The connection of another process has closed. Sent on its own, and only to the thread that opened the node. */
+  | { readonly kind: "processDetached" }
   | { readonly kind: "closed" };
 
 /** Shared-memory slots, written by the node and read by callers' threads (SharedTableReader.shared). */

@@ -5,7 +5,7 @@
 import { invalidArgument } from "../errors.ts";
 import type { Client, Primitives, Recipes } from "../client/client.ts";
 import type { DistributeOptions, ItemHandler } from "../client/distribution.ts";
-import type { SingletonOptions } from "../client/job.ts";
+import type { Singleton, SingletonOptions } from "../client/job.ts";
 import type { LockContext, Lock, LockOptions } from "../client/lock.ts";
 import { withOptions, type CallbackLast } from "./callback-last.ts";
 import { DocumentCollection } from "./data/document-collection.ts";
@@ -42,6 +42,7 @@ function createRecipes(scope: Scope, namespace: string): Recipes {
   // The recipes are installed before any of them can be called.
   const client = scope.client as Client;
   const updates = new Updates(scope);
+  const declareJob = <T extends Singleton>(job: T): T => scope.declare(JSON.stringify([namespace + job.name]), job);
   return {
     update: (key, change, options) => updates.update(key, change, options),
     view: async (target, options) => new KeyView(await RangeCache.open(scope, target, options)),
@@ -64,13 +65,17 @@ function createRecipes(scope: Scope, namespace: string): Recipes {
     semaphore: (name, options) => new NamedSemaphore(scope, name, options),
     election: (name) => new NamedElection(scope, name),
     singleton: (name: string, ...rest: CallbackLast<SingletonOptions, (context: LockContext) => unknown>) =>
-      startSingleton(scope, name, ...withOptions(rest)),
+      declareJob(startSingleton(scope, name, ...withOptions(rest))),
     schedule: (name, when, work, ...extraArgs: readonly unknown[]) => {
       if (extraArgs.length > 0) throw invalidArgument("options", "must be passed before the function, as in { cron, timeZone }");
-      return new ScheduledJob(scope, name, when, work);
+      return declareJob(new ScheduledJob(scope, name, when, work));
     },
-    distribute: (name: string, items: readonly string[], ...rest: CallbackLast<DistributeOptions, ItemHandler>) =>
-      new ItemDistributor(scope, name, items, ...withOptions(rest)),
+    distribute: (name: string, items: readonly string[], ...rest: CallbackLast<DistributeOptions, ItemHandler>) => {
+      const [options, work] = withOptions(rest);
+      const distributor = new ItemDistributor(scope, name, items, options, work);
+      // Different owners are different replicas.
+      return scope.declare(JSON.stringify([namespace, name, options.owner]), distributor);
+    },
     distribution: (name) => new ItemSet(scope, name),
     queue: (name, options) => new JobQueue(scope, name, options) as never,
     rateLimiter: (name, options) => new WindowLimiter(scope, name, options),

@@ -5,6 +5,7 @@ import type { Clock } from "../host/clock.ts";
 import type { Random } from "../host/random.ts";
 import { RETRY_AFTER_RESOURCE_MS } from "../host/limits.ts";
 import type { Primitives } from "../client/client.ts";
+import type { LeaseId } from "../client/kv.ts";
 import type { WorkerStats } from "../client/queue.ts";
 import { LeasePool } from "./lease-pool.ts";
 import { CLIENT_RESOURCES_MAX } from "./limits.ts";
@@ -31,6 +32,12 @@ export interface RecipeHost {
   loadBackupReader(): Promise<{ readonly readBackupAt: typeof readBackupAt }>;
   /** Returns the cluster ID, or "" while it is unknown. A restore changes it. */
   clusterId(): string;
+  /** Returns the ID for a recipe's lease, if the lease should end with this process. */
+  readonly newLeaseId?: () => LeaseId | undefined;
+  /** Shared by the clients whose declarations replace each other. By default, each client has its own. */
+  readonly declaredJobs?: DeclaredJobs;
+  /** If false, jobs and queue workers close as soon as they are declared. */
+  readonly runsJobs?: boolean;
   /** Keeps the process alive until the promise settles, even after unref(). */
   keepAliveFor?(pending: Promise<unknown>): void;
 }
@@ -42,6 +49,9 @@ export interface ScopedResource {
   abort?(): void;
 }
 
+/** The latest declaration of each job, by name. */
+export type DeclaredJobs = Map<string, Pick<ScopedResource, "close">>;
+
 /** One per client. */
 export class Scope {
   readonly client: Primitives;
@@ -49,6 +59,8 @@ export class Scope {
   readonly leasePool: LeasePool;
   readonly #parent: Scope | undefined;
   readonly #resources = new Set<ScopedResource>();
+  readonly #declaredJobs: DeclaredJobs;
+  #declaredNames: Map<object, string> | undefined;
   #isClosed = false;
   #closing: Promise<void> | undefined;
 
@@ -60,6 +72,10 @@ export class Scope {
   constructor(client: Primitives, host: RecipeHost, parent?: Scope, leasePool?: LeasePool) {
     this.leasePool = leasePool ?? new LeasePool(client, host.clock);
     this.#parent = parent;
+    // A client with another identity must not replace its parent's jobs.
+    const inherited =
+      parent === undefined ? host.declaredJobs : parent.leasePool === leasePool ? parent.#declaredJobs : undefined;
+    this.#declaredJobs = inherited ?? new Map();
     this.client = client;
     this.host = host;
   }
@@ -88,7 +104,24 @@ export class Scope {
     this.#resources.add(resource);
   }
 
+  /**
+   * Records a registered job, and closes the one that was declared under this name before, as
+   * happens on a hot reload. The job's lock keeps the two from overlapping.
+   */
+  declare<T extends ScopedResource>(name: string, job: T): T {
+    void this.#declaredJobs.get(name)?.close();
+    this.#declaredJobs.set(name, job);
+    (this.#declaredNames ??= new Map()).set(job, name);
+    if (this.host.runsJobs === false) void job.close();
+    return job;
+  }
+
   unregister(resource: ScopedResource): void {
+    const name = this.#declaredNames?.get(resource);
+    if (name !== undefined) {
+      this.#declaredNames!.delete(resource);
+      if (this.#declaredJobs.get(name) === resource) this.#declaredJobs.delete(name);
+    }
     // A lock unregisters as soon as it starts closing, but a closing client must still wait for its
     // release.
     if (this.#isClosed) return;

@@ -27,6 +27,8 @@ export interface RenewalThreadEvents {
 export interface LeaseRenewerOptions {
   readonly clock: Clock;
   readonly startThread?: ((events: RenewalThreadEvents) => RenewalThread) | undefined;
+  /** Stops the thread after this long without leases. By default it runs until close(). */
+  readonly threadIdleMs?: number;
   write(write: InternalWrite): void;
   onLost(call: CallId): void;
   log(record: LogRecord): void;
@@ -38,6 +40,7 @@ export class LeaseRenewer implements RenewalThreadEvents {
   readonly #leases = new Map<CallId, KeepAliveCall>();
   #thread: RenewalThread | undefined;
   #isDelegated = false;
+  #idleTimer: Timer | undefined;
   #timer: Timer | undefined;
   #timerAt = Number.POSITIVE_INFINITY;
   #isClosed = false;
@@ -86,7 +89,13 @@ export class LeaseRenewer implements RenewalThreadEvents {
 
   #release(call: CallId): boolean {
     this.#keepAlive.release(call);
-    return this.#leases.delete(call);
+    if (!this.#leases.delete(call)) return false;
+    const { clock, threadIdleMs } = this.#options;
+    if (this.#leases.size === 0 && threadIdleMs !== undefined) {
+      this.#idleTimer?.cancel();
+      this.#idleTimer = clock.setTimer(threadIdleMs, () => this.#leases.size === 0 && this.#stopThread());
+    }
+    return true;
   }
 
   onConnected(): void {
@@ -124,6 +133,7 @@ export class LeaseRenewer implements RenewalThreadEvents {
   }
 
   #stopThread(): void {
+    this.#idleTimer?.cancel();
     this.#thread?.stop();
     this.#thread = undefined;
     this.#isDelegated = false;

@@ -1,4 +1,4 @@
-/** Starts a remote client's lease renewal thread (lease-worker.ts). */
+/** Starts the lease renewal thread of a remote client or an attached engine (lease-worker.ts). */
 // oxlint-disable-next-line no-restricted-imports -- this file starts the thread
 import { Worker } from "node:worker_threads";
 import { threadEnvironment } from "../host/node-compile-cache.ts";
@@ -16,15 +16,30 @@ export function startLeaseThread(
   addresses: readonly string[],
   events: RenewalThreadEvents,
 ): RenewalThread {
-  const file = leaseThreadFile();
-  checkThreadFile(file, "thread");
   // A function cannot be sent to a worker, so this thread calls it and forwards each token.
   const plainAuth = auth !== undefined && "token" in auth ? { token: credentials.token ?? "" } : auth;
-  const data: LeaseWorkerData = { version: VERSION, settings: { ...settings, auth: plainAuth }, addresses };
-  const worker = new Worker(file, { workerData: data, execArgv: [], env: threadEnvironment(), name: "d-engine leases" });
-  const post = (message: LeaseWorkerMessage): void => worker.postMessage(message, []);
-  let reason = "unknown reason";
+  const { post, stop } = startLeaseWorker({ settings: { ...settings, auth: plainAuth }, addresses }, log, events);
   credentials.onToken = (token) => post({ token });
+  return {
+    post,
+    stop: () => {
+      credentials.onToken = undefined;
+      stop();
+    },
+  };
+}
+
+/** Throws INVALID_ARGUMENT if the thread's file is missing. */
+export function startLeaseWorker(
+  target: LeaseWorkerData["target"],
+  log: ConnectSettings["log"],
+  events: RenewalThreadEvents,
+): RenewalThread & { post(message: LeaseWorkerMessage): void } {
+  const file = leaseThreadFile();
+  checkThreadFile(file, "thread");
+  const data: LeaseWorkerData = { version: VERSION, target };
+  const worker = new Worker(file, { workerData: data, execArgv: [], env: threadEnvironment(), name: "d-engine leases" });
+  let reason = "unknown reason";
   worker.on("message", (event: LeaseWorkerEvent) => {
     if (event.kind === "connected") events.onConnected();
     else if (event.kind === "lost") events.onLost(event.call);
@@ -34,9 +49,8 @@ export function startLeaseThread(
   const onExit = (): void => events.onExit(reason);
   worker.on("exit", onExit).unref();
   return {
-    post,
+    post: (message: LeaseWorkerMessage) => worker.postMessage(message, []),
     stop: () => {
-      credentials.onToken = undefined;
       worker.off("exit", onExit).removeAllListeners("message");
       worker.terminate().catch(() => {}); // Nothing waits for the thread anymore.
     },

@@ -14,15 +14,21 @@ import { Credentials } from "./grpc/credentials.ts";
 import { HostResolver } from "./host-resolver.ts";
 import type { ConnectSettings } from "./options.ts";
 import { LeaseRenewer } from "./lease-renewer.ts";
+import { createLocalRouter, reconnectToNode } from "./local/local-router.ts";
 import { EndpointList } from "./routing/endpoint-list.ts";
 import { Router, type RouterListener } from "./routing/router.ts";
 
 /** The thread's workerData. */
 export interface LeaseWorkerData {
   readonly version: string;
-  readonly settings: Omit<ConnectSettings, "log" | "signal">;
-  /** All addresses that the client knows so far. The configured endpoints may be gone. */
-  readonly addresses: readonly string[];
+  readonly target:
+    | {
+        readonly settings: Omit<ConnectSettings, "log" | "signal">;
+        /** All addresses that the client knows so far. The configured endpoints may be gone. */
+        readonly addresses: readonly string[];
+      }
+    /** For an attached engine, the directory of its node's socket. */
+    | { readonly directory: string };
 }
 
 export type LeaseWorkerMessage = readonly ToNode[] | { readonly token: string };
@@ -38,18 +44,26 @@ if (port !== null) {
   checkThreadVersion(data.version);
   const emit = (event: LeaseWorkerEvent): void => port.postMessage(event, []);
   const log = (record: LogRecord): void => emit({ kind: "log", record });
-  const settings = { ...data.settings, log, signal: undefined };
-  const clock = createNodeClock();
-  const credentials = new Credentials(settings, clock);
-  const addresses = new EndpointList(settings.endpoints, settings.auth !== undefined);
-  addresses.setDiscovered(data.addresses);
+  const { target } = data;
+  const [clock, random] = [createNodeClock(), createNodeRandom()];
   const listener: RouterListener = {
     onResponse: () => {},
     onUnreachable: () => {},
     onConnection: (_connection, isRestored) => (isRestored ? renewals.loseAll() : emit({ kind: "connected" })),
   };
-  const dial = createDial(settings, credentials, clock, new HostResolver(clock));
-  const router = new Router({ ...settings, clock, random: createNodeRandom(), dial, addresses }, listener);
+  let credentials: Credentials | undefined;
+  let router: Router;
+  if ("directory" in target) {
+    const options = { ...target, clock, isSuccessor: false, signal: new AbortController().signal };
+    router = createLocalRouter({ clock, random }, () => reconnectToNode(options), listener);
+  } else {
+    const settings = { ...target.settings, log, signal: undefined };
+    credentials = new Credentials(settings, clock);
+    const addresses = new EndpointList(settings.endpoints, settings.auth !== undefined);
+    addresses.setDiscovered(target.addresses);
+    const dial = createDial(settings, credentials, clock, new HostResolver(clock));
+    router = new Router({ ...settings, clock, random, dial, addresses }, listener);
+  }
   const renewals = new LeaseRenewer({
     clock,
     log,
@@ -57,7 +71,7 @@ if (port !== null) {
     onLost: (call) => emit({ kind: "lost", call }),
   });
   port.on("message", (message: LeaseWorkerMessage) => {
-    if ("token" in message) credentials.token = message.token;
+    if ("token" in message) credentials!.token = message.token;
     else renewals.intercept(message);
   });
 }

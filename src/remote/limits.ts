@@ -141,6 +141,11 @@ export const LEADER_SWITCH_DRAIN_MS_MAX = 250;
  */
 export const DIAL_STAGGER_MS = 100;
 
+/** Shortest interval at which an attached engine looks for the next node. It adds to the pause of a takeover. */
+export const LOCAL_RECONNECT_MS_MIN = 5;
+/** Longest such interval, reached while no process can start the node. */
+export const LOCAL_RECONNECT_MS_MAX = 250;
+
 // Connection liveness
 
 /**

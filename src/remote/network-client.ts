@@ -1,5 +1,5 @@
 /** Wires a remote client to the real clock, real sockets and a lease renewal thread. */
-import type { Clock, Timer } from "../host/clock.ts";
+import { withUnrefTimers, type Timer } from "../host/clock.ts";
 import { createNodeClock } from "../host/node-clock.ts";
 import { createNodeRandom } from "../host/node-random.ts";
 import { parseEndpoint } from "../rpc/grpc/address.ts";
@@ -36,15 +36,4 @@ export function connectOverNetwork(options: ConnectOptions | string, lookup?: Lo
     keepAlive,
     close: () => credentials.close(),
   });
-}
-
-function withUnrefTimers(clock: Clock): Clock {
-  return {
-    ...clock,
-    setTimer: (delayMs, run) => {
-      const timer = clock.setTimer(delayMs, run);
-      timer.unref?.();
-      return timer;
-    },
-  };
 }

@@ -1,8 +1,8 @@
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
-import { mkdirSync, mkdtempSync, readdirSync, renameSync, rmSync } from "node:fs";
+import { mkdirSync, mkdtempSync, readdirSync, renameSync, rmSync, writeFileSync } from "node:fs";
 import { createServer } from "node:net";
-import { tmpdir } from "node:os";
+import { hostname, tmpdir } from "node:os";
 import { after, test } from "node:test";
 import { EngineError } from "../errors.ts";
 import { createNodeRandom } from "../host/node-random.ts";
@@ -60,6 +60,21 @@ test("a dead process's socket does not keep the directory locked", async () => {
   const lock = await lockDataDirectory(directory, random);
   assert.equal(readdirSync(directory).length, 1);
   lock.release();
+});
+
+test("a directory held from another host is in use, although its socket refuses connections", async () => {
+  const directory = newDirectory();
+  const server = createServer();
+  await new Promise<void>((resolve) => server.listen(`${directory}/lock-3.new`, resolve));
+  renameSync(`${directory}/lock-3.new`, `${directory}/lock-00000000deadbeef.sock`);
+  await new Promise((resolve) => server.close(resolve));
+  const record = (host: string): void =>
+    writeFileSync(`${directory}/lock-00000000deadbeef.host`, JSON.stringify({ host, bootId: "another boot" }));
+  record("elsewhere");
+  await assert.rejects(lockDataDirectory(directory, random), { code: "IN_USE", message: /host elsewhere.*deadbeef\.host$/ });
+  record(hostname());
+  (await lockDataDirectory(directory, random)).release();
+  assert.deepEqual(readdirSync(directory), []);
 });
 
 test("the error names the process that holds the directory, and killing that process unlocks it", async () => {

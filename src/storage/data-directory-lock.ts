@@ -10,15 +10,17 @@
  *      lock-<id>.sock.
  *   2. It then looks for other sockets. Of two candidates, the later one to look sees the other.
  *   3. A socket that refuses connections belongs to a dead process, and the candidate removes it.
- *      This is safe because the name is never reused.
+ *      This is safe because the name is never reused. A socket of another host is the exception
+ *      (lock-host.ts).
  *   4. A candidate that sees a holder, or a candidate with a lower ID, aborts. If it sees a
  *      candidate with a higher ID, it waits: that one will either abort or, having missed this
  *      candidate, become the holder.
  */
-import { closeSync, constants, openSync, readdirSync, realpathSync, renameSync, unlinkSync } from "node:fs";
+import { readdirSync, realpathSync, renameSync, unlinkSync } from "node:fs";
 import type { Server } from "node:net";
 import { connectTcp, createHash, createTcpServer } from "../host/node-builtins.ts";
-import { EngineError, invalidArgument } from "../errors.ts";
+import { EngineError } from "../errors.ts";
+import { readOtherLockHost, recordLockHost } from "./lock-host.ts";
 import { randomId, type Random } from "../host/random.ts";
 import {
   DIRECTORY_LOCK_PROBE_TIMEOUT_MS,
@@ -27,7 +29,7 @@ import {
   DIRECTORY_LOCK_HOLDER_POLL_MS,
   DIRECTORY_LOCK_RESPONSE_BYTES_MAX,
 } from "./limits.ts";
-import { SOCKET_PATH_BYTES_MAX } from "../host/limits.ts";
+import { openSocketDirectory, type SocketDirectory } from "../host/node-socket-directory.ts";
 
 export interface DataDirectoryLock {
   /** Unlocks the directory. Idempotent. */
@@ -50,12 +52,17 @@ export async function lockDataDirectory(directory: string, random: Random, waitM
   const deadline = performance.now() + waitMs;
   for (;;) {
     try {
-      return process.platform === "win32" ? await lockPipe(directory) : await lockSocket(directory, random);
+      return process.platform === "win32" ? await lockPipe(directory) : await lockSocket(directory, random, true);
     } catch (error) {
       if (!EngineError.is(error, "IN_USE") || performance.now() >= deadline) throw error;
     }
     await new Promise((resolve) => setTimeout(resolve, DIRECTORY_LOCK_HOLDER_POLL_MS));
   }
+}
+
+/** Like lockDataDirectory(), but excludes only the processes of this host, and does not wait. Not for Windows. */
+export function lockOnThisHost(directory: string, random: Random): Promise<DataDirectoryLock> {
+  return lockSocket(directory, random, false);
 }
 
 async function lockPipe(directory: string): Promise<DataDirectoryLock> {
@@ -73,7 +80,7 @@ async function lockPipe(directory: string): Promise<DataDirectoryLock> {
   return { release: () => void server.close() };
 }
 
-async function lockSocket(directory: string, random: Random): Promise<DataDirectoryLock> {
+async function lockSocket(directory: string, random: Random, excludesOtherHosts: boolean): Promise<DataDirectoryLock> {
   const id = randomId(random);
   const sockets = openSocketDirectory(directory, `lock-${id}.sock`);
   let isHeld = false;
@@ -82,13 +89,15 @@ async function lockSocket(directory: string, random: Random): Promise<DataDirect
   let isRenamed = false;
   const release = (): void => {
     server.close();
-    if (isRenamed) removeSocket(path);
+    if (isRenamed) removeFile(path);
+    removeFile(hostFileOf(path));
     isRenamed = false;
     sockets.close();
   };
   try {
     const temporary = `lock-${id}.new`;
     await listen(server, sockets.pathOf(temporary));
+    if (excludesOtherHosts) recordLockHost(directory, hostFileOf(path));
     renameSync(`${directory}/${temporary}`, path);
     isRenamed = true;
     await waitForRivals(directory, { id, sockets });
@@ -109,7 +118,7 @@ async function waitForRivals(directory: string, own: { readonly id: string; read
       const otherId = SOCKET_NAME.exec(name)?.[1];
       if (otherId === undefined || otherId === own.id) continue;
       const holder = await probe(own.sockets.pathOf(name));
-      if (holder.state === "dead") removeSocket(`${directory}/${name}`);
+      if (holder.state === "dead") removeDeadSocket(directory, `${directory}/${name}`);
       else if (holder.state === "holder" || otherId < own.id) throw inUseError(directory, holder.pid);
       else rival = holder;
     }
@@ -131,7 +140,8 @@ function createLockServer(state: () => "holder" | "candidate"): Server {
 function listen(server: Server, path: string): Promise<void> {
   return new Promise((resolve, reject) => {
     server.once("error", reject);
-    server.listen(path, () => {
+    // Without `exclusive`, a worker of node:cluster would have its primary listen instead.
+    server.listen({ path, exclusive: true }, () => {
       server.off("error", reject);
       // Later errors are ignored, because others can still connect and see that the lock is held.
       server.on("error", () => {});
@@ -176,38 +186,24 @@ function parseProbeResponse(text: string): Holder {
   }
 }
 
-interface SocketDirectory {
-  pathOf(name: string): string;
-  close(): void;
+const hostFileOf = (socket: string): string => socket.replace(/sock$/, "host");
+
+/** Throws IN_USE if the socket only seems dead because it is another host's. */
+function removeDeadSocket(directory: string, path: string): void {
+  const host = readOtherLockHost(hostFileOf(path));
+  if (host !== undefined) {
+    const message = `${directory} is in use by host ${host}, and only processes of one host can share it; if that host is down for good, delete ${hostFileOf(path)}`;
+    throw new EngineError("IN_USE", message, { what: "dataDir", at: directory });
+  }
+  removeFile(path);
+  removeFile(hostFileOf(path));
 }
 
-/**
- * Resolves socket paths in a directory. On Linux, a path too long for a socket address is shortened
- * by going through the directory's file descriptor.
- */
-function openSocketDirectory(directory: string, longestName: string): SocketDirectory {
-  if (Buffer.byteLength(`${directory}/${longestName}`) <= SOCKET_PATH_BYTES_MAX) {
-    return { pathOf: (name) => `${directory}/${name}`, close: () => {} };
-  }
-  if (process.platform !== "linux") {
-    const bytesMax = SOCKET_PATH_BYTES_MAX - longestName.length - 1;
-    throw invalidArgument("dataDir", `path must be at most ${bytesMax} bytes long to fit the lock socket`);
-  }
-  let descriptor: number | undefined = openSync(directory, constants.O_RDONLY | constants.O_DIRECTORY);
-  return {
-    pathOf: (name) => `/proc/self/fd/${descriptor}/${name}`,
-    close: () => {
-      if (descriptor !== undefined) closeSync(descriptor);
-      descriptor = undefined;
-    },
-  };
-}
-
-function removeSocket(path: string): void {
+function removeFile(path: string): void {
   try {
     unlinkSync(path);
   } catch {
-    // The socket is already gone, or the next candidate will find it dead and remove it.
+    // The file is already gone, or the next candidate will find it dead and remove it.
   }
 }
 

@@ -160,6 +160,8 @@ const node = {
 } satisfies Undefined<RaftNodeOptions>;
 const engineOptions: Undefined<EngineOptions> = {
   backup: undefined,
+  exclusive: undefined,
+  buildStep: undefined,
   ...node,
   store: undefined,
   history: undefined,

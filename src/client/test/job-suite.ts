@@ -71,12 +71,15 @@ export const jobSuite: readonly ClientCase[] = [
       const occurrences: number[] = [];
       const ranOn: number[] = [];
       const record = ({ scheduledAt }: { readonly scheduledAt: Date }): number => occurrences.push(scheduledAt.getTime());
-      const jobs = [0, 1].map((replica) =>
-        client.schedule("often", { everyMs: 50, onSkipped: record }, (context) => [record(context), ranOn.push(replica)]),
-      );
+      const declare = (edit: number): ReturnType<typeof client.schedule> =>
+        client.schedule("often", { everyMs: 50, onSkipped: record }, (context) => [record(context), ranOn.push(edit)]);
+      const jobs = [declare(0)];
       await until(() => ranOn.length >= 3);
-      await jobs[ranOn[0]!]!.close();
-      await until(() => ranOn.at(-2) !== ranOn[0]);
+      // The second declaration replaces the first, which transfers the lock.
+      jobs.push(declare(1));
+      await until(() => ranOn.at(-2) === 1);
+      assert.match(ranOn.join(""), /^0+1+$/);
+      assert.equal(jobs[0]!.state, "closed");
       await Promise.all(jobs.map((job) => job.close()));
       assert.deepEqual(
         occurrences,

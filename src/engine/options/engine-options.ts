@@ -29,7 +29,9 @@ import {
 import type { PeerAdmission } from "../certificates/peer-port-warning.ts";
 import { checkChoice, checkFlag, checkNumber, checkOptions, checkTimeout, describeValue } from "../../client/validation.ts";
 import { checkBootstrap, checkJoin, checkMemberName } from "./bootstrap.ts";
-import type { Consistency } from "../../protocol/messages.ts";
+import type { Consistency, NodePort } from "../../protocol/messages.ts";
+import type { ProcessListenerOptions } from "../../node/threads/process-listener.ts";
+import type { RecipeHost } from "../../recipes/scope.ts";
 import { computeMemoryLimits } from "./memory-budget.ts";
 import {
   WATCHERS_CEILING,
@@ -142,12 +144,22 @@ export interface LimitOptions {
 
 export interface EngineOptions {
   /**
-   * The data directory, created if missing and locked while open. IN_USE names the process that
-   * holds the lock. "memory:" persists nothing and is meant for tests.
+   * The data directory, created if missing. Processes of one user on one host can share it: the first
+   * runs the node, and the others attach to it. "memory:" persists nothing and is meant for tests.
    */
   readonly dataDir: string | URL;
   /**
-   * How long to wait for another process to release the directory. Defaults to 0, which fails
+   * Neither attaches to another process nor lets others attach, so a second open fails with IN_USE.
+   * Defaults to false. An inline node is always exclusive.
+   */
+  readonly exclusive?: boolean | undefined;
+  /**
+   * Whether a framework's build step is evaluating this code. If so, the engine is empty and in memory,
+   * joins no cluster and runs no jobs. Defaults to true during `next build`, and otherwise to false.
+   */
+  readonly buildStep?: boolean | undefined;
+  /**
+   * How long to wait for a process that does not share the directory to release it. Defaults to 0, which fails
    * immediately with IN_USE.
    */
   readonly waitForDirMs?: number | undefined;
@@ -246,6 +258,13 @@ export interface EngineSettings extends ClientSettings, CertificateSettings {
   readonly audit?: ThreadAuditSettings | undefined;
   /** On an attached thread, the member's shared usage counters (auth/usage-meters.ts). */
   readonly meterMemory?: SharedArrayBuffer | undefined;
+  /** How the engine cooperates with others on its data directory (src/sharing). */
+  readonly sharing?: {
+    readonly recipes?: Pick<RecipeHost, "declaredJobs" | "newLeaseId" | "runsJobs">;
+    runsNode?(): boolean;
+    /** Called when the engine closes. Returns whether another engine goes on running the member. */
+    handOver?(options: { readonly leave?: boolean | undefined } | undefined): boolean;
+  };
 }
 
 const KNOWN_OPTIONS: ReadonlySet<string> = new Set([
@@ -259,6 +278,8 @@ const KNOWN_OPTIONS: ReadonlySet<string> = new Set([
   "ifWiped",
   "thread",
   "workerUrl",
+  "exclusive",
+  "buildStep",
   "waitForDirMs",
   "unsafeNoFsync",
   "store",
@@ -302,6 +323,8 @@ export interface ResolvedOptions {
   readonly thread: "worker" | "inline";
   readonly workerUrl: URL | undefined;
   readonly backup?: ResolvedBackup | undefined;
+  /** Set if other processes may attach. Wraps the start of the node's thread. */
+  readonly openPort?: (open: (listener: ProcessListenerOptions) => NodePort) => NodePort;
 }
 
 /**
@@ -331,6 +354,8 @@ export function resolveOptions(input: EngineOptions): ResolvedOptions {
   checkChoice(thread, "thread", ["worker", "inline"]);
   // The string "false" is truthy and must not disable fsync.
   checkFlag(options.unsafeNoFsync, "unsafeNoFsync");
+  checkFlag(options.exclusive, "exclusive");
+  checkFlag(options.buildStep, "buildStep");
   checkNumber(options.waitForDirMs, "waitForDirMs", { min: 0, max: OPEN_CLOSE_WAIT_MS_MAX, integer: false });
   checkFlag(options.allowConsistencyOverride, "allowConsistencyOverride");
   checkChoice(consistency, "consistency", ["linearizable", "lease", "eventual"]);

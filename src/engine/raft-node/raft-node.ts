@@ -62,7 +62,10 @@ export interface RaftNode {
 type RaftNodeLimits = Pick<LimitOptions, "requestBytesMax" | "pendingCallsMax">;
 
 /** The options of Engine.open, minus those specific to the key-value store. */
-export type RaftNodeOptions = Omit<EngineOptions, "limits" | "store" | "history" | "thread" | "audit" | "backup"> & {
+export type RaftNodeOptions = Omit<
+  EngineOptions,
+  "limits" | "store" | "history" | "thread" | "audit" | "backup" | "exclusive" | "buildStep"
+> & {
   readonly limits?: RaftNodeLimits | undefined;
 } & (
     | {

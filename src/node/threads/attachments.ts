@@ -10,7 +10,7 @@ import { RETRY_AFTER_RESOURCE_MS } from "../../host/limits.ts";
 import { isLongLivedCall } from "../../protocol/call-table.ts";
 import type { CallId, FromNode, ToNode } from "../../protocol/messages.ts";
 import { CALL_IDS_PER_THREAD, threadOfCall } from "../../protocol/call-ids.ts";
-import { ATTACHMENTS_MAX } from "../../protocol/limits.ts";
+import { ATTACHMENTS_MAX, PROCESS_ATTACHMENTS_MAX } from "../../protocol/limits.ts";
 import { EngineError, toWire } from "../../errors.ts";
 
 /** The port through which the node sends messages to one thread. */
@@ -44,15 +44,18 @@ export class Attachments {
     return this.#attached.size;
   }
 
-  /** Attaches another thread, which receives either "opened", with its first ID, or "openFailed". */
-  attach(port: AttachmentPort): Attachment | undefined {
-    let thread = 1;
+  /**
+   * Attaches another thread, which receives either "opened", with its first ID, or "openFailed". Those of
+   * other processes have their own numbers and limit.
+   */
+  attach(port: AttachmentPort, kind: "thread" | "process" = "thread"): Attachment | undefined {
+    const [first, max] = kind === "thread" ? [1, ATTACHMENTS_MAX] : [ATTACHMENTS_MAX + 1, PROCESS_ATTACHMENTS_MAX];
+    let thread = first;
     while (this.#attached.has(thread)) thread++;
-    if (thread > ATTACHMENTS_MAX) {
-      const limit = { limit: "attachments", max: ATTACHMENTS_MAX, retryAfterMs: RETRY_AFTER_RESOURCE_MS };
-      const error = toWire(
-        new EngineError("OVERLOADED", `too many threads attached to this engine (limit ${ATTACHMENTS_MAX})`, limit),
-      );
+    if (thread >= first + max) {
+      const limit = { limit: "attachments", max, retryAfterMs: RETRY_AFTER_RESOURCE_MS };
+      const what = kind === "thread" ? "threads" : "connections of other processes";
+      const error = toWire(new EngineError("OVERLOADED", `too many ${what} attached to this engine (limit ${max})`, limit));
       port.post([{ kind: "openFailed", error }, { kind: "closed" }], thread, NO_TRANSFERS);
       port.close();
       return undefined;
@@ -120,7 +123,7 @@ export class Attachments {
 export class Attachment {
   /** Set once the node's first message to the thread is sent. From then on it also receives broadcasts. */
   isOpen = false;
-  readonly #thread: number;
+  readonly thread: number;
   readonly #port: AttachmentPort;
   readonly #receive: (messages: readonly ToNode[]) => void;
   readonly #onClose: (lastId: CallId) => void;
@@ -140,7 +143,7 @@ export class Attachment {
     readonly receive: (messages: readonly ToNode[]) => void;
     readonly onClose: (lastId: CallId) => void;
   }) {
-    this.#thread = options.thread;
+    this.thread = options.thread;
     this.#firstCall = options.firstCall;
     this.#lastId = options.firstCall;
     this.#port = options.port;
@@ -184,9 +187,9 @@ export class Attachment {
       ? undefined
       : messages.find((message) => message.kind === "failed" && message.call === this.#firstCall);
     if (rejection?.kind === "failed") {
-      this.#port.post([{ kind: "openFailed", error: rejection.error }], this.#thread, transferTo);
+      this.#port.post([{ kind: "openFailed", error: rejection.error }], this.thread, transferTo);
       this.close();
-    } else this.#port.post(messages, this.#thread, transferTo);
+    } else this.#port.post(messages, this.thread, transferTo);
   }
 
   /** Cancels everything that the thread holds on the node, after it has closed its end or exited. */
@@ -196,7 +199,7 @@ export class Attachment {
     this.#calls.clear();
     cancellations.push({ kind: "consumed", reader: this.#firstCall, bytes: Number.POSITIVE_INFINITY });
     this.#receive(cancellations);
-    this.#port.post([{ kind: "closed" }], this.#thread, NO_TRANSFERS);
+    this.#port.post([{ kind: "closed" }], this.thread, NO_TRANSFERS);
     this.close();
   }
 

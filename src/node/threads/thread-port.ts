@@ -13,10 +13,11 @@ import type { NodeOptions } from "../context/node-options.ts";
 import { checkThreadFile, diskThreadFile, nodeThreadFile } from "../../thread-files.ts";
 import { VERSION } from "../../version.ts";
 import { createMailboxMemory, Mailbox, MAILBOX_FILLED } from "./mailbox.ts";
+import type { ProcessListenerOptions } from "./process-listener.ts";
 import type { AttachRequest, WorkerStart } from "./worker.ts";
 
 /** Throws INVALID_ARGUMENT if a worker file is missing. */
-export function openNodeThread(options: NodeOptions, workerUrl: URL | undefined): NodePort {
+export function openNodeThread(options: NodeOptions, workerUrl: URL | undefined, listener?: ProcessListenerOptions): NodePort {
   const file = workerUrl ?? nodeThreadFile();
   const diskFile = workerUrl === undefined ? diskThreadFile() : diskWorkerUrlFor(workerUrl);
   checkThreadFile(file);
@@ -24,7 +25,7 @@ export function openNodeThread(options: NodeOptions, workerUrl: URL | undefined)
   const mailboxes = { writes: createMailboxMemory(), responses: createMailboxMemory() };
   const writes = new Mailbox(mailboxes.writes);
   const responses = new Mailbox(mailboxes.responses);
-  const start: WorkerStart = { version: VERSION, options, diskWorkerUrl: diskFile.href, mailboxes };
+  const start: WorkerStart = { version: VERSION, options, diskWorkerUrl: diskFile.href, listener, mailboxes };
   const worker = new Worker(file, {
     workerData: start,
     execArgv: [],

@@ -6,6 +6,7 @@ import { parentPort, workerData, type MessagePort } from "node:worker_threads";
 import { flushCompileCache } from "../../host/node-compile-cache.ts";
 import { asEngineError, toWire } from "../../errors.ts";
 import { Attachments, type AttachmentPort } from "./attachments.ts";
+import { ProcessListener, type ProcessListenerOptions } from "./process-listener.ts";
 import { Mailbox, MAILBOX_FILLED, createWriteReceiver } from "./mailbox.ts";
 import type { FromNode, ToNode } from "../../protocol/messages.ts";
 import { getResponseBytes } from "../../protocol/call-table.ts";
@@ -20,6 +21,8 @@ export interface WorkerStart {
   readonly version: string;
   readonly options: NodeOptions;
   readonly diskWorkerUrl: string;
+  /** Set if other processes may attach. */
+  readonly listener: ProcessListenerOptions | undefined;
   /** Shared memory for the mailboxes between this thread and its parent. */
   readonly mailboxes: { readonly writes: SharedArrayBuffer; readonly responses: SharedArrayBuffer };
 }
@@ -32,7 +35,7 @@ export interface AttachRequest {
 const port = parentPort;
 if (port !== null) {
   flushCompileCache();
-  const { version, options, diskWorkerUrl, mailboxes } = workerData as WorkerStart;
+  const { version, options, diskWorkerUrl, listener, mailboxes } = workerData as WorkerStart;
   // The mailboxes are used only after the version check, because another version may not have them.
   let responses: Mailbox | undefined;
   let node: Node | undefined;
@@ -40,7 +43,10 @@ if (port !== null) {
     ownerPort: createAttachmentPort(port, (messages) => responses?.putResponse(messages) === true),
     receive: (messages) => node?.receive(messages),
   });
+  /** "opened" waits for the listener, so that other processes can attach as soon as Engine.open has resolved. */
+  let opening: readonly FromNode[] = [];
   const deliver = (messages: readonly FromNode[]): void => {
+    if (node === undefined && messages[0]?.kind === "opened") return void (opening = messages);
     attachments.deliver(messages);
     if (messages.some(({ kind }) => kind === "closed")) port.close();
   };
@@ -53,10 +59,16 @@ if (port !== null) {
       node = opened;
       responses = new Mailbox(mailboxes.responses);
       const receiveWrite = createWriteReceiver(opened, new Mailbox(mailboxes.writes));
+      const notifyOwner = (message: FromNode): void => port.postMessage([message], []);
+      const processes = listener && new ProcessListener(listener, { attachments, revision: () => opened.revision, notifyOwner });
+      deliver(opening);
       port.on("message", (message: readonly ToNode[] | AttachRequest | typeof MAILBOX_FILLED) => {
         if (message === MAILBOX_FILLED) receiveWrite();
         else if ("attach" in message) attach(attachments, message.attach);
-        else opened.receive(message);
+        else {
+          if (message.at(-1)?.kind === "close") processes?.close();
+          opened.receive(message);
+        }
       });
       // This thread's exit releases the directory, even after a crash, so other threads must stop
       // reading the shared memory.

@@ -140,8 +140,10 @@ test("in a full store, replicas keep their items, and claim the others once ther
   const cluster = await openCluster(context, { nodes: 1, engine: { limits: { dataBytesMax: 1 << 20 } } });
   const engine = cluster.engine("n1");
   const errors: unknown[] = [];
-  const options = { owner: "o".repeat(4_000), graceMs: 2_000, onError: (error: unknown) => errors.push(error) };
-  const [stays, leaves] = [1, 2].map(() => engine.distribute("d", ITEMS, options, (_, { signal }) => whenAborted(signal)));
+  const options = { graceMs: 2_000, onError: (error: unknown) => errors.push(error) };
+  const [stays, leaves] = [1, 2].map((replica) =>
+    engine.distribute("d", ITEMS, { ...options, owner: String(replica).repeat(4_000) }, (_, { signal }) => whenAborted(signal)),
+  );
   await cluster.clock.advance(3_000);
   await leaves!.close();
   await fillStore(engine);

@@ -127,7 +127,8 @@ export class ItemDistributor extends ItemSet implements Distributor {
 
   async #join(): Promise<never> {
     await this.#applyList();
-    const lease = await this.#scope.client.lease({ ...this.#leaseOptions, signal: this.#closing.signal });
+    const id = this.#scope.host.newLeaseId?.();
+    const lease = await this.#scope.client.lease({ ...this.#leaseOptions, id, signal: this.#closing.signal });
     const session = (this.#session = new ReplicaSession(this.#scope, lease, this.#settings));
     const undo = session.ended.cancelWith(this.#closing);
     try {

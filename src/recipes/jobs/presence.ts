@@ -29,7 +29,7 @@ export async function registerKey(scope: Scope, key: Key, value: Value, options:
   const { timeoutMs, signal } = toWaitOptions(options, host.timeoutMs);
   const entry = { key: new Uint8Array(toBytes(key, "key")), value: new Uint8Array(toBytes(value, "value")) };
   const deadline = host.clock.now() + timeoutMs;
-  const lease = await client.lease({ ttlMs, appLagMsMax, timeoutMs, signal });
+  const lease = await client.lease({ id: host.newLeaseId?.(), ttlMs, appLagMsMax, timeoutMs, signal });
   try {
     const remainingMs = Math.max(1, Math.ceil(deadline - host.clock.now()));
     const { revision } = await client.put(entry.key, entry.value, { lease, signal, timeoutMs: remainingMs });
@@ -131,7 +131,7 @@ class PresenceKey implements Presence {
     if (this.#lease.remainingMs() === 0) {
       this.#ownsKey = false;
       await this.#lease.close();
-      this.#lease = await this.#scope.client.lease(this.#leaseOptions);
+      this.#lease = await this.#scope.client.lease({ ...this.#leaseOptions, id: this.#scope.host.newLeaseId?.() });
       this.#closing.throwIfCancelled();
     }
     const { isOurs, revision } = await this.#put({});

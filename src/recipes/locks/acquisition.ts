@@ -135,7 +135,7 @@ export class Acquisition {
     const { client, host, leasePool } = this.#scope;
     const grantor = this.#waitOptions.isPooled === true ? leasePool.client : client;
     this.#candidate = undefined;
-    this.#leaseId = randomLeaseId(host.random);
+    this.#leaseId = host.newLeaseId?.() ?? randomLeaseId(host.random);
     return (this.#enqueuing = enqueue(this.#scope, this.#request, grantor, this.#leaseId, this.#callTimeoutMs));
   }
 

@@ -78,7 +78,9 @@ export class JobQueue implements Queue {
 
   work(...args: readonly [QueueHandler] | readonly [WorkOptions | undefined, QueueHandler]): QueueWorker {
     const [options = {}, handler] = args.length === 1 ? [undefined, args[0]] : args;
-    return new Worker(this.#queue, options, handler);
+    const worker = new Worker(this.#queue, options, handler);
+    if (this.#queue.scope.host.runsJobs === false) void worker.close();
+    return worker;
   }
 
   async get(id: string, options?: CallOptions): Promise<JobInfo | undefined> {

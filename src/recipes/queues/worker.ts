@@ -130,7 +130,10 @@ export class Worker implements QueueWorker, SessionHost {
     const { signal } = this.#closing;
     // Fails if the server cannot run queues or the user may not read this one.
     await scope.client.txn({ compare: [{ range: { prefix: keys.workers }, count: 0 }] }, { signal });
-    const session = new WorkerSession(this, await scope.client.lease({ ttlMs, appLagMsMax, signal }));
+    const session = new WorkerSession(
+      this,
+      await scope.client.lease({ id: scope.host.newLeaseId?.(), ttlMs, appLagMsMax, signal }),
+    );
     this.#session = session;
     const undoStop = session.stopping.cancelWith(this.#closing);
     const undoAbort = this.#aborting.onCancel(() => session.abortAttempts(this.#aborting.reason!));

@@ -24,6 +24,7 @@ export interface WriteSequence {
 
 export class ClientSession {
   readonly #clock: Clock;
+  readonly #isTrusted: boolean;
   #id: { readonly high: number; readonly low: number } | undefined;
   #nextSequence = 1;
   /** Writes that a caller is waiting for, in sequence order. */
@@ -32,7 +33,9 @@ export class ClientSession {
   #validUntil = Number.NEGATIVE_INFINITY;
   #openRequestedAt = 0;
 
-  constructor(clock: Clock) {
+  /** A trusted session is of the kind that members open, so it may carry the commands of any user. */
+  constructor(clock: Clock, isTrusted = false) {
+    this.#isTrusted = isTrusted;
     this.#clock = clock;
   }
 
@@ -77,7 +80,7 @@ export class ClientSession {
     const batch = new CommandBatch(256);
     // A no-op, since no session has this ID. It only shifts the next command to the batch position
     // that identifies client sessions.
-    batch.closeSession({ high: 0, low: CLIENT_SESSION_POSITION });
+    if (!this.#isTrusted) batch.closeSession({ high: 0, low: CLIENT_SESSION_POSITION });
     batch.openSession(CLIENT_SESSION);
     return { commands: batch.count, record: batch.finish() };
   }
@@ -85,7 +88,7 @@ export class ClientSession {
   /** Returns false if the cluster has no capacity for the session. */
   onOpened(results: Uint8Array): boolean {
     const reader = new ResultReader(results);
-    this.#id = reader.next() && reader.next() ? reader.session : undefined;
+    this.#id = (this.#isTrusted || reader.next()) && reader.next() ? reader.session : undefined;
     this.#validUntil =
       this.#id === undefined ? this.#now() + SESSION_OPEN_RETRY_MS : this.#openRequestedAt + CLIENT_SESSION.lifeMs / 2;
     return this.#id !== undefined;

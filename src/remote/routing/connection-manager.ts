@@ -23,7 +23,7 @@ import {
 export interface ConnectionManagerOptions extends LivenessOptions {
   readonly random: Random;
   readonly dial: Dial;
-  readonly addresses: EndpointList;
+  readonly addresses: Pick<EndpointList, "all" | "isConfigured" | "setDiscovered" | "getLeaderAddresses">;
   /** If false, only the configured addresses are dialed. */
   readonly discovery?: boolean;
   log(record: LogRecord): void;
@@ -248,6 +248,8 @@ export class ConnectionManager {
   #release(): boolean {
     const { connection } = this;
     this.#revision = this.revision;
+    // A local node accepts connections before it belongs to a cluster.
+    if (connection !== undefined) this.#clusterId = connection.status.clusterId || undefined;
     this.connection = undefined;
     this.#stopLivenessCheck?.();
     connection?.close();

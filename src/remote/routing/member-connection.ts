@@ -1,6 +1,6 @@
 /**
- * A client's connection to one member, with the same calls and responses as a node. There are two
- * implementations: one for d-engine's protocol and one for etcd's.
+ * A client's connection to one member, with the same calls and responses as a node. There are three
+ * implementations: for d-engine's protocol, for etcd's, and for a node on the same data directory.
  */
 import type { MemberLimits } from "../../wire/remote-protocol.ts";
 import { EngineError } from "../../errors.ts";
@@ -14,7 +14,7 @@ export interface MemberConnectionListener {
 
 /** Created only after the member has responded. It never reconnects. */
 export interface MemberConnection {
-  readonly protocol: "d-engine" | "etcd";
+  readonly protocol: "d-engine" | "etcd" | "local";
   readonly limits: MemberLimits;
   /** The member's last reported status. */
   readonly status: NodeStatus;

@@ -31,7 +31,12 @@ import {
 } from "../limits.ts";
 
 /** First ID for the router's own writes, far above those of its callers. */
-const INTERNAL_CALL_ID_FIRST: number = 2 ** 52;
+export const INTERNAL_CALL_ID_FIRST: number = 2 ** 52;
+
+export interface RouterOptions extends ConnectionManagerOptions {
+  /** Whether the calls are an application's own, and bypass a server's validation and authentication. */
+  readonly isTrusted?: boolean;
+}
 
 /** The consumer whose calls are routed. */
 export interface RouterListener {
@@ -72,10 +77,10 @@ export class Router implements ConnectionConsumer {
   #onIdle: (() => void) | undefined;
 
   /** Starts connecting. */
-  constructor(options: ConnectionManagerOptions, listener: RouterListener) {
+  constructor(options: RouterOptions, listener: RouterListener) {
     this.#options = options;
     this.#listener = listener;
-    this.#session = new ClientSession(options.clock);
+    this.#session = new ClientSession(options.clock, options.isTrusted);
     this.#connectionManager = new ConnectionManager(options, this);
   }
 
@@ -212,6 +217,8 @@ export class Router implements ConnectionConsumer {
     // A leadership transfer can also end the connection that carries it. A retry is a no-op if the target is already the leader.
     if (routed.call.kind === "moveLeader") routed.isRetryable = routed.call.to !== undefined;
     if (routed.call.kind !== "write" || routed.sequence !== undefined) return true;
+    // A server in an attached process relays writes that are already numbered in its clients' sessions.
+    if (routed.call.inSessions === true) return (routed.isRetryable = true);
     const numbers = this.#session.assignSequence(routed.call);
     if (numbers === "closed") this.#openSession();
     if (typeof numbers === "string") return numbers === "rejected";

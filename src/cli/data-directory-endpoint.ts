@@ -1,0 +1,42 @@
+/**
+ * Implements --data-dir for the commands that contact a server. The CLI attaches to the application's
+ * node and serves it to itself on a private socket, so every command works as it does over the network.
+ */
+import { mkdtempSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import path from "node:path";
+import { serve } from "../server/serve.ts";
+import { openGuestEngine } from "../sharing/open-guest.ts";
+import type { CommandLine } from "./command-line.ts";
+import { EXIT, ExitError, usageError } from "./exit.ts";
+import { parseTimeoutMs } from "./remote.ts";
+
+/** Calls `run` with a command line whose endpoint leads to the node of `dataDir`. */
+export async function withDataDirectoryEndpoint<T>(
+  line: CommandLine,
+  dataDir: string,
+  run: (line: CommandLine) => Promise<T>,
+): Promise<T> {
+  if (line.has("endpoints")) throw usageError("--data-dir and --endpoints cannot be used together");
+  if (dataDir === "") throw usageError("--data-dir must not be empty");
+  const engine = await openGuestEngine(dataDir, parseTimeoutMs(line));
+  if (engine === undefined)
+    throw new ExitError(
+      EXIT.unavailable,
+      `no application responds on ${path.resolve(dataDir)}: check that it is running, and run this command as the same user. For d-engine serve, use --endpoints`,
+    );
+  let directory: string | undefined;
+  try {
+    directory = mkdtempSync(path.join(tmpdir(), "d-engine-"));
+    const endpoint = `unix:${path.join(directory, "cli.sock")}`;
+    const server = await serve(engine, { listen: endpoint, http: false, serverThreads: 1 });
+    try {
+      return await run(line.with("endpoints", endpoint));
+    } finally {
+      await server.close({ timeoutMs: 0 });
+    }
+  } finally {
+    await engine.close();
+    if (directory !== undefined) rmSync(directory, { recursive: true, force: true });
+  }
+}

@@ -1,0 +1,59 @@
+/** Identifies a process in such a way that another process can ask the operating system whether it has exited. */
+import { readFileSync, readlinkSync } from "node:fs";
+import { hostname } from "node:os";
+
+export interface ProcessIdentity {
+  /**
+   * Where `pid` and `startTime` have a meaning. On Linux this is one boot and one PID and time
+   * namespace, and elsewhere one host. Empty if it is unknown.
+   */
+  readonly scope: string;
+  readonly pid: number;
+  /** Distinguishes processes that had the same PID. Empty if it is unknown. */
+  readonly startTime: string;
+}
+
+let own: ProcessIdentity | undefined;
+
+export function ownProcessIdentity(): ProcessIdentity {
+  if (own !== undefined) return own;
+  const { pid, platform } = process;
+  if (platform !== "linux") return (own = { scope: `${platform} ${hostname()}`, pid, startTime: "" });
+  const bootId = orEmpty(() => readFileSync("/proc/sys/kernel/random/boot_id", "latin1").trim());
+  const [pids, times] = ["pid", "time"].map((kind) => orEmpty(() => readlinkSync(`/proc/self/ns/${kind}`)));
+  // A /proc that was mounted for another PID namespace describes other processes under the same numbers.
+  const stat = readStat("self");
+  const scope = bootId === "" || pids === "" ? "" : `${bootId} ${pids} ${times}`;
+  return (own = { scope, pid, startTime: stat?.pid === pid ? stat.startTime : "" });
+}
+
+/** "exited" is certain. A process is "unknown" if it belongs to another container, boot or host. */
+export function checkProcess({ scope, pid, startTime }: ProcessIdentity): "exited" | "running" | "unknown" {
+  const self = ownProcessIdentity();
+  if (scope === "" || scope !== self.scope || !Number.isInteger(pid) || pid <= 0) return "unknown";
+  try {
+    process.kill(pid, 0);
+  } catch (error) {
+    if ((error as NodeJS.ErrnoException).code === "ESRCH") return "exited";
+  }
+  const stat = self.startTime === "" || startTime === "" ? undefined : readStat(pid);
+  // A process remains a zombie until its parent collects it, but its main thread is one as soon as that thread has exited.
+  return stat !== undefined && (stat.startTime !== startTime || (stat.state === "Z" && stat.threads <= 1)) ? "exited" : "running";
+}
+
+/** See proc_pid_stat(5). */
+function readStat(pid: number | "self"): { pid: number; state: string; threads: number; startTime: string } | undefined {
+  const text = orEmpty(() => readFileSync(`/proc/${pid}/stat`, "latin1"));
+  // The command name, which precedes these fields, may contain spaces and parentheses.
+  const fields = text.slice(text.lastIndexOf(")") + 2).split(" ");
+  if (fields.length < 20) return undefined;
+  return { pid: Number.parseInt(text, 10), state: fields[0]!, threads: Number(fields[17]), startTime: fields[19]! };
+}
+
+function orEmpty(read: () => string): string {
+  try {
+    return read();
+  } catch {
+    return "";
+  }
+}

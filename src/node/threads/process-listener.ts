@@ -1,0 +1,201 @@
+/**
+ * Attaches other processes to the node, through a socket in the data directory. Each connection is
+ * an attachment like that of a thread (attachments.ts). It is served on the node's thread, so a
+ * blocked application in the owning process does not affect the others.
+ */
+// oxlint-disable-next-line no-restricted-imports -- the socket is renamed into place, once per node
+import { chmodSync, renameSync, rmSync } from "node:fs";
+import type { Server, Socket } from "node:net";
+import { EngineError, messageOf, toWire } from "../../errors.ts";
+import { createTcpServer } from "../../host/node-builtins.ts";
+import { openSocketDirectory, type SocketDirectory } from "../../host/node-socket-directory.ts";
+import { threadOfCall } from "../../protocol/call-ids.ts";
+import { getUnreadBytes } from "../../protocol/call-table.ts";
+import { PROCESS_ATTACHMENTS_MAX, PROCESS_CALL_BYTES_MAX, PROCESS_UNSENT_BYTES_MAX } from "../../protocol/limits.ts";
+import type { FromNode, ToNode } from "../../protocol/messages.ts";
+import { digestOption } from "../../protocol/processes/option-digest.ts";
+import { encodeProcessFrame, ProcessFrameReader, type ProcessFrame } from "../../protocol/processes/process-frames.ts";
+import {
+  isSharedCall,
+  NODE_SOCKET,
+  PROCESS_PROTOCOL,
+  type OwnerDescription,
+  type ProcessHello,
+  type ToProcess,
+} from "../../protocol/processes/process-messages.ts";
+import { Succession } from "../../protocol/processes/succession.ts";
+import type { Attachment, AttachmentPort, Attachments } from "./attachments.ts";
+
+/** Plain data, passed to the node's thread. */
+export interface ProcessListenerOptions {
+  /** The directory of the socket. The owner holds its lock. */
+  readonly directory: string;
+  readonly description: OwnerDescription;
+  /** The memory of the owner's Succession. */
+  readonly succession: SharedArrayBuffer;
+}
+
+export interface ProcessListenerHost {
+  readonly attachments: Attachments;
+  revision(): number;
+  /** Sends a message to the thread that opened the node. */
+  notifyOwner(message: FromNode): void;
+}
+
+const NEW_SOCKET = "node.new";
+
+export class ProcessListener {
+  readonly #path: string;
+  readonly #server: Server;
+  readonly #sockets = new Set<Socket>();
+  #directory: SocketDirectory | undefined;
+
+  /** Starts listening. A failure is logged, and leaves the node to this process alone. */
+  constructor(options: ProcessListenerOptions, host: ProcessListenerHost) {
+    const { directory } = options;
+    const succession = new Succession(options.succession);
+    const warn = (error: unknown): void =>
+      host.notifyOwner({
+        kind: "log",
+        level: "warn",
+        message: "failed to accept other processes on the data directory",
+        fields: { reason: messageOf(error) },
+      });
+    this.#path = `${directory}/${NODE_SOCKET}`;
+    this.#server = createTcpServer((socket) => {
+      this.#sockets.add(socket);
+      socket.once("close", () => this.#sockets.delete(socket));
+      new AttachedProcess(socket, options.description, succession, host);
+    });
+    // Leave capacity to respond to those that exceed the limit.
+    this.#server.maxConnections = 2 * PROCESS_ATTACHMENTS_MAX;
+    this.#server.on("error", warn).unref();
+    try {
+      this.#directory = openSocketDirectory(directory, NODE_SOCKET);
+      rmSync(`${directory}/${NEW_SOCKET}`, { force: true });
+      // libuv unlinks the path that it has bound when the thread exits, by when the final name may be a successor's.
+      this.#server.listen({ path: this.#directory.pathOf(NEW_SOCKET), exclusive: true });
+      chmodSync(`${directory}/${NEW_SOCKET}`, 0o600);
+      renameSync(`${directory}/${NEW_SOCKET}`, this.#path);
+    } catch (error) {
+      warn(error);
+    }
+  }
+
+  /**
+   * Disconnects all processes. Call it before the node starts closing, so that they retry their
+   * calls on the next node instead of seeing them rejected.
+   */
+  close(): void {
+    this.#server.close();
+    this.#directory?.close();
+    for (const socket of this.#sockets) socket.destroy();
+    try {
+      rmSync(this.#path);
+    } catch {
+      // The next owner replaces it.
+    }
+  }
+}
+
+/** One connection. */
+class AttachedProcess implements AttachmentPort {
+  readonly #socket: Socket;
+  readonly #description: OwnerDescription;
+  readonly #succession: Succession;
+  readonly #host: ProcessListenerHost;
+  #attachment: Attachment | undefined;
+  #isSuccessor = false;
+
+  constructor(socket: Socket, description: OwnerDescription, succession: Succession, host: ProcessListenerHost) {
+    this.#socket = socket;
+    this.#description = description;
+    this.#succession = succession;
+    this.#host = host;
+    const reader = new ProcessFrameReader(PROCESS_CALL_BYTES_MAX);
+    socket.on("data", (chunk: Buffer) => {
+      try {
+        this.#onFrames(reader.push(chunk));
+      } catch {
+        socket.destroy();
+      }
+    });
+    socket.on("drain", () => socket.resume());
+    socket.on("error", () => socket.destroy());
+    socket.once("close", () => {
+      this.#leaveSuccession();
+      this.#attachment?.detach();
+      host.notifyOwner({ kind: "processDetached" });
+    });
+  }
+
+  #onFrames(frames: readonly ProcessFrame[]): void {
+    const calls: ToNode[] = [];
+    for (const { message } of frames) {
+      if (!this.#socket.writable) return;
+      if (this.#attachment === undefined) this.#onHello(message as ProcessHello);
+      else if (!isSharedCall(message)) this.#rejectCall(message);
+      else if ("call" in message && threadOfCall(message.call) !== this.#attachment.thread) this.#socket.destroy();
+      else if (message.kind === "close" && !this.#leaveSuccession()) this.#socket.destroy();
+      else calls.push(message);
+    }
+    this.#attachment?.receive(calls);
+    // Backpressure: take no more calls from a process that is not reading its responses.
+    if (this.#socket.writableNeedDrain) this.#socket.pause();
+  }
+
+  #onHello({ kind, protocol, isSuccessor }: ProcessHello): void {
+    if (kind !== "hello") return void this.#socket.destroy();
+    const options = Object.fromEntries(
+      Object.entries(this.#description.options).map(([name, text]) => [name, digestOption(text)]),
+    );
+    this.#send([{ kind: "welcome", protocol: PROCESS_PROTOCOL, ...this.#description, options }]);
+    if (protocol !== PROCESS_PROTOCOL) return this.close();
+    if (isSuccessor && !this.#succession.add()) return void this.#socket.destroy();
+    this.#isSuccessor = isSuccessor;
+    this.#attachment = this.#host.attachments.attach(this, "process");
+  }
+
+  /** Returns false if the owner already relies on this process to take over. */
+  #leaveSuccession(): boolean {
+    const wasSuccessor = this.#isSuccessor;
+    this.#isSuccessor = false;
+    return !wasSuccessor || this.#succession.remove();
+  }
+
+  #rejectCall({ kind, call }: { readonly kind: string; readonly call?: unknown }): void {
+    if (typeof call !== "number") return;
+    const { pid, version } = this.#description;
+    const message = `process ${pid} runs the node with d-engine ${version}, which does not support this "${kind}" call`;
+    this.#send([
+      { kind: "failed", call, error: toWire(new EngineError("UNSUPPORTED", message, { feature: kind, server: "engine" })) },
+    ]);
+  }
+
+  post(messages: readonly FromNode[]): void {
+    const sent: FromNode[] = [];
+    let [reader, bytes] = [0, 0];
+    for (const message of messages) {
+      if (message.kind === "shared" || message.kind === "sharedGrowth") continue;
+      sent.push(message.kind === "opened" ? { ...message, shared: undefined } : message);
+      if ("call" in message) [reader, bytes] = [message.call, bytes + getUnreadBytes(message)];
+    }
+    // A response that the kernel has accepted no longer takes this process's memory.
+    this.#send(sent, bytes === 0 ? undefined : () => this.#attachment?.receive([{ kind: "consumed", reader, bytes }]));
+  }
+
+  #send(messages: readonly ToProcess[], onWritten?: () => void): void {
+    const socket = this.#socket;
+    if (!socket.writable) return;
+    if (socket.writableLength > PROCESS_UNSENT_BYTES_MAX) return void socket.destroy();
+    const revision = this.#host.revision();
+    socket.cork();
+    for (const [i, message] of messages.entries())
+      socket.write(encodeProcessFrame(message, revision), i === messages.length - 1 ? onWritten : undefined);
+    socket.uncork();
+  }
+
+  close(): void {
+    this.#socket.destroySoon();
+  }
+}

@@ -1,0 +1,191 @@
+/** A connection to the node that another process, or another engine of this one, runs on the same data directory. */
+import type { Socket } from "node:net";
+import { readBatchSession } from "../../core/batch.ts";
+import { EngineError, fromWire, invalidArgument, messageOf, toWire } from "../../errors.ts";
+import { connectTcp } from "../../host/node-builtins.ts";
+import { openSocketDirectory } from "../../host/node-socket-directory.ts";
+import { PROCESS_CALL_BYTES_MAX } from "../../protocol/limits.ts";
+import type { CallId, FromNode, NodeStatus, ToNode } from "../../protocol/messages.ts";
+import { encodeProcessFrame, ProcessFrameReader, type ProcessFrame } from "../../protocol/processes/process-frames.ts";
+import {
+  NODE_SOCKET,
+  PROCESS_PROTOCOL,
+  type FromProcess,
+  type ProcessWelcome,
+  type ToProcess,
+} from "../../protocol/processes/process-messages.ts";
+import { VERSION } from "../../version.ts";
+import type { MemberLimits } from "../../wire/remote-protocol.ts";
+import {
+  ConnectionEmitter,
+  noEndpointError,
+  type MemberConnection,
+  type MemberConnectionListener,
+} from "../routing/member-connection.ts";
+import { INTERNAL_CALL_ID_FIRST } from "../routing/router.ts";
+
+export interface ProcessConnectionOptions {
+  /** The directory of the node's socket. */
+  readonly directory: string;
+  readonly isSuccessor: boolean;
+  /** Ends the attempt, and later the connection. */
+  readonly signal: AbortSignal;
+}
+
+/**
+ * Resolves with undefined if no node accepts the connection. Rejects with INCOMPATIBLE or
+ * OVERLOADED, or with UNAVAILABLE if the node has failed.
+ */
+export function openProcessConnection(options: ProcessConnectionOptions): Promise<ProcessConnection | undefined> {
+  return new Promise((resolve, reject) => {
+    if (options.signal.aborted) return resolve(undefined);
+    let socket: Socket;
+    try {
+      const sockets = openSocketDirectory(options.directory, NODE_SOCKET);
+      socket = connectTcp(sockets.pathOf(NODE_SOCKET));
+      socket.once("connect", sockets.close).once("close", sockets.close);
+    } catch {
+      return resolve(undefined);
+    }
+    const connection: ProcessConnection = new ProcessConnection(socket, options, (error) =>
+      error === undefined ? resolve(connection) : reject(error),
+    );
+    void connection.ended.then(() => resolve(undefined));
+  });
+}
+
+export class ProcessConnection implements MemberConnection {
+  readonly protocol = "local";
+  /** Both are set by the handshake, before the connection is handed out. */
+  owner!: ProcessWelcome;
+  status!: NodeStatus;
+  revision = 0;
+  readonly bytesReceived = 0;
+  /** Resolves when the socket has closed, with whether the node had acknowledged close(). */
+  readonly ended: Promise<boolean>;
+  /** Receives the messages that respond to no routed call, whether or not there is a listener. */
+  onNotice: ((message: FromNode & { readonly kind: "status" | "authUpdate" }) => void) | undefined;
+  readonly #socket: Socket;
+  readonly #emitter = new ConnectionEmitter(() => this.#write({ kind: "close", timeoutMs: 0 }));
+  readonly #onHandshake: (error?: EngineError) => void;
+  #firstCall = 0;
+  #isCorked = false;
+  #isReleased = false;
+
+  constructor(socket: Socket, { isSuccessor, signal }: ProcessConnectionOptions, onHandshake: (error?: EngineError) => void) {
+    this.#socket = socket;
+    this.#onHandshake = onHandshake;
+    const reader = new ProcessFrameReader(Number.POSITIVE_INFINITY);
+    const destroy = (): void => void socket.destroy();
+    let reason = "the process that ran the node has stopped";
+    signal.addEventListener("abort", destroy);
+    socket.on("error", destroy).on("data", (chunk: Buffer) => {
+      try {
+        for (const frame of reader.push(chunk)) this.#onFrame(frame);
+      } catch (error) {
+        reason = `invalid response from the node: ${messageOf(error)}`;
+        destroy();
+      }
+    });
+    this.ended = new Promise((resolve) =>
+      socket.once("close", () => {
+        signal.removeEventListener("abort", destroy);
+        this.#emitter.end(noEndpointError(reason));
+        resolve(this.#isReleased);
+      }),
+    );
+    this.#write({ kind: "hello", protocol: PROCESS_PROTOCOL, isSuccessor });
+  }
+
+  get limits(): MemberLimits {
+    return { ...this.owner.limits, messageBytesMax: PROCESS_CALL_BYTES_MAX };
+  }
+
+  get isEnded(): boolean {
+    return this.#emitter.isEnded;
+  }
+
+  listen(listener: MemberConnectionListener): void {
+    this.#emitter.listen(listener);
+  }
+
+  send(call: ToNode): void {
+    if (this.#emitter.isEnded || this.#write(this.#toNodeCall(call)) || !("call" in call)) return;
+    const error = toWire(invalidArgument("request", `exceeds ${PROCESS_CALL_BYTES_MAX} bytes`));
+    queueMicrotask(() => this.#emitter.emit({ kind: "failed", call: call.call, error }));
+  }
+
+  /** The kernel reports the end of a local connection, and a node that hangs has no replacement. */
+  ping(): void {}
+
+  close(): void {
+    this.#emitter.end();
+  }
+
+  /** Returns false if the message is too large. */
+  #write(message: FromProcess): boolean {
+    const frame = encodeProcessFrame(message);
+    if (frame.length > PROCESS_CALL_BYTES_MAX) return false;
+    if (!this.#socket.writable) return true;
+    // A lone call goes out at once, in case the caller blocks next. Those that follow it share one system call.
+    this.#socket.write(frame);
+    if (this.#isCorked) return true;
+    this.#isCorked = true;
+    this.#socket.cork();
+    queueMicrotask(() => {
+      this.#isCorked = false;
+      this.#socket.uncork();
+    });
+    return true;
+  }
+
+  #onFrame(frame: ProcessFrame): void {
+    const message = frame.message as ToProcess;
+    this.revision = Math.max(this.revision, frame.revision);
+    if (message.kind === "welcome") {
+      this.owner = message;
+      if (message.protocol !== PROCESS_PROTOCOL) this.#onHandshake(incompatibleError(message));
+    } else if (message.kind === "opened") {
+      this.status = message.status;
+      this.#firstCall = message.firstCall!;
+      this.#socket.unref();
+      this.#onHandshake();
+    } else if (message.kind === "openFailed") this.#onHandshake(fromWire(message.error));
+    else if (message.kind === "closed") this.#isReleased = true;
+    else if (message.kind === "status") {
+      this.status = message.status;
+      this.onNotice?.(message);
+      this.#emitter.emit(message);
+    } else if (message.kind === "authUpdate") this.onNotice?.({ ...message, call: this.#fromNodeId(message.call) });
+    else if ("call" in message) this.#emitter.emit({ ...message, call: this.#fromNodeId(message.call) });
+  }
+
+  #toNodeCall(call: ToNode): ToNode {
+    if (call.kind === "watchCredit") return { ...call, watches: Array.from(call.watches, (id) => this.#toNodeId(id)) };
+    if (call.kind === "watchProgress") return { ...call, watch: this.#toNodeId(call.watch) };
+    if (!("call" in call)) return call;
+    const id = this.#toNodeId(call.call);
+    if (call.kind === "write") return { ...call, call: id, inSessions: readBatchSession(call.record) !== undefined };
+    if (call.kind === "range") return { ...call, call: id, pinned: call.pinned && this.#toNodeId(call.pinned) };
+    if (call.kind === "backup") return { ...call, call: id, backup: call.backup && this.#toNodeId(call.backup) };
+    return { ...call, call: id };
+  }
+
+  /** Calls keep their IDs from node to node, but each node assigns a range. The caller's and the router's IDs alternate in it. */
+  #toNodeId(id: CallId): CallId {
+    return this.#firstCall + (id < INTERNAL_CALL_ID_FIRST ? 2 * id : 2 * (id - INTERNAL_CALL_ID_FIRST) + 1);
+  }
+
+  #fromNodeId(id: CallId): CallId {
+    const offset = id - this.#firstCall;
+    return offset % 2 === 0 ? offset / 2 : INTERNAL_CALL_ID_FIRST + (offset - 1) / 2;
+  }
+}
+
+function incompatibleError({ pid, version, protocol }: ProcessWelcome): EngineError {
+  return new EngineError(
+    "INCOMPATIBLE",
+    `process ${pid} runs the node with d-engine ${version}, which cannot share a data directory with ${VERSION}; stop it first`,
+    { what: "process protocol", found: String(protocol), supported: String(PROCESS_PROTOCOL) },
+  );
+}

@@ -1,0 +1,66 @@
+/** Opens an engine on the node that another process runs. Loaded only when there is such a process. */
+import { CALL_BATCH_BYTES_MAX } from "../client/limits.ts";
+import type { LogRecord } from "../client/settings.ts";
+import { openEmbeddedEngine } from "../engine/embedded-engine.ts";
+import type { Engine } from "../engine/engine.ts";
+import { internalsOf, type EngineInternals } from "../engine/engine-internals.ts";
+import type { EngineSettings } from "../engine/options/engine-options.ts";
+import { createNodeClock } from "../host/node-clock.ts";
+import { digestOption } from "../protocol/processes/option-digest.ts";
+import { openProcessConnection } from "../remote/local/process-connection.ts";
+import { CLIENT_SESSION } from "../wire/remote-protocol.ts";
+import { compareNodeOptions, type OptionsOfProcess } from "./node-options.ts";
+import { ProcessPort } from "./process-port.ts";
+
+export interface AttachOptions {
+  /** The `processes` subdirectory. */
+  readonly directory: string;
+  readonly settings: EngineSettings;
+  /** How long a node that has accepted the connection may take to respond. */
+  readonly timeoutMs: number;
+  /** Omitted by a guest, which never runs the node. */
+  readonly successor?: OptionsOfProcess & { takeOver(): Promise<Engine | undefined> };
+}
+
+/**
+ * Resolves with undefined if no node responds. Rejects with INVALID_ARGUMENT if the options
+ * conflict, and like openProcessConnection().
+ */
+export async function attachToOwner({ directory, settings, timeoutMs, successor }: AttachOptions): Promise<Engine | undefined> {
+  const clock = createNodeClock();
+  const controller = new AbortController();
+  const timer = clock.setTimer(timeoutMs, () => controller.abort());
+  const opening = openProcessConnection({ directory, isSuccessor: successor !== undefined, signal: controller.signal });
+  const connection = await opening.finally(() => timer.cancel());
+  if (connection === undefined) return undefined;
+  const { owner, status } = connection;
+  let warning: LogRecord | undefined;
+  try {
+    if (successor !== undefined) {
+      const options = Object.fromEntries(Object.entries(successor.options).map(([name, text]) => [name, digestOption(text)]));
+      warning = compareNodeOptions({ name: successor.name, options }, { name: status.name, options: owner.options }, owner.pid);
+    }
+  } catch (error) {
+    controller.abort();
+    throw error;
+  }
+  // The port calls these only after the engine has made a call or has reconnected.
+  const log = ({ level, message, fields }: LogRecord): void => internals.status.log(level, message, fields);
+  const onRestored = (): void => internals.watches.onRestored();
+  const port = new ProcessPort({ directory, clock, connection, controller, takeOver: successor?.takeOver, log, onRestored });
+  const engine = await openEmbeddedEngine(port, clock, {
+    ...settings,
+    ...owner.limits,
+    peerCertificate: undefined,
+    peerAdmission: undefined,
+    // The engine that runs the node already reports its state.
+    log: settings.log && ((record) => (port.isHost && record.level === "info" ? undefined : settings.log!(record))),
+    sharing: { ...settings.sharing, runsNode: () => port.isHost, handOver: (options) => ((port.closeOptions = options), true) },
+  });
+  const internals: EngineInternals = internalsOf(engine)!;
+  // Several batches must fit in the session's window at once.
+  internals.context.calls.limitBatches({ calls: CLIENT_SESSION.window / 4, bytes: CALL_BATCH_BYTES_MAX });
+  log({ level: "info", message: "attached to the node", fields: { pid: owner.pid } });
+  if (warning !== undefined) log(warning);
+  return engine;
+}

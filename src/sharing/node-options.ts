@@ -1,0 +1,55 @@
+/** Compares the options of an attaching process with those of the process that runs the node. */
+import type { LogRecord } from "../client/settings.ts";
+import type { EngineOptions } from "../engine/options/engine-options.ts";
+import { invalidArgument } from "../errors.ts";
+
+/** Options by path, such as "peer.listen". */
+export type NodeOptionValues = Readonly<Record<string, string>>;
+
+/** These affect only the caller's own engine. `name` is compared with the member's, which is stored with the data. */
+const PER_PROCESS =
+  /^(?:dataDir|name|waitForDirMs|exclusive|buildStep|thread|workerUrl|log|consistency|allowConsistencyOverride|timeoutMs|closeTimeoutMs|limits\.pendingCallsMax)$/;
+/** A takeover must not change who the member is, whom it trusts, or where its data and records go. */
+const IDENTITY_OR_SECURITY =
+  /^(?:peer\.(?:listen|advertise|tls|joinKey|insecure)|bootstrapToken|discovery|role|store|unsafeNoFsync|audit|backup\.(?:url|encryptionKey))$/;
+const GROUPS: ReadonlySet<string> = new Set(["peer", "limits", "backup"]);
+/** Values that mean the same as an omitted option. */
+const DEFAULTS: ReadonlySet<unknown> = new Set([undefined, false, "voter", "segments", "fail"]);
+
+/** The options must be valid. */
+export function describeNodeOptions(options: EngineOptions): NodeOptionValues {
+  const entries = Object.entries(options).flatMap(([name, value]: [string, unknown]): [string, unknown][] =>
+    GROUPS.has(name) ? Object.entries(value ?? {}).map(([field, inner]) => [`${name}.${field}`, inner]) : [[name, value]],
+  );
+  return Object.fromEntries(
+    entries
+      .filter(([name, value]) => !PER_PROCESS.test(name) && !DEFAULTS.has(value) && typeof value !== "function")
+      .map(([name, value]) => [name, JSON.stringify(value, sortFields)]),
+  );
+}
+
+function sortFields(_field: string, value: unknown): unknown {
+  if (typeof value !== "object" || value === null || Array.isArray(value)) return value;
+  return Object.fromEntries(Object.entries(value).sort(([a], [b]) => (a < b ? -1 : 1)));
+}
+
+export interface OptionsOfProcess {
+  readonly name: string | undefined;
+  readonly options: NodeOptionValues;
+}
+
+/** Throws INVALID_ARGUMENT if they conflict, and otherwise returns a warning if they differ. Neither reveals a value. */
+export function compareNodeOptions(own: OptionsOfProcess, owner: OptionsOfProcess, pid: number): LogRecord | undefined {
+  const names = [...new Set([...Object.keys(own.options), ...Object.keys(owner.options)])].sort();
+  const differing = names.filter((name) => own.options[name] !== owner.options[name]);
+  const conflicts = differing.filter((name) => IDENTITY_OR_SECURITY.test(name));
+  if (own.name !== undefined && own.name !== owner.name) conflicts.unshift("name");
+  if (conflicts.length > 0)
+    throw invalidArgument(
+      conflicts[0]!,
+      `process ${pid} already runs the node of this data directory with a different ${conflicts.join(", ")}; pass the same options, use another dataDir, or stop every process before you change them`,
+    );
+  if (differing.length === 0) return undefined;
+  const message = "options differ from those of the process that runs the node, and apply only after a takeover";
+  return { level: "warn", message, fields: { options: differing.join(", "), pid } };
+}

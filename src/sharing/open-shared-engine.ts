@@ -1,0 +1,156 @@
+/** Implements Engine.open: runs the node of a data directory, or attaches to the process that does. */
+import { existsSync, realpathSync } from "node:fs";
+import { join } from "node:path";
+import type { LogRecord } from "../client/settings.ts";
+import type { Engine } from "../engine/engine.ts";
+import { internalsOf } from "../engine/engine-internals.ts";
+import { checkEngineOptions, openResolvedEngine } from "../engine/open-engine.ts";
+import { resolveOptions, type EngineOptions, type ResolvedOptions } from "../engine/options/engine-options.ts";
+import { EngineError, messageOf } from "../errors.ts";
+import { createNodeClock } from "../host/node-clock.ts";
+import { createNodeFileSystem } from "../host/node-file-system.ts";
+import { createNodeRandom } from "../host/node-random.ts";
+import { NODE_SOCKET, PROCESSES_DIRECTORY } from "../protocol/processes/process-messages.ts";
+import type { DataDirectoryLock } from "../storage/data-directory-lock.ts";
+import { ENGINES_PER_PROCESS_MAX, OWNER_POLL_MS, OWNER_WAIT_MS } from "./limits.ts";
+import { acquireLocalEngines, type LocalEngine, type LocalEngines } from "./local-engines.ts";
+import { compareNodeOptions, describeNodeOptions, type NodeOptionValues } from "./node-options.ts";
+import { openOwner, removeIfEmpty, tryBecomeOwner } from "./ownership.ts";
+import { ProcessLeaseIds } from "./process-leases.ts";
+
+/**
+ * Resolves once the node has recovered the data directory and is participating in its cluster. It
+ * does not wait for a quorum, so three nodes can be opened sequentially. Rejects with
+ * INVALID_ARGUMENT, IN_USE (directory or port), CORRUPT, INCOMPATIBLE, OVERLOADED, NO_SPACE or
+ * DISK_FAILED.
+ */
+export async function openSharedEngine(options: EngineOptions): Promise<Engine> {
+  const resolved = checkEngineOptions(options);
+  // oxlint-disable-next-line node/no-process-env -- Next.js announces its build step only here
+  if (options.buildStep ?? process.env["NEXT_PHASE"] === "phase-production-build") return await openForBuildStep(options);
+  const { directory: dataDir, unsafeNoFsync } = resolved.node;
+  if (dataDir === undefined || options.exclusive === true || resolved.thread === "inline" || process.platform === "win32")
+    return await openResolvedEngine(resolved);
+  let realPath: string;
+  try {
+    createNodeFileSystem({ sync: !unsafeNoFsync }).makeDirectory(dataDir);
+    realPath = realpathSync(dataDir);
+  } catch (error) {
+    return await openUnshared(resolved, error);
+  }
+  const { local, release } = acquireLocalEngines(realPath);
+  const directory = join(realPath, PROCESSES_DIRECTORY);
+  const described = describeNodeOptions(options);
+  let leaseIds: ProcessLeaseIds | undefined;
+  const onClosed = (): void => {
+    leaseIds?.close();
+    removeIfEmpty(directory);
+    release();
+  };
+  try {
+    if (local.engines.size >= ENGINES_PER_PROCESS_MAX) return reopenNewest(local, options.name, described, release);
+    const sharing = { recipes: { declaredJobs: local.jobs, newLeaseId: () => leaseIds?.next() } };
+    const settings = { ...resolved.settings, sharing };
+    const engine = await openOrAttach(directory, { ...options, dataDir }, { ...resolved, settings }, described);
+    leaseIds = new ProcessLeaseIds(directory, createNodeRandom());
+    const entry: LocalEngine = { engine, options: described };
+    local.engines.add(entry);
+    const close = engine.close.bind(engine);
+    let closing: Promise<void> | undefined;
+    return replaceClose(engine, (closeOptions) => {
+      local.engines.delete(entry);
+      return (closing ??= close(closeOptions).finally(onClosed));
+    });
+  } catch (error) {
+    onClosed();
+    throw error;
+  }
+}
+
+async function openOrAttach(
+  directory: string,
+  options: EngineOptions,
+  resolved: ResolvedOptions,
+  described: NodeOptionValues,
+): Promise<Engine> {
+  const clock = createNodeClock();
+  const waitMs = Math.max(OWNER_WAIT_MS, options.waitForDirMs ?? 0);
+  const deadline = clock.now() + waitMs;
+  const { name } = options;
+  const takeOver = async (): Promise<Engine | undefined> => {
+    const election = await tryBecomeOwner(directory);
+    // The hidden engine serves no users and runs no recipes.
+    const settings = { ...resolved.settings, audit: undefined, sharing: {} };
+    return election && (await openOwner(directory, election, { ...resolved, settings }, described));
+  };
+  while (clock.now() < deadline) {
+    if (existsSync(join(directory, NODE_SOCKET))) {
+      const { attachToOwner } = await import("./attach.ts");
+      const successor = { name, options: described, takeOver };
+      const engine = await attachToOwner({
+        directory,
+        settings: resolved.settings,
+        timeoutMs: deadline - clock.now(),
+        successor,
+      });
+      if (engine !== undefined) return engine;
+    }
+    let election: DataDirectoryLock | undefined;
+    try {
+      election = await tryBecomeOwner(directory);
+    } catch (error) {
+      return await openUnshared(resolved, error);
+    }
+    if (election !== undefined) return await openOwner(directory, election, resolved, described);
+    await new Promise<void>((resolve) => clock.setTimer(OWNER_POLL_MS, resolve));
+  }
+  const at = String(options.dataDir);
+  throw new EngineError("IN_USE", `${at} is in use by a process that has not responded for ${waitMs} ms`, {
+    what: "dataDir",
+    at,
+  });
+}
+
+/** The node usually fails for the same cause, and reports it properly. If not, it should run. */
+async function openUnshared(resolved: ResolvedOptions, cause: unknown): Promise<Engine> {
+  const engine = await openResolvedEngine(resolved);
+  log(engine, {
+    level: "warn",
+    message: "other processes cannot share the data directory",
+    fields: { reason: messageOf(cause) },
+  });
+  return engine;
+}
+
+/** Returns an engine that is already open, which then takes one more close(). */
+function reopenNewest(local: LocalEngines, name: string | undefined, options: NodeOptionValues, release: () => void): Engine {
+  const newest = [...local.engines].at(-1)!;
+  const { engine } = newest;
+  compareNodeOptions({ name, options }, { name: engine.name, options: newest.options }, process.pid);
+  release();
+  const close = engine.close;
+  return replaceClose(engine, () => {
+    replaceClose(engine, close);
+    return Promise.resolve();
+  });
+}
+
+function replaceClose(engine: Engine, close: Engine["close"]): Engine {
+  return Object.defineProperty(engine, "close", { value: close, configurable: true, writable: true });
+}
+
+/** A build evaluates the application's modules, often in several processes and on a machine with production settings. */
+async function openForBuildStep({ log: onLog, thread, workerUrl }: EngineOptions): Promise<Engine> {
+  const resolved = resolveOptions({ dataDir: "memory:", thread, workerUrl, log: onLog });
+  const engine = await openResolvedEngine({
+    ...resolved,
+    settings: { ...resolved.settings, sharing: { recipes: { runsJobs: false } } },
+  });
+  const message = "build step: using an empty in-memory store that joins no cluster and runs no jobs";
+  log(engine, { level: "warn", message, fields: {} });
+  return engine.unref();
+}
+
+function log(engine: Engine, { level, message, fields }: LogRecord): void {
+  internalsOf(engine)!.status.log(level, message, fields);
+}

@@ -1,0 +1,115 @@
+/**
+ * Elects the process that runs a data directory's node, and runs it. The election is a lock on the
+ * `processes` subdirectory. It is separate from the node's lock on the data directory, which alone
+ * protects the data, so that a loser starts no thread, and knows that a socket will appear.
+ */
+import { chmodSync, existsSync, lstatSync, mkdirSync, rmdirSync } from "node:fs";
+import type { EmbeddedEngine } from "../engine/embedded-engine.ts";
+import { internalsOf } from "../engine/engine-internals.ts";
+import { openResolvedEngine } from "../engine/open-engine.ts";
+import type { ResolvedOptions } from "../engine/options/engine-options.ts";
+import { EngineError } from "../errors.ts";
+import { createNodeClock } from "../host/node-clock.ts";
+import { createNodeRandom } from "../host/node-random.ts";
+import type { NodePort } from "../protocol/messages.ts";
+import { NODE_SOCKET } from "../protocol/processes/process-messages.ts";
+import { Succession } from "../protocol/processes/succession.ts";
+import { lockOnThisHost, type DataDirectoryLock } from "../storage/data-directory-lock.ts";
+import { VERSION } from "../version.ts";
+import { DEAD_OWNER_WAIT_MS } from "./limits.ts";
+import type { NodeOptionValues } from "./node-options.ts";
+import { LeaseReaper } from "./process-leases.ts";
+
+/**
+ * Creates the directory if its parent exists. Resolves with undefined if another process has won.
+ * Rejects if the directory is another user's, or cannot be created or locked.
+ */
+export async function tryBecomeOwner(directory: string): Promise<DataDirectoryLock | undefined> {
+  try {
+    mkdirSync(directory, 0o700);
+  } catch (error) {
+    if ((error as NodeJS.ErrnoException).code !== "EEXIST") throw error;
+  }
+  try {
+    const stats = lstatSync(directory);
+    if (!stats.isDirectory() || stats.uid !== process.geteuid?.()) throw new Error(`${directory} belongs to another user`);
+    // Kubernetes grants the group access to everything on a volume when it mounts it.
+    if ((stats.mode & 0o077) !== 0) chmodSync(directory, 0o700);
+    const lock = await lockOnThisHost(directory, createNodeRandom());
+    let isReleased = false;
+    return {
+      release: () => {
+        if (isReleased) return;
+        isReleased = true;
+        lock.release();
+        removeIfEmpty(directory);
+      },
+    };
+  } catch (error) {
+    // The previous owner may just have removed the directory.
+    const errno = EngineError.is(error, "DISK_FAILED") ? error.details.errno : (error as NodeJS.ErrnoException).code;
+    if (errno === "ENOENT" || EngineError.is(error, "IN_USE")) return undefined;
+    throw error;
+  }
+}
+
+export function removeIfEmpty(directory: string): void {
+  try {
+    rmdirSync(directory);
+  } catch {
+    // Other processes use it.
+  }
+}
+
+/** Starts the node and lets other processes attach. Releases `election` when the node has stopped or has failed to open. */
+export async function openOwner(
+  directory: string,
+  election: DataDirectoryLock,
+  resolved: ResolvedOptions,
+  options: NodeOptionValues,
+): Promise<EmbeddedEngine> {
+  const { node, settings } = resolved;
+  const { requestBytesMax, txnOpsMax, responseBytesMax, keepAliveTtlMsMin, dataBytesMax } = settings;
+  const limits = { requestBytesMax, txnOpsMax, responseBytesMax, keepAliveTtlMsMin, dataBytesMax };
+  const description = { pid: process.pid, version: VERSION, options, limits };
+  const waitForDirMs = Math.max(node.waitForDirMs ?? 0, existsSync(`${directory}/${NODE_SOCKET}`) ? DEAD_OWNER_WAIT_MS : 0);
+  let succession: Succession;
+  let reaper: LeaseReaper | undefined;
+  /** Opening may start and stop other nodes before the one that stays. */
+  let current: NodePort | undefined;
+  const openPort: ResolvedOptions["openPort"] = (open) => {
+    succession = new Succession();
+    const port = (current = open({ directory, description, succession: succession.memory }));
+    return {
+      ...port,
+      onMessages: (receive) =>
+        port.onMessages((messages) => (messages[0]?.kind === "processDetached" ? reaper?.wake() : receive(messages))),
+      onExit: (listener) =>
+        port.onExit((reason) => {
+          if (port === current && reaper !== undefined) {
+            reaper.close();
+            election.release();
+          }
+          listener(reason);
+        }),
+    };
+  };
+  try {
+    const sharing = { ...settings.sharing, runsNode: () => true, handOver: () => succession.resign() };
+    const engine = await openResolvedEngine({
+      ...resolved,
+      node: { ...node, waitForDirMs },
+      settings: { ...settings, sharing },
+      openPort,
+    });
+    const { status } = internalsOf(engine)!;
+    reaper = new LeaseReaper(directory, engine, createNodeClock(), ({ level, message, fields }) =>
+      status.log(level, message, fields),
+    );
+    reaper.wake();
+    return engine;
+  } catch (error) {
+    election.release();
+    throw error;
+  }
+}

@@ -1,0 +1,222 @@
+/**
+ * Stands in for the node behind an attached engine. The router of connect() carries its calls and
+ * watches across takeovers, also in the process that takes over, which runs the node in a second,
+ * hidden engine and attaches to it like any other.
+ */
+import type { LogRecord } from "../client/settings.ts";
+import type { CloseOptions, Engine } from "../engine/engine.ts";
+import { asEngineError, fromWire, messageOf, toWire, type EngineError } from "../errors.ts";
+import { withUnrefTimers, type Clock, type Timer } from "../host/clock.ts";
+import { createNodeRandom } from "../host/node-random.ts";
+import { nodeStoppedError, removedError } from "../node/shutdown.ts";
+import { getResponseId, type Call } from "../protocol/call-table.ts";
+import type { FromNode, NodePort, NodeStatus, ToNode } from "../protocol/messages.ts";
+import { LeaseRenewer } from "../remote/lease-renewer.ts";
+import { startLeaseWorker } from "../remote/lease-thread.ts";
+import { REMOTE_CLOSE_DRAIN_MS } from "../remote/limits.ts";
+import { createLocalRouter, reconnectToNode } from "../remote/local/local-router.ts";
+import type { ProcessConnection } from "../remote/local/process-connection.ts";
+import type { Router } from "../remote/routing/router.ts";
+import { hasThreadFile, leaseThreadFile } from "../thread-files.ts";
+import { LEASE_THREAD_IDLE_MS, TAKEOVER_RETRY_MS } from "./limits.ts";
+
+export interface ProcessPortOptions {
+  readonly directory: string;
+  readonly clock: Clock;
+  /** The first connection, which ends when `controller` aborts. */
+  readonly connection: ProcessConnection;
+  readonly controller: AbortController;
+  /**
+   * Starts the node in this process, or resolves with undefined if another is doing so. Omitted by a
+   * guest such as the CLI, which also advertises no client addresses.
+   */
+  readonly takeOver: (() => Promise<Engine | undefined>) | undefined;
+  log(record: LogRecord): void;
+  /** Called when the cluster's data does not continue what this engine has seen. */
+  onRestored(): void;
+}
+
+export class ProcessPort implements NodePort {
+  /** Passed on to the node's engine, if that is in this process when this one closes. */
+  closeOptions: CloseOptions | undefined;
+  readonly #options: ProcessPortOptions;
+  readonly #router: Router;
+  readonly #leaseRenewer: LeaseRenewer;
+  /** The latest connection, which the router may not have yet. */
+  #connection: ProcessConnection;
+  #connecting: Promise<ProcessConnection> | undefined;
+  #receive: (messages: readonly FromNode[]) => void = () => {};
+  #host: Engine | undefined;
+  #takingOver: Promise<boolean> | undefined;
+  /** State that each new node must be given again. */
+  #authSubscription: Call<"subscribeAuth"> | undefined;
+  #announcement: Call<"announce"> | undefined;
+  /** Why the node has stopped permanently. Like the owner's engine, this one then stays failed. */
+  #failure: EngineError | undefined;
+  #keepAliveTimer: Timer | undefined;
+  #onIdle: (() => void) | undefined;
+
+  constructor(options: ProcessPortOptions) {
+    const { directory, connection, log } = options;
+    const clock = withUnrefTimers(options.clock);
+    this.#options = options;
+    this.#connection = connection;
+    this.#adopt(connection);
+    this.#router = createLocalRouter({ clock, random: createNodeRandom() }, () => this.#connect(), {
+      onResponse: (response) => this.#onResponse(response),
+      onUnreachable: () => {},
+      onConnection: (_connection, isRestored) => {
+        if (!isRestored) return;
+        options.onRestored();
+        this.#leaseRenewer.loseAll();
+      },
+    });
+    this.#leaseRenewer = new LeaseRenewer({
+      clock,
+      log,
+      write: (write) => this.#router.write(write),
+      onLost: (call) => this.#receive([{ kind: "lost", call }]),
+      startThread: hasThreadFile(leaseThreadFile()) ? (events) => startLeaseWorker({ directory }, log, events) : undefined,
+      threadIdleMs: LEASE_THREAD_IDLE_MS,
+    });
+    this.ref();
+  }
+
+  /** Whether the node runs in this process. */
+  get isHost(): boolean {
+    return this.#host !== undefined;
+  }
+
+  onMessages(receive: (messages: readonly FromNode[]) => void): void {
+    this.#receive = receive;
+    receive([{ kind: "opened", status: this.#connection.status, shared: undefined }]);
+  }
+
+  /** The exit of a node is a takeover, not the end of this engine. */
+  onExit(): void {}
+
+  revision(): number {
+    return Math.max(this.#router.revision, this.#connection.status.hasCaughtUp === true ? this.#connection.revision : 0);
+  }
+
+  post(messages: readonly ToNode[]): void {
+    if (this.#failure === undefined && messages.some(({ kind }) => kind === "keepAlive")) this.#leaseRenewer.ensureThread();
+    for (const message of this.#leaseRenewer.intercept(messages)) {
+      if (message.kind === "close") void this.#close();
+      else if (this.#failure !== undefined) this.#reject(message, this.#failure);
+      else if (message.kind === "subscribeAuth") this.#connection.send((this.#authSubscription = message));
+      else if (message.kind !== "announce") this.#router.post(message);
+      else if (this.#options.takeOver !== undefined) this.#connection.send((this.#announcement = message));
+    }
+  }
+
+  ref(): void {
+    if (!this.#options.controller.signal.aborted)
+      this.#keepAliveTimer ??= this.#options.clock.setTimer(Number.POSITIVE_INFINITY, () => {});
+  }
+
+  unref(): void {
+    this.#keepAliveTimer?.cancel();
+    this.#keepAliveTimer = undefined;
+  }
+
+  async terminate(): Promise<void> {
+    this.#options.controller.abort();
+    this.#leaseRenewer.close();
+    this.#router.close();
+    this.unref();
+    await this.#closeHost();
+  }
+
+  #connect(): Promise<ProcessConnection> {
+    if (!this.#connection.isEnded) return Promise.resolve(this.#connection);
+    const { directory, clock, controller, takeOver } = this.#options;
+    return (this.#connecting ??= reconnectToNode({
+      directory,
+      clock: withUnrefTimers(clock),
+      signal: controller.signal,
+      isSuccessor: takeOver !== undefined,
+      takeOver: takeOver && (() => (this.#takingOver = this.#takeOver(takeOver))),
+    })
+      .then((connection) => {
+        this.#adopt(connection);
+        this.#options.log({ level: "info", message: "attached to the node", fields: { pid: connection.owner.pid } });
+        this.#onStatus(connection.status);
+        return connection;
+      })
+      .finally(() => (this.#connecting = undefined)));
+  }
+
+  #adopt(connection: ProcessConnection): void {
+    this.#connection = connection;
+    connection.onNotice = (notice) => (notice.kind === "status" ? this.#onStatus(notice.status) : this.#receive([notice]));
+    for (const call of [this.#authSubscription, this.#announcement]) if (call !== undefined) connection.send(call);
+    void connection.ended.then(() => {
+      const state = { kind: "starting", phase: "locking", progress: 0 } as const;
+      this.#onStatus({ ...connection.status, state, role: "follower", leader: undefined, ready: false });
+    });
+  }
+
+  async #takeOver(takeOver: () => Promise<Engine | undefined>): Promise<boolean> {
+    const { clock, log } = this.#options;
+    try {
+      const host = await takeOver();
+      if (host === undefined) return false;
+      // The thread of an earlier node has crashed.
+      void this.#host?.close();
+      this.#host = host.unref();
+      return true;
+    } catch (error) {
+      log({ level: "error", message: "failed to take over the node; retrying", fields: { reason: messageOf(error) } });
+      await new Promise<void>((resolve) => withUnrefTimers(clock).setTimer(TAKEOVER_RETRY_MS, resolve));
+      throw asEngineError(error);
+    }
+  }
+
+  #onStatus(status: NodeStatus): void {
+    if (this.#failure !== undefined) return;
+    this.#receive([{ kind: "status", status }]);
+    if (status.state.kind !== "failed" && status.state.kind !== "removed") return;
+    this.#failure = status.state.kind === "failed" ? fromWire(status.state.error) : removedError();
+    this.#leaseRenewer.close();
+    // The router is still processing this message.
+    queueMicrotask(() => this.#router.close());
+  }
+
+  #onResponse(response: FromNode): void {
+    if (response.kind === "failed" && response.error.code === "CLOSED" && this.#failure !== undefined)
+      this.#receive([{ ...response, error: toWire(nodeStoppedError(this.#failure, response.error.mayHaveApplied)) }]);
+    else if (response.kind !== "status") this.#receive([response]);
+    if (!this.#router.isAwaited) this.#onIdle?.();
+  }
+
+  #reject(message: ToNode, failure: EngineError): void {
+    const call = getResponseId(message);
+    if (call !== undefined)
+      queueMicrotask(() => this.#receive([{ kind: "failed", call, error: toWire(nodeStoppedError(failure, false)) }]));
+  }
+
+  /** The engine limits how long this may take, and then calls terminate(). */
+  async #close(): Promise<void> {
+    this.#leaseRenewer.close();
+    if (this.#router.isAwaited) await new Promise<void>((resolve) => (this.#onIdle = resolve));
+    if (this.#failure === undefined) await new Promise<void>((resolve) => this.#router.drain(REMOTE_CLOSE_DRAIN_MS, resolve));
+    try {
+      // An owner that closed at the same time has left it to this process to close the node for good (succession.ts).
+      for (this.#connection.close(); !(await this.#connection.ended) && this.#mustSucceed();) (await this.#connect()).close();
+    } catch {
+      // The failure of the takeover has been logged.
+    }
+    await this.#closeHost();
+    this.#receive([{ kind: "closed" }]);
+  }
+
+  #mustSucceed(): boolean {
+    return this.#options.takeOver !== undefined && this.#failure === undefined;
+  }
+
+  async #closeHost(): Promise<void> {
+    await this.#takingOver?.catch(() => {});
+    await this.#host?.close(this.closeOptions);
+  }
+}

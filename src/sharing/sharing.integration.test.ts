@@ -1,0 +1,289 @@
+/** Several engines on one data directory. They attach to each other in one process as they do across processes. */
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import {
+  chmodSync,
+  cpSync,
+  existsSync,
+  mkdirSync,
+  mkdtempSync,
+  readFileSync,
+  renameSync,
+  rmSync,
+  statSync,
+  symlinkSync,
+  writeFileSync,
+} from "node:fs";
+import { connect as connectSocket, createServer, type Socket } from "node:net";
+import { tmpdir } from "node:os";
+import path from "node:path";
+import { after, test, type TestContext } from "node:test";
+import { pathToFileURL } from "node:url";
+import { connect, Engine, type EngineOptions, type LogRecord } from "d-engine";
+import { serve } from "d-engine/server";
+import { repoPath } from "../../test/support/paths.ts";
+import { freeAddresses } from "../host/node-free-ports.ts";
+import { until } from "../host/test/until.ts";
+import { encodeProcessFrame, ProcessFrameReader } from "../protocol/processes/process-frames.ts";
+import { ENGINES_PER_PROCESS_MAX } from "./limits.ts";
+
+const root = mkdtempSync(path.join(tmpdir(), "d-engine-sharing-"));
+after(() => rmSync(root, { recursive: true, force: true }));
+const newDirectory = (): string => mkdtempSync(path.join(root, "data-"));
+const socketOf = (dataDir: string): string => path.join(dataDir, "processes/node.sock");
+const TIMEOUT = { timeout: 120_000 };
+
+async function open(t: TestContext, dataDir: string, options: Partial<EngineOptions> = {}, copy = Engine): Promise<Engine> {
+  const engine = await copy.open({ dataDir, timeoutMs: 60_000, closeTimeoutMs: 60_000, ...options });
+  t.after(() => engine.close());
+  return engine;
+}
+
+test("an attached engine has the whole interface, before and after it takes over", TIMEOUT, async (t) => {
+  // The path is too long for a socket address.
+  const dataDir = path.join(newDirectory(), process.platform === "linux" ? "x".repeat(120) : "x");
+  const owner = await open(t, dataDir);
+  const engine = await open(t, dataDir);
+  assert.deepEqual([engine.name, engine.memberId], [owner.name, owner.memberId]);
+  await engine.auth.addRole({ name: "writer", permissions: [{ target: { prefix: "mine/" }, access: "readwrite" }] });
+  await engine.auth.addUser({ name: "ann", roles: ["writer"] });
+  const ann = engine.as("ann");
+  const server = await serve(engine, { listen: "127.0.0.1:0" });
+  const remote = await connect({ endpoints: server.addresses, timeoutMs: 60_000, thread: "inline" });
+  const large = new Uint8Array(1 << 20).fill(7);
+  for (const round of [1, 2]) {
+    await engine.waitReady();
+    assert.ok(engine.isLeader() && engine.health().ready);
+    await Promise.all(Array.from({ length: 3_000 }, (_, i) => engine.put(`keys/${i}`, String(round))));
+    let scanned = 0;
+    for await (const kv of engine.scan({ prefix: "keys/" })) scanned += Number(kv.text());
+    assert.equal(scanned, round * 3_000);
+    await engine.put("large", large);
+    assert.deepEqual(new Uint8Array((await engine.put("large", "", { prevKv: true })).prevKv!.value), large);
+    const lease = await engine.lease({ ttlMs: 60_000 });
+    assert.deepEqual(await engine.leases.list(), [lease.id]);
+    await lease.revoke();
+    assert.equal(await ann.increment("mine/count"), round);
+    await assert.rejects(ann.put("other", ""), { code: "PERMISSION_DENIED" });
+    await assert.rejects(engine.as("nobody").get("large"));
+    assert.equal(await remote.increment("remote"), round);
+    assert.match(await engine.metrics(), new RegExp(`^etcd_server_has_leader 1$.*^d_engine_runs_node ${round - 1}$`, "ms"));
+    await owner.close();
+    await assert.rejects(owner.get("large"), { code: "CLOSED" });
+  }
+  await ann.get("mine/count");
+  await engine.auth.revokeRole("ann", "writer");
+  await assert.rejects(ann.get("mine/count"), { code: "PERMISSION_DENIED" });
+  await remote.close();
+  await server.close();
+  await engine.close();
+  assert.ok(!existsSync(path.join(dataDir, "processes")));
+  await open(t, dataDir, { exclusive: true });
+});
+
+test("a write whose response was lost with its owner is applied once, and the watch resumes", TIMEOUT, async (t) => {
+  const dataDir = newDirectory();
+  const owner = await open(t, dataDir);
+  const realSocket = path.join(root, "real.sock");
+  renameSync(socketOf(dataDir), realSocket);
+  let isDropping = false;
+  const proxy = createServer((client) => {
+    const node = client.on("error", () => {}).pipe(connectSocket(realSocket));
+    node.on("data", (bytes: Buffer) => isDropping || client.write(bytes));
+    node.on("error", () => {}).on("close", () => client.destroy());
+  }).listen(path.join(root, "proxy.sock"));
+  t.after(() => void proxy.close());
+  renameSync(path.join(root, "proxy.sock"), socketOf(dataDir));
+  const engine = await open(t, dataDir);
+  const watch = engine.watch("count");
+  await watch.ready();
+  await engine.increment("count");
+  isDropping = true;
+  const pending = engine.increment("count");
+  await until(async () => (await owner.get("count"))?.text() === "2");
+  await owner.close();
+  assert.equal(await pending, 2);
+  assert.equal(await engine.increment("count"), 3);
+  const values: string[] = [];
+  for await (const batch of watch) {
+    if (batch.kind === "events") values.push(...batch.events.map((event) => (event.kind === "put" ? event.kv.text() : "")));
+    if (values.includes("3")) break;
+  }
+  assert.deepEqual(values, ["1", "2", "3"]);
+});
+
+test("options that conflict on identity or security are an error, and other differences a warning", TIMEOUT, async (t) => {
+  const dataDir = newDirectory();
+  const { listen = "" } = await freeAddresses(["listen"]);
+  const peer = { listen, joinKey: "a".repeat(32) };
+  await open(t, dataDir, { name: "n1", peer });
+  await assert.rejects(open(t, dataDir, { name: "n2", peer: { listen, joinKey: "b".repeat(32) } }), (error: Error) => {
+    assert.match(error.message, /process \d+ .* different name, peer\.joinKey;/);
+    return !/aaa|bbb/.test(error.message);
+  });
+  await assert.rejects(open(t, dataDir), { code: "INVALID_ARGUMENT", message: /peer\.joinKey, peer\.listen;/ });
+  await assert.rejects(open(t, dataDir, { peer, unsafeNoFsync: true }), { message: /different unsafeNoFsync;/ });
+  const warnings: LogRecord["fields"][] = [];
+  const log = ({ level, fields }: LogRecord): void => void (level === "warn" && warnings.push(fields));
+  await open(t, dataDir, { peer, consistency: "lease", unsafeNoFsync: false, log });
+  assert.equal(warnings.length, 0);
+  const engine = await open(t, dataDir, { peer, history: "forever", limits: { requestBytesMax: 4_096 }, log });
+  assert.deepEqual(warnings, [{ options: "history, limits.requestBytesMax", pid: process.pid }]);
+  await engine.put("large", new Uint8Array(10_000));
+});
+
+test("only the owner's user can reach the socket, and an exclusive engine shares nothing", TIMEOUT, async (t) => {
+  const dataDir = newDirectory();
+  mkdirSync(path.join(dataDir, "processes"));
+  chmodSync(path.join(dataDir, "processes"), 0o777);
+  const owner = await open(t, dataDir);
+  assert.deepEqual(
+    [statSync(path.join(dataDir, "processes")).mode & 0o777, statSync(socketOf(dataDir)).mode & 0o777],
+    [0o700, 0o600],
+  );
+  await assert.rejects(open(t, dataDir, { exclusive: true }), { code: "IN_USE" });
+  await owner.close();
+  await open(t, dataDir, { exclusive: true });
+  await assert.rejects(open(t, dataDir), { code: "IN_USE" });
+});
+
+test("another copy of the package shares the node and replaces a job, however often it is reloaded", TIMEOUT, async (t) => {
+  const copyPath = newDirectory();
+  cpSync(repoPath("dist"), path.join(copyPath, "dist"), { recursive: true, filter: (file) => !file.endsWith("/types") });
+  writeFileSync(path.join(copyPath, "package.json"), readFileSync(repoPath("package.json")));
+  symlinkSync(repoPath("node_modules"), path.join(copyPath, "node_modules"));
+  const copy = ((await import(pathToFileURL(path.join(copyPath, "dist/index.js")).href)) as { Engine: typeof Engine }).Engine;
+  assert.notEqual(copy, Engine);
+  const dataDir = newDirectory();
+  const running = new Set<number>();
+  const engines: Engine[] = [];
+  for (let edit = 0; edit < 1_000; edit++) {
+    const engine = await open(t, dataDir, {}, edit % 2 === 0 ? Engine : copy);
+    engines.push(engine);
+    if (edit > 1 && edit < 999) continue;
+    engine.singleton("job", async ({ signal }) => {
+      running.add(edit);
+      await once(signal, "abort");
+      running.delete(edit);
+    });
+    await until(() => running.has(edit));
+    assert.deepEqual([...running], [edit]);
+  }
+  assert.equal(new Set(engines).size, ENGINES_PER_PROCESS_MAX);
+  // Each open takes one close.
+  for (const engine of engines.slice(1, -1)) await engine.close();
+  await engines.at(-1)!.put("open", "");
+  await engines.at(-1)!.close();
+  await assert.rejects(engines.at(-1)!.put("open", ""), { code: "CLOSED" });
+});
+
+test("of engines that close together with leave, exactly the last leaves the cluster", TIMEOUT, async (t) => {
+  const { first = "", second = "" } = await freeAddresses(["first", "second"]);
+  const seed = await open(t, newDirectory(), { name: "n1", peer: { listen: first } });
+  const dataDir = newDirectory();
+  const options = { name: "n2", peer: { listen: second }, join: [first] };
+  // The second attaches before the node has joined.
+  const engines = [await open(t, dataDir, options), await open(t, dataDir, options), await open(t, dataDir, options)];
+  const lock = await engines[1]!.lock("lock", { ttlMs: 60_000 });
+  await engines[0]!.close({ leave: true });
+  await lock.txn({ success: [{ put: "guarded", value: "" }] });
+  assert.equal((await seed.members()).members.length, 2);
+  engines.push(await open(t, dataDir, options));
+  await Promise.all(engines.map((engine) => engine.close({ leave: true })));
+  assert.equal((await seed.members()).members.length, 1);
+});
+
+test("an attached engine stops with its node when the member is removed", TIMEOUT, async (t) => {
+  const { first = "", second = "" } = await freeAddresses(["first", "second"]);
+  const seed = await open(t, newDirectory(), { name: "n1", peer: { listen: first } });
+  const dataDir = newDirectory();
+  const options = { name: "n2", peer: { listen: second }, join: [first] };
+  await open(t, dataDir, options);
+  const engine = await open(t, dataDir, options);
+  await engine.put("a", "");
+  await seed.cluster.remove(engine.memberId);
+  await until(() => engine.state.kind === "removed");
+  await assert.rejects(engine.put("a", ""), { code: "UNAVAILABLE", details: { reason: "removed" } });
+});
+
+test("a build step gets an engine that touches no directory, joins no cluster and runs no jobs", TIMEOUT, async (t) => {
+  const dataDir = path.join(newDirectory(), "data");
+  const engine = await open(t, dataDir, { buildStep: true, peer: { listen: "127.0.0.1:1" }, join: ["127.0.0.1:2"] });
+  const work = (): void => assert.fail("a job ran");
+  await engine.queue("mail").add({});
+  const jobs = [engine.singleton("a", work), engine.schedule("b", { everyMs: 1_000 }, work), engine.queue("mail").work(work)];
+  await until(() => jobs.every(({ state }) => state === "closed"));
+  assert.equal((await engine.queue("mail").counts()).waiting, 1);
+  assert.ok(!existsSync(dataDir));
+});
+
+/** Speaks the protocol as version 0.3.0 does. A change that breaks these messages needs a new PROCESS_PROTOCOL. */
+class RawClient {
+  readonly socket: Socket;
+  readonly #received: Record<string, unknown>[] = [];
+
+  constructor(dataDir: string) {
+    const reader = new ProcessFrameReader(Number.POSITIVE_INFINITY);
+    this.socket = connectSocket(socketOf(dataDir)).on("error", () => {});
+    this.socket.on("data", (chunk: Buffer) => this.#received.push(...reader.push(chunk).map(({ message }) => message)));
+  }
+
+  async request(
+    message: { readonly kind: string; readonly [field: string]: unknown },
+    kind: string,
+  ): Promise<Record<string, unknown>> {
+    this.socket.write(encodeProcessFrame(message));
+    return await this.receive(kind);
+  }
+
+  async receive(kind: string): Promise<Record<string, unknown>> {
+    const find = (): number => this.#received.findIndex((received) => received["kind"] === kind);
+    await until(() => find() >= 0);
+    return this.#received.splice(find(), 1)[0]!;
+  }
+}
+
+test("the node serves the messages of version 0.3.0, and survives those that it does not know", TIMEOUT, async (t) => {
+  const dataDir = newDirectory();
+  const owner = await open(t, dataDir);
+  await owner.put("k", "v");
+  const hello = { kind: "hello", protocol: 1, isSuccessor: false };
+  const client = new RawClient(dataDir);
+  let call = (await client.request(hello, "opened"))["firstCall"] as number;
+  const fresh = { consistency: "linearizable", minRevision: 0, timeoutMs: 60_000 };
+  const interval = { start: Uint8Array.of(107), end: Uint8Array.of(108) };
+  const request = { interval, limit: 0, order: "ascending", sortBy: "key", keysOnly: false, countOnly: false };
+  const range = { kind: "range", request, bytesMax: 0, pin: false, pinned: 0, ...fresh };
+  const { kvs: _, ...page } = await client.request({ ...range, call: ++call }, "range");
+  assert.deepEqual(page, { kind: "range", call, returned: 1, count: 1, more: false, revision: 2 });
+  const watch = { kind: "watch", interval, fromRevision: 1, initial: false, prevKv: false, onGap: "throw", progressMs: 0 };
+  const update = await client.request({ ...watch, call: ++call, creditBytes: 1_000 }, "watchUpdate");
+  assert.deepEqual(
+    [update["call"], update["type"], update["revision"], update["count"], update["more"]],
+    [call, "events", 2, 1, false],
+  );
+  for (const unknown of [
+    { kind: "future" },
+    { kind: "backupPosition", timeoutMs: 1 },
+    { ...range, request: {} },
+    { kind: "toString" },
+  ]) {
+    const { error } = await client.request({ ...unknown, call: ++call }, "failed");
+    assert.equal((error as { code: string }).code, "UNSUPPORTED");
+  }
+  await client.request({ kind: "close" }, "closed");
+
+  const newer = new RawClient(dataDir);
+  assert.equal((await newer.request({ ...hello, protocol: 2 }, "welcome"))["protocol"], 1);
+  await until(() => newer.socket.closed);
+  const foreignId = Buffer.concat([
+    encodeProcessFrame(hello),
+    encodeProcessFrame({ kind: "cancel", call: 1 } as { kind: string }),
+  ]);
+  for (const garbage of [Buffer.alloc(64), Buffer.alloc(64, 255), foreignId]) {
+    const { socket } = new RawClient(dataDir);
+    socket.write(garbage);
+    await until(() => socket.closed);
+  }
+  assert.equal((await owner.get("k"))?.text(), "v");
+});

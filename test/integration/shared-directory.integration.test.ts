@@ -1,0 +1,175 @@
+/** Several processes on one data directory, some of which are killed, paused or blocked. */
+import assert from "node:assert/strict";
+import { spawnSync } from "node:child_process";
+import { mkdtempSync, readdirSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import path from "node:path";
+import { after, test, type TestContext } from "node:test";
+import { Engine } from "d-engine";
+import { CliProcess } from "../../src/cli/test/processes.ts";
+import { run } from "../../src/cli/test/run-cli.ts";
+import { until } from "../../src/host/test/until.ts";
+import { repoPath } from "../support/paths.ts";
+import { findOwner, killOwners, startSharing } from "../support/sharing.ts";
+
+const root = mkdtempSync(path.join(tmpdir(), "d-engine-shared-"));
+after(() => rmSync(root, { recursive: true, force: true }));
+const newDirectory = (): string => mkdtempSync(path.join(root, "data-"));
+/** No test runs long enough for such a lease to expire. */
+const ttlMs = 3_600_000;
+const TIMEOUT = { timeout: 120_000 };
+
+async function open(t: TestContext, dataDir: string): Promise<Engine> {
+  const engine = await Engine.open({ dataDir, timeoutMs: 60_000 });
+  t.after(() => engine.close());
+  return engine;
+}
+
+const isHeld = async (engine: Engine, name: string): Promise<boolean> => (await engine.count({ prefix: `${name}/` })) > 0;
+
+async function assertReleased(engine: Engine): Promise<void> {
+  await until(async () => !(await isHeld(engine, "lock")) && !(await isHeld(engine, "job")) && !(await engine.get("presence")));
+  assert.ok(await engine.get("explicit"), "an explicit lease keeps its TTL");
+}
+
+test("processes that start together share one node, and survive kills of its owner under load", TIMEOUT, (t) =>
+  killOwners(t, newDirectory(), 2),
+);
+
+test("the locks and jobs of a killed process are released at once, but not its explicit leases", TIMEOUT, async (t) => {
+  const dataDir = newDirectory();
+  const engine = await open(t, dataDir);
+  const own = await engine.lock("own", { ttlMs });
+  const other = await startSharing(t, { dataDir });
+  await other.request({ kind: "hold", ttlMs });
+  assert.ok((await isHeld(engine, "lock")) && (await isHeld(engine, "job")));
+  await other.kill();
+  await assertReleased(engine);
+  await own.txn({ success: [{ put: "guarded", value: "" }] });
+});
+
+test("a restarted process does not wait for the locks of its predecessor", TIMEOUT, async (t) => {
+  const dataDir = newDirectory();
+  const predecessor = await startSharing(t, { dataDir });
+  await predecessor.request({ kind: "hold", ttlMs });
+  await predecessor.kill();
+  await assertReleased(await open(t, dataDir));
+});
+
+test("a paused process keeps its locks although its connection has closed", TIMEOUT, async (t) => {
+  const dataDir = newDirectory();
+  const owner = await open(t, dataDir);
+  const paused = await startSharing(t, { dataDir });
+  await paused.request({ kind: "hold", ttlMs });
+  paused.signal("SIGSTOP");
+  await owner.close();
+  const engine = await open(t, dataDir);
+  await waitForSweep(t, dataDir);
+  assert.ok((await isHeld(engine, "lock")) && (await isHeld(engine, "job")));
+  await paused.kill();
+  await assertReleased(engine);
+});
+
+/** Waits until the owner has checked all processes, which it has once it has cleaned up after one more. */
+async function waitForSweep(t: TestContext, dataDir: string): Promise<void> {
+  const list = (): string[] => readdirSync(path.join(dataDir, "processes")).filter((name) => name.startsWith("leases-"));
+  for (let sweep = 0; sweep < 2; sweep++) {
+    const before = list();
+    const extra = await startSharing(t, { dataDir });
+    const record = list().find((name) => !before.includes(name))!;
+    await extra.kill();
+    await until(() => !list().includes(record));
+  }
+}
+
+const IN_PID_NAMESPACE = ["unshare", "--pid", "--fork", "--kill-child", "--mount-proc"];
+
+test(
+  "a process in another PID namespace can attach, and its locks keep their TTL",
+  { ...TIMEOUT, skip: spawnSync("env", [...IN_PID_NAMESPACE, "true"]).status !== 0 && "cannot create a PID namespace" },
+  async (t) => {
+    const dataDir = newDirectory();
+    const engine = await open(t, dataDir);
+    // Its PID there is one that no process has here.
+    const setPid = ["sh", "-c", 'echo $(($(cat /proc/sys/kernel/pid_max) - 100)) > /proc/sys/kernel/ns_last_pid; "$@"; :', "sh"];
+    const contained = await startSharing(t, { dataDir }, [...IN_PID_NAMESPACE, ...setPid]);
+    await contained.request({ kind: "hold", ttlMs });
+    await waitForSweep(t, dataDir);
+    assert.ok(await isHeld(engine, "lock"));
+  },
+);
+
+test("a blocked owner delays no other process, and a blocked process keeps its locks", TIMEOUT, async (t) => {
+  const dataDir = newDirectory();
+  const owner = await startSharing(t, { dataDir });
+  owner.request({ kind: "block", ms: ttlMs }).catch(() => {});
+  const attached = await startSharing(t, { dataDir });
+  await attached.request({ kind: "hold", ttlMs: 4_000 });
+  assert.equal(await attached.request({ kind: "block", ms: 4_200 }), true);
+  assert.equal(await findOwner(dataDir), owner.pid);
+});
+
+test("the workers of node:cluster share the directory, and exit once they have closed it", TIMEOUT, async (t) => {
+  const program = path.join(newDirectory(), "app.mjs");
+  writeFileSync(
+    program,
+    `import cluster from "node:cluster";
+    import { once } from "node:events";
+    import { Engine } from ${JSON.stringify(repoPath("dist/index.js"))};
+    const open = () => Engine.open({ dataDir: ${JSON.stringify(newDirectory())}, timeoutMs: 60_000 });
+    if (cluster.isPrimary) {
+      await Promise.all([1, 2, 3].map(() => once(cluster.fork(), "exit")));
+      const engine = await open();
+      console.log("count", (await engine.get("count")).text());
+      await engine.close();
+    } else {
+      const engine = await open();
+      for (let i = 0; i < 50; i++) await engine.withLock("lock", () => engine.increment("count"));
+      await engine.close();
+      cluster.worker.disconnect();
+    }`,
+  );
+  const app = new CliProcess(t, [program], { command: [process.execPath], isGroupLeader: true });
+  assert.deepEqual([await app.exited, app.stdout, app.stderr], [0, "count 150\n", ""]);
+});
+
+test("under node --watch, a singleton starts without waiting for its predecessor", TIMEOUT, async (t) => {
+  const program = path.join(newDirectory(), "app.mjs");
+  const dataDir = JSON.stringify(newDirectory());
+  const save = (edit: number): void =>
+    writeFileSync(
+      program,
+      `import { Engine } from ${JSON.stringify(repoPath("dist/index.js"))};
+      const engine = await Engine.open({ dataDir: ${dataDir} });
+      engine.singleton("job", { ttlMs: ${ttlMs} }, () => new Promise(() => console.log("running edit ${edit}")));`,
+    );
+  save(1);
+  const app = new CliProcess(t, [program], { command: [process.execPath, "--watch"], isGroupLeader: true });
+  await app.waitForOutput(/running edit 1/);
+  save(2);
+  await app.waitForOutput(/running edit 2/);
+});
+
+test("the CLI reaches a running application through --data-dir, and its locks keep their TTL", TIMEOUT, async (t) => {
+  const dataDir = newDirectory();
+  const cli = (...args: string[]): ReturnType<typeof run> => run([...args, "--data-dir", dataDir, "--timeout", "60s"]);
+  const missing = await cli("get", "a");
+  assert.equal(missing.code, 3);
+  assert.match(missing.stderr, /no application responds/);
+  assert.deepEqual(readdirSync(dataDir), []);
+  const engine = await open(t, dataDir);
+  assert.equal((await cli("put", "a", "1")).stdout, "revision 2\n");
+  assert.equal((await engine.get("a"))?.text(), "1");
+  assert.match((await cli("get", "a", "--prefix")).stdout, /^a\n1\n/);
+  assert.match((await cli("status")).stdout, new RegExp(engine.clusterId));
+  assert.match((await cli("watch", "a", "--rev", "1", "--count", "1")).stdout, /PUT\na\n1/);
+  assert.equal((await cli("snapshot", "save", path.join(newDirectory(), "snapshot.db"))).code, 0);
+  assert.equal((await cli("get", "a", "--endpoints", "127.0.0.1:1")).code, 2);
+
+  const args = ["lock", "nightly", "--data-dir", dataDir, "--ttl", "3600", "--", "sh", "-c", "echo holding; exec sleep 600"];
+  const holder = new CliProcess(t, args, { isGroupLeader: true, environment: { TMPDIR: root } });
+  await holder.waitForOutput(/holding/);
+  holder.child.kill("SIGKILL");
+  await waitForSweep(t, dataDir);
+  assert.ok(await isHeld(engine, "nightly"));
+});
