@@ -16,7 +16,7 @@ export default {
     "examples/service/{main,replica}.ts",
     "examples/demo/{main,node}.ts",
     "bench/{main,sequential-writes}.ts",
-    "bench/{floor-member,lock-member,member}.ts",
+    "bench/{discovery-member,floor-member,lock-member,member}.ts",
     "bench/fixed-cost-process.ts",
     "bench/{slow,timed}/*.ts",
     "bench/{rpc,server}/*.ts",

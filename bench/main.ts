@@ -18,6 +18,7 @@ import { measureAuth } from "./auth.ts";
 import { measureSharing } from "./sharing.ts";
 import { measureConnect } from "./connect.ts";
 import { measureContinuousBackup, measureDisaster } from "./continuous-backup.ts";
+import { measureDiscovery } from "./discovery.ts";
 import { measureIncrements, measureViewReads } from "./data.ts";
 import { measureAuthorization } from "./authorization.ts";
 import { startEngine, type Mode } from "./engine.ts";
@@ -515,6 +516,7 @@ const sections: Readonly<Record<string, () => Promise<void>>> = {
   backup: measureBackups,
   continuous: () => measureContinuousBackup(context),
   disaster: () => measureDisaster(context),
+  discovery: () => measureDiscovery(context),
   kill: () => measureFailover(context),
   stop: () => measureLeaderShutdown(context),
   rolling: () => measureRollingRestart(context),

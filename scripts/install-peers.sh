@@ -37,6 +37,7 @@ kubernetes  go      $peer_sources/kubernetes
 apiserver   micromamba
 rust        cargo   $peer_sources/rust
 s3          micromamba
+dnsmasq     apt-get
 chromium    apt-get
 proxies     apt-get
 "
@@ -66,6 +67,12 @@ install_tools() { apt_install h2load=nghttp2-client ip=iproute2 zsh=zsh fish=fis
 install_s3() {
   micromamba create --yes --quiet --prefix "$PWD/conda" --override-channels --channel conda-forge seaweedfs=4.18 rclone=1.73
   provide "S3_SEAWEEDFS=$PWD/conda/bin/weed" "S3_RCLONE=$PWD/conda/bin/rclone"
+}
+
+# The base package has the program, and no service.
+install_dnsmasq() {
+  apt_install /usr/sbin/dnsmasq=dnsmasq-base ip=iproute2
+  provide "DNSMASQ=/usr/sbin/dnsmasq"
 }
 
 install_chromium() { apt_install chromium=chromium; }

@@ -63,7 +63,7 @@ export function checkBackupLocation(
 ): BackupLocation {
   checkOptions(location, known, argument);
   const { url, encryptionKey, credentials } = location;
-  const problem = findUrlProblem(url);
+  const problem = findBucketUrlProblem(url);
   if (problem !== undefined) throw invalidArgument(`${argument}.url`, problem);
   const key = typeof encryptionKey === "string" ? encryptionKey.trim() : undefined;
   if (encryptionKey !== undefined && (key === undefined || key.length < BACKUP_KEY_LENGTH_MIN || /\s/.test(key))) {
@@ -75,7 +75,8 @@ export function checkBackupLocation(
   return { url, encryptionKey: key, credentials };
 }
 
-function findUrlProblem(text: string): string | undefined {
+/** Returns why a text is not the URL of a bucket, or undefined if it is one. */
+export function findBucketUrlProblem(text: string): string | undefined {
   const expected = "must be s3://BUCKET/PREFIX or file:///DIRECTORY";
   if (typeof text !== "string") return `${expected}, got ${describeValue(text)}`;
   if (/^[^?]*\/\/[^/]*@|^s3:\/\/[^/]*:.*@/.test(text)) return "must not contain credentials; pass them in the environment";

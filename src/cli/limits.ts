@@ -251,3 +251,7 @@ export const CLI_RATE_LIMIT_KEYS_DEFAULT = 20;
 export const REVERT_PREVIEW_ROWS_MAX = 100;
 /** Length at which the preview of `revert` truncates a value, so that two fit on a line. */
 export const REVERT_PREVIEW_VALUE_LENGTH_MAX = 40;
+
+/** How long `bootstrap` waits for the replica, which looks for the request at least every DISCOVERY_POLL_MS_MAX, and how often it checks. */
+export const BOOTSTRAP_TIMEOUT_MS = 20_000;
+export const BOOTSTRAP_POLL_MS = 50;

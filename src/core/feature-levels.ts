@@ -38,6 +38,9 @@ export const TIMESTAMPS_FEATURE_LEVEL = 2;
 /** The level at which backups have etcd's format, and at which a state may come from an import of that format. */
 export const ETCD_SNAPSHOT_FEATURE_LEVEL = 2;
 
+/** The level at which a configuration may be sealed, and mark members as leaving. */
+export const SEAL_FEATURE_LEVEL = 2;
+
 /** Returns the definition of a level that this build supports. */
 export function featureLevelOf(level: number): FeatureLevel {
   return FEATURE_LEVELS[level - 1]!;

@@ -48,6 +48,14 @@ export function openEmbeddedEngine(
   return openNodeClient(port, (opened) => new EmbeddedEngine(port, clock, settings, random, opened), settings.log);
 }
 
+/** How a replica that discovered its cluster leaves it. */
+export interface Departure {
+  /** Resolves within closeTimeoutMs. Never rejects. */
+  leave(): Promise<void>;
+  /** Called when the engine has ended, whether or not it has left. */
+  stop(): void;
+}
+
 // oxlint-disable-next-line typescript/no-unsafe-declaration-merging -- the constructor defines these methods
 export interface EmbeddedEngine extends Operations, Recipes {}
 
@@ -60,6 +68,17 @@ export class EmbeddedEngine extends NodeClient implements Engine {
   readonly #sharing: EngineSettings["sharing"];
   #closing: Promise<void> | undefined;
   #backup: RunningBackup | undefined;
+  #departure: Departure | undefined;
+
+  /** The engine then leaves its cluster when it closes, unless it is told otherwise. */
+  static setDeparture(engine: EmbeddedEngine, departure: Departure): void {
+    engine.#departure = departure;
+  }
+
+  /** See Uploader.flush(). */
+  static flushBackup(engine: EmbeddedEngine): Promise<boolean> {
+    return engine.#backup?.flush() ?? Promise.resolve(false);
+  }
 
   /** The engine flushes and stops the backup when it closes. */
   static startBackup(engine: EmbeddedEngine, start: (host: BackupHost) => RunningBackup): void {
@@ -83,6 +102,7 @@ export class EmbeddedEngine extends NodeClient implements Engine {
         // The node can also stop without close() being called.
         this.#certificates.close();
         this.#backup?.stop();
+        this.#departure?.stop();
         this.#scope.close().catch(() => {}); // Never rejects.
       },
       finishClosing: (remainingMs) => this.#authCache.audit?.close(Math.min(AUDIT_FLUSH_MS_MAX, remainingMs)),
@@ -187,15 +207,21 @@ export class EmbeddedEngine extends NodeClient implements Engine {
 
   async #close(options: CloseOptions | undefined): Promise<void> {
     const { clock } = this.#core.context;
-    const startedAt = clock.now();
+    let startedAt = clock.now();
     const recipesClosed = this.#scope.close();
     // If there is nothing to wait for, skip the await so that calls are rejected from this tick on.
     if (!this.#scope.isEmpty) await recipesClosed;
     // If another process goes on running the member, the backup and the membership are its concern.
     if (this.#sharing?.handOver?.(options) === true) return await this.#core.lifecycle.close(clock.now() - startedAt);
+    const leave = options?.leave ?? this.#departure !== undefined;
+    if (leave && this.#departure !== undefined) {
+      const leftAt = clock.now();
+      await this.#departure.leave();
+      startedAt += clock.now() - leftAt;
+    }
     if (this.#backup !== undefined) await this.#flushBackup(this.#backup, startedAt);
     const elapsedMs = clock.now() - startedAt;
-    if (options?.leave === true && !this.#core.lifecycle.isClosing) await this.#leave();
+    if (leave && this.#departure === undefined && !this.#core.lifecycle.isClosing) await this.#leave();
     await this.#core.lifecycle.close(elapsedMs);
   }
 

@@ -49,6 +49,8 @@ export interface Engine extends Client {
    * `closeTimeoutMs`. If the others would lose quorum, it stays a member and logs why. The data
    * directory cannot be reused after leaving. Of several processes that share the directory, only
    * the last to close leaves.
+   *
+   * With `discovery`, `leave` defaults to true, the directory can be reused, and the last replica seals the backup.
    */
   close(options?: CloseOptions): Promise<void>;
   ref(): this;

@@ -162,3 +162,22 @@ export const AUTH_CACHE_WAITING_MAX = { unauthenticated: 4_096, users: 16_384, a
 export const DATA_DIR_DEFAULT = "d-engine-data";
 /** Nesting of the deepest option, `audit.omit[0].users`. */
 export const OPTION_DEPTH_MAX = 5;
+// Discovery
+
+/** The default peer port, which is also etcd's. */
+export const DISCOVERY_PEER_PORT = 2380;
+/** Replicas that crash rarely return, so their votes move sooner than usual. This still outlasts a container restart. */
+export const DISCOVERY_REPLACE_AFTER_MS_DEFAULT = 30_000;
+/** Likewise, so that dead replicas do not use up MEMBERS_MAX. A replica that is removed while it runs must be restarted. */
+export const DISCOVERY_REMOVE_AFTER_MS_DEFAULT = 600_000;
+/** Delays between a waiting replica's looks at the ledger, and between attempts to leave or seal. */
+export const DISCOVERY_POLL_MS_MIN = 250;
+export const DISCOVERY_POLL_MS_MAX = 2_000;
+/** After this long without a leader, a waiting replica explains its choices, and `abandonCluster` takes effect. */
+export const DISCOVERY_PATIENCE_MS = 10_000;
+/** A waiting replica repeats an unchanged reason this often. */
+export const DISCOVERY_LOG_INTERVAL_MS = 60_000;
+/** How often a running replica checks that its cluster has no successor, at the cost of one request. */
+export const DISCOVERY_CHECK_MS = 10_000;
+/** Concurrent conditional writes in the probe of a bucket. */
+export const DISCOVERY_PROBE_WRITES = 3;

@@ -29,9 +29,13 @@ export function checkEngineOptions(options: EngineOptions): ResolvedOptions {
 export async function openResolvedEngine(resolved: ResolvedOptions): Promise<EmbeddedEngine> {
   const startBackup =
     resolved.backup && (await (await import("../backup/upload/start-backup.ts")).prepareBackup(resolved.backup, resolved));
-  const engine = await openEmbeddedEngine(await openNode(resolved), createNodeClock(), resolved.settings);
-  if (startBackup !== undefined) EmbeddedEngine.startBackup(engine, startBackup);
-  return engine;
+  const open = async (node: ResolvedOptions["node"]): Promise<EmbeddedEngine> => {
+    const engine = await openEmbeddedEngine(await openNode({ ...resolved, node }), createNodeClock(), resolved.settings);
+    if (startBackup !== undefined) EmbeddedEngine.startBackup(engine, startBackup);
+    return engine;
+  };
+  if (resolved.discovery === undefined) return open(resolved.node);
+  return (await import("./discovery/open-replica.ts")).openReplica(resolved, open);
 }
 
 /**

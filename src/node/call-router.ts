@@ -39,6 +39,19 @@ export interface CallRouterOptions {
   close(timeoutMs: number): void;
 }
 
+/** What a sealed node still serves. None of these calls gives a client any data. */
+const SEALING_CALLS: ReadonlySet<ToNode["kind"]> = new Set([
+  "attach",
+  "backup",
+  "backupEntries",
+  "backupPosition",
+  "backupReport",
+  "cancel",
+  "close",
+  "inspect",
+  "members",
+] as const);
+
 /** One per node. */
 export class CallRouter {
   readonly outage: QuorumOutage = new QuorumOutage();
@@ -64,6 +77,7 @@ export class CallRouter {
   route(call: ToNode, now: number): void {
     const { phase, raft } = this.#context;
     if (phase !== "open" && call.kind !== "close" && call.kind !== "cancel") return this.reject(call);
+    if (raft?.configuration.isSealed === true && !SEALING_CALLS.has(call.kind)) return this.reject(call);
     // A leader may have emerged in this very iteration.
     const rejection = raft?.leader === undefined ? this.outage.rejection(call, now) : undefined;
     if (rejection !== undefined && call.kind === "write") this.#options.proposals.failedCount += call.commands;

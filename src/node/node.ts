@@ -442,7 +442,7 @@ export class Node {
   }
 
   #publish(): void {
-    this.#state.publish(this.#phase === "open" ? this.#raft : undefined);
+    this.#state.publish(this.#phase === "open" && this.#raft?.configuration.isSealed !== true ? this.#raft : undefined);
   }
 
   #armTimer(now: number): void {

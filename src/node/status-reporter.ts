@@ -197,6 +197,7 @@ export class StatusReporter {
       peerProblems,
       unreachableMembers: peers.unreachable,
       isAuthEnabled,
+      ...(raft?.configuration.isSealed === true ? { isSealed: true } : {}),
     };
     this.#context.post({ kind: "status", status: this.#status });
   }

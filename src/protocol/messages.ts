@@ -305,6 +305,8 @@ export interface NodeStatus {
   readonly ready: boolean;
   /** Whether the state is at least as new as any that this member served before it started. */
   readonly hasCaughtUp?: boolean;
+  /** Set once the log has the cluster's seal, which may not be committed yet. */
+  readonly isSealed?: true;
   readonly members: MembersState;
   readonly durable: boolean;
   readonly listening: string | undefined;

@@ -20,7 +20,8 @@ import { ProcessLeaseIds } from "./process-leases.ts";
 
 /**
  * Resolves once the node has recovered the data directory and is participating in its cluster. It
- * does not wait for a quorum, so three nodes can be opened sequentially. Rejects with
+ * does not wait for a quorum, so three nodes can be opened sequentially. With `discovery`, it
+ * waits until the replica is ready, and may also reject with ABORTED or UNSUPPORTED. Rejects with
  * INVALID_ARGUMENT, IN_USE (directory or port), CORRUPT, INCOMPATIBLE, OVERLOADED, NO_SPACE or
  * DISK_FAILED.
  */
@@ -81,7 +82,9 @@ async function openOrAttach(
     const election = await tryBecomeOwner(directory);
     // The hidden engine serves no users and runs no recipes.
     const settings = { ...resolved.settings, audit: undefined, sharing: {} };
-    return election && (await openOwner(directory, election, { ...resolved, settings }, described));
+    // The signal aborts only Engine.open.
+    const discovery = resolved.discovery && { ...resolved.discovery, signal: undefined };
+    return election && (await openOwner(directory, election, { ...resolved, settings, discovery }, described));
   };
   while (clock.now() < deadline) {
     if (existsSync(join(directory, NODE_SOCKET))) {

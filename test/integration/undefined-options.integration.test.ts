@@ -128,6 +128,8 @@ const history: Undefined<HistoryOptions> = {
   bytesMax: undefined,
 };
 const peer: Undefined<PeerOptions> = {
+  listen: undefined,
+  zone: undefined,
   advertise: undefined,
   tls: undefined,
   insecure: undefined,
@@ -162,6 +164,9 @@ const engineOptions: Undefined<EngineOptions> = {
   backup: undefined,
   exclusive: undefined,
   buildStep: undefined,
+  discovery: undefined,
+  abandonCluster: undefined,
+  signal: undefined,
   ...node,
   store: undefined,
   history: undefined,

@@ -1,7 +1,7 @@
 /** Continuous backup against SeaweedFS, which honors conditional writes, and rclone, which ignores them. */
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
-import { mkdirSync, writeFileSync } from "node:fs";
+import { mkdirSync } from "node:fs";
 import path from "node:path";
 import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -10,32 +10,7 @@ import { Engine } from "d-engine";
 import { withBackupReader } from "../../src/backup/read-backup.ts";
 import { temporaryDirectory } from "../../src/cli/test/processes.ts";
 import { freePorts } from "../../src/host/node-free-ports.ts";
-
-const keys = { accessKeyId: "backup", secretAccessKey: "backup-secret" };
-
-function seaweedArguments(root: string, ports: readonly number[]): string[] {
-  const identity = {
-    name: "backup",
-    credentials: [{ accessKey: keys.accessKeyId, secretKey: keys.secretAccessKey }],
-    actions: ["Admin", "Read", "Write", "List"],
-  };
-  writeFileSync(path.join(root, "s3.json"), JSON.stringify({ identities: [identity] }));
-  const portFlags = ["s3", "master", "volume", "filer"].flatMap((name, at) => [
-    `-${name}.port=${ports[2 * at]}`,
-    `-${name}.port.grpc=${ports[2 * at + 1]}`,
-  ]);
-  const flags = [
-    "-s3",
-    "-volume.max=40",
-    "-s3.config=s3.json",
-    "-s3.port.iceberg=0",
-    "-ip=127.0.0.1",
-    "-ip.bind=127.0.0.1",
-    "-dir=store",
-    "-master.volumeSizeLimitMB=64",
-  ];
-  return ["server", ...flags, ...portFlags];
-}
+import { S3_KEYS as keys, seaweedArguments } from "../support/seaweedfs.ts";
 
 for (const [name, program, honorsConditions] of [
   ["SeaweedFS", process.env["S3_SEAWEEDFS"], true],

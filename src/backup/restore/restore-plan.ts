@@ -61,7 +61,9 @@ function chooseTimeline(url: string, all: readonly Timeline[], { timeline: id, t
   );
   const covering = started.filter((timeline) => value !== undefined && newestOf(timeline, field) >= value);
   const candidates = [covering, started, timelines].find((list) => list.length > 0)!;
-  const best = (by: "revision" | "timeMs"): Timeline => candidates.reduce((a, b) => (newestOf(b, by) > newestOf(a, by) ? b : a));
+  // The successor of a sealed cluster ties with it in revision until its first write.
+  const newestFirst = candidates.toSorted((a, b) => newestOf(b, "timeMs") - newestOf(a, "timeMs"));
+  const best = (by: "revision" | "timeMs"): Timeline => newestFirst.reduce((a, b) => (newestOf(b, by) > newestOf(a, by) ? b : a));
   // A restored cluster is ahead in both. One that started empty by mistake is newer only in time, and must not win silently.
   if (covering.length <= 1 && best("revision") === best("timeMs")) return best("revision");
   const choices = candidates.map((timeline) => `${timeline.id} (through revision ${newestOf(timeline, "revision")})`);

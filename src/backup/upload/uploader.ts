@@ -34,7 +34,8 @@ export class Uploader {
    * the leader or stops being one. It waits for as long as the bucket fails.
    */
   async flush(): Promise<boolean> {
-    await this.#poll();
+    // An old position would not cover the latest entries.
+    if (!(await this.#poll())) return false;
     return (await this.#term?.flush()) ?? false;
   }
 
@@ -52,20 +53,22 @@ export class Uploader {
     }
   }
 
-  /** Never rejects. */
-  async #poll(): Promise<void> {
+  /** Returns whether the node responded. Never rejects. */
+  async #poll(): Promise<boolean> {
     try {
       const { position, report, candidate } = await this.#context.source.poll();
-      if (this.#isStopped) return;
+      if (this.#isStopped) return false;
       if (position?.term !== this.#term?.term) {
         this.#term?.stop();
         this.#term = position && new UploadTerm(this.#context, position, report);
       }
       if (position !== undefined) this.#term!.onPosition(position);
       this.#standby.onReport(report, candidate);
+      return true;
     } catch (error) {
       // A node that is merely slow is asked again.
       if (EngineError.is(error) && !error.isRetryable) this.stop();
+      return false;
     }
   }
 }

@@ -2,6 +2,7 @@
 import type { CliCommand } from "../command.ts";
 import { authCommands } from "./auth.ts";
 import { authRecover } from "./auth-recover.ts";
+import { bootstrap } from "./bootstrap.ts";
 import { certsCommands } from "./certs.ts";
 import { checkPerf } from "./check-perf.ts";
 import { compact } from "./compact.ts";
@@ -62,6 +63,7 @@ export const commands: readonly CliCommand[] = [
   ...distributionCommands,
   ...queueCommands,
   ...rateLimitCommands,
+  bootstrap,
   ...memberCommands,
   endpointStatus,
   endpointHealth,

@@ -286,6 +286,19 @@ const EFFECTS: Readonly<
     ({ engine }) => engine.join,
     ["a:3", "b:4"],
   ],
+  discovery: [
+    ["--discovery", "dns:app", "--join-key-file", writeConfigFile("key", "k".repeat(32))],
+    ({ engine: { discovery, name, peer }, leavesOnStop }) => [
+      discovery,
+      name ?? "",
+      peer?.listen,
+      peer?.replaceAfterMs ?? 0,
+      leavesOnStop,
+    ],
+    ["dns:app", "", "0.0.0.0:2380", 0, true],
+  ],
+  "abandon-cluster": [["--abandon-cluster", "0123456789abcdef"], ({ engine }) => engine.abandonCluster, "0123456789abcdef"],
+  zone: [["--listen-peer-urls", "http://127.0.0.1:2", "--zone", "a"], ({ engine }) => engine.peer?.zone, "a"],
   learner: [["--learner"], ({ engine }) => engine.role, "learner"],
   "if-wiped": [["--if-wiped", "replace"], ({ engine }) => engine.ifWiped, "replace"],
   "replace-after": [

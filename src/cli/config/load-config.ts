@@ -17,6 +17,7 @@ import {
   type Setting,
   type SettingValue,
 } from "../../engine/settings/setting.ts";
+import { DISCOVERY_PEER_PORT } from "../../engine/limits.ts";
 import { closestMatch, type CommandLine } from "../command-line.ts";
 import { ExitError, usageError } from "../exit.ts";
 import { environmentNames, findSetting, SETTINGS } from "./settings.ts";
@@ -74,7 +75,23 @@ export function loadConfig(
   }
   if (!config.has("data-dir"))
     config.set("data-dir", { value: defaultDataDir(String(config.get("name")?.value)), source: DEFAULT_SOURCE });
+  if (config.has("discovery")) applyDiscoveryDefaults(config);
   return { config, notices: [...unknownVariables(environment), ...ignoredSettingNotices(config)] };
+}
+
+/** A setting that is deleted here gets its default from Engine.open. */
+function applyDiscoveryDefaults(config: Map<string, ConfigEntry>): void {
+  if (/^https?:/.test(String(config.get("discovery")!.value)))
+    throw usageError(
+      "discovery: an HTTP URL is not supported: d-engine does not use a discovery service. Use s3://BUCKET/PREFIX or dns:NAME",
+    );
+  for (const name of ["name", "if-wiped", "replace-after", "remove-after"])
+    if (config.get(name)?.source === DEFAULT_SOURCE) config.delete(name);
+  if (!config.has("leave-on-stop")) config.set("leave-on-stop", { value: true, source: DEFAULT_SOURCE });
+  if (config.has("listen-peer-urls")) return;
+  if (!["join-key", "join-key-file", "peer-cert-file"].some((name) => config.has(name)))
+    throw usageError("discovery requires join-key-file or peer-cert-file, because the peer port is open to other machines");
+  config.set("listen-peer-urls", { value: [`https://0.0.0.0:${DISCOVERY_PEER_PORT}`], source: DEFAULT_SOURCE });
 }
 
 /**

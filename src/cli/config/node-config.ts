@@ -73,7 +73,6 @@ export function buildNodeConfig(config: Config, isBootstrapped = false): NodeCon
     engine: {
       ...member,
       dataDir: member.dataDir ?? "",
-      name,
       peer,
       // A bootstrapped member uses its stored list, since the setting may have changed.
       bootstrap: peer === undefined || isBootstrapped || isExistingCluster || join !== undefined ? undefined : members,

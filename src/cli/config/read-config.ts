@@ -71,7 +71,7 @@ function withStoredName(config: Config, name: string | undefined): Config {
 }
 
 function checkDirectory(dataDir: string, { isExistingCluster, engine }: NodeConfig): void {
-  if (isExistingCluster && engine.join === undefined && !hasData(dataDir)) {
+  if (isExistingCluster && (engine.join ?? engine.discovery) === undefined && !hasData(dataDir)) {
     throw new ExitError(
       EXIT.rejected,
       `initial-cluster-state is existing, but ${dataDir} is empty and neither join nor initial-cluster lists another member to join`,

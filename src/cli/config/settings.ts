@@ -446,10 +446,9 @@ const IGNORED: readonly Setting[] = [
 
 const REJECTED: readonly Setting[] = [
   ...rejected(
-    "d-engine does not use a discovery service. List the members in initial-cluster, or in DNS with discovery-srv",
+    "d-engine does not use a discovery service. Use discovery, or list the members in initial-cluster or in DNS with discovery-srv",
     "text",
     {
-      discovery: NONE,
       "discovery-endpoints": NONE,
       "discovery-proxy": NONE,
       "discovery-token": NONE,

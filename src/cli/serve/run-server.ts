@@ -12,6 +12,7 @@ import { internalsOf } from "../../engine/engine-internals.ts";
 import { readMemberIdentity } from "../../engine/member-identity.ts";
 import { openEngine } from "../../engine/open-engine.ts";
 import type { Engine } from "../../engine/engine.ts";
+import { EngineError } from "../../errors.ts";
 import { serve as startServer, type Server } from "../../server/serve.ts";
 import type { CommandLine } from "../command-line.ts";
 import type { ProcessIo } from "../command.ts";
@@ -51,6 +52,8 @@ export async function runServe(line: CommandLine, io: ProcessIo): Promise<ExitCo
     await runServer(settings, log, io);
     return EXIT.ok;
   } catch (error) {
+    // A signal has ended the wait for a cluster.
+    if (settings.engine.discovery !== undefined && EngineError.is(error, "ABORTED")) return EXIT.ok;
     const { code, message } = toExitError(toStartupError(error), true);
     log.write("error", message);
     return code;
@@ -124,6 +127,7 @@ async function runServer(settings: NodeConfig, log: ServerLog, io: ProcessIo): P
   const syncMs = isPersistent ? measureFsyncMs(dataDir) : undefined;
   const engine = await openEngine({
     ...settings.engine,
+    signal: io.signal,
     log: ({ level, message, fields }: LogRecord) => {
       const translated = { ...fields };
       for (const key of ["reason", "peerReason"])
@@ -138,7 +142,7 @@ async function runServer(settings: NodeConfig, log: ServerLog, io: ProcessIo): P
   }, SELF_SIGNED_RENEWAL_CHECK_MS);
   let server: Server | undefined;
   let metrics: MetricsListeners | undefined;
-  let leave = false;
+  let leave = settings.leavesOnStop && settings.engine.discovery !== undefined;
   const closing = new AbortController();
   try {
     server = await startServer(engine, settings.serve);
@@ -208,6 +212,7 @@ async function waitForShutdown(engine: Engine, signal: AbortSignal): Promise<voi
         throw new ExitError(EXIT.rejected, `member failed: ${translateOptionNames(state.error.message)}`, { cause: state.error });
       if (state.kind === "removed")
         throw new ExitError(EXIT.rejected, "the member has been permanently removed from the cluster");
+      if (state.kind === "closed") throw new ExitError(EXIT.rejected, "the member has stopped; restart it to rejoin");
     }
   } catch (error) {
     if (!signal.aborted) throw error;

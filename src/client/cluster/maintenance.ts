@@ -118,11 +118,14 @@ function collectWarnings(
   { laggingLearners, peerPortWarning, backup, backupWarning }: NodeInspection,
 ): readonly string[] {
   const warnings = laggingLearners.map((name) => `learner ${name} is not catching up`);
-  const [voter, secondVoter] = members.filter(({ role }) => role === "voter");
-  if (voter !== undefined && secondVoter === undefined && members.length > 1)
-    warnings.push(
-      `durability depends on a single disk because ${voter.name} is the only voter; three voters tolerate one failure`,
-    );
+  const voters = members.filter(({ role }) => role === "voter");
+  if (voters.length === 2 || (voters.length === 1 && members.length > 1)) {
+    const reason =
+      voters.length === 2
+        ? "a quorum needs both voters"
+        : `durability depends on a single disk because ${voters[0]!.name} is the only voter`;
+    warnings.push(`no failure is tolerated: ${reason}; three voters tolerate one failure`);
+  }
   if (state.kind === "starting")
     warnings.push(`this node has not ${state.phase === "joining" ? "joined its cluster" : "caught up"} yet`);
   if (peerPortWarning !== undefined) warnings.push(peerPortWarning);

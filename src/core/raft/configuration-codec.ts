@@ -3,12 +3,12 @@
  * and snapshot offers. This file also defines the valid member names and IDs. Numbers are
  * little-endian.
  *
- *   configuration  u8 version | u8 feature level - 1 | five lists: incoming, outgoing,
- *                  learners, learnersNext, members
+ *   configuration  u8 version (2 if sealed) | u8 feature level - 1 | five lists: incoming,
+ *                  outgoing, learners, learnersNext, members
  *   list           u16 count | items
  *   id             8 bytes
- *   member         id | u8 flags (1: promotable, 2: isAdded) | name | peer address
- *                  | incarnation | u16 count | client addresses
+ *   member         id | u8 flags (1: promotable, 2: isAdded, 4: isLeaving) | name
+ *                  | peer address | incarnation | u16 count | client addresses
  *   string         u16 count of UTF-16 code units | the units
  *
  * Strings are stored as UTF-16 so that any JavaScript string round-trips. Decoding never throws: it
@@ -20,6 +20,8 @@ import type { Configuration, MemberId, MemberRecord } from "./configuration.ts";
 import { MEMBER_NAME_LENGTH_MAX, MEMBERS_MAX, CLIENT_ADDRESSES_MAX, MEMBER_TEXT_LENGTH_MAX } from "../limits.ts";
 
 const CONFIGURATION_VERSION = 1;
+/** The same layout. Software that does not know the seal must not read it as an ordinary configuration. */
+const SEALED_VERSION = 2;
 const FEATURE_LEVEL_MAX = 256;
 
 /** Returns whether the value is a member ID: a string of 16 lowercase hex digits. */
@@ -39,7 +41,7 @@ export function isMemberName(name: unknown): name is string {
 export function encodeConfiguration(configuration: Configuration): Uint8Array {
   assert(isWellFormed(configuration), "an encoded configuration must be well-formed");
   const writer = new Writer(new Uint8Array(encodedBytes(configuration)));
-  writer.u8(CONFIGURATION_VERSION);
+  writer.u8(configuration.isSealed === true ? SEALED_VERSION : CONFIGURATION_VERSION);
   writer.u8(configuration.featureLevel - 1);
   for (const ids of [configuration.incoming, configuration.outgoing, configuration.learners, configuration.learnersNext]) {
     writer.u16(ids.length);
@@ -48,7 +50,7 @@ export function encodeConfiguration(configuration: Configuration): Uint8Array {
   writer.u16(configuration.members.length);
   for (const member of configuration.members) {
     writer.id(member.id);
-    writer.u8((member.promotable ? 1 : 0) | (member.isAdded === true ? 2 : 0));
+    writer.u8((member.promotable ? 1 : 0) | (member.isAdded === true ? 2 : 0) | (member.isLeaving === true ? 4 : 0));
     writer.text(member.name);
     writer.text(member.peerAddress);
     writer.text(member.incarnation);
@@ -64,7 +66,8 @@ export function encodeConfiguration(configuration: Configuration): Uint8Array {
  */
 export function decodeConfiguration(bytes: Uint8Array): Configuration | undefined {
   const reader = new Reader(bytes);
-  if (reader.u8() !== CONFIGURATION_VERSION) return undefined;
+  const version = reader.u8();
+  if (version !== CONFIGURATION_VERSION && version !== SEALED_VERSION) return undefined;
   const featureLevel = reader.u8() + 1;
   const incoming = reader.ids();
   const outgoing = reader.ids();
@@ -75,19 +78,21 @@ export function decodeConfiguration(bytes: Uint8Array): Configuration | undefine
   for (let i = 0; i < count && !reader.failed; i++) {
     const id = reader.id();
     const flags = reader.u8();
-    if (flags > 3) return undefined;
+    if (flags > 7) return undefined;
     const name = reader.text();
     const peerAddress = reader.text();
     const incarnation = reader.text();
     const clientAddresses: string[] = [];
     const addressCount = Math.min(reader.u16(), CLIENT_ADDRESSES_MAX + 1);
     for (let j = 0; j < addressCount && !reader.failed; j++) clientAddresses.push(reader.text());
-    const member = { id, name, peerAddress, clientAddresses, incarnation, promotable: (flags & 1) !== 0 };
-    members.push((flags & 2) === 0 ? member : { ...member, isAdded: true });
+    let member: MemberRecord = { id, name, peerAddress, clientAddresses, incarnation, promotable: (flags & 1) !== 0 };
+    if ((flags & 2) !== 0) member = { ...member, isAdded: true };
+    members.push((flags & 4) === 0 ? member : { ...member, isLeaving: true });
   }
   if (reader.failed || !reader.atEnd) return undefined;
   const configuration: Configuration = { incoming, outgoing, learners, learnersNext, members, featureLevel };
-  return isWellFormed(configuration) ? configuration : undefined;
+  if (!isWellFormed(configuration)) return undefined;
+  return version === SEALED_VERSION ? { ...configuration, isSealed: true } : configuration;
 }
 
 /**

@@ -31,6 +31,8 @@ export interface MemberRecord {
    * number of voters even.
    */
   readonly isAdded?: true;
+  /** Set for a learner that is leaving. The leader removes it once it has stopped. */
+  readonly isLeaving?: true;
 }
 
 /** A cluster configuration. It is joint if `outgoing` is non-empty. */
@@ -53,4 +55,6 @@ export interface Configuration {
    * never decreases. The state machine defines what each level means (feature-levels.ts).
    */
   readonly featureLevel: number;
+  /** Set in the last configuration of a cluster that has ended. Its leader accepts no proposal. */
+  readonly isSealed?: true;
 }

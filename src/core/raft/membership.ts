@@ -76,6 +76,11 @@ export type MemberChange =
   | { readonly what: "remove" | "promote" | "demote"; readonly id: MemberId }
   /** Adds a learner for the process that will join from `peerAddress`. */
   | { readonly what: "add"; readonly id: MemberId; readonly peerAddress: string; readonly promotable: boolean }
+  /**
+   * Makes the member a learner that is never promoted, so that it can stop. The last voter seals the
+   * cluster instead if `seals` is set.
+   */
+  | { readonly what: "leave"; readonly id: MemberId; readonly seals: boolean }
   /** Replaces a diverged member's data with the leader's. The configuration does not change. */
   | { readonly what: "repair"; readonly id: MemberId }
   /** Changes the member's peer address to `peerAddress`. */
@@ -115,6 +120,13 @@ export function raiseFeatureLevel(current: Configuration, featureLevel: number):
   if (!isFeatureLevel(featureLevel) || featureLevel <= current.featureLevel)
     return `cannot raise the feature level from ${current.featureLevel} to ${featureLevel}`;
   return { ...current, featureLevel };
+}
+
+/** Returns the sealed configuration, in which the only voter has no learners, or a message explaining why there is none. */
+export function sealConfiguration(current: Configuration): Configuration | string {
+  if (isJoint(current) || current.incoming.length !== 1) return "only a cluster with a single voter can be sealed";
+  const members = current.members.filter(({ id }) => id === current.incoming[0]);
+  return { ...current, learners: [], members, isSealed: true };
 }
 
 /** Returns C_new of a joint configuration. */

@@ -32,6 +32,7 @@ import {
   changeAddresses,
   changeConfiguration,
   raiseFeatureLevel,
+  sealConfiguration,
   type AddressChange,
   type ConfigurationChange,
 } from "./membership.ts";
@@ -363,9 +364,10 @@ export class Raft {
    * accepted entry may exceed the byte limit, since a very large entry could otherwise never be
    * proposed.
    */
-  proposalRejection(): "notLeader" | "transferring" | "overloaded" | undefined {
+  proposalRejection(): "notLeader" | "sealed" | "transferring" | "overloaded" | undefined {
     const state = this.#state;
     if (state.role !== "leader") return "notLeader";
+    if (state.configuration.isSealed === true) return "sealed";
     if (state.transfer !== undefined) return "transferring";
     return state.log.unsettledBytes >= state.limits.uncommittedBytesMax ? "overloaded" : undefined;
   }
@@ -395,8 +397,14 @@ export class Raft {
     return this.#configurationRejection() ?? this.#appendChange(raiseFeatureLevel(this.#state.configuration, featureLevel));
   }
 
+  /** Proposes the end of the cluster, under the same conditions. No proposal is accepted afterward, in any term. */
+  proposeSeal(): string | undefined {
+    return this.#configurationRejection() ?? this.#appendChange(sealConfiguration(this.#state.configuration));
+  }
+
   #configurationRejection(): string | undefined {
     const state = this.#state;
+    if (state.configuration.isSealed === true) return "the cluster is sealed";
     if (state.role !== "leader") return "this member is not the leader";
     if (state.transfer !== undefined) return "a leadership transfer is in progress";
     if (!state.ready) return "the leader has not yet committed an entry in its term";

@@ -65,6 +65,7 @@ const AUTH_CHANGE_NAMES: Readonly<Record<AuthChange["kind"], string>> = {
 const CLUSTER_NAMES: Readonly<Record<ClusterChange["what"], string>> = {
   add: "MemberAdd",
   remove: "MemberRemove",
+  leave: "MemberRemove",
   update: "MemberUpdate",
   promote: "MemberPromote",
   demote: "MemberDemote",

@@ -33,11 +33,17 @@ async function inspect(calls: Calls): Promise<NodeInspection> {
 function memberMetrics({ node, state: { value: state } }: StatusTracker, reads: LocalReads): string[] {
   const { commitIndex, appliedIndex } = reads.indexes();
   const server_id = formatMemberIdLabel(node.memberId);
+  const voters = node.members.members.filter(({ role }) => role === "voter").length;
   const isCorrupt = state.kind === "corrupt" || (state.kind === "failed" && state.error.code === "CORRUPT");
   return [
     gauge("etcd_server_has_leader", "1 if a leader is known, otherwise 0.", node.leader !== undefined),
     gauge("etcd_server_is_leader", "1 if this member is the leader, otherwise 0.", node.role === "leader"),
     gauge("etcd_server_is_learner", "1 if this member is a learner, otherwise 0.", node.role === "learner"),
+    gauge(
+      "d_engine_failures_tolerated",
+      "How many of the configured voters a quorum can do without.",
+      Math.max(0, voters - 1) >> 1,
+    ),
     gauge("etcd_server_proposals_committed_total", "The index of the last committed entry.", commitIndex),
     gauge("etcd_server_proposals_applied_total", "The index of the last applied entry.", appliedIndex),
     gauge("etcd_debugging_mvcc_current_revision", "The revision of the data on this member.", reads.revision()),

@@ -29,6 +29,7 @@ import {
 import type { PeerAdmission } from "../certificates/peer-port-warning.ts";
 import { checkChoice, checkFlag, checkNumber, checkOptions, checkTimeout, describeValue } from "../../client/validation.ts";
 import { checkBootstrap, checkJoin, checkMemberName } from "./bootstrap.ts";
+import { resolveDiscovery, type ResolvedDiscovery } from "./discovery-options.ts";
 import type { Consistency, NodePort } from "../../protocol/messages.ts";
 import type { ProcessListenerOptions } from "../../node/threads/process-listener.ts";
 import type { RecipeHost } from "../../recipes/scope.ts";
@@ -69,12 +70,12 @@ export interface PeerOptions {
   /**
    * The address to listen on for peer connections, such as "0.0.0.0:2380", or "unix:PATH" for an
    * unencrypted Unix socket. Like `advertise` and `bootstrap`, it accepts a comma-separated list,
-   * which peers try in order.
+   * which peers try in order. Required, except with `discovery`, where it defaults to "0.0.0.0:2380".
    */
-  readonly listen: string;
+  readonly listen?: string | undefined;
   /**
    * The address that peers use to reach this node. Defaults to `listen`, and is required if that is
-   * a wildcard address.
+   * a wildcard address. With `discovery`, a wildcard is replaced by this machine's IP address.
    */
   readonly advertise?: string | undefined;
   /**
@@ -105,6 +106,8 @@ export interface PeerOptions {
    * caught-up voter with the highest priority.
    */
   readonly priority?: number | undefined;
+  /** This member's availability zone, such as "eu-west-1a". The leader spreads the voters over the declared zones. */
+  readonly zone?: string | undefined;
 }
 
 export interface HistoryOptions {
@@ -186,6 +189,19 @@ export interface EngineOptions {
    * omitted. Members on other machines require `peer.tls` or `peer.joinKey`.
    */
   readonly join?: readonly string[] | undefined;
+  /**
+   * Lets identical replicas form one cluster: "s3://bucket/prefix", "file:///directory" or
+   * "dns:name[:port]". It replaces `bootstrap` and `join`. Engine.open then resolves only once this
+   * replica is ready, and close() leaves the cluster. See docs/guides/discovery.md.
+   */
+  readonly discovery?: string | undefined;
+  /**
+   * With `discovery`, the ID of a cluster that vanished without being sealed. If it stays unreachable,
+   * a new cluster starts from the backup, and later writes are lost. It has no effect on other clusters.
+   */
+  readonly abandonCluster?: string | undefined;
+  /** With `discovery`, aborts the wait for a cluster, so that Engine.open rejects with ABORTED. It has no effect afterward. */
+  readonly signal?: AbortSignal | undefined;
   /** "learner" prevents a joining node from being promoted. Defaults to "voter". */
   readonly role?: "voter" | "learner" | undefined;
   /**
@@ -274,6 +290,9 @@ const KNOWN_OPTIONS: ReadonlySet<string> = new Set([
   "bootstrap",
   "bootstrapToken",
   "join",
+  "discovery",
+  "abandonCluster",
+  "signal",
   "role",
   "ifWiped",
   "thread",
@@ -306,6 +325,7 @@ const KNOWN_PEER: ReadonlySet<string> = new Set([
   "replaceAfterMs",
   "removeAfterMs",
   "priority",
+  "zone",
 ]);
 const KNOWN_LIMITS: ReadonlySet<string> = new Set([
   "dataBytesMax",
@@ -323,6 +343,7 @@ export interface ResolvedOptions {
   readonly thread: "worker" | "inline";
   readonly workerUrl: URL | undefined;
   readonly backup?: ResolvedBackup | undefined;
+  readonly discovery?: ResolvedDiscovery | undefined;
   /** Set if other processes may attach. Wraps the start of the node's thread. */
   readonly openPort?: (open: (listener: ProcessListenerOptions) => NodePort) => NodePort;
 }
@@ -334,7 +355,7 @@ export interface ResolvedOptions {
 export function resolveOptions(input: EngineOptions): ResolvedOptions {
   if (typeof input !== "object" || input === null) throw invalidArgument("options", "must be an object with at least dataDir");
   checkOptions(input, KNOWN_OPTIONS, "options");
-  const options: EngineOptions = { ...input };
+  const { options, discovery } = resolveDiscovery({ ...input });
   checkOptions(options.limits, KNOWN_LIMITS, "limits");
   const { name, consistency = "linearizable", thread = "worker", log } = options;
   const limits = { ...options.limits };
@@ -394,7 +415,7 @@ export function resolveOptions(input: EngineOptions): ResolvedOptions {
     node: {
       directory,
       name: name ?? "",
-      defaultName: hostname().slice(0, 255) || "node",
+      defaultName: discovery?.defaultName ?? (hostname().slice(0, 255) || "node"),
       peer,
       bootstrap,
       bootstrapToken,
@@ -404,6 +425,7 @@ export function resolveOptions(input: EngineOptions): ResolvedOptions {
       replaceAfterMs: resolveUnreachableMs(options.peer, "replaceAfterMs", REPLACE_AFTER_MS_DEFAULT),
       removeAfterMs: resolveUnreachableMs(options.peer, "removeAfterMs", REMOVE_AFTER_MS_DEFAULT),
       priority: options.peer?.priority ?? 0,
+      zone: options.peer?.zone,
       finishUpgradeAfterMs,
       unsafeNoFsync: options.unsafeNoFsync ?? false,
       waitForDirMs: options.waitForDirMs ?? 0,
@@ -449,6 +471,7 @@ export function resolveOptions(input: EngineOptions): ResolvedOptions {
     thread,
     workerUrl: resolveWorkerUrl(options.workerUrl),
     backup: resolveBackup(options.backup),
+    discovery,
   };
 }
 
@@ -558,8 +581,10 @@ function resolvePeer(peer: PeerOptions | undefined): ResolvedPeer {
   checkOptions(peer, KNOWN_PEER, "peer");
   checkFlag(peer.insecure, "peer.insecure");
   checkNumber(peer.priority, "peer.priority", { min: 0, max: LEADER_PRIORITY_MAX });
+  if (peer.zone !== undefined) checkMemberName(peer.zone, "peer.zone");
   const listen = typeof peer.listen === "string" ? parseMemberEndpoints(peer.listen) : undefined;
-  if (listen === undefined) throw invalidArgument("peer.listen", `must be "host:port", got ${describeValue(peer.listen)}`);
+  if (peer.listen === undefined || listen === undefined)
+    throw invalidArgument("peer.listen", `must be "host:port", got ${describeValue(peer.listen)}`);
   const advertise = peer.advertise ?? peer.listen;
   const advertised = typeof advertise === "string" ? parseMemberEndpoints(advertise) : undefined;
   if (advertised === undefined)

@@ -9,7 +9,7 @@ export interface OpenOptions extends Omit<EngineOptions, "dataDir" | "peer"> {
    */
   readonly dataDir?: string | URL | undefined;
   /** If neither this nor a variable sets a peer option, the node forms a single-member cluster. */
-  readonly peer?: (Omit<PeerOptions, "listen"> & { readonly listen?: string | undefined }) | undefined;
+  readonly peer?: PeerOptions | undefined;
   /**
    * The variables to read, or false for none. Defaults to `process.env`, or to false if `dataDir` is
    * "memory:". The variables describe one member, so pass false for any other engine in the process.

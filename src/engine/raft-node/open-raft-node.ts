@@ -40,6 +40,7 @@ export function resolveRaftOptions(
   if (resolved.settings.audit !== undefined)
     throw invalidArgument("audit", "is not supported with a custom state machine, which has no users");
   if (resolved.backup !== undefined) throw invalidArgument("backup", "is not supported with a custom state machine");
+  if (resolved.discovery !== undefined) throw invalidArgument("discovery", "is not supported with a custom state machine");
   const isFunction = typeof stateMachine === "function";
   if (isFunction && resolved.thread !== "inline")
     throw invalidArgument(

@@ -64,7 +64,17 @@ type RaftNodeLimits = Pick<LimitOptions, "requestBytesMax" | "pendingCallsMax">;
 /** The options of Engine.open, minus those specific to the key-value store. */
 export type RaftNodeOptions = Omit<
   EngineOptions,
-  "limits" | "store" | "history" | "thread" | "audit" | "backup" | "exclusive" | "buildStep"
+  | "limits"
+  | "store"
+  | "history"
+  | "thread"
+  | "audit"
+  | "backup"
+  | "exclusive"
+  | "buildStep"
+  | "discovery"
+  | "abandonCluster"
+  | "signal"
 > & {
   readonly limits?: RaftNodeLimits | undefined;
 } & (

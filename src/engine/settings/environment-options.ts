@@ -57,6 +57,7 @@ function mergeVariables(
       const text = variables.get(source);
       if (text !== undefined) config.set(setting.name, { value: parseSettingValue(setting, text, source), source });
     }
+    if (typeof options.discovery === "string") config.set("discovery", { value: options.discovery, source: "options" });
     // The other variables of these two groups require them.
     if (typeof options.backup?.url === "string") config.set("backup-url", { value: options.backup.url, source: "options" });
     if (options.audit?.to !== undefined) config.set("audit-log", { value: String(options.audit.to), source: "options" });
@@ -73,7 +74,7 @@ function mergeSettings(options: OpenOptions, settings: SettingsReader): OpenOpti
   const members = parseInitialCluster(settings.text("initial-cluster"));
   const isExisting = settings.text("initial-cluster-state") === "existing";
   const join = parseJoinAddresses(settings, isExisting ? members : undefined, options.name ?? member.name ?? "");
-  if (isExisting && (options.join ?? join) === undefined)
+  if (isExisting && (options.join ?? join ?? options.discovery ?? member.discovery) === undefined)
     throw new SettingError(
       "initial-cluster-state is existing, but neither D_ENGINE_JOIN nor initial-cluster lists another member",
     );

@@ -16,6 +16,8 @@ export function parseMemberOptions(
     dataDir: settings.text("data-dir"),
     name: settings.text("name"),
     bootstrapToken: settings.text("initial-cluster-token") || undefined,
+    discovery: settings.text("discovery"),
+    abandonCluster: settings.text("abandon-cluster"),
     role: settings.flag("learner") ? "learner" : undefined,
     ifWiped: settings.text("if-wiped") === "replace" ? "replace" : undefined,
     heartbeatMs: settings.number("heartbeat-interval"),

@@ -46,6 +46,19 @@ export const MEMBER_SETTINGS: readonly Setting[] = [
     help: "Peer URLs or HOST:PORT addresses of members of the cluster to join. Also used to find members that have moved",
   },
   {
+    name: "discovery",
+    kind: "text",
+    value: "URL",
+    help: "Form a cluster with identical replicas through s3://BUCKET/PREFIX, file:///DIRECTORY or dns:NAME[:PORT]",
+  },
+  {
+    name: "abandon-cluster",
+    kind: "text",
+    value: "ID",
+    help: "With discovery, replace this cluster if it has vanished, and lose the writes that the backup lacks",
+  },
+  { name: "zone", kind: "text", value: "NAME", help: "Availability zone of this member. Voters are spread over the zones" },
+  {
     name: "initial-cluster-state",
     kind: "text",
     choices: ["new", "existing"],

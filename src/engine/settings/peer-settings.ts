@@ -52,7 +52,7 @@ export function parsePeerSettings(settings: SettingsReader, members: MemberAddre
   if (!enforcesTls && cert !== undefined)
     settings.warn("peer-cert-file is not enforced yet: the peer port accepts plaintext until listen-peer-urls uses https");
   const advertise = toAddressList(advertisedUrls) || undefined;
-  const isSingleMember = members === undefined || Object.keys(members).length === 1;
+  const isSingleMember = settings.text("discovery") === undefined && Object.keys(members ?? {}).length <= 1;
   const ca = settings.text("peer-trusted-ca-file");
   const peer = {
     listen: toAddressList(listenUrls) || undefined,
@@ -65,6 +65,7 @@ export function parsePeerSettings(settings: SettingsReader, members: MemberAddre
     replaceAfterMs: settings.durationOrNever("replace-after"),
     removeAfterMs: settings.durationOrNever("remove-after"),
     priority: settings.number("priority"),
+    zone: settings.text("zone"),
   };
   return { peer, listenUrls, advertisedUrls, isSecure, isTlsOptional };
 }

@@ -92,6 +92,8 @@ export interface Identity {
   readonly electionTimeoutMs?: number | undefined;
   /** The backup that the cluster was restored from. Undefined if it started empty. */
   readonly restored?: RestoredBackup | undefined;
+  /** The generation for which discovery prepared this directory. Its cluster may start only once it has claimed that. */
+  readonly generation?: number | undefined;
 }
 
 /** A backup, as known to all members restored from it. */

@@ -26,6 +26,10 @@ export interface NodeOptions {
   readonly bootstrapToken?: string | undefined;
   /** Addresses of members of the cluster to join. Empty for a node that bootstraps one. */
   readonly join: readonly string[];
+  /** Set if discovery (engine/discovery) has chosen `join`, and the cluster if it has a ledger. */
+  readonly discovered?: { readonly clusterId: string | undefined } | undefined;
+  /** The availability zone (zone-balancer.ts). */
+  readonly zone?: string | undefined;
   /** Whether a joining node remains a learner instead of becoming a voter. */
   readonly staysLearner: boolean;
   /** Whether this node may replace a member of the same name that has lost its disk. */

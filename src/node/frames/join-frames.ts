@@ -6,7 +6,8 @@ import { decodeJson, encodeJson } from "../../host/text.ts";
 import { isFeatureLevel, isMemberId, isMemberName, isMemberRecord } from "../../core/raft/configuration-codec.ts";
 import { MEMBERS_MAX } from "../../core/limits.ts";
 import type { MemberId, MemberRecord } from "../../core/raft/configuration.ts";
-import { parseMemberEndpoints } from "../../host/address.ts";
+import { isCount } from "../../core/count.ts";
+import { areDialable, parseMemberEndpoints } from "../../host/address.ts";
 import type { SnapshotMeta } from "../../core/raft/message.ts";
 import { parseSnapshotMeta } from "./peer-frames.ts";
 import { JOIN_TEXT_LENGTH_MAX } from "../limits.ts";
@@ -25,6 +26,17 @@ export interface JoinRequest {
   readonly lost: readonly string[];
   /** The highest feature level that the node supports. */
   readonly featureLevel: number;
+  /** If set, the only cluster that the node may join. */
+  readonly clusterId?: string | undefined;
+}
+
+/** Asked by a member that has no leader, of whoever is at a discovered address (stray-member.ts). */
+export interface MembershipQuery {
+  readonly clusterId: string;
+  readonly memberId: MemberId;
+  /** See Identity. */
+  readonly joinedIndex: number;
+  readonly peerAddress: string;
 }
 
 export type JoinResponse =
@@ -52,16 +64,43 @@ export function encodeJoinRequest(request: JoinRequest): Uint8Array {
 }
 
 export function decodeJoinRequest(bytes: Uint8Array): JoinRequest | undefined {
-  const { record, state, replaces, lost, featureLevel } = decodeFields(bytes);
+  const { record, state, replaces, lost, featureLevel, clusterId } = decodeFields(bytes);
   const member = decodeApplicantRecord(record);
   if (
     member === undefined ||
     !isFeatureLevel(featureLevel) ||
     !isIncarnationList(lost) ||
+    (clusterId !== undefined && !isMemberId(clusterId)) ||
     (state !== undefined && state !== "user")
   )
     return undefined;
-  return { record: member, state, replaces: replaces === true, lost, featureLevel };
+  return {
+    record: member,
+    state,
+    replaces: replaces === true,
+    lost,
+    featureLevel,
+    ...(clusterId === undefined ? {} : { clusterId }),
+  };
+}
+
+export function encodeMembershipQuery(query: MembershipQuery): Uint8Array {
+  return encodeJson({ kind: "membership", ...query });
+}
+
+export function decodeMembershipQuery(bytes: Uint8Array): MembershipQuery | undefined {
+  const { kind, clusterId, memberId, joinedIndex, peerAddress } = decodeFields(bytes);
+  if (kind !== "membership" || !isMemberId(clusterId) || !isMemberId(memberId) || !isCount(joinedIndex)) return undefined;
+  return isText(peerAddress) && areDialable(peerAddress) ? { clusterId, memberId, joinedIndex, peerAddress } : undefined;
+}
+
+export function encodeMembershipResponse(isRemoved: boolean): Uint8Array {
+  return encodeJson({ isRemoved });
+}
+
+/** Returns whether the response says that the member was removed. */
+export function decodeMembershipResponse(bytes: Uint8Array): boolean {
+  return decodeFields(bytes)["isRemoved"] === true;
 }
 
 /** Decodes the record that a non-member sends about itself, which has no client addresses. */

@@ -5,7 +5,7 @@
  */
 import { decodeJson, encodeJson } from "../../host/text.ts";
 import { isCount } from "../../core/count.ts";
-import { isFeatureLevel, isMemberId } from "../../core/raft/configuration-codec.ts";
+import { isFeatureLevel, isMemberId, isMemberName } from "../../core/raft/configuration-codec.ts";
 import { isWallMs } from "../../core/raft/lease-clock.ts";
 import type { ClusterChange } from "../../core/raft/membership.ts";
 import { areDialable } from "../../host/address.ts";
@@ -17,6 +17,7 @@ export const FRAME_REPAIRED = 43;
 export const FRAME_DATA_HASH = 44;
 export const FRAME_SNAPSHOT_REQUEST = 45;
 export const FRAME_WALL_CLOCK = 48;
+export const FRAME_ZONE = 50;
 
 const CHANGES = ["remove", "promote", "demote", "repair"] as const;
 
@@ -60,6 +61,8 @@ export function decodeChangeMember(frame: Uint8Array): ChangeMemberFrame | undef
   if (what === "finishUpgrade")
     return isFeatureLevel(featureLevel) ? { bootId, request, change: { what, featureLevel } } : undefined;
   if (!isMemberId(id)) return undefined;
+  // Only a leader seals, and only when it leaves itself.
+  if (what === "leave") return { bootId, request, change: { what, id, seals: false } };
   if (what === "replace") return isMemberId(by) ? { bootId, request, change: { what, id, by } } : undefined;
   if (what === "add" && areDialable(peerAddress) && typeof promotable === "boolean")
     return { bootId, request, change: { what, id, peerAddress, promotable } };
@@ -121,6 +124,16 @@ export function encodeWallClock({ term, wallMs }: WallClockFrame): readonly Uint
 export function decodeWallClock(frame: Uint8Array): WallClockFrame | undefined {
   const { term, wallMs } = decode(frame);
   return isCount(term) && isWallMs(wallMs) ? { term, wallMs } : undefined;
+}
+
+/** Reports the sender's availability zone to the leader. */
+export function encodeZone(zone: string): readonly Uint8Array[] {
+  return encode(FRAME_ZONE, { zone });
+}
+
+export function decodeZone(frame: Uint8Array): string | undefined {
+  const { zone } = decode(frame);
+  return isMemberName(zone) ? zone : undefined;
 }
 
 function encode(type: number, content: object): readonly Uint8Array[] {

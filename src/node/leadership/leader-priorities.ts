@@ -13,7 +13,8 @@ import { nextBackoff } from "../../host/backoff.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import type { PolledComponent } from "../context/node-component.ts";
 import { decodePriority, encodePriority } from "../frames/cluster-frames.ts";
-import { hasCaughtUp, isConfigurationSettled } from "../membership/member-changes.ts";
+import { hasCaughtUp } from "../membership/member-activity.ts";
+import { isConfigurationSettled } from "../membership/member-changes.ts";
 import {
   PRIORITY_REPORT_TIMEOUTS,
   PRIORITY_STEADY_TIMEOUTS,

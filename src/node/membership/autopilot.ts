@@ -7,7 +7,7 @@
  *     Five voters with two down become three, which tolerates one more failure. At least three
  *     always remain.
  *   - A learner that is unreachable for `removeAfterMs` is removed, so a voter must be demoted
- *     first.
+ *     first. One that was leaving (departures.ts) is removed as soon as it is unreachable.
  *
  * A demoted voter that returns is promoted like any other learner (member-changes.ts).
  *
@@ -21,8 +21,8 @@ import type { ConfigurationChange } from "../../core/raft/membership.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import type { PolledComponent } from "../context/node-component.ts";
-import { hasCaughtUp, isConfigurationSettled } from "./member-changes.ts";
-import { isMemberActive } from "./member-activity.ts";
+import { isConfigurationSettled } from "./member-changes.ts";
+import { hasCaughtUp, isMemberActive } from "./member-activity.ts";
 import { AUTOPILOT_VOTERS_MIN } from "../limits.ts";
 
 /** One per node. */
@@ -71,6 +71,8 @@ export class Autopilot implements PolledComponent {
     const isUnreachableFor = (ms: number) => (id: MemberId) => (this.#unreachableMs.get(id) ?? 0) >= ms;
     const voters = incoming.filter(isUnreachableFor(replaceAfterMs));
     if (voters.length > 0 && (this.#replaceVoter(raft, voters[0]!) || this.#demoteVoters(raft, voters))) return;
+    const left = members.find(({ id, isLeaving }) => isLeaving === true && learners.includes(id) && this.#unreachableMs.has(id));
+    if (left !== undefined) return this.#removeLearner(raft, left.id);
     // A learner added by an operator may not have started yet, so it does not count as lost.
     const hasStarted = (id: MemberId): boolean => members.some((member) => member.id === id && member.incarnation !== "");
     const unreachable = learners.filter(hasStarted).find(isUnreachableFor(removeAfterMs));

@@ -31,7 +31,7 @@ export function decodeIdentity(bytes: Uint8Array): Identity {
     );
   }
   const { memberId, name, clusterId, incarnation, bootstrap, phase, initialBase, ...rest } = value;
-  const { state, joinedIndex, advertised, isDiverged, hasAuth, removedFrom, restored, electionTimeoutMs } = rest;
+  const { state, joinedIndex, advertised, isDiverged, hasAuth, removedFrom, restored, electionTimeoutMs, generation } = rest;
   const level = initialBase?.configuration.featureLevel ?? 1;
   if (level > FEATURE_LEVEL) throw newerFeatureLevelError("the data directory", { found: level });
   const identity = { memberId, name, clusterId, incarnation, bootstrap, phase, initialBase };
@@ -45,6 +45,7 @@ export function decodeIdentity(bytes: Uint8Array): Identity {
     ...(removedFrom === undefined ? {} : { removedFrom }),
     ...(advertised === undefined ? {} : { advertised }),
     ...(restored === undefined ? {} : { restored }),
+    ...(generation === undefined ? {} : { generation }),
   };
 }
 

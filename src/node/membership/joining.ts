@@ -28,6 +28,7 @@ import { isJoint } from "../../core/raft/membership.ts";
 import type { SnapshotMeta } from "../../core/raft/message.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import { endpointsOverlap } from "../../host/address.ts";
+import { nextBackoff } from "../../host/backoff.ts";
 import type { Timer } from "../../host/clock.ts";
 import type { Identity, NodeContext } from "../context/node-context.ts";
 import { randomId, type Random } from "../../host/random.ts";
@@ -74,7 +75,7 @@ export class JoinRequests implements PolledComponent {
     return request === undefined ? undefined : encodeJoinResponse(this.#decide(request, isTrusted));
   }
 
-  #decide({ record, state, replaces, lost, featureLevel }: JoinRequest, isTrusted: boolean): JoinResponse {
+  #decide({ record, state, replaces, lost, featureLevel, clusterId }: JoinRequest, isTrusted: boolean): JoinResponse {
     const { raft, identity, phase, environment, wake } = this.#context;
     if (raft === undefined || phase !== "open") return { kind: "wait" };
     const { members } = raft.configuration;
@@ -84,6 +85,10 @@ export class JoinRequests implements PolledComponent {
     if (!isTrusted && existing === undefined && findUnstartedMember(raft.configuration, record) === undefined)
       return reject("without certificates or a join key, only nodes on the same machine and members added beforehand can join");
     if (state !== identity.state) return reject("the cluster replicates a different kind of state");
+    // The address is stale, and the node should try its next one soon.
+    if (clusterId !== undefined && clusterId !== identity.clusterId)
+      return { kind: "wait", reason: `this address belongs to cluster ${identity.clusterId}, not ${clusterId}` };
+    if (raft.configuration.isSealed === true) return { kind: "wait", reason: "the cluster is being sealed" };
     if (existing !== undefined) {
       if (existing.incarnation !== record.incarnation)
         return reject(`${existing.name} has already joined with a different data directory`);
@@ -154,7 +159,7 @@ export class JoinRequests implements PolledComponent {
         const unstarted = findUnstartedMember(raft.configuration, record);
         const joined =
           unstarted === undefined
-            ? { ...record, promotable: lostLearner?.promotable ?? record.promotable }
+            ? { ...record, promotable: (lostLearner?.isLeaving === true ? record : (lostLearner ?? record)).promotable }
             : {
                 ...unstarted,
                 name: record.name,
@@ -260,6 +265,7 @@ export class Joiner {
   readonly #addresses: readonly string[];
   readonly #startedAt: number;
   #attempts = 0;
+  #backoffMs = 0;
   /** The leader's address, from a redirect. */
   #leaderAddress: string | undefined;
   #lastReason = "";
@@ -273,7 +279,14 @@ export class Joiner {
     const { memberId: id, name, incarnation, state } = identity;
     const peerAddress = options.peer?.advertise ?? "";
     const record = { id, name, peerAddress, clientAddresses: [], incarnation, promotable: !options.staysLearner };
-    this.#request = { record, state, replaces: options.replacesLostDisk, lost: [], featureLevel: FEATURE_LEVEL };
+    this.#request = {
+      record,
+      state,
+      replaces: options.replacesLostDisk,
+      lost: [],
+      featureLevel: FEATURE_LEVEL,
+      clusterId: options.discovered?.clusterId,
+    };
     const otherAddresses = Object.entries(options.bootstrap ?? identity.bootstrap ?? {}).flatMap(([otherName, address]) =>
       otherName === name ? [] : [address],
     );
@@ -341,8 +354,11 @@ export class Joiner {
         this.#logReason(address, response.reason);
         return this.#retryIn(JOIN_REJECTED_RETRY_MS);
       case undefined:
-        this.#logReason(address, problem);
-        this.#retryIn(JOIN_RETRY_MS);
+        // Replicas start together, so the discovered member is often just about to listen.
+        this.#backoffMs =
+          options.discovered === undefined ? JOIN_RETRY_MS : nextBackoff(this.#backoffMs, heartbeatMs / 20, JOIN_RETRY_MS);
+        if (this.#backoffMs === JOIN_RETRY_MS) this.#logReason(address, problem);
+        this.#retryIn(this.#backoffMs);
     }
   }
 

@@ -1,8 +1,18 @@
 /** Member liveness, as seen by the leader. */
 import type { MemberId } from "../../core/raft/configuration.ts";
 import type { Raft } from "../../core/raft/raft.ts";
+import { PROMOTION_LAG_ENTRIES_MAX } from "../limits.ts";
 
 /** Returns whether the member is the leader or has recently been heard from by it. */
 export function isMemberActive(raft: Raft, id: MemberId): boolean {
   return id === raft.id || raft.progressOf(id)?.active === true;
+}
+
+export function hasCaughtUp(raft: Raft, id: MemberId): boolean {
+  const progress = raft.progressOf(id);
+  return (
+    progress?.active === true &&
+    progress.state === "replicate" &&
+    progress.matchIndex + PROMOTION_LAG_ENTRIES_MAX >= raft.lastIndex
+  );
 }

@@ -28,6 +28,7 @@ import { endpointsOverlap } from "../../host/address.ts";
 import type { CallId } from "../../protocol/messages.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import type { PendingCalls, PolledComponent } from "../context/node-component.ts";
+import { Departures } from "./departures.ts";
 import type { FeatureLevels } from "./feature-levels.ts";
 import { LivenessCheck } from "./liveness-check.ts";
 import {
@@ -38,8 +39,8 @@ import {
   encodeChangeRejected,
   encodeRepaired,
 } from "../frames/member-frames.ts";
-import { isMemberActive } from "./member-activity.ts";
-import { MEMBER_CHANGES_MAX, PROMOTION_LAG_ENTRIES_MAX, INTERNAL_CHANGE_RETRY_MS, AUTO_PROMOTE_VOTERS_MAX } from "../limits.ts";
+import { hasCaughtUp, isMemberActive } from "./member-activity.ts";
+import { MEMBER_CHANGES_MAX, INTERNAL_CHANGE_RETRY_MS, AUTO_PROMOTE_VOTERS_MAX } from "../limits.ts";
 
 /** An ID that no caller uses. */
 const INTERNAL_CALL: CallId = 0;
@@ -65,6 +66,7 @@ export class MemberChanges implements PolledComponent, PendingCalls {
   readonly #context: NodeContext;
   readonly #levels: FeatureLevels;
   readonly #livenessCheck: LivenessCheck;
+  readonly #departures: Departures;
   readonly #pending = new Map<CallId, PendingChange>();
   readonly #repair: (raft: Raft) => boolean;
   readonly #advertisedAddress: (id: MemberId) => string | undefined;
@@ -83,6 +85,7 @@ export class MemberChanges implements PolledComponent, PendingCalls {
   ) {
     this.#context = context;
     this.#livenessCheck = new LivenessCheck(context);
+    this.#departures = new Departures(context, this.#livenessCheck);
     this.#levels = dependencies.levels;
     this.#repair = dependencies.repair;
     this.#advertisedAddress = dependencies.advertisedAddress;
@@ -186,9 +189,18 @@ export class MemberChanges implements PolledComponent, PendingCalls {
     this.#context.send(from, "urgent", encodeChangeRejected({ bootId, request, reason }));
   }
 
+  /** Handles a move that a member reported without having a peer connection. It repeats the report. */
+  onMoved(raft: Raft, id: MemberId, peerAddress: string): void {
+    const change = { what: "update", id, peerAddress } as const;
+    if (raft.role === "leader") this.#propose(raft, change);
+    else if (raft.leader !== undefined)
+      this.#context.send(raft.leader, "urgent", encodeChangeMember({ bootId: 0, request: INTERNAL_CALL, change }));
+  }
+
   #propose(raft: Raft, change: ClusterChange): string | undefined {
     if (!raft.ready || !isConfigurationSettled(raft) || isFulfilled(raft.configuration, change)) return undefined;
     if (change.what === "update") return this.#proposeAddress(raft, change);
+    if (change.what === "leave") return this.#departures.propose(raft, change);
     return change.what === "finishUpgrade"
       ? this.#levels.propose(raft, change.featureLevel)
       : proposeChange(raft, change, this.#livenessCheck);
@@ -273,13 +285,15 @@ export function isConfigurationSettled(raft: Raft): boolean {
   return raft.commitIndex >= raft.configurationIndex && !isJoint(raft.configuration);
 }
 
-function isFulfilled({ incoming, learners, members, featureLevel }: Configuration, change: ClusterChange): boolean {
+function isFulfilled({ incoming, learners, members, featureLevel, isSealed }: Configuration, change: ClusterChange): boolean {
   if (change.what === "finishUpgrade") return featureLevel >= change.featureLevel;
   const { what, id } = change;
   const hasMember = (memberId: MemberId): boolean => members.some((member) => member.id === memberId);
   // Only the member itself can confirm a repair.
   if (what === "repair") return false;
   if (what === "remove") return !hasMember(id);
+  if (what === "leave")
+    return isSealed === true || (!incoming.includes(id) && members.every((member) => member.id !== id || !member.promotable));
   if (what === "replace") return !hasMember(id) && hasMember(change.by);
   if (what === "update") return members.some((member) => member.id === id && member.peerAddress === change.peerAddress);
   if (what === "add") return hasMember(id) || members.some((member) => isAddedAs(member, change));
@@ -292,7 +306,7 @@ function isFulfilled({ incoming, learners, members, featureLevel }: Configuratio
  */
 function proposeChange(
   raft: Raft,
-  change: Exclude<MemberChange, { readonly what: "update" }>,
+  change: Exclude<MemberChange, { readonly what: "update" | "leave" }>,
   livenessCheck: LivenessCheck,
 ): string | undefined {
   const { configuration } = raft;
@@ -346,7 +360,7 @@ function findAddressConflict(members: readonly MemberRecord[], peerAddress: stri
 
 function applyChange(
   { incoming, learners, members }: Configuration,
-  change: Exclude<MemberChange, { readonly what: "add" | "update" | "repair" }>,
+  change: Exclude<MemberChange, { readonly what: "add" | "update" | "repair" | "leave" }>,
 ): ConfigurationChange {
   const { what, id } = change;
   const isOther = (other: MemberId): boolean => other !== id;
@@ -374,15 +388,6 @@ function applyChange(
 /** Returns whether a new member is replacing a lost one. Until that completes, both have the same name. */
 export function isReplacing({ members }: Configuration): boolean {
   return members.some(({ name }, position) => name !== "" && members.findIndex((other) => other.name === name) < position);
-}
-
-export function hasCaughtUp(raft: Raft, id: MemberId): boolean {
-  const progress = raft.progressOf(id);
-  return (
-    progress?.active === true &&
-    progress.state === "replicate" &&
-    progress.matchIndex + PROMOTION_LAG_ENTRIES_MAX >= raft.lastIndex
-  );
 }
 
 /**

@@ -5,6 +5,7 @@
  * rejected.
  */
 import { decodeClockMark, type ClockMark } from "../../core/raft/lease-clock.ts";
+import type { Configuration } from "../../core/raft/configuration.ts";
 import { configurationOf } from "../../core/raft/membership.ts";
 import type { RecoveredLog } from "../../core/raft/ready.ts";
 import { EngineError, invalidArgument } from "../../errors.ts";
@@ -33,11 +34,13 @@ export async function recoverMember(
       ? await initializeIdentity(storage, options, environment.random)
       : withCorrectedList(decodeIdentity(bytes), options);
   // A member that is not active yet adopts the configured address, which the other members learn when they admit it.
-  const keepsStoredAddress = stored.phase === "active" || options.peer === undefined;
+  // One that discovery has prepared is admitted already, and announces a move like any member.
+  const keepsStoredAddress = stored.phase === "active" || stored.generation !== undefined || options.peer === undefined;
   const identity = keepsStoredAddress ? stored : { ...stored, advertised: toAdvertised(options.peer, environment) };
   const state = stateKind(options);
   const members = identity.phase === "active" && log !== undefined ? memberNames(log) : undefined;
   checkIdentity(identity, { name: options.name === "" ? undefined : options.name, bootstrap: options.bootstrap, state, members });
+  checkDiscovered(identity, log, options);
   if (identity.phase === "active") {
     if (log === undefined) throw incompleteDirectoryError("log", "the member was active, but its log is missing");
     return { identity, log };
@@ -76,9 +79,33 @@ function withCorrectedList(identity: Identity, { bootstrap }: NodeOptions): Iden
   return isCorrectable && Object.hasOwn(bootstrap!, identity.name) ? { ...identity, bootstrap } : identity;
 }
 
-function memberNames({ base, configurationEntries }: RecoveredLog): readonly string[] | undefined {
+function lastConfiguration({ base, configurationEntries }: RecoveredLog): Configuration | undefined {
   const last = configurationEntries.at(-1);
-  return (last === undefined ? base.configuration : configurationOf(last))?.members.map(({ name }) => name);
+  return last === undefined ? base.configuration : configurationOf(last);
+}
+
+function memberNames(log: RecoveredLog): readonly string[] | undefined {
+  return lastConfiguration(log)?.members.map(({ name }) => name);
+}
+
+/**
+ * Only discovery knows whether an unclaimed or sealed cluster may run. It chooses the cluster before
+ * the directory is locked, so another process may have changed the directory since.
+ */
+function checkDiscovered({ clusterId, phase, generation }: Identity, log: RecoveredLog | undefined, options: NodeOptions): void {
+  const { discovered } = options;
+  if (discovered === undefined) {
+    const isSealed = log !== undefined && lastConfiguration(log)?.isSealed === true;
+    if (!isSealed && (generation === undefined || phase === "active")) return;
+    const found = isSealed ? "a sealed cluster, which never serves again" : "a cluster that has not started yet";
+    const message = `the data directory contains ${found}: open it with \`discovery\`, which finds the current cluster`;
+    throw new EngineError("INCOMPATIBLE", message, { what: "cluster", found, supported: "a running cluster" });
+  }
+  if (clusterId !== "" && clusterId !== (discovered.clusterId ?? clusterId))
+    throw new EngineError("IN_USE", `another process has prepared the data directory for cluster ${clusterId}`, {
+      what: "dataDir",
+      at: options.directory ?? "",
+    });
 }
 
 /** Returns the identity's record of the configured address. */

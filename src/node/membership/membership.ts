@@ -14,7 +14,13 @@ import type { Identity, NodeContext } from "../context/node-context.ts";
 import type { FrameHandlers, NodeComponent } from "../context/node-component.ts";
 import { removedError, divergedError } from "../shutdown.ts";
 import { FRAME_ANNOUNCE } from "../frames/cluster-frames.ts";
-import { FRAME_CHANGE_MEMBER, FRAME_CHANGE_REJECTED, FRAME_DATA_HASH, FRAME_REPAIRED } from "../frames/member-frames.ts";
+import {
+  FRAME_CHANGE_MEMBER,
+  FRAME_CHANGE_REJECTED,
+  FRAME_DATA_HASH,
+  FRAME_REPAIRED,
+  FRAME_ZONE,
+} from "../frames/member-frames.ts";
 import { Admission } from "./admission.ts";
 import { MemberAddresses } from "./client-addresses.ts";
 import type { Corruption } from "./corrupt-member.ts";
@@ -30,7 +36,9 @@ import { LostDisks } from "./lost-disks.ts";
 import { MemberChanges } from "./member-changes.ts";
 import { announcePeerAddress } from "./peer-address-announcement.ts";
 import { Autopilot } from "./autopilot.ts";
+import { StrayMember } from "./stray-member.ts";
 import { TimeoutRecord } from "./timeout-record.ts";
+import { ZoneBalancer } from "./zone-balancer.ts";
 
 export interface MembershipOptions {
   readonly identity: Identity;
@@ -63,6 +71,7 @@ export class Membership {
   readonly #changes: MemberChanges;
   readonly #joinRequests: JoinRequests;
   readonly #laggingLearners: LaggingLearners;
+  readonly #stray: StrayMember;
 
   constructor(context: NodeContext, options: MembershipOptions) {
     this.#context = context;
@@ -104,6 +113,8 @@ export class Membership {
     this.#laggingLearners = new LaggingLearners(context);
     this.addresses = new MemberAddresses(context);
     this.timeoutRecord = new TimeoutRecord(context, (identity) => this.#persist(identity));
+    const zones = new ZoneBalancer(context);
+    this.#stray = new StrayMember(context, (raft, id, peerAddress) => this.#changes.onMoved(raft, id, peerAddress));
     this.parts = [
       this.timeoutRecord,
       this.#formation,
@@ -111,6 +122,8 @@ export class Membership {
       this.#changes,
       this.#joinRequests,
       new Autopilot(context),
+      zones,
+      this.#stray,
       this.#laggingLearners,
       this.#levels,
       this.#corruptionCheck,
@@ -120,6 +133,7 @@ export class Membership {
       [FRAME_ANNOUNCE]: (from, bytes, raft) => this.addresses.onAnnounce(from, bytes, raft),
       [FRAME_CHANGE_MEMBER]: (from, bytes, raft) => this.#changes.onChangeMember(from, bytes, raft),
       [FRAME_CHANGE_REJECTED]: (_from, bytes) => this.#changes.onRejected(bytes),
+      [FRAME_ZONE]: (from, bytes, raft) => zones.onZone(from, bytes, raft),
       [FRAME_REPAIRED]: (_from, bytes) => this.#changes.onRepaired(bytes),
       [FRAME_DATA_HASH]: (from, bytes, raft) => this.#corruptionCheck.onDataHash(from, bytes, raft),
     };
@@ -170,7 +184,9 @@ export class Membership {
       onRejected: (peer, reason) => this.#admission.onRejected(peer, reason),
       onRejectedConnection: (caller) => this.#peerProblems.onRejectedConnection(caller),
       onRequest: (request, isTrusted) =>
-        this.#formation.handleRequest(request) ?? this.#joinRequests.handleRequest(request, isTrusted),
+        this.#formation.handleRequest(request) ??
+        this.#stray.handleRequest(request, isTrusted) ??
+        this.#joinRequests.handleRequest(request, isTrusted),
     });
   }
 
@@ -214,7 +230,7 @@ export class Membership {
 
   /** Returns whether the other members no longer recognize this one. */
   wasRemoved(raft: Raft): boolean {
-    return this.#admission.isRemoved(raft);
+    return this.#stray.isRemoved || this.#admission.isRemoved(raft);
   }
 
   /** Persists that this member was removed, and whom it can contact to rejoin. Stops the node. */

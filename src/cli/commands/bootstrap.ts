@@ -1,0 +1,59 @@
+/** `bootstrap` lets one waiting replica start the first cluster of a deployment that uses DNS discovery. */
+import { existsSync, rmSync, writeFileSync } from "node:fs";
+import path from "node:path";
+import { BOOTSTRAP_REQUEST_FILE } from "../../engine/discovery/bootstrap-request.ts";
+import { messageOf } from "../../errors.ts";
+import { abortableSleep } from "../abortable-sleep.ts";
+import { OUTPUT_OPTION, printResult, type CliCommand } from "../command.ts";
+import { EXIT, ExitError, usageError } from "../exit.ts";
+import { BOOTSTRAP_POLL_MS, BOOTSTRAP_TIMEOUT_MS } from "../limits.ts";
+import { parseTimeoutMs } from "../remote.ts";
+import { withTimeoutSignal } from "../timeout-signal.ts";
+
+export const bootstrap: CliCommand = {
+  spec: {
+    name: "bootstrap",
+    summary: "Start the first cluster on a replica that is waiting for one with DNS discovery.",
+    positionals: [],
+    options: [
+      { name: "data-dir", kind: "text", value: "DIRECTORY", help: "Data directory of the waiting replica" },
+      { name: "timeout", kind: "text", value: "TIME", help: "Time to wait for the replica. Default: 20s" },
+      OUTPUT_OPTION,
+    ],
+    notes: ["Run it once, on one replica. Without a backup, a second run elsewhere can start a second cluster."],
+  },
+  run: async (line, io) => {
+    const dataDir = line.text("data-dir");
+    if (dataDir === undefined) throw usageError("--data-dir is required");
+    const directory = path.resolve(dataDir);
+    const signal = withTimeoutSignal(io.signal, parseTimeoutMs(line, BOOTSTRAP_TIMEOUT_MS));
+    // Loaded lazily, so that other commands start faster.
+    const { readMemberIdentity } = await import("../../engine/member-identity.ts");
+    const existing = readMemberIdentity(directory);
+    if (existing?.phase === "active")
+      throw new ExitError(EXIT.rejected, `${directory} already belongs to cluster ${existing.clusterId}`);
+    const request = path.join(directory, BOOTSTRAP_REQUEST_FILE);
+    try {
+      writeFileSync(request, "");
+    } catch (error) {
+      throw new ExitError(EXIT.rejected, `failed to write to the data directory: ${messageOf(error)}`);
+    }
+    while (!signal.aborted) {
+      await abortableSleep(BOOTSTRAP_POLL_MS, signal);
+      const { phase, clusterId, joinedIndex } = readMemberIdentity(directory) ?? {};
+      if (phase !== "active") continue;
+      const isNew = joinedIndex === undefined;
+      await printResult(
+        line,
+        io,
+        { clusterId, isNew },
+        `${isNew ? "bootstrapped" : "joined the existing"} cluster ${clusterId}\n`,
+      );
+      return EXIT.ok;
+    }
+    if (!existsSync(request))
+      throw new ExitError(EXIT.mayHaveApplied, "the replica has not started a cluster yet: check its log");
+    rmSync(request, { force: true });
+    throw new ExitError(EXIT.unavailable, `no replica in ${directory} is waiting for a first cluster: check its log`);
+  },
+};

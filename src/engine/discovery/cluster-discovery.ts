@@ -1,0 +1,331 @@
+/**
+ * Decides whether a starting replica resumes, joins, bootstraps or succeeds a cluster, following the table in
+ * docs/decisions/090-record-generations-in-a-ledger.md. Each step starts from what the ledger and the disk say,
+ * so a restart after a crash is just another step. It takes time, randomness and I/O only from its host, so the
+ * simulator runs it as it is.
+ */
+import { abortedError } from "../../client/calls/client-context.ts";
+import type { LogRecord } from "../../client/settings.ts";
+import { EngineError, messageOf } from "../../errors.ts";
+import { nextBackoff } from "../../host/backoff.ts";
+import type { Identity } from "../../node/context/node-context.ts";
+import type { NodeOptions } from "../../node/context/node-options.ts";
+import { RECOVERY_REVISION_BUMP } from "../../node/limits.ts";
+import type { EmbeddedEngine } from "../embedded-engine.ts";
+import { DISCOVERY_LOG_INTERVAL_MS, DISCOVERY_PATIENCE_MS, DISCOVERY_POLL_MS_MAX, DISCOVERY_POLL_MS_MIN } from "../limits.ts";
+import type { ResolvedDiscovery } from "../options/discovery-options.ts";
+import type { Generation, Ledger } from "./ledger.ts";
+import { isPrepared, preparedRevision, ReplicaDirectory, type ReplicaDisk } from "./replica-directory.ts";
+import { Replica } from "./replica.ts";
+import type { PredecessorReader, PredecessorReaderOptions } from "./predecessor-reader.ts";
+
+export interface DiscoveryHost extends Pick<PredecessorReaderOptions, "backup" | "clock" | "random"> {
+  readonly discovery: ResolvedDiscovery;
+  readonly node: NodeOptions;
+  /** Undefined with DNS and no backup. */
+  readonly ledger: Ledger | undefined;
+  readonly disk: ReplicaDisk;
+  /** Opens an engine on the disk, with its backup. */
+  open(node: NodeOptions): Promise<EmbeddedEngine>;
+  /** Must not throw. */
+  log(record: LogRecord): void;
+}
+
+/** Ends a step that cannot go on yet. Any other error ends the discovery. */
+class Wait extends Error {}
+
+/** Resolves once the replica is ready. Rejects like Engine.open, and with ABORTED or UNSUPPORTED. */
+export async function discoverCluster(host: DiscoveryHost): Promise<Replica> {
+  return await new ClusterDiscovery(host).run();
+}
+
+class ClusterDiscovery {
+  readonly #host: DiscoveryHost;
+  readonly #directory: ReplicaDirectory;
+  /** The record of this replica in a cluster that it prepares. */
+  readonly #self: { readonly name: string; readonly peerAddress: string };
+  #isProbed = false;
+  #hasOpened = false;
+  #hasJustClaimed = false;
+  /** The newest generation, whether a node has tried to reach its cluster, and since when that has had no leader. */
+  #waiting = { number: -1, hasTried: false, since: 0 };
+  #logged = { reason: "", at: 0 };
+
+  constructor(host: DiscoveryHost) {
+    this.#host = host;
+    this.#directory = new ReplicaDirectory(host.disk, host.random);
+    const name = host.node.name || host.node.defaultName;
+    this.#self = { name, peerAddress: host.node.peer!.advertise };
+  }
+
+  async run(): Promise<Replica> {
+    const { ledger, discovery } = this.#host;
+    // A request that was left for an earlier process may no longer be what the operator wants.
+    this.#directory.takeBootstrapRequest();
+    for (let delayMs = 0; ;) {
+      // If the claim has succeeded, only this replica can seal that cluster.
+      if (!this.#hasJustClaimed) this.#checkAborted();
+      this.#hasJustClaimed = false;
+      const identity = this.#directory.readIdentity();
+      try {
+        const replica = await (ledger === undefined ? this.#stepWithoutLedger(identity) : this.#step(ledger, identity));
+        if (replica !== undefined) return replica;
+        delayMs = 0;
+      } catch (error) {
+        if (!(error instanceof Wait)) throw error;
+        this.#checkAborted();
+        this.#logWait(error.message);
+        delayMs = nextBackoff(delayMs, DISCOVERY_POLL_MS_MIN, DISCOVERY_POLL_MS_MAX);
+        await new Promise<void>((resolve) => {
+          const wake = (): void => {
+            timer.cancel();
+            discovery.signal?.removeEventListener("abort", wake);
+            resolve();
+          };
+          const timer = this.#host.clock.setTimer(delayMs, wake);
+          discovery.signal?.addEventListener("abort", wake);
+        });
+      }
+    }
+  }
+
+  async #stepWithoutLedger(identity: Identity | undefined): Promise<Replica | void> {
+    if (identity !== undefined && this.#isSpent(identity)) return this.#directory.discard(identity);
+    if (identity?.clusterId || !this.#directory.hasBootstrapRequest()) return this.#open(undefined, identity);
+    if (identity !== undefined) return this.#directory.discard(identity);
+    this.#directory.takeBootstrapRequest();
+    return this.#directory.prepare(this.#self, 1, undefined);
+  }
+
+  async #step(ledger: Ledger, identity: Identity | undefined): Promise<Replica | void> {
+    const newest = await remote(ledger.readNewest());
+    const number = newest?.number ?? 0;
+    if (this.#waiting.number !== number) this.#waiting = { number, hasTried: false, since: this.#host.clock.now() };
+    const isVacant = newest === undefined || newest.sealedIndex !== undefined || this.#isAbandoned(newest);
+    if (identity === undefined) return isVacant ? this.#prepare(ledger, newest) : this.#open(newest, identity);
+    if (identity.phase === "joining")
+      return isVacant || this.#isSpent(identity) ? this.#directory.discard(identity) : this.#open(newest, identity);
+    if (identity.clusterId === newest?.clusterId) {
+      if (newest.sealedIndex !== undefined || this.#isSpent(identity)) return this.#directory.discard(identity);
+      return isVacant ? this.#directory.archive(identity) : this.#open(newest, identity);
+    }
+    if (isPrepared(identity)) {
+      const mayClaim = isVacant || newest.clusterId === this.#host.discovery.abandonCluster;
+      if (!mayClaim || identity.generation !== number + 1) return this.#directory.discard(identity);
+      return this.#claim(ledger, number + 1, identity.clusterId, preparedRevision(identity));
+    }
+    const older = await remote(ledger.find(identity.clusterId, number));
+    if (older === undefined) return this.#adopt(ledger, newest, identity);
+    return (await remote(ledger.has(older, "seal"))) ? this.#directory.discard(identity) : this.#directory.archive(identity);
+  }
+
+  /** Returns whether the member was removed, or is an earlier process's attempt to join, perhaps from another address. */
+  #isSpent({ phase, removedFrom }: Identity): boolean {
+    return removedFrom !== undefined || (phase === "joining" && !this.#hasOpened);
+  }
+
+  #isAbandoned({ clusterId }: Generation): boolean {
+    return clusterId === this.#host.discovery.abandonCluster && this.#isOutOfPatience;
+  }
+
+  get #isOutOfPatience(): boolean {
+    return this.#waiting.hasTried && this.#host.clock.now() >= this.#waiting.since + DISCOVERY_PATIENCE_MS;
+  }
+
+  /** Prepares the empty directory for the generation after `newest`. */
+  async #prepare(ledger: Ledger, newest: Generation | undefined): Promise<void> {
+    const { node, discovery, backup } = this.#host;
+    if (node.staysLearner) throw new Wait("no cluster is running, and a learner does not start one");
+    if (newest === undefined) {
+      // The cluster that wrote a backup may be running without discovery, or its ledger may have been deleted.
+      const clusterId = backup && (await remote((await this.#loadPredecessor(ledger)).findBackedUpCluster()));
+      if (clusterId !== undefined) return this.#claim(ledger, 1, clusterId, 0);
+      if (discovery.dnsAddress !== undefined && !this.#directory.takeBootstrapRequest()) throw new Wait(this.#bootstrapAdvice);
+      return this.#directory.prepare(this.#self, 1, undefined);
+    }
+    const predecessor = await this.#loadPredecessor(ledger);
+    const { clusterId, sealedIndex } = newest;
+    const sealed = sealedIndex === undefined ? undefined : await remote(predecessor.readSealed(clusterId, sealedIndex));
+    if (sealed === undefined && sealedIndex !== undefined && clusterId !== discovery.abandonCluster) {
+      const problem = backup === undefined ? "this replica has no backup settings" : `${backup.bucket.url} lacks its last writes`;
+      const loss = await remote(predecessor.describeLoss(newest));
+      throw new Wait(
+        `cluster ${clusterId} was sealed, but ${problem}. Fix that, or set abandonCluster: "${clusterId}", which loses ${loss}`,
+      );
+    }
+    const state = sealed ?? (await remote(predecessor.readAbandoned(newest)));
+    const message = sealed === undefined ? "abandoning a cluster" : "continuing from the sealed backup";
+    this.#host.log({
+      level: sealed === undefined ? "warn" : "info",
+      message,
+      fields: { cluster: clusterId, revision: state.kv.revision },
+    });
+    await this.#directory.prepare(this.#self, newest.number + 1, state);
+  }
+
+  /** Handles a cluster that was not created by discovery, such as one that an operator has restored or recovered. */
+  #adopt(ledger: Ledger, newest: Generation | undefined, { clusterId, restored }: Identity): Promise<void> {
+    const revision = (newest?.revision ?? 0) + (restored === undefined ? 0 : RECOVERY_REVISION_BUMP);
+    if (clusterId !== "" && (newest === undefined || newest.clusterId === this.#host.discovery.abandonCluster))
+      return this.#claim(ledger, (newest?.number ?? 0) + 1, clusterId, revision);
+    const message =
+      clusterId === ""
+        ? "the data directory was created for a `bootstrap` list, and its cluster has not formed yet: start it without `discovery` first"
+        : `the data directory belongs to cluster ${clusterId}, but ${ledger.url} belongs to cluster ${newest!.clusterId}: empty the directory to join that cluster, or set abandonCluster: "${newest!.clusterId}" to replace it`;
+    throw new EngineError("INCOMPATIBLE", message, { what: "cluster", found: clusterId, supported: newest?.clusterId ?? "" });
+  }
+
+  async #claim(ledger: Ledger, number: number, clusterId: string, revision: number): Promise<void> {
+    this.#isProbed ||= await remote(ledger.honorsConditions(this.#host.random));
+    if (!this.#isProbed) {
+      const message = `${ledger.url} ignores conditional writes (If-None-Match), so two replicas could both start a cluster; use a server that honors them`;
+      throw new EngineError("UNSUPPORTED", message, { feature: "conditional writes", server: ledger.url });
+    }
+    this.#checkAborted();
+    await remote(ledger.claim(number, { clusterId, address: this.#self.peerAddress, revision }));
+    this.#hasJustClaimed = true;
+  }
+
+  /** Runs a node until it is ready. Returns nothing if the situation has changed, and the node is closed. */
+  async #open(generation: Generation | undefined, identity: Identity | undefined): Promise<Replica | void> {
+    const { ledger, node, backup } = this.#host;
+    // Of two members that restart at new addresses, the second to publish its address sees that of the first.
+    if (generation !== undefined && identity?.phase === "active")
+      await remote(ledger!.addAddress(generation.clusterId, this.#self.peerAddress));
+    const isClaimant = identity?.phase === "pending";
+    const join = isClaimant && generation !== undefined ? [this.#self.peerAddress] : await this.#findAddresses(generation);
+    const engine = await this.#host.open({
+      ...node,
+      join,
+      discovered: { clusterId: generation?.clusterId },
+    });
+    this.#hasOpened = true;
+    if (!this.#waiting.hasTried) this.#waiting = { ...this.#waiting, hasTried: true, since: this.#host.clock.now() };
+    const replica = new Replica(engine, {
+      node,
+      generation: generation && { ledger: ledger!, number: generation.number },
+      hasBackup: backup !== undefined,
+    });
+    let leave = false;
+    try {
+      if (await this.#waitUntilReady(replica, generation, join)) {
+        this.#directory.takeBootstrapRequest();
+        replica.start();
+        return replica;
+      }
+      leave = replica.hasResigned;
+    } catch (error) {
+      await engine.close({ leave: EngineError.is(error, "ABORTED") });
+      throw error;
+    }
+    await engine.close({ leave });
+    if (leave) await this.#directory.discard(this.#directory.readIdentity()!);
+  }
+
+  async #findAddresses(generation: Generation | undefined): Promise<readonly string[]> {
+    const { ledger, discovery } = this.#host;
+    const published = generation === undefined ? [] : await remote(ledger!.readAddresses(generation.clusterId));
+    const addresses = [
+      ...published.filter((address) => address !== this.#self.peerAddress),
+      ...[discovery.dnsAddress ?? []].flat(),
+    ];
+    return addresses.length > 0 ? addresses : [generation!.address];
+  }
+
+  async #waitUntilReady(replica: Replica, generation: Generation | undefined, join: readonly string[]): Promise<boolean> {
+    const { engine } = replica;
+    const { signal } = this.#host.discovery;
+    for (let delayMs = 0; ;) {
+      delayMs = nextBackoff(delayMs, DISCOVERY_POLL_MS_MIN, DISCOVERY_POLL_MS_MAX);
+      await engine.waitReady({ timeoutMs: delayMs, signal }).catch(() => {}); // The state says why.
+      this.#checkAborted();
+      const { state } = engine;
+      if (state.kind === "failed") throw state.error;
+      if (state.kind === "removed") return false;
+      if (replica.status.isSealed === true) return this.#finishSeal(replica);
+      if (state.kind === "ready" || state.kind === "full" || state.kind === "corrupt") return !replica.hasResigned;
+      if (engine.leader() !== undefined) this.#waiting.since = this.#host.clock.now();
+      else if (await this.#hasChanged(replica, generation, join)) return false;
+    }
+  }
+
+  async #finishSeal(replica: Replica): Promise<false> {
+    this.#logWait("this member sealed its cluster, and must finish uploading the backup");
+    const { signal } = this.#host.discovery;
+    // Closing the engine ends an upload that is waiting for the bucket.
+    const abort = (): void => void replica.engine.close({ leave: false });
+    signal?.addEventListener("abort", abort);
+    await remote(replica.finishSeal()).finally(() => signal?.removeEventListener("abort", abort));
+    return false;
+  }
+
+  /** Returns whether a node without a leader should make way for another step, and otherwise logs why it waits. */
+  async #hasChanged({ engine }: Replica, generation: Generation | undefined, join: readonly string[]): Promise<boolean> {
+    const { ledger } = this.#host;
+    if (generation === undefined) {
+      if (engine.clusterId !== "") this.#logWait(`cluster ${engine.clusterId} has no quorum, or has not been found yet`);
+      else if (this.#directory.hasBootstrapRequest()) return true;
+      else this.#logWait(this.#bootstrapAdvice);
+      return false;
+    }
+    try {
+      const newest = await ledger!.readNewest();
+      if (newest?.number !== generation.number || newest.sealedIndex !== undefined) return true;
+      if (engine.leader() !== undefined) return false;
+      if (this.#isAbandoned(newest)) return true;
+      if ((await this.#findAddresses(newest)).some((address) => !join.includes(address))) return true;
+      if (this.#isOutOfPatience && this.#isLogDue(newest.clusterId)) await this.#logVanished(ledger!, newest);
+    } catch (error) {
+      this.#logWait(messageOf(error));
+    }
+    return false;
+  }
+
+  async #logVanished(ledger: Ledger, generation: Generation): Promise<void> {
+    const { clusterId } = generation;
+    const loss = await (await this.#loadPredecessor(ledger)).describeLoss(generation);
+    this.#logWait(
+      `cluster ${clusterId} was not sealed and has no reachable leader, but may only be partitioned. If its replicas are gone for good, start one with abandonCluster: "${clusterId}". That loses ${loss}`,
+      clusterId,
+    );
+  }
+
+  get #bootstrapAdvice(): string {
+    const { discovery, disk } = this.#host;
+    const directory = /^[\w./-]+$/.test(disk.path) ? disk.path : JSON.stringify(disk.path);
+    return `no cluster was found at ${discovery.dnsAddress}. If none exists yet, run this on exactly one replica: d-engine bootstrap --data-dir ${directory}`;
+  }
+
+  async #loadPredecessor(ledger: Ledger): Promise<PredecessorReader> {
+    const { backup, clock, random, discovery } = this.#host;
+    return new (await import("./predecessor-reader.ts")).PredecessorReader({
+      ledger,
+      backup,
+      clock,
+      random,
+      signal: discovery.signal,
+    });
+  }
+
+  #checkAborted(): void {
+    const { signal } = this.#host.discovery;
+    if (signal?.aborted === true) throw abortedError(signal, false);
+  }
+
+  #isLogDue(key: string): boolean {
+    return key !== this.#logged.reason || this.#host.clock.now() >= this.#logged.at + DISCOVERY_LOG_INTERVAL_MS;
+  }
+
+  #logWait(reason: string, key = reason): void {
+    if (!this.#isLogDue(key)) return;
+    this.#logged = { reason: key, at: this.#host.clock.now() };
+    this.#host.log({ level: "warn", message: "waiting for a cluster", fields: { reason } });
+  }
+}
+
+/** Whatever goes wrong with a bucket, a replica waits. */
+function remote<T>(request: Promise<T>): Promise<T> {
+  return request.catch((error: unknown) => {
+    throw new Wait(messageOf(error));
+  });
+}

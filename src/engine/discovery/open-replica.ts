@@ -1,0 +1,54 @@
+/** Implements Engine.open with `discovery`, on the real clock, disk and buckets. */
+import { createCredentialsLoader, resolveBucketAddress } from "../../backup/buckets/bucket-environment.ts";
+import type { Bucket } from "../../backup/buckets/bucket.ts";
+import { openBucket } from "../../backup/buckets/open-bucket.ts";
+import { createNodeClock } from "../../host/node-clock.ts";
+import { createNodeFileSystem } from "../../host/node-file-system.ts";
+import { createNodeRandom } from "../../host/node-random.ts";
+import { lockDataDirectory } from "../../storage/data-directory-lock.ts";
+import type { EmbeddedEngine } from "../embedded-engine.ts";
+import type { ResolvedOptions } from "../options/engine-options.ts";
+import { discoverCluster, type DiscoveryHost } from "./cluster-discovery.ts";
+import { Ledger } from "./ledger.ts";
+
+export async function openReplica(options: ResolvedOptions, open: DiscoveryHost["open"]): Promise<EmbeddedEngine> {
+  const { node, settings } = options;
+  const { unsafeNoFsync, waitForDirMs } = node;
+  const [discovery, directory, location] = [options.discovery!, node.directory!, options.backup?.location];
+  const [clock, random] = [createNodeClock(), createNodeRandom()];
+  const connect = (url: string): Bucket =>
+    openBucket(resolveBucketAddress(url), createCredentialsLoader(location?.credentials), clock);
+  const backup = location && { bucket: connect(location.url), encryptionKey: location.encryptionKey };
+  const bucket = discovery.bucketUrl === undefined ? backup?.bucket : connect(discovery.bucketUrl);
+  const closeBuckets = (): void => [bucket, backup?.bucket].forEach((each) => each?.close());
+  try {
+    const replica = await discoverCluster({
+      discovery,
+      node,
+      clock,
+      random,
+      backup,
+      ledger: bucket && new Ledger(bucket),
+      disk: {
+        path: directory,
+        fileSystem: createNodeFileSystem({ sync: !unsafeNoFsync }),
+        lock: () => lockDataDirectory(directory, random, waitForDirMs),
+        openStorage: async () =>
+          (await import("../../storage/thread/disk-storage.ts")).openDiskStorage({
+            directory,
+            unsafeNoFsync,
+            waitForDirMs,
+            thread: "inline",
+          }),
+      },
+      open,
+      // Neither a logger that throws nor one that rejects may stop the discovery.
+      log: (record) => void (async () => settings.log?.(record))().catch(() => {}),
+    });
+    replica.onStopped = closeBuckets;
+    return replica.engine;
+  } catch (error) {
+    closeBuckets();
+    throw error;
+  }
+}

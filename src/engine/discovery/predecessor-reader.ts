@@ -1,0 +1,95 @@
+/** Reads from the backup what the next generation starts with. Only a replica that may claim one loads this file. */
+import { BACKUP_INDEX_BUMP_MAX } from "../../backup/limits.ts";
+import type { Bucket } from "../../backup/buckets/bucket.ts";
+import { ObjectCodec } from "../../backup/object-codec.ts";
+import { BackupReader } from "../../backup/restore/backup-reader.ts";
+import { replayPlan, type ReplayedState } from "../../backup/restore/replay.ts";
+import { finishedUploads, planRestore } from "../../backup/restore/restore-plan.ts";
+import { claimRevision } from "../../backup/restore/revision-claim.ts";
+import { highestBy, readTimelines, type Timeline } from "../../backup/timeline.ts";
+import { FEATURE_LEVEL } from "../../core/feature-levels.ts";
+import { dateOf, type Clock } from "../../host/clock.ts";
+import { randomId, type Random } from "../../host/random.ts";
+import { RECOVERY_REVISION_BUMP } from "../../node/limits.ts";
+import { createMachine } from "../../node/persistence/node-machine.ts";
+import type { Generation, Ledger } from "./ledger.ts";
+import type { StartingState } from "./replica-directory.ts";
+
+export interface PredecessorReaderOptions {
+  readonly ledger: Ledger;
+  readonly backup: { readonly bucket: Bucket; readonly encryptionKey: string | undefined } | undefined;
+  readonly clock: Clock;
+  readonly random: Random;
+  readonly signal: AbortSignal | undefined;
+}
+
+/** Every method rejects as a restore does. */
+export class PredecessorReader {
+  readonly #options: PredecessorReaderOptions;
+  readonly #reader: BackupReader | undefined;
+
+  constructor(options: PredecessorReaderOptions) {
+    const { backup, clock, random, signal } = options;
+    this.#options = options;
+    this.#reader =
+      backup && new BackupReader({ bucket: backup.bucket, codec: new ObjectCodec(backup.encryptionKey), clock, random, signal });
+  }
+
+  /** Returns the cluster that wrote to the backup last, or undefined if there is no backup. */
+  async findBackedUpCluster(): Promise<string | undefined> {
+    const timeOf = ({ uploads }: Timeline): number => highestBy(uploads, "timeMs")!.timeMs;
+    return readTimelines((await this.#reader?.list()) ?? []).toSorted((a, b) => timeOf(b) - timeOf(a))[0]?.clusterId;
+  }
+
+  /** Returns the exact state of a sealed cluster, or undefined if the backup does not reach the seal. */
+  async readSealed(clusterId: string, sealedIndex: number): Promise<StartingState | undefined> {
+    const timeline = await this.#findTimeline(clusterId);
+    const state = timeline && (await this.#replay(timeline));
+    return state !== undefined && state.kv.appliedIndex >= sealedIndex ? toStartingState(state, 0) : undefined;
+  }
+
+  /** Returns what is left of an unsealed cluster, at a revision above any that it can have reached. */
+  async readAbandoned(generation: Generation): Promise<StartingState> {
+    const { random } = this.#options;
+    const timeline = await this.#findLastTimeline(generation);
+    const state =
+      timeline === undefined ? { kv: createMachine(random).kv, featureLevel: FEATURE_LEVEL } : await this.#replay(timeline);
+    const margin = RECOVERY_REVISION_BUMP;
+    const request = { cluster: `after ${generation.clusterId}`, member: randomId(random), margin, isDryRun: false };
+    const reserved = this.#reader === undefined ? 0 : await claimRevision(this.#reader, await this.#reader.list(), request);
+    return toStartingState(state, Math.max(reserved, generation.revision + margin) - state.kv.revision);
+  }
+
+  /** Says what abandoning the cluster would lose. */
+  async describeLoss(generation: Generation): Promise<string> {
+    const timeline = await this.#findLastTimeline(generation);
+    if (timeline === undefined) return "all data, because there is no backup";
+    const { revision, timeMs } = highestBy(finishedUploads(timeline), "last")!;
+    return `any write after revision ${revision} (${dateOf(timeMs).toISOString()}), where the backup ends`;
+  }
+
+  /** A cluster that vanished before it had uploaded a base still has the state of its predecessor. */
+  async #findLastTimeline({ number: newest }: Generation): Promise<Timeline | undefined> {
+    for (let number = newest; number > 0 && this.#reader !== undefined; number--) {
+      const timeline = await this.#findTimeline((await this.#options.ledger.readClaim(number)).clusterId);
+      if (timeline !== undefined) return timeline;
+    }
+    return undefined;
+  }
+
+  async #findTimeline(clusterId: string): Promise<Timeline | undefined> {
+    const timelines = readTimelines((await this.#reader?.list(`${clusterId}/`)) ?? []);
+    return timelines.findLast((timeline) => finishedUploads(timeline).some(({ kind }) => kind === "base"));
+  }
+
+  #replay(timeline: Timeline): Promise<ReplayedState> {
+    const reader = this.#reader!;
+    return replayPlan(reader, planRestore(reader.options.bucket.url, [timeline], reader.options.codec.keyId, {}), {});
+  }
+}
+
+function toStartingState({ kv, featureLevel }: ReplayedState, bumpRevision: number): StartingState {
+  // Lease and session IDs derive from the log index, so it also skips the entries that were lost.
+  const index = kv.appliedIndex + Math.min(bumpRevision, BACKUP_INDEX_BUMP_MAX);
+  return { kv, bumpRevision, description: { revision: kv.revision, index, clockMs: kv.clockMs, featureLevel } };
+}

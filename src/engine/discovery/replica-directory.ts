@@ -1,0 +1,165 @@
+/** What discovery does to a data directory while no node has it open. Every step survives a crash at any point. */
+import type { MemberRecord } from "../../core/raft/configuration.ts";
+import { EngineError } from "../../errors.ts";
+import { FileError, type FileSystem } from "../../host/file-system.ts";
+import type { Random } from "../../host/random.ts";
+import type { Identity } from "../../node/context/node-context.ts";
+import { createInitialBase } from "../../node/membership/bootstrap.ts";
+import { createIdentity, decodeIdentity, encodeIdentity } from "../../node/membership/identity.ts";
+import { joiningIdentity } from "../../node/membership/joining.ts";
+import type { InitialState } from "../../node/membership/restored-member.ts";
+import { IDENTITY_FILE, loadIdentity, saveIdentity } from "../../storage/identity-file.ts";
+import { archiveCorruptMember, archiveMember } from "../../storage/member-replacement.ts";
+import { diskError } from "../../storage/storage-errors.ts";
+import type { Storage } from "../../storage/storage.ts";
+import { BOOTSTRAP_REQUEST_FILE } from "./bootstrap-request.ts";
+
+/** A data directory, real or simulated. */
+export interface ReplicaDisk {
+  readonly path: string;
+  readonly fileSystem: FileSystem;
+  /** Both lock the directory, and reject with IN_USE. */
+  lock(): Promise<{ release(): void }>;
+  openStorage(): Promise<Storage>;
+}
+
+/** The state from which a generation starts. */
+export interface StartingState extends Omit<InitialState, "digest"> {
+  readonly bumpRevision: number;
+}
+
+/** Tells an interrupted prepare() from a restore by an operator. */
+const DIGEST = "discovery";
+
+/** Returns whether discovery created this cluster, and it has never run. */
+export function isPrepared({ phase, generation, restored }: Identity): boolean {
+  return phase === "pending" && (generation !== undefined || restored?.digest.startsWith(`${DIGEST} `) === true);
+}
+
+/** Returns the revision at which a prepared cluster starts. */
+export function preparedRevision({ restored }: Identity): number {
+  return restored === undefined ? 1 : Number(restored.digest.split(" ")[1]);
+}
+
+/** Methods that write reject with IN_USE if another process has the directory, or has changed it. */
+export class ReplicaDirectory {
+  readonly #disk: ReplicaDisk;
+  readonly #random: Random;
+
+  constructor(disk: ReplicaDisk, random: Random) {
+    this.#disk = disk;
+    this.#random = random;
+    // `d-engine bootstrap` needs it, even before any node has run.
+    withDiskErrors(() => disk.fileSystem.makeDirectory(disk.path));
+  }
+
+  /** Returns undefined for an empty directory. Throws CORRUPT, INCOMPATIBLE or DISK_FAILED. */
+  readIdentity(): Identity | undefined {
+    const bytes = withDiskErrors(() => loadIdentity(this.#disk.fileSystem, this.#disk.path));
+    return bytes === undefined ? undefined : decodeIdentity(bytes);
+  }
+
+  /** Returns whether `d-engine bootstrap` has been run on this directory, and consumes its request. */
+  takeBootstrapRequest(): boolean {
+    const { fileSystem, path } = this.#disk;
+    return withDiskErrors(() => {
+      if (!this.hasBootstrapRequest()) return false;
+      fileSystem.remove(`${path}/${BOOTSTRAP_REQUEST_FILE}`);
+      fileSystem.syncDirectory(path);
+      return true;
+    });
+  }
+
+  hasBootstrapRequest(): boolean {
+    return withDiskErrors(() => this.#disk.fileSystem.exists(`${this.#disk.path}/${BOOTSTRAP_REQUEST_FILE}`));
+  }
+
+  /** Removes a member. The files of the last one that had data are kept in `previous`. */
+  discard(identity: Identity): Promise<void> {
+    const { fileSystem, path: directory } = this.#disk;
+    const archive = `${directory}/${identity.phase === "active" ? "previous" : "discarded"}`;
+    return this.#replace(identity, (placeholder) => {
+      fileSystem.removeDirectory(archive);
+      archiveCorruptMember(fileSystem, { directory, archive, identity: placeholder });
+    });
+  }
+
+  /** Removes a member of an abandoned cluster. Its files are kept for good, because they may have writes that the backup lacks. */
+  archive(identity: Identity): Promise<void> {
+    const { fileSystem, path: directory } = this.#disk;
+    const archive = `${directory}/abandoned-${identity.memberId}`;
+    return this.#replace(identity, (placeholder) => archiveMember(fileSystem, { directory, archive, identity: placeholder }));
+  }
+
+  /** Turns an empty directory into the only member of a cluster that has yet to claim `generation`. */
+  async prepare(
+    { name, peerAddress }: Pick<MemberRecord, "name" | "peerAddress">,
+    generation: number,
+    state: StartingState | undefined,
+  ): Promise<void> {
+    const random = this.#random;
+    if (state === undefined) {
+      const identity = createIdentity({ name, bootstrap: undefined }, random);
+      const { memberId: id, incarnation } = identity;
+      const initialBase = createInitialBase([{ id, name, peerAddress, clientAddresses: [], incarnation, promotable: false }]);
+      const bytes = encodeIdentity({ ...identity, phase: "pending", initialBase, generation });
+      return this.#withLock(undefined, () => saveIdentity(this.#disk.fileSystem, this.#disk.path, bytes));
+    }
+    const { writeRestoredMember } = await import("../../node/membership/restored-member.ts");
+    const storage = await this.#disk.openStorage();
+    try {
+      if (storage.recovered.identity !== undefined || storage.recovered.log !== undefined) throw this.#changedError();
+      const { bumpRevision } = state;
+      const backup = { ...state, digest: `${DIGEST} ${state.description.revision + bumpRevision}` };
+      await writeRestoredMember({
+        storage,
+        random,
+        backup,
+        name,
+        bootstrap: { [name]: peerAddress },
+        bumpRevision,
+        pause: async () => {},
+      });
+      // The generation comes last, because it marks the directory as complete.
+      await storage.saveIdentity(encodeIdentity({ ...this.readIdentity()!, generation }));
+    } finally {
+      await storage.close();
+    }
+  }
+
+  /** `move` leaves the identity of a joining node, which is discarded again after a crash. */
+  #replace(identity: Identity, move: (placeholder: Uint8Array) => void): Promise<void> {
+    const { fileSystem, path } = this.#disk;
+    return this.#withLock(identity, () => {
+      move(encodeIdentity(joiningIdentity(identity, this.#random)));
+      fileSystem.removeDirectory(`${path}/discarded`);
+      fileSystem.remove(`${path}/${IDENTITY_FILE.name}`);
+      fileSystem.syncDirectory(path);
+    });
+  }
+
+  async #withLock(expected: Identity | undefined, write: () => void): Promise<void> {
+    const lock = await this.#disk.lock();
+    try {
+      const identity = this.readIdentity();
+      const fields = ["incarnation", "phase", "generation"] as const;
+      if (fields.some((field) => identity?.[field] !== expected?.[field])) throw this.#changedError();
+      withDiskErrors(write);
+    } finally {
+      lock.release();
+    }
+  }
+
+  #changedError(): EngineError {
+    const { path } = this.#disk;
+    return new EngineError("IN_USE", `another process has changed ${path}`, { what: "dataDir", at: path });
+  }
+}
+
+function withDiskErrors<T>(run: () => T): T {
+  try {
+    return run();
+  } catch (error) {
+    throw FileError.is(error) ? diskError(error, 0) : error;
+  }
+}

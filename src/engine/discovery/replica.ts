@@ -1,0 +1,172 @@
+/**
+ * An engine that was opened through discovery. It keeps the ledger's addresses current, closes the engine if
+ * the cluster goes on without it, and leaves or seals the cluster when the engine closes
+ * (docs/decisions/091-seal-with-a-configuration-entry.md).
+ */
+import { Alarm } from "../../backup/upload/alarm.ts";
+import { EngineError, messageOf } from "../../errors.ts";
+import type { Clock } from "../../host/clock.ts";
+import type { NodeOptions } from "../../node/context/node-options.ts";
+import type { NodeStatus } from "../../protocol/messages.ts";
+import { EmbeddedEngine, type Departure } from "../embedded-engine.ts";
+import { internalsOf, type EngineInternals } from "../engine-internals.ts";
+import { DISCOVERY_CHECK_MS, DISCOVERY_POLL_MS_MIN } from "../limits.ts";
+import type { Ledger } from "./ledger.ts";
+
+export interface ReplicaContext {
+  readonly node: NodeOptions;
+  /** Undefined with DNS and no backup. */
+  readonly generation: { readonly ledger: Ledger; readonly number: number } | undefined;
+  readonly hasBackup: boolean;
+}
+
+export class Replica implements Departure {
+  readonly engine: EmbeddedEngine;
+  /** Called when the engine has ended. */
+  onStopped: (() => void) | undefined;
+  readonly #context: ReplicaContext;
+  readonly #internals: EngineInternals;
+  readonly #clock: Clock;
+  readonly #alarm: Alarm;
+  #isStopped = false;
+  #isLeaving = false;
+  /** The configuration whose addresses this member has written to the ledger. */
+  #publishedIndex = 0;
+
+  constructor(engine: EmbeddedEngine, context: ReplicaContext) {
+    this.engine = engine;
+    this.#context = context;
+    this.#internals = internalsOf(engine)!;
+    this.#clock = this.#internals.context.clock;
+    this.#alarm = new Alarm(this.#clock);
+    EmbeddedEngine.setDeparture(engine, this);
+  }
+
+  get status(): NodeStatus {
+    return this.#internals.status.node;
+  }
+
+  /** Whether this member had begun to leave before it restarted, or has replaced one that had. */
+  get hasResigned(): boolean {
+    const self = this.status.members.members.find(({ id }) => id === this.engine.memberId);
+    return this.status.state.kind === "ready" && self?.role === "learner" && !self.promotable && !this.#context.node.staysLearner;
+  }
+
+  /** Starts the background work of a ready replica. */
+  start(): void {
+    void this.#run();
+    void this.#closeOnRemoval();
+  }
+
+  stop(): void {
+    this.#isStopped = true;
+    this.#alarm.ring();
+    this.onStopped?.();
+  }
+
+  async leave(): Promise<void> {
+    this.#isLeaving = true;
+    if (this.engine.clusterId === "") return;
+    const { closeTimeoutMs } = this.#internals.context.settings;
+    const deadline = this.#clock.now() + closeTimeoutMs;
+    let reason = `not finished within closeTimeoutMs (${closeTimeoutMs} ms)`;
+    const attempt = async (): Promise<true> => {
+      while (!this.#isStopped) {
+        try {
+          await this.#leave(Math.max(1, deadline - this.#clock.now()));
+          break;
+        } catch (error) {
+          reason = messageOf(error);
+          const { state, isSealed } = this.status;
+          if (state.kind === "removed") break;
+          if (state.kind === "failed" || (isSealed !== true && EngineError.is(error, "REJECTED"))) throw error;
+        }
+        await new Promise<void>((resolve) => this.#clock.setTimer(DISCOVERY_POLL_MS_MIN, resolve));
+      }
+      return true;
+    };
+    if (await this.#within(closeTimeoutMs, attempt()).catch(() => false)) return;
+    const { isSealed, members } = this.status;
+    const message =
+      isSealed === true
+        ? "failed to seal the backup; the next start needs this data directory to finish that"
+        : members.members.filter(({ role }) => role === "voter").length === 1 && this.engine.isLeader()
+          ? "the last replica is stopping without a sealed backup; the next start needs this data directory"
+          : "failed to leave the cluster";
+    this.#internals.status.log(isSealed === true ? "error" : "warn", message, { reason });
+  }
+
+  /** Completes a seal that is in the log. It is idempotent, and waits for as long as the uploads fail. */
+  async finishSeal(): Promise<void> {
+    const { generation, hasBackup } = this.#context;
+    if (generation === undefined || !hasBackup) throw new Error("this replica has no backup settings");
+    const { calls, settings } = this.#internals.context;
+    // A linearizable read, after which the seal is committed and applied.
+    await this.#within(settings.timeoutMs, this.engine.waitReady());
+    const { index } = (await calls.members(settings.timeoutMs).reply).members;
+    if (!(await EmbeddedEngine.flushBackup(this.engine))) throw new Error("the upload was interrupted");
+    await generation.ledger.seal(generation.number, index);
+    this.#internals.status.log("info", "sealed the backup; the next replica to start continues from it", {});
+  }
+
+  async #leave(timeoutMs: number): Promise<void> {
+    const { node, generation, hasBackup } = this.#context;
+    const { calls } = this.#internals.context;
+    const { memberId: id, clusterId } = this.engine;
+    if (this.status.isSealed !== true) await calls.changeMember({ what: "leave", id, seals: hasBackup }, timeoutMs).reply;
+    // The status may arrive after the response.
+    await calls.inspect(timeoutMs).reply;
+    if (this.status.isSealed === true) await this.finishSeal();
+    // Nobody needs this member anymore. If the cleanup fails, the leader does it later.
+    const cleanup = Promise.allSettled([
+      generation?.ledger.removeAddress(clusterId, node.peer!.advertise),
+      this.status.isSealed === true ? undefined : calls.changeMember({ what: "remove", id }, node.electionTimeoutMs).reply,
+    ]);
+    await this.#within(node.electionTimeoutMs, cleanup);
+  }
+
+  /** Resolves to undefined if the promise takes longer. */
+  #within<T>(timeoutMs: number, promise: Promise<T>): Promise<T | undefined> {
+    return new Promise((resolve, reject) => {
+      const timer = this.#clock.setTimer(timeoutMs, () => resolve(undefined));
+      promise.finally(() => timer.cancel()).then(resolve, reject);
+    });
+  }
+
+  async #closeOnRemoval(): Promise<void> {
+    for await (const { kind } of this.engine.stateChanges())
+      if (kind === "removed") return this.#close("this replica was removed from its cluster");
+  }
+
+  /** The application cannot be moved to another member, so it must see a failure that a restart fixes. */
+  #close(reason: string): void {
+    if (this.#isLeaving || this.#isStopped) return;
+    this.#internals.status.log("error", `closing, because ${reason}; restart it to rejoin`, {});
+    void this.engine.close({ leave: false });
+  }
+
+  async #run(): Promise<void> {
+    const { generation, node } = this.#context;
+    if (generation === undefined) return;
+    const { ledger, number } = generation;
+    // Failures are ignored here, because the cluster does not depend on the bucket while it runs.
+    await ledger.addAddress(this.engine.clusterId, node.peer!.advertise).catch(() => {});
+    for (;;) {
+      await this.#alarm.wait(DISCOVERY_CHECK_MS);
+      if (this.#isStopped || this.#isLeaving) return;
+      await this.#check(ledger, number).catch(() => {});
+    }
+  }
+
+  async #check(ledger: Ledger, number: number): Promise<void> {
+    if (await ledger.has(number + 1, "claim")) return this.#close("another cluster has succeeded this one");
+    if (this.status.leader === undefined && (await ledger.has(number, "seal"))) return this.#close("its cluster was sealed");
+    const { clusterId, members } = this.status;
+    if (!this.engine.isLeader() || members.index === this.#publishedIndex) return;
+    const current = members.members.map(({ peerAddress }) => peerAddress).filter((address) => address !== "");
+    const published = await ledger.readAddresses(clusterId);
+    for (const address of current) if (!published.includes(address)) await ledger.addAddress(clusterId, address);
+    for (const address of published) if (!current.includes(address)) await ledger.removeAddress(clusterId, address);
+    this.#publishedIndex = members.index;
+  }
+}

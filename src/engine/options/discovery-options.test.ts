@@ -1,0 +1,41 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { chooseMachineAddress } from "./discovery-options.ts";
+import { resolveOptions, type EngineOptions } from "./engine-options.ts";
+
+const replica = { dataDir: "data", discovery: "dns:app.local", peer: { joinKey: "k".repeat(32) } };
+
+test("a replica listens everywhere and advertises an address of its machine", () => {
+  const { node, discovery } = resolveOptions(replica);
+  assert.equal(node.peer?.listen, "0.0.0.0:2380");
+  assert.match(node.peer.advertise, /^(?!0\.0\.0\.0).+:2380$/);
+  assert.equal(discovery?.dnsAddress, "app.local:2380");
+  const other = resolveOptions({ ...replica, peer: { ...replica.peer, listen: "127.0.0.1:7000" } });
+  assert.deepEqual([other.node.peer?.advertise, other.discovery?.dnsAddress], ["127.0.0.1:7000", "app.local:7000"]);
+  assert.match(other.node.defaultName, /.-7000$/);
+});
+
+test("the advertised address is not that of a metadata service or a container bridge", () => {
+  const having = (...addresses: readonly string[]) =>
+    addresses.map((address) => ({ address, internal: address === "127.0.0.1" }));
+  const lo = having("127.0.0.1");
+  assert.equal(chooseMachineAddress({ lo, eth0: having("169.254.172.2"), eth1: having("fd00::2", "10.0.0.2") }), "10.0.0.2");
+  assert.equal(chooseMachineAddress({ lo, docker0: having("172.17.0.1"), ens5: having("fe80::1", "fd00::2") }), "fd00::2");
+  assert.equal(chooseMachineAddress({ lo }), "127.0.0.1");
+});
+
+test("invalid discovery options are rejected by name, without showing a password", () => {
+  for (const [options, message] of [
+    [{ discovery: "https://user:secret@example.com" }, /^(?!.*secret).*discovery.*dns:NAME/],
+    [{ discovery: "s3://user:secret@bucket" }, /^(?!.*secret).*discovery.*credentials/],
+    [{ discovery: "dns:app:99999" }, /discovery/],
+    [{ discovery: 1 }, /discovery/],
+    [{ join: ["a:1"] }, /cannot be combined with `join`/],
+    [{ dataDir: "memory:" }, /memory:/],
+    [{ peer: undefined }, /requires tls, a joinKey/],
+    [{ peer: { listen: "127.0.0.1:0" } }, /fixed port/],
+    [{ peer: { ...replica.peer, zone: "" } }, /peer\.zone/],
+    [{ abandonCluster: "yes" }, /abandonCluster/],
+  ] as const)
+    assert.throws(() => resolveOptions({ ...replica, ...options } as EngineOptions), { code: "INVALID_ARGUMENT", message });
+});

@@ -1,0 +1,117 @@
+/** Validates the `discovery` option, and fills in the defaults that let every replica have the same options. */
+import { hostname, networkInterfaces, type NetworkInterfaceInfo } from "node:os";
+import { findBucketUrlProblem } from "../../backup/options.ts";
+import { checkSignal, describeValue } from "../../client/validation.ts";
+import { MEMBER_NAME_LENGTH_MAX } from "../../core/limits.ts";
+import { isMemberId } from "../../core/raft/configuration-codec.ts";
+import { invalidArgument } from "../../errors.ts";
+import { formatAddress, isWildcard, parseAddress } from "../../host/address.ts";
+import { DISCOVERY_PEER_PORT, DISCOVERY_REMOVE_AFTER_MS_DEFAULT, DISCOVERY_REPLACE_AFTER_MS_DEFAULT } from "../limits.ts";
+
+export interface ResolvedDiscovery {
+  /** Exactly one of the two is set. `dnsAddress` is "name:port". */
+  readonly bucketUrl: string | undefined;
+  readonly dnsAddress: string | undefined;
+  readonly defaultName: string;
+  readonly abandonCluster: string | undefined;
+  readonly signal: AbortSignal | undefined;
+}
+
+/** The options of Engine.open that matter here. */
+interface ReplicaOptions {
+  readonly discovery?: string | undefined;
+  readonly abandonCluster?: string | undefined;
+  readonly signal?: AbortSignal | undefined;
+  readonly dataDir: unknown;
+  readonly bootstrap?: unknown;
+  readonly join?: unknown;
+  readonly ifWiped?: unknown;
+  readonly store?: unknown;
+  readonly peer?:
+    | {
+        readonly listen?: string | undefined;
+        readonly advertise?: string | undefined;
+        readonly replaceAfterMs?: number | undefined;
+        readonly removeAfterMs?: number | undefined;
+      }
+    | undefined;
+}
+
+/** Throws INVALID_ARGUMENT. Without `discovery`, the options are returned as they are. */
+export function resolveDiscovery<T extends ReplicaOptions>(
+  options: T,
+): { readonly options: T; readonly discovery: ResolvedDiscovery | undefined } {
+  const { discovery: url, abandonCluster, signal, peer = {} } = options;
+  checkSignal(signal);
+  if (abandonCluster !== undefined && (url === undefined || !isMemberId(abandonCluster)))
+    throw invalidArgument("abandonCluster", "requires `discovery`, and must be a cluster ID of 16 hexadecimal digits");
+  if (url === undefined) return { options, discovery: undefined };
+  checkCombination(options);
+  const listen = peer.listen ?? `0.0.0.0:${DISCOVERY_PEER_PORT}`;
+  const advertise = peer.advertise ?? withMachineAddress(listen);
+  const address = parseAddress(String(advertise).split(",")[0]!);
+  if (address === undefined || address.port === 0)
+    throw invalidArgument(
+      peer.advertise === undefined ? "peer.listen" : "peer.advertise",
+      `must be "host:port" with a fixed port for \`discovery\`, got ${describeValue(advertise)}`,
+    );
+  // Some platforms call every container "localhost", and replicas on one machine differ only in their ports.
+  const host = /^(localhost\b.*)?$/.test(hostname()) ? address.host : hostname();
+  const defaultName = (address.port === DISCOVERY_PEER_PORT ? host : `${host}-${address.port}`).slice(-MEMBER_NAME_LENGTH_MAX);
+  const { replaceAfterMs = DISCOVERY_REPLACE_AFTER_MS_DEFAULT, removeAfterMs = DISCOVERY_REMOVE_AFTER_MS_DEFAULT } = peer;
+  return {
+    options: { ...options, ifWiped: "replace", peer: { ...peer, listen, advertise, replaceAfterMs, removeAfterMs } },
+    discovery: { ...parseDiscoveryUrl(url, address.port), defaultName, abandonCluster, signal },
+  };
+}
+
+function checkCombination({ dataDir, bootstrap, join, ifWiped, store, peer }: ReplicaOptions): void {
+  const conflicts = {
+    "`bootstrap`": bootstrap !== undefined,
+    "`join`": join !== undefined,
+    'an ifWiped other than "replace"': ifWiped !== undefined && ifWiped !== "replace",
+    'dataDir "memory:"': dataDir === "memory:",
+    "a custom store": typeof store === "object",
+  };
+  for (const [what, isSet] of Object.entries(conflicts))
+    if (isSet) throw invalidArgument("discovery", `cannot be combined with ${what}`);
+  if (peer !== undefined && (typeof peer !== "object" || peer === null))
+    throw invalidArgument("peer", `must be an object, got ${describeValue(peer)}`);
+}
+
+function parseDiscoveryUrl(url: string, port: number): Pick<ResolvedDiscovery, "bucketUrl" | "dnsAddress"> {
+  const isBucket = typeof url === "string" && /^(?:s3|file):/.test(url);
+  const problem = isBucket ? findBucketUrlProblem(url) : undefined;
+  if (problem !== undefined) throw invalidArgument("discovery", problem);
+  if (isBucket) return { bucketUrl: url, dnsAddress: undefined };
+  const [, name, givenPort = port] = (typeof url === "string" && /^dns:([\w.-]{1,253})(?::([1-9]\d*))?$/.exec(url)) || [];
+  const dnsAddress = `${name}:${givenPort}`;
+  // The value is not shown, because a URL of another scheme may contain a password.
+  if (name === undefined || parseAddress(dnsAddress) === undefined)
+    throw invalidArgument("discovery", "must be s3://BUCKET/PREFIX, file:///DIRECTORY or dns:NAME[:PORT]");
+  return { bucketUrl: undefined, dnsAddress };
+}
+
+function withMachineAddress(listen: string): string {
+  const address = typeof listen === "string" ? parseAddress(listen) : undefined;
+  if (address === undefined || !isWildcard(address.host)) return listen;
+  return formatAddress({ host: chooseMachineAddress(networkInterfaces()), port: address.port });
+}
+
+/**
+ * Returns the address at which other machines most likely reach this one. It skips link-local addresses, such as
+ * that of a metadata service, and prefers IPv4 and interfaces that are not bridges to local containers.
+ */
+export function chooseMachineAddress(
+  interfaces: Readonly<Record<string, readonly Pick<NetworkInterfaceInfo, "address" | "internal">[] | undefined>>,
+): string {
+  const ranked = Object.entries(interfaces).flatMap(([name, entries = []]) =>
+    entries
+      .filter(({ address, internal }) => !internal && !/^(?:169\.254\.|fe[89ab].:)/i.test(address))
+      .map(({ address }) => ({
+        address,
+        rank: (/^(?:docker|br-|virbr|cni|podman)/.test(name) ? 2 : 0) + (address.includes(":") ? 1 : 0),
+      })),
+  );
+  return ranked.sort((a, b) => a.rank - b.rank)[0]?.address ?? "127.0.0.1";
+}

@@ -1,0 +1,92 @@
+/**
+ * The leader's handling of members that are about to stop (docs/decisions/092-leave-by-becoming-a-learner.md).
+ * Each request is repeated until it is fulfilled, and each call takes at most one step toward that.
+ */
+import { SEAL_FEATURE_LEVEL } from "../../core/feature-levels.ts";
+import type { MemberId } from "../../core/raft/configuration.ts";
+import type { Raft } from "../../core/raft/raft.ts";
+import type { NodeContext } from "../context/node-context.ts";
+import { LEAVE_TRANSFER_HEARTBEATS, SEAL_DELAY_ELECTION_TIMEOUTS } from "../limits.ts";
+import type { LivenessCheck } from "./liveness-check.ts";
+import { hasCaughtUp, isMemberActive } from "./member-activity.ts";
+
+export class Departures {
+  readonly #context: NodeContext;
+  readonly #livenessCheck: LivenessCheck;
+  /** The last term in which this member wanted to leave as the leader. */
+  #ownTerm: number | undefined;
+  /** The earliest times at which it may transfer the leadership, and seal without regard to learners. */
+  #transferAt = 0;
+  #sealAt: number | undefined;
+
+  constructor(context: NodeContext, livenessCheck: LivenessCheck) {
+    this.#context = context;
+    this.#livenessCheck = livenessCheck;
+  }
+
+  /** Requires a settled configuration. Returns the reason if the member cannot leave, or undefined. */
+  propose(raft: Raft, { id, seals }: { readonly id: MemberId; readonly seals: boolean }): string | undefined {
+    if (id === raft.id) return this.#stepDown(raft, seals);
+    if (raft.configuration.incoming.includes(id)) this.#postponeTransfer();
+    const remaining = raft.configuration.incoming.filter((voter) => voter !== id);
+    const reachable = remaining.filter((voter) => isMemberActive(raft, voter));
+    const voters = 2 * reachable.length > remaining.length ? remaining : reachable;
+    const successor =
+      voters.length % 2 === 0 ? candidates(raft).find((each) => each !== id && hasCaughtUp(raft, each)) : undefined;
+    this.#setVoters(raft, successor === undefined ? voters : [...voters, successor], id);
+    return undefined;
+  }
+
+  #stepDown(raft: Raft, seals: boolean): string | undefined {
+    const { environment, options } = this.#context;
+    const now = environment.clock.now();
+    if (this.#ownTerm !== undefined && this.#ownTerm !== raft.term) this.#postponeTransfer();
+    this.#ownTerm = raft.term;
+    if (raft.configuration.incoming.length > 1) {
+      this.#sealAt = undefined;
+      if (now >= this.#transferAt) raft.transferLeadership(undefined);
+      return undefined;
+    }
+    const alive = candidates(raft).filter((id) => isMemberActive(raft, id));
+    const successor = alive.find((id) => hasCaughtUp(raft, id));
+    if (successor !== undefined) {
+      this.#setVoters(raft, [raft.id, successor], undefined);
+      return undefined;
+    }
+    this.#sealAt ??= now + SEAL_DELAY_ELECTION_TIMEOUTS * options.electionTimeoutMs;
+    // A learner that is leaving too needs this member to learn that it may stop.
+    if (now < this.#sealAt && raft.configuration.learners.some((id) => isMemberActive(raft, id))) return undefined;
+    if (!seals && alive.length > 0) return undefined;
+    if (!seals) return `${raft.id} is the only voter`;
+    if (raft.configuration.featureLevel < SEAL_FEATURE_LEVEL) return "a cluster cannot be sealed until its upgrade is finished";
+    raft.proposeSeal();
+    return undefined;
+  }
+
+  /** Other voters leave first. Otherwise members that leave together would pass the leadership around forever. */
+  #postponeTransfer(): void {
+    const { environment, options } = this.#context;
+    this.#transferAt = environment.clock.now() + LEAVE_TRANSFER_HEARTBEATS * options.heartbeatMs;
+  }
+
+  /** All other members become or stay learners. A demoted voter may be promoted again, unless it is leaving. */
+  #setVoters(raft: Raft, voters: readonly MemberId[], leaving: MemberId | undefined): void {
+    const { incoming, members, featureLevel } = raft.configuration;
+    const mark = featureLevel < SEAL_FEATURE_LEVEL ? {} : ({ isLeaving: true } as const);
+    const promoted = voters.filter((id) => !incoming.includes(id));
+    const isSame = promoted.length === 0 && voters.length === incoming.length;
+    if (!isSame && !this.#livenessCheck.isQuorumAlive(raft, voters)) return;
+    raft.proposeConfiguration({
+      voters,
+      learners: members.map(({ id }) => id).filter((id) => !voters.includes(id)),
+      members: members.map((member) => {
+        if (member.id === leaving) return { ...member, promotable: false, ...mark };
+        return { ...member, promotable: !voters.includes(member.id) && (member.promotable || incoming.includes(member.id)) };
+      }),
+    });
+  }
+}
+
+function candidates({ configuration: { members, learners } }: Raft): readonly MemberId[] {
+  return members.filter(({ id, promotable }) => promotable && learners.includes(id)).map(({ id }) => id);
+}

@@ -1,0 +1,69 @@
+/**
+ * Reconnects a member that has no leader to a cluster whose members it may no longer know, because they
+ * were all replaced while it was down. It asks the discovered addresses in turn. If it was removed, it stops.
+ * Otherwise the leader records its current address and dials it.
+ *
+ * One response proves a removal, because IDs are never reused: a committed configuration that is at least
+ * as new as the member's admission lacks it only if it was removed.
+ */
+import type { MemberId } from "../../core/raft/configuration.ts";
+import type { Raft } from "../../core/raft/raft.ts";
+import type { PolledComponent } from "../context/node-component.ts";
+import type { NodeContext } from "../context/node-context.ts";
+import {
+  decodeMembershipQuery,
+  decodeMembershipResponse,
+  encodeMembershipQuery,
+  encodeMembershipResponse,
+} from "../frames/join-frames.ts";
+import { JOIN_RETRY_MS } from "../limits.ts";
+
+/** One per node. */
+export class StrayMember implements PolledComponent {
+  /** Whether another member has confirmed this one's removal. */
+  isRemoved = false;
+  readonly #context: NodeContext;
+  readonly #onMoved: (raft: Raft, id: MemberId, peerAddress: string) => void;
+  #dueAt = 0;
+  #attempts = 0;
+
+  constructor(context: NodeContext, onMoved: (raft: Raft, id: MemberId, peerAddress: string) => void) {
+    this.#context = context;
+    this.#onMoved = onMoved;
+  }
+
+  /** Returns undefined for any other kind of request. */
+  handleRequest(bytes: Uint8Array, isTrusted: boolean): Uint8Array | undefined {
+    const query = decodeMembershipQuery(bytes);
+    if (query === undefined) return undefined;
+    const { raft, identity, defer } = this.#context;
+    const { clusterId, memberId, joinedIndex, peerAddress } = query;
+    // The earliest configurations in a joined member's log predate the one that its log started with.
+    const knownFrom = Math.max(joinedIndex, identity.joinedIndex ?? 0);
+    if (raft === undefined || !isTrusted || clusterId !== identity.clusterId || raft.commitIndex < knownFrom)
+      return encodeMembershipResponse(false);
+    const record = raft.configurationAt(raft.commitIndex).members.find(({ id }) => id === memberId);
+    if (record !== undefined && record.peerAddress !== peerAddress) defer(() => this.#onMoved(raft, memberId, peerAddress));
+    return encodeMembershipResponse(record === undefined);
+  }
+
+  isIdle(raft: Raft): boolean {
+    return this.#context.options.discovered === undefined || raft.leader !== undefined;
+  }
+
+  deadline(): number {
+    return this.#dueAt;
+  }
+
+  poll(_raft: Raft, now: number): void {
+    if (now < this.#dueAt) return;
+    this.#dueAt = now + JOIN_RETRY_MS;
+    const { identity, options, transport, defer } = this.#context;
+    const { clusterId, memberId, joinedIndex = 0 } = identity;
+    const query = encodeMembershipQuery({ clusterId, memberId, joinedIndex, peerAddress: options.peer!.advertise });
+    transport?.sendRequest?.(options.join[this.#attempts++ % options.join.length]!, query).then(
+      (bytes) => defer(() => (this.isRemoved ||= decodeMembershipResponse(bytes))),
+      () => {}, // Discovered addresses are often stale.
+    );
+  }
+}

@@ -1,0 +1,143 @@
+/** Discovery with real disks, sockets and threads. The simulator covers the faults (test/simulation/discovery-scenarios.ts). */
+import assert from "node:assert/strict";
+import { writeFileSync } from "node:fs";
+import { hostname } from "node:os";
+import path from "node:path";
+import { test, type TestContext } from "node:test";
+import { pathToFileURL } from "node:url";
+import { CliProcess, temporaryDirectory } from "../../src/cli/test/processes.ts";
+import { run } from "../../src/cli/test/run-cli.ts";
+import { freePorts } from "../../src/host/node-free-ports.ts";
+import { Engine, type EngineOptions } from "d-engine";
+import { eventually } from "../../src/transport/test/test-member.ts";
+import { startMemoryS3 } from "../support/memory-s3.ts";
+
+const joinKey = "k".repeat(32);
+
+async function createDeployment(context: TestContext) {
+  const engines: Engine[] = [];
+  context.after(() => Promise.all(engines.map((engine) => engine.close({ leave: false }))));
+  const root = temporaryDirectory(context);
+  const url = pathToFileURL(path.join(root, "bucket")).href;
+  const ports = await freePorts(3);
+  const logs: string[] = [];
+  const open = async (slot: number, options: Partial<EngineOptions> = {}): Promise<Engine> => {
+    const engine = await Engine.open({
+      dataDir: path.join(root, `data-${slot}`),
+      discovery: url,
+      backup: { url },
+      peer: { listen: `127.0.0.1:${ports[slot]}`, joinKey },
+      timeoutMs: 60_000,
+      closeTimeoutMs: 60_000,
+      log: ({ message, fields }) => logs.push(`${message} ${Object.values(fields).join(" ")}`),
+      ...options,
+    });
+    engines.push(engine);
+    return engine;
+  };
+  return { root, url, ports, logs, open };
+}
+
+test("replicas form one cluster, and continue its revisions and history after scaling to zero", async (context) => {
+  const { root, url, ports, open } = await createDeployment(context);
+  const [a, b] = await Promise.all([open(0), open(1)]);
+  assert.equal(a.clusterId, b.clusterId);
+  assert.ok(a.name.endsWith(`-${ports[0]}`) && (a.name.startsWith(hostname()) || hostname().startsWith("localhost")));
+  assert.match((await b.maintenance.status()).warnings.join(), /no failure is tolerated/);
+  assert.match(await a.metrics(), /^d_engine_failures_tolerated 0$/m);
+  const first = await a.put("k", "1");
+  const second = await b.put("k", "2");
+  await Promise.all([a.close(), b.close()]);
+
+  const outcomes = await Promise.allSettled(
+    [0, 1].map(async (slot) => (await Engine.open({ dataDir: path.join(root, `data-${slot}`) })).close()),
+  );
+  assert.equal(outcomes.filter((each) => each.status === "rejected" && /sealed cluster/.test(String(each.reason))).length, 1);
+
+  const next = await open(2);
+  assert.notEqual(next.clusterId, a.clusterId);
+  assert.equal((await next.get("k", { revision: first.revision }))?.text(), "1");
+  await next.close();
+  // The two timelines end at the same revision.
+  const restored = await Engine.restore({ from: { url }, dataDir: path.join(root, "restored") });
+  assert.equal(restored.source.revision, second.revision);
+  assert.equal((await (await open(0)).put("k", "3")).revision, second.revision + 1);
+});
+
+test("of the engines that share a replica's directory, only the last seals", async (context) => {
+  const { logs, open } = await createDeployment(context);
+  const abort = new AbortController();
+  const owner = await open(0);
+  const attached = await open(0, { signal: abort.signal });
+  abort.abort();
+  await owner.close();
+  await attached.put("k", "1");
+  assert.doesNotMatch(logs.join(), /sealed the backup/);
+  await attached.close();
+  assert.equal((await (await open(1)).get("k"))?.text(), "1");
+});
+
+test("a running cluster adopts discovery, and a foreign one takes over only if the current one is abandoned", async (context) => {
+  const { root, open } = await createDeployment(context);
+  const clusters: string[] = [];
+  for (const slot of [0, 1]) {
+    await using engine = await Engine.open({ dataDir: path.join(root, `data-${slot}`) });
+    await engine.put("slot", String(slot));
+    clusters.push(engine.clusterId);
+  }
+  const adopted = await open(0);
+  assert.equal((await adopted.get("slot"))?.text(), "0");
+  await adopted.close();
+  await assert.rejects(open(1), { code: "INCOMPATIBLE", message: new RegExp(`abandonCluster: "${clusters[0]}"`) });
+  assert.equal((await open(1, { abandonCluster: clusters[0] })).clusterId, clusters[1]);
+});
+
+test("a replica waits while its bucket is unreachable, until it is aborted or the bucket is back", async (context) => {
+  const { logs, open } = await createDeployment(context);
+  const s3 = await startMemoryS3();
+  context.after(() => s3.close());
+  const options = {
+    discovery: s3.url,
+    backup: { url: s3.url, credentials: () => ({ accessKeyId: "id", secretAccessKey: "secret" }) },
+  };
+  s3.fault = "unreachable";
+  const abort = new AbortController();
+  const [aborted, patient] = [open(0, { ...options, signal: abort.signal }), open(1, options)];
+  await eventually(() => logs.filter((line) => line.startsWith("waiting for a cluster")).length >= 2);
+  abort.abort();
+  await assert.rejects(aborted, { code: "ABORTED" });
+  s3.fault = undefined;
+  await (await patient).close();
+  assert.ok(s3.objects.has("discovery/generations/0000000001_seal"));
+});
+
+test("serve waits for the command that its log spells out, and leaves when it is stopped", async (context) => {
+  const { root, ports } = await createDeployment(context);
+  const keyFile = path.join(root, "key");
+  writeFileSync(keyFile, joinKey);
+  const [first, second, third] = [0, 1, 2].map(
+    (slot) =>
+      new CliProcess(
+        context,
+        [
+          "serve",
+          `--data-dir=${path.join(root, `data-${slot}`)}`,
+          `--listen-peer-urls=http://127.0.0.1:${ports[slot]}`,
+          "--listen-client-urls=http://127.0.0.1:0",
+        ],
+        { environment: { D_ENGINE_DISCOVERY: `dns:localhost:${ports[0]}`, D_ENGINE_JOIN_KEY_FILE: keyFile } },
+      ),
+  ) as [CliProcess, CliProcess, CliProcess];
+  await third.waitForOutput(/exactly one replica/);
+  third.child.kill("SIGTERM");
+  assert.equal(await third.exited, 0);
+  const [, command] = await first.waitForOutput(/exactly one replica: d-engine ([^"\n]*)/);
+  assert.match((await run(command!.split(" "))).stdout, /^bootstrapped cluster/);
+  assert.match((await run(command!.split(" "))).stderr, /already belongs to cluster/);
+  const [, endpoint] = await second.waitForOutput(/clients(?: +|":")http:\/\/([^,\s"]+)/);
+  assert.match((await run(["status", "--endpoints", endpoint!])).stdout, /no failure is tolerated/);
+  await first.waitForOutput(/ready to serve/);
+  first.child.kill("SIGTERM");
+  assert.equal(await first.exited, 0);
+  assert.equal((await run(["put", "k", "v", "--endpoints", endpoint!])).code, 0);
+});

@@ -1,0 +1,324 @@
+/**
+ * Identical simulated replicas under load, with a bucket and DNS that have faults. Every replica runs the shipped
+ * discovery, node and backup. The checks throw as soon as a guarantee is violated.
+ */
+import assert from "node:assert/strict";
+import type { Bucket } from "../../src/backup/buckets/bucket.ts";
+import { ObjectCodec } from "../../src/backup/object-codec.ts";
+import { Uploader } from "../../src/backup/upload/uploader.ts";
+import { BOOTSTRAP_REQUEST_FILE } from "../../src/engine/discovery/bootstrap-request.ts";
+import { discoverCluster } from "../../src/engine/discovery/cluster-discovery.ts";
+import { Ledger } from "../../src/engine/discovery/ledger.ts";
+// Discovery imports these lazily, which must not take real time.
+import "../../src/engine/discovery/predecessor-reader.ts";
+import "../../src/node/membership/restored-member.ts";
+import { EmbeddedEngine, openEmbeddedEngine } from "../../src/engine/embedded-engine.ts";
+import { resolveOptions, type EngineOptions } from "../../src/engine/options/engine-options.ts";
+import { EngineError } from "../../src/errors.ts";
+import type { LogRecord } from "../../src/client/settings.ts";
+import type { Environment } from "../../src/node/context/environment.ts";
+import { openInlineNode } from "../../src/node/threads/inline-port.ts";
+import { openStorage } from "../../src/storage/thread/disk-client.ts";
+import { DISK_DIRECTORY, SimDisk } from "../../src/testing/simulated/sim-disk.ts";
+import { SimulatedCrash } from "../../src/testing/simulated/sim-file-system.ts";
+import { SimNetwork } from "../../src/testing/simulated/sim-network.ts";
+import { SimMachine, SimProcess } from "../../src/testing/simulated/sim-process.ts";
+import { SimRandom } from "../../src/testing/simulated/sim-random.ts";
+import { SimScheduler } from "../../src/testing/simulated/sim-scheduler.ts";
+import { delayPort } from "../../src/testing/simulated/sim-thread-boundary.ts";
+import { SimBucket } from "./sim-bucket.ts";
+
+export interface DeploymentOptions {
+  readonly seed: number;
+  readonly discovery: "bucket" | "dns";
+  readonly hasBackup: boolean;
+}
+
+export interface SimReplica {
+  readonly name: string;
+  readonly process: SimProcess;
+  readonly disk: SimDisk;
+  readonly abort: AbortController;
+  readonly logs: string[];
+  /** Undefined until Engine.open resolves. */
+  engine: EmbeddedEngine | undefined;
+  openError: Error | undefined;
+  isStopping: boolean;
+  /** The replica loses power when it has sent this many more requests to the bucket, each of which still takes effect. */
+  requestsLeft: number;
+}
+
+export interface ReplicaStart extends Pick<EngineOptions, "abandonCluster" | "role"> {
+  /** A disk that no running replica has. Default: a new one. */
+  readonly disk?: SimDisk | undefined;
+  /** Default: a new name, and with it a new address. */
+  readonly name?: string | undefined;
+  readonly zone?: string | undefined;
+}
+
+const DNS_NAME = "replicas.test";
+const PORT = 7000;
+
+export class SimDeployment {
+  readonly scheduler: SimScheduler = new SimScheduler();
+  readonly random: SimRandom;
+  readonly network: SimNetwork;
+  readonly bucket: SimBucket;
+  /** Every replica that was ever started. */
+  readonly replicas: SimReplica[] = [];
+  /** The clusters that have served, in order. */
+  readonly clusters: string[] = [];
+  /** The keys whose writes were acknowledged, with their revisions. */
+  readonly acknowledged: Map<string, number> = new Map();
+  /** Returns the names in a DNS response. By default, it has a random part of the running replicas and some that are gone. */
+  resolve: (asker: SimReplica) => readonly string[] = () =>
+    this.replicas.filter(({ process }) => this.random.chance(process.alive ? 0.7 : 0.1)).map(({ name }) => name);
+  ignoresConditions = false;
+  /** Suspends the load. */
+  isIdle = false;
+  readonly #options: DeploymentOptions;
+  readonly #tokens = new Set<number>();
+  /** The cluster that acknowledged each key. */
+  readonly #writers = new Map<string, string>();
+  readonly #abandoned = new Set<string>();
+  #violation: Error | undefined;
+
+  constructor(options: DeploymentOptions) {
+    this.#options = options;
+    this.random = new SimRandom(options.seed);
+    this.network = new SimNetwork({ scheduler: this.scheduler, random: this.random.split("network") });
+    this.bucket = new SimBucket(this.random.split("bucket"));
+    this.scheduler.afterEvent = () => {
+      if (this.#violation !== undefined) throw this.#violation;
+    };
+  }
+
+  get running(): readonly SimReplica[] {
+    return this.replicas.filter(({ process }) => process.alive);
+  }
+
+  get leader(): SimReplica {
+    return this.running.find(({ engine }) => engine?.isLeader())!;
+  }
+
+  start({ disk, name = `r${this.replicas.length + 1}`, ...options }: ReplicaStart = {}): SimReplica {
+    const { scheduler } = this;
+    const random = this.random.split(`replica ${this.replicas.length}`);
+    const replica: SimReplica = {
+      name,
+      process: new SimProcess(new SimMachine({ name, scheduler })),
+      disk: disk ?? new SimDisk({ scheduler, random: random.split("disk"), segmentBytes: 64 << 10 }),
+      abort: new AbortController(),
+      logs: [],
+      engine: undefined,
+      openError: undefined,
+      isStopping: false,
+      requestsLeft: Number.POSITIVE_INFINITY,
+    };
+    this.replicas.push(replica);
+    if (options.abandonCluster !== undefined) this.#abandoned.add(options.abandonCluster);
+    const run = async (): Promise<void> => {
+      const engine = (replica.engine = await this.#open(replica, random, options));
+      if (replica.isStopping) await engine.close();
+      else void this.#work(replica, engine, random).catch((error: Error) => (this.#violation ??= error));
+      for await (const _ of engine.stateChanges());
+    };
+    const onError = (error: Error): void => {
+      if (error instanceof SimulatedCrash) this.crash(replica);
+      else if (!EngineError.is(error, "ABORTED")) replica.openError = error;
+    };
+    scheduler.after(random.between(0, 30), () =>
+      replica.process.deliver(
+        () =>
+          void run()
+            .catch(onError)
+            .then(() => scheduler.after(5, () => this.#exit(replica))),
+      ),
+    );
+    return replica;
+  }
+
+  /** Stops the replica gracefully, as on SIGTERM. */
+  stop(replica: SimReplica): void {
+    replica.isStopping = true;
+    this.scheduler.after(this.random.between(0, 30), () =>
+      replica.process.deliver(() => (replica.engine === undefined ? replica.abort.abort() : void replica.engine.close())),
+    );
+  }
+
+  crash({ process, disk }: SimReplica): void {
+    if (!process.alive) return;
+    process.kill();
+    disk.crash();
+  }
+
+  /** Does what `d-engine bootstrap` does. */
+  requestBootstrap({ disk: { fileSystem } }: SimReplica): void {
+    fileSystem.open(`${DISK_DIRECTORY}/${BOOTSTRAP_REQUEST_FILE}`, "create").close();
+  }
+
+  /** Starts or stops replicas, all at once, and waits until the others are ready. */
+  async scaleTo(count: number): Promise<void> {
+    for (const replica of this.random.shuffle(this.running).slice(count)) this.stop(replica);
+    while (this.running.length < count) this.start();
+    await this.settle();
+  }
+
+  /** Waits until every replica has stopped or is ready, and then checks that each has every acknowledged write. */
+  async settle(): Promise<void> {
+    await this.until("the replicas are ready", () =>
+      this.running.every(({ engine, isStopping }) => !isStopping && engine?.state.kind === "ready"),
+    );
+    for (const { name, openError } of this.replicas)
+      assert.equal(openError, undefined, `${name} failed to open: ${openError?.stack}`);
+    await this.scheduler.advance(500);
+    for (const replica of this.running) {
+      let isDone = false;
+      const check = (): void =>
+        void this.#checkData(replica.engine!).then(
+          () => (isDone = true),
+          (error: Error) => (EngineError.is(error) ? replica.process.clock.setTimer(100, check) : (this.#violation ??= error)),
+        );
+      replica.process.deliver(check);
+      await this.until(`${replica.name} reads`, () => isDone || !replica.process.alive);
+    }
+  }
+
+  async until(what: string, condition: () => boolean, timeoutMs = 120_000): Promise<void> {
+    const deadline = this.scheduler.now + timeoutMs;
+    while (!condition() && this.scheduler.now < deadline) await this.scheduler.advance(20);
+    if (this.#violation !== undefined) throw this.#violation;
+    const logs = this.running.flatMap(({ name, logs: lines }) => lines.slice(-6).map((line) => `${name}: ${line}`));
+    assert.ok(condition(), `no progress: timed out waiting until ${what}\n${logs.join("\n")}`);
+  }
+
+  #exit({ process, disk }: SimReplica): void {
+    if (!process.alive) return;
+    process.kill();
+    disk.endProcess();
+  }
+
+  async #open(replica: SimReplica, random: SimRandom, { zone, ...options }: ReplicaStart): Promise<EmbeddedEngine> {
+    const { name, process, disk } = replica;
+    const { hasBackup } = this.#options;
+    const clock = process.applicationClock;
+    const log = ({ message, fields }: LogRecord): void => {
+      replica.logs.push(`${message} ${Object.values(fields).join(" ")}`);
+      this.scheduler.note(`${name} ${replica.logs.at(-1)}`);
+    };
+    const { node, settings, discovery } = resolveOptions({
+      ...options,
+      name: disk.fileSystem.exists(`${DISK_DIRECTORY}/identity`) ? undefined : name,
+      dataDir: `/simulated/${name}`,
+      discovery: this.#options.discovery === "dns" ? `dns:${DNS_NAME}` : "s3://simulated",
+      peer: { listen: `${name}:${PORT}`, insecure: true, zone },
+      signal: replica.abort.signal,
+      log,
+    });
+    const bucket = this.#connect(replica);
+    const environment: Environment = {
+      clock: process.clock,
+      clockOrigin: `${name} ${this.replicas.indexOf(replica)}`,
+      random: random.split("node"),
+      openStorage: ({ isCorrupt }) => openStorage({ port: disk.open(process), inlineHost: disk.tailHost(process), isCorrupt }),
+      createTransport: (hello, events) => {
+        const transport = this.network.open({ process, address: `${name}:${PORT}`, hello, events });
+        const send = transport.sendRequest!.bind(transport);
+        transport.sendRequest = (address, request) =>
+          send(
+            address.replace(DNS_NAME, () => random.shuffle(this.resolve(replica))[0] ?? "nowhere"),
+            request,
+          );
+        return Promise.resolve(transport);
+      },
+    };
+    const { engine } = await discoverCluster({
+      discovery: discovery!,
+      node: { ...node, defaultName: name },
+      clock,
+      random,
+      log,
+      ledger: this.#options.discovery === "bucket" || hasBackup ? new Ledger(bucket) : undefined,
+      backup: hasBackup ? { bucket, encryptionKey: undefined } : undefined,
+      disk: {
+        path: DISK_DIRECTORY,
+        fileSystem: disk.fileSystem,
+        lock: () => Promise.resolve({ release: () => {} }),
+        openStorage: () => openStorage({ port: disk.open(process) }),
+      },
+      open: async (nodeOptions) => {
+        const port = delayPort(await openInlineNode(environment, nodeOptions), process, random);
+        const opened = await openEmbeddedEngine(port, clock, settings, random);
+        const policy = { intervalMs: 2_000, baseIntervalMs: 60_000, retentionMs: 60_000 };
+        const codec = new ObjectCodec(undefined);
+        if (hasBackup)
+          EmbeddedEngine.startBackup(opened, ({ calls }) => new Uploader({ calls, bucket, codec, policy, clock, random, log }));
+        return opened;
+      },
+    });
+    return engine;
+  }
+
+  #connect(replica: SimReplica): Bucket {
+    const bucket = this.bucket.open(replica.process);
+    const counted = <T>(request: Promise<T>): Promise<T> => {
+      if (--replica.requestsLeft === 0) this.scheduler.after(0, () => this.crash(replica));
+      return request;
+    };
+    return {
+      ...bucket,
+      create: (name, bytes) => {
+        if (this.ignoresConditions) this.bucket.objects.delete(name);
+        return counted(bucket.create(name, bytes).then((isCreated) => isCreated || this.ignoresConditions));
+      },
+      get: (name) => counted(bucket.get(name)),
+      list: (prefix, visit) => counted(bucket.list(prefix, visit)),
+    };
+  }
+
+  /** Writes, reads and locks until the engine has closed, including while it is closing. */
+  async #work({ process }: SimReplica, engine: EmbeddedEngine, random: SimRandom): Promise<void> {
+    const { clusterId } = engine;
+    if (!this.clusters.includes(clusterId)) this.clusters.push(clusterId);
+    const prefix = `k/${this.replicas.findIndex((replica) => replica.process === process)}/`;
+    const serve = async (request: () => Promise<unknown>): Promise<void> => {
+      const isSuperseded = this.clusters.at(-1) !== clusterId && !this.#abandoned.has(clusterId);
+      try {
+        await request();
+      } catch (error) {
+        if (EngineError.is(error)) return;
+        throw error;
+      }
+      assert.ok(!isSuperseded, `two clusters: ${clusterId} served a request after ${this.clusters.at(-1)} had started`);
+    };
+    // A write that does not end keeps neither the reads nor the next write from running.
+    const onError = (error: Error): void => void (this.#violation ??= error);
+    void serve(() => this.#checkData(engine)).catch(onError);
+    for (let count = 0; engine.state.kind !== "closed"; count++) {
+      const key = `${prefix}${count}`;
+      const put = async (): Promise<void> => {
+        const { revision } = await engine.put(key, "");
+        this.#issue(revision);
+        this.acknowledged.set(key, revision);
+        this.#writers.set(key, clusterId);
+      };
+      const lock = (): Promise<void> => engine.withLock(key, ({ token }) => this.#issue(token));
+      if (!this.isIdle) void serve([put, put, () => engine.get(key), put, lock][count % 5]!).catch(onError);
+      await new Promise<void>((resolve) => process.applicationClock.setTimer(random.between(10, 120), resolve));
+    }
+  }
+
+  /** A fencing token is a revision, so no revision may be issued twice. */
+  #issue(token: number): void {
+    assert.ok(!this.#tokens.has(token), `fencing token ${token} was issued twice`);
+    this.#tokens.add(token);
+  }
+
+  async #checkData(engine: EmbeddedEngine): Promise<void> {
+    const expected = [...this.acknowledged].filter(([key]) => !this.#abandoned.has(this.#writers.get(key)!));
+    const found = new Map<string, number>();
+    for await (const { key, modRevision } of engine.scan({ prefix: "k/" })) found.set(key, modRevision);
+    if (this.#abandoned.has(engine.clusterId)) return;
+    for (const [key, revision] of expected) assert.ok(found.get(key) === revision, `the acknowledged write of ${key} was lost`);
+  }
+}

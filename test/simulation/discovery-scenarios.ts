@@ -1,0 +1,406 @@
+/** What can happen to a deployment of identical replicas. Each scenario rejects if a guarantee is violated. */
+import assert from "node:assert/strict";
+import { SimDeployment, type DeploymentOptions, type SimReplica } from "./discovery-deployment.ts";
+
+async function deploy(count: number, options: DeploymentOptions): Promise<SimDeployment> {
+  const deployment = new SimDeployment(options);
+  for (let i = 0; i < count; i++) deployment.start();
+  if (options.discovery === "dns") {
+    await deployment.scheduler.advance(1_000);
+    deployment.requestBootstrap(deployment.running[0]!);
+  }
+  await deployment.settle();
+  return deployment;
+}
+
+function withBucket(seed: number, hasBackup = true): DeploymentOptions {
+  return { seed, discovery: "bucket", hasBackup };
+}
+
+/** Waits until the leader lists so many voters and learners. Returns the voters' names. */
+async function expectRoles(deployment: SimDeployment, voters: number, learners: number): Promise<readonly string[]> {
+  let names: readonly string[] = [];
+  let learnerCount = -1;
+  await deployment.until(`there are ${voters} voters and ${learners} learners`, () => {
+    void deployment.leader?.engine!.members().then(
+      ({ members }) => {
+        names = members.filter(({ role }) => role === "voter").map(({ name }) => name);
+        learnerCount = members.length - names.length;
+      },
+      () => {},
+    );
+    return names.length === voters && learnerCount === learners;
+  });
+  return names;
+}
+
+async function expectWaiting(deployment: SimDeployment, replicas: readonly SimReplica[], reason: RegExp): Promise<void> {
+  await deployment.scheduler.advance(20_000);
+  for (const { engine, logs, name } of replicas) {
+    assert.ok(engine === undefined, `${name} started although it had to wait`);
+    assert.match(logs.join("\n"), reason);
+  }
+}
+
+/** Runs `scenario` with a crash after 1, 2, 3... bucket requests and then disk operations, until it finishes without one. */
+async function crashAtEveryStep(
+  scenario: (arm: (deployment: SimDeployment, replica: SimReplica) => void, disarm: () => boolean) => Promise<void>,
+): Promise<void> {
+  for (const kind of ["request", "operation"]) {
+    let steps = 0;
+    for (let hasCrashed = true; hasCrashed;) {
+      steps++;
+      let armed: SimReplica;
+      let hasLostPower = false;
+      await scenario(
+        (deployment, replica) => {
+          armed = replica;
+          if (kind === "request") replica.requestsLeft = steps;
+          else replica.disk.losePowerAfter(steps - 1, () => deployment.crash(replica));
+          const crash = replica.disk.crash.bind(replica.disk);
+          replica.disk.crash = () => {
+            hasLostPower = true;
+            crash();
+          };
+        },
+        () => {
+          armed.requestsLeft = Number.POSITIVE_INFINITY;
+          armed.disk.fileSystem.clearFaults();
+          return (hasCrashed = hasLostPower);
+        },
+      );
+    }
+    assert.ok(steps > 2, `no ${kind} was interrupted`);
+  }
+}
+
+async function scale(options: DeploymentOptions): Promise<void> {
+  const deployment = await deploy(1, options);
+  deployment.bucket.failureRate = options.seed % 2 === 0 ? 0.03 : 0;
+  await deployment.scaleTo(5);
+  await expectRoles(deployment, 5, 0);
+  await deployment.scaleTo(2);
+  await expectRoles(deployment, 2, 0);
+  for (const count of [0, 3, 0, 5, 0, 1]) await deployment.scaleTo(count);
+  assert.equal(deployment.clusters.length, 4);
+}
+
+async function roll(options: DeploymentOptions): Promise<void> {
+  for (const [count, surges] of [
+    [1, true],
+    [3, true],
+    [3, false],
+  ] as const) {
+    const deployment = await deploy(count, options);
+    for (const old of deployment.running) {
+      if (surges) await deployment.scaleTo(count + 1);
+      deployment.stop(old);
+      if (!surges) deployment.start();
+      await deployment.settle();
+    }
+    await expectRoles(deployment, count, 0);
+    assert.equal(deployment.clusters.length, 1);
+  }
+}
+
+export const SCENARIOS: Readonly<Record<string, (seed: number) => Promise<void>>> = {
+  "replicas scale from 1 to 5, 2, 0 and 3 with a bucket": (seed) => scale(withBucket(seed)),
+  "replicas scale from 1 to 5, 2, 0 and 3 with DNS and a backup": (seed) => scale({ seed, discovery: "dns", hasBackup: true }),
+  "a rolling deployment with a bucket replaces every name, address and disk": (seed) => roll(withBucket(seed, false)),
+  "a rolling deployment with DNS replaces every name, address and disk": (seed) =>
+    roll({ seed, discovery: "dns", hasBackup: false }),
+
+  "replicas that start together bootstrap once, even if they cannot reach each other": async (seed) => {
+    const deployment = new SimDeployment(withBucket(seed));
+    deployment.bucket.failureRate = 0.1;
+    const names = Array.from({ length: 5 }, () => deployment.start().name);
+    deployment.network.partition(names, []);
+    await deployment.scheduler.advance(8_000);
+    deployment.network.heal();
+    await deployment.settle();
+    assert.equal(deployment.clusters.length, 1);
+  },
+
+  "replicas start and stop at random, with old and new disks": async (seed) => {
+    const deployment = await deploy(2, withBucket(seed));
+    const { random, scheduler, replicas } = deployment;
+    for (let step = 0; step < 40; step++) {
+      const free = replicas.filter(({ disk }) => deployment.running.every((other) => other.disk !== disk));
+      const live = deployment.running.filter(({ isStopping }) => !isStopping);
+      if (random.chance(0.8 - live.length / 5))
+        deployment.start({ disk: random.chance(0.5) ? random.shuffle(free)[0]?.disk : undefined });
+      else for (const replica of random.shuffle(live).slice(0, 1 + random.below(4))) deployment.stop(replica);
+      await scheduler.advance(random.chance(0.5) ? random.between(0, 150) : random.between(0, 2_000));
+    }
+    deployment.start();
+    await deployment.settle();
+  },
+
+  "replicas crash at random and come back with their disks": async (seed) => {
+    const deployment = await deploy(3, withBucket(seed));
+    const { random, scheduler } = deployment;
+    deployment.bucket.failureRate = 0.05;
+    const slots = [...deployment.running];
+    const restart = (): void =>
+      slots.forEach(({ process, disk, name }, slot) => {
+        if (!process.alive) slots[slot] = deployment.start({ disk, name });
+      });
+    for (let step = 0; step < 40; step++) {
+      const action = random.below(4);
+      if (action === 0) restart();
+      else if (action === 1) deployment.crash(random.shuffle(slots)[0]!);
+      else for (const replica of slots) if (!replica.isStopping && random.chance(0.6)) deployment.stop(replica);
+      await scheduler.advance(random.between(0, random.chance(0.5) ? 300 : 3_000));
+    }
+    await deployment.until("every disk is back", () => {
+      restart();
+      return slots.every(({ engine, isStopping }) => !isStopping && engine?.state.kind === "ready");
+    });
+    await deployment.settle();
+  },
+
+  "the last replica crashes at every step of sealing": (seed) =>
+    crashAtEveryStep(async (arm, disarm) => {
+      const deployment = await deploy(1, withBucket(seed));
+      const [last] = deployment.running;
+      deployment.stop(last!);
+      arm(deployment, last!);
+      await deployment.settle();
+      disarm();
+      deployment.start();
+      await deployment.scheduler.advance(1_000);
+      deployment.start({ disk: last!.disk });
+      await deployment.settle();
+    }),
+
+  "the claimant of a seal crashes at every step": (seed) =>
+    crashAtEveryStep(async (arm, disarm) => {
+      const deployment = await deploy(1, withBucket(seed));
+      await deployment.scaleTo(0);
+      const claimant = deployment.start({ disk: deployment.replicas[0]!.disk });
+      arm(deployment, claimant);
+      await deployment.until("it starts or crashes", () => claimant.engine !== undefined || !claimant.process.alive);
+      const hasCrashed = disarm();
+      // The rival is first in some runs, and the claimant's second attempt in others.
+      if (deployment.scheduler.events % 2 === 0) deployment.start();
+      await deployment.scheduler.advance(500);
+      if (hasCrashed) deployment.start({ disk: claimant.disk });
+      await deployment.settle();
+      assert.equal(deployment.clusters.length, 2);
+    }),
+
+  "old disks come back after a seal, and wait while the bucket is unreachable": async (seed) => {
+    const deployment = await deploy(3, withBucket(seed));
+    const disks = deployment.running.map(({ disk }) => disk);
+    await deployment.scaleTo(0);
+    await deployment.scaleTo(1);
+    const old = disks.map((disk) => deployment.start({ disk }));
+    for (const { process } of old) deployment.bucket.cutOff.add(process);
+    await expectWaiting(deployment, old, /waiting for a cluster list failed/);
+    deployment.bucket.cutOff.clear();
+    await deployment.settle();
+    await expectRoles(deployment, 3, 1);
+  },
+
+  "a sealed cluster serves nothing, even while its last replica lingers": async (seed) => {
+    const deployment = await deploy(1, withBucket(seed));
+    const [last] = deployment.running;
+    deployment.stop(last!);
+    // The seal reaches the bucket, but from then on no response reaches the replica.
+    await deployment.scheduler.run(() => [...deployment.bucket.objects.keys()].some((name) => name.endsWith("_seal")));
+    deployment.bucket.latencyMsMax = 5;
+    last!.process.pause();
+    const next = deployment.start();
+    await deployment.until("the successor serves", () => next.engine !== undefined);
+    deployment.bucket.latencyMsMax = 100_000;
+    last!.process.resume();
+    await deployment.settle();
+  },
+
+  "a seal waits for the upload": async (seed) => {
+    const deployment = await deploy(1, withBucket(seed));
+    const [last] = deployment.running;
+    // Only the ledger's small objects fit.
+    deployment.bucket.objectBytesMax = 40;
+    await deployment.scheduler.advance(1_000);
+    await deployment.scaleTo(0);
+    deployment.bucket.objectBytesMax = Number.POSITIVE_INFINITY;
+    await expectWaiting(deployment, [deployment.start()], /waiting for a cluster/);
+    deployment.start({ disk: last!.disk });
+    await deployment.settle();
+    assert.match(last!.logs.join("\n"), /failed to seal the backup/);
+  },
+
+  "a sealed backup that lacks its last object is restored only on request": async (seed) => {
+    const deployment = await deploy(1, withBucket(seed));
+    await deployment.scheduler.advance(3_000);
+    await deployment.scaleTo(0);
+    deployment.bucket.objects.delete([...deployment.bucket.objects.keys()].findLast((name) => name.includes("/log_"))!);
+    await expectWaiting(deployment, [deployment.start()], /was sealed, but .* lacks its last writes/);
+    deployment.start({ abandonCluster: deployment.clusters[0] });
+    await deployment.settle();
+  },
+
+  "replicas wait for a cluster that is only partitioned": async (seed) => {
+    const deployment = await deploy(3, withBucket(seed));
+    const [old, added] = [deployment.running, [deployment.start(), deployment.start()]];
+    const groups = [old, added].map((group) => group.map(({ name }) => name));
+    deployment.network.partition(groups.flat(), groups);
+    await expectWaiting(
+      deployment,
+      added,
+      new RegExp(`abandonCluster: "${deployment.clusters[0]}". That loses any write after revision \\d+`),
+    );
+    deployment.network.heal();
+    await deployment.settle();
+  },
+
+  "abandoning a cluster issues no fencing token twice, and stops that cluster": async (seed) => {
+    for (const hasBackup of [true, false]) {
+      const deployment = await deploy(1, withBucket(seed, hasBackup));
+      for (let round = 0; round < 2; round++) {
+        const old = deployment.running;
+        const added = [1, 2].map(() => deployment.start({ abandonCluster: deployment.clusters.at(-1) }));
+        const groups = [old, added].map((group) => group.map(({ name }) => name));
+        deployment.network.partition(groups.flat(), groups);
+        await deployment.until("the old cluster has stopped", () => old.every(({ process }) => !process.alive));
+        deployment.network.heal();
+        const { disk } = deployment.start({ disk: old[0]!.disk });
+        await deployment.settle();
+        assert.ok(disk.fileSystem.exists(`/data/abandoned-${old[0]!.engine!.memberId}/identity`));
+      }
+      assert.equal(deployment.clusters.length, 3);
+    }
+  },
+
+  "abandoning a cluster that never uploaded keeps the data of its predecessor": async (seed) => {
+    const deployment = await deploy(1, withBucket(seed));
+    await deployment.scaleTo(0);
+    deployment.bucket.objectBytesMax = 120;
+    await deployment.scaleTo(1);
+    deployment.crash(deployment.running[0]!);
+    await deployment.scheduler.advance(100);
+    deployment.bucket.objectBytesMax = Number.POSITIVE_INFINITY;
+    deployment.start({ abandonCluster: deployment.clusters[1] });
+    await deployment.settle();
+  },
+
+  "a replica does not join a superseded cluster at a stale address": async (seed) => {
+    const deployment = await deploy(1, { seed, discovery: "dns", hasBackup: true });
+    const [old] = deployment.running;
+    deployment.bucket.cutOff.add(old!.process);
+    const successor = deployment.start({ abandonCluster: deployment.clusters[0] });
+    deployment.network.partition([old!.name, successor.name], []);
+    await deployment.until("the successor serves", () => successor.engine !== undefined);
+    deployment.resolve = () => [old!.name];
+    const added = deployment.start();
+    deployment.network.partition([added.name, successor.name], []);
+    await expectWaiting(deployment, [added], /this address belongs to cluster/);
+    assert.doesNotMatch(old!.logs.join("\n"), /membership changed/, "the replica joined the wrong cluster");
+  },
+
+  "replicas do not start empty next to a backup whose ledger is gone": async (seed) => {
+    const deployment = await deploy(1, withBucket(seed));
+    await deployment.scheduler.advance(3_000);
+    deployment.crash(deployment.running[0]!);
+    const { objects } = deployment.bucket;
+    for (const name of objects.keys()) if (name.startsWith("discovery/")) objects.delete(name);
+    await expectWaiting(deployment, [deployment.start()], /was not sealed/);
+  },
+
+  "a bucket that ignores conditions starts no cluster": async (seed) => {
+    const deployment = new SimDeployment(withBucket(seed));
+    deployment.ignoresConditions = true;
+    const replica = deployment.start();
+    await deployment.scheduler.advance(2_000);
+    assert.match(String(replica.openError), /ignores conditional writes/, "the replica started although it had to fail");
+  },
+
+  "groups with disjoint DNS answers wait for the command, and then form one cluster": async (seed) => {
+    for (const hasBackup of [true, false]) {
+      const deployment = new SimDeployment({ seed, discovery: "dns", hasBackup });
+      const { resolve } = deployment;
+      const replicas = Array.from({ length: 4 }, () => deployment.start());
+      deployment.resolve = (asker) => (replicas.indexOf(asker) < 2 ? ["r1", "r2"] : ["r3", "r4"]);
+      await expectWaiting(deployment, replicas, /run this on exactly one replica: d-engine bootstrap --data-dir \/data/);
+      deployment.requestBootstrap(replicas[0]!);
+      // The ledger makes even a second command harmless.
+      if (hasBackup) deployment.requestBootstrap(replicas[3]!);
+      await deployment.scheduler.advance(10_000);
+      deployment.resolve = resolve;
+      await deployment.settle();
+      assert.equal(deployment.clusters.length, 1);
+    }
+  },
+
+  "a disk comes back after every member that it knew was replaced": async (seed) => {
+    for (const isRemoved of [false, true]) {
+      const deployment = await deploy(3, { seed, discovery: "dns", hasBackup: false });
+      await expectRoles(deployment, 3, 0);
+      const [crashed, ...others] = deployment.running;
+      deployment.crash(crashed!);
+      for (const old of others) {
+        await deployment.scaleTo(3);
+        deployment.stop(old);
+        await deployment.settle();
+      }
+      deployment.isIdle = true;
+      if (isRemoved) {
+        await deployment.scaleTo(3);
+        await deployment.scheduler.advance(600_000);
+        await expectRoles(deployment, 3, 0);
+      }
+      const returned = deployment.start({ disk: crashed!.disk });
+      await deployment.settle();
+      assert.equal(returned.engine!.memberId !== crashed!.engine!.memberId, isRemoved);
+      await expectRoles(deployment, 3, isRemoved ? 1 : 0);
+    }
+  },
+
+  "a replica that dies just after giving up its vote is removed without delay": async (seed) => {
+    const deployment = await deploy(3, withBucket(seed));
+    await expectRoles(deployment, 3, 0);
+    const leaver = deployment.running.find((replica) => replica !== deployment.leader)!;
+    deployment.stop(leaver);
+    leaver.logs.length = 0;
+    await deployment.scheduler.run(() => leaver.logs.some((line) => line.includes(`${leaver.name} learner`)));
+    deployment.crash(leaver);
+    await expectRoles(deployment, 2, 0);
+  },
+
+  "the survivors of a crash scale to zero": async (seed) => {
+    const deployment = await deploy(3, withBucket(seed));
+    await expectRoles(deployment, 3, 0);
+    deployment.crash(deployment.random.shuffle(deployment.running)[0]!);
+    await deployment.scaleTo(0);
+    await deployment.scaleTo(1);
+  },
+
+  "without a backup, the last replica keeps the cluster on its disk": async (seed) => {
+    const deployment = await deploy(3, withBucket(seed, false));
+    await deployment.scaleTo(0);
+    await expectWaiting(deployment, [deployment.start()], /That loses all data, because there is no backup/);
+    for (const { disk } of deployment.replicas.slice(0, 3)) deployment.start({ disk });
+    await deployment.settle();
+    await expectRoles(deployment, 3, 1);
+    assert.equal(deployment.clusters.length, 1);
+  },
+
+  "voters spread over zones, so that the cluster survives the loss of one": async (seed) => {
+    const deployment = new SimDeployment(withBucket(seed));
+    const crowded = Array.from({ length: 5 }, () => deployment.start({ zone: "a" }));
+    await deployment.settle();
+    await expectRoles(deployment, 5, 0);
+    for (const zone of ["b", "b", "c", "c"]) deployment.start({ zone });
+    await deployment.settle();
+    await deployment.scheduler.advance(10_000);
+    const voters = await expectRoles(deployment, 5, 4);
+    assert.equal(crowded.filter(({ name }) => voters.includes(name)).length, 2, "the voters are not spread over the zones");
+    for (const replica of crowded) deployment.crash(replica);
+    await deployment.settle();
+  },
+};
+
+export function simulate(scenario: string, seed: number): Promise<void> {
+  return SCENARIOS[scenario]!(seed);
+}

@@ -1,0 +1,123 @@
+/** Discovery and scaling to zero in the simulator, and the mutants that its checks must detect. */
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { SCENARIOS, type simulate } from "./discovery-scenarios.ts";
+import { buildSimulator } from "./mutants/mutant-bundle.ts";
+
+/** Set D_ENGINE_DISCOVERY_SEEDS for more. */
+const SEEDS = Array.from({ length: Number(process.env["D_ENGINE_DISCOVERY_SEEDS"] ?? 2) }, (_, i) => i + 1);
+
+for (const [name, run] of Object.entries(SCENARIOS)) {
+  test(name, async (context) => {
+    for (const seed of SEEDS) {
+      context.diagnostic(`seed ${seed}`);
+      await run(seed);
+    }
+  });
+}
+
+const DISCOVERY = "engine/discovery/cluster-discovery.ts";
+
+for (const [name, scenario, violation, ...edits] of [
+  [
+    "a prepared cluster starts without reading its claim back",
+    "replicas that start together bootstrap once",
+    /two clusters|issued twice|was lost/,
+    [
+      DISCOVERY,
+      "identity.clusterId === newest?.clusterId",
+      "newest !== undefined && (isPrepared(identity) || identity.clusterId === newest.clusterId)",
+    ],
+    [DISCOVERY, "discovered: { clusterId: generation?.clusterId }", "discovered: { clusterId: undefined }"],
+  ],
+  [
+    "the bucket is not probed",
+    "a bucket that ignores conditions",
+    /started although/,
+    [DISCOVERY, "#isProbed = false", "#isProbed = true"],
+  ],
+  [
+    "a replica that finds nobody in DNS bootstraps",
+    "groups with disjoint DNS answers",
+    /started although/,
+    [DISCOVERY, "discovery.dnsAddress !== undefined && !this.#directory.takeBootstrapRequest()", "false"],
+  ],
+  [
+    "an unreachable cluster is restored without permission",
+    "replicas wait for a cluster that is only partitioned",
+    /two clusters|was lost/,
+    [DISCOVERY, "clusterId === this.#host.discovery.abandonCluster && this.#isOutOfPatience", "this.#isOutOfPatience"],
+  ],
+  [
+    "an empty ledger is taken for a new deployment",
+    "replicas do not start empty next to a backup",
+    /issued twice|was lost/,
+    [DISCOVERY, "if (clusterId !== undefined) return this.#claim(ledger, 1, clusterId, 0);", ""],
+  ],
+  [
+    "the bucket is sealed without waiting for the upload",
+    "a seal waits for the upload",
+    /no progress/,
+    ["engine/discovery/replica.ts", "!(await EmbeddedEngine.flushBackup(this.engine))", "false"],
+  ],
+  [
+    "the claimant does not check that the backup reaches the seal",
+    "a sealed backup that lacks its last object",
+    /issued twice|was lost|started although/,
+    ["engine/discovery/predecessor-reader.ts", " && state.kv.appliedIndex >= sealedIndex", ""],
+  ],
+  [
+    "a sealed node serves reads",
+    "a sealed cluster serves nothing",
+    /two clusters/,
+    ["node/call-router.ts", "!SEALING_CALLS.has(call.kind)", "false"],
+  ],
+  [
+    "the successor of an abandoned cluster continues its revisions",
+    "abandoning a cluster issues no fencing token twice",
+    /issued twice/,
+    ["engine/discovery/predecessor-reader.ts", "Math.max(reserved, generation.revision + margin) - state.kv.revision", "0"],
+  ],
+  [
+    "abandoning looks only at the newest cluster's timeline",
+    "abandoning a cluster that never uploaded",
+    /was lost/,
+    ["engine/discovery/predecessor-reader.ts", "number > 0 &&", "number === newest &&"],
+  ],
+  [
+    "a replica joins any cluster",
+    "a replica does not join a superseded cluster",
+    /started although/,
+    ["node/membership/joining.ts", "clusterId !== undefined && clusterId !== identity.clusterId", "false"],
+  ],
+  [
+    "a half-written directory claims the seal",
+    "the claimant of a seal crashes at every step",
+    /failed to open|no progress/,
+    [DISCOVERY, "identity.generation !== number + 1", "false"],
+  ],
+  [
+    "leaders that leave together pass the leadership around",
+    "the survivors of a crash scale to zero",
+    /no progress/,
+    ["node/membership/departures.ts", "if (raft.configuration.incoming.includes(id)) this.#postponeTransfer();", ""],
+  ],
+  [
+    "zones are ignored",
+    "voters spread over zones",
+    /not spread/,
+    ["node/membership/zone-balancer.ts", "votersWith(demoted) - votersWith(promoted) < 2", "true"],
+  ],
+] as const) {
+  test(`the discovery checks detect the mutant: ${name}`, async (context) => {
+    const mutant = await buildSimulator<typeof simulate>(
+      edits.map(([file, find, replace]) => ({ file, find, replace })),
+      "test/simulation/discovery-scenarios.ts",
+    );
+    context.after(() => mutant.close());
+    const fullName = Object.keys(SCENARIOS).find((each) => each.startsWith(scenario))!;
+    await assert.rejects(async () => {
+      for (const seed of [1, 2, 3]) await mutant.simulate(fullName, seed);
+    }, violation);
+  });
+}
