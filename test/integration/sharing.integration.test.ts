@@ -21,11 +21,11 @@ import { after, test, type TestContext } from "node:test";
 import { pathToFileURL } from "node:url";
 import { connect, Engine, type EngineOptions, type LogRecord } from "d-engine";
 import { serve } from "d-engine/server";
-import { repoPath } from "../../test/support/paths.ts";
-import { freeAddresses } from "../host/node-free-ports.ts";
-import { until } from "../host/test/until.ts";
-import { encodeProcessFrame, ProcessFrameReader } from "../protocol/processes/process-frames.ts";
-import { ENGINES_PER_PROCESS_MAX } from "./limits.ts";
+import { repoPath } from "../support/paths.ts";
+import { freeAddresses } from "../../src/host/node-free-ports.ts";
+import { until } from "../../src/host/test/until.ts";
+import { encodeProcessFrame, ProcessFrameReader } from "../../src/protocol/processes/process-frames.ts";
+import { ENGINES_PER_PROCESS_MAX } from "../../src/sharing/limits.ts";
 
 const root = mkdtempSync(path.join(tmpdir(), "d-engine-sharing-"));
 after(() => rmSync(root, { recursive: true, force: true }));
