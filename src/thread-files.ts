@@ -71,7 +71,9 @@ function toAbsoluteUrl(literal: URL): URL {
 
 /** Fallback for CommonJS bundles, where `import.meta` is empty and the literal throws. */
 function resolveNextToBundle(name: string): URL {
-  return new URL(name, pathToFileURL(typeof __filename === "string" ? __filename : "./"));
+  const bundle = typeof __filename === "string" ? __filename : "./";
+  // In a page of Next.js, Turbopack makes the literal a website path, and calls the project's directory /ROOT.
+  return new URL(name, pathToFileURL(bundle.replace(/^\/ROOT(?=\/node_modules\/)/, ".")));
 }
 
 /** Returns whether the file exists. For non-file URLs, that is unknown until the thread starts. */

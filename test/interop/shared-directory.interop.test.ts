@@ -26,7 +26,7 @@ async function waitForResponse(url: string, pattern: RegExp): Promise<void> {
   }, WAIT_MS);
 }
 
-/** A module as docs/guides/nextjs.md describes it, whose job reports the edit. */
+/** A module that opens the engine, and whose job reports the edit. */
 const engineModule = (edit: number): string => `
 import { appendFileSync } from "node:fs";
 import { Engine } from "d-engine";
