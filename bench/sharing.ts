@@ -81,6 +81,7 @@ async function compareTakeover(
   );
   print(`\nKilling the owner of ${round(KEYS.length)} keys`);
   print(`  pause ${pause} ms; a cold Engine.open takes ${open} ms, or ${firstWrite} ms with its first write`);
+  print(`  pause relative to the latter: ${round(median(trials.map(({ pauseMs, firstWriteMs }) => pauseMs / firstWriteMs)))}`);
   const ratios = trials.map(({ pauseMs, openMs }) => pauseMs / openMs);
   goals.push(summarize("pause when the owner is killed", ratios, { unit: "x cold open", required: 1.2, comparison: "atMost" }));
 }

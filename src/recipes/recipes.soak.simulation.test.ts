@@ -60,7 +60,7 @@ const MUTANTS: readonly (Edit & { readonly name: string; readonly violates: Soak
     name: "a presence keeps its lost lease",
     violates: "presence",
     file: "recipes/jobs/presence.ts",
-    find: "this.#lease = await this.#scope.client.lease(this.#leaseOptions);",
+    find: "this.#lease = await this.#scope.client.lease({ ...this.#leaseOptions, id: this.#scope.host.newLeaseId?.() });",
     replace: "",
   },
 ];

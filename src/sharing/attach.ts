@@ -9,6 +9,7 @@ import { createNodeClock } from "../host/node-clock.ts";
 import { digestOption } from "../protocol/processes/option-digest.ts";
 import { openProcessConnection } from "../remote/local/process-connection.ts";
 import { CLIENT_SESSION } from "../wire/remote-protocol.ts";
+import { replaceClose } from "./local-engines.ts";
 import { compareNodeOptions, type OptionsOfProcess } from "./node-options.ts";
 import { ProcessPort } from "./process-port.ts";
 
@@ -62,5 +63,7 @@ export async function attachToOwner({ directory, settings, timeoutMs, successor 
   internals.context.calls.limitBatches({ calls: CLIENT_SESSION.window / 4, bytes: CALL_BATCH_BYTES_MAX });
   log({ level: "info", message: "attached to the node", fields: { pid: owner.pid } });
   if (warning !== undefined) log(warning);
-  return engine;
+  const close = engine.close.bind(engine);
+  // Leaving the cluster has a time limit of its own.
+  return replaceClose(engine, (options) => close(options).then(() => port.closeHost()));
 }

@@ -30,3 +30,7 @@ export function acquireLocalEngines(directory: string): { readonly local: LocalE
   local.users++;
   return { local, release: () => void (--local.users === 0 && registry.delete(directory)) };
 }
+
+export function replaceClose(engine: Engine, close: Engine["close"]): Engine {
+  return Object.defineProperty(engine, "close", { value: close, configurable: true, writable: true });
+}

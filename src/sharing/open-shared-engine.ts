@@ -1,6 +1,7 @@
 /** Implements Engine.open: runs the node of a data directory, or attaches to the process that does. */
 import { existsSync, realpathSync } from "node:fs";
 import { join } from "node:path";
+import { abortedError } from "../client/calls/client-context.ts";
 import type { LogRecord } from "../client/settings.ts";
 import type { Engine } from "../engine/engine.ts";
 import { internalsOf } from "../engine/engine-internals.ts";
@@ -13,7 +14,7 @@ import { createNodeRandom } from "../host/node-random.ts";
 import { NODE_SOCKET, PROCESSES_DIRECTORY } from "../protocol/processes/process-messages.ts";
 import type { DataDirectoryLock } from "../storage/data-directory-lock.ts";
 import { ENGINES_PER_PROCESS_MAX, OWNER_POLL_MS, OWNER_WAIT_MS } from "./limits.ts";
-import { acquireLocalEngines, type LocalEngine, type LocalEngines } from "./local-engines.ts";
+import { acquireLocalEngines, replaceClose, type LocalEngine, type LocalEngines } from "./local-engines.ts";
 import { compareNodeOptions, describeNodeOptions, type NodeOptionValues } from "./node-options.ts";
 import { openOwner, removeIfEmpty, tryBecomeOwner } from "./ownership.ts";
 import { ProcessLeaseIds } from "./process-leases.ts";
@@ -75,7 +76,8 @@ async function openOrAttach(
   described: NodeOptionValues,
 ): Promise<Engine> {
   const clock = createNodeClock();
-  const waitMs = Math.max(OWNER_WAIT_MS, options.waitForDirMs ?? 0);
+  // With discovery, the owner itself may wait indefinitely for a cluster.
+  const waitMs = resolved.discovery === undefined ? Math.max(OWNER_WAIT_MS, options.waitForDirMs ?? 0) : Number.POSITIVE_INFINITY;
   const deadline = clock.now() + waitMs;
   const { name } = options;
   const takeOver = async (): Promise<Engine | undefined> => {
@@ -87,6 +89,7 @@ async function openOrAttach(
     return election && (await openOwner(directory, election, { ...resolved, settings, discovery }, described));
   };
   while (clock.now() < deadline) {
+    if (resolved.discovery?.signal?.aborted === true) throw abortedError(resolved.discovery.signal, false);
     if (existsSync(join(directory, NODE_SOCKET))) {
       const { attachToOwner } = await import("./attach.ts");
       const successor = { name, options: described, takeOver };
@@ -136,10 +139,6 @@ function reopenNewest(local: LocalEngines, name: string | undefined, options: No
     replaceClose(engine, close);
     return Promise.resolve();
   });
-}
-
-function replaceClose(engine: Engine, close: Engine["close"]): Engine {
-  return Object.defineProperty(engine, "close", { value: close, configurable: true, writable: true });
 }
 
 /** A build evaluates the application's modules, often in several processes and on a machine with production settings. */

@@ -125,7 +125,7 @@ export class ProcessPort implements NodePort {
     this.#leaseRenewer.close();
     this.#router.close();
     this.unref();
-    await this.#closeHost();
+    await this.#closeHostAfterTakeover();
   }
 
   #connect(): Promise<ProcessConnection> {
@@ -207,7 +207,7 @@ export class ProcessPort implements NodePort {
     } catch {
       // The failure of the takeover has been logged.
     }
-    await this.#closeHost();
+    await this.#closeHostAfterTakeover();
     this.#receive([{ kind: "closed" }]);
   }
 
@@ -215,8 +215,13 @@ export class ProcessPort implements NodePort {
     return this.#options.takeOver !== undefined && this.#failure === undefined;
   }
 
-  async #closeHost(): Promise<void> {
+  async #closeHostAfterTakeover(): Promise<void> {
     await this.#takingOver?.catch(() => {});
+    await this.closeHost();
+  }
+
+  /** Closes the node if it runs in this process. Idempotent. */
+  async closeHost(): Promise<void> {
     await this.#host?.close(this.closeOptions);
   }
 }

@@ -158,7 +158,7 @@ test("a rolling restart in which each member loses its disk fails no call", { ti
 });
 
 test("a rolling restart in which the new process starts first, as with pm2, fails no call", { timeout: 120_000 }, async (t) => {
-  await withCluster(CURRENT, { waitForDirMs: 60_000 }, async (upgrade) => {
+  await withCluster(CURRENT, { exclusive: true, waitForDirMs: 60_000 }, async (upgrade) => {
     const successors = upgrade.cluster.nodes.map((node) => node.twin());
     try {
       for (const [at, node] of upgrade.cluster.nodes.entries()) {
