@@ -4,7 +4,9 @@
  */
 // oxlint-disable-next-line no-restricted-imports -- only parses certificates and uses no randomness
 import type { X509Certificate } from "node:crypto";
+import { EngineError } from "../errors.ts";
 import { isIP } from "./node-builtins.ts";
+import { RUNTIME } from "./node-runtime.ts";
 
 /** Certificate rules, as plain data that can be sent to other threads. */
 export interface CertificateRules {
@@ -21,8 +23,20 @@ export interface CertificateRules {
   readonly revoked: ReadonlySet<string>;
 }
 
-/** Returns the rules, or undefined if they allow everything and certificates need not be inspected. */
+/** Throws UNSUPPORTED in Deno, which does not report alternative names exactly enough to grant access by them. */
+export function checkAltNamesSupported(feature: string): void {
+  if (RUNTIME === "Deno")
+    throw new EngineError(
+      "UNSUPPORTED",
+      `${feature} is not supported on Deno; identify certificates by their common name, or use Node.js or Bun`,
+      { feature, server: RUNTIME },
+    );
+}
+
+/** Returns the rules, or undefined if they allow everything and certificates need not be inspected. Throws UNSUPPORTED. */
 export function certificateRules(rules: CertificateRules): CertificateRules | undefined {
+  if (rules.hosts !== undefined) checkAltNamesSupported("certHosts");
+  if (rules.uris !== undefined) checkAltNamesSupported("certUris");
   return (rules.names ?? rules.hosts ?? rules.uris) === undefined && rules.revoked.size === 0 ? undefined : rules;
 }
 

@@ -14,7 +14,7 @@ function lazy<F extends (...args: never[]) => unknown>(load: () => F): F {
   return ((...args) => (loaded ??= load())(...args)) as F;
 }
 
-const loadCrypto = (): typeof crypto => process.getBuiltinModule("node:crypto");
+export const loadCrypto = (): typeof crypto => process.getBuiltinModule("node:crypto");
 const loadDns = (): typeof dns => process.getBuiltinModule("node:dns");
 const loadNet = (): typeof net => process.getBuiltinModule("node:net");
 const loadTls = (): typeof tls => process.getBuiltinModule("node:tls");

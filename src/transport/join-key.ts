@@ -14,10 +14,17 @@ export interface JoinKeys {
 /** OpenSSL uses keys from the Node.js callbacks only with SHA-256 cipher suites. */
 const SUITE = { minVersion: "TLSv1.3", ciphers: "TLS_AES_128_GCM_SHA256" } as const;
 
+/** Derives 32 bytes for one purpose. */
+export function deriveFromJoinKey(joinKey: string, label: string): Buffer {
+  return createHmac("sha256", joinKey).update(`d-engine ${label}`).digest();
+}
+
 /** Derives the TLS secret, and an identity for it that is safe to send in plaintext. */
 function derive(joinKey: string): { readonly psk: Buffer; readonly identity: string } {
-  const digest = (label: string): Buffer => createHmac("sha256", joinKey).update(`d-engine ${label}`).digest();
-  return { psk: digest("link secret"), identity: digest("key name").toString("hex", 0, 8) };
+  return {
+    psk: deriveFromJoinKey(joinKey, "link secret"),
+    identity: deriveFromJoinKey(joinKey, "key name").toString("hex", 0, 8),
+  };
 }
 
 /** Returns listener options. There is no certificate, so no handshake succeeds without a key. */

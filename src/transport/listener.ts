@@ -23,6 +23,7 @@ import {
   contextOptions,
   isTlsOptional,
   listenerOptions,
+  usesJoinKey,
   verifyInboundPeer,
   verifiesInboundPeers,
   type PeerSecurity,
@@ -100,9 +101,8 @@ export class Listener {
       const options = { ...listenerOptions(tls), handshakeTimeout: context.limits.handshakeTimeoutMs };
       this.#tlsServer = createTlsServer(options, (socket) => this.#onSecure(socket));
       this.#tlsServer.on("tlsClientError", (error: NodeJS.ErrnoException, socket) => {
-        const problem = "joinKeys" in tls ? "the peer did not present the join key" : describeSocketError(error);
         // Many programs connect only to probe the port.
-        if (error.code?.startsWith("ERR_SSL") === true) this.#reportRejected(socket, problem);
+        if (error.code?.startsWith("ERR_SSL") === true) this.#reportRejected(socket, describeSocketError(error));
         socket.destroy();
       });
     }
@@ -203,7 +203,8 @@ export class Listener {
     } else this.#startHandshake(handshake, socket);
   }
 
-  #reportRejected(socket: TLSSocket, problem: string): void {
+  #reportRejected(socket: TLSSocket, reason: string): void {
+    const problem = usesJoinKey(this.#tls) ? "the peer did not present the join key" : reason;
     const certificate = socket.getPeerX509Certificate()?.subject?.replaceAll("\n", ", ").slice(0, REJECTED_SUBJECT_LENGTH_MAX);
     this.#events.onRejectedConnection({ ip: socket.remoteAddress ?? "unknown", certificate, problem });
   }

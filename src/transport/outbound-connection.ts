@@ -23,7 +23,7 @@ import { commonProtocol, decodeControl, type ConnectionPurpose } from "./control
 import { type TransportLimits, DIAL_BACK_TIMEOUT_MS } from "./limits.ts";
 import type { PeerResolver } from "./peer-resolver.ts";
 import { explainClosed } from "./socket-errors.ts";
-import { dial, isTlsOptional, type DialTarget, type DialTls } from "./peer-tls.ts";
+import { dial, isTlsOptional, usesJoinKey, type DialTarget, type DialTls } from "./peer-tls.ts";
 import type { TrafficMeter } from "./traffic-meter.ts";
 import type { Hello, Lane } from "./transport.ts";
 
@@ -381,7 +381,7 @@ export class OutboundConnection {
       const wasTlsHandshake = !wasUp && !this.#usesPlaintext && this.#context.tls() !== undefined;
       // The peer may be restarting with TLS required, and would log a plaintext attempt.
       this.#usesPlaintext = false;
-      this.#backOff(explainClosed(reason, wasTlsHandshake));
+      this.#backOff(explainClosed(reason, wasTlsHandshake, usesJoinKey(this.#context.tls())));
       if (!wasUp && isSameTarget(this.#target!, this.#connectedTarget)) this.#events.onRedialFailed();
     }
     if (wasUp) this.#events.onDown(reason);

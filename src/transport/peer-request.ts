@@ -7,7 +7,7 @@ import type { MemberEndpoint } from "../host/address.ts";
 import { PeerConnection } from "./peer-connection.ts";
 import { decodeControl, encodeControlRequest } from "./control-frames.ts";
 import type { PeerContext } from "./outbound-connection.ts";
-import { dial, isTlsOptional, type DialTarget, type DialTls } from "./peer-tls.ts";
+import { dial, isTlsOptional, usesJoinKey, type DialTarget, type DialTls } from "./peer-tls.ts";
 import { explainClosed } from "./socket-errors.ts";
 import { PEER_RESPONSE_BYTES_MAX } from "./limits.ts";
 
@@ -55,7 +55,7 @@ function sendOnce(
           timer.cancel();
           for (const host of hosts) resolver.refresh(host);
           // Rejecting has no effect if a response has arrived.
-          reject(unavailable(explainClosed(reason, tls !== undefined)));
+          reject(unavailable(explainClosed(reason, tls !== undefined, usesJoinKey(tls))));
         },
       },
     );

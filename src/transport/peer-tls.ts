@@ -10,13 +10,12 @@ import { checkServerIdentity, connectTcp, connectTls, createSecureContext, parse
 import { EngineError, messageOf } from "../errors.ts";
 import type { SocketPath } from "../host/address.ts";
 import { checkCertificateRules, type CertificateRules } from "../host/certificate-rules.ts";
+import { allowsPurpose } from "../host/der.ts";
+import { RUNTIME } from "../host/node-runtime.ts";
 import { InvariantError } from "../core/assert.ts";
 import { joinKeyClientOptions, joinKeyServerOptions, type JoinKeys } from "./join-key.ts";
+import { createJoinKeyCertificate } from "./join-key-certificate.ts";
 import { describeSocketError } from "./socket-errors.ts";
-
-/** The extended key usages "TLS Web Server Authentication" and "any". */
-const SERVER_AUTH = "1.3.6.1.5.5.7.3.1";
-const ANY_USE = "2.5.29.37.0";
 
 /** Certificates and keys, as PEM contents rather than paths. */
 export interface TlsConfig {
@@ -34,10 +33,22 @@ export interface TlsConfig {
   readonly rejectUnauthorized?: boolean | undefined;
   /** Also accepts plaintext connections, and falls back to plaintext when dialing. */
   readonly optional?: boolean | undefined;
+  /** Set if the certificates are derived from a join key, which is then what a rejected peer lacks. */
+  readonly isFromJoinKey?: true | undefined;
 }
 
 /** Members authenticate with either certificates or a join key. */
 export type PeerSecurity = TlsConfig | JoinKeys;
+
+/** Bun and Deno have no TLS 1.3 pre-shared keys, so their members derive certificates from the join key. */
+export function adaptToRuntime(config: PeerSecurity): PeerSecurity {
+  return RUNTIME !== "Node.js" && "joinKeys" in config ? createJoinKeyCertificate(config) : config;
+}
+
+/** Returns whether the operator configured a join key, however this runtime uses it. */
+export function usesJoinKey(config: PeerSecurity | DialTls | undefined): boolean {
+  return config !== undefined && ("joinKeys" in config || config.isFromJoinKey === true);
+}
 
 /** Returns whether this member also uses plaintext, as it must while a cluster migrates to or from TLS. */
 export function isTlsOptional(config: PeerSecurity | DialTls | undefined): boolean {
@@ -86,18 +97,20 @@ interface DialCertificate {
   readonly rejectUnauthorized: boolean;
   readonly rules: CertificateRules | undefined;
   readonly optional: boolean | undefined;
+  readonly isFromJoinKey: true | undefined;
 }
 
 /** Creates the TLS settings for dialing. Throws the same errors as createPeerContext(). */
 export function createDialTls(config: PeerSecurity): DialTls {
   if ("joinKeys" in config) return config;
-  const { serverName, rejectUnauthorized, rules, client, optional } = config;
+  const { serverName, rejectUnauthorized, rules, client, optional, isFromJoinKey } = config;
   return {
     context: createPeerContext({ ...config, ...client }),
     serverName,
     rejectUnauthorized: rejectUnauthorized ?? true,
     rules,
     optional,
+    isFromJoinKey,
   };
 }
 
@@ -115,19 +128,10 @@ export function verifyInboundPeer(socket: TLSSocket, config: PeerSecurity): stri
   // Node.js has verified the certificate against the CA, but has not acted on the result.
   if (!socket.authorized)
     return describeSocketError(Object.assign(new Error("invalid certificate"), { code: String(socket.authorizationError) }));
-  if (client === undefined && !allowsServerAuth(certificate))
+  // Every member also accepts connections. Rejecting client-only certificates lets clients and members share a CA.
+  if (client === undefined && !allowsPurpose(certificate, "server"))
     return "the peer's certificate is valid only for client authentication";
   return rules === undefined ? undefined : checkCertificateRules(certificate, rules);
-}
-
-/**
- * Returns whether the certificate is valid for server authentication. Every member also accepts
- * connections, so a certificate that it uses in both directions must be. Rejecting client-only
- * certificates lets clients and members share a CA.
- */
-function allowsServerAuth({ keyUsage }: { readonly keyUsage: readonly string[] | undefined }): boolean {
-  // A certificate without extended key usages is valid for all of them.
-  return keyUsage === undefined || keyUsage.includes(SERVER_AUTH) || keyUsage.includes(ANY_USE);
 }
 
 /** The target of a dial: a TCP address or a Unix domain socket. */

@@ -4,6 +4,10 @@
 export const CLOSED_BY_PEER = "the peer closed the connection";
 const UNTRUSTED_CA = "the peer's certificate is not signed by a trusted CA";
 const MISSING_JOIN_KEY = "the peer rejected the TLS handshake: it may require a join key that this member lacks";
+const JOIN_KEY_MISMATCH =
+  "check that both have the same join key, and note that members on Node.js cannot share a join key with members on Bun or Deno";
+/** Matches the error codes, in all runtimes, of a handshake that one side aborted or could not verify. */
+const TLS_REJECTION = /ALERT|CERT|UNABLE_TO_/;
 /** Messages for socket and TLS errors, by code. */
 const PROBLEMS: Readonly<Record<string, string>> = {
   ECONNREFUSED: "connection refused",
@@ -42,7 +46,8 @@ export function describeSocketError(error: NodeJS.ErrnoException & { readonly ho
  * Adds a hint to the reason why a connection closed during its handshake. With TLS, a side that
  * rejects a certificate often closes silently.
  */
-export function explainClosed(reason: string, isTlsHandshake: boolean): string {
+export function explainClosed(reason: string, isTlsHandshake: boolean, hasJoinKey: boolean): string {
+  if (isTlsHandshake && hasJoinKey && TLS_REJECTION.test(reason)) return `${reason}: ${JOIN_KEY_MISMATCH}`;
   return isTlsHandshake && reason.startsWith(CLOSED_BY_PEER)
     ? `${reason}: it may have rejected this member's certificate`
     : reason;

@@ -22,7 +22,7 @@ import {
 import { Listener } from "./listener.ts";
 import { OutboundConnection, type PeerContext, type InboundDial } from "./outbound-connection.ts";
 import { PeerResolver } from "./peer-resolver.ts";
-import { createDialTls, type DialTls, type PeerSecurity, type TlsConfig } from "./peer-tls.ts";
+import { adaptToRuntime, createDialTls, type DialTls, type PeerSecurity, type TlsConfig } from "./peer-tls.ts";
 import { sendPeerRequest } from "./peer-request.ts";
 import { TrafficMeter } from "./traffic-meter.ts";
 import type { Hello, Lane, PeerAddress, PeerTraffic, Transport, TransportEvents } from "./transport.ts";
@@ -121,7 +121,8 @@ class TcpPeerTransport implements TcpTransport {
     this.#options = options;
     this.#limits = { ...TRANSPORT_LIMITS, ...options.limits };
     this.#resolver = resolver;
-    if (options.tls !== undefined) this.#tls = createDialTls(options.tls);
+    const tls = options.tls && adaptToRuntime(options.tls);
+    if (tls !== undefined) this.#tls = createDialTls(tls);
     this.#context = {
       clock: options.clock,
       random: options.random,
@@ -135,7 +136,7 @@ class TcpPeerTransport implements TcpTransport {
       lastInboundDial: (member) => this.#inboundDials.get(member),
     };
     if (options.listen !== undefined) {
-      this.#listener = new Listener(this.#context, options.tls, {
+      this.#listener = new Listener(this.#context, tls, {
         onFrame: (from, lane, frame) => options.events.onFrame(from, lane, frame),
         onAccepted: ({ memberId, bootId, peerAddress }, ip) => {
           const endpoints = (parseMemberEndpoints(peerAddress) ?? []).filter(

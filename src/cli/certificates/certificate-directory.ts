@@ -12,6 +12,7 @@
 import { randomUUID, X509Certificate } from "node:crypto";
 import { existsSync, readdirSync, readFileSync } from "node:fs";
 import path from "node:path";
+import { allowsPurpose } from "../../host/der.ts";
 import { EXIT, ExitError } from "../exit.ts";
 import { writePem } from "./pem-file.ts";
 import { createCertificate, generatePrivateKey, type CertificateRequest, type KeyPair } from "./x509.ts";
@@ -29,8 +30,6 @@ export interface IssuedCertificate {
 }
 
 const CA_FILE = "root-ca.pem";
-/** OID of the extended key usage "TLS Web Server Authentication". */
-const SERVER_AUTH = "1.3.6.1.5.5.7.3.1";
 
 /** The certificates in `directory`. Files are created on demand. */
 export class CertificateDirectory {
@@ -122,12 +121,13 @@ export class CertificateDirectory {
   #read(name: string): IssuedCertificate | undefined {
     const file = path.join(this.#directory, name, "cert.pem");
     if (!existsSync(file)) return undefined;
-    const { keyUsage, subjectAltName = "", validFrom, validTo } = new X509Certificate(readFileSync(file));
+    const certificate = new X509Certificate(readFileSync(file));
+    const { subjectAltName = "", validFrom, validTo } = certificate;
     const expires = new Date(validTo);
     const validityMs = expires.getTime() - Date.parse(validFrom);
     return {
       name,
-      kind: keyUsage.includes(SERVER_AUTH) ? "server" : "client",
+      kind: allowsPurpose(certificate, "server") ? "server" : "client",
       hosts: subjectAltName
         .split(", ")
         .flatMap((altName) => /^(?:DNS|IP Address):(.+)$/.exec(altName)?.[1] ?? [])

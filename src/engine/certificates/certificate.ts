@@ -4,6 +4,7 @@
  */
 import type { X509Certificate } from "node:crypto";
 import { createPrivateKey, createSecureContext, isIP, parseX509 } from "../../host/node-builtins.ts";
+import { allowsPurpose } from "../../host/der.ts";
 import { invalidArgument, messageOf } from "../../errors.ts";
 import { parseRevokedSerials } from "./crl.ts";
 import { readPem } from "../../host/node-pem.ts";
@@ -11,8 +12,6 @@ import { CERTIFICATE_CHAIN_LENGTH_MAX } from "../limits.ts";
 
 /** Extended key usages (RFC 5280, 4.2.1.12). A certificate that lists none is valid for both. */
 export type CertificatePurpose = "server" | "client";
-const USAGES: Readonly<Record<CertificatePurpose, string>> = { server: "1.3.6.1.5.5.7.3.1", client: "1.3.6.1.5.5.7.3.2" };
-const ANY_USAGE = "2.5.29.37.0";
 
 /** Where each part comes from: a path or PEM. */
 export interface CertificateSource {
@@ -159,10 +158,6 @@ function buildChain(leaf: X509Certificate, candidates: readonly X509Certificate[
 
 function isSelfSigned(certificate: X509Certificate): boolean {
   return certificate.checkIssued(certificate);
-}
-
-function allowsPurpose({ keyUsage }: { readonly keyUsage: readonly string[] | undefined }, use: CertificatePurpose): boolean {
-  return keyUsage === undefined || keyUsage.includes(USAGES[use]) || keyUsage.includes(ANY_USAGE);
 }
 
 function coversHost(certificate: X509Certificate, host: string): boolean {

@@ -6,17 +6,12 @@
  * was configured, and applies until the file is replaced.
  */
 import { createSecureContext } from "../../host/node-builtins.ts";
+import { parseDerValues } from "../../host/der.ts";
 import { invalidArgument } from "../../errors.ts";
 
 const INTEGER = 0x02;
 const SEQUENCE = 0x30;
 const PEM = /-----BEGIN X509 CRL-----([^-]*)-----END X509 CRL-----/g;
-
-/** A DER value: its tag and contents. */
-interface DerValue {
-  readonly tag: number;
-  readonly body: Buffer;
-}
 
 /**
  * Returns the serial numbers from all CRLs in `pem`, formatted as in X509Certificate. `ca` holds
@@ -51,19 +46,4 @@ function formatSerial(body: Buffer): string {
     .toString("hex")
     .toUpperCase()
     .replace(/^(?:00)+(?=..)/, "");
-}
-
-function parseDerValues(der: Buffer): readonly DerValue[] {
-  const values: DerValue[] = [];
-  for (let offset = 0; offset < der.length;) {
-    const tag = der.readUInt8(offset);
-    const firstLengthByte = der.readUInt8(offset + 1);
-    const lengthBytes = firstLengthByte < 0x80 ? 0 : firstLengthByte - 0x80;
-    const length = lengthBytes === 0 ? firstLengthByte : der.readUIntBE(offset + 2, lengthBytes);
-    const start = offset + 2 + lengthBytes;
-    if (firstLengthByte === 0x80 || start + length > der.length) throw new RangeError("DER value is truncated");
-    values.push({ tag, body: der.subarray(start, start + length) });
-    offset = start + length;
-  }
-  return values;
 }

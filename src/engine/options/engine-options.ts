@@ -15,6 +15,7 @@ import {
 import { resolveBackup, type BackupOptions, type ResolvedBackup } from "../../backup/options.ts";
 import { invalidArgument } from "../../errors.ts";
 import { usableMemory } from "../../host/node-memory.ts";
+import { checkDenoPermissions } from "../../host/node-runtime.ts";
 import type { NodeOptions, PeerListener } from "../../node/context/node-options.ts";
 import { isLoopback, isWildcard, parseMemberEndpoints } from "../../host/address.ts";
 import type { JoinKeys } from "../../transport/join-key.ts";
@@ -548,6 +549,7 @@ export function resolveDirectory(dataDir: string | URL): string | undefined {
  * other problems.
  */
 function checkDirectory(path: string): string {
+  checkDenoPermissions(path);
   let stats: Stats | undefined;
   try {
     // Avoid `throwIfNoEntry: false`: newer Node.js versions then also return undefined for a path

@@ -1,6 +1,7 @@
 /** Completes the options of Engine.open from the environment. */
 import { describeValue } from "../../client/validation.ts";
 import { invalidArgument } from "../../errors.ts";
+import { checkDenoPermissions } from "../../host/node-runtime.ts";
 import { DATA_DIR_DEFAULT, OPTION_DEPTH_MAX } from "../limits.ts";
 import type { EngineOptions } from "../options/engine-options.ts";
 import type { OpenOptions } from "../options/open-options.ts";
@@ -12,6 +13,7 @@ export async function withEnvironment<T>(
 ): Promise<T> {
   if (typeof input !== "object" || input === null || Array.isArray(input) || input instanceof URL)
     throw invalidArgument("options", `must be an object, such as { dataDir: "./data" }, got ${describeValue(input)}`);
+  checkDenoPermissions();
   // oxlint-disable-next-line node/no-process-env, no-restricted-globals -- the application can opt out
   const { env = input.dataDir === "memory:" ? false : process.env, ...options } = input;
   if (env !== false && (typeof env !== "object" || env === null))

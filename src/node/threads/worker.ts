@@ -3,6 +3,7 @@
  * and its callers' threads.
  */
 import { parentPort, workerData, type MessagePort } from "node:worker_threads";
+import { closeParentPort } from "../../host/node-runtime.ts";
 import { flushCompileCache } from "../../host/node-compile-cache.ts";
 import { asEngineError, toWire } from "../../errors.ts";
 import { Attachments, type AttachmentPort } from "./attachments.ts";
@@ -48,7 +49,7 @@ if (port !== null) {
   const deliver = (messages: readonly FromNode[]): void => {
     if (node === undefined && messages[0]?.kind === "opened") return void (opening = messages);
     attachments.deliver(messages);
-    if (messages.some(({ kind }) => kind === "closed")) port.close();
+    if (messages.some(({ kind }) => kind === "closed")) closeParentPort(port);
   };
   const open = async (): Promise<Node> => {
     checkThreadVersion(version);

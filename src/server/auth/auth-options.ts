@@ -1,4 +1,5 @@
 /** Defines and validates the `auth` option of serve(), which configures client authentication. */
+import { checkAltNamesSupported } from "../../host/certificate-rules.ts";
 import { accessSync, constants } from "node:fs";
 import { BCRYPT_COSTS } from "../../client/limits.ts";
 import { readPem } from "../../host/node-pem.ts";
@@ -107,6 +108,7 @@ export function resolveAuthOptions(options: AuthOptions = {}): ResolvedAuthOptio
   checkNumber(tokenTtlMs, "auth.tokenTtlMs", TOKEN_TTL_MS_RANGE);
   checkNumber(bcryptCost, "auth.bcryptCost", BCRYPT_COSTS);
   checkChoice(certificateUser, "auth.certificateUser", CERTIFICATE_USERS);
+  if (["dns", "uri", "email"].includes(certificateUser ?? "")) checkAltNamesSupported("auth.certificateUser");
   checkFlag(endStreamsWithToken, "auth.endStreamsWithToken");
   return {
     tokenTtlMs,

@@ -4,6 +4,7 @@
  */
 import { parentPort, workerData } from "node:worker_threads";
 import { flushCompileCache } from "../../host/node-compile-cache.ts";
+import { closeParentPort } from "../../host/node-runtime.ts";
 import { attachEngine } from "../../engine/attached-engine.ts";
 import type { Engine } from "../../engine/engine.ts";
 import { asEngineError, toWire } from "../../errors.ts";
@@ -20,7 +21,7 @@ if (port !== null) {
     ({ engine, stack }) => {
       port.on("message", (command: ServerWorkerCommand) => {
         if (command.kind === "renew") return setCertificates(stack, command.tls);
-        const closePort = (): void => port.close();
+        const closePort = (): void => closeParentPort(port);
         stack
           .close(command.graceMs)
           .then(() => engine.close())
@@ -30,7 +31,7 @@ if (port !== null) {
     },
     (error: unknown) => {
       report({ kind: "failed", error: toWire(asEngineError(error)) });
-      port.close();
+      closeParentPort(port);
     },
   );
 }

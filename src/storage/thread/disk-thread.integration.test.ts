@@ -79,8 +79,8 @@ for (const thread of ["worker", "inline"] as const) {
 test("if the disk thread exits unexpectedly, the storage fails and close() still resolves", async () => {
   const exitingWorkerUrl = new URL(
     `data:text/javascript,${encodeURIComponent(`
-      import { parentPort } from "node:worker_threads";
-      parentPort.on("message", ({ id, kind }) => {
+      import { parentPort, workerData } from "node:worker_threads";
+      workerData.requests.on("message", ({ id, kind }) => {
         if (kind === "open") parentPort.postMessage({ id, value: { identity: undefined, log: undefined } });
         else process.exit(3);
       });

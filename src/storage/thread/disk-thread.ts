@@ -2,7 +2,7 @@
  * Starts a member's disk server in a dedicated thread or, for tests and bundles, in the caller's
  * thread. The directory is locked first and unlocked last.
  */
-import { Worker } from "node:worker_threads";
+import { MessageChannel, Worker, type MessagePort } from "node:worker_threads";
 import { threadEnvironment } from "../../host/node-compile-cache.ts";
 import { EngineError, fromWire, toWire } from "../../errors.ts";
 import type { FileSystem } from "../../host/file-system.ts";
@@ -34,15 +34,27 @@ export async function openDiskThread(
   const file = workerUrl === undefined ? diskThreadFile() : new URL(workerUrl);
   checkThreadFile(file);
   const memory = createChannelMemory();
-  const workerData: DiskWorkerData = { version: VERSION, directory, unsafeNoFsync, waitForDirMs, segmentBytes, memory, store };
+  const { port1: requestPort, port2: requests } = new MessageChannel();
+  const workerData: DiskWorkerData = {
+    version: VERSION,
+    directory,
+    unsafeNoFsync,
+    waitForDirMs,
+    segmentBytes,
+    memory,
+    requests,
+    store,
+  };
   // The thread inherits neither the application's loaders and agents nor its environment.
   const worker = new Worker(file, {
     workerData,
+    transferList: [requests],
     execArgv: [],
     resourceLimits: { maxYoungGenerationSizeMb: DISK_THREAD_YOUNG_GENERATION_MB },
     env: threadEnvironment(),
     name: "disk",
   });
+  worker.once("exit", () => requestPort.close());
   return new Promise((resolve, reject) => {
     const onEarlyError = (error: Error): void => reject(threadExitedError(directory, error));
     const onEarlyExit = (): void => reject(threadExitedError(directory, undefined));
@@ -52,7 +64,7 @@ export async function openDiskThread(
       worker.off("error", onEarlyError);
       worker.off("exit", onEarlyExit);
       if (startup.kind === "ready") {
-        resolve(new ThreadPort(worker, { directory, memory }));
+        resolve(new ThreadPort(worker, { directory, memory, requestPort }));
         return;
       }
       worker.on("error", () => {});
@@ -69,9 +81,14 @@ class ThreadPort implements DiskPort {
   #closing: Promise<void> | undefined;
   #hasExited = false;
 
-  constructor(worker: Worker, options: { readonly directory: string; readonly memory: SharedArrayBuffer }) {
+  constructor(
+    worker: Worker,
+    options: { readonly directory: string; readonly memory: SharedArrayBuffer; readonly requestPort: MessagePort },
+  ) {
     this.#worker = worker;
-    this.#sender = new RequestSender(options.memory, (message) => worker.postMessage(message, getTransferList(message)));
+    this.#sender = new RequestSender(options.memory, (message) =>
+      options.requestPort.postMessage(message, getTransferList(message)),
+    );
     let cause: Error | undefined;
     worker.on("error", (error: Error) => {
       cause = error;

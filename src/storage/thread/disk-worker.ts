@@ -7,7 +7,7 @@
  * a short idle period it returns to its event loop, where it can respond to other processes that
  * find the directory locked.
  */
-import { parentPort, receiveMessageOnPort, workerData, type Transferable } from "node:worker_threads";
+import { parentPort, receiveMessageOnPort, workerData, type MessagePort, type Transferable } from "node:worker_threads";
 import { flushCompileCache } from "../../host/node-compile-cache.ts";
 import { EngineError, toWire, type WireError, asEngineError } from "../../errors.ts";
 import { createNodeFileSystem } from "../../host/node-file-system.ts";
@@ -31,6 +31,8 @@ export interface DiskWorkerData extends DiskOptions {
   readonly version: string;
   /** Shared memory of the request channel. */
   readonly memory: SharedArrayBuffer;
+  /** Carries the channel's messages. It is not the parent port, which Deno cannot read synchronously. */
+  readonly requests: MessagePort;
 }
 
 /** The thread's first message, which reports whether the directory could be locked. */
@@ -62,7 +64,7 @@ async function serve(port: NonNullable<typeof parentPort>, data: DiskWorkerData)
 
   const requests = new RequestReceiver({
     memory: data.memory,
-    nextMessage: () => receiveMessageOnPort(port)!.message as DiskMessage,
+    nextMessage: () => receiveMessageOnPort(data.requests)!.message as DiskMessage,
     onRequest: (request: DiskRequest) => {
       queue.push(request);
       if (request.kind !== "append") idleWorkAt = 0;
@@ -82,7 +84,7 @@ async function serve(port: NonNullable<typeof parentPort>, data: DiskWorkerData)
         if (requests.tryStopWaiting()) return;
       } else if (closed) {
         lock.release();
-        port.close();
+        data.requests.close();
         return;
       } else if (!idle) {
         idle = !requests.wait(Math.max(DISK_THREAD_IDLE_MS, idleWorkAt - performance.now()));
@@ -101,7 +103,7 @@ async function serve(port: NonNullable<typeof parentPort>, data: DiskWorkerData)
   setInterval(() => {
     if (!closed && !scheduled && !queue.isWaiting) queue.runIdle();
   }, DISK_IDLE_CHECK_MS).unref();
-  port.on("message", (message: DiskMessage) => {
+  data.requests.on("message", (message: DiskMessage) => {
     requests.onMessage(message);
     if (!scheduled) run();
   });

@@ -1,0 +1,113 @@
+/** Runs the installed package on Bun and Deno, and on Node.js for comparison. runtimes-process.ts has the scenarios. */
+import assert from "node:assert/strict";
+import { cpSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import path from "node:path";
+import { test, type TestContext } from "node:test";
+import { CliProcess } from "../../src/cli/test/processes.ts";
+import { revocationList } from "../../src/cli/test/revocation-list.ts";
+import { freeAddresses } from "../../src/host/node-free-ports.ts";
+import { install, runNode } from "../support/toolchain.ts";
+
+const BUN = `@oven/bun-linux-${process.arch === "arm64" ? "aarch64" : "x64"}`;
+const DENO = `@deno/linux-${process.arch}-glibc`;
+const CLI = "node_modules/d-engine/dist/cli/main.js";
+const DENO_PERMISSIONS = ["--allow-env", "--allow-net", "--allow-read", "--allow-sys", "--allow-write"];
+
+const directory = process.platform === "linux" ? install([`${BUN}@1.5.0`, `${DENO}@2.9.6`]) : undefined;
+const options = { skip: directory === undefined && "requires Linux and npm's registry", timeout: 300_000 };
+const file = (name: string): string => path.join(directory ?? "", name);
+
+const RUNTIMES = {
+  "Node.js": [process.execPath],
+  Bun: [file(`node_modules/${BUN}/bin/bun`)],
+  Deno: [file(`node_modules/${DENO}/deno`), "run", ...DENO_PERMISSIONS],
+};
+
+if (directory !== undefined) {
+  cpSync(new URL("runtimes-process.js", import.meta.url), file("application.mjs"));
+  runNode(directory, CLI, "certs", "create", "foreign=127.0.0.1");
+  cpSync(file("certs/foreign"), file("foreign"), { recursive: true });
+  rmSync(file("certs"), { recursive: true });
+  runNode(directory, CLI, "certs", "create", "member=127.0.0.1", "other=127.0.0.1");
+  cpSync(file("foreign"), file("certs/foreign"), { recursive: true });
+  const [root, other] = ["certs/root-ca.pem", "certs/other/cert.pem"].map((name) => readFileSync(file(name), "utf8"));
+  writeFileSync(file("other.crl"), revocationList([other!], { cert: root!, key: root! }));
+}
+
+const start = (context: TestContext, command: readonly string[], ...args: readonly string[]): CliProcess =>
+  new CliProcess(context, args, { command, cwd: directory!, environment: { NO_COLOR: "1", DENO_DIR: file("deno-cache") } });
+
+const SCENARIOS = {
+  single: "a single node persists writes, runs jobs, and is backed up and restored",
+  cluster: "three members survive the loss of their leader, with a join key and with certificates",
+  outsiders: "a member rejects peers without its join key or a valid certificate",
+  server: "serve() and connect() work with passwords, watches and locks",
+  tls: "serve() and connect() verify certificates, and a renewed one takes effect",
+  altNames: "a rule about alternative names is either enforced or UNSUPPORTED",
+  revocation: "a revoked certificate is never accepted",
+};
+
+for (const [runtime, command] of Object.entries(RUNTIMES)) {
+  for (const [scenario, title] of Object.entries(SCENARIOS)) {
+    test(`on ${runtime}, ${title}`, options, async (context) => {
+      for (const name of ["d-engine-data", "bucket", "from-snapshot", "from-bucket"])
+        rmSync(file(name), { recursive: true, force: true });
+      const addresses = Object.values(await freeAddresses(["a", "b", "c"]));
+      const application = start(context, command, "application.mjs", scenario, ...addresses);
+      assert.equal(await application.exited, 0, application.stderr);
+      assert.deepEqual([application.stdout, application.stderr], ["passed\n", ""]);
+    });
+  }
+
+  test(
+    `on ${runtime}, a second process shares the directory, and takes over when the first is killed`,
+    options,
+    async (context) => {
+      const startReplica = (): CliProcess => start(context, command, "application.mjs", "replica", `shared-${runtime}`);
+      const owner = startReplica();
+      await owner.waitForOutput(/locked 2/);
+      const attached = startReplica();
+      await attached.waitForOutput(/count 3/);
+      owner.child.kill("SIGKILL");
+      await attached.waitForOutput(/locked 4/);
+      attached.child.stdin!.end();
+      assert.deepEqual([await attached.exited, attached.stderr], [0, ""]);
+    },
+  );
+
+  test(`on ${runtime}, the CLI serves, and keeps a write when it is killed`, options, async (context) => {
+    const { address } = await freeAddresses(["address"]);
+    const cli = (args: string): CliProcess => start(context, command, CLI, ...args.split(" "));
+    for (const [request, signal, status] of [
+      ["put a 1", "SIGKILL", "SIGKILL"],
+      ["get a", "SIGTERM", 0],
+    ] as const) {
+      const server = cli(`serve --data-dir ${runtime} --listen-client-urls http://${address}`);
+      await server.waitForOutput(/ready to serve/);
+      const client = cli(`${request} --endpoints ${address} --timeout 60s`);
+      assert.equal(await client.exited, 0, client.stderr);
+      server.child.kill(signal);
+      assert.equal(await server.exited, status, server.stderr);
+    }
+  });
+}
+
+test("on Deno, a missing permission is reported with its flag", options, async (context) => {
+  for (const missing of DENO_PERMISSIONS) {
+    const command = RUNTIMES.Deno.filter((flag) => flag !== missing);
+    const application = start(context, command, "application.mjs", "single");
+    assert.equal(await application.exited, 1);
+    assert.match(application.stderr, new RegExp(`EngineError: .*run Deno with ${missing}\\b`));
+  }
+});
+
+test("members on Node.js and Bun that share a join key log why they cannot connect", options, async (context) => {
+  const addresses = await freeAddresses(["node", "bun", "nodeClients", "bunClients"]);
+  writeFileSync(file("join.key"), "k".repeat(32));
+  const members = (["node", "bun"] as const).map((name) => {
+    const peers = `--listen-peer-urls https://${addresses[name]} --initial-cluster node=https://${addresses["node"]},bun=https://${addresses["bun"]}`;
+    const args = `serve --name ${name} ${peers} --listen-client-urls http://${addresses[`${name}Clients`]} --join-key-file join.key`;
+    return start(context, name === "node" ? RUNTIMES["Node.js"] : RUNTIMES.Bun, CLI, ...args.split(" "));
+  });
+  await Promise.all(members.map((member) => member.waitForOutput(/cannot share a join key with/)));
+});
