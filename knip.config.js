@@ -45,6 +45,7 @@ export default {
     "script",
     "mount",
     "umount",
+    "systemd-analyze",
     "systemd-notify",
   ],
   exclude: ["duplicates"],

@@ -35,6 +35,7 @@ etcd-tests  go      $peer_sources/etcd
 robustness  go      $root/test/interop/robustness/driver
 kubernetes  go      $peer_sources/kubernetes
 apiserver   micromamba
+compose     micromamba
 rust        cargo   $peer_sources/rust
 s3          micromamba
 dnsmasq     apt-get
@@ -140,6 +141,11 @@ install_kubernetes() {
 install_apiserver() {
   micromamba create --yes --quiet --prefix "$PWD/conda" --override-channels --channel conda-forge kubernetes-server=1.34
   provide "KUBE_APISERVER=$PWD/conda/bin/kube-apiserver"
+}
+
+install_compose() {
+  micromamba create --yes --quiet --prefix "$PWD/conda" --override-channels --channel conda-forge docker-compose
+  provide "DOCKER_COMPOSE=$(find "$PWD/conda" -name docker-compose -executable ! -type d -print -quit)"
 }
 
 install_go-clients() {

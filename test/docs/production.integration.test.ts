@@ -1,10 +1,10 @@
 /**
- * Runs the commands, settings and manifests of docs/production.md as printed, with three members on
- * this machine. Only addresses, ports and directories are substituted. Member N listens on
+ * Runs the commands and settings of docs/production.md as printed, and the server's unit and manifest
+ * in deploy/, with three members on this machine. Only addresses, ports and directories are substituted. Member N listens on
  * 127.0.0.N.
  */
 import assert from "node:assert/strict";
-import { cpSync, existsSync, mkdirSync, readFileSync, renameSync, writeFileSync } from "node:fs";
+import { cpSync, mkdirSync, readFileSync, renameSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { test, type TestContext } from "node:test";
 import { parse, parseAllDocuments } from "yaml";
@@ -110,7 +110,7 @@ test(
     const machines = await Machines.create(context);
     // oxlint-disable-next-line no-await-in-loop -- intentionally sequential
     for (const command of cliCommands("TLS between members")) await machines.run(command);
-    const unit = codeBlock("systemd", "ini");
+    const unit = readFileSync(repoPath("deploy/d-engine.service"), "utf8");
     const [, args = ""] = /^ExecStart=\S+\/d-engine (.*)$/m.exec(unit) ?? [];
     const settings = codeBlock("systemd", "yaml");
     const file = "/etc/d-engine/d-engine.yaml";
@@ -195,7 +195,7 @@ test(
   "the documented StatefulSet's pods form a cluster, their probes report it, and every alert's metric exists",
   { skip, timeout: 300_000 },
   async (context) => {
-    const [service, budget, set] = parseAllDocuments(codeBlock("Kubernetes", "yaml")).map(
+    const [service, budget, set] = parseAllDocuments(readFileSync(repoPath("deploy/kubernetes/server.yaml"), "utf8")).map(
       (document) => document.toJS() as Manifest,
     );
     assert.ok(service !== undefined && budget !== undefined && set !== undefined);
@@ -262,18 +262,3 @@ test(
     await stop(pods);
   },
 );
-
-test("the documented image starts with settings that the CLI accepts", { timeout: 60_000 }, async (context) => {
-  const image = codeBlock("Docker", "dockerfile");
-  const environment = Object.fromEntries(
-    [...image.matchAll(/^ENV (\w+)=(\S+)$/gm)].map(([, name = "", value = ""]) => [name, value]),
-  );
-  assert.deepEqual(Object.keys(environment), ["D_ENGINE_DATA_DIR"]);
-  const [, args = ""] = /^docker run .* d-engine (serve .*)$/m.exec(codeBlock("Docker", "sh").replaceAll("\\\n", " ")) ?? [];
-  for (const commandLine of ["serve", args]) {
-    const program = new CliProcess(context, ["config", "check", ...commandLine.split(" ").slice(1)], { environment });
-    assert.equal(await program.exited, 0, program.stderr); // oxlint-disable-line no-await-in-loop -- intentionally sequential
-    assert.match(program.stdout, /^ok$/m);
-  }
-  assert.equal(existsSync("/data/member"), false);
-});

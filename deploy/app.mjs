@@ -1,0 +1,31 @@
+// A minimal application that embeds the engine. D_ENGINE_* variables configure it; without any, it runs alone.
+import { createServer } from "node:http";
+import { Engine } from "d-engine";
+
+let engine = undefined;
+
+async function respond({ method, url }) {
+  // While the engine opens, the process is live but not ready.
+  if (url === "/livez") return [engine?.health().live === false ? 503 : 200];
+  if (engine === undefined) return [503];
+  if (url === "/readyz") return [engine.health().ready ? 200 : 503];
+  if (method === "POST" && url === "/visits") return [200, `${await engine.increment("visits")}\n`];
+  return [404];
+}
+
+const server = createServer(async (request, response) => {
+  const [status, body] = await respond(request).catch((error) => [503, `${error.message}\n`]);
+  response.writeHead(status).end(body);
+}).listen(Number(process.env.PORT ?? 8080), process.env.HOST);
+
+// The engine installs no signal handlers, and a container's first process ignores SIGTERM without one.
+for (const signal of ["SIGINT", "SIGTERM"]) {
+  process.once(signal, async () => {
+    await new Promise((resolve) => server.close(resolve));
+    await engine?.close();
+    process.exit();
+  });
+}
+
+engine = await Engine.open({ log: (record) => record.level === "debug" || console.log(JSON.stringify(record)) });
+engine.schedule("jobs/report", "* * * * *", () => console.log(`${engine.name} runs this minute's report`));
