@@ -1,4 +1,5 @@
-# Three replicas of an application that embeds the engine. Set the image, and create the secret as in docs/production.md.
+# Identical replicas of an application that embeds the engine. They need no volumes, and can scale to any number, even zero.
+# Set the image and the bucket, and create the secrets as in docs/production.md.
 apiVersion: v1
 kind: Service
 metadata:
@@ -8,18 +9,6 @@ spec:
     app: app
   ports:
     - { name: http, port: 80, targetPort: http }
----
-apiVersion: v1
-kind: Service
-metadata:
-  name: app-members
-spec:
-  clusterIP: None
-  publishNotReadyAddresses: true
-  selector:
-    app: app
-  ports:
-    - { name: members, port: 2380 }
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -32,13 +21,14 @@ spec:
       app: app
 ---
 apiVersion: apps/v1
-kind: StatefulSet
+kind: Deployment
 metadata:
   name: app
 spec:
-  serviceName: app-members
   replicas: 3
-  podManagementPolicy: Parallel
+  # A new replica has the data before an old one leaves.
+  strategy:
+    rollingUpdate: { maxSurge: 1, maxUnavailable: 0 }
   selector:
     matchLabels:
       app: app
@@ -48,19 +38,18 @@ spec:
         app: app
     spec:
       enableServiceLinks: false
-      terminationGracePeriodSeconds: 30
+      terminationGracePeriodSeconds: 60
       automountServiceAccountToken: false
       securityContext:
         runAsNonRoot: true
         runAsUser: 1000
         runAsGroup: 1000
         fsGroup: 1000
-        fsGroupChangePolicy: OnRootMismatch
         seccompProfile: { type: RuntimeDefault }
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
-          whenUnsatisfiable: DoNotSchedule
+          whenUnsatisfiable: ScheduleAnyway
           labelSelector:
             matchLabels:
               app: app
@@ -80,10 +69,11 @@ spec:
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
             - { name: D_ENGINE_DATA_DIR, value: /data/member }
             - { name: D_ENGINE_LISTEN_PEER_URLS, value: "https://0.0.0.0:2380" }
-            - { name: D_ENGINE_INITIAL_ADVERTISE_PEER_URLS, value: "https://$(D_ENGINE_NAME).app-members:2380" }
-            - name: D_ENGINE_INITIAL_CLUSTER
-              value: app-0=https://app-0.app-members:2380,app-1=https://app-1.app-members:2380,app-2=https://app-2.app-members:2380
+            - { name: D_ENGINE_DISCOVERY, value: "s3://my-bucket/app" }
+            - { name: D_ENGINE_BACKUP_URL, value: "s3://my-bucket/app" }
             - { name: D_ENGINE_JOIN_KEY_FILE, value: /secrets/join-key }
+          envFrom:
+            - secretRef: { name: app-bucket }
           ports:
             - { name: members, containerPort: 2380 }
             - { name: http, containerPort: 8080 }
@@ -101,11 +91,5 @@ spec:
       volumes:
         - name: secrets
           secret: { secretName: app }
-  volumeClaimTemplates:
-    - metadata:
-        name: data
-      spec:
-        accessModes: [ReadWriteOnce]
-        resources:
-          requests:
-            storage: 10Gi
+        - name: data
+          emptyDir: {}

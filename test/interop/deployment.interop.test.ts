@@ -278,21 +278,17 @@ test(
   },
 );
 
-test("the application's pods form a cluster, and their probes report it", asImageUser, async (context) => {
+test("the application's pods form a cluster, pass their probes, and scale to zero and back", asImageUser, async (context) => {
   const [container] = manifestsIn("app.yaml").find(({ spec }) => spec.template !== undefined)!.spec.template!.spec.containers;
-  const names = ["app-0", "app-1", "app-2"];
-  const containers = await Containers.create(
-    context,
-    "app",
-    names.map((name) => `${name}.app-members`),
-  );
+  const containers = await Containers.create(context, "app", []);
+  // A directory stands in for the bucket.
+  const bucket = path.join(scratch!, "bucket");
+  mkdirSync(bucket);
+  chmodSync(bucket, 0o777);
   mkdirSync(containers.localize("/secrets", 0));
   writeFileSync(containers.localize("/secrets/join-key", 0), `${JOIN_KEY}\n`);
   const startPod = (at: number): CliProcess => {
-    const variables = container.env.map(({ name, value = names[at]! }) => [
-      name,
-      value.replaceAll("$(D_ENGINE_NAME)", names[at]!),
-    ]);
+    const variables = container.env.map(({ name, value = `app-${at}` }) => [name, value.replace(/^s3:.*/, `file://${bucket}`)]);
     return containers.run(at, { ...(Object.fromEntries(variables) as Record<string, string>), HOST: "0.0.0.0", PORT: "8080" });
   };
   const passes = async ({ httpGet }: Probe, at: number): Promise<boolean> => {
@@ -300,14 +296,11 @@ test("the application's pods form a cluster, and their probes report it", asImag
     return (await fetch(containers.localize(`http://0.0.0.0:${port}${httpGet.path}`, at)).catch(() => undefined))?.ok === true;
   };
 
-  const pods = [startPod(0)];
-  await poll(() => passes(container.startupProbe, 0));
-  assert.deepEqual([await passes(container.livenessProbe, 0), await passes(container.readinessProbe, 0)], [true, false]);
-  pods.push(startPod(1), startPod(2));
   let visits = 0;
-  for (const at of pods.keys()) {
+  const visit = async (at: number): Promise<void> => {
+    await poll(() => passes(container.startupProbe, at));
     await poll(() => passes(container.readinessProbe, at));
-    assert.equal(await containers.isHealthy(at), true);
+    assert.deepEqual([await passes(container.livenessProbe, at), await containers.isHealthy(at)], [true, true]);
     // A request can time out on a busy machine, and may then have counted.
     const previous = visits;
     await poll(async () => {
@@ -316,6 +309,12 @@ test("the application's pods form a cluster, and their probes report it", asImag
       return response.ok;
     });
     assert.ok(visits > previous, "the pods share one counter");
-  }
-  await stop(pods);
+  };
+
+  const pods = [0, 1, 2].map(startPod);
+  for (const at of pods.keys()) await visit(at);
+  for (const pod of pods) await stop([pod]);
+  const next = startPod(3);
+  await visit(3);
+  await stop([next]);
 });
