@@ -72,7 +72,15 @@ test("Engine.open and serve derive the same options from every variable", async 
     { ...tls, D_ENGINE_PEER_CERT_ALLOWED_CN: "n1,n2", D_ENGINE_INITIAL_CLUSTER_STATE: "existing" },
     { ...tls, D_ENGINE_PEER_CERT_ALLOWED_HOSTNAME: "n1,n2" },
     { D_ENGINE_LISTEN_PEER_URLS: "http://0.0.0.0:2380", D_ENGINE_INSECURE: "true" },
-  ].map((variables) => ({ ...common, ...variables }));
+  ].map((variables): Record<string, string> => ({ ...common, ...variables }));
+  const {
+    D_ENGINE_INITIAL_CLUSTER: _list,
+    D_ENGINE_INITIAL_CLUSTER_TOKEN: _token,
+    D_ENGINE_IF_WIPED: _wiped,
+    ...unlisted
+  } = common;
+  const discovery = { D_ENGINE_DISCOVERY: "s3://bucket/app", D_ENGINE_ABANDON_CLUSTER: "0123456789abcdef", D_ENGINE_ZONE: "a" };
+  environments.push({ ...unlisted, ...discovery, D_ENGINE_JOIN_KEY: KEY });
   for (const env of environments) {
     const served = buildNodeConfig(loadConfig(parseCommandLine(serve.spec, []), env).config).engine;
     assert.deepEqual(await complete({ env }), withoutUndefined(served));
