@@ -5,6 +5,7 @@ import { test, type TestContext } from "node:test";
 import { temporaryDirectory } from "../cli/test/processes.ts";
 import { LocalBackup } from "../client/data/backup.ts";
 import { readSnapshot } from "../core/kv/snapshots/snapshot-serializer.ts";
+import { PLACEHOLDER_LEASE, PLACEHOLDER_VALUE } from "../core/kv/table/placeholder.ts";
 import { loadBackupInput } from "../engine/backup-source.ts";
 import { internalsOf } from "../engine/engine-internals.ts";
 import { inspectBackup } from "../engine/restore.ts";
@@ -95,11 +96,24 @@ test("a key whose lease is missing from the snapshot is kept, as in etcd, and ca
 test("a key that looks like a placeholder survives a backup", async (context) => {
   const source = await openFilled();
   context.after(() => source.close());
-  const lease = await source.lease({ id: "8000000000000000", ttlMs: 600_000, keepAlive: false });
-  await source.put("empty", "", { lease });
+  const lease = await source.lease({ id: PLACEHOLDER_LEASE, ttlMs: 600_000, keepAlive: false });
+  await source.put("similar", PLACEHOLDER_VALUE, { lease });
   await source.maintenance.compact((await source.put("later", "")).revision);
   const restored = await openRestored(context, source.maintenance.backup());
-  assert.equal((await restored.get("empty"))?.lease, lease.id);
+  assert.equal((await restored.get("similar"))?.lease, lease.id);
+});
+
+test("a watch reports the previous value of an empty key that has the placeholders' lease", async (context) => {
+  const engine = await Engine.open({ dataDir: "memory:" });
+  context.after(() => engine.close());
+  const lease = await engine.lease({ id: PLACEHOLDER_LEASE, ttlMs: 600_000, keepAlive: false });
+  const { revision } = await engine.put("empty", "", { lease });
+  await engine.delete("empty");
+  for await (const batch of await engine.watch("empty", { fromRevision: revision + 1, prevKv: true })) {
+    if (batch.kind !== "events") continue;
+    assert.equal(batch.events[0]!.prevKv?.modRevision, revision);
+    break;
+  }
 });
 
 test("a sample of truncated, corrupted and forged snapshots is rejected", async (context) => {

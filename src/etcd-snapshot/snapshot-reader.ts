@@ -13,7 +13,7 @@ import { LEASE_GRANTED } from "../core/kv/state/lease-table.ts";
 import { CAUSES } from "../core/kv/table/event-queue.ts";
 import type { UnpackedKv } from "../core/kv/table/packed-kv.ts";
 import { createTable, type PackedTable } from "../core/kv/table/packed-table.ts";
-import { PLACEHOLDER_LEASE } from "../core/kv/table/placeholder.ts";
+import { PLACEHOLDER_LEASE, PLACEHOLDER_VALUE } from "../core/kv/table/placeholder.ts";
 import { AUTH_STORE_BYTES_MAX, COMMAND_BYTES_MAX, KEY_BYTES_MAX, KEYS_MAX, LEASES_MAX } from "../core/limits.ts";
 import { EngineError } from "../errors.ts";
 import { createHash } from "../host/node-builtins.ts";
@@ -342,7 +342,7 @@ class SnapshotLoader {
       const kv = revision === compactRevision + 1 && compactRevision > 1 ? this.#readKv(leaf, index, table) : undefined;
       if (kv !== undefined && kv.version !== 1 && kv.createRevision <= compactRevision && table.find(kv.key) === 0) {
         const previous = kv.version === 0 ? { createRevision: compactRevision, version: 1 } : { version: kv.version - 1 };
-        add({ ...kv, ...previous, modRevision: compactRevision, value: EMPTY, lease: PLACEHOLDER_LEASE });
+        add({ ...kv, ...previous, modRevision: compactRevision, value: PLACEHOLDER_VALUE, lease: PLACEHOLDER_LEASE });
       }
       return revision > compactRevision;
     };
