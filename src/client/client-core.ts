@@ -50,8 +50,9 @@ export class ClientCore {
     const context = (this.context = new ClientContext({ calls, clock, settings }));
     const status = (this.status = new StatusTracker(context, opened.status));
     this.reads = new LocalReads(context, undefined);
+    this.reads.seenRevision = port.revision?.bind(port);
     this.watches = new LocalWatches(context, {
-      revision: () => port.revision?.() ?? this.reads.revision(),
+      revision: () => this.reads.revision(),
       warn: (message, fields) => status.log("warn", message, fields),
     });
     this.reads.isWatchInFlight = () => this.watches.isRegistering;

@@ -11,6 +11,7 @@ import { run } from "../../src/cli/test/run-cli.ts";
 import { until } from "../../src/host/test/until.ts";
 import { repoPath } from "../support/paths.ts";
 import { findOwner, killOwners, startSharing } from "../support/sharing.ts";
+import { openGuestEngine } from "../../src/sharing/open-guest.ts";
 
 const root = mkdtempSync(path.join(tmpdir(), "d-engine-shared-"));
 after(() => rmSync(root, { recursive: true, force: true }));
@@ -150,6 +151,20 @@ test("under node --watch, a singleton starts without waiting for its predecessor
   await app.waitForOutput(/running edit 2/);
 });
 
+test("an attached engine reports the node's revision and log indexes", TIMEOUT, async (t) => {
+  const dataDir = newDirectory();
+  const owner = await open(t, dataDir);
+  const attached = (await openGuestEngine(dataDir, 60_000))!;
+  t.after(() => attached.close());
+  const { revision } = await owner.put("a", "1");
+  const metrics = await attached.metrics();
+  assert.match(metrics, new RegExp(`^etcd_debugging_mvcc_current_revision ${revision}$`, "m"));
+  assert.match(metrics, /^etcd_server_proposals_applied_total [1-9]/m);
+  const status = await attached.maintenance.status();
+  assert.equal(status.revision, revision);
+  assert.ok(status.lastApplied > 0 && status.commitIndex >= status.lastApplied);
+});
+
 test("the CLI reaches a running application through --data-dir, and its locks keep their TTL", TIMEOUT, async (t) => {
   const dataDir = newDirectory();
   const cli = (...args: string[]): ReturnType<typeof run> => run([...args, "--data-dir", dataDir, "--timeout", "60s"]);
@@ -161,7 +176,10 @@ test("the CLI reaches a running application through --data-dir, and its locks ke
   assert.equal((await cli("put", "a", "1")).stdout, "revision 2\n");
   assert.equal((await engine.get("a"))?.text(), "1");
   assert.match((await cli("get", "a", "--prefix")).stdout, /^a\n1\n/);
-  assert.match((await cli("status")).stdout, new RegExp(engine.clusterId));
+  assert.match((await cli("status")).stdout, new RegExp(`^cluster +${engine.clusterId}\\n[^]*^revision +2$`, "m"));
+  const { stdout } = await cli("status", "--output", "json");
+  assert.doesNotMatch(stdout, /(index|applied\w*)":0\b/i);
+  assert.match((await cli("history", "a")).stdout, /\b2\b/);
   assert.match((await cli("watch", "a", "--rev", "1", "--count", "1")).stdout, /PUT\na\n1/);
   assert.equal((await cli("snapshot", "save", path.join(newDirectory(), "snapshot.db"))).code, 0);
   assert.equal((await cli("get", "a", "--endpoints", "127.0.0.1:1")).code, 2);

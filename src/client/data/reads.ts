@@ -48,6 +48,8 @@ export class LocalReads {
    * must not overtake it.
    */
   isWatchInFlight: () => boolean = () => false;
+  /** Returns the latest revision in the node's responses. Set if there is no shared memory. */
+  seenRevision: (() => number) | undefined;
   /** Resolves on the next event-loop iteration. */
   #nextTick: Promise<void> | undefined;
 
@@ -113,6 +115,7 @@ export class LocalReads {
 
   /** Returns the node's latest applied revision, as far as this thread knows. */
   revision(): number {
+    if (this.seenRevision !== undefined) return this.seenRevision();
     const published = this.shared?.published() ?? 0;
     // `published` is NaN if the writer was interrupted mid-update.
     if (published > this.#revision) this.#revision = published;

@@ -16,7 +16,7 @@ const DROPPED_HELP = "Total number of audit records dropped because the buffer w
 export async function engineMetrics(calls: Calls, status: StatusTracker, reads: LocalReads, audit?: AuditLog): Promise<string> {
   const node = await inspect(calls).catch(() => undefined);
   return [
-    ...memberMetrics(status, reads),
+    ...memberMetrics(status, reads, node),
     ...nodeMetrics(node),
     ...backupMetrics(node),
     ...certificateMetrics(node?.certificates ?? []),
@@ -30,8 +30,13 @@ async function inspect(calls: Calls): Promise<NodeInspection> {
 }
 
 /** Returns the metrics available on this thread without querying the node. */
-function memberMetrics({ node, state: { value: state } }: StatusTracker, reads: LocalReads): string[] {
-  const { commitIndex, appliedIndex } = reads.indexes();
+function memberMetrics(
+  { node, state: { value: state } }: StatusTracker,
+  reads: LocalReads,
+  inspection?: NodeInspection,
+): string[] {
+  // An engine in another process has no shared memory to read the indexes from.
+  const { commitIndex, appliedIndex } = inspection ?? reads.indexes();
   const server_id = formatMemberIdLabel(node.memberId);
   const voters = node.members.members.filter(({ role }) => role === "voter").length;
   const isCorrupt = state.kind === "corrupt" || (state.kind === "failed" && state.error.code === "CORRUPT");

@@ -411,12 +411,4 @@ class BackendNode {
     const { corruptMembers, memberId } = this.#internals.status.node;
     return this.corrupt ? [memberId, ...corruptMembers] : corruptMembers;
   }
-
-  get commitIndex(): number {
-    return this.#internals.reads.indexes().commitIndex;
-  }
-
-  get appliedIndex(): number {
-    return this.#internals.reads.indexes().appliedIndex;
-  }
 }

@@ -88,9 +88,7 @@ async function status(context: ServiceContext, call: CallContext): Promise<Messa
     header,
     version: ETCD_VERSION,
     leader: node.leader,
-    raftIndex: node.commitIndex,
     raftTerm: node.term,
-    raftAppliedIndex: node.appliedIndex,
     errors,
     isLearner: node.role === "learner",
     storageVersion: ETCD_VERSION,
@@ -148,7 +146,7 @@ function downgrade(
 }
 
 /**
- * Returns the sizes for Status, and warnings about what is not an error yet. As in etcd, `dbSize` is
+ * Returns the sizes and log indexes for Status, and warnings about what is not an error yet. As in etcd, `dbSize` is
  * what counts against the quota, and excludes the WAL. It is never 0, because clients divide by it.
  */
 export async function sizesAndWarnings(context: ServiceContext): Promise<MessageInit<"etcdserverpb.StatusResponse">> {
@@ -161,7 +159,8 @@ export async function sizesAndWarnings(context: ServiceContext): Promise<Message
       ...peerProblems.map((problem) => `no connection to ${problem}`),
     ];
     const dbSize = Math.max(1, dataBytes);
-    return { dbSize, dbSizeInUse: dbSize, dbSizeQuota: dataBytesMax, diskBytes, warnings, featureLevels };
+    const indexes = { raftIndex: status.commitIndex, raftAppliedIndex: status.lastApplied };
+    return { ...indexes, dbSize, dbSizeInUse: dbSize, dbSizeQuota: dataBytesMax, diskBytes, warnings, featureLevels };
   } catch (error) {
     throw toWireError(error);
   }
