@@ -6,6 +6,7 @@ const UNTRUSTED_CA = "the peer's certificate is not signed by a trusted CA";
 const MISSING_JOIN_KEY = "the peer rejected the TLS handshake: it may require a join key that this member lacks";
 const JOIN_KEY_MISMATCH =
   "check that both have the same join key, and note that members on Node.js cannot share a join key with members on Bun or Deno";
+const CERTIFICATE_REJECTED = "it may have rejected this member's certificate";
 /** Matches the error codes, in all runtimes, of a handshake that one side aborted or could not verify. */
 const TLS_REJECTION = /ALERT|CERT|UNABLE_TO_/;
 /** Messages for socket and TLS errors, by code. */
@@ -48,7 +49,10 @@ export function describeSocketError(error: NodeJS.ErrnoException & { readonly ho
  */
 export function explainClosed(reason: string, isTlsHandshake: boolean, hasJoinKey: boolean): string {
   if (isTlsHandshake && hasJoinKey && TLS_REJECTION.test(reason)) return `${reason}: ${JOIN_KEY_MISMATCH}`;
-  return isTlsHandshake && reason.startsWith(CLOSED_BY_PEER)
-    ? `${reason}: it may have rejected this member's certificate`
-    : reason;
+  return isTlsHandshake && reason.startsWith(CLOSED_BY_PEER) ? `${reason}: ${CERTIFICATE_REJECTED}` : reason;
+}
+
+/** Returns whether a result of explainClosed() means that the peer is running, but that one side does not accept the other. */
+export function isHandshakeRejection(problem: string): boolean {
+  return TLS_REJECTION.test(problem) || problem.includes("ERR_SSL_") || problem.includes(CERTIFICATE_REJECTED);
 }

@@ -1,6 +1,6 @@
 /** Discovery with real disks, sockets and threads. The simulator covers the faults (test/simulation/discovery-scenarios.ts). */
 import assert from "node:assert/strict";
-import { writeFileSync } from "node:fs";
+import { existsSync, writeFileSync } from "node:fs";
 import { hostname } from "node:os";
 import path from "node:path";
 import { test, type TestContext } from "node:test";
@@ -90,6 +90,37 @@ test("a running cluster adopts discovery, and a foreign one takes over only if t
   await adopted.close();
   await assert.rejects(open(1), { code: "INCOMPATIBLE", message: new RegExp(`abandonCluster: "${clusters[0]}"`) });
   assert.equal((await open(1, { abandonCluster: clusters[0] })).clusterId, clusters[1]);
+});
+
+test("a used disk waits at a bucket that lacks its cluster, unless that cluster is abandoned", async (context) => {
+  const { root, logs, open } = await createDeployment(context);
+  const sealed = await open(0);
+  await sealed.close();
+  const url = pathToFileURL(path.join(root, "unmounted")).href;
+  const elsewhere = { discovery: url, backup: { url } };
+  const expectWaiting = async (advice: string): Promise<void> => {
+    const abort = new AbortController();
+    const opening = open(0, { ...elsewhere, signal: abort.signal });
+    await eventually(() => logs.some((line) => line.includes("has no record of it") && line.includes(advice)));
+    abort.abort();
+    await assert.rejects(opening, { code: "ABORTED" });
+  };
+  await expectWaiting("lost for good");
+  assert.ok(!existsSync(path.join(root, "unmounted")));
+  const other = await open(1, elsewhere);
+  await expectWaiting(`join cluster ${other.clusterId}`);
+  assert.equal((await open(0, { ...elsewhere, abandonCluster: sealed.clusterId })).clusterId, other.clusterId);
+  assert.ok(existsSync(path.join(root, "data-0", `abandoned-${sealed.memberId}`)));
+});
+
+test("a replica with the wrong join key reports that a peer is running", async (context) => {
+  const { ports, logs, open } = await createDeployment(context);
+  await open(0);
+  const abort = new AbortController();
+  const opening = open(1, { peer: { listen: `127.0.0.1:${ports[1]}`, joinKey: "w".repeat(32) }, signal: abort.signal });
+  await eventually(() => logs.some((line) => /^waiting for a cluster a peer is running.*same join key/.test(line)));
+  abort.abort();
+  await assert.rejects(opening, { code: "ABORTED" });
 });
 
 test("a replica waits while its bucket is unreachable, until it is aborted or the bucket is back", async (context) => {

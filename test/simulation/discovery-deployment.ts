@@ -74,6 +74,8 @@ export class SimDeployment {
   resolve: (asker: SimReplica) => readonly string[] = () =>
     this.replicas.filter(({ process }) => this.random.chance(process.alive ? 0.7 : 0.1)).map(({ name }) => name);
   ignoresConditions = false;
+  /** While this is set, every request to a peer fails with it. */
+  requestProblem: string | undefined;
   /** Suspends the load. */
   isIdle = false;
   readonly #options: DeploymentOptions;
@@ -225,10 +227,12 @@ export class SimDeployment {
         const transport = this.network.open({ process, address: `${name}:${PORT}`, hello, events });
         const send = transport.sendRequest!.bind(transport);
         transport.sendRequest = (address, request) =>
-          send(
-            address.replace(DNS_NAME, () => random.shuffle(this.resolve(replica))[0] ?? "nowhere"),
-            request,
-          );
+          this.requestProblem !== undefined
+            ? Promise.reject(new Error(this.requestProblem))
+            : send(
+                address.replace(DNS_NAME, () => random.shuffle(this.resolve(replica))[0] ?? "nowhere"),
+                request,
+              );
         return Promise.resolve(transport);
       },
     };

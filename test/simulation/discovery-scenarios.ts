@@ -1,5 +1,6 @@
 /** What can happen to a deployment of identical replicas. Each scenario rejects if a guarantee is violated. */
 import assert from "node:assert/strict";
+import { explainClosed } from "../../src/transport/socket-errors.ts";
 import { SimDeployment, type DeploymentOptions, type SimReplica } from "./discovery-deployment.ts";
 
 async function deploy(count: number, options: DeploymentOptions): Promise<SimDeployment> {
@@ -306,6 +307,51 @@ export const SCENARIOS: Readonly<Record<string, (seed: number) => Promise<void>>
     const { objects } = deployment.bucket;
     for (const name of objects.keys()) if (name.startsWith("discovery/")) objects.delete(name);
     await expectWaiting(deployment, [deployment.start()], /was not sealed/);
+  },
+
+  "used disks wait while their bucket is not mounted": async (seed) => {
+    const deployment = await deploy(3, withBucket(seed));
+    const disks = deployment.running.map(({ disk }) => disk);
+    await deployment.scaleTo(0);
+    const { objects } = deployment.bucket;
+    const mounted = new Map(objects);
+    objects.clear();
+    const old = disks.map((disk) => deployment.start({ disk }));
+    await expectWaiting(deployment, old, /has no record of it/);
+    assert.equal(objects.size, 0);
+    for (const [name, object] of mounted) objects.set(name, object);
+    await deployment.settle();
+    assert.equal(deployment.clusters.length, 2);
+  },
+
+  "a cluster whose bucket is lost continues on request": async (seed) => {
+    const deployment = await deploy(3, withBucket(seed, false));
+    await expectRoles(deployment, 3, 0);
+    const [first, ...others] = deployment.running;
+    for (const replica of deployment.running) deployment.crash(replica);
+    await deployment.scheduler.advance(1_000);
+    deployment.bucket.objects.clear();
+    const waiting = others.map(({ disk, name }) => deployment.start({ disk, name }));
+    await expectWaiting(deployment, waiting, new RegExp(`lost for good.* abandonCluster: "${deployment.clusters[0]}"`));
+    const names = [first!, ...others].map(({ name }) => name);
+    deployment.network.partition(names, []);
+    const claimant = deployment.start({ disk: first!.disk, name: first!.name, abandonCluster: deployment.clusters[0] });
+    await expectWaiting(deployment, [claimant], /has no reachable leader/);
+    deployment.network.heal();
+    await deployment.settle();
+    assert.equal(deployment.clusters.length, 1);
+  },
+
+  "a replica whose handshake is rejected is not advised to start another cluster": async (seed) => {
+    for (const options of [withBucket(seed), { seed, discovery: "dns", hasBackup: false } as const]) {
+      const deployment = await deploy(1, options);
+      deployment.requestProblem = explainClosed("ERR_SSL_TLSV1_ALERT_DECRYPT_ERROR", true, true);
+      const added = deployment.start();
+      await expectWaiting(deployment, [added], /waiting for a cluster a peer is running.*same join key/);
+      assert.doesNotMatch(added.logs.join("\n"), /abandonCluster|d-engine bootstrap/, "harmful advice");
+      deployment.requestProblem = undefined;
+      await deployment.settle();
+    }
   },
 
   "a bucket that ignores conditions starts no cluster": async (seed) => {

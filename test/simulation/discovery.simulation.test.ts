@@ -55,6 +55,18 @@ for (const [name, scenario, violation, ...edits] of [
     [DISCOVERY, "if (clusterId !== undefined) return this.#claim(ledger, 1, clusterId, 0);", ""],
   ],
   [
+    "a used disk trusts a ledger that lacks its cluster",
+    "used disks wait while their bucket is not mounted",
+    /two clusters|issued twice|was lost|started although/,
+    [DISCOVERY, "const recorded = this.#readRecordedCluster(identity);", "const recorded = undefined;"],
+  ],
+  [
+    "a cluster that rejects the handshake is reported as vanished",
+    "a replica whose handshake is rejected",
+    /harmful advice/,
+    [DISCOVERY, "now < this.#rejectedAt + DISCOVERY_LOG_INTERVAL_MS", "false"],
+  ],
+  [
     "the bucket is sealed without waiting for the upload",
     "a seal waits for the upload",
     /no progress/,

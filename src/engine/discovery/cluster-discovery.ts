@@ -11,6 +11,7 @@ import { nextBackoff } from "../../host/backoff.ts";
 import type { Identity } from "../../node/context/node-context.ts";
 import type { NodeOptions } from "../../node/context/node-options.ts";
 import { RECOVERY_REVISION_BUMP } from "../../node/limits.ts";
+import { isHandshakeRejection } from "../../transport/socket-errors.ts";
 import type { EmbeddedEngine } from "../embedded-engine.ts";
 import { DISCOVERY_LOG_INTERVAL_MS, DISCOVERY_PATIENCE_MS, DISCOVERY_POLL_MS_MAX, DISCOVERY_POLL_MS_MIN } from "../limits.ts";
 import type { ResolvedDiscovery } from "../options/discovery-options.ts";
@@ -47,8 +48,11 @@ class ClusterDiscovery {
   #isProbed = false;
   #hasOpened = false;
   #hasJustClaimed = false;
+  /** Whether `abandonCluster` was used to replace a lost ledger. The cluster itself may be intact. */
+  #hasReplacedLedger = false;
   /** The newest generation, whether a node has tried to reach its cluster, and since when that has had no leader. */
   #waiting = { number: -1, hasTried: false, since: 0 };
+  #rejectedAt = Number.NEGATIVE_INFINITY;
   #logged = { reason: "", at: 0 };
 
   constructor(host: DiscoveryHost) {
@@ -101,6 +105,9 @@ class ClusterDiscovery {
     const newest = await remote(ledger.readNewest());
     const number = newest?.number ?? 0;
     if (this.#waiting.number !== number) this.#waiting = { number, hasTried: false, since: this.#host.clock.now() };
+    const recorded = this.#readRecordedCluster(identity);
+    if (recorded !== undefined && recorded !== newest?.clusterId && (await remote(ledger.find(recorded, number))) === undefined)
+      return this.#handleMissingCluster(ledger, newest, identity, recorded);
     const isVacant = newest === undefined || newest.sealedIndex !== undefined || this.#isAbandoned(newest);
     if (identity === undefined) return isVacant ? this.#prepare(ledger, newest) : this.#open(newest, identity);
     if (identity.phase === "joining")
@@ -119,12 +126,44 @@ class ClusterDiscovery {
     return (await remote(ledger.has(older, "seal"))) ? this.#directory.discard(identity) : this.#directory.archive(identity);
   }
 
+  /** Returns the cluster that the ledger must have, unless an operator has since put another one in the directory. */
+  #readRecordedCluster(identity: Identity | undefined): string | undefined {
+    const recorded = this.#directory.readLedgerCluster();
+    if (identity === undefined || identity.phase === "joining" || isPrepared(identity)) return recorded;
+    return identity.clusterId === recorded ? recorded : undefined;
+  }
+
+  /** A ledger never forgets a cluster, so this is not the directory's ledger, and the real one may have gone on. */
+  async #handleMissingCluster(
+    ledger: Ledger,
+    newest: Generation | undefined,
+    identity: Identity | undefined,
+    clusterId: string,
+  ): Promise<void> {
+    if (clusterId !== this.#host.discovery.abandonCluster) {
+      const remedy =
+        newest === undefined
+          ? `If its contents are lost for good, start one replica once with abandonCluster: "${clusterId}"`
+          : `To give up this directory's data and join cluster ${newest.clusterId}, set abandonCluster: "${clusterId}"`;
+      throw new Wait(
+        `the data directory was used with a bucket that recorded cluster ${clusterId}, but ${ledger.url} has no record of it. Check that this is the right bucket, and that it is mounted. ${remedy}`,
+      );
+    }
+    if (newest === undefined) {
+      this.#hasReplacedLedger = true;
+      return this.#claim(ledger, 1, clusterId, 0);
+    }
+    if (identity === undefined) return this.#directory.saveLedgerCluster(identity, newest.clusterId);
+    return identity.phase === "active" ? this.#directory.archive(identity) : this.#directory.discard(identity);
+  }
+
   /** Returns whether the member was removed, or is an earlier process's attempt to join, perhaps from another address. */
   #isSpent({ phase, removedFrom }: Identity): boolean {
     return removedFrom !== undefined || (phase === "joining" && !this.#hasOpened);
   }
 
   #isAbandoned({ clusterId }: Generation): boolean {
+    if (this.#hasReplacedLedger) return false;
     return clusterId === this.#host.discovery.abandonCluster && this.#isOutOfPatience;
   }
 
@@ -160,6 +199,7 @@ class ClusterDiscovery {
       message,
       fields: { cluster: clusterId, revision: state.kv.revision },
     });
+    await this.#directory.saveLedgerCluster(undefined, clusterId);
     await this.#directory.prepare(this.#self, newest.number + 1, state);
   }
 
@@ -189,6 +229,7 @@ class ClusterDiscovery {
   /** Runs a node until it is ready. Returns nothing if the situation has changed, and the node is closed. */
   async #open(generation: Generation | undefined, identity: Identity | undefined): Promise<Replica | void> {
     const { ledger, node, backup } = this.#host;
+    if (generation !== undefined) await this.#directory.saveLedgerCluster(identity, generation.clusterId);
     // Of two members that restart at new addresses, the second to publish its address sees that of the first.
     if (generation !== undefined && identity?.phase === "active")
       await remote(ledger!.addAddress(generation.clusterId, this.#self.peerAddress));
@@ -260,12 +301,13 @@ class ClusterDiscovery {
   }
 
   /** Returns whether a node without a leader should make way for another step, and otherwise logs why it waits. */
-  async #hasChanged({ engine }: Replica, generation: Generation | undefined, join: readonly string[]): Promise<boolean> {
+  async #hasChanged(replica: Replica, generation: Generation | undefined, join: readonly string[]): Promise<boolean> {
+    const { engine } = replica;
     const { ledger } = this.#host;
     if (generation === undefined) {
       if (engine.clusterId !== "") this.#logWait(`cluster ${engine.clusterId} has no quorum, or has not been found yet`);
       else if (this.#directory.hasBootstrapRequest()) return true;
-      else this.#logWait(this.#bootstrapAdvice);
+      else if (!this.#reportRejection(replica)) this.#logWait(this.#bootstrapAdvice);
       return false;
     }
     try {
@@ -274,11 +316,24 @@ class ClusterDiscovery {
       if (engine.leader() !== undefined) return false;
       if (this.#isAbandoned(newest)) return true;
       if ((await this.#findAddresses(newest)).some((address) => !join.includes(address))) return true;
+      if (this.#reportRejection(replica)) return false;
       if (this.#isOutOfPatience && this.#isLogDue(newest.clusterId)) await this.#logVanished(ledger!, newest);
     } catch (error) {
       this.#logWait(messageOf(error));
     }
     return false;
+  }
+
+  /** Returns whether a peer has recently rejected a handshake. It is running, so advice to start another cluster would do harm. */
+  #reportRejection({ status }: Replica): boolean {
+    const now = this.#host.clock.now();
+    const rejection = status.peerProblems.find(isHandshakeRejection);
+    if (rejection !== undefined) {
+      this.#rejectedAt = now;
+      this.#logWait(`a peer is running, but the TLS handshake with it fails: ${rejection}`, "handshake");
+    }
+    // A DNS name may lead to a running peer at one attempt, and to a stale address at the next.
+    return now < this.#rejectedAt + DISCOVERY_LOG_INTERVAL_MS;
   }
 
   async #logVanished(ledger: Ledger, generation: Generation): Promise<void> {

@@ -3,13 +3,16 @@ import type { MemberRecord } from "../../core/raft/configuration.ts";
 import { EngineError } from "../../errors.ts";
 import { FileError, type FileSystem } from "../../host/file-system.ts";
 import type { Random } from "../../host/random.ts";
+import { decodeJson, encodeJson } from "../../host/text.ts";
 import type { Identity } from "../../node/context/node-context.ts";
 import { createInitialBase } from "../../node/membership/bootstrap.ts";
 import { createIdentity, decodeIdentity, encodeIdentity } from "../../node/membership/identity.ts";
 import { joiningIdentity } from "../../node/membership/joining.ts";
 import type { InitialState } from "../../node/membership/restored-member.ts";
 import { IDENTITY_FILE, loadIdentity, saveIdentity } from "../../storage/identity-file.ts";
+import { IDENTITY_BYTES_MAX } from "../../storage/limits.ts";
 import { archiveCorruptMember, archiveMember } from "../../storage/member-replacement.ts";
+import { loadSmallFile, saveSmallFile, type SmallFile } from "../../storage/small-file.ts";
 import { diskError } from "../../storage/storage-errors.ts";
 import type { Storage } from "../../storage/storage.ts";
 import { BOOTSTRAP_REQUEST_FILE } from "./bootstrap-request.ts";
@@ -30,6 +33,9 @@ export interface StartingState extends Omit<InitialState, "digest"> {
 
 /** Tells an interrupted prepare() from a restore by an operator. */
 const DIGEST = "discovery";
+
+/** Not part of the identity, because it must outlive the members that are discarded. The magic number is "dled". */
+const LEDGER_FILE: SmallFile = { name: "ledger", magic: 0x64656c64, description: "a cluster ID", bytesMax: IDENTITY_BYTES_MAX };
 
 /** Returns whether discovery created this cluster, and it has never run. */
 export function isPrepared({ phase, generation, restored }: Identity): boolean {
@@ -57,6 +63,18 @@ export class ReplicaDirectory {
   readIdentity(): Identity | undefined {
     const bytes = withDiskErrors(() => loadIdentity(this.#disk.fileSystem, this.#disk.path));
     return bytes === undefined ? undefined : decodeIdentity(bytes);
+  }
+
+  /** Returns the last cluster of a ledger that this directory has been used for. Throws like readIdentity(). */
+  readLedgerCluster(): string | undefined {
+    const bytes = withDiskErrors(() => loadSmallFile(this.#disk.fileSystem, this.#disk.path, LEDGER_FILE));
+    return bytes === undefined ? undefined : (decodeJson(bytes) as { readonly clusterId: string }).clusterId;
+  }
+
+  async saveLedgerCluster(identity: Identity | undefined, clusterId: string): Promise<void> {
+    if (this.readLedgerCluster() === clusterId) return;
+    const { fileSystem, path } = this.#disk;
+    await this.#withLock(identity, () => saveSmallFile(fileSystem, path, LEDGER_FILE, encodeJson({ clusterId })));
   }
 
   /** Returns whether `d-engine bootstrap` has been run on this directory, and consumes its request. */

@@ -170,7 +170,7 @@ export class ClusterFormation implements NodeComponent {
       const fields = { name: this.#context.identity.name, reason: corruption.message };
       this.#context.post({ kind: "log", level: "error", message, fields });
     }
-    this.#joiner = new Joiner(this.#context, ({ clusterId, id, index, initialBase }) => {
+    this.#joiner = new Joiner(this.#context, this.#options.peerProblems, ({ clusterId, id, index, initialBase }) => {
       // The pending write may activate this member in a new cluster. If not, the others reject it
       // again and it rejoins.
       if (this.#bootstrap?.isSaving === true) {

@@ -36,6 +36,7 @@ import type { PolledComponent } from "../context/node-component.ts";
 import { describeLevelMismatch } from "./feature-levels.ts";
 import type { LostDisks } from "./lost-disks.ts";
 import { isMemberActive } from "./member-activity.ts";
+import type { PeerProblems } from "./peer-health.ts";
 import {
   decodeJoinResponse,
   decodeJoinRequest,
@@ -259,6 +260,7 @@ export type JoinedResponse = JoinResponse & { readonly kind: "joined" };
 /** Repeats the join request until the cluster admits this node. */
 export class Joiner {
   readonly #context: NodeContext;
+  readonly #peerProblems: PeerProblems;
   readonly #onJoined: (joined: JoinedResponse) => void;
   #request: JoinRequest;
   /** The members to contact, in rotation. */
@@ -272,8 +274,9 @@ export class Joiner {
   #timer: Timer | undefined;
   #isClosed = false;
 
-  constructor(context: NodeContext, onJoined: (joined: JoinedResponse) => void) {
+  constructor(context: NodeContext, peerProblems: PeerProblems, onJoined: (joined: JoinedResponse) => void) {
     this.#context = context;
+    this.#peerProblems = peerProblems;
     this.#onJoined = onJoined;
     const { identity, options } = context;
     const { memberId: id, name, incarnation, state } = identity;
@@ -333,6 +336,7 @@ export class Joiner {
     if (this.#isClosed) return;
     const { environment, options } = this.#context;
     const { heartbeatMs } = options;
+    this.#peerProblems.onJoinAttempt(address, response === undefined ? problem : undefined);
     switch (response?.kind) {
       case "joined":
         this.close();

@@ -12,7 +12,7 @@ import { sortedInitialMembers } from "./bootstrap-list.ts";
 import { withPeerProblems } from "../../protocol/peer-problems.ts";
 import { PEER_PROBLEM_LOG_DELAY_MS, PEER_PROBLEMS_LOGGED_MAX } from "../limits.ts";
 
-/** Members are keyed by ID, or by name until the cluster is bootstrapped. */
+/** Members are keyed by ID, or by name until the cluster is bootstrapped, or by address until this node has joined. */
 export class PeerProblems {
   readonly #context: NodeContext;
   readonly #problems = new Map<MemberId, string>();
@@ -37,6 +37,13 @@ export class PeerProblems {
     if (this.#problems.get(peer) === problem) return;
     this.#problems.set(peer, problem);
     this.#timer ??= this.#context.environment.clock.setTimer(PEER_PROBLEM_LOG_DELAY_MS, () => this.#logProblems());
+    this.refresh();
+  }
+
+  /** Records why a join request got no response, or that it got one. The joiner logs that itself. */
+  onJoinAttempt(address: string, problem: string | undefined): void {
+    if (problem === undefined) this.#problems.delete(address);
+    else this.#problems.set(address, problem);
     this.refresh();
   }
 
@@ -110,7 +117,8 @@ export class PeerProblems {
 
   /** Returns a member's name and address. */
   #describePeer(peer: MemberId): string | undefined {
-    const { raft, identity } = this.#context;
+    const { raft, identity, options } = this.#context;
+    if (raft === undefined && options.discovered !== undefined && options.join.includes(peer)) return peer;
     const members =
       raft === undefined
         ? sortedInitialMembers(identity.bootstrap ?? {}).map((member) => ({ ...member, id: member.name }))
