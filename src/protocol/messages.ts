@@ -563,6 +563,8 @@ export interface NodePort {
    * thread of its own.
    */
   attach?(): MessagePort;
+  /** Attaches the processes that a provisional node has kept waiting (process-listener.ts). */
+  acceptProcesses?(): void;
   /** Returns the latest revision seen. Present only on ports without shared memory. */
   revision?(): number;
 }

@@ -19,20 +19,34 @@ export interface AttachOptions {
   readonly settings: EngineSettings;
   /** How long a node that has accepted the connection may take to respond. */
   readonly timeoutMs: number;
+  /** Ends the wait for that response early. */
+  readonly signal?: AbortSignal | undefined;
   /** Omitted by a guest, which never runs the node. */
-  readonly successor?: OptionsOfProcess & { takeOver(): Promise<Engine | undefined> };
+  readonly successor?: OptionsOfProcess & { takeOver(signal: AbortSignal): Promise<Engine | undefined> };
 }
 
 /**
  * Resolves with undefined if no node responds. Rejects with INVALID_ARGUMENT if the options
  * conflict, and like openProcessConnection().
  */
-export async function attachToOwner({ directory, settings, timeoutMs, successor }: AttachOptions): Promise<Engine | undefined> {
+export async function attachToOwner({
+  directory,
+  settings,
+  timeoutMs,
+  signal,
+  successor,
+}: AttachOptions): Promise<Engine | undefined> {
+  if (signal?.aborted === true) return undefined;
   const clock = createNodeClock();
   const controller = new AbortController();
-  const timer = clock.setTimer(timeoutMs, () => controller.abort());
+  const abort = (): void => controller.abort();
+  const timer = clock.setTimer(timeoutMs, abort);
+  signal?.addEventListener("abort", abort);
   const opening = openProcessConnection({ directory, isSuccessor: successor !== undefined, signal: controller.signal });
-  const connection = await opening.finally(() => timer.cancel());
+  const connection = await opening.finally(() => {
+    timer.cancel();
+    signal?.removeEventListener("abort", abort);
+  });
   if (connection === undefined) return undefined;
   const { owner, status } = connection;
   let warning: LogRecord | undefined;

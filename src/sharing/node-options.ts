@@ -24,11 +24,20 @@ export function describeNodeOptions(options: EngineOptions): NodeOptionValues {
   return Object.fromEntries(
     entries
       .filter(([name, value]) => !PER_PROCESS.test(name) && !DEFAULTS.has(value) && typeof value !== "function")
-      .map(([name, value]) => [name, JSON.stringify(value, sortFields)]),
+      .map(([name, value]) => [name, describeValue(name, value)]),
   );
 }
 
+function describeValue(name: string, value: unknown): string {
+  try {
+    return JSON.stringify(value, sortFields);
+  } catch {
+    throw invalidArgument(name, "must not contain circular references, unless `exclusive` is set");
+  }
+}
+
 function sortFields(_field: string, value: unknown): unknown {
+  if (typeof value === "bigint") return { bigint: String(value) };
   if (typeof value !== "object" || value === null || Array.isArray(value)) return value;
   return Object.fromEntries(Object.entries(value).sort(([a], [b]) => (a < b ? -1 : 1)));
 }

@@ -16,7 +16,7 @@ import type { DataDirectoryLock } from "../storage/data-directory-lock.ts";
 import { ENGINES_PER_PROCESS_MAX, OWNER_POLL_MS, OWNER_WAIT_MS } from "./limits.ts";
 import { acquireLocalEngines, replaceClose, type LocalEngine, type LocalEngines } from "./local-engines.ts";
 import { compareNodeOptions, describeNodeOptions, type NodeOptionValues } from "./node-options.ts";
-import { openOwner, removeIfEmpty, tryBecomeOwner } from "./ownership.ts";
+import { isOwnDirectory, openOwner, removeIfEmpty, tryBecomeOwner } from "./ownership.ts";
 import { ProcessLeaseIds } from "./process-leases.ts";
 
 /**
@@ -33,6 +33,7 @@ export async function openSharedEngine(options: EngineOptions): Promise<Engine> 
   const { directory: dataDir, unsafeNoFsync } = resolved.node;
   if (dataDir === undefined || options.exclusive === true || resolved.thread === "inline" || process.platform === "win32")
     return await openResolvedEngine(resolved);
+  const described = describeNodeOptions(options);
   let realPath: string;
   try {
     createNodeFileSystem({ sync: !unsafeNoFsync }).makeDirectory(dataDir);
@@ -42,7 +43,6 @@ export async function openSharedEngine(options: EngineOptions): Promise<Engine> 
   }
   const { local, release } = acquireLocalEngines(realPath);
   const directory = join(realPath, PROCESSES_DIRECTORY);
-  const described = describeNodeOptions(options);
   let leaseIds: ProcessLeaseIds | undefined;
   const onClosed = (): void => {
     leaseIds?.close();
@@ -53,7 +53,9 @@ export async function openSharedEngine(options: EngineOptions): Promise<Engine> 
     if (local.engines.size >= ENGINES_PER_PROCESS_MAX) return reopenNewest(local, options.name, described, release);
     const sharing = { recipes: { declaredJobs: local.jobs, newLeaseId: () => leaseIds?.next() } };
     const settings = { ...resolved.settings, sharing };
-    const engine = await openOrAttach(directory, { ...options, dataDir }, { ...resolved, settings }, described);
+    // A symbolic link may point elsewhere by the time of a takeover.
+    const node = { ...resolved.node, directory: realPath };
+    const engine = await openOrAttach(directory, { ...options, dataDir }, { ...resolved, node, settings }, described);
     leaseIds = new ProcessLeaseIds(directory, createNodeRandom());
     const entry: LocalEngine = { engine, options: described };
     local.engines.add(entry);
@@ -80,23 +82,25 @@ async function openOrAttach(
   const waitMs = resolved.discovery === undefined ? Math.max(OWNER_WAIT_MS, options.waitForDirMs ?? 0) : Number.POSITIVE_INFINITY;
   const deadline = clock.now() + waitMs;
   const { name } = options;
-  const takeOver = async (): Promise<Engine | undefined> => {
+  const takeOver = async (signal: AbortSignal): Promise<Engine | undefined> => {
     const election = await tryBecomeOwner(directory);
     // The hidden engine serves no users and runs no recipes.
     const settings = { ...resolved.settings, audit: undefined, sharing: {} };
-    // The signal aborts only Engine.open.
-    const discovery = resolved.discovery && { ...resolved.discovery, signal: undefined };
+    // The caller's signal aborts only Engine.open.
+    const discovery = resolved.discovery && { ...resolved.discovery, signal };
     return election && (await openOwner(directory, election, { ...resolved, settings, discovery }, described));
   };
   while (clock.now() < deadline) {
     if (resolved.discovery?.signal?.aborted === true) throw abortedError(resolved.discovery.signal, false);
-    if (existsSync(join(directory, NODE_SOCKET))) {
+    // Root can reach the socket of another user, but could never take over.
+    if (existsSync(join(directory, NODE_SOCKET)) && isOwnDirectory(directory)) {
       const { attachToOwner } = await import("./attach.ts");
       const successor = { name, options: described, takeOver };
       const engine = await attachToOwner({
         directory,
         settings: resolved.settings,
         timeoutMs: deadline - clock.now(),
+        signal: resolved.discovery?.signal,
         successor,
       });
       if (engine !== undefined) return engine;

@@ -3,7 +3,7 @@
  * `processes` subdirectory. It is separate from the node's lock on the data directory, which alone
  * protects the data, so that a loser starts no thread, and knows that a socket will appear.
  */
-import { chmodSync, existsSync, lstatSync, mkdirSync, rmdirSync } from "node:fs";
+import { chmodSync, existsSync, lstatSync, mkdirSync, rmdirSync, type Stats } from "node:fs";
 import type { EmbeddedEngine } from "../engine/embedded-engine.ts";
 import { internalsOf } from "../engine/engine-internals.ts";
 import { openResolvedEngine } from "../engine/open-engine.ts";
@@ -30,9 +30,10 @@ export async function tryBecomeOwner(directory: string): Promise<DataDirectoryLo
   } catch (error) {
     if ((error as NodeJS.ErrnoException).code !== "EEXIST") throw error;
   }
+  let stats: Stats | undefined;
   try {
-    const stats = lstatSync(directory);
-    if (!stats.isDirectory() || stats.uid !== process.geteuid?.()) throw new Error(`${directory} belongs to another user`);
+    stats = lstatSync(directory);
+    if (!isOwn(stats)) throw new Error(`${directory} belongs to another user`);
     // Kubernetes grants the group access to everything on a volume when it mounts it.
     if ((stats.mode & 0o077) !== 0) chmodSync(directory, 0o700);
     const lock = await lockOnThisHost(directory, createNodeRandom());
@@ -49,7 +50,25 @@ export async function tryBecomeOwner(directory: string): Promise<DataDirectoryLo
     // The previous owner may just have removed the directory.
     const errno = EngineError.is(error, "DISK_FAILED") ? error.details.errno : (error as NodeJS.ErrnoException).code;
     if (errno === "ENOENT" || EngineError.is(error, "IN_USE")) return undefined;
+    // libuv reports a bind in a missing directory as EACCES. Another contender may already have created it again.
+    if (errno === "EACCES" && readStats(directory)?.birthtimeMs !== stats?.birthtimeMs) return undefined;
     throw error;
+  }
+}
+
+export function isOwnDirectory(directory: string): boolean {
+  return isOwn(readStats(directory));
+}
+
+function isOwn(stats: Stats | undefined): boolean {
+  return stats?.isDirectory() === true && stats.uid === process.geteuid?.();
+}
+
+function readStats(path: string): Stats | undefined {
+  try {
+    return lstatSync(path);
+  } catch {
+    return undefined;
   }
 }
 
@@ -73,13 +92,14 @@ export async function openOwner(
   const limits = { requestBytesMax, txnOpsMax, responseBytesMax, keepAliveTtlMsMin, dataBytesMax };
   const description = { pid: process.pid, version: VERSION, options, limits };
   const waitForDirMs = Math.max(node.waitForDirMs ?? 0, existsSync(`${directory}/${NODE_SOCKET}`) ? DEAD_OWNER_WAIT_MS : 0);
+  const isProvisional = resolved.discovery !== undefined;
   let succession: Succession;
   let reaper: LeaseReaper | undefined;
   /** Opening may start and stop other nodes before the one that stays. */
   let current: NodePort | undefined;
   const openPort: ResolvedOptions["openPort"] = (open) => {
     succession = new Succession();
-    const port = (current = open({ directory, description, succession: succession.memory }));
+    const port = (current = open({ directory, description, succession: succession.memory, isProvisional }));
     return {
       ...port,
       onMessages: (receive) =>
@@ -102,6 +122,7 @@ export async function openOwner(
       settings: { ...settings, sharing },
       openPort,
     });
+    if (isProvisional) current!.acceptProcesses!();
     const { status } = internalsOf(engine)!;
     reaper = new LeaseReaper(directory, engine, createNodeClock(), ({ level, message, fields }) =>
       status.log(level, message, fields),

@@ -6,9 +6,9 @@
  * Every failure here is safe, because the leases then expire after their TTL.
  */
 import { readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
-import type { Client } from "../client/client.ts";
 import type { LeaseId } from "../client/kv.ts";
 import type { LogRecord } from "../client/settings.ts";
+import type { Engine } from "../engine/engine.ts";
 import { EngineError } from "../errors.ts";
 import { nextBackoff } from "../host/backoff.ts";
 import type { Clock, Timer } from "../host/clock.ts";
@@ -66,7 +66,7 @@ interface LeaseRecord {
 /** Runs in the process that owns the node, and is idle while no other process has a record. */
 export class LeaseReaper {
   readonly #directory: string;
-  readonly #client: Pick<Client, "leases">;
+  readonly #client: Pick<Engine, "leases" | "state">;
   readonly #clock: Clock;
   readonly #log: (record: LogRecord) => void;
   #timer: Timer | undefined;
@@ -76,7 +76,7 @@ export class LeaseReaper {
   #isFirstSweep = true;
   #isClosed = false;
 
-  constructor(directory: string, client: Pick<Client, "leases">, clock: Clock, log: (record: LogRecord) => void) {
+  constructor(directory: string, client: Pick<Engine, "leases" | "state">, clock: Clock, log: (record: LogRecord) => void) {
     this.#directory = directory;
     this.#client = client;
     this.#clock = clock;
@@ -113,6 +113,9 @@ export class LeaseReaper {
     const records = this.#readRecords();
     // Nothing will ever confirm the exit of an unknown process, so each new owner drops such records once they have no leases.
     const due = records.filter(({ state }) => state === "exited" || (state === "unknown" && this.#isFirstSweep));
+    // A call that waits for a quorum would keep the process alive in spite of unref().
+    const { kind } = this.#client.state;
+    if (due.length > 0 && kind !== "ready" && kind !== "full") return true;
     const leases = due.length === 0 ? [] : await this.#client.leases.list();
     for (const { prefix, pid, state } of due) {
       const held = leases.filter((id) => id.startsWith(prefix));

@@ -30,7 +30,7 @@ export interface ProcessPortOptions {
    * Starts the node in this process, or resolves with undefined if another is doing so. Omitted by a
    * guest such as the CLI, which also advertises no client addresses.
    */
-  readonly takeOver: (() => Promise<Engine | undefined>) | undefined;
+  readonly takeOver: ((signal: AbortSignal) => Promise<Engine | undefined>) | undefined;
   log(record: LogRecord): void;
   /** Called when the cluster's data does not continue what this engine has seen. */
   onRestored(): void;
@@ -157,16 +157,17 @@ export class ProcessPort implements NodePort {
     });
   }
 
-  async #takeOver(takeOver: () => Promise<Engine | undefined>): Promise<boolean> {
-    const { clock, log } = this.#options;
+  async #takeOver(takeOver: (signal: AbortSignal) => Promise<Engine | undefined>): Promise<boolean> {
+    const { clock, controller, log } = this.#options;
     try {
-      const host = await takeOver();
+      const host = await takeOver(controller.signal);
       if (host === undefined) return false;
       // The thread of an earlier node has crashed.
       void this.#host?.close();
       this.#host = host.unref();
       return true;
     } catch (error) {
+      if (controller.signal.aborted) return false;
       log({ level: "error", message: "failed to take over the node; retrying", fields: { reason: messageOf(error) } });
       await new Promise<void>((resolve) => withUnrefTimers(clock).setTimer(TAKEOVER_RETRY_MS, resolve));
       throw asEngineError(error);

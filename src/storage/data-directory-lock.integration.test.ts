@@ -7,6 +7,7 @@ import { after, test } from "node:test";
 import { EngineError } from "../errors.ts";
 import { createNodeRandom } from "../host/node-random.ts";
 import { lockDataDirectory } from "./data-directory-lock.ts";
+import { checkLockHost } from "./lock-host.ts";
 import { compiledUrl } from "../../test/support/paths.ts";
 
 const root = mkdtempSync(`${tmpdir()}/d-engine-lock-`);
@@ -62,7 +63,7 @@ test("a dead process's socket does not keep the directory locked", async () => {
   lock.release();
 });
 
-test("a directory held from another host is in use, although its socket refuses connections", async () => {
+test("the record of another host means that the directory is in use, except on a local file system", async () => {
   const directory = newDirectory();
   const server = createServer();
   await new Promise<void>((resolve) => server.listen(`${directory}/lock-3.new`, resolve));
@@ -70,9 +71,11 @@ test("a directory held from another host is in use, although its socket refuses 
   await new Promise((resolve) => server.close(resolve));
   const record = (host: string): void =>
     writeFileSync(`${directory}/lock-00000000deadbeef.host`, JSON.stringify({ host, bootId: "another boot" }));
-  record("elsewhere");
-  await assert.rejects(lockDataDirectory(directory, random), { code: "IN_USE", message: /host elsewhere.*deadbeef\.host$/ });
+  const check = (): void => checkLockHost(directory, `${directory}/lock-00000000deadbeef.host`);
   record(hostname());
+  check();
+  record("elsewhere");
+  assert.throws(check, { code: "IN_USE", message: /host elsewhere.*deadbeef\.host$/ });
   (await lockDataDirectory(directory, random)).release();
   assert.deepEqual(readdirSync(directory), []);
 });

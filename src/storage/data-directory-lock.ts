@@ -20,7 +20,7 @@ import { readdirSync, realpathSync, renameSync, unlinkSync } from "node:fs";
 import type { Server } from "node:net";
 import { connectTcp, createHash, createTcpServer } from "../host/node-builtins.ts";
 import { EngineError } from "../errors.ts";
-import { readOtherLockHost, recordLockHost } from "./lock-host.ts";
+import { checkLockHost, isOnNetworkFileSystem, recordLockHost } from "./lock-host.ts";
 import { randomId, type Random } from "../host/random.ts";
 import {
   DIRECTORY_LOCK_PROBE_TIMEOUT_MS,
@@ -97,7 +97,7 @@ async function lockSocket(directory: string, random: Random, excludesOtherHosts:
   try {
     const temporary = `lock-${id}.new`;
     await listen(server, sockets.pathOf(temporary));
-    if (excludesOtherHosts) recordLockHost(directory, hostFileOf(path));
+    if (excludesOtherHosts && isOnNetworkFileSystem(directory)) recordLockHost(hostFileOf(path));
     renameSync(`${directory}/${temporary}`, path);
     isRenamed = true;
     await waitForRivals(directory, { id, sockets });
@@ -190,11 +190,7 @@ const hostFileOf = (socket: string): string => socket.replace(/sock$/, "host");
 
 /** Throws IN_USE if the socket only seems dead because it is another host's. */
 function removeDeadSocket(directory: string, path: string): void {
-  const host = readOtherLockHost(hostFileOf(path));
-  if (host !== undefined) {
-    const message = `${directory} is in use by host ${host}, and only processes of one host can share it; if that host is down for good, delete ${hostFileOf(path)}`;
-    throw new EngineError("IN_USE", message, { what: "dataDir", at: directory });
-  }
+  if (isOnNetworkFileSystem(directory)) checkLockHost(directory, hostFileOf(path));
   removeFile(path);
   removeFile(hostFileOf(path));
 }

@@ -5,6 +5,7 @@
  */
 import { readFileSync, statfsSync, writeFileSync } from "node:fs";
 import { hostname, platform } from "node:os";
+import { EngineError } from "../errors.ts";
 import { monotonicOrigin } from "../host/node-clock.ts";
 
 /** NFS, SMB, CIFS, SMB2, Ceph, GFS2, OCFS2 and Lustre, as statfs(2) identifies them on Linux. */
@@ -14,21 +15,25 @@ const NETWORK_FILE_SYSTEMS: ReadonlySet<number> = new Set([
 
 const bootId = (): string => monotonicOrigin().split(" ")[0]!;
 
-/**
- * Writes the file, but only on a network file system. A local disk is attached to one host at a
- * time, and must open on the next without an operator.
- */
-export function recordLockHost(directory: string, file: string): void {
-  if (platform() !== "linux" || !NETWORK_FILE_SYSTEMS.has(statfsSync(directory).type >>> 0)) return;
+/** The file matters only there. A local disk is attached to one host at a time, and must open on the next without an operator. */
+export function isOnNetworkFileSystem(directory: string): boolean {
+  return platform() === "linux" && NETWORK_FILE_SYSTEMS.has(statfsSync(directory).type >>> 0);
+}
+
+export function recordLockHost(file: string): void {
   writeFileSync(file, JSON.stringify({ host: hostname(), bootId: bootId() }));
 }
 
-/** Returns the name of the host in the file, unless it is this machine: the same kernel, or the same name after a reboot. */
-export function readOtherLockHost(file: string): string | undefined {
+/** Throws IN_USE if the file names another host. This machine has the same kernel, or the same name after a reboot. */
+export function checkLockHost(directory: string, file: string): void {
+  let host: string;
   try {
     const recorded = JSON.parse(readFileSync(file, "utf8")) as { readonly host: string; readonly bootId: string };
-    return recorded.host === hostname() || recorded.bootId === bootId() ? undefined : recorded.host;
+    if (recorded.host === hostname() || recorded.bootId === bootId()) return;
+    host = recorded.host;
   } catch {
-    return undefined;
+    return;
   }
+  const message = `${directory} is in use by host ${host}, and only processes of one host can share it; if that host is down for good, delete ${file}`;
+  throw new EngineError("IN_USE", message, { what: "dataDir", at: directory });
 }

@@ -8,6 +8,7 @@ import { after, test, type TestContext } from "node:test";
 import { Engine } from "d-engine";
 import { CliProcess } from "../../src/cli/test/processes.ts";
 import { run } from "../../src/cli/test/run-cli.ts";
+import { freeAddresses } from "../../src/host/node-free-ports.ts";
 import { until } from "../../src/host/test/until.ts";
 import { repoPath } from "../support/paths.ts";
 import { findOwner, killOwners, startSharing } from "../support/sharing.ts";
@@ -55,6 +56,21 @@ test("a restarted process does not wait for the locks of its predecessor", TIMEO
   await predecessor.request({ kind: "hold", ttlMs });
   await predecessor.kill();
   await assertReleased(await open(t, dataDir));
+});
+
+test("the records of a dead process do not keep an unreferenced engine without a quorum alive", TIMEOUT, async (t) => {
+  const bootstrap = await freeAddresses(["a", "b"]);
+  const options = { dataDir: newDirectory(), name: "a", bootstrap, peer: { listen: bootstrap["a"] }, timeoutMs: ttlMs };
+  const program = path.join(newDirectory(), "app.mjs");
+  writeFileSync(
+    program,
+    `import { Engine } from ${JSON.stringify(repoPath("dist/index.js"))};
+    const engine = await Engine.open(${JSON.stringify(options)});
+    if (process.argv[2] === "crash") process.kill(process.pid, "SIGKILL");
+    engine.unref();`,
+  );
+  await new CliProcess(t, [program, "crash"], { command: [process.execPath] }).exited;
+  assert.equal(await new CliProcess(t, [program], { command: [process.execPath] }).exited, 0);
 });
 
 test("a paused process keeps its locks although its connection has closed", TIMEOUT, async (t) => {

@@ -1,8 +1,9 @@
 /** Several engines on one data directory. They attach to each other in one process as they do across processes. */
 import assert from "node:assert/strict";
 import { once } from "node:events";
-import {
+import fs, {
   chmodSync,
+  chownSync,
   cpSync,
   existsSync,
   mkdirSync,
@@ -14,6 +15,7 @@ import {
   symlinkSync,
   writeFileSync,
 } from "node:fs";
+import { syncBuiltinESMExports } from "node:module";
 import { connect as connectSocket, createServer, type Socket } from "node:net";
 import { tmpdir } from "node:os";
 import path from "node:path";
@@ -22,6 +24,7 @@ import { pathToFileURL } from "node:url";
 import { connect, Engine, type EngineOptions, type LogRecord } from "d-engine";
 import { serve } from "d-engine/server";
 import { repoPath } from "../support/paths.ts";
+import { run } from "../../src/cli/test/run-cli.ts";
 import { freeAddresses } from "../../src/host/node-free-ports.ts";
 import { until } from "../../src/host/test/until.ts";
 import { encodeProcessFrame, ProcessFrameReader } from "../../src/protocol/processes/process-frames.ts";
@@ -204,6 +207,97 @@ test("an attached engine stops with its node when the member is removed", TIMEOU
   await seed.cluster.remove(engine.memberId);
   await until(() => engine.state.kind === "removed");
   await assert.rejects(engine.put("a", ""), { code: "UNAVAILABLE", details: { reason: "removed" } });
+});
+
+test("a takeover stays in its directory when a symbolic link to it is repointed", TIMEOUT, async (t) => {
+  const link = path.join(newDirectory(), "current");
+  symlinkSync(newDirectory(), link);
+  const [owner, engine] = [await open(t, path.join(link, "data")), await open(t, path.join(link, "data"))];
+  await engine.put("k", "v");
+  fs.unlinkSync(link);
+  symlinkSync(newDirectory(), link);
+  await owner.close();
+  assert.equal((await engine.get("k"))?.text(), "v");
+});
+
+test("an owner whose directory was moved leaves the socket of the next owner alone", TIMEOUT, async (t) => {
+  const dataDir = newDirectory();
+  const moved = await open(t, dataDir);
+  renameSync(dataDir, `${dataDir}-moved`);
+  await open(t, dataDir);
+  await moved.close();
+  assert.ok(existsSync(socketOf(dataDir)));
+});
+
+test("an election is repeated if the previous owner removes its directory meanwhile", TIMEOUT, async (t) => {
+  const dataDir = newDirectory();
+  // No await separates the check of the directory from the bind, so the removal has to be injected.
+  const { lstatSync } = fs;
+  let isRemoved = false;
+  const injected = t.mock.method(fs, "lstatSync", (...args: Parameters<typeof lstatSync>) => {
+    const stats = lstatSync(...args);
+    if (isRemoved || path.basename(String(args[0])) !== "processes") return stats;
+    fs.rmdirSync(args[0]);
+    isRemoved = true;
+    return stats;
+  });
+  syncBuiltinESMExports();
+  await open(t, dataDir).finally(() => {
+    injected.mock.restore();
+    syncBuiltinESMExports();
+  });
+  assert.ok(isRemoved && existsSync(socketOf(dataDir)));
+});
+
+test(
+  "root does not attach to the node of another user",
+  { ...TIMEOUT, skip: process.geteuid?.() !== 0 && "needs root" },
+  async (t) => {
+    const dataDir = newDirectory();
+    await open(t, dataDir);
+    chownSync(path.join(dataDir, "processes"), 65_534, 65_534);
+    await assert.rejects(open(t, dataDir), { code: "IN_USE" });
+  },
+);
+
+test("store options that JSON cannot represent are compared, or rejected with a typed error", TIMEOUT, async (t) => {
+  const dataDir = newDirectory();
+  await open(t, dataDir);
+  const openWith = (options: unknown): Promise<Engine> => open(t, dataDir, { store: { module: "store", options } });
+  await assert.rejects(openWith({ size: 1n }), { code: "INVALID_ARGUMENT", message: /different store;/ });
+  const circular: unknown[] = [];
+  circular.push(circular);
+  await assert.rejects(openWith(circular), { code: "INVALID_ARGUMENT", message: /circular/ });
+});
+
+test("with discovery, an engine attaches only to the node that stays", TIMEOUT, async (t) => {
+  const dataDir = newDirectory();
+  const { listen = "", absent = "" } = await freeAddresses(["listen", "absent"]);
+  const options = { discovery: `dns:localhost:${absent.split(":")[1]}`, peer: { listen, joinKey: "k".repeat(32) } };
+  const stop = new AbortController();
+  t.after(() => stop.abort());
+  const owner = open(t, dataDir, { ...options, signal: stop.signal });
+  await until(() => existsSync(socketOf(dataDir)));
+  const attached = open(t, dataDir, { ...options, signal: stop.signal }).then((engine) => engine.clusterId);
+  await assert.rejects(open(t, dataDir, { ...options, signal: AbortSignal.timeout(500) }), { code: "ABORTED" });
+  assert.equal((await run(["bootstrap", "--data-dir", dataDir, "--timeout", "60s"])).code, 0);
+  assert.equal(await attached, (await owner).clusterId);
+});
+
+test("closing an engine ends a takeover that is waiting for its bucket", TIMEOUT, async (t) => {
+  const [dataDir, bucket] = [newDirectory(), newDirectory()];
+  const { listen = "" } = await freeAddresses(["listen"]);
+  const options = { discovery: pathToFileURL(bucket).href, peer: { listen, joinKey: "k".repeat(32) } };
+  let isWaiting = false;
+  const log = ({ message }: LogRecord): void => void (isWaiting ||= message === "waiting for a cluster");
+  const owner = await open(t, dataDir, options);
+  const engine = await open(t, dataDir, { ...options, closeTimeoutMs: 500, log });
+  renameSync(bucket, `${bucket}-away`);
+  writeFileSync(bucket, "");
+  await owner.close();
+  await until(() => isWaiting);
+  await engine.close();
+  await until(() => !existsSync(path.join(dataDir, "processes")));
 });
 
 test("a build step gets an engine that touches no directory, joins no cluster and runs no jobs", TIMEOUT, async (t) => {

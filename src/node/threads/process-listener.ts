@@ -4,7 +4,7 @@
  * blocked application in the owning process does not affect the others.
  */
 // oxlint-disable-next-line no-restricted-imports -- the socket is renamed into place, once per node
-import { chmodSync, renameSync, rmSync } from "node:fs";
+import { chmodSync, lstatSync, renameSync, rmSync } from "node:fs";
 import type { Server, Socket } from "node:net";
 import { EngineError, messageOf, toWire } from "../../errors.ts";
 import { createTcpServer } from "../../host/node-builtins.ts";
@@ -33,6 +33,11 @@ export interface ProcessListenerOptions {
   readonly description: OwnerDescription;
   /** The memory of the owner's Succession. */
   readonly succession: SharedArrayBuffer;
+  /**
+   * Whether discovery may still replace this node. Processes then wait for accept(). They already
+   * count as successors, so that an owner that closes right after opening does not leave the cluster.
+   */
+  readonly isProvisional: boolean;
 }
 
 export interface ProcessListenerHost {
@@ -44,10 +49,17 @@ export interface ProcessListenerHost {
 
 const NEW_SOCKET = "node.new";
 
+function identifyFile(path: string): string {
+  const { dev, ino } = lstatSync(path, { bigint: true });
+  return `${dev}:${ino}`;
+}
+
 export class ProcessListener {
   readonly #path: string;
   readonly #server: Server;
-  readonly #sockets = new Set<Socket>();
+  readonly #connections = new Map<Socket, AttachedProcess>();
+  #isAccepting: boolean;
+  #socketFile: string | undefined;
   #directory: SocketDirectory | undefined;
 
   /** Starts listening. A failure is logged, and leaves the node to this process alone. */
@@ -62,10 +74,12 @@ export class ProcessListener {
         fields: { reason: messageOf(error) },
       });
     this.#path = `${directory}/${NODE_SOCKET}`;
+    this.#isAccepting = !options.isProvisional;
     this.#server = createTcpServer((socket) => {
-      this.#sockets.add(socket);
-      socket.once("close", () => this.#sockets.delete(socket));
-      new AttachedProcess(socket, options.description, succession, host);
+      const connection = new AttachedProcess(socket, options.description, succession, host);
+      this.#connections.set(socket, connection);
+      socket.once("close", () => this.#connections.delete(socket));
+      if (this.#isAccepting) connection.accept();
     });
     // Leave capacity to respond to those that exceed the limit.
     this.#server.maxConnections = 2 * PROCESS_ATTACHMENTS_MAX;
@@ -76,10 +90,16 @@ export class ProcessListener {
       // libuv unlinks the path that it has bound when the thread exits, by when the final name may be a successor's.
       this.#server.listen({ path: this.#directory.pathOf(NEW_SOCKET), exclusive: true });
       chmodSync(`${directory}/${NEW_SOCKET}`, 0o600);
+      this.#socketFile = identifyFile(`${directory}/${NEW_SOCKET}`);
       renameSync(`${directory}/${NEW_SOCKET}`, this.#path);
     } catch (error) {
       warn(error);
     }
+  }
+
+  accept(): void {
+    this.#isAccepting = true;
+    for (const connection of this.#connections.values()) connection.accept();
   }
 
   /**
@@ -87,14 +107,15 @@ export class ProcessListener {
    * calls on the next node instead of seeing them rejected.
    */
   close(): void {
-    this.#server.close();
-    this.#directory?.close();
-    for (const socket of this.#sockets) socket.destroy();
     try {
-      rmSync(this.#path);
+      // If the directory has been moved, the path may lead to another node's socket.
+      if (identifyFile(this.#path) === this.#socketFile) rmSync(this.#path);
     } catch {
       // The next owner replaces it.
     }
+    this.#server.close();
+    this.#directory?.close();
+    for (const socket of this.#connections.keys()) socket.destroy();
   }
 }
 
@@ -106,6 +127,8 @@ class AttachedProcess implements AttachmentPort {
   readonly #host: ProcessListenerHost;
   #attachment: Attachment | undefined;
   #isSuccessor = false;
+  #isWelcomed = false;
+  #isAccepted = false;
 
   constructor(socket: Socket, description: OwnerDescription, succession: Succession, host: ProcessListenerHost) {
     this.#socket = socket;
@@ -129,6 +152,16 @@ class AttachedProcess implements AttachmentPort {
     });
   }
 
+  accept(): void {
+    this.#isAccepted = true;
+    this.#attachIfDue();
+  }
+
+  #attachIfDue(): void {
+    if (this.#isWelcomed && this.#isAccepted && this.#socket.writable)
+      this.#attachment ??= this.#host.attachments.attach(this, "process");
+  }
+
   #onFrames(frames: readonly ProcessFrame[]): void {
     const calls: ToNode[] = [];
     for (const { message } of frames) {
@@ -145,7 +178,7 @@ class AttachedProcess implements AttachmentPort {
   }
 
   #onHello({ kind, protocol, isSuccessor }: ProcessHello): void {
-    if (kind !== "hello") return void this.#socket.destroy();
+    if (kind !== "hello" || this.#isWelcomed) return void this.#socket.destroy();
     const options = Object.fromEntries(
       Object.entries(this.#description.options).map(([name, text]) => [name, digestOption(text)]),
     );
@@ -153,7 +186,8 @@ class AttachedProcess implements AttachmentPort {
     if (protocol !== PROCESS_PROTOCOL) return this.close();
     if (isSuccessor && !this.#succession.add()) return void this.#socket.destroy();
     this.#isSuccessor = isSuccessor;
-    this.#attachment = this.#host.attachments.attach(this, "process");
+    this.#isWelcomed = true;
+    this.#attachIfDue();
   }
 
   /** Returns false if the owner already relies on this process to take over. */

@@ -14,7 +14,7 @@ import { checkThreadFile, diskThreadFile, nodeThreadFile } from "../../thread-fi
 import { VERSION } from "../../version.ts";
 import { createMailboxMemory, Mailbox, MAILBOX_FILLED } from "./mailbox.ts";
 import type { ProcessListenerOptions } from "./process-listener.ts";
-import type { AttachRequest, WorkerStart } from "./worker.ts";
+import type { AcceptRequest, AttachRequest, WorkerStart } from "./worker.ts";
 
 /** Throws INVALID_ARGUMENT if a worker file is missing. */
 export function openNodeThread(options: NodeOptions, workerUrl: URL | undefined, listener?: ProcessListenerOptions): NodePort {
@@ -63,6 +63,7 @@ export function openNodeThread(options: NodeOptions, workerUrl: URL | undefined,
       worker.postMessage(request, [port1]);
       return port2;
     },
+    acceptProcesses: () => worker.postMessage({ acceptProcesses: true } satisfies AcceptRequest, []),
   };
 }
 

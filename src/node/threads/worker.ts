@@ -28,9 +28,14 @@ export interface WorkerStart {
   readonly mailboxes: { readonly writes: SharedArrayBuffer; readonly responses: SharedArrayBuffer };
 }
 
-/** Attaches the thread at the other end of this port. All other messages to this thread are calls. */
+/** Attaches the thread at the other end of this port. */
 export interface AttachRequest {
   readonly attach: MessagePort;
+}
+
+/** See NodePort.acceptProcesses(). All other messages to this thread are calls. */
+export interface AcceptRequest {
+  readonly acceptProcesses: true;
 }
 
 const port = parentPort;
@@ -63,9 +68,10 @@ if (port !== null) {
       const notifyOwner = (message: FromNode): void => port.postMessage([message], []);
       const processes = listener && new ProcessListener(listener, { attachments, revision: () => opened.revision, notifyOwner });
       deliver(opening);
-      port.on("message", (message: readonly ToNode[] | AttachRequest | typeof MAILBOX_FILLED) => {
+      port.on("message", (message: readonly ToNode[] | AttachRequest | AcceptRequest | typeof MAILBOX_FILLED) => {
         if (message === MAILBOX_FILLED) receiveWrite();
         else if ("attach" in message) attach(attachments, message.attach);
+        else if ("acceptProcesses" in message) processes?.accept();
         else {
           if (message.at(-1)?.kind === "close") processes?.close();
           opened.receive(message);
