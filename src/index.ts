@@ -170,6 +170,26 @@ export type {
   ItemHandler,
   ItemOwner,
 } from "./client/distribution.ts";
+export type {
+  Child,
+  ChildrenOptions,
+  ChildrenResult,
+  ForceReleaseOptions,
+  Inspection,
+  JobRun,
+  LeaseSummary,
+  ListingOptions,
+  LockHolder,
+  LockInfo,
+  LockKind,
+  LockWaiter,
+  PageOptions,
+  QueueInfo,
+  ScheduleInfo,
+  SearchMatch,
+  SearchOptions,
+  SearchResult,
+} from "./client/inspection.ts";
 export type { BaseView, View, ViewChange } from "./client/view.ts";
 export type {
   Collection,

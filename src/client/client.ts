@@ -47,6 +47,7 @@ import type {
   DeleteResult,
 } from "./kv.ts";
 import type { Op, Txn, TxnResult } from "./transaction.ts";
+import type { Inspection } from "./inspection.ts";
 
 /** A client is safe to share and to use concurrently. */
 export interface Client extends Primitives, Recipes {}
@@ -56,6 +57,9 @@ export interface Client extends Primitives, Recipes {}
  * created.
  */
 export interface Recipes {
+  /** Lists and searches keys, and shows locks, leases, schedules and queues, for dashboards and operators. */
+  readonly inspect: Inspection;
+
   /**
    * Atomic read-modify-write: reads the key, calls `change` and writes the result. If the key was
    * modified concurrently, `change` is called again with the new key-value. If `change` returns

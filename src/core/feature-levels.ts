@@ -25,8 +25,8 @@ export interface FeatureLevel {
 const FEATURE_LEVELS: readonly FeatureLevel[] = [
   // Level 1 is the baseline: everything that the first release writes and sends.
   { since: "0.2.0", operationMax: 16 },
-  // Level 2 adds timestamps, and move, abort, count and storeBytes in transactions. See also "Feature levels" in docs/formats.md.
-  { since: "0.3.0", operationMax: 16 },
+  // Level 2 adds timestamps, draining leases, and move, abort, count and storeBytes in transactions (docs/formats.md).
+  { since: "0.3.0", operationMax: 17 },
 ];
 
 /** The highest level that this build supports. */
@@ -40,6 +40,9 @@ export const ETCD_SNAPSHOT_FEATURE_LEVEL = 2;
 
 /** The level at which a configuration may be sealed, and mark members as leaving. */
 export const SEAL_FEATURE_LEVEL = 2;
+
+/** The level at which a lease can be drained. */
+export const LEASE_DRAIN_FEATURE_LEVEL = 2;
 
 /** Returns the definition of a level that this build supports. */
 export function featureLevelOf(level: number): FeatureLevel {

@@ -621,3 +621,15 @@ export const RAFT_LIMITS_DEFAULT: RaftLimits = {
   appendBytesMax: 256 << 10,
   uncommittedBytesMax: 64 << 20,
 };
+
+/** Maximum number of schedules, and of namespaces with queues, that a member can list. Their index is on the JavaScript heap. */
+export const RESERVED_PREFIXES_MAX = 65_536;
+/** Longer prefixes are not indexed, so that the index stays below 32 MiB and creating a key inspects only its start. */
+export const RESERVED_PREFIX_BYTES_MAX = 512;
+
+/** Maximum number of items in the result of a survey. */
+export const SURVEY_ITEMS_MAX = 10_000;
+/** Maximum length of a search text or delimiter, which bounds the cost of comparing it. */
+export const SEARCH_TEXT_BYTES_MAX = 1_024;
+/** Maximum size of an encoded survey query: two bounds and a text, with every byte escaped. */
+export const SURVEY_QUERY_BYTES_MAX: number = 512 * 1024;

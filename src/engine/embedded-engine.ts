@@ -23,7 +23,7 @@ import { NodeClient } from "./node-client.ts";
 import { openNodeClient } from "./node-opening.ts";
 import type { Client, Recipes } from "../client/client.ts";
 import { addRecipes } from "../recipes/recipes.ts";
-import type { Scope } from "../recipes/scope.ts";
+import type { RecipeHost, Scope } from "../recipes/scope.ts";
 import { createCaller } from "../core/kv/auth/caller.ts";
 import { checkUserOrRoleName } from "../client/auth/auth-calls.ts";
 import { auditedWaiter } from "./audit/audited-calls.ts";
@@ -37,6 +37,7 @@ import type { CertificateManager } from "./certificates/certificate-manager.ts";
 import { watchCertificates } from "./certificates/certificate-watcher.ts";
 import { defineMethods } from "../client/define-methods.ts";
 import { AUDIT_FLUSH_MS_MAX } from "./limits.ts";
+import { LocalOperatorCalls } from "../client/data/local-operator-calls.ts";
 
 /** Waits for the node to open. Rejects like Engine.open. */
 export function openEmbeddedEngine(
@@ -120,7 +121,7 @@ export class EmbeddedEngine extends NodeClient implements Engine {
     this.#authCache = new AuthCache(context, settings.meterMemory && new UsageMeters(settings.meterMemory, thread), audit);
     this.#certificates = watchCertificates(settings, context, status);
     defineMethods(this, createOperations({ context, status, reads, watches, heldLeases, random }));
-    this.#scope = addRecipes(this, {
+    const host: RecipeHost = {
       loadBackupReader: () => import("../backup/read-backup.ts"),
       clock,
       random,
@@ -133,7 +134,8 @@ export class EmbeddedEngine extends NodeClient implements Engine {
       queueStats: new Map(),
       clusterId: () => this.clusterId,
       ...settings.sharing?.recipes,
-    });
+    };
+    this.#scope = addRecipes(this, host, { operatorCalls: new LocalOperatorCalls(context) });
     exposeInternals(this, {
       settings,
       context,

@@ -14,6 +14,7 @@ import { addRecipes } from "../recipes/recipes.ts";
 import type { Engine } from "./engine.ts";
 import { internalsOf } from "./engine-internals.ts";
 import { createOperations } from "../client/operations.ts";
+import { LocalOperatorCalls } from "../client/data/local-operator-calls.ts";
 
 export function createUserClient(engine: Engine, caller: Caller): Client {
   const { context: engineContext, authCache, status, watches, scope: parent, heldLeases } = internalsOf(engine)!;
@@ -37,6 +38,10 @@ export function createUserClient(engine: Engine, caller: Caller): Client {
     [Symbol.asyncDispose]: close,
   };
   // This client may serve only a single request, so it keeps no idle leases, which would count against the user's limit.
-  const scope = addRecipes(client, parent.host, parent, new LeasePool(client, parent.host.clock, 0));
+  const scope = addRecipes(client, parent.host, {
+    operatorCalls: new LocalOperatorCalls(context),
+    parent,
+    leasePool: new LeasePool(client, parent.host.clock, 0),
+  });
   return client as Client;
 }

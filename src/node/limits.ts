@@ -538,3 +538,23 @@ export const USER_SNAPSHOT_CHUNK_TIMEOUT_MS = 60_000;
  * The granularity of call deadlines, so that thousands of pending calls are scanned infrequently.
  */
 export const CALL_EXPIRY_INTERVAL_MS = 20;
+
+/**
+ * Records that a survey visits in one iteration. A write takes several iterations and waits for a slice in each, so a
+ * slice is kept to some tens of microseconds.
+ */
+export const SURVEY_SLICE_RECORDS = 128;
+/** Searching this many bytes costs about as much as visiting a record. */
+export const SURVEY_BYTES_PER_RECORD = 256;
+/** A survey's result ends at the first item beyond this size, which keeps encoding it to a few milliseconds. */
+export const SURVEY_RESULT_BYTES_MAX: number = 1024 * 1024;
+/** Characters on either side of a match in an excerpt. */
+export const SURVEY_EXCERPT_MARGIN = 40;
+/** Keys of one lease that a survey examines. They are read in one slice, because the set may change in between. */
+export const SURVEY_LEASE_KEYS_MAX = 10_000;
+/** Keys that are listed for each lease. */
+export const SURVEY_LEASE_KEYS_LISTED = 5;
+/** Candidates that are listed for each lock. Further ones are only counted. */
+export const SURVEY_LOCK_CANDIDATES_MAX = 1_000;
+/** Bytes of a candidate's value that are listed: its mode and its owner. */
+export const SURVEY_LOCK_VALUE_BYTES_MAX = 288;

@@ -26,6 +26,8 @@ const PERMISSIONS_BY_CALL: { readonly [K in CallKind]: (call: Call<K>) => readon
   range: ({ request }) => [{ kind: "read", where: request.interval }],
   watch: ({ interval }) => [{ kind: "read", where: interval }],
   revisions: ({ keys }) => permissionsForKeys(keys),
+  // The node leaves out the keys that the caller may not read.
+  survey: requiresUser,
   revisionAt: requiresUser,
   lease: requiresUser,
   members: requiresUser,

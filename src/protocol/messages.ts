@@ -112,6 +112,18 @@ export type ToNode =
       readonly quota?: UserQuota | undefined;
       readonly timeoutMs: number;
     }
+  /** Lists or searches the keys that `caller` may read. `query` is an encoded SurveyQuery (core/surveys.ts). */
+  | {
+      readonly kind: "survey";
+      readonly call: CallId;
+      readonly query: Uint8Array;
+      /** Defaults to the application. */
+      readonly caller?: Caller | undefined;
+      readonly consistency: Consistency;
+      readonly minRevision: number;
+      readonly stalenessMsMax?: number | undefined;
+      readonly timeoutMs: number;
+    }
   /** Packed queries for a custom state machine (user-machine/opaque-commands.ts). */
   | {
       readonly kind: "query";
@@ -437,6 +449,8 @@ export type FromNode =
       readonly fields: Readonly<Record<string, string | number | boolean>>;
     }
   | { readonly kind: "written"; readonly call: CallId; readonly results: Uint8Array }
+  /** `result` is an encoded SurveyResult. */
+  | { readonly kind: "survey"; readonly call: CallId; readonly result: Uint8Array }
   | { readonly kind: "queryResults"; readonly call: CallId; readonly results: Uint8Array }
   /** `omitted` holds the packed reads that were not served and must be resubmitted. */
   | { readonly kind: "read"; readonly call: CallId; readonly results: Uint8Array; readonly omitted?: Uint8Array }

@@ -271,3 +271,25 @@ export const REVERT_CHANGE_OVERHEAD_BYTES = 700;
 export const IMPORT_LINE_BYTES_MAX: number = 100 << 20;
 /** Maximum number of JSON values in an imported line. A valid one has five, and millions of them would exhaust the heap when parsed. */
 export const IMPORT_LINE_ELEMENTS_MAX = 1_000;
+
+/** How long a lock is held before its holder records when it acquired it. Shorter holds cost no extra write. */
+export const LOCK_STAMP_DELAY_MS = 2_000;
+/** Runs in a job's log. The whole log is rewritten for each run, so it is kept to about a kilobyte. */
+export const JOB_LOGGED_RUNS = 10;
+/** Characters of an error's message that the log keeps. */
+export const JOB_LOGGED_ERROR_LENGTH_MAX = 500;
+/** How long a singleton's last failure stays visible. Several times JOB_BACKOFF_MS_MAX, so that repeated failures add up. */
+export const SINGLETON_RUN_LOG_TTL_MS = 300_000;
+/** How long a request to run a schedule waits for a replica, so that it does not take effect much later. */
+export const SCHEDULE_RUN_REQUEST_TTL_MS = 60_000;
+
+/** Default page sizes of `inspect`: about what fits on a few screens. */
+export const INSPECT_CHILDREN_DEFAULT = 1_000;
+export const INSPECT_MATCHES_DEFAULT = 100;
+export const INSPECT_LISTING_DEFAULT = 500;
+/** Holders, and waiters, that are listed for one lock. */
+export const INSPECT_CANDIDATES_LISTED = 100;
+/** Older candidates that are traced through history to find when a holder acquired its lock. */
+export const INSPECT_BLOCKERS_MAX = 1_000;
+/** Reads that one listing has in flight. Some pin a revision, of which a member has a limited number. */
+export const INSPECT_CONCURRENT_READS = 32;

@@ -18,22 +18,22 @@ import { ItemSet } from "./distributions/item-set.ts";
 import { registerKey } from "./jobs/presence.ts";
 import { ScheduledJob } from "./jobs/schedule.ts";
 import { startSingleton } from "./jobs/singleton.ts";
-import type { LeasePool } from "./lease-pool.ts";
 import { NamedElection } from "./locks/election.ts";
 import { acquireLock, parseLockOptions, tryLock, withLock } from "./locks/locks.ts";
 import { NamedSemaphore } from "./locks/semaphore.ts";
 import { JobQueue } from "./queues/job-queue.ts";
 import { WindowLimiter } from "./rate-limits/window-limiter.ts";
-import { Scope, type RecipeHost } from "./scope.ts";
+import { Scope, type RecipeHost, type ScopeOptions } from "./scope.ts";
 import { defineMethods } from "../client/define-methods.ts";
+import { createLazyInspection } from "./inspection/lazy-inspection.ts";
 
 /**
  * Adds the methods of Recipes to `client`, which must close the returned scope before shutting down
  * its own calls. The client's class declares the methods by merging with an interface of the same
  * name. `namespace` is the whole prefix that `client` adds to keys.
  */
-export function addRecipes(client: Primitives, host: RecipeHost, parent?: Scope, leasePool?: LeasePool, namespace = ""): Scope {
-  const scope = new Scope(client, host, parent, leasePool);
+export function addRecipes(client: Primitives, host: RecipeHost, options: ScopeOptions, namespace = ""): Scope {
+  const scope = new Scope(client, host, options);
   defineMethods(client, createRecipes(scope, namespace));
   return scope;
 }
@@ -44,11 +44,19 @@ function createRecipes(scope: Scope, namespace: string): Recipes {
   const updates = new Updates(scope);
   const declareJob = <T extends Singleton>(job: T): T => scope.declare(JSON.stringify([namespace + job.name]), job);
   return {
+    inspect: createLazyInspection(scope, namespace),
     update: (key, change, options) => updates.update(key, change, options),
     view: async (target, options) => new KeyView(await RangeCache.open(scope, target, options)),
     collection: (name, options) => new DocumentCollection(client, scope, name, options),
     namespace: (prefix) =>
-      new Namespace(client, prefix, (inner) => addRecipes(inner, scope.host, scope, scope.leasePool, namespace + prefix)),
+      new Namespace(client, prefix, (inner) =>
+        addRecipes(
+          inner,
+          scope.host,
+          { operatorCalls: scope.operatorCalls, parent: scope, leasePool: scope.leasePool },
+          namespace + prefix,
+        ),
+      ),
     revert: async (range, options) => {
       // A relative time counts from the call, however long loading takes.
       const nowMs = scope.host.clock.wallNow();

@@ -9,6 +9,7 @@ import type { LeaseId } from "../client/kv.ts";
 import type { WorkerStats } from "../client/queue.ts";
 import { LeasePool } from "./lease-pool.ts";
 import { CLIENT_RESOURCES_MAX } from "./limits.ts";
+import type { OperatorCalls } from "../client/operator-calls.ts";
 
 /** A recipe's dependencies other than its client. A namespace shares its parent's. */
 export interface RecipeHost {
@@ -52,11 +53,19 @@ export interface ScopedResource {
 /** The latest declaration of each job, by name. */
 export type DeclaredJobs = Map<string, Pick<ScopedResource, "close">>;
 
+export interface ScopeOptions {
+  readonly operatorCalls: OperatorCalls;
+  readonly parent?: Scope;
+  readonly leasePool?: LeasePool;
+}
+
 /** One per client. */
 export class Scope {
   readonly client: Primitives;
   readonly host: RecipeHost;
   readonly leasePool: LeasePool;
+  /** They address the whole store, even in a namespace. */
+  readonly operatorCalls: OperatorCalls;
   readonly #parent: Scope | undefined;
   readonly #resources = new Set<ScopedResource>();
   readonly #declaredJobs: DeclaredJobs;
@@ -69,7 +78,8 @@ export class Scope {
    * therefore be created per request and need not be closed. It also passes its parent's
    * `leasePool`, which a client with another identity must not share.
    */
-  constructor(client: Primitives, host: RecipeHost, parent?: Scope, leasePool?: LeasePool) {
+  constructor(client: Primitives, host: RecipeHost, { operatorCalls, parent, leasePool }: ScopeOptions) {
+    this.operatorCalls = operatorCalls;
     this.leasePool = leasePool ?? new LeasePool(client, host.clock);
     this.#parent = parent;
     // A client with another identity must not replace its parent's jobs.

@@ -29,6 +29,8 @@ import { ClientCore } from "../client/client-core.ts";
 import { createOperations } from "../client/operations.ts";
 import type { ClientSettings } from "../client/settings.ts";
 import { REMOTE_WATCHES_MAX, REMOTE_CLOSE_DRAIN_MS, DNS_INITIAL_LOOKUP_MS_MAX } from "./limits.ts";
+import type { RecipeHost } from "../recipes/scope.ts";
+import { LocalOperatorCalls } from "../client/data/local-operator-calls.ts";
 
 /** A remote client's injected environment. */
 export interface RemoteHost {
@@ -195,7 +197,7 @@ class RemotePort implements NodePort, RouterListener {
       close,
       [Symbol.asyncDispose]: close,
     };
-    const scope = addRecipes(client, {
+    const host: RecipeHost = {
       loadBackupReader: () => import("../backup/read-backup.ts"),
       clock,
       random,
@@ -208,7 +210,8 @@ class RemotePort implements NodePort, RouterListener {
       cheapestConsistency: "eventual",
       clusterId: () => this.#router.clusterId,
       keepAliveFor: (pending) => void this.#keepAliveFor(pending),
-    });
+    };
+    const scope = addRecipes(client, host, { operatorCalls: new LocalOperatorCalls(context) });
     return client as RemoteClient;
   }
 

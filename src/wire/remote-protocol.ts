@@ -43,6 +43,7 @@ const PACKED_FIELDS: ReadonlyMap<string, readonly string[]> = new Map([
   ["written", ["results"]],
   ["read", ["results", "omitted"]],
   ["range", ["kvs"]],
+  ["survey", ["result"]],
   ["watchUpdate", ["bytes"]],
   ["backup", ["bytes"]],
 ]);

@@ -41,6 +41,7 @@ const COMMAND_NAMES: Readonly<Record<number, string>> = {
   [command.OP_COMPACT]: "Compact",
   [command.OP_LEASE_GRANT]: "LeaseGrant",
   [command.OP_LEASE_REVOKE]: "LeaseRevoke",
+  [command.OP_LEASE_DRAIN]: "ForceRelease",
 };
 
 const AUTH_CHANGE_NAMES: Readonly<Record<AuthChange["kind"], string>> = {
@@ -78,6 +79,7 @@ const REQUEST_NAMES: Readonly<Partial<Record<ToNode["kind"], string>>> = {
   read: "Range",
   range: "Range",
   readTxn: "Txn",
+  survey: "Inspect",
   lease: "LeaseTimeToLive",
   leases: "LeaseLeases",
   members: "MemberList",

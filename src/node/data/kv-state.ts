@@ -112,7 +112,11 @@ export class KvState implements ReplicatedState {
     this.#random = random;
     this.#watchLimit = new LimitWarning(watchersMax);
     this.#watches = new NodeWatches(machine.kv, (message) => host.post(message), watchFragmentEvents);
-    this.#ranges = new RangeReads(machine.kv, (message) => host.post(message), { responseBytesMax, iterationRecordsMax });
+    this.#ranges = new RangeReads(machine.kv, (message) => host.post(message), {
+      responseBytesMax,
+      iterationRecordsMax,
+      clockMs: () => host.leaseClock(),
+    });
     const post = (message: FromNode): void => host.post(message);
     this.#leases = new LeaseQueries({
       machine: machine.kv,
@@ -140,7 +144,7 @@ export class KvState implements ReplicatedState {
         this.#host.post({ kind: "failed", call, error: toWire(this.#createDivergedError(false)) });
       return this.#createDivergedError !== undefined;
     };
-    const addRead = (call: Call<"read"> | Call<"range"> | Call<"readTxn">, now: number): void => {
+    const addRead = (call: Call<"read"> | Call<"range"> | Call<"readTxn"> | Call<"survey">, now: number): void => {
       if (!rejectIfDiverged(call)) this.#host.read(call, now, () => this.#ranges.add(call, now));
     };
     const addLeaseQuery = (call: Call<"lease"> | Call<"leases">, now: number): void => {
@@ -163,6 +167,7 @@ export class KvState implements ReplicatedState {
       read: addRead,
       range: addRead,
       readTxn: addRead,
+      survey: addRead,
       consumed: ({ reader, bytes }) => this.#ranges.unread.onConsumed(reader, bytes),
       lease: addLeaseQuery,
       leases: addLeaseQuery,

@@ -1,5 +1,5 @@
 /**
- * Serves point reads, ranges and read-only transactions for local callers, after reads.ts has
+ * Serves point reads, ranges, read-only transactions and surveys for local callers, after reads.ts has
  * established that they may be served. Point reads complete immediately. The others run round-robin
  * in slices, so that neither one large range nor many concurrent ones prolong an iteration. A
  * thread that is not consuming its responses gets no more until it does.
@@ -10,7 +10,7 @@ import { isPageTruncated } from "../../core/kv/commands/range-request.ts";
 import { omittedReads, type ReadRejection } from "../../core/kv/reads/point-reads.ts";
 import type { RangeReader } from "../../core/kv/reads/range-reader.ts";
 import type { ReadOnlyTxn } from "../../core/kv/machine/read-only-txn.ts";
-import { EngineError, toWire } from "../../errors.ts";
+import { EngineError, invalidArgument, toWire } from "../../errors.ts";
 import { RETRY_AFTER_QUEUE_MS } from "../../host/limits.ts";
 import type { CallId, FromNode, ToNode } from "../../protocol/messages.ts";
 import { ScanPins } from "./scan-pins.ts";
@@ -24,16 +24,19 @@ import {
   OMITTED_VALUES_READ_BYTES_MAX,
   VALUE_PINS_MAX,
 } from "../limits.ts";
+import { parseSurveyQuery } from "./surveys/survey-query.ts";
+import { SurveyReader } from "./surveys/survey-reader.ts";
 
 type RangeCall = ToNode & { readonly kind: "range" };
 type TxnCall = ToNode & { readonly kind: "readTxn" };
+type SurveyCall = ToNode & { readonly kind: "survey" };
 type PointReadCall = ToNode & { readonly kind: "read" };
 
 interface QueuedRead {
-  readonly call: RangeCall | TxnCall | PointReadCall;
+  readonly call: RangeCall | TxnCall | SurveyCall | PointReadCall;
   readonly deadline: number;
   /** Undefined until the first slice, so that a queued range holds no memory. */
-  reader: RangeReader | ReadOnlyTxn | undefined;
+  reader: RangeReader | ReadOnlyTxn | SurveyReader | undefined;
 }
 
 export class RangeReads {
@@ -49,20 +52,26 @@ export class RangeReads {
   readonly #responseBytesMax: number;
   readonly #iterationRecords: number;
   readonly #sliceRecords: number;
+  readonly #clockMs: () => number;
   #expireAt = Number.POSITIVE_INFINITY;
 
   /**
    * `responseBytesMax` limits each thread's unconsumed responses. `iterationRecordsMax` lowers the number
-   * of records read per iteration.
+   * of records read per iteration. `clockMs` reads the lease clock.
    */
   constructor(
     machine: KvMachine,
     post: (message: FromNode) => void,
-    options: { readonly responseBytesMax?: number; readonly iterationRecordsMax?: number | undefined } = {},
+    options: {
+      readonly responseBytesMax?: number;
+      readonly iterationRecordsMax?: number | undefined;
+      readonly clockMs?: () => number;
+    } = {},
   ) {
     const { responseBytesMax = RESULT_BYTES_MAX, iterationRecordsMax = RANGE_ITERATION_RECORDS_MAX } = options;
     this.#machine = machine;
     this.#post = post;
+    this.#clockMs = options.clockMs ?? (() => this.#machine.clockMs);
     this.#responseBytesMax = responseBytesMax;
     this.unread = new UnreadResponses(responseBytesMax);
     this.#iterationRecords = Math.min(RANGE_ITERATION_RECORDS_MAX, iterationRecordsMax);
@@ -89,7 +98,7 @@ export class RangeReads {
   }
 
   /** Accepts a call that may now read the state. It is served at the current revision or a later one. */
-  add(call: RangeCall | TxnCall | PointReadCall, now: number): void {
+  add(call: QueuedRead["call"], now: number): void {
     if (call.kind === "read" && this.unread.freeBytes(call.call) > 0) return this.#servePointReads(call);
     if (call.kind === "range") this.#scanPins.touch(call.pinned, now);
     const deadline = now + call.timeoutMs;
@@ -148,7 +157,14 @@ export class RangeReads {
   }
 
   /** Returns undefined if the call is invalid, in which case it has already been failed. */
-  #createReader(call: RangeCall | TxnCall): RangeReader | ReadOnlyTxn | undefined {
+  #createReader(call: RangeCall | TxnCall | SurveyCall): QueuedRead["reader"] {
+    if (call.kind === "survey") {
+      const query = parseSurveyQuery(call.query);
+      if (query !== undefined)
+        return new SurveyReader({ machine: this.#machine, query, caller: call.caller, clockMs: this.#clockMs });
+      this.#fail(call.call, invalidArgument("query", "is malformed, or needs a newer version on this member"));
+      return undefined;
+    }
     if (call.kind === "range") {
       const pinned = this.#scanPins.has(call.pinned);
       const { request, bytesMax, isCounted, skip } = call;
@@ -166,7 +182,7 @@ export class RangeReads {
     return undefined;
   }
 
-  #finish(call: RangeCall | TxnCall, reader: RangeReader | ReadOnlyTxn, now: number): void {
+  #finish(call: RangeCall | TxnCall | SurveyCall, reader: RangeReader | ReadOnlyTxn | SurveyReader, now: number): void {
     const result = reader.result();
     if ("rejected" in result) {
       this.#fail(
@@ -174,12 +190,13 @@ export class RangeReads {
         readRejectionError(
           result,
           call.kind === "range" ? call.request.revision : undefined,
-          call.bytesMax || this.#responseBytesMax,
+          ("bytesMax" in call && call.bytesMax) || this.#responseBytesMax,
         ),
       );
       return;
     }
     this.unread.onSent(call.call, result instanceof Uint8Array ? result.length : result.kvs.length);
+    if (call.kind === "survey") return this.#post({ kind: "survey", call: call.call, result: result as Uint8Array });
     if (call.kind === "readTxn" || result instanceof Uint8Array) {
       this.#post({ kind: "written", call: call.call, results: result as Uint8Array });
       return;

@@ -8,6 +8,16 @@ import type { Candidate } from "../locks/candidate.ts";
 /** What a tenure is based on: a job's lock, or the ownership of an item. */
 export type TenureHolder = Pick<Candidate, "token" | "cancellation" | "isLost" | "throwIfLost" | "remainingMs" | "txn">;
 
+export interface RunResult {
+  /** "lost" means that the lock was lost, or that the function threw because its signal had aborted. */
+  readonly outcome: "succeeded" | "failed" | "lost";
+  readonly error: unknown;
+  readonly durationMs: number;
+}
+
+/** Called when a run's function has settled. Must not throw. */
+type OnRunEnd = (result: RunResult) => void;
+
 interface RunLimit {
   readonly holdMsMax: number;
   /** Takes ownership of a run that exceeded the limit. The promise resolves if the function ever settles. */
@@ -52,33 +62,38 @@ export class JobTenure<Holder extends TenureHolder = Candidate> {
   }
 
   /** Starts the function. Resolves with whether it returned normally while the lock was still held. */
-  run(work: (context: LockContext) => unknown): Promise<boolean> {
+  run(work: (context: LockContext) => unknown, onEnd?: OnRunEnd): Promise<boolean> {
     const run = Promise.resolve()
-      .then(() => this.#callWithinLimit(work))
+      .then(() => this.#callWithinLimit(work, onEnd))
       .finally(() => this.runs.delete(run));
     this.runs.add(run);
     return run;
   }
 
   /** A hung function must not keep this replica from acquiring the lock again. */
-  #callWithinLimit(work: (context: LockContext) => unknown): Promise<boolean> {
-    if (this.#holdMsMax === Number.POSITIVE_INFINITY) return this.#call(work);
+  #callWithinLimit(work: (context: LockContext) => unknown, onEnd: OnRunEnd | undefined): Promise<boolean> {
+    if (this.#holdMsMax === Number.POSITIVE_INFINITY) return this.#call(work, onEnd);
     return new Promise((resolve) => {
       const timer = this.#clock.setTimer(this.#holdMsMax, () => {
         this.#limit!.onExceeded(call);
         resolve(false);
       });
-      const call = this.#call(work).finally(() => timer.cancel());
+      const call = this.#call(work, onEnd).finally(() => timer.cancel());
       void call.then(resolve);
     });
   }
 
-  async #call(work: (context: LockContext) => unknown): Promise<boolean> {
+  async #call(work: (context: LockContext) => unknown, onEnd: OnRunEnd | undefined): Promise<boolean> {
     const { holder } = this;
     // Each run gets its own signal, so that listeners do not accumulate across runs.
     const cancellation = new Cancellation();
     const undoCancellation = cancellation.cancelWith(this.cancellation);
-    const deadline = this.#clock.now() + this.#holdMsMax;
+    const startedAt = this.#clock.now();
+    const deadline = startedAt + this.#holdMsMax;
+    const end = (outcome: RunResult["outcome"], error: unknown): boolean => {
+      onEnd?.({ outcome, error, durationMs: this.#clock.now() - startedAt });
+      return outcome === "succeeded";
+    };
     try {
       await work({
         signal: cancellation.signal,
@@ -87,10 +102,11 @@ export class JobTenure<Holder extends TenureHolder = Candidate> {
         throwIfLost: () => holder.throwIfLost(),
         txn: (txn, options) => holder.txn(txn, options),
       });
-      return !holder.isLost();
+      return end(holder.isLost() ? "lost" : "succeeded", holder.cancellation.reason);
     } catch (error) {
-      if (!isCausedByAbort(cancellation, error)) this.report(error);
-      return false;
+      if (isCausedByAbort(cancellation, error)) return end("lost", cancellation.reason);
+      this.report(error);
+      return end("failed", error);
     } finally {
       // Background work left by the function must not outlive the lock.
       cancellation.cancel(() => closedError("job run"));

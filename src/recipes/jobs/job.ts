@@ -56,7 +56,7 @@ export class Job implements Singleton {
   constructor(scope: Scope, name: string, options: JobOptions, strategy: JobStrategy) {
     const { onError, signal, rebalance = strategy.rebalancesByDefault } = options;
     checkFlag(rebalance, "rebalance");
-    this.#request = toLockRequest(name, options);
+    this.#request = { ...toLockRequest(name, options), kind: strategy.kind };
     checkLeaseTiming(this.#request, scope.host.keepAliveTtlMsMin);
     if (onError !== undefined) checkCallback(onError, "onError");
     checkSignal(signal);

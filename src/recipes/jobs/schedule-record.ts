@@ -10,6 +10,8 @@ import { OUTAGE_RETRY_DELAY_MS } from "../limits.ts";
 import type { RecipeHost } from "../scope.ts";
 import type { JobTenure } from "./job-tenure.ts";
 import type { Timetable } from "./timetable.ts";
+import { pausedKey } from "./job-keys.ts";
+import { RunLog } from "./run-log.ts";
 
 /** Both are timestamps, and confirmed <= claimed. */
 export interface ScheduleMarks {
@@ -38,6 +40,11 @@ export class ScheduleRecord {
   otherTimetable: Timetable | undefined;
   /** Whether the stored record was written by a different cluster. */
   isRestored = false;
+  /** Whether an operator had paused the schedule at the last write. */
+  isPaused = false;
+  /** Loaded by open(). Its changes are stored with each write. */
+  readonly runLog: RunLog;
+  #isLogLoaded = false;
   readonly #tenure: JobTenure;
   readonly #host: RecipeHost;
   readonly #origin: ScheduleOrigin;
@@ -50,6 +57,7 @@ export class ScheduleRecord {
     this.#tenure = tenure;
     this.#host = host;
     this.#origin = origin;
+    this.runLog = new RunLog(tenure.holder, host.clock, origin.timetable);
     // The key is under NAME/, so that the permission for the lock covers it. It has no lease, so it is not mistaken for a lock
     // candidate.
     this.#key = `${tenure.holder.request.name}/last-run`;
@@ -66,6 +74,7 @@ export class ScheduleRecord {
   /** Creates the record or reads the existing one. */
   async open(): Promise<void> {
     await this.write(this.#marks);
+    this.runLog.flush();
   }
 
   /**
@@ -92,19 +101,26 @@ export class ScheduleRecord {
       timetable: this.#origin.timetable,
       cluster: this.#host.clusterId(),
     });
+    const logWrite = this.#isLogLoaded ? this.runLog.pendingWrite() : undefined;
+    const reads = [{ get: pausedKey(holder.request.name) }, ...(this.#isLogLoaded ? [] : [{ get: this.runLog.key }])];
     const result = await holder.txn({
       compare: [{ key, modRevision: this.#modRevision }],
-      success: [{ put: key, value }],
-      failure: [{ get: key }],
+      success: [...reads, { put: key, value }, ...(logWrite === undefined ? [] : [logWrite.put])],
+      failure: [...reads, { get: key }],
     });
+    const kvs = result.results as readonly (KeyValue | undefined)[];
+    this.isPaused = kvs[0] !== undefined;
+    if (!this.#isLogLoaded) this.runLog.load(kvs[1]?.value);
+    this.#isLogLoaded = true;
     if (result.succeeded) {
+      logWrite?.onStored();
       this.#marks = marks;
       this.#modRevision = result.revision;
       this.otherTimetable = undefined;
       this.isRestored = false;
       return true;
     }
-    const [stored] = result.results;
+    const stored = kvs.at(-1);
     this.#modRevision = stored?.modRevision ?? 0;
     if (stored !== undefined) this.#adopt(parseRecord(stored));
     // An earlier attempt may have been applied with its response lost. The fencing token proves

@@ -6,13 +6,20 @@
 import { EngineError } from "../../errors.ts";
 import { dateOf, type Clock } from "../../host/clock.ts";
 import type { ScheduleContext, ScheduleOptions, SkippedRun } from "../../client/job.ts";
-import { invokeCallback } from "../recipe-errors.ts";
-import type { RecipeHost } from "../scope.ts";
+import { Cancellation } from "../cancellation.ts";
+import { closedError, invokeCallback } from "../recipe-errors.ts";
+import type { Scope } from "../scope.ts";
 import type { JobTenure } from "./job-tenure.ts";
 import { ScheduleRecord, type ScheduleOrigin } from "./schedule-record.ts";
-import { lastOccurrenceIn, parseTimetable, type NextOccurrence, type Timetable } from "./timetable.ts";
+import { lastOccurrenceIn, parseTimetableOrEmpty, type NextOccurrence, type Timetable } from "./timetable.ts";
 import { pollWallClock } from "./wall-clock-poller.ts";
-import { SCHEDULE_CLOCK_POLL_MS, SCHEDULE_SKIP_REPORTS_MAX, SCHEDULE_CLOCK_SKEW_MS_MAX } from "../limits.ts";
+import {
+  JOB_RESTART_DELAY_MS,
+  SCHEDULE_CLOCK_POLL_MS,
+  SCHEDULE_SKIP_REPORTS_MAX,
+  SCHEDULE_CLOCK_SKEW_MS_MAX,
+} from "../limits.ts";
+import { runRequestKey } from "./job-keys.ts";
 
 export interface SchedulePlan extends ScheduleOrigin {
   readonly nextOccurrence: NextOccurrence;
@@ -26,13 +33,16 @@ export interface SchedulePlan extends ScheduleOrigin {
 
 export class ScheduleRunner {
   readonly #tenure: JobTenure;
+  readonly #scope: Scope;
   readonly #clock: Clock;
   readonly #plan: SchedulePlan;
   readonly #record: ScheduleRecord;
   /** Wall-clock time at which the latest run started. */
   #lastRunStartedAt = 0;
 
-  constructor(tenure: JobTenure, host: RecipeHost, plan: SchedulePlan) {
+  constructor(tenure: JobTenure, scope: Scope, plan: SchedulePlan) {
+    const { host } = scope;
+    this.#scope = scope;
     this.#tenure = tenure;
     this.#clock = host.clock;
     this.#plan = plan;
@@ -41,8 +51,11 @@ export class ScheduleRunner {
 
   /** Resolves when this replica's tenure ends. Its runs may still be in progress. */
   async run(): Promise<void> {
+    const serving = new Cancellation();
+    serving.cancelWith(this.#tenure.cancellation);
     try {
       await this.#record.open();
+      if (this.#scope.host.isEtcd !== true) void this.#serveRunRequests(serving);
       while (!this.#tenure.hasEnded()) {
         const {
           marks: { claimed, confirmed },
@@ -55,6 +68,30 @@ export class ScheduleRunner {
       }
     } catch (error) {
       if (!this.#tenure.hasEnded()) throw error;
+    } finally {
+      serving.cancel(() => closedError("schedule"));
+    }
+  }
+
+  /** Starts the runs that operators request. Deleting a request claims it, so it runs at most once. Never rejects. */
+  async #serveRunRequests(serving: Cancellation): Promise<void> {
+    const { holder } = this.#tenure;
+    const key = runRequestKey(holder.request.name);
+    while (!serving.isCancelled()) {
+      try {
+        const watch = this.#scope.client.watch(key, { initial: true, onGap: "reset", only: "puts", progressMs: 0 });
+        await serving.consumeWatch(watch, (batch) => batch.kind === "events" || (batch.kind === "reset" && batch.kvs.length > 0));
+        if (serving.isCancelled()) return;
+        const { succeeded } = await holder.txn({ compare: [{ key, exists: true }], success: [{ delete: key }] });
+        if (!succeeded || serving.isCancelled()) continue;
+        const now = Math.floor(this.#clock.wallNow());
+        if (this.#isAtRunLimit()) this.#record.runLog.skip(now, "overlap", true);
+        else await this.#start(now, true);
+        this.#record.runLog.flush();
+      } catch {
+        // Whatever also keeps the schedule from running is reported by its own loop.
+        await serving.sleep(this.#clock, JOB_RESTART_DELAY_MS);
+      }
     }
   }
 
@@ -96,6 +133,7 @@ export class ScheduleRunner {
     const until = runsAllMissed ? Math.max(first, now - misfireGraceMs) : now;
     const last = lastOccurrenceIn(nextOccurrence, claimed, until);
     if (!(await this.#record.write({ claimed: last, confirmed: claimed }))) return;
+    if (this.#record.isPaused) return void (await this.#record.write({ claimed: last, confirmed: last }));
     this.#skipAll({ after: claimed, until: last - 1 }, "missed");
     if (this.#clock.wallNow() - last > misfireGraceMs || this.#tenure.holder.isLost()) this.#skip(last, "missed");
     else if (this.#isAtRunLimit()) this.#skip(last, "overlap");
@@ -114,20 +152,22 @@ export class ScheduleRunner {
   }
 
   /** Resolves once the function has been invoked. */
-  #start(occurrence: number): Promise<void> {
+  #start(occurrence: number, isManual = false): Promise<void> {
     const { work } = this.#plan;
     this.#lastRunStartedAt = this.#clock.wallNow();
+    const onEnd = this.#record.runLog.start(occurrence, isManual);
     return new Promise((resolve, reject) => {
       const run = this.#tenure.run((context) => {
         resolve();
         return work({ ...context, scheduledAt: dateOf(occurrence) });
-      });
+      }, onEnd);
       run.catch(reject);
     });
   }
 
   #skip(occurrence: number, reason: SkippedRun["reason"], extra: Pick<SkippedRun, "through"> = {}): void {
     const { onSkipped } = this.#plan;
+    this.#record.runLog.skip(occurrence, reason);
     if (onSkipped !== undefined)
       invokeCallback(() => onSkipped({ scheduledAt: dateOf(occurrence), reason, ...extra }), this.#tenure.report);
   }
@@ -137,8 +177,9 @@ export class ScheduleRunner {
     reason: SkippedRun["reason"],
     nextOccurrence = this.#plan.nextOccurrence,
   ): void {
-    if (this.#plan.onSkipped === undefined) return;
     let occurrence = nextOccurrence(after);
+    // Without a callback, the log gets one entry for all of them.
+    if (this.#plan.onSkipped === undefined) return occurrence <= until ? this.#skip(occurrence, reason) : undefined;
     for (
       let count = 0;
       occurrence <= until && count < SCHEDULE_SKIP_REPORTS_MAX;
@@ -166,14 +207,5 @@ export class ScheduleRunner {
         ? cancellation.sleep(this.#clock, occurrence - now)
         : pollWallClock(this.#clock, cancellation, (time) => time >= dueFrom || time < stalledBefore));
     }
-  }
-}
-
-/** The record may contain a timetable that this version cannot parse. */
-function parseTimetableOrEmpty(timetable: Timetable): NextOccurrence {
-  try {
-    return parseTimetable(timetable);
-  } catch {
-    return () => Number.POSITIVE_INFINITY;
   }
 }

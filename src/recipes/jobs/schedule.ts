@@ -34,7 +34,7 @@ export class ScheduledJob extends Job implements Schedule {
       isMovable: (tenure) => tenure.runs.size === 0 && !isImminent(plan.nextOccurrence, clock.wallNow()),
       restartDelayMs: JOB_RESTART_DELAY_MS,
       runTenure: async (tenure) => {
-        await new ScheduleRunner(tenure, scope.host, plan).run();
+        await new ScheduleRunner(tenure, scope, plan).run();
         return "again";
       },
     });

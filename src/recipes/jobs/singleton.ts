@@ -6,6 +6,8 @@ import { checkCallback } from "../locks/lock-request.ts";
 import type { Scope } from "../scope.ts";
 import { Job, JOB_OPTIONS } from "./job.ts";
 import { JOB_RESTART_DELAY_MS } from "../limits.ts";
+import type { JobTenure, RunResult } from "./job-tenure.ts";
+import { RunLog } from "./run-log.ts";
 
 const KNOWN_OPTIONS: ReadonlySet<string> = new Set([...JOB_OPTIONS, "onReturn", "restartDelayMs"]);
 
@@ -28,7 +30,9 @@ export function startSingleton(
     restartDelayMs,
     runTenure: async (tenure) => {
       if (tenure.hasEnded()) return "again";
-      const hasReturned = await tenure.run(work);
+      const hasReturned = await tenure.run(work, (result) => {
+        if (result.outcome === "failed") logFailure(scope, tenure, result);
+      });
       // A function that returns because the job is moving has not finished its work.
       if (hasReturned && onReturn === "stop" && !tenure.cancellation.isCancelled()) return "stop";
       // Hold the lock during the delay; otherwise the next replica would start immediately.
@@ -36,4 +40,18 @@ export function startSingleton(
       return hasReturned || tenure.hasEnded() ? "again" : "failed";
     },
   });
+}
+
+/** Only failures are logged, so a healthy singleton has no log. */
+function logFailure({ client, host }: Scope, { holder }: JobTenure, result: RunResult): void {
+  if (host.isEtcd === true) return;
+  const log = new RunLog(holder, host.clock);
+  client.get(log.key).then(
+    (stored) => {
+      log.load(stored?.value);
+      log.add(result);
+      log.flush();
+    },
+    () => {}, // The failure itself has been reported.
+  );
 }

@@ -174,3 +174,12 @@ function findTransition(from: number, to: number, offsetAt: OffsetAt): number {
   }
   return high;
 }
+
+/** For a stored timetable, which this version may be unable to parse. */
+export function parseTimetableOrEmpty(timetable: Timetable): NextOccurrence {
+  try {
+    return parseTimetable(timetable);
+  } catch {
+    return () => Number.POSITIVE_INFINITY;
+  }
+}

@@ -9,10 +9,13 @@ import type { Comparison, Op, Txn, TxnResult } from "../../client/transaction.ts
 import type { WatchBatch } from "../../client/watch.ts";
 import { Cancellation } from "../cancellation.ts";
 import type { ObservedLease } from "../lease-pool.ts";
-import { LOCK_WATCH_DELAY_MS } from "../limits.ts";
+import { LOCK_STAMP_DELAY_MS, LOCK_WATCH_DELAY_MS } from "../limits.ts";
 import type { Scope } from "../scope.ts";
 import { departedSuffix, formatCandidateKey } from "./lock-keys.ts";
 import { describeRequest, type LockRequest } from "./lock-request.ts";
+import { STAMP_SUFFIX } from "../../core/recipe-keys.ts";
+import { isOutage } from "../recipe-errors.ts";
+import { formatStamp } from "./lock-stamp.ts";
 
 export const KEY_LOST_REASON = "its key was deleted or overwritten, or its lease expired or was revoked";
 const LEASE_LOST_REASON = "its lease was not renewed in time or was revoked";
@@ -36,7 +39,11 @@ export class Candidate {
   #holdTimer: Timer | undefined;
   /** Pending while the lock is held and its key is not yet watched. */
   #watchTimer: Timer | undefined;
+  #stampTimer: Timer | undefined;
+  /** Whether the lease may have a stamp attached, which rules out reusing it. */
+  #isStamped = false;
   #heldAtRevision = 0;
+  #heldAt = 0;
   #isReleased = false;
   /** Set once finish() owns the lease, which may then pass to another lock. */
   #isFinishing = false;
@@ -64,6 +71,7 @@ export class Candidate {
   hold(revision: Revision): void {
     const { holdMsMax } = this.request;
     this.#heldAtRevision = revision;
+    this.#heldAt = this.#clock.now();
     this.#watchTimer = this.#clock.setTimer(LOCK_WATCH_DELAY_MS, () => this.watchKey());
     if (holdMsMax === Number.POSITIVE_INFINITY) return;
     this.#holdDeadline = this.#clock.now() + holdMsMax;
@@ -76,6 +84,22 @@ export class Candidate {
     this.#watchTimer.cancel();
     this.#watchTimer = undefined;
     for (const name of this.request.names) this.#watchKeyIn(name);
+    this.#stampLater();
+  }
+
+  /** Records when the lock was acquired. The stamp only informs operators, so an error is not reported. */
+  #stampLater(): void {
+    if (this.cancellation.isCancelled() || this.#scope.host.isEtcd === true) return;
+    this.#stampTimer = this.#clock.setTimer(LOCK_STAMP_DELAY_MS, () => {
+      this.#isStamped = true;
+      const { kind, names } = this.request;
+      const value = formatStamp({ kind, at: this.#clock.wallNow() - (this.#clock.now() - this.#heldAt) });
+      const success = names.map((name) => ({ put: this.keyIn(name) + STAMP_SUFFIX, value, lease: this.#lease.id }));
+      this.#client.txn({ compare: this.#ownershipComparisons(), success }).catch((error: unknown) => {
+        if (isOutage(error)) this.#stampLater();
+      });
+    });
+    this.#stampTimer.unref?.();
   }
 
   #watchKeyIn(name: string): void {
@@ -174,7 +198,8 @@ export class Candidate {
     const wasHeld =
       deleted.length === this.request.names.length &&
       deleted.every(({ createRevision, lease }) => createRevision === this.token && lease === this.#lease.id);
-    if (!wasHeld || this.#scope.isClosed || !this.#scope.leasePool.offer(this.#observedLease)) void this.#lease.close();
+    if (!wasHeld || this.#isStamped || this.#scope.isClosed || !this.#scope.leasePool.offer(this.#observedLease))
+      void this.#lease.close();
     if (!wasHeld) throw this.#lostError(KEY_LOST_REASON);
   }
 
@@ -185,6 +210,7 @@ export class Candidate {
 
   #cancel(reason: string): void {
     this.#holdTimer?.cancel();
+    this.#stampTimer?.cancel();
     this.#watchTimer?.cancel();
     this.#watchTimer = undefined;
     this.cancellation.cancel(() => this.#lostError(reason));

@@ -3,6 +3,8 @@ import { test } from "node:test";
 import { hasErrorCode } from "../../client/test/error-code.ts";
 import { LOCK_ACTIVE_WAITERS_MAX } from "../limits.ts";
 import { openCluster, until } from "../test/queue-fixture.ts";
+import { countQueueKeys } from "../../client/test/wait-helpers.ts";
+import { isCandidate } from "./lock-keys.ts";
 
 const WAITERS = 60;
 
@@ -16,11 +18,11 @@ test("waiters of several clients acquire a lock in order, whichever of them give
   for (const [at, { signal }] of controllers.entries()) {
     const waiter = cluster.engines[at % 5 === 4 ? 1 : 0]!.withLock("a", { signal, timeoutMs: 600_000 }, () => order.push(at));
     waiters.push(waiter.catch((error: unknown) => assert.ok(hasErrorCode("ABORTED")(error))));
-    await until(cluster, async () => (await engine!.count({ prefix: "a/" })) === at + 2);
+    await until(cluster, async () => (await countQueueKeys(engine!, "a")) === at + 2);
   }
   const aborted = [0, 1, 2, 4, 30, 59];
   const { kvs } = await engine!.range({ prefix: "a/" }, { sortBy: "createRevision" });
-  await engine!.delete(kvs[1 + 20]!.key);
+  await engine!.delete(kvs.filter((kv) => isCandidate("a", kv))[1 + 20]!.key);
   for (const at of aborted) controllers[at]!.abort();
   await holder.release();
   await Promise.all(waiters);

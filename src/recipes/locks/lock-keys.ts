@@ -7,6 +7,7 @@ import type { Primitives } from "../../client/client.ts";
 import type { KeyMeta, KeyValue, LeaseId, ReadOptions, Revision } from "../../client/kv.ts";
 import type { WatchEvent } from "../../client/watch.ts";
 import { LOCK_QUEUE_PAGE_KEYS } from "../limits.ts";
+import { isNamedAfterLease } from "../../core/recipe-keys.ts";
 
 /** Returns the key for a positive lease ID, without leading zeros, as Go formats it. */
 export function formatCandidateKey(name: string, lease: LeaseId): string {
@@ -20,20 +21,12 @@ export function candidateSuffix(name: string, { keyBytes }: Pick<KeyMeta, "keyBy
 
 /** Returns whether a key under NAME/ is named after its own lease. */
 export function isCandidate(name: string, kv: KeyMeta): boolean {
-  return isNamedAfterLease(candidateSuffix(name, kv), kv);
+  return isNamedAfterLease(candidateSuffix(name, kv), kv.lease);
 }
 
 /** Returns whether a key is a candidate for any lock. */
 export function isLockKey(kv: { readonly keyBytes: Uint8Array; readonly lease: LeaseId | undefined }): boolean {
-  return kv.lease !== undefined && isNamedAfterLease(Buffer.from(kv.keyBytes).toString("latin1").split("/").at(-1)!, kv);
-}
-
-function isNamedAfterLease(suffix: string, kv: Pick<KeyMeta, "lease">): boolean {
-  if (kv.lease === undefined) return false;
-  if (suffix.padStart(16, "0") === kv.lease.padStart(16, "0")) return true;
-  // Go formats negative IDs with a sign, and elections in the etcd3 npm package use decimal.
-  const id = BigInt.asIntN(64, BigInt(`0x${kv.lease}`));
-  return suffix === id.toString(16) || suffix === id.toString(10);
+  return kv.lease !== undefined && isNamedAfterLease(Buffer.from(kv.keyBytes).toString("latin1").split("/").at(-1)!, kv.lease);
 }
 
 /** Returns the suffix of the event's key, unless the key is still a candidate after the event. */

@@ -6,11 +6,14 @@ import type { Value } from "../../client/kv.ts";
 import type { HoldOptions, LockOptions } from "../../client/lock.ts";
 import { LOCK_NAMES_MAX, LOCK_TTL_MS_DEFAULT } from "../limits.ts";
 import { formatSharedValue } from "./lock-values.ts";
+import type { LockKind } from "../../client/inspection.ts";
 
 export const HOLD_OPTIONS: readonly string[] = ["ttlMs", "owner", "appLagMsMax", "holdMsMax"];
 
 export interface LockRequest {
   readonly what: "lock" | "leadership" | "permit";
+  /** What operators see it as. */
+  readonly kind: LockKind;
   /** The name shown to the holder and in error messages. */
   readonly name: string;
   /** The queues to join. Except for a semaphore or a lock over several names, this is just `name`. */
@@ -35,7 +38,18 @@ export function toLockRequest(name: string, options: HoldOptions): LockRequest {
   checkNumber(ttlMs, "ttlMs", { min: 1 });
   checkNumber(appLagMsMax, "appLagMsMax", { min: 1, integer: false });
   checkNumber(holdMsMax, "holdMsMax", { min: 1, max: Number.POSITIVE_INFINITY, integer: false });
-  return { what: "lock", name, names: [name], isShared: false, permits: 1, value: owner, ttlMs, appLagMsMax, holdMsMax };
+  return {
+    what: "lock",
+    kind: "lock",
+    name,
+    names: [name],
+    isShared: false,
+    permits: 1,
+    value: owner,
+    ttlMs,
+    appLagMsMax,
+    holdMsMax,
+  };
 }
 
 /** Like toLockRequest(), but also accepts several names and a mode. */

@@ -46,3 +46,11 @@ export function findHolders(candidates: readonly KeyValue[]): KeyValue[] {
       return isShared ? exclusiveCount === 0 : olderCount < permits;
     });
 }
+
+/** Returns how many candidates of a queue, given oldest first, hold the lock. */
+export function countHolders(values: readonly LockValue[]): number {
+  const firstWaiter = values.findIndex(({ isShared, permits }, olderCount) =>
+    values[0]!.isShared ? !isShared : isShared || olderCount >= permits,
+  );
+  return firstWaiter < 0 ? values.length : firstWaiter;
+}

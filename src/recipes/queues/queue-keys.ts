@@ -67,8 +67,8 @@ export class QueueKeys {
   readonly failed: string;
   readonly delayedRange: KeyRange;
 
-  constructor(name: string) {
-    this.prefix = `${QUEUES_PREFIX}${name}/`;
+  constructor(name: string, namespace = "") {
+    this.prefix = `${namespace}${QUEUES_PREFIX}${name}/`;
     this.run = `${this.prefix}run/`;
     this.backlog = `${this.run}wait/`;
     this.ready = `${this.backlog}ready/`;

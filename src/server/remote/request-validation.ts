@@ -14,7 +14,7 @@ import { isReadOnly, type TxnCommand } from "../../core/kv/commands/txn-command.
 import { isWideTxn } from "../../core/kv/commands/wide-commands.ts";
 import { CLIENT_SESSION_POSITION, truncateBounds } from "../../core/kv/limit-checks.ts";
 import { PointReadDecoder } from "../../core/kv/reads/point-reads.ts";
-import { POINT_READS_MAX, REVISION_LOOKUPS_MAX, WALL_MS_MAX } from "../../core/limits.ts";
+import { POINT_READS_MAX, REVISION_LOOKUPS_MAX, WALL_MS_MAX, SURVEY_QUERY_BYTES_MAX } from "../../core/limits.ts";
 import { limitForCode, type RejectionCode } from "../../core/kv/rejections.ts";
 import { canonicalLease } from "../../core/kv/table/lease-id.ts";
 import { FEATURE_LEVEL } from "../../core/feature-levels.ts";
@@ -43,6 +43,7 @@ const CLIENT_OPS: ReadonlySet<number> = new Set([
   command.OP_LEASE_GRANT,
   command.OP_LEASE_RENEW,
   command.OP_LEASE_REVOKE,
+  command.OP_LEASE_DRAIN,
   command.OP_SESSION_OPEN,
   command.OP_SESSION_CLOSE,
   command.OP_AUTH,
@@ -68,6 +69,11 @@ export function parseRemoteCall(request: RemoteRequest, limits: MemberLimits): U
   if (lease !== undefined) {
     ensure(canonicalLease(lease.id) === lease.id, "lease ID must be 16 hex digits");
     return { kind: "lease", ...readCommon, lease: lease.id, keys: lease.keys };
+  }
+  if (request.survey !== undefined) {
+    // The node validates the query.
+    ensure(request.survey.length <= SURVEY_QUERY_BYTES_MAX, `survey exceeds ${SURVEY_QUERY_BYTES_MAX} bytes`);
+    return { kind: "survey", ...readCommon, query: new Uint8Array(request.survey) };
   }
   if (request.leases !== undefined) return { kind: "leases", ...readCommon };
   if (request.members !== undefined) return { kind: "members", ...common };

@@ -6,6 +6,8 @@ import { compareBytes, type KeyInterval } from "../../bytes.ts";
 import type { RejectionCode } from "../rejections.ts";
 import { ROOT, type AuthStore } from "./auth-store.ts";
 import type { Caller } from "./caller.ts";
+import { mergeSpans } from "./grants.ts";
+import type { Span } from "../../key-spans.ts";
 
 /** A permission that a request requires. A request that requires none needs no authentication. */
 export type RequiredPermission =
@@ -68,6 +70,13 @@ export function authorize(authStore: AuthStore, caller: Caller, required: readon
     if (!hasPermission(authStore, permission, roles, user?.name)) return { code: "denied", permission };
   }
   return undefined;
+}
+
+/** Returns the keys that a caller other than an administrator may read, as sorted and disjoint spans. */
+export function readableSpans(authStore: AuthStore, caller: Caller): Span[] {
+  if (authorize(authStore, caller, REQUIRES_USER) !== undefined) return [];
+  const roles = caller.roles ?? authStore.user(caller.user)?.roles ?? NO_ROLES;
+  return mergeSpans(roles.flatMap((name) => (name === ROOT ? [] : (authStore.role(name)?.read.spans() ?? []))));
 }
 
 function hasPermission(

@@ -4,21 +4,12 @@
  */
 import { mapKeyToBytes, mapKey, type KeyInterval } from "../../bytes.ts";
 import { KEY_BYTES_MAX } from "../../limits.ts";
+import { AFTER_ALL_KEYS, type Span } from "../../key-spans.ts";
 
 export type Access = "read" | "write" | "readwrite";
 
 /** A permission in etcd's format. An empty `end` means a single key, and "\0" means no upper bound. */
 export type Grant = readonly [access: Access, key: string, end: string];
-
-/** The key range [`start`, `end`), as encoded by intervalToSpan(). */
-export type Span = readonly [start: string, end: string];
-
-/**
- * Sorts after every key, because it is greater than any byte. It is not a string literal because the bundler
- * would emit the character unescaped, and V8 would then store the whole bundle's source at two bytes per
- * character.
- */
-export const AFTER_ALL_KEYS: string = String.fromCharCode(0x100);
 
 export function isGrant(value: unknown): value is Grant {
   if (!Array.isArray(value) || value.length !== 3) return false;

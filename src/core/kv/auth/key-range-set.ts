@@ -16,7 +16,8 @@
  *   prefix | filter | u32 head of each tail | u32 start of each tail, and one end | tails
  */
 import { mapKey } from "../../bytes.ts";
-import { AFTER_ALL_KEYS, type Grant, type Span } from "./grants.ts";
+import { AFTER_ALL_KEYS, type Span } from "../../key-spans.ts";
+import type { Grant } from "./grants.ts";
 
 const WORD_BYTES = 4;
 

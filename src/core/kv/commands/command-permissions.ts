@@ -40,6 +40,11 @@ export function commandPermissions(reader: command.CommandReader): readonly Requ
       const txn = readTxn(reader.value(), reader.featureLevel);
       return typeof txn === "string" ? REQUIRES_ADMIN : txnPermissions(txn);
     }
+    case command.OP_LEASE_DRAIN:
+      return [
+        { kind: "write", where: reader.key() },
+        { kind: "lease", id: lease! },
+      ];
     case command.OP_LEASE_REVOKE:
       return [{ kind: "lease", id: lease! }];
     case command.OP_LEASE_RENEW: {

@@ -56,6 +56,11 @@ export const OP_SESSION_CLOSE = 14;
 export const OP_INCREMENT = 15;
 /** `value` is a change to users or roles (auth/auth-change.ts). */
 export const OP_AUTH = 16;
+/**
+ * Stops all renewals of a lease, so that it expires at its current deadline unless it is revoked first. Applies only
+ * if `key` is attached to the lease and has the create revision in `value`, as f64.
+ */
+export const OP_LEASE_DRAIN = 17;
 
 export const FLAG_PREV_KV = 1;
 /**
@@ -108,6 +113,7 @@ function checkCommand(shape: Readonly<CommandShape>, featureLevel: number): Reje
   if (op === OP_TXN || op === OP_COMPACT || op === OP_HISTORY_LIMITS || op === OP_NO_SPACE || op === OP_FREE_HISTORY)
     return checkValueCommand(shape);
   if (op === OP_AUTH) return checkValueCommand(shape);
+  if (op === OP_LEASE_DRAIN) return checkLeaseDrain(shape);
   const knownFlags = op === OP_INCREMENT ? FLAG_TTL | FLAG_COMMAND_LEASE : KNOWN_FLAGS[op];
   if (knownFlags === undefined || op === 0 || (flags & ~knownFlags) !== 0) return "unsupported";
   if (shape.length > COMMAND_BYTES_MAX) return "requestBytes";
@@ -163,6 +169,19 @@ function checkLeaseCommand(shape: Readonly<CommandShape>): RejectionCode | undef
   if (flags !== requiredFlags || !hasNoPayload(shape)) return "malformed";
   if (shape.lease === undefined) return "leaseId";
   return op === OP_LEASE_GRANT && !isTtl(shape.ttlMs) ? "ttlMs" : undefined;
+}
+
+function checkLeaseDrain({
+  flags,
+  keyBytes,
+  valueBytes,
+  expectedBytes,
+  lease,
+}: Readonly<CommandShape>): RejectionCode | undefined {
+  if ((flags & ~FLAG_COMMAND_LEASE) !== 0) return "unsupported";
+  if (flags === 0 || valueBytes !== 8 || expectedBytes > 0) return "malformed";
+  if (keyBytes === 0 || keyBytes > KEY_BYTES_MAX) return "keyBytes";
+  return lease === undefined ? "leaseId" : undefined;
 }
 
 /** Returns whether a command other than a transaction is wide (wide-commands.ts). */
@@ -359,6 +378,12 @@ export class CommandBatch {
     const packed = packLeaseIds(ids);
     if (packed === undefined) throw new CommandError({ code: "leaseId", max: 0, lease: undefined });
     this.#append(OP_LEASE_RENEW, 0, EMPTY_BYTES, packed, EMPTY_BYTES, undefined, undefined);
+  }
+
+  drainLease(id: string, key: Uint8Array, createRevision: number): void {
+    const value = new Uint8Array(8);
+    new DataView(value.buffer).setFloat64(0, createRevision, true);
+    this.#append(OP_LEASE_DRAIN, 0, key, value, EMPTY_BYTES, undefined, id);
   }
 
   revokeLease(id: string): void {

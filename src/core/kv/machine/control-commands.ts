@@ -3,7 +3,14 @@ import type { BatchSession } from "../../batch.ts";
 import { isTokenChange, readAuthChange, type AuthChange } from "../auth/auth-change.ts";
 import { NO_OWNER, sessionOwnerOf, type Caller } from "../auth/caller.ts";
 import { getUserQuota } from "../auth/user-quota.ts";
-import { OP_COMPACT, OP_FREE_HISTORY, OP_HISTORY_LIMITS, OP_LEASE_GRANT, OP_SESSION_CLOSE } from "../commands/command.ts";
+import {
+  OP_COMPACT,
+  OP_FREE_HISTORY,
+  OP_HISTORY_LIMITS,
+  OP_LEASE_DRAIN,
+  OP_LEASE_GRANT,
+  OP_SESSION_CLOSE,
+} from "../commands/command.ts";
 import { readNoSpace } from "../commands/no-space.ts";
 import { areValidSessionParams, CLIENT_SESSION_POSITION } from "../limit-checks.ts";
 import { CLIENT_SESSIONS_SHARE } from "../../limits.ts";
@@ -91,6 +98,16 @@ export function applyLeaseGrant(context: CommandContext): void {
   if (rejection !== undefined) return context.reject(rejection.code, rejection.lease, rejection.max);
   data.leases.add({ id, ttlMs, dueMs: leaseDeadline(context.clockMs, ttlMs), kind: LEASE_GRANTED, owner: quota?.owner });
   context.complete(OP_LEASE_GRANT);
+}
+
+/** The key guards against draining a lease that its client has since reused for something else. */
+export function applyLeaseDrain(context: CommandContext): void {
+  const { data, commands } = context;
+  const id = commands.lease!;
+  const ref = data.live(commands.key());
+  const isAttached = ref !== 0 && data.table.lease(ref) === id && data.table.createRevision(ref) === commands.number(0);
+  if (isAttached && data.leases.drain(id)) context.complete(OP_LEASE_DRAIN);
+  else context.reject("leaseNotFound", id);
 }
 
 export function applyAuthChange(context: CommandContext, onChanged: AuthChangeListener): void {

@@ -19,6 +19,7 @@ import {
   OP_FREE_HISTORY,
   OP_HISTORY_LIMITS,
   OP_INCREMENT,
+  OP_LEASE_DRAIN,
   OP_LEASE_GRANT,
   OP_LEASE_RENEW,
   OP_LEASE_REVOKE,
@@ -40,6 +41,7 @@ import {
   closeSession,
   compact,
   freeHistory,
+  applyLeaseDrain,
   applyLeaseGrant,
   isForeignSession,
   limitHistory,
@@ -276,6 +278,8 @@ export class EntryApplier {
         return limitHistory(context);
       case OP_LEASE_GRANT:
         return applyLeaseGrant(context);
+      case OP_LEASE_DRAIN:
+        return applyLeaseDrain(context);
       case OP_LEASE_RENEW:
         return this.#beginRenewal();
       case OP_LEASE_REVOKE:

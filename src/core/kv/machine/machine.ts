@@ -31,7 +31,7 @@ import type { ReadRejection } from "../reads/point-reads.ts";
 import { RangeReader, type ReadView, type RangeReaderOptions } from "../reads/range-reader.ts";
 import type { RejectionCode } from "../rejections.ts";
 import { withAllValues } from "../results/omitted-values.ts";
-import type { LeaseColumns } from "../state/lease-table.ts";
+import type { LeaseColumns, LeaseTable } from "../state/lease-table.ts";
 import type { StorageUsage } from "../state/usage-counters.ts";
 import type { SnapshotView } from "../state/snapshot-view.ts";
 import { MvccStore } from "../state/mvcc-store.ts";
@@ -41,6 +41,7 @@ import { CommandContext } from "./command-context.ts";
 import type { AuthChangeListener } from "./control-commands.ts";
 import { EntryApplier, type MachineEntry } from "./entry-applier.ts";
 import { ReadOnlyTxn } from "./read-only-txn.ts";
+import type { ReservedPrefixes } from "../state/reserved-prefixes.ts";
 
 export type { Pin } from "../table/pins.ts";
 export type { MachineEntry } from "./entry-applier.ts";
@@ -384,6 +385,20 @@ export class KvMachine {
     if (!leases.isLive(id, this.#context.clockMs)) return undefined;
     const pin = this.#pins.acquire(this.#context.revision);
     return new LeaseReader({ table: this.table, leases, id, withKeys, revision: this.#context.revision, pin, bytesMax });
+  }
+
+  /** Pins a revision for a reader of the table, which must release it. */
+  openView(revision: number): ReadView | ReadRejection {
+    return this.#openReadView(revision);
+  }
+
+  /** For reading only. While an entry is being applied, it may be ahead of `revision`. */
+  get leaseTable(): LeaseTable {
+    return this.data.leases;
+  }
+
+  get reservedPrefixes(): ReservedPrefixes {
+    return this.data.reservedPrefixes;
   }
 
   /**

@@ -4,7 +4,8 @@
  * only until they free enough capacity.
  */
 import type { KeyInterval } from "../../bytes.ts";
-import { intervalToSpan, type Span } from "../auth/grants.ts";
+import { intervalToSpan } from "../auth/grants.ts";
+import type { Span } from "../../key-spans.ts";
 import { isOneKey, type TxnPut } from "../commands/txn-command.ts";
 import type { LimitExcess } from "../rejections.ts";
 import {

@@ -7,10 +7,10 @@
 import { isCount } from "../../count.ts";
 import { ByteWriter, compareBytes } from "../../bytes.ts";
 import { crc32 } from "../../checksum.ts";
-import { ETCD_SNAPSHOT_FEATURE_LEVEL } from "../../feature-levels.ts";
+import { ETCD_SNAPSHOT_FEATURE_LEVEL, LEASE_DRAIN_FEATURE_LEVEL } from "../../feature-levels.ts";
 import { COMMAND_BYTES_MAX, KEY_BYTES_MAX, LEASES_MAX, SESSION_WINDOW_MAX, SESSIONS_MAX } from "../../limits.ts";
 import { leaseFromWords } from "../table/lease-id.ts";
-import { LEASE_GRANTED, LEASE_IMPLICIT } from "../state/lease-table.ts";
+import { LEASE_DRAINING, LEASE_GRANTED, LEASE_IMPLICIT } from "../state/lease-table.ts";
 import { KvMachine } from "../machine/machine.ts";
 import { decodeKv, KV_HEADER_BYTES, packedKvBytes, type UnpackedKv } from "../table/packed-kv.ts";
 import { MvccStore } from "../state/mvcc-store.ts";
@@ -94,6 +94,7 @@ export class SnapshotRestorer {
   #baseCount = 0;
   #events = 0;
   #hasSkippedOldest = false;
+  #hasDrainingLease = false;
   #lastKey: Uint8Array = EMPTY_BYTES;
   #lastRevision = 0;
   #bytes: Uint8Array = EMPTY_BYTES;
@@ -305,14 +306,18 @@ export class SnapshotRestorer {
     const dueMs = view.getFloat64(at + 18, true);
     if (this.#leasesRemaining-- === 0 || this.#baseCount > 0 || this.#events > 0) return "order";
     if (id === undefined || leases.has(id) || !isValidTime(ttlMs) || !isValidTime(dueMs)) return "lease";
-    if (kind !== LEASE_GRANTED && kind !== LEASE_IMPLICIT) return "lease";
+    if (kind !== LEASE_GRANTED && kind !== LEASE_IMPLICIT && kind !== LEASE_DRAINING) return "lease";
+    this.#hasDrainingLease ||= kind === LEASE_DRAINING;
     leases.add({ id, ttlMs, dueMs, kind, owner: this.#leaseOwner });
     return undefined;
   }
 
   /** The lowest feature level whose members accept the records that have been read. */
   get featureLevel(): number {
-    return this.#hasSkippedOldest ? ETCD_SNAPSHOT_FEATURE_LEVEL : 1;
+    return Math.max(
+      this.#hasSkippedOldest ? ETCD_SNAPSHOT_FEATURE_LEVEL : 1,
+      this.#hasDrainingLease ? LEASE_DRAIN_FEATURE_LEVEL : 1,
+    );
   }
 
   /** Whether the header has been read and no record is incomplete. The add methods require this. */

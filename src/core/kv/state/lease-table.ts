@@ -20,6 +20,8 @@ const NO_REFS: readonly RecordRef[] = [];
 /** How a lease was created, which determines when it is removed. Also the codes used in snapshots. */
 export const LEASE_GRANTED = 0;
 export const LEASE_IMPLICIT = 1;
+/** A granted lease that can no longer be renewed. */
+export const LEASE_DRAINING = 2;
 
 export interface NewLease {
   readonly id: string;
@@ -92,6 +94,25 @@ export class LeaseTable {
     return this.#size;
   }
 
+  /** Slots are numbered from 0. A lease keeps its slot, so iterating over them may be spread over time. */
+  get slotCount(): number {
+    return this.#heap.length;
+  }
+
+  /** Returns undefined for a free slot. */
+  idAt(slot: number): string | undefined {
+    return this.#heapIndex[slot] === NO_SLOT ? undefined : leaseFromWords(this.#idHigh[slot]!, this.#idLow[slot]!);
+  }
+
+  isImplicitAt(slot: number): boolean {
+    return this.#kinds[slot] === LEASE_IMPLICIT;
+  }
+
+  isDraining(id: string): boolean {
+    const slot = this.#shard(id).get(id);
+    return slot !== undefined && this.#kinds[slot] === LEASE_DRAINING;
+  }
+
   countOf(owner: string): number {
     return this.#usageByOwner.get(owner)?.leases ?? 0;
   }
@@ -127,16 +148,24 @@ export class LeaseTable {
   }
 
   /**
-   * Resets a live lease to its full TTL and returns that TTL. Returns 0 if the lease does not exist
-   * or is already due, since a due lease cannot be renewed.
+   * Resets a live lease to its full TTL and returns that TTL. Returns 0 if the lease does not exist,
+   * is already due or is draining, since such a lease cannot be renewed.
    */
   renew(id: string, clockMs: number): number {
     const slot = this.#shard(id).get(id);
-    if (slot === undefined || this.#dueMs[slot]! <= clockMs) return 0;
+    if (slot === undefined || this.#dueMs[slot]! <= clockMs || this.#kinds[slot] === LEASE_DRAINING) return 0;
     const ttlMs = this.#ttlMs[slot]!;
     this.#dueMs[slot] = leaseDeadline(clockMs, ttlMs);
     this.#siftDown(this.#siftUp(this.#heapIndex[slot]!));
     return ttlMs;
+  }
+
+  /** Stops the renewals of a granted lease. Returns false if there is no such lease. */
+  drain(id: string): boolean {
+    const slot = this.#shard(id).get(id);
+    if (slot === undefined || this.#kinds[slot] === LEASE_IMPLICIT) return false;
+    this.#kinds[slot] = LEASE_DRAINING;
+    return true;
   }
 
   /** The earliest deadline, or undefined if there are no leases. */

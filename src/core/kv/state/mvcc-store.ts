@@ -17,6 +17,7 @@ import { LeaseWriterCache } from "../auth/lease-writer-cache.ts";
 import type { UserQuota } from "../auth/user-quota.ts";
 import type { LimitExcess } from "../rejections.ts";
 import { findLimitExcess, limitAppliesTo, UsageCounters, type StorageUsage } from "./usage-counters.ts";
+import { ReservedPrefixes } from "./reserved-prefixes.ts";
 
 const EMPTY_BYTES = new Uint8Array(0);
 
@@ -31,6 +32,7 @@ export class MvccStore {
   readonly leaseWriters: LeaseWriterCache = new LeaseWriterCache(this.authStore);
   readonly ledger: HistoryLedger;
   readonly usageCounters: UsageCounters;
+  readonly reservedPrefixes: ReservedPrefixes;
   /** Logical size of the live keys (docs/formats.md). */
   #liveByteCount: number = 0;
   /** Reused for every record. The table copies what it needs from them. */
@@ -42,6 +44,7 @@ export class MvccStore {
   constructor(table: Table, limits: HistoryLimits, compactRevision: number) {
     this.table = table;
     this.usageCounters = new UsageCounters(this.authStore, table);
+    this.reservedPrefixes = new ReservedPrefixes(table);
     this.ledger = new HistoryLedger(limits, compactRevision);
     this.#putRecord = { key: EMPTY_BYTES, value: EMPTY_BYTES, revision: 0, lease: undefined };
     this.#deletedRecord = { key: EMPTY_BYTES, revision: 0, cause: "request" };
@@ -129,6 +132,7 @@ export class MvccStore {
 
   /** Accounts for a record that was restored into the table. */
   onRestored(key: Uint8Array, value: Uint8Array): void {
+    this.reservedPrefixes.onKeyCreated(key);
     this.#liveByteCount += RECORD_OVERHEAD_BYTES + key.length + value.length;
     if (this.usageCounters.isActive) this.usageCounters.record(key, 1, key.length + value.length);
   }
@@ -152,7 +156,7 @@ export class MvccStore {
       const superseded = RECORD_OVERHEAD_BYTES + key.length + table.valueBytes(previous);
       bytes += superseded;
       this.#liveByteCount -= superseded;
-    }
+    } else this.reservedPrefixes.onKeyCreated(key);
     this.ledger.add(revision, bytes);
     if (this.usageCounters.isActive)
       this.usageCounters.record(

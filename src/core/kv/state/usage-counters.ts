@@ -7,7 +7,8 @@
 import { mapKey, type KeyInterval } from "../../bytes.ts";
 import { prefixInterval, type UsageLimit } from "../auth/usage-limits.ts";
 import { ROOT, type AuthStore } from "../auth/auth-store.ts";
-import { spanToInterval, mergeSpans, type Span } from "../auth/grants.ts";
+import { spanToInterval, mergeSpans } from "../auth/grants.ts";
+import type { Span } from "../../key-spans.ts";
 import { KeyRangeSet } from "../auth/key-range-set.ts";
 import type { LimitExcess } from "../rejections.ts";
 import { IntervalIndex } from "../table/interval-index.ts";

@@ -115,6 +115,7 @@ const COMMANDS: Cases<keyof typeof command & `OP_${string}`> = {
     ["write", write((batch) => batch.renewLeases([SECRET_LEASE]))],
     ["any user", write((batch) => batch.renewLeases([EMPTY_LEASE]))],
   ],
+  OP_LEASE_DRAIN: [["write", write((batch) => batch.drainLease(SECRET_LEASE, key, 1))]],
   OP_LEASE_REVOKE: [["write", write((batch) => batch.revokeLease(SECRET_LEASE)), reseed]],
   OP_SESSION_OPEN: [
     [
@@ -169,6 +170,7 @@ const REQUESTS: Cases<Exclude<RequestKind, "write">> = {
     ["read", { lease: { id: SECRET_LEASE, keys: true } }, reveals],
     ["any user", { lease: { id: SECRET_LEASE } }],
   ],
+  survey: [["any user", { survey: bytes('{"kind":"search","text":"-","prefixBytes":0,"start":"","limit":1,"revision":0}') }]],
   leases: [["root", { leases: true }]],
   members: [["any user", { members: true }]],
   accounts: [

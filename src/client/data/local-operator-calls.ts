@@ -1,0 +1,45 @@
+/** Sends surveys and the command that drains a lease. See the OperatorCalls interface. */
+import { EngineError } from "../../errors.ts";
+import { decodeJson, encodeJson } from "../../host/text.ts";
+import { ANY_STALENESS } from "../../protocol/messages.ts";
+import type { SurveyQuery, SurveyResult } from "../../core/surveys.ts";
+import type { SenderContext } from "../calls/client-context.ts";
+import type { CallOptions } from "../kv.ts";
+import { LEASE_DRAIN_FEATURE_LEVEL } from "../../core/feature-levels.ts";
+import type { LeasedKey, OperatorCalls, SurveyOptions } from "../operator-calls.ts";
+
+export class LocalOperatorCalls implements OperatorCalls {
+  readonly #context: SenderContext;
+
+  constructor(context: SenderContext) {
+    this.#context = context;
+  }
+
+  async survey<Query extends SurveyQuery>(query: Query, options: SurveyOptions): Promise<SurveyResult<Query["kind"]>> {
+    const context = this.#context;
+    const { signal, consistency = "linearizable" } = options;
+    const timeoutMs = context.timeout(options.timeoutMs, signal);
+    const freshness = { consistency, minRevision: 0, stalenessMsMax: options.consistency && ANY_STALENESS } as const;
+    const { call, reply } = context.calls.request<"survey">(timeoutMs, (id) => {
+      return { kind: "survey", call: id, query: encodeJson(query), ...freshness, timeoutMs };
+    });
+    const result = decodeJson((await context.cancellable(signal, call, reply)).result) as SurveyResult<Query["kind"]> | undefined;
+    if (Array.isArray(result?.items)) return result;
+    throw new EngineError("UNSUPPORTED", "the member returned a malformed survey", { feature: "inspect", server: "member" });
+  }
+
+  async drainLease({ key, createRevision, lease }: LeasedKey, options: CallOptions): Promise<boolean> {
+    const context = this.#context;
+    const { signal } = options;
+    const send = (timeoutMs: number): Promise<void> =>
+      context.command({ signal, timeoutMs }, (batch) => batch.drainLease(lease, key, createRevision));
+    const timeoutMs = context.timeout(options.timeoutMs, signal);
+    try {
+      await context.withFeatureLevel(LEASE_DRAIN_FEATURE_LEVEL, { signal, timeoutMs }, send);
+      return true;
+    } catch (error) {
+      if (EngineError.is(error, "NOT_FOUND")) return false;
+      throw error;
+    }
+  }
+}

@@ -1,0 +1,21 @@
+/** The calls behind `client.inspect` that the public primitives cannot express. Not part of the public API. */
+import type { SurveyQuery, SurveyResult } from "../core/surveys.ts";
+import type { CallOptions, LeaseId } from "./kv.ts";
+
+export interface SurveyOptions extends CallOptions {
+  /** "eventual" accepts any local state. Defaults to a linearizable read. */
+  readonly consistency?: "eventual" | undefined;
+}
+
+/** A leased key as it was read. */
+export interface LeasedKey {
+  readonly key: Uint8Array;
+  readonly createRevision: number;
+  readonly lease: LeaseId;
+}
+
+export interface OperatorCalls {
+  survey<Query extends SurveyQuery>(query: Query, options: SurveyOptions): Promise<SurveyResult<Query["kind"]>>;
+  /** Stops all renewals of the key's lease. Resolves with false, and does nothing, if the key has been deleted since. */
+  drainLease(key: LeasedKey, options: CallOptions): Promise<boolean>;
+}

@@ -1,0 +1,66 @@
+/**
+ * The prefixes that end with the reserved segment `__d-engine/`, under which recipes keep their state. Namespaces
+ * and job names put that segment anywhere in the key space, so without this index, listing schedules or queues would
+ * visit every key. It is derived from the keys, is not replicated, and may contain prefixes that no longer have any.
+ */
+import { mapKey, mapKeyToBytes, prefixEnd } from "../../bytes.ts";
+import { RESERVED_PREFIX_BYTES_MAX, RESERVED_PREFIXES_MAX } from "../../limits.ts";
+import type { Table } from "../table/table.ts";
+import { RESERVED_SEGMENT } from "../../recipe-keys.ts";
+
+const SEGMENT_BYTES = mapKeyToBytes(RESERVED_SEGMENT);
+const UNDERSCORE = 0x5f;
+
+export class ReservedPrefixes {
+  /** Set once a prefix had to be left out. */
+  isIncomplete = false;
+  readonly #table: Table;
+  /** One character per byte. */
+  readonly #prefixes = new Set<string>();
+  #sweep: Iterator<string, undefined> | undefined;
+
+  constructor(table: Table) {
+    this.#table = table;
+  }
+
+  /** The iterator stays valid while prefixes are added and removed. */
+  *values(): Generator<string, undefined> {
+    yield RESERVED_SEGMENT;
+    yield* this.#prefixes;
+  }
+
+  onKeyCreated(key: Uint8Array): void {
+    const last = Math.min(key.length, RESERVED_PREFIX_BYTES_MAX) - SEGMENT_BYTES.length;
+    // The segment starts with two underscores, so testing every second byte finds one of them.
+    for (let at = 1; at <= last + 1; at += 2) {
+      if (key[at] !== UNDERSCORE) continue;
+      const start = isSegmentAt(key, at - 1) ? at - 1 : isSegmentAt(key, at) ? at : -1;
+      if (start > 0) this.#add(mapKey(key.subarray(0, start + SEGMENT_BYTES.length)));
+      if (start >= 0) return;
+    }
+  }
+
+  #add(prefix: string): void {
+    if (this.#prefixes.has(prefix)) return;
+    // Checking two prefixes for each new one keeps the unused ones from accumulating.
+    this.#dropNextIfUnused();
+    this.#dropNextIfUnused();
+    if (this.#prefixes.size < RESERVED_PREFIXES_MAX) this.#prefixes.add(prefix);
+    else this.isIncomplete = true;
+  }
+
+  #dropNextIfUnused(): void {
+    const prefix = (this.#sweep ??= this.#prefixes.values()).next().value;
+    if (prefix === undefined) {
+      this.#sweep = undefined;
+      return;
+    }
+    const start = mapKeyToBytes(prefix);
+    if (this.#table.count({ start, end: prefixEnd(start) }) === 0) this.#prefixes.delete(prefix);
+  }
+}
+
+function isSegmentAt(key: Uint8Array, at: number): boolean {
+  for (let i = 0; i < SEGMENT_BYTES.length; i++) if (key[at + i] !== SEGMENT_BYTES[i]) return false;
+  return true;
+}

@@ -1,0 +1,72 @@
+/**
+ * The queries and results of the "survey" call, which backs `client.inspect`. Both are JSON on every transport, and
+ * keys in them are strings with one character per byte (mapKey).
+ */
+
+interface SurveyBounds {
+  /** Only keys from here on are considered, up to `end` if it is set. */
+  readonly start: string;
+  readonly end?: string | undefined;
+  readonly limit: number;
+  /** 0 for the current one. */
+  readonly revision: number;
+}
+
+export type SurveyQuery = SurveyBounds &
+  (
+    | { readonly kind: "children"; readonly prefixBytes: number; readonly delimiter: string; readonly sizes: boolean }
+    | {
+        readonly kind: "search";
+        readonly text: string;
+        /** The length of a namespace's prefix, which is not searched. */
+        readonly prefixBytes: number;
+        readonly inKeys: boolean;
+        readonly inValues: boolean;
+        readonly ignoreCase: boolean;
+      }
+    /** The queues of locks. With `isExact`, only that of the lock whose keys start with `start`. */
+    | { readonly kind: "locks"; readonly isExact: boolean }
+    | { readonly kind: "leases" }
+    /** The prefixes that end with the reserved segment and `suffix`, and have a key. */
+    | { readonly kind: "reserved"; readonly suffix: string }
+  );
+
+export interface SurveyedCandidate {
+  /** The key, without the lock's prefix. */
+  readonly suffix: string;
+  readonly lease: string;
+  readonly token: number;
+  /** Truncated. */
+  readonly value: string;
+  /** The timestamp of `token`. */
+  readonly queuedAtMs?: number | undefined;
+  /** The value of its stamp (recipe-keys.ts). */
+  readonly stamp?: string | undefined;
+  readonly isDraining: boolean;
+}
+
+export interface SurveyItems {
+  readonly children: { readonly key: string; readonly isDirectory: boolean; keys?: number; bytes?: number };
+  readonly search: {
+    readonly key: string;
+    readonly modRevision: number;
+    readonly bytes: number;
+    readonly excerpt?: string | undefined;
+  };
+  /** `prefix` is the name with a slash. `candidates` has the oldest of `count`. */
+  readonly locks: { readonly prefix: string; readonly candidates: readonly SurveyedCandidate[]; readonly count: number };
+  readonly leases: {
+    readonly id: string;
+    readonly ttlMs: number;
+    readonly remainingMs: number;
+    readonly keyCount: number;
+    readonly keys: readonly string[];
+  };
+  readonly reserved: string;
+}
+
+export interface SurveyResult<K extends SurveyQuery["kind"] = SurveyQuery["kind"]> {
+  readonly items: readonly SurveyItems[K][];
+  readonly more: boolean;
+  readonly revision: number;
+}

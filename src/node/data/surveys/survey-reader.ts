@@ -1,0 +1,104 @@
+/**
+ * Runs one survey in slices at a pinned revision. Unlike other reads, a survey is not denied if its caller lacks a
+ * permission: it sees only the keys that the caller may read.
+ */
+import { assert } from "../../../core/assert.ts";
+import { authorize, readableSpans, REQUIRES_ADMIN } from "../../../core/kv/auth/authorizer.ts";
+import type { Caller } from "../../../core/kv/auth/caller.ts";
+import { AFTER_ALL_KEYS, clipSpan, type Span } from "../../../core/key-spans.ts";
+import type { KvMachine } from "../../../core/kv/machine/machine.ts";
+import type { ReadRejection } from "../../../core/kv/reads/point-reads.ts";
+import type { ReadView } from "../../../core/kv/reads/range-reader.ts";
+import { encodeJson } from "../../../host/text.ts";
+import type { SurveyQuery } from "../../../core/surveys.ts";
+import { SURVEY_SLICE_RECORDS } from "../../limits.ts";
+import { listLeases, listLocks, listReserved } from "./coordination-surveys.ts";
+import { listChildren, searchKeys } from "./key-surveys.ts";
+import type { SurveyPage } from "./survey-page.ts";
+import { VisibleKeys, type Sliced } from "./visible-keys.ts";
+
+export interface SurveyReaderOptions {
+  readonly machine: KvMachine;
+  readonly query: SurveyQuery;
+  /** Undefined for the application, which may read everything. */
+  readonly caller: Caller | undefined;
+  /** Returns this member's reading of the lease clock. */
+  readonly clockMs: () => number;
+}
+
+/** Call step() until it returns true and then result(), or cancel(). */
+export class SurveyReader {
+  readonly #options: SurveyReaderOptions;
+  readonly #view: ReadView | ReadRejection;
+  #steps: Sliced<SurveyPage<unknown>> | undefined;
+  #page: SurveyPage<unknown> | undefined;
+
+  constructor(options: SurveyReaderOptions) {
+    this.#options = options;
+    this.#view = options.machine.openView(options.query.revision || options.machine.revision);
+  }
+
+  step(recordsMax: number): boolean {
+    if ("rejected" in this.#view) return true;
+    this.#steps ??= this.#run(this.#view);
+    for (let budget = Math.min(recordsMax, SURVEY_SLICE_RECORDS); budget > 0;) {
+      const next = this.#steps.next();
+      if (next.done === true) {
+        this.#page = next.value;
+        this.cancel();
+        return true;
+      }
+      budget -= next.value;
+    }
+    return false;
+  }
+
+  /** Returns the encoded SurveyResult. */
+  result(): Uint8Array | ReadRejection {
+    if ("rejected" in this.#view) return this.#view;
+    assert(this.#page !== undefined, "step() must finish the survey before result() is called");
+    return encodeJson({ items: this.#page.items, more: this.#page.more, revision: this.#view.revision });
+  }
+
+  cancel(): void {
+    if ("pin" in this.#view) this.#view.pin.release();
+  }
+
+  /** Starts over if the caller's permissions have changed in the meantime. The call's timeout bounds the loop. */
+  *#run({ table, revision }: ReadView): Sliced<SurveyPage<unknown>> {
+    for (;;) {
+      const access = this.#readAccess();
+      const page = yield* this.#survey(new VisibleKeys(table, revision, access.spans), access.seesAllLeases);
+      if (JSON.stringify(access) === JSON.stringify(this.#readAccess())) return page;
+    }
+  }
+
+  #readAccess(): { readonly spans: readonly Span[]; readonly seesAllLeases: boolean } {
+    const { machine, query, caller } = this.#options;
+    const bounds: Span = [query.start, query.end ?? AFTER_ALL_KEYS];
+    const isAdmin = caller === undefined || authorize(machine.authStore, caller, REQUIRES_ADMIN) === undefined;
+    const spans = isAdmin ? [bounds] : readableSpans(machine.authStore, caller).map((span) => clipSpan(span, bounds));
+    return {
+      spans: spans.filter(([start, end]) => start < end),
+      seesAllLeases: isAdmin && query.start === "" && query.end === undefined,
+    };
+  }
+
+  #survey(keys: VisibleKeys, seesAllLeases: boolean): Sliced<SurveyPage<unknown>> {
+    const { machine, query, clockMs } = this.#options;
+    const { leaseTable: leases, reservedPrefixes } = machine;
+    const state = { keys, leases, reservedPrefixes, seesAllLeases, clockMs, timeOf: machine.timeOf.bind(machine) };
+    switch (query.kind) {
+      case "children":
+        return listChildren(keys, query);
+      case "search":
+        return searchKeys(keys, query);
+      case "locks":
+        return listLocks(state, query);
+      case "leases":
+        return listLeases(state, query);
+      case "reserved":
+        return listReserved(state, query);
+    }
+  }
+}

@@ -1,0 +1,58 @@
+/** Finds out from history when a holder without a stamp acquired its lock: when enough older candidates had left. */
+import type { LockHolder, LockInfo } from "../../client/inspection.ts";
+import type { CallOptions, Revision } from "../../client/kv.ts";
+import { EngineError } from "../../errors.ts";
+import { Cancellation } from "../cancellation.ts";
+import { INSPECT_BLOCKERS_MAX } from "../limits.ts";
+import { candidateSuffix, departedSuffix, isCandidate } from "../locks/lock-keys.ts";
+import { parseLockValue } from "../locks/lock-values.ts";
+import { closedError } from "../recipe-errors.ts";
+import type { Scope } from "../scope.ts";
+
+interface Holding {
+  readonly lock: LockInfo;
+  readonly holder: LockHolder;
+  /** A revision at which it held the lock. */
+  readonly revision: Revision;
+}
+
+/** Resolves with undefined if that history is compacted, too long, or not readable by the caller. */
+export async function findAcquisitionTime(scope: Scope, holding: Holding, options: CallOptions): Promise<Date | undefined> {
+  try {
+    const revision = await findAcquisitionRevision(scope, holding, options);
+    return revision === undefined ? undefined : await scope.client.timeOf(revision, options);
+  } catch (error) {
+    if (EngineError.is(error, "COMPACTED") || EngineError.is(error, "PERMISSION_DENIED")) return undefined;
+    throw error;
+  }
+}
+
+async function findAcquisitionRevision(
+  { client, host }: Scope,
+  { lock: { name, permits = 1 }, holder: { token, mode }, revision }: Holding,
+  options: CallOptions,
+): Promise<Revision | undefined> {
+  const range = { prefix: `${name}/` };
+  const { kvs, more } = await client.range(range, { ...options, revision: token, limit: INSPECT_BLOCKERS_MAX });
+  if (more) return undefined;
+  const blockers = new Set(
+    kvs
+      .filter(
+        (kv) => kv.createRevision < token && isCandidate(name, kv) && (mode !== "shared" || !parseLockValue(kv.value).isShared),
+      )
+      .map((kv) => candidateSuffix(name, kv)),
+  );
+  if (blockers.size < permits) return token;
+  let acquiredAt: Revision | undefined;
+  const waiting = new Cancellation();
+  const undo = waiting.cancelAfter(host.clock, options.timeoutMs ?? host.timeoutMs, () => closedError("watch"));
+  const watch = client.watch(range, { fromRevision: token + 1, only: "deletes", progressMs: 0, signal: options.signal });
+  await waiting
+    .consumeWatch(watch, (batch) => {
+      for (const event of batch.kind === "events" ? batch.events : []) blockers.delete(departedSuffix(name, event)!);
+      if (blockers.size < permits) acquiredAt = batch.revision;
+      return acquiredAt !== undefined || batch.revision > revision;
+    })
+    .finally(undo);
+  return acquiredAt;
+}

@@ -1,0 +1,145 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import type { ScheduleInfo } from "../../client/inspection.ts";
+import type { Replicas } from "../test/replicas.ts";
+import { createReader, openInspectedReplicas } from "./test/inspected-replicas.ts";
+
+const ignore = (): void => {};
+
+async function scheduleOf(sim: Replicas): Promise<ScheduleInfo> {
+  return (await sim.wait(sim.engines[2].inspect.schedules())).schedules[0]!;
+}
+
+test("a holder's time is when it acquired the lock, not when it queued, and survives compaction", async (context) => {
+  const sim = await openInspectedReplicas(context);
+  const [a, b, c] = sim.engines;
+  const wallNow = async (): Promise<number> => (await sim.wait(c.timeOf((await sim.wait(c.put("now", ""))).revision)))!.getTime();
+  const first = await sim.wait(a.lock("l", { owner: "a" }));
+  const queuedAt = await wallNow();
+  const second = b.lock("l", { owner: "b", timeoutMs: 60_000 });
+  await sim.advance(5_000);
+  const [contended] = (await sim.wait(c.inspect.locks())).locks;
+  assert.deepEqual([contended!.holders[0]!.owner, contended!.waiters[0]!.owner, contended!.waiting], ["a", "b", 1]);
+  assert.ok(Math.abs(contended!.waiters[0]!.since!.getTime() - queuedAt) < 200);
+  const releasedAt = await wallNow();
+  await sim.wait(first.release());
+  const { token } = await sim.wait(second);
+  for (const isCompacted of [false, true]) {
+    const [holder] = (await sim.wait(c.inspect.locks())).locks[0]!.holders;
+    assert.equal(holder!.token, token);
+    assert.ok(Math.abs(holder!.since!.getTime() - releasedAt) < 200, `compacted: ${isCompacted}`);
+    await sim.advance(3_000);
+    await sim.wait(c.maintenance.compact((await sim.wait(c.put("now", ""))).revision));
+  }
+});
+
+test("locks(), leases() and queues() list each kind, and only what the caller may read", async (context) => {
+  const sim = await openInspectedReplicas(context);
+  const [a, b] = sim.engines;
+  await sim.wait(Promise.all([a, b].map((engine) => engine.lock("team/shared", { mode: "shared" }))));
+  await sim.wait(a.election("elected").campaign());
+  for (const engine of sim.engines) engine.semaphore("pool", { permits: 2 }).acquire({ timeoutMs: 60_000 }).catch(ignore);
+  a.singleton("single", () => sim.sleep(60_000));
+  a.singleton("broken", { onError: ignore }, () => Promise.reject(new Error("no database")));
+  await sim.wait(
+    Promise.all([a.queue("mail").add(1), a.namespace("team/").queue("reports").add(1), a.put("ttl", "", { ttlMs: 60_000 })]),
+  );
+  a.queue("idle").work(ignore);
+  await sim.advance(8_000);
+  const { locks } = await sim.wait(b.inspect.locks());
+  assert.deepEqual(
+    locks
+      .filter(({ name }) => name !== "broken")
+      .map((lock) => [lock.displayName, lock.kind, lock.permits, lock.holding, lock.waiting]),
+    [
+      ["pool", "semaphore", 2, 2, 1],
+      ["elected", "election", undefined, 1, 0],
+      ["single", "singleton", undefined, 1, 0],
+      ["team/shared", "lock", undefined, 2, 0],
+    ],
+  );
+  const broken = locks.find(({ name }) => name === "broken")!;
+  assert.deepEqual([broken.kind, broken.lastFailure?.error, broken.failures > 1], ["singleton", "no database", true]);
+  assert.equal((await sim.wait(b.inspect.locks({ limit: 2 }))).more, true);
+  const { queues } = await sim.wait(b.inspect.queues());
+  assert.deepEqual(
+    queues.map(({ namespace, name, waiting }) => `${namespace}${name} ${waiting}`),
+    ["idle 0", "mail 1", "team/reports 1"],
+  );
+  assert.ok((await sim.wait(b.inspect.leases())).leases.some(({ keys, ttlMs }) => keys[0] === "ttl" && ttlMs === 60_000));
+
+  const reader = await createReader(sim, { prefix: "team/" });
+  for (const [client, prefix] of [
+    [reader, "team/"],
+    [a.namespace("team/"), ""],
+  ] as const) {
+    assert.deepEqual(
+      (await sim.wait(client.inspect.locks())).locks.map(({ name }) => name),
+      [`${prefix}shared`],
+    );
+    assert.deepEqual(
+      (await sim.wait(client.inspect.queues())).queues.map(({ namespace }) => namespace),
+      [prefix],
+    );
+    assert.deepEqual(
+      (await sim.wait(client.inspect.leases())).leases.map(({ keys }) => String(keys[0]).startsWith(`${prefix}shared/`)),
+      [true, true],
+    );
+  }
+});
+
+test("a schedule's last failure stays visible after many successes, and once no replica runs it", async (context) => {
+  const sim = await openInspectedReplicas(context);
+  let runs = 0;
+  const job = sim.engines[0].schedule("jobs/report", { everyMs: 1_000, owner: "a", onError: ignore }, async () => {
+    await sim.sleep(300);
+    if (++runs === 2) throw new Error("disk full");
+  });
+  await sim.advance(15_500);
+  const live = await scheduleOf(sim);
+  assert.deepEqual(
+    [live.name, live.everyMs, live.owner, live.replicas, live.consecutiveFailures],
+    ["jobs/report", 1_000, "a", 1, 0],
+  );
+  assert.ok(live.nextAt! > live.runs[0]!.scheduledAt);
+  await sim.wait(job.close());
+  const { runs: listed, replicas, nextAt, totals, lastFailure } = await scheduleOf(sim);
+  assert.deepEqual([replicas, nextAt, totals], [0, undefined, { succeeded: runs - 1, failed: 1, lost: 0, skipped: 0 }]);
+  assert.deepEqual([listed.length, listed.at(-1), lastFailure!.error], [11, lastFailure, "disk full"]);
+  assert.ok(Math.abs(lastFailure!.durationMs! - 300) < 10);
+  await assert.rejects(sim.wait(sim.engines[1].inspect.runSchedule("jobs/report")), { code: "REJECTED" });
+  const reader = await createReader(sim, { prefix: "other/" });
+  assert.deepEqual((await sim.wait(reader.inspect.schedules())).schedules, []);
+});
+
+test("a paused schedule drops its occurrences but runs on request, and a run whose replica dies is lost", async (context) => {
+  const sim = await openInspectedReplicas(context);
+  const { inspect } = sim.engines[2];
+  let runs = 0;
+  let durationMs = 0;
+  sim.engines[0].schedule("job", { everyMs: 1_000, missed: "all", onError: ignore }, () => (runs++, sim.sleep(durationMs)));
+  await sim.advance(2_000);
+  await assert.rejects(sim.wait(inspect.pauseSchedule("typo")), { code: "NOT_FOUND" });
+  await sim.wait(inspect.pauseSchedule("job"));
+  await sim.advance(100);
+  runs = 0;
+  await sim.advance(5_000);
+  await sim.wait(inspect.runSchedule("job"));
+  await sim.advance(2_000);
+  const paused = await scheduleOf(sim);
+  assert.deepEqual([runs, paused.isPaused, paused.nextAt], [1, true, undefined]);
+  assert.deepEqual([paused.runs[0]!.isManual, paused.runs[0]!.outcome], [true, "succeeded"]);
+  await sim.wait(inspect.resumeSchedule("job"));
+  await sim.advance(1_000);
+  assert.equal(runs, 2, "the dropped occurrences are not caught up");
+  durationMs = 600_000;
+  await sim.advance(3_000);
+  assert.deepEqual(
+    (await scheduleOf(sim)).runs.slice(0, 2).map(({ outcome }) => outcome),
+    ["skipped", "running"],
+  );
+  sim.kill(sim.node("n1"));
+  await sim.advance(15_000);
+  const orphaned = await scheduleOf(sim);
+  assert.deepEqual([orphaned.isRunning, orphaned.lastFailure?.outcome, orphaned.consecutiveFailures], [false, "lost", 1]);
+});

@@ -1,0 +1,74 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import type { Client } from "../../client/client.ts";
+import type { ChildrenOptions, SearchOptions } from "../../client/inspection.ts";
+import type { Key } from "../../client/kv.ts";
+import { SimClients } from "../../testing/simulated/sim-clients.ts";
+import type { Replicas } from "../test/replicas.ts";
+import { createReader, openInspectedReplicas } from "./test/inspected-replicas.ts";
+
+const DATA = { "app/": "", "app/a/1": "one", "app/a/2": "Zwei Äpfel", "app/b/1": "secret one", "app/c": "x", top: "app" };
+
+async function fill(sim: Replicas, data: Readonly<Record<string, string>> = DATA): Promise<void> {
+  await sim.wait(Promise.all(Object.entries(data).map(([key, value]) => sim.engines[0].put(key, value))));
+}
+
+async function list(sim: Replicas, client: Client, prefix: Key, options?: ChildrenOptions): Promise<string[]> {
+  const { children, more } = await sim.wait(client.inspect.children(prefix, options));
+  return [...children.map(({ key, kind, keys, bytes }) => `${String(key)} ${kind} ${keys} ${bytes}`), ...(more ? ["more"] : [])];
+}
+
+async function find(sim: Replicas, client: Client, text: string, options?: SearchOptions): Promise<string[]> {
+  const { matches, more } = await sim.wait(client.inspect.search({ all: true }, text, options));
+  return [...matches.map(({ key, excerpt }) => `${String(key)} ${excerpt}`), ...(more ? ["more"] : [])];
+}
+
+test("children() lists keys and directories with their sizes, page by page and at an earlier revision", async (context) => {
+  const sim = await openInspectedReplicas(context);
+  await fill(sim);
+  const remote = await sim.wait(new SimClients(sim).connect({}));
+  for (const client of [sim.engines[0], remote]) {
+    assert.deepEqual(await list(sim, client, ""), ["app/ directory 5 55", "top key 1 6"]);
+    assert.deepEqual(await list(sim, client, "app/", { limit: 2 }), ["app/ key 1 4", "app/a/ directory 2 28", "more"]);
+    const rest = await list(sim, client, "app/", { after: "app/a/", sizes: false });
+    assert.deepEqual(rest, ["app/b/ directory undefined undefined", "app/c key 1 6"]);
+    assert.deepEqual(await list(sim, client, "", { delimiter: "pp" }), ["app directory 5 55", "top key 1 6"]);
+  }
+  const { revision } = await sim.wait(remote.inspect.children(""));
+  await sim.wait(remote.delete({ prefix: "app/" }));
+  await sim.wait(remote.put(Uint8Array.of(0xff, 0x2f, 1), ""));
+  assert.deepEqual(await list(sim, remote, ""), ["top key 1 6", "255,47 directory 1 3"]);
+  assert.deepEqual(await list(sim, remote, "", { revision }), ["app/ directory 5 55", "top key 1 6"]);
+  await sim.wait(remote.maintenance.compact(revision + 1));
+  await assert.rejects(list(sim, remote, "", { revision }), { code: "COMPACTED" });
+  await sim.wait(remote.close());
+});
+
+test("search() finds text in keys and values, with an excerpt", async (context) => {
+  const sim = await openInspectedReplicas(context);
+  await fill(sim, { ...DATA, long: `${"é".repeat(100)} needle ${"é".repeat(100)}` });
+  const [engine] = sim.engines;
+  assert.deepEqual(await find(sim, engine, "one"), ["app/a/1 one", "app/b/1 secret one"]);
+  assert.deepEqual(await find(sim, engine, "app", { in: "values" }), ["top app"]);
+  assert.deepEqual(await find(sim, engine, "app", { in: "keys", after: "app/", limit: 1 }), ["app/a/1 undefined", "more"]);
+  assert.deepEqual(await find(sim, engine, "zwei"), []);
+  for (const text of ["zWEI", "äPFEL"])
+    assert.deepEqual(await find(sim, engine, text, { ignoreCase: true }), ["app/a/2 Zwei Äpfel"]);
+  assert.deepEqual(await find(sim, engine, "needle"), [`long ...${"é".repeat(19)} needle ${"é".repeat(19)}...`]);
+  await assert.rejects(find(sim, engine, ""), { code: "INVALID_ARGUMENT" });
+});
+
+test("a user and a namespace see only the keys that they may read, also in counts and search results", async (context) => {
+  const sim = await openInspectedReplicas(context);
+  await fill(sim);
+  const [engine] = sim.engines;
+  const reader = await createReader(sim, { prefix: "app/a/" }, { start: "app/c", end: "app/d" });
+  assert.deepEqual(await list(sim, reader, ""), ["app/ directory 3 34"]);
+  assert.deepEqual(await list(sim, reader, "app/"), ["app/a/ directory 2 28", "app/c key 1 6"]);
+  assert.deepEqual(await list(sim, reader, "app/b/"), []);
+  assert.deepEqual(await find(sim, reader, "one", { limit: 1 }), ["app/a/1 one"]);
+  assert.deepEqual(await list(sim, reader.namespace("app/"), ""), ["a/ directory 2 28", "c key 1 6"]);
+  assert.deepEqual(await find(sim, engine.namespace("app/"), "app"), []);
+  assert.deepEqual(await find(sim, engine.namespace("app/").namespace("b/"), "one"), ["1 secret one"]);
+  assert.deepEqual(await list(sim, engine.as("nobody"), ""), []);
+});

@@ -1,0 +1,86 @@
+/** Implements inspect.children() and inspect.search(). */
+import { mapKey } from "../../core/bytes.ts";
+import { prefixSpan, type Span } from "../../core/key-spans.ts";
+import { toBytes, toInterval } from "../../client/calls/arguments.ts";
+import type { ChildrenOptions, ChildrenResult, PageOptions, SearchOptions, SearchResult } from "../../client/inspection.ts";
+import type { Key, KeyRange } from "../../client/kv.ts";
+import { checkChoice, checkFlag, checkNumber, checkOptions } from "../../client/validation.ts";
+import { invalidArgument } from "../../errors.ts";
+import { SEARCH_TEXT_BYTES_MAX, SURVEY_ITEMS_MAX } from "../../core/limits.ts";
+import { checkNonEmptyString } from "../data/key-prefix.ts";
+import { INSPECT_CHILDREN_DEFAULT, INSPECT_MATCHES_DEFAULT } from "../limits.ts";
+import type { Surveyor } from "./surveyor.ts";
+
+const PAGE_OPTIONS = ["signal", "timeoutMs", "revision", "after", "limit"];
+const CHILDREN_OPTIONS: ReadonlySet<string> = new Set([...PAGE_OPTIONS, "sizes", "delimiter"]);
+const SEARCH_OPTIONS: ReadonlySet<string> = new Set([...PAGE_OPTIONS, "in", "ignoreCase"]);
+
+export async function readChildren(surveyor: Surveyor, prefix: Key, options: ChildrenOptions = {}): Promise<ChildrenResult> {
+  checkPageOptions(options, CHILDREN_OPTIONS);
+  const { sizes = true, limit = INSPECT_CHILDREN_DEFAULT, revision = 0, after, signal, timeoutMs } = options;
+  checkFlag(sizes, "sizes");
+  const delimiter = encodeNeedle(options.delimiter ?? "/", "delimiter");
+  let span = surveyor.spanOf(prefix);
+  const prefixBytes = span[0].length;
+  if (after !== undefined) {
+    const last = surveyor.encode(after, "after");
+    const at = last.indexOf(delimiter, prefixBytes);
+    span = startAt(span, at < 0 ? `${last}\0` : prefixSpan(last.slice(0, at + delimiter.length))[1]);
+  }
+  const query = { kind: "children", prefixBytes, delimiter, sizes, limit, revision } as const;
+  const { items, ...page } = await surveyor.survey(span, query, { signal, timeoutMs });
+  const children = items.map(({ key, isDirectory, keys, bytes }) => {
+    return { key: surveyor.decode(key), kind: isDirectory ? "directory" : "key", keys, bytes } as const;
+  });
+  return { children, ...page };
+}
+
+export async function search(
+  surveyor: Surveyor,
+  range: KeyRange,
+  text: string,
+  options: SearchOptions = {},
+): Promise<SearchResult> {
+  checkPageOptions(options, SEARCH_OPTIONS);
+  const { in: where = "both", ignoreCase = false, limit = INSPECT_MATCHES_DEFAULT, revision = 0, after } = options;
+  checkChoice(where, "in", ["keys", "values", "both"]);
+  checkFlag(ignoreCase, "ignoreCase");
+  const { start, end } = toInterval(range);
+  let span: Span = [surveyor.encode(start, "range"), end === undefined ? surveyor.spanOf("")[1] : surveyor.encode(end, "range")];
+  if (after !== undefined) span = startAt(span, `${surveyor.encode(after, "after")}\0`);
+  const query = {
+    kind: "search",
+    text: encodeNeedle(text, "text"),
+    prefixBytes: surveyor.root.length,
+    inKeys: where !== "values",
+    inValues: where !== "keys",
+    ignoreCase,
+    limit,
+    revision,
+  } as const;
+  const { items, ...page } = await surveyor.survey(span, query, { signal: options.signal, timeoutMs: options.timeoutMs });
+  const matches = items.map(({ key, modRevision, bytes, excerpt }) => ({
+    key: surveyor.decode(key),
+    modRevision,
+    bytes,
+    excerpt,
+  }));
+  return { matches, ...page };
+}
+
+function checkPageOptions(options: PageOptions, known: ReadonlySet<string>): void {
+  checkOptions(options, known, "options");
+  checkNumber(options.limit, "limit", { min: 1, max: SURVEY_ITEMS_MAX });
+  checkNumber(options.revision, "revision", { min: 1 });
+}
+
+/** Moves the start of a span forward. A span that is exhausted becomes an empty one. */
+function startAt([start, end]: Span, position: string): Span {
+  return position >= end ? ["\0", "\0"] : [position > start ? position : start, end];
+}
+
+function encodeNeedle(text: string, argument: string): string {
+  const bytes = toBytes(checkNonEmptyString(text, argument), argument);
+  if (bytes.length > SEARCH_TEXT_BYTES_MAX) throw invalidArgument(argument, `must be at most ${SEARCH_TEXT_BYTES_MAX} bytes`);
+  return mapKey(bytes);
+}

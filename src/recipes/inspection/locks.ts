@@ -1,0 +1,136 @@
+/** Implements inspect.locks(), inspect.leases() and inspect.forceRelease(). */
+import { mapKeyToBytes } from "../../core/bytes.ts";
+import type { ForceReleaseOptions, Inspection, LockHolder, LockInfo, LockKind, LockWaiter } from "../../client/inspection.ts";
+import type { Revision } from "../../client/kv.ts";
+import { checkNumber, checkOptions } from "../../client/validation.ts";
+import { dateOf } from "../../host/clock.ts";
+import type { SurveyedCandidate, SurveyItems } from "../../core/surveys.ts";
+import { INSPECT_CANDIDATES_LISTED, INSPECT_CONCURRENT_READS, LOCK_OWNER_BYTES_MAX } from "../limits.ts";
+import { requireNonEmptyString } from "../locks/lock-request.ts";
+import { parseStamp } from "../locks/lock-stamp.ts";
+import { countHolders, parseLockValue } from "../locks/lock-values.ts";
+import { SEMAPHORES_PREFIX } from "../locks/semaphore.ts";
+import { findAcquisitionTime } from "./acquisition-time.ts";
+import { readRunLogs, toJobRun, type NamedRunLog } from "./run-logs.ts";
+import { mapInBatches, parseListing, type Listing, type Surveyor } from "./surveyor.ts";
+
+const LEASES_OPTIONS: ReadonlySet<string> = new Set(["signal", "timeoutMs", "limit"]);
+const RELEASE_OPTIONS: ReadonlySet<string> = new Set(["signal", "timeoutMs", "token"]);
+
+export interface LockListing {
+  readonly locks: readonly LockInfo[];
+  readonly more: boolean;
+}
+
+/** Lists locks without reading history, so that only a holder with a stamp has `since`. */
+export async function surveyLocks(
+  surveyor: Surveyor,
+  { prefix, limit, read }: Listing,
+  logs: readonly NamedRunLog[],
+): Promise<LockListing & { readonly revision: Revision }> {
+  const page = await surveyor.survey(surveyor.spanOf(prefix), { kind: "locks", isExact: false, limit }, read);
+  const logsByName = new Map(logs.map((log) => [log.name, log]));
+  const queues = new Map<string, Pick<SurveyItems["locks"], "candidates" | "count">>();
+  for (const queue of page.items) {
+    const name = surveyor.decodeName(queue.prefix.slice(0, -1));
+    if (name?.startsWith(prefix) === true) queues.set(name, queue);
+  }
+  // A singleton that keeps failing has no candidates while its replicas back off.
+  for (const { name, log } of logs)
+    if (log.kind === "singleton" && !page.more && !queues.has(name)) queues.set(name, { candidates: [], count: 0 });
+  const locks = [...queues.keys()].toSorted().map((name) => describeLock(name, queues.get(name)!, logsByName.get(name)));
+  return { locks: locks.slice(0, limit), more: page.more || locks.length > limit, revision: page.revision };
+}
+
+export async function readLocks(surveyor: Surveyor, listing: Listing): Promise<LockListing> {
+  const { logs } = await readRunLogs(surveyor, listing);
+  const { locks, more, revision } = await surveyLocks(surveyor, listing, logs);
+  const addTimes = async (lock: LockInfo): Promise<LockInfo> => ({
+    ...lock,
+    holders: await mapInBatches(lock.holders, 1, async (holder) => ({
+      ...holder,
+      since: holder.since ?? (await findAcquisitionTime(surveyor.scope, { lock, holder, revision }, listing.read)),
+    })),
+  });
+  return { locks: await mapInBatches(locks, INSPECT_CONCURRENT_READS, addTimes), more };
+}
+
+/** Returns one lock, or undefined if it has no candidates. */
+export async function readLock(surveyor: Surveyor, name: string, read: Listing["read"]): Promise<LockInfo | undefined> {
+  const queue = await readQueue(surveyor, name, read);
+  return queue && describeLock(name, queue, undefined);
+}
+
+async function readQueue(surveyor: Surveyor, name: string, read: Listing["read"]): Promise<SurveyItems["locks"] | undefined> {
+  return (await surveyor.survey(surveyor.spanOf(`${name}/`), { kind: "locks", isExact: true, limit: 1 }, read)).items[0];
+}
+
+function describeLock(
+  name: string,
+  { candidates, count }: Pick<SurveyItems["locks"], "candidates" | "count">,
+  named: NamedRunLog | undefined,
+): LockInfo {
+  const values = candidates.map(({ value }) => parseLockValue(mapKeyToBytes(value)));
+  const listedHolders = countHolders(values);
+  const permits = values[0]?.permits ?? 1;
+  // Of the candidates that the survey only counted, those of a semaphore hold the remaining permits.
+  const holding =
+    listedHolders < candidates.length ? listedHolders : values[0]?.isShared === true ? count : Math.min(count, permits);
+  const toWaiter = ({ suffix, lease, queuedAtMs }: SurveyedCandidate, at: number): LockWaiter => ({
+    key: `${name}/${suffix}`,
+    lease,
+    owner: Buffer.from(values[at]!.owner.subarray(0, LOCK_OWNER_BYTES_MAX)).toString(),
+    mode: values[at]!.isShared ? "shared" : "exclusive",
+    since: queuedAtMs === undefined ? undefined : dateOf(queuedAtMs),
+  });
+  const holders = candidates.slice(0, Math.min(holding, INSPECT_CANDIDATES_LISTED)).map((candidate, at): LockHolder => {
+    const stamp = parseStamp(candidate.stamp);
+    return {
+      ...toWaiter(candidate, at),
+      token: candidate.token,
+      since: stamp && dateOf(stamp.at),
+      isReleasing: candidate.isDraining,
+    };
+  });
+  const semaphoreAt = name.indexOf(SEMAPHORES_PREFIX);
+  const kind: LockKind = semaphoreAt >= 0 ? "semaphore" : (parseStamp(candidates[0]?.stamp)?.kind ?? named?.log.kind ?? "lock");
+  const failures = named?.log.kind === "singleton" ? named.log : undefined;
+  return {
+    name,
+    displayName: semaphoreAt < 0 ? name : name.replace(SEMAPHORES_PREFIX, ""),
+    kind,
+    permits: kind === "semaphore" ? permits : undefined,
+    holders,
+    holding,
+    waiters: candidates.slice(holding, holding + INSPECT_CANDIDATES_LISTED).map((each, at) => toWaiter(each, holding + at)),
+    waiting: count - holding,
+    lastFailure: failures?.lastFailure && toJobRun(failures.lastFailure),
+    failures: failures?.consecutiveFailures ?? 0,
+  };
+}
+
+export async function readLeases(
+  surveyor: Surveyor,
+  ...[options]: Parameters<Inspection["leases"]>
+): ReturnType<Inspection["leases"]> {
+  const { limit, read } = parseListing(options, LEASES_OPTIONS);
+  const { items, more } = await surveyor.survey(surveyor.spanOf(""), { kind: "leases", limit }, read);
+  return { leases: items.map((lease) => ({ ...lease, keys: lease.keys.map((key) => surveyor.decode(key)) })), more };
+}
+
+export async function forceRelease(surveyor: Surveyor, name: string, options: ForceReleaseOptions = {}): Promise<boolean> {
+  requireNonEmptyString(name, "name");
+  checkOptions(options, RELEASE_OPTIONS, "options");
+  const { token, ...call } = options;
+  checkNumber(token, "token", { min: 1 });
+  const { candidates = [] } = (await readQueue(surveyor, name, call)) ?? {};
+  const holders = candidates
+    .slice(0, countHolders(candidates.map(({ value }) => parseLockValue(mapKeyToBytes(value)))))
+    .filter((holder) => token === undefined || holder.token === token);
+  // Revoking the lease or deleting the key would admit the next holder while a partitioned one still relies on the lock.
+  const drained = await mapInBatches(holders, INSPECT_CONCURRENT_READS, ({ suffix, lease, token: createRevision }) => {
+    const key = mapKeyToBytes(surveyor.encode(`${name}/${suffix}`, "name"));
+    return surveyor.scope.operatorCalls.drainLease({ key, createRevision, lease }, call);
+  });
+  return drained.includes(true);
+}

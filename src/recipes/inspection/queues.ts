@@ -1,0 +1,48 @@
+/** Implements inspect.queues(). */
+import { RESERVED_SEGMENT } from "../../core/recipe-keys.ts";
+import type { QueueInfo } from "../../client/inspection.ts";
+import { INSPECT_CONCURRENT_READS } from "../limits.ts";
+import { readCounts } from "../queues/queue-counts.ts";
+import { QueueKeys, QUEUES_PREFIX } from "../queues/queue-keys.ts";
+import { skipIfDenied } from "./run-logs.ts";
+import { clipSpan } from "../../core/key-spans.ts";
+import { mapInBatches, type Listing, type Surveyor } from "./surveyor.ts";
+
+export async function readQueues(
+  surveyor: Surveyor,
+  { prefix, limit, read }: Listing,
+): Promise<{ readonly queues: readonly QueueInfo[]; readonly more: boolean }> {
+  const span = surveyor.spanOf(prefix);
+  const roots = await surveyor.survey(
+    span,
+    { kind: "reserved", suffix: QUEUES_PREFIX.slice(RESERVED_SEGMENT.length), limit },
+    read,
+  );
+  const found: Pick<QueueInfo, "name" | "namespace" | "prefix">[] = [];
+  let { more } = roots;
+  for (const item of roots.items) {
+    const root = surveyor.decodeName(item);
+    if (root?.endsWith(QUEUES_PREFIX) !== true) continue;
+    more ||= found.length === limit;
+    if (found.length === limit) break;
+    const query = {
+      kind: "children",
+      prefixBytes: item.length,
+      delimiter: "/",
+      sizes: false,
+      limit: limit - found.length,
+    } as const;
+    const page = await surveyor.survey(clipSpan(surveyor.spanOf(root), span), query, read);
+    more ||= page.more;
+    for (const { key, isDirectory } of page.items) {
+      const path = isDirectory ? surveyor.decodeName(key) : undefined;
+      if (path !== undefined)
+        found.push({ name: path.slice(root.length, -1), prefix: path, namespace: root.slice(0, -QUEUES_PREFIX.length) });
+    }
+  }
+  const queues = await mapInBatches(found, INSPECT_CONCURRENT_READS, async (queue) => {
+    const counts = await readCounts(surveyor.scope.client, new QueueKeys(queue.name, queue.namespace), read).catch(skipIfDenied);
+    return counts === undefined ? [] : [{ ...queue, ...counts }];
+  });
+  return { queues: queues.flat(), more };
+}

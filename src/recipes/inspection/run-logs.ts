@@ -1,0 +1,51 @@
+/** Finds and reads the run logs of jobs. */
+import type { JobRun } from "../../client/inspection.ts";
+import type { KeyValue } from "../../client/kv.ts";
+import { EngineError } from "../../errors.ts";
+import { dateOf } from "../../host/clock.ts";
+import { RUN_LOG_NAME, runLogKey } from "../jobs/job-keys.ts";
+import { parseRunLog, type LoggedRun, type RunLogState } from "../jobs/run-log-state.ts";
+import { INSPECT_CONCURRENT_READS } from "../limits.ts";
+import { mapInBatches, type Listing, type Surveyor } from "./surveyor.ts";
+
+export interface NamedRunLog {
+  readonly name: string;
+  readonly log: RunLogState;
+}
+
+export async function readRunLogs(
+  surveyor: Surveyor,
+  { prefix, limit, read }: Listing,
+): Promise<{ readonly logs: readonly NamedRunLog[]; readonly more: boolean }> {
+  const { items, more } = await surveyor.survey(surveyor.spanOf(prefix), { kind: "reserved", suffix: RUN_LOG_NAME, limit }, read);
+  const suffix = runLogKey("");
+  const names = items.flatMap((item) => {
+    const key = surveyor.decodeName(item);
+    return key?.endsWith(suffix) === true && key.length - suffix.length >= prefix.length ? [key.slice(0, -suffix.length)] : [];
+  });
+  const logs = await mapInBatches(names, INSPECT_CONCURRENT_READS, async (name) => {
+    const log = parseRunLog((await getIfReadable(surveyor, runLogKey(name), read))?.value);
+    return log === undefined ? [] : [{ name, log }];
+  });
+  return { logs: logs.flat(), more };
+}
+
+export function getIfReadable({ scope }: Surveyor, key: string, read: Listing["read"]): Promise<KeyValue | undefined> {
+  return scope.client.get(key, read).catch(skipIfDenied);
+}
+
+export function skipIfDenied(error: unknown): undefined {
+  if (!EngineError.is(error, "PERMISSION_DENIED")) throw error;
+}
+
+export function toJobRun({ scheduledAt, startedAt, durationMs, outcome, error, owner, isManual }: LoggedRun): JobRun {
+  return {
+    scheduledAt: dateOf(scheduledAt),
+    startedAt: dateOf(startedAt),
+    durationMs,
+    outcome,
+    error,
+    owner,
+    isManual: isManual === true,
+  };
+}

@@ -1,0 +1,89 @@
+/** Runs surveys on behalf of one client, and translates between its keys and those of the store. */
+import { mapKey, mapKeyToBytes } from "../../core/bytes.ts";
+import { AFTER_ALL_KEYS, prefixSpan, type Span } from "../../core/key-spans.ts";
+import { KEY_BYTES_MAX, SURVEY_ITEMS_MAX } from "../../core/limits.ts";
+import { toBytes } from "../../client/calls/arguments.ts";
+import type { SurveyOptions } from "../../client/operator-calls.ts";
+import type { ListingOptions } from "../../client/inspection.ts";
+import type { Key } from "../../client/kv.ts";
+import { checkNumber, checkOptions, describeValue } from "../../client/validation.ts";
+import { invalidArgument } from "../../errors.ts";
+import { decodeText } from "../../host/text.ts";
+import type { SurveyQuery, SurveyResult } from "../../core/surveys.ts";
+import { INSPECT_LISTING_DEFAULT } from "../limits.ts";
+import { closedError } from "../recipe-errors.ts";
+import type { Scope } from "../scope.ts";
+
+type WithoutBounds<Query> = Query extends unknown ? Omit<Query, "start" | "end" | "revision"> & { revision?: number } : never;
+
+const LISTING_OPTIONS: ReadonlySet<string> = new Set(["signal", "timeoutMs", "prefix", "limit"]);
+
+/** A validated request for a list of names. */
+export interface Listing {
+  readonly prefix: string;
+  readonly limit: number;
+  /** The options of each read. */
+  readonly read: SurveyOptions & { readonly stalenessMsMax?: number | undefined };
+}
+
+export function parseListing(options: ListingOptions = {}, known: ReadonlySet<string> = LISTING_OPTIONS): Listing {
+  checkOptions(options, known, "options");
+  const { prefix = "", limit = INSPECT_LISTING_DEFAULT, signal, timeoutMs } = options;
+  if (typeof prefix !== "string") throw invalidArgument("prefix", `must be a string, got ${describeValue(prefix)}`);
+  checkNumber(limit, "limit", { min: 1, max: SURVEY_ITEMS_MAX });
+  return { prefix, limit, read: { signal, timeoutMs } };
+}
+
+export class Surveyor {
+  readonly scope: Scope;
+  /** The client's namespace, with one character per byte. */
+  readonly root: string;
+
+  constructor(scope: Scope, namespace: string) {
+    this.scope = scope;
+    this.root = mapKey(toBytes(namespace, "prefix"));
+  }
+
+  /** Returns a key of this client as a survey spells it. */
+  encode(key: Key, argument: string): string {
+    const bytes = toBytes(key, argument);
+    if (this.root.length + bytes.length > KEY_BYTES_MAX)
+      throw invalidArgument(argument, `must be at most ${KEY_BYTES_MAX} bytes`);
+    return this.root + mapKey(bytes);
+  }
+
+  decode(key: string): Key {
+    const bytes = mapKeyToBytes(key.slice(this.root.length));
+    return decodeText(bytes) ?? bytes;
+  }
+
+  /** Like decode(), but returns undefined unless the key is text. */
+  decodeName(key: string): string | undefined {
+    return decodeText(mapKeyToBytes(key.slice(this.root.length)));
+  }
+
+  spanOf(prefix: Key): Span {
+    return prefixSpan(this.encode(prefix, "prefix"));
+  }
+
+  survey<Query extends WithoutBounds<SurveyQuery>>(
+    [start, end]: Span,
+    query: Query,
+    options: SurveyOptions,
+  ): Promise<SurveyResult<Query["kind"]>> {
+    if (this.scope.isClosed) throw closedError("client");
+    // A namespace excludes its bare prefix, which would map to the empty key.
+    const first = start === this.root && start !== "" ? `${start}\0` : start;
+    const bounds = { start: first, end: end === AFTER_ALL_KEYS ? undefined : end, revision: query.revision ?? 0 };
+    return this.scope.operatorCalls.survey({ ...query, ...bounds } as SurveyQuery, options) as Promise<
+      SurveyResult<Query["kind"]>
+    >;
+  }
+}
+
+/** Maps items a few at a time, so that a long listing does not fill the client's queue of calls. */
+export async function mapInBatches<T, R>(items: readonly T[], size: number, map: (item: T) => Promise<R>): Promise<R[]> {
+  const results: R[] = [];
+  for (let at = 0; at < items.length; at += size) results.push(...(await Promise.all(items.slice(at, at + size).map(map))));
+  return results;
+}

@@ -1,0 +1,23 @@
+/** Simulated members on which `inspect` can be called in virtual time. */
+import assert from "node:assert/strict";
+import type { TestContext } from "node:test";
+import type { Client } from "../../../client/client.ts";
+import type { KeyRange } from "../../../client/kv.ts";
+import { Replicas } from "../../test/replicas.ts";
+
+export async function openInspectedReplicas(context: TestContext): Promise<Replicas> {
+  const sim = await Replicas.open(context);
+  // Loading the implementation takes real time.
+  await assert.rejects(sim.engines[0].inspect.locks({ limit: 0 }), { code: "INVALID_ARGUMENT" });
+  return sim;
+}
+
+/** Returns a client of a new user who may read these ranges, and write none. */
+export async function createReader(sim: Replicas, ...ranges: readonly KeyRange[]): Promise<Client> {
+  const [engine] = sim.engines;
+  await sim.wait(
+    engine.auth.addRole({ name: "reader", permissions: ranges.map((range) => ({ target: range, access: "read" })) }),
+  );
+  await sim.wait(engine.auth.addUser({ name: "reader", roles: ["reader"] }));
+  return engine.as("reader");
+}
