@@ -44,6 +44,9 @@ export const SEAL_FEATURE_LEVEL = 2;
 /** The level at which a lease can be drained. */
 export const LEASE_DRAIN_FEATURE_LEVEL = 2;
 
+/** The level at which sessions cache results of more than 4 KiB. */
+export const LARGE_RESULTS_FEATURE_LEVEL = 2;
+
 /** Returns the definition of a level that this build supports. */
 export function featureLevelOf(level: number): FeatureLevel {
   return FEATURE_LEVELS[level - 1]!;

@@ -122,7 +122,7 @@ export const WIDE_WINDOW_WRITES_MAX = 256;
 export const WIDE_WINDOW_BYTES: number = 1 << 20;
 /**
  * Size of the leading part of a write's result in which long values are inlined. The rest are
- * fetched from history (kv/results/omitted-values.ts). It is below CACHED_RESULT_BYTES_MAX.
+ * fetched from history (kv/results/omitted-values.ts). It is below LEVEL_1_CACHED_RESULT_BYTES_MAX.
  * Replicated.
  */
 export const RESULT_INLINE_BYTES = 3_072;
@@ -235,10 +235,13 @@ export const SESSION_LIFE_MS_MIN = 1_000;
 export const SESSION_LIFE_MS_MAX = 2_592_000_000;
 /**
  * Maximum size of a result that a session caches, excluding its header. For a larger result, only
- * the outcome and the revision are cached.
+ * the outcome and the revision are cached. The results of one entry that exceed RESULT_BYTES_GUARANTEED
+ * share this budget, because every member encodes them, with or without a caller.
  * Replicated.
  */
-export const CACHED_RESULT_BYTES_MAX = 4_096;
+export const CACHED_RESULT_BYTES_MAX: number = 4 << 20;
+/** The limit on each cached result at feature level 1. Replicated. */
+export const LEVEL_1_CACHED_RESULT_BYTES_MAX = 4_096;
 /** The overhead that each cached result is charged against RESULT_CACHE_BYTES_MAX, in addition to its size. Replicated. */
 export const CACHED_RESULT_OVERHEAD_BYTES = 256;
 /**

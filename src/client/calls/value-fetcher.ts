@@ -4,7 +4,8 @@
  */
 import { RESULT_BYTES_GUARANTEED } from "../../core/limits.ts";
 import { PointResultReader, ReadBatch } from "../../core/kv/reads/point-reads.ts";
-import { listOmittedValues, withoutKvs, withValues, type OmittedValue } from "../../core/kv/results/omitted-values.ts";
+import { listOmittedValues, withValues, type OmittedValue } from "../../core/kv/results/omitted-values.ts";
+import { withoutKvs } from "../../core/kv/results/result.ts";
 import type { EngineError } from "../../errors.ts";
 import type { Clock } from "../../host/clock.ts";
 import type { CallId, ToNode } from "../../protocol/messages.ts";

@@ -130,7 +130,7 @@ export class EntryApplier {
     context.wantsResult = wantsResults;
     context.keptBytes = 0;
     context.results.beginEntry();
-    context.sessions.beginEntry(entry.session, context.clockMs, wantsResults);
+    context.sessions.beginEntry(entry.session, context.clockMs, wantsResults, entry.featureLevel);
     if (entry.commands !== undefined) context.commands.open(entry.commands, entry.featureLevel);
   }
 

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import fc from "fast-check";
 import { BATCH_PREFIX_BYTES, type BatchSession } from "../../batch.ts";
-import { CACHED_RESULT_BYTES_MAX } from "../../limits.ts";
+import { CACHED_RESULT_BYTES_MAX, LEVEL_1_CACHED_RESULT_BYTES_MAX } from "../../limits.ts";
 import type { RejectionCode } from "../rejections.ts";
 import { CommandBatch, OP_DELETE_KEY, OP_PUT } from "../commands/command.ts";
 import { rejectGrowth } from "../commands/no-space.ts";
@@ -12,6 +12,7 @@ import { PointResultReader, ReadBatch } from "../reads/point-reads.ts";
 import { ResultReader } from "../results/result.ts";
 import { SnapshotFault, SnapshotRestorer } from "../snapshots/snapshot-restorer.ts";
 import { bytesOf, textOf } from "../test/model.ts";
+import { createTable } from "../table/packed-table.ts";
 import { createSimpleTable } from "../test/simple-table.ts";
 import { packTxn } from "../commands/txn-codec.ts";
 
@@ -25,13 +26,15 @@ class Pair {
   responder: KvMachine = new KvMachine({ table: createSimpleTable() });
   silent: KvMachine = new KvMachine({ table: createSimpleTable() });
 
+  featureLevel = 1;
+
   apply({ record, count, session }: SequencedBatch, clockMs = 0): ResultReader {
     const commands = record.subarray(BATCH_PREFIX_BYTES);
     const entry = {
       index: this.responder.appliedIndex + 1,
       term: 1,
       clockMs,
-      featureLevel: 1,
+      featureLevel: this.featureLevel,
       commands,
       count,
       session,
@@ -102,14 +105,14 @@ function sequencedBatch(id: Id, sequence: number, fill: (batch: CommandBatch) =>
 }
 
 function snapshotStream(machine: KvMachine): Uint8Array {
-  const parts: number[] = [];
+  const parts: Uint8Array[] = [];
   const reading = readSnapshot(machine);
-  for (let slice = reading.read(1_000); slice !== undefined; slice = reading.read(1_000)) parts.push(...slice);
-  return Uint8Array.from(parts);
+  for (let slice = reading.read(1_000); slice !== undefined; slice = reading.read(1_000)) parts.push(slice);
+  return new Uint8Array(Buffer.concat(parts));
 }
 
 function restore(stream: Uint8Array, index: number): KvMachine | SnapshotFault {
-  const restorer = new SnapshotRestorer({ table: createSimpleTable() });
+  const restorer = new SnapshotRestorer({ table: createTable({ hashSeed: { low: 3, high: 0 } }) });
   restorer.write(stream);
   return restorer.finish({ index, term: 1 });
 }
@@ -280,7 +283,7 @@ test("a batch's session applies to all its commands except session commands", ()
 test("a long value is repeated from history, and only the outcome once that is compacted", () => {
   const pair = new Pair();
   const id = pair.open();
-  const longest = "x".repeat(CACHED_RESULT_BYTES_MAX);
+  const longest = "x".repeat(LEVEL_1_CACHED_RESULT_BYTES_MAX);
   pair.once(id, 1, (batch) => batch.put(bytesOf("a"), bytesOf(longest)));
   assert.equal(textOf(pair.once(id, 2, (batch) => increment(batch, "2")).prevKv()!.value), longest);
   const retried = pair.once(id, 2, (batch) => increment(batch, "2"));
@@ -294,7 +297,7 @@ test("a long value is repeated from history, and only the outcome once that is c
   assert.deepEqual([late.revision, late.truncated, late.prevKv()], [3, true, undefined]);
 });
 
-test("only the outcome of a result is remembered if it has too many keys", () => {
+test("at feature level 1, only the outcome of a result is remembered if it has too many keys", () => {
   const pair = new Pair();
   const id = pair.open();
   const keys = Array.from({ length: 100 }, (_, at) => bytesOf(`key ${at}`));
@@ -327,6 +330,48 @@ test("a session caches the same responses on a member whose result budget is exh
   assert(results.next() && results.prevKv()!.value.length === 2_000);
   assert.equal(rejectionCode(pair.once(id, 1, deleteAll)), "resultNotCached");
   assert.equal(pair.once(id, 2, (batch) => increment(batch, "2")).prevKv()!.value.length, 2_000);
+});
+
+/** Returns a pair at feature level 2, with so many keys under each prefix that deleting them has a result of about this size. */
+function withLongKeys(resultBytes: Readonly<Record<string, number>>): Pair {
+  const pair = new Pair();
+  pair.featureLevel = 2;
+  // The simple table takes quadratic time.
+  pair.responder = new KvMachine({ table: createTable({ hashSeed: { low: 1, high: 0 } }) });
+  pair.silent = new KvMachine({ table: createTable({ hashSeed: { low: 2, high: 0 } }) });
+  for (const [first, bytes] of Object.entries(resultBytes)) {
+    const keys = Array.from({ length: bytes / 16_384 }, (_, at) => bytesOf(`${first}${at}`.padEnd(16_300)));
+    pair.run((batch) => keys.forEach((key) => batch.put(key, bytesOf("value"))));
+  }
+  return pair;
+}
+
+const deletePrefix = (batch: CommandBatch, first: string): void =>
+  batch.deleteRange({ start: bytesOf(first), end: bytesOf(`${first}~`) }, { prevKv: true });
+
+test("the large results of an entry are remembered up to a shared limit, and small ones beyond it", () => {
+  const pair = withLongKeys({ a: CACHED_RESULT_BYTES_MAX - 16_384, b: 65_536 });
+  const id = pair.open();
+  pair.run((batch) => batch.put(bytesOf("c".padEnd(5_000)), bytesOf("value")));
+  const deletions = sequencedBatch(id, 1, (batch) => ["a", "b", "c"].forEach((first) => deletePrefix(batch, first)));
+  const summarize = (results: ResultReader): unknown[] =>
+    [1, 2, 3].map(() => results.next() && (rejectionCode(results) ?? results.prevKvs().length));
+  assert.deepEqual(summarize(pair.apply(deletions)), [255, 4, 1]);
+  pair.restore();
+  pair.swap();
+  assert.deepEqual(summarize(pair.apply(deletions)), [255, "resultNotCached", 1]);
+});
+
+test("a large result is remembered even if it exceeds its caller's limit, which still applies", () => {
+  const pair = withLongKeys({ a: 65_536 });
+  const id = pair.open();
+  const attempt = (): ResultReader => pair.once(id, 1, (batch) => deletePrefix(batch, "a"));
+  pair.responder.setResultBytesMax(0);
+  const first = attempt();
+  assert.deepEqual([first.truncated, first.deleted, first.prevKvs()], [true, 4, []]);
+  assert.equal(rejectionCode(attempt()), "resultNotCached");
+  pair.swap();
+  assert.equal(attempt().prevKvs().length, 4);
 });
 
 test("a command rejected for lack of space is rejected again on retry", () => {

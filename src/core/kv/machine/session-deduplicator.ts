@@ -7,7 +7,8 @@ import { FLAG_RESULT_TRUNCATED, RESULT_HEADER_BYTES, type ResultWriter } from ".
 import type { BatchSession } from "../../batch.ts";
 import { OP_SESSION_CLOSE, OP_SESSION_OPEN, OP_TXN, type CommandReader } from "../commands/command.ts";
 import type { RejectionCode } from "../rejections.ts";
-import { CACHED_RESULT_BYTES_MAX } from "../../limits.ts";
+import { LARGE_RESULTS_FEATURE_LEVEL } from "../../feature-levels.ts";
+import { CACHED_RESULT_BYTES_MAX, LEVEL_1_CACHED_RESULT_BYTES_MAX, RESULT_BYTES_GUARANTEED } from "../../limits.ts";
 import {
   FLAG_BODY_CACHED,
   FLAG_BODY_DROPPED,
@@ -33,6 +34,9 @@ export class SessionDeduplicator {
   #clockMs = 0;
   #batch: BatchSession | undefined = undefined;
   #isBatchValidated = false;
+  /** Results up to this size are always cached. The entry's larger ones are cached while its budget lasts. */
+  #smallBytesMax = 0;
+  #budgetBytes = 0;
   readonly #table: SessionTable;
   readonly #results: ResultWriter;
 
@@ -45,7 +49,10 @@ export class SessionDeduplicator {
    * Starts an entry. `batch` holds the session and sequence numbers of its commands, and `hasWaiter`
    * is whether a caller is waiting for the results.
    */
-  beginEntry(batch: BatchSession | undefined, clockMs: number, hasWaiter: boolean): void {
+  beginEntry(batch: BatchSession | undefined, clockMs: number, hasWaiter: boolean, featureLevel: number): void {
+    const cachesLarge = featureLevel >= LARGE_RESULTS_FEATURE_LEVEL;
+    this.#smallBytesMax = cachesLarge ? RESULT_BYTES_GUARANTEED : LEVEL_1_CACHED_RESULT_BYTES_MAX;
+    this.#budgetBytes = cachesLarge ? CACHED_RESULT_BYTES_MAX : 0;
     this.#batch = batch;
     this.#isBatchValidated = false;
     this.#clockMs = clockMs;
@@ -67,7 +74,7 @@ export class SessionDeduplicator {
     if (verdict === SESSION_APPLY) {
       this.isInProgress = true;
       this.#isPlain = isPlain;
-      results.beginResult(this.#hasWaiter, isPlain);
+      results.beginResult(this.#hasWaiter, isPlain, this.#cachedBytesMax);
       return true;
     }
     if (verdict === SESSION_NONE) return true;
@@ -90,11 +97,18 @@ export class SessionDeduplicator {
     const result = results.currentResult();
     const flags = result[6]!;
     const bytes = result.length - RESULT_HEADER_BYTES;
-    const isCached = bytes <= CACHED_RESULT_BYTES_MAX && (flags & FLAG_RESULT_TRUNCATED) === 0;
+    const isCached = bytes <= this.#cachedBytesMax && (flags & FLAG_RESULT_TRUNCATED) === 0;
+    // The size of a result that is not cached differs between members, so it must not affect the budget.
+    if (!isCached) this.#budgetBytes = 0;
+    else if (bytes > this.#smallBytesMax) this.#budgetBytes -= bytes;
     if (!isCached) table.cacheResult(op, result[4]!, (flags & OUTCOME_FLAGS) | FLAG_BODY_DROPPED, revision);
     else if (bytes === 0) table.cacheResult(op, result[4]!, flags, revision);
     else table.cacheResult(op, result[4]!, flags, revision, result.slice(RESULT_HEADER_BYTES));
     results.endResult(this.#hasWaiter);
+  }
+
+  get #cachedBytesMax(): number {
+    return Math.max(this.#smallBytesMax, this.#budgetBytes);
   }
 
   #check(command: CommandReader, position: number): number {
@@ -110,7 +124,7 @@ export class SessionDeduplicator {
 
   #replay(table: SessionTable): void {
     const { cachedOp: op, cachedRejection: rejection, cachedFlags: flags, cachedRevision: revision, cachedBytes } = table;
-    const isLost = rejection === 0 && (flags & FLAG_BODY_DROPPED) !== 0;
+    const isLost = rejection === 0 && ((flags & FLAG_BODY_DROPPED) !== 0 || !this.#results.hasSpaceFor(cachedBytes.length));
     // The caller of a transaction must still learn which branch was taken, and so whether it has written.
     if (isLost && op === OP_TXN) this.#results.replay(op, 0, (flags & OUTCOME_FLAGS) | FLAG_RESULT_TRUNCATED, revision, NO_BODY);
     else if (isLost) this.#results.reject(op, revision, "resultNotCached", undefined, revision);

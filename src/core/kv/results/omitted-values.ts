@@ -9,11 +9,8 @@ import { ByteWriter } from "../../bytes.ts";
 import { OP_PUT, OP_TXN } from "../commands/command.ts";
 import { KIND_TXN } from "../commands/txn-codec.ts";
 import { decodeKv, writeUnpackedKv, type UnpackedKv } from "../table/packed-kv.ts";
-import { FLAG_RESULT_TRUNCATED, FLAG_RESULT_OMITS, FLAG_SUCCEEDED, RESULT_HEADER_BYTES } from "./result.ts";
+import { DELETION_BYTES, FLAG_RESULT_OMITS, RESULT_HEADER_BYTES, withoutKvs } from "./result.ts";
 import { OP_RESULT_HEADER_BYTES } from "./txn-result.ts";
-
-/** Size of the two counts (keys deleted and keys returned) that precede a deletion's key-values. */
-const DELETION_BYTES = 12;
 
 /** A key-value without its value, and its offset in its result. */
 export interface OmittedValue {
@@ -67,18 +64,6 @@ export function withValues(result: Uint8Array, omitted: readonly OmittedValue[],
   writer.setU32(0, writer.length);
   writer.setU8(6, result[6]! & ~FLAG_RESULT_OMITS);
   return writer.written();
-}
-
-/** Returns only the outcome of a result whose values are too large or no longer in history. */
-export function withoutKvs(result: Uint8Array): Uint8Array {
-  const isDeletion = result[5] !== OP_PUT && result[5] !== OP_TXN;
-  const truncated = new Uint8Array(RESULT_HEADER_BYTES + (isDeletion ? DELETION_BYTES : 0));
-  truncated.set(result.subarray(0, truncated.length));
-  const view = viewOf(truncated);
-  view.setUint32(0, truncated.length, true);
-  view.setUint8(6, (result[6]! & FLAG_SUCCEEDED) | FLAG_RESULT_TRUNCATED);
-  if (isDeletion) view.setUint32(RESULT_HEADER_BYTES + 8, 0, true);
-  return truncated;
 }
 
 /** Completes all results of a batch. Returns undefined if their omitted values exceed `bytesMax`. */

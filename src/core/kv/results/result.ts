@@ -22,13 +22,7 @@
  * The revision is the store's revision after the command. If a batch could not be decoded to its
  * end, there are fewer results than commands, and the commands without a result were not applied.
  */
-import {
-  RESULT_BYTES_MAX,
-  CACHED_RESULT_BYTES_MAX,
-  RESULT_BYTES_GUARANTEED,
-  RESULT_INLINE_BYTES,
-  RESULT_SLACK_BYTES_MAX,
-} from "../../limits.ts";
+import { RESULT_BYTES_MAX, RESULT_BYTES_GUARANTEED, RESULT_INLINE_BYTES, RESULT_SLACK_BYTES_MAX } from "../../limits.ts";
 import { isLimitRejection, limitForCode, REJECTION_CODES, type Rejection, type RejectionCode } from "../rejections.ts";
 import { ByteWriter, mapKeyToBytes } from "../../bytes.ts";
 import {
@@ -53,6 +47,8 @@ import { readLimitSubject } from "../auth/usage-limits.ts";
 export { decodeKv, type UnpackedKv } from "../table/packed-kv.ts";
 
 export const RESULT_HEADER_BYTES = 16;
+/** Size of the two counts (keys deleted and keys returned) that precede a deletion's key-values. */
+export const DELETION_BYTES = 12;
 /** Set if the result of a put or a deletion includes previous key-value pairs. */
 const FLAG_RESULT_PREV_KV = 1;
 export const FLAG_SUCCEEDED = 2;
@@ -60,6 +56,18 @@ export const FLAG_SUCCEEDED = 2;
 export const FLAG_RESULT_TRUNCATED = 4;
 /** Set if some key-values lack their values (omitted-values.ts). */
 export const FLAG_RESULT_OMITS = 8;
+
+/** Returns only the outcome of a result whose values are too large or no longer in history. */
+export function withoutKvs(result: Uint8Array): Uint8Array {
+  const isDeletion = result[5] !== OP_PUT && result[5] !== OP_TXN;
+  const truncated = new Uint8Array(RESULT_HEADER_BYTES + (isDeletion ? DELETION_BYTES : 0));
+  truncated.set(result.subarray(0, truncated.length));
+  const view = new DataView(truncated.buffer);
+  view.setUint32(0, truncated.length, true);
+  view.setUint8(6, (result[6]! & FLAG_SUCCEEDED) | FLAG_RESULT_TRUNCATED);
+  if (isDeletion) view.setUint32(RESULT_HEADER_BYTES + 8, 0, true);
+  return truncated;
+}
 
 /** Encodes results. Each state machine reuses one instance for all entries. */
 export class ResultWriter {
@@ -95,16 +103,26 @@ export class ResultWriter {
    * Starts a command's result. A small result always fits, however much earlier commands have read.
    *
    * Whether a session caches a result depends on its size. All members must make the same decision,
-   * yet other members may not have encoded the preceding results, so there is always space for a
-   * result that is small enough to cache. If `hasWaiter` is false, the result is only cached and
+   * yet other members may not have encoded the preceding results, so there is always space for the
+   * `cachedBytesMax` bytes that it would cache. If `hasWaiter` is false, the result is only cached and
    * gets no more space than that. `isPlain` means that the result has no part that could be large.
    */
-  beginResult(hasWaiter: boolean, isPlain: boolean): void {
+  beginResult(hasWaiter: boolean, isPlain: boolean, cachedBytesMax = 0): void {
     this.#start = this.#writer.length;
     if (isPlain) return;
-    const guaranteedEnd =
-      this.#start + RESULT_HEADER_BYTES + (hasWaiter && this.#mayOmit ? RESULT_BYTES_GUARANTEED : CACHED_RESULT_BYTES_MAX);
-    this.bytesMax = hasWaiter ? Math.max(this.#earlierBytes + this.#entryBytesMax, guaranteedEnd) : guaranteedEnd;
+    const cachedEnd = this.#start + RESULT_HEADER_BYTES + cachedBytesMax;
+    this.bytesMax = hasWaiter ? Math.max(this.#waiterEnd(this.#start), cachedEnd) : cachedEnd;
+  }
+
+  /** Returns whether the caller's limit has space for a replayed result with a body of this size. */
+  hasSpaceFor(bodyBytes: number): boolean {
+    const start = this.#writer.length;
+    return start + RESULT_HEADER_BYTES + bodyBytes <= this.#waiterEnd(start);
+  }
+
+  /** The offset that the caller's limit allows for the end of a result that begins at `start`. */
+  #waiterEnd(start: number): number {
+    return Math.max(this.#earlierBytes + this.#entryBytesMax, start + RESULT_HEADER_BYTES + RESULT_BYTES_GUARANTEED);
   }
 
   /** Exempts an entry's last command from the size of the earlier results. A wide command always comes last. */
@@ -130,9 +148,19 @@ export class ResultWriter {
     return this.#writer.written(this.#start);
   }
 
-  /** Finishes the result started by beginResult(), and discards it if `hasWaiter` is false. */
+  /**
+   * Finishes the result started by beginResult(). Discards it if `hasWaiter` is false, and truncates it
+   * if only the cache had space for it.
+   */
   endResult(hasWaiter: boolean): void {
-    if (!hasWaiter) this.#writer.length = this.#start;
+    const writer = this.#writer;
+    const start = this.#start;
+    if (!hasWaiter) writer.length = start;
+    else if (Math.min(writer.length, this.bytesMax) > this.#waiterEnd(start) && this.currentResult()[5] !== OP_LEASE_RENEW) {
+      const outcome = withoutKvs(this.currentResult());
+      writer.length = start;
+      writer.raw(outcome);
+    }
     this.bytesMax = this.#entryBytesMax;
   }
 
