@@ -162,6 +162,8 @@ export const AUTH_CACHE_WAITING_MAX = { unauthenticated: 4_096, users: 16_384, a
 export const DATA_DIR_DEFAULT = "d-engine-data";
 /** Nesting of the deepest option, `audit.omit[0].users`. */
 export const OPTION_DEPTH_MAX = 5;
+/** The edit distance up to which an unknown variable counts as mistyped. The server's own variables are further away. */
+export const VARIABLE_TYPOS_MAX = 2;
 // Discovery
 
 /** The default peer port, which is also etcd's. */
@@ -179,5 +181,9 @@ export const DISCOVERY_PATIENCE_MS = 10_000;
 export const DISCOVERY_LOG_INTERVAL_MS = 60_000;
 /** How often a running replica checks that its cluster has no successor, at the cost of one request. */
 export const DISCOVERY_CHECK_MS = 10_000;
+/** How often the leader looks for expired timelines of sealed clusters, at two requests for each that is retained. */
+export const DISCOVERY_PRUNE_INTERVAL_MS = 21_600_000;
+/** Maximum number of object names that it holds in memory while it deletes one. */
+export const DISCOVERY_PRUNE_NAMES_MAX = 50_000;
 /** Concurrent conditional writes in the probe of a bucket. */
 export const DISCOVERY_PROBE_WRITES = 3;

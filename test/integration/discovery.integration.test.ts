@@ -8,6 +8,7 @@ import { pathToFileURL } from "node:url";
 import { CliProcess, temporaryDirectory } from "../../src/cli/test/processes.ts";
 import { run } from "../../src/cli/test/run-cli.ts";
 import { freePorts } from "../../src/host/node-free-ports.ts";
+import { until } from "../../src/host/test/until.ts";
 import { Engine, type EngineOptions } from "d-engine";
 import { eventually } from "../../src/transport/test/test-member.ts";
 import { startMemoryS3 } from "../support/memory-s3.ts";
@@ -19,7 +20,7 @@ async function createDeployment(context: TestContext) {
   context.after(() => Promise.all(engines.map((engine) => engine.close({ leave: false }))));
   const root = temporaryDirectory(context);
   const url = pathToFileURL(path.join(root, "bucket")).href;
-  const ports = await freePorts(3);
+  const ports = await freePorts(6);
   const logs: string[] = [];
   const open = async (slot: number, options: Partial<EngineOptions> = {}): Promise<Engine> => {
     const engine = await Engine.open({
@@ -62,6 +63,27 @@ test("replicas form one cluster, and continue its revisions and history after sc
   const restored = await Engine.restore({ from: { url }, dataDir: path.join(root, "restored") });
   assert.equal(restored.source.revision, second.revision);
   assert.equal((await (await open(0)).put("k", "3")).revision, second.revision + 1);
+});
+
+test("members that all return at new addresses, or at each other's, elect a leader", async (context) => {
+  const { ports, open } = await createDeployment(context);
+  for (const [round, slots] of [
+    [0, 1, 2],
+    [3, 4, 5],
+    [4, 5, 3],
+  ].entries()) {
+    const engines = await Promise.all(
+      slots.map((slot, disk) => open(disk, { backup: undefined, peer: { listen: `127.0.0.1:${ports[slot]}`, joinKey } })),
+    );
+    assert.equal(await engines[0]!.increment("rounds"), round + 1);
+    const expected = slots.map((slot) => `voter 127.0.0.1:${ports[slot]}`);
+    const describe = async (engine: Engine): Promise<string> => {
+      const { role, peerAddress } = (await engine.members()).members.find(({ id }) => id === engine.memberId)!;
+      return `${role} ${peerAddress}`;
+    };
+    await until(async () => (await Promise.all(engines.map(describe))).join() === expected.join());
+    await Promise.all(engines.map((engine) => engine.close({ leave: false })));
+  }
 });
 
 test("of the engines that share a replica's directory, only the last seals", async (context) => {

@@ -58,6 +58,7 @@ export interface ReplicaStart extends Pick<EngineOptions, "abandonCluster" | "ro
 
 const DNS_NAME = "replicas.test";
 const PORT = 7000;
+export const RETENTION_MS = 60_000;
 
 export class SimDeployment {
   readonly scheduler: SimScheduler = new SimScheduler();
@@ -218,13 +219,18 @@ export class SimDeployment {
       log,
     });
     const bucket = this.#connect(replica);
+    let join: readonly string[] = [];
+    const hints = (): readonly string[] =>
+      join.flatMap((address) =>
+        address.startsWith(DNS_NAME) ? this.resolve(replica).map((host) => `${host}:${PORT}`) : address,
+      );
     const environment: Environment = {
       clock: process.clock,
       clockOrigin: `${name} ${this.replicas.indexOf(replica)}`,
       random: random.split("node"),
       openStorage: ({ isCorrupt }) => openStorage({ port: disk.open(process), inlineHost: disk.tailHost(process), isCorrupt }),
       createTransport: (hello, events) => {
-        const transport = this.network.open({ process, address: `${name}:${PORT}`, hello, events });
+        const transport = this.network.open({ process, address: `${name}:${PORT}`, hello, events, hints });
         const send = transport.sendRequest!.bind(transport);
         transport.sendRequest = (address, request) =>
           this.requestProblem !== undefined
@@ -243,7 +249,7 @@ export class SimDeployment {
       random,
       log,
       ledger: this.#options.discovery === "bucket" || hasBackup ? new Ledger(bucket) : undefined,
-      backup: hasBackup ? { bucket, encryptionKey: undefined } : undefined,
+      backup: hasBackup ? { bucket, encryptionKey: undefined, retentionMs: RETENTION_MS } : undefined,
       disk: {
         path: DISK_DIRECTORY,
         fileSystem: disk.fileSystem,
@@ -251,9 +257,10 @@ export class SimDeployment {
         openStorage: () => openStorage({ port: disk.open(process) }),
       },
       open: async (nodeOptions) => {
+        ({ join } = nodeOptions);
         const port = delayPort(await openInlineNode(environment, nodeOptions), process, random);
         const opened = await openEmbeddedEngine(port, clock, settings, random);
-        const policy = { intervalMs: 2_000, baseIntervalMs: 60_000, retentionMs: 60_000 };
+        const policy = { intervalMs: 2_000, baseIntervalMs: 60_000, retentionMs: RETENTION_MS };
         const codec = new ObjectCodec(undefined);
         if (hasBackup)
           EmbeddedEngine.startBackup(opened, ({ calls }) => new Uploader({ calls, bucket, codec, policy, clock, random, log }));

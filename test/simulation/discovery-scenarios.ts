@@ -1,7 +1,7 @@
 /** What can happen to a deployment of identical replicas. Each scenario rejects if a guarantee is violated. */
 import assert from "node:assert/strict";
 import { explainClosed } from "../../src/transport/socket-errors.ts";
-import { SimDeployment, type DeploymentOptions, type SimReplica } from "./discovery-deployment.ts";
+import { RETENTION_MS, SimDeployment, type DeploymentOptions, type SimReplica } from "./discovery-deployment.ts";
 
 async function deploy(count: number, options: DeploymentOptions): Promise<SimDeployment> {
   const deployment = new SimDeployment(options);
@@ -160,6 +160,30 @@ export const SCENARIOS: Readonly<Record<string, (seed: number) => Promise<void>>
     await deployment.settle();
   },
 
+  "all replicas crash and come back with their disks at new addresses": async (seed) => {
+    for (const options of [withBucket(seed), { seed, discovery: "dns", hasBackup: false } as const]) {
+      const deployment = await deploy(3, options);
+      // They return together, then one at a time, and then at each other's addresses.
+      for (const [delayMs, swaps] of [
+        [0, false],
+        [15_000, false],
+        [0, true],
+      ] as const) {
+        await expectRoles(deployment, 3, 0);
+        const crashed = deployment.running;
+        for (const replica of crashed) deployment.crash(replica);
+        await deployment.scheduler.advance(1_000);
+        for (const [slot, { disk }] of crashed.entries()) {
+          deployment.start({ disk, name: swaps ? crashed[(slot + 1) % 3]!.name : undefined });
+          await deployment.scheduler.advance(delayMs);
+        }
+        await deployment.settle();
+      }
+      await deployment.scaleTo(4);
+      assert.equal(deployment.clusters.length, 1);
+    }
+  },
+
   "the last replica crashes at every step of sealing": (seed) =>
     crashAtEveryStep(async (arm, disarm) => {
       const deployment = await deploy(1, withBucket(seed));
@@ -222,7 +246,7 @@ export const SCENARIOS: Readonly<Record<string, (seed: number) => Promise<void>>
     const deployment = await deploy(1, withBucket(seed));
     const [last] = deployment.running;
     // Only the ledger's small objects fit.
-    deployment.bucket.objectBytesMax = 40;
+    deployment.bucket.objectBytesMax = 60;
     await deployment.scheduler.advance(1_000);
     await deployment.scaleTo(0);
     deployment.bucket.objectBytesMax = Number.POSITIVE_INFINITY;
@@ -230,6 +254,37 @@ export const SCENARIOS: Readonly<Record<string, (seed: number) => Promise<void>>
     deployment.start({ disk: last!.disk });
     await deployment.settle();
     assert.match(last!.logs.join("\n"), /failed to seal the backup/);
+  },
+
+  "the timelines of sealed clusters age out, except the one that reaches into the retention period": async (seed) => {
+    const deployment = await deploy(1, withBucket(seed));
+    const { bucket, clusters, scheduler } = deployment;
+    const expectTimelines = async (generations: readonly number[]): Promise<void> => {
+      await scheduler.advance(15_000);
+      const found = clusters.flatMap((id, at) => ([...bucket.objects.keys()].some((name) => name.startsWith(id)) ? at + 1 : []));
+      assert.deepEqual(found, generations, "the wrong timelines were deleted");
+    };
+    // The first cluster is abandoned, so its timeline is left to the operator.
+    await scheduler.advance(3_000);
+    deployment.crash(deployment.running[0]!);
+    deployment.start({ abandonCluster: clusters[0] });
+    await deployment.settle();
+    for (const count of [0, 1, 0, 1, 0, 1]) await deployment.scaleTo(count);
+    await expectTimelines([1, 2, 3, 4, 5]);
+    await deployment.scaleTo(0);
+    await scheduler.advance(RETENTION_MS);
+    for (const count of [1, 0, 1]) await deployment.scaleTo(count);
+    await expectTimelines([1, 5, 6, 7]);
+    await deployment.settle();
+  },
+
+  "a running replica reports that it cannot reach its bucket": async (seed) => {
+    const deployment = await deploy(1, withBucket(seed, false));
+    const [only] = deployment.running;
+    deployment.bucket.cutOff.add(only!.process);
+    await deployment.scheduler.advance(45_000);
+    assert.equal(only!.logs.filter((line) => line.startsWith("failed to check or update the discovery bucket")).length, 1);
+    await deployment.settle();
   },
 
   "a sealed backup that lacks its last object is restored only on request": async (seed) => {

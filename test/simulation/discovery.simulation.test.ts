@@ -115,6 +115,18 @@ for (const [name, scenario, violation, ...edits] of [
     ["node/membership/departures.ts", "if (raft.configuration.incoming.includes(id)) this.#postponeTransfer();", ""],
   ],
   [
+    "a member that restarts at a new address does not publish it",
+    "all replicas crash and come back with their disks at new addresses",
+    /no progress/,
+    [DISCOVERY, 'generation !== undefined && identity?.phase === "active"', "false"],
+  ],
+  [
+    "the timeline that reaches into the retention period is deleted",
+    "the timelines of sealed clusters age out",
+    /wrong timelines/,
+    ["engine/discovery/sealed-timelines.ts", "isSuperseded = false", "isSuperseded = true"],
+  ],
+  [
     "zones are ignored",
     "voters spread over zones",
     /not spread/,

@@ -17,10 +17,11 @@ import { DISCOVERY_LOG_INTERVAL_MS, DISCOVERY_PATIENCE_MS, DISCOVERY_POLL_MS_MAX
 import type { ResolvedDiscovery } from "../options/discovery-options.ts";
 import type { Generation, Ledger } from "./ledger.ts";
 import { isPrepared, preparedRevision, ReplicaDirectory, type ReplicaDisk } from "./replica-directory.ts";
-import { Replica } from "./replica.ts";
+import { Replica, type ReplicaContext } from "./replica.ts";
 import type { PredecessorReader, PredecessorReaderOptions } from "./predecessor-reader.ts";
 
-export interface DiscoveryHost extends Pick<PredecessorReaderOptions, "backup" | "clock" | "random"> {
+export interface DiscoveryHost extends Pick<PredecessorReaderOptions, "clock" | "random"> {
+  readonly backup: (PredecessorReaderOptions["backup"] & ReplicaContext["backup"]) | undefined;
   readonly discovery: ResolvedDiscovery;
   readonly node: NodeOptions;
   /** Undefined with DNS and no backup. */
@@ -245,7 +246,7 @@ class ClusterDiscovery {
     const replica = new Replica(engine, {
       node,
       generation: generation && { ledger: ledger!, number: generation.number },
-      hasBackup: backup !== undefined,
+      backup,
     });
     let leave = false;
     try {

@@ -21,6 +21,13 @@ export interface GenerationClaim {
   readonly revision: number;
 }
 
+interface GenerationSeal {
+  /** The log index of the cluster's seal. */
+  readonly index: number;
+  /** The wall-clock time at which the backup was complete. */
+  readonly timeMs: number;
+}
+
 export interface Generation extends GenerationClaim {
   /** Counts from 1. */
   readonly number: number;
@@ -54,9 +61,13 @@ export class Ledger {
     if (number === 0) return undefined;
     const claim = await this.readClaim(number);
     if (newest.seal < number) return { ...claim, number, sealedIndex: undefined };
-    const { index } = await this.#read(nameOf(number, "seal"));
-    if (!isCount(index)) throw this.#corruptError(nameOf(number, "seal"));
-    return { ...claim, number, sealedIndex: index };
+    return { ...claim, number, sealedIndex: (await this.readSeal(number)).index };
+  }
+
+  async readSeal(number: number): Promise<GenerationSeal> {
+    const { index, timeMs } = await this.#read(nameOf(number, "seal"));
+    if (!isCount(index) || !isCount(timeMs)) throw this.#corruptError(nameOf(number, "seal"));
+    return { index, timeMs };
   }
 
   async readClaim(number: number): Promise<GenerationClaim> {
@@ -80,8 +91,8 @@ export class Ledger {
     await this.#bucket.create(nameOf(number, "claim"), encodeJson({ version: FORMAT_VERSION, ...claim }));
   }
 
-  async seal(number: number, index: number): Promise<void> {
-    await this.#bucket.create(nameOf(number, "seal"), encodeJson({ version: FORMAT_VERSION, index }));
+  async seal(number: number, seal: GenerationSeal): Promise<void> {
+    await this.#bucket.create(nameOf(number, "seal"), encodeJson({ version: FORMAT_VERSION, ...seal }));
   }
 
   /** Returns whether at most one of several concurrent conditional writes succeeds. */

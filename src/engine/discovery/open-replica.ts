@@ -18,7 +18,11 @@ export async function openReplica(options: ResolvedOptions, open: DiscoveryHost[
   const [clock, random] = [createNodeClock(), createNodeRandom()];
   const connect = (url: string): Bucket =>
     openBucket(resolveBucketAddress(url), createCredentialsLoader(location?.credentials), clock);
-  const backup = location && { bucket: connect(location.url), encryptionKey: location.encryptionKey };
+  const backup = location && {
+    bucket: connect(location.url),
+    encryptionKey: location.encryptionKey,
+    retentionMs: options.backup!.policy.retentionMs,
+  };
   const bucket = discovery.bucketUrl === undefined ? backup?.bucket : connect(discovery.bucketUrl);
   const closeBuckets = (): void => [bucket, backup?.bucket].forEach((each) => each?.close());
   try {

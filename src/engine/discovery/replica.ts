@@ -3,21 +3,24 @@
  * the cluster goes on without it, and leaves or seals the cluster when the engine closes
  * (docs/decisions/091-seal-with-a-configuration-entry.md).
  */
+import type { Bucket } from "../../backup/buckets/bucket.ts";
 import { Alarm } from "../../backup/upload/alarm.ts";
 import { EngineError, messageOf } from "../../errors.ts";
 import type { Clock } from "../../host/clock.ts";
+import { LogRateLimiter } from "../../host/log-rate-limiter.ts";
 import type { NodeOptions } from "../../node/context/node-options.ts";
 import type { NodeStatus } from "../../protocol/messages.ts";
 import { EmbeddedEngine, type Departure } from "../embedded-engine.ts";
 import { internalsOf, type EngineInternals } from "../engine-internals.ts";
-import { DISCOVERY_CHECK_MS, DISCOVERY_POLL_MS_MIN } from "../limits.ts";
+import { DISCOVERY_CHECK_MS, DISCOVERY_POLL_MS_MIN, DISCOVERY_PRUNE_INTERVAL_MS } from "../limits.ts";
 import type { Ledger } from "./ledger.ts";
+import { pruneSealedTimelines } from "./sealed-timelines.ts";
 
 export interface ReplicaContext {
   readonly node: NodeOptions;
   /** Undefined with DNS and no backup. */
   readonly generation: { readonly ledger: Ledger; readonly number: number } | undefined;
-  readonly hasBackup: boolean;
+  readonly backup: { readonly bucket: Bucket; readonly retentionMs: number } | undefined;
 }
 
 export class Replica implements Departure {
@@ -32,6 +35,8 @@ export class Replica implements Departure {
   #isLeaving = false;
   /** The configuration whose addresses this member has written to the ledger. */
   #publishedIndex = 0;
+  #pruneAt = 0;
+  readonly #logLimiter = new LogRateLimiter();
 
   constructor(engine: EmbeddedEngine, context: ReplicaContext) {
     this.engine = engine;
@@ -98,22 +103,23 @@ export class Replica implements Departure {
 
   /** Completes a seal that is in the log. It is idempotent, and waits for as long as the uploads fail. */
   async finishSeal(): Promise<void> {
-    const { generation, hasBackup } = this.#context;
-    if (generation === undefined || !hasBackup) throw new Error("this replica has no backup settings");
+    const { generation, backup } = this.#context;
+    if (generation === undefined || backup === undefined) throw new Error("this replica has no backup settings");
     const { calls, settings } = this.#internals.context;
     // A linearizable read, after which the seal is committed and applied.
     await this.#within(settings.timeoutMs, this.engine.waitReady());
     const { index } = (await calls.members(settings.timeoutMs).reply).members;
     if (!(await EmbeddedEngine.flushBackup(this.engine))) throw new Error("the upload was interrupted");
-    await generation.ledger.seal(generation.number, index);
+    await generation.ledger.seal(generation.number, { index, timeMs: Math.floor(this.#clock.wallNow()) });
     this.#internals.status.log("info", "sealed the backup; the next replica to start continues from it", {});
   }
 
   async #leave(timeoutMs: number): Promise<void> {
-    const { node, generation, hasBackup } = this.#context;
+    const { node, generation, backup } = this.#context;
     const { calls } = this.#internals.context;
     const { memberId: id, clusterId } = this.engine;
-    if (this.status.isSealed !== true) await calls.changeMember({ what: "leave", id, seals: hasBackup }, timeoutMs).reply;
+    if (this.status.isSealed !== true)
+      await calls.changeMember({ what: "leave", id, seals: backup !== undefined }, timeoutMs).reply;
     // The status may arrive after the response.
     await calls.inspect(timeoutMs).reply;
     if (this.status.isSealed === true) await this.finishSeal();
@@ -149,13 +155,35 @@ export class Replica implements Departure {
     const { generation, node } = this.#context;
     if (generation === undefined) return;
     const { ledger, number } = generation;
-    // Failures are ignored here, because the cluster does not depend on the bucket while it runs.
-    await ledger.addAddress(this.engine.clusterId, node.peer!.advertise).catch(() => {});
+    // The leader publishes this address later if that fails.
+    await this.#warnOnFailure("publish this replica's address", ledger.addAddress(this.engine.clusterId, node.peer!.advertise));
     for (;;) {
       await this.#alarm.wait(DISCOVERY_CHECK_MS);
       if (this.#isStopped || this.#isLeaving) return;
-      await this.#check(ledger, number).catch(() => {});
+      await this.#warnOnFailure("check or update the discovery bucket", this.#check(ledger, number));
+      // Deleting can take long, and must not delay the next check.
+      void this.#warnOnFailure("delete the timelines of sealed clusters", this.#pruneIfDue(ledger, number));
     }
+  }
+
+  /** A running cluster does not depend on the bucket, but the next replica to start does. */
+  async #warnOnFailure(action: string, request: Promise<void>): Promise<void> {
+    try {
+      await request;
+    } catch (error) {
+      const times = this.#isStopped ? 0 : this.#logLimiter.record(action, this.#clock.now());
+      if (times > 0) this.#internals.status.log("warn", `failed to ${action}`, { reason: messageOf(error), times });
+    }
+  }
+
+  async #pruneIfDue(ledger: Ledger, current: number): Promise<void> {
+    const { backup } = this.#context;
+    if (backup === undefined || !Number.isFinite(backup.retentionMs)) return;
+    if (this.#isStopped || !this.engine.isLeader() || this.#clock.now() < this.#pruneAt) return;
+    this.#pruneAt = this.#clock.now() + DISCOVERY_PRUNE_INTERVAL_MS;
+    const horizonMs = this.#clock.wallNow() - backup.retentionMs;
+    const timelines = await pruneSealedTimelines(ledger, backup.bucket, { current, horizonMs });
+    if (timelines > 0) this.#internals.status.log("info", "deleted expired timelines of sealed clusters", { timelines });
   }
 
   async #check(ledger: Ledger, number: number): Promise<void> {

@@ -1,7 +1,8 @@
 /**
  * Simulated peer connections. As in the real transport, a member sends to a peer over a connection
  * that it dialed itself, so each direction starts and fails independently. A member that is backing
- * off redials immediately when the other side dials it.
+ * off redials immediately when the other side dials it. A peer that is not at its own address is
+ * sought at the one that it last dialed from, and at the hints.
  *
  * Bytes are copied on send and later compared with the sender's buffer, to detect premature buffer
  * reuse.
@@ -65,6 +66,15 @@ export interface NetworkCounts {
   resets: number;
 }
 
+interface EndpointOptions {
+  readonly process: SimProcess;
+  readonly address: string;
+  readonly hello: () => Hello;
+  readonly events: TransportEvents;
+  /** Returns addresses at which any of the members may be found. */
+  readonly hints?: () => readonly string[];
+}
+
 export class SimNetwork {
   readonly counts: NetworkCounts = { sent: 0, lost: 0, duplicated: 0, reordered: 0, resets: 0 };
   /** Called with every frame as it is sent, before any fault. The observer must not retain the frame. */
@@ -83,12 +93,7 @@ export class SimNetwork {
   }
 
   /** Opens a process's endpoint at `address`. Any earlier endpoint there must be dead or closed. */
-  open(options: {
-    readonly process: SimProcess;
-    readonly address: string;
-    readonly hello: () => Hello;
-    readonly events: TransportEvents;
-  }): Transport {
+  open(options: EndpointOptions): Transport {
     const endpoint = new SimEndpoint(this, this.#scheduler, this.#random, options);
     this.#endpoints.set(options.address, endpoint);
     return endpoint;
@@ -177,6 +182,10 @@ interface SimPeerConnection {
   redialMs: number;
   /** The peer dialed us during this dial, so a rejection is retried soon. */
   wasDialedByPeer: boolean;
+  /** The address that the peer advertised when it last dialed us, if that is not its own. */
+  movedTo: string | undefined;
+  /** Index of the next dial among all addresses. */
+  attempts: number;
   remote: SimEndpoint | undefined;
   /** The boot ID of the remote process. */
   bootId: number;
@@ -197,22 +206,14 @@ export class SimEndpoint implements Transport {
   readonly #process: SimProcess;
   readonly #hello: () => Hello;
   readonly #events: TransportEvents;
+  readonly #hints: EndpointOptions["hints"];
   #connections = new Map<string, SimPeerConnection>();
   /** Callbacks of the members that are connected to this endpoint. */
   readonly #exitListeners: (() => void)[] = [];
   #closed = false;
 
-  constructor(
-    network: SimNetwork,
-    scheduler: SimScheduler,
-    random: SimRandom,
-    options: {
-      readonly process: SimProcess;
-      readonly address: string;
-      readonly hello: () => Hello;
-      readonly events: TransportEvents;
-    },
-  ) {
+  constructor(network: SimNetwork, scheduler: SimScheduler, random: SimRandom, options: EndpointOptions) {
+    this.#hints = options.hints;
     this.#network = network;
     this.#scheduler = scheduler;
     this.#random = random;
@@ -242,6 +243,8 @@ export class SimEndpoint implements Transport {
         generation: 0,
         redialMs: SIM_REDIAL_MS_MIN,
         wasDialedByPeer: false,
+        movedTo: undefined,
+        attempts: 0,
         remote: undefined,
         bootId: 0,
         pendingBytes: { urgent: 0, bulk: 0, snapshot: 0 },
@@ -407,9 +410,11 @@ export class SimEndpoint implements Transport {
   }
 
   /** The peer has dialed and was admitted. */
-  #onAccepted({ memberId, bootId }: Hello): void {
+  #onAccepted({ memberId, bootId, peerAddress }: Hello): void {
     const connection = this.#connections.get(memberId);
     if (connection === undefined) return;
+    connection.movedTo = peerAddress === "" || peerAddress === connection.peer.address ? undefined : peerAddress;
+    connection.attempts = 0;
     const isStale = connection.state === "up" && connection.bootId !== bootId;
     if (isStale || connection.state === "waiting") this.#dialAfter(connection, 0);
     connection.wasDialedByPeer = true;
@@ -421,8 +426,13 @@ export class SimEndpoint implements Transport {
     const generation = connection.generation;
     connection.state = "dialing";
     connection.wasDialedByPeer = false;
-    const remote = this.#network.endpointAt(connection.peer.address);
-    const impostor = remote?.isOpen === true ? undefined : this.#network.impostorAt(connection.peer.address);
+    const addresses = [connection.movedTo ?? [], connection.peer.address, this.#hints?.() ?? []].flat();
+    const address = addresses[connection.attempts++ % addresses.length]!;
+    const remote = this.#network.endpointAt(address);
+    // Whatever else is at a guessed address says nothing about the peer.
+    if (address !== connection.peer.address && (remote?.isOpen !== true || remote.#hello().memberId !== connection.peer.id))
+      return this.#redial(connection);
+    const impostor = remote?.isOpen === true ? undefined : this.#network.impostorAt(address);
     if (impostor !== undefined) {
       this.#dialAfter(connection, SIM_REDIAL_REJECTED_MS);
       this.#deliverAfter(this.#delay(), () => this.#events.onRejected(connection.peer.id, impostor.rejection));
