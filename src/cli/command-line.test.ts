@@ -1,6 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { formatHelp, closestMatch, parseCommandLine, type CommandSpec } from "./command-line.ts";
+import { closestMatch } from "../host/closest-match.ts";
+import { formatHelp, parseCommandLine, type CommandSpec } from "./command-line.ts";
 import { EXIT, ExitError } from "./exit.ts";
 
 const SPEC: CommandSpec = {

@@ -3,6 +3,7 @@
  * ("words"), which also drives help and shell completion. The error for an unknown option suggests
  * the closest known one.
  */
+import { closestMatch } from "../host/closest-match.ts";
 import { parseBooleanFlag } from "../engine/settings/setting.ts";
 import { usageError } from "./exit.ts";
 
@@ -217,38 +218,6 @@ function unknownOption(input: string, spec: CommandSpec): string {
   );
   const hint = spec.positionals.length === 0 ? "" : "; put arguments that start with - after --";
   return `unknown option ${input}${suggestion === undefined ? hint : `; did you mean --${suggestion}?`}`;
-}
-
-/**
- * Returns the only known name that starts with `input`, or else the one with the smallest edit
- * distance. Returns undefined if none is close.
- */
-export function closestMatch(input: string, known: readonly string[]): string | undefined {
-  const prefixMatches = known.filter((name) => input !== "" && name.startsWith(`${input}-`));
-  if (prefixMatches.length === 1) return prefixMatches[0];
-  let best: string | undefined;
-  let bestDistance = Math.max(2, Math.floor(input.length / 3)) + 1;
-  for (const name of known) {
-    const distance = editDistance(input, name);
-    if (distance < bestDistance) {
-      bestDistance = distance;
-      best = name;
-    }
-  }
-  return best;
-}
-
-function editDistance(left: string, right: string): number {
-  let row = Array.from({ length: right.length + 1 }, (_, i) => i);
-  for (let i = 1; i <= left.length; i += 1) {
-    const next = [i];
-    for (let j = 1; j <= right.length; j += 1) {
-      const substitution = (row[j - 1] ?? 0) + (left[i - 1] === right[j - 1] ? 0 : 1);
-      next.push(Math.min(substitution, (row[j] ?? 0) + 1, (next[j - 1] ?? 0) + 1));
-    }
-    row = next;
-  }
-  return row[right.length] ?? 0;
 }
 
 /** Returns a command's help text. */

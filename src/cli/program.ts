@@ -4,7 +4,8 @@
  */
 import { commands } from "./commands/index.ts";
 import { versionText } from "./commands/version.ts";
-import { formatHelp, closestMatch, type OptionSpec } from "./command-line.ts";
+import { closestMatch } from "../host/closest-match.ts";
+import { formatHelp, type OptionSpec } from "./command-line.ts";
 import { OUTPUT_OPTION, type CliCommand, type ProcessIo } from "./command.ts";
 import { isEtcdCommandLine } from "./config/etcd-command-line.ts";
 import { EXIT, usageError, type ExitCode } from "./exit.ts";
@@ -28,7 +29,7 @@ export async function runProgram(args: readonly string[], io: ProcessIo): Promis
       await io.print(versionText());
       return EXIT.ok;
     }
-    const { command, rest } = findCommand(isEtcdCommandLine(first) ? ["serve", ...args] : moveCommandFirst(args));
+    const { command, rest } = findCommand(isEtcdCommandLine(args) ? ["serve", ...args] : moveCommandFirst(args));
     const run: CliCommand["run"] = async (parsed) => {
       const line = await withPassword(parsed, command.spec.options, io);
       const dataDir = command.spec.options.includes(DATA_DIR_OPTION) ? line.text("data-dir") : undefined;

@@ -8,10 +8,18 @@ import { dateOf } from "./clock.ts";
 import { PAST_TIME_SKEW_MS_MAX } from "./limits.ts";
 import { DAY_MS, HOUR_MS } from "./time-units.ts";
 
-const UNIT_MS: Readonly<Record<string, number>> = { ns: 1e-6, us: 1e-3, µs: 1e-3, ms: 1, s: 1000, m: 60_000, h: HOUR_MS };
+const UNIT_MS: Readonly<Record<string, number>> = {
+  ns: 1e-6,
+  us: 1e-3,
+  µs: 1e-3,
+  ms: 1,
+  s: 1000,
+  m: 60_000,
+  h: HOUR_MS,
+  d: DAY_MS,
+};
 const WORD_MS: Readonly<Record<string, number>> = {
   ...UNIT_MS,
-  d: DAY_MS,
   sec: 1000,
   second: 1000,
   min: 60_000,
@@ -24,9 +32,9 @@ const ISO_8601 = /^(\d{4}-\d\d-\d\d)(?:[t ](\d\d:\d\d(?::\d\d(?:\.\d+)?)?) ?(z|[
 /** Longer than any valid time, and short enough for the patterns to fail quickly. */
 const TIME_LENGTH_MAX = 100;
 
-/** Parses a Go-style duration, such as "300ms" or "1h30m". Returns milliseconds, or undefined if it is invalid. */
+/** Parses a Go-style duration, such as "300ms" or "1h30m", or "7d" with days of 24 hours. Returns milliseconds, or undefined if it is invalid. */
 export function parseDuration(text: string): number | undefined {
-  return sumParts(text, /(\d+(?:\.\d+)?)(ns|us|µs|ms|s|m|h)/g, UNIT_MS);
+  return sumParts(text, /(\d+(?:\.\d+)?)(ns|us|µs|ms|s|m|h|d)/g, UNIT_MS);
 }
 
 /**

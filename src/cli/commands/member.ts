@@ -58,7 +58,7 @@ async function printMembers(
     ID,
     name,
     `${isLearner ? "learner" : "voter"}${unreachable?.includes(ID) === true ? " (unreachable)" : ""}`,
-    peerURLs.join(","),
+    peerURLs.join(",") || "none",
     clientURLs.join(","),
   ]);
   return io.print(formatTable([["id", "name", "role", "peer urls", "client urls"], ...rows]));
@@ -76,8 +76,11 @@ async function listMembers(remote: Remote, line: CommandLine, io: ProcessIo): Pr
   const hasLeader = status?.leader !== NO_ID;
   const { members } = await remote.call("etcdserverpb.Cluster", "MemberList", { linearizable: hasLeader });
   if (!hasLeader) io.printStderr("this server has no leader; the member list may be stale");
+  const listed = members.map((member) =>
+    status?.membersWithoutPeerUrls.includes(member.ID) === true ? { ...member, peerURLs: [] } : member,
+  );
   // etcd reports neither feature levels nor unreachable members.
-  await printMembers(members, line, io, status?.featureLevels === undefined ? undefined : status.unreachableMembers);
+  await printMembers(listed, line, io, status?.featureLevels === undefined ? undefined : status.unreachableMembers);
 }
 
 /** Prints the members now and after each change, until interrupted. */

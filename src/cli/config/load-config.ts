@@ -18,7 +18,8 @@ import {
   type SettingValue,
 } from "../../engine/settings/setting.ts";
 import { DISCOVERY_PEER_PORT } from "../../engine/limits.ts";
-import { closestMatch, type CommandLine } from "../command-line.ts";
+import { closestMatch } from "../../host/closest-match.ts";
+import type { CommandLine } from "../command-line.ts";
 import { ExitError, usageError } from "../exit.ts";
 import { environmentNames, findSetting, SETTINGS } from "./settings.ts";
 import { CONFIG_FILE_BYTES_MAX } from "../limits.ts";

@@ -1,5 +1,6 @@
 /** Tests how `D_ENGINE_*` variables become options of Engine.open. */
 import assert from "node:assert/strict";
+import { once } from "node:events";
 import { existsSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { test } from "node:test";
@@ -7,6 +8,7 @@ import { parseCommandLine } from "../../cli/command-line.ts";
 import { serve } from "../../cli/commands/serve.ts";
 import { loadConfig } from "../../cli/config/load-config.ts";
 import { buildNodeConfig } from "../../cli/config/node-config.ts";
+import { SETTINGS } from "../../cli/config/settings.ts";
 import { CliProcess, temporaryDirectory } from "../../cli/test/processes.ts";
 import { run } from "../../cli/test/run-cli.ts";
 import { freeAddresses } from "../../host/node-free-ports.ts";
@@ -134,8 +136,32 @@ test("empty variables, those of etcd, of the server and of Kubernetes Services s
   await complete({ env: { ...links, D_ENGINE_JOIN_KEY: KEY, D_ENGINE_JION: "a:1" }, log: (record) => records.push(record) });
   assert.deepEqual(
     records.map(({ fields }) => fields),
-    [{ used: "D_ENGINE_JOIN_KEY", ignored: "D_ENGINE_JION" }],
+    [{}, { used: "D_ENGINE_JOIN_KEY", ignored: "D_ENGINE_JION" }],
   );
+});
+
+test("a mistyped variable is reported with the closest name, even without a logger", async () => {
+  const others = [
+    ...SETTINGS.flatMap(({ name }) => (name.startsWith("discovery-") ? [] : name)),
+    "endpoints",
+    "output",
+    "user",
+    "password",
+    "token",
+    "lock-key",
+  ]
+    .filter((name) => !MEMBER_SETTINGS.some((setting) => setting.name === name))
+    .map((name) => [variableName(name), "false"]);
+  const env = { ...Object.fromEntries(others), D_ENGINE_DATADIR: "data", D_ENGINE_DISCOVERY_URL: "dns:app" };
+  const warnings: string[] = [];
+  await complete({ env, log: ({ level, message }) => void (level === "warn" && warnings.push(message)) });
+  assert.deepEqual(warnings, [
+    "unrecognized environment variable D_ENGINE_DATADIR; did you mean D_ENGINE_DATA_DIR?",
+    "unrecognized environment variable D_ENGINE_DISCOVERY_URL; did you mean D_ENGINE_DISCOVERY?",
+  ]);
+  const warned = once(process, "warning");
+  await complete({ env: { D_ENGINE_JION: "a:1" } });
+  assert.match(String(await warned), /D_ENGINE_JION; did you mean D_ENGINE_JOIN\?/);
 });
 
 test("invalid and unsafe variables are rejected by name, before anything is created", async (context) => {

@@ -1,5 +1,8 @@
 /** Merges `D_ENGINE_*` variables into the options of Engine.open. Loaded only if there are any. */
 import { EngineError, invalidArgument } from "../../errors.ts";
+import { closestMatch } from "../../host/closest-match.ts";
+import { emitProcessWarning } from "../../host/node-process.ts";
+import { VARIABLE_TYPOS_MAX } from "../limits.ts";
 import { resolveDirectory } from "../options/engine-options.ts";
 import type { OpenOptions } from "../options/open-options.ts";
 import { parseMemberOptions } from "./member-options.ts";
@@ -24,9 +27,10 @@ export async function openWithVariables<T>(
     if (variables.has(name) && parseBooleanFlag(variables.get(name)!) !== false)
       throw invalidArgument("env", `${name} applies only to \`d-engine serve\`; unset it, or pass env: false`);
   const used = MEMBER_SETTINGS.map(({ name }) => variableName(name)).filter((name) => variables.has(name));
+  const ignored = [...variables.keys()].filter((name) => !used.includes(name) && !isServiceLink(name));
+  for (const name of ignored) warnIfMistyped(name, options.log);
   if (used.length === 0) return open(options);
   const { merged, settings } = mergeVariables(options, variables);
-  const ignored = [...variables.keys()].filter((name) => !used.includes(name) && !isServiceLink(name));
   try {
     options.log?.({
       level: "info",
@@ -44,6 +48,19 @@ export async function openWithVariables<T>(
     // The option may appear nowhere in the application's code.
     throw invalidArgument(error.details.argument, `${error.details.reason} (the environment sets ${used.join(", ")})`);
   }
+}
+
+/** Other variables may be meant for the server, the CLI or the application, so only a near miss is reported. */
+function warnIfMistyped(variable: string, log: OpenOptions["log"]): void {
+  const input = variable.slice(variableName("").length).toLowerCase().replaceAll("_", "-");
+  if (SERVER_ONLY.includes(input)) return;
+  const names = MEMBER_SETTINGS.map(({ name }) => name);
+  const match = closestMatch(input, names, VARIABLE_TYPOS_MAX) ?? names.findLast((name) => input.startsWith(`${name}-`));
+  if (match === undefined) return;
+  const message = `unrecognized environment variable ${variable}; did you mean ${variableName(match)}?`;
+  // The mistake could start a separate cluster, so it is reported even without a logger.
+  if (typeof log !== "function") return emitProcessWarning(invalidArgument("env", message));
+  void (async () => log({ level: "warn", message, fields: {} }))().catch(() => {});
 }
 
 function mergeVariables(

@@ -225,7 +225,7 @@ export const MEMBER_SETTINGS: readonly Setting[] = [
   {
     name: "backup-retention",
     kind: "duration",
-    help: "Period in which every revision stays restorable, or 0 to delete nothing. Default: 168h",
+    help: "Period in which every revision stays restorable, or 0 to delete nothing. Default: 7d",
   },
   {
     name: "audit-log",

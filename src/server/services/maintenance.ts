@@ -93,6 +93,7 @@ async function status(context: ServiceContext, call: CallContext): Promise<Messa
     isLearner: node.role === "learner",
     storageVersion: ETCD_VERSION,
     unreachableMembers: node.unreachableMembers,
+    membersWithoutPeerUrls: node.members.members.flatMap(({ id, peerAddress }) => (peerAddress === "" ? id : [])),
     ...sizes,
   };
 }

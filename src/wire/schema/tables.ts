@@ -260,6 +260,7 @@ export const PROTO_MESSAGES = {
     featureLevels: [1001, "message etcdserverpb.FeatureLevels"],
     unreachableMembers: [1002, "repeated uint64 id"],
     diskBytes: [1003, "int64"],
+    membersWithoutPeerUrls: [1010, "repeated uint64 id"],
   },
   "etcdserverpb.FeatureLevels": { cluster: [1, "uint32"], newest: [2, "uint32"], heldBackBy: [3, "repeated string"] },
   "etcdserverpb.DowngradeInfo": { enabled: [1, "bool"], targetVersion: [2, "string"] },
