@@ -1,11 +1,12 @@
 /** Human-readable explanations of why a peer connection failed or broke. */
+import { RUNTIME } from "../host/node-runtime.ts";
 
 /** Reported when the peer gives no reason. */
 export const CLOSED_BY_PEER = "the peer closed the connection";
 const UNTRUSTED_CA = "the peer's certificate is not signed by a trusted CA";
 const MISSING_JOIN_KEY = "the peer rejected the TLS handshake: it may require a join key that this member lacks";
-const JOIN_KEY_MISMATCH =
-  "check that both have the same join key, and note that members on Node.js cannot share a join key with members on Bun or Deno";
+const JOIN_KEY_MISMATCH = "check that both have the same join key";
+const RUNTIME_MISMATCH = "members on Node.js cannot share a join key with members on Bun or Deno, so use certificates on all";
 const CERTIFICATE_REJECTED = "it may have rejected this member's certificate";
 /** Matches the error codes, in all runtimes, of a handshake that one side aborted or could not verify. */
 const TLS_REJECTION = /ALERT|CERT|UNABLE_TO_/;
@@ -48,8 +49,17 @@ export function describeSocketError(error: NodeJS.ErrnoException & { readonly ho
  * rejects a certificate often closes silently.
  */
 export function explainClosed(reason: string, isTlsHandshake: boolean, hasJoinKey: boolean): string {
-  if (isTlsHandshake && hasJoinKey && TLS_REJECTION.test(reason)) return `${reason}: ${JOIN_KEY_MISMATCH}`;
+  if (isTlsHandshake && hasJoinKey && TLS_REJECTION.test(reason)) return `${reason}: ${explainJoinKeyRejection(reason)}`;
   return isTlsHandshake && reason.startsWith(CLOSED_BY_PEER) ? `${reason}: ${CERTIFICATE_REJECTED}` : reason;
+}
+
+/** With a join key, a listener on Node.js has no certificate, and one on Bun or Deno always presents one. */
+function explainJoinKeyRejection(reason: string): string {
+  if (RUNTIME !== "Node.js")
+    return /HANDSHAKE_?FAILURE/i.test(reason) ? `the peer runs on Node.js; ${RUNTIME_MISMATCH}` : JOIN_KEY_MISMATCH;
+  return reason.includes("ALERT")
+    ? JOIN_KEY_MISMATCH
+    : `the peer either has certificates instead of a join key, or runs on Bun or Deno; ${RUNTIME_MISMATCH}`;
 }
 
 /** Returns whether a result of explainClosed() means that the peer is running, but that one side does not accept the other. */

@@ -9,7 +9,15 @@ import process from "node:process";
 import { setTimeout as sleep } from "node:timers/promises";
 import { connect as connectTls } from "node:tls";
 import { pathToFileURL } from "node:url";
-import { connect, Engine, type ConnectTlsOptions, type PeerOptions, type PeerTlsOptions, type RemoteClient } from "d-engine";
+import {
+  connect,
+  Engine,
+  type ConnectTlsOptions,
+  type EngineError,
+  type PeerOptions,
+  type PeerTlsOptions,
+  type RemoteClient,
+} from "d-engine";
 import { serve, type ServeOptions } from "d-engine/server";
 
 const [scenario = "", ...addresses] = process.argv.slice(2);
@@ -61,12 +69,17 @@ async function survivesFailover(...settings: readonly Security[]): Promise<void>
   await closeAll(members);
 }
 
-/** Waits until the member has logged `problem` in both directions. The outsider must not be the one that rejects. */
-async function rejects(member: Security, outsider: Security, problem: RegExp): Promise<void> {
+/** Waits until the member has logged `problem` in each of these messages. The outsider must not be the one that rejects. */
+async function rejects(
+  member: Security,
+  outsider: Security,
+  problem: RegExp,
+  messages = ["rejected", "waiting for"],
+): Promise<void> {
   const lines: string[][] = [[], []];
   const engines = await openMembers([member, outsider], lines);
   const hasLogged = (message: string): boolean => lines[0]!.some((line) => line.includes(message) && problem.test(line));
-  await until(() => hasLogged("rejected") && hasLogged("waiting for"));
+  await until(() => messages.every(hasLogged));
   assert.ok(engines.every((engine) => !engine.health().ready));
   await closeAll(engines);
 }
@@ -110,9 +123,13 @@ const SCENARIOS: Readonly<Record<string, () => Promise<void>>> = {
 
   /** The test starts two of these on one directory, and kills the first. */
   async replica() {
-    const engine = await Engine.open({ ...PATIENT, dataDir: addresses[0]! });
+    const engine = await Engine.open({
+      ...PATIENT,
+      dataDir: addresses[0]!,
+      log: (record) => console.log(JSON.stringify(record)),
+    });
     process.stdout.write(`count ${await engine.increment("count")}\n`);
-    await engine.lock("lock", { timeoutMs: Infinity });
+    await engine.lock("lock", { timeoutMs: Infinity, ttlMs: 3_600_000 });
     process.stdout.write(`locked ${await engine.increment("count")}\n`);
     await once(process.stdin.resume(), "end");
     await engine.close();
@@ -124,10 +141,48 @@ const SCENARIOS: Readonly<Record<string, () => Promise<void>>> = {
     await survivesFailover(...addresses.map(() => ({ tls: files("member") })));
   },
 
+  async discovery() {
+    const url = pathToFileURL("bucket").href;
+    rmSync("members", { recursive: true, force: true });
+    const open = (slot: number, discovery: string): Promise<Engine> =>
+      Engine.open({
+        ...PATIENT,
+        dataDir: `members/${slot}`,
+        discovery,
+        backup: { url },
+        peer: { listen: addresses[slot]!, joinKey: OLD_KEY },
+        closeTimeoutMs: PATIENT.timeoutMs,
+      });
+    const replicas = await Promise.all([open(0, url), open(1, url)]);
+    await Promise.all(replicas.map((replica) => replica.increment("count")));
+    await closeAll(replicas);
+    const successor = await open(2, url);
+    const joiner = await open(0, `dns:localhost:${addresses[2]!.split(":")[1]}`);
+    assert.equal(await joiner.increment("count"), 3);
+    assert.deepEqual([joiner.clusterId === successor.clusterId, joiner.clusterId === replicas[0].clusterId], [true, false]);
+    await closeAll([successor, joiner]);
+  },
+
+  /** The test runs this and the next on different runtimes, and kills this one. */
+  async seed() {
+    await Engine.open({ dataDir: `seed-${process.pid}`, peer: { listen: addresses[0]!, joinKey: OLD_KEY } });
+    process.stdout.write("listening\n");
+  },
+
+  async joiner() {
+    const peer = { listen: addresses[0]!, joinKey: OLD_KEY };
+    const engine = await Engine.open({ name: "joiner", dataDir: `joiner-${process.pid}`, peer, join: [addresses[1]!] });
+    await until(() => JSON.stringify(engine.health()).includes("join key"));
+    console.log("health", JSON.stringify(engine.health()));
+    await engine.put("a", "", { timeoutMs: 200 }).catch((error: EngineError) => console.log(error.code, error.message));
+    await engine.close();
+  },
+
   async outsiders() {
     const unverified = (name: string): Security => ({ tls: { ...files(name), rejectUnauthorized: false }, insecure: true });
-    // This outsider trusts the member's key, but presents another.
-    await rejects({ joinKey: OLD_KEY }, { joinKey: [NEW_KEY, OLD_KEY] }, /join key/);
+    // This outsider trusts the member's key, but presents another. On Node.js, accepting a connection proves that it has the key.
+    const isNode = !("Bun" in globalThis || "Deno" in globalThis);
+    await rejects({ joinKey: OLD_KEY }, { joinKey: [NEW_KEY, OLD_KEY] }, /join key/, isNode ? ["rejected"] : undefined);
     await rejects({ joinKey: OLD_KEY }, unverified("member"), /join key/);
     await rejects({ tls: files("member") }, unverified("foreign"), /trusted CA/);
     await rejects({ tls: { ...files("member"), certNames: ["member"] } }, unverified("other"), /common name is not allowed/);

@@ -31,15 +31,27 @@ if (directory !== undefined) {
   runNode(directory, CLI, "certs", "create", "member=127.0.0.1", "other=127.0.0.1");
   cpSync(file("foreign"), file("certs/foreign"), { recursive: true });
   const [root, other] = ["certs/root-ca.pem", "certs/other/cert.pem"].map((name) => readFileSync(file(name), "utf8"));
+  writeFileSync(
+    file("all.pem"),
+    ["member", "foreign"].map((name) => readFileSync(file(`certs/${name}/ca.pem`), "utf8")).join(""),
+  );
   writeFileSync(file("other.crl"), revocationList([other!], { cert: root!, key: root! }));
 }
 
+/** The runtimes trust the outsiders' CAs by default, which must not make a member trust them. */
+const environment = {
+  NO_COLOR: "1",
+  DENO_DIR: file("deno-cache"),
+  NODE_EXTRA_CA_CERTS: file("all.pem"),
+  DENO_CERT: file("all.pem"),
+};
 const start = (context: TestContext, command: readonly string[], ...args: readonly string[]): CliProcess =>
-  new CliProcess(context, args, { command, cwd: directory!, environment: { NO_COLOR: "1", DENO_DIR: file("deno-cache") } });
+  new CliProcess(context, args, { command, cwd: directory!, environment });
 
 const SCENARIOS = {
   single: "a single node persists writes, runs jobs, and is backed up and restored",
   cluster: "three members survive the loss of their leader, with a join key and with certificates",
+  discovery: "replicas find each other through a bucket and through DNS, and scale to zero",
   outsiders: "a member rejects peers without its join key or a valid certificate",
   server: "serve() and connect() work with passwords, watches and locks",
   tls: "serve() and connect() verify certificates, and a renewed one takes effect",
@@ -63,7 +75,9 @@ for (const [runtime, command] of Object.entries(RUNTIMES)) {
     `on ${runtime}, a second process shares the directory, and takes over when the first is killed`,
     options,
     async (context) => {
-      const startReplica = (): CliProcess => start(context, command, "application.mjs", "replica", `shared-${runtime}`);
+      // Deno needs this to read /proc, and thus to release the dead owner's lock before its TTL.
+      const permitted = runtime === "Deno" ? [...command.slice(0, 2), "--allow-all"] : command;
+      const startReplica = (): CliProcess => start(context, permitted, "application.mjs", "replica", `shared-${runtime}`);
       const owner = startReplica();
       await owner.waitForOutput(/locked 2/);
       const attached = startReplica();
@@ -92,6 +106,10 @@ for (const [runtime, command] of Object.entries(RUNTIMES)) {
   });
 }
 
+test("on Deno, a process that cannot read /proc warns that its locks keep their TTL", options, async (context) => {
+  await start(context, RUNTIMES.Deno, "application.mjs", "replica", "limited").waitForOutput(/keep their TTL.*--allow-all/);
+});
+
 test("on Deno, a missing permission is reported with its flag", options, async (context) => {
   for (const missing of DENO_PERMISSIONS) {
     const command = RUNTIMES.Deno.filter((flag) => flag !== missing);
@@ -101,13 +119,18 @@ test("on Deno, a missing permission is reported with its flag", options, async (
   }
 });
 
-test("members on Node.js and Bun that share a join key log why they cannot connect", options, async (context) => {
-  const addresses = await freeAddresses(["node", "bun", "nodeClients", "bunClients"]);
-  writeFileSync(file("join.key"), "k".repeat(32));
-  const members = (["node", "bun"] as const).map((name) => {
-    const peers = `--listen-peer-urls https://${addresses[name]} --initial-cluster node=https://${addresses["node"]},bun=https://${addresses["bun"]}`;
-    const args = `serve --name ${name} ${peers} --listen-client-urls http://${addresses[`${name}Clients`]} --join-key-file join.key`;
-    return start(context, name === "node" ? RUNTIMES["Node.js"] : RUNTIMES.Bun, CLI, ...args.split(" "));
+for (const runtime of ["Bun", "Deno"] as const) {
+  test(`members on Node.js and ${runtime} that share a join key report why they cannot connect`, options, async (context) => {
+    for (const [seed, joiner, cause] of [
+      ["Node.js", runtime, "the peer runs on Node.js"],
+      [runtime, "Node.js", "or runs on Bun or Deno"],
+    ] as const) {
+      const { first, second } = await freeAddresses(["first", "second"]);
+      await start(context, RUNTIMES[seed], "application.mjs", "seed", first!).waitForOutput(/listening/);
+      const application = start(context, RUNTIMES[joiner], "application.mjs", "joiner", second!, first!);
+      assert.equal(await application.exited, 0, application.stderr);
+      for (const source of ["health", "TIMEOUT"])
+        assert.match(application.stdout, new RegExp(`^${source} .*${cause}; members on Node.js cannot share a join key`, "m"));
+    }
   });
-  await Promise.all(members.map((member) => member.waitForOutput(/cannot share a join key with/)));
-});
+}

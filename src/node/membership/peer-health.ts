@@ -118,7 +118,7 @@ export class PeerProblems {
   /** Returns a member's name and address. */
   #describePeer(peer: MemberId): string | undefined {
     const { raft, identity, options } = this.#context;
-    if (raft === undefined && options.discovered !== undefined && options.join.includes(peer)) return peer;
+    if (raft === undefined && options.join.includes(peer)) return peer;
     const members =
       raft === undefined
         ? sortedInitialMembers(identity.bootstrap ?? {}).map((member) => ({ ...member, id: member.name }))
