@@ -2,12 +2,23 @@
 import { join } from "node:path";
 import type { Engine } from "../engine/engine.ts";
 import { resolveOptions } from "../engine/options/engine-options.ts";
+import { EngineError } from "../errors.ts";
 import { PROCESSES_DIRECTORY } from "../protocol/processes/process-messages.ts";
 import { attachToOwner } from "./attach.ts";
+import { isOwnDirectory, tryBecomeOwner } from "./ownership.ts";
 
-/** Resolves with undefined if no node responds in time. Rejects like attachToOwner(). */
+/**
+ * Resolves with undefined if no application has the directory open. Rejects with UNAVAILABLE if one does
+ * but its node does not respond in time, and like attachToOwner().
+ */
 export async function openGuestEngine(dataDir: string, timeoutMs: number): Promise<Engine | undefined> {
   const { node, settings } = resolveOptions({ dataDir });
   if (node.directory === undefined) return undefined;
-  return await attachToOwner({ directory: join(node.directory, PROCESSES_DIRECTORY), settings, timeoutMs });
+  const directory = join(node.directory, PROCESSES_DIRECTORY);
+  const engine = await attachToOwner({ directory, settings, timeoutMs });
+  if (engine !== undefined || !isOwnDirectory(directory)) return engine;
+  const election = await tryBecomeOwner(directory);
+  if (election !== undefined) return void election.release();
+  const message = `an application has opened ${node.directory}, but is not ready. It may be recovering its data, waiting for a cluster (discovery) or paused: check its log`;
+  throw new EngineError("UNAVAILABLE", message, { reason: "noEndpoint" });
 }

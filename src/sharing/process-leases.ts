@@ -3,16 +3,18 @@
  * recipes IDs with a common random prefix, and records that prefix and its process in a file. Taking
  * a lock therefore costs no extra I/O, and the record outlives a crash of all processes.
  *
- * Every failure here is safe, because the leases then expire after their TTL.
+ * Every failure here is safe, because the leases then expire after their TTL. It is only logged.
  */
 import { readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import type { LeaseId } from "../client/kv.ts";
 import type { LogRecord } from "../client/settings.ts";
 import type { Engine } from "../engine/engine.ts";
-import { EngineError } from "../errors.ts";
+import { EngineError, messageOf } from "../errors.ts";
 import { nextBackoff } from "../host/backoff.ts";
 import type { Clock, Timer } from "../host/clock.ts";
+import { LogRateLimiter } from "../host/log-rate-limiter.ts";
 import { checkProcess, ownProcessIdentity, type ProcessIdentity } from "../host/node-process-identity.ts";
+import { RUNTIME } from "../host/node-runtime.ts";
 import { randomLeaseId, type Random } from "../host/random.ts";
 import { EXIT_CHECK_MS_MAX, EXIT_CHECK_MS_MIN, LEASE_PREFIX_DIGITS, REVOCATIONS_IN_FLIGHT_MAX } from "./limits.ts";
 
@@ -25,10 +27,12 @@ const recordPath = (directory: string, prefix: string): string => `${directory}/
 export class ProcessLeaseIds {
   readonly #directory: string;
   readonly #random: Random;
+  readonly #log: (record: LogRecord) => void;
   readonly #prefixes: string[] = [];
   #count = 0;
 
-  constructor(directory: string, random: Random) {
+  constructor(directory: string, random: Random, log: (record: LogRecord) => void) {
+    this.#log = log;
     this.#directory = directory;
     this.#random = random;
     this.#addPrefix();
@@ -49,10 +53,14 @@ export class ProcessLeaseIds {
   #addPrefix(): void {
     const prefix = randomLeaseId(this.#random).slice(0, LEASE_PREFIX_DIGITS);
     this.#prefixes.push(prefix);
+    const warn = (reason: string): void =>
+      this.#log({ level: "warn", message: "if this process dies, its locks and jobs keep their TTL", fields: { reason } });
+    const identity = ownProcessIdentity();
+    if (identity.scope === "") return warn(`/proc cannot be read${RUNTIME === "Deno" ? " without --allow-all" : ""}`);
     try {
-      writeFileSync(recordPath(this.#directory, prefix), JSON.stringify(ownProcessIdentity()), { flag: "wx", mode: 0o600 });
-    } catch {
-      // The disk may be full.
+      writeFileSync(recordPath(this.#directory, prefix), JSON.stringify(identity), { flag: "wx", mode: 0o600 });
+    } catch (error) {
+      warn(messageOf(error));
     }
   }
 }
@@ -69,6 +77,7 @@ export class LeaseReaper {
   readonly #client: Pick<Engine, "leases" | "state">;
   readonly #clock: Clock;
   readonly #log: (record: LogRecord) => void;
+  readonly #logLimiter = new LogRateLimiter();
   #timer: Timer | undefined;
   #intervalMs = 0;
   #isSweeping = false;
@@ -100,12 +109,21 @@ export class LeaseReaper {
     this.#timer?.cancel();
     this.#isSweeping = true;
     this.#isSweepDue = false;
-    const hasMore = await this.#sweep().catch((error: unknown) => EngineError.is(error) && error.code !== "CLOSED");
+    const hasMore = await this.#sweep().catch((error: unknown) => this.#onFailure(error));
     this.#isSweeping = false;
     if (this.#isClosed || !(hasMore || this.#isSweepDue)) return;
     this.#intervalMs = nextBackoff(this.#intervalMs, EXIT_CHECK_MS_MIN, EXIT_CHECK_MS_MAX);
     this.#timer = this.#clock.setTimer(this.#intervalMs, () => void this.#run());
     this.#timer.unref?.();
+  }
+
+  /** Returns whether to try again. */
+  #onFailure(error: unknown): boolean {
+    if (this.#isClosed || EngineError.is(error, "CLOSED")) return false;
+    const message = "failed to release the locks and jobs of dead processes";
+    const times = this.#logLimiter.record(message, this.#clock.now());
+    if (times > 0) this.#log({ level: "warn", message, fields: { reason: messageOf(error), times } });
+    return EngineError.is(error);
   }
 
   /** Resolves with whether other processes remain to be watched. */

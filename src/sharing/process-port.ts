@@ -5,7 +5,7 @@
  */
 import type { LogRecord } from "../client/settings.ts";
 import type { CloseOptions, Engine } from "../engine/engine.ts";
-import { asEngineError, fromWire, messageOf, toWire, type EngineError } from "../errors.ts";
+import { asEngineError, EngineError, fromWire, messageOf, toWire } from "../errors.ts";
 import { withUnrefTimers, type Clock, type Timer } from "../host/clock.ts";
 import { createNodeRandom } from "../host/node-random.ts";
 import { nodeStoppedError, removedError } from "../node/shutdown.ts";
@@ -143,6 +143,12 @@ export class ProcessPort implements NodePort {
         this.#options.log({ level: "info", message: "attached to the node", fields: { pid: connection.owner.pid } });
         this.#onStatus(connection.status);
         return connection;
+      })
+      .catch((error: unknown) => {
+        // Another version has taken over. Retrying would only turn that into timeouts.
+        if (EngineError.is(error, "INCOMPATIBLE") && error.details.what === "process protocol")
+          this.#onStatus({ ...this.#connection.status, state: { kind: "failed", error: toWire(error) }, ready: false });
+        throw error;
       })
       .finally(() => (this.#connecting = undefined)));
   }

@@ -11,7 +11,7 @@ import { run } from "../../src/cli/test/run-cli.ts";
 import { freeAddresses } from "../../src/host/node-free-ports.ts";
 import { until } from "../../src/host/test/until.ts";
 import { repoPath } from "../support/paths.ts";
-import { findOwner, killOwners, startSharing } from "../support/sharing.ts";
+import { disconnectPausedHolder, findOwner, killOwners, startSharing, waitForSweep } from "../support/sharing.ts";
 import { openGuestEngine } from "../../src/sharing/open-guest.ts";
 
 const root = mkdtempSync(path.join(tmpdir(), "d-engine-shared-"));
@@ -74,30 +74,10 @@ test("the records of a dead process do not keep an unreferenced engine without a
 });
 
 test("a paused process keeps its locks although its connection has closed", TIMEOUT, async (t) => {
-  const dataDir = newDirectory();
-  const owner = await open(t, dataDir);
-  const paused = await startSharing(t, { dataDir });
-  await paused.request({ kind: "hold", ttlMs });
-  paused.signal("SIGSTOP");
-  await owner.close();
-  const engine = await open(t, dataDir);
-  await waitForSweep(t, dataDir);
-  assert.ok((await isHeld(engine, "lock")) && (await isHeld(engine, "job")));
+  const { engine, paused } = await disconnectPausedHolder(t, newDirectory());
   await paused.kill();
   await assertReleased(engine);
 });
-
-/** Waits until the owner has checked all processes, which it has once it has cleaned up after one more. */
-async function waitForSweep(t: TestContext, dataDir: string): Promise<void> {
-  const list = (): string[] => readdirSync(path.join(dataDir, "processes")).filter((name) => name.startsWith("leases-"));
-  for (let sweep = 0; sweep < 2; sweep++) {
-    const before = list();
-    const extra = await startSharing(t, { dataDir });
-    const record = list().find((name) => !before.includes(name))!;
-    await extra.kill();
-    await until(() => !list().includes(record));
-  }
-}
 
 const IN_PID_NAMESPACE = ["unshare", "--pid", "--fork", "--kill-child", "--mount-proc"];
 
@@ -109,7 +89,7 @@ test(
     const engine = await open(t, dataDir);
     // Its PID there is one that no process has here.
     const setPid = ["sh", "-c", 'echo $(($(cat /proc/sys/kernel/pid_max) - 100)) > /proc/sys/kernel/ns_last_pid; "$@"; :', "sh"];
-    const contained = await startSharing(t, { dataDir }, [...IN_PID_NAMESPACE, ...setPid]);
+    const contained = await startSharing(t, { dataDir }, { launcher: [...IN_PID_NAMESPACE, ...setPid] });
     await contained.request({ kind: "hold", ttlMs });
     await waitForSweep(t, dataDir);
     assert.ok(await isHeld(engine, "lock"));
@@ -195,6 +175,9 @@ test("the CLI reaches a running application through --data-dir, and its locks ke
   assert.match((await cli("status")).stdout, new RegExp(`^cluster +${engine.clusterId}\\n[^]*^revision +2$`, "m"));
   const { stdout } = await cli("status", "--output", "json");
   assert.doesNotMatch(stdout, /(index|applied\w*)":0\b/i);
+  const flagFirst = new CliProcess(t, ["--data-dir", dataDir, "get", "a", "--timeout", "60s"]);
+  assert.deepEqual([await flagFirst.exited, flagFirst.stdout.trim().at(-1)], [0, "1"]);
+  assert.match((await cli("member", "list")).stdout, /voter +none/);
   assert.match((await cli("history", "a")).stdout, /\b2\b/);
   assert.match((await cli("watch", "a", "--rev", "1", "--count", "1")).stdout, /PUT\na\n1/);
   assert.equal((await cli("snapshot", "save", path.join(newDirectory(), "snapshot.db"))).code, 0);

@@ -4,11 +4,9 @@ import { once } from "node:events";
 import fs, {
   chmodSync,
   chownSync,
-  cpSync,
   existsSync,
   mkdirSync,
   mkdtempSync,
-  readFileSync,
   renameSync,
   rmSync,
   statSync,
@@ -23,7 +21,7 @@ import { after, test, type TestContext } from "node:test";
 import { pathToFileURL } from "node:url";
 import { connect, Engine, type EngineOptions, type LogRecord } from "d-engine";
 import { serve } from "d-engine/server";
-import { repoPath } from "../support/paths.ts";
+import { copyPackage, NEXT_VERSION, type BundleEdit } from "../support/edited-package.ts";
 import { run } from "../../src/cli/test/run-cli.ts";
 import { freeAddresses } from "../../src/host/node-free-ports.ts";
 import { until } from "../../src/host/test/until.ts";
@@ -40,6 +38,30 @@ async function open(t: TestContext, dataDir: string, options: Partial<EngineOpti
   const engine = await copy.open({ dataDir, timeoutMs: 60_000, closeTimeoutMs: 60_000, ...options });
   t.after(() => engine.close());
   return engine;
+}
+
+async function importCopy(...edits: readonly BundleEdit[]): Promise<typeof Engine> {
+  const directory = newDirectory();
+  copyPackage(directory, edits);
+  return ((await import(pathToFileURL(path.join(directory, "dist/index.js")).href)) as { Engine: typeof Engine }).Engine;
+}
+
+/** Puts a proxy in front of the node's socket, for the engines that attach from now on. */
+function interceptResponses(t: TestContext, dataDir: string): { isDropping: boolean } {
+  const [realSocket, proxySocket] = ["real.sock", "proxy.sock"].map((name) => path.join(newDirectory(), name)) as [
+    string,
+    string,
+  ];
+  renameSync(socketOf(dataDir), realSocket);
+  const control = { isDropping: false };
+  const proxy = createServer((client) => {
+    const node = client.on("error", () => {}).pipe(connectSocket(realSocket));
+    node.on("data", (bytes: Buffer) => control.isDropping || client.write(bytes));
+    node.on("error", () => {}).on("close", () => client.destroy());
+  }).listen(proxySocket);
+  t.after(() => void proxy.close());
+  renameSync(proxySocket, socketOf(dataDir));
+  return control;
 }
 
 test("an attached engine has the whole interface, before and after it takes over", TIMEOUT, async (t) => {
@@ -87,21 +109,12 @@ test("an attached engine has the whole interface, before and after it takes over
 test("a write whose response was lost with its owner is applied once, and the watch resumes", TIMEOUT, async (t) => {
   const dataDir = newDirectory();
   const owner = await open(t, dataDir);
-  const realSocket = path.join(root, "real.sock");
-  renameSync(socketOf(dataDir), realSocket);
-  let isDropping = false;
-  const proxy = createServer((client) => {
-    const node = client.on("error", () => {}).pipe(connectSocket(realSocket));
-    node.on("data", (bytes: Buffer) => isDropping || client.write(bytes));
-    node.on("error", () => {}).on("close", () => client.destroy());
-  }).listen(path.join(root, "proxy.sock"));
-  t.after(() => void proxy.close());
-  renameSync(path.join(root, "proxy.sock"), socketOf(dataDir));
+  const responses = interceptResponses(t, dataDir);
   const engine = await open(t, dataDir);
   const watch = engine.watch("count");
   await watch.ready();
   await engine.increment("count");
-  isDropping = true;
+  responses.isDropping = true;
   const pending = engine.increment("count");
   await until(async () => (await owner.get("count"))?.text() === "2");
   await owner.close();
@@ -113,6 +126,42 @@ test("a write whose response was lost with its owner is applied once, and the wa
     if (values.includes("3")) break;
   }
   assert.deepEqual(values, ["1", "2", "3"]);
+});
+
+test("large results that were lost with their owner are returned in full", TIMEOUT, async (t) => {
+  const dataDir = newDirectory();
+  const owner = await open(t, dataDir);
+  const value = "v".repeat(1_000);
+  await Promise.all(Array.from({ length: 10_000 }, (_, i) => owner.put(`keys/${i}`, value)));
+  await owner.put("large", value.repeat(1_000));
+  const responses = interceptResponses(t, dataDir);
+  const engine = await open(t, dataDir);
+  await engine.put("first", "");
+  responses.isDropping = true;
+  const replaced = engine.put("large", "", { prevKv: true });
+  const deleted = engine.delete({ prefix: "keys/" }, { prevKv: true });
+  await until(async () => (await owner.count({ prefix: "keys/" })) === 0);
+  await owner.close();
+  assert.equal((await replaced).prevKv?.value.length, 1_000_000);
+  assert.equal((await deleted).prevKvs?.filter((kv) => kv.text() === value).length, 10_000);
+});
+
+test("a version with another protocol cannot attach, and fails the engines that it strands", TIMEOUT, async (t) => {
+  const newer = await importCopy(NEXT_VERSION, ["protocol: 1,", "protocol: 2,"], ["protocol !== 1", "protocol !== 2"]);
+  const dataDir = newDirectory();
+  const owner = await open(t, dataDir);
+  const message = /process \d+ runs the node with d-engine [\d.]+, which cannot share a data directory with 99\.0\.0/;
+  await assert.rejects(open(t, dataDir, {}, newer), { code: "INCOMPATIBLE", message });
+  // An upgrade has replaced this engine's files, so it cannot take over.
+  const workerUrl = path.join(newDirectory(), "worker.mjs");
+  writeFileSync(workerUrl, "");
+  const stranded = await open(t, dataDir, { workerUrl });
+  rmSync(workerUrl);
+  await owner.close();
+  await open(t, dataDir, {}, newer);
+  await assert.rejects(stranded.put("k", ""), { code: "UNAVAILABLE", message: /d-engine 99\.0\.0, which cannot share/ });
+  assert.equal(stranded.state.kind === "failed" && stranded.state.error.code, "INCOMPATIBLE");
+  await assert.rejects(open(t, dataDir), { code: "INCOMPATIBLE" });
 });
 
 test("options that conflict on identity or security are an error, and other differences a warning", TIMEOUT, async (t) => {
@@ -151,11 +200,7 @@ test("only the owner's user can reach the socket, and an exclusive engine shares
 });
 
 test("another copy of the package shares the node and replaces a job, however often it is reloaded", TIMEOUT, async (t) => {
-  const copyPath = newDirectory();
-  cpSync(repoPath("dist"), path.join(copyPath, "dist"), { recursive: true, filter: (file) => !file.endsWith("/types") });
-  writeFileSync(path.join(copyPath, "package.json"), readFileSync(repoPath("package.json")));
-  symlinkSync(repoPath("node_modules"), path.join(copyPath, "node_modules"));
-  const copy = ((await import(pathToFileURL(path.join(copyPath, "dist/index.js")).href)) as { Engine: typeof Engine }).Engine;
+  const copy = await importCopy();
   assert.notEqual(copy, Engine);
   const dataDir = newDirectory();
   const running = new Set<number>();
@@ -280,6 +325,9 @@ test("with discovery, an engine attaches only to the node that stays", TIMEOUT, 
   await until(() => existsSync(socketOf(dataDir)));
   const attached = open(t, dataDir, { ...options, signal: stop.signal }).then((engine) => engine.clusterId);
   await assert.rejects(open(t, dataDir, { ...options, signal: AbortSignal.timeout(500) }), { code: "ABORTED" });
+  const status = await run(["status", "--data-dir", dataDir, "--timeout", "100ms"]);
+  assert.equal(status.code, 3);
+  assert.match(status.stderr, /is not ready.*waiting for a cluster/);
   assert.equal((await run(["bootstrap", "--data-dir", dataDir, "--timeout", "60s"])).code, 0);
   assert.equal(await attached, (await owner).clusterId);
 });

@@ -1,6 +1,6 @@
 /** Runs unchanged applications under the tools that start several processes or evaluate a module many times. */
 import assert from "node:assert/strict";
-import { appendFileSync, existsSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
+import { appendFileSync, existsSync, readFileSync } from "node:fs";
 import { createServer, type AddressInfo } from "node:net";
 import path from "node:path";
 import { test } from "node:test";
@@ -10,6 +10,7 @@ import { CliProcess } from "../../src/cli/test/processes.ts";
 import { freePorts } from "../../src/host/node-free-ports.ts";
 import { until } from "../../src/host/test/until.ts";
 import { VERSION } from "../../src/version.ts";
+import { editBundles, NEXT_VERSION, type BundleEdit } from "../support/edited-package.ts";
 import { createTempDirectory, install, write } from "../support/toolchain.ts";
 
 const TIMEOUT = { timeout: 600_000 };
@@ -130,6 +131,7 @@ import { appendFileSync } from "node:fs";
 import { Engine } from "d-engine";
 const report = (line) => appendFileSync(process.env.REPORT, line + "\\n");
 const engine = await Engine.open({ dataDir: process.env.DATA, timeoutMs: 60_000 });
+const { version } = await engine.maintenance.status();
 let [isStopping, count] = [false, 0];
 const callers = Array.from({ length: 10 }, async () => {
   while (!isStopping) await engine.increment("count").then(() => count++, (error) => report("failed " + error));
@@ -138,12 +140,20 @@ process.once("SIGINT", async () => {
   isStopping = true;
   await Promise.all(callers);
   await engine.close();
-  report("acknowledged " + count);
+  report("acknowledged " + count + " by " + version);
   process.exit();
 });
 await engine.put("started", "");
 process.send("ready");
 `;
+
+/** A later release, which extends the protocol between processes in each way that process-messages.ts allows. */
+const NEXT_RELEASE: readonly BundleEdit[] = [
+  NEXT_VERSION,
+  ["protocol: 1,", "protocol: 1, extensions: [1],"],
+  ['kind: "welcome",', 'kind: "notice" }, { kind: "welcome",'],
+  ["inSessions: readBatchSession(", "priority: 1, inSessions: readBatchSession("],
+];
 
 test("pm2 reload loses no call, also when it changes the version of the package", TIMEOUT, async (t) => {
   const directory = install(["pm2@7.0.4"]);
@@ -167,9 +177,7 @@ test("pm2 reload loses no call, also when it changes the version of the package"
     await pm2("start", "pm2.json");
     await pm2("reload", "app");
     // As npm does, replace the files under the running processes. Those can then no longer start the node.
-    const dist = path.join(directory, "node_modules/d-engine/dist");
-    for (const name of readdirSync(dist).filter((file) => /\.m?js$/.test(file)))
-      writeFileSync(path.join(dist, name), readFileSync(path.join(dist, name), "utf8").replaceAll(`"${VERSION}"`, '"99.0.0"'));
+    editBundles(path.join(directory, "node_modules/d-engine/dist"), NEXT_RELEASE);
     await pm2("reload", "app");
     await pm2("reload", "app");
   } finally {
@@ -177,8 +185,8 @@ test("pm2 reload loses no call, also when it changes the version of the package"
   }
   const lines = readFileSync(report, "utf8").trim().split("\n");
   assert.deepEqual(
-    lines.map((line) => line.replace(/^acknowledged \d+$/, "stopped")),
-    Array.from({ length: 8 }, () => "stopped"),
+    lines.map((line) => line.replace(/^acknowledged \d+ by /, "")),
+    Array.from({ length: 8 }, (_, i) => (i < 4 ? VERSION : "99.0.0")),
   );
   const engine = await Engine.open({ dataDir });
   t.after(() => engine.close());
