@@ -45,6 +45,9 @@ const CHUNKS = {
   "client-core": [
     "client/client-core",
     "client/operations",
+    "client/data/local-operator-calls",
+    "core/key-spans",
+    "recipes/recipe-names",
     "recipes/recipes",
     "protocol/call-permissions",
     ...["clock", "compile-cache", "pem", "random", "runtime"].map((name) => `host/node-${name}`),

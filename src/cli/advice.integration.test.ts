@@ -171,14 +171,13 @@ test("the advice of client commands leads to success", async (context) => {
   );
 });
 
-test("locks finds a lock beyond its limit of keys when it is given the prefix that it asks for", async (context) => {
+test("locks finds a lock among many keys without a prefix", async (context) => {
   const { address, engine } = await startServed(context, {}, { thread: "inline", timeoutMs: 60_000 });
   for (let i = 0; i < 1_000; i++)
     await engine.txn({ success: Array.from({ length: 100 }, (_, j) => ({ put: `a${i * 100 + j}`, value: "" })) });
   await engine.lock("jobs/mail", { ttlMs: 600_000 });
-  await followAdvice([["locks", /specify a PREFIX/, "+jobs/"]], (line) =>
-    run([...line.split(" "), "--timeout", "60s"], { environment: { D_ENGINE_ENDPOINTS: address } }),
-  );
+  const { stdout, stderr } = await run(["locks", "--timeout", "60s"], { environment: { D_ENGINE_ENDPOINTS: address } });
+  assert.deepEqual([/\njobs\/mail /.test(stdout), stderr], [true, ""]);
 });
 
 test("the advice about TLS, endpoints and missing arguments leads to success", async (context) => {

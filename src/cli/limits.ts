@@ -91,10 +91,10 @@ export const DEV_NODES_MAX = 7;
 
 /** Default number of versions that `history` prints, so that a frequently written key does not flood the terminal. */
 export const HISTORY_LIMIT_DEFAULT = 100;
-/** Maximum number of keys that `locks` scans, because without a prefix it would read the whole keyspace. */
-export const LOCKS_SCAN_KEYS_MAX = 100_000;
-/** Maximum number of keys that `tree` shows, because the tree is built in memory. */
-export const TREE_KEYS_MAX = 100_000;
+/** Maximum number of locks, schedules or queues that a command lists. It is the most that one call returns. */
+export const CLI_LISTING_MAX = 10_000;
+/** Number of keys and directories after which `tree` stops, because each directory takes a round trip. */
+export const TREE_ENTRIES_MAX = 20_000;
 /** Maximum depth of the tree. A key with thousands of slashes would otherwise overflow the stack. */
 export const TREE_DEPTH_MAX = 100;
 /**
@@ -234,9 +234,6 @@ export const CONNECT_TIMEOUT_RANGE_MS = { min: 10, max: 5_000 };
 export const LOCK_MARGIN_MS_MAX = 86_400_000;
 
 // Queues
-
-/** Maximum number of queues that `queue list` shows. Finding each takes a round trip. */
-export const CLI_QUEUES_MAX = 10_000;
 /** Maximum number of distributions that `distribution list` shows. It reads all keys of each. */
 export const CLI_DISTRIBUTIONS_MAX = 1_000;
 

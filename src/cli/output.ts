@@ -2,6 +2,7 @@
 import type { KeyValue } from "../client/kv.ts";
 import { decodeText } from "../host/text.ts";
 import type { ProtoMessage } from "../wire/schema/messages.ts";
+import { DAY_MS, HOUR_MS } from "../host/time-units.ts";
 
 type KeyValueMessage = ProtoMessage<"mvccpb.KeyValue">;
 
@@ -79,4 +80,20 @@ export function formatSize(bytes: number): string {
 export function formatCell(cell: string | Uint8Array): string {
   const text = typeof cell === "string" ? cell : formatBytes(cell);
   return /[\n\r]/.test(text) ? JSON.stringify(text) : text;
+}
+
+/** Returns a duration such as "40 s" or "3 h", in the largest unit of which it has at least two. */
+export function formatAge(ms: number): string {
+  const units = [
+    ["d", DAY_MS],
+    ["h", HOUR_MS],
+    ["min", 60_000],
+  ] as const;
+  const [unit, unitMs] = units.find(([, each]) => ms >= 2 * each) ?? ["s", 1_000];
+  return `${Math.round(ms / unitMs)} ${unit}`;
+}
+
+/** Returns how long ago a time was, or "-" if it is unknown. */
+export function formatAgeOf(time: Date | undefined): string {
+  return time === undefined ? "-" : formatAge(Math.max(0, Date.now() - time.getTime()));
 }

@@ -136,7 +136,7 @@ test("get prints multiple pages at a single revision", async () => {
         .join("\n")}\n`,
     });
   await expectOutput(["get", "many/", "--prefix", "--keys-only"], lines.map((line) => `${line}\n`).join(""));
-  await expectOutput(["tree", "many/", "--depth", "1"], "└─ many/ (2500 keys)\n");
+  await expectOutput(["tree", "many/", "--depth", "1"], /^many\/\n├─ \w+ \(\d+ B\)\n/);
   await expectOutput(["del", "many/", "--prefix"], "2500\n");
 });
 
@@ -272,16 +272,24 @@ test("watch rejects a compacted revision and exits cleanly on a signal", async (
 
 test("tree and locks list existing keys and locks", async () => {
   for (const key of ["tree/a/b", "tree/a/c", "tree/d", "tree//e"]) await runCli(["put", key, ""]);
-  await expectOutput(["tree", "tree/"], "└─ tree/\n   ├─ /\n   │  └─ e\n   ├─ a/\n   │  ├─ b\n   │  └─ c\n   └─ d\n");
-  assert.deepEqual(await json(["tree", "tree/"]), { "tree/": { "/": { e: {} }, "a/": { b: {}, c: {} }, d: {} } });
+  await expectOutput(
+    ["tree", "tree/"],
+    "tree/\n├─ / (1 key, 7 B)\n│  └─ e (7 B)\n├─ a/ (2 keys, 16 B)\n│  ├─ b (8 B)\n│  └─ c (8 B)\n└─ d (6 B)\n",
+  );
+  assert.deepEqual(await json(["tree", "tree", "--depth", "1"]), [{ key: "tree/", kind: "directory", keys: 4, bytes: 29 }]);
+  await expectOutput(["search", "A/", "tree/", "-i"], "tree/a/b\ntree/a/c\n");
+  await expectOutput(["search", "a/", "tree/", "--in", "values"], "", EXIT.negative);
   await expectOutput(["tree", "none/"], "", EXIT.negative);
   await expectOutput(["tree", "tree/", "--depth", "0"], "", EXIT.usage);
   const { id } = await json(["lease", "grant", "60"]);
   await runCli(["put", `locks/x/${String(id).replace(/^0+/, "")}`, "me", "--lease", id as string]);
   await expectOutput(["put", "none/0", "the id of no lease"], /./);
   const [lock] = await json(["locks", "locks/"]);
-  assert.deepEqual([lock.name, lock.lease, lock.value, lock.waiting], ["locks/x", id, "me", 0]);
-  await expectOutput(["locks", "locks/"], /^name +mode +holder lease +token +waiting +value\nlocks\/x /);
+  assert.deepEqual([lock.name, lock.holders[0].lease, lock.holders[0].owner, lock.waiting], ["locks/x", id, "me", 0]);
+  await expectOutput(
+    ["locks", "locks/"],
+    /^name +kind +mode +holder lease +token +held for +waiting +longest wait +owner\nlocks\/x /,
+  );
   await expectOutput(["locks", "none/"], "", EXIT.negative);
   await runCli(["lease", "revoke", id as string]);
 });

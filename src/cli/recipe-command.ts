@@ -4,11 +4,22 @@ import { EngineError } from "../errors.ts";
 import { withClient } from "./client.ts";
 import type { CommandLine, CommandSpec, OptionSpec } from "./command-line.ts";
 import { printResult, type CliCommand } from "./command.ts";
-import { EXIT, usageError } from "./exit.ts";
+import { EXIT, usageError, type ExitCode } from "./exit.ts";
 import { escapeControlChars, formatTable } from "./output.ts";
 import { REQUEST_OPTIONS } from "./remote.ts";
 
-type Run = (client: Client, line: CommandLine) => Promise<{ readonly json: unknown; readonly text: string }>;
+export interface CommandResult {
+  readonly json: unknown;
+  readonly text: string;
+  /** Printed to stderr. */
+  readonly warning?: string | undefined;
+  /** Defaults to success. */
+  readonly code?: ExitCode;
+}
+
+type Run = (client: Client, line: CommandLine, signal: AbortSignal) => Promise<CommandResult>;
+
+export const TRUNCATED_LISTING = "the list is incomplete; specify a PREFIX to see the rest";
 
 export function namespaceOption(noun: string): OptionSpec {
   return { name: "namespace", kind: "text", value: "PREFIX", help: `Namespace of the ${noun}` };
@@ -19,12 +30,18 @@ export function recipeCommands(noun: string): (spec: CommandSpec, run: Run) => C
   return (spec, run) => ({
     spec: { ...spec, options: [...spec.options, namespaceOption(noun), ...REQUEST_OPTIONS] },
     run: (line, io) =>
-      withClient(line, io, async ({ client }) => {
+      withClient(line, io, async ({ client, signal }) => {
         const namespace = line.text("namespace");
         try {
-          const { json, text } = await run(namespace === undefined ? client : client.namespace(namespace), line);
+          const {
+            json,
+            text,
+            warning,
+            code = EXIT.ok,
+          } = await run(namespace === undefined ? client : client.namespace(namespace), line, signal);
           await printResult(line, io, json, text);
-          return EXIT.ok;
+          if (warning !== undefined) io.printStderr(warning);
+          return code;
         } catch (error) {
           throw EngineError.is(error, "INVALID_ARGUMENT") ? usageError(error.message) : error;
         }

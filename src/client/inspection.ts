@@ -4,7 +4,8 @@ import type { QueueCounts } from "./queue.ts";
 
 /**
  * Results contain only what the caller may read, and are bounded: `more` is true if a limit cut one short. The node
- * does the work in time slices, and stops when `signal` aborts. Against etcd, all calls reject with UNSUPPORTED.
+ * does the work in time slices, and stops when `signal` aborts. Against etcd, children() and locks() scan
+ * the keys in the client instead, and pausing a schedule works. The other calls reject with UNSUPPORTED.
  */
 export interface Inspection {
   /**

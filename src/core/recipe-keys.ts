@@ -18,3 +18,9 @@ export function isNamedAfterLease(suffix: string, lease: string | undefined): bo
   const id = BigInt.asIntN(64, BigInt(`0x${lease}`));
   return suffix === id.toString(16) || suffix === id.toString(10);
 }
+
+/** Returns false for the workers of queues and the replicas of distributions, whose keys are also named after their leases. */
+export function isLockPrefix(prefix: string): boolean {
+  const isQueueWorker = prefix.includes(`${RESERVED_SEGMENT}queues/`) && prefix.endsWith("/run/workers/");
+  return !isQueueWorker && !prefix.includes(`${RESERVED_SEGMENT}distributions/`);
+}

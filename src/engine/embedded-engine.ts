@@ -16,7 +16,6 @@ import { ClientAddresses } from "./client-addresses.ts";
 import { exposeInternals, internalsOf } from "./engine-internals.ts";
 import { engineMetrics } from "./metrics/engine-metrics.ts";
 import { gauge } from "./metrics/prometheus-format.ts";
-import { queueMetrics } from "./metrics/queue-metrics.ts";
 import { rateLimitMetrics } from "./metrics/rate-limit-metrics.ts";
 import { usageMetrics } from "./metrics/usage-metrics.ts";
 import { NodeClient } from "./node-client.ts";
@@ -38,6 +37,8 @@ import { watchCertificates } from "./certificates/certificate-watcher.ts";
 import { defineMethods } from "../client/define-methods.ts";
 import { AUDIT_FLUSH_MS_MAX } from "./limits.ts";
 import { LocalOperatorCalls } from "../client/data/local-operator-calls.ts";
+import { LockTimes } from "../recipes/lock-times.ts";
+import { lazyCoordinationMetrics } from "./metrics/lazy-metrics.ts";
 
 /** Waits for the node to open. Rejects like Engine.open. */
 export function openEmbeddedEngine(
@@ -132,6 +133,7 @@ export class EmbeddedEngine extends NodeClient implements Engine {
       dataBytesMax: settings.dataBytesMax,
       cheapestConsistency: settings.allowConsistencyOverride ? "eventual" : undefined,
       queueStats: new Map(),
+      lockTimes: new LockTimes(),
       clusterId: () => this.clusterId,
       ...settings.sharing?.recipes,
     };
@@ -191,7 +193,7 @@ export class EmbeddedEngine extends NodeClient implements Engine {
       (
         await Promise.all([
           engineMetrics(context.calls, status, reads, this.#authCache.audit),
-          queueMetrics(this.#scope),
+          lazyCoordinationMetrics(this.#scope),
           rateLimitMetrics(this.#scope),
         ])
       ).join("") +

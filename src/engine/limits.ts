@@ -187,3 +187,9 @@ export const DISCOVERY_PRUNE_INTERVAL_MS = 21_600_000;
 export const DISCOVERY_PRUNE_NAMES_MAX = 50_000;
 /** Concurrent conditional writes in the probe of a bucket. */
 export const DISCOVERY_PROBE_WRITES = 3;
+
+/** Locks, and run logs of jobs, that one scrape reads. Further ones are not counted. */
+export const METRICS_LOCKS_MAX = 10_000;
+export const METRICS_JOBS_MAX = 1_000;
+/** Jobs that have series of their own, which bounds the cardinality of the `name` label. */
+export const METRICS_NAMED_JOBS_MAX = 100;

@@ -293,3 +293,5 @@ export const INSPECT_CANDIDATES_LISTED = 100;
 export const INSPECT_BLOCKERS_MAX = 1_000;
 /** Reads that one listing has in flight. Some pin a revision, of which a member has a limited number. */
 export const INSPECT_CONCURRENT_READS = 32;
+/** Keys that are scanned for locks if the server cannot find them itself. */
+export const INSPECT_SCANNED_KEYS_MAX = 100_000;

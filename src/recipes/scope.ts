@@ -10,6 +10,7 @@ import type { WorkerStats } from "../client/queue.ts";
 import { LeasePool } from "./lease-pool.ts";
 import { CLIENT_RESOURCES_MAX } from "./limits.ts";
 import type { OperatorCalls } from "../client/operator-calls.ts";
+import type { LockTimes } from "./lock-times.ts";
 
 /** A recipe's dependencies other than its client. A namespace shares its parent's. */
 export interface RecipeHost {
@@ -28,7 +29,9 @@ export interface RecipeHost {
   /** For reads that a `minRevision` makes safe at any level. Undefined if only the default may be used. */
   readonly cheapestConsistency: "eventual" | undefined;
   /** Totals of the queue workers by queue name, if the client has metrics. */
-  readonly queueStats?: Map<string, { readonly client: Primitives; readonly counters: Record<keyof WorkerStats, number> }>;
+  readonly queueStats?: Map<string, Record<keyof WorkerStats, number>>;
+  /** Set if the client has metrics. */
+  readonly lockTimes?: LockTimes;
   /** Loads the backup reader. The client supplies it, so that the adapters, which use only recipes, do not depend on the engine. */
   loadBackupReader(): Promise<{ readonly readBackupAt: typeof readBackupAt }>;
   /** Returns the cluster ID, or "" while it is unknown. A restore changes it. */
@@ -66,6 +69,8 @@ export class Scope {
   readonly leasePool: LeasePool;
   /** They address the whole store, even in a namespace. */
   readonly operatorCalls: OperatorCalls;
+  /** The client that addresses the whole store with the same identity: `client`, unless that is a namespace. */
+  readonly rootClient: Primitives;
   readonly #parent: Scope | undefined;
   readonly #resources = new Set<ScopedResource>();
   readonly #declaredJobs: DeclaredJobs;
@@ -82,6 +87,7 @@ export class Scope {
     this.operatorCalls = operatorCalls;
     this.leasePool = leasePool ?? new LeasePool(client, host.clock);
     this.#parent = parent;
+    this.rootClient = parent?.operatorCalls === operatorCalls ? parent.rootClient : client;
     // A client with another identity must not replace its parent's jobs.
     const inherited =
       parent === undefined ? host.declaredJobs : parent.leasePool === leasePool ? parent.#declaredJobs : undefined;

@@ -17,6 +17,7 @@ import { HEALTHY_LINK } from "./simulated/sim-network.ts";
 import { WALL_EPOCH_MS } from "./simulated/sim-process.ts";
 import { TimeDriver } from "./simulated/time-driver.ts";
 import { TEST_CLUSTER_NODES_MAX, TEST_CLUSTER_WAIT_MS_MIN, TEST_CLUSTER_WAIT_ELECTIONS } from "./limits.ts";
+import { preloadInspection } from "../engine/metrics/lazy-metrics.ts";
 
 export interface TestClusterOptions {
   /** 1 to 9 nodes, named n1, n2 and so on. Default: 3. */
@@ -158,6 +159,7 @@ class VirtualCluster implements TestCluster {
   }
 
   async open(): Promise<void> {
+    await preloadInspection();
     const { nodes } = this.#cluster;
     for (const node of nodes) this.#cluster.start(node);
     await this.#driver.waitUntil(() =>

@@ -35,6 +35,11 @@ import {
   type WorkOptions,
   type ConsumeOptions,
   type ExportOptions,
+  type ChildrenOptions,
+  type ForceReleaseOptions,
+  type ListingOptions,
+  type PageOptions,
+  type SearchOptions,
   type ImportOptions,
   type RevertOptions,
   type RateLimiterOptions,
@@ -253,6 +258,13 @@ test("an engine and its calls ignore undefined options", async () => {
     const exportOptions: Undefined<ExportOptions> = { ...call, revision: undefined };
     const importOptions: Undefined<ImportOptions> = { ...call, overwrite: undefined, dryRun: undefined };
     assert.equal((await engine.import(engine.export({ all: true }, exportOptions), importOptions)).created, 0);
+    const keyPage: Undefined<PageOptions> = { ...call, revision: undefined, after: undefined, limit: undefined };
+    const children: Undefined<ChildrenOptions> = { ...keyPage, sizes: undefined, delimiter: undefined };
+    const search: Undefined<SearchOptions> = { ...keyPage, in: undefined, ignoreCase: undefined };
+    const listing: Undefined<ListingOptions> = { ...call, prefix: undefined, limit: undefined };
+    const forceRelease: Undefined<ForceReleaseOptions> = { ...call, token: undefined };
+    await Promise.all([engine.inspect.children("", children), engine.inspect.search({ all: true }, "a", search)]);
+    await Promise.all([engine.inspect.locks(listing), engine.inspect.forceRelease("none", forceRelease)]);
     const revert: Undefined<RevertOptions> = { ...call, from: undefined, timeline: undefined };
     await engine.revert({ all: true }, { ...revert, to: "now" });
     const stream = engine.watch("b", watch);

@@ -22,7 +22,9 @@ import { history } from "./history.ts";
 import { leaseGrant, leaseKeepAlive, leaseList, leaseRevoke, leaseTimeToLive } from "./lease.ts";
 import { limitCommands } from "./limit.ts";
 import { lock } from "./lock.ts";
-import { locks, semaphores } from "./locks.ts";
+import { lockListCommands } from "./locks.ts";
+import { scheduleCommands } from "./schedules.ts";
+import { search } from "./search.ts";
 import { tree } from "./tree.ts";
 import { put } from "./put.ts";
 import { queueCommands } from "./queue.ts";
@@ -58,8 +60,9 @@ export const commands: readonly CliCommand[] = [
   elect,
   status,
   tree,
-  locks,
-  semaphores,
+  search,
+  ...lockListCommands,
+  ...scheduleCommands,
   ...distributionCommands,
   ...queueCommands,
   ...rateLimitCommands,

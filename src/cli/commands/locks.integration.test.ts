@@ -8,51 +8,80 @@ import { EXIT } from "../exit.ts";
 import { temporaryDirectory } from "../test/processes.ts";
 import { run } from "../test/run-cli.ts";
 
-test("the CLI and the metrics show shared locks, semaphores and distributions", { timeout: 120_000 }, async (context) => {
-  const engine = await Engine.open({ dataDir: temporaryDirectory(context), timeoutMs: 60_000 });
-  const server = await serve(engine, { listen: "127.0.0.1:0" });
-  context.after(() => server.close().then(() => engine.close()));
-  const address = server.addresses[0]!;
-  const expectOutput = async (words: string, text: RegExp, code: number = EXIT.ok): Promise<void> => {
-    const result = await run([...words.split(" "), "--endpoints", address, "--timeout", "30s"]);
-    assert.match(result.stdout + result.stderr, text);
-    assert.equal(result.code, code);
-  };
-  const ttlMs = 600_000;
-  const app = engine.namespace("app/");
-  const exports = app.semaphore("exports", { permits: 2 });
-  for (const owner of ["ann", "bob"]) {
-    await engine.lock("locks/x", { mode: "shared", owner, ttlMs });
-    await exports.acquire({ owner, ttlMs });
-  }
-  for (const waiter of [engine.lock("locks/x", { ttlMs }), exports.acquire({ ttlMs })]) waiter.catch(() => {});
-  await waitForQueueLength(engine, "locks/x", 3);
-  await waitForQueueLength(app, exports.prefix.slice(0, -1), 3);
-  const tenants = app.distribute("tenants", ["a", "b"], { owner: "cat", ttlMs }, (_, { signal }) => whenAborted(signal));
-  await until(() => tenants.owned.length === 2);
+test(
+  "the CLI and the metrics show shared locks, semaphores, schedules and distributions",
+  { timeout: 120_000 },
+  async (context) => {
+    const engine = await Engine.open({ dataDir: temporaryDirectory(context), timeoutMs: 60_000 });
+    const server = await serve(engine, { listen: "127.0.0.1:0" });
+    context.after(() => server.close().then(() => engine.close()));
+    const address = server.addresses[0]!;
+    const expectOutput = async (words: string, text: RegExp, code: number = EXIT.ok): Promise<void> => {
+      const result = await run([...words.split(" "), "--endpoints", address, "--timeout", "30s"]);
+      assert.match(result.stdout + result.stderr, text);
+      assert.equal(result.code, code);
+    };
+    const ttlMs = 600_000;
+    const app = engine.namespace("app/");
+    const exports = app.semaphore("exports", { permits: 2 });
+    for (const owner of ["ann", "bob"]) {
+      await engine.lock("locks/x", { mode: "shared", owner, ttlMs });
+      await exports.acquire({ owner, ttlMs });
+    }
+    for (const waiter of [engine.lock("locks/x", { ttlMs }), exports.acquire({ ttlMs })]) waiter.catch(() => {});
+    await waitForQueueLength(engine, "locks/x", 3);
+    await waitForQueueLength(app, exports.prefix.slice(0, -1), 3);
+    const tenants = app.distribute("tenants", ["a", "b"], { owner: "cat", ttlMs }, (_, { signal }) => whenAborted(signal));
+    await until(() => tenants.owned.length === 2);
 
-  await expectOutput("locks", /^name.*\nlocks\/x +shared +\w+ +\d+ +1 +ann\nlocks\/x +shared +\w+ +\d+ +1 +bob\n$/);
-  await expectOutput("semaphores --namespace app/", /^name.*\nexports +2 +\w+ +\d+ +1 +ann\nexports +2 +\w+ +\d+ +1 +bob\n$/);
-  await expectOutput("semaphores", /^$/, EXIT.negative);
-  await expectOutput("distribution add tenants c --namespace app/", /^item c added\n$/);
-  await expectOutput("distribution remove tenants a --namespace app/", /^item a removed\n$/);
-  await until(() => tenants.owned.join() === "b,c");
-  await expectOutput("distribution list --namespace app/", /\ntenants +2 +0 +1 +0\n$/);
-  await expectOutput("distribution get tenants --namespace app/", /\ncat +active +b c\n$/);
-  await expectOutput("distribution add tenant c", /^item c added, but the distribution has no replicas/);
-  await expectOutput("distribution get a/b", /must not contain a slash/, EXIT.usage);
+    await expectOutput(
+      "locks",
+      /^name.*\nlocks\/x +lock +shared +\w+ +\d+ +\d+ s +1 +\d+ s +ann\nlocks\/x +lock +shared +\w+ +\d+ +\d+ s +1 +\d+ s +bob\n$/,
+    );
+    await expectOutput(
+      "semaphores --namespace app/",
+      /^name.*\nexports +2 +\w+ +\d+ +\d+ s +1 +\d+ s +ann\nexports +2 +\w+ +\d+ +\d+ s +1 +\d+ s +bob\n$/,
+    );
+    await expectOutput("semaphores", /^$/, EXIT.negative);
+    await expectOutput("distribution add tenants c --namespace app/", /^item c added\n$/);
+    await expectOutput("distribution remove tenants a --namespace app/", /^item a removed\n$/);
+    await until(() => tenants.owned.join() === "b,c");
+    await expectOutput("distribution list --namespace app/", /\ntenants +2 +0 +1 +0\n$/);
+    await expectOutput("distribution get tenants --namespace app/", /\ncat +active +b c\n$/);
+    await expectOutput("distribution add tenant c", /^item c added, but the distribution has no replicas/);
+    await expectOutput("distribution get a/b", /must not contain a slash/, EXIT.usage);
 
-  const scrape = async (): Promise<string> => (await fetch(`http://${address}/metrics`)).text();
-  const metrics = await scrape();
-  for (const line of [
-    'd_engine_semaphore_local_permits{semaphore="exports"} 2',
-    'd_engine_semaphore_local_waiters{semaphore="exports"} 1',
-    'd_engine_distribution_items{distribution="tenants"} 2',
-    'd_engine_distribution_unowned_items{distribution="tenants"} 0',
-    'd_engine_distribution_acquisitions_total{distribution="tenants"} 3',
-  ])
-    assert.ok(metrics.includes(`\n${line}\n`), line);
-  await engine.auth.addUser({ name: "root", roles: ["root"] });
-  await engine.auth.enable();
-  assert.doesNotMatch(await scrape(), /"exports"|"tenants"/, "unauthenticated clients do not learn the names");
-});
+    await expectOutput("locks release locks/x --fencing-token 1", /has no such holder/, EXIT.negative);
+    await expectOutput("locks release locks/x", /^releasing lock locks\/x\n$/);
+    await expectOutput("locks locks/", /\(releasing\)/);
+    engine.schedule("jobs/report", { cron: "0 0 1 1 *", onError: () => {} }, () => assert.fail("no printer"));
+    await until(async () => (await engine.inspect.schedules()).schedules.length === 1);
+    await expectOutput("schedules run jobs/report", /^schedule jobs\/report triggered\n$/);
+    await until(async () => (await engine.inspect.schedules()).schedules[0]!.consecutiveFailures === 1);
+    await expectOutput("schedules pause jobs/report", /paused/);
+    await expectOutput("schedules", /\njobs\/report +0 0 1 1 \* UTC +paused +1 +failed, \d+ s ago +\d+ s ago: no printer\n$/);
+    await expectOutput("schedules runs jobs/report", /Z \(manual\) +failed +[\d.]+ s +\S+ +no printer\n$/);
+    await expectOutput("schedules resume jobs/report -o json", /^\{"name":"jobs\/report","status":"resumed"\}\n$/);
+    await expectOutput("schedules pause typo", /schedule "typo" not found/, EXIT.negative);
+
+    const scrape = async (): Promise<string> => (await fetch(`http://${address}/metrics`)).text();
+    const metrics = await scrape();
+    for (const line of [
+      'd_engine_jobs_failing{kind="schedule"} 1',
+      'd_engine_job_runs_total{name="jobs/report",kind="schedule",outcome="failed"} 1',
+      'd_engine_job_consecutive_failures{name="jobs/report",kind="schedule"} 1',
+      'd_engine_lock_holders{kind="semaphore"} 2',
+      'd_engine_lock_waiters{kind="lock"} 1',
+      'd_engine_lock_wait_seconds_count{kind="semaphore"} 2',
+      'd_engine_semaphore_local_permits{semaphore="exports"} 2',
+      'd_engine_semaphore_local_waiters{semaphore="exports"} 1',
+      'd_engine_distribution_items{distribution="tenants"} 2',
+      'd_engine_distribution_unowned_items{distribution="tenants"} 0',
+      'd_engine_distribution_acquisitions_total{distribution="tenants"} 3',
+    ])
+      assert.ok(metrics.includes(`\n${line}\n`), line);
+    await engine.auth.addUser({ name: "root", roles: ["root"] });
+    await engine.auth.enable();
+    assert.doesNotMatch(await scrape(), /"exports"|"tenants"|"jobs\/report"/, "unauthenticated clients do not learn the names");
+  },
+);

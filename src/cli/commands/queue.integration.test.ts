@@ -34,7 +34,7 @@ test("the CLI and the metrics show a queue, and the CLI administers it", { timeo
   await expectOutput(["queue", "pause", "mail"], /queue mail paused\n/);
   await expectOutput(["queue", "pause", "mial"], /queue mial paused, but it has no jobs or workers/);
   await expectOutput(["queue", "resume", "mial"], /queue mial resumed/);
-  await expectOutput(["queue", "list"], /mail"2 +0 +1 +0 +0 +0 +0 +no\nmail +0 +0 +0 +0 +1 +0 +yes\n$/);
+  await expectOutput(["queue", "list"], /mail"2 +0 +1 +0 +0 +0 +0 +no\nmail +0 +0 +0 +0 +1 +0 +yes\ninner \(in app\/\) +1 /);
   await expectOutput(["queue", "jobs", "mail", "failed"], /\na +\S+Z +1 +no mailbox\n$/);
   await expectOutput(["queue", "jobs", "mail", "lost"], /must be one of/, EXIT.usage);
   await expectOutput(["queue", "get", "mail", "a"], /state +failed.*data +\{"to":"ann"\}.*no mailbox/s);

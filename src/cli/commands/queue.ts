@@ -3,12 +3,11 @@ import type { Client } from "../../client/client.ts";
 import type { JobInfo, JobState, Queue } from "../../client/queue.ts";
 import { messageOf } from "../../errors.ts";
 import { JOB_STATES } from "../../recipes/queues/job-store.ts";
-import { readQueueNames } from "../../recipes/queues/queue-counts.ts";
 import type { CommandLine } from "../command-line.ts";
 import type { CliCommand } from "../command.ts";
 import { parseDurationMs } from "../../engine/settings/setting.ts";
 import { EXIT, ExitError, usageError } from "../exit.ts";
-import { CLI_QUEUES_MAX } from "../limits.ts";
+import { CLI_LISTING_MAX } from "../limits.ts";
 import { escapeControlChars } from "../output.ts";
 import { formatRows, recipeCommands } from "../recipe-command.ts";
 
@@ -35,14 +34,13 @@ const list = queueCommand(
     summary: "Show the number of jobs in each state, for QUEUE or for all queues.",
     positionals: [{ ...QUEUE, optional: true }],
     options: [],
-    notes: ["QUEUE is required for a user who may read only some queues."],
   },
-  async (client, line) => {
+  async (client, line, signal) => {
     const only = line.optionalPositional("queue");
-    const names = only === undefined ? await readQueueNames(client, CLI_QUEUES_MAX) : [only];
-    const json = await Promise.all(names.map(async (name) => ({ name, ...(await client.queue(name).counts()) })));
+    const page = only === undefined ? await client.inspect.queues({ limit: CLI_LISTING_MAX, signal }) : undefined;
+    const json = page?.queues ?? [{ name: only!, namespace: "", ...(await client.queue(only!).counts()) }];
     const rows = json.map((queue) => [
-      queue.name,
+      queue.namespace === "" ? queue.name : `${queue.name} (in ${queue.namespace})`,
       ...JOB_STATES.map((state) => queue[state]),
       queue.workers,
       queue.isPaused ? "yes" : "no",
@@ -50,6 +48,7 @@ const list = queueCommand(
     return {
       json,
       text: formatRows([["QUEUE", ...JOB_STATES.map((state) => state.toUpperCase()), "WORKERS", "PAUSED"], ...rows]),
+      warning: page?.more === true ? "the list is incomplete; specify QUEUE or --namespace" : undefined,
     };
   },
 );

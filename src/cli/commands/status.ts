@@ -5,7 +5,7 @@ import { REQUEST_OPTIONS, withRemote, type Remote } from "../remote.ts";
 import { statusJson } from "./endpoint.ts";
 import { isJson, type CliCommand } from "../command.ts";
 import { EXIT, ExitError } from "../exit.ts";
-import { formatSize, formatTable } from "../output.ts";
+import { formatAge, formatSize, formatTable } from "../output.ts";
 import { toLimitStatuses } from "../../client/calls/limit-errors.ts";
 import type { BackupStatus } from "../../client/cluster.ts";
 import { inspectMember, limitRows, limitsJson } from "./limit.ts";
@@ -25,10 +25,6 @@ function featureLevelRows(levels: ProtoMessage<"etcdserverpb.FeatureLevels"> | u
 function formatBackup({ url, restorableRevision, lastSuccessAtMs }: BackupStatus): string {
   if (restorableRevision === undefined) return `${url}, nothing restorable yet`;
   return `${url}, restorable through revision ${restorableRevision}, last success ${new Date(lastSuccessAtMs ?? 0).toISOString()}`;
-}
-
-function formatAge(ms: number): string {
-  return ms < 120_000 ? `${Math.round(ms / 1_000)} s` : `${Math.round(ms / 60_000)} min`;
 }
 
 /** Resolves to undefined if the user may not read all keys. */

@@ -1,21 +1,23 @@
-/** `tree` shows keys as a tree of their paths. */
+/** `tree` shows keys as a tree of their paths, with their sizes. */
+import type { Client } from "../../client/client.ts";
+import type { Child } from "../../client/inspection.ts";
+import type { Key } from "../../client/kv.ts";
 import { withClient } from "../client.ts";
 import { REQUEST_OPTIONS } from "../remote.ts";
-import { isJson, type CliCommand } from "../command.ts";
+import { printResult, type CliCommand } from "../command.ts";
 import { EXIT, usageError } from "../exit.ts";
-import { prefixOf } from "../key-range.ts";
-import { formatBytes } from "../output.ts";
-import { TREE_KEYS_MAX, TREE_DEPTH_MAX } from "../limits.ts";
+import { escapeControlChars, formatCell, formatSize, jsonKey } from "../output.ts";
+import { TREE_ENTRIES_MAX, TREE_DEPTH_MAX } from "../limits.ts";
 
-interface TreeNode {
-  readonly children: Map<string, TreeNode>;
-  keyCount: number;
+interface TreeNode extends Child {
+  /** Undefined for a key, and for a directory that is not expanded. */
+  readonly children?: readonly TreeNode[];
 }
 
 export const tree: CliCommand = {
   spec: {
     name: "tree",
-    summary: "Show keys as a tree. Each / starts a new level.",
+    summary: "Show the keys under PREFIX as a tree, with the size of their names and values. Each / starts a new level.",
     positionals: [{ name: "prefix", optional: true }],
     options: [
       { name: "depth", kind: "number", help: "Number of levels to show. Deeper keys are only counted" },
@@ -23,49 +25,63 @@ export const tree: CliCommand = {
     ],
   },
   run: async (line, io) => {
-    const depth = line.number("depth") ?? Number.POSITIVE_INFINITY;
+    const depth = Math.min(line.number("depth") ?? TREE_DEPTH_MAX, TREE_DEPTH_MAX);
     if (depth < 1) throw usageError("--depth must be at least 1");
-    const root: TreeNode = { children: new Map(), keyCount: 0 };
-    await withClient(line, io, async ({ client, signal }) => {
-      for await (const { keyBytes } of client.scan(prefixOf(line), { keysOnly: true, signal })) {
-        if (root.keyCount === TREE_KEYS_MAX) return io.printStderr(`only the first ${TREE_KEYS_MAX} keys are shown`);
-        insertKey(root, formatBytes(keyBytes));
-      }
+    const prefix = line.optionalPositional("prefix") ?? "";
+    const nodes = await withClient(line, io, async ({ client, signal }) => {
+      const reader = new TreeReader(client, signal);
+      const read = await reader.read(prefix, depth);
+      if (reader.isTruncated) io.printStderr(`only the first ${TREE_ENTRIES_MAX} entries are shown; specify a PREFIX or --depth`);
+      return read;
     });
-    if (isJson(line, io)) await io.print(`${JSON.stringify(toObject(root))}\n`);
-    else for (const row of renderTree(root, "", depth)) await io.print(`${row}\n`);
-    return root.keyCount === 0 ? EXIT.negative : EXIT.ok;
+    const parent = prefix.slice(0, prefix.lastIndexOf("/") + 1);
+    const rows = [...(parent === "" || nodes.length === 0 ? [] : [formatCell(parent)]), ...renderTree(nodes, parent, "")];
+    await printResult(line, io, nodes.map(toJson), rows.map((row) => `${escapeControlChars(row)}\n`).join(""));
+    return nodes.length === 0 ? EXIT.negative : EXIT.ok;
   },
 };
 
-/**
- * Adds a key to the tree, one level per path segment. Depth is capped because a key with thousands
- * of slashes would overflow the stack.
- */
-function insertKey(root: TreeNode, key: string): void {
-  const parts = key.split(/(?<=\/)/);
-  let node = root;
-  for (const part of [
-    ...parts.slice(0, TREE_DEPTH_MAX),
-    ...(parts.length > TREE_DEPTH_MAX ? [parts.slice(TREE_DEPTH_MAX).join("")] : []),
-  ]) {
-    node.keyCount += 1;
-    let next = node.children.get(part);
-    if (next === undefined) node.children.set(part, (next = { children: new Map(), keyCount: 0 }));
-    node = next;
+/** Reads directories at one revision. */
+class TreeReader {
+  isTruncated = false;
+  readonly #client: Client;
+  readonly #signal: AbortSignal;
+  #revision: number | undefined;
+  #remaining = TREE_ENTRIES_MAX;
+
+  constructor(client: Client, signal: AbortSignal) {
+    this.#client = client;
+    this.#signal = signal;
   }
-  node.keyCount += 1;
+
+  /** Lists a level completely before it descends, so that the limit cuts off details rather than large directories. */
+  async read(prefix: Key, depth: number): Promise<TreeNode[]> {
+    const nodes: TreeNode[] = [];
+    for (let more = true; more && !(this.isTruncated ||= this.#remaining <= 0);) {
+      const options = { after: nodes.at(-1)?.key, revision: this.#revision, signal: this.#signal };
+      const page = await this.#client.inspect.children(prefix, options);
+      this.#revision = page.revision;
+      this.#remaining -= page.children.length;
+      nodes.push(...page.children);
+      ({ more } = page);
+    }
+    for (const [at, node] of nodes.entries())
+      if (node.kind === "directory" && depth > 1 && !this.isTruncated)
+        nodes[at] = { ...node, children: await this.read(node.key, depth - 1) };
+    return nodes;
+  }
 }
 
-function* renderTree(node: TreeNode, indent: string, depth: number): Generator<string> {
-  const entries = [...node.children];
-  for (const [i, [name, child]] of entries.entries()) {
-    const isLast = i === entries.length - 1;
-    const isCollapsed = depth <= 1 && child.children.size > 0;
-    yield `${indent}${isLast ? "└─ " : "├─ "}${name}${isCollapsed ? ` (${child.keyCount} keys)` : ""}`;
-    if (!isCollapsed) yield* renderTree(child, `${indent}${isLast ? "   " : "│  "}`, depth - 1);
+function* renderTree(nodes: readonly TreeNode[], parent: Key, indent: string): Generator<string> {
+  for (const [at, { key, kind, keys, bytes, children = [] }] of nodes.entries()) {
+    const isLast = at === nodes.length - 1;
+    const name = formatCell(Buffer.from(key).subarray(Buffer.byteLength(parent))) || ".";
+    const count = kind === "key" ? "" : `${keys} ${keys === 1 ? "key" : "keys"}, `;
+    yield `${indent}${isLast ? "└─ " : "├─ "}${name} (${count}${formatSize(bytes!)})`;
+    yield* renderTree(children, key, `${indent}${isLast ? "   " : "│  "}`);
   }
 }
 
-const toObject = (node: TreeNode): Record<string, unknown> =>
-  Object.fromEntries([...node.children].map(([name, child]) => [name, toObject(child)]));
+function toJson({ key, children, ...node }: TreeNode): object {
+  return { key: jsonKey(key), ...node, children: children?.map(toJson) };
+}

@@ -55,3 +55,7 @@ export function histogram(name: string, times: LatencyCounts, labels: Readonly<R
   const sum = { metricName: `${name}_sum`, labels, value: times.sumMs / 1e3 };
   return [...buckets, sum, { metricName: `${name}_count`, labels, value: times.count }];
 }
+
+export function escapeLabel(text: string): string {
+  return text.replaceAll(/["\\]/g, String.raw`\$&`).replaceAll("\n", String.raw`\n`);
+}

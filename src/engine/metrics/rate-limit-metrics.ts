@@ -5,8 +5,8 @@ import { readRecipeNames } from "../../recipes/recipe-names.ts";
 import { limiterMemoryOf } from "../../recipes/rate-limits/limiter-memory.ts";
 import { limiterPrefix, RATE_LIMITS_PREFIX } from "../../recipes/rate-limits/window-codec.ts";
 import type { Scope } from "../../recipes/scope.ts";
-import { metric } from "./prometheus-format.ts";
-import { escapeLabel, localReadOptions } from "./queue-metrics.ts";
+import { escapeLabel, metric } from "./prometheus-format.ts";
+import { localReadOptions } from "./local-read-options.ts";
 
 /** Never rejects. Returns nothing if there are no limiters, and omits gauges that cannot be read. */
 export async function rateLimitMetrics({ client, host }: Scope): Promise<string> {

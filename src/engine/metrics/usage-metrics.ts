@@ -2,8 +2,7 @@
 import type { RecipeHost } from "../../recipes/scope.ts";
 import { usageSourcesOf, type UsageSample } from "../../recipes/usage.ts";
 import { USAGE_METRICS_NAMES_MAX } from "../../recipes/limits.ts";
-import { metric } from "./prometheus-format.ts";
-import { escapeLabel } from "./queue-metrics.ts";
+import { escapeLabel, metric } from "./prometheus-format.ts";
 
 const METRICS: readonly (readonly [kind: UsageSample["kind"], field: string, name: string, help: string])[] = [
   ["distribution", "items", "items", "The number of items."],

@@ -18,6 +18,8 @@ interface Holding {
 
 /** Resolves with undefined if that history is compacted, too long, or not readable by the caller. */
 export async function findAcquisitionTime(scope: Scope, holding: Holding, options: CallOptions): Promise<Date | undefined> {
+  // etcd has no timestamps.
+  if (scope.host.isEtcd === true) return undefined;
   try {
     const revision = await findAcquisitionRevision(scope, holding, options);
     return revision === undefined ? undefined : await scope.client.timeOf(revision, options);

@@ -108,6 +108,9 @@ test("a schedule's last failure stays visible after many successes, and once no 
   assert.deepEqual([listed.length, listed.at(-1), lastFailure!.error], [11, lastFailure, "disk full"]);
   assert.ok(Math.abs(lastFailure!.durationMs! - 300) < 10);
   await assert.rejects(sim.wait(sim.engines[1].inspect.runSchedule("jobs/report")), { code: "REJECTED" });
+  sim.engines[0].namespace("app/").queue("q").schedule("nightly", { cron: "0 3 * * *" }, null);
+  await sim.advance(500);
+  assert.equal((await sim.wait(sim.engines[1].inspect.schedules({ prefix: "app/" }))).schedules[0]!.cron, "0 3 * * *");
   const reader = await createReader(sim, { prefix: "other/" });
   assert.deepEqual((await sim.wait(reader.inspect.schedules())).schedules, []);
 });

@@ -1,20 +1,17 @@
 /** `client.inspect`. Most applications never use it, so it loads its implementation on demand. */
 import type { Inspection } from "../../client/inspection.ts";
-import { EngineError } from "../../errors.ts";
 import type { Scope } from "../scope.ts";
 import type { createInspector } from "./inspector.ts";
 
 let loading: Promise<{ readonly createInspector: typeof createInspector }> | undefined;
 
+/** Only the first call takes real time, during which virtual time would pass, so test clusters make it in advance. */
+export function loadInspector(): NonNullable<typeof loading> {
+  return (loading ??= import("./inspector.ts"));
+}
+
 export function createLazyInspection(scope: Scope, namespace: string): Inspection {
-  const load = async (): Promise<Inspection> => {
-    if (scope.host.isEtcd === true)
-      throw new EngineError("UNSUPPORTED", "etcd does not support inspect: use range() or scan()", {
-        feature: "inspect",
-        server: "etcd",
-      });
-    return (await (loading ??= import("./inspector.ts"))).createInspector(scope, namespace);
-  };
+  const load = async (): Promise<Inspection> => (await loadInspector()).createInspector(scope, namespace);
   return {
     children: async (...args) => (await load()).children(...args),
     search: async (...args) => (await load()).search(...args),

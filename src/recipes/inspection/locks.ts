@@ -13,6 +13,7 @@ import { SEMAPHORES_PREFIX } from "../locks/semaphore.ts";
 import { findAcquisitionTime } from "./acquisition-time.ts";
 import { readRunLogs, toJobRun, type NamedRunLog } from "./run-logs.ts";
 import { mapInBatches, parseListing, type Listing, type Surveyor } from "./surveyor.ts";
+import { EngineError } from "../../errors.ts";
 
 const LEASES_OPTIONS: ReadonlySet<string> = new Set(["signal", "timeoutMs", "limit"]);
 const RELEASE_OPTIONS: ReadonlySet<string> = new Set(["signal", "timeoutMs", "token"]);
@@ -43,7 +44,10 @@ export async function surveyLocks(
 }
 
 export async function readLocks(surveyor: Surveyor, listing: Listing): Promise<LockListing> {
-  const { logs } = await readRunLogs(surveyor, listing);
+  const { logs } = await readRunLogs(surveyor, listing).catch((error: unknown) => {
+    if (EngineError.is(error, "UNSUPPORTED")) return { logs: [] };
+    throw error;
+  });
   const { locks, more, revision } = await surveyLocks(surveyor, listing, logs);
   const addTimes = async (lock: LockInfo): Promise<LockInfo> => ({
     ...lock,
@@ -123,6 +127,11 @@ export async function forceRelease(surveyor: Surveyor, name: string, options: Fo
   checkOptions(options, RELEASE_OPTIONS, "options");
   const { token, ...call } = options;
   checkNumber(token, "token", { min: 1 });
+  if (surveyor.scope.host.isEtcd === true)
+    throw new EngineError("UNSUPPORTED", "etcd cannot release a lock safely by force", {
+      feature: "forceRelease",
+      server: "etcd",
+    });
   const { candidates = [] } = (await readQueue(surveyor, name, call)) ?? {};
   const holders = candidates
     .slice(0, countHolders(candidates.map(({ value }) => parseLockValue(mapKeyToBytes(value)))))

@@ -2,11 +2,13 @@
 import { RESERVED_SEGMENT } from "../../core/recipe-keys.ts";
 import type { QueueInfo } from "../../client/inspection.ts";
 import { INSPECT_CONCURRENT_READS } from "../limits.ts";
-import { readCounts } from "../queues/queue-counts.ts";
+import { countedRanges, readCounts } from "../queues/queue-counts.ts";
 import { QueueKeys, QUEUES_PREFIX } from "../queues/queue-keys.ts";
 import { skipIfDenied } from "./run-logs.ts";
 import { clipSpan } from "../../core/key-spans.ts";
 import { mapInBatches, type Listing, type Surveyor } from "./surveyor.ts";
+import type { Primitives } from "../../client/client.ts";
+import type { QueueCounts } from "../../client/queue.ts";
 
 export async function readQueues(
   surveyor: Surveyor,
@@ -41,8 +43,19 @@ export async function readQueues(
     }
   }
   const queues = await mapInBatches(found, INSPECT_CONCURRENT_READS, async (queue) => {
-    const counts = await readCounts(surveyor.scope.client, new QueueKeys(queue.name, queue.namespace), read).catch(skipIfDenied);
+    const keys = new QueueKeys(queue.name, queue.namespace);
+    const { client } = surveyor.scope;
+    const counts = await (
+      read.consistency === undefined ? readCounts(client, keys, read) : readLocalCounts(client, keys, read)
+    ).catch(skipIfDenied);
     return counts === undefined ? [] : [{ ...queue, ...counts }];
   });
   return { queues: queues.flat(), more };
+}
+
+/** A transaction is always linearizable, so these counts are read one by one. */
+async function readLocalCounts(client: Primitives, keys: QueueKeys, read: Listing["read"]): Promise<QueueCounts> {
+  const reads = Object.entries(countedRanges(keys)).map(async ([field, range]) => [field, await client.count(range, read)]);
+  const counts = Object.fromEntries(await Promise.all(reads)) as Record<keyof QueueCounts, number>;
+  return { ...counts, isPaused: counts.isPaused > 0 };
 }

@@ -66,6 +66,11 @@ function describeSchedule(
 }
 
 export async function runSchedule(surveyor: Surveyor, name: string, options: CallOptions = {}): Promise<void> {
+  if (surveyor.scope.host.isEtcd === true)
+    throw new EngineError("UNSUPPORTED", "a schedule on etcd cannot be run on request", {
+      feature: "runSchedule",
+      server: "etcd",
+    });
   await requireSchedule(surveyor, name, options);
   if ((await readLock(surveyor, name, options)) === undefined) {
     const reason = `no replica is running the schedule ${name}; start one first`;

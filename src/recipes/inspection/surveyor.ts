@@ -7,12 +7,13 @@ import type { SurveyOptions } from "../../client/operator-calls.ts";
 import type { ListingOptions } from "../../client/inspection.ts";
 import type { Key } from "../../client/kv.ts";
 import { checkNumber, checkOptions, describeValue } from "../../client/validation.ts";
-import { invalidArgument } from "../../errors.ts";
+import { EngineError, invalidArgument } from "../../errors.ts";
 import { decodeText } from "../../host/text.ts";
 import type { SurveyQuery, SurveyResult } from "../../core/surveys.ts";
 import { INSPECT_LISTING_DEFAULT } from "../limits.ts";
 import { closedError } from "../recipe-errors.ts";
 import type { Scope } from "../scope.ts";
+import { scanSurvey } from "./scanned-survey.ts";
 
 type WithoutBounds<Query> = Query extends unknown ? Omit<Query, "start" | "end" | "revision"> & { revision?: number } : never;
 
@@ -66,7 +67,7 @@ export class Surveyor {
     return prefixSpan(this.encode(prefix, "prefix"));
   }
 
-  survey<Query extends WithoutBounds<SurveyQuery>>(
+  async survey<Query extends WithoutBounds<SurveyQuery>>(
     [start, end]: Span,
     query: Query,
     options: SurveyOptions,
@@ -75,9 +76,15 @@ export class Surveyor {
     // A namespace excludes its bare prefix, which would map to the empty key.
     const first = start === this.root && start !== "" ? `${start}\0` : start;
     const bounds = { start: first, end: end === AFTER_ALL_KEYS ? undefined : end, revision: query.revision ?? 0 };
-    return this.scope.operatorCalls.survey({ ...query, ...bounds } as SurveyQuery, options) as Promise<
-      SurveyResult<Query["kind"]>
-    >;
+    const bounded = { ...query, ...bounds } as SurveyQuery;
+    const result = await this.scope.operatorCalls.survey(bounded, options).catch(async (error: unknown) => {
+      const { signal, timeoutMs } = options;
+      const scanned =
+        EngineError.is(error, "UNSUPPORTED") && (await scanSurvey(this.scope.rootClient, bounded, { signal, timeoutMs }));
+      if (!scanned) throw error;
+      return scanned;
+    });
+    return result as SurveyResult<Query["kind"]>;
   }
 }
 

@@ -42,6 +42,7 @@ export class Acquisition {
   #leaseId = "";
   #awaitedName: string;
   #hasWaited = false;
+  #startedAt = 0;
 
   constructor(scope: Scope, request: LockRequest, waitOptions: WaitOptions) {
     this.#scope = scope;
@@ -55,8 +56,9 @@ export class Acquisition {
     const { host, leasePool } = this.#scope;
     const { timeoutMs, signal, isPooled } = this.#waitOptions;
     const idle = isPooled === true && signal?.aborted !== true ? leasePool.take(this.#request) : undefined;
-    if (idle === undefined) return this.#runUntil(host.clock.now() + timeoutMs, undefined);
-    const deadline = host.clock.now() + timeoutMs;
+    this.#startedAt = host.clock.now();
+    const deadline = this.#startedAt + timeoutMs;
+    if (idle === undefined) return this.#runUntil(deadline, undefined);
     this.#leaseId = idle.lease.id;
     const enqueuing = (this.#enqueuing = enqueueWithLease(this.#scope, this.#request, idle, this.#callTimeoutMs));
     if (signal !== undefined) return this.#runUntil(deadline, enqueuing);
@@ -149,7 +151,7 @@ export class Acquisition {
   }
 
   #hold(candidate: Candidate, revision: Revision): Candidate {
-    candidate.hold(revision);
+    candidate.hold(revision, this.#startedAt);
     this.#candidate = this.holder = candidate;
     return candidate;
   }

@@ -68,10 +68,11 @@ export class Candidate {
   }
 
   /** Starts holding the lock, which no older candidate blocks any more. The keys existed at `revision`. */
-  hold(revision: Revision): void {
+  hold(revision: Revision, requestedAt: number): void {
     const { holdMsMax } = this.request;
     this.#heldAtRevision = revision;
     this.#heldAt = this.#clock.now();
+    this.#scope.host.lockTimes?.of(this.request.kind).wait.add(this.#heldAt - requestedAt);
     this.#watchTimer = this.#clock.setTimer(LOCK_WATCH_DELAY_MS, () => this.watchKey());
     if (holdMsMax === Number.POSITIVE_INFINITY) return;
     this.#holdDeadline = this.#clock.now() + holdMsMax;
@@ -209,6 +210,8 @@ export class Candidate {
   }
 
   #cancel(reason: string): void {
+    if (this.#heldAtRevision > 0 && !this.cancellation.isCancelled())
+      this.#scope.host.lockTimes?.of(this.request.kind).hold.add(this.#clock.now() - this.#heldAt);
     this.#holdTimer?.cancel();
     this.#stampTimer?.cancel();
     this.#watchTimer?.cancel();

@@ -3,7 +3,7 @@
  * owner with a marker between two NUL bytes, so clients that do not support these modes, such as etcd's, see
  * an ordinary candidate and wait for it.
  */
-import type { KeyRange, KeyValue } from "../../client/kv.ts";
+import type { KeyRange } from "../../client/kv.ts";
 import type { Comparison } from "../../client/transaction.ts";
 
 export interface LockValue {
@@ -33,18 +33,6 @@ export function parseLockValue(value: Uint8Array): LockValue {
   const match = end === -1 ? null : /^(?:shared|permits=(\d+))$/.exec(Buffer.from(value.subarray(1, end)).toString("latin1"));
   if (match === null) return { owner: value, isShared: false, permits: 1 };
   return { owner: value.subarray(end + 1), isShared: match[1] === undefined, permits: Number(match[1] ?? 1) };
-}
-
-/** Returns the candidates of one queue that no older one blocks, oldest first. */
-export function findHolders(candidates: readonly KeyValue[]): KeyValue[] {
-  let exclusiveCount = 0;
-  return candidates
-    .toSorted((a, b) => a.createRevision - b.createRevision)
-    .filter(({ value }, olderCount) => {
-      const { isShared, permits } = parseLockValue(value);
-      if (!isShared) exclusiveCount++;
-      return isShared ? exclusiveCount === 0 : olderCount < permits;
-    });
 }
 
 /** Returns how many candidates of a queue, given oldest first, hold the lock. */

@@ -1,9 +1,8 @@
-/** Counts a queue's jobs and finds the queues of a client. The cost of both is independent of the number of jobs. */
+/** Counts a queue's jobs, at a cost that is independent of their number. */
 import type { Primitives } from "../../client/client.ts";
-import type { CallOptions, KeyRange, ReadOptions } from "../../client/kv.ts";
+import type { CallOptions, KeyRange } from "../../client/kv.ts";
 import type { QueueCounts } from "../../client/queue.ts";
-import { readRecipeNames } from "../recipe-names.ts";
-import { QUEUES_PREFIX, type QueueKeys } from "./queue-keys.ts";
+import type { QueueKeys } from "./queue-keys.ts";
 
 /** Returns the keys to count for each field of QueueCounts. */
 export function countedRanges(keys: QueueKeys): Readonly<Record<keyof QueueCounts, KeyRange>> {
@@ -23,9 +22,4 @@ export async function readCounts(client: Primitives, keys: QueueKeys, options: C
   const { results } = await client.txn({ success: ranges.map(([, range]) => ({ range, limit: 1, keysOnly: true })) }, options);
   const counts = Object.fromEntries(ranges.map(([name], at) => [name, results[at]!.count])) as Record<keyof QueueCounts, number>;
   return { ...counts, isPaused: counts.isPaused > 0 };
-}
-
-/** Returns the names of the first `limit` queues that have any keys. Takes one read per queue. */
-export function readQueueNames(client: Primitives, limit: number, options?: ReadOptions): Promise<string[]> {
-  return readRecipeNames(client, QUEUES_PREFIX, limit, options);
 }

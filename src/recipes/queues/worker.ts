@@ -57,9 +57,9 @@ export class Worker implements QueueWorker, SessionHost {
       abort: () => this.#aborting.cancel(() => closedError("client")),
     };
     scope.register(this.#resource);
-    this.#totals = queueStats?.get(name)?.counters ?? createCounters();
+    this.#totals = queueStats?.get(name) ?? createCounters();
     if (queueStats !== undefined && (queueStats.has(name) || queueStats.size < QUEUE_METRICS_QUEUES_MAX))
-      queueStats.set(name, { client: scope.client, counters: this.#totals });
+      queueStats.set(name, this.#totals);
     this.#closing.onCancel(this.#closing.cancelOnAbort(options.signal));
     this.#done = this.#run();
     // Call close() only if the signal aborted. An explicit close() is already running with its own timeout.

@@ -231,6 +231,8 @@ class EtcdMemberConnection implements MemberConnection {
         return readEtcdLeases(etcd, call);
       case "authInfo":
         return readEtcdAuth(etcd, call);
+      case "survey":
+        throw unsupportedByEtcd("inspect", "only inspect.children() and inspect.locks() work against it");
       case "revisions":
       case "revisionAt":
         throw unsupportedByEtcd("timestamps", "specify a revision instead of a time");

@@ -36,7 +36,7 @@ export class ReservedPrefixes {
       if (key[at] !== UNDERSCORE) continue;
       const start = isSegmentAt(key, at - 1) ? at - 1 : isSegmentAt(key, at) ? at : -1;
       if (start > 0) this.#add(mapKey(key.subarray(0, start + SEGMENT_BYTES.length)));
-      if (start >= 0) return;
+      if (start >= 0) at = start + SEGMENT_BYTES.length - 1;
     }
   }
 

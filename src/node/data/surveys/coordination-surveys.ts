@@ -2,7 +2,7 @@
 import { mapKey } from "../../../core/bytes.ts";
 import { prefixSpan } from "../../../core/key-spans.ts";
 import type { LeaseTable } from "../../../core/kv/state/lease-table.ts";
-import { RESERVED_SEGMENT, isNamedAfterLease, STAMP_SUFFIX } from "../../../core/recipe-keys.ts";
+import { isLockPrefix, isNamedAfterLease, STAMP_SUFFIX } from "../../../core/recipe-keys.ts";
 import type { ReservedPrefixes } from "../../../core/kv/state/reserved-prefixes.ts";
 import type { RecordRef } from "../../../core/kv/table/table.ts";
 import type { SurveyedCandidate, SurveyItems, SurveyQuery } from "../../../core/surveys.ts";
@@ -59,11 +59,6 @@ function* findLockPrefixes({ keys, leases }: CoordinationState, limit: number): 
     yield SLOT_COST + 2 * refs.length;
   }
   return prefixes.sorted;
-}
-
-/** Queue workers and distributions name their keys after their leases too. */
-function isLockPrefix(prefix: string): boolean {
-  return !prefix.includes(RESERVED_SEGMENT) || prefix.includes(`${RESERVED_SEGMENT}semaphores/`);
 }
 
 function* readQueue({ keys, leases, timeOf }: CoordinationState, prefix: string): Sliced<SurveyItems["locks"]> {

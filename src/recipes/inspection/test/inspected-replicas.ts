@@ -1,15 +1,13 @@
 /** Simulated members on which `inspect` can be called in virtual time. */
-import assert from "node:assert/strict";
 import type { TestContext } from "node:test";
 import type { Client } from "../../../client/client.ts";
 import type { KeyRange } from "../../../client/kv.ts";
 import { Replicas } from "../../test/replicas.ts";
+import { loadInspector } from "../lazy-inspection.ts";
 
 export async function openInspectedReplicas(context: TestContext): Promise<Replicas> {
-  const sim = await Replicas.open(context);
-  // Loading the implementation takes real time.
-  await assert.rejects(sim.engines[0].inspect.locks({ limit: 0 }), { code: "INVALID_ARGUMENT" });
-  return sim;
+  await loadInspector();
+  return await Replicas.open(context);
 }
 
 /** Returns a client of a new user who may read these ranges, and write none. */

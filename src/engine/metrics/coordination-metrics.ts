@@ -1,0 +1,161 @@
+/**
+ * Metrics of locks, jobs and queues. Most describe the whole cluster and come from the local state, so every member
+ * reports them, whichever process runs the jobs and even without a quorum. The rest count this engine's own calls.
+ */
+import type { JobRun, LockInfo, LockKind, ScheduleInfo } from "../../client/inspection.ts";
+import { surveyLocks } from "../../recipes/inspection/locks.ts";
+import { readQueues } from "../../recipes/inspection/queues.ts";
+import { readRunLogs, type NamedRunLog } from "../../recipes/inspection/run-logs.ts";
+import { describeSchedules } from "../../recipes/inspection/schedules.ts";
+import { Surveyor, type Listing } from "../../recipes/inspection/surveyor.ts";
+import { QUEUE_METRICS_QUEUES_MAX } from "../../recipes/limits.ts";
+import type { RecipeHost, Scope } from "../../recipes/scope.ts";
+import { METRICS_JOBS_MAX, METRICS_LOCKS_MAX, METRICS_NAMED_JOBS_MAX } from "../limits.ts";
+import { localReadOptions } from "./local-read-options.ts";
+import { escapeLabel, histogram, metric, type MetricSample, type MetricType } from "./prometheus-format.ts";
+
+const LOCK_KINDS: readonly LockKind[] = ["lock", "election", "semaphore", "singleton", "schedule"];
+
+/** Never rejects. Omits the series that cannot be read. */
+export async function coordinationMetrics(scope: Scope): Promise<string> {
+  const surveyor = new Surveyor(scope, "");
+  const listing = (limit: number): Listing => ({ prefix: "", limit, read: localReadOptions(scope.host) });
+  const logs = readRunLogs(surveyor, listing(METRICS_JOBS_MAX)).then((page) => page.logs);
+  const parts = await Promise.allSettled([
+    logs.then(async (all) => lockMetrics((await surveyLocks(surveyor, listing(METRICS_LOCKS_MAX), all)).locks, scope.host)),
+    logs.then((all) => jobMetrics(surveyor, all)),
+    queueMetrics(surveyor, listing(QUEUE_METRICS_QUEUES_MAX)),
+  ]);
+  return parts.map((part) => (part.status === "fulfilled" ? part.value : "")).join("") + localMetrics(scope.host);
+}
+
+function metricIfAny(type: MetricType, name: string, help: string, samples: readonly MetricSample[]): string {
+  return samples.length === 0 ? "" : metric(type, `d_engine_${name}`, help, samples);
+}
+
+function lockMetrics(locks: readonly LockInfo[], { clock }: RecipeHost): string {
+  const now = clock.wallNow();
+  const byKind = (name: string, help: string, reduce: (total: number, lock: LockInfo) => number): string => {
+    const samples = LOCK_KINDS.map((kind) => ({
+      labels: { kind },
+      value: locks.filter((lock) => lock.kind === kind).reduce(reduce, 0),
+    }));
+    return metricIfAny("gauge", name, help, samples);
+  };
+  const longest =
+    (field: "holders" | "waiters") =>
+    (seconds: number, lock: LockInfo): number =>
+      Math.max(seconds, ...lock[field].map(({ since }) => Math.floor(now - (since?.getTime() ?? now)) / 1e3));
+  return [
+    byKind("locks_held", "The number of locks that have a holder.", (total, { holding }) => total + Math.min(1, holding)),
+    byKind("lock_holders", "The number of holders of all locks.", (total, { holding }) => total + holding),
+    byKind("lock_waiters", "The number of waiters for all locks.", (total, { waiting }) => total + waiting),
+    byKind("lock_longest_hold_seconds", "The longest time for which a current holder has held its lock.", longest("holders")),
+    byKind("lock_longest_wait_seconds", "The longest time for which a current waiter has waited.", longest("waiters")),
+  ].join("");
+}
+
+async function jobMetrics(surveyor: Surveyor, all: readonly NamedRunLog[]): Promise<string> {
+  const isFailing = ({ log }: NamedRunLog): boolean => log.consecutiveFailures > 0;
+  // If there are too many jobs to name, the failing ones matter most.
+  const named = [...all.filter(isFailing), ...all.filter((job) => !isFailing(job))].slice(0, METRICS_NAMED_JOBS_MAX);
+  const schedules = await describeSchedules(surveyor, named, localReadOptions(surveyor.scope.host));
+  const singletons = named
+    .filter(({ log }) => log.kind === "singleton")
+    .map(({ name, log }) => ({ name, consecutiveFailures: log.consecutiveFailures, lastFailure: log.lastFailure }));
+  const samplesOf = <Job extends { readonly name: string }>(
+    kind: string,
+    jobs: readonly Job[],
+    read: (job: Job) => number | undefined,
+  ): MetricSample[] =>
+    jobs.flatMap((job) => {
+      const value = read(job);
+      return value === undefined ? [] : [{ labels: { name: escapeLabel(job.name), kind }, value }];
+    });
+  const perSchedule = (name: string, help: string, read: (schedule: ScheduleInfo) => number | undefined): string =>
+    metricIfAny("gauge", name, help, samplesOf("schedule", schedules, read));
+  const endOf = (
+    run: { readonly startedAt: Date | number; readonly durationMs?: number | undefined } | undefined,
+  ): number | undefined => run && (Number(run.startedAt) + (run.durationMs ?? 0)) / 1e3;
+  const hasDuration = ({ durationMs }: JobRun): boolean => durationMs !== undefined;
+  const runs = schedules.flatMap(({ name, totals }) =>
+    Object.entries(totals).map(([outcome, value]) => ({ labels: { name: escapeLabel(name), kind: "schedule", outcome }, value })),
+  );
+  const failing = (["schedule", "singleton"] as const).map((kind) => {
+    return { labels: { kind }, value: all.filter((job) => job.log.kind === kind && isFailing(job)).length };
+  });
+  return [
+    metricIfAny(
+      "gauge",
+      "jobs_failing",
+      "The number of schedules whose last run failed, and of singletons that failed recently.",
+      failing,
+    ),
+    metricIfAny("counter", "job_runs_total", "Total number of a schedule's runs in the cluster, by outcome.", runs),
+    metricIfAny("gauge", "job_consecutive_failures", "The number of failed or lost runs since the last success.", [
+      ...samplesOf("schedule", schedules, (job) => job.consecutiveFailures),
+      ...samplesOf("singleton", singletons, (job) => job.consecutiveFailures),
+    ]),
+    metricIfAny("gauge", "job_last_failure_timestamp_seconds", "When a run last failed or was lost.", [
+      ...samplesOf("schedule", schedules, (job) => endOf(job.lastFailure)),
+      ...samplesOf("singleton", singletons, (job) => endOf(job.lastFailure)),
+    ]),
+    perSchedule("job_last_success_timestamp_seconds", "When a run last succeeded.", (job) => toSeconds(job.lastSuccessAt)),
+    perSchedule("job_last_duration_seconds", "The duration of the last finished run.", (job) =>
+      toSeconds(job.runs.find(hasDuration)?.durationMs),
+    ),
+    perSchedule("job_next_run_timestamp_seconds", "When the next run is due.", (job) => toSeconds(job.nextAt)),
+    perSchedule("job_replicas", "The number of replicas that can run the schedule.", (job) => job.replicas),
+    perSchedule("job_paused", "1 if the schedule is paused, otherwise 0.", (job) => Number(job.isPaused)),
+  ].join("");
+}
+
+function toSeconds(ms: Date | number | undefined): number | undefined {
+  return ms === undefined ? undefined : Number(ms) / 1e3;
+}
+
+async function queueMetrics(surveyor: Surveyor, listing: Listing): Promise<string> {
+  const queues = (await readQueues(surveyor, listing)).queues.map((counts) => {
+    const { name, namespace } = counts;
+    return { counts, labels: { queue: escapeLabel(name), ...(namespace === "" ? {} : { prefix: escapeLabel(namespace) }) } };
+  });
+  const gaugeOf = (field: "workers" | "isPaused"): MetricSample[] =>
+    queues.map(({ counts, labels }) => ({ labels, value: Number(counts[field]) }));
+  const jobs = queues.flatMap(({ counts, labels }) =>
+    (["waiting", "delayed", "active", "completed", "failed"] as const).map((state) => ({
+      labels: { ...labels, state },
+      value: counts[state],
+    })),
+  );
+  return [
+    metricIfAny("gauge", "queue_jobs", "The number of jobs in each state.", jobs),
+    metricIfAny("gauge", "queue_workers", "The number of workers in the cluster.", gaugeOf("workers")),
+    metricIfAny("gauge", "queue_paused", "1 if the queue is paused, otherwise 0.", gaugeOf("isPaused")),
+  ].join("");
+}
+
+function localMetrics({ queueStats = new Map<string, never>(), lockTimes }: RecipeHost): string {
+  const totals = [...queueStats].map(([name, counters]) => ({ queue: escapeLabel(name), counters }));
+  const runs = totals.flatMap(({ queue, counters }) =>
+    (["completed", "retried", "failed", "stalled"] as const).map((outcome) => ({
+      labels: { queue, outcome },
+      value: counters[outcome],
+    })),
+  );
+  const totalOf = (name: "claims" | "wastedClaims"): MetricSample[] =>
+    totals.map(({ queue, counters }) => ({ labels: { queue }, value: counters[name] }));
+  const timesOf = (phase: "wait" | "hold", help: string): string => {
+    const name = `lock_${phase}_seconds`;
+    const samples = [...(lockTimes?.byKind ?? [])].flatMap(([kind, times]) =>
+      histogram(`d_engine_${name}`, times[phase], { kind }),
+    );
+    return metricIfAny("histogram", name, help, samples);
+  };
+  return [
+    metricIfAny("counter", "queue_runs_total", "Total number of runs whose outcome this engine's workers recorded.", runs),
+    metricIfAny("counter", "queue_claims_total", "Total number of claims by this engine's workers.", totalOf("claims")),
+    metricIfAny("counter", "queue_wasted_claims_total", "Total number of those claims that got no job.", totalOf("wastedClaims")),
+    timesOf("wait", "How long this engine's callers took to acquire a lock."),
+    timesOf("hold", "How long this engine's callers held a lock."),
+  ].join("");
+}
