@@ -26,7 +26,11 @@ export const ENTRY_POINTS = {
   /** Threads that need most of the library, and therefore share its chunks. A bundled application runs without them. */
   threads: { "server-thread": "src/server/threads/server-thread.ts" },
   /** CommonJS modules that load a dependency lazily. */
-  loaders: { "load-croner": "src/recipes/jobs/load-croner.cts", "load-ws": "src/server/http/load-ws.cts" },
+  loaders: {
+    "load-croner": "src/recipes/jobs/load-croner.cts",
+    "load-opentelemetry": "src/host/load-opentelemetry.cts",
+    "load-ws": "src/server/http/load-ws.cts",
+  },
   workers: {
     worker: "src/node/threads/worker.ts",
     "disk-worker": "src/storage/thread/disk-worker.ts",
@@ -45,12 +49,13 @@ const CHUNKS = {
   "client-core": [
     "client/client-core",
     "client/operations",
+    "client/traced-operations",
     "client/data/local-operator-calls",
     "core/key-spans",
     "recipes/recipe-names",
     "recipes/recipes",
     "protocol/call-permissions",
-    ...["clock", "compile-cache", "pem", "random", "runtime"].map((name) => `host/node-${name}`),
+    ...["clock", "compile-cache", "pem", "random", "runtime", "tracing"].map((name) => `host/node-${name}`),
     "host/address",
     "host/der",
     "host/certificate-rules",

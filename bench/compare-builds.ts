@@ -50,6 +50,15 @@ const COMPARISONS: Readonly<Record<string, Comparison>> = {
     loads: { ...READS_AND_HOT_KEYS, "transaction, 100 clients": { operation: "txn" }, ...WATCHED_WRITES },
   },
   one: { nodes: 1, mode: "durable", loads: { ...WRITES, ...READS_AND_HOT_KEYS, "write, during backups": { backups: true } } },
+  calls: {
+    nodes: 1,
+    mode: "relaxed",
+    loads: {
+      "write, 100 clients": {},
+      "linearizable read, 100 clients": { operation: "linearizable" },
+      "eventual read, 1 client": { operation: "eventual", clients: 1 },
+    },
+  },
   relaxed: { nodes: 3, mode: "relaxed", loads: WRITES },
   slow: { nodes: 3, mode: "slow", loads: WRITES },
   store: { nodes: 3, mode: "memory", loads: { "write, 100 clients": {} } },

@@ -34,6 +34,7 @@ import {
   type BenchContext,
 } from "./interruptions.ts";
 import type { LoadResult } from "./load.ts";
+import { measureInspection } from "./inspection.ts";
 import { measureLocks } from "./locks.ts";
 import { measureBacklog, measureQueues } from "./queues.ts";
 import { measureLocksAgainstRedis } from "./redis-locks.ts";
@@ -506,6 +507,7 @@ const sections: Readonly<Record<string, () => Promise<void>>> = {
   keys: measureManyKeys,
   increment: () => measureIncrements(context),
   view: () => measureViewReads(context),
+  inspect: () => measureInspection(context),
   connect: () => measureConnect(context),
   sharing: () => measureSharing(context),
   auth: () => measureAuth(context),

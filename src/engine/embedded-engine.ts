@@ -39,6 +39,8 @@ import { AUDIT_FLUSH_MS_MAX } from "./limits.ts";
 import { LocalOperatorCalls } from "../client/data/local-operator-calls.ts";
 import { LockTimes } from "../recipes/lock-times.ts";
 import { lazyCoordinationMetrics } from "./metrics/lazy-metrics.ts";
+import { traceOperations } from "../client/traced-operations.ts";
+import { findTracing } from "../host/node-tracing.ts";
 
 /** Waits for the node to open. Rejects like Engine.open. */
 export function openEmbeddedEngine(
@@ -121,7 +123,8 @@ export class EmbeddedEngine extends NodeClient implements Engine {
     const thread = Math.floor((opened.firstCall ?? 0) / CALL_IDS_PER_THREAD);
     this.#authCache = new AuthCache(context, settings.meterMemory && new UsageMeters(settings.meterMemory, thread), audit);
     this.#certificates = watchCertificates(settings, context, status);
-    defineMethods(this, createOperations({ context, status, reads, watches, heldLeases, random }));
+    const tracing = findTracing();
+    defineMethods(this, traceOperations(createOperations({ context, status, reads, watches, heldLeases, random }), tracing));
     const host: RecipeHost = {
       loadBackupReader: () => import("../backup/read-backup.ts"),
       clock,
@@ -132,6 +135,7 @@ export class EmbeddedEngine extends NodeClient implements Engine {
       keepAliveTtlMsMin: settings.keepAliveTtlMsMin,
       dataBytesMax: settings.dataBytesMax,
       cheapestConsistency: settings.allowConsistencyOverride ? "eventual" : undefined,
+      tracing,
       queueStats: new Map(),
       lockTimes: new LockTimes(),
       clusterId: () => this.clusterId,

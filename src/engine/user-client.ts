@@ -15,6 +15,7 @@ import type { Engine } from "./engine.ts";
 import { internalsOf } from "./engine-internals.ts";
 import { createOperations } from "../client/operations.ts";
 import { LocalOperatorCalls } from "../client/data/local-operator-calls.ts";
+import { traceOperations } from "../client/traced-operations.ts";
 
 export function createUserClient(engine: Engine, caller: Caller): Client {
   const { context: engineContext, authCache, status, watches, scope: parent, heldLeases } = internalsOf(engine)!;
@@ -22,8 +23,11 @@ export function createUserClient(engine: Engine, caller: Caller): Client {
   const { calls } = context;
   // Without shared memory, every read goes to the node and is thus ordered with permission changes.
   const reads = new LocalReads(context, undefined);
-  const { random } = parent.host;
-  const operations = createOperations({ context, status, reads, watches, heldLeases, random, user: calls });
+  const { random, tracing } = parent.host;
+  const operations = traceOperations(
+    createOperations({ context, status, reads, watches, heldLeases, random, user: calls }),
+    tracing,
+  );
   const cancellation = new Cancellation();
   const close = async (): Promise<void> => {
     const recipesClosed = scope.close();

@@ -544,6 +544,10 @@ export const CALL_EXPIRY_INTERVAL_MS = 20;
  * slice is kept to some tens of microseconds.
  */
 export const SURVEY_SLICE_RECORDS = 128;
+/** After this many slices without a write, a survey takes slices as long as those of a range, to save iterations. */
+export const SURVEY_QUIET_SLICES = 256;
+/** Up to this length, a loop finds a match sooner than a call into native code does. */
+export const SURVEY_LOOP_SEARCH_BYTES_MAX = 128;
 /** Searching this many bytes costs about as much as visiting a record. */
 export const SURVEY_BYTES_PER_RECORD = 256;
 /** A survey's result ends at the first item beyond this size, which keeps encoding it to a few milliseconds. */

@@ -11,6 +11,7 @@ import { LeasePool } from "./lease-pool.ts";
 import { CLIENT_RESOURCES_MAX } from "./limits.ts";
 import type { OperatorCalls } from "../client/operator-calls.ts";
 import type { LockTimes } from "./lock-times.ts";
+import type { Tracing } from "../host/tracing.ts";
 
 /** A recipe's dependencies other than its client. A namespace shares its parent's. */
 export interface RecipeHost {
@@ -30,6 +31,8 @@ export interface RecipeHost {
   readonly cheapestConsistency: "eventual" | undefined;
   /** Totals of the queue workers by queue name, if the client has metrics. */
   readonly queueStats?: Map<string, Record<keyof WorkerStats, number>>;
+  /** Set if the application has registered an OpenTelemetry SDK. */
+  readonly tracing?: Tracing | undefined;
   /** Set if the client has metrics. */
   readonly lockTimes?: LockTimes;
   /** Loads the backup reader. The client supplies it, so that the adapters, which use only recipes, do not depend on the engine. */

@@ -83,6 +83,9 @@ class NativeConnection implements MemberConnection, CallStreamListener {
     const { write, read, range, read_txn: txn, watch, id } = request;
     const bytes = ((write?.commands ?? read?.keys ?? range?.txn ?? txn ?? watch?.start)?.length ?? 0) + (watch?.end?.length ?? 0);
     const { messageBytesMax } = this.limits;
+    // A request that is close to the limit goes without, so that tracing never makes a call fail.
+    if ("traceparent" in call && bytes + 2 * REQUEST_OVERHEAD_BYTES <= messageBytesMax)
+      return this.#stream.send({ ...request, traceparent: call.traceparent as string });
     if (bytes + REQUEST_OVERHEAD_BYTES <= messageBytesMax) return this.#stream.send(request);
     // Fail locally, because the server would terminate the whole stream.
     const error = toWire(invalidArgument("request", `exceeds the server's maximum message size of ${messageBytesMax} bytes`));

@@ -9,6 +9,7 @@ import { HostResolver, type Lookup } from "./host-resolver.ts";
 import { startLeaseThread } from "./lease-thread.ts";
 import { resolveConnectOptions, type ConnectOptions, type RemoteClient } from "./options.ts";
 import { openRemoteClient, type RemoteHost } from "./remote-client.ts";
+import { findTracing } from "../host/node-tracing.ts";
 
 /** Implements connect(). `lookup` replaces the system resolver. */
 export function connectOverNetwork(options: ConnectOptions | string, lookup?: Lookup): Promise<RemoteClient> {
@@ -30,6 +31,7 @@ export function connectOverNetwork(options: ConnectOptions | string, lookup?: Lo
     clock: backgroundClock,
     recipeClock: clock,
     random: createNodeRandom(),
+    tracing: findTracing(),
     dial: createDial(settings, credentials, backgroundClock, resolver),
     resolved: Promise.all(settings.endpoints.map((endpoint) => resolver.prefetch(parseEndpoint(endpoint, false).host))),
     startThread: settings.thread === "worker" ? startThread : undefined,

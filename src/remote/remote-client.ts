@@ -31,6 +31,9 @@ import type { ClientSettings } from "../client/settings.ts";
 import { REMOTE_WATCHES_MAX, REMOTE_CLOSE_DRAIN_MS, DNS_INITIAL_LOOKUP_MS_MAX } from "./limits.ts";
 import type { RecipeHost } from "../recipes/scope.ts";
 import { LocalOperatorCalls } from "../client/data/local-operator-calls.ts";
+import type { Calls } from "../client/calls/calls.ts";
+import { traceOperations } from "../client/traced-operations.ts";
+import type { Tracing } from "../host/tracing.ts";
 
 /** A remote client's injected environment. */
 export interface RemoteHost {
@@ -39,6 +42,7 @@ export interface RemoteHost {
   readonly recipeClock?: Clock;
   readonly random: Random;
   readonly dial: Dial;
+  readonly tracing?: Tracing | undefined;
   /** Resolves when the names of the endpoints have been looked up once. */
   readonly resolved?: Promise<unknown>;
   /** Sets whether the client keeps the process alive. */
@@ -68,6 +72,8 @@ class RemotePort implements NodePort, RouterListener {
   #lastError: EngineError | undefined;
   #hasTimedOut = false;
   #isRef = true;
+  /** Set while the requests of a traced call are being posted. */
+  #traceparent: string | undefined;
   /** Pending calls that wait on a watch, and so have no request in flight in the router. */
   #waitingCalls = 0;
   #isClosing = false;
@@ -169,11 +175,15 @@ class RemotePort implements NodePort, RouterListener {
   }
 
   #createClient(core: ClientCore, protocol: MemberConnection["protocol"]): RemoteClient {
-    const { random, recipeClock: clock = this.#host.clock } = this.#host;
+    const { random, tracing, recipeClock: clock = this.#host.clock } = this.#host;
     const { context, status, reads, watches, heldLeases, lifecycle } = core;
     // etcd hashes passwords on the server. A client never switches protocols.
     const hashPassword = protocol === "etcd" ? passPlaintextPassword : undefined;
-    const operations = createOperations({ context, status, reads, watches, heldLeases, random, hashPassword });
+    const operations = traceOperations(
+      createOperations({ context, status, reads, watches, heldLeases, random, hashPassword }),
+      tracing,
+      (traceparent, call) => this.#propagate(context.calls, traceparent, call),
+    );
     let closing: Promise<void> | undefined;
     const close = (): Promise<void> => {
       this.#isClosing = true;
@@ -206,6 +216,7 @@ class RemotePort implements NodePort, RouterListener {
       txnOpsMax: context.settings.txnOpsMax,
       keepAliveTtlMsMin: context.settings.keepAliveTtlMsMin,
       dataBytesMax: context.settings.dataBytesMax,
+      tracing,
       isEtcd: protocol === "etcd",
       cheapestConsistency: "eventual",
       clusterId: () => this.#router.clusterId,
@@ -215,13 +226,28 @@ class RemotePort implements NodePort, RouterListener {
     return client as RemoteClient;
   }
 
+  /** A request has one parent, so a traced call is not batched with others. */
+  #propagate<T>(calls: Calls, traceparent: string, call: () => T): T {
+    calls.flush();
+    this.#traceparent = traceparent;
+    try {
+      const result = call();
+      calls.flush();
+      return result;
+    } finally {
+      this.#traceparent = undefined;
+    }
+  }
+
   revision(): number {
     return this.#router.revision;
   }
 
   post(messages: readonly ToNode[]): void {
+    const traceparent = this.#traceparent;
     for (const message of this.#leaseRenewer.intercept(messages)) {
-      if (message.kind !== "close") this.#router.post(message);
+      if (message.kind !== "close")
+        this.#router.post(traceparent === undefined ? message : Object.assign(message, { traceparent }));
       else {
         this.#leaseRenewer.close();
         this.#router.drain(REMOTE_CLOSE_DRAIN_MS, () => queueMicrotask(() => this.onResponse({ kind: "closed" })));

@@ -25,6 +25,7 @@ import {
   SERVER_THREADS_DEFAULT_MAX,
   WATCH_PROGRESS_NOTIFY_MS_DEFAULT,
 } from "./limits.ts";
+import { findTracing } from "../host/node-tracing.ts";
 
 /** A server's TLS configuration. */
 export interface ServerTlsOptions {
@@ -127,7 +128,7 @@ export interface ServeOptions {
    * 1 to 32. The kernel distributes connections among them.
    *
    * Default: the number of CPU cores minus two, at least 1, at most 8, and at most one per 256 MiB
-   * available to the process. More than one requires Linux, Node.js 22.12 or later, an engine
+   * available to the process; 1 if an OpenTelemetry SDK is registered. More than one requires Linux, Node.js 22.12 or later, an engine
    * whose node runs in its own thread, and a d-engine that is not bundled into the application;
    * otherwise only one is used. `Server.serverThreads` reports the actual number.
    */
@@ -338,6 +339,8 @@ export function toListenerTls({ cert, key, ca, revoked }: Certificate, policy: T
 
 /** Leaves one core for the node, and one for its disk and everything else. */
 function defaultServerThreads(): number {
+  // An OpenTelemetry SDK is registered only on this thread, so the calls of the others would not be traced.
+  if (findTracing() !== undefined) return 1;
   return Math.min(SERVER_THREADS_DEFAULT_MAX, Math.max(1, availableParallelism() - 2));
 }
 

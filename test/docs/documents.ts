@@ -34,6 +34,7 @@ export function extractBlocks(document: string): readonly Block[] {
 
 /** The other packages that a block may use. */
 const LINKED_PACKAGES: readonly string[] = [
+  "@opentelemetry",
   "@types",
   "zod",
   "etcd3",

@@ -33,3 +33,19 @@ test("a forced release waits out the TTL of a holder that ignores it, and spares
   assert.deepEqual(await releasing(), [false]);
   assert.ok(others.every(({ signal }) => !signal.aborted));
 });
+
+test("a lease stays drained across a restart of all members", async (context) => {
+  const sim = await openInspectedReplicas(context);
+  const lease = await sim.wait(sim.engines[0].lease({ ttlMs: 600_000, keepAlive: false, id: "00000000000000ab" }));
+  await sim.wait(sim.engines[0].put("l/ab", "", { lease }));
+  await sim.wait(sim.engines[0].inspect.forceRelease("l"));
+  await sim.wait(sim.engines[0].namespace("app/").queue("mail").add(1));
+  await sim.wait(Promise.all(sim.engines.map((engine) => engine.close())));
+  for (const node of sim.nodes) sim.kill(node);
+  for (const node of sim.nodes) sim.start(node);
+  await sim.advance(5_000);
+  const [engine] = sim.engines;
+  await assert.rejects(sim.wait(engine.leases.renew(lease.id)), { code: "NOT_FOUND" });
+  assert.equal((await sim.wait(engine.inspect.locks())).locks[0]!.holders[0]!.isReleasing, true);
+  assert.equal((await sim.wait(engine.inspect.queues())).queues[0]!.namespace, "app/", "the index of prefixes is rebuilt");
+});

@@ -8,6 +8,7 @@ import { Job, JOB_OPTIONS } from "./job.ts";
 import { JOB_RESTART_DELAY_MS, SCHEDULE_CONCURRENT_RUNS_MAX, SCHEDULE_MOVE_LEAD_MS, SCHEDULE_SKIP_GRACE_MS } from "../limits.ts";
 import { ScheduleRunner, type SchedulePlan } from "./schedule-runner.ts";
 import { parseTimetable, type NextOccurrence } from "./timetable.ts";
+import { traceRuns } from "./run-span.ts";
 
 const KNOWN_OPTIONS: ReadonlySet<string> = new Set([
   ...JOB_OPTIONS,
@@ -27,7 +28,7 @@ export class ScheduledJob extends Job implements Schedule {
   constructor(scope: Scope, name: string, when: string | ScheduleOptions | undefined, work: SchedulePlan["work"]) {
     const options: ScheduleOptions = typeof when === "string" || when === undefined ? { cron: when } : when;
     const { clock } = scope.host;
-    const plan = createPlan(options, work, scope.host);
+    const plan = { ...createPlan(options, work, scope.host), work: traceRuns(scope.host, "schedule", name, work) };
     super(scope, name, options, {
       kind: "schedule",
       rebalancesByDefault: true,

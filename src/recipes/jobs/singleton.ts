@@ -8,6 +8,7 @@ import { Job, JOB_OPTIONS } from "./job.ts";
 import { JOB_RESTART_DELAY_MS } from "../limits.ts";
 import type { JobTenure, RunResult } from "./job-tenure.ts";
 import { RunLog } from "./run-log.ts";
+import { traceRuns } from "./run-span.ts";
 
 const KNOWN_OPTIONS: ReadonlySet<string> = new Set([...JOB_OPTIONS, "onReturn", "restartDelayMs"]);
 
@@ -23,6 +24,7 @@ export function startSingleton(
   checkChoice(onReturn, "onReturn", ["restart", "stop"]);
   checkNumber(restartDelayMs, "restartDelayMs", { min: 0, integer: false });
   checkCallback(work, "fn");
+  const run = traceRuns(scope.host, "singleton", name, work);
   return new Job(scope, name, options, {
     kind: "singleton",
     rebalancesByDefault: onReturn === "restart",
@@ -30,7 +32,7 @@ export function startSingleton(
     restartDelayMs,
     runTenure: async (tenure) => {
       if (tenure.hasEnded()) return "again";
-      const hasReturned = await tenure.run(work, (result) => {
+      const hasReturned = await tenure.run(run, (result) => {
         if (result.outcome === "failed") logFailure(scope, tenure, result);
       });
       // A function that returns because the job is moving has not finished its work.

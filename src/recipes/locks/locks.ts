@@ -11,6 +11,7 @@ import { HeldLock } from "./held-lock.ts";
 import { checkCallback, HOLD_OPTIONS, toGeneralLockRequest, type LockRequest } from "./lock-request.ts";
 import { callWhileHolding, waitUnlessNested } from "./nested-locks.ts";
 import { LOCK_WAIT_MARGIN_MS } from "../limits.ts";
+import { inSpan } from "../../host/tracing.ts";
 
 export const ACQUIRE_OPTIONS: ReadonlySet<string> = new Set([...HOLD_OPTIONS, "signal", "timeoutMs"]);
 const LOCK_OPTIONS: ReadonlySet<string> = new Set([...ACQUIRE_OPTIONS, "mode"]);
@@ -99,6 +100,7 @@ class LockResource implements ScopedResource {
   /** While true, closing aborts the holder's signal but leaves the lock in place until release(). */
   isInUse = false;
   readonly #scope: Scope;
+  readonly #request: LockRequest;
   #onReleased: (() => void) | undefined;
   /** Set for a semaphore's permit. */
   readonly #sampleUsage: (() => UsageSample) | undefined;
@@ -106,6 +108,7 @@ class LockResource implements ScopedResource {
   /** Throws CLOSED or OVERLOADED. */
   constructor(scope: Scope, request: LockRequest, waitOptions: WaitOptions) {
     this.#scope = scope;
+    this.#request = request;
     this.acquisition = new Acquisition(scope, request, waitOptions);
     scope.register(this);
     if (request.what !== "permit") return;
@@ -117,7 +120,12 @@ class LockResource implements ScopedResource {
   }
 
   acquire(): Promise<Candidate | undefined> {
-    const acquiring = this.acquisition.run();
+    const { kind, name } = this.#request;
+    const span = this.#scope.host.tracing?.startChild(`d-engine acquire ${kind}`, {
+      kind: "internal",
+      attributes: { "d_engine.lock.name": name },
+    });
+    const acquiring = span === undefined ? this.acquisition.run() : inSpan(span, () => this.acquisition.run());
     this.#scope.host.keepAliveFor?.(acquiring);
     return new Promise((resolve, reject) => {
       acquiring.then(resolve, reject);

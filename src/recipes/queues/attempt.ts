@@ -9,6 +9,8 @@ import type { ClaimedJob, StagedWrites } from "./claimed-job.ts";
 import { issuesOf } from "./job-records.ts";
 import { priorityOf } from "./queue-keys.ts";
 import type { QueueContext } from "./queue-options.ts";
+import { inSpan } from "../../host/tracing.ts";
+import { startProcessSpan } from "./queue-spans.ts";
 
 const KNOWN_TXN: ReadonlySet<string> = new Set(["compare", "success"]);
 
@@ -86,14 +88,16 @@ export class Attempt {
     const { addedAt, attempts = QUEUE_ATTEMPTS_DEFAULT, attemptTimeoutMs: timeoutMs } = record;
     const data = validation === undefined ? record.data : validation.value;
     const job = { id, data, priority: priorityOf(record.rank), addedAt, attempt: state.attemptsMade + 1, attempts };
-    if (timeoutMs === undefined) return await handler(job, this.#createContext());
+    const span = startProcessSpan(queue, job, record.traceparent);
+    const call = async (): Promise<unknown> => await handler(job, this.#createContext());
+    if (timeoutMs === undefined) return await (span === undefined ? handler(job, this.#createContext()) : inSpan(span, call));
     // The timeout has its own Cancellation, because it is the only reason to stop waiting for the handler.
     const timeout = new Cancellation();
     this.cancellation.cancelWith(timeout);
     const undo = timeout.cancelAfter(queue.scope.host.clock, timeoutMs, () => {
       return new EngineError("TIMEOUT", `job ${id} did not finish within ${timeoutMs} ms`, { timeoutMs, waitedFor: "job" });
     });
-    return await timeout.race((async () => await handler(job, this.#createContext()))()).finally(undo);
+    return await inSpan(span, () => timeout.race(call())).finally(undo);
   }
 
   #throwIfLost(): void {

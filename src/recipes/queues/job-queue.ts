@@ -29,6 +29,8 @@ import { Producer } from "./producer.ts";
 import { readCounts } from "./queue-counts.ts";
 import { checkName, checkPolicyOptions, createQueueContext, type QueueContext } from "./queue-options.ts";
 import { Worker } from "./worker.ts";
+import { inSpan } from "../../host/tracing.ts";
+import { startSendSpan } from "./queue-spans.ts";
 
 export class JobQueue implements Queue {
   readonly name: string;
@@ -46,11 +48,11 @@ export class JobQueue implements Queue {
   }
 
   add(data: unknown, options: AddOptions = {}, thirdArgument?: unknown): Promise<AddResult> {
-    return this.#producer.add(data, options, thirdArgument);
+    return inSpan(startSendSpan(this.#queue), () => this.#producer.add(data, options, thirdArgument));
   }
 
   addBulk(jobs: readonly (AddOptions & { readonly data: unknown })[]): Promise<readonly AddResult[]> {
-    return this.#producer.addBulk(jobs);
+    return inSpan(startSendSpan(this.#queue), () => this.#producer.addBulk(jobs));
   }
 
   addOp(data: unknown, options: AddOptions = {}): TxnOp & { readonly id: string } {

@@ -14,6 +14,8 @@ export interface JobRecord extends Omit<JobPolicy, "priority"> {
   readonly rank: string;
   readonly addedAt: number;
   readonly dueAt?: number | undefined;
+  /** The W3C trace context of the producer. */
+  readonly traceparent?: unknown;
   readonly data?: unknown;
 }
 

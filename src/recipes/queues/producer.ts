@@ -132,6 +132,7 @@ export class Producer {
       backoff: options.backoff ?? defaults.backoff,
       attemptTimeoutMs: options.attemptTimeoutMs ?? defaults.attemptTimeoutMs,
       stallsMax: options.stallsMax ?? defaults.stallsMax,
+      traceparent: scope.host.tracing?.activeTraceparent(),
     };
     const value = json === undefined ? JSON.stringify(header) : `${JSON.stringify(header).slice(0, -1)},"data":${json}}`;
     const bytes = Buffer.byteLength(value);

@@ -22,11 +22,12 @@ export class HttpCredentials implements Pick<CallContext, "header" | "peer"> {
 
   /**
    * Returns a gRPC metadata value. As in etcd's gateway, metadata comes from HTTP headers prefixed
-   * with "Grpc-Metadata-". "authorization" has additional sources, and the first one present wins.
+   * with "Grpc-Metadata-". "traceparent" and "authorization" have additional sources, and the first one present wins.
    */
   header(name: string): string | undefined {
     const head = this.#head;
     const metadata = head.header(`grpc-metadata-${name}`);
+    if (name === "traceparent") return head.header(name) ?? metadata;
     if (name !== "authorization") return metadata;
     return head.header(name) ?? metadata ?? getSubprotocolToken(head) ?? getCookieToken(head) ?? getCrossOriginToken(head);
   }

@@ -28,6 +28,8 @@ import {
   QUEUED_RESPONSE_BYTES_MAX,
   REMOTE_WRITE_QUEUE_HIGH_WATER_BYTES,
 } from "../limits.ts";
+import type { TraceSpan } from "../../host/tracing.ts";
+import { startRpcSpan } from "../rpc-spans.ts";
 
 /** States in which a member no longer serves, so that its clients fail over. */
 const TERMINAL_STATES: ReadonlySet<string> = new Set(["failed", "removed", "corrupt", "closed"]);
@@ -55,6 +57,8 @@ interface RelayedCall {
   isDeferred: boolean;
   /** Bytes that a write has reserved in the write window. */
   resultBytes: number;
+  /** Set until the response if the client traces the call. */
+  span: TraceSpan | undefined;
 }
 
 interface QueuedWrite {
@@ -203,7 +207,13 @@ export class RemoteStream implements WatchTransport {
       const details = { limit: "remoteCalls", max: RELAYED_CALLS_MAX, retryAfterMs: RETRY_AFTER_CALLS_MS };
       throw new EngineError("OVERLOADED", "too many remote calls in flight on this member", details);
     }
-    const relayed = { call, bytes, id: 0, isDeferred: false, resultBytes: 0 };
+    const { tracing } = this.#engine.scope.host;
+    const { traceparent } = request;
+    const span =
+      tracing !== undefined && traceparent
+        ? startRpcSpan(tracing, `d_engine.remote.Remote/${call.kind}`, traceparent)
+        : undefined;
+    const relayed = { call, bytes, id: 0, isDeferred: false, resultBytes: 0, span };
     this.#calls.set(call.call, relayed);
     if (call.kind === "write" && call.isUrgent !== true) this.#queueWrite(relayed, call.record);
     else this.#submit(relayed).catch(this.#terminate);
@@ -264,6 +274,7 @@ export class RemoteStream implements WatchTransport {
       if (this.#calls.get(call.call) === relayed) this.#onResponse(relayed, response);
     } catch (error) {
       if (this.#calls.get(call.call) !== relayed) return;
+      endSpan(relayed, { error });
       this.#cancel(call.call);
       this.#fail(call.call, error);
     }
@@ -295,6 +306,7 @@ export class RemoteStream implements WatchTransport {
       return;
     }
     if (response.kind === "written" && this.#wideWrites.has(relayed)) this.#wideWindow.onResult(response.results.length);
+    endSpan(relayed);
     if (!isLongLivedCall(call)) this.#removeCall(relayed);
     if (relayed.resultBytes > 0 && response.kind === "written" && splitResults(response.results).some(omitsValues))
       this.#pinValues(relayed);
@@ -347,6 +359,7 @@ export class RemoteStream implements WatchTransport {
 
   #removeCall(relayed: RelayedCall): void {
     assert(this.#calls.delete(relayed.call.call), "a call releases its resources once");
+    endSpan(relayed);
     this.#options.budget.release(relayed.bytes);
     if (relayed.call.kind !== "write") return;
     this.#dequeueWrite(relayed);
@@ -403,6 +416,11 @@ export class RemoteStream implements WatchTransport {
     for (const id of [...this.#calls.keys(), ...this.#watches.keys(), ...this.#pinnedWrites.keys()]) this.#cancel(id);
     this.#options.writes.removeWaiter(this.#flushWrites);
   }
+}
+
+function endSpan(relayed: RelayedCall, failure?: { readonly error: unknown }): void {
+  relayed.span?.end(failure);
+  relayed.span = undefined;
 }
 
 function notServing(): EngineError {

@@ -32,6 +32,7 @@ import { DescriptorReserve, openFilesMax } from "../descriptor-reserve.ts";
 import { Metrics } from "../metrics.ts";
 import type { ListenAddress } from "../listen-addresses.ts";
 import type { ListenerTls, ResolvedServeOptions } from "../serve-options.ts";
+import { traceMethod } from "../rpc-spans.ts";
 
 /** Identifies one of a server's threads. */
 export interface ServerThreadInfo {
@@ -92,7 +93,9 @@ export class ServerStack {
     this.counters = thread.counters ?? createCallCounters(this.#api.methods.length, thread.serverThreads);
     const metrics = new Metrics(backend, new CallCounters(this.counters, thread), (options.http?.metrics ?? "open") === "open");
     this.metrics = metrics;
-    const methods = this.#api.methods.map((method) => metrics.instrument(method));
+    const methods = this.#api.methods.map((method) =>
+      traceMethod(metrics.instrument(method), backend.internals.scope.host.tracing),
+    );
     const memory = splitClientMemory(options, thread.serverThreads);
     const connectionsMax = Math.ceil(options.connectionsMax / thread.serverThreads);
     const unauthenticated = new UnauthenticatedConnections({

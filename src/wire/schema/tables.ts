@@ -379,6 +379,7 @@ export const PROTO_MESSAGES = {
     timeout_ms: [2, "uint32"],
     freshness: [3, "message d_engine.remote.Freshness"],
     etcd_cluster_id: [32, "string"],
+    traceparent: [36, "string"],
     hello: [4, "uint64", "call"],
     ping: [5, "bool", "call"],
     write: [6, "message d_engine.remote.Write", "call"],

@@ -1,7 +1,7 @@
 /** The surveys of ordinary keys: the children of a prefix, and a substring search. */
 import { prefixSpan } from "../../../core/key-spans.ts";
 import type { SurveyItems, SurveyQuery } from "../../../core/surveys.ts";
-import { SURVEY_BYTES_PER_RECORD, SURVEY_EXCERPT_MARGIN } from "../../limits.ts";
+import { SURVEY_BYTES_PER_RECORD, SURVEY_EXCERPT_MARGIN, SURVEY_LOOP_SEARCH_BYTES_MAX } from "../../limits.ts";
 import { SurveyPage } from "./survey-page.ts";
 import { ABSENT, type Sliced, type VisibleKeys } from "./visible-keys.ts";
 
@@ -77,7 +77,9 @@ export function* searchKeys(
 
 /** Returns a function that finds the byte offset of the first match, or -1. */
 function createFinder(needle: Buffer, ignoreCase: boolean): (bytes: Uint8Array, from: number) => number {
-  if (!ignoreCase) return (bytes, from) => Buffer.prototype.indexOf.call(bytes, needle, from) as number;
+  if (!ignoreCase)
+    return (bytes, from) =>
+      bytes.length <= SURVEY_LOOP_SEARCH_BYTES_MAX ? indexOfBytes(bytes, needle, from) : asBuffer(bytes).indexOf(needle, from);
   const isAscii = needle.every((byte) => byte < 0x80);
   // Latin-1 is faster to decode, and keeps the offsets exact in binary values.
   const encoding = isAscii ? "latin1" : "utf8";
@@ -87,6 +89,15 @@ function createFinder(needle: Buffer, ignoreCase: boolean): (bytes: Uint8Array, 
     const at = haystack.indexOf(lowerCase);
     return at < 0 || isAscii ? at : Math.min(bytes.length, Buffer.byteLength(haystack.slice(0, at)));
   };
+}
+
+function indexOfBytes(haystack: Uint8Array, needle: Uint8Array, from: number): number {
+  for (let at = from, last = haystack.length - needle.length; at <= last; at++) {
+    let matched = 0;
+    while (matched < needle.length && haystack[at + matched] === needle[matched]) matched++;
+    if (matched === needle.length) return at;
+  }
+  return -1;
 }
 
 function excerptOf(value: Uint8Array, at: number, length: number): string {

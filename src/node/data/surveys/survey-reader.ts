@@ -11,7 +11,7 @@ import type { ReadRejection } from "../../../core/kv/reads/point-reads.ts";
 import type { ReadView } from "../../../core/kv/reads/range-reader.ts";
 import { encodeJson } from "../../../host/text.ts";
 import type { SurveyQuery } from "../../../core/surveys.ts";
-import { SURVEY_SLICE_RECORDS } from "../../limits.ts";
+import { SURVEY_QUIET_SLICES, SURVEY_SLICE_RECORDS } from "../../limits.ts";
 import { listLeases, listLocks, listReserved } from "./coordination-surveys.ts";
 import { listChildren, searchKeys } from "./key-surveys.ts";
 import type { SurveyPage } from "./survey-page.ts";
@@ -31,6 +31,9 @@ export class SurveyReader {
   readonly #options: SurveyReaderOptions;
   readonly #view: ReadView | ReadRejection;
   #steps: Sliced<SurveyPage<unknown>> | undefined;
+  #appliedIndex = 0;
+  /** The number of slices since an entry was last applied. */
+  #quietSlices = 0;
   #page: SurveyPage<unknown> | undefined;
 
   constructor(options: SurveyReaderOptions) {
@@ -41,7 +44,11 @@ export class SurveyReader {
   step(recordsMax: number): boolean {
     if ("rejected" in this.#view) return true;
     this.#steps ??= this.#run(this.#view);
-    for (let budget = Math.min(recordsMax, SURVEY_SLICE_RECORDS); budget > 0;) {
+    const { appliedIndex } = this.#options.machine;
+    this.#quietSlices = appliedIndex === this.#appliedIndex ? this.#quietSlices + 1 : 0;
+    this.#appliedIndex = appliedIndex;
+    const isQuiet = this.#quietSlices > SURVEY_QUIET_SLICES;
+    for (let budget = isQuiet ? recordsMax : Math.min(recordsMax, SURVEY_SLICE_RECORDS); budget > 0;) {
       const next = this.#steps.next();
       if (next.done === true) {
         this.#page = next.value;

@@ -1,6 +1,8 @@
 /** Forces a lock's release in the simulator, and checks that its two holders do not overlap. */
 import assert from "node:assert/strict";
+import type { TestContext } from "node:test";
 import type { Replicas } from "../../test/replicas.ts";
+import { openInspectedReplicas } from "./inspected-replicas.ts";
 
 export const FORCED_TTL_MS = 6_000;
 
@@ -27,4 +29,10 @@ export async function forceReleaseAndCheck(
   await sim.wait(nextLock.release());
   await sim.advance(3_000);
   return waitedMs;
+}
+
+export async function simulate(context: TestContext): Promise<void> {
+  const sim = await openInspectedReplicas(context);
+  for (let delayMs = 100; delayMs < FORCED_TTL_MS; delayMs += 230)
+    for (const isPartitioned of [true, false]) await forceReleaseAndCheck(sim, "lock", isPartitioned, delayMs);
 }

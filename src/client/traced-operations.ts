@@ -1,0 +1,24 @@
+/** Gives each call of a client a span, if it is made within a sampled trace. Keys and values are not recorded. */
+import { inSpan, type Tracing } from "../host/tracing.ts";
+import type { Operations } from "./operations.ts";
+
+const TRACED = ["get", "getMany", "range", "count", "put", "delete", "compareAndSwap", "increment", "txn", "lease"] as const;
+
+/** Calls `call`, and has the requests that it makes carry `traceparent` to the server. */
+export type Propagate = <T>(traceparent: string, call: () => T) => T;
+
+/** Returns `operations` itself without `tracing`. */
+export function traceOperations(operations: Operations, tracing: Tracing | undefined, propagate?: Propagate): Operations {
+  if (tracing === undefined) return operations;
+  const methods = TRACED.map((name) => {
+    const method = operations[name] as (...args: readonly unknown[]) => unknown;
+    const options = { kind: "client", attributes: { "db.system.name": "d-engine", "db.operation.name": name } } as const;
+    const traced = (...args: readonly unknown[]): unknown => {
+      const span = tracing.startChild(`d-engine ${name}`, options);
+      if (span === undefined) return method(...args);
+      return inSpan(span, () => (propagate === undefined ? method(...args) : propagate(span.traceparent, () => method(...args))));
+    };
+    return [name, traced] as const;
+  });
+  return { ...operations, ...Object.fromEntries(methods) };
+}
