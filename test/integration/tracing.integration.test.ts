@@ -37,10 +37,12 @@ new NodeTracerProvider({ spanProcessors: [new BatchSpanProcessor(new OTLPTraceEx
 
 async function startReceiver(context: TestContext): Promise<{ readonly url: string; readonly spans: readonly ReceivedSpan[] }> {
   const spans: ReceivedSpan[] = [];
-  const server = createServer(async (request, response) => {
-    const { resourceSpans } = (await json(request)) as ExportRequest;
-    spans.push(...resourceSpans.flatMap(({ scopeSpans }) => scopeSpans.flatMap((scope) => scope.spans)));
-    response.writeHead(200, { "content-type": "application/json" }).end("{}");
+  const server = createServer((request, response) => {
+    void json(request).then((body) => {
+      const { resourceSpans } = body as ExportRequest;
+      spans.push(...resourceSpans.flatMap(({ scopeSpans }) => scopeSpans.flatMap((scope) => scope.spans)));
+      response.writeHead(200, { "content-type": "application/json" }).end("{}");
+    });
   }).listen(0, "127.0.0.1");
   await once(server, "listening");
   context.after(() => server.close().closeAllConnections());

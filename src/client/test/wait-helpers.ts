@@ -15,7 +15,7 @@ export function waitForQueueLength(client: Client, name: string, keys: number): 
 
 export async function countQueueKeys(client: Client, name: string): Promise<number> {
   const { kvs } = await client.range({ prefix: `${name}/` }, { keysOnly: true });
-  return kvs.filter(({ key }) => !key.endsWith(STAMP_SUFFIX)).length;
+  return kvs.filter(({ keyBytes }) => !Buffer.from(keyBytes).toString().endsWith(STAMP_SUFFIX)).length;
 }
 
 /** Returns a promise and the function that resolves it. */

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { Client } from "../../client/client.ts";
 import type { SingletonOptions } from "../../client/job.ts";
-import { whenAborted } from "../../client/test/wait-helpers.ts";
+import { countQueueKeys, whenAborted } from "../../client/test/wait-helpers.ts";
 import { JOB_WATCHES_MAX } from "../limits.ts";
 import { fillStore } from "../test/full-store.ts";
 import { openCluster } from "../test/queue-fixture.ts";
@@ -51,7 +51,11 @@ test("singletons spread over the replicas, and only those that must move are res
   jobs.start(sim.engines[1], 1, namesOf(30));
   await sim.advance(2 * SETTLE_MS);
   assert.deepEqual([jobs.loads, jobs.starts], [[10, 10, 10], 70]);
-  assert.equal(await sim.wait(sim.engines[0].count({ all: true })), 90, "the jobs have no keys but their candidates");
+  assert.equal(
+    await sim.wait(sim.engines[0].count({ all: true })),
+    90 + 30,
+    "the jobs have only their candidates and a stamp each",
+  );
 });
 
 test("more singletons than a client watches still spread", async (context) => {
@@ -105,7 +109,7 @@ test("a singleton that runs once does not count a move as its completion", async
   jobs.start(second!, 1, namesOf(2), options);
   await cluster.clock.advance(SETTLE_MS);
   assert.deepEqual(jobs.loads, [1, 1, 0]);
-  assert.equal(await first!.count({ prefix: "jobs/" }), 4, "both replicas are still candidates for both jobs");
+  assert.equal(await countQueueKeys(first!, "jobs"), 4, "both replicas are still candidates for both jobs");
 });
 
 test("in a full store, a replica keeps a job that it would otherwise pass on", async (context) => {

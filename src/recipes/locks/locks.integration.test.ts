@@ -5,7 +5,7 @@ import { COMMIT_DELAY_MS } from "../../core/limits.ts";
 import { Engine } from "../../index.ts";
 import { HEALTHY_LINK } from "../../testing/simulated/sim-network.ts";
 import { hasErrorCode } from "../../client/test/error-code.ts";
-import { whenAborted, createLatch } from "../../client/test/wait-helpers.ts";
+import { countQueueKeys, whenAborted, createLatch } from "../../client/test/wait-helpers.ts";
 import { Replicas } from "../test/replicas.ts";
 
 test("acquiring a free lock and releasing it cost one round trip each, and a waiter needs no extra one", async (context) => {
@@ -127,7 +127,7 @@ test("etcd3 158 and 176: an election has one leader after a full cluster outage"
     signals.map(({ aborted }) => aborted),
     [true, false],
   );
-  assert.equal(await sim.wait(sim.engines[0].count({ prefix: "e/" })), 2, "the third candidate has requeued");
+  assert.equal(await sim.wait(countQueueKeys(sim.engines[0], "e")), 2, "the third candidate has requeued");
 });
 
 test("bull 1416: a paused or suspended holder detects it before any timer fires", async (context) => {

@@ -115,7 +115,7 @@ const COMMANDS: Cases<keyof typeof command & `OP_${string}`> = {
     ["write", write((batch) => batch.renewLeases([SECRET_LEASE]))],
     ["any user", write((batch) => batch.renewLeases([EMPTY_LEASE]))],
   ],
-  OP_LEASE_DRAIN: [["write", write((batch) => batch.drainLease(SECRET_LEASE, key, 1))]],
+  OP_LEASE_DRAIN: [["write", write((batch) => batch.drainLease(SECRET_LEASE, key, 1)), { served: "leaseNotFound" }]],
   OP_LEASE_REVOKE: [["write", write((batch) => batch.revokeLease(SECRET_LEASE)), reseed]],
   OP_SESSION_OPEN: [
     [
