@@ -18,7 +18,8 @@ export async function openGuestEngine(dataDir: string, timeoutMs: number): Promi
   const engine = await attachToOwner({ directory, settings, timeoutMs });
   if (engine !== undefined || !isOwnDirectory(directory)) return engine;
   const election = await tryBecomeOwner(directory);
-  if (election !== undefined) return void election.release();
+  election?.release();
+  if (election !== undefined) return undefined;
   const message = `an application has opened ${node.directory}, but is not ready. It may be recovering its data, waiting for a cluster (discovery) or paused: check its log`;
   throw new EngineError("UNAVAILABLE", message, { reason: "noEndpoint" });
 }

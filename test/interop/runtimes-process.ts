@@ -126,7 +126,7 @@ const SCENARIOS: Readonly<Record<string, () => Promise<void>>> = {
     const engine = await Engine.open({
       ...PATIENT,
       dataDir: addresses[0]!,
-      log: (record) => console.log(JSON.stringify(record)),
+      log: (record) => void process.stdout.write(`${JSON.stringify(record)}\n`),
     });
     process.stdout.write(`count ${await engine.increment("count")}\n`);
     await engine.lock("lock", { timeoutMs: Infinity, ttlMs: 3_600_000 });
@@ -173,8 +173,10 @@ const SCENARIOS: Readonly<Record<string, () => Promise<void>>> = {
     const peer = { listen: addresses[0]!, joinKey: OLD_KEY };
     const engine = await Engine.open({ name: "joiner", dataDir: `joiner-${process.pid}`, peer, join: [addresses[1]!] });
     await until(() => JSON.stringify(engine.health()).includes("join key"));
-    console.log("health", JSON.stringify(engine.health()));
-    await engine.put("a", "", { timeoutMs: 200 }).catch((error: EngineError) => console.log(error.code, error.message));
+    process.stdout.write(`health ${JSON.stringify(engine.health())}\n`);
+    await engine
+      .put("a", "", { timeoutMs: 200 })
+      .catch((error: EngineError) => process.stdout.write(`${error.code} ${error.message}\n`));
     await engine.close();
   },
 
