@@ -107,6 +107,16 @@ export {
   type NewMember,
   type Status,
 } from "./client/cluster.ts";
+export type {
+  Diagnostics,
+  DiagnosticsOptions,
+  MemberDiagnostics,
+  MemberEvent,
+  MemberReport,
+  MemberSample,
+  SlowRequest,
+  ThreadDelay,
+} from "./client/diagnostics.ts";
 export { type HeldResource, type Lease, type LeaseInfo, type LeaseOptions, type Leases } from "./client/lease.ts";
 export type {
   CampaignOptions,

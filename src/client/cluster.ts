@@ -4,6 +4,7 @@ export type { BackupStatus };
 import type { Bytes, Revision, ClusterId, CallOptions } from "./kv.ts";
 import type { MemberId } from "../core/raft/configuration.ts";
 import type { CertificateStatus, FeatureLevelState } from "../protocol/messages.ts";
+import type { Diagnostics, DiagnosticsOptions } from "./diagnostics.ts";
 import type { LimitStatus } from "./auth.ts";
 import type { AnyEngineError, EngineError } from "../errors.ts";
 
@@ -161,6 +162,15 @@ export interface Status {
 export interface Maintenance {
   /** Rejects with UNAVAILABLE if the node has failed. */
   status(options?: CallOptions): Promise<Status>;
+  /**
+   * Returns the state and the last hour of every member: activity, events and slow requests. The responding member asks the
+   * others directly, so it needs no quorum, and waits for them for less than a second. A member that does not respond has an
+   * `error` instead of a `report`. When polling, pass `sinceMs` to leave out what you already have.
+   *
+   * With auth enabled, it requires the "root" role. Rejects with UNSUPPORTED against etcd, and with OVERLOADED if 32 other
+   * calls are waiting for reports.
+   */
+  diagnostics(options?: DiagnosticsOptions): Promise<Diagnostics>;
   /**
    * Discards history before `revision`, which itself remains readable. Rejects with COMPACTED if
    * history already starts at or after it, and with FUTURE_REVISION if it does not exist yet.

@@ -47,6 +47,9 @@ export const LEASE_DRAIN_FEATURE_LEVEL = 2;
 /** The level at which sessions cache results of more than 4 KiB. */
 export const LARGE_RESULTS_FEATURE_LEVEL = 2;
 
+/** Members that support this level respond to requests for diagnostics, whatever the cluster's level is. */
+export const DIAGNOSTICS_FEATURE_LEVEL = 2;
+
 /** Returns the definition of a level that this build supports. */
 export function featureLevelOf(level: number): FeatureLevel {
   return FEATURE_LEVELS[level - 1]!;

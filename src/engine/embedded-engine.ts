@@ -27,6 +27,7 @@ import { createCaller } from "../core/kv/auth/caller.ts";
 import { checkUserOrRoleName } from "../client/auth/auth-calls.ts";
 import { auditedWaiter } from "./audit/audited-calls.ts";
 import { AuthCache } from "./auth/auth-cache.ts";
+import { startThreadReporter } from "./thread-reporter.ts";
 import { createUserClient } from "./user-client.ts";
 import { CALL_IDS_PER_THREAD } from "../protocol/call-ids.ts";
 import { UsageMeters } from "./auth/usage-meters.ts";
@@ -105,6 +106,7 @@ export class EmbeddedEngine extends NodeClient implements Engine {
       onEnd: () => {
         // The node can also stop without close() being called.
         this.#certificates.close();
+        threadReporter.stop();
         this.#backup?.stop();
         this.#departure?.stop();
         this.#scope.close().catch(() => {}); // Never rejects.
@@ -114,6 +116,7 @@ export class EmbeddedEngine extends NodeClient implements Engine {
     const { context, status, reads, watches, heldLeases } = core;
     super(port, context, status);
     this.#core = core;
+    const threadReporter = startThreadReporter(context, reads);
     this.#sharing = settings.sharing;
     reads.shared = opened.shared && new SharedTableReader(opened.shared);
     const audit =

@@ -16,6 +16,8 @@ export interface Clock {
    * only the wall clock reveals a suspend.
    */
   elapsedNow?(): number;
+  /** Returns the total time for which this thread's event loop has not been idle. Absent if time is virtual. */
+  busyMs?(): number;
   /** Calls `callback` once, no earlier than `delayMs` from now. */
   setTimer(delayMs: number, callback: () => void): Timer;
   /** Calls `callback` once at the end of this event-loop iteration, after all ready input has been delivered. */

@@ -105,3 +105,11 @@ export const PEM_FILE_BYTES_MAX: number = 4 << 20;
 
 /** How far ahead of this machine's clock a time in the past may appear, because it came from the cluster's clock. */
 export const PAST_TIME_SKEW_MS_MAX = 60_000;
+
+// Event-loop delay
+
+/** Interval of the timer that measures event-loop delay on a busy thread, and on an idle one. */
+export const EVENT_LOOP_PROBE_BUSY_MS = 50;
+export const EVENT_LOOP_PROBE_IDLE_MS = 500;
+/** Utilization above which a thread counts as busy. The timer alone stays well below it. */
+export const EVENT_LOOP_BUSY_FRACTION = 0.02;

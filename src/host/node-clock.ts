@@ -19,6 +19,8 @@ export function createNodeClock(): Clock {
     wallNow: () => Date.now(),
     // Only Linux reports uptime with subsecond precision and including time spent suspended.
     ...(process.platform === "linux" ? { elapsedNow: () => suspended.elapsedMs() } : {}),
+    // A runtime without this measure counts as idle.
+    busyMs: () => performance.eventLoopUtilization?.().active ?? 0,
     setTimer: (delayMs, callback) => new NodeTimer(delayMs, callback),
     defer: (callback) => {
       setImmediate(callback);
@@ -39,11 +41,16 @@ function monotonicMs(): number {
  * Setting the wall clock then changes the identifier, so readings are never compared by mistake.
  */
 export function monotonicOrigin(): string {
-  const bootId = readSystemFile("/proc/sys/kernel/random/boot_id").trim();
+  const bootId = kernelBootId();
   if (bootId === "") return `${hostname().replace(/[^ -~]/g, "?")} ${Math.round((Date.now() - monotonicMs()) / 1_000)}`;
   // In a container, the monotonic clock may have a fixed offset from the host's.
   const offset = /monotonic\s+(-?\d+)\s+(\d+)/.exec(readSystemFile("/proc/self/timens_offsets"));
   return `${bootId} ${offset?.[1] ?? 0} ${offset?.[2] ?? 0}`;
+}
+
+/** Returns an ID that all processes on this kernel share, even across containers, or "" if the OS has none. */
+export function kernelBootId(): string {
+  return readSystemFile("/proc/sys/kernel/random/boot_id").trim();
 }
 
 /** Reads a system file. Returns "" if it is missing or unreadable. */

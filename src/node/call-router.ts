@@ -9,7 +9,7 @@ import { QuorumOutage } from "./consensus/quorum-outage.ts";
 import { InternalWrites } from "./consensus/internal-writes.ts";
 import type { Proposals } from "./consensus/proposals.ts";
 import type { Reads } from "./consensus/reads.ts";
-import type { CallId, CertificateStatus, ToNode } from "../protocol/messages.ts";
+import type { CallId, CertificateStatus, NodeInspection, ToNode } from "../protocol/messages.ts";
 import { getResponseId, type Call, type CallHandlers } from "../protocol/call-table.ts";
 import type { NodeContext } from "./context/node-context.ts";
 import type { NodeComponent } from "./context/node-component.ts";
@@ -17,6 +17,8 @@ import type { InternalWrite } from "../protocol/internal-write.ts";
 import type { NodeCall, ReadCall, StateHandlers } from "./context/replicated-state.ts";
 import { nodeStoppedError, divergedError } from "./shutdown.ts";
 import { inspect } from "./inspection.ts";
+import type { DiagnosticsCalls } from "./diagnostics/diagnostics-calls.ts";
+import type { Monitor } from "./diagnostics/monitor.ts";
 import type { LeadershipTransfers } from "./leadership/leadership-transfers.ts";
 import type { Membership } from "./membership/membership.ts";
 import type { StatusReporter } from "./status-reporter.ts";
@@ -32,6 +34,8 @@ export interface CallRouterOptions {
   readonly quota: Quota;
   readonly backup: BackupFeed;
   readonly status: StatusReporter;
+  readonly monitor: Monitor;
+  readonly diagnostics: DiagnosticsCalls;
   /** Every component that may hold pending calls. */
   readonly parts: readonly NodeComponent[];
   /** Returns the node's clock in the current iteration. */
@@ -48,6 +52,7 @@ const SEALING_CALLS: ReadonlySet<ToNode["kind"]> = new Set([
   "backupReport",
   "cancel",
   "close",
+  "diagnostics",
   "inspect",
   "members",
 ] as const);
@@ -83,6 +88,7 @@ export class CallRouter {
     if (rejection !== undefined && call.kind === "write") this.#options.proposals.failedCount += call.commands;
     if (rejection !== undefined) return this.#postFailure(getResponseId(call)!, rejection);
     const handler = this.#handlers[call.kind] as ((call: ToNode, now: number) => void) | undefined;
+    this.#options.monitor.onCall(call, now);
     if (handler === undefined) this.reject(call);
     else handler(call, now);
   }
@@ -138,7 +144,7 @@ export class CallRouter {
 
   #createHandlers(): CallHandlers<NodeCall> {
     const { post, state } = this.#context;
-    const { membership, transfers, status, backup, parts } = this.#options;
+    const { membership, transfers, status, backup, monitor, diagnostics, parts } = this.#options;
     return {
       write: (call, now) => {
         // A diverged member rejects writes too, because their results depend on its data.
@@ -165,7 +171,12 @@ export class CallRouter {
       },
       backupPosition: (call, now) => backup.onPositionCall(call, now),
       backupEntries: (call) => backup.onEntriesCall(call),
-      backupReport: (call, now) => backup.onLocalReport(call, now),
+      backupReport: (call, now) => {
+        backup.onLocalReport(call, now);
+        monitor.events.onBackupReport(call.report.status.error);
+      },
+      diagnostics: (call, now) => this.#expireBy(diagnostics.add(call, now)),
+      threadReport: (call) => monitor.onThreadReport(call),
       inspect: (call) => this.#inspect(call),
       attach: ({ call }) => post({ kind: "opened", status: status.status, shared: state.shared(), firstCall: call }),
       close: ({ timeoutMs }) => this.#options.close(timeoutMs),
@@ -213,7 +224,11 @@ export class CallRouter {
   }
 
   #inspect({ call, limitsFor }: Call<"inspect">): void {
-    const { membership, quota, status, proposals } = this.#options;
+    this.#context.post({ kind: "inspect", call, inspection: this.inspect(limitsFor) });
+  }
+
+  inspect(limitsFor?: Call<"inspect">["limitsFor"]): NodeInspection {
+    const { membership, quota, status, proposals, backup, monitor } = this.#options;
     const inspection = inspect(this.#context, {
       quota,
       status,
@@ -224,7 +239,7 @@ export class CallRouter {
       featureLevels: membership.featureLevels(),
       limitsFor,
     });
-    this.#context.post({ kind: "inspect", call, inspection: { ...inspection, ...this.#options.backup.inspect() } });
+    return { ...inspection, ...backup.inspect(), threads: monitor.threads(), slowRequestCount: monitor.slowRequests.total };
   }
 
   #postFailure(call: CallId, error: EngineError): void {

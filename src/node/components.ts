@@ -21,6 +21,10 @@ import {
   FRAME_SNAPSHOT_BEGIN,
   FRAME_SNAPSHOT_CHUNK,
 } from "./frames/peer-frames.ts";
+import { DIAGNOSTICS_FEATURE_LEVEL } from "../core/feature-levels.ts";
+import { DiagnosticsCalls } from "./diagnostics/diagnostics-calls.ts";
+import { Monitor } from "./diagnostics/monitor.ts";
+import { FRAME_DIAGNOSTICS_REQUEST, FRAME_DIAGNOSTICS_RESPONSE } from "./frames/diagnostics-frames.ts";
 import { TimeMarks } from "./leadership/time-marks.ts";
 import { LeaderProposals } from "./leadership/leader-proposals.ts";
 import { LeadershipTransfers } from "./leadership/leadership-transfers.ts";
@@ -57,6 +61,7 @@ export interface Components {
   readonly snapshots: Snapshots;
   readonly fullDisk: FullDisk;
   readonly status: StatusReporter;
+  readonly monitor: Monitor;
   /** Unknown frames are ignored, because a newer member may send them. */
   readonly frameHandlers: FrameHandlers;
   /** All components except the applier, which exists only once Raft has started. */
@@ -72,6 +77,7 @@ export function createComponents(context: NodeContext, host: ComponentHost): Com
   const write = (internalWrite: InternalWrite): void => calls.writeInternal(internalWrite);
   const isHeld = (): boolean => state.holdsCalls;
 
+  const monitor = new Monitor(context);
   const fullMembers = new FullMembers(context);
   const quota = new Quota(context, fullMembers);
   const backup = new BackupFeed(context, host.isBetweenEntries);
@@ -95,6 +101,7 @@ export function createComponents(context: NodeContext, host: ComponentHost): Com
     hasLeader: () => context.raft?.leader !== undefined,
     isCallerBehind: (call) => state.isCallerBehind?.(call) === true,
     session: state.kv === undefined ? undefined : new NodeSession({ now, write }),
+    onSubmitted: (call, index) => monitor.onSubmitted(call, index),
     send,
     fail,
   });
@@ -104,8 +111,11 @@ export function createComponents(context: NodeContext, host: ComponentHost): Com
     isHeld,
     retryMs: Math.max(1, options.heartbeatMs / 2),
     wallNow: () => environment.clock.wallNow(),
+    onIndexRequested: (call) => monitor.onSubmitted(call, 0),
+    onIndexKnown: (call) => monitor.onReadIndex(call),
   });
-  const output = new RaftOutput({ context, reads, snapshots });
+  const output = new RaftOutput({ context, reads, snapshots, monitor });
+  monitor.writingSince = () => output.writingSince;
   const transfers = new LeadershipTransfers(context, (call, timeoutMs, done) =>
     calls.read({ call, timeoutMs, consistency: "linearizable", minRevision: 0 }, now(), done),
   );
@@ -113,6 +123,13 @@ export function createComponents(context: NodeContext, host: ComponentHost): Com
   const priorities = new LeaderPriorities(context);
   const timeMarks = new TimeMarks(context);
   const status = new StatusReporter(context, { quota, membership, reads });
+  const diagnostics = new DiagnosticsCalls(context, {
+    monitor,
+    status: () => status.status,
+    inspect: () => calls.inspect(),
+    isOutdated: (id) => (membership.featureLevelOf(id) ?? DIAGNOSTICS_FEATURE_LEVEL) < DIAGNOSTICS_FEATURE_LEVEL,
+    peerProblem: (id) => membership.peerProblems.problemWith(id),
+  });
 
   const beforeApplying: readonly NodeComponent[] = [
     transfers,
@@ -125,6 +142,7 @@ export function createComponents(context: NodeContext, host: ComponentHost): Com
     reads,
     // Start the disk write and replication first, so that they overlap with applying.
     output,
+    monitor,
   ];
   const afterApplying: readonly NodeComponent[] = [
     new LeaderProposals(context),
@@ -137,6 +155,7 @@ export function createComponents(context: NodeContext, host: ComponentHost): Com
     output,
     snapshots,
     backup,
+    diagnostics,
     state,
   ];
   const parts = [...beforeApplying, ...afterApplying];
@@ -148,6 +167,8 @@ export function createComponents(context: NodeContext, host: ComponentHost): Com
     quota,
     backup,
     status,
+    monitor,
+    diagnostics,
     parts,
     now,
     close: host.close,
@@ -170,9 +191,11 @@ export function createComponents(context: NodeContext, host: ComponentHost): Com
     [FRAME_PRIORITY]: (from, bytes, raft, at) => priorities.onPriority(from, bytes, raft, at),
     [FRAME_WALL_CLOCK]: (from, bytes, raft, at) => timeMarks.onWallClock(from, bytes, raft, at),
     [FRAME_BACKUP_REPORT]: (from, bytes, raft, at) => backup.onPeerReport(from, bytes, raft, at),
+    [FRAME_DIAGNOSTICS_REQUEST]: (from, bytes) => diagnostics.onRequest(from, bytes),
+    [FRAME_DIAGNOSTICS_RESPONSE]: (from, bytes, _raft, at) => diagnostics.onResponse(from, bytes, at),
     [FRAME_FULL_DISK]: (from, bytes, _raft, at) => fullMembers.onFullDisk(from, bytes, at),
   };
   const getPolledComponents = (applier: PolledComponent): readonly PolledComponent[] =>
     [...beforeApplying, applier, ...afterApplying].filter(isPolled);
-  return { calls, proposals, reads, output, snapshots, fullDisk, status, frameHandlers, parts, getPolledComponents };
+  return { calls, proposals, reads, output, snapshots, fullDisk, status, monitor, frameHandlers, parts, getPolledComponents };
 }

@@ -562,3 +562,33 @@ export const SURVEY_LEASE_KEYS_LISTED = 5;
 export const SURVEY_LOCK_CANDIDATES_MAX = 1_000;
 /** Bytes of a candidate's value that are listed: its mode and its owner. */
 export const SURVEY_LOCK_VALUE_BYTES_MAX = 288;
+
+// Diagnostics
+
+/** Default for slowRequestMs. The same as etcd's --warning-unary-request-duration. */
+export const SLOW_REQUEST_MS_DEFAULT = 300;
+/** Slow requests logged per window. One that is twice as slow as all of those is logged too, so the worst are never hidden. */
+export const SLOW_REQUESTS_PER_WINDOW = 5;
+export const SLOW_REQUEST_WINDOW_MS = 10_000;
+/** Slow requests and events that a member retains. With the lengths below, a full report stays under 500 KB. */
+export const SLOW_REQUESTS_MAX = 100;
+export const EVENTS_MAX = 200;
+export const SLOW_REQUEST_KEY_BYTES_MAX = 200;
+export const EVENT_LENGTH_MAX = 500;
+/** One hour of samples. */
+export const SAMPLE_INTERVAL_MS = 5_000;
+export const SAMPLES_MAX = 720;
+/** Samples over which a thread's longest delay is reported: one minute, so that no scrape interval misses a blockage. */
+export const THREAD_DELAY_SAMPLES = 12;
+/** Minutes of WAL syncs from which a disk is judged. */
+export const RECENT_SYNC_MINUTES = 5;
+/** Log writes and commits whose times are retained. A request older than that many has its wait counted as replication. */
+export const TIMELINE_RECORDS = 4_096;
+/** A timer that is this late shows that the node's thread was blocked. */
+export const NODE_STALL_MS_MIN = 20;
+/** How long a member waits for its peers' reports. */
+export const DIAGNOSTICS_WAIT_MS = 900;
+/** Maximum number of calls that wait for those reports. */
+export const DIAGNOSTICS_PENDING_MAX = 32;
+/** A larger report is ignored. */
+export const DIAGNOSTICS_REPORT_BYTES_MAX: number = 2 << 20;

@@ -61,6 +61,8 @@ export class Node {
   #isIterationScheduled = false;
   /** The clock reading of the current or last iteration. */
   #iterationNow = 0;
+  /** When the next iteration should start at the latest. */
+  #dueAt = Number.POSITIVE_INFINITY;
 
   #phase: LifecyclePhase = "open";
   #failure: EngineError | undefined;
@@ -131,7 +133,7 @@ export class Node {
       readonly options = options;
       readonly storage = storage;
       readonly bootId = node.#environment.random.uint32();
-      readonly post: NodeContext["post"] = (message) => void node.#outbox.push(node.#membership.explain(message));
+      readonly post: NodeContext["post"] = (message) => node.#post(message);
       readonly send: NodeContext["send"] = (to, lane, frame) => node.#transport?.send(to, lane, frame) ?? false;
       readonly wake = () => node.#wake();
       readonly defer = defer;
@@ -226,7 +228,7 @@ export class Node {
     this.#iterationNow = this.#environment.clock.now();
     for (const { of, ...fields } of storage.recovered.discarded ?? []) {
       const message = `discarded a torn write at the end of the ${of}; no acknowledged write depends on it`;
-      this.#outbox.push({ kind: "log", level: "warn", message, fields });
+      this.#post({ kind: "log", level: "warn", message, fields });
     }
     // Raft must exist before the first frame can arrive.
     if (log !== undefined) {
@@ -259,7 +261,8 @@ export class Node {
       () => {},
     );
     this.#publish();
-    const { status } = this.#components;
+    const { status, monitor } = this.#components;
+    monitor.start();
     status.refresh();
     this.#deliver([{ kind: "opened", status: status.status, shared: this.#state.shared() }]);
     this.#wake();
@@ -330,6 +333,12 @@ export class Node {
     if (!this.#isIterationScheduled) this.#runIteration();
   }
 
+  #post(message: FromNode): void {
+    this.#outbox.push(this.#membership.explain(message));
+    // The state may log while it is created, before the components exist.
+    (this.#components as Components | undefined)?.monitor.onMessage(message);
+  }
+
   #wake(): void {
     if (this.#isIterationScheduled || this.#phase === "closed") return;
     this.#isIterationScheduled = true;
@@ -353,6 +362,7 @@ export class Node {
     const frames = inbox.gather();
     const now = this.#environment.clock.now();
     this.#iterationNow = now;
+    this.#components.monitor.onIteration(now, this.#dueAt);
     const raft = this.#raft;
     if (this.#phase === "failed") {
       assert(raft === undefined, "a failed node takes no part in Raft");
@@ -434,6 +444,7 @@ export class Node {
     assert(this.#applier !== undefined, "a snapshot is installed after Raft has started");
     this.#state.replace(restored, meta);
     assert(this.#state.appliedIndex === meta.lastIncludedIndex, "an installed state ends at its snapshot's last entry");
+    this.#components.monitor.events.add("info", `installed a snapshot at index ${meta.lastIncludedIndex}`);
     this.#membership.onStateReplaced();
     this.#applier.onStateReplaced();
     this.#components.proposals.onStateReplaced();
@@ -454,6 +465,7 @@ export class Node {
         if (!component.isIdle(raft)) deadline = Math.min(deadline, component.deadline(raft, now));
     }
     if (this.#phase === "closing") deadline = Math.min(deadline, this.#shutdown!.deadline);
+    this.#dueAt = Math.max(deadline, now);
     this.#timer.set(this.#phase === "closed" ? Number.POSITIVE_INFINITY : deadline, now);
   }
 

@@ -1,8 +1,10 @@
 /** The production environment: the process's clock, randomness, disk and sockets. */
+import { hostname } from "node:os";
 import { createBufferCollector } from "../host/buffer-collector.ts";
-import { createNodeClock, monotonicOrigin } from "../host/node-clock.ts";
+import { createNodeClock, kernelBootId, monotonicOrigin } from "../host/node-clock.ts";
 import { readHostsFile } from "../host/node-hosts-file.ts";
 import { machineAddresses } from "../host/node-listener.ts";
+import { countOpenFiles, openFilesMax } from "../host/node-open-files.ts";
 import { createNodeRandom } from "../host/node-random.ts";
 import { createMemoryStorage } from "../storage/memory-storage.ts";
 import type { DiskPort } from "../storage/thread/disk-protocol.ts";
@@ -49,6 +51,12 @@ function createEnvironment(
     clockOrigin: monotonicOrigin(),
     random,
     machineAddresses,
+    describeProcess: () => ({
+      host: hostname(),
+      machineId: kernelBootId(),
+      openFiles: countOpenFiles(),
+      openFilesMax: openFilesMax(),
+    }),
     openStorage: async ({ unsafeNoFsync, isCorrupt, onProgress }) => {
       const { directory, waitForDirMs, logSegmentBytes: segmentBytes } = options;
       if (directory === undefined) return createMemoryStorage();

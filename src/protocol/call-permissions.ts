@@ -35,6 +35,8 @@ const PERMISSIONS_BY_CALL: { readonly [K in CallKind]: (call: Call<K>) => readon
   authInfo: ({ list }) => (list === "none" ? REQUIRES_USER : REQUIRES_ADMIN),
   leases: requiresAdmin,
   hash: requiresAdmin,
+  // Slow requests name keys and users.
+  diagnostics: requiresAdmin,
   backup: requiresAdmin,
   moveLeader: requiresAdmin,
   changeMember: requiresAdmin,
@@ -46,6 +48,7 @@ const PERMISSIONS_BY_CALL: { readonly [K in CallKind]: (call: Call<K>) => readon
   watchProgress: requiresAdmin,
   consumed: requiresAdmin,
   cancel: requiresAdmin,
+  threadReport: requiresAdmin,
   announce: requiresAdmin,
   reloadPeerTls: requiresAdmin,
   certificates: requiresAdmin,

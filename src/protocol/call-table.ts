@@ -52,6 +52,8 @@ const CALLS: { readonly [K in CallKind]: CallRule<Call<K>> } = {
   revisions: UNARY,
   revisionAt: UNARY,
   inspect: UNARY,
+  diagnostics: UNARY,
+  threadReport: ONE_WAY,
   hash: UNARY,
   backup: { expectsResponse: true, isLongLived: ({ backup }) => backup === 0 },
   backupPosition: UNARY,

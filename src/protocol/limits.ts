@@ -44,3 +44,11 @@ export const KEEP_ALIVE_CHECK_MS_MIN = 20;
 
 /** Maximum number of connection problems listed in an error message. */
 export const PEER_PROBLEMS_LISTED_MAX = 3;
+
+// Thread reports
+
+/** A thread reports to the node at most once per interval, and only if it has served reads or was delayed this long. */
+export const THREAD_REPORT_INTERVAL_MS = 1_000;
+export const THREAD_REPORT_DELAY_MS_MIN = 10;
+/** An idle thread still reports this often, so that the node knows that it exists. Must be less than a minute. */
+export const THREAD_REPORT_IDLE_MS = 30_000;

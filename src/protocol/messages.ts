@@ -18,10 +18,13 @@ import type { SharedTableGrowth, SharedTableHandle } from "../core/kv/table/shar
 import type { WireError } from "../errors.ts";
 import type { BackupDescription } from "../storage/backup/format.ts";
 import type { BackupPosition, BackupReport, BackupStatus } from "./backup-messages.ts";
+import type { CertificateStatus, Diagnostics, ThreadDelay } from "./diagnostics-messages.ts";
 import type { LatencyCounts } from "../core/latency-histogram.ts";
 import type { TlsConfig } from "../transport/peer-tls.ts";
 import type { PeerTraffic } from "../transport/transport.ts";
 import type { UsageLimit } from "../core/kv/auth/usage-limits.ts";
+
+export type { CertificateStatus };
 
 export type Consistency = "linearizable" | "lease" | "eventual";
 
@@ -52,10 +55,13 @@ export type ToNode =
       readonly isWide?: boolean | undefined;
       /** The results go to a remote client, which reads their omitted values at its own pace. */
       readonly isRelayed?: boolean | undefined;
+      /** Here and in reads: when the caller issued the call, on the monotonic clock. Only for diagnostics. */
+      readonly issuedAt?: number | undefined;
     }
   | {
       readonly kind: "read";
       readonly call: CallId;
+      readonly issuedAt?: number | undefined;
       readonly reads: Uint8Array;
       readonly count: number;
       /** The revision to read at, or 0 for the current one. */
@@ -78,6 +84,7 @@ export type ToNode =
   | {
       readonly kind: "readTxn";
       readonly call: CallId;
+      readonly issuedAt?: number | undefined;
       readonly txn: Uint8Array;
       /** Larger responses are rejected. 0 means that only the node's own limit applies. */
       readonly bytesMax: number;
@@ -89,6 +96,7 @@ export type ToNode =
   | {
       readonly kind: "range";
       readonly call: CallId;
+      readonly issuedAt?: number | undefined;
       readonly request: RangeRequest;
       /**
        * The response is cut off after this many bytes and sets `more`. 0 means that only the node's
@@ -128,6 +136,7 @@ export type ToNode =
   | {
       readonly kind: "query";
       readonly call: CallId;
+      readonly issuedAt?: number | undefined;
       readonly queries: Uint8Array;
       readonly count: number;
       readonly consistency: Consistency;
@@ -234,6 +243,10 @@ export type ToNode =
       readonly timeoutMs: number;
       readonly limitsFor?: "all" | { readonly user: string } | undefined;
     }
+  /** Collects every member's report, with the history after this wall-clock time. */
+  | { readonly kind: "diagnostics"; readonly call: CallId; readonly sinceMs: number; readonly timeoutMs: number }
+  /** The shared-memory reads and the longest event-loop delay of the thread that owns `sender`, since its last report. No response. */
+  | { readonly kind: "threadReport"; readonly sender: CallId; readonly reads: number; readonly delayMs: number }
   /** Hashes the key-value data at `revision`, or at the latest locally applied revision if 0. */
   | { readonly kind: "hash"; readonly call: CallId; readonly revision: number; readonly timeoutMs: number }
   /**
@@ -378,6 +391,9 @@ export interface NodeInspection {
   readonly backup?: BackupStatus;
   /** Set if this member has the backup settings, but no member has ever reported an upload. */
   readonly backupWarning?: string;
+  /** Neither is reported by etcd or by version 0.2. */
+  readonly threads?: readonly ThreadDelay[];
+  readonly slowRequestCount?: number;
   /** The limits that the call requested. */
   readonly limits: readonly LimitInspection[];
 }
@@ -410,19 +426,6 @@ export interface FeatureLevelState {
   readonly newest: number;
   /** Names of the members that do not support the newest level, or have not reported it yet. */
   readonly heldBackBy: readonly string[];
-}
-
-/** The status of a certificate that this member presents. */
-export interface CertificateStatus {
-  /** Whether the certificate is presented to peers or to a server's clients. */
-  readonly use: "members" | "clients";
-  /** Earliest expiry of the certificate and its CAs, in milliseconds since the Unix epoch. */
-  readonly expiresAtMs: number;
-  /**
-   * Why the certificate needs attention, for example that it expires soon or its replacement files
-   * are invalid.
-   */
-  readonly warning: string | undefined;
 }
 
 export type FromNode =
@@ -491,6 +494,7 @@ export type FromNode =
         | undefined;
     }
   | { readonly kind: "inspect"; readonly call: CallId; readonly inspection: NodeInspection }
+  | { readonly kind: "diagnostics"; readonly call: CallId; readonly diagnostics: Diagnostics }
   | {
       readonly kind: "hash";
       readonly call: CallId;

@@ -197,6 +197,8 @@ function toRequestBody(call: ToNode): Request {
       return { revisions: { revisions: call.revisions, keys: call.keys } };
     case "revisionAt":
       return { revision_at: call.timeMs };
+    case "diagnostics":
+      return { diagnostics: call.sinceMs };
     case "hash":
       return { hash: call.revision };
     case "backup":

@@ -6,19 +6,9 @@
  * The kernel assigns each new connection the lowest free descriptor. A number near the limit
  * therefore means that all lower ones are in use, and nothing needs to be counted.
  */
-import { readFileSync } from "node:fs";
 import type { Socket } from "node:net";
+import { openFilesMax } from "../host/node-open-files.ts";
 import { RESERVED_DESCRIPTORS_MIN, RESERVED_DESCRIPTORS_MAX, DESCRIPTOR_WARNING_INTERVAL_MS } from "./limits.ts";
-
-/** Returns the process's open-file limit, or undefined if the OS does not report it. */
-export function openFilesMax(): number | undefined {
-  try {
-    const max = /^Max open files +(\d+)/m.exec(readFileSync("/proc/self/limits", "utf8"))?.[1];
-    return max === undefined ? undefined : Number(max);
-  } catch {
-    return undefined;
-  }
-}
 
 /** Returns a socket's file descriptor, or -1 if it is unavailable. */
 export function getSocketDescriptor(socket: Socket): number {

@@ -10,7 +10,7 @@ import { counter, gauge, histogram, infoGauge, metric, METRICS_CONTENT_TYPE } fr
 import { ETCD_CLUSTER_VERSION, ETCD_VERSION } from "./grpc/versions.ts";
 import type { CallCounters } from "./call-counters.ts";
 import { CODE_NAMES, instrumentMethod } from "./instrumentation.ts";
-import { openFilesMax } from "./descriptor-reserve.ts";
+import { openFilesMax } from "../host/node-open-files.ts";
 import { METRICS_RENDER_PAUSE_MS } from "./limits.ts";
 
 const GRPC_TYPES: Readonly<Record<ServedMethod["kind"], string>> = {

@@ -131,6 +131,11 @@ export class PeerResolver {
     return this.#entries.get(host)?.problem;
   }
 
+  /** Returns "name (reason)" for each name whose last lookup failed, even if earlier addresses are still in use. */
+  failures(): readonly string[] {
+    return [...this.#entries].flatMap(([host, { backoffMs, problem }]) => (backoffMs > 0 ? `${host} (${problem})` : []));
+  }
+
   close(): void {
     this.#closed = true;
     for (const entry of this.#entries.values()) entry.timer?.cancel();

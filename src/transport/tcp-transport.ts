@@ -237,6 +237,10 @@ class TcpPeerTransport implements TcpTransport {
     for (const { consensus } of this.#peers.values()) consensus?.flush();
   }
 
+  unresolvedNames(): readonly string[] {
+    return this.#resolver.failures();
+  }
+
   traffic(): readonly PeerTraffic[] {
     return [...this.#meters].map(([member, { sentBytes, receivedBytes, sendFailures, roundTrips }]) => {
       const isUp = this.#peers.get(member)?.consensus?.isUp === true;

@@ -118,6 +118,8 @@ export interface Transport {
   setTls?(tls: TlsConfig): void;
   /** Returns the traffic with each peer. Absent if traffic is not metered. */
   traffic?(): readonly PeerTraffic[];
+  /** Returns one message for each peer host name whose last lookup failed. Absent if there are no names. */
+  unresolvedNames?(): readonly string[];
   /** The addresses on which this member listens, or undefined if it does not listen. */
   readonly listening: string | undefined;
   close(): Promise<void>;

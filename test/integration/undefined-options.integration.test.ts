@@ -162,6 +162,7 @@ const node = {
   timeoutMs: undefined,
   closeTimeoutMs: undefined,
   finishUpgradeAfterMs: undefined,
+  slowRequestMs: undefined,
   limits: undefined,
   log: undefined,
 } satisfies Undefined<RaftNodeOptions>;

@@ -388,11 +388,9 @@ const IGNORED: readonly Setting[] = [
     "experimental-distributed-tracing-sampling-rate": ["0"],
     "experimental-distributed-tracing-service-name": NONE,
   }),
-  ...ignored("slow requests are reported in metrics, not logged", "text", {
+  ...ignored("the slow-request log covers whole requests, including apply; set slow-request-threshold", "text", {
     "warning-apply-duration": NONE,
     "experimental-warning-apply-duration": NONE,
-    "warning-unary-request-duration": NONE,
-    "experimental-warning-unary-request-duration": NONE,
   }),
   ...ignored("memory is not locked, so swapping slows this member down", "flag", {
     "memory-mlock": OFF,

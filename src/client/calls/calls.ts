@@ -82,6 +82,8 @@ export class Calls extends CallSender {
   /** Initial batch capacity: slightly more than the last batch's size, so that it rarely grows. */
   #capacityBytes = 0;
   #isFlushScheduled = false;
+  /** When the first call since the last flush was issued. */
+  #issuedAt = 0;
   #nextCallId: CallId;
   #pendingCount = 0;
   /** Response bytes consumed since the last acknowledgment to the node. */
@@ -330,6 +332,7 @@ export class Calls extends CallSender {
     if (this.#outbox.length === 0) return;
     const messages = this.#outbox;
     this.#outbox = [];
+    for (const message of messages) if ("timeoutMs" in message) (message as { issuedAt?: number }).issuedAt = this.#issuedAt;
     this.#options.post(messages);
   }
 
@@ -359,6 +362,7 @@ export class Calls extends CallSender {
   #scheduleFlush(): void {
     if (this.#isFlushScheduled) return;
     this.#isFlushScheduled = true;
+    this.#issuedAt = this.#options.clock.now();
     this.#options.clock.defer(() => {
       this.#isFlushScheduled = false;
       this.flush();

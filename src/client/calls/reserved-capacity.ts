@@ -24,6 +24,6 @@ export function reserveForWrite(isUrgent: boolean | undefined, isAuthChange: boo
 export function reserveForCall(call: ToNode): number {
   const { kind } = call;
   if (kind === "write") return reserveForWrite(call.isUrgent, call.isAuthChange);
-  if (kind === "inspect" || kind === "members" || kind === "authInfo") return RESERVED_CALLS.status;
+  if (kind === "inspect" || kind === "diagnostics" || kind === "members" || kind === "authInfo") return RESERVED_CALLS.status;
   return kind === "changeMember" || kind === "moveLeader" ? RESERVED_CALLS.admin : RESERVED_CALLS.none;
 }

@@ -1,19 +1,18 @@
 /** Implements maintenance operations on an embedded engine's data and node. */
-import type { NodeInspection, NodeStatus } from "../../protocol/messages.ts";
-import { unencryptedBackupWarning } from "../../protocol/backup-messages.ts";
+import { collectAlarms, collectWarnings, CORRUPT_ALARM, NO_SPACE_ALARM } from "../../protocol/status-warnings.ts";
 import { EngineError, invalidArgument } from "../../errors.ts";
 import { VERSION } from "../../version.ts";
 import { checkNumber, checkOptions, describeValue } from "../validation.ts";
 import { CALL_OPTIONS, type SenderContext } from "../calls/client-context.ts";
 import type { Bytes, CallOptions } from "../kv.ts";
 import type { HashResult, Maintenance, Status } from "../cluster.ts";
+import type { Diagnostics, DiagnosticsOptions } from "../diagnostics.ts";
 import type { StatusTracker } from "./status-tracker.ts";
 import { LocalBackup } from "../data/backup.ts";
 import { toLimitStatuses } from "../calls/limit-errors.ts";
 
 const KNOWN_HASH: ReadonlySet<string> = new Set([...CALL_OPTIONS, "revision"]);
-const NO_SPACE_ALARM = "NOSPACE";
-const CORRUPT_ALARM = "CORRUPT";
+const KNOWN_DIAGNOSTICS: ReadonlySet<string> = new Set([...CALL_OPTIONS, "sinceMs"]);
 const ALARM_REMEDIES: Readonly<Record<string, string>> = {
   [NO_SPACE_ALARM]: "delete keys, compact history or free disk space, and the alarm clears automatically",
   [CORRUPT_ALARM]: "repair the member (cluster.repair), and the alarm clears automatically",
@@ -43,8 +42,7 @@ export class LocalMaintenance implements Maintenance {
     const request = this.#context.calls.inspect(this.#context.timeout(options.timeoutMs, signal), limitsFor);
     const { inspection } = await this.#context.cancellable(signal, request.call, request.reply);
     const { clusterId, memberId, role, leader, durable, peerProblems } = this.#status.node;
-    const { term, commitIndex, revision, compactRevision, keys, dataBytes, dataBytesMax, diskBytes, appliedIndex, isFull } =
-      inspection;
+    const { term, commitIndex, revision, compactRevision, keys, dataBytes, dataBytesMax, diskBytes, appliedIndex } = inspection;
     return {
       version: VERSION,
       clusterId,
@@ -62,7 +60,7 @@ export class LocalMaintenance implements Maintenance {
       dataBytesMax,
       diskBytes,
       durable,
-      alarms: [...(isFull ? [NO_SPACE_ALARM] : []), ...(this.#status.node.state.kind === "corrupt" ? [CORRUPT_ALARM] : [])],
+      alarms: collectAlarms(this.#status.node, inspection),
       peerProblems,
       warnings: collectWarnings(this.#status.node, inspection),
       featureLevels: inspection.featureLevels,
@@ -70,6 +68,21 @@ export class LocalMaintenance implements Maintenance {
       certificates: inspection.certificates,
       limits: toLimitStatuses(inspection.limits),
     };
+  }
+
+  async diagnostics(options: DiagnosticsOptions = {}): Promise<Diagnostics> {
+    checkOptions(options, KNOWN_DIAGNOSTICS, "options");
+    checkNumber(options.sinceMs, "sinceMs", { min: 0, integer: false });
+    const { signal } = options;
+    const sinceMs = Math.floor(options.sinceMs ?? 0);
+    const timeoutMs = this.#context.timeout(options.timeoutMs, signal);
+    const request = this.#context.calls.request<"diagnostics">(timeoutMs, (call) => ({
+      kind: "diagnostics",
+      call,
+      sinceMs,
+      timeoutMs,
+    }));
+    return (await this.#context.cancellable(signal, request.call, request.reply)).diagnostics;
   }
 
   // oxlint-disable-next-line require-await -- async turns a thrown error into a rejection
@@ -111,26 +124,4 @@ export class LocalMaintenance implements Maintenance {
     const reason = `its cause persists; ${remedy}`;
     throw new EngineError("REJECTED", `cannot disarm alarm ${alarm}: ${reason}`, { reason });
   }
-}
-
-function collectWarnings(
-  { state, members: { members } }: NodeStatus,
-  { laggingLearners, peerPortWarning, backup, backupWarning }: NodeInspection,
-): readonly string[] {
-  const warnings = laggingLearners.map((name) => `learner ${name} is not catching up`);
-  const voters = members.filter(({ role }) => role === "voter");
-  if (voters.length === 2 || (voters.length === 1 && members.length > 1)) {
-    const reason =
-      voters.length === 2
-        ? "a quorum needs both voters"
-        : `durability depends on a single disk because ${voters[0]!.name} is the only voter`;
-    warnings.push(`no failure is tolerated: ${reason}; three voters tolerate one failure`);
-  }
-  if (state.kind === "starting")
-    warnings.push(`this node has not ${state.phase === "joining" ? "joined its cluster" : "caught up"} yet`);
-  if (peerPortWarning !== undefined) warnings.push(peerPortWarning);
-  if (backup?.error !== undefined) warnings.push(`backup is failing: ${backup.error}`);
-  for (const warning of [backupWarning, backup && unencryptedBackupWarning(backup)])
-    if (warning !== undefined) warnings.push(warning);
-  return warnings;
 }

@@ -5,6 +5,7 @@
 import { AsyncResource } from "node:async_hooks";
 import { EngineError, fromWire, type AnyEngineError } from "../../errors.ts";
 import type { MembersState, NodeStatus } from "../../protocol/messages.ts";
+import { withMemberNames, withMemberNamesInFields } from "../../protocol/member-names.ts";
 import { checkOptions } from "../validation.ts";
 import { CALL_OPTIONS, type ClientContext } from "../calls/client-context.ts";
 import type { CallOptions } from "../kv.ts";
@@ -104,14 +105,16 @@ export class StatusTracker {
     this.#electionTimer.unref?.();
   }
 
-  /** Calls the log callback, ignoring any error from it. */
+  /** Calls the log callback, with names in place of member IDs. Ignores any error from it. */
   log(level: LogRecord["level"], message: string, fields: LogRecord["fields"]): void {
     const { log } = this.#context.settings;
     if (log === undefined) return;
+    const { members } = this.#status.members;
+    const record = { level, message: withMemberNames(message, members), fields: withMemberNamesInFields(fields, members) };
     try {
       // Run in the async context that opened the engine, not that of the call whose response just
       // arrived.
-      const result: unknown = this.#asyncResource.runInAsyncScope(log, undefined, { level, message, fields });
+      const result: unknown = this.#asyncResource.runInAsyncScope(log, undefined, record);
       // An async logger's rejection must not crash the process.
       if (result instanceof Promise) result.catch(() => {});
     } catch {

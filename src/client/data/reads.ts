@@ -50,6 +50,8 @@ export class LocalReads {
   isWatchInFlight: () => boolean = () => false;
   /** Returns the latest revision in the node's responses. Set if there is no shared memory. */
   seenRevision: (() => number) | undefined;
+  /** Reads served from shared memory that have not been reported to the node yet. */
+  sharedReadCount = 0;
   /** Resolves on the next event-loop iteration. */
   #nextTick: Promise<void> | undefined;
 
@@ -84,6 +86,7 @@ export class LocalReads {
       const sharedKey = shortKeyLength > 0 ? shortKeyBuffer : toKey(key);
       const hit = this.shared!.get(sharedKey, shortKeyLength > 0 ? shortKeyLength : sharedKey.byteLength);
       if (hit !== "retry") {
+        this.sharedReadCount++;
         const kv = hit && createKeyValueWithKey(typeof key === "string" ? key : new Uint8Array(sharedKey), hit);
         return consistency === "linearizable" ? this.#resolveNextTick(kv, signal) : Promise.resolve(kv);
       }
@@ -133,7 +136,9 @@ export class LocalReads {
    * the node.
    */
   peek(key: Uint8Array, consistency: Consistency): SharedHit | undefined | "retry" {
-    return this.#canReadShared(consistency, 0) ? this.shared!.get(key) : "retry";
+    const hit = this.#canReadShared(consistency, 0) ? this.shared!.get(key) : "retry";
+    if (hit !== "retry") this.sharedReadCount++;
+    return hit;
   }
 
   /** Returns the version of the node's auth store, or NaN while the node is updating it. */

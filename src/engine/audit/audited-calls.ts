@@ -84,6 +84,7 @@ const REQUEST_NAMES: Readonly<Partial<Record<ToNode["kind"], string>>> = {
   leases: "LeaseLeases",
   members: "MemberList",
   inspect: "Status",
+  diagnostics: "Diagnostics",
   hash: "HashKV",
   backup: "Snapshot",
   authInfo: "UserList",

@@ -74,6 +74,17 @@ function nodeMetrics(node: NodeInspection | undefined): string[] {
       "Writes that timed out, or were rejected for lack of a quorum or of space.",
       node?.proposalsFailed,
     ),
+    counter(
+      "d_engine_slow_requests_total",
+      "Total number of batches of calls that took at least slowRequestMs.",
+      node?.slowRequestCount,
+    ),
+    metric(
+      "gauge",
+      "d_engine_event_loop_delay_seconds",
+      "Longest event-loop delay of the thread in the last minute. For the disk thread, the longest WAL write.",
+      (node?.threads ?? []).map(({ thread, delayMs }) => ({ labels: { thread }, value: delayMs / 1e3 })),
+    ),
     gauge("etcd_server_quota_backend_bytes", "Storage quota in bytes.", node?.dataBytesMax),
     // etcd's alerts compare this size with the quota. Older dashboards use the second name.
     gauge("etcd_mvcc_db_total_size_in_bytes", sizeHelp, node?.dataBytes),

@@ -245,6 +245,8 @@ export interface EngineOptions {
    * immediately. Defaults to 86,400,000 (one day); Infinity waits for that call.
    */
   readonly finishUpgradeAfterMs?: number | undefined;
+  /** Requests that take at least this long are logged, with where the time went. `Infinity` disables that. Default: 300. */
+  readonly slowRequestMs?: number | undefined;
   /**
    * Automatic compaction policy. Revisions newer than `ms` (default: one hour) are retained, as are
    * the last `revisionsMin` (10,000) of the older ones, subject to hard limits of `revisionsMax`
@@ -310,6 +312,7 @@ const KNOWN_OPTIONS: ReadonlySet<string> = new Set([
   "timeoutMs",
   "closeTimeoutMs",
   "finishUpgradeAfterMs",
+  "slowRequestMs",
   "history",
   "limits",
   "log",
@@ -394,6 +397,8 @@ export function resolveOptions(input: EngineOptions): ResolvedOptions {
     );
   checkTimeout(timeoutMs);
   checkNumber(closeTimeoutMs, "closeTimeoutMs", { min: 0, max: OPEN_CLOSE_WAIT_MS_MAX, integer: false });
+  if (options.slowRequestMs !== Number.POSITIVE_INFINITY)
+    checkNumber(options.slowRequestMs, "slowRequestMs", { min: 1, integer: false });
   if (finishUpgradeAfterMs !== Number.POSITIVE_INFINITY)
     checkNumber(finishUpgradeAfterMs, "finishUpgradeAfterMs", { min: 0, integer: false });
   checkNumber(requestBytesMax, "limits.requestBytesMax", { min: REQUEST_BYTES_LIMIT_MIN, max: COMMAND_BYTES_MAX });
@@ -428,6 +433,7 @@ export function resolveOptions(input: EngineOptions): ResolvedOptions {
       priority: options.peer?.priority ?? 0,
       zone: options.peer?.zone,
       finishUpgradeAfterMs,
+      slowRequestMs: options.slowRequestMs,
       unsafeNoFsync: options.unsafeNoFsync ?? false,
       waitForDirMs: options.waitForDirMs ?? 0,
       electionTimeoutMs,

@@ -24,6 +24,7 @@ export function parseMemberOptions(
     electionTimeoutMs: settings.number("election-timeout"),
     history: parseHistoryOptions(settings),
     finishUpgradeAfterMs: settings.durationOrNever("finish-upgrade-after"),
+    slowRequestMs: settings.number("slow-request-threshold") || undefined,
     waitForDirMs: settings.number("wait-for-dir", { max: HOUR_MS }) || undefined,
     unsafeNoFsync: settings.flag("unsafe-no-fsync") || undefined,
     audit: parseAuditOptions(settings),

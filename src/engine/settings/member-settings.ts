@@ -95,6 +95,14 @@ export const MEMBER_SETTINGS: readonly Setting[] = [
     defaultValue: "24h",
   },
   {
+    name: "slow-request-threshold",
+    aliases: ["warning-unary-request-duration", "experimental-warning-unary-request-duration"],
+    kind: "duration",
+    value: "TIME",
+    help: "Log requests that take this long, with where the time went (0s for the default)",
+    defaultValue: "300ms",
+  },
+  {
     name: "priority",
     kind: "number",
     value: "NUMBER",

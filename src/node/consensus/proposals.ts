@@ -87,6 +87,8 @@ export interface ProposalsOptions {
   isCallerBehind?(call: CallId): boolean;
   /** Returns whether this node knows a leader. */
   hasLeader(): boolean;
+  /** Called when a batch is proposed at `index`, or with 0 when it is forwarded. */
+  onSubmitted?(call: CallId, index: number): void;
   send(to: MemberId, lane: "urgent" | "bulk", frame: readonly Uint8Array[]): boolean;
   fail(call: CallId, error: EngineError): void;
 }
@@ -396,6 +398,7 @@ export class Proposals implements PolledComponent, PendingCalls {
     if (entry === undefined) return false;
     this.#options.quota?.onProposed(entry.index, batch.record, batch.commands);
     batch.term = entry.term;
+    this.#options.onSubmitted?.(batch.call, entry.index);
     return true;
   }
 
@@ -415,6 +418,7 @@ export class Proposals implements PolledComponent, PendingCalls {
       lane.sent.push({ sequence, ordinal: batch.ordinal });
       this.#forwardBytes += batch.record.byteLength;
       this.#options.send(leader, "bulk", encodeForward(batch));
+      this.#options.onSubmitted?.(batch.call, 0);
       if (this.#resendAt === Number.POSITIVE_INFINITY) this.#resendAt = now + this.#options.resendMs;
     }
   }

@@ -11,6 +11,7 @@ import { asEngineError } from "../../errors.ts";
 import { encodeRaftMessage } from "../../transport/message-codec.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import type { PolledComponent } from "../context/node-component.ts";
+import type { Monitor } from "../diagnostics/monitor.ts";
 import type { Reads } from "./reads.ts";
 import type { Snapshots } from "../persistence/snapshots.ts";
 import { SLOW_SYNC_WARNING_MS, INLINE_APPEND_TTL_MS_MIN, HELD_ENTRIES_RESERVE_FRACTION } from "../limits.ts";
@@ -36,6 +37,7 @@ export class RaftOutput implements PolledComponent {
   readonly #context: NodeContext;
   readonly #reads: Reads;
   readonly #snapshots: Snapshots;
+  readonly #monitor: Monitor;
   #persistedWrites: PersistedWrite[] = [];
   #writesInFlight = 0;
   /** Submission times of the in-flight log writes, oldest first. Storage limits their number. */
@@ -47,14 +49,17 @@ export class RaftOutput implements PolledComponent {
     context,
     reads,
     snapshots,
+    monitor,
   }: {
     readonly context: NodeContext;
     readonly reads: Reads;
     readonly snapshots: Snapshots;
+    readonly monitor: Monitor;
   }) {
     this.#context = context;
     this.#reads = reads;
     this.#snapshots = snapshots;
+    this.#monitor = monitor;
   }
 
   /** Start time of the oldest in-flight write, or Infinity if there is none. */
@@ -90,7 +95,7 @@ export class RaftOutput implements PolledComponent {
       for (const message of ready.messages) this.#send(message);
       // Waking the disk thread is slow, so flush the messages to peers first.
       if (ready.messages.length > 0 && ready.entries.length > 0) this.#context.transport?.flush();
-      if (!this.#persistInline(ready, raft)) this.#persist(ready, now);
+      if (!this.#persistInline(ready, raft, now)) this.#persist(ready, now);
       for (const readState of ready.readStates) this.#reads.onReadState(readState, now);
       for (const { to, from, through, bytesMax } of ready.logReads) {
         storage.read({ from, through, bytesMax }).then(
@@ -114,7 +119,7 @@ export class RaftOutput implements PolledComponent {
    * and responds to their callers. With other members this is unsafe, because a stalled sync would
    * stop heartbeats.
    */
-  #persistInline({ vote, entries, messagesAfterPersist }: Ready, raft: Raft): boolean {
+  #persistInline({ vote, entries, messagesAfterPersist }: Ready, raft: Raft, now: number): boolean {
     if (!raft.isSoleMember || vote !== undefined || messagesAfterPersist.length > 0) return false;
     const { state, storage } = this.#context;
     // Do not block on this sync while earlier entries are being written or applied. Their callers would have to wait for it, and
@@ -125,6 +130,7 @@ export class RaftOutput implements PolledComponent {
     if (storage.appendInline?.(entries) !== true) return false;
     const { index, term } = entries.at(-1)!;
     raft.onPersisted({ index, term });
+    this.#monitor.onLogWritten(this.#monitor.timeline.onWriteStarted(entries[0]!.index, index, now), now, true);
     this.#warnIfSyncSlow();
     return true;
   }
@@ -145,8 +151,12 @@ export class RaftOutput implements PolledComponent {
     this.#writesInFlight++;
     this.#writeStartTimes.push(now);
     assert(this.#writeStartTimes.length === this.#writesInFlight, "each write in flight has a start time");
+    const write = this.#monitor.timeline.onWriteStarted(entries[0]?.index ?? 0, last?.index ?? 0, now);
     this.#context.storage.append({ vote, entries }).then(
-      () => this.#onPersisted({ vote, last }, messages),
+      () => {
+        this.#monitor.onLogWritten(write, now, false);
+        this.#onPersisted({ vote, last }, messages);
+      },
       // Raft assumes that these entries are being persisted. They are not, so this node can make no
       // further promises.
       (error: unknown) => this.#context.fail(asEngineError(error)),

@@ -35,6 +35,9 @@ export interface ReadsOptions {
   isHeld(): boolean;
   /** A clock that keeps running while the machine is suspended. */
   wallNow(): number;
+  /** Called when a leader is asked for a read's index, and when the index is known. */
+  onIndexRequested?(call: CallId): void;
+  onIndexKnown?(call: CallId): void;
 }
 
 interface ReadBatch {
@@ -155,6 +158,7 @@ export class Reads implements PolledComponent, PendingCalls {
     const id = this.#nextRequestId++;
     this.#awaitingIndex.set(id, { reads, at: now, wallAt: this.#options.wallNow() });
     raft.requestRead(id, allowsLease);
+    if (raft.leader !== undefined) for (const { call } of reads) this.#options.onIndexRequested?.(call);
   }
 
   onReadState(state: { readonly requestId: number; readonly index: number | undefined }, now: number): void {
@@ -199,6 +203,7 @@ export class Reads implements PolledComponent, PendingCalls {
   }
 
   #serveWhenApplied(read: PendingRead, index: number): void {
+    this.#options.onIndexKnown?.(read.call);
     const applied = this.#options.applied();
     if (applied.index >= index && applied.revision >= read.minRevision) this.#serve(read);
     else this.#awaitingApply.push({ read, index });

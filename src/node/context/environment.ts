@@ -7,6 +7,7 @@ import type { StateMachine } from "./state-machine.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import type { Clock } from "../../host/clock.ts";
 import type { Random } from "../../host/random.ts";
+import type { MemberReport } from "../../protocol/diagnostics-messages.ts";
 import type { DiskProgress } from "../../storage/thread/disk-protocol.ts";
 import type { Storage } from "../../storage/storage.ts";
 import type { Hello, Transport, TransportEvents } from "../../transport/transport.ts";
@@ -30,6 +31,8 @@ export interface Environment {
   }): Promise<Storage>;
   /** Returns this machine's IP addresses. Absent in environments that have none. */
   readonly machineAddresses?: () => readonly string[];
+  /** Absent in environments that have no process of their own. */
+  describeProcess?(): Pick<MemberReport, "host" | "machineId" | "openFiles" | "openFilesMax">;
   /** Listens as configured in the node's options. Rejects with IN_USE if the port is taken. */
   createTransport(hello: () => Hello, events: TransportEvents): Promise<Transport>;
   /** Called at the end of each iteration. */

@@ -41,6 +41,8 @@ export interface NodeOptions {
   readonly priority: number;
   /** How long all members must support a higher feature level before it is raised automatically. */
   readonly finishUpgradeAfterMs: number;
+  /** Requests that take this long are logged. Default: SLOW_REQUEST_MS_DEFAULT. */
+  readonly slowRequestMs?: number | undefined;
   readonly unsafeNoFsync: boolean;
   /** How long to wait for another process to release the directory. */
   readonly waitForDirMs: number;

@@ -53,6 +53,8 @@ export type NodeCall =
   | "moveLeader"
   | "changeMember"
   | "inspect"
+  | "diagnostics"
+  | "threadReport"
   | "backupPosition"
   | "backupEntries"
   | "backupReport"

@@ -144,7 +144,7 @@ export class Membership {
   }
 
   /** Why peer connections are down, and to which members. */
-  get peerProblems(): Pick<PeerProblems, "messages" | "unreachable"> {
+  get peerProblems(): Pick<PeerProblems, "messages" | "unreachable" | "problemWith"> {
     return this.#peerProblems;
   }
 
@@ -155,6 +155,10 @@ export class Membership {
 
   laggingLearners(): readonly string[] {
     return this.#laggingLearners.names();
+  }
+
+  featureLevelOf(id: MemberId): number | undefined {
+    return this.#levels.reportedLevel(id);
   }
 
   featureLevels(): FeatureLevelState {

@@ -33,6 +33,10 @@ export class PeerProblems {
     return [...this.#problems.keys()];
   }
 
+  problemWith(peer: MemberId): string | undefined {
+    return this.#problems.get(peer);
+  }
+
   onProblem(peer: MemberId, problem: string): void {
     if (this.#problems.get(peer) === problem) return;
     this.#problems.set(peer, problem);

@@ -15,7 +15,7 @@ import { MAILBOX_BYTES_MAX } from "../limits.ts";
 export const MAILBOX_FILLED = 0;
 
 /** The flag occupies the first 8 bytes, followed by the numbers. */
-const NUMBERS = 4;
+const NUMBERS = 5;
 const PAYLOAD_OFFSET = 8 + NUMBERS * 8;
 
 export function createMailboxMemory(): SharedArrayBuffer {
@@ -25,7 +25,7 @@ export function createMailboxMemory(): SharedArrayBuffer {
 /** One direction between two threads. Each creates its own instance over the same memory. */
 export class Mailbox {
   readonly #isFull: Int32Array;
-  /** The payload length, the call ID and, for a write, its command count and timeout. */
+  /** The payload length, the call ID and, for a write, its command count, timeout and time of issue. */
   readonly #numbers: Float64Array;
   readonly #bytes: Uint8Array;
 
@@ -46,6 +46,8 @@ export class Mailbox {
     if (messages.length !== 1 || write?.kind !== "write") return false;
     if (write.inSessions === true || write.isUrgent === true || write.isAuthChange === true) return false;
     if (write.isWide === true || write.isRelayed === true) return false;
+    if (write.issuedAt === undefined || this.isFull) return false;
+    this.#numbers[4] = write.issuedAt;
     return this.#put(write.record, write.call, write.commands, write.timeoutMs);
   }
 
@@ -57,6 +59,7 @@ export class Mailbox {
     const call = this.#numbers[1]!;
     const commands = this.#numbers[2]!;
     const timeoutMs = this.#numbers[3]!;
+    const issuedAt = this.#numbers[4]!;
     const record = this.#take();
     return [
       {
@@ -65,6 +68,7 @@ export class Mailbox {
         record,
         commands,
         timeoutMs,
+        issuedAt,
         inSessions: false,
         isUrgent: false,
         isAuthChange: false,

@@ -70,6 +70,8 @@ export const SHARED_CALLS: { readonly [K in CallKind]?: Shape } = {
   revisions: { ...UNARY, revisions: "array", keys: "bytes" },
   revisionAt: { ...UNARY, timeMs: "number" },
   inspect: UNARY,
+  diagnostics: { ...UNARY, sinceMs: "number" },
+  threadReport: { sender: "number", reads: "number", delayMs: "number" },
   hash: { ...UNARY, revision: "number" },
   backup: { ...UNARY, backup: "number" },
   close: {},

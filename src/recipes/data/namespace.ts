@@ -64,6 +64,7 @@ const NO_CLUSTER: Cluster = {
 
 const NO_MAINTENANCE: Maintenance = {
   status: deny,
+  diagnostics: deny,
   compact: deny,
   hash: deny,
   disarm: deny,

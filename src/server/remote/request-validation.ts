@@ -91,6 +91,7 @@ export function parseRemoteCall(request: RemoteRequest, limits: MemberLimits): U
   if (request.revision_at !== undefined)
     return { kind: "revisionAt", ...common, timeMs: Math.min(request.revision_at, WALL_MS_MAX) };
   if (request.inspect !== undefined) return { kind: "inspect", ...common, limitsFor: "all" };
+  if (request.diagnostics !== undefined) return { kind: "diagnostics", ...common, sinceMs: request.diagnostics };
   if (hash !== undefined) return { kind: "hash", ...common, revision: hash };
   if (backup !== undefined) {
     ensure(/^(?:[\da-f]{16})?$/.test(request.etcd_cluster_id), "cluster ID must be 16 hex digits");

@@ -401,6 +401,7 @@ export const PROTO_MESSAGES = {
     accounts: [22, "string", "call"],
     revisions: [23, "message d_engine.remote.Revisions", "call"],
     revision_at: [24, "uint64", "call"],
+    diagnostics: [31, "uint64", "call"],
     survey: [28, "bytes", "call"],
   },
   "d_engine.remote.Freshness": {

@@ -184,6 +184,7 @@ const REQUESTS: Cases<Exclude<RequestKind, "write">> = {
   ],
   revision_at: [["any user", { revision_at: Number.MAX_SAFE_INTEGER }]],
   inspect: [["any user", { inspect: true }]],
+  diagnostics: [["root", { diagnostics: 0 }]],
   hash: [["root", { hash: 0 }]],
   backup: [["root", { backup: 0 }]],
   move_leader: [["root", { move_leader: UNKNOWN_MEMBER_ID }, noMember]],

@@ -1,0 +1,202 @@
+/** Serves "diagnostics" calls by asking every peer for its report. Nothing goes through the log, so no quorum is needed. */
+import type { MemberId } from "../../core/raft/configuration.ts";
+import { EngineError, toWire } from "../../errors.ts";
+import type { Call } from "../../protocol/call-table.ts";
+import type { MemberDiagnostics } from "../../protocol/diagnostics-messages.ts";
+import type { CallId, MembersState, NodeInspection, NodeStatus } from "../../protocol/messages.ts";
+import { collectAlarms, collectWarnings } from "../../protocol/status-warnings.ts";
+import { VERSION } from "../../version.ts";
+import type { PendingCalls } from "../context/node-component.ts";
+import type { NodeContext } from "../context/node-context.ts";
+import {
+  decodeDiagnosticsRequest,
+  decodeDiagnosticsResponse,
+  encodeDiagnosticsRequest,
+  encodeDiagnosticsResponse,
+  type OwnReport,
+} from "../frames/diagnostics-frames.ts";
+import { DIAGNOSTICS_PENDING_MAX, DIAGNOSTICS_WAIT_MS } from "../limits.ts";
+import type { Monitor } from "./monitor.ts";
+import { roundMs } from "./sampler.ts";
+
+export interface DiagnosticsSources {
+  readonly monitor: Monitor;
+  status(): NodeStatus;
+  inspect(): NodeInspection;
+  /** Returns whether the member's last handshake showed a version that has no diagnostics. */
+  isOutdated(id: MemberId): boolean;
+  /** Returns why there is no connection to the member, if that is known. */
+  peerProblem(id: MemberId): string | undefined;
+}
+
+/** A call that is waiting for reports. */
+interface Collection {
+  readonly startedAt: number;
+  readonly startedAtMs: number;
+  readonly deadline: number;
+  readonly commitIndex: number;
+  /** A member counts as timed out until it responds. */
+  readonly members: Map<MemberId, MemberDiagnostics>;
+}
+
+export class DiagnosticsCalls implements PendingCalls {
+  readonly #context: NodeContext;
+  readonly #sources: DiagnosticsSources;
+  readonly #collections = new Map<CallId, Collection>();
+
+  constructor(context: NodeContext, sources: DiagnosticsSources) {
+    this.#context = context;
+    this.#sources = sources;
+  }
+
+  /** Returns the time by which expire() must be called. */
+  add({ call, sinceMs, timeoutMs }: Call<"diagnostics">, now: number): number {
+    const { environment, identity, bootId, raft, post, send } = this.#context;
+    if (this.#collections.size >= DIAGNOSTICS_PENDING_MAX) {
+      const details = { limit: "diagnostics", max: DIAGNOSTICS_PENDING_MAX, retryAfterMs: DIAGNOSTICS_WAIT_MS };
+      const error = new EngineError("OVERLOADED", `${DIAGNOSTICS_PENDING_MAX} other calls are collecting diagnostics`, details);
+      post({ kind: "failed", call, error: toWire(error) });
+      return Number.POSITIVE_INFINITY;
+    }
+    const status = this.#sources.status();
+    const report = { ...this.#createReport(sinceMs), clockOffsetMs: 0, clockUncertaintyMs: 0, roundTripMs: 0 };
+    const commitIndex = raft?.commitIndex ?? 0;
+    // The other half of a short timeout is left for the response to reach the caller.
+    const waitMs = Math.min(DIAGNOSTICS_WAIT_MS, timeoutMs / 2);
+    const members = new Map<MemberId, MemberDiagnostics>();
+    const request = encodeDiagnosticsRequest({ bootId, request: call, sinceMs });
+    for (const member of status.members.members) {
+      if (member.id === identity.memberId) continue;
+      const problem = this.#findProblem(member);
+      const isSent = problem === undefined && send(member.id, "urgent", request);
+      const [errorKind, error] =
+        problem ??
+        (isSent
+          ? ["timeout", `no response within ${waitMs} ms`]
+          : ["unreachable", this.#sources.peerProblem(member.id) ?? "not connected"]);
+      const { id, name, peerAddress, clientAddresses } = member;
+      const role = member.role === "learner" ? "learner" : id === status.leader ? "leader" : "follower";
+      members.set(id, { id, name, role, peerAddress, clientAddresses, error, errorKind, report: undefined });
+    }
+    // A node that has not joined yet is in no configuration.
+    const self = status.members.members.find(({ id }) => id === identity.memberId);
+    members.set(identity.memberId, {
+      id: identity.memberId,
+      name: identity.name,
+      role: status.role,
+      peerAddress: self?.peerAddress ?? status.peerAddress ?? "",
+      clientAddresses: self?.clientAddresses ?? [],
+      error: undefined,
+      errorKind: undefined,
+      report: { ...report, lagEntries: Math.max(0, commitIndex - report.appliedIndex) },
+    });
+    const { clock } = environment;
+    const collection = { startedAt: clock.now(), startedAtMs: clock.wallNow(), deadline: now + waitMs, commitIndex, members };
+    this.#collections.set(call, collection);
+    return this.#respondIfComplete(call, collection) ? Number.POSITIVE_INFINITY : collection.deadline;
+  }
+
+  #findProblem({ id, name }: MembersState["members"][number]): readonly [MemberDiagnostics["errorKind"], string] | undefined {
+    if (name === "") return ["notStarted", "added, but not started yet"];
+    const isConnected = this.#sources.peerProblem(id) === undefined;
+    return isConnected && this.#sources.isOutdated(id) ? ["outdated", "runs version 0.2, which has no diagnostics"] : undefined;
+  }
+
+  onRequest(from: MemberId, frame: Uint8Array): void {
+    const request = decodeDiagnosticsRequest(frame);
+    const status = this.#sources.status();
+    if (request === undefined || !status.members.members.some(({ id }) => id === from)) return;
+    const response = {
+      bootId: request.bootId,
+      request: request.request,
+      role: status.role,
+      report: this.#createReport(request.sinceMs),
+    };
+    this.#context.send(from, "bulk", encodeDiagnosticsResponse(response));
+  }
+
+  onResponse(from: MemberId, frame: Uint8Array, now: number): void {
+    const response = this.#collections.size === 0 ? undefined : decodeDiagnosticsResponse(frame);
+    const collection = response?.bootId === this.#context.bootId ? this.#collections.get(response.request) : undefined;
+    const member = collection?.members.get(from);
+    if (response === undefined || collection === undefined || member?.errorKind !== "timeout") return;
+    // The peer read its clock at some point during the exchange. Each wall clock is also truncated to milliseconds.
+    const elapsedMs = now - collection.startedAt;
+    const report = {
+      ...response.report,
+      clockOffsetMs: Math.round(response.report.nowMs - collection.startedAtMs - elapsedMs / 2),
+      clockUncertaintyMs: Math.ceil(elapsedMs / 2) + 1,
+      roundTripMs: roundMs(Math.min(this.#context.transport?.roundTripMs(from) || elapsedMs, elapsedMs)),
+      lagEntries: Math.max(0, collection.commitIndex - response.report.appliedIndex),
+    };
+    collection.members.set(from, { ...member, role: response.role, error: undefined, errorKind: undefined, report });
+    this.#respondIfComplete(response.request, collection);
+  }
+
+  cancel(call: CallId): void {
+    this.#collections.delete(call);
+  }
+
+  expire(now: number): number {
+    let nextDeadline = Number.POSITIVE_INFINITY;
+    for (const [call, collection] of this.#collections) {
+      if (collection.deadline <= now) this.#respond(call, collection);
+      else nextDeadline = Math.min(nextDeadline, collection.deadline);
+    }
+    return nextDeadline;
+  }
+
+  failAll(createError: (mayHaveApplied: boolean) => EngineError): void {
+    for (const call of this.#collections.keys()) this.#context.post({ kind: "failed", call, error: toWire(createError(false)) });
+    this.#collections.clear();
+  }
+
+  #respondIfComplete(call: CallId, collection: Collection): boolean {
+    const isComplete = [...collection.members.values()].every(({ errorKind }) => errorKind !== "timeout");
+    if (isComplete) this.#respond(call, collection);
+    return isComplete;
+  }
+
+  #respond(call: CallId, collection: Collection): void {
+    this.#collections.delete(call);
+    const { clusterId, memberId, leader } = this.#sources.status();
+    const members = [...collection.members.values()].toSorted((a, b) => (a.name < b.name ? -1 : Number(a.name > b.name)));
+    this.#context.post({ kind: "diagnostics", call, diagnostics: { clusterId, memberId, leader, members } });
+  }
+
+  #createReport(sinceMs: number): OwnReport {
+    const { environment, options, transport } = this.#context;
+    const { monitor } = this.#sources;
+    const status = this.#sources.status();
+    const inspection = this.#sources.inspect();
+    const { term, commitIndex, appliedIndex, revision, keys, dataBytes, dataBytesMax, diskBytes, certificates, backup } =
+      inspection;
+    const isNew = ({ atMs }: { readonly atMs: number }): boolean => atMs > sinceMs;
+    return {
+      version: VERSION,
+      ...(environment.describeProcess?.() ?? { host: "", machineId: "", openFiles: undefined, openFilesMax: undefined }),
+      startedAtMs: monitor.startedAtMs,
+      nowMs: Math.round(environment.clock.wallNow()),
+      term,
+      commitIndex,
+      appliedIndex,
+      revision,
+      keys,
+      keysMax: Math.min(options.keysMax, Number.MAX_SAFE_INTEGER),
+      dataBytes,
+      dataBytesMax,
+      diskBytes,
+      alarms: collectAlarms(status, inspection),
+      warnings: collectWarnings(status, inspection),
+      peerProblems: status.peerProblems,
+      unresolvedNames: transport?.unresolvedNames?.() ?? [],
+      certificates,
+      ...(backup === undefined ? {} : { backup }),
+      threads: monitor.threads(),
+      recentSyncs: monitor.sampler.recentSyncs(),
+      samples: monitor.sampler.since(sinceMs),
+      events: monitor.events.recent.filter(isNew),
+      slowRequests: monitor.slowRequests.recent.filter(isNew),
+    };
+  }
+}

@@ -1,0 +1,175 @@
+import assert from "node:assert/strict";
+import { test, type TestContext } from "node:test";
+import type { SlowRequest } from "../../client/diagnostics.ts";
+import type { LogRecord } from "../../client/settings.ts";
+import type { Engine } from "../../engine/engine.ts";
+import { createTestCluster, type TestClusterOptions } from "../../testing/test-cluster.ts";
+import { DIAGNOSTICS_PENDING_MAX, SAMPLES_MAX, SLOW_REQUESTS_PER_WINDOW } from "../limits.ts";
+
+async function start(context: TestContext, engine: TestClusterOptions["engine"] = {}, nodes = 3) {
+  const logs: LogRecord[] = [];
+  const cluster = await createTestCluster({ seed: 1, nodes, engine: { ...engine, log: (record) => void logs.push(record) } });
+  context.after(() => cluster.close());
+  const leader = await cluster.leader();
+  // The first write opens a session.
+  for (const member of cluster.engines) await member.put("warm", "up");
+  const [follower, other] = cluster.engines.filter((member) => member !== leader) as [Engine, Engine];
+  return { cluster, logs, leader, follower, other };
+}
+
+async function reportOf(engine: Engine, sinceMs?: number) {
+  const { members } = await engine.maintenance.diagnostics({ sinceMs });
+  return members.find(({ id }) => id === engine.memberId)!.report!;
+}
+
+async function assertBlames(
+  engine: Engine,
+  key: string,
+  phase: `${"queue" | "sync" | "replication" | "apply"}Ms`,
+): Promise<SlowRequest> {
+  const request = (await reportOf(engine)).slowRequests.find((slow) => slow.key === key);
+  assert.ok(request, `${key} was not recorded`);
+  const { queueMs, syncMs, replicationMs, applyMs, durationMs } = request;
+  assert.ok(request[phase] > 0.7 * durationMs, JSON.stringify(request));
+  assert.ok(Math.abs(queueMs + syncMs + replicationMs + applyMs - durationMs) < 0.5, JSON.stringify(request));
+  return request;
+}
+
+test("any member, and a remote client, reports on all members", async (context) => {
+  const { cluster, leader, follower } = await start(context);
+  await cluster.clock.advance(10_000);
+  const sinceMs = cluster.clock.now().getTime();
+  await Promise.all(Array.from({ length: 30 }, (_, i) => follower.put(`k${i}`, "v")));
+  await follower.getMany(["k1", "k2"]);
+  await cluster.clock.advance(10_000);
+  for (const client of [leader, follower, await cluster.connect()]) {
+    const { members, leader: leaderId } = await client.maintenance.diagnostics({ sinceMs });
+    assert.equal(leaderId, leader.memberId);
+    assert.deepEqual(
+      members.map(({ name, role, error, report }) => [name, role, error, report?.keys, report?.lagEntries, report?.events]),
+      ["n1", "n2", "n3"].map((name) => [name, name === leader.name ? "leader" : "follower", undefined, 31, 0, []]),
+    );
+    const { samples } = members.find(({ name }) => name === follower.name)!.report!;
+    assert.deepEqual(
+      samples.map(({ atMs, writes, reads, p99Ms }) => [atMs % 5_000, writes, reads, p99Ms !== undefined]),
+      [
+        [0, 30, 2, true],
+        [0, 0, 0, false],
+      ],
+    );
+  }
+});
+
+test("diagnostics need no quorum, and say within a second why a member has no report", async (context) => {
+  const { cluster, leader, follower, other } = await start(context);
+  await cluster.crash(leader.name);
+  cluster.pause(other.name);
+  await cluster.clock.advance(3_000);
+  const startedAt = cluster.clock.now().getTime();
+  const { members } = await follower.maintenance.diagnostics();
+  assert.ok(cluster.clock.now().getTime() - startedAt <= 1_000);
+  const find = ({ name }: Engine) => members.find((member) => member.name === name)!;
+  assert.deepEqual(
+    [leader, other, follower].map((member) => find(member).errorKind),
+    ["unreachable", "timeout", undefined],
+  );
+  const events = find(follower).report!.events.map(({ message }) => message);
+  assert.match(events.join("\n"), new RegExp(`${leader.name} is the leader in term[^]*lost the leader`));
+
+  const calls = Array.from({ length: DIAGNOSTICS_PENDING_MAX + 1 }, () => follower.maintenance.diagnostics());
+  await assert.rejects(calls.pop()!, { code: "OVERLOADED" });
+  await Promise.all(calls);
+  cluster.resume(other.name);
+});
+
+test("a member keeps one hour of samples without gaps", async (context) => {
+  const { cluster, leader } = await start(context, { heartbeatMs: 5_000, electionTimeoutMs: 50_000 }, 1);
+  await cluster.clock.advance(2 * 3_600_000);
+  const { samples, nowMs } = await reportOf(leader);
+  assert.equal(samples.length, SAMPLES_MAX);
+  assert.ok(samples.every(({ atMs }, i) => atMs === samples[0]!.atMs + i * 5_000));
+  assert.ok(nowMs - samples.at(-1)!.atMs < 5_000);
+});
+
+for (const nodes of [1, 3])
+  test(`a slow request blames slow disks, with ${nodes} members`, async (context) => {
+    const { cluster, leader, logs } = await start(context, { slowRequestMs: 40 }, nodes);
+    for (const { name } of cluster.engines) cluster.disk(name, "slow");
+    for (let i = 0; i < 4; i++) await leader.put(`k${i}`, "a secret value");
+    const { slowRequests } = await reportOf(leader);
+    const total = (phase: "syncMs" | "durationMs"): number => slowRequests.reduce((sum, request) => sum + request[phase], 0);
+    assert.ok(total("syncMs") > 0.6 * total("durationMs"), JSON.stringify(slowRequests));
+    assert.ok(
+      logs.some(({ message, fields }) => message === "slow request" && fields["key"] === "k0" && fields["operation"] === "put"),
+    );
+    assert.doesNotMatch(JSON.stringify([logs, slowRequests]), /secret/);
+  });
+
+test("a slow write or read blames slow peers, on the leader and on a follower", async (context) => {
+  const { cluster, leader, follower, other } = await start(context, { slowRequestMs: 100 });
+  for (const { name } of [follower, other]) cluster.link(leader.name, name, { delayMs: 200 });
+  for (const member of [leader, follower]) {
+    await Promise.all([member.put("write", "v"), member.put("second", "v")]);
+    await member.get("read", { consistency: "linearizable" });
+    assert.equal((await assertBlames(member, "write", "replicationMs")).count, 2);
+    assert.equal((await assertBlames(member, "read", "replicationMs")).operation, "get");
+  }
+});
+
+test("a slow request blames a blocked node thread, whether it was blocked before or after the proposal", async (context) => {
+  const { cluster, leader, follower, other } = await start(context);
+  for (const { name } of [follower, other]) cluster.link(leader.name, name, { delayMs: 10 });
+  for (const key of ["before", "after"]) {
+    const put = leader.put(key, "v");
+    if (key === "after") await cluster.clock.advance(5);
+    cluster.pause(leader.name);
+    await cluster.clock.advance(700);
+    cluster.resume(leader.name);
+    await put;
+    await assertBlames(leader, key, "queueMs");
+  }
+});
+
+test("a call that times out is logged with its error, and a read that waits for a revision blames applying", async (context) => {
+  const { cluster, leader, follower, other } = await start(context);
+  await assert.rejects(follower.range({ prefix: "future" }, { minRevision: 1_000, timeoutMs: 400 }), { code: "TIMEOUT" });
+  await assertBlames(follower, "future", "applyMs");
+  cluster.partition([leader.name], [follower.name, other.name]);
+  await assert.rejects(leader.put(Uint8Array.of(0x61, 0x0a, 0xff), "v", { timeoutMs: 400 }), { code: "TIMEOUT" });
+  assert.equal((await assertBlames(leader, "a\\x0a\\xff", "replicationMs")).error, "TIMEOUT");
+});
+
+test("the slow-request log is rate-limited, and says how many requests it suppressed", async (context) => {
+  const { cluster, leader, follower, other, logs } = await start(context, { slowRequestMs: 100 });
+  for (const { name } of [follower, other]) cluster.link(leader.name, name, { delayMs: 150 });
+  logs.length = 0;
+  for (let i = 0; i < 20; i++) await leader.put("k", "v");
+  await cluster.clock.advance(10_000);
+  assert.equal(logs.filter(({ message }) => message === "slow request").length, SLOW_REQUESTS_PER_WINDOW);
+  assert.deepEqual(logs.at(-1)?.fields, { suppressed: 20 - SLOW_REQUESTS_PER_WINDOW });
+  assert.match(await leader.metrics(), /^d_engine_slow_requests_total 20$/m);
+});
+
+test("only root may read diagnostics, and a slow write names its user", async (context) => {
+  const { cluster, leader } = await start(context, { slowRequestMs: 40 }, 1);
+  await leader.auth.addRole({ name: "writer", permissions: [{ target: { prefix: "k" }, access: "readwrite" }] });
+  await leader.auth.addUser({ name: "alice", roles: ["writer"] });
+  await assert.rejects(leader.as("alice").maintenance.diagnostics(), { code: "PERMISSION_DENIED" });
+  cluster.disk(leader.name, "slow");
+  await leader.as("alice").put("k", "v");
+  assert.equal((await assertBlames(leader, "k", "syncMs")).user, "alice");
+});
+
+test("logs and events name members by name", async (context) => {
+  const { cluster, leader, follower, other, logs } = await start(context);
+  await leader.cluster.moveLeader(follower.memberId);
+  await cluster.crash(other.name);
+  await cluster.clock.advance(10_000);
+  await follower.cluster.remove(other.memberId);
+  const { events } = await reportOf(follower);
+  assert.ok(events.some(({ message }) => message === `${other.name} was removed`));
+  assert.ok(logs.some(({ message, fields }) => message === "leader" && fields["leader"] === follower.name));
+  // Scripts that were written for etcd look for this field.
+  const text = JSON.stringify([logs, events], (name, value: unknown) => (name === "remote-peer-id" ? undefined : value));
+  for (const { memberId } of [leader, follower, other]) assert.ok(!text.includes(memberId), text);
+});

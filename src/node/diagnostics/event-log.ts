@@ -1,0 +1,78 @@
+/** Retains a member's recent events: its log messages, and the changes of its status. */
+import type { Clock } from "../../host/clock.ts";
+import type { MemberEvent } from "../../protocol/diagnostics-messages.ts";
+import { withMemberNames, withMemberNamesInFields } from "../../protocol/member-names.ts";
+import type { FromNode, NodeStatus } from "../../protocol/messages.ts";
+import { EVENT_LENGTH_MAX, EVENTS_MAX } from "../limits.ts";
+import { SLOW_REQUEST_MESSAGE } from "./slow-request-log.ts";
+
+/** Messages that repeat what other events or the samples show, and would displace the rest. */
+const SKIPPED_MESSAGES: ReadonlySet<string> = new Set([
+  SLOW_REQUEST_MESSAGE,
+  "more slow requests were not logged",
+  "slow log sync",
+  "established TCP streaming connection with remote peer",
+]);
+
+export class EventLog {
+  /** Oldest first. */
+  readonly recent: MemberEvent[] = [];
+  readonly #clock: Clock;
+  #status: NodeStatus | undefined;
+  #backupError: string | undefined;
+
+  constructor(clock: Clock) {
+    this.#clock = clock;
+  }
+
+  add(level: MemberEvent["level"], message: string): void {
+    this.#add(level, withMemberNames(message, this.#status?.members.members ?? []));
+  }
+
+  onLog({ level, message, fields }: FromNode & { readonly kind: "log" }): void {
+    if (SKIPPED_MESSAGES.has(message)) return;
+    const members = this.#status?.members.members ?? [];
+    const details = Object.entries(withMemberNamesInFields(fields, members)).map(([name, value]) => `${name}: ${value}`);
+    this.#add(level, withMemberNames(message, members) + (details.length === 0 ? "" : ` (${details.join(", ")})`));
+  }
+
+  onStatus(status: NodeStatus): void {
+    const previous = this.#status;
+    this.#status = status;
+    if (previous === undefined) return this.add("info", "started");
+    const { leader, term, state } = status;
+    if (leader !== undefined && (leader !== previous.leader || term !== previous.term))
+      this.add("info", `${leader} is the leader in term ${term}`);
+    else if (leader === undefined && previous.leader !== undefined && term === previous.term)
+      this.add("warn", `lost the leader of term ${term}`);
+    if (previous.members.index > 0) this.#compareMembers(previous, status);
+    if (state.kind === previous.state.kind) return;
+    if (state.kind === "full") this.add("error", `alarm NOSPACE raised: ${state.error.message}`);
+    if (state.kind === "corrupt") this.add("error", "alarm CORRUPT raised");
+    if (state.kind === "failed") this.add("error", `failed: ${state.error.message}`);
+    if (state.kind === "ready" && previous.state.kind === "full") this.add("info", "alarm NOSPACE cleared");
+  }
+
+  /** Called with each report of this member's uploader. */
+  onBackupReport(error: string | undefined): void {
+    if ((error === undefined) === (this.#backupError === undefined)) return;
+    this.#backupError = error;
+    if (error === undefined) this.add("info", "backup has recovered");
+    else this.add("error", `backup is failing: ${error}`);
+  }
+
+  #compareMembers({ members: { members: before } }: NodeStatus, { members: { members: after } }: NodeStatus): void {
+    for (const { id, name, role } of after) {
+      const previousRole = before.find((member) => member.id === id)?.role;
+      if (previousRole !== role)
+        this.#add("info", `${name || id} ${previousRole === undefined ? "was added as" : "is now"} a ${role}`);
+    }
+    for (const { id, name } of before)
+      if (!after.some((member) => member.id === id)) this.#add("info", `${name || id} was removed`);
+  }
+
+  #add(level: MemberEvent["level"], message: string): void {
+    const event = { atMs: Math.round(this.#clock.wallNow()), level, message: message.slice(0, EVENT_LENGTH_MAX) };
+    if (this.recent.push(event) > EVENTS_MAX) this.recent.shift();
+  }
+}
