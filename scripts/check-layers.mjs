@@ -22,6 +22,7 @@ const LAYERS = {
   node: "etcd-snapshot errors.ts version.ts thread-files.ts core core/raft core/kv host storage transport protocol",
   client: "errors.ts version.ts thread-files.ts core core/raft core/kv host storage protocol",
   backup: "errors.ts version.ts thread-files.ts core core/raft core/kv host storage protocol node client",
+  doctor: "client",
   recipes: "errors.ts core host client backup",
   engine:
     "etcd-snapshot errors.ts version.ts thread-files.ts core core/raft core/kv host storage transport protocol node client backup recipes",
@@ -32,7 +33,7 @@ const LAYERS = {
   "index.ts": "errors.ts core/raft storage client backup engine remote sharing",
   "raft.ts": "storage node engine",
   adapters: "errors.ts host client recipes engine",
-  cli: "errors.ts version.ts index.ts core core/kv host rpc client backup recipes engine wire remote sharing server",
+  cli: "errors.ts version.ts index.ts core core/kv host rpc client backup doctor recipes engine wire remote sharing server",
   testing: "errors.ts core core/raft core/kv host storage transport protocol node client engine wire remote server",
 };
 

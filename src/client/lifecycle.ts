@@ -26,8 +26,8 @@ export class Lifecycle {
 
   constructor(options: LifecycleOptions) {
     this.#options = options;
-    const { name, memberId: member, clusterId: cluster, durable, listening } = options.status.node;
-    options.status.log("info", "opened", { name, member, cluster, durable, ...(listening === undefined ? {} : { listening }) });
+    const { name, memberId, clusterId: cluster, durable, listening } = options.status.node;
+    options.status.log("info", "opened", { name, memberId, cluster, durable, ...(listening === undefined ? {} : { listening }) });
   }
 
   get isClosing(): boolean {

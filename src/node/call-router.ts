@@ -239,7 +239,13 @@ export class CallRouter {
       featureLevels: membership.featureLevels(),
       limitsFor,
     });
-    return { ...inspection, ...backup.inspect(), threads: monitor.threads(), slowRequestCount: monitor.slowRequests.total };
+    return {
+      ...inspection,
+      ...backup.inspect(),
+      ...backup.lag(),
+      threads: monitor.threads(),
+      slowRequestCount: monitor.slowRequests.total,
+    };
   }
 
   #postFailure(call: CallId, error: EngineError): void {

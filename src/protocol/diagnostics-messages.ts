@@ -73,6 +73,8 @@ export interface MemberReport {
   readonly unresolvedNames: readonly string[];
   readonly certificates: readonly CertificateStatus[];
   readonly backup?: BackupStatus;
+  /** The age of the oldest write that the backup lacks, or 0 if it lacks none. Absent until the first base is stored. */
+  readonly backupLagMs?: number;
   /** The process's open file descriptors and their limit. Reported on Linux only. */
   readonly openFiles: number | undefined;
   readonly openFilesMax: number | undefined;

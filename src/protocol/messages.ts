@@ -391,6 +391,8 @@ export interface NodeInspection {
   readonly backup?: BackupStatus;
   /** Set if this member has the backup settings, but no member has ever reported an upload. */
   readonly backupWarning?: string;
+  /** As in MemberReport. */
+  readonly backupLagMs?: number;
   /** Neither is reported by etcd or by version 0.2. */
   readonly threads?: readonly ThreadDelay[];
   readonly slowRequestCount?: number;

@@ -22,6 +22,7 @@ import {
   type CloseOptions,
   type CollectionOptions,
   type DeleteOptions,
+  type DiagnosticsOptions,
   type DistributeOptions,
   type EngineOptions,
   type HistoryOptions,
@@ -259,6 +260,8 @@ test("an engine and its calls ignore undefined options", async () => {
     const exportOptions: Undefined<ExportOptions> = { ...call, revision: undefined };
     const importOptions: Undefined<ImportOptions> = { ...call, overwrite: undefined, dryRun: undefined };
     assert.equal((await engine.import(engine.export({ all: true }, exportOptions), importOptions)).created, 0);
+    const diagnostics: Undefined<DiagnosticsOptions> = { ...call, sinceMs: undefined };
+    assert.equal((await engine.maintenance.diagnostics(diagnostics)).members.length, 1);
     const keyPage: Undefined<PageOptions> = { ...call, revision: undefined, after: undefined, limit: undefined };
     const children: Undefined<ChildrenOptions> = { ...keyPage, sizes: undefined, delimiter: undefined };
     const search: Undefined<SearchOptions> = { ...keyPage, in: undefined, ignoreCase: undefined };

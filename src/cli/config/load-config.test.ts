@@ -311,7 +311,7 @@ const EFFECTS: Readonly<
     ({ engine }) => engine.peer?.removeAfterMs,
     Number.POSITIVE_INFINITY,
   ],
-  "slow-request-threshold": [["--warning-unary-request-duration", "2s"], ({ engine }) => engine.slowRequestMs, 2_000],
+  "slow-request-threshold": [["--slow-request-threshold", "2s"], ({ engine }) => engine.slowRequestMs, 2_000],
   "finish-upgrade-after": [["--finish-upgrade-after", "1h"], ({ engine }) => engine.finishUpgradeAfterMs, 3_600_000],
   priority: [["--listen-peer-urls", "http://127.0.0.1:2", "--priority", "7"], ({ engine }) => engine.peer?.priority, 7],
   "leave-on-stop": [["--leave-on-stop"], ({ leavesOnStop }) => leavesOnStop, true],

@@ -128,6 +128,7 @@ function backupMetrics(node: NodeInspection | undefined): string[] {
       "When the backup last advanced, as a Unix timestamp.",
       (backup?.lastSuccessAtMs ?? 0) / 1e3,
     ),
+    gauge("d_engine_backup_lag_seconds", "Age of the oldest write that the backup lacks.", (node.backupLagMs ?? 0) / 1e3),
   ];
 }
 

@@ -192,6 +192,7 @@ export class DiagnosticsCalls implements PendingCalls {
       unresolvedNames: transport?.unresolvedNames?.() ?? [],
       certificates,
       ...(backup === undefined ? {} : { backup }),
+      ...(inspection.backupLagMs === undefined ? {} : { backupLagMs: inspection.backupLagMs }),
       threads: monitor.threads(),
       recentSyncs: monitor.sampler.recentSyncs(),
       samples: monitor.sampler.since(sinceMs),

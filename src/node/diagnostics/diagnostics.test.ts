@@ -13,6 +13,8 @@ async function start(context: TestContext, engine: TestClusterOptions["engine"] 
   const leader = await cluster.leader();
   // The first write opens a session.
   for (const member of cluster.engines) await member.put("warm", "up");
+  // The simulated disk is not slow while it has background work.
+  await cluster.clock.advance(5_000);
   const [follower, other] = cluster.engines.filter((member) => member !== leader) as [Engine, Engine];
   return { cluster, logs, leader, follower, other };
 }
@@ -63,6 +65,7 @@ test("any member, and a remote client, reports on all members", async (context) 
 test("diagnostics need no quorum, and say within a second why a member has no report", async (context) => {
   const { cluster, leader, follower, other } = await start(context);
   await cluster.crash(leader.name);
+  await cluster.clock.advance(15_000);
   cluster.pause(other.name);
   await cluster.clock.advance(3_000);
   const startedAt = cluster.clock.now().getTime();
@@ -155,6 +158,7 @@ test("only root may read diagnostics, and a slow write names its user", async (c
   await leader.auth.addRole({ name: "writer", permissions: [{ target: { prefix: "k" }, access: "readwrite" }] });
   await leader.auth.addUser({ name: "alice", roles: ["writer"] });
   await assert.rejects(leader.as("alice").maintenance.diagnostics(), { code: "PERMISSION_DENIED" });
+  await cluster.clock.advance(5_000);
   cluster.disk(leader.name, "slow");
   await leader.as("alice").put("k", "v");
   assert.equal((await assertBlames(leader, "k", "syncMs")).user, "alice");
@@ -169,7 +173,9 @@ test("logs and events name members by name", async (context) => {
   const { events } = await reportOf(follower);
   assert.ok(events.some(({ message }) => message === `${other.name} was removed`));
   assert.ok(logs.some(({ message, fields }) => message === "leader" && fields["leader"] === follower.name));
-  // Scripts that were written for etcd look for this field.
-  const text = JSON.stringify([logs, events], (name, value: unknown) => (name === "remote-peer-id" ? undefined : value));
+  // These fields are meant to hold an ID.
+  const text = JSON.stringify([logs, events], (name, value: unknown) =>
+    /^(?:remote-peer-id|memberId)$/.test(name) ? undefined : value,
+  );
   for (const { memberId } of [leader, follower, other]) assert.ok(!text.includes(memberId), text);
 });

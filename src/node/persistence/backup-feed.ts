@@ -52,6 +52,15 @@ export class BackupFeed implements PolledComponent {
     return backup === undefined ? { backupWarning: `backup is failing: ${error}` } : { backup: { ...backup, error } };
   }
 
+  /** Returns the age of the oldest write that the backup lacks. It is underestimated if that revision has been compacted. */
+  lag(): { readonly backupLagMs?: number } {
+    const { state, environment } = this.#context;
+    const restorable = this.#report?.status.restorableRevision;
+    if (restorable === undefined || state.kv === undefined) return {};
+    const timeMs = state.kv.timeOf(Math.max(restorable + 1, state.kv.readableFrom));
+    return { backupLagMs: timeMs === undefined ? 0 : Math.max(0, Math.round(environment.clock.wallNow() - timeMs)) };
+  }
+
   onPositionCall({ call }: Call<"backupPosition">, now: number): void {
     this.#hasUploader = true;
     this.#reportedAt ??= now;

@@ -9,7 +9,14 @@ function createPair(): readonly [sender: Mailbox, receiver: Mailbox] {
   return [new Mailbox(memory), new Mailbox(memory)];
 }
 
-const write = { kind: "write", call: 2 ** 45, record: Uint8Array.of(1, 2, 3), commands: 2, timeoutMs: 2 ** 53 - 1 } as const;
+const write = {
+  kind: "write",
+  call: 2 ** 45,
+  record: Uint8Array.of(1, 2, 3),
+  commands: 2,
+  timeoutMs: 2 ** 53 - 1,
+  issuedAt: 0.5,
+} as const;
 
 test("a mailbox holds one write until it is taken, and a taken write does not change afterward", () => {
   const [sender, receiver] = createPair();

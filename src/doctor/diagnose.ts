@@ -1,0 +1,212 @@
+/** Derives findings from `maintenance.diagnostics()`. Pure, and free of Node.js's modules. */
+import type { Diagnostics, MemberDiagnostics, MemberReport } from "../client/diagnostics.ts";
+import * as limits from "./limits.ts";
+
+export interface Finding {
+  readonly check:
+    | "leader"
+    | "member"
+    | "corruption"
+    | "disk"
+    | "clock"
+    | "file-descriptors"
+    | "certificate"
+    | "dns"
+    | "shared-host"
+    | "backup"
+    | "quota"
+    | "event-loop";
+  /** "critical" if the cluster is failing requests or risking data, or is about to. */
+  readonly severity: "warning" | "critical";
+  /** The member's name. Absent if the finding concerns the cluster. */
+  readonly member?: string;
+  readonly message: string;
+  /** What to do about it. */
+  readonly advice: string;
+}
+
+type Reporter = MemberDiagnostics & { readonly report: MemberReport };
+type Findings = Iterable<Finding>;
+
+/** Returns the findings, critical ones first. It reads no samples, events or slow requests, so `sinceMs` does not affect it. */
+export function diagnose(diagnostics: Diagnostics): Finding[] {
+  const reporters = diagnostics.members.filter((member): member is Reporter => member.report !== undefined);
+  const memberChecks = [checkCorruption, checkDisk, checkOpenFiles, checkCertificates, checkNames, checkQuota, checkEventLoops];
+  return [
+    ...checkMembers(diagnostics),
+    ...reporters.flatMap(({ name, report }) =>
+      memberChecks.flatMap((check) => Array.from(check(report), (finding) => ({ ...finding, member: name }))),
+    ),
+    ...checkClocks(reporters),
+    ...checkHosts(reporters),
+    ...checkBackup(reporters),
+  ].toSorted((a, b) => Number(b.severity === "critical") - Number(a.severity === "critical"));
+}
+
+function* checkMembers({ leader, members }: Diagnostics): Findings {
+  const voters = members.filter(({ role }) => role !== "learner");
+  const hasQuorum = voters.filter(({ errorKind }) => (errorKind ?? "outdated") === "outdated").length > voters.length / 2;
+  if (leader === undefined)
+    yield {
+      check: "leader",
+      severity: "critical",
+      message: "the cluster has no leader, so writes and linearizable reads fail",
+      advice: "Restart or reconnect a majority of the voters. If they are lost for good, see `d-engine recover --help`.",
+    };
+  for (const { id, name, role, peerAddress, error, errorKind } of members) {
+    if (errorKind === undefined) continue;
+    const advice =
+      errorKind === "outdated"
+        ? "Upgrade it."
+        : `Check that it is running and that ${peerAddress} is reachable from the other members. If it is gone for good, run \`d-engine member remove ${name || id}\`.`;
+    const severity = severityOf(!hasQuorum && role !== "learner" && errorKind !== "outdated");
+    yield { check: "member", severity, member: name || id, message: `could not be examined: ${error}`, advice };
+  }
+}
+
+function* checkCorruption({ alarms }: MemberReport): Findings {
+  if (!alarms.includes("CORRUPT")) return;
+  yield {
+    check: "corruption",
+    severity: "critical",
+    message: "its data differs from the majority's, so it serves no requests",
+    advice: "It repairs itself from the leader. Check its disk and memory, and replace the machine if this recurs.",
+  };
+}
+
+function* checkDisk({ recentSyncs: { p99Ms = 0 }, threads }: MemberReport): Findings {
+  // A disk that hangs completes no sync, and shows only as a write in flight.
+  const longestMs = threads.find(({ thread }) => thread === "disk")?.delayMs ?? 0;
+  const isSlow = p99Ms >= limits.DOCTOR_SYNC_WARNING_MS;
+  const hasStalled = longestMs >= limits.DOCTOR_SYNC_CRITICAL_MS;
+  if (!isSlow && !hasStalled) return;
+  yield {
+    check: "disk",
+    severity: severityOf(hasStalled || p99Ms >= limits.DOCTOR_SYNC_CRITICAL_MS),
+    message: isSlow
+      ? `the disk is slow: WAL syncs took ${formatMs(p99Ms)} at p99 in the last five minutes`
+      : `the disk stalled: a WAL write waited ${formatMs(longestMs)} in the last minute`,
+    advice: "Put the data directory on an SSD that no other busy process uses, or raise the volume's IOPS limit.",
+  };
+}
+
+function* checkOpenFiles({ openFiles = 0, openFilesMax }: MemberReport): Findings {
+  if (openFilesMax === undefined) return;
+  const isExhausted = openFiles >= openFilesMax * limits.DOCTOR_OPEN_FILES_CRITICAL_FRACTION;
+  if (!isExhausted && openFilesMax >= limits.DOCTOR_OPEN_FILES_LIMIT_MIN) return;
+  yield {
+    check: "file-descriptors",
+    severity: severityOf(isExhausted),
+    message: `the file descriptor limit is ${isExhausted ? "nearly reached" : "low"}: ${openFiles} of ${openFilesMax} are in use`,
+    advice: `Raise the hard limit to ${Math.max(65_536, 2 * openFilesMax)} (LimitNOFILE in systemd, --ulimit nofile in Docker), and restart the member.`,
+  };
+}
+
+function* checkCertificates({ certificates, nowMs }: MemberReport): Findings {
+  for (const { use, expiresAtMs, warning } of certificates) {
+    if (warning === undefined) continue;
+    yield {
+      check: "certificate",
+      severity: severityOf(expiresAtMs - nowMs < limits.DOCTOR_CERTIFICATE_CRITICAL_MS),
+      message: `${use === "members" ? "peer" : "client-facing"} TLS: ${warning}`,
+      advice: "Replace the certificate files with valid ones. The member reloads them without a restart.",
+    };
+  }
+}
+
+function* checkNames({ unresolvedNames }: MemberReport): Findings {
+  for (const name of unresolvedNames)
+    yield {
+      check: "dns",
+      severity: "warning",
+      message: `cannot resolve the peer name ${name}`,
+      advice: "Fix the DNS record or this machine's resolver, or restart that peer with an advertised address that resolves.",
+    };
+}
+
+function* checkQuota({ alarms, dataBytes, dataBytesMax, keys, keysMax }: MemberReport): Findings {
+  const isFull = alarms.includes("NOSPACE");
+  const fraction = Math.max(dataBytes / dataBytesMax, keys / keysMax);
+  if (!isFull && fraction < limits.DOCTOR_QUOTA_WARNING_FRACTION) return;
+  const isKeys = keys / keysMax > dataBytes / dataBytesMax;
+  const usage = `${Math.floor(100 * fraction)}% of the quota of ${isKeys ? `${keysMax} keys` : `${dataBytesMax} bytes`} is used`;
+  const option = isKeys ? "limits.keysMax" : "--quota-backend-bytes (limits.dataBytesMax)";
+  yield {
+    check: "quota",
+    severity: severityOf(isFull),
+    message: isFull ? `writes are rejected because the quota or a disk is full; ${usage}` : usage,
+    advice: `${isFull ? "Check the free disk space. " : ""}Delete keys, retain less history, or raise ${option} on every member.`,
+  };
+}
+
+function* checkEventLoops({ threads }: MemberReport): Findings {
+  for (const { thread, delayMs } of threads) {
+    if (thread === "disk" || delayMs < limits.DOCTOR_EVENT_LOOP_WARNING_MS) continue;
+    yield {
+      check: "event-loop",
+      severity: "warning",
+      message: `the ${thread} thread was blocked for ${formatMs(delayMs)} in the last minute`,
+      advice: `Check for CPU throttling and swapping${thread === "node" ? "" : ", and move long synchronous work to a worker thread"}.`,
+    };
+  }
+}
+
+/** Compares each clock with the median, so that the member that is off is named even if it is the one that responded. */
+function* checkClocks(reporters: readonly Reporter[]): Findings {
+  const median = reporters.toSorted((a, b) => a.report.clockOffsetMs - b.report.clockOffsetMs)[(reporters.length - 1) >> 1]!;
+  for (const { name, report } of reporters) {
+    const offsetMs = report.clockOffsetMs - median.report.clockOffsetMs;
+    const certainMs = Math.abs(offsetMs) - report.clockUncertaintyMs - median.report.clockUncertaintyMs;
+    if (certainMs < limits.DOCTOR_SKEW_WARNING_MS) continue;
+    yield {
+      check: "clock",
+      severity: severityOf(certainMs >= limits.DOCTOR_SKEW_CRITICAL_MS),
+      member: name,
+      message: `its clock is ${formatMs(Math.abs(offsetMs))} ${offsetMs > 0 ? "ahead of" : "behind"} that of ${median.name}`,
+      advice: "Synchronize the clocks with NTP. Locks and leases are safe, but schedules, tokens and timestamps are affected.",
+    };
+  }
+}
+
+function* checkHosts(reporters: readonly Reporter[]): Findings {
+  const machineOf = ({ report }: Reporter): string => report.machineId || report.host;
+  const voters = reporters.filter((member) => member.role !== "learner" && machineOf(member) !== "");
+  for (const machine of new Set(voters.map(machineOf))) {
+    const neighbors = voters.filter((voter) => machineOf(voter) === machine);
+    if (neighbors.length < 2) continue;
+    yield {
+      check: "shared-host",
+      severity: "warning",
+      message: `the voters ${neighbors.map(({ name }) => name).join(", ")} run on one machine, and would fail together`,
+      advice: "Run each voter on its own machine. In Kubernetes, use pod anti-affinity on kubernetes.io/hostname.",
+    };
+  }
+}
+
+/** Members without the backup settings know only the leader's last report, so any member's complaint counts. */
+function* checkBackup(reporters: readonly Reporter[]): Findings {
+  const reports = reporters.map(({ report }) => report);
+  const failure = reports.flatMap(({ warnings }) => warnings).find((warning) => warning.startsWith("backup is failing"));
+  const lagMs = Math.max(0, ...reports.map(({ backupLagMs = 0 }) => backupLagMs));
+  const isStale = lagMs >= limits.DOCTOR_BACKUP_LAG_WARNING_MS;
+  if (failure === undefined && !isStale) return;
+  const staleness = isStale ? `the backup is stale: it lacks the writes of the last ${formatMs(lagMs)}` : undefined;
+  yield {
+    check: "backup",
+    severity: severityOf(isStale && failure !== undefined),
+    message: [staleness, failure].filter(Boolean).join("; "),
+    advice:
+      failure === undefined
+        ? "Shorten the backup interval, or check the bandwidth from the leader to the bucket."
+        : "Check that every voter has the backup settings, and that the bucket is reachable and writable with their credentials.",
+  };
+}
+
+function severityOf(isCritical: boolean): Finding["severity"] {
+  return isCritical ? "critical" : "warning";
+}
+
+function formatMs(ms: number): string {
+  if (ms < 1_000) return `${Math.round(ms)} ms`;
+  return ms < 120_000 ? `${(ms / 1_000).toFixed(1)} s` : `${Math.round(ms / 60_000)} minutes`;
+}
