@@ -52,8 +52,8 @@ const MUTANTS: readonly (Edit & { readonly name: string; readonly violates: Soak
     name: "a lock over several names is never released",
     violates: "lock progress",
     file: "recipes/locks/candidate.ts",
-    find: "    const success = names.map(",
-    replace: "    if (names.length > 1) return new Promise(() => {});\n    const success = names.map(",
+    find: "const success = names.map((name) => ({ delete:",
+    replace: "if (names.length > 1) return new Promise(() => {});\n    const success = names.map((name) => ({ delete:",
   },
 ];
 
