@@ -1,4 +1,5 @@
 /** The production environment: the process's clock, randomness, disk and sockets. */
+// oxlint-disable-next-line no-restricted-imports -- this is where the hostname is injected
 import { hostname } from "node:os";
 import { createBufferCollector } from "../host/buffer-collector.ts";
 import { createNodeClock, kernelBootId, monotonicOrigin } from "../host/node-clock.ts";
