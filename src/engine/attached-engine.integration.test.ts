@@ -158,6 +158,7 @@ test("terminating an attached engine's thread ends its leases, and the node keep
       const lease = await engine.lease({ ttlMs: 2_000 });
       await engine.put("thread", "here", { lease });
       const watch = engine.watch({ prefix: "w" });
+      await watch.ready();
       for (let i = 0; i < 100; i++) void engine.put("x" + i, "y").catch(() => {});
       parentPort.postMessage("up");
       for await (const batch of watch) parentPort.postMessage(batch.kind);

@@ -39,6 +39,7 @@ test("Engine.open and serve derive the same options from every variable", async 
     D_ENGINE_REPLACE_AFTER: "5m",
     D_ENGINE_REMOVE_AFTER: "2h",
     D_ENGINE_FINISH_UPGRADE_AFTER: "3h",
+    D_ENGINE_SLOW_REQUEST_THRESHOLD: "2s",
     D_ENGINE_PRIORITY: "7",
     D_ENGINE_HEARTBEAT_INTERVAL: "50",
     D_ENGINE_ELECTION_TIMEOUT: "2s",
