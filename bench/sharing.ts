@@ -1,5 +1,6 @@
 /** Measures an attached process against connect(), and the pause of a takeover against a cold start. */
 import { mkdtempSync, rmSync } from "node:fs";
+import { setTimeout as sleep } from "node:timers/promises";
 import { connect, Engine, type Client } from "d-engine";
 import { NodeProcess } from "../test/support/process-cluster.ts";
 import type { BenchContext } from "./interruptions.ts";
@@ -9,6 +10,8 @@ import { median, round, summarize } from "./report.ts";
 import type { SharingMemberCommand } from "./sharing-member.ts";
 
 const CALLERS = 100;
+/** The owner is killed in a steady state, not while the survivor is still starting. */
+const SETTLE_MS = 500;
 const KEYS = createKeys(10_000);
 const VALUE = Buffer.alloc(VALUE_BYTES, 1);
 
@@ -73,6 +76,7 @@ async function compareTakeover(
     const cold = await owner.request<{ readonly openMs: number; readonly firstWriteMs: number }>({ kind: "open" });
     const survivor = await start();
     await survivor.request({ kind: "open" });
+    await sleep(SETTLE_MS);
     trials.push({ ...cold, pauseMs: await survivor.request<number>({ kind: "kill", pid: owner.pid }) });
     await Promise.all([owner.kill(), survivor.kill()]);
   }

@@ -49,7 +49,7 @@ export async function openNode(
   try {
     // The dynamic imports keep the node's and the storage's code out of a thread that does not run them.
     if (node.replacesLostDisk && node.peer !== undefined) await (await import("./removed-member.ts")).replaceRemovedMember(node);
-    if (openPort !== undefined) return openPort((listener) => openNodeThread(node, workerUrl, listener));
+    if (openPort !== undefined) return openPort((listener, standby) => openNodeThread(node, workerUrl, listener, standby));
     if (thread === "worker") return openNodeThread(node, workerUrl);
     const [{ openInlineNode }, { createInlineEnvironment }] = await Promise.all([
       import("../node/threads/inline-port.ts"),

@@ -7,6 +7,7 @@ import { readHostsFile } from "../host/node-hosts-file.ts";
 import { machineAddresses } from "../host/node-listener.ts";
 import { countOpenFiles, openFilesMax } from "../host/node-open-files.ts";
 import { createNodeRandom } from "../host/node-random.ts";
+import type { StandbyThread } from "../host/node-standby-thread.ts";
 import { createMemoryStorage } from "../storage/memory-storage.ts";
 import type { DiskPort } from "../storage/thread/disk-protocol.ts";
 import { openStorageOn } from "../storage/thread/disk-storage.ts";
@@ -27,8 +28,8 @@ const PEER_LIMITS: Partial<TransportLimits> = {
 };
 
 /** For a node on its own thread, with a disk thread. The worker's bundle therefore omits the disk's code. */
-export function createThreadEnvironment(options: NodeOptions, diskWorkerUrl: string): Environment {
-  const environment = createEnvironment(options, (disk) => openDiskThread({ ...disk, workerUrl: diskWorkerUrl }));
+export function createThreadEnvironment(options: NodeOptions, diskWorkerUrl: string, standbyDisk?: StandbyThread): Environment {
+  const environment = createEnvironment(options, (disk) => openDiskThread({ ...disk, workerUrl: diskWorkerUrl }, standbyDisk));
   return { ...environment, onIteration: createBufferCollector() };
 }
 

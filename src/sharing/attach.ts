@@ -11,7 +11,7 @@ import { openProcessConnection } from "../remote/local/process-connection.ts";
 import { CLIENT_SESSION } from "../wire/remote-protocol.ts";
 import { replaceClose } from "./local-engines.ts";
 import { compareNodeOptions, type OptionsOfProcess } from "./node-options.ts";
-import { ProcessPort } from "./process-port.ts";
+import { ProcessPort, type Successor } from "./process-port.ts";
 
 export interface AttachOptions {
   /** The `processes` subdirectory. */
@@ -22,7 +22,7 @@ export interface AttachOptions {
   /** Ends the wait for that response early. */
   readonly signal?: AbortSignal | undefined;
   /** Omitted by a guest, which never runs the node. */
-  readonly successor?: OptionsOfProcess & { takeOver(signal: AbortSignal): Promise<Engine | undefined> };
+  readonly successor?: OptionsOfProcess & Successor;
 }
 
 /**
@@ -62,7 +62,7 @@ export async function attachToOwner({
   // The port calls these only after the engine has made a call or has reconnected.
   const log = ({ level, message, fields }: LogRecord): void => internals.status.log(level, message, fields);
   const onRestored = (): void => internals.watches.onRestored();
-  const port = new ProcessPort({ directory, clock, connection, controller, takeOver: successor?.takeOver, log, onRestored });
+  const port = new ProcessPort({ directory, clock, connection, controller, successor, log, onRestored });
   const engine = await openEmbeddedEngine(port, clock, {
     ...settings,
     ...owner.limits,

@@ -14,6 +14,11 @@ export const OWNER_POLL_MS = 10;
  * sockets of a killed process one at a time.
  */
 export const DEAD_OWNER_WAIT_MS = 1_000;
+/**
+ * How long the other processes leave a takeover to the standby, which needs about 20 ms to win the
+ * election. It adds to the pause if the standby is blocked or has died too.
+ */
+export const STANDBY_HEAD_START_MS = 50;
 /** Delay after a failed takeover, during which another process may succeed, for example one with a newer version. */
 export const TAKEOVER_RETRY_MS = 1_000;
 /**

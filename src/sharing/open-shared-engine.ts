@@ -11,6 +11,8 @@ import { EngineError, messageOf } from "../errors.ts";
 import { createNodeClock } from "../host/node-clock.ts";
 import { createNodeFileSystem } from "../host/node-file-system.ts";
 import { createNodeRandom } from "../host/node-random.ts";
+import type { StandbyThread } from "../host/node-standby-thread.ts";
+import { preloadNodeThread } from "../node/threads/thread-port.ts";
 import { NODE_SOCKET, PROCESSES_DIRECTORY } from "../protocol/processes/process-messages.ts";
 import type { DataDirectoryLock } from "../storage/data-directory-lock.ts";
 import { ENGINES_PER_PROCESS_MAX, OWNER_POLL_MS, OWNER_WAIT_MS } from "./limits.ts";
@@ -82,20 +84,20 @@ async function openOrAttach(
   const waitMs = resolved.discovery === undefined ? Math.max(OWNER_WAIT_MS, options.waitForDirMs ?? 0) : Number.POSITIVE_INFINITY;
   const deadline = clock.now() + waitMs;
   const { name } = options;
-  const takeOver = async (signal: AbortSignal): Promise<Engine | undefined> => {
+  const takeOver = async (signal: AbortSignal, standby?: StandbyThread): Promise<Engine | undefined> => {
     const election = await tryBecomeOwner(directory);
     // The hidden engine serves no users and runs no recipes.
     const settings = { ...resolved.settings, audit: undefined, sharing: {} };
     // The caller's signal aborts only Engine.open.
     const discovery = resolved.discovery && { ...resolved.discovery, signal };
-    return election && (await openOwner(directory, election, { ...resolved, settings, discovery }, described));
+    return election && (await openOwner(directory, election, { ...resolved, settings, discovery }, described, standby));
   };
   while (clock.now() < deadline) {
     if (resolved.discovery?.signal?.aborted === true) throw abortedError(resolved.discovery.signal, false);
     // Root can reach the socket of another user, but could never take over.
     if (existsSync(join(directory, NODE_SOCKET)) && isOwnDirectory(directory)) {
       const { attachToOwner } = await import("./attach.ts");
-      const successor = { name, options: described, takeOver };
+      const successor = { name, options: described, takeOver, preload: () => preloadNodeThread(resolved.workerUrl) };
       const engine = await attachToOwner({
         directory,
         settings: resolved.settings,

@@ -11,6 +11,7 @@ import type { ResolvedOptions } from "../engine/options/engine-options.ts";
 import { EngineError } from "../errors.ts";
 import { createNodeClock } from "../host/node-clock.ts";
 import { createNodeRandom } from "../host/node-random.ts";
+import type { StandbyThread } from "../host/node-standby-thread.ts";
 import type { NodePort } from "../protocol/messages.ts";
 import { NODE_SOCKET } from "../protocol/processes/process-messages.ts";
 import { Succession } from "../protocol/processes/succession.ts";
@@ -86,6 +87,7 @@ export async function openOwner(
   election: DataDirectoryLock,
   resolved: ResolvedOptions,
   options: NodeOptionValues,
+  standby?: StandbyThread,
 ): Promise<EmbeddedEngine> {
   const { node, settings } = resolved;
   const { requestBytesMax, txnOpsMax, responseBytesMax, keepAliveTtlMsMin, dataBytesMax } = settings;
@@ -99,7 +101,7 @@ export async function openOwner(
   let current: NodePort | undefined;
   const openPort: ResolvedOptions["openPort"] = (open) => {
     succession = new Succession();
-    const port = (current = open({ directory, description, succession: succession.memory, isProvisional }));
+    const port = (current = open({ directory, description, succession: succession.memory, isProvisional }, standby));
     return {
       ...port,
       onMessages: (receive) =>

@@ -8,6 +8,7 @@ import type { CloseOptions, Engine } from "../engine/engine.ts";
 import { asEngineError, EngineError, fromWire, messageOf, toWire } from "../errors.ts";
 import { withUnrefTimers, type Clock, type Timer } from "../host/clock.ts";
 import { createNodeRandom } from "../host/node-random.ts";
+import type { StandbyThread } from "../host/node-standby-thread.ts";
 import { nodeStoppedError, removedError } from "../node/shutdown.ts";
 import { getResponseId, type Call } from "../protocol/call-table.ts";
 import type { FromNode, NodePort, NodeStatus, ToNode } from "../protocol/messages.ts";
@@ -18,7 +19,14 @@ import { createLocalRouter, reconnectToNode } from "../remote/local/local-router
 import type { ProcessConnection } from "../remote/local/process-connection.ts";
 import type { Router } from "../remote/routing/router.ts";
 import { hasThreadFile, leaseThreadFile } from "../thread-files.ts";
-import { LEASE_THREAD_IDLE_MS, TAKEOVER_RETRY_MS } from "./limits.ts";
+import { LEASE_THREAD_IDLE_MS, STANDBY_HEAD_START_MS, TAKEOVER_RETRY_MS } from "./limits.ts";
+
+export interface Successor {
+  /** Starts the node in this process, or resolves with undefined if another is doing so. */
+  takeOver(signal: AbortSignal, standby?: StandbyThread): Promise<Engine | undefined>;
+  /** Loads the node's threads ahead of a takeover. */
+  preload(): StandbyThread;
+}
 
 export interface ProcessPortOptions {
   readonly directory: string;
@@ -26,11 +34,8 @@ export interface ProcessPortOptions {
   /** The first connection, which ends when `controller` aborts. */
   readonly connection: ProcessConnection;
   readonly controller: AbortController;
-  /**
-   * Starts the node in this process, or resolves with undefined if another is doing so. Omitted by a
-   * guest such as the CLI, which also advertises no client addresses.
-   */
-  readonly takeOver: ((signal: AbortSignal) => Promise<Engine | undefined>) | undefined;
+  /** Omitted by a guest such as the CLI, which also advertises no client addresses. */
+  readonly successor: Successor | undefined;
   log(record: LogRecord): void;
   /** Called when the cluster's data does not continue what this engine has seen. */
   onRestored(): void;
@@ -47,6 +52,7 @@ export class ProcessPort implements NodePort {
   #connecting: Promise<ProcessConnection> | undefined;
   #receive: (messages: readonly FromNode[]) => void = () => {};
   #host: Engine | undefined;
+  #standby: StandbyThread | undefined;
   #takingOver: Promise<boolean> | undefined;
   /** State that each new node must be given again. */
   #authSubscription: Call<"subscribeAuth"> | undefined;
@@ -106,7 +112,7 @@ export class ProcessPort implements NodePort {
       else if (this.#failure !== undefined) this.#reject(message, this.#failure);
       else if (message.kind === "subscribeAuth") this.#connection.send((this.#authSubscription = message));
       else if (message.kind !== "announce") this.#router.post(message);
-      else if (this.#options.takeOver !== undefined) this.#connection.send((this.#announcement = message));
+      else if (this.#options.successor !== undefined) this.#connection.send((this.#announcement = message));
     }
   }
 
@@ -130,13 +136,14 @@ export class ProcessPort implements NodePort {
 
   #connect(): Promise<ProcessConnection> {
     if (!this.#connection.isEnded) return Promise.resolve(this.#connection);
-    const { directory, clock, controller, takeOver } = this.#options;
+    const { directory, clock, controller, successor } = this.#options;
     return (this.#connecting ??= reconnectToNode({
       directory,
       clock: withUnrefTimers(clock),
       signal: controller.signal,
-      isSuccessor: takeOver !== undefined,
-      takeOver: takeOver && (() => (this.#takingOver = this.#takeOver(takeOver))),
+      isSuccessor: successor !== undefined,
+      takeOver: successor && (() => (this.#takingOver = this.#takeOver(successor))),
+      takeOverIntervalMs: this.#connection.standby === "other" ? STANDBY_HEAD_START_MS : 0,
     })
       .then((connection) => {
         this.#adopt(connection);
@@ -155,6 +162,11 @@ export class ProcessPort implements NodePort {
 
   #adopt(connection: ProcessConnection): void {
     this.#connection = connection;
+    this.#standby?.close();
+    connection.onStandby = () => {
+      if (!connection.isEnded && connection.standby === "self") this.#standby = this.#options.successor?.preload();
+    };
+    connection.onStandby();
     connection.onNotice = (notice) => (notice.kind === "status" ? this.#onStatus(notice.status) : this.#receive([notice]));
     for (const call of [this.#authSubscription, this.#announcement]) if (call !== undefined) connection.send(call);
     void connection.ended.then(() => {
@@ -163,10 +175,10 @@ export class ProcessPort implements NodePort {
     });
   }
 
-  async #takeOver(takeOver: (signal: AbortSignal) => Promise<Engine | undefined>): Promise<boolean> {
+  async #takeOver(successor: Successor): Promise<boolean> {
     const { clock, controller, log } = this.#options;
     try {
-      const host = await takeOver(controller.signal);
+      const host = await successor.takeOver(controller.signal, this.#standby);
       if (host === undefined) return false;
       // The thread of an earlier node has crashed.
       void this.#host?.close();
@@ -219,11 +231,12 @@ export class ProcessPort implements NodePort {
   }
 
   #mustSucceed(): boolean {
-    return this.#options.takeOver !== undefined && this.#failure === undefined;
+    return this.#options.successor !== undefined && this.#failure === undefined;
   }
 
   async #closeHostAfterTakeover(): Promise<void> {
     await this.#takingOver?.catch(() => {});
+    this.#standby?.close();
     await this.closeHost();
   }
 

@@ -1,11 +1,12 @@
 /** Several processes on one data directory, some of which are killed, paused or blocked. */
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
-import { mkdtempSync, readdirSync, rmSync, writeFileSync } from "node:fs";
+import { cpSync, mkdtempSync, readdirSync, renameSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { after, test, type TestContext } from "node:test";
-import { Engine } from "d-engine";
+import type { Worker } from "node:worker_threads";
+import { Engine, type EngineOptions } from "d-engine";
 import { CliProcess } from "../../src/cli/test/processes.ts";
 import { run } from "../../src/cli/test/run-cli.ts";
 import { freeAddresses } from "../../src/host/node-free-ports.ts";
@@ -21,8 +22,8 @@ const newDirectory = (): string => mkdtempSync(path.join(root, "data-"));
 const ttlMs = 3_600_000;
 const TIMEOUT = { timeout: 120_000 };
 
-async function open(t: TestContext, dataDir: string): Promise<Engine> {
-  const engine = await Engine.open({ dataDir, timeoutMs: 60_000 });
+async function open(t: TestContext, dataDir: string, options: Partial<EngineOptions> = {}): Promise<Engine> {
+  const engine = await Engine.open({ dataDir, timeoutMs: 60_000, ...options });
   t.after(() => engine.close());
   return engine;
 }
@@ -37,6 +38,45 @@ async function assertReleased(engine: Engine): Promise<void> {
 test("processes that start together share one node, and survive kills of its owner under load", TIMEOUT, (t) =>
   killOwners(t, newDirectory(), 2),
 );
+
+/** Collects the threads that this thread starts. One that has exited has the ID -1. */
+function recordThreads(t: TestContext): readonly Worker[] {
+  const threads: Worker[] = [];
+  const record = (thread: Worker): void => void threads.push(thread);
+  process.on("worker", record);
+  t.after(() => process.off("worker", record));
+  return threads;
+}
+
+test("one attached engine at a time preloads the node's thread, and takes over with it", TIMEOUT, async (t) => {
+  const dataDir = newDirectory();
+  const owner = await startSharing(t, { dataDir });
+  const threads = recordThreads(t);
+  const [first, second] = [await open(t, dataDir), await open(t, dataDir)];
+  await second.put("k", "");
+  assert.equal(threads.length, 1);
+  await first.close();
+  await until(() => threads[0]!.threadId === -1 && threads.length === 2);
+  await owner.kill();
+  await second.put("k", "");
+  await (await open(t, dataDir)).put("k", "");
+  assert.equal(threads.length, 2, "neither the takeover nor an engine in the owner's process starts a thread");
+});
+
+test("a standby does not use a thread whose file has been replaced", TIMEOUT, async (t) => {
+  const [dataDir, files] = [newDirectory(), newDirectory()];
+  for (const name of ["worker.mjs", "disk-worker.mjs"]) cpSync(repoPath(`dist/${name}`), path.join(files, name));
+  const workerUrl = path.join(files, "worker.mjs");
+  const owner = await startSharing(t, { dataDir });
+  const threads = recordThreads(t);
+  const engine = await open(t, dataDir, { workerUrl });
+  cpSync(workerUrl, `${workerUrl}.new`);
+  renameSync(`${workerUrl}.new`, workerUrl);
+  await owner.kill();
+  await engine.put("k", "");
+  assert.equal(threads.length, 2);
+  await until(() => threads[0]!.threadId === -1);
+});
 
 test("the locks and jobs of a killed process are released at once, but not its explicit leases", TIMEOUT, async (t) => {
   const dataDir = newDirectory();

@@ -32,6 +32,7 @@ import { checkChoice, checkFlag, checkNumber, checkOptions, checkTimeout, descri
 import { checkBootstrap, checkJoin, checkMemberName } from "./bootstrap.ts";
 import { resolveDiscovery, type ResolvedDiscovery } from "./discovery-options.ts";
 import type { Consistency, NodePort } from "../../protocol/messages.ts";
+import type { StandbyThread } from "../../host/node-standby-thread.ts";
 import type { ProcessListenerOptions } from "../../node/threads/process-listener.ts";
 import type { RecipeHost } from "../../recipes/scope.ts";
 import { computeMemoryLimits } from "./memory-budget.ts";
@@ -349,7 +350,7 @@ export interface ResolvedOptions {
   readonly backup?: ResolvedBackup | undefined;
   readonly discovery?: ResolvedDiscovery | undefined;
   /** Set if other processes may attach. Wraps the start of the node's thread. */
-  readonly openPort?: (open: (listener: ProcessListenerOptions) => NodePort) => NodePort;
+  readonly openPort?: (open: (listener: ProcessListenerOptions, standby?: StandbyThread) => NodePort) => NodePort;
 }
 
 /**

@@ -21,6 +21,7 @@ import {
   PROCESS_PROTOCOL,
   type OwnerDescription,
   type ProcessHello,
+  type StandbyNotice,
   type ToProcess,
 } from "../../protocol/processes/process-messages.ts";
 import { Succession } from "../../protocol/processes/succession.ts";
@@ -66,6 +67,7 @@ export class ProcessListener {
   constructor(options: ProcessListenerOptions, host: ProcessListenerHost) {
     const { directory } = options;
     const succession = new Succession(options.succession);
+    const candidates = new StandbyCandidates();
     const warn = (error: unknown): void =>
       host.notifyOwner({
         kind: "log",
@@ -76,7 +78,7 @@ export class ProcessListener {
     this.#path = `${directory}/${NODE_SOCKET}`;
     this.#isAccepting = !options.isProvisional;
     this.#server = createTcpServer((socket) => {
-      const connection = new AttachedProcess(socket, options.description, succession, host);
+      const connection = new AttachedProcess(socket, options.description, succession, { ...host, candidates });
       this.#connections.set(socket, connection);
       socket.once("close", () => this.#connections.delete(socket));
       if (this.#isAccepting) connection.accept();
@@ -119,18 +121,34 @@ export class ProcessListener {
   }
 }
 
+/** The successors that can be the standby. It is the one that attached first, so that only one spends the memory. */
+class StandbyCandidates {
+  readonly #processes = new Set<AttachedProcess>();
+
+  add(candidate: AttachedProcess): void {
+    this.#processes.add(candidate);
+    candidate.notifyStandby(this.#processes.size === 1 ? "self" : "other");
+  }
+
+  remove(candidate: AttachedProcess): void {
+    if (this.#processes.delete(candidate)) this.#processes.values().next().value?.notifyStandby("self");
+  }
+}
+
+type ConnectionHost = ProcessListenerHost & { readonly candidates: StandbyCandidates };
+
 /** One connection. */
 class AttachedProcess implements AttachmentPort {
   readonly #socket: Socket;
   readonly #description: OwnerDescription;
   readonly #succession: Succession;
-  readonly #host: ProcessListenerHost;
+  readonly #host: ConnectionHost;
   #attachment: Attachment | undefined;
   #isSuccessor = false;
   #isWelcomed = false;
   #isAccepted = false;
 
-  constructor(socket: Socket, description: OwnerDescription, succession: Succession, host: ProcessListenerHost) {
+  constructor(socket: Socket, description: OwnerDescription, succession: Succession, host: ConnectionHost) {
     this.#socket = socket;
     this.#description = description;
     this.#succession = succession;
@@ -147,6 +165,7 @@ class AttachedProcess implements AttachmentPort {
     socket.on("error", () => socket.destroy());
     socket.once("close", () => {
       this.#leaveSuccession();
+      host.candidates.remove(this);
       this.#attachment?.detach();
       host.notifyOwner({ kind: "processDetached" });
     });
@@ -155,6 +174,10 @@ class AttachedProcess implements AttachmentPort {
   accept(): void {
     this.#isAccepted = true;
     this.#attachIfDue();
+  }
+
+  notifyStandby(standby: StandbyNotice["standby"]): void {
+    this.#send([{ kind: "standby", standby }]);
   }
 
   #attachIfDue(): void {
@@ -177,7 +200,7 @@ class AttachedProcess implements AttachmentPort {
     if (this.#socket.writableNeedDrain) this.#socket.pause();
   }
 
-  #onHello({ kind, protocol, isSuccessor }: ProcessHello): void {
+  #onHello({ kind, protocol, isSuccessor, pid }: ProcessHello): void {
     if (kind !== "hello" || this.#isWelcomed) return void this.#socket.destroy();
     const options = Object.fromEntries(
       Object.entries(this.#description.options).map(([name, text]) => [name, digestOption(text)]),
@@ -187,6 +210,8 @@ class AttachedProcess implements AttachmentPort {
     if (isSuccessor && !this.#succession.add()) return void this.#socket.destroy();
     this.#isSuccessor = isSuccessor;
     this.#isWelcomed = true;
+    // An engine in the owner's process would die with it.
+    if (pid !== undefined && pid !== this.#description.pid) this.#host.candidates.add(this);
     this.#attachIfDue();
   }
 

@@ -6,6 +6,7 @@
 import { extname } from "node:path";
 import { MessageChannel, Worker } from "node:worker_threads";
 import { threadEnvironment } from "../../host/node-compile-cache.ts";
+import { StandbyThread } from "../../host/node-standby-thread.ts";
 import { getTransferList } from "./attached-port.ts";
 import type { FromNode, NodePort, ToNode } from "../../protocol/messages.ts";
 import { threadHeapLimits } from "../../host/node-memory.ts";
@@ -14,25 +15,23 @@ import { checkThreadFile, diskThreadFile, nodeThreadFile } from "../../thread-fi
 import { VERSION } from "../../version.ts";
 import { createMailboxMemory, Mailbox, MAILBOX_FILLED } from "./mailbox.ts";
 import type { ProcessListenerOptions } from "./process-listener.ts";
-import type { AcceptRequest, AttachRequest, WorkerStart } from "./worker.ts";
+import type { AcceptRequest, AttachRequest, StandbyStart, WorkerStart } from "./worker.ts";
 
 /** Throws INVALID_ARGUMENT if a worker file is missing. */
-export function openNodeThread(options: NodeOptions, workerUrl: URL | undefined, listener?: ProcessListenerOptions): NodePort {
-  const file = workerUrl ?? nodeThreadFile();
-  const diskFile = workerUrl === undefined ? diskThreadFile() : diskWorkerUrlFor(workerUrl);
+export function openNodeThread(
+  options: NodeOptions,
+  workerUrl: URL | undefined,
+  listener?: ProcessListenerOptions,
+  standby?: StandbyThread,
+): NodePort {
+  const { file, diskFile } = locateThreadFiles(workerUrl);
   checkThreadFile(file);
   if (options.directory !== undefined) checkThreadFile(diskFile);
   const mailboxes = { writes: createMailboxMemory(), responses: createMailboxMemory() };
   const writes = new Mailbox(mailboxes.writes);
   const responses = new Mailbox(mailboxes.responses);
   const start: WorkerStart = { version: VERSION, options, diskWorkerUrl: diskFile.href, listener, mailboxes };
-  const worker = new Worker(file, {
-    workerData: start,
-    execArgv: [],
-    resourceLimits: threadHeapLimits(),
-    env: threadEnvironment(),
-    name: "d-engine",
-  });
+  const worker = standby?.activate(start) ?? spawnNodeThread(file, start);
   let onExit: ((reason: string | undefined) => void) | undefined;
   let reason: string | undefined;
   worker.on("error", (error) => {
@@ -67,10 +66,27 @@ export function openNodeThread(options: NodeOptions, workerUrl: URL | undefined,
   };
 }
 
+/** Loads the threads of a node and its disk for a later openNodeThread(). */
+export function preloadNodeThread(workerUrl: URL | undefined): StandbyThread {
+  const { file, diskFile } = locateThreadFiles(workerUrl);
+  return new StandbyThread(file, () => spawnNodeThread(file, { version: VERSION, diskWorkerUrl: diskFile.href }));
+}
+
+function spawnNodeThread(file: URL, workerData: WorkerStart | StandbyStart): Worker {
+  return new Worker(file, {
+    workerData,
+    execArgv: [],
+    resourceLimits: threadHeapLimits(),
+    env: threadEnvironment(),
+    name: "d-engine",
+  });
+}
+
 /**
  * The disk worker is next to the node's and has the same extension: /app/worker.mjs uses
  * /app/disk-worker.mjs.
  */
-function diskWorkerUrlFor(workerUrl: URL): URL {
-  return new URL(`disk-worker${extname(workerUrl.pathname)}`, workerUrl);
+function locateThreadFiles(workerUrl: URL | undefined): { readonly file: URL; readonly diskFile: URL } {
+  if (workerUrl === undefined) return { file: nodeThreadFile(), diskFile: diskThreadFile() };
+  return { file: workerUrl, diskFile: new URL(`disk-worker${extname(workerUrl.pathname)}`, workerUrl) };
 }

@@ -5,6 +5,8 @@
 import { parentPort, workerData, type MessagePort } from "node:worker_threads";
 import { closeParentPort } from "../../host/node-runtime.ts";
 import { flushCompileCache } from "../../host/node-compile-cache.ts";
+import type { StandbyThread } from "../../host/node-standby-thread.ts";
+import { preloadDiskThread } from "../../storage/thread/disk-thread.ts";
 import { asEngineError, toWire } from "../../errors.ts";
 import { Attachments, type AttachmentPort } from "./attachments.ts";
 import { ProcessListener, type ProcessListenerOptions } from "./process-listener.ts";
@@ -28,6 +30,9 @@ export interface WorkerStart {
   readonly mailboxes: { readonly writes: SharedArrayBuffer; readonly responses: SharedArrayBuffer };
 }
 
+/** The startup data of a standby thread, whose first message is a WorkerStart. */
+export type StandbyStart = Pick<WorkerStart, "version" | "diskWorkerUrl">;
+
 /** Attaches the thread at the other end of this port. */
 export interface AttachRequest {
   readonly attach: MessagePort;
@@ -38,10 +43,20 @@ export interface AcceptRequest {
   readonly acceptProcesses: true;
 }
 
-const port = parentPort;
-if (port !== null) {
+if (parentPort !== null) {
   flushCompileCache();
-  const { version, options, diskWorkerUrl, listener, mailboxes } = workerData as WorkerStart;
+  const port = parentPort;
+  const data = workerData as WorkerStart | StandbyStart;
+  if ("options" in data) runNode(port, data);
+  else {
+    checkThreadVersion(data.version);
+    const disk = preloadDiskThread(new URL(data.diskWorkerUrl));
+    port.once("message", (start: WorkerStart) => runNode(port, start, disk));
+  }
+}
+
+function runNode(port: MessagePort, start: WorkerStart, standbyDisk?: StandbyThread): void {
+  const { version, options, diskWorkerUrl, listener, mailboxes } = start;
   // The mailboxes are used only after the version check, because another version may not have them.
   let responses: Mailbox | undefined;
   let node: Node | undefined;
@@ -58,7 +73,7 @@ if (port !== null) {
   };
   const open = async (): Promise<Node> => {
     checkThreadVersion(version);
-    return Node.open(createThreadEnvironment(options, diskWorkerUrl), options, deliver);
+    return Node.open(createThreadEnvironment(options, diskWorkerUrl, standbyDisk), options, deliver);
   };
   open().then(
     (opened) => {

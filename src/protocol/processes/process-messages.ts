@@ -19,6 +19,14 @@ export interface ProcessHello {
   readonly protocol: number;
   /** Whether it runs the node when the owner stops. The CLI and lease renewal threads do not. */
   readonly isSuccessor: boolean;
+  /** Set by a successor that can be the standby. */
+  readonly pid?: number | undefined;
+}
+
+/** Tells a successor whether it is the standby, which preloads the node's threads and takes over first. */
+export interface StandbyNotice {
+  readonly kind: "standby";
+  readonly standby: "self" | "other";
 }
 
 /** What a node reports about itself to attaching processes. */
@@ -40,7 +48,7 @@ export interface ProcessWelcome extends OwnerDescription {
 }
 
 export type FromProcess = ProcessHello | ToNode;
-export type ToProcess = ProcessWelcome | FromNode;
+export type ToProcess = ProcessWelcome | StandbyNotice | FromNode;
 
 type Shape = { readonly [field: string]: "number" | "string" | "boolean" | "bytes" | "array" | Shape };
 

@@ -10,17 +10,23 @@ export interface ReconnectOptions extends ProcessConnectionOptions {
   readonly clock: Clock;
   /** Called whenever no node listens. Resolves with true if it has started one. */
   readonly takeOver?: (() => Promise<boolean>) | undefined;
+  /** Minimum delay before each call of `takeOver`. Default: 0. */
+  readonly takeOverIntervalMs?: number;
 }
 
 /** Waits until a node accepts a connection. Rejects like openProcessConnection() and `takeOver`, or when the signal aborts. */
 export async function reconnectToNode(options: ReconnectOptions): Promise<ProcessConnection> {
-  const { clock, signal, takeOver } = options;
+  const { clock, signal, takeOver, takeOverIntervalMs = 0 } = options;
   const startedAt = clock.now();
+  let attemptedAt = startedAt;
   for (;;) {
     const connection = await openProcessConnection(options);
     if (connection !== undefined) return connection;
     if (signal.aborted) throw noEndpointError("the engine is closed");
-    if ((await takeOver?.()) === true) continue;
+    if (clock.now() - attemptedAt >= takeOverIntervalMs) {
+      if ((await takeOver?.()) === true) continue;
+      attemptedAt = clock.now();
+    }
     // Polling adds at most a twentieth to a long wait.
     const delayMs = Math.min(Math.max(LOCAL_RECONNECT_MS_MIN, (clock.now() - startedAt) / 20), LOCAL_RECONNECT_MS_MAX);
     await new Promise<void>((resolve) => clock.setTimer(delayMs, resolve));

@@ -3,6 +3,7 @@ import type { Socket } from "node:net";
 import { readBatchSession } from "../../core/batch.ts";
 import { EngineError, fromWire, invalidArgument, messageOf, toWire } from "../../errors.ts";
 import { connectTcp } from "../../host/node-builtins.ts";
+import { RUNTIME } from "../../host/node-runtime.ts";
 import { openSocketDirectory } from "../../host/node-socket-directory.ts";
 import { PROCESS_CALL_BYTES_MAX } from "../../protocol/limits.ts";
 import type { CallId, FromNode, NodeStatus, ToNode } from "../../protocol/messages.ts";
@@ -12,6 +13,7 @@ import {
   PROCESS_PROTOCOL,
   type FromProcess,
   type ProcessWelcome,
+  type StandbyNotice,
   type ToProcess,
 } from "../../protocol/processes/process-messages.ts";
 import { VERSION } from "../../version.ts";
@@ -65,6 +67,10 @@ export class ProcessConnection implements MemberConnection {
   readonly ended: Promise<boolean>;
   /** Receives the messages that respond to no routed call, whether or not there is a listener. */
   onNotice: ((message: FromNode & { readonly kind: "status" | "authUpdate" }) => void) | undefined;
+  /** Which successor the node has chosen as its standby, if any. */
+  standby: StandbyNotice["standby"] | undefined;
+  /** Called when `standby` changes. */
+  onStandby: (() => void) | undefined;
   readonly #socket: Socket;
   readonly #emitter = new ConnectionEmitter(() => this.#write({ kind: "close", timeoutMs: 0 }));
   readonly #onHandshake: (error?: EngineError) => void;
@@ -94,7 +100,10 @@ export class ProcessConnection implements MemberConnection {
         resolve(this.#isReleased);
       }),
     );
-    this.#write({ kind: "hello", protocol: PROCESS_PROTOCOL, isSuccessor });
+    // A standby thread relies on Node.js to queue messages while it has no listener.
+    // oxlint-disable-next-line no-restricted-globals -- the handshake identifies the process
+    const pid = isSuccessor && RUNTIME === "Node.js" ? process.pid : undefined;
+    this.#write({ kind: "hello", protocol: PROCESS_PROTOCOL, isSuccessor, pid });
   }
 
   get limits(): MemberLimits {
@@ -150,6 +159,10 @@ export class ProcessConnection implements MemberConnection {
       this.#firstCall = message.firstCall!;
       this.#socket.unref();
       this.#onHandshake();
+    } else if (message.kind === "standby") {
+      if (this.standby === message.standby) return;
+      this.standby = message.standby;
+      this.onStandby?.();
     } else if (message.kind === "openFailed") this.#onHandshake(fromWire(message.error));
     else if (message.kind === "closed") this.#isReleased = true;
     else if (message.kind === "status") {

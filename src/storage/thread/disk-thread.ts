@@ -4,6 +4,7 @@
  */
 import { MessageChannel, Worker, type MessagePort } from "node:worker_threads";
 import { threadEnvironment } from "../../host/node-compile-cache.ts";
+import { StandbyThread } from "../../host/node-standby-thread.ts";
 import { EngineError, fromWire, toWire } from "../../errors.ts";
 import type { FileSystem } from "../../host/file-system.ts";
 import { createNodeFileSystem } from "../../host/node-file-system.ts";
@@ -29,6 +30,7 @@ import { VERSION } from "../../version.ts";
  */
 export async function openDiskThread(
   options: DiskOptions & { readonly workerUrl?: URL | string | undefined },
+  standby?: StandbyThread,
 ): Promise<DiskPort> {
   const { directory, unsafeNoFsync, waitForDirMs = 0, segmentBytes, store, workerUrl } = options;
   const file = workerUrl === undefined ? diskThreadFile() : new URL(workerUrl);
@@ -45,15 +47,7 @@ export async function openDiskThread(
     requests,
     store,
   };
-  // The thread inherits neither the application's loaders and agents nor its environment.
-  const worker = new Worker(file, {
-    workerData,
-    transferList: [requests],
-    execArgv: [],
-    resourceLimits: { maxYoungGenerationSizeMb: DISK_THREAD_YOUNG_GENERATION_MB },
-    env: threadEnvironment(),
-    name: "disk",
-  });
+  const worker = standby?.activate(workerData, [requests]) ?? spawnDiskThread(file, workerData);
   worker.once("exit", () => requestPort.close());
   return new Promise((resolve, reject) => {
     const onEarlyError = (error: Error): void => reject(threadExitedError(directory, error));
@@ -70,6 +64,23 @@ export async function openDiskThread(
       worker.on("error", () => {});
       reject(fromWire(startup.error));
     });
+  });
+}
+
+/** Loads the disk thread for a later openDiskThread(). */
+export function preloadDiskThread(file: URL): StandbyThread {
+  return new StandbyThread(file, () => spawnDiskThread(file, undefined));
+}
+
+/** The thread inherits neither the application's loaders and agents nor its environment. */
+function spawnDiskThread(file: URL, workerData: DiskWorkerData | undefined): Worker {
+  return new Worker(file, {
+    workerData,
+    transferList: workerData === undefined ? [] : [workerData.requests],
+    execArgv: [],
+    resourceLimits: { maxYoungGenerationSizeMb: DISK_THREAD_YOUNG_GENERATION_MB },
+    env: threadEnvironment(),
+    name: "disk",
   });
 }
 

@@ -38,8 +38,9 @@ export interface DiskWorkerData extends DiskOptions {
 /** The thread's first message, which reports whether the directory could be locked. */
 export type DiskWorkerStartup = { readonly kind: "ready" } | { readonly kind: "failed"; readonly error: WireError };
 
-// If this rejects, the thread exits with that error.
-if (parentPort !== null) void serve(parentPort, workerData as DiskWorkerData);
+// If serve() rejects, the thread exits with that error. A standby thread receives its data later.
+if (workerData === undefined) parentPort?.once("message", (data: DiskWorkerData) => void serve(parentPort!, data));
+else if (parentPort !== null) void serve(parentPort, workerData as DiskWorkerData);
 
 async function serve(port: NonNullable<typeof parentPort>, data: DiskWorkerData): Promise<void> {
   flushCompileCache();
