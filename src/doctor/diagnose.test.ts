@@ -28,6 +28,8 @@ test("a lost member is a warning, and critical once the quorum is lost", async (
   await cluster.clock.advance(5_000);
   const lost = [leader.name, other.name].toSorted().map((name) => `critical member ${name}`);
   assert.deepEqual(await findingsOf(follower), ["critical leader", ...lost]);
+  for (const { advice } of diagnose(await follower.maintenance.diagnostics()))
+    assert.doesNotMatch(advice, /member remove/, "a removal needs a quorum");
 });
 
 test("a nearly full quota is a warning, and critical once it rejects writes", async (context) => {

@@ -31,11 +31,12 @@ type Findings = Iterable<Finding>;
 /** Returns the findings, critical ones first. It reads no samples, events or slow requests, so `sinceMs` does not affect it. */
 export function diagnose(diagnostics: Diagnostics): Finding[] {
   const reporters = diagnostics.members.filter((member): member is Reporter => member.report !== undefined);
+  const isSoleMember = diagnostics.members.length === 1;
   const memberChecks = [checkCorruption, checkDisk, checkOpenFiles, checkCertificates, checkNames, checkQuota, checkEventLoops];
   return [
     ...checkMembers(diagnostics),
     ...reporters.flatMap(({ name, report }) =>
-      memberChecks.flatMap((check) => Array.from(check(report), (finding) => ({ ...finding, member: name }))),
+      memberChecks.flatMap((check) => Array.from(check(report, isSoleMember), (finding) => ({ ...finding, member: name }))),
     ),
     ...checkClocks(reporters),
     ...checkHosts(reporters),
@@ -55,10 +56,11 @@ function* checkMembers({ leader, members }: Diagnostics): Findings {
     };
   for (const { id, name, role, peerAddress, error, errorKind } of members) {
     if (errorKind === undefined) continue;
+    const removal = hasQuorum ? ` If it is gone for good, run \`d-engine member remove ${name || id}\`.` : "";
     const advice =
       errorKind === "outdated"
         ? "Upgrade it."
-        : `Check that it is running and that ${peerAddress} is reachable from the other members. If it is gone for good, run \`d-engine member remove ${name || id}\`.`;
+        : `Check that it is running and that ${peerAddress} is reachable from the other members.${removal}`;
     const severity = severityOf(!hasQuorum && role !== "learner" && errorKind !== "outdated");
     yield { check: "member", severity, member: name || id, message: `could not be examined: ${error}`, advice };
   }
@@ -76,18 +78,24 @@ function* checkCorruption({ alarms }: MemberReport): Findings {
 
 function* checkDisk({ recentSyncs: { p99Ms = 0 }, threads }: MemberReport): Findings {
   // A disk that hangs completes no sync, and shows only as a write in flight.
-  const longestMs = threads.find(({ thread }) => thread === "disk")?.delayMs ?? 0;
+  const longestMs = longestWriteMs(threads);
   const isSlow = p99Ms >= limits.DOCTOR_SYNC_WARNING_MS;
   const hasStalled = longestMs >= limits.DOCTOR_SYNC_CRITICAL_MS;
   if (!isSlow && !hasStalled) return;
+  const symptoms = [
+    isSlow && `WAL syncs took ${formatMs(p99Ms)} at p99 in the last five minutes`,
+    hasStalled && `a WAL write waited ${formatMs(longestMs)} in the last minute`,
+  ];
   yield {
     check: "disk",
     severity: severityOf(hasStalled || p99Ms >= limits.DOCTOR_SYNC_CRITICAL_MS),
-    message: isSlow
-      ? `the disk is slow: WAL syncs took ${formatMs(p99Ms)} at p99 in the last five minutes`
-      : `the disk stalled: a WAL write waited ${formatMs(longestMs)} in the last minute`,
+    message: `the disk is slow: ${symptoms.filter(Boolean).join(", and ")}`,
     advice: "Put the data directory on an SSD that no other busy process uses, or raise the volume's IOPS limit.",
   };
+}
+
+function longestWriteMs(threads: MemberReport["threads"]): number {
+  return threads.find(({ thread }) => thread === "disk")?.delayMs ?? 0;
 }
 
 function* checkOpenFiles({ openFiles = 0, openFilesMax }: MemberReport): Findings {
@@ -139,9 +147,11 @@ function* checkQuota({ alarms, dataBytes, dataBytesMax, keys, keysMax }: MemberR
   };
 }
 
-function* checkEventLoops({ threads }: MemberReport): Findings {
+function* checkEventLoops({ threads }: MemberReport, isSoleMember: boolean): Findings {
   for (const { thread, delayMs } of threads) {
-    if (thread === "disk" || delayMs < limits.DOCTOR_EVENT_LOOP_WARNING_MS) continue;
+    // A sole member may sync on the node's thread, and checkDisk() reports that stall.
+    const diskMs = isSoleMember && thread === "node" ? longestWriteMs(threads) : 0;
+    if (thread === "disk" || delayMs - diskMs < limits.DOCTOR_EVENT_LOOP_WARNING_MS) continue;
     yield {
       check: "event-loop",
       severity: "warning",
