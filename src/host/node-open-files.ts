@@ -14,8 +14,8 @@ export function openFilesMax(): number | undefined {
 /** Returns the number of open descriptors, or undefined if the OS does not report it. */
 export function countOpenFiles(): number | undefined {
   try {
-    // Since Linux 6.2 the directory's size is the count, which saves listing it.
-    return statSync("/proc/self/fd").size || readdirSync("/proc/self/fd").length;
+    // Since Linux 6.2 the directory's size is the count, which saves listing it. A listing includes its own descriptor.
+    return statSync("/proc/self/fd").size || readdirSync("/proc/self/fd").length - 1;
   } catch {
     return undefined;
   }

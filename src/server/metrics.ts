@@ -2,7 +2,6 @@
  * The /metrics endpoint: engine, process and RPC metrics, under etcd's names where dashboards
  * expect them. Calls are counted as they run.
  */
-import { readdirSync } from "node:fs";
 import { setTimeout } from "node:timers/promises";
 import type { Backend } from "./grpc/backend.ts";
 import type { ServedMethod } from "./grpc/handlers.ts";
@@ -10,7 +9,7 @@ import { counter, gauge, histogram, infoGauge, metric, METRICS_CONTENT_TYPE } fr
 import { ETCD_CLUSTER_VERSION, ETCD_VERSION } from "./grpc/versions.ts";
 import type { CallCounters } from "./call-counters.ts";
 import { CODE_NAMES, instrumentMethod } from "./instrumentation.ts";
-import { openFilesMax } from "../host/node-open-files.ts";
+import { countOpenFiles, openFilesMax } from "../host/node-open-files.ts";
 import { METRICS_RENDER_PAUSE_MS } from "./limits.ts";
 
 const GRPC_TYPES: Readonly<Record<ServedMethod["kind"], string>> = {
@@ -130,14 +129,4 @@ function processMetrics(): string[] {
     ...["process_open_fds", "os_fd_used"].map((name) => gauge(name, "Number of open file descriptors.", countOpenFiles())),
     ...["process_max_fds", "os_fd_limit"].map((name) => gauge(name, "Maximum number of open file descriptors.", openFilesMax())),
   ];
-}
-
-/** Returns undefined if the OS does not report it. */
-function countOpenFiles(): number | undefined {
-  try {
-    // Subtract the descriptor used to read the directory.
-    return readdirSync("/proc/self/fd").length - 1;
-  } catch {
-    return undefined;
-  }
 }
