@@ -27,18 +27,21 @@ export function namespaceOption(noun: string): OptionSpec {
 
 /** Returns a function that defines a command of the recipe `noun`. */
 export function recipeCommands(noun: string): (spec: CommandSpec, run: Run) => CliCommand {
-  return (spec, run) => ({
-    spec: { ...spec, options: [...spec.options, namespaceOption(noun), ...REQUEST_OPTIONS] },
+  return (spec, run) =>
+    clientCommand({ ...spec, options: [...spec.options, namespaceOption(noun)] }, (client, line, signal) => {
+      const namespace = line.text("namespace");
+      return run(namespace === undefined ? client : client.namespace(namespace), line, signal);
+    });
+}
+
+/** Defines a command that connects, and prints the result of `run`. */
+export function clientCommand(spec: CommandSpec, run: Run): CliCommand {
+  return {
+    spec: { ...spec, options: [...spec.options, ...REQUEST_OPTIONS] },
     run: (line, io) =>
       withClient(line, io, async ({ client, signal }) => {
-        const namespace = line.text("namespace");
         try {
-          const {
-            json,
-            text,
-            warning,
-            code = EXIT.ok,
-          } = await run(namespace === undefined ? client : client.namespace(namespace), line, signal);
+          const { json, text, warning, code = EXIT.ok } = await run(client, line, signal);
           await printResult(line, io, json, text);
           if (warning !== undefined) io.printStderr(warning);
           return code;
@@ -46,7 +49,7 @@ export function recipeCommands(noun: string): (spec: CommandSpec, run: Run) => C
           throw EngineError.is(error, "INVALID_ARGUMENT") ? usageError(error.message) : error;
         }
       }),
-  });
+  };
 }
 
 export function formatRows(rows: readonly (readonly (string | number)[])[]): string {

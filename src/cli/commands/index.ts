@@ -16,6 +16,7 @@ import { configCheck, configPrint } from "./config.ts";
 import { del } from "./del.ts";
 import { createDevCommand } from "./dev.ts";
 import { distributionCommands } from "./distribution.ts";
+import { doctorCommands } from "./doctor.ts";
 import { elect } from "./elect.ts";
 import { get } from "./get.ts";
 import { history } from "./history.ts";
@@ -59,6 +60,7 @@ export const commands: readonly CliCommand[] = [
   lock,
   elect,
   status,
+  ...doctorCommands,
   tree,
   search,
   ...lockListCommands,

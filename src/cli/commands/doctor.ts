@@ -1,0 +1,128 @@
+/** Commands that examine all members through one of them: findings, slow requests and events. */
+import type { MemberReport } from "../../client/diagnostics.ts";
+import { diagnose, type Finding } from "../../doctor/diagnose.ts";
+import { formatTime, parseTime } from "../../host/time-text.ts";
+import type { CommandLine, CommandSpec } from "../command-line.ts";
+import type { CliCommand } from "../command.ts";
+import { EXIT, usageError } from "../exit.ts";
+import { escapeControlChars, formatCell } from "../output.ts";
+import { clientCommand, formatRows } from "../recipe-command.ts";
+
+const ACCESS_NOTE =
+  "One endpoint reports on all members. With auth enabled, this requires the root role, and a quorum to authenticate.";
+
+const doctor = clientCommand(
+  {
+    name: "doctor",
+    summary: "Check every member for problems, and say what to do about each.",
+    positionals: [],
+    options: [
+      {
+        name: "fail-on",
+        kind: "text",
+        choices: ["warning", "critical"],
+        help: "Exit with status 1 if a finding has at least this severity. Default: warning",
+      },
+    ],
+    notes: [
+      "Checks the quorum, disks, clocks, event loops, file descriptors, certificates, DNS, voter placement, the backup and the quota.",
+      ACCESS_NOTE,
+    ],
+  },
+  async (client, line, signal) => {
+    // Findings do not depend on the members' history, so none is transferred.
+    const diagnostics = await client.maintenance.diagnostics({ sinceMs: Number.MAX_SAFE_INTEGER, signal });
+    const findings = diagnose(diagnostics);
+    const examined = diagnostics.members.flatMap(({ name, report }) => (report === undefined ? [] : name));
+    const criticalCount = findings.filter(({ severity }) => severity === "critical").length;
+    const result = findings.length === 0 ? "no problems found" : `${countOf(findings, "problem")}, ${criticalCount} critical`;
+    const summary = `examined ${examined.length} of ${countOf(diagnostics.members, "member")}: ${result}\n`;
+    const failureCount = line.text("fail-on") === "critical" ? criticalCount : findings.length;
+    return {
+      json: { examined, findings },
+      text: [...findings.map(formatFinding), summary].join("\n"),
+      code: failureCount === 0 ? EXIT.ok : EXIT.negative,
+    };
+  },
+);
+
+function countOf({ length }: readonly unknown[], noun: string): string {
+  return `${length} ${noun}${length === 1 ? "" : "s"}`;
+}
+
+function formatFinding({ severity, check, member = "cluster", message, advice }: Finding): string {
+  return escapeControlChars(`${severity} [${check}] ${member}: ${formatCell(message)}\n  ${advice}\n`);
+}
+
+interface Timeline<Item> extends Pick<CommandSpec, "name" | "summary"> {
+  readonly header: readonly string[];
+  select(report: MemberReport): readonly Item[];
+  toRow(item: Item): readonly (string | number)[];
+}
+
+/** Defines a command that merges one list of every member's report in time order. */
+function timelineCommand<Item extends { readonly atMs: number }>(timeline: Timeline<Item>): CliCommand {
+  return clientCommand(
+    {
+      name: timeline.name,
+      summary: timeline.summary,
+      positionals: [],
+      options: [
+        { name: "since", kind: "text", value: "TIME", help: 'Earliest time, such as "10 minutes ago" or "2026-03-01 14:02"' },
+        { name: "until", kind: "text", value: "TIME", help: "Latest time" },
+      ],
+      notes: ["Members keep only the most recent ones, until they restart. Exits with status 1 if there are none.", ACCESS_NOTE],
+    },
+    async (client, line, signal) => {
+      const sinceMs = timeOf(line, "since") ?? 0;
+      const untilMs = timeOf(line, "until") ?? Number.POSITIVE_INFINITY;
+      if (sinceMs > untilMs) throw usageError("--since must not be later than --until");
+      // The API's bound is exclusive.
+      const { members } = await client.maintenance.diagnostics({ sinceMs: Math.max(0, sinceMs - 1), signal });
+      const items = members
+        .flatMap(({ name, report }) =>
+          report === undefined ? [] : timeline.select(report).map((item) => ({ member: name, ...item })),
+        )
+        .filter(({ atMs }) => atMs <= untilMs)
+        .toSorted((a, b) => a.atMs - b.atMs);
+      const rows = items.map((item) => [formatTime(item.atMs), item.member, ...timeline.toRow(item)]);
+      const missing = members.flatMap(({ id, name, error }) => (error === undefined ? [] : `${name || id} (${error})`));
+      return {
+        json: items,
+        text: items.length === 0 ? "" : formatRows([["time", "member", ...timeline.header], ...rows]),
+        warning: missing.length === 0 ? undefined : escapeControlChars(`no report from ${missing.join(", ")}`),
+        code: items.length === 0 ? EXIT.negative : EXIT.ok,
+      };
+    },
+  );
+}
+
+function timeOf(line: CommandLine, option: string): number | undefined {
+  const text = line.text(option);
+  return text === undefined ? undefined : parseTime(text, `--${option}`, Date.now());
+}
+
+const slowRequests = timelineCommand({
+  name: "slow-requests",
+  summary: "List the recent slow requests of all members, with where the time went.",
+  header: ["total", "queue", "sync", "replication", "apply", "result", "calls", "suppressed", "user", "request"],
+  select: (report) => report.slowRequests,
+  toRow: (slow) => [
+    ...[slow.durationMs, slow.queueMs, slow.syncMs, slow.replicationMs, slow.applyMs].map((ms) => `${Math.round(ms)} ms`),
+    slow.error ?? "ok",
+    slow.count,
+    slow.suppressed,
+    formatCell(slow.user ?? "-"),
+    `${slow.operation} ${formatCell(slow.key ?? "")}`,
+  ],
+});
+
+const events = timelineCommand({
+  name: "events",
+  summary: "List the recent events of all members, such as elections, lost peers and alarms.",
+  header: ["level", "message"],
+  select: (report) => report.events,
+  toRow: ({ level, message }) => [level, formatCell(message)],
+});
+
+export const doctorCommands: readonly CliCommand[] = [doctor, slowRequests, events];
