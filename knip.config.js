@@ -46,6 +46,7 @@ export default {
     "mount",
     "umount",
     "systemd-analyze",
+    "prlimit",
     "systemd-notify",
   ],
   exclude: ["duplicates"],

@@ -41,6 +41,7 @@ s3          micromamba
 dnsmasq     apt-get
 chromium    apt-get
 proxies     apt-get
+monitoring  apt-get
 "
 
 # A recipe runs in its peer's empty directory and calls this with NAME=VALUE pairs.
@@ -87,6 +88,14 @@ install_proxies() {
   # shellcheck disable=SC2086 # one word for each package
   usr/sbin/haproxy -v || as_root env DEBIAN_FRONTEND=noninteractive apt-get install -yq --no-install-recommends $libraries
   provide "PROXY_NGINX=$PWD/usr/sbin/nginx" "PROXY_HAPROXY=$PWD/usr/sbin/haproxy"
+}
+
+install_monitoring() {
+  apt_install strace=strace prlimit=util-linux
+  # Unpacked rather than installed, because Prometheus's package starts a service.
+  apt-get download prometheus libfaketime || { as_root apt-get update -q && apt-get download prometheus libfaketime; }
+  for package in *.deb; do dpkg --extract "$package" .; done
+  provide "PROMETHEUS=$PWD/usr/bin/prometheus" "LIBFAKETIME=$(find "$PWD" -name libfaketimeMT.so.1)"
 }
 
 install_etcd-3.4() {

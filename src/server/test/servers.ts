@@ -16,6 +16,8 @@ export type StopSignal = "SIGTERM" | "SIGKILL";
 export interface ServersOptions {
   /** Returns extra flags for the named member. Default: short timeouts, for a quick election. */
   readonly flags?: (name: string) => readonly string[];
+  /** Returns the environment variables of the named member, if the program is "ours". */
+  readonly environment?: (name: string) => Readonly<Record<string, string>>;
   /** Which listeners use HTTPS. Default: none. */
   readonly tls?: "members" | "clients" | "members and clients";
   /** Path prefix of the directory that holds all data. */
@@ -66,7 +68,7 @@ export class Servers {
       args.push("--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer, "--initial-cluster", cluster, ...flags(name));
       if (program.endsWith(".js")) return new CliProcess(context, ["serve", ...args], { command: [process.execPath, program] });
       return program === "ours"
-        ? new CliProcess(context, ["serve", ...args])
+        ? new CliProcess(context, ["serve", ...args], { environment: options.environment?.(name) ?? {} })
         : new CliProcess(context, args, { command: [program] });
     });
     context.after(async () => {
