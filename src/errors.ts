@@ -90,6 +90,7 @@ export interface WireError {
 
 const BRAND = Symbol.for("d-engine.EngineError");
 
+/** The error of every failed call. See docs/errors.md for each code and what to do about it. */
 export class EngineError<C extends ErrorCode = ErrorCode> extends Error {
   /** "AbortError" for ABORTED, "TimeoutError" for TIMEOUT, and otherwise "EngineError". */
   override readonly name: "EngineError" | "AbortError" | "TimeoutError";

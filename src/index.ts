@@ -14,10 +14,40 @@ import type {
 } from "./engine/restore-options.ts";
 
 export type Engine = EngineInterface;
+/** Opens, restores or recovers an embedded engine. */
 export const Engine: {
+  /**
+   * Starts a node in this process, or attaches to the process on this host that already runs the directory's node
+   * (docs/guides/processes.md). Resolves once the data directory is locked and recovered. It does not wait for a
+   * quorum, so three nodes can be opened one after another.
+   *
+   * Rejects with INVALID_ARGUMENT, also for options that conflict with the running process's; IN_USE, for the port
+   * or a directory that cannot be shared; OVERLOADED, if too many processes are attached; INCOMPATIBLE, if the
+   * directory belongs to another member or cluster or has a newer format; CORRUPT, NO_SPACE, DISK_FAILED or
+   * INTERNAL. A failed call leaves nothing running or locked.
+   */
   open(options?: OpenOptions): Promise<EngineInterface>;
+  /** Creates a data directory from a continuous backup. See docs/guides/backups.md. */
   restore(options: BucketRestoreOptions): Promise<BucketRestoreResult>;
+  /**
+   * Creates a data directory from a snapshot. It verifies the whole snapshot first, never overwrites files, and
+   * leaves nothing behind on failure. It needs enough memory for the data, and runs on the calling thread in short
+   * slices. Pass the same `name` and `bootstrap` to `Engine.open` afterward.
+   *
+   * Rejects with CORRUPT, with the offset; INCOMPATIBLE, if the snapshot exceeds a limit or is from a later version;
+   * INVALID_ARGUMENT, if the directory is not empty; IN_USE, NO_SPACE, DISK_FAILED or ABORTED; or with the error
+   * that `from` throws.
+   */
   restore(options: RestoreOptions): Promise<RestoreResult>;
+  /**
+   * Creates a single-member cluster from a surviving data directory after quorum loss (docs/operations/recovery.md).
+   * It deletes nothing, and supports only key-value data in a built-in store. Open the member with its previous
+   * options, of which `bootstrap` is ignored, and have the others join it. After a crash during recovery, the
+   * directory is CORRUPT until this is called again.
+   *
+   * Rejects with INVALID_ARGUMENT if `from` holds no member that has been part of a cluster or `dataDir` is not
+   * empty, and with IN_USE, CORRUPT, INCOMPATIBLE, NO_SPACE, DISK_FAILED or ABORTED.
+   */
   recover(options: RecoverOptions): Promise<RecoverResult>;
 } = { open: (options) => withEnvironment(options, openSharedEngine), restore: restoreLazily, recover: recoverLazily };
 

@@ -6,7 +6,11 @@ import { openRaftNode } from "./engine/raft-node/open-raft-node.ts";
 import type { RaftNode as RaftNodeInterface, RaftNodeOptions } from "./engine/raft-node/raft-node.ts";
 
 export type RaftNode = RaftNodeInterface;
-export const RaftNode: { open(options: RaftNodeOptions): Promise<RaftNodeInterface> } = { open: openRaftNode };
+/** Opens a node that replicates your own state machine. See docs/guides/state-machines.md. */
+export const RaftNode: {
+  /** Like `Engine.open`, but reads no environment variables. Rejects with INCOMPATIBLE for a key-value directory. */
+  open(options: RaftNodeOptions): Promise<RaftNodeInterface>;
+} = { open: openRaftNode };
 
 export type { ProposeResult, QueryOptions, RaftNodeOptions } from "./engine/raft-node/raft-node.ts";
 export type { Command, OpenStateMachine, StateMachine } from "./node/context/state-machine.ts";

@@ -9,7 +9,8 @@ export type { RateLimitStoreOptions } from "./hit-counter.ts";
 /**
  * Creates a store that all replicas share. Each middleware needs its own store, with its own `name`.
  *
- *   app.use(rateLimit({ limit: 100, windowMs: 60_000, store: createExpressStore(engine, { name: "api" }) }));
+ * @example
+ * app.use(rateLimit({ limit: 100, windowMs: 60_000, store: createExpressStore(engine, { name: "api" }) }));
  */
 export function createExpressStore(client: Client, options?: RateLimitStoreOptions): Store {
   const counter = new HitCounter(client, "express-rate-limit", options);

@@ -21,7 +21,8 @@ type Callback = Parameters<FastifyRateLimitStore["incr"]>[1];
 /**
  * Creates the class of a store that all replicas share.
  *
- *   await app.register(rateLimit, { max: 100, timeWindow: 60_000, store: createFastifyStore(app.engine) });
+ * @example
+ * await app.register(rateLimit, { max: 100, timeWindow: 60_000, store: createFastifyStore(app.engine) });
  */
 export function createFastifyStore(client: Client, options?: RateLimitStoreOptions): FastifyRateLimitStoreCtor {
   const counter = new HitCounter(client, "fastify-rate-limit", options);

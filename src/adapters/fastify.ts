@@ -38,7 +38,8 @@ async function register(app: FastifyInstance, { open, healthPath }: DEnginePlugi
  * Opens a client as `app.engine`. It is closed after the requests in flight have finished, and after
  * the `onClose` hooks of plugins that are registered later.
  *
- *   await app.register(dEnginePlugin, { open: () => Engine.open({ dataDir: "./data" }), healthPath: "/readyz" });
+ * @example
+ * await app.register(dEnginePlugin, { open: () => Engine.open({ dataDir: "./data" }), healthPath: "/readyz" });
  */
 export const dEnginePlugin: FastifyPluginAsync<DEnginePluginOptions> = Object.assign(register, {
   // The properties that fastify-plugin would set. They make the decoration visible outside the plugin, and let other plugins

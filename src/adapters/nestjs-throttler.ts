@@ -8,10 +8,11 @@ export type { RateLimitStoreOptions } from "./hit-counter.ts";
 /**
  * Creates storage that all replicas share.
  *
- *   ThrottlerModule.forRootAsync({
- *     inject: [D_ENGINE],
- *     useFactory: (client: Client) => ({ throttlers: [{ limit: 100, ttl: 60_000 }], storage: createThrottlerStorage(client) }),
- *   });
+ * @example
+ * ThrottlerModule.forRootAsync({
+ *   inject: [D_ENGINE],
+ *   useFactory: (client: Client) => ({ throttlers: [{ limit: 100, ttl: 60_000 }], storage: createThrottlerStorage(client) }),
+ * });
  */
 export function createThrottlerStorage(client: Client, options?: RateLimitStoreOptions): ThrottlerStorage {
   const counter = new HitCounter(client, "nestjs-throttler", options);

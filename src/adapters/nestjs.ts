@@ -158,7 +158,8 @@ export class DEngineModule {
    * Returns a global module that provides the client, the `queues` and DEngineHealth. Decorated
    * methods start when the application has bootstrapped, and stop when it closes.
    *
-   *   DEngineModule.forRoot({ open: () => Engine.open({ dataDir: "./data" }), queues: { mail: {} } })
+   * @example
+   * DEngineModule.forRoot({ open: () => Engine.open({ dataDir: "./data" }), queues: { mail: {} } })
    */
   static forRoot(options: DEngineModuleOptions): DynamicModule {
     checkOptions(options, MODULE_OPTIONS, "options");

@@ -9,8 +9,9 @@ const CLAIMS_PREFIX = "__d-engine/node-cron/";
 /**
  * Creates a coordinator that lets at most one replica run each occurrence of a task.
  *
- *   setRunCoordinator(createRunCoordinator(engine));
- *   schedule("0 3 * * *", backUp, { name: "backup", distributed: true });
+ * @example
+ * setRunCoordinator(createRunCoordinator(engine));
+ * schedule("0 3 * * *", backUp, { name: "backup", distributed: true });
  */
 export function createRunCoordinator(client: Client): RunCoordinator {
   checkClient(client);

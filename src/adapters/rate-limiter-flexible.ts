@@ -18,7 +18,8 @@ const StoreBase: typeof RateLimiterStoreAbstract = untypedStoreBase as typeof Ra
 /**
  * A limiter that all replicas share. Limiters with the same `keyPrefix` share their counters.
  *
- *   const limiter = new RateLimiterDEngine({ storeClient: engine, keyPrefix: "logins", points: 5, duration: 60 });
+ * @example
+ * const limiter = new RateLimiterDEngine({ storeClient: engine, keyPrefix: "logins", points: 5, duration: 60 });
  */
 export class RateLimiterDEngine extends StoreBase {
   readonly #counter: HitCounter;

@@ -121,6 +121,7 @@ export interface Auth {
   addUser(user: NewUser, options?: CallOptions): Promise<void>;
   /** Invalidates the user's tokens and closes the streams opened with them. */
   changePassword(name: string, password: string, options?: CallOptions): Promise<void>;
+  /** Also invalidates the user's tokens. */
   deleteUser(name: string, options?: CallOptions): Promise<void>;
   /** Returns all users, sorted by name. */
   users(options?: CallOptions): Promise<readonly AuthUser[]>;

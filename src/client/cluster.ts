@@ -41,7 +41,11 @@ export interface NewMember {
   readonly role?: "voter" | "learner" | undefined;
 }
 
-/** Leadership and membership operations. */
+/**
+ * Leadership and membership operations. They can be called on any member, and reject with OVERLOADED if 64 others
+ * are pending. A member is too far behind to lead or be promoted if it lacks more than 1,000 entries. See
+ * docs/operations/membership.md.
+ */
 export interface Cluster {
   /**
    * Transfers leadership to `to`, or by default to the most up-to-date voter. Can be called on any
@@ -64,7 +68,8 @@ export interface Cluster {
    * Nodes can also join without this call. It is required when peer connections use no certificates
    * and the new member runs on another machine.
    *
-   * Safe to retry. Rejects with REJECTED if another member has the address.
+   * Safe to retry. Rejects with REJECTED if another member has the address. Without certificates or a join key,
+   * anyone who can reach the peer port and knows the address can claim it.
    */
   add(member: NewMember, options?: CallOptions): Promise<Member>;
   /**
@@ -117,7 +122,9 @@ export interface Status {
   /** The last leader known to this node. */
   readonly leader: MemberId | undefined;
   readonly term: number;
+  /** The highest committed log index. */
   readonly commitIndex: number;
+  /** The highest log index that this node has applied. */
   readonly lastApplied: number;
   /** The latest revision applied by this node. */
   readonly revision: Revision;
@@ -158,7 +165,7 @@ export interface Status {
   readonly limits: readonly LimitStatus[];
 }
 
-/** Maintenance operations. */
+/** Maintenance operations. Except for `compact`, they run on the responding node and need no quorum. */
 export interface Maintenance {
   /** Rejects with UNAVAILABLE if the node has failed. */
   status(options?: CallOptions): Promise<Status>;
@@ -221,14 +228,17 @@ export interface LeaderInfo {
 
 /** The state of a node. */
 export type EngineState =
+  /** Not ready yet. While "catchingUp", the node lacks data that was written while it was down. */
   | {
       readonly kind: "starting";
       readonly phase: "locking" | "replaying" | "loading" | "joining" | "catchingUp";
       readonly progress: number;
     }
+  /** Serving all calls. */
   | { readonly kind: "ready" }
-  /** No leader with a quorum is known. Eventual reads still work. */
+  /** No leader with a quorum is known. Eventual reads still work, if the node has caught up since it was opened. */
   | { readonly kind: "noQuorum" }
+  /** Out of space. Only writes that grow the data are rejected, and the state clears automatically. */
   | { readonly kind: "full"; readonly error: EngineError<"NO_SPACE"> }
   /**
    * This member's data has diverged from the majority's. Its calls reject with UNAVAILABLE until it
@@ -240,5 +250,6 @@ export type EngineState =
    * fixed, close and reopen the engine.
    */
   | { readonly kind: "failed"; readonly error: AnyEngineError }
+  /** Removed from the cluster, so every call rejects with UNAVAILABLE. Delete the directory, or rejoin with `ifWiped`. */
   | { readonly kind: "removed" }
   | { readonly kind: "closed" };

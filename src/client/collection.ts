@@ -55,7 +55,10 @@ export type ItemEvent<T> = { readonly revision: Revision } & (
 /** Has the same lifecycle as a Watch. */
 export interface ItemWatch<T> extends AsyncIterable<ItemEvent<T>>, AsyncDisposable, Pick<Watch, "ready" | "close"> {}
 
-/** Omits invalid documents. Every document it returns is a copy. */
+/**
+ * Omits invalid documents. Every document it returns is a copy. Instances of classes other than arrays, dates,
+ * maps, sets and bytes are shared, and must not be mutated.
+ */
 export interface CollectionView<T> extends BaseView<Item<T>, ItemEvent<T>> {
   get(id: string): Item<T> | undefined;
 }
@@ -63,17 +66,25 @@ export interface CollectionView<T> extends BaseView<Item<T>, ItemEvent<T>> {
 /**
  * `In` is the schema's input type and `Out` its output type. An ID is any non-empty string. Reads
  * and writes reject with INVALID_VALUE if the document fails validation.
+ *
+ * The schema's output is stored, with defaults applied and stripped fields removed. If a transform's output would
+ * not round-trip, the input is stored instead. A document that could not be read back, such as a `Date` in JSON,
+ * is rejected.
  */
 export interface Collection<In, Out = In> {
   readonly name: string;
   get(id: string, options?: ReadOptions): Promise<Item<Out> | undefined>;
+  /** Replaces the whole document. */
   put(id: string, value: In, options?: PutOptions): Promise<PutResult>;
   /** Writes the document only if its ID is unused, and returns whether it did. */
   create(id: string, value: In, options?: Omit<PutOptions, "ignoreLease" | "prevKv">): Promise<boolean>;
   /**
-   * Like Client.update, but resolves with the resulting document. Stored fields that the schema
-   * strips are preserved. Rejects with INVALID_VALUE where that is ambiguous, such as for a changed
-   * array element.
+   * Like `Client.update`, but resolves with the resulting document. Stored fields that the schema strips are
+   * preserved, so that during a rolling deployment an older replica does not erase what a newer one wrote.
+   *
+   * Such fields stay with their object unless `change` removes it, and with unchanged array elements even if those
+   * are reordered. Changing an array element that has them, or moving their object elsewhere, rejects with
+   * INVALID_VALUE and writes nothing.
    */
   update(
     id: string,
@@ -89,7 +100,10 @@ export interface Collection<In, Out = In> {
   view(options?: CallOptions): Promise<CollectionView<Out>>;
   /** Returns a document's key, for use in transaction comparisons. */
   key(id: string): string;
-  /** Validates a document and returns a put operation for use in a transaction. */
+  /**
+   * Validates a document and returns a put operation for use in a transaction. Its key is relative to the client or
+   * namespace that created the collection, so use the `txn` of that one.
+   */
   putOp(id: string, value: In, options?: Omit<PutOptions, keyof CallOptions>): Promise<PutOp>;
   deleteOp(id: string): DeleteOp;
 }

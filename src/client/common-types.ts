@@ -6,7 +6,9 @@ export type Bytes = Uint8Array<ArrayBuffer>;
 /** 16 lowercase hex digits. */
 export type LeaseId = string;
 
+/** Options that every call accepts. */
 export interface CallOptions {
+  /** Aborting it rejects the call with ABORTED. This cancels the wait, not the write. */
   readonly signal?: AbortSignal | undefined;
   /**
    * Deadline for the whole call, including queueing, retries and failover. Defaults to the engine's

@@ -3,25 +3,31 @@ import type { CallOptions, Key, KeyRange, LeaseId, Revision } from "./kv.ts";
 import type { QueueCounts } from "./queue.ts";
 
 /**
- * Results contain only what the caller may read, and are bounded: `more` is true if a limit cut one short. The node
- * does the work in time slices, and stops when `signal` aborts. Against etcd, children() and locks() scan
- * the keys in the client instead, and pausing a schedule works. The other calls reject with UNSUPPORTED.
+ * Results contain only what the caller may read, and are bounded: `more` is true if a limit cut one short. The
+ * node does the work in time slices, and stops when `signal` aborts. Against etcd, children() and locks() scan the
+ * keys in the client instead, and pausing a schedule works. The other calls reject with UNSUPPORTED. In a
+ * namespace, names are relative to it.
  */
 export interface Inspection {
   /**
    * Lists the keys and directories directly under `prefix`, in key order. "" is the root.
    *
-   *   const { children } = await client.inspect.children("config/");
+   * @example
+   * const { children } = await client.inspect.children("config/");
    */
   children(prefix: Key, options?: ChildrenOptions): Promise<ChildrenResult>;
   /**
    * Finds the keys whose name or value contains `text`, which is at most 1,024 bytes and not a pattern.
    *
-   *   const { matches } = await client.inspect.search({ all: true }, "db.internal", { in: "values" });
+   * @example
+   * const { matches } = await client.inspect.search({ all: true }, "db.internal", { in: "values" });
    */
   search(range: KeyRange, text: string, options?: SearchOptions): Promise<SearchResult>;
 
-  /** Lists locks, elections, semaphores and the locks of jobs, by name. Includes those of etcd's clients. */
+  /**
+   * Lists locks, elections, semaphores and the locks of jobs, by name. Includes those of etcd's clients. The cost
+   * depends on the number of leases, not of keys.
+   */
   locks(options?: ListingOptions): Promise<{ readonly locks: readonly LockInfo[]; readonly more: boolean }>;
   /**
    * Lists leases, in no particular order. An administrator sees all of them. A namespace, or any other user, sees

@@ -5,12 +5,16 @@
 import type { CallOptions, Value } from "./kv.ts";
 import type { LockContext, HoldOptions } from "./lock.ts";
 
-/** `holdMsMax` limits each run of the function. */
+/**
+ * `holdMsMax` limits each run of the function. A run that exceeds it loses the lock, and its replica requeues
+ * without waiting for it.
+ */
 export interface JobOptions extends HoldOptions {
   /**
-   * Receives errors thrown by the function, LOST if the lock is lost during a run, and any error
-   * other than an outage that keeps the job from starting. By default, these are emitted as process
-   * warnings.
+   * Receives errors thrown by the function, LOST if the lock is lost during a run, and any error other than an
+   * outage that keeps the job from starting. By default, these are emitted as process warnings. Those are named
+   * `DEngineWarning`. Errors of `onSkipped` are included, but a function that merely propagates the abort of its
+   * signal has not failed.
    */
   readonly onError?: ((error: unknown) => unknown) | undefined;
   /**
@@ -42,10 +46,10 @@ export interface Singleton extends AsyncDisposable {
   /** "stopping" means that the signal has aborted but the function has not settled yet. */
   readonly state: "waiting" | "running" | "stopping" | "closed";
   /**
-   * Aborts the function's signal, waits for the function to settle, and lets another replica take
-   * over. The function itself must therefore not await this. Rejects only on `timeoutMs` or
-   * `signal`, which end the wait; the job still moves to another replica only after the function
-   * settles.
+   * Aborts the function's signal, waits for the function to settle, and lets another replica take over. The function
+   * itself must therefore not await this. Rejects only on `timeoutMs` or `signal`, which end the wait; the job still
+   * moves to another replica only after the function settles. Until then, its `txn` remains usable. There is no
+   * default timeout.
    */
   close(options?: CallOptions): Promise<void>;
 }
@@ -71,7 +75,10 @@ export interface SkippedRun {
 
 /** Exactly one of `cron` and `everyMs` must be given. */
 export interface ScheduleOptions extends JobOptions {
-  /** A cron expression with five fields, or six with leading seconds. */
+  /**
+   * A cron expression with five fields, or six with leading seconds. The syntax is that of the croner package, and a
+   * field can be a start with a step, such as `5/15`.
+   */
   readonly cron?: string | undefined;
   /** Runs at every multiple of this interval since the Unix epoch. At least 10. */
   readonly everyMs?: number | undefined;

@@ -6,7 +6,9 @@ import type { Bytes, LeaseId, CallOptions } from "./common-types.ts";
 export type { Consistency } from "../protocol/messages.ts";
 export type { Bytes, CallOptions, LeaseId } from "./common-types.ts";
 
+/** 1 to 32,768 bytes, sorted in byte order. A string is encoded as UTF-8, and must have no lone surrogate. */
 export type Key = string | Uint8Array;
+/** A string, which is encoded as UTF-8, or bytes. May be empty. */
 export type Value = string | Uint8Array;
 
 /**
@@ -59,13 +61,19 @@ export interface KeyMeta {
    */
   readonly key: string;
   readonly keyBytes: Bytes;
+  /** The revision at which the key was created. */
   readonly createRevision: Revision;
+  /** The revision at which the key was last written. */
   readonly modRevision: Revision;
   /** Number of writes to the key since it was created, starting at 1. */
   readonly version: number;
   readonly lease: LeaseId | undefined;
 }
 
+/**
+ * `JSON.stringify` and `console.log` show the key and value as text, or as `keyBase64` and `valueBase64` if
+ * binary.
+ */
 export interface KeyValue extends KeyMeta {
   readonly value: Bytes;
   /** Returns the value as a string. Throws INVALID_ARGUMENT if it is not valid UTF-8. */
@@ -75,27 +83,43 @@ export interface KeyValue extends KeyMeta {
 }
 
 export interface RangeOptions extends ReadOptions {
-  /** Maximum number of key-values to return. `more` indicates whether any were left out. */
+  /**
+   * Maximum number of key-values to return. `more` indicates whether any were left out. The default, 0, means no
+   * limit.
+   */
   readonly limit?: number | undefined;
+  /** Defaults to "key". */
   readonly sortBy?: "key" | "version" | "createRevision" | "modRevision" | "value" | undefined;
+  /** Defaults to "ascending". */
   readonly order?: "ascending" | "descending" | undefined;
+  /** Omits the values, so results have no `value`, `text()` or `json()`. */
   readonly keysOnly?: boolean | undefined;
+  /** Omits keys that were last written before this revision. */
   readonly minModRevision?: Revision | undefined;
+  /** Omits keys that were last written after this revision. */
   readonly maxModRevision?: Revision | undefined;
+  /** Omits keys that were created before this revision. */
   readonly minCreateRevision?: Revision | undefined;
+  /** Omits keys that were created after this revision. */
   readonly maxCreateRevision?: Revision | undefined;
 }
 
 export interface RangeResult<T extends KeyMeta = KeyValue> {
   readonly kvs: readonly T[];
   readonly more: boolean;
-  /** Total number of keys in the range, including those not in `kvs`. */
+  /** Total number of keys in the range, regardless of `limit` and the revision filters. */
   readonly count: number;
   /** The revision at which the range was read. A watch from the next revision misses nothing. */
   readonly revision: Revision;
 }
 
-/** A range streamed from one revision in bounded memory. Breaking out of the loop closes it. */
+/**
+ * A range streamed from one revision in bounded memory. Breaking out of the loop closes it. It can be iterated
+ * once, and a node serves 10,000 at a time.
+ *
+ * A scan pins its revision. If it is left unread for a minute, or its node installs a snapshot after a long
+ * partition, it may fail with COMPACTED and must be restarted.
+ */
 export interface Scan<T extends KeyMeta = KeyValue> extends AsyncIterable<T>, AsyncDisposable {
   /** Resolves with the revision once it is known. */
   ready(): Promise<{ readonly revision: Revision }>;
@@ -104,17 +128,21 @@ export interface Scan<T extends KeyMeta = KeyValue> extends AsyncIterable<T>, As
 
 export interface PutOptions extends CallOptions {
   /**
-   * Attaches the key to a lease, deleting it when the lease ends. Rejects with NOT_FOUND if the
-   * lease does not exist.
+   * Attaches the key to a lease, deleting it when the lease ends. Rejects with NOT_FOUND if the lease does not
+   * exist. Cannot be combined with `ttlMs`.
    */
   readonly lease?: LeaseId | Lease | undefined;
-  /** The key expires after this TTL unless it is written again. */
+  /**
+   * The key expires after this TTL unless it is written again. A later put without `ttlMs` clears the TTL. An
+   * integer from 1 to 9,000,000,000,000.
+   */
   readonly ttlMs?: number | undefined;
   /**
    * Keeps the key's current lease. Cannot be combined with `lease` or `ttlMs`. Rejects with
    * NOT_FOUND if the key does not exist.
    */
   readonly ignoreLease?: boolean | undefined;
+  /** Also returns the previous key-value. */
   readonly prevKv?: boolean | undefined;
 }
 
@@ -131,6 +159,10 @@ export interface PutResult {
 }
 
 export interface DeleteOptions extends CallOptions {
+  /**
+   * Also returns the deleted key-values. If they exceed 64 MiB, the keys are deleted, but the call rejects with
+   * OVERLOADED and `mayHaveApplied`.
+   */
   readonly prevKv?: boolean | undefined;
 }
 

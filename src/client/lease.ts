@@ -28,7 +28,10 @@ export interface LeaseOptions extends CallOptions {
    * `heartbeatMs`.
    */
   readonly ttlMs: number;
-  /** Defaults to a random ID. Rejects with ALREADY_EXISTS if the ID is in use. */
+  /**
+   * 1 to 16 lowercase hex digits, not all zero. Defaults to a random ID. Rejects with ALREADY_EXISTS if it is in
+   * use.
+   */
   readonly id?: LeaseId | undefined;
   /**
    * Keeps the lease alive until it is closed. Keep-alives run on the node's thread, so a blocked
@@ -70,11 +73,11 @@ export interface LeaseInfo {
    * message latency from the leader.
    */
   readonly remainingMs: number;
-  /** The attached keys in byte order. Empty unless requested. */
+  /** The attached keys in byte order. Empty unless requested. At most 64 MiB in total. */
   readonly keys: readonly Bytes[];
 }
 
-/** Operations on any lease in the cluster, including those of other clients. */
+/** Operations on any lease in the cluster, including those of other clients. Its reads are linearizable. */
 export interface Leases {
   /** Returns all lease IDs, earliest expiry first. */
   list(options?: CallOptions): Promise<readonly LeaseId[]>;

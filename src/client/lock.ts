@@ -18,7 +18,10 @@ export interface HoldOptions {
   readonly holdMsMax?: number | undefined;
 }
 
-/** `signal` and `timeoutMs` apply only to acquisition and have no effect once the lock is held. */
+/**
+ * `signal` and `timeoutMs` apply only to acquisition and have no effect once the lock is held. When waiting for a
+ * lock or a permit, `timeoutMs` defaults to `ttlMs` plus 5,000.
+ */
 export interface PermitOptions extends HoldOptions, CallOptions {}
 
 export interface LockOptions extends PermitOptions {
@@ -52,7 +55,10 @@ export interface LockContext extends Pick<HeldResource, "signal" | "remainingMs"
 export interface Lock extends HeldResource, LockContext {
   /** Several names are joined with commas. */
   readonly name: string;
-  /** The (first) name, a slash and the lock's lease ID, as in etcd's `concurrency` package. */
+  /**
+   * The (first) name, a slash and the lock's lease ID, as in etcd's `concurrency` package. Unrelated keys under the
+   * name do not block waiters, but many of them slow the lock down.
+   */
   readonly key: string;
   /**
    * Aborts the signal and passes the lock to the next waiter. Rejects if the cluster does not

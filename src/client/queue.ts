@@ -110,7 +110,8 @@ export interface QueueJobContext {
    * Nothing is sent until the handler returns. If a comparison does not hold at that point, or the
    * transaction is rejected, the attempt fails.
    *
-   *   txn({ success: [{ increment: "stats/sent" }, receipts.addOp({ order })] });
+   * @example
+   * txn({ success: [{ increment: "stats/sent" }, receipts.addOp({ order })] });
    */
   txn(txn: { readonly compare?: readonly Comparison[]; readonly success?: readonly Op[] }): void;
   /** If this attempt fails, the job fails without using its remaining attempts. */
@@ -209,9 +210,10 @@ export interface JobPage<Result = unknown> {
 /**
  * A durable job queue. Payloads are stored as JSON, at most 1 MiB each.
  *
- *   const mail = client.queue("mail", { schema: z.object({ to: z.email() }) });
- *   await mail.add({ to: "ann@example.com" }, { attempts: 5 });
- *   mail.work({ concurrency: 10 }, (job, { signal }) => send(job.data, signal));
+ * @example
+ * const mail = client.queue("mail", { schema: z.object({ to: z.email() }) });
+ * await mail.add({ to: "ann@example.com" }, { attempts: 5 });
+ * mail.work({ concurrency: 10 }, (job, { signal }) => send(job.data, signal));
  */
 export interface Queue<In = unknown, Out = In, Result = unknown> {
   readonly name: string;

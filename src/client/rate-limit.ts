@@ -43,8 +43,9 @@ export interface RateLimitResult extends RateLimitWindow {
  * A fixed-window rate limiter that all replicas share. A key is any string. A key longer than 128 bytes is
  * stored as its SHA-256 hash.
  *
- *   const logins = client.rateLimiter("logins", { max: 5, windowMs: 60_000 });
- *   const { allowed, retryAfterMs } = await logins.consume(user);
+ * @example
+ * const logins = client.rateLimiter("logins", { max: 5, windowMs: 60_000 });
+ * const { allowed, retryAfterMs } = await logins.consume(user);
  */
 export interface RateLimiter {
   readonly name: string;

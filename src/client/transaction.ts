@@ -2,11 +2,12 @@
  * Public types for transactions. A transaction is an object literal, from which the result types
  * are inferred.
  *
- *   const { succeeded, results } = await client.txn({
- *     compare: [{ key: "a", version: 0 }],
- *     success: [{ put: "a", value: "1" }],
- *     failure: [{ get: "a" }],
- *   });
+ * @example
+ * const { succeeded, results } = await client.txn({
+ *   compare: [{ key: "a", version: 0 }],
+ *   success: [{ put: "a", value: "1" }],
+ *   failure: [{ get: "a" }],
+ * });
  */
 import type {
   DeleteResult,
@@ -28,10 +29,10 @@ import type { Lease } from "./lease.ts";
 export type Match<T> = T | { readonly not: T } | { readonly lessThan: T } | { readonly greaterThan: T };
 
 /**
- * Compares one key, or every key in a range. If several fields are given, all must hold. For a
- * missing key or empty range, the version and revisions are 0, the lease is "0", and every value
- * comparison fails, even with `not`. Leases are compared as signed 64-bit integers, and values
- * bytewise.
+ * Compares one key, or every key in a range. If several fields are given, all must hold. For a missing key or
+ * empty range, the version and revisions are 0, the lease is "0", and every value comparison fails, even with
+ * `not`. Leases are compared as signed 64-bit integers, and values bytewise. A transaction that only reads may see
+ * a `storeBytes` that is newer than its revision.
  */
 export type Comparison = ({ readonly key: Key } | { readonly range: KeyRange }) & {
   /** Whether the key must exist. For a range, true requires at least one key and false requires none. */
@@ -100,7 +101,12 @@ export interface DeleteOp {
  * neither each other nor another write. If a destination key exists, the transaction rejects with
  * ALREADY_EXISTS. Requires feature level 2.
  *
- *   { move: { prefix: "todo/" }, limit: 10, strip: 5, to: "doing/" }   // todo/a becomes doing/a
+ * A key that is shorter than `strip` or would become too long causes INVALID_ARGUMENT. A move that has a `value`
+ * and lengthens its keys by at most 32 bytes is admitted when the store is full, up to twice the quota. Per-user
+ * and per-prefix limits count its net growth.
+ *
+ * @example
+ * await client.txn({ success: [{ move: { prefix: "todo/" }, limit: 10, strip: 5, to: "doing/" }] }); // todo/a becomes doing/a
  */
 export interface MoveOp {
   readonly move: KeyRange;
@@ -131,8 +137,9 @@ export interface AbortOp {
 }
 
 /**
- * A nested transaction. Its comparisons see the data as it was before the outermost transaction. A
- * transaction that contains one counts as a write, even if it only reads.
+ * A nested transaction. Its comparisons see the data as it was before the outermost transaction. A transaction
+ * that contains one counts as a write, even if it only reads. It shares `limits.txnOpsMax` with its parent, and
+ * can be 16 levels deep.
  */
 export interface TxnOp {
   readonly txn: Txn;
@@ -141,9 +148,9 @@ export interface TxnOp {
 export type Op = GetOp | RangeOp | PutOp | IncrementOp | DeleteOp | MoveOp | AbortOp | TxnOp;
 
 /**
- * Executes `success` if all comparisons hold or there are none, and otherwise `failure`. Operations
- * run in order at one revision, and each sees the writes of earlier ones. A transaction may write
- * each key at most once.
+ * Executes `success` if all comparisons hold or there are none, and otherwise `failure`. Operations run in order
+ * at one revision, and each sees the writes of earlier ones. A transaction may write each key at most once. It
+ * cannot delete a key that it writes, on any path through nested transactions, but deletes may overlap.
  */
 export interface Txn<Success extends readonly Op[] = readonly Op[], Failure extends readonly Op[] = readonly Op[]> {
   readonly compare?: readonly Comparison[];
@@ -178,7 +185,10 @@ type BranchOf<T, Branch extends "success" | "failure"> = T extends { readonly [B
 
 export type OpResults<Ops extends readonly Op[]> = { readonly [I in keyof Ops]: OpResult<Ops[I]> };
 
-/** `results` has one entry per executed operation, in order, typed according to the operation. */
+/**
+ * `results` has one entry per executed operation, in order, typed according to the operation. Entries before the
+ * first write have the preceding revision, and the others have the transaction's own.
+ */
 export type TxnResult<Success extends readonly Op[] = readonly Op[], Failure extends readonly Op[] = readonly Op[]> =
   | { readonly succeeded: true; readonly revision: Revision; readonly results: OpResults<Success> }
   | { readonly succeeded: false; readonly revision: Revision; readonly results: OpResults<Failure> };

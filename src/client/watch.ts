@@ -2,19 +2,31 @@
 import type { Bytes, Revision, KeyValue } from "./kv.ts";
 
 export interface WatchOptions {
-  /** The first revision to deliver. Defaults to the revision after the one returned by `ready()`. */
+  /**
+   * The first revision to deliver. Defaults to the revision after the one returned by `ready()`. If it does not
+   * exist yet, the watch waits for it.
+   */
   readonly fromRevision?: Revision | undefined;
-  /** Starts with a "reset" batch of all matching key-values, followed without a gap by later changes. */
+  /**
+   * Starts with a "reset" batch of all matching key-values, followed without a gap by later changes. Cannot be
+   * combined with `fromRevision`.
+   */
   readonly initial?: boolean | undefined;
+  /** Includes the previous key-value in each event, unless it has been compacted. */
   readonly prevKv?: boolean | undefined;
+  /** Delivers only one kind of event. Defaults to both. */
   readonly only?: "puts" | "deletes" | undefined;
   /**
    * What to do if a revision that the watch needs has been compacted. "throw" (the default) ends
    * the watch with COMPACTED. "reset" yields all matching key-values and continues.
    */
   readonly onGap?: "throw" | "reset" | undefined;
-  /** Requests a "progress" batch after this much idle time. Defaults to 10,000 ms; 0 disables it. */
+  /**
+   * Requests a "progress" batch after this much idle time. Defaults to 10,000 ms; 0 disables it. An unread one is
+   * superseded by the next. Over the network, the interval is at least 100 ms per thousand watches on the server.
+   */
   readonly progressMs?: number | undefined;
+  /** Aborting it ends the watch with ABORTED. */
   readonly signal?: AbortSignal | undefined;
 }
 

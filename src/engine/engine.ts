@@ -5,6 +5,7 @@ import type { Client } from "../client/client.ts";
 import type { LeaderInfo, EngineState } from "../client/cluster.ts";
 
 export interface CloseOptions {
+  /** Leaves the cluster permanently, for scaling down. Defaults to true only with `discovery`. */
   readonly leave?: boolean | undefined;
 }
 
@@ -13,11 +14,18 @@ export interface CloseOptions {
  * unless unref() is called. It installs no signal handlers.
  */
 export interface Engine extends Client {
+  /** This member's name. */
   readonly name: string;
+  /** This member's ID, which is stored in its data directory. */
   readonly memberId: MemberId;
   /** A random ID. Empty until the cluster is bootstrapped or a joining node has become a member. */
   readonly clusterId: ClusterId;
+  /** The node's current state. Disk failures appear here. */
   readonly state: EngineState;
+  /**
+   * Yields the current state, then each change, until the signal aborts or the engine closes. A slow consumer sees
+   * only the latest.
+   */
   stateChanges(options?: { readonly signal?: AbortSignal | undefined }): AsyncIterable<EngineState>;
   /**
    * Resolves once a leader has committed an entry in the current term. Other calls wait for this
@@ -29,9 +37,14 @@ export interface Engine extends Client {
    * and dashboards, but never for mutual exclusion.
    */
   isLeader(): boolean;
+  /** Returns the last Raft leader known to this node. */
   leader(): LeaderInfo | undefined;
+  /** Yields the result of leader() when the leader or its addresses change. */
   leaderChanges(options?: { readonly signal?: AbortSignal | undefined }): AsyncIterable<LeaderInfo | undefined>;
-  /** Returns liveness and readiness, for the application's /livez and /readyz endpoints. */
+  /**
+   * Returns liveness and readiness, for the application's /livez and /readyz endpoints. `live` is false if the node
+   * has failed or is closed. `reasons` explains why it is not ready, and lists unreachable members.
+   */
   health(): { readonly live: boolean; readonly ready: boolean; readonly reasons: readonly string[] };
   /**
    * Returns this member's metrics in the Prometheus text format. They include no process metrics,
@@ -39,20 +52,28 @@ export interface Engine extends Client {
    */
   metrics(): Promise<string>;
   /**
-   * Returns a client restricted to this user's permissions, whether or not auth is enabled, for use
-   * by a plugin or request handler. It guards against mistakes, not against malicious code in the
-   * process. A nonexistent user has no roles. Closing the client closes only what it created.
+   * Returns a client restricted to this user's permissions, whether or not auth is enabled, for use by a plugin or
+   * request handler. It guards against mistakes, not against malicious code in the process. A nonexistent user has
+   * no roles. Closing the client closes only what it created. Even its eventual reads go through the node.
    */
   as(user: string): Client;
   /**
-   * With `leave`, the member first leaves the cluster permanently, which may take an additional
-   * `closeTimeoutMs`. If the others would lose quorum, it stays a member and logs why. The data
-   * directory cannot be reused after leaving. Of several processes that share the directory, only
-   * the last to close leaves.
+   * Shuts down gracefully. Idempotent, never rejects, and settles within `closeTimeoutMs` plus the time to stop two
+   * threads.
+   *
+   * First the signals of locks and jobs abort. Their functions have half of `closeTimeoutMs` to settle and can still
+   * call the engine; the lease of one that takes longer is left to expire. Then the engine transfers leadership,
+   * ends watches, and rejects pending calls with CLOSED, so await or handle those.
+   *
+   * With `leave`, the member first leaves the cluster permanently, which may take an additional `closeTimeoutMs`. If
+   * the others would lose quorum, it stays a member and logs why. It can rejoin with the same directory only with
+   * `ifWiped: "replace"`. Of several processes that share the directory, only the last to close leaves.
    *
    * With `discovery`, `leave` defaults to true, the directory can be reused, and the last replica seals the backup.
    */
   close(options?: CloseOptions): Promise<void>;
+  /** Undoes unref(). */
   ref(): this;
+  /** Lets the process exit while the engine is open. */
   unref(): this;
 }

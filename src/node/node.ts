@@ -161,7 +161,7 @@ export class Node {
 
   /**
    * Recovers the data directory and starts participating in the cluster. Rejects with the errors
-   * that docs/api.md lists for Engine.open.
+   * that are documented for Engine.open.
    */
   static open(environment: Environment, options: NodeOptions, deliver: (messages: readonly FromNode[]) => void): Promise<Node> {
     return Node.#open(environment, options, deliver, undefined)

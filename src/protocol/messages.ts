@@ -26,6 +26,7 @@ import type { UsageLimit } from "../core/kv/auth/usage-limits.ts";
 
 export type { CertificateStatus };
 
+/** How current a read must be. See docs/concepts/consistency.md. */
 export type Consistency = "linearizable" | "lease" | "eventual";
 
 /** As `stalenessMsMax`, this accepts any local state, even before a restarted node has caught up. */

@@ -23,8 +23,10 @@ export interface RemoteClient extends Client {
   /** Undoes unref(). */
   ref(): this;
   /**
-   * Lets the process exit while the client is idle. Calls in flight still keep it alive. Watches
-   * and leases keep working while something else does, and leases expire after the exit.
+   * Lets the process exit while the client is idle. Calls in flight still keep it alive. Watches and leases keep
+   * working while something else does, and leases expire after the exit. A pending lock(), campaign() or
+   * watch.ready() is a call in flight, but a job that waits for its lock is not. The timers of a running job and of
+   * `holdMsMax` keep the process alive.
    *
    * @example
    * const client = (await connect("store:2379")).unref(); // reused by each invocation of a serverless function
@@ -49,8 +51,9 @@ export interface ConnectTlsOptions {
 }
 
 /**
- * The `auth` option of connect(). A token function is called again halfway through a JWT's
- * lifetime, every minute for other tokens, and whenever a server rejects the token.
+ * The `auth` option of connect(). A token function is called again halfway through a JWT's lifetime, every minute
+ * for other tokens, and whenever a server rejects the token. It must return within `connectTimeoutMs`. If it
+ * fails, the old token stays in use and the function is retried twice a second.
  */
 export type ConnectAuthOptions =
   | { readonly username: string; readonly password: string }
@@ -58,15 +61,16 @@ export type ConnectAuthOptions =
 
 export interface ConnectOptions {
   /**
-   * 1 to 64 addresses: "host:port", "http://host[:port]", "https://host[:port]" or "unix:PATH". One
-   * reachable endpoint is enough, because the others are discovered from it. Configured endpoints
-   * are never dropped.
+   * 1 to 64 addresses: "host:port", "http://host[:port]", "https://host[:port]" or "unix:PATH". One reachable
+   * endpoint is enough, because the others are discovered from it. Configured endpoints are never dropped. A URL's
+   * port defaults to 80 or 443, and its path is ignored.
    */
   readonly endpoints: readonly string[];
   /** If false, the client connects only to `endpoints`, and not to the addresses that members advertise. Default: true. */
   readonly discovery?: boolean | undefined;
   /** Enables TLS for addresses without a scheme. With TLS, no member is ever dialed in plaintext. */
   readonly tls?: ConnectTlsOptions | true | undefined;
+  /** Ignored if the server has auth disabled. A token may start with "Bearer ", and has at most 15,360 characters. */
   readonly auth?: ConnectAuthOptions | undefined;
   /**
    * With "auto", the default, etcd's protocol is used only if the first server does not support
@@ -86,8 +90,8 @@ export interface ConnectOptions {
   /** An idle connection is replaced if nothing is received for this long, despite pings. Default: 5,000. */
   readonly pingTimeoutMs?: number | undefined;
   /**
-   * With "worker", the default, the first lease starts a renewal thread. With "inline", no thread
-   * is started.
+   * With "worker", the default, the first lease starts a renewal thread. With "inline", no thread is started. A
+   * blocked application then loses its leases.
    */
   readonly thread?: "worker" | "inline" | undefined;
   /** Receives a record for each connection or leader change. Without it, nothing is logged. */

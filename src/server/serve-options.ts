@@ -64,8 +64,14 @@ export interface ServerTlsOptions {
 
 /** The plain HTTP endpoints, and who may access them. */
 export interface HttpOptions {
+  /**
+   * Additional `Host` names, or "*" for any. Always allowed are IP addresses, the hosts in `advertise`, names
+   * without a dot, and names ending in .local, .localhost, .internal, .test, .svc or .home.arpa.
+   */
   readonly allowedHosts?: readonly string[] | undefined;
+  /** Additional origins whose pages may call the server (CORS), or "*" for any. */
   readonly allowedOrigins?: readonly string[] | undefined;
+  /** Whether to serve etcd's JSON gateway. Default true. */
   readonly gateway?: boolean | undefined;
   /** Who may read /metrics while auth is enabled. Default "open". */
   readonly metrics?: MetricsAccess | undefined;
@@ -83,6 +89,10 @@ export interface ServeOptions {
    * machines requires `tls` or `insecure`. "unix:PATH" is a plaintext Unix domain socket, open to
    * any process with write access to the file. "unixs:PATH" is a Unix domain socket that uses
    * `tls`. "http://host:port" stays plaintext even with `tls`.
+   *
+   * At most 16 addresses. "localhost" binds 127.0.0.1 and ::1, "0.0.0.0" also accepts IPv6, and a stale socket file
+   * is replaced. A port listed with both "http://" and "https://" accepts both, and its plaintext clients need no
+   * certificate.
    */
   readonly listen?: string | readonly string[] | undefined;
   /**
@@ -91,6 +101,7 @@ export interface ServeOptions {
    * this member's peer address.
    */
   readonly advertise?: readonly string[] | undefined;
+  /** TLS for both gRPC and HTTP. */
   readonly tls?: ServerTlsOptions | undefined;
   /** How clients authenticate once auth is enabled: tokens, passwords and certificates. */
   readonly auth?: AuthOptions | undefined;
@@ -131,6 +142,9 @@ export interface ServeOptions {
    * available to the process; 1 if an OpenTelemetry SDK is registered. More than one requires Linux, Node.js 22.12 or later, an engine
    * whose node runs in its own thread, and a d-engine that is not bundled into the application;
    * otherwise only one is used. `Server.serverThreads` reports the actual number.
+   *
+   * Each additional thread uses about 27 MB and is restarted if it exits. Metrics cover all threads. A Unix domain
+   * socket is served by one.
    */
   readonly serverThreads?: number | undefined;
 }

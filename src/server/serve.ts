@@ -44,8 +44,8 @@ export interface Server extends AsyncDisposable {
    */
   renewCertificates(): void;
   /**
-   * Stops accepting connections, waits up to `timeoutMs` (default 5,000) for in-flight calls, then
-   * closes. The engine stays open. Idempotent.
+   * Stops accepting connections, waits up to `timeoutMs` (default 5,000) for in-flight calls, then closes. The
+   * engine stays open. Idempotent. Watches and blocking calls end immediately.
    */
   close(options?: { readonly timeoutMs?: number | undefined }): Promise<void>;
 }

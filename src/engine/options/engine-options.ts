@@ -68,6 +68,7 @@ import {
 } from "../../client/limits.ts";
 import type { CertificateSettings } from "../certificates/certificate-watcher.ts";
 
+/** Where a node listens for other members, and how they authenticate. */
 export interface PeerOptions {
   /**
    * The address to listen on for peer connections, such as "0.0.0.0:2380", or "unix:PATH" for an
@@ -86,26 +87,27 @@ export interface PeerOptions {
    */
   readonly tls?: PeerTlsOptions | undefined;
   /**
-   * An alternative to `tls`: a random secret of at least 32 characters, shared by all members. It
-   * encrypts peer connections, and only nodes that have it can connect or join. Given a list, the
-   * member presents the first key and accepts any of them.
+   * An alternative to `tls`: a random secret of at least 32 characters, shared by all members. It encrypts peer
+   * connections, and only nodes that have it can connect or join. Given a list, the member presents the first key
+   * and accepts any of them. It is the key itself, not a path, and has no spaces. Surrounding whitespace is ignored.
    */
   readonly joinKey?: string | readonly string[] | undefined;
+  /** Allows listening beyond loopback without `tls` or `joinKey`. Anyone who can reach the port can rewrite the log. */
   readonly insecure?: true | undefined;
   /**
-   * A voter that the leader cannot reach for this many milliseconds is demoted and replaced by a
-   * caught-up learner. Defaults to 600,000 (ten minutes); Infinity disables it. The leader's
-   * setting applies.
+   * A voter that the leader cannot reach for this many milliseconds is demoted and replaced by a caught-up learner.
+   * Defaults to 600,000 (ten minutes); Infinity disables it. The leader's setting applies. At least 1,000.
    */
   readonly replaceAfterMs?: number | undefined;
   /**
-   * A learner that the leader cannot reach for this many milliseconds is permanently removed.
-   * Defaults to 86,400,000 (one day); Infinity disables it. The leader's setting applies.
+   * A learner that the leader cannot reach for this many milliseconds is permanently removed. Defaults to 86,400,000
+   * (one day); Infinity disables it. The leader's setting applies. At least 1,000.
    */
   readonly removeAfterMs?: number | undefined;
   /**
-   * Leadership priority, from 0 (the default) to 100. Leadership is transferred to the connected,
-   * caught-up voter with the highest priority.
+   * Leadership priority, from 0 (the default) to 100. Leadership is transferred to the connected, caught-up voter
+   * with the highest priority. That happens after ten election timeouts, and backs off to twenty minutes if the
+   * voter keeps stepping down.
    */
   readonly priority?: number | undefined;
   /** This member's availability zone, such as "eu-west-1a". The leader spreads the voters over the declared zones. */
@@ -113,10 +115,16 @@ export interface PeerOptions {
 }
 
 export interface HistoryOptions {
-  /** Retains history newer than this many milliseconds. With Infinity, age is ignored. */
+  /**
+   * Retains history newer than this many milliseconds. With Infinity, age is ignored. Defaults to one hour. Age is
+   * accurate to a sixtieth of this, and a node that has just opened treats its history as new.
+   */
   readonly ms?: number | undefined;
+  /** Retains this many revisions regardless of age, subject to the two maximums. Defaults to 10,000. */
   readonly revisionsMin?: number | undefined;
+  /** Retains at most this many revisions. Defaults to 1,000,000. */
   readonly revisionsMax?: number | undefined;
+  /** Retains at most this many logical bytes. Defaults to half of `limits.dataBytesMax`. */
   readonly bytesMax?: number | undefined;
 }
 
@@ -131,13 +139,19 @@ export interface LimitOptions {
   readonly dataBytesMax?: number | undefined;
   /** Maximum number of keys. The default and maximum is 16,777,216. Use the same value on all members. */
   readonly keysMax?: number | undefined;
-  /** Maximum request size in bytes, including keys and values. Defaults to 1.5 MiB; at most 16 MiB. */
+  /**
+   * Maximum request size in bytes, including keys and values. Defaults to 1.5 MiB; at most 16 MiB. At least 1,024.
+   * Each operation adds a few tens of bytes.
+   */
   readonly requestBytesMax?: number | undefined;
-  /** Maximum number of in-flight calls. Additional calls reject with OVERLOADED. Defaults to 100,000. */
+  /**
+   * Maximum number of in-flight calls. Additional calls reject with OVERLOADED. Defaults to 100,000. At most
+   * 10,000,000. Some calls have reserved capacity beyond it (docs/auth.md).
+   */
   readonly pendingCallsMax?: number | undefined;
   /**
-   * Maximum number of watches. Defaults to one per 64 KiB of the process's available memory,
-   * clamped to between 1,000 and 1,000,000. A warning is logged at 80%.
+   * Maximum number of watches. Defaults to one per 64 KiB of the process's available memory, clamped to between
+   * 1,000 and 1,000,000. A warning is logged at 80%. Can be set from 0 to 10,000,000.
    */
   readonly watchersMax?: number | undefined;
   /**
@@ -165,10 +179,13 @@ export interface EngineOptions {
   readonly buildStep?: boolean | undefined;
   /**
    * How long to wait for a process that does not share the directory to release it. Defaults to 0, which fails
-   * immediately with IN_USE.
+   * immediately with IN_USE. At most 3,600,000.
    */
   readonly waitForDirMs?: number | undefined;
-  /** This member's name, which is stored with its data. Defaults to the hostname. */
+  /**
+   * This member's name, which is stored with its data. Defaults to the hostname. 1 to 255 characters, without
+   * control characters, "=" or ",". Reopening with another name rejects with INCOMPATIBLE.
+   */
   readonly name?: string | undefined;
   /** If omitted, the node has no peer listener and forms a single-member cluster. */
   readonly peer?: PeerOptions | undefined;
@@ -192,14 +209,15 @@ export interface EngineOptions {
    */
   readonly join?: readonly string[] | undefined;
   /**
-   * Lets identical replicas form one cluster: "s3://bucket/prefix", "file:///directory" or
-   * "dns:name[:port]". It replaces `bootstrap` and `join`. Engine.open then resolves only once this
-   * replica is ready, and close() leaves the cluster. See docs/guides/discovery.md.
+   * Lets identical replicas form one cluster: "s3://bucket/prefix", "file:///directory" or "dns:name[:port]". It
+   * replaces `bootstrap` and `join`. Engine.open then resolves only once this replica is ready, and close() leaves
+   * the cluster. See docs/guides/discovery.md. Not available with "memory:" or a custom `store`.
    */
   readonly discovery?: string | undefined;
   /**
-   * With `discovery`, the ID of a cluster that vanished without being sealed. If it stays unreachable,
-   * a new cluster starts from the backup, and later writes are lost. It has no effect on other clusters.
+   * With `discovery`, the ID of a cluster that vanished without being sealed. If it stays unreachable, a new cluster
+   * starts from the backup, and later writes are lost. It has no effect on other clusters. It also ends the wait for
+   * a bucket that was lost.
    */
   readonly abandonCluster?: string | undefined;
   /** With `discovery`, aborts the wait for a cluster, so that Engine.open rejects with ABORTED. It has no effect afterward. */
@@ -215,8 +233,8 @@ export interface EngineOptions {
    */
   readonly ifWiped?: "fail" | "replace" | undefined;
   /**
-   * "worker" (the default) runs the node on its own threads, so a blocked application does not cost
-   * it leadership. "inline" runs it on this thread, for tests and bundles.
+   * "worker" (the default) runs the node on its own threads, so a blocked application does not cost it leadership.
+   * "inline" runs it on this thread, for tests and bundles. Every fsync then blocks the application.
    */
   readonly thread?: "worker" | "inline" | undefined;
   /** Location of the package's worker.mjs, if it was moved. disk-worker.mjs must be in the same directory. */
@@ -227,10 +245,18 @@ export interface EngineOptions {
    * Where data is stored besides the WAL. "segments" (the default) is a record store in plain
    * files. "memory" keeps the data in memory and writes periodic snapshots. A module provides a
    * custom store (RecordStore in d-engine/storage).
+   *
+   * "memory" writes less to disk but is slower to open. The backend can change at the next open, but only a custom
+   * module can read the data that it wrote.
    */
   readonly store?: "segments" | "memory" | ModuleRef | undefined;
-  /** The election timeout defaults to 1,000 and the heartbeat interval to 100. */
+  /**
+   * A member starts an election after one to two times this long without a leader, or after a quarter of it (at
+   * least 250 ms) if the leader's process has exited. Defaults to 1,000. From 10 to 600,000, and at least three
+   * times `heartbeatMs`.
+   */
   readonly electionTimeoutMs?: number | undefined;
+  /** The interval between the leader's heartbeats, from 1 to 60,000. Defaults to 100. */
   readonly heartbeatMs?: number | undefined;
   /** The default read consistency. Defaults to "linearizable". */
   readonly consistency?: Consistency | undefined;
@@ -238,7 +264,7 @@ export interface EngineOptions {
   readonly allowConsistencyOverride?: boolean | undefined;
   /** Timeout for calls that do not set their own. Defaults to 5,000. */
   readonly timeoutMs?: number | undefined;
-  /** Defaults to 10,000. */
+  /** The time limit for close(), from 0 to 3,600,000. Defaults to 10,000. */
   readonly closeTimeoutMs?: number | undefined;
   /**
    * How long all members must have run a newer version before the cluster enables its new features.
@@ -256,6 +282,7 @@ export interface EngineOptions {
    * the leader's setting applies.
    */
   readonly history?: HistoryOptions | "forever" | undefined;
+  /** The storage quota and other resource limits. See docs/operations/capacity.md. */
   readonly limits?: LimitOptions | undefined;
   /** Receives log records. Without it, nothing is printed. Errors that it throws are ignored. */
   readonly log?: ((record: LogRecord) => void) | undefined;

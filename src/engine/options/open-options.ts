@@ -1,11 +1,14 @@
 /** The public type of the options of Engine.open. settings/with-environment.ts turns them into EngineOptions. */
 import type { EngineOptions, PeerOptions } from "./engine-options.ts";
 
-/** The options that an application passes to Engine.open. `D_ENGINE_*` variables supply those that it omits. */
+/**
+ * The options that an application passes to Engine.open. `D_ENGINE_*` variables supply those that it omits. See
+ * docs/configuration.md.
+ */
 export interface OpenOptions extends Omit<EngineOptions, "dataDir" | "peer"> {
   /**
-   * The data directory, created if missing: a path, a file: URL, or "memory:", which persists nothing.
-   * Defaults to D_ENGINE_DATA_DIR, or else to "d-engine-data" in the working directory.
+   * The data directory, created if missing: a path, a file: URL, or "memory:", which persists nothing. Defaults to
+   * D_ENGINE_DATA_DIR, or else to "d-engine-data" in the working directory. Do not store other files in it.
    */
   readonly dataDir?: string | URL | undefined;
   /** If neither this nor a variable sets a peer option, the node forms a single-member cluster. */

@@ -50,7 +50,7 @@ export interface StateMachine {
    * resolves. If it rejects, the node stops.
    */
   restore(chunks: AsyncIterable<Uint8Array>): Promise<void>;
-  /** Called when the node closes. */
+  /** Called when the node closes. The node waits up to two seconds for it. */
   close?(): void | Promise<void>;
 }
 

@@ -27,7 +27,13 @@ export interface RecordRange {
   readonly reverse?: boolean;
 }
 
-/** Keys are 1 to 255 bytes, and values up to 64 MiB. Invalid arguments are rejected with INVALID_ARGUMENT. */
+/**
+ * Keys are 1 to 255 bytes, and values up to 64 MiB. Invalid arguments are rejected with INVALID_ARGUMENT.
+ *
+ * After a crash, everything before a resolved sync() must be present, and only a suffix of the later batches may
+ * be lost. The store must copy the bytes that it keeps. It runs on the disk thread, so a blocking call stalls the
+ * log. If it throws, the node stops with DISK_FAILED, or with CORRUPT if that is what it threw.
+ */
 export interface RecordStore {
   /** Returns a copy of the value, or undefined if there is no such key. */
   get(key: Uint8Array): Promise<Uint8Array | undefined>;
@@ -37,8 +43,8 @@ export interface RecordStore {
    */
   entries(range: RecordRange): AsyncIterable<readonly (readonly [key: Uint8Array, value: Uint8Array])[]>;
   /**
-   * Writes a batch atomically, even across a machine crash. Once the promise resolves, every read
-   * sees the batch. Batches take effect in call order.
+   * Writes a batch atomically, even across a machine crash. Once the promise resolves, every read sees the batch.
+   * Batches take effect in call order. A batch that cannot be written must change nothing.
    */
   write(batch: RecordBatch): Promise<void>;
   /** Resolves when all previously written batches are durable. */
@@ -60,7 +66,7 @@ export type OpenRecordStore<Options = unknown> = (path: string, options: Options
  * threads. Its default export is called with `options`.
  */
 export interface ModuleRef {
-  /** A file: URL or a package name, not a relative path. */
+  /** A file: URL, an absolute path or a package name. */
   readonly module: string | URL;
   /** Must be compatible with structuredClone(). */
   readonly options?: unknown;
