@@ -3,12 +3,13 @@ import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { test } from "node:test";
 import { ETCD_VERSION } from "../server/grpc/versions.ts";
-import { formatHelp } from "./command-line.ts";
+import { formatHelp, type CommandSpec } from "./command-line.ts";
 import { commands } from "./commands/index.ts";
 import { SETTINGS } from "./config/settings.ts";
 import { EXIT } from "./exit.ts";
 import { VERSION } from "../version.ts";
 import { formatOverview } from "./program.ts";
+import { REQUEST_OPTIONS } from "./remote.ts";
 import { assertGolden } from "./test/golden.ts";
 import { run } from "./test/run-cli.ts";
 import { repoPath } from "../../test/support/paths.ts";
@@ -42,6 +43,13 @@ function aliasRows(): string {
   );
 }
 
+/** Returns a command's help, with a link in place of the options that all client commands share. */
+function section(spec: CommandSpec): string {
+  if (!REQUEST_OPTIONS.every((option) => spec.options.includes(option))) return block(formatHelp(spec));
+  const options = spec.options.filter((option) => !REQUEST_OPTIONS.includes(option));
+  return `${block(formatHelp({ ...spec, options }))}\nAccepts the [client options](#client-options).\n`;
+}
+
 function page(): string {
   return `# The \`d-engine\` CLI
 
@@ -69,7 +77,10 @@ Client commands also work with etcd, and [authenticate](auth.md#from-the-cli) if
 flag runs \`serve\`, for compatibility with the \`etcd\` binary.
 
 ${block(formatOverview())}
-${commands.map(({ spec }) => `## ${spec.name}\n\n${block(formatHelp(spec))}`).join("\n")}
+## Client options
+
+${block(formatHelp({ name: "COMMAND", summary: "Options of the commands that connect to a server.", positionals: [], options: REQUEST_OPTIONS }))}
+${commands.map(({ spec }) => `## ${spec.name}\n\n${section(spec)}`).join("\n")}
 ## etcd's settings
 
 \`serve\` recognizes every flag of etcd 3.4 to 3.7, including its environment variable and configuration file key. Most etcd command lines work
