@@ -24,9 +24,9 @@ function readJson(file) {
  * Returns whether npm's record of installed packages matches package-lock.json. Optional packages
  * for other platforms may be missing, but must not have a different version.
  */
-function isInstalled() {
-  const wanted = readJson(path.join(root, "package-lock.json"))?.packages;
-  const present = readJson(path.join(root, "node_modules/.package-lock.json"))?.packages;
+function isInstalled(directory) {
+  const wanted = readJson(path.join(directory, "package-lock.json"))?.packages;
+  const present = readJson(path.join(directory, "node_modules/.package-lock.json"))?.packages;
   if (wanted === undefined || present === undefined) return false;
   for (const [place, { version, optional }] of Object.entries(wanted)) {
     if (place === "") continue;
@@ -66,8 +66,8 @@ function runCommand(command, args, options = {}) {
   });
 }
 
-export async function install() {
-  if (isInstalled()) return;
+export async function install(directory = root) {
+  if (isInstalled(directory)) return;
   const npm = process.env.npm_execpath;
   const [command, args] = npm === undefined ? ["npm", []] : [process.execPath, [npm]];
   // After Ctrl-C, npm takes seconds to roll back. Wait for it, or the next command could start
@@ -76,6 +76,7 @@ export async function install() {
   process.on("SIGINT", keepWaiting);
   const isDone = await step("Installing dependencies", () =>
     runCommand(command, [...args, "ci", "--include=dev", "--dry-run=false", "--ignore-scripts", "--no-audit", "--no-fund"], {
+      cwd: directory,
       shell: npm === undefined && process.platform === "win32",
     }),
   );
@@ -172,8 +173,8 @@ export function onNpmExit(stop) {
 }
 
 /** Runs a program attached to this terminal, forwarding termination signals. Resolves to its exit status. */
-export function runNode(file, args) {
-  const child = spawn(process.execPath, [file, ...args], { cwd: root, stdio: "inherit" });
+export function runNode(file, args, { node = process.execPath, ...options } = {}) {
+  const child = spawn(node, [file, ...args], { cwd: root, stdio: "inherit", ...options });
   // A terminal sends SIGINT to the whole process group, so forwarding it would deliver it twice.
   process.on("SIGINT", () => process.stdin.isTTY || child.kill("SIGINT"));
   for (const signal of ["SIGTERM", "SIGHUP"]) process.on(signal, () => child.kill(signal));

@@ -11,6 +11,8 @@ const usage = `usage: node scripts/run.mjs COMMAND [ARGUMENTS]
   start [OPTIONS]       runs d-engine serve, with its data in ./data
   demo                  runs three nodes, kills the leader, and shows that no write is lost
   build                 compiles into build/ and bundles the package into dist/
+  site [OPTIONS]        builds the documentation site and serves it: --port N
+  site:build            builds the documentation site into site/dist
   test TIER [WORD...]   the tests of a tier: quick, integration, simulation, interop or all
   check [NAME...]       static checks: types, lint, layers, format, dead code, package
   sim [ARGUMENTS]       the simulator: --seeds N, --from S, --seed S
@@ -37,7 +39,7 @@ const programs = {
 async function main(command, args) {
   const tiers = Object.keys(TIERS).filter((tier) => args[0] === tier || args[0] === "all");
   if (
-    !["build", "test", "check", "nodes", ...Object.keys(programs)].includes(command) ||
+    !["build", "test", "check", "nodes", "site", "site:build", ...Object.keys(programs)].includes(command) ||
     (command === "test" && tiers.length === 0)
   ) {
     process.stderr.write(usage);
@@ -51,6 +53,7 @@ async function main(command, args) {
   if (!built && command !== "start" && command !== "demo") return 1;
   if (command === "build") return 0;
   if (command === "test") return (await import("./test.mjs")).test(tiers, args.slice(1));
+  if (command.startsWith("site")) return (await import("./site.mjs")).site(command === "site" ? args : undefined);
   if (command === "nodes") return (await import("./nodes.mjs")).testOnOtherNodes(args);
   return runNode(path.join(root, programs[command]), command === "start" ? ["serve", ...args] : args);
 }

@@ -1,11 +1,10 @@
 /** Tests that the documentation's code compiles, its links resolve, and every error code has a heading. */
 import assert from "node:assert/strict";
-import { spawnSync } from "node:child_process";
-import { existsSync, readFileSync, writeFileSync } from "node:fs";
+import { existsSync, readFileSync } from "node:fs";
 import path from "node:path";
 import { test } from "node:test";
 import type { ErrorCode } from "d-engine";
-import { DOCUMENTS, extractBlocks, createApplication } from "./documents.ts";
+import { DOCUMENTS, assertCompiles, extractBlocks } from "./documents.ts";
 import { ROOT } from "../support/paths.ts";
 
 const blocks = DOCUMENTS.flatMap(extractBlocks);
@@ -20,31 +19,7 @@ test("each guide has code, and these tests run all of its blocks", () => {
 });
 
 test("every TypeScript block in the documentation compiles", (context) => {
-  const directory = createApplication(context);
-  for (const [i, { document, line, code }] of blocks.entries()) {
-    const imports = code.includes("import ") ? "" : 'import { Engine } from "d-engine"; ';
-    writeFileSync(path.join(directory, `block-${i}.ts`), `// ${document}:${line}\n${imports}${code}`);
-  }
-  writeFileSync(
-    path.join(directory, "tsconfig.json"),
-    JSON.stringify({
-      compilerOptions: {
-        target: "es2023",
-        module: "nodenext",
-        strict: true,
-        experimentalDecorators: true,
-        noEmit: true,
-        skipLibCheck: true,
-        types: ["node"],
-        lib: ["es2023", "esnext.disposable"],
-      },
-    }),
-  );
-  const { status, stdout } = spawnSync(process.execPath, [path.join(ROOT, "node_modules/typescript/bin/tsc"), "-p", directory], {
-    encoding: "utf8",
-  });
-  const locations = blocks.map(({ document, line }, i) => `block-${i}.ts is ${document}:${line}`).join("\n");
-  assert.equal(status, 0, `${stdout}\n${locations}`);
+  assertCompiles(context, blocks);
 });
 
 test("docs/errors.md has exactly one heading per error code", () => {
@@ -95,6 +70,27 @@ function linkTargets(document: string): readonly string[] {
 test("links between documents resolve", () => {
   const broken = DOCUMENTS.flatMap((document) =>
     linkTargets(document).flatMap((target) => (existsSync(path.join(ROOT, target)) ? [] : [`${document}: ${target}`])),
+  );
+  assert.deepEqual(broken, []);
+});
+
+test("links to headings resolve", () => {
+  const texts = new Map(DOCUMENTS.map((document) => [document, readFileSync(path.join(ROOT, document), "utf8")]));
+  const toAnchor = (heading: string): string =>
+    heading
+      .toLowerCase()
+      .replaceAll(/[^\w -]/g, "")
+      .replaceAll(" ", "-");
+  const anchors = new Set(
+    [...texts].flatMap(([document, text]) =>
+      [...text.matchAll(/^#+ (.*)/gm)].map(([, heading = ""]) => `${document}#${toAnchor(heading)}`),
+    ),
+  );
+  const broken = [...texts].flatMap(([document, text]) =>
+    [...text.matchAll(/\]\(([\w./-]*)#([^)]+)\)/g)]
+      .map(([, file = "", anchor]) => `${file === "" ? document : path.posix.join(path.posix.dirname(document), file)}#${anchor}`)
+      .filter((target) => !anchors.has(target))
+      .map((target) => `${document}: ${target}`),
   );
   assert.deepEqual(broken, []);
 });

@@ -1,5 +1,6 @@
 /** Finds the TypeScript blocks of the Markdown documents, and runs them as an application would. */
 import assert from "node:assert/strict";
+import { spawnSync } from "node:child_process";
 import { mkdirSync, readFileSync, readdirSync, symlinkSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import type { TestContext } from "node:test";
@@ -56,6 +57,35 @@ export function createApplication(context: TestContext): string {
     symlinkSync(path.join(ROOT, "node_modules", name), path.join(directory, "node_modules", name), "junction");
   writeFileSync(path.join(directory, "package.json"), JSON.stringify({ type: "module" }));
   return directory;
+}
+
+/** Type-checks each block as a module of a strict application. */
+export function assertCompiles(context: TestContext, blocks: readonly Omit<Block, "isRunnable">[]): void {
+  const directory = createApplication(context);
+  for (const [i, { document, line, code }] of blocks.entries()) {
+    const imports = code.includes("import ") ? "" : 'import { Engine } from "d-engine"; ';
+    writeFileSync(path.join(directory, `block-${i}.ts`), `// ${document}:${line}\n${imports}${code}`);
+  }
+  writeFileSync(
+    path.join(directory, "tsconfig.json"),
+    JSON.stringify({
+      compilerOptions: {
+        target: "es2023",
+        module: "nodenext",
+        strict: true,
+        experimentalDecorators: true,
+        noEmit: true,
+        skipLibCheck: true,
+        types: ["node"],
+        lib: ["es2023", "esnext.disposable"],
+      },
+    }),
+  );
+  const { status, stdout } = spawnSync(process.execPath, [path.join(ROOT, "node_modules/typescript/bin/tsc"), "-p", directory], {
+    encoding: "utf8",
+  });
+  const locations = blocks.map(({ document, line }, i) => `block-${i}.ts is ${document}:${line}`).join("\n");
+  assert.equal(status, 0, `${stdout}\n${locations}`);
 }
 
 /** Runs a block in its own process, which must exit with status 0. */

@@ -1,5 +1,5 @@
 /**
- * Follows the README from top to bottom in a fresh clone, running every command exactly as written.
+ * Follows the README, the tutorial and the server page in a fresh clone, running every command exactly as written.
  * Requires the npm registry for dependencies, and the default ports, which no other test file may
  * use.
  */
@@ -11,7 +11,7 @@ import path from "node:path";
 import { test } from "node:test";
 import { CliProcess, temporaryDirectory } from "../../src/cli/test/processes.ts";
 import { isPortFree } from "../../src/host/node-free-ports.ts";
-import { COMMANDS, FILES, checkReplicas } from "./readme.ts";
+import { COMMANDS, FILES, checkFailover, findWorker } from "./walkthrough.ts";
 import { ROOT } from "../support/paths.ts";
 
 /** Copies the files that a clone would have if the working tree were committed. */
@@ -23,90 +23,112 @@ function cloneInto(directory: string): void {
 
 const skip = process.platform === "win32" && "the commands require a POSIX shell";
 
-test("the README's commands work as written in a fresh clone", { skip, timeout: 600_000 }, async (context) => {
-  assert.ok(await isPortFree(2379), "this test needs port 2379: stop the server that listens there");
-  const home = temporaryDirectory(context);
-  let cwd = path.join(home, "clone");
-  cloneInto(cwd);
-  // Keep the registry settings, but not those that describe the npm script running this test.
-  const isInherited = (name: string): boolean => !/^(?:npm_(?!config_(?:registry|cache)$)|D_ENGINE_|ETCD|INIT_CWD)/.test(name);
-  const environment = {
-    ...(Object.fromEntries(Object.entries(process.env).filter(([name]) => isInherited(name))) as Record<string, string>),
-    npm_config_prefix: path.join(home, "global"),
-    // This file's default location depends on the prefix.
-    npm_config_globalconfig: String(execFileSync("npm", ["config", "get", "globalconfig"])).trimEnd(),
-    PATH: [path.join(home, "global/bin"), process.env["PATH"]].join(path.delimiter),
-  };
-  const startShell = (command: string): CliProcess =>
-    new CliProcess(context, ["-c", command], { command: ["bash"], cwd, environment, isGroupLeader: true });
-  /** Runs the command on a pseudo-terminal, where the server prints text instead of JSON. */
-  const startInTerminal = (command: string): CliProcess =>
-    new CliProcess(context, [command], {
-      command: process.platform === "linux" ? ["script", "/dev/null", "-qec"] : ["script", "-q", "/dev/null", "sh", "-c"],
-      cwd,
-      environment,
-      isGroupLeader: true,
-    });
-  const runToCompletion = async (command: string): Promise<string> => {
-    const program = startShell(command);
-    assert.equal(await program.exited, 0, `${command}\n${program.stdout}${program.stderr}`);
-    return program.stdout;
-  };
-  const interrupt = (program: CliProcess): void => program.signalGroup("SIGINT");
+test(
+  "the README, the tutorial and the server page work as written in a fresh clone",
+  { skip, timeout: 600_000 },
+  async (context) => {
+    assert.ok(await isPortFree(2379), "this test needs port 2379: stop the server that listens there");
+    const home = temporaryDirectory(context);
+    let cwd = path.join(home, "clone");
+    cloneInto(cwd);
+    // Keep the registry settings, but not those that describe the npm script running this test.
+    const isInherited = (name: string): boolean => !/^(?:npm_(?!config_(?:registry|cache)$)|D_ENGINE_|ETCD|INIT_CWD)/.test(name);
+    const environment = {
+      ...(Object.fromEntries(Object.entries(process.env).filter(([name]) => isInherited(name))) as Record<string, string>),
+      npm_config_prefix: path.join(home, "global"),
+      // This file's default location depends on the prefix.
+      npm_config_globalconfig: String(execFileSync("npm", ["config", "get", "globalconfig"])).trimEnd(),
+      PATH: [path.join(home, "global/bin"), process.env["PATH"]].join(path.delimiter),
+    };
+    const startShell = (command: string): CliProcess =>
+      new CliProcess(context, ["-c", command], { command: ["bash"], cwd, environment, isGroupLeader: true });
+    /** Runs the command on a pseudo-terminal, where the server prints text instead of JSON. */
+    const startInTerminal = (command: string): CliProcess =>
+      new CliProcess(context, [command], {
+        command: process.platform === "linux" ? ["script", "/dev/null", "-qec"] : ["script", "-q", "/dev/null", "sh", "-c"],
+        cwd,
+        environment,
+        isGroupLeader: true,
+      });
+    const runToCompletion = async (command: string): Promise<string> => {
+      const program = startShell(command);
+      assert.equal(await program.exited, 0, `${command}\n${program.stdout}${program.stderr}`);
+      return program.stdout;
+    };
+    const interrupt = (program: CliProcess): void => program.signalGroup("SIGINT");
 
-  async function checkStart(command: string): Promise<void> {
-    const started = startInTerminal(command);
-    await started.waitForOutput(
-      /Installing dependencies\.\.\. \d+ s[^]*Compiling\.\.\.[^]*clients +http:\/\/127\.0\.0\.1:2379\r/,
-      600_000,
-    );
-    const [, put = "", get = "", curl = ""] = await started.waitForOutput(
-      /try, in another terminal:\r\n {2}(.*)\r\n {2}(.*)\r\n {2}(.*)\r\n/,
-    );
-    await runToCompletion(put);
-    assert.equal(await runToCompletion(get), "greeting\nhello\n");
-    assert.equal((await runToCompletion(curl)).trimEnd(), "hello");
-    started.child.stdin?.write("\u0003");
-    await started.waitForOutput(/info +closed/);
-    await started.exited;
-  }
-
-  async function checkDev(command: string): Promise<void> {
-    const dev = startShell(command);
-    await dev.waitForOutput(/n1 at 127\.0\.0\.1:2379, n2 at 127\.0\.0\.1:2381, n3 at 127\.0\.0\.1:2383/);
-    assert.equal(await runToCompletion("d-engine put greeting hello"), "revision 2\n");
-    dev.child.stdin?.end("get greeting\n");
-    assert.equal(await dev.exited, 0, dev.stderr);
-    assert.equal(dev.stdout, "greeting\nhello\n");
-  }
-
-  const replicas: CliProcess[] = [];
-  let server: CliProcess | undefined;
-  for (const { command, output } of COMMANDS) {
-    // Skip the quick tier, which runs separately.
-    if (command.startsWith("npm test")) continue;
-    const [, file] = /^node (\S+\.mjs)/.exec(command) ?? [];
-    if (file !== undefined && !existsSync(path.join(cwd, file))) writeFileSync(path.join(cwd, file), FILES.get(file)!);
-    if (command.startsWith("npm start")) await checkStart(command);
-    else if (command.startsWith("cd ")) cwd = (await runToCompletion(`${command} && pwd`)).trimEnd();
-    else if (file === "replica.mjs") {
-      if (replicas.push(startShell(command)) < 3) continue;
-      await checkReplicas(replicas, interrupt);
-      for (const replica of replicas) replica.signalGroup("SIGKILL");
-    } else if (command.startsWith("d-engine serve")) {
-      server = startShell(command);
-      await server.waitForOutput(/ready to serve client requests/);
-    } else if (command === "d-engine dev") {
-      interrupt(server!);
-      await server!.exited;
-      await checkDev(command);
-    } else {
-      const stdout = await runToCompletion(command);
-      if (output !== undefined) assert.equal(stdout.trimEnd(), output.trimEnd(), command);
+    async function checkStart(command: string): Promise<void> {
+      const started = startInTerminal(command);
+      await started.waitForOutput(
+        /Installing dependencies\.\.\. \d+ s[^]*Compiling\.\.\.[^]*clients +http:\/\/127\.0\.0\.1:2379\r/,
+        600_000,
+      );
+      const [, put = "", get = "", curl = ""] = await started.waitForOutput(
+        /try, in another terminal:\r\n {2}(.*)\r\n {2}(.*)\r\n {2}(.*)\r\n/,
+      );
+      await runToCompletion(put);
+      assert.equal(await runToCompletion(get), "greeting\nhello\n");
+      assert.equal((await runToCompletion(curl)).trimEnd(), "hello");
+      started.child.stdin?.write("\u0003");
+      await started.waitForOutput(/info +closed/);
+      await started.exited;
     }
-  }
-  assert.equal(replicas.length, 3);
-});
+
+    async function checkDev(command: string): Promise<void> {
+      const dev = startShell(command);
+      await dev.waitForOutput(/n1 at 127\.0\.0\.1:2379, n2 at 127\.0\.0\.1:2381, n3 at 127\.0\.0\.1:2383/);
+      assert.equal(await runToCompletion("d-engine put greeting hello"), "revision 2\n");
+      dev.child.stdin?.end("get greeting\n");
+      assert.equal(await dev.exited, 0, dev.stderr);
+      assert.equal(dev.stdout, "greeting\nhello\n");
+    }
+
+    const replicas: CliProcess[] = [];
+
+    /** The end of the tutorial. */
+    async function stopReplicas(): Promise<void> {
+      const worker = await findWorker(replicas);
+      interrupt(worker);
+      await checkFailover(replicas, worker);
+      for (const replica of replicas) interrupt(replica);
+      for (const replica of replicas) assert.equal(await replica.exited, 0, replica.stderr);
+    }
+
+    const replicaCommands = COMMANDS.filter(({ command }) => command.startsWith("node replica.mjs"));
+    let crashed: CliProcess | undefined;
+    let server: CliProcess | undefined;
+    for (const { command, output } of COMMANDS) {
+      // Skip the quick tier, which runs separately.
+      if (command.startsWith("npm test")) continue;
+      const [, file] = /^node (\S+\.mjs)/.exec(command) ?? [];
+      if (file !== undefined && !existsSync(path.join(cwd, file))) writeFileSync(path.join(cwd, file), FILES.get(file)!);
+      if (command.startsWith("npm start")) await checkStart(command);
+      else if (command.startsWith("cd ")) cwd = (await runToCompletion(`${command} && pwd`)).trimEnd();
+      else if (file === "replica.mjs") {
+        if (replicas.push(startShell(command)) === 3) await findWorker(replicas);
+      } else if (command.startsWith("kill ")) {
+        crashed = await findWorker(replicas);
+        await runToCompletion(command);
+        await checkFailover(replicas, crashed);
+        const index = replicas.indexOf(crashed);
+        replicas[index] = startShell(replicaCommands[index]!.command);
+        await findWorker(replicas);
+      } else if (command.startsWith("d-engine serve")) {
+        await stopReplicas();
+        server = startShell(command);
+        await server.waitForOutput(/ready to serve client requests/);
+      } else if (command === "d-engine dev") {
+        interrupt(server!);
+        await server!.exited;
+        await checkDev(command);
+      } else {
+        const stdout = await runToCompletion(command);
+        if (output !== undefined) assert.equal(stdout.trimEnd(), output.trimEnd(), command);
+      }
+    }
+    assert.equal(await crashed?.exited, "SIGKILL");
+  },
+);
 
 test("dev falls back to random ports if a default port is in use", { timeout: 120_000 }, async (context) => {
   // If this fails, another process has the port, which is just as good.

@@ -1,5 +1,5 @@
 /**
- * Runs the commands and settings of docs/production.md as printed, and the server's unit and manifest
+ * Runs the commands and settings of docs/production.md and its runbooks as printed, and the server's unit and manifest
  * in deploy/, with three members on this machine. Only addresses, ports and directories are substituted. Member N listens on
  * 127.0.0.N.
  */
@@ -14,7 +14,9 @@ import { freePorts } from "../../src/host/node-free-ports.ts";
 import { until } from "../../src/host/test/until.ts";
 import { repoPath } from "../support/paths.ts";
 
-const page = readFileSync(repoPath("docs/production.md"), "utf8");
+const page = ["production", "operations/tls", "operations/snapshots"]
+  .map((name) => readFileSync(repoPath(`docs/${name}.md`), "utf8"))
+  .join("");
 const skip = process.platform === "linux" ? false : "only Linux routes 127.0.0.2 by default";
 
 /** Returns the first code block in the given language under a heading. */
@@ -130,7 +132,7 @@ test(
     const members = start();
     await waitReady(members);
 
-    const [save = "", status = "", ...others] = cliCommands("Backups");
+    const [save = "", status = "", ...others] = cliCommands("Save a snapshot");
     assert.deepEqual(others, []);
     const client = save.slice(save.indexOf("--endpoints"));
     await machines.run(`put colour blue ${client}`);

@@ -1,7 +1,7 @@
 /**
  * Type tests for the public API: every call as an application would write it, alongside calls that
  * must not compile. The file is type-checked in every build but never run. Runnable examples are in
- * docs/api.md.
+ * the API reference.
  */
 import { createServer } from "node:http";
 import {

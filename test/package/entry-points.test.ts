@@ -383,36 +383,20 @@ test("every options type is tested with all options undefined", () => {
   );
 });
 
-test("docs/api.md mentions every exported value and every engine method", () => {
-  const page = readFileSync(join(ROOT, "docs/api.md"), "utf8");
-  const isDocumented = (name: string): boolean => new RegExp(`\\b${name}\\b`).test(page);
-  const missing = Object.values(ENTRY_POINTS).flatMap(({ values }) => values.filter((value) => !isDocumented(value)));
-  for (const [file, declaration] of [
-    ["src/client/client.ts", "Primitives"],
+test("every method of an engine and every option of Engine.open has a doc comment for the reference", () => {
+  for (const [file, ...declarations] of [
+    ["src/client/client.ts", "Primitives", "Recipes"],
     ["src/engine/engine.ts", "Engine"],
+    ["src/engine/options/engine-options.ts", "EngineOptions", "LimitOptions", "PeerOptions", "HistoryOptions"],
   ] as const) {
     const text = readFileSync(join(ROOT, file), "utf8");
-    const body = text.slice(text.indexOf(`export interface ${declaration} `));
-    const members = [...body.slice(0, body.indexOf("\n}")).matchAll(/^ {2}(?:readonly )?(\w+)(?:[(:])/gm)].map(
-      (match) => match[1]!,
-    );
-    assert.ok(members.length > 5, declaration);
-    missing.push(...members.filter((member) => !isDocumented(member)));
+    for (const declaration of declarations) {
+      const [body = ""] = text.slice(text.indexOf(`export interface ${declaration} `)).split("\n}");
+      const members = [...body.matchAll(/(\*\/)?\n {2}(?:readonly )?(\w+)[?(:<]/g)];
+      assert.ok(members.length > 3, declaration);
+      // One comment suffices for all overloads.
+      const documented = new Set(members.filter(([, comment]) => comment !== undefined).map((match) => match[2]));
+      for (const [, , name] of members) assert.ok(documented.has(name), `${declaration}.${name}`);
+    }
   }
-  assert.deepEqual(missing, []);
-});
-
-test("docs/api.md documents every option of Engine.open", () => {
-  const page = readFileSync(join(ROOT, "docs/api.md"), "utf8");
-  const text = readFileSync(join(ROOT, "src/engine/options/engine-options.ts"), "utf8");
-  const options = ["LimitOptions", "EngineOptions"].flatMap((name) => {
-    const body = text.slice(text.indexOf(`export interface ${name} `));
-    return [...body.slice(0, body.indexOf("\n}")).matchAll(/^ {2}readonly (\w+)\??:/gm)].map((match) => match[1]!);
-  });
-  assert.ok(options.includes("dataDir") && options.includes("watchersMax"));
-  const table = page.slice(page.indexOf("| Option | Default |"), page.indexOf("### Bootstrapping a cluster"));
-  assert.deepEqual(
-    options.filter((option) => option !== "limits" && !new RegExp(`^\\| \`(?:limits\\.)?${option}\``, "m").test(table)),
-    [],
-  );
 });

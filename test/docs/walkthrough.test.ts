@@ -1,6 +1,6 @@
 /**
- * Runs the README's examples on free ports without installing anything. The fresh-clone test in the
- * integration tier runs its commands exactly as written.
+ * Runs the introductory examples on free ports without installing anything. The fresh-clone test in the
+ * integration tier runs their commands exactly as written.
  */
 import assert from "node:assert/strict";
 import { readFileSync, writeFileSync } from "node:fs";
@@ -10,20 +10,23 @@ import { CliProcess, startServer } from "../../src/cli/test/processes.ts";
 import { freePorts } from "../../src/host/node-free-ports.ts";
 import { VERSION } from "../../src/version.ts";
 import { DOCUMENTS, extractBlocks, createApplication, runBlock } from "./documents.ts";
-import { COMMANDS, FILES, checkReplicas } from "./readme.ts";
+import { COMMANDS, FILES, checkFailover, findWorker } from "./walkthrough.ts";
 import { ROOT } from "../support/paths.ts";
 
 const options = { timeout: 120_000 };
 
 const runnable = extractBlocks("README.md").filter(({ isRunnable }) => isRunnable);
 
-test("the README has code to run", () => {
+test("the README has at most 150 lines, the two commands of a fresh clone, and code to run", () => {
+  const readme = readFileSync(path.join(ROOT, "README.md"), "utf8");
+  assert.ok(readme.trimEnd().split("\n").length <= 150);
+  assert.match(readme, /^npm start\b.*\nnpm test\b/m);
   assert.ok(runnable.length > 0);
 });
 
 for (const block of runnable) test(`the code at README.md:${block.line} runs`, options, (context) => runBlock(context, block));
 
-test("the README's replicas form one cluster, and their singleton fails over", options, async (context) => {
+test("the tutorial's replicas form one cluster, and their singleton fails over", options, async (context) => {
   const ports = await freePorts(3);
   const onFreePorts = (text: string): string => text.replaceAll(/:710([123])\b/g, (_, n: string) => `:${ports[Number(n) - 1]}`);
   const cwd = createApplication(context);
@@ -31,11 +34,13 @@ test("the README's replicas form one cluster, and their singleton fails over", o
   const replicas = COMMANDS.filter(({ command }) => command.startsWith("node replica.mjs")).map(
     ({ command }) => new CliProcess(context, onFreePorts(command).split(" ").slice(1), { command: [process.execPath], cwd }),
   );
-  await checkReplicas(replicas, ({ child }) => child.kill("SIGINT"));
+  const worker = await findWorker(replicas);
+  worker.child.kill("SIGINT");
+  await checkFailover(replicas, worker);
 });
 
-test("the README's commands print the documented output when run in order on a new server", options, async (context) => {
-  const documented = COMMANDS.filter(({ command, output }) => output !== undefined && !command.startsWith("node "));
+test("the server page's commands print the documented output when run in order on a new server", options, async (context) => {
+  const documented = COMMANDS.filter(({ command, output }) => output !== undefined && !command.startsWith("node"));
   assert.ok(documented.some(({ command }) => command.startsWith("d-engine put")));
   const { address } = await startServer(context);
   for (const { command, output = "" } of documented) {

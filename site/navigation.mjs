@@ -1,0 +1,110 @@
+// The sidebar, which also orders llms.txt. A page's slug is its path under docs/ without ".md".
+import path from "node:path";
+
+/**
+ * An item is a slug, or a slug and a label that replaces the page's title. A page that is not listed is appended to the
+ * section with its `directory`.
+ */
+const SECTIONS = [
+  { label: "Start here", items: ["tutorial", "comparison", "server"] },
+  {
+    label: "How-to guides",
+    directory: "guides",
+    items: [
+      "guides/keys",
+      "guides/watches",
+      "guides/locks",
+      "guides/jobs",
+      "queues",
+      ["guides/distribution", "Distributing work"],
+      "guides/rate-limiting",
+      "guides/counters",
+      ["guides/feature-flags", "Feature flags"],
+      "guides/service-registry",
+      ["guides/idempotency-and-broadcasts", "Idempotency and broadcasts"],
+      "guides/connect",
+      ["guides/processes", "Several processes"],
+      ["guides/testing", "Testing"],
+      ["guides/state-machines", "Custom state machines"],
+    ],
+  },
+  { label: "Frameworks", items: ["guides/express", "guides/fastify", "guides/nestjs", "guides/nextjs"] },
+  {
+    label: "Migration",
+    items: [
+      ["migration", "etcd"],
+      ["guides/from-etcd3", "The etcd3 client"],
+      ["guides/from-bullmq", "BullMQ"],
+      ["guides/from-redlock", "redlock"],
+      ["guides/from-postgres-advisory-locks", "Postgres advisory locks"],
+    ],
+  },
+  {
+    label: "Operations",
+    directory: "operations",
+    items: [
+      "production",
+      "operations/capacity",
+      "operations/tls",
+      ["auth", "Authentication and RBAC"],
+      "proxies",
+      ["guides/discovery", "Discovery and autoscaling"],
+      "guides/dashboard",
+      "guides/monitoring",
+      "guides/tracing",
+      "operations/membership",
+      "operations/upgrading",
+      "guides/backups",
+      "operations/snapshots",
+      "guides/undo",
+      "operations/recovery",
+      "operations/scaling",
+    ],
+  },
+  {
+    label: "Concepts",
+    directory: "concepts",
+    items: [
+      "concepts/replication",
+      "concepts/data-model",
+      "concepts/consistency",
+      "concepts/leases",
+      "guarantees",
+      "performance",
+    ],
+  },
+  {
+    label: "Reference",
+    directory: ".",
+    items: [
+      "reference",
+      "reference/engine",
+      "reference/client",
+      "reference/openoptions",
+      ["cli", "CLI"],
+      "configuration",
+      "errors",
+      "compatibility",
+      "platforms",
+      "formats",
+      "glossary",
+      "changelog",
+      "security",
+    ],
+  },
+];
+
+/** Arranges pages, each with a `slug` and a `title`, in the format of Starlight's `sidebar` option. */
+export function createSidebar(pages) {
+  const titles = new Map(pages.map(({ slug, title }) => [slug, title]));
+  const listed = new Set(SECTIONS.flatMap(({ items }) => items.map((item) => [item].flat()[0])));
+  const unlisted = [...titles.keys()].filter((slug) => !listed.has(slug));
+  return SECTIONS.map((section, index) => ({
+    label: section.label,
+    collapsed: index > 0,
+    items: [...section.items, ...unlisted.filter((slug) => path.posix.dirname(slug) === section.directory)]
+      .map((item) => [item].flat())
+      .filter(([slug]) => titles.has(slug))
+      .map(([slug, label = titles.get(slug)]) => ({ slug, label })),
+  }));
+}

@@ -1,0 +1,90 @@
+/** Statically checks the examples in doc comments, and the shell and configuration blocks, not all of which can run here. */
+import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
+import { readFileSync, readdirSync } from "node:fs";
+import { test } from "node:test";
+import { Script } from "node:vm";
+import { parse } from "yaml";
+import { parseCommandLine } from "../../src/cli/command-line.ts";
+import { commands } from "../../src/cli/commands/index.ts";
+import { repoPath } from "../support/paths.ts";
+import { DOCUMENTS, assertCompiles } from "./documents.ts";
+
+/** What an example in a doc comment may use without declaring it. */
+const PRELUDE = `
+import { createReadStream, createWriteStream } from "node:fs";
+import { pipeline } from "node:stream/promises";
+import { ThrottlerModule } from "@nestjs/throttler";
+import { schedule, setRunCoordinator } from "node-cron";
+import { z } from "zod";
+import { Engine, connect, type Client, type Queue, type QueueJobContext } from "d-engine";
+import { createExpressStore } from "d-engine/express-rate-limit";
+import { dEnginePlugin } from "d-engine/fastify";
+import { createFastifyStore } from "d-engine/fastify-rate-limit";
+import { DEngineModule, D_ENGINE } from "d-engine/nestjs";
+import { createThrottlerStorage } from "d-engine/nestjs-throttler";
+import { createRunCoordinator } from "d-engine/node-cron";
+import { RateLimiterDEngine } from "d-engine/rate-limiter-flexible";
+type Work = (...args: unknown[]) => Promise<void>;
+declare const engine: Engine, client: Client, receipts: Queue<unknown>, txn: QueueJobContext["txn"];
+declare const encryptionKey: string, user: string, order: string;
+declare const transfer: Work, exportCatalog: Work, runExport: Work, sync: Work, send: Work, backUp: Work;
+`;
+const EXPRESS = 'import { rateLimit } from "express-rate-limit"; declare const app: import("express").Express;';
+const FASTIFY = 'import rateLimit from "@fastify/rate-limit"; declare const app: import("fastify").FastifyInstance;';
+
+test("every example in the package's doc comments compiles", (context) => {
+  const files = readdirSync(repoPath("dist/types"), { recursive: true, encoding: "utf8" }).filter((name) =>
+    name.endsWith(".d.ts"),
+  );
+  const examples = files.flatMap((document) => {
+    const text = readFileSync(repoPath(`dist/types/${document}`), "utf8");
+    return [...text.matchAll(/@example\n([^]*?)\*\//g)].map(({ 1: code = "", index }) => ({
+      document,
+      line: text.slice(0, index).split("\n").length,
+      code: `${PRELUDE}${document.includes("fastify") ? FASTIFY : EXPRESS}\n{\n${code.replaceAll(/^ *\*/gm, "")}}`,
+    }));
+  });
+  assert.ok(examples.length > 20);
+  assertCompiles(context, examples);
+});
+
+/** Checks a script's syntax, and its d-engine commands against the CLI's definitions. */
+function checkShell(script: string): void {
+  execFileSync("bash", ["-n"], { input: script, stdio: "pipe" });
+  for (const [, line = ""] of script.replaceAll("\\\n", " ").matchAll(/^(?:sudo -u \S+ )?d-engine ([^#|<>&\n]+)/gm)) {
+    const words = [...line.matchAll(/"([^"]*)"|'([^']*)'|\S+/g)].map((match) => match[1] ?? match[2] ?? match[0]);
+    const [command] = [2, 1].flatMap((length) => commands.filter(({ spec }) => spec.name === words.slice(0, length).join(" ")));
+    assert.ok(command !== undefined, `unknown command: ${line}`);
+    parseCommandLine(command.spec, words.slice(command.spec.name.split(" ").length));
+  }
+}
+
+const CHECKERS: Readonly<Record<string, (code: string) => unknown>> = {
+  sh: checkShell,
+  console: (code) => checkShell([...code.matchAll(/^\$ (.*\n)/gm)].map((match) => match[1]).join("")),
+  js: (code) => new Script(code),
+  json: JSON.parse,
+  yaml: parse,
+};
+
+/** Plain text, and the languages that the tests of documents, formats and proxies run. */
+const OTHER_LANGUAGES = new Set(["", "text", "ts", "hex", "nginx", "haproxy"]);
+
+test("every shell command and configuration block is valid", () => {
+  for (const document of DOCUMENTS.filter((name) => /^(?:README|docs\/(?!decisions))/.test(name))) {
+    for (const [, language = "", code = ""] of readFileSync(repoPath(document), "utf8").matchAll(
+      /^ *```(\w*).*\n([^]*?)^ *```$/gm,
+    )) {
+      if (OTHER_LANGUAGES.has(language)) continue;
+      const check = CHECKERS[language];
+      assert.ok(check !== undefined, `${document}: no test checks blocks in "${language}"`);
+      assert.doesNotThrow(() => check(code), `${document}:\n${code}`);
+    }
+  }
+});
+
+test("a syntax error, an unknown command and an unknown flag are detected", () => {
+  for (const script of ["echo 'a", "d-engine member evict n1", "d-engine get a \\\n --prefixes"])
+    assert.throws(() => checkShell(script));
+});
