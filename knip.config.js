@@ -10,7 +10,7 @@ export default {
     "test/**/*-process.ts",
     "test/support/faulty/*.ts",
     "test/chaos/main.ts",
-    "scripts/{bundle,check-layers,schema}.mjs",
+    "scripts/{bundle,check-layers,kubernetes-schema,schema}.mjs",
     "examples/*.ts",
     "examples/{bank,bundle}/*.ts",
     "examples/service/{main,replica}.ts",
@@ -21,7 +21,7 @@ export default {
     "bench/{slow,timed}/*.ts",
     "bench/{rpc,server}/*.ts",
   ],
-  project: ["{src,test,bench,examples}/**/*.ts", "scripts/**/*.mjs"],
+  project: ["{src,test,bench,examples}/**/*.{ts,tsx}", "scripts/**/*.mjs"],
   ignoreExportsUsedInFile: true,
   ignoreDependencies: [
     "@aws-sdk/credential-provider-node",

@@ -12,6 +12,7 @@ export const ENTRY_POINTS = {
     client: "src/remote/index.ts",
     raft: "src/raft.ts",
     server: "src/server/index.ts",
+    dashboard: "src/server/mounted-dashboard.ts",
     storage: "src/storage/index.ts",
     testing: "src/testing/index.ts",
     "express-rate-limit": "src/adapters/express-rate-limit.ts",
@@ -22,6 +23,8 @@ export const ENTRY_POINTS = {
     "node-cron": "src/adapters/node-cron.ts",
     "rate-limiter-flexible": "src/adapters/rate-limiter-flexible.ts",
   },
+  /** The script of the dashboard's page. */
+  browser: { app: "src/dashboard/ui/main.tsx" },
   cli: { "cli/main": "src/cli/main.ts" },
   /** Threads that need most of the library, and therefore share its chunks. A bundled application runs without them. */
   threads: { "server-thread": "src/server/threads/server-thread.ts" },
@@ -80,7 +83,7 @@ const { dependencies, peerDependencies } = JSON.parse(readFileSync(path.join(roo
 
 /** Returns the compiler's output for a source file. */
 export const compiled = (source, extension = ".js") =>
-  path.join(root, "build", source.replace(/\.ts$/, extension).replace(/\.cts$/, ".cjs"));
+  path.join(root, "build", source.replace(/\.tsx?$/, extension).replace(/\.cts$/, ".cjs"));
 
 const inputOf = (entries) => Object.fromEntries(Object.entries(entries).map(([name, source]) => [name, compiled(source)]));
 
@@ -118,6 +121,15 @@ const codeSplitting = {
 };
 const packages = Object.keys({ ...dependencies, ...peerDependencies });
 const external = (id) => packages.some((name) => id === name || id.startsWith(`${name}/`));
+
+/** scripts/bundle.mjs compresses its output, so this is not among the default export's bundles. */
+export const DASHBOARD_BUNDLE = {
+  ...common,
+  platform: "browser",
+  input: inputOf(ENTRY_POINTS.browser),
+  write: false,
+  output: { format: "esm", minify: true, comments: false, postFooter: licenses },
+};
 
 export default [
   {

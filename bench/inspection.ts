@@ -10,7 +10,7 @@ const VALUE = "v".repeat(100);
 const WRITERS = [1, 100];
 
 /** Both stores have ten top-level directories of ten subdirectories each, and a directory of 100 settings. */
-async function openStore(directoryPrefix: string, keys: number): Promise<Engine> {
+export async function openStore(directoryPrefix: string, keys: number): Promise<Engine> {
   const engine = await Engine.open({ dataDir: mkdtempSync(directoryPrefix), timeoutMs: 60_000 });
   const keyOf = (at: number): string => (at < 100 ? `config/${at}` : `d${at % 10}/s${Math.floor(at / 10) % 10}/${at}`);
   for (let start = 0; start < keys; start += 1_000)

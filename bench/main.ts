@@ -34,6 +34,7 @@ import {
   type BenchContext,
 } from "./interruptions.ts";
 import type { LoadResult } from "./load.ts";
+import { measureDashboard } from "./dashboard.ts";
 import { measureInspection } from "./inspection.ts";
 import { measureLocks } from "./locks.ts";
 import { measureBacklog, measureQueues } from "./queues.ts";
@@ -507,6 +508,7 @@ const sections: Readonly<Record<string, () => Promise<void>>> = {
   keys: measureManyKeys,
   increment: () => measureIncrements(context),
   view: () => measureViewReads(context),
+  dashboard: () => measureDashboard(context),
   inspect: () => measureInspection(context),
   connect: () => measureConnect(context),
   sharing: () => measureSharing(context),

@@ -2,8 +2,9 @@
 // declarations of the public entry points.
 import { chmodSync, copyFileSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import path from "node:path";
+import { gzipSync } from "node:zlib";
 import { build } from "rolldown";
-import configs, { ENTRY_POINTS, WORKER_LOCATOR, compiled } from "../rolldown.config.mjs";
+import configs, { DASHBOARD_BUNDLE, ENTRY_POINTS, WORKER_LOCATOR, compiled } from "../rolldown.config.mjs";
 import { root } from "./prepare.mjs";
 
 const dist = path.join(root, "dist");
@@ -33,8 +34,26 @@ function copyTypes() {
   }
 }
 
+/** Writes the dashboard's static files next to the worker bundles, in dist/ and for the unbundled modules. */
+async function buildDashboard() {
+  const read = (file) => readFileSync(path.join(root, file), "utf8");
+  const asset = (name) => read(`src/dashboard/ui/assets/${name}`);
+  const files = {
+    "index.html": asset("index.html"),
+    "icon.svg": asset("icon.svg"),
+    "kubernetes.json": asset("kubernetes.json"),
+    "app.css": read("node_modules/uplot/dist/uPlot.min.css") + asset("app.css"),
+    "app.js": (await build(DASHBOARD_BUNDLE)).output[0].code,
+  };
+  for (const [name, text] of Object.entries(files)) {
+    const gzipped = gzipSync(text, { level: 9 });
+    for (const directory of [dist, path.dirname(compiled(WORKER_LOCATOR))])
+      write(path.join(directory, `dashboard-ui/${name}.gz`), gzipped);
+  }
+}
+
 rmSync(dist, { recursive: true, force: true });
-await Promise.all(configs.map((config) => build(config)));
+await Promise.all([...configs.map((config) => build(config)), buildDashboard()]);
 for (const name of Object.keys(ENTRY_POINTS.cli)) chmodSync(path.join(dist, `${name}.js`), 0o755);
 copyTypes();
 for (const name of Object.keys(ENTRY_POINTS.workers)) {

@@ -28,7 +28,10 @@ const LAYERS = {
     "etcd-snapshot errors.ts version.ts thread-files.ts core core/raft core/kv host storage transport protocol node client backup recipes",
   wire: "errors.ts core core/kv host rpc protocol",
   remote: "errors.ts version.ts thread-files.ts index.ts core core/raft core/kv host rpc protocol client backup recipes wire",
-  server: "etcd-snapshot errors.ts version.ts thread-files.ts core core/raft core/kv host rpc protocol client engine wire",
+  "dashboard/ui": "core host client dashboard",
+  dashboard: "errors.ts version.ts thread-files.ts core core/kv host client doctor recipes engine wire",
+  server:
+    "dashboard etcd-snapshot errors.ts version.ts thread-files.ts core core/raft core/kv host rpc protocol client engine wire",
   sharing: "errors.ts version.ts thread-files.ts host storage protocol node client recipes engine wire remote",
   "index.ts": "errors.ts core/raft storage client backup engine remote sharing",
   "raft.ts": "storage node engine",
@@ -45,7 +48,7 @@ const EXPORT = /^export (?:declare )?(?:abstract )?(?:async )?(?:interface|type|
 
 const listFiles = (top) =>
   [...filesUnder(path.join(root, top))]
-    .filter((file) => file.endsWith(".ts"))
+    .filter((file) => /\.tsx?$/.test(file))
     .map((file) => path.relative(root, file).replaceAll(path.sep, "/"));
 const isTest = (file) => file.endsWith(".test.ts") || file.includes("/test/");
 const layerOf = (file) => Object.keys(LAYERS).find((layer) => file === layer || file.startsWith(`${layer}/`));
@@ -109,8 +112,8 @@ for (const source of listFiles("src")) {
         problems.push(`${source}: a comment names ${name}, which does not exist`);
     }
   }
-  // CLI commands are named as users type them, such as "get" and "put", and so may clash.
-  if (isTest(file) || file.startsWith("cli/commands/") || file === "index.ts" || file === "raft.ts") continue;
+  // CLI commands are named as users type them, such as "get" and "put", and so may clash. The dashboard's page is a separate program.
+  if (isTest(file) || /^(?:cli\/commands|dashboard\/ui)\//.test(file) || file === "index.ts" || file === "raft.ts") continue;
   for (const [, name] of text.matchAll(EXPORT)) {
     const other = exporters.get(name) ?? source;
     if (other !== source) problems.push(`${source}: exports ${name}, as does ${other}; rename one of them`);

@@ -20,7 +20,7 @@ const files = ["src", "test", "bench"]
       (file) => `${top}/${file.replaceAll("\\", "/")}`,
     ),
   )
-  .filter((file) => file.endsWith(".ts") && !file.endsWith(".test.ts") && !file.includes("/test/"));
+  .filter((file) => /\.tsx?$/.test(file) && !file.endsWith(".test.ts") && !file.includes("/test/"));
 
 for (const file of files.toSorted((a, b) => (a < b ? -1 : 1))) {
   const text = readFileSync(path.join(root, file), "utf8");

@@ -100,12 +100,15 @@ export function* filesUnder(directory) {
  * Removes the output of deleted sources, so that stale tests and modules are not picked up. If any
  * output is missing, also removes the build info to force the compiler to emit it again.
  */
-function removeStale() {
-  const outputOf = (source) => path.join(root, "build", path.relative(root, source).replace(/ts$/, "js"));
-  if (sourceFiles().some((file) => /\.c?ts$/.test(file) && !existsSync(outputOf(file)))) removeBuildInfo();
+function removeStale({ endedMs = Infinity }) {
+  const outputOf = (source) => path.join(root, "build", path.relative(root, source).replace(/tsx?$/, "js"));
+  // A source that was created after the last build has no output yet, and needs no full build.
+  const hasLostOutput = (file) => !existsSync(outputOf(file)) && statSync(file).birthtimeMs <= endedMs;
+  if (sourceFiles().some((file) => /\.c?tsx?$/.test(file) && hasLostOutput(file))) removeBuildInfo();
   for (const file of filesUnder(path.join(root, "build"))) {
     const [, stem, kind] = /^(.*?)(?:\.d)?\.(c?)[jt]s(?:\.map)?$/.exec(path.relative(path.join(root, "build"), file)) ?? [];
-    if (stem !== undefined && !existsSync(path.join(root, `${stem}.${kind}ts`))) rmSync(file, { force: true });
+    if (stem !== undefined && ![`${kind}ts`, "tsx"].some((extension) => existsSync(path.join(root, `${stem}.${extension}`))))
+      rmSync(file, { force: true });
   }
 }
 
@@ -149,11 +152,11 @@ export async function build() {
   if (hasBackdatedSource(last)) removeBuildInfo();
   else if (last.stamp === buildStamp()) return true;
   const startedMs = Date.now();
-  removeStale();
+  removeStale(last);
   const tsc = (...args) => runCommand(process.execPath, [path.join(root, "node_modules/typescript/bin/tsc"), ...args]);
   // Whatever imports the package by name is compiled last, against the declarations that ship.
   const isBuilt =
-    (await step("Compiling", () => tsc("-b", "src"))) &&
+    (await step("Compiling", () => tsc("-b", "src", "src/dashboard/ui"))) &&
     (await step("Bundling", () => runCommand(process.execPath, ["scripts/bundle.mjs"]))) &&
     (await step("Compiling tests and examples", () => tsc("-p", "test")));
   mkdirSync(path.dirname(STAMP_FILE), { recursive: true });

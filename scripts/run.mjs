@@ -9,6 +9,7 @@ import { TIERS } from "./tiers.mjs";
 const usage = `usage: node scripts/run.mjs COMMAND [ARGUMENTS]
 
   start [OPTIONS]       runs d-engine serve, with its data in ./data
+  dev [OPTIONS]         runs d-engine dev, a temporary cluster; --demo fills its dashboard
   demo                  runs three nodes, kills the leader, and shows that no write is lost
   build                 compiles into build/ and bundles the package into dist/
   site [OPTIONS]        builds the documentation site and serves it: --port N
@@ -27,6 +28,7 @@ const usage = `usage: node scripts/run.mjs COMMAND [ARGUMENTS]
 /** Commands that just run a compiled program. */
 const programs = {
   start: "dist/cli/main.js",
+  dev: "dist/cli/main.js",
   demo: "build/examples/demo/main.js",
   sim: "build/test/simulation/cli.js",
   chaos: "build/test/chaos/main.js",
@@ -35,6 +37,7 @@ const programs = {
   "bench:etcd": "build/bench/server/etcd.js",
   trials: "build/bench/server/trials.js",
 };
+const cliCommands = { start: ["serve"], dev: ["dev"] };
 
 async function main(command, args) {
   const tiers = Object.keys(TIERS).filter((tier) => args[0] === tier || args[0] === "all");
@@ -55,7 +58,7 @@ async function main(command, args) {
   if (command === "test") return (await import("./test.mjs")).test(tiers, args.slice(1));
   if (command.startsWith("site")) return (await import("./site.mjs")).site(command === "site" ? args : undefined);
   if (command === "nodes") return (await import("./nodes.mjs")).testOnOtherNodes(args);
-  return runNode(path.join(root, programs[command]), command === "start" ? ["serve", ...args] : args);
+  return runNode(path.join(root, programs[command]), [...(cliCommands[command] ?? []), ...args]);
 }
 
 process.exitCode = await main(process.argv[2], process.argv.slice(3));

@@ -194,6 +194,7 @@ export type {
   ExportOptions,
   ImportOptions,
   ImportResult,
+  KeyHistoryOptions,
   KeyVersion,
   RevertChange,
   RevertOptions,

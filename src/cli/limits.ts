@@ -252,3 +252,6 @@ export const REVERT_PREVIEW_VALUE_LENGTH_MAX = 40;
 /** How long `bootstrap` waits for the replica, which looks for the request at least every DISCOVERY_POLL_MS_MAX, and how often it checks. */
 export const BOOTSTRAP_TIMEOUT_MS = 20_000;
 export const BOOTSTRAP_POLL_MS = 50;
+
+/** The slow-request threshold of `dev --demo`. It is low enough for a healthy cluster to log a few. */
+export const DEMO_SLOW_REQUEST_MS = 50;

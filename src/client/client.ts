@@ -24,7 +24,15 @@ import type { Collection, CollectionOptions } from "./collection.ts";
 import type { DistributeOptions, Distribution, Distributor, ItemHandler } from "./distribution.ts";
 import type { Queue, QueueOptions } from "./queue.ts";
 import type { RateLimiter, RateLimiterOptions } from "./rate-limit.ts";
-import type { ExportOptions, ImportOptions, ImportResult, KeyVersion, RevertOptions, RevertPlan } from "./undo.ts";
+import type {
+  ExportOptions,
+  ImportOptions,
+  ImportResult,
+  KeyHistoryOptions,
+  KeyVersion,
+  RevertOptions,
+  RevertPlan,
+} from "./undo.ts";
 import type { View } from "./view.ts";
 import type { WatchOptions, Watch } from "./watch.ts";
 import type {
@@ -299,7 +307,7 @@ export interface Primitives extends AsyncDisposable {
    * @example
    * for await (const { time, kind, key } of client.history({ prefix: "config/" })) console.log(time, kind, key);
    */
-  history(target: Target, options?: CallOptions): AsyncIterable<KeyVersion>;
+  history(target: Target, options?: KeyHistoryOptions): AsyncIterable<KeyVersion>;
 
   /**
    * Grants a lease and keeps it alive until it is closed, revoked or abandoned. Attached keys are deleted when it

@@ -16,6 +16,12 @@ export interface KeyVersion {
   readonly author: string | undefined;
 }
 
+/** `timeoutMs` applies to each request. */
+export interface KeyHistoryOptions extends CallOptions {
+  /** Streams only the changes from this revision on, or from the start of the retained history if that is later. */
+  readonly fromRevision?: Revision | undefined;
+}
+
 /** A key and its value in another data set, such as a backup. */
 export interface SourceKeyValue {
   readonly key: Uint8Array;

@@ -8,8 +8,8 @@ import { LATENCY_BUCKETS_MS, latencyBucket, type LatencyCounts } from "../engine
 
 /** Number of gRPC status codes, from OK to UNAUTHENTICATED. */
 const STATUS_CODE_COUNT = 17;
-/** The slots that do not belong to a method: bytes received, bytes sent, and evictions. */
-const COMMON_SLOTS = 3;
+/** The slots that do not belong to a method: bytes received, bytes sent, evictions, and dashboard calls. */
+const COMMON_SLOTS = 4;
 const BUCKET_COUNT = LATENCY_BUCKETS_MS.length + 1;
 /**
  * Slots per method: started calls, completed calls by status code, the latency histogram, and the
@@ -59,6 +59,14 @@ export class CallCounters {
 
   recordEviction(): void {
     this.#threadSlots[2]!++;
+  }
+
+  recordDashboardCall(): void {
+    this.#threadSlots[3]!++;
+  }
+
+  get dashboardCalls(): number {
+    return this.#sum(3);
   }
 
   get evictions(): number {

@@ -80,6 +80,10 @@ export class Metrics {
     this.#counters.recordEviction();
   }
 
+  onDashboardCall(): void {
+    this.#counters.recordDashboardCall();
+  }
+
   #callMetrics(): string[] {
     const counters = this.#counters;
     const started = this.#labels.map((labels, method) => ({ labels: { ...labels }, value: counters.getStarted(method) }));
@@ -106,6 +110,7 @@ export class Metrics {
         "Unauthenticated requests and connections that were evicted.",
         counters.evictions,
       ),
+      counter("d_engine_dashboard_calls_total", "Total number of calls from the dashboard.", counters.dashboardCalls),
       metric("counter", "grpc_server_started_total", "Total number of RPCs started on the server.", started),
       metric("counter", "grpc_server_handled_total", "Total number of RPCs completed on the server, by status code.", handled),
       metric("histogram", name, "Latency of unary RPCs in seconds, by method.", durations),

@@ -1,6 +1,6 @@
 /** The options of serve(), with their validation and defaults. */
 import { resolveAuthOptions, type AuthOptions, type ResolvedAuthOptions } from "./auth/auth-options.ts";
-import { checkChoice, checkOptions, describeValue } from "../client/validation.ts";
+import { checkChoice, checkFlag, checkOptions, describeValue } from "../client/validation.ts";
 import { availableParallelism } from "node:os";
 import { createSecureContext, type TlsOptions as NodeTlsOptions } from "node:tls";
 import { readCertificate, type Certificate, type CertificateSource } from "../engine/certificates/certificate.ts";
@@ -75,6 +75,18 @@ export interface HttpOptions {
   readonly gateway?: boolean | undefined;
   /** Who may read /metrics while auth is enabled. Default "open". */
   readonly metrics?: MetricsAccess | undefined;
+  /**
+   * Whether to serve the dashboard at "/". The default, "auto", serves it if the server listens only on loopback,
+   * and otherwise only while auth is enabled.
+   */
+  readonly dashboard?: "auto" | "on" | "off" | undefined;
+  /** Hides and denies all changes in the dashboard. The other APIs are unaffected. Default false. */
+  readonly dashboardReadOnly?: boolean | undefined;
+}
+
+export interface DashboardPolicy {
+  readonly availability: "on" | "withAuth" | "off";
+  readonly isReadOnly: boolean;
 }
 
 /** "open" requires no authentication, "user" any authenticated user, and "root" a user with the root role. */
@@ -108,7 +120,7 @@ export interface ServeOptions {
   /** Allows plaintext access. Anyone who can reach the port can read and write everything. */
   readonly insecure?: true | undefined;
   /**
-   * Serves etcd's JSON gateway, /kv, /health, /livez, /readyz, /version and /metrics. Default true.
+   * Serves the dashboard, etcd's JSON gateway, /kv, /health, /livez, /readyz, /version and /metrics. Default true.
    *
    * Requests with an unrecognized Host or Origin are rejected, so that other websites cannot use
    * the server. `allowedHosts` and `allowedOrigins` list those to allow in addition to this
@@ -176,7 +188,8 @@ export interface ResolvedServeOptions {
   readonly tls: ListenerTls | undefined;
   readonly certificate: ServerCertificate | undefined;
   readonly auth: ResolvedAuthOptions;
-  readonly http: { readonly [K in keyof HttpOptions]-?: NonNullable<HttpOptions[K]> } | undefined;
+  readonly http: { readonly [K in Exclude<keyof HttpOptions, `dashboard${string}`>]-?: NonNullable<HttpOptions[K]> } | undefined;
+  readonly dashboard: DashboardPolicy;
   readonly requestBytesMax: number;
   readonly connectionsMax: number;
   readonly concurrentStreamsMax: number;
@@ -221,7 +234,7 @@ const KNOWN_TLS_OPTIONS = new Set([
   "minVersion",
   "maxVersion",
 ]);
-const KNOWN_HTTP_OPTIONS = new Set(["allowedHosts", "allowedOrigins", "gateway", "metrics"]);
+const KNOWN_HTTP_OPTIONS = new Set(["allowedHosts", "allowedOrigins", "gateway", "metrics", "dashboard", "dashboardReadOnly"]);
 
 /** Throws INVALID_ARGUMENT. */
 export function resolveServeOptions(options: ServeOptions): ResolvedServeOptions {
@@ -254,6 +267,7 @@ export function resolveServeOptions(options: ServeOptions): ResolvedServeOptions
     certificate,
     auth: resolveAuthOptions(options.auth),
     http: http === false ? undefined : { allowedHosts, allowedOrigins, gateway, metrics },
+    dashboard: resolveDashboardPolicy(http, addresses),
     requestBytesMax: resolvePositiveInteger(
       options.requestBytesMax,
       "requestBytesMax",
@@ -297,6 +311,15 @@ export function resolveServeOptions(options: ServeOptions): ResolvedServeOptions
     requestsBytesMax: memory.clientRequestsBytesMax,
     responsesBytesMax: memory.clientResponsesBytesMax,
   };
+}
+
+/** Throws INVALID_ARGUMENT. */
+export function resolveDashboardPolicy(http: ServeOptions["http"], addresses: readonly ListenAddress[]): DashboardPolicy {
+  const { dashboard = "auto", dashboardReadOnly = false } = typeof http === "object" ? http : {};
+  checkChoice(dashboard, "http.dashboard", ["auto", "on", "off"]);
+  checkFlag(dashboardReadOnly, "http.dashboardReadOnly");
+  const automatic = addresses.every(isLocalListenAddress) ? "on" : "withAuth";
+  return { availability: dashboard === "auto" ? automatic : dashboard, isReadOnly: dashboardReadOnly };
 }
 
 /** Validates the TLS options and loads the certificate. Throws INVALID_ARGUMENT. */

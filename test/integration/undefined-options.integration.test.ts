@@ -12,6 +12,7 @@ import path from "node:path";
 import { test } from "node:test";
 import { pathToFileURL } from "node:url";
 import type { BackupOptions, BucketRestoreOptions } from "d-engine";
+import { dashboard, type DashboardOptions } from "d-engine/dashboard";
 import {
   Engine,
   EngineError,
@@ -42,6 +43,7 @@ import {
   type PageOptions,
   type SearchOptions,
   type ImportOptions,
+  type KeyHistoryOptions,
   type RevertOptions,
   type RateLimiterOptions,
   type LeaseOptions,
@@ -269,6 +271,10 @@ test("an engine and its calls ignore undefined options", async () => {
     const forceRelease: Undefined<ForceReleaseOptions> = { ...call, token: undefined };
     await Promise.all([engine.inspect.children("", children), engine.inspect.search({ all: true }, "a", search)]);
     await Promise.all([engine.inspect.locks(listing), engine.inspect.forceRelease("none", forceRelease)]);
+    const keyHistory: Undefined<KeyHistoryOptions> = { ...call, fromRevision: undefined };
+    for await (const { key } of engine.history("b", keyHistory)) assert.equal(key, "b");
+    const mounted: Undefined<DashboardOptions> = { authorize: undefined, allowedHosts: undefined };
+    dashboard(engine, mounted);
     const revert: Undefined<RevertOptions> = { ...call, from: undefined, timeline: undefined };
     await engine.revert({ all: true }, { ...revert, to: "now" });
     const stream = engine.watch("b", watch);

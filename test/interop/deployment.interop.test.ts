@@ -11,10 +11,14 @@ import { chmodSync, cpSync, mkdirSync, mkdtempSync, readFileSync, readdirSync, r
 import path from "node:path";
 import { after, test, type TestContext } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
+import { connect } from "d-engine";
 import { parseAllDocuments } from "yaml";
 import { CliProcess, startServer, temporaryDirectory } from "../../src/cli/test/processes.ts";
 import { freePorts } from "../../src/host/node-free-ports.ts";
+import { decodeKubernetes, isKubernetes } from "../../src/dashboard/ui/formats/kubernetes.ts";
 import { until } from "../../src/host/test/until.ts";
+import { DashboardPage } from "../dashboard/dashboard-page.ts";
+import { WITHOUT_BROWSER } from "../support/browser.ts";
 import { CLI, repoPath, ROOT } from "../support/paths.ts";
 
 const { KUBE_APISERVER, DOCKER_COMPOSE } = process.env;
@@ -47,26 +51,78 @@ interface Manifest {
 const manifestsIn = (name: string): readonly Manifest[] =>
   parseAllDocuments(read(`deploy/kubernetes/${name}`)).map((document) => document.toJS() as Manifest);
 
+/** Starts kube-apiserver with d-engine as its store, which listens on `address`. */
+async function startApiServer(context: TestContext) {
+  const cwd = temporaryDirectory(context);
+  const { address } = await startServer(context, [], cwd);
+  const [port] = await freePorts(1);
+  writeFileSync(path.join(cwd, "tokens"), "token,admin,1,system:masters\n");
+  const { privateKey } = generateKeyPairSync("rsa", { modulusLength: 2_048 });
+  writeFileSync(path.join(cwd, "key"), privateKey.export({ type: "pkcs8", format: "pem" }));
+  const flags = `--etcd-servers=http://${address} --secure-port=${port} --cert-dir=certs --token-auth-file=tokens --bind-address=127.0.0.1 --advertise-address=10.0.0.1 --service-account-issuer=https://test --service-account-key-file=key --service-account-signing-key-file=key --endpoint-reconciler-type=none --service-cluster-ip-range=10.96.0.0/24`;
+  const server = new CliProcess(context, flags.split(" "), { command: [KUBE_APISERVER!], cwd });
+  /** Returns the response with its headers. */
+  const request = async (url: string, body?: object): Promise<string> => {
+    const headers = ["-H", "Authorization: Bearer token", "-H", "Content-Type: application/json"];
+    const data = body === undefined ? [] : ["--data", JSON.stringify(body)];
+    const args = ["-sik", "--noproxy", "*", ...headers, ...data, `https://127.0.0.1:${port}/${url}`];
+    const curl = new CliProcess(context, args, { command: ["curl"] });
+    await curl.exited;
+    return curl.stdout;
+  };
+  await poll(async () => /^HTTP\S+ 200/.test(await request("readyz")));
+  return { request, server, address };
+}
+
+test(
+  "the dashboard decodes each stored object to what the API server returns",
+  { skip: KUBE_APISERVER === undefined && "kube-apiserver is not installed", timeout: 400_000 },
+  async (context) => {
+    const { request, server, address } = await startApiServer(context);
+    const groupOf = (apiVersion: string): string => `${apiVersion === "v1" ? "api" : "apis"}/${apiVersion}`;
+    await request("api/v1/namespaces", { metadata: { name: "shop" } });
+    for (const manifest of readdirSync(repoPath("deploy/kubernetes")).flatMap(manifestsIn))
+      await request(`${groupOf(manifest.apiVersion)}/namespaces/shop/${manifest.kind.toLowerCase()}s`, manifest);
+    const client = await connect({ endpoints: [address] });
+    context.after(() => client.close());
+    const schema = JSON.parse(read("src/dashboard/ui/assets/kubernetes.json"));
+    const compared = new Set<string>();
+    for (const { value, modRevision } of (await client.range({ prefix: "/registry/" })).kvs.filter((kv) =>
+      isKubernetes(kv.value),
+    )) {
+      const decoded = JSON.parse(JSON.stringify(decodeKubernetes(value, schema)));
+      const { apiVersion, kind, metadata } = decoded;
+      const resource = kind.toLowerCase().replace(/ss$/, "sse").replace(/s?$/, "s");
+      const response = await request(
+        `${groupOf(apiVersion)}/${metadata.namespace ? `namespaces/${metadata.namespace}/` : ""}${resource}/${metadata.name}`,
+      );
+      // Some objects are internal, and others have changed since they were read.
+      if (!response.includes(`"resourceVersion": "${modRevision}"`)) continue;
+      const served = JSON.parse(response.slice(response.indexOf("\r\n\r\n")));
+      delete served.metadata.resourceVersion;
+      // The API server adds these when it responds.
+      for (const claim of served.spec?.volumeClaimTemplates ?? [])
+        for (const field of ["apiVersion", "kind"]) delete claim[field];
+      assert.deepEqual(decoded, served);
+      compared.add(kind);
+    }
+    context.diagnostic(`compared ${[...compared].join(", ")}`);
+    for (const kind of ["Deployment", "StatefulSet", "Service", "FlowSchema"]) assert.ok(compared.has(kind), kind);
+    if (WITHOUT_BROWSER === false) {
+      const dashboard = await DashboardPage.open(context, `http://${address}/`);
+      await dashboard.go("keys?key=/registry/services/specs/shop/d-engine");
+      await dashboard.sees("kind: Service");
+      await dashboard.audit("kubernetes");
+    }
+    server.child.kill("SIGKILL");
+  },
+);
+
 test(
   'an API server accepts the manifests and their pods under the Pod Security level "restricted"',
   { skip: KUBE_APISERVER === undefined && "kube-apiserver is not installed", timeout: 400_000 },
   async (context) => {
-    const cwd = temporaryDirectory(context);
-    const [port] = await freePorts(1);
-    writeFileSync(path.join(cwd, "tokens"), "token,admin,1,system:masters\n");
-    const { privateKey } = generateKeyPairSync("rsa", { modulusLength: 2_048 });
-    writeFileSync(path.join(cwd, "key"), privateKey.export({ type: "pkcs8", format: "pem" }));
-    const flags = `--etcd-servers=http://${(await startServer(context, [], cwd)).address} --secure-port=${port} --cert-dir=certs --token-auth-file=tokens --bind-address=127.0.0.1 --advertise-address=10.0.0.1 --service-account-issuer=https://test --service-account-key-file=key --service-account-signing-key-file=key --endpoint-reconciler-type=none --service-cluster-ip-range=10.96.0.0/24`;
-    const server = new CliProcess(context, flags.split(" "), { command: [KUBE_APISERVER!], cwd });
-    /** Returns the response with its headers. */
-    const request = async (url: string, body?: object): Promise<string> => {
-      const headers = ["-H", "Authorization: Bearer token", "-H", "Content-Type: application/json"];
-      const data = body === undefined ? [] : ["--data", JSON.stringify(body)];
-      const args = ["-sik", "--noproxy", "*", ...headers, ...data, `https://127.0.0.1:${port}/${url}`];
-      const curl = new CliProcess(context, args, { command: ["curl"] });
-      await curl.exited;
-      return curl.stdout;
-    };
+    const { request, server } = await startApiServer(context);
     const create = (object: Omit<Manifest, "spec"> & { readonly spec?: object }): Promise<string> => {
       const group = object.apiVersion === "v1" ? "api/v1" : `apis/${object.apiVersion}`;
       return request(`${group}/namespaces/restricted/${object.kind.toLowerCase()}s?fieldValidation=Strict`, object);
@@ -75,7 +131,6 @@ test(
       assert.match(response, /^HTTP\S+ 201/);
       assert.doesNotMatch(response, /^warning:/im);
     };
-    await poll(async () => /^HTTP\S+ 200/.test(await request("readyz")));
     const labels = { "pod-security.kubernetes.io/enforce": "restricted", "pod-security.kubernetes.io/warn": "restricted" };
     assertCreated(await request("api/v1/namespaces", { metadata: { name: "restricted", labels } }));
     // No controller runs, so the test creates what the controllers would: this account, and the pods.

@@ -1,6 +1,6 @@
 /** Checks the contents of the bundles in dist/. */
 import assert from "node:assert/strict";
-import { readFileSync, readdirSync } from "node:fs";
+import { readFileSync, readdirSync, statSync } from "node:fs";
 import { test } from "node:test";
 import { bundledModules } from "../support/bundles.ts";
 import { repoPath } from "../support/paths.ts";
@@ -76,4 +76,17 @@ test("an adapter is only in its own entry point, and loads no engine", () => {
       [],
     );
   }
+});
+
+test("the dashboard's files take at most 150 KB gzipped, and only its own entry point imports its code", () => {
+  const assets = readdirSync(repoPath("dist/dashboard-ui")).map((name) => statSync(repoPath(`dist/dashboard-ui/${name}`)).size);
+  assert.ok(assets.reduce((sum, bytes) => sum + bytes) <= 150_000);
+  const loadsDashboard = (entry: string): boolean => {
+    const loaded = new Set([repoPath(`dist/${entry}.js`)]);
+    for (const file of loaded)
+      for (const [, name] of readFileSync(file, "utf8").matchAll(/(?:from|import) "\.\/([^"]+)"/g))
+        loaded.add(repoPath(`dist/${name}`));
+    return [...loaded].flatMap(bundledModules).some((module) => module.startsWith("src/dashboard/"));
+  };
+  assert.deepEqual(["index", "client", "server", "fastify", "dashboard"].filter(loadsDashboard), ["dashboard"]);
 });

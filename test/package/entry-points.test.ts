@@ -98,6 +98,7 @@ const ENTRY_POINTS: Readonly<Record<string, EntryPoint>> = {
       "JobRun",
       "JobState",
       "Key",
+      "KeyHistoryOptions",
       "KeyMeta",
       "KeyRange",
       "KeyValue",
@@ -232,6 +233,11 @@ const ENTRY_POINTS: Readonly<Record<string, EntryPoint>> = {
     values: ["serve"],
     types: ["AuthOptions", "OidcOptions", "ServeOptions", "Server", "ServerTlsOptions", "SignedTokenOptions"],
   },
+  "d-engine/dashboard": {
+    source: "src/server/mounted-dashboard.ts",
+    values: ["dashboard", "fastifyDashboard"],
+    types: ["DashboardGrant", "DashboardOptions"],
+  },
   "d-engine/storage": {
     source: "src/storage/index.ts",
     values: [
@@ -354,6 +360,7 @@ test("the package has exactly these entry points", () => {
     "./storage",
     "./raft",
     "./server",
+    "./dashboard",
     "./testing",
     "./express-rate-limit",
     "./fastify",

@@ -1,16 +1,18 @@
 /** `dev` runs a throwaway local cluster for experimenting. */
+import { once } from "node:events";
 import { mkdtempSync, rmSync } from "node:fs";
 import os from "node:os";
 import path from "node:path";
 import { createInterface } from "node:readline";
 import { parseCommandLine } from "../command-line.ts";
 import type { CliCommand, ProcessIo } from "../command.ts";
+import { seedDemo, startDemoReplica } from "../demo-activity.ts";
 import { EXIT, ExitError, toExitError, usageError } from "../exit.ts";
 import { withPassword } from "../credentials.ts";
 import { freePorts, isPortFree } from "../../host/node-free-ports.ts";
 import type { Engine } from "../../index.ts";
 import type { Server } from "../../server/index.ts";
-import { DEV_NODES_MAX } from "../limits.ts";
+import { DEMO_SLOW_REQUEST_MS, DEV_NODES_MAX } from "../limits.ts";
 
 /** The default client port, so that clients need no --endpoints. */
 const DEFAULT_PORT = 2379;
@@ -19,7 +21,7 @@ const PORT_MAX = 65_535;
 interface DevNode {
   readonly name: string;
   readonly client: string;
-  running: { readonly engine: Engine; readonly server: Server } | undefined;
+  running: { readonly engine: Engine; readonly server: Server; readonly demo: AbortController } | undefined;
 }
 
 /** `getCommands` is a function because the list includes this command. It is evaluated when the prompt starts. */
@@ -31,6 +33,11 @@ export const createDevCommand = (getCommands: () => readonly CliCommand[]): CliC
     options: [
       { name: "nodes", kind: "number", help: "Number of members. Default: 3" },
       {
+        name: "demo",
+        kind: "flag",
+        help: "Fill the dashboard with sample keys, locks, schedules and queues, and keep them busy",
+      },
+      {
         name: "port",
         kind: "number",
         help: `First port to listen on, or 0 for random ports. Default: ${DEFAULT_PORT}, or random ports if one is in use`,
@@ -39,11 +46,13 @@ export const createDevCommand = (getCommands: () => readonly CliCommand[]): CliC
     notes: [
       "Each member uses two consecutive ports on 127.0.0.1, for clients and peers: 2379 and 2380 for n1, 2381 and 2382 for n2.",
       "The prompt accepts d-engine commands, plus nodes, stop NAME, start NAME and exit. Ctrl-D also exits.",
+      "With --demo, the end of piped input does not stop the cluster.",
     ],
   },
   run: async (line, io) => {
     const count = line.number("nodes") ?? 3;
     if (count < 1 || count > DEV_NODES_MAX) throw usageError(`--nodes must be between 1 and ${DEV_NODES_MAX}`);
+    const isDemo = line.flag("demo");
     const ports = await choosePorts(line.number("port"), 2 * count, io);
     // Loaded lazily, so that other commands start faster.
     const [{ Engine }, { serve: startServer }] = await Promise.all([import("../../index.ts"), import("../../server/index.ts")]);
@@ -56,10 +65,16 @@ export const createDevCommand = (getCommands: () => readonly CliCommand[]): CliC
         env: false,
         dataDir: path.join(directory, node.name),
         name: node.name,
+        slowRequestMs: isDemo ? DEMO_SLOW_REQUEST_MS : undefined,
         ...(count === 1 ? {} : { bootstrap, peer: { listen: bootstrap[node.name] ?? "" } }),
       });
       try {
-        node.running = { engine, server: await startServer(engine, { listen: node.client, serverThreads: 1 }) };
+        node.running = {
+          engine,
+          server: await startServer(engine, { listen: node.client, serverThreads: 1 }),
+          demo: new AbortController(),
+        };
+        if (isDemo) startDemoReplica(engine, node.running.demo.signal);
       } catch (error) {
         await engine.close();
         throw error;
@@ -68,6 +83,7 @@ export const createDevCommand = (getCommands: () => readonly CliCommand[]): CliC
     const stop = async (node: DevNode): Promise<void> => {
       const { running } = node;
       node.running = undefined;
+      running?.demo.abort();
       await running?.server.close({ timeoutMs: 0 });
       await running?.engine.close();
     };
@@ -77,12 +93,15 @@ export const createDevCommand = (getCommands: () => readonly CliCommand[]): CliC
       const started = await Promise.allSettled(nodes.map(start));
       for (const result of started) if (result.status === "rejected") throw result.reason;
       await nodes[0]?.running?.engine.waitReady({ signal: io.signal });
+      if (isDemo) await seedDemo(nodes[0]!.running!.engine);
       io.printStderr(
         `${count === 1 ? "one node" : `${count} nodes`}: ${nodes.map(({ name, client }) => `${name} at ${client}`).join(", ")}`,
       );
       io.printStderr(`in another terminal: export D_ENGINE_ENDPOINTS=${nodes.map(({ client }) => client).join(",")}`);
+      io.printStderr(`dashboard: http://${nodes[0]!.client}/`);
       io.printStderr('try: put greeting hello; get greeting; status; stop n1; nodes; exit ("help" lists all)');
-      await runPrompt({ nodes, start, stop, commands: getCommands() }, io);
+      const hasExited = await runPrompt({ nodes, start, stop, commands: getCommands() }, io);
+      if (isDemo && !hasExited && !io.signal.aborted) await once(io.signal, "abort");
       return EXIT.ok;
     } catch (error) {
       if (io.signal.aborted) return EXIT.ok;
@@ -118,7 +137,8 @@ interface DevCluster {
   readonly commands: readonly CliCommand[];
 }
 
-async function runPrompt(cluster: DevCluster, io: ProcessIo): Promise<void> {
+/** Resolves with whether the user chose to exit, as opposed to piped input having ended. */
+async function runPrompt(cluster: DevCluster, io: ProcessIo): Promise<boolean> {
   const isTerminal = io.isTerminal.stdin && io.isTerminal.stdout;
   const lines = createInterface({
     input: io.stdin,
@@ -135,11 +155,13 @@ async function runPrompt(cluster: DevCluster, io: ProcessIo): Promise<void> {
   const inputClosed = new AbortController();
   if (isTerminal) lines.on("close", () => inputClosed.abort());
   if (isTerminal) lines.prompt();
+  let hasExited = false;
   for await (const input of lines) {
     const words = [...input.matchAll(/"([^"]*)"|'([^']*)'|(\S+)/g)].map(
       ([, double, single, plain]) => double ?? single ?? plain ?? "",
     );
-    if (words[0] === "exit" || words[0] === "quit" || inputClosed.signal.aborted) break;
+    hasExited = words[0] === "exit" || words[0] === "quit";
+    if (hasExited || inputClosed.signal.aborted) break;
     running = new AbortController();
     const signal = AbortSignal.any([io.signal, running.signal, inputClosed.signal]);
     await runLine(words, cluster, { ...io, signal }).catch((error: unknown) => io.printStderr(toExitError(error, true).message));
@@ -150,6 +172,7 @@ async function runPrompt(cluster: DevCluster, io: ProcessIo): Promise<void> {
   if (inputClosed.signal.aborted) await io.print("\n");
   io.signal.removeEventListener("abort", closePrompt);
   lines.close();
+  return hasExited || io.isTerminal.stdin;
 }
 
 async function runLine(words: readonly string[], cluster: DevCluster, io: ProcessIo): Promise<void> {

@@ -1,6 +1,6 @@
 /** Maps settings to the options of serve(): the client and metrics listeners and their certificates. */
 import type { ServeOptions, ServerTlsOptions } from "../../server/index.ts";
-import type { MetricsAccess } from "../../server/serve-options.ts";
+import type { HttpOptions, MetricsAccess } from "../../server/serve-options.ts";
 import type { SelfSignedCertificateRequest } from "../certificates/self-signed-certificate.ts";
 import { usageError } from "../exit.ts";
 import { cipherList } from "./ciphers.ts";
@@ -33,6 +33,8 @@ export function parseClientListeners(settings: SettingsReader): {
         allowedOrigins: settings.list("allowed-origins") ?? [],
         gateway: settings.flag("enable-grpc-gateway"),
         metrics: settings.text("metrics-access") as MetricsAccess | undefined,
+        dashboard: settings.text("dashboard") as HttpOptions["dashboard"],
+        dashboardReadOnly: settings.flag("dashboard-read-only"),
       },
     },
     metrics: metrics.map(({ url }) => url),

@@ -246,6 +246,7 @@ test("an unsupported etcd setting is rejected rather than ignored", () => {
     assertRejected(["--config-file", writeConfigFile("yml", `${line}\n`)], message);
 });
 
+const HTTP_DEFAULTS = { allowedHosts: [], allowedOrigins: [], gateway: true, dashboard: "auto", dashboardReadOnly: false };
 const httpOf = ({ serve: { http } }: NodeConfig): unknown => http;
 
 /**
@@ -351,18 +352,12 @@ const EFFECTS: Readonly<
     5_000,
   ],
   "server-threads": [["--server-threads", "3"], ({ serve: { serverThreads } }) => serverThreads, 3],
-  "allowed-hosts": [["--allowed-hosts", "a,b"], httpOf, { allowedHosts: ["a", "b"], allowedOrigins: [], gateway: true }],
-  "enable-grpc-gateway": [["--enable-grpc-gateway=false"], httpOf, { allowedHosts: [], allowedOrigins: [], gateway: false }],
-  "allowed-origins": [
-    ["--allowed-origins", "https://a"],
-    httpOf,
-    { allowedHosts: [], allowedOrigins: ["https://a"], gateway: true },
-  ],
-  "metrics-access": [
-    ["--metrics-access", "root"],
-    httpOf,
-    { allowedHosts: [], allowedOrigins: [], gateway: true, metrics: "root" },
-  ],
+  "allowed-hosts": [["--allowed-hosts", "a,b"], httpOf, { ...HTTP_DEFAULTS, allowedHosts: ["a", "b"] }],
+  "enable-grpc-gateway": [["--enable-grpc-gateway=false"], httpOf, { ...HTTP_DEFAULTS, gateway: false }],
+  dashboard: [["--dashboard", "off"], httpOf, { ...HTTP_DEFAULTS, dashboard: "off" }],
+  "dashboard-read-only": [["--dashboard-read-only"], httpOf, { ...HTTP_DEFAULTS, dashboardReadOnly: true }],
+  "allowed-origins": [["--allowed-origins", "https://a"], httpOf, { ...HTTP_DEFAULTS, allowedOrigins: ["https://a"] }],
+  "metrics-access": [["--metrics-access", "root"], httpOf, { ...HTTP_DEFAULTS, metrics: "root" }],
   "backup-url": [["--backup-url", "s3://b"], ({ engine }) => engine.backup?.url, "s3://b"],
   "backup-encryption-key-file": [
     ["--backup-url", "s3://b", "--backup-encryption-key-file", writeConfigFile("backup-key", "secret")],

@@ -240,6 +240,14 @@ const SERVER_SETTINGS: readonly Setting[] = [
     help: "Origins allowed to make cross-origin (CORS) requests. * allows any",
     aliases: ["cors"],
   },
+  {
+    name: "dashboard",
+    kind: "text",
+    choices: ["auto", "on", "off"],
+    help: "Serve the web dashboard at /. auto: if all client URLs are on loopback, or while auth is enabled",
+    defaultValue: "auto",
+  },
+  { name: "dashboard-read-only", kind: "flag", help: "Hide and deny all changes in the dashboard" },
   { name: "enable-grpc-gateway", kind: "flag", help: "Enable etcd's JSON gateway", defaultValue: true },
   {
     name: "log-level",

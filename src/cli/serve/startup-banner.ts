@@ -6,6 +6,8 @@ import path from "node:path";
 import { ETCD_VERSION } from "../../server/grpc/versions.ts";
 import type { Engine } from "../../index.ts";
 import type { Server } from "../../server/index.ts";
+import { parseListenAddress } from "../../server/listen-addresses.ts";
+import { resolveDashboardPolicy } from "../../server/serve-options.ts";
 import { VERSION } from "../../version.ts";
 import type { ProcessIo } from "../command.ts";
 import type { NodeConfig } from "../config/node-config.ts";
@@ -29,6 +31,7 @@ export function announceStartup(io: ProcessIo, log: ServerLog, info: StartupInfo
   const { engine, settings, dataDir, syncMs, server, metrics } = info;
   const clients = resolveClientUrls(settings, server);
   const members = settings.engine.peer?.listen;
+  const dashboard = describeDashboard(settings, clients);
   const { serverThreads } = server;
   const hasFewerThreads = (settings.serve.serverThreads ?? 1) > 1 && serverThreads === 1;
   if (log.format === "json") {
@@ -41,6 +44,7 @@ export function announceStartup(io: ProcessIo, log: ServerLog, info: StartupInfo
       data: dataDir,
       ...(syncMs === undefined ? {} : { syncMs: Math.round(syncMs * 100) / 100 }),
       clients: clients.join(", "),
+      ...(dashboard === undefined ? {} : { dashboard }),
       serverThreads,
       ...(members === undefined ? {} : { members }),
       ...(metrics.length === 0 ? {} : { metrics: metrics.join(", ") }),
@@ -64,6 +68,7 @@ export function announceStartup(io: ProcessIo, log: ServerLog, info: StartupInfo
       ...(members === undefined ? [] : [`  members  ${members}`]),
       ...(metrics.length === 0 ? [] : [`  metrics  ${metrics.join(", ")}`]),
       ...(settings.engine.unsafeNoFsync === true ? ["  FSYNC IS DISABLED: acknowledged writes are lost on power failure"] : []),
+      ...(dashboard === undefined ? [] : [`dashboard: ${dashboard}`]),
       "try, in another terminal:",
       ...commandsToTry(io, clients, settings).map((command) => `  ${command}`),
     ].join("\n"),
@@ -76,6 +81,17 @@ export function resolveClientUrls(settings: NodeConfig, server: Server): readonl
     const scheme = /^https?/.exec(settings.serve.listen?.[i] ?? "")?.[0];
     return scheme === undefined ? address : `${scheme}://${address}`;
   });
+}
+
+/** Returns the dashboard's URL, or undefined if no browser can open it. */
+function describeDashboard({ serve }: NodeConfig, clients: readonly string[]): string | undefined {
+  const { availability } = resolveDashboardPolicy(
+    serve.http,
+    clients.flatMap((url) => parseListenAddress(url, false) ?? []),
+  );
+  const url = clients.find((client) => client.startsWith("http"))?.replace(/\/\/(?:0\.0\.0\.0|\[::\]):/, "//localhost:");
+  if (url === undefined || availability === "off") return undefined;
+  return availability === "on" ? `${url}/` : `${url}/ (only while auth is enabled; see --dashboard)`;
 }
 
 function commandsToTry(

@@ -7,10 +7,12 @@ import { CALL_OPTIONS, type SenderContext } from "../calls/client-context.ts";
 import type { Primitives } from "../client.ts";
 import type { Bytes, CallOptions, KeyRange, Revision, Scan, Target } from "../kv.ts";
 import { HISTORY_BUFFER_BYTES_MAX, HISTORY_OPEN_ATTEMPTS_MAX } from "../limits.ts";
-import type { KeyVersion } from "../undo.ts";
-import { checkOptions, isKey } from "../validation.ts";
+import type { KeyHistoryOptions, KeyVersion } from "../undo.ts";
+import { checkNumber, checkOptions, isKey } from "../validation.ts";
 import type { Watch } from "../watch.ts";
 import { describeRevisions } from "./timestamps.ts";
+
+const HISTORY_OPTIONS: ReadonlySet<string> = new Set([...CALL_OPTIONS, "fromRevision"]);
 
 type Reader = Pick<Primitives, "range" | "scan" | "watch">;
 type Change = Pick<KeyVersion, "revision" | "kind" | "value"> & { readonly keyBytes: Bytes };
@@ -28,9 +30,11 @@ export async function* readHistory(
   client: Reader,
   context: SenderContext,
   target: Target,
-  options: CallOptions = {},
+  historyOptions: KeyHistoryOptions = {},
 ): AsyncGenerator<KeyVersion> {
-  checkOptions(options, CALL_OPTIONS, "options");
+  checkOptions(historyOptions, HISTORY_OPTIONS, "options");
+  const { fromRevision, ...options } = historyOptions;
+  checkNumber(fromRevision, "fromRevision", { min: 1 });
   const buffered: Change[] = [];
   let bytes = 0;
   const describe = async (changes: readonly Change[]): Promise<readonly KeyVersion[]> => {
@@ -38,7 +42,8 @@ export async function* readHistory(
     const infos = await describeRevisions(context, revisions, keys, options);
     return changes.map(({ keyBytes, ...change }, at) => ({ key: decodeText(keyBytes) ?? keyBytes, ...change, ...infos[at]! }));
   };
-  for await (const change of readChanges(client, target, options)) {
+  for await (const change of readChanges(client, target, fromRevision, options)) {
+    if (change.revision < (fromRevision ?? 0)) continue;
     bytes += change.keyBytes.length + (change.value?.length ?? 0);
     if (buffered.push(change) < REVISION_LOOKUPS_MAX && bytes < HISTORY_BUFFER_BYTES_MAX) continue;
     bytes = 0;
@@ -47,10 +52,15 @@ export async function* readHistory(
   if (buffered.length > 0) yield* await describe(buffered);
 }
 
-async function* readChanges(client: Reader, target: Target, options: CallOptions): AsyncGenerator<Change> {
-  const { first, last, scan, watch } = await openStreams(client, target, options);
+async function* readChanges(
+  client: Reader,
+  target: Target,
+  fromRevision: Revision | undefined,
+  options: CallOptions,
+): AsyncGenerator<Change> {
+  const { first, last, scan, watch } = await openStreams(client, target, fromRevision, options);
   try {
-    for await (const { keyBytes, modRevision, value } of scan)
+    for await (const { keyBytes, modRevision, value } of fromRevision === undefined ? scan : [])
       if (modRevision < first || watch === undefined) yield { keyBytes, revision: modRevision, kind: "put", value };
     if (watch === undefined) return;
     // A progress batch shows that the watch has passed `last`. Any error surfaces in the loop.
@@ -79,12 +89,19 @@ async function* readChanges(client: Reader, target: Target, options: CallOptions
  * Opens both streams before either is read, so that they pin their history. A cluster whose history is at its
  * limit compacts after every write, so each attempt starts further ahead of the compaction than the last.
  */
-async function openStreams(client: Reader, target: Target, options: CallOptions): Promise<Streams> {
+async function openStreams(
+  client: Reader,
+  target: Target,
+  fromRevision: Revision | undefined,
+  options: CallOptions,
+): Promise<Streams> {
   const range: KeyRange = isKey(target) ? (toTargetInterval(target) as KeyRange) : target;
-  for (let [attempt, start, margin] = [1, 1, 0]; ; attempt++) {
+  // With `fromRevision`, the scan only pins the history. It starts one revision earlier, so that there is something to watch.
+  const limit = fromRevision === undefined ? undefined : 1;
+  for (let [attempt, start, margin] = [1, Math.max(1, (fromRevision ?? 1) - 1), 0]; ; attempt++) {
     const { revision: last } = await client.range(range, { ...options, limit: 1, keysOnly: true });
     const first = Math.min(start, last);
-    const scan = client.scan(range, { ...options, revision: first });
+    const scan = client.scan(range, { ...options, revision: first, limit });
     // The current revision stays readable even if its events are gone, as after a restore, so it cannot be watched.
     const watch = first < last ? client.watch(target, { fromRevision: first, signal: options.signal }) : undefined;
     try {

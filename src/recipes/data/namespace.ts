@@ -28,7 +28,7 @@ import type {
 } from "../../client/kv.ts";
 import type { Lease, LeaseOptions, Leases } from "../../client/lease.ts";
 import type { Op, Txn, TxnResult } from "../../client/transaction.ts";
-import type { KeyVersion } from "../../client/undo.ts";
+import type { KeyHistoryOptions, KeyVersion } from "../../client/undo.ts";
 import { decodeText, encodeText } from "../../host/text.ts";
 import type { Watch, WatchOptions } from "../../client/watch.ts";
 import { Cancellation } from "../cancellation.ts";
@@ -179,7 +179,7 @@ export class Namespace implements Client {
     return await this.#parent.timeOf(revision, options);
   }
 
-  async *history(target: Target, options?: CallOptions): AsyncGenerator<KeyVersion> {
+  async *history(target: Target, options?: KeyHistoryOptions): AsyncGenerator<KeyVersion> {
     for await (const version of this.#parent.history(this.#prefix.target(target), options)) {
       const key = this.#prefix.strip(typeof version.key === "string" ? encodeText(version.key) : new Uint8Array(version.key));
       yield { ...version, key: decodeText(key) ?? key };

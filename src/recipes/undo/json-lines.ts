@@ -1,5 +1,5 @@
 /** Exports and imports keys as JSON lines. Text is a JSON string, and any other bytes are { base64 }, as in the CLI's output. */
-import type { KeyRange } from "../../client/kv.ts";
+import type { KeyRange, KeyValue } from "../../client/kv.ts";
 import type { ExportOptions, ImportOptions, ImportResult, SourceKeyValue } from "../../client/undo.ts";
 import { checkFlag, checkOptions } from "../../client/validation.ts";
 import { ByteWriter, equalBytes, mapKey } from "../../core/bytes.ts";
@@ -20,8 +20,11 @@ type Chunks = AsyncIterable<string | Uint8Array> | Iterable<string | Uint8Array>
 
 export async function* exportLines(scope: Scope, range: KeyRange, options: ExportOptions = {}): AsyncGenerator<string> {
   checkOptions(options, KNOWN_EXPORT, "options");
-  for await (const { keyBytes, value, lease } of scope.client.scan(range, options))
-    yield `${JSON.stringify({ key: encodeField(keyBytes), value: encodeField(value), lease })}\n`;
+  for await (const kv of scope.client.scan(range, options)) yield formatExportLine(kv);
+}
+
+export function formatExportLine({ keyBytes, value, lease }: KeyValue): string {
+  return `${JSON.stringify({ key: encodeField(keyBytes), value: encodeField(value), lease })}\n`;
 }
 
 export async function importLines(scope: Scope, chunks: Chunks, options: ImportOptions = {}): Promise<ImportResult> {

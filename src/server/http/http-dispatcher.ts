@@ -19,6 +19,7 @@ import {
 import { EngineError } from "../../errors.ts";
 import type { InternalErrorListener } from "./gateway-call.ts";
 import { BodyBudget } from "./body-budget.ts";
+import { isDashboardNavigation } from "./dashboard-routes.ts";
 import { Gateway, rejectGatewayCall } from "./gateway.ts";
 import { rejectWithStatus, stopParsing } from "./http1-server.ts";
 import { readHttp1Request, Http1Head, Http2Call, parseRequestTarget, type HttpCall } from "./http-call.ts";
@@ -211,7 +212,7 @@ export class HttpDispatcher {
   }
 
   #handle(call: HttpCall, ticket: Ticket | undefined, isDenied: boolean): void {
-    const rejection = checkRequestOrigin(call, this.#originGuardOptions);
+    const rejection = checkRequestOrigin(call, this.#originGuardOptions, isDashboardNavigation(call));
     if (rejection !== undefined) return call.respond(rejection.status, TEXT_HEADERS, `${rejection.reason}\n`);
     const gateway = this.#gateway?.has(call.path) === true ? this.#gateway : undefined;
     if (isDenied) return (gateway === undefined ? respondError : rejectGatewayCall)(call, ticket!.deny());

@@ -55,7 +55,7 @@ export function toErrorBody(error: unknown): ErrorBody {
 }
 
 /** Responds with an error. A response that has already started is truncated. */
-export function respondError(call: HttpCall, error: unknown): void {
+export function respondError(call: Pick<HttpCall, "respond" | "end">, error: unknown): void {
   const body = toErrorBody(error);
   const status = (body.code && HTTP_STATUS_BY_CODE[body.code]) ?? 500;
   const headers = status === 401 ? { ...JSON_TYPE, "www-authenticate": "Bearer" } : JSON_TYPE;
@@ -67,7 +67,7 @@ export function respondError(call: HttpCall, error: unknown): void {
 }
 
 /** Ends a partial response that cannot be completed. The client may have disconnected. */
-function endQuietly(call: HttpCall): void {
+function endQuietly(call: Pick<HttpCall, "end">): void {
   try {
     call.end();
   } catch {

@@ -23,10 +23,11 @@ export interface OriginGuardOptions {
   readonly advertised: () => readonly string[];
 }
 
-/** Returns why a request is rejected, or undefined if it is accepted. */
+/** Returns why a request is rejected, or undefined if it is accepted. Other sites may link to a page that `isLinkable`. */
 export function checkRequestOrigin(
   call: Pick<HttpCall, "host" | "isSecure" | "header">,
   options: OriginGuardOptions,
+  isLinkable = false,
 ): { readonly status: number; readonly reason: string } | undefined {
   const host = parseHostName(call.host);
   // HTTP/1.0 needs no Host header, and HAProxy's health checks send none. Browsers always do.
@@ -45,7 +46,7 @@ export function checkRequestOrigin(
   }
   const site = call.header("sec-fetch-site");
   const isAllowed = options.allowedOrigins.includes(ANY) || (origin !== undefined && options.allowedOrigins.includes(origin));
-  if (!isAllowed && (site === "cross-site" || site === "same-site")) {
+  if (!isAllowed && !isLinkable && (site === "cross-site" || site === "same-site")) {
     return { status: 403, reason: "cross-site request rejected" };
   }
   return undefined;

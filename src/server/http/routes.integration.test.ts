@@ -40,6 +40,8 @@ const EXPECTED: Readonly<Record<string, string>> = {
   "DELETE /kv/a/1": "401 401 403 200 200",
   "DELETE /kv/?prefix": "401 401 403 403 200",
   "GET /kv/": "400 400 400 400 400",
+  "GET /": "200 200 200 200 200",
+  "POST /": "401 401 400 400 400",
   "POST /login": "400 400 400 400 400",
   "GET /metrics": "401 401 403 403 200",
   "GET /health": "200 200 200 200 200",

@@ -13,8 +13,9 @@ import type { ServedMethod } from "../grpc/handlers.ts";
 import type { Authenticator } from "../auth/authenticator.ts";
 import type { CallContext } from "../../rpc/index.ts";
 import type { Metrics } from "../metrics.ts";
-import type { MetricsAccess } from "../serve-options.ts";
+import type { DashboardPolicy, MetricsAccess } from "../serve-options.ts";
 import { logIn, logOut } from "./browser-login.ts";
+import { DashboardRoutes } from "./dashboard-routes.ts";
 import { GuardedCall, type AdmittedRequest } from "./guarded-call.ts";
 import { JSON_TYPE, type HttpCall } from "./http-call.ts";
 import { deleteKeys, getKey, isList, isWatch, listKeys, requiredKeyPermissions, putKey, watchKeys } from "./kv-routes.ts";
@@ -30,6 +31,7 @@ export interface RouteDependencies {
   readonly methods: readonly ServedMethod[];
   readonly metrics: Metrics;
   readonly metricsAccess: MetricsAccess;
+  readonly dashboard: DashboardPolicy;
 }
 
 /** An entry in the routing table. */
@@ -56,7 +58,14 @@ const METRICS_RULES: Readonly<Record<MetricsAccess, Rule<HttpCall>>> = {
 };
 
 /** Builds the routing table. */
-function createRouteTable({ backend, authenticator, methods, metrics, metricsAccess }: RouteDependencies): readonly Route[] {
+function createRouteTable({
+  backend,
+  authenticator,
+  methods,
+  metrics,
+  metricsAccess,
+  dashboard,
+}: RouteDependencies): readonly Route[] {
   // Limits the pages in memory, because a page can be six times larger as JSON.
   const pageLimiter = new ConcurrencyLimiter(HTTP_LIST_CONCURRENT_PAGES_MAX);
   const authenticate = methods.find(({ method }) => method.path === "/etcdserverpb.Auth/Authenticate")!;
@@ -66,7 +75,19 @@ function createRouteTable({ backend, authenticator, methods, metrics, metricsAcc
   const read: Rule<HttpCall> = { mode: "write", requiredPermissions: requiredKeyPermissions("read") };
   const write: Rule<HttpCall> = { mode: "write", requiredPermissions: requiredKeyPermissions("write") };
   const probe = { method: "GET", rule: OPEN, isMonitoring: true } as const;
+  const dashboardRoutes = new DashboardRoutes(backend, dashboard);
   return [
+    { operation: "Dashboard", path: /^\/$/, method: "GET", rule: OPEN, handle: ({ call }) => dashboardRoutes.serveFile(call) },
+    {
+      operation: "Dashboard",
+      path: /^\/$/,
+      method: "POST",
+      rule: { mode: "write", requiredPermissions: () => REQUIRES_USER },
+      handle: (request) => {
+        metrics.onDashboardCall();
+        return dashboardRoutes.serveCall(request);
+      },
+    },
     {
       operation: "Watch",
       path: KV_PATH,

@@ -106,7 +106,14 @@ export class ServerStack {
       drain: (socket) => this.#rpc.drain(socket),
     });
     backend.onUserCall = (peer) => unauthenticated.markAuthenticated(peer);
-    this.routes = new Routes({ backend, authenticator, methods, metrics, metricsAccess: options.http?.metrics ?? "open" });
+    this.routes = new Routes({
+      backend,
+      authenticator,
+      methods,
+      metrics,
+      metricsAccess: options.http?.metrics ?? "open",
+      dashboard: options.dashboard,
+    });
     const protectedMethods = new Set(methods.filter(({ isProtected }) => isProtected).map(({ method }) => method.path));
     const unauthenticatedBytesMax = Math.min(UNAUTHENTICATED_MEMORY_BYTES_MAX, Math.ceil(memory.requestsBytesMax / 2));
     const admission = new RequestAdmission({

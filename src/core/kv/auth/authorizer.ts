@@ -72,11 +72,11 @@ export function authorize(authStore: AuthStore, caller: Caller, required: readon
   return undefined;
 }
 
-/** Returns the keys that a caller other than an administrator may read, as sorted and disjoint spans. */
-export function readableSpans(authStore: AuthStore, caller: Caller): Span[] {
+/** Returns the keys that a caller other than an administrator may read or write, as sorted and disjoint spans. */
+export function permittedSpans(authStore: AuthStore, caller: Caller, access: "read" | "write"): Span[] {
   if (authorize(authStore, caller, REQUIRES_USER) !== undefined) return [];
   const roles = caller.roles ?? authStore.user(caller.user)?.roles ?? NO_ROLES;
-  return mergeSpans(roles.flatMap((name) => (name === ROOT ? [] : (authStore.role(name)?.read.spans() ?? []))));
+  return mergeSpans(roles.flatMap((name) => (name === ROOT ? [] : (authStore.role(name)?.[access].spans() ?? []))));
 }
 
 function hasPermission(

@@ -3,7 +3,7 @@
  * permission: it sees only the keys that the caller may read.
  */
 import { assert } from "../../../core/assert.ts";
-import { authorize, readableSpans, REQUIRES_ADMIN } from "../../../core/kv/auth/authorizer.ts";
+import { authorize, permittedSpans, REQUIRES_ADMIN } from "../../../core/kv/auth/authorizer.ts";
 import type { Caller } from "../../../core/kv/auth/caller.ts";
 import { AFTER_ALL_KEYS, clipSpan, type Span } from "../../../core/key-spans.ts";
 import type { KvMachine } from "../../../core/kv/machine/machine.ts";
@@ -84,7 +84,7 @@ export class SurveyReader {
     const { machine, query, caller } = this.#options;
     const bounds: Span = [query.start, query.end ?? AFTER_ALL_KEYS];
     const isAdmin = caller === undefined || authorize(machine.authStore, caller, REQUIRES_ADMIN) === undefined;
-    const spans = isAdmin ? [bounds] : readableSpans(machine.authStore, caller).map((span) => clipSpan(span, bounds));
+    const spans = isAdmin ? [bounds] : permittedSpans(machine.authStore, caller, "read").map((span) => clipSpan(span, bounds));
     return {
       spans: spans.filter(([start, end]) => start < end),
       seesAllLeases: isAdmin && query.start === "" && query.end === undefined,

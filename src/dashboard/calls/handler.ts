@@ -1,0 +1,101 @@
+/** What the handlers of the dashboard's calls share: their types, and the validation and encoding of their data. */
+import type { Client } from "../../client/client.ts";
+import type { Key, KeyRange } from "../../client/kv.ts";
+import { mapKey, mapKeyToBytes } from "../../core/bytes.ts";
+import { AFTER_ALL_KEYS, type Span } from "../../core/key-spans.ts";
+import { isKeyBound } from "../../core/kv/auth/grants.ts";
+import { KEY_BYTES_MAX } from "../../core/limits.ts";
+import type { Engine } from "../../engine/engine.ts";
+import { EngineError, invalidArgument, messageOf } from "../../errors.ts";
+import { encodeText } from "../../host/text.ts";
+import { parseJson } from "../../wire/codec/json-codec.ts";
+import { DASHBOARD_BODY_FIELDS_MAX } from "../limits.ts";
+import type { Base64, ByteString, DashboardCalls } from "../protocol.ts";
+import type { Viewer } from "../viewer.ts";
+
+export interface HandlerContext {
+  readonly engine: Engine;
+  readonly viewer: Viewer;
+  readonly client: Client;
+  /** Aborts when the browser disconnects or the deadline passes. */
+  readonly signal: AbortSignal;
+}
+
+export type DashboardHandlers<Names extends keyof DashboardCalls> = {
+  readonly [Name in Names]: (
+    params: CallParams<keyof DashboardCalls[Name][0] & string>,
+    context: HandlerContext,
+  ) => Promise<DashboardCalls[Name][1]>;
+};
+
+/** The untrusted parameters of a call. Every method throws INVALID_ARGUMENT if its parameter is missing or malformed. */
+export class CallParams<Name extends string> {
+  readonly #values: ReadonlyMap<string, unknown>;
+
+  constructor(body: Uint8Array) {
+    let values: unknown;
+    try {
+      values = parseJson(Buffer.from(body).toString(), DASHBOARD_BODY_FIELDS_MAX);
+    } catch (error) {
+      throw invalidArgument("body", messageOf(error));
+    }
+    if (typeof values !== "object" || values === null) throw invalidArgument("body", "must be a JSON object");
+    this.#values = new Map(Object.entries(values));
+  }
+
+  optional<Kind extends "text" | "number" | "key">(kind: Kind, name: Name): ReturnType<CallParams<Name>[Kind]> | undefined {
+    return this.#values.has(name) ? (this[kind](name) as ReturnType<CallParams<Name>[Kind]>) : undefined;
+  }
+
+  text(name: Name): string {
+    return this.#read(name, "a short string", (value) => typeof value === "string" && value.length <= KEY_BYTES_MAX);
+  }
+
+  number(name: Name): number {
+    return this.#read(name, "a non-negative integer", (value) => Number.isSafeInteger(value) && (value as number) >= 0);
+  }
+
+  flag(name: Name): boolean {
+    return this.#read(name, "a boolean", (value) => typeof value === "boolean");
+  }
+
+  key(name: Name): Uint8Array {
+    return mapKeyToBytes(this.#read(name, `at most ${KEY_BYTES_MAX} bytes`, isKeyBound));
+  }
+
+  prefix(name: Name): KeyRange {
+    const prefix = this.key(name);
+    return prefix.length === 0 ? { all: true } : { prefix };
+  }
+
+  base64(name: Name): Uint8Array {
+    const text = this.#read<string>(name, "base64", (value) => typeof value === "string");
+    const bytes = Buffer.from(text, "base64");
+    // Buffer.from() skips invalid characters.
+    if (bytes.toString("base64") !== text) throw invalidArgument(name, "must be base64");
+    return bytes;
+  }
+
+  #read<T>(name: Name, expected: string, isValid: (value: unknown) => boolean): T {
+    const value = this.#values.get(name);
+    if (!isValid(value)) throw invalidArgument(name, `must be ${expected}`);
+    return value as T;
+  }
+}
+
+export function toByteString(key: Key): ByteString {
+  return mapKey(typeof key === "string" ? encodeText(key) : key);
+}
+
+export function encodeBase64(bytes: Uint8Array | undefined, bytesMax?: number): Base64 {
+  return bytes === undefined ? "" : Buffer.from(bytes.subarray(0, bytesMax)).toString("base64");
+}
+
+export function spanToKeyRange([start, end]: Span): KeyRange {
+  return { start: mapKeyToBytes(start || "\0"), ...(end === AFTER_ALL_KEYS ? {} : { end: mapKeyToBytes(end) }) };
+}
+
+/** The data is no longer what the user saw. */
+export function staleViewError(reason: string): EngineError {
+  return new EngineError("REJECTED", reason, { reason });
+}

@@ -1,0 +1,126 @@
+/** The calls that browse, search, edit, export and import keys. */
+import type { SearchOptions } from "../../client/inspection.ts";
+import type { Op } from "../../client/transaction.ts";
+import { mapKey } from "../../core/bytes.ts";
+import { clipSpan, prefixSpan } from "../../core/key-spans.ts";
+import { EngineError, invalidArgument } from "../../errors.ts";
+import { findSkipReason } from "../../recipes/undo/guarded-writes.ts";
+import { formatExportLine } from "../../recipes/undo/json-lines.ts";
+import { DASHBOARD_CALL_TIMEOUT_MS, DASHBOARD_CHUNK_BYTES, DASHBOARD_PAGE_ROWS, DASHBOARD_SUMMARY_KEYS_MAX } from "../limits.ts";
+import { encodeBase64, spanToKeyRange, staleViewError, toByteString } from "./handler.ts";
+import type { CallParams, DashboardHandlers, HandlerContext } from "./handler.ts";
+
+const toPageOptions = (params: CallParams<"revision" | "after">, signal: AbortSignal): SearchOptions => ({
+  revision: params.optional("number", "revision"),
+  after: params.optional("key", "after"),
+  limit: DASHBOARD_PAGE_ROWS,
+  signal,
+});
+
+export const KEY_READS: DashboardHandlers<"children" | "search" | "get" | "summarize" | "export" | "previewImport"> = {
+  async children(params, { client, signal }) {
+    const sizes = params.flag("sizes");
+    const timeoutMs = sizes ? DASHBOARD_CALL_TIMEOUT_MS : undefined;
+    const page = await client.inspect.children(params.key("prefix"), { ...toPageOptions(params, signal), sizes, timeoutMs });
+    return { ...page, children: page.children.map((child) => ({ ...child, key: toByteString(child.key) })) };
+  },
+
+  async search(params, { client, signal }) {
+    const { matches, more } = await client.inspect.search(params.prefix("prefix"), params.text("text"), {
+      ...toPageOptions(params, signal),
+      in: params.text("in") as SearchOptions["in"],
+      ignoreCase: true,
+      timeoutMs: DASHBOARD_CALL_TIMEOUT_MS,
+    });
+    return { matches: matches.map((match) => ({ ...match, key: toByteString(match.key) })), more };
+  },
+
+  async get(params, { client, signal }) {
+    const kv = await client.get(params.key("key"), { revision: params.optional("number", "revision"), signal });
+    if (kv === undefined) return { stored: undefined };
+    const { createRevision, modRevision, version, lease } = kv;
+    const time = await client.timeOf(modRevision, { signal });
+    return { stored: { value: encodeBase64(kv.value), createRevision, modRevision, version, lease, time } };
+  },
+
+  async summarize(params, { client, signal }) {
+    const range = params.prefix("prefix");
+    const options = { keysOnly: true, revision: params.optional("number", "revision"), signal } as const;
+    const first = await client.range(range, { ...options, limit: DASHBOARD_PAGE_ROWS });
+    const revision = options.revision ?? first.revision;
+    let [managed, examined] = [0, 0];
+    for await (const { keyBytes, lease } of client.scan(range, { ...options, revision, limit: DASHBOARD_SUMMARY_KEYS_MAX })) {
+      if (lease !== undefined || findSkipReason(keyBytes) !== undefined) managed++;
+      examined++;
+    }
+    return { revision, count: first.count, sample: first.kvs.map(({ keyBytes }) => mapKey(keyBytes)), managed, examined };
+  },
+
+  async export(params, { client, signal }) {
+    const span = prefixSpan(mapKey(params.key("prefix")));
+    const rest = clipSpan(span, [toByteString(params.optional("key", "start") ?? ""), span[1]]);
+    let lines = "";
+    for await (const kv of client.scan(spanToKeyRange(rest), { revision: params.optional("number", "revision"), signal })) {
+      if (lines.length >= DASHBOARD_CHUNK_BYTES) return { lines, next: mapKey(kv.keyBytes) };
+      lines += formatExportLine(kv);
+    }
+    return { lines, next: undefined };
+  },
+
+  previewImport: (params, { client, signal }) =>
+    client.import([params.base64("lines")], { overwrite: params.flag("overwrite"), dryRun: true, signal }),
+};
+
+export const KEY_WRITES: DashboardHandlers<"put" | "delete" | "restore" | "deletePrefix" | "import"> = {
+  // An edit must not turn an ephemeral key into a permanent one.
+  put: (params, context) =>
+    writeIfUnchanged(params, context, {
+      put: params.key("key"),
+      value: params.base64("value"),
+      ignoreLease: params.number("modRevision") > 0,
+    }),
+
+  delete: (params, context) => writeIfUnchanged(params, context, { delete: params.key("key") }),
+
+  async restore(params, context) {
+    const { client, signal } = context;
+    const [key, revision] = [params.key("key"), params.number("revision")];
+    const old = await client.get(key, { revision, signal }).catch(async (error: unknown) => {
+      if (!EngineError.is(error, "COMPACTED")) throw error;
+      // A version outlives its revision if it was still current when the history was compacted.
+      const oldest = await client.get(key, { revision: error.details.compactRevision, signal });
+      if (oldest?.modRevision !== revision) throw error;
+      return oldest;
+    });
+    if (old === undefined) throw invalidArgument("revision", "the key did not exist at that revision");
+    if (findSkipReason(key, old, await client.get(key, { signal })) !== undefined)
+      throw invalidArgument("key", "cannot be reverted, because it has or had a lease, or belongs to a schedule or a queue");
+    await writeIfUnchanged(params, context, { put: key, value: old.value });
+  },
+
+  async deletePrefix(params, { client, signal }) {
+    // The client rejects an empty prefix, so no request can delete all keys.
+    const range = { prefix: params.key("prefix") };
+    const compare = [{ range, modRevision: { lessThan: params.number("revision") + 1 } }];
+    const result = await client.txn({ compare, success: [{ delete: range }] }, { signal });
+    if (!result.succeeded)
+      throw staleViewError("keys were written since the preview, so nothing was deleted; review the new preview");
+    return { deleted: result.results[0].deleted };
+  },
+
+  import: (params, { client, signal }) =>
+    client.import([params.base64("lines")], { overwrite: params.flag("overwrite"), signal }),
+};
+
+async function writeIfUnchanged(
+  params: CallParams<"key" | "modRevision">,
+  { client, signal }: HandlerContext,
+  op: Op,
+): Promise<void> {
+  const modRevision = params.number("modRevision");
+  const { succeeded } = await client.txn({ compare: [{ key: params.key("key"), modRevision }], success: [op] }, { signal });
+  if (succeeded) return;
+  throw staleViewError(
+    `the key ${modRevision === 0 ? "already exists" : "has changed since you opened it"}, so nothing was written`,
+  );
+}

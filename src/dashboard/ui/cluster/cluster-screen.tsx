@@ -1,0 +1,304 @@
+/** The cluster's health, members, load and recent events. */
+import type { ComponentChildren } from "preact";
+import type { MemberDiagnostics, MemberReport } from "../../../client/diagnostics.ts";
+import {
+  Badge,
+  Card,
+  Empty,
+  Footnote,
+  Header,
+  Loaded,
+  Notice,
+  RelativeTime,
+  Table,
+  Tabs,
+  type Children,
+  type Tone,
+} from "../components/layout.tsx";
+import { formatBytes, formatCount, formatDuration, formatRate, formatTime, plural, toSentence } from "../formats/units.ts";
+import { CHART_HISTORY_MS, POLL_MS } from "../limits.ts";
+import { useCall } from "../state/query.ts";
+import { route } from "../state/route.ts";
+import { useSession } from "../state/session.ts";
+import { Chart } from "./chart.tsx";
+import { listEntries, useCluster, type ClusterState } from "./diagnostics.ts";
+import { toSeries } from "./series.ts";
+
+const WINDOWS_MS = new Map([
+  ["5m", 300_000],
+  ["15m", 900_000],
+  ["1h", CHART_HISTORY_MS],
+]);
+const POWERS_OF_TWO = Array.from({ length: 36 }, (_, power) => 2 ** power);
+const ERROR_LABELS = {
+  unreachable: "unreachable",
+  timeout: "not responding",
+  outdated: "older version",
+  notStarted: "not started",
+};
+const EVENT_TONES = { info: "neutral", warn: "warn", error: "bad" } as const;
+
+export const ClusterScreen = () => (useSession().isAdmin ? <Overview /> : <Membership />);
+
+function Overview() {
+  const query = useCluster();
+  const { last = "1h" } = route.use().params;
+  return (
+    <>
+      <Header
+        title="Cluster"
+        about={
+          <>
+            As seen from {useSession().member}
+            {query.data && (
+              <>
+                {" "}
+                · ID <code>{query.data.clusterId}</code>
+              </>
+            )}
+          </>
+        }
+      >
+        <Tabs label="Time range" param="last" options={[...WINDOWS_MS.keys()]} current={last} />
+      </Header>
+      <Loaded query={query}>
+        {(cluster) => (
+          <>
+            <Summary cluster={cluster} isStale={query.error !== undefined} />
+            <Findings cluster={cluster} severity="critical" />
+            <Charts cluster={cluster} windowMs={WINDOWS_MS.get(last) ?? CHART_HISTORY_MS} />
+            <Card title="Members">
+              <Table
+                label="Members"
+                columns={[
+                  "Name",
+                  "Role",
+                  "Peer address",
+                  "#Lag",
+                  "#Sync p99",
+                  "#Event-loop delay",
+                  "#On disk",
+                  "#Uptime",
+                  "Version",
+                  "Certificate expiry",
+                ]}
+              >
+                {cluster.members.map((member) => (
+                  <MemberRow key={member.id} member={member} />
+                ))}
+              </Table>
+            </Card>
+            <Findings cluster={cluster} severity="warning" />
+            <Events cluster={cluster} />
+          </>
+        )}
+      </Loaded>
+    </>
+  );
+}
+
+function Tile({ name, value, tone, children }: Children & { name: string; value: ComponentChildren; tone?: Tone }) {
+  return (
+    <div class="card tile">
+      <dt>{name}</dt>
+      <dd class="figure">
+        {tone && <i class={`dot ${tone}`} />}
+        {value}
+      </dd>
+      <dd class="muted">{children}</dd>
+    </div>
+  );
+}
+
+function Summary({ cluster: { members, leader, memberId, findings }, isStale }: { cluster: ClusterState; isStale: boolean }) {
+  const leading = members.find(({ id }) => id === leader);
+  const report = leading?.report ?? members.find(({ id }) => id === memberId)?.report;
+  const up = members.filter(({ errorKind = "outdated" }) => errorKind === "outdated").length;
+  const isDegraded = up < members.length || findings.some(({ severity }) => severity === "critical");
+  const [status, tone]: [string, Tone] = isStale
+    ? ["Unknown", "neutral"]
+    : leading === undefined
+      ? ["No leader", "bad"]
+      : isDegraded
+        ? ["Degraded", "warn"]
+        : ["Healthy", "good"];
+  return (
+    <dl class="tiles">
+      <Tile name="Status" value={status} tone={tone}>
+        {isStale && "Last seen: "}
+        {up} of {plural(members.length, "member")} up{findings.length > 0 && ` · ${plural(findings.length, "finding")}`}
+      </Tile>
+      <Tile name="Leader" value={leading?.name ?? "None"}>
+        {report && `Term ${report.term} · revision ${formatCount(report.revision)}`}
+      </Tile>
+      {report && (
+        <Tile name="Keys" value={formatCount(report.keys)}>
+          {formatBytes(report.dataBytes)} of the {formatBytes(report.dataBytesMax)} quota
+        </Tile>
+      )}
+      {report && <BackupTile report={report} />}
+    </dl>
+  );
+}
+
+function BackupTile({ report: { backup, backupLagMs } }: { report: MemberReport }) {
+  if (backup === undefined)
+    return (
+      <Tile name="Continuous backup" value="Off">
+        Enable it with <code class="nowrap">--backup-url</code>
+      </Tile>
+    );
+  if (backup.error !== undefined)
+    return (
+      <Tile name="Continuous backup" value="Failing" tone="bad">
+        {backup.error}
+      </Tile>
+    );
+  if (backup.restorableRevision === undefined)
+    return (
+      <Tile name="Continuous backup" value="Starting" tone="warn">
+        {backup.url}
+      </Tile>
+    );
+  return (
+    <Tile name="Continuous backup" value={backupLagMs ? `${formatDuration(backupLagMs)} behind` : "Up to date"}>
+      <span title={backup.url}>Restorable to revision {formatCount(backup.restorableRevision)}</span>
+    </Tile>
+  );
+}
+
+function Findings({ cluster, severity }: { cluster: ClusterState; severity: "critical" | "warning" }) {
+  return (
+    <>
+      {cluster.findings
+        .filter((finding) => finding.severity === severity)
+        .map(({ member, message, advice }) => (
+          <Notice tone={severity === "critical" ? "bad" : "warn"}>
+            <strong>{toSentence(member === undefined ? message : `${member}: ${message}`)}</strong>{" "}
+            {toSentence(advice)
+              .split("`")
+              .map((text, at) => (at % 2 === 0 ? text : <code>{text}</code>))}
+          </Notice>
+        ))}
+    </>
+  );
+}
+
+function Charts({ cluster, windowMs }: { cluster: ClusterState; windowMs: number }) {
+  const { timesMs, writes, reads, p50, p99, bytes } = toSeries([...cluster.history.values()]);
+  const time = { timesMs, windowMs };
+  return (
+    <div class="charts">
+      <Chart {...time} title="Throughput" series={{ Writes: writes, Reads: reads }} format={formatRate} />
+      <Chart {...time} title="Write latency" series={{ p50, p99 }} format={formatDuration} />
+      <Chart {...time} title="Size" series={{ "Data and history": bytes }} format={formatBytes} steps={POWERS_OF_TWO} />
+    </div>
+  );
+}
+
+function MemberRow({ member: { id, name, role, peerAddress, report, error, errorKind } }: { member: MemberDiagnostics }) {
+  const certificate = report?.certificates.toSorted((a, b) => a.expiresAtMs - b.expiresAtMs)[0];
+  return (
+    <tr>
+      <th scope="row" class="nowrap" title={`Member ${id}`}>
+        {name || id}
+      </th>
+      <td>
+        {errorKind ? (
+          <Badge tone={errorKind === "outdated" ? "warn" : "bad"}>{ERROR_LABELS[errorKind]}</Badge>
+        ) : (
+          <Badge tone={role === "leader" ? "good" : "neutral"}>{role}</Badge>
+        )}
+      </td>
+      <td class="nowrap">
+        <code>{peerAddress || "–"}</code>
+      </td>
+      {report === undefined ? (
+        <td colSpan={7} class="muted">
+          {error}
+        </td>
+      ) : (
+        <>
+          <td class="number">
+            {formatCount(report.lagEntries)} {report.lagEntries === 1 ? "entry" : "entries"}
+          </td>
+          <td class="number">{formatDuration(report.recentSyncs.p99Ms)}</td>
+          <td
+            class="number"
+            title={report.threads.map(({ thread, delayMs }) => `${thread}: ${formatDuration(delayMs)}`).join("\n")}
+          >
+            {formatDuration(Math.max(0, ...report.threads.map(({ delayMs }) => delayMs)))}
+          </td>
+          <td class="number">{formatBytes(report.diskBytes)}</td>
+          <td class="number">
+            <RelativeTime time={report.startedAtMs - report.clockOffsetMs} isElapsed />
+          </td>
+          <td>{report.version}</td>
+          <td>
+            {certificate === undefined ? (
+              <span class="muted">No certificate</span>
+            ) : (
+              <Badge tone={certificate.warning ? "warn" : "neutral"}>
+                <RelativeTime time={certificate.expiresAtMs} />
+              </Badge>
+            )}
+          </td>
+        </>
+      )}
+    </tr>
+  );
+}
+
+function Events({ cluster }: { cluster: ClusterState }) {
+  const events = listEntries(cluster, (report) => report.events);
+  return (
+    <Card title="Recent events">
+      {events.length === 0 ? (
+        <Empty icon="pulse" title="No events">
+          Elections, membership changes and warnings appear here.
+        </Empty>
+      ) : (
+        <div class="short">
+          <Table label="Recent events" columns={["Time", "Member", "Level", "Event"]}>
+            {events.map(({ atMs, member, level, message }) => (
+              <tr>
+                <td class="nowrap muted">{formatTime(atMs)}</td>
+                <td class="nowrap">{member}</td>
+                <td>
+                  <Badge tone={EVENT_TONES[level]}>{level}</Badge>
+                </td>
+                <td class="wide">{message}</td>
+              </tr>
+            ))}
+          </Table>
+        </div>
+      )}
+    </Card>
+  );
+}
+
+function Membership() {
+  return (
+    <>
+      <Header title="Cluster" about={`As seen from ${useSession().member}`} />
+      <Card title="Members">
+        <Loaded query={useCall("members", {}, POLL_MS)}>
+          {({ members, leader }) => (
+            <Table label="Members" columns={["Name", "Role", "Client addresses"]}>
+              {members.map(({ id, name, role, clientAddresses }) => (
+                <tr>
+                  <th scope="row">{name || id}</th>
+                  <td>{id === leader ? <Badge tone="good">leader</Badge> : <Badge>{role}</Badge>}</td>
+                  <td>
+                    <code>{clientAddresses.join(", ") || "–"}</code>
+                  </td>
+                </tr>
+              ))}
+            </Table>
+          )}
+        </Loaded>
+        <Footnote>Charts, events and slow requests cover all users, so they require the root role.</Footnote>
+      </Card>
+    </>
+  );
+}

@@ -1,0 +1,78 @@
+/** The slow requests of all members, and where their time went. */
+import { Badge, Card, Empty, Header, Loaded, Table } from "../components/layout.tsx";
+import { formatDuration, formatTime, plural } from "../formats/units.ts";
+import { listEntries, useCluster, type ClusterState } from "./diagnostics.ts";
+
+const PHASES = [
+  ["queueMs", "Queueing"],
+  ["syncMs", "Disk sync"],
+  ["replicationMs", "Replication"],
+  ["applyMs", "Apply"],
+] as const;
+
+export function SlowScreen() {
+  return (
+    <>
+      <Header title="Slow requests" about="The latest on every member, and where their time went">
+        {PHASES.map(([, name], at) => (
+          <span class="legend muted">
+            <i class={`swatch phase-${at}`} /> {name}
+          </span>
+        ))}
+      </Header>
+      <Card>
+        <Loaded query={useCluster()}>{(cluster) => <SlowRequests cluster={cluster} />}</Loaded>
+      </Card>
+    </>
+  );
+}
+
+function SlowRequests({ cluster }: { cluster: ClusterState }) {
+  const requests = listEntries(cluster, (report) => report.slowRequests);
+  if (requests.length === 0)
+    return (
+      <Empty icon="clock" title="No slow requests">
+        No request has exceeded the threshold since the members started. Set it with <code>slowRequestMs</code> or{" "}
+        <code>--slow-request-threshold</code>.
+      </Empty>
+    );
+  return (
+    <Table
+      label="Slow requests"
+      columns={["Time", "Member", "Request", "#Latency", "Breakdown", ...PHASES.map(([, name]) => `#${name}`)]}
+    >
+      {requests.map((request) => (
+        <tr>
+          <td class="nowrap muted">{formatTime(request.atMs)}</td>
+          <td class="nowrap">{request.member}</td>
+          <td class="wide">
+            <Badge>{request.operation}</Badge> <code>{request.key}</code>{" "}
+            {request.error && <Badge tone="bad">{request.error}</Badge>}
+            <small>
+              {[
+                request.user && `by ${request.user}`,
+                request.count > 1 && `batch of ${request.count}`,
+                request.suppressed > 0 && `${plural(request.suppressed, "earlier request")} not logged`,
+              ]
+                .filter(Boolean)
+                .join(" · ")}
+            </small>
+          </td>
+          <td class="number">
+            <strong>{formatDuration(request.durationMs)}</strong>
+          </td>
+          <td>
+            <span class="meter">
+              {PHASES.map(([field], at) => (
+                <i class={`phase-${at}`} style={{ flexGrow: String(100 * request[field]) }} />
+              ))}
+            </span>
+          </td>
+          {PHASES.map(([field]) => (
+            <td class={request[field] < request.durationMs / 4 ? "number muted" : "number"}>{formatDuration(request[field])}</td>
+          ))}
+        </tr>
+      ))}
+    </Table>
+  );
+}

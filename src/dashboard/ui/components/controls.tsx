@@ -1,0 +1,141 @@
+/** Buttons, forms and dialogs. */
+import type { ComponentChildren } from "preact";
+import { useLayoutEffect, useRef, useState } from "preact/hooks";
+import { toSentence } from "../formats/units.ts";
+import { toast, useAction, type Action } from "../state/query.ts";
+import { linkWith, navigate, route } from "../state/route.ts";
+import { Store } from "../state/store.ts";
+import { Icon } from "./icon.tsx";
+import { Notice, type Children } from "./layout.tsx";
+
+/** The open dialog. It keeps the props that it was opened with, so a poll cannot change what the user confirms. */
+export const dialog = new Store<ComponentChildren>(undefined);
+const closeDialog = () => dialog.set(undefined);
+addEventListener("hashchange", closeDialog);
+
+export function DialogButton({ opens, kind, children }: Children & { opens: ComponentChildren; kind?: "primary" | "danger" }) {
+  return (
+    <button type="button" class={kind} aria-haspopup="dialog" onClick={() => dialog.set(opens)}>
+      {children}
+    </button>
+  );
+}
+
+export function ActionButton({ action, done, children }: Children & { action: () => Promise<unknown>; done: string }) {
+  const [isBusy, run] = useAction((message) => toast.set({ text: toSentence(message), isError: true }));
+  return (
+    <button type="button" aria-busy={isBusy} onClick={() => run(() => action().then(() => done))}>
+      {children}
+    </button>
+  );
+}
+
+export function Form({
+  onSubmit,
+  children,
+  ...rest
+}: Children & { onSubmit: (field: (name: string) => string) => void; class?: string }) {
+  return (
+    <form
+      {...rest}
+      onSubmit={(event) => {
+        event.preventDefault();
+        const data = new FormData(event.currentTarget);
+        onSubmit((name) => String(data.get(name) ?? ""));
+      }}
+    >
+      {children}
+    </form>
+  );
+}
+
+interface DialogProps extends Children {
+  title: string;
+  /** The label of the button that runs `action`. It is disabled while there is no action. */
+  confirm?: string;
+  action?: Action | undefined | false;
+  isDestructive?: boolean;
+}
+
+export function Dialog({ title, confirm, action, isDestructive, children }: DialogProps) {
+  const element = useRef<HTMLDialogElement>(null);
+  const [error, setError] = useState<string>();
+  const [isBusy, run] = useAction((message) =>
+    element.current === null ? toast.set({ text: toSentence(message), isError: true }) : setError(message),
+  );
+  useLayoutEffect(() => element.current!.showModal(), []);
+  const submit = () => {
+    setError(undefined);
+    if (!action) return;
+    run(async (signal) => {
+      const confirmation = await action(signal);
+      element.current?.close();
+      return confirmation;
+    });
+  };
+  return (
+    <dialog ref={element} aria-labelledby="dialog-title" onClose={closeDialog}>
+      <Form class="stack" onSubmit={submit}>
+        <h2 id="dialog-title">{title}</h2>
+        {children}
+        {error && <Notice tone="bad">{toSentence(error)}</Notice>}
+        <div class="row end">
+          <button type="button" onClick={() => element.current!.close()}>
+            {confirm ? "Cancel" : "Close"}
+          </button>
+          {confirm && (
+            <button class={isDestructive ? "primary danger" : "primary"} disabled={!action} aria-busy={isBusy}>
+              {confirm}
+            </button>
+          )}
+        </div>
+      </Form>
+    </dialog>
+  );
+}
+
+/** Sets a parameter of the route when the user presses Enter or clears the field. */
+export function SearchBox({ param, label }: { param: string; label: string }) {
+  const input = useRef<HTMLInputElement>(null);
+  const value = route.use().params[param] ?? "";
+  useLayoutEffect(() => void (input.current!.value = value), [value]);
+  const apply = () => navigate(linkWith({ [param]: input.current!.value, after: undefined }));
+  return (
+    <Form class="search" onSubmit={apply}>
+      <Icon name="search" />
+      <input
+        ref={input}
+        type="search"
+        aria-label={label}
+        placeholder={label}
+        onInput={() => input.current!.value === "" && apply()}
+      />
+    </Form>
+  );
+}
+
+/** Pages forward with the route's `after` parameter, so the browser's Back button returns to the previous page. */
+export function Pager({ next }: { next: string | undefined }) {
+  const { after } = route.use().params;
+  if (after === undefined && next === undefined) return null;
+  return (
+    <p class="footnote row end">
+      {after !== undefined && (
+        <a class="button" href={linkWith({ after: undefined })}>
+          First page
+        </a>
+      )}
+      {next !== undefined && (
+        <a class="button" href={linkWith({ after: next })}>
+          Next page
+        </a>
+      )}
+    </p>
+  );
+}
+
+export function download(name: string, parts: BlobPart[]): void {
+  const href = URL.createObjectURL(new Blob(parts, { type: "application/octet-stream" }));
+  Object.assign(document.createElement("a"), { href, download: name }).click();
+  URL.revokeObjectURL(href);
+}

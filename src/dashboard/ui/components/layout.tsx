@@ -1,0 +1,174 @@
+/** The building blocks of every screen. */
+import type { ComponentChildren } from "preact";
+import { formatDuration, formatTime, toSentence } from "../formats/units.ts";
+import { hasCode } from "../state/api.ts";
+import { refresh, type Query } from "../state/query.ts";
+import { linkWith } from "../state/route.ts";
+import { serverNowMs } from "../state/session.ts";
+import { Icon, type IconName } from "./icon.tsx";
+
+export type Tone = "neutral" | "good" | "warn" | "bad" | "info";
+export type Children = { children?: ComponentChildren };
+
+export function Header({ title, about, children }: Children & { title: ComponentChildren; about: ComponentChildren }) {
+  return (
+    <header class="header">
+      <div>
+        <h1>{title}</h1>
+        <p class="muted">{about}</p>
+      </div>
+      <div class="row">{children}</div>
+    </header>
+  );
+}
+
+export function Card({ title, actions, children }: Children & { title?: ComponentChildren; actions?: ComponentChildren }) {
+  return (
+    <section class="card">
+      {title !== undefined && (
+        <div class="card-head">
+          <h2>{title}</h2>
+          <div class="row">{actions}</div>
+        </div>
+      )}
+      {children}
+    </section>
+  );
+}
+
+export const Badge = ({ tone = "neutral", children }: Children & { tone?: Tone }) => (
+  <span class={`badge ${tone}`}>{children}</span>
+);
+
+export function Notice({ tone, action, children }: Children & { tone: Tone; action?: ComponentChildren }) {
+  return (
+    <div class={`notice ${tone}`} role={tone === "bad" ? "alert" : "status"}>
+      <Icon name={tone === "info" ? "clock" : "warning"} />
+      <div>{children}</div>
+      {action}
+    </div>
+  );
+}
+
+export function Empty({ icon, title, example, children }: Children & { icon: IconName; title: string; example?: string }) {
+  return (
+    <div class="empty">
+      <Icon name={icon} />
+      <strong>{title}</strong>
+      <p class="muted">{children}</p>
+      {example && <code>{example}</code>}
+    </div>
+  );
+}
+
+/** Shows a placeholder, an error or the data. After a failed poll it shows both of the latter. */
+export function Loaded<T>({ query: { data, error }, children }: { query: Query<T>; children: (data: T) => ComponentChildren }) {
+  // The shell reports a lost connection once for the whole page.
+  const showsError = error !== undefined && (data === undefined || !hasCode(error, "UNREACHABLE"));
+  const showsData = data !== undefined && !hasCode(error, "PERMISSION_DENIED");
+  return (
+    <>
+      {showsError && (
+        <Notice
+          tone="bad"
+          action={
+            <button type="button" onClick={refresh}>
+              Try again
+            </button>
+          }
+        >
+          {toSentence(error.message)} {showsData && "Showing the last known state."}
+        </Notice>
+      )}
+      {showsData && children(data)}
+      {data === undefined && error === undefined && (
+        <div class="skeleton" role="status" aria-label="Loading">
+          <i />
+          <i />
+          <i />
+        </div>
+      )}
+    </>
+  );
+}
+
+/** A column whose name starts with "#" holds numbers. One without a name holds actions. */
+export function Table({ label, columns, children }: Children & { label: string; columns: readonly string[] }) {
+  return (
+    <div class="scroll" role="group" aria-label={label} tabIndex={0}>
+      <table>
+        <thead>
+          <tr>
+            {columns.map((name) => (
+              <th scope="col" class={name.startsWith("#") ? "number" : undefined}>
+                {name.replace("#", "") || <span class="unseen">Actions</span>}
+              </th>
+            ))}
+          </tr>
+        </thead>
+        <tbody>{children}</tbody>
+      </table>
+    </div>
+  );
+}
+
+export const Footnote = ({ children }: Children) => <p class="footnote muted">{children}</p>;
+
+export function Facts({ facts }: { facts: Readonly<Record<string, ComponentChildren>> }) {
+  return (
+    <dl class="facts">
+      {Object.entries(facts).map(
+        ([name, value]) =>
+          value !== undefined && (
+            <div>
+              <dt>{name}</dt>
+              <dd>{value}</dd>
+            </div>
+          ),
+      )}
+    </dl>
+  );
+}
+
+/** Links that set one parameter of the route. */
+export function Tabs({
+  label,
+  param,
+  options,
+  current,
+}: {
+  label: string;
+  param: string;
+  options: readonly string[];
+  current: string;
+}) {
+  return (
+    <nav class="tabs" aria-label={label}>
+      {options.map((option) => (
+        <a href={linkWith({ [param]: option, after: undefined })} aria-current={option === current}>
+          {option}
+        </a>
+      ))}
+    </nav>
+  );
+}
+
+export function Meter({ fraction }: { fraction: number }) {
+  return (
+    <span class="meter">
+      <i style={{ width: `${Math.min(100, 100 * fraction)}%` }} />
+    </span>
+  );
+}
+
+/** Shows "3 min ago" or "in 3 min", or with `isElapsed` only "3 min". */
+export function RelativeTime({ time, isElapsed }: { time: number | string | undefined; isElapsed?: boolean }) {
+  if (time === undefined) return <>–</>;
+  const ageMs = serverNowMs() - new Date(time).getTime();
+  const text = formatDuration(Math.max(1, Math.round(Math.abs(ageMs) / 1_000)) * 1_000);
+  return (
+    <span class="nowrap" title={formatTime(time)}>
+      {isElapsed ? text : Math.abs(ageMs) < 1_000 ? "now" : ageMs < 0 ? `in ${text}` : `${text} ago`}
+    </span>
+  );
+}

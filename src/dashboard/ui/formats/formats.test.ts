@@ -1,0 +1,34 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import fc from "fast-check";
+import { mapKey } from "../../../core/bytes.ts";
+import { parseHex, parseKey, showKey, textToKey, toHex } from "./bytes.ts";
+import { decodeKubernetes } from "./kubernetes.ts";
+import { indentJson } from "./values.ts";
+
+test("every key and value survives being shown and parsed", () => {
+  const unit = fc.constantFrom("\\", "x", "4", "f", "é", "\n", "\uFEFF", "/");
+  const keys = fc.oneof(fc.uint8Array().map(mapKey), fc.string({ unit }).map(textToKey));
+  fc.assert(
+    fc.property(keys, (key) => parseKey(showKey(key)) === key),
+    { numRuns: 2_000 },
+  );
+  fc.assert(fc.property(fc.uint8Array(), (bytes) => assert.deepEqual(parseHex(toHex(bytes)), bytes)));
+});
+
+test("indenting JSON changes only white space", () => {
+  fc.assert(
+    fc.property(fc.jsonValue({ maxDepth: 5 }), (value) =>
+      assert.equal(indentJson(JSON.stringify(value)), JSON.stringify(value, undefined, 2)),
+    ),
+  );
+  assert.equal(indentJson('{"2":1.0, "1":12345678901234567890}'), '{\n  "2": 1.0,\n  "1": 12345678901234567890\n}');
+});
+
+test("a Kubernetes object of an unknown kind is decoded by field number, and a truncated one is rejected", () => {
+  const field = (number: number, content: string) => String.fromCharCode(8 * number + 2, content.length) + content;
+  const bytes = Buffer.from(`k8s\0${field(1, field(1, "v9") + field(2, "Widget"))}${field(2, field(2, field(1, "on")))}`);
+  const schema = { kinds: {}, messages: [{}] };
+  assert.deepEqual(decodeKubernetes(bytes, schema), { apiVersion: "v9", kind: "Widget", field2: [{ field1: ["on"] }] });
+  assert.throws(() => decodeKubernetes(bytes.subarray(0, -1), schema), /not valid protobuf/);
+});

@@ -1,0 +1,81 @@
+/** The live feed of changes. */
+import { useState } from "preact/hooks";
+import type { VNode } from "preact";
+import { SearchBox } from "../components/controls.tsx";
+import { Card, Empty, Header, Loaded, Table } from "../components/layout.tsx";
+import { parseKey, showExcerpt } from "../formats/bytes.ts";
+import { formatTime } from "../formats/units.ts";
+import { LOG_ROWS_MAX, POLL_MS } from "../limits.ts";
+import { call } from "../state/api.ts";
+import { useQuery } from "../state/query.ts";
+import { route } from "../state/route.ts";
+import { ChangeBadge } from "./key-panel.tsx";
+import { KeyLink } from "./links.tsx";
+
+const COLUMNS = ["Time", "#Revision", "Change", "Key", "Value", "Author"];
+
+interface Feed {
+  readonly revision: number;
+  /** Rendered once, so that a poll costs only as much as its new rows. */
+  readonly rows: readonly VNode[];
+}
+
+export function ChangesScreen() {
+  const prefix = parseKey(route.use().params.prefix ?? "");
+  const [isPaused, setPaused] = useState(false);
+  const load = async (signal: AbortSignal, feed: Feed | undefined): Promise<Feed> => {
+    if (isPaused && feed) return feed;
+    const { changes, revision, isPartial } = await call("changes", { prefix, after: feed?.revision }, signal);
+    if (revision === feed?.revision) return feed;
+    const rows = changes.map((change) => (
+      <tr key={`${change.revision} ${change.key}`}>
+        <td class="nowrap muted">{formatTime(change.time)}</td>
+        <td class="number">{change.revision}</td>
+        <td>
+          <ChangeBadge kind={change.kind} />
+        </td>
+        <td class="clipped">
+          <KeyLink name={change.key} params={{ tab: "history", version: String(change.revision) }} />
+        </td>
+        <td class="clipped muted">
+          <code>{showExcerpt(change.value ?? "")}</code>
+        </td>
+        <td class="nowrap">{change.author}</td>
+      </tr>
+    ));
+    if (isPartial)
+      rows.unshift(
+        <tr key={revision}>
+          <td colSpan={COLUMNS.length} class="gap warn">
+            Some changes up to revision {revision} are not shown. Choose a narrower prefix to see all of them.
+          </td>
+        </tr>,
+      );
+    return { revision, rows: [...rows, ...(feed?.rows ?? [])].slice(0, LOG_ROWS_MAX) };
+  };
+  return (
+    <>
+      <Header title="Live changes" about={isPaused ? "Paused" : "Writes and deletions as they happen, newest first"}>
+        <SearchBox param="prefix" label="Filter by prefix" />
+        <button type="button" onClick={() => setPaused(!isPaused)}>
+          {isPaused ? "Resume" : "Pause"}
+        </button>
+      </Header>
+      <Card>
+        <Loaded query={useQuery(prefix, load, isPaused ? undefined : POLL_MS)}>
+          {({ rows }) =>
+            rows.length === 0 ? (
+              <Empty icon="pulse" title="Waiting for changes">
+                The next write{prefix && " under this prefix"} will appear here.
+              </Empty>
+            ) : (
+              <Table label="Changes" columns={COLUMNS}>
+                {rows}
+              </Table>
+            )
+          }
+        </Loaded>
+      </Card>
+    </>
+  );
+}

@@ -1,0 +1,68 @@
+/** The results of a search. Leaving the panel cancels the search on the server. */
+import type { ByteString } from "../../protocol.ts";
+import { Pager } from "../components/controls.tsx";
+import { Card, Empty, Loaded, Table, Tabs } from "../components/layout.tsx";
+import { parseKey, showKey } from "../formats/bytes.ts";
+import { formatBytes } from "../formats/units.ts";
+import { useCall } from "../state/query.ts";
+import { linkWith, route } from "../state/route.ts";
+import { linkToKey } from "./links.tsx";
+
+export function SearchPanel({ text, prefix, revision }: { text: string; prefix: ByteString; revision: number | undefined }) {
+  const { in: where = "both", after } = route.use().params;
+  const query = useCall("search", { prefix, revision, text, in: where, after: after && parseKey(after) });
+  const mark = (haystack: string) => {
+    const at = haystack.toLowerCase().indexOf(text.toLowerCase());
+    return at < 0
+      ? haystack
+      : [haystack.slice(0, at), <mark>{haystack.slice(at, at + text.length)}</mark>, haystack.slice(at + text.length)];
+  };
+  const actions = (
+    <>
+      <Tabs label="Search in" param="in" options={["both", "keys", "values"]} current={where} />
+      {prefix !== "" && (
+        <a class="button" href={linkWith({ prefix: undefined, after: undefined })}>
+          Search all keys
+        </a>
+      )}
+      <a class="button" href={linkWith({ q: undefined, in: undefined, after: undefined })}>
+        {(query.data ?? query.error) ? "Close" : "Cancel"}
+      </a>
+    </>
+  );
+  return (
+    <Card title={`Results for “${text}”${prefix && ` in ${showKey(prefix)}`}`} actions={actions}>
+      <Loaded query={query}>
+        {({ matches, more }) =>
+          matches.length === 0 ? (
+            <Empty icon="search" title="No matches">
+              The search ignores case, and does not support patterns.
+            </Empty>
+          ) : (
+            <>
+              <Table label="Matches" columns={["Key", "#Size", "#Revision"]}>
+                {matches.map(({ key, excerpt, bytes, modRevision }) => (
+                  <tr>
+                    <td class="wide">
+                      <a href={linkToKey(key)}>
+                        <code>{mark(showKey(key))}</code>
+                      </a>
+                      {excerpt && (
+                        <small>
+                          <code>{mark(excerpt.replaceAll(/[\p{Cc}\uFFFD]+/gu, " "))}</code>
+                        </small>
+                      )}
+                    </td>
+                    <td class="number">{formatBytes(bytes)}</td>
+                    <td class="number">{modRevision}</td>
+                  </tr>
+                ))}
+              </Table>
+              <Pager next={more ? showKey(matches.at(-1)!.key) : undefined} />
+            </>
+          )
+        }
+      </Loaded>
+    </Card>
+  );
+}

@@ -1,0 +1,209 @@
+/** What surrounds every screen: navigation, keyboard shortcuts, the connection's state, dialogs and confirmations. */
+import { useEffect, useErrorBoundary, useLayoutEffect, useRef } from "preact/hooks";
+import { ClusterScreen } from "./cluster/cluster-screen.tsx";
+import { SlowScreen } from "./cluster/slow-screen.tsx";
+import { ActionButton, dialog, Dialog, DialogButton } from "./components/controls.tsx";
+import { Icon } from "./components/icon.tsx";
+import { Badge, Header, Notice, type Children } from "./components/layout.tsx";
+import { LeasesScreen } from "./coordination/leases-screen.tsx";
+import { LocksScreen } from "./coordination/locks-screen.tsx";
+import { QueuesScreen } from "./coordination/queues-screen.tsx";
+import { SchedulesScreen } from "./coordination/schedules-screen.tsx";
+import { toSentence } from "./formats/units.ts";
+import { ChangesScreen } from "./keys/changes-screen.tsx";
+import { KeysScreen } from "./keys/keys-screen.tsx";
+import { TOAST_MS } from "./limits.ts";
+import { logOut } from "./login.tsx";
+import { toast, useCall } from "./state/query.ts";
+import { linkTo, navigate, route } from "./state/route.ts";
+import { useSession } from "./state/session.ts";
+import { toggleTheme } from "./theme.ts";
+
+const SCREENS = [
+  { id: "cluster", group: "Health", title: "Cluster", icon: "cluster", shortcut: "c", Screen: ClusterScreen },
+  { id: "slow", group: "Health", title: "Slow requests", icon: "clock", shortcut: "r", Screen: SlowScreen },
+  { id: "keys", group: "Data", title: "Keys", icon: "key", shortcut: "k", Screen: KeysScreen },
+  { id: "changes", group: "Data", title: "Live changes", icon: "pulse", shortcut: "w", Screen: ChangesScreen },
+  { id: "locks", group: "Coordination", title: "Locks", icon: "lock", shortcut: "l", Screen: LocksScreen },
+  { id: "leases", group: "Coordination", title: "Leases", icon: "hourglass", shortcut: "e", Screen: LeasesScreen },
+  { id: "schedules", group: "Coordination", title: "Schedules", icon: "calendar", shortcut: "s", Screen: SchedulesScreen },
+  { id: "queues", group: "Coordination", title: "Queues", icon: "queue", shortcut: "q", Screen: QueuesScreen },
+] as const;
+
+export const Logo = () => (
+  <span class="logo">
+    <img src="?file=icon.svg" alt="" /> d-engine
+  </span>
+);
+
+export function Shell({ connectionError }: { connectionError: Error | undefined }) {
+  const { user, member, version, isAdmin, isReadOnly, canLogOut } = useSession();
+  const screens = SCREENS.filter(({ id }) => isAdmin || id !== "slow");
+  const { screen } = route.use();
+  const current = screens.find(({ id }) => id === screen);
+  const main = useRef<HTMLElement>(null);
+  useShortcuts();
+  useEffect(() => () => dialog.set(undefined), []);
+  useLayoutEffect(() => {
+    document.title = `${current?.title ?? "Not found"} · ${member} · d-engine`;
+    document.querySelector('[aria-current="page"]')?.scrollIntoView({ inline: "center", block: "nearest" });
+    scrollTo(0, 0);
+    main.current!.focus({ preventScroll: true });
+  }, [current]);
+  return (
+    <div class="shell">
+      <header class="sidebar">
+        <Logo />
+        <nav aria-label="Screens">
+          {screens.map(({ id, group, title, icon }, at) => (
+            <>
+              {group !== screens[at - 1]?.group && <small>{group}</small>}
+              <a href={linkTo(id)} aria-current={id === screen ? "page" : undefined}>
+                <Icon name={icon} /> {title}
+              </a>
+            </>
+          ))}
+        </nav>
+        <div class="account">
+          <div class="row">
+            {user && <strong>{user}</strong>}
+            {isReadOnly && <Badge tone="info">read-only</Badge>}
+            {canLogOut && (
+              <ActionButton action={logOut} done="Logged out">
+                Log out
+              </ActionButton>
+            )}
+          </div>
+          <div class="row">
+            <button type="button" aria-label="Switch theme" title="Switch theme" onClick={toggleTheme}>
+              <Icon name="theme" />
+            </button>
+            <span class="desktop">
+              <DialogButton opens={<Shortcuts />}>Shortcuts</DialogButton>
+            </span>
+            <small class="desktop">v{version}</small>
+          </div>
+        </div>
+      </header>
+      <main ref={main} class="stack" tabIndex={-1}>
+        <ConnectionNotice error={connectionError} />
+        <ErrorBoundary key={screen}>
+          {current ? (
+            <current.Screen />
+          ) : (
+            <Header title="Not found" about="This screen does not exist, or requires the root role." />
+          )}
+          <Overlays />
+        </ErrorBoundary>
+      </main>
+    </div>
+  );
+}
+
+/** Any client can write the keys of locks and queues, so a screen may receive data that it cannot show. */
+function ErrorBoundary({ children }: Children) {
+  const [error, reset] = useErrorBoundary();
+  return error ? (
+    <Notice
+      tone="bad"
+      action={
+        <button type="button" onClick={reset}>
+          Try again
+        </button>
+      }
+    >
+      This screen failed: {String(error)}
+    </Notice>
+  ) : (
+    <>{children}</>
+  );
+}
+
+function ConnectionNotice({ error }: { error: Error | undefined }) {
+  const { member } = useSession();
+  const members = useCall("members", {}).data?.members ?? [];
+  if (error === undefined) return null;
+  const links = members.flatMap(({ name, clientAddresses }) => {
+    const url = clientAddresses.find((address) => /^https?:\/\//.test(address));
+    return name === member || url === undefined ? (
+      []
+    ) : (
+      <a class="button" href={url + location.hash}>
+        Open {name}
+      </a>
+    );
+  });
+  return (
+    <Notice tone="bad" action={links}>
+      <strong>Reconnecting to {member}.</strong> {toSentence(error.message)} What you see may be out of date.
+    </Notice>
+  );
+}
+
+function Overlays() {
+  const message = toast.use();
+  useEffect(() => {
+    const timer = message?.isError ? undefined : setTimeout(() => toast.set(undefined), TOAST_MS);
+    return () => clearTimeout(timer);
+  }, [message]);
+  return (
+    <>
+      {dialog.use()}
+      <div class="toasts" role="status">
+        {message && (
+          <div class={`notice ${message.isError ? "bad" : "good"}`}>
+            <div>{message.text}</div>
+            <button type="button" onClick={() => toast.set(undefined)}>
+              Dismiss
+            </button>
+          </div>
+        )}
+      </div>
+    </>
+  );
+}
+
+function useShortcuts(): void {
+  useEffect(() => {
+    let previous = "";
+    const onKeyDown = (event: KeyboardEvent) => {
+      if (event.ctrlKey || event.metaKey || event.altKey || dialog.value || (event.target as Element).matches("input, textarea"))
+        return;
+      const target = SCREENS.find(({ shortcut }) => previous === "g" && shortcut === event.key);
+      previous = event.key;
+      if (target) navigate(linkTo(target.id));
+      else if (event.key === "/") document.querySelector<HTMLElement>('[type="search"]')?.focus();
+      else if (event.key === "?") dialog.set(<Shortcuts />);
+      else return;
+      event.preventDefault();
+    };
+    addEventListener("keydown", onKeyDown);
+    return () => removeEventListener("keydown", onKeyDown);
+  }, []);
+}
+
+function Shortcuts() {
+  const rows = [
+    ...SCREENS.map(({ title, shortcut }) => [title, "g", shortcut]),
+    ["Search or filter", "/"],
+    ["Move in the tree", "↑", "↓", "←", "→"],
+    ["Close a dialog", "Esc"],
+    ["Show this list", "?"],
+  ];
+  return (
+    <Dialog title="Keyboard shortcuts">
+      <dl class="shortcuts">
+        {rows.map(([name, ...keys]) => (
+          <div class="row between">
+            <dt>{name}</dt>
+            <dd>
+              {keys.map((key) => (
+                <kbd>{key}</kbd>
+              ))}
+            </dd>
+          </div>
+        ))}
+      </dl>
+    </Dialog>
+  );
+}

@@ -1,0 +1,270 @@
+/** The dashboard's server side over real sockets: who may call it, what each caller gets, and its limits. */
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { readFileSync } from "node:fs";
+import { request, type IncomingMessage } from "node:http";
+import path from "node:path";
+import { text } from "node:stream/consumers";
+import { test } from "node:test";
+import { dashboard, type DashboardGrant } from "d-engine/dashboard";
+import { temporaryDirectory } from "../../src/cli/test/processes.ts";
+import { DASHBOARD_BODY_BYTES_MAX, DASHBOARD_PAGE_ROWS, DASHBOARD_USER_CALLS_MAX } from "../../src/dashboard/limits.ts";
+import {
+  CALL_CONTENT_TYPE,
+  type DashboardCalls,
+  type DashboardReads,
+  type DashboardWrites,
+} from "../../src/dashboard/protocol.ts";
+import { until } from "../../src/host/test/until.ts";
+import { fetchAuthToken, startWithUsers } from "../../src/server/test/http-users.ts";
+import { startServed } from "../../src/server/test/wire.ts";
+import { APPLICATIONS, listen, openMemoryEngine } from "./applications.ts";
+
+type Headers = Readonly<Record<string, string>>;
+type ParamsOf<Calls> = { readonly [Name in keyof Calls & keyof DashboardCalls]: DashboardCalls[Name][0] };
+
+/** Unlike fetch(), this can set every header that a browser would. */
+async function send(url: string, headers: Headers = {}, body?: string): Promise<{ status: number; body: string }> {
+  const sent = request(url, { method: body === undefined ? "GET" : "POST", headers }).end(body);
+  const [response] = (await once(sent, "response")) as [IncomingMessage];
+  return { status: response.statusCode!, body: await text(response) };
+}
+
+const post = (url: string, name: string, params: unknown = {}, headers: Headers = {}): ReturnType<typeof send> =>
+  send(`${url}?call=${name}`, { "content-type": CALL_CONTENT_TYPE, ...headers }, JSON.stringify(params));
+
+async function call<Name extends keyof DashboardCalls>(
+  url: string,
+  name: Name,
+  params: DashboardCalls[Name][0],
+  headers?: Headers,
+): Promise<DashboardCalls[Name][1]> {
+  const { status, body } = await post(url, name, params, headers);
+  assert.equal(status, 200, body);
+  return JSON.parse(body);
+}
+
+const LINES = { lines: btoa('{"key":"z/key","value":"1"}'), overwrite: true };
+const QUEUE = { name: "mail", namespace: "z/" };
+/** Valid parameters for every call, aimed at keys under "z/". A new call does not compile without an entry. */
+const READS: ParamsOf<DashboardReads> = {
+  session: {},
+  members: {},
+  diagnostics: { sinceMs: 0 },
+  children: { prefix: "z/", sizes: true },
+  search: { prefix: "", text: "e", in: "both" },
+  get: { key: "z/key" },
+  history: { key: "z/key" },
+  revisionAt: { time: "now" },
+  timeOf: { revision: 2 },
+  changes: { prefix: "" },
+  summarize: { prefix: "" },
+  export: { prefix: "" },
+  previewImport: LINES,
+  previewRevert: { prefix: "", revision: 1 },
+  locks: { prefix: "" },
+  leases: {},
+  schedules: { prefix: "" },
+  queues: {},
+  jobs: { ...QUEUE, state: "waiting" },
+};
+const WRITES: ParamsOf<DashboardWrites> = {
+  put: { key: "z/new", value: "", modRevision: 0 },
+  delete: { key: "z/key", modRevision: 2 },
+  restore: { key: "z/key", revision: 2, modRevision: 2 },
+  deletePrefix: { prefix: "z/", revision: 1_000 },
+  import: LINES,
+  revert: { prefix: "z/", revision: 1, digest: "" },
+  forceRelease: { name: "z/secret", token: 3 },
+  runSchedule: { name: "z/job" },
+  pauseSchedule: { name: "z/job", isPaused: true },
+  pauseQueue: { ...QUEUE, isPaused: true },
+  retryJob: { ...QUEUE, id: "1" },
+};
+const ANN: DashboardGrant = { user: "ann", access: "write" };
+
+test("no call reveals or changes what its user may not access", async (context) => {
+  const { address, engine } = await startWithUsers(context);
+  const url = `http://${address}/`;
+  await engine.put("z/key", "secret");
+  await engine.lock("z/secret");
+  await engine.put("a/1", "mine");
+  for (const name of ["mail", "secret"]) await engine.namespace("z/").queue(name).add("secret");
+  engine.schedule("z/job", { cron: "0 0 29 2 *", owner: "secret" }, () => {});
+  await until(async () => (await engine.inspect.schedules()).schedules.length === 1);
+  const [ann, root] = await Promise.all(
+    ["ann", "root"].map(async (name) => ({ authorization: await fetchAuthToken(address, name) })),
+  );
+  const findLeaks = async (headers: Headers | undefined): Promise<string> => {
+    const leaks: string[] = [];
+    for (const [name, params] of Object.entries(READS))
+      if (name !== "diagnostics" && new RegExp(`secret|${btoa("secret")}`).test((await post(url, name, params, headers)).body))
+        leaks.push(name);
+    return leaks.join(" ");
+  };
+  assert.equal(
+    await findLeaks(root),
+    "children search get history changes summarize export previewRevert locks leases schedules queues jobs",
+  );
+  assert.equal(await findLeaks(ann), "");
+  assert.deepEqual((await call(url, "children", { prefix: "", sizes: true }, ann)).children, [
+    { key: "a/", kind: "directory", keys: 1, bytes: 7 },
+  ]);
+  assert.deepEqual(
+    (await call(url, "changes", { prefix: "" }, ann)).changes.map(({ key }) => key),
+    ["a/1"],
+  );
+  for (const [name, params] of Object.entries({ ...READS, ...WRITES }))
+    assert.equal((await post(url, name, params)).status, 401, name);
+  for (const [name, params] of Object.entries({ ...WRITES, diagnostics: READS.diagnostics, previewImport: LINES }))
+    // A lock that the user cannot see appears to have no holder.
+    assert.equal((await post(url, name, params, ann)).status, name === "forceRelease" ? 409 : 403, name);
+  assert.match((await send(`${url}metrics`)).body, /^d_engine_dashboard_calls_total [1-9]/m);
+});
+
+test("beyond loopback, the dashboard is served only with auth or when enabled explicitly", async (context) => {
+  const statuses = async ({ address }: { address: string }): Promise<number[]> => {
+    const url = `http://${address.replace("0.0.0.0", "127.0.0.1")}/`;
+    return [(await send(url)).status, (await post(url, "put", WRITES.put)).status];
+  };
+  const exposed = { listen: "0.0.0.0:0", insecure: true } as const;
+  const served = await startWithUsers(context, exposed);
+  assert.deepEqual(await statuses(served), [200, 401]);
+  await served.engine.auth.disable();
+  assert.deepEqual(await statuses(served), [404, 404]);
+  assert.deepEqual(
+    await statuses(await startServed(context, { ...exposed, http: { dashboard: "on", dashboardReadOnly: true } })),
+    [200, 403],
+  );
+  assert.deepEqual(await statuses(await startServed(context, { http: { dashboard: "off" } })), [404, 404]);
+});
+
+async function assertRejectsOtherOrigins(url: string): Promise<void> {
+  const forged: readonly Headers[] = [
+    { origin: "http://other.example" },
+    { origin: "http://127.0.0.1:1" },
+    { "sec-fetch-site": "cross-site", "sec-fetch-mode": "navigate" },
+    { "content-type": "text/plain" },
+    { host: "other.example", origin: "http://other.example" },
+  ];
+  for (const headers of forged)
+    assert.match(String((await post(url, "put", WRITES.put, headers)).status), /400|403|421/, JSON.stringify(headers));
+  await call(url, "put", WRITES.put, { origin: new URL(url).origin });
+}
+
+test("other sites may link to the server's dashboard, but not call it, and its changes are audited", async (context) => {
+  const to = path.join(temporaryDirectory(context), "audit.log");
+  const { address } = await startServed(context, { http: { allowedOrigins: ["http://other.example"] } }, { audit: { to } });
+  await assertRejectsOtherOrigins(`http://${address}/`);
+  const link = { "sec-fetch-site": "cross-site", "sec-fetch-mode": "navigate" };
+  assert.equal((await send(`http://${address}/`, link)).status, 200);
+  assert.equal((await send(`http://${address}/kv/z/new`, link)).status, 403);
+  assert.equal((await send(`http://${address}/?file=worker.mjs`)).status, 400);
+  await until(() => readFileSync(to, "utf8").includes('"address":"127.0.0.1","operation":"Txn","keys":[{"key":"z/new"}]'));
+});
+
+for (const [name, start] of Object.entries(APPLICATIONS)) {
+  test(`in ${name}, the dashboard is read-only unless authorize allows writes, which are audited`, async (context) => {
+    const to = path.join(temporaryDirectory(context), "audit.log");
+    const engine = await openMemoryEngine(context, { audit: { to } });
+    const readOnly = await start(context, engine, {});
+    for (const [read, params] of Object.entries(READS)) assert.equal((await post(readOnly, read, params)).status, 200, read);
+    for (const [write, params] of Object.entries(WRITES)) assert.match((await post(readOnly, write, params)).body, /read-only/);
+    const url = await start(context, engine, { authorize: async () => ANN, allowedHosts: ["shop.example"] });
+    await assertRejectsOtherOrigins(url);
+    await call(url, "session", {}, { host: "shop.example", origin: "http://shop.example" });
+    await call(url, "session", {}, { host: "tls.example", origin: "https://tls.example" });
+    await until(() => readFileSync(to, "utf8").includes('"user":"ann","address":"127.0.0.1","operation":"Txn"'));
+    assert.match((await post(url, "put", { value: "a".repeat(DASHBOARD_BODY_BYTES_MAX) })).body, /exceeds/);
+  });
+}
+
+test("authorize fails closed, and can limit a user to roles", async (context) => {
+  const logged: string[] = [];
+  const engine = await openMemoryEngine(context, { log: ({ message }) => void logged.push(message) });
+  await engine.auth.addRole({ name: "z", permissions: [{ access: "readwrite", target: { prefix: "z/" } }] });
+  const rows: readonly (readonly [unknown, number])[] = [
+    [false, 403],
+    [undefined, 403],
+    [true, 400],
+    [{ user: "ann" }, 400],
+    [{ ...ANN, roles: undefined }, 400],
+    [{ ...ANN, role: "z" }, 400],
+    [new Error("session store is down"), 500],
+    [{ ...ANN, access: "read" }, 403],
+    [{ ...ANN, roles: [] }, 403],
+    [{ ...ANN, roles: ["z"] }, 200],
+  ];
+  for (const [grant, status] of rows) {
+    const url = await listen(
+      context,
+      dashboard(engine, { authorize: () => (grant instanceof Error ? Promise.reject(grant) : (grant as DashboardGrant)) }),
+    );
+    assert.equal((await post(url, "put", WRITES.put)).status, status, JSON.stringify(grant));
+  }
+  assert.ok(logged.includes("dashboard request failed"));
+  assert.throws(() => dashboard(Promise.resolve(engine) as never), /await Engine.open/);
+});
+
+test("malformed parameters get a typed error, and stalled calls do not lock other users out", async (context) => {
+  const engine = await openMemoryEngine(context);
+  const url = await listen(context, dashboard(engine, { authorize: ({ headers }) => ({ ...ANN, user: headers.from ?? "ann" }) }));
+  for (const [name, params] of Object.entries({ ...READS, ...WRITES }))
+    for (const field of Object.keys(params))
+      for (const value of [undefined, null, -1, 0, "", "\u20AC", []]) {
+        const { status, body } = await post(url, name, { ...params, [field]: value });
+        assert.ok(status < 500, `${name}.${field} = ${JSON.stringify(value)}: ${body}`);
+      }
+  const stalled = Array.from({ length: 2 * DASHBOARD_USER_CALLS_MAX }, () =>
+    request(`${url}?call=session`, { method: "POST" }).on("error", () => {}),
+  );
+  for (const each of stalled) each.write("{");
+  await until(async () => (await post(url, "session")).status === 429);
+  await call(url, "session", {}, { from: "bob" });
+  for (const each of stalled) each.destroy();
+  await until(async () => (await post(url, "session")).status === 200);
+});
+
+test("history and the live feed are bounded, and say what they omit", async (context) => {
+  const engine = await openMemoryEngine(context);
+  const url = await listen(context, dashboard(engine));
+  await engine.put("cold", "1");
+  await Promise.all(Array.from({ length: 1_500 }, (_, at) => engine.put("hot", String(at))));
+  const { versions, more } = await call(url, "history", { key: "hot" });
+  assert.deepEqual([versions.length, versions[0]!.value, more], [DASHBOARD_PAGE_ROWS, btoa("1499"), true]);
+  assert.equal((await call(url, "history", { key: "cold" })).versions.length, 1);
+  const { revision } = await engine.delete("cold");
+  const poll = async (prefix: string, after: number): Promise<unknown> => {
+    const feed = await call(url, "changes", { prefix, after });
+    return [feed.changes.length, feed.isPartial];
+  };
+  assert.deepEqual(await poll("", 1), [DASHBOARD_PAGE_ROWS, true]);
+  assert.deepEqual(await poll("c", 1), [2, false]);
+  assert.deepEqual(await poll("", revision - 1), [1, false]);
+  assert.deepEqual(await poll("", revision), [0, false]);
+  await engine.maintenance.compact(revision - 2);
+  assert.deepEqual(await poll("c", 1), [1, true]);
+});
+
+test("writes apply only what was previewed, and never make a leased key permanent", async (context) => {
+  const engine = await openMemoryEngine(context);
+  const url = await listen(context, dashboard(engine, { authorize: () => ANN }));
+  const { revision } = await engine.put("a/1", "old");
+  await engine.put("other", "");
+  await engine.put("a/1", "new");
+  const { digest } = await call(url, "previewRevert", { prefix: "a/", revision });
+  const modRevision = (await engine.put("a/1", "newer")).revision;
+  assert.equal((await post(url, "revert", { prefix: "a/", revision, digest })).status, 409);
+  assert.equal((await post(url, "deletePrefix", { prefix: "", revision: modRevision })).status, 400);
+  await engine.maintenance.compact(revision + 1);
+  await call(url, "restore", { key: "a/1", revision, modRevision });
+  assert.equal((await engine.get("a/1"))?.text(), "old");
+
+  const lease = await engine.lease({ ttlMs: 60_000 });
+  const leased = await engine.put("a/2", "", { lease });
+  await call(url, "put", { key: "a/2", value: btoa("edited"), modRevision: leased.revision });
+  assert.equal((await call(url, "summarize", { prefix: "a/" })).managed, 1);
+  await lease.close();
+  assert.match((await post(url, "restore", { key: "a/2", revision: leased.revision, modRevision: 0 })).body, /had a lease/);
+  assert.equal(await engine.get("a/2"), undefined);
+});

@@ -1,0 +1,77 @@
+/** Visits every screen of `dev --demo` in both themes and on a phone, and checks it with axe. */
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { CliProcess, startServer } from "../../src/cli/test/processes.ts";
+import { WITHOUT_BROWSER as skip } from "../support/browser.ts";
+import { DashboardPage } from "./dashboard-page.ts";
+
+const SCREENS: readonly (readonly [name: string, route: string, text: string | RegExp])[] = [
+  ["directory", "keys?prefix=tenants/", /^54$/],
+  ["value", "keys?key=config/checkout", '"guestCheckout"'],
+  ["history", "keys?key=config/checkout&tab=history", '"wallet"'],
+  ["search", "keys?q=DB.internal", "tenants/acme/settings"],
+  ["changes", "changes?prefix=stats/views/", /stats\/views\/\w/],
+  ["locks", "locks", "2 of 2 permits"],
+  ["leases", "leases", "services/shop/shop-n1"],
+  ["schedules", "schedules", "0 3 * * *"],
+  ["runs", "schedules?name=jobs/exchange-rates", "responded with status 503"],
+  ["queues", "queues", "thumbnails"],
+  ["jobs", "queues?name=emails&state=failed", "SMTP 550"],
+  ["cluster", "cluster", "3 of 3 members up"],
+];
+
+test("the demo fills every screen, and each is accessible", { skip }, async (context) => {
+  const demo = new CliProcess(context, ["dev", "--demo", "--port", "0"]);
+  demo.child.stdin!.end();
+  const [, url] = await demo.waitForOutput(/dashboard: (\S+)/);
+  const dashboard = await DashboardPage.open(context, url!);
+  for (const [name, route, text] of SCREENS) {
+    await dashboard.go(route);
+    await dashboard.sees(text);
+    await dashboard.audit(name);
+  }
+  await dashboard.sees(/^[1-9][\d.]*\/s$/);
+  await dashboard.page.setViewportSize({ width: 390, height: 820 });
+  for (const [name, route, text] of SCREENS.filter(([each]) => ["history", "locks", "jobs", "cluster"].includes(each))) {
+    await dashboard.go(route);
+    await dashboard.sees(text);
+    await dashboard.audit(`narrow-${name}`);
+  }
+  demo.child.kill("SIGINT");
+  assert.equal(await demo.exited, 0);
+  assert.doesNotMatch(demo.stderr, /warning|error/i);
+});
+
+test("a new server prints the URL, and its empty screens say what to do", { skip }, async (context) => {
+  const { program } = await startServer(context, ["--log-format", "text", "--slow-request-threshold", "1m"]);
+  const dashboard = await DashboardPage.open(context, (await program.waitForOutput(/dashboard: (\S+)/))[1]!);
+  const { page } = dashboard;
+  await dashboard.sees("1 of 1 member up");
+  const shortcuts = {
+    r: "No slow requests",
+    w: "Waiting for changes",
+    l: "No locks are held",
+    e: "No leases",
+    s: "No schedules",
+    q: "No queues",
+    k: "The store is empty",
+  };
+  for (const [key, text] of Object.entries(shortcuts)) {
+    await page.keyboard.type(`g${key}`);
+    await dashboard.sees(text);
+  }
+  await dashboard.audit("empty");
+  await page.keyboard.press("?");
+  await dashboard.sees("Keyboard shortcuts");
+  await dashboard.audit("shortcuts");
+  await page.keyboard.press("Escape");
+
+  await dashboard.click("Switch theme");
+  await page.reload();
+  await dashboard.sees("The store is empty");
+  assert.equal(await page.evaluate("getComputedStyle(document.body).colorScheme"), "dark");
+
+  // The mutant of the accessibility check.
+  await page.evaluate("document.querySelector('h1').style.opacity = '0.15'");
+  await assert.rejects(dashboard.audit("mutant"), /color-contrast/);
+});

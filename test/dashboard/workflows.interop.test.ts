@@ -1,0 +1,245 @@
+/** An operator's tasks in a real browser, against real servers. */
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { buffer } from "node:stream/consumers";
+import { test, type TestContext } from "node:test";
+import { connect, type Client } from "d-engine";
+import { startServer, temporaryDirectory } from "../../src/cli/test/processes.ts";
+import { until } from "../../src/host/test/until.ts";
+import { fetchAuthToken, startWithUsers } from "../../src/server/test/http-users.ts";
+import { Servers } from "../../src/server/test/servers.ts";
+import { WITHOUT_BROWSER as skip } from "../support/browser.ts";
+import { APPLICATIONS, openMemoryEngine } from "./applications.ts";
+import { DashboardPage, PUBLIC_HOST } from "./dashboard-page.ts";
+
+async function openServer(context: TestContext): Promise<readonly [DashboardPage, Client]> {
+  context.after(() => client.close());
+  const { address } = await startServer(context);
+  const client = await connect({ endpoints: [address] });
+  return [await DashboardPage.open(context, `http://${address}/`), client];
+}
+
+test("the page follows a failover, and reconnects to a member that restarts", { skip }, async (context) => {
+  const backup = `file://${temporaryDirectory(context)}`;
+  const flags = (): string[] => ["--slow-request-threshold", "100ms", "--peer-auto-tls", "--backup-url", backup];
+  const servers = await Servers.start(context, "ours", 3, { flags, tls: "members" });
+  const probe = await DashboardPage.open(context, `http://${servers.addresses[0]}/`);
+  const leaderRow = /^n\dleader/;
+  const leader = Number((await probe.row(leaderRow).innerText())[1]) - 1;
+  await probe.page.close();
+  const follower = (leader + 1) % 3;
+  const onLeader = await DashboardPage.open(context, `http://${servers.addresses[leader]}/`);
+  const onFollower = await DashboardPage.open(context, `http://${servers.addresses[follower]}/`);
+  for (const dashboard of [onLeader, onFollower]) await dashboard.sees("3 of 3 members up");
+  await onFollower.sees(/Restorable to revision \d/);
+  await onFollower.sees(/in [\d,]+ days/);
+
+  await servers.stop(leader, "SIGKILL");
+  assert.ok((await fetch(`http://${servers.addresses[follower]}/kv/during/failover`, { method: "PUT", body: "1" })).ok);
+  await onFollower.sees("unreachable", onFollower.row(new RegExp(`^n${leader + 1}`)));
+  await onFollower.row(leaderRow).waitFor();
+  await onFollower.sees("Degraded");
+  await onFollower.audit("failover");
+  await onLeader.sees(`Reconnecting to n${leader + 1}`);
+  await onLeader.sees(`Open n${follower + 1}`);
+  await onLeader.audit("disconnected");
+
+  // Without a quorum, the last member still reports, and a write waits until another one is back.
+  await servers.stop((leader + 2) % 3, "SIGKILL");
+  await onFollower.sees(/^No leader$/);
+  await onFollower.audit("no-quorum");
+  await Promise.all([
+    fetch(`http://${servers.addresses[follower]}/kv/during/outage`, { method: "PUT", body: "1" }),
+    servers.start(leader),
+  ]);
+  await onLeader.sees("2 of 3 members up");
+  await onLeader.click("Slow requests");
+  await onLeader.sees(`n${follower + 1}`, onLeader.row("during/outage"));
+  await onLeader.audit("slow");
+});
+
+test("an edit never overwrites a concurrent change unasked, and can be reverted", { skip }, async (context) => {
+  const [dashboard, client] = await openServer(context);
+  const { page, dialog } = dashboard;
+  const read = async (): Promise<unknown> => (await client.get("app/é"))?.text();
+  const first = '{"id":12345678901234567890}';
+  await dashboard.go("keys");
+  await dashboard.click("New key");
+  await dialog.getByLabel("Key").fill("app/é");
+  await dialog.getByLabel("Value").fill(first);
+  await dashboard.confirm("Save");
+  for (const [format, text] of Object.entries({ YAML: "id: 12345678901234567890", Hex: "7b 22 69 64", Text: first })) {
+    await dashboard.click(format);
+    await dashboard.sees(text);
+  }
+  await dashboard.click("Edit");
+  await dialog.getByLabel("Value").fill('{"id":"mine"}');
+  await client.put("app/é", '{"id":"theirs"}');
+  await dashboard.sees("theirs");
+  await dashboard.click("Save");
+  await dashboard.sees("theirs", dialog.locator("ins"));
+  assert.equal(await read(), '{"id":"theirs"}');
+  await dashboard.audit("conflict");
+  await dashboard.confirm("Overwrite");
+  await dashboard.sees("mine");
+  await dashboard.click("Delete");
+  await dashboard.confirm("Delete");
+  await dashboard.click("its history");
+  await page.getByRole("link", { name: "Revision 2" }).click();
+  await dashboard.click("Revert to this version");
+  await dashboard.confirm("Revert");
+  assert.equal(await read(), first);
+
+  await client.put(Uint8Array.of(98, 47, 255), Uint8Array.of(0, 1));
+  await dashboard.go("keys");
+  await page.reload();
+  await dashboard.sees("b/");
+  await page.getByRole("treeitem").first().press("End");
+  await page.keyboard.press("ArrowRight");
+  await dashboard.sees(String.raw`\xff`);
+  for (const key of ["ArrowDown", "Enter"]) await page.keyboard.press(key);
+  await dashboard.click("Edit");
+  await dialog.getByLabel("Value, in hex").fill("00 fe");
+  await dashboard.confirm("Save");
+  assert.deepEqual([...(await client.get(Uint8Array.of(98, 47, 255)))!.value], [0, 254]);
+});
+
+test("a directory is exported, deleted, reverted and imported, each after a preview", { skip }, async (context) => {
+  const [dashboard, client] = await openServer(context);
+  const { page, dialog } = dashboard;
+  const snapshot = (): Promise<Buffer> => buffer(client.export({ prefix: "data/" }));
+  await Promise.all(
+    Array.from({ length: 205 }, (_, at) => client.put(`data/${100 + at}`, `value ${at} `.repeat(at < 200 ? 1 : 30_000))),
+  );
+  await dashboard.go("keys?prefix=data/");
+  await page.getByRole("treeitem", { name: "Show more" }).click();
+  await dashboard.sees("304", page.getByRole("tree"));
+  await dashboard.click("Export");
+  const [download] = await Promise.all([page.waitForEvent("download"), dashboard.confirm("Download")]);
+  const exported = await buffer(await download.createReadStream());
+  assert.ok(exported.equals(await snapshot()));
+
+  const before = new Date().toISOString();
+  await dashboard.click("Delete all");
+  await dashboard.sees("205 keys at revision");
+  await client.put("data/late", "1");
+  await dashboard.click("Delete 205 keys");
+  await dashboard.sees("nothing was deleted");
+  await dashboard.audit("bulk-delete");
+  await dashboard.confirm("Delete 206 keys");
+  await dashboard.sees("No keys here");
+
+  await dashboard.click("Time travel");
+  await dialog.getByLabel("Time or revision").fill(before);
+  await dashboard.confirm("Browse");
+  await dashboard.click("Revert to this revision");
+  await dashboard.confirm("Revert 205 keys");
+  assert.ok(exported.equals(await snapshot()));
+
+  await client.txn({ success: [{ delete: "data/304" }, { put: "data/100", value: "changed" }] });
+  await dashboard.go("keys?rev=206");
+  await dashboard.click("Revert to this revision");
+  await dashboard.sees("changed", dialog.locator("del"));
+  await dashboard.audit("revert");
+  await dashboard.confirm("Cancel");
+  await dashboard.click("Back to now");
+  await dashboard.click("Import");
+  await dialog.getByLabel("File").setInputFiles({ name: "data.jsonl", mimeType: "text/plain", buffer: exported });
+  await dashboard.sees("Import 1 key");
+  await dashboard.audit("import");
+  assert.equal(await client.get("data/304"), undefined);
+  await dialog.getByRole("checkbox").check();
+  await dashboard.confirm("Import 2 keys");
+  assert.ok(exported.equals(await snapshot()));
+});
+
+test("locks, schedules and queues can be controlled, and their data is never markup", { skip }, async (context) => {
+  const [dashboard, client] = await openServer(context);
+  const markup = "<b>bold";
+  const lock = await client.lock("locks/a", { owner: markup });
+  void once(lock.signal, "abort").then(() => lock.close());
+  const wasAborted = client.lock("locks/a", { owner: "next", timeoutMs: Infinity }).then(() => lock.signal.aborted);
+  await dashboard.go("locks");
+  await dashboard.sees("1 waiter");
+  await dashboard.click("Force release", dashboard.row(markup));
+  await dashboard.audit("force-release");
+  await dashboard.confirm("Force release");
+  assert.equal(await wasAborted, true);
+
+  client.schedule("jobs/yearly", { cron: "0 0 29 2 *", onError: () => {} }, () => Promise.reject(new Error(markup)));
+  await dashboard.go("schedules");
+  await dashboard.click("Run now");
+  await dashboard.sees(markup, dashboard.row("failing"));
+  await dashboard.click("Pause");
+  await until(async () => (await client.inspect.schedules()).schedules[0]!.isPaused);
+
+  const queue = client.namespace("team/").queue("mail");
+  let runs = 0;
+  queue.work(() => (++runs === 1 ? Promise.reject(new Error(markup)) : "sent"));
+  const { id } = await queue.add(markup, { attempts: 1 });
+  await dashboard.go("queues?name=mail&namespace=team/&state=failed");
+  await dashboard.sees(markup, dashboard.row(id));
+  await dashboard.click("Pause");
+  await dashboard.sees(/^paused$/);
+  await dashboard.click("Retry");
+  await dashboard.sees("No failed jobs");
+  assert.equal(runs, 1);
+  await dashboard.click("Resume");
+  assert.equal(await queue.result(id), "sent");
+
+  await dashboard.go("changes?prefix=page/");
+  await dashboard.sees("Waiting for changes");
+  await client.put(`page/${markup}`, markup);
+  await dashboard.click(`page/${markup}`);
+  await dashboard.sees(markup, dashboard.page.locator("ins"));
+  assert.equal(await dashboard.page.locator("b").count(), 0);
+  await assert.rejects(dashboard.page.evaluate("document.body.innerHTML = 'text'"), /TrustedHTML/);
+});
+
+test("with auth, the page requires a login and offers only what the user may do", { skip }, async (context) => {
+  const { address, engine } = await startWithUsers(context);
+  await engine.auth.grantPermission("team", { access: "read", target: { prefix: "shared/" } });
+  for (const key of ["a/1", "shared/1", "secret/1"]) await engine.put(key, "needle");
+  const dashboard = await DashboardPage.open(context, `http://${address}/`);
+  const { page } = dashboard;
+  await dashboard.go("keys?q=needle");
+  await dashboard.logIn("ann", "wrong");
+  await dashboard.sees(/authentication failed/i);
+  await dashboard.audit("login");
+  await dashboard.logIn("ann");
+  await dashboard.sees("a/1");
+  assert.doesNotMatch(await page.innerText("body"), /secret|Slow requests/);
+  await dashboard.click("shared/1");
+  await dashboard.sees("Download");
+  assert.equal(await dashboard.button("Edit").count(), 0);
+  await dashboard.go("keys?key=secret/1");
+  await dashboard.sees(/permission/i, page.getByRole("alert"));
+  await dashboard.audit("denied");
+  await dashboard.click("Cluster");
+  await dashboard.sees("leader");
+  await dashboard.click("Log out");
+  await dashboard.click("Use a token instead");
+  await page.getByLabel("Token").fill(await fetchAuthToken(address, "root"));
+  await dashboard.click("Log in");
+  await dashboard.sees("Recent events");
+});
+
+for (const [name, start] of Object.entries(APPLICATIONS)) {
+  test(`the dashboard works under a path in ${name}`, { skip }, async (context) => {
+    const engine = await openMemoryEngine(context);
+    await engine.put("greeting", "hello");
+    const readOnly = await DashboardPage.open(context, `${await start(context, engine, {})}/`);
+    await readOnly.go("keys?key=greeting");
+    for (const text of ["hello", "read-only"]) await readOnly.sees(text);
+    assert.equal(await readOnly.page.getByRole("button", { name: /Edit|Delete|Import|New key/ }).count(), 0);
+
+    const url = await start(context, engine, { authorize: () => ({ user: "ann", access: "write" }) });
+    const dashboard = await DashboardPage.open(context, url);
+    await dashboard.go("keys?key=greeting&tab=history");
+    await dashboard.click("Delete");
+    await dashboard.confirm("Delete");
+    await dashboard.sees("by ann");
+    await dashboard.page.goto(url.replace("127.0.0.1", PUBLIC_HOST));
+    await dashboard.sees("allowedHosts");
+  });
+}
