@@ -1,7 +1,7 @@
 /**
  * Compares this build with built checkouts of other commits, using the same workloads and load
  * generators. The builds alternate in short slices so that drift in machine speed affects them
- * equally. Each cluster is started twice because even two processes of the same build differ by a
+ * equally. Each cluster is started at least twice because even two processes of the same build differ by a
  * few percent.
  */
 import { cpSync, mkdirSync, mkdtempSync, symlinkSync, writeFileSync } from "node:fs";
@@ -20,6 +20,7 @@ interface Comparison {
   readonly nodes: 1 | 3;
   readonly mode: Mode;
   readonly loads: Loads;
+  readonly starts?: number;
 }
 
 const SLICE = { operation: "put", clients: 100, keys: 100_000, seconds: 0.2 } as const;
@@ -51,6 +52,8 @@ const COMPARISONS: Readonly<Record<string, Comparison>> = {
   },
   one: { nodes: 1, mode: "durable", loads: { ...WRITES, ...READS_AND_HOT_KEYS, "write, during backups": { backups: true } } },
   calls: {
+    // Its goal is a difference of 2%, which two starts cannot resolve.
+    starts: 8,
     nodes: 1,
     mode: "relaxed",
     loads: {
@@ -88,12 +91,15 @@ async function compare(
   checkouts: readonly string[],
   comparison: Comparison,
 ): Promise<void> {
-  const { nodes, mode, loads } = comparison;
+  const { nodes, mode, loads, starts = STARTS } = comparison;
   const homes = [import.meta.url, ...checkouts.map((checkout) => createCheckoutHome(checkout, directoryPrefix))];
   const rows = Object.entries(loads).map(([name, load]) => ({ name, load, rounds: [] as (readonly Measurement[])[] }));
-  for (let start = 0; start < (quick ? 1 : STARTS); start += 1) {
+  for (let start = 0; start < (quick ? 1 : starts); start += 1) {
     const clusters: Members[] = [];
-    for (const home of homes) clusters.push(await startEngine({ directoryPrefix, nodes, mode, keys: SLICE.keys, home }));
+    for (let step = 0; step < homes.length; step += 1) {
+      const index = (start + step) % homes.length;
+      clusters[index] = await startEngine({ directoryPrefix, nodes, mode, keys: SLICE.keys, home: homes[index]! });
+    }
     await measureRoundRobin(clusters, { seconds: (WARMUP_SECONDS * nodes) / 3 }, start);
     for (const { load, rounds } of rows) {
       await measureRoundRobin(clusters, { ...load, seconds: 5 * SLICE.seconds }, start);

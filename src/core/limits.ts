@@ -440,7 +440,7 @@ export const SLAB_REUSE_SLACK: number = 1 / 4;
  * much as a loop over this many bytes.
  */
 export const SLAB_COPY_SHORT_BYTES_MAX = 48;
-/** At this length and above, two set() calls through an aligned buffer beat a loop over words. */
+/** At this length and above, a copy through an aligned buffer is worth creating views for. */
 export const SLAB_COPY_LONG_BYTES_MIN = 1_024;
 
 // Shared-memory reads

@@ -207,6 +207,7 @@ export interface PutCommandOptions {
 }
 
 const EMPTY_BYTES = new Uint8Array(0);
+const EMPTY_BUFFER = EMPTY_BYTES.buffer;
 const EMPTY_VIEW = new DataView(EMPTY_BYTES.buffer);
 const NO_OPTIONS: PutCommandOptions = {};
 /** Scratch buffer for the amount of an increment. */
@@ -544,6 +545,9 @@ export class CommandReader implements CommandShape {
   #view: DataView = EMPTY_VIEW;
   #at = 0;
   #keyOffset = 0;
+  /** Those of #bytes, whose getters are too slow to call for every command. */
+  #buffer: ArrayBufferLike = EMPTY_BUFFER;
+  #byteOffset = 0;
   /** The level whose rules apply to the commands. */
   featureLevel = 1;
 
@@ -551,13 +555,17 @@ export class CommandReader implements CommandShape {
   open(commands: Uint8Array, featureLevel: number): void {
     this.#bytes = commands;
     this.featureLevel = featureLevel;
-    this.#view = new DataView(commands.buffer, commands.byteOffset, commands.byteLength);
+    this.#buffer = commands.buffer;
+    this.#byteOffset = commands.byteOffset;
+    this.#view = new DataView(this.#buffer, this.#byteOffset, commands.byteLength);
     this.#at = 0;
   }
 
   /** Drops the reference to the batch. */
   close(): void {
     this.#bytes = EMPTY_BYTES;
+    this.#buffer = EMPTY_BUFFER;
+    this.#byteOffset = 0;
     this.#view = EMPTY_VIEW;
     this.#at = 0;
   }
@@ -599,12 +607,17 @@ export class CommandReader implements CommandShape {
 
   /** Returns the key. Like the methods below, it returns a view of the batch's bytes. */
   key(): Uint8Array {
-    return this.#bytes.subarray(this.#keyOffset, this.#keyOffset + this.keyBytes);
+    return this.#subarray(this.#keyOffset, this.keyBytes);
   }
 
   value(): Uint8Array {
-    const at = this.#keyOffset + this.keyBytes;
-    return this.#bytes.subarray(at, at + this.valueBytes);
+    return this.#subarray(this.#keyOffset + this.keyBytes, this.valueBytes);
+  }
+
+  /** The constructor is faster than subarray(), but would not stop at the end of the batch after a malformed command. */
+  #subarray(at: number, length: number): Uint8Array {
+    if (at + length > this.#bytes.length) return this.#bytes.subarray(at);
+    return new Uint8Array(this.#buffer, this.#byteOffset + at, length);
   }
 
   /** Decodes the value as a transaction that aliases the batch's bytes, or returns why it is invalid. */

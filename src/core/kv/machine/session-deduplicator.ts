@@ -74,7 +74,7 @@ export class SessionDeduplicator {
     if (verdict === SESSION_APPLY) {
       this.isInProgress = true;
       this.#isPlain = isPlain;
-      results.beginResult(this.#hasWaiter, isPlain, this.#cachedBytesMax);
+      results.beginResult(this.#hasWaiter, isPlain, this.#cachedBytesMax());
       return true;
     }
     if (verdict === SESSION_NONE) return true;
@@ -97,7 +97,7 @@ export class SessionDeduplicator {
     const result = results.currentResult();
     const flags = result[6]!;
     const bytes = result.length - RESULT_HEADER_BYTES;
-    const isCached = bytes <= this.#cachedBytesMax && (flags & FLAG_RESULT_TRUNCATED) === 0;
+    const isCached = bytes <= this.#cachedBytesMax() && (flags & FLAG_RESULT_TRUNCATED) === 0;
     // The size of a result that is not cached differs between members, so it must not affect the budget.
     if (!isCached) this.#budgetBytes = 0;
     else if (bytes > this.#smallBytesMax) this.#budgetBytes -= bytes;
@@ -107,7 +107,8 @@ export class SessionDeduplicator {
     results.endResult(this.#hasWaiter);
   }
 
-  get #cachedBytesMax(): number {
+  /** Not a getter, because V8 reads a private one through a runtime call, and this runs for every command. */
+  #cachedBytesMax(): number {
     return Math.max(this.#smallBytesMax, this.#budgetBytes);
   }
 

@@ -7,6 +7,8 @@ import { SLAB_COPY_SHORT_BYTES_MAX, SLAB_COPY_LONG_BYTES_MIN } from "../../limit
 const IS_LITTLE_ENDIAN = new Uint8Array(Uint32Array.of(1).buffer)[0] === 1;
 const alignedWords = new Uint32Array(4_096);
 const alignedBytes = new Uint8Array(alignedWords.buffer);
+/** Prefixes of alignedWords by length, because creating a view costs as much as a short copy. */
+const alignedPrefixes = Array.from<Uint32Array | undefined>({ length: SLAB_COPY_LONG_BYTES_MIN / 4 + 1 });
 
 /** `words` and `bytes` are views of the same slab. The last word may be padded with arbitrary bytes. */
 export function copyIntoSlab(from: Uint8Array, words: Uint32Array, bytes: Uint8Array, word: number): void {
@@ -15,7 +17,8 @@ export function copyIntoSlab(from: Uint8Array, words: Uint32Array, bytes: Uint8A
   else if (length >= SLAB_COPY_LONG_BYTES_MIN) copyLongIntoSlab(from, words, word);
   else {
     alignedBytes.set(from);
-    for (let i = 0, count = (length + 3) >>> 2; i < count; i++) words[word + i] = alignedWords[i]!;
+    const count = (length + 3) >>> 2;
+    words.set((alignedPrefixes[count] ??= alignedWords.subarray(0, count)), word);
   }
 }
 
