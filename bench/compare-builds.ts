@@ -58,6 +58,7 @@ const COMPARISONS: Readonly<Record<string, Comparison>> = {
     mode: "relaxed",
     loads: {
       "write, 100 clients": {},
+      "write, 1 client": { clients: 1 },
       "linearizable read, 100 clients": { operation: "linearizable" },
       "eventual read, 1 client": { operation: "eventual", clients: 1 },
     },
