@@ -14,7 +14,6 @@ import type {
 } from "./engine/restore-options.ts";
 
 export type Engine = EngineInterface;
-/** Opens, restores or recovers an embedded engine. */
 export const Engine: {
   /**
    * Starts a node in this process, or attaches to the process on this host that already runs the directory's node

@@ -18,7 +18,7 @@ const CITATIONS = /^Tests:\n\n((?:\* `.*\n)+)/gm;
 const UNSEARCHED = /^(?:decisions\/|changelog$)/;
 
 /** These pages rank below the guides that cover the same subject. */
-const SECONDARY = /^(?:reference\/|formats$|guarantees$)/;
+const SECONDARY = /^(?:reference\/(?!client$)|formats$|guarantees$)/;
 
 const slugOf = (file) =>
   file

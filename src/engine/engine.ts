@@ -12,6 +12,8 @@ export interface CloseOptions {
 /**
  * A running node that is also a client of its cluster. Like a server, it keeps the process alive
  * unless unref() is called. It installs no signal handlers.
+ *
+ * It has all methods of `Client`, such as `Client.put`, `Client.withLock` and `Client.schedule`.
  */
 export interface Engine extends Client {
   /** This member's name. */

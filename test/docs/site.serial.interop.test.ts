@@ -20,6 +20,8 @@ const QUESTIONS: readonly (readonly [string, string, RegExp])[] = [
   ["Should I use Redis or Postgres?", "/comparison/", /When to use something else/],
   ["What is a fencing token?", "/concepts/leases/", /higher than all earlier ones/],
   ["How do I deploy on Kubernetes?", "/production/", /kubectl apply/],
+  ["Does it work on Windows?", "/platforms/", /Not tested/],
+  ["I accidentally deleted keys", "/guides/undo/", /revert/],
   ["backup to S3", "/guides/backups/", /s3:\/\//],
   ["What is the maximum value size?", "/operations/capacity/", /1\.5 MiB/],
   ["electionTimeoutMs default", "/reference/openoptions/", /Defaults to 1,000/],
@@ -29,6 +31,10 @@ async function checkFiles(context: TestContext): Promise<void> {
   const files = readSite();
 
   await context.test("no link is broken", () => assert.deepEqual(findBrokenLinks(files), []));
+
+  await context.test("text that resembles a Markdown directive is kept", () => {
+    assert.ok(files.get("/reference/openoptions/")!.includes("dns:name[:port]"));
+  });
 
   await context.test("every document is in the sidebar and in llms.txt", () => {
     const [sidebar = ""] = /<nav class="sidebar[^]*?<\/nav>/.exec(files.get("/tutorial/")!) ?? [];
