@@ -22,7 +22,7 @@ interface Streams {
   readonly last: Revision;
   /** The keys at `first`. */
   readonly scan: Scan;
-  /** The events from `first` on. Undefined if that is `last`. */
+  /** The events from `first` on. May be undefined if that is `last`. */
   readonly watch: Watch | undefined;
 }
 
@@ -102,8 +102,10 @@ async function openStreams(
     const { revision: last } = await client.range(range, { ...options, limit: 1, keysOnly: true });
     const first = Math.min(start, last);
     const scan = client.scan(range, { ...options, revision: first, limit });
-    // The current revision stays readable even if its events are gone, as after a restore, so it cannot be watched.
-    const watch = first < last ? client.watch(target, { fromRevision: first, signal: options.signal }) : undefined;
+    // The current revision stays readable even if its events are gone, as after a restore, so it is watched only
+    // for `fromRevision`, which reads nothing from the scan. If that fails, the next attempt starts beyond it.
+    const isWatched = first < last || (start === last && fromRevision !== undefined && fromRevision <= last);
+    const watch = isWatched ? client.watch(target, { fromRevision: first, signal: options.signal }) : undefined;
     try {
       await Promise.all([scan.ready(), watch?.ready()]);
       return { first, last, scan, watch };

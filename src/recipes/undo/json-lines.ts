@@ -12,7 +12,7 @@ import { findSkipReason, writeGuarded, type GuardedWrite } from "./guarded-write
 
 const KNOWN_EXPORT: ReadonlySet<string> = new Set(["signal", "timeoutMs", "revision"]);
 const KNOWN_IMPORT: ReadonlySet<string> = new Set(["signal", "timeoutMs", "overwrite", "dryRun"]);
-const [NEWLINE, QUOTE, BACKSLASH] = [10, 34, 92];
+const [NEWLINE, SPACE, QUOTE, BACKSLASH] = [10, 32, 34, 92];
 const ELEMENT_STARTS = encodeText("[{,");
 const LONE_SURROGATE = /\p{Surrogate}/u;
 
@@ -55,10 +55,8 @@ export async function importLines(scope: Scope, chunks: Chunks, options: ImportO
 /** Yields groups that fit in a transaction, which may write each key only once. */
 async function* readGroups(chunks: Chunks): AsyncGenerator<readonly SourceKeyValue[]> {
   const group = new Map<string, SourceKeyValue>();
-  let [number, bytes] = [0, 0];
-  for await (const line of splitLines(chunks)) {
-    number++;
-    if (line.every((byte) => byte <= 32)) continue;
+  let bytes = 0;
+  for await (const [line, number] of splitLines(chunks)) {
     const kv = parseLine(line, number);
     if (group.size >= UNDO_TXN_KEYS_MAX || bytes >= UNDO_TXN_BYTES_MAX || group.has(mapKey(kv.key))) {
       yield [...group.values()];
@@ -71,24 +69,29 @@ async function* readGroups(chunks: Chunks): AsyncGenerator<readonly SourceKeyVal
   yield [...group.values()];
 }
 
-/** A line is valid only until the next one is requested. */
-async function* splitLines(chunks: Chunks): AsyncGenerator<Uint8Array> {
+/** Yields the lines that are not blank, with their numbers. A line is valid only until the next one is requested. */
+async function* splitLines(chunks: Chunks): AsyncGenerator<readonly [Uint8Array, number]> {
   const line = new ByteWriter();
   let number = 1;
   for await (const chunk of encodeChunks(chunks)) {
     for (let start = 0; start < chunk.length;) {
+      // Blank lines cause no I/O, so yielding each of them would block the event loop.
+      if (line.length === 0 && chunk[start]! <= SPACE) {
+        if (chunk[start++] === NEWLINE) number++;
+        continue;
+      }
       const newline = chunk.indexOf(NEWLINE, start);
       const end = newline < 0 ? chunk.length : newline;
       if (line.length + end - start > IMPORT_LINE_BYTES_MAX)
         throw lineError(number, `exceeds ${IMPORT_LINE_BYTES_MAX >> 20} MiB`);
       line.raw(chunk.subarray(start, end));
       if (newline < 0) break;
-      yield line.written();
+      yield [line.written(), number];
       [line.length, start] = [0, end + 1];
       number++;
     }
   }
-  yield line.written();
+  if (line.length > 0) yield [line.written(), number];
 }
 
 /** Encoding would silently replace half of a surrogate pair, so a pair that spans two chunks is joined first. */

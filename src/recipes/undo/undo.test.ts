@@ -148,3 +148,23 @@ test("reverting beyond the retained history advises a backup", async () => {
   for (const to of [2, "1 hour ago"])
     await assert.rejects(remote.revert({ all: true }, { to }), { code: "COMPACTED", message: /a backup/ });
 });
+
+test("history from a revision includes the current one, even if nothing older is retained", async () => {
+  const { revision } = await engine.put("k", "last");
+  await engine.maintenance.compact(revision);
+  for (const client of [engine, remote]) {
+    const revisionsFrom = async (fromRevision: number): Promise<number[]> =>
+      (await collect(client.history({ all: true }, { fromRevision }))).map((version) => version.revision);
+    assert.deepEqual(await Promise.all([1, revision, revision + 1].map(revisionsFrom)), [[revision], [revision], []]);
+  }
+});
+
+test("an import counts blank lines without spending a microtask on each", async () => {
+  const lines = 10_000;
+  // Loads the module, which takes more than microtasks.
+  await engine.import("");
+  let outcome: unknown;
+  engine.import(`${" \r\n".repeat(lines)}x`).catch((error: unknown) => (outcome = error));
+  for (let microtasks = 0; microtasks < lines; microtasks++) await Promise.resolve();
+  assert.match(String(outcome), new RegExp(`line ${lines + 1} must be`));
+});
