@@ -17,7 +17,7 @@ export interface Inspection {
    */
   children(prefix: Key, options?: ChildrenOptions): Promise<ChildrenResult>;
   /**
-   * Finds the keys whose name or value contains `text`, which is at most 1,024 bytes and not a pattern.
+   * Finds the keys whose name or value contains `text`, which is at most 250 bytes and not a pattern.
    *
    * @example
    * const { matches } = await client.inspect.search({ all: true }, "db.internal", { in: "values" });

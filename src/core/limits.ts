@@ -632,7 +632,10 @@ export const RESERVED_PREFIX_BYTES_MAX = 512;
 
 /** Maximum number of items in the result of a survey. */
 export const SURVEY_ITEMS_MAX = 10_000;
-/** Maximum length of a search text or delimiter, which bounds the cost of comparing it. */
-export const SEARCH_TEXT_BYTES_MAX = 1_024;
+/**
+ * Maximum length of a search text or delimiter. One value is searched without yielding, and the Boyer-Moore tables of
+ * indexOf() cover only this many characters, beyond which its worst case is no longer linear.
+ */
+export const SEARCH_TEXT_BYTES_MAX = 250;
 /** Maximum size of an encoded survey query: two bounds and a text, with every byte escaped. */
 export const SURVEY_QUERY_BYTES_MAX: number = 512 * 1024;

@@ -278,6 +278,10 @@ export const LOCK_STAMP_DELAY_MS = 2_000;
 export const JOB_LOGGED_RUNS = 10;
 /** Characters of an error's message that the log keeps. */
 export const JOB_LOGGED_ERROR_LENGTH_MAX = 500;
+/** A larger value is not parsed as a log. It allows for the longest errors and owners with every character escaped. */
+export const JOB_LOG_BYTES_MAX: number = 64 << 10;
+/** A longer cron expression in a log is ignored. One that lists every value of every field has about half this length. */
+export const JOB_LOGGED_CRON_LENGTH_MAX = 1_024;
 /** How long a singleton's last failure stays visible. Several times JOB_BACKOFF_MS_MAX, so that repeated failures add up. */
 export const SINGLETON_RUN_LOG_TTL_MS = 300_000;
 /** How long a request to run a schedule waits for a replica, so that it does not take effect much later. */

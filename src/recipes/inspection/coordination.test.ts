@@ -1,6 +1,10 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { ScheduleInfo } from "../../client/inspection.ts";
+import { KEY_BYTES_MAX } from "../../core/limits.ts";
+import { runLogKey } from "../jobs/job-keys.ts";
+import { createRunLogState } from "../jobs/run-log-state.ts";
+import * as limits from "../limits.ts";
 import type { Replicas } from "../test/replicas.ts";
 import { createReader, openInspectedReplicas } from "./test/inspected-replicas.ts";
 
@@ -145,4 +149,44 @@ test("a paused schedule drops its occurrences but runs on request, and a run who
   await sim.advance(15_000);
   const orphaned = await scheduleOf(sim);
   assert.deepEqual([orphaned.isRunning, orphaned.lastFailure?.outcome, orphaned.consecutiveFailures], [false, "lost", 1]);
+});
+
+test("locks() does not wait for the deletion of a candidate that was detached from its lease", async (context) => {
+  const sim = await openInspectedReplicas(context);
+  const [a, b, c] = sim.engines;
+  const { key } = await sim.wait(a.lock("l"));
+  b.lock("l", { owner: "b" }).catch(ignore);
+  await sim.advance(200);
+  await sim.wait(c.put(key, ""));
+  let owner: string | undefined;
+  void c.inspect.locks().then(({ locks }) => (owner = locks[0]!.holders[0]!.owner));
+  await sim.advance(500);
+  assert.equal(owner, "b");
+});
+
+test("listings ignore oversized queue names, run logs and cron expressions, which any user can store", async (context) => {
+  const sim = await openInspectedReplicas(context);
+  const [engine] = sim.engines;
+  const longestName = "q".repeat(limits.QUEUE_NAME_LENGTH_MAX);
+  await sim.wait(engine.queue(longestName).add(1));
+  await sim.wait(engine.put(`${"team/__d-engine/queues/".padEnd(KEY_BYTES_MAX - 1, "q")}/`, ""));
+  assert.deepEqual(
+    (await sim.wait(engine.inspect.queues())).queues.map(({ name }) => name),
+    [longestName],
+  );
+
+  const [owner, error] = ["\0".repeat(limits.LOCK_OWNER_BYTES_MAX), "\0".repeat(limits.JOB_LOGGED_ERROR_LENGTH_MAX)];
+  const run = { scheduledAt: 2e12, startedAt: 2e12, durationMs: 1e9, outcome: "failed", owner, error };
+  const logs = {
+    cron: { timetable: { cron: `${"0,".repeat(limits.JOB_LOGGED_CRON_LENGTH_MAX)}0 * * * *`, timeZone: "UTC" } },
+    largest: { runs: Array.from({ length: limits.JOB_LOGGED_RUNS }, () => run), lastFailure: run },
+    oversized: { lastFailure: { ...run, error: "e".repeat(limits.JOB_LOG_BYTES_MAX) } },
+  };
+  for (const [name, log] of Object.entries(logs))
+    await sim.wait(engine.put(runLogKey(name), JSON.stringify({ ...createRunLogState("schedule"), ...log })));
+  const { schedules } = await sim.wait(engine.inspect.schedules());
+  assert.deepEqual(
+    schedules.map(({ name, cron }) => `${name} ${cron}`),
+    ["cron undefined", "largest undefined"],
+  );
 });

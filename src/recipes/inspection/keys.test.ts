@@ -3,6 +3,7 @@ import { test } from "node:test";
 import type { Client } from "../../client/client.ts";
 import type { ChildrenOptions, SearchOptions } from "../../client/inspection.ts";
 import type { Key } from "../../client/kv.ts";
+import { SEARCH_TEXT_BYTES_MAX } from "../../core/limits.ts";
 import { SimClients } from "../../testing/simulated/sim-clients.ts";
 import type { Replicas } from "../test/replicas.ts";
 import { createReader, openInspectedReplicas } from "./test/inspected-replicas.ts";
@@ -71,4 +72,21 @@ test("a user and a namespace see only the keys that they may read, also in count
   assert.deepEqual(await find(sim, engine.namespace("app/"), "app"), []);
   assert.deepEqual(await find(sim, engine.namespace("app/").namespace("b/"), "one"), ["1 secret one"]);
   assert.deepEqual(await list(sim, engine.as("nobody"), ""), []);
+});
+
+test("the longest search text costs about as much as a short one, even in a repetitive value", async (context) => {
+  const sim = await openInspectedReplicas(context);
+  await fill(sim, { key: "a".repeat(1_000_000) });
+  const measureMicros = async (length: number): Promise<number> => {
+    let least = Number.POSITIVE_INFINITY;
+    for (let round = 0; round < 3; round++) {
+      const before = process.cpuUsage();
+      for (const ignoreCase of [false, true]) await find(sim, sim.engines[0], "ab".padEnd(length, "a"), { ignoreCase });
+      const { user, system } = process.cpuUsage(before);
+      least = Math.min(least, user + system);
+    }
+    return least;
+  };
+  const [short, long] = [await measureMicros(4), await measureMicros(SEARCH_TEXT_BYTES_MAX)];
+  assert.ok(long < 10 * short, `${long} and ${short} microseconds of CPU time`);
 });

@@ -1,7 +1,7 @@
 /** Implements inspect.queues(). */
 import { RESERVED_SEGMENT } from "../../core/recipe-keys.ts";
 import type { QueueInfo } from "../../client/inspection.ts";
-import { INSPECT_CONCURRENT_READS } from "../limits.ts";
+import { INSPECT_CONCURRENT_READS, QUEUE_NAME_LENGTH_MAX } from "../limits.ts";
 import { countedRanges, readCounts } from "../queues/queue-counts.ts";
 import { QueueKeys, QUEUES_PREFIX } from "../queues/queue-keys.ts";
 import { skipIfDenied } from "./run-logs.ts";
@@ -38,7 +38,8 @@ export async function readQueues(
     more ||= page.more;
     for (const { key, isDirectory } of page.items) {
       const path = isDirectory ? surveyor.decodeName(key) : undefined;
-      if (path !== undefined)
+      // No queue has a longer name, and counting its jobs could exceed the key size limit and fail the whole listing.
+      if (path !== undefined && path.length - root.length - 1 <= QUEUE_NAME_LENGTH_MAX)
         found.push({ name: path.slice(root.length, -1), prefix: path, namespace: root.slice(0, -QUEUES_PREFIX.length) });
     }
   }

@@ -2,7 +2,7 @@
 import { isCount } from "../../core/count.ts";
 import type { JobRun, ScheduleInfo } from "../../client/inspection.ts";
 import { decodeJson } from "../../host/text.ts";
-import { JOB_LOGGED_RUNS } from "../limits.ts";
+import { JOB_LOG_BYTES_MAX, JOB_LOGGED_CRON_LENGTH_MAX, JOB_LOGGED_RUNS } from "../limits.ts";
 import type { Timetable } from "./timetable.ts";
 
 export interface LoggedRun {
@@ -60,7 +60,8 @@ export function withLostRuns(log: RunLogState): RunLogState {
 
 /** Returns undefined unless the value is a run log. Any user who may run the job can write anything there. */
 export function parseRunLog(value: Uint8Array | undefined): RunLogState | undefined {
-  const log = (value && decodeJson(value)) as RunLogState | undefined;
+  if (value === undefined || value.length > JOB_LOG_BYTES_MAX) return undefined;
+  const log = decodeJson(value) as RunLogState | undefined;
   if (log?.kind !== "schedule" && log?.kind !== "singleton") return undefined;
   const { kind, token, runs, lastFailure, lastSuccessAt, consecutiveFailures } = log;
   const counts = FINAL_OUTCOMES.map((outcome) => [outcome, (log.totals as Partial<RunLogState["totals"]> | null)?.[outcome]]);
@@ -82,7 +83,8 @@ export function parseRunLog(value: Uint8Array | undefined): RunLogState | undefi
 
 function parseTimetableFields(timetable: Timetable | undefined): Timetable | undefined {
   const { cron, everyMs, timeZone } = timetable ?? {};
-  if (typeof cron === "string" && typeof timeZone === "string") return { cron, timeZone };
+  if (typeof cron === "string" && cron.length <= JOB_LOGGED_CRON_LENGTH_MAX && typeof timeZone === "string")
+    return { cron, timeZone };
   return isCount(everyMs) ? { everyMs } : undefined;
 }
 
