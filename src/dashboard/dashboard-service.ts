@@ -1,5 +1,6 @@
 /** Serves the dashboard to requests whose origin has been checked and whose user is known. See decision 104. */
 import { diagnose } from "../doctor/diagnose.ts";
+import { auditDenial } from "../engine/audit/audited-calls.ts";
 import type { Engine } from "../engine/engine.ts";
 import { internalsOf } from "../engine/engine-internals.ts";
 import { EngineError, invalidArgument } from "../errors.ts";
@@ -60,8 +61,12 @@ export class DashboardService {
     const name = exchange.query.get("call") ?? "";
     const handler = HANDLERS.get(name);
     if (handler === undefined) throw invalidArgument("call", "unknown to this version of d-engine; reload the page");
-    if (viewer.isReadOnly && name in WRITES)
-      throw new EngineError("PERMISSION_DENIED", "the dashboard is read-only", { access: "write" });
+    if (viewer.isReadOnly && name in WRITES) {
+      const denial = new EngineError("PERMISSION_DENIED", "the dashboard is read-only", { access: "write" });
+      const { audit } = internalsOf(this.#engine)!.authCache;
+      auditDenial(audit, { caller: viewer.caller, operation: "Dashboard", required: [] }, denial);
+      throw denial;
+    }
     const params = new CallParams(body);
     const controller = new AbortController();
     const { signal } = controller;

@@ -1,5 +1,6 @@
 /** d-engine/dashboard: the dashboard as a request handler, for an application's own HTTP server. */
 import type { IncomingMessage, ServerResponse } from "node:http";
+import type { Socket } from "node:net";
 import type { Client } from "../client/client.ts";
 import { checkOptions, describeValue } from "../client/validation.ts";
 import { ByteWriter } from "../core/bytes.ts";
@@ -118,27 +119,30 @@ class DashboardMount<Request> {
 
   /** Never rejects. */
   async handle(request: Request, raw: IncomingMessage, response: ServerResponse): Promise<void> {
-    const exchange = toExchange(raw, response);
+    // Node.js sets this to null when the application stops reading the body midway, which `authorize` may also do.
+    const socket = raw.socket as Socket | null;
+    const exchange = toExchange(raw, response, socket);
+    if (socket === null) return respondError(exchange, consumedBodyError());
     const closed = new Promise((resolve) => (response.destroyed ? resolve(undefined) : response.once("close", resolve)));
     let cleanUp: (() => void) | undefined;
     try {
       if (raw.method === "POST") this.#checkOrigin(exchange);
-      const viewer = await this.#identify(request, raw.socket.remoteAddress);
+      const viewer = await this.#identify(request, socket.remoteAddress);
       if (raw.method === "GET" || raw.method === "HEAD") return this.#service.serveFile(exchange);
       if (raw.method !== "POST") return exchange.respond(405, { allow: "GET, HEAD, POST" }, "");
       // The application's server does not limit the memory of slow clients, so a call counts until its response is sent.
       const release = this.#service.admit(viewer);
-      const timer = setTimeout(() => raw.socket.destroy(), 2 * DASHBOARD_CALL_TIMEOUT_MS).unref();
+      const timer = setTimeout(() => socket.destroy(), 2 * DASHBOARD_CALL_TIMEOUT_MS).unref();
       cleanUp = () => {
         clearTimeout(timer);
         release();
       };
       await this.#service.serveCall(exchange, await readBody(raw), viewer);
     } catch (error) {
-      if (!EngineError.is(error) && !raw.socket.destroyed) this.#logError(messageOf(error));
+      if (!EngineError.is(error) && !socket.destroyed) this.#logError(messageOf(error));
       respondError(exchange, error);
     }
-    if (cleanUp !== undefined) void untilSent(raw, closed).then(cleanUp);
+    if (cleanUp !== undefined) void untilSent(socket, closed).then(cleanUp);
   }
 
   #checkOrigin(exchange: Exchange): void {
@@ -175,13 +179,13 @@ function checkGrant(grant: DashboardGrant | false | undefined): DashboardGrant {
   throw invalidArgument("authorize", 'must return false or { user: string, access: "read" | "write", roles?: string[] }');
 }
 
-function toExchange(request: IncomingMessage, response: ServerResponse): Exchange {
+function toExchange(request: IncomingMessage, response: ServerResponse, socket: Socket | null): Exchange {
   const header = (name: string): string | undefined => request.headers[name]?.toString();
   return {
     query: parseRequestTarget(request.url ?? "/").query,
     host: header("host") ?? header(":authority") ?? "",
     // Behind a TLS-terminating proxy, only the origin shows that the browser has verified the host name.
-    isSecure: "encrypted" in request.socket || header("origin")?.startsWith("https:") === true,
+    isSecure: (socket !== null && "encrypted" in socket) || header("origin")?.startsWith("https:") === true,
     header,
     respond: (status, headers, body) => void response.writeHead(status, headers).end(body),
     end: () => void response.end(),
@@ -190,7 +194,7 @@ function toExchange(request: IncomingMessage, response: ServerResponse): Exchang
 }
 
 /** node:http emits no "close" on a pipelined response that was still queued when its connection closed. */
-async function untilSent({ socket }: IncomingMessage, responseClosed: Promise<unknown>): Promise<void> {
+async function untilSent(socket: Socket, responseClosed: Promise<unknown>): Promise<void> {
   if (socket.destroyed) return;
   await new Promise((resolve) => {
     socket.once("close", resolve);
@@ -199,8 +203,7 @@ async function untilSent({ socket }: IncomingMessage, responseClosed: Promise<un
 }
 
 async function readBody(request: IncomingMessage): Promise<Uint8Array> {
-  if (request.readableEnded)
-    throw invalidArgument("body", "already consumed; mount the dashboard before the application's body parser");
+  if (request.readableEnded || request.destroyed) throw consumedBodyError();
   const body = new ByteWriter();
   let bytes = 0;
   // The excess is discarded instead of closing the connection, so that the browser receives the error.
@@ -209,4 +212,8 @@ async function readBody(request: IncomingMessage): Promise<Uint8Array> {
   if (bytes > DASHBOARD_BODY_BYTES_MAX)
     throw invalidArgument("body", `exceeds ${DASHBOARD_BODY_BYTES_MAX} bytes; use the CLI instead`);
   return body.written();
+}
+
+function consumedBodyError(): EngineError {
+  return invalidArgument("body", "already consumed; mount the dashboard before the application's body parser");
 }

@@ -6,6 +6,7 @@ import { request, type IncomingMessage } from "node:http";
 import path from "node:path";
 import { text } from "node:stream/consumers";
 import { test } from "node:test";
+import { setImmediate } from "node:timers/promises";
 import { dashboard, type DashboardGrant } from "d-engine/dashboard";
 import { temporaryDirectory } from "../../src/cli/test/processes.ts";
 import { DASHBOARD_BODY_BYTES_MAX, DASHBOARD_PAGE_ROWS, DASHBOARD_USER_CALLS_MAX } from "../../src/dashboard/limits.ts";
@@ -170,6 +171,7 @@ for (const [name, start] of Object.entries(APPLICATIONS)) {
     const readOnly = await start(context, engine, {});
     for (const [read, params] of Object.entries(READS)) assert.equal((await post(readOnly, read, params)).status, 200, read);
     for (const [write, params] of Object.entries(WRITES)) assert.match((await post(readOnly, write, params)).body, /read-only/);
+    await until(() => /"operation":"Dashboard".*"outcome":"denied"/.test(readFileSync(to, "utf8")));
     const url = await start(context, engine, { authorize: async () => ANN, allowedHosts: ["shop.example"] });
     await assertRejectsOtherOrigins(url);
     await call(url, "session", {}, { host: "shop.example", origin: "http://shop.example" });
@@ -225,6 +227,21 @@ test("malformed parameters get a typed error, and stalled calls do not lock othe
   await until(async () => (await post(url, "session")).status === 200);
 });
 
+test("a body that the application has stopped reading gets a typed error", async (context) => {
+  const engine = await openMemoryEngine(context);
+  const peek = async (incoming: IncomingMessage): Promise<DashboardGrant> => {
+    const chunks = incoming[Symbol.asyncIterator]();
+    await chunks.next();
+    await chunks.return!();
+    return ANN;
+  };
+  const urls = [
+    await listen(context, (incoming, response) => void peek(incoming).then(() => dashboard(engine)(incoming, response))),
+    await listen(context, dashboard(engine, { authorize: peek })),
+  ];
+  for (const url of urls) assert.match((await post(url, "session")).body, /already consumed/);
+});
+
 test("history and the live feed are bounded, and say what they omit", async (context) => {
   const engine = await openMemoryEngine(context);
   const url = await listen(context, dashboard(engine));
@@ -244,6 +261,34 @@ test("history and the live feed are bounded, and say what they omit", async (con
   assert.deepEqual(await poll("", revision), [0, false]);
   await engine.maintenance.compact(revision - 2);
   assert.deepEqual(await poll("c", 1), [1, true]);
+});
+
+test("the live feed marks the gap that a concurrent compaction leaves", async (context) => {
+  const engine = await openMemoryEngine(context);
+  const url = await listen(context, dashboard(engine));
+  for (let round = 0; round < 36; round++) {
+    const { revision: after } = await engine.put("key", "");
+    for (const value of ["1", "2", "3"]) await engine.put("key", value);
+    const polled = post(url, "changes", { prefix: "", after });
+    for (let delay = round % 12; delay > 0; delay--) await setImmediate();
+    await engine.maintenance.compact(after + 2);
+    const { body } = await polled;
+    const { code, isPartial, changes } = JSON.parse(body);
+    assert.ok(code === "COMPACTED" || isPartial || changes.length === 3, body);
+  }
+});
+
+test("a lock is listed even if the data under its name exceeds the maximum response size", async (context) => {
+  const engine = await openMemoryEngine(context);
+  const url = await listen(context, dashboard(engine));
+  for (let at = 0; at < 66; at++) await engine.put(`files/data/${at}`, new Uint8Array(1 << 20));
+  for (const owner of ["a", "b"]) {
+    const lease = await engine.lease({ ttlMs: 60_000 });
+    await engine.put(`files/${lease.id.replace(/^0+/, "")}`, `\0shared\0${owner}`, { lease });
+  }
+  const { holders } = (await call(url, "locks", { prefix: "" })).locks[0]!;
+  assert.equal(holders.length, 2);
+  assert.notEqual(holders[0]!.since, undefined);
 });
 
 test("writes apply only what was previewed, and never make a leased key permanent", async (context) => {

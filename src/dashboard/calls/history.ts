@@ -37,7 +37,7 @@ export const HISTORY_READS: DashboardHandlers<"history" | "revisionAt" | "timeOf
     const after =
       params.optional("number", "after") ?? Math.max(compactRevision, revision - limits.DASHBOARD_FEED_INITIAL_REVISIONS);
     const changes: KeyChange[] = [];
-    let isPartial = spans.length > limits.DASHBOARD_FEED_SPANS_MAX || after < compactRevision;
+    let isPartial = spans.length > limits.DASHBOARD_FEED_SPANS_MAX;
     for (const span of after < revision ? spans.slice(0, limits.DASHBOARD_FEED_SPANS_MAX) : []) {
       for await (const version of client.history(spanToKeyRange(span), { fromRevision: after + 1, signal })) {
         if (version.revision > revision) break;
@@ -48,6 +48,8 @@ export const HISTORY_READS: DashboardHandlers<"history" | "revisionAt" | "timeOf
         changes.push(toKeyChange(version, limits.DASHBOARD_EXCERPT_BYTES));
       }
     }
+    // History silently starts later if a compaction has passed `after`, which may have happened since the first status.
+    if (after < revision) isPartial ||= after < (await client.maintenance.status({ signal })).compactRevision;
     // Behind a load balancer, this member may lag behind the one that served the previous poll.
     return { changes: changes.toSorted((a, b) => b.revision - a.revision), revision: Math.max(after, revision), isPartial };
   },
