@@ -6,4 +6,4 @@ export { createTestCluster } from "./test-cluster.ts";
 export { recordStoreSuite } from "../storage/records/record-store-suite.ts";
 export type { SuiteCase } from "../storage/log-store-suite.ts";
 export type { RecordStoreCapabilities } from "../storage/records/record-store-suite.ts";
-export type { LinkFault, TestCluster, TestClusterOptions } from "./test-cluster.ts";
+export type { LinkFault, TestCluster, TestClusterOptions, TestMessage, TestNodeState } from "./test-cluster.ts";

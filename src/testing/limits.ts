@@ -84,6 +84,8 @@ export const SIM_REAL_TIME_POLL_MS_MAX = 20;
 
 // Test clusters
 
+/** Maximum number of log entries whose terms inspect() returns. */
+export const TEST_CLUSTER_LOG_TERMS_MAX = 64;
 /** Maximum number of nodes in a test cluster, which are named n1 to n9. */
 export const TEST_CLUSTER_NODES_MAX = 9;
 /**

@@ -249,3 +249,46 @@ test("a misspelled fault or time is rejected, rather than ignored", async () => 
     assert.throws(() => cluster.link("n1", "n2", fault as never), invalid);
   await assert.rejects(cluster.clock.advance("5s" as never), invalid);
 });
+
+test("manual time passes only in advance(), and neither its steps nor observation affect the run", async () => {
+  const messages = new Set<string>();
+  async function run(seed: number, stepMs: number, isObserved: boolean): Promise<number> {
+    await using cluster = await createTestCluster({
+      seed,
+      time: "manual",
+      onMessage: isObserved ? ({ from, to, kind }) => messages.add(`${from} ${to} ${kind}`) : undefined,
+    });
+    const startedAt = cluster.clock.now().getTime();
+    const written = cluster.engine("n1").put("a", "1");
+    await new Promise(setImmediate);
+    for (let ms = 0; ms < 300; ms += stepMs) {
+      await cluster.clock.advance(stepMs);
+      if (isObserved) cluster.inspect("n1");
+    }
+    await written;
+    assert.equal(cluster.clock.now().getTime() - startedAt, 300);
+    const advancing = cluster.clock.advance(1);
+    await assert.rejects(cluster.clock.advance(1), { code: "INVALID_ARGUMENT" });
+    await advancing;
+    return cluster.traceHash;
+  }
+  const hash = await run(1, 300, false);
+  assert.equal(await run(1, 3, true), hash);
+  assert.notEqual(await run(2, 300, false), hash);
+  assert.match([...messages].join(), /(n\d) (n\d) AppendEntries,.*\2 \1 AppendEntriesReply/);
+});
+
+test("a wiped node rejoins as a new member, and inspect() shows that it has caught up", async () => {
+  await using cluster = await createTestCluster({ seed: 1, engine: { ifWiped: "replace" } });
+  const leader = await cluster.leader();
+  const { name, memberId } = cluster.engines.find((engine) => engine !== leader)!;
+  await cluster.wipe(name);
+  assert.equal(cluster.inspect(name), undefined);
+  await cluster.restart(name);
+  await cluster.clock.advance(20_000);
+  await cluster.settle();
+  assert.notEqual(cluster.engine(name).memberId, memberId);
+  const [ahead, rejoined] = [cluster.inspect(leader.name)!, cluster.inspect(name)!];
+  assert.deepEqual([ahead.role, rejoined.role], ["leader", "follower"]);
+  assert.deepEqual([rejoined.commitIndex, rejoined.logTerms.at(-1)], [ahead.lastIndex, ahead.term]);
+});

@@ -15,8 +15,14 @@ import { SimCluster, type SimNode } from "./simulated/sim-cluster.ts";
 import { HEALTHY_DISK } from "./simulated/sim-disk.ts";
 import { HEALTHY_LINK } from "./simulated/sim-network.ts";
 import { WALL_EPOCH_MS } from "./simulated/sim-process.ts";
+import { decodeRaftMessage } from "../transport/message-codec.ts";
 import { TimeDriver } from "./simulated/time-driver.ts";
-import { TEST_CLUSTER_NODES_MAX, TEST_CLUSTER_WAIT_MS_MIN, TEST_CLUSTER_WAIT_ELECTIONS } from "./limits.ts";
+import {
+  TEST_CLUSTER_LOG_TERMS_MAX,
+  TEST_CLUSTER_NODES_MAX,
+  TEST_CLUSTER_WAIT_MS_MIN,
+  TEST_CLUSTER_WAIT_ELECTIONS,
+} from "./limits.ts";
 import { preloadInspection } from "../engine/metrics/lazy-metrics.ts";
 
 export interface TestClusterOptions {
@@ -30,8 +36,13 @@ export interface TestClusterOptions {
    * code under test may wait only on the cluster or on cluster.clock.
    *
    * With "real", time follows the wall clock. Use it for code that waits on anything else.
+   *
+   * With "manual", time passes only during `clock.advance()` and `close()`, so start a call, advance,
+   * and then await it. The size of the steps does not affect the run.
    */
-  readonly time?: "virtual" | "real" | undefined;
+  readonly time?: "virtual" | "real" | "manual" | undefined;
+  /** Called when a node sends a message to a peer, even if the network then drops it. Must not throw or call the cluster. */
+  readonly onMessage?: ((message: TestMessage) => void) | undefined;
   readonly engine?:
     | Partial<Omit<EngineOptions, "dataDir" | "name" | "bootstrap" | "peer" | "thread" | "workerUrl" | "backup">>
     | undefined;
@@ -44,8 +55,38 @@ export interface LinkFault {
   readonly duplicateRate?: number | undefined;
 }
 
+/** A message between two nodes of a test cluster. */
+export interface TestMessage {
+  /** The sender's name. */
+  readonly from: string;
+  /** The recipient's name. */
+  readonly to: string;
+  /** The Raft message, such as "AppendEntries" or "RequestVoteReply". "Other" for the rest, such as a forwarded write. */
+  readonly kind: string;
+  /** The term of a Raft message. */
+  readonly term: number | undefined;
+}
+
+/** The Raft state of a node in a test cluster. */
+export interface TestNodeState {
+  /** The node's own view: a partitioned leader remains "leader" until it steps down. "candidate" includes the pre-vote phase. */
+  readonly role: "leader" | "candidate" | "follower" | "learner";
+  /** The node's current term. */
+  readonly term: number;
+  /** The highest index that the node knows to be committed. */
+  readonly commitIndex: number;
+  /** The index of the last entry in the node's log. */
+  readonly lastIndex: number;
+  /** The terms of up to 64 entries, ending at `lastIndex`. */
+  readonly logTerms: readonly number[];
+}
+
 export interface TestCluster extends AsyncDisposable {
   readonly seed: number;
+  /** A 32-bit hash of the simulated events so far and their times. Identical runs have the same hash. */
+  readonly traceHash: number;
+  /** Returns a node's Raft state without affecting the run, or undefined while it is down or has no log. */
+  inspect(name: string): TestNodeState | undefined;
   /** The running engines, sorted by name. */
   readonly engines: readonly Engine[];
   /** Returns the engine with this name. Throws if it is down. */
@@ -75,6 +116,8 @@ export interface TestCluster extends AsyncDisposable {
   heal(): void;
   /** Cuts the power. Unsynced data is lost, and calls to this engine reject. */
   crash(name: string): Promise<void>;
+  /** Crashes the machine and empties its disk. It can rejoin after `restart()` if `engine.ifWiped` is "replace". */
+  wipe(name: string): Promise<void>;
   /** Opens a new engine on the machine's disk. Resolves when it is open, without waiting for a quorum. */
   restart(name: string): Promise<Engine>;
   /** Pauses the member, as SIGSTOP, a debugger or a long GC pause would. Its messages are queued. */
@@ -98,7 +141,7 @@ export interface TestCluster extends AsyncDisposable {
 const TERMINAL_STATES: ReadonlySet<string> = new Set(["failed", "closed", "removed"]);
 const SLOW_DISK = { minMs: 50, maxMs: 200 };
 
-const OPTION_NAMES: ReadonlySet<string> = new Set(["nodes", "seed", "time", "engine"]);
+const OPTION_NAMES: ReadonlySet<string> = new Set(["nodes", "seed", "time", "engine", "onMessage"]);
 const LINK_FAULT_NAMES: ReadonlySet<string> = new Set(["lossRate", "delayMs", "duplicateRate"]);
 /** Engine options that the cluster sets itself. */
 const RESERVED_ENGINE_OPTIONS = ["dataDir", "name", "bootstrap", "peer", "thread", "workerUrl"];
@@ -106,21 +149,25 @@ const RESERVED_ENGINE_OPTIONS = ["dataDir", "name", "bootstrap", "peer", "thread
 /** Resolves when all nodes are open and serving. Rejects with INVALID_ARGUMENT. */
 export async function createTestCluster(options: TestClusterOptions = {}): Promise<TestCluster> {
   checkOptions(options, OPTION_NAMES, "options");
-  const { nodes = 3, seed = randomInt(2 ** 31), time = "virtual" } = options;
+  const { nodes = 3, seed = randomInt(2 ** 31), time = "virtual", onMessage } = options;
   if (!Number.isSafeInteger(nodes) || nodes < 1 || nodes > TEST_CLUSTER_NODES_MAX)
     throw invalidArgument("nodes", `must be an integer from 1 to ${TEST_CLUSTER_NODES_MAX}, got ${String(nodes)}`);
   if (!Number.isSafeInteger(seed)) throw invalidArgument("seed", `must be an integer, got ${String(seed)}`);
-  checkChoice(time, "time", ["virtual", "real"]);
+  checkChoice(time, "time", ["virtual", "real", "manual"]);
+  if (onMessage !== undefined && typeof onMessage !== "function")
+    throw invalidArgument("onMessage", `must be a function, got ${describeValue(onMessage)}`);
   for (const name of RESERVED_ENGINE_OPTIONS)
     if (Object.hasOwn(options.engine ?? {}, name))
       throw invalidArgument(`engine.${name}`, "must not be set, because the test cluster sets it for each engine");
+  const machines = new SimCluster({ seed, nodes, engine: options.engine ?? {} });
+  if (onMessage !== undefined) observeMessages(machines, onMessage);
   const cluster = new VirtualCluster(
-    new SimCluster({ seed, nodes, engine: options.engine ?? {} }),
+    machines,
     seed,
-    time,
+    time === "real" ? "real" : "virtual",
     Math.max(TEST_CLUSTER_WAIT_MS_MIN, TEST_CLUSTER_WAIT_ELECTIONS * (options.engine?.electionTimeoutMs ?? 0)),
   );
-  await cluster.open();
+  await cluster.open(time === "manual");
   return cluster;
 }
 
@@ -147,18 +194,18 @@ class VirtualCluster implements TestCluster {
       this.#engines.set(node.name, createDrivenEngine(engine, driver));
       this.#simClients.serve(node);
     };
-    const sleep = async (ms: number, options?: { readonly signal?: AbortSignal | undefined }): Promise<void> => {
+    const toDuration = (ms: number): number => {
       if (typeof ms !== "number" || Number.isNaN(ms)) throw invalidArgument("ms", `must be a number, got ${describeValue(ms)}`);
-      await driver.sleep(Math.max(0, ms), options?.signal);
+      return Math.max(0, ms);
     };
     this.clock = {
       now: () => new Date(WALL_EPOCH_MS + cluster.scheduler.now),
-      sleep,
-      advance: (ms) => sleep(ms),
+      sleep: async (ms, options) => await driver.sleep(toDuration(ms), options?.signal),
+      advance: async (ms) => await driver.advance(toDuration(ms)),
     };
   }
 
-  async open(): Promise<void> {
+  async open(isManual: boolean): Promise<void> {
     await preloadInspection();
     const { nodes } = this.#cluster;
     for (const node of nodes) this.#cluster.start(node);
@@ -166,6 +213,15 @@ class VirtualCluster implements TestCluster {
       nodes.every((node) => node.engine?.state.kind === "ready" || node.openError !== undefined),
     );
     for (const { openError } of nodes) if (openError !== undefined) throw openError;
+    if (isManual) await this.#driver.enterManualMode();
+  }
+
+  get traceHash(): number {
+    return this.#cluster.scheduler.traceHash;
+  }
+
+  inspect(name: string): TestNodeState | undefined {
+    return inspectNode(this.#node(name));
   }
 
   get engines(): readonly Engine[] {
@@ -255,6 +311,13 @@ class VirtualCluster implements TestCluster {
     await Promise.resolve();
   }
 
+  async wipe(name: string): Promise<void> {
+    const node = this.#node(name);
+    const crashed = this.crash(name);
+    this.#cluster.wipe(node);
+    await crashed;
+  }
+
   async restart(name: string): Promise<Engine> {
     const node = this.#node(name);
     if (node.process !== undefined) await this.crash(name);
@@ -308,6 +371,7 @@ class VirtualCluster implements TestCluster {
   }
 
   async #close(): Promise<void> {
+    this.#driver.leaveManualMode();
     for (const node of this.#cluster.nodes) {
       if (node.process?.isPaused === true) this.#cluster.resume(node);
     }
@@ -331,4 +395,31 @@ class VirtualCluster implements TestCluster {
       );
     return node;
   }
+}
+
+function observeMessages({ network, nodes }: SimCluster, onMessage: (message: TestMessage) => void): void {
+  // Remembers former members too, because peers keep sending to a machine that has vanished.
+  const names = new Map<string, string>();
+  network.observe = (sender, recipientId, _, frame) => {
+    names.set(sender.memberId, sender.name);
+    const to = names.get(recipientId) ?? nodes.find((node) => node.inspect?.().raft?.id === recipientId)?.name;
+    if (to === undefined) return;
+    const message = decodeRaftMessage(frame, { from: sender.memberId, to: recipientId });
+    onMessage({ from: sender.name, to, kind: message?.kind ?? "Other", term: message?.term });
+  };
+}
+
+function inspectNode(node: SimNode): TestNodeState | undefined {
+  const raft = node.inspect?.().raft;
+  if (raft === undefined) return undefined;
+  const { term, commitIndex, lastIndex } = raft;
+  const length = Math.min(TEST_CLUSTER_LOG_TERMS_MAX, lastIndex - raft.firstIndex + 1);
+  const role = raft.role === "preCandidate" ? "candidate" : raft.role;
+  return {
+    role: role === "follower" && !raft.isVoter() ? "learner" : role,
+    term,
+    commitIndex,
+    lastIndex,
+    logTerms: Array.from({ length }, (_, offset) => raft.termAt(lastIndex - length + 1 + offset)!),
+  };
 }

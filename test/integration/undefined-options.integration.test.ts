@@ -444,7 +444,13 @@ test("the other entry points ignore undefined options", async () => {
     const segments: Undefined<SegmentRecordStoreOptions> = { segmentBytes: undefined, fileSystem: undefined, random: undefined };
     await (await openSegmentRecordStore(path.join(directory, "store"), segments)).close();
   });
-  const cluster: Undefined<TestClusterOptions> = { nodes: undefined, seed: undefined, time: undefined, engine: undefined };
+  const cluster: Undefined<TestClusterOptions> = {
+    nodes: undefined,
+    seed: undefined,
+    time: undefined,
+    onMessage: undefined,
+    engine: undefined,
+  };
   await using testCluster = await createTestCluster(cluster);
   await (await testCluster.leader()).put("a", "1");
 });

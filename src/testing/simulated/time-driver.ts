@@ -2,11 +2,12 @@
  * Advances virtual time for code that is unaware of it. Events run in sequence while a caller is
  * waiting on the cluster. Time stands still while anything is runnable or no caller is waiting, and
  * otherwise jumps to the next event. With "real" time, each event runs when the wall clock reaches
- * it.
+ * it. In manual mode, events run only during advance().
  */
 // Avoid the globals, which a test runner may have replaced with fakes.
 import { performance } from "node:perf_hooks";
 import { setTimeout } from "node:timers";
+import { invalidArgument } from "../../errors.ts";
 import type { SimScheduler } from "./sim-scheduler.ts";
 import { SIM_REAL_TIME_POLL_MS_MAX } from "../limits.ts";
 
@@ -16,6 +17,9 @@ export class TimeDriver {
   #waiters = 0;
   #isRunning = false;
   #isClosed = false;
+  #isManual = false;
+  /** Resolves when the scheduler's latest run has ended. */
+  #lastRun: Promise<void> = Promise.resolve();
   /** The value of performance.now() at virtual time zero. */
   readonly #startedAt: number;
   /** The error that ended the simulation. All waiters reject with it. */
@@ -86,24 +90,44 @@ export class TimeDriver {
     return signal?.aborted === true ? Promise.reject(signal.reason as Error) : this.wait(slept);
   }
 
+  /** In manual mode this schedules no event, so the trace does not depend on how time is divided into steps. */
+  advance(ms: number): Promise<void> {
+    if (!this.#isManual) return this.sleep(ms);
+    if (this.#isRunning) throw invalidArgument("clock.advance", "is already in progress; await it before calling it again");
+    this.#track(this.#scheduler.advance(ms));
+    return this.wait(this.#lastRun);
+  }
+
+  /** No caller may be waiting. Resolves when time has stopped. */
+  enterManualMode(): Promise<void> {
+    this.#isManual = true;
+    return this.#lastRun;
+  }
+
+  leaveManualMode(): void {
+    this.#isManual = false;
+  }
+
   close(): void {
     this.#isClosed = true;
   }
 
   #run(): void {
-    if (this.#isRunning || this.#isReal || this.#isClosed) return;
+    if (this.#isRunning || this.#isReal || this.#isManual || this.#isClosed) return;
+    this.#track(this.#scheduler.run(() => this.#waiters === 0 || this.#isClosed));
+  }
+
+  #track(run: Promise<void>): void {
     this.#isRunning = true;
-    this.#scheduler
-      .run(() => this.#waiters === 0 || this.#isClosed)
-      .then(
-        () => {
-          this.#isRunning = false;
-          // A caller may have started waiting during the last events. If no event is left, nothing
-          // more can happen.
-          if (this.#waiters > 0 && this.#scheduler.nextTime !== undefined) this.#run();
-        },
-        (error: unknown) => this.#fail(error as Error),
-      );
+    this.#lastRun = run.then(
+      () => {
+        this.#isRunning = false;
+        // A caller may have started waiting during the last events. If no event is left, nothing
+        // more can happen.
+        if (this.#waiters > 0 && this.#scheduler.nextTime !== undefined) this.#run();
+      },
+      (error: unknown) => this.#fail(error as Error),
+    );
   }
 
   #realNow(): number {
