@@ -88,7 +88,7 @@ export const compiled = (source, extension = ".js") =>
 const inputOf = (entries) => Object.fromEntries(Object.entries(entries).map(([name, source]) => [name, compiled(source)]));
 
 /** Returns a comment with the licenses of the packages in a chunk, as those licenses require. */
-function licenses({ moduleIds }) {
+export function licenses({ moduleIds }) {
   const bundled = new Set(moduleIds.flatMap((id) => /^.*[\\/]node_modules[\\/](?:@[^\\/]+[\\/])?[^\\/]+/.exec(id) ?? []));
   const notices = [...bundled].map((directory) => {
     const file = readdirSync(directory).find((name) => /^licen[sc]e/i.test(name));

@@ -4,6 +4,7 @@ import path from "node:path";
 import manifest from "../../package.json" with { type: "json" };
 import { root } from "../../scripts/prepare.mjs";
 import { createSidebar } from "../navigation.mjs";
+import { bundlePlayground } from "../playground/bundle.mjs";
 import { createReference } from "./reference.mjs";
 
 const { dirname, join, relative } = path.posix;
@@ -119,6 +120,7 @@ function summaryOf(file) {
 
 rmSync("src/content", { recursive: true, force: true });
 for (const name of readdirSync("public")) if (name !== "favicon.svg") rmSync(`public/${name}`, { recursive: true });
+await bundlePlayground("public/playground");
 
 const pages = new Map();
 for (const file of files) {

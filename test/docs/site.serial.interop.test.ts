@@ -112,12 +112,22 @@ test("the documentation site", { timeout: 1_100_000 }, async (context) => {
     const page = await browser.newPage({ baseURL });
     const problems: string[] = [];
     page.on("pageerror", (error) => problems.push(error.message));
-    page.on("request", (request) => request.url().startsWith(baseURL) || problems.push(`external request: ${request.url()}`));
+    page.on(
+      "request",
+      (request) =>
+        [baseURL, "blob:"].some((prefix) => request.url().startsWith(prefix)) ||
+        problems.push(`external request: ${request.url()}`),
+    );
     await checkSearch(inner, page);
+
+    await inner.test("the header leads to a running playground", async () => {
+      await page.getByRole("banner").getByRole("link", { name: "Playground" }).click();
+      await page.getByRole("log").getByText("acquired the lock").first().waitFor();
+    });
 
     await inner.test("pages fit a phone's screen, and its menu works", async () => {
       await page.setViewportSize({ width: 375, height: 700 });
-      for (const url of ["/", "/comparison/", "/concepts/replication/", "/reference/client/", "/cli/"]) {
+      for (const url of ["/", "/playground/", "/comparison/", "/concepts/replication/", "/reference/client/", "/cli/"]) {
         await page.goto(url);
         assert.equal(await page.evaluate("document.documentElement.scrollWidth"), 375, url);
       }
