@@ -80,9 +80,9 @@ function validRun(): RecordedRun {
   };
 }
 
-const check = ({ history, changes }: RecordedRun): void => checkHistory(history, changes as readonly DataChange[]);
+const check = ({ history, changes }: RecordedRun): boolean => checkHistory(history, changes as readonly DataChange[]);
 
-test("a valid history passes", () => check(validRun()));
+test("a valid history passes", () => assert.equal(check(validRun()), true));
 
 /** Adds a single-event revision and, for a put, the call that caused it. */
 function addRevision({ history, changes }: RecordedRun, event: DataEvent): void {

@@ -15,12 +15,12 @@ const STEPS_MAX = 200_000;
 /** Clocks are rounded to whole milliseconds in two places. */
 const ROUNDING_MS = 3;
 
-/** Throws CheckFailure if the cluster violated a guarantee. */
-export function checkHistory({ operations, watches, leases }: History, changes: readonly DataChange[]): void {
+/** Throws CheckFailure if the cluster violated a guarantee. Returns false if the per-key check was inconclusive. */
+export function checkHistory({ operations, watches, leases }: History, changes: readonly DataChange[]): boolean {
   const model = new DataModel();
   for (const change of changes) model.apply(change);
   checkLinearizability(operations, model);
-  checkKeys(operations, {
+  const isCrossChecked = checkKeys(operations, {
     skip: (key) => [TXN_PREFIX, LOCK_PREFIX, LEASE_PREFIX].some((prefix) => key.startsWith(prefix)),
     stepsMax: STEPS_MAX,
   });
@@ -32,6 +32,7 @@ export function checkHistory({ operations, watches, leases }: History, changes: 
     checkWatch(watch, model);
     checkWatchedBankAccounts(watch, TOTAL_BALANCE);
   }
+  return isCrossChecked;
 }
 
 /** Checks that all members have the same data hash. `hashes` is keyed by member name. */

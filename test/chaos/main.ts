@@ -4,6 +4,7 @@
  */
 import { constants } from "node:os";
 import { parseArgs } from "node:util";
+import type { Operation } from "../simulation/checkers/history.ts";
 import type { FaultRecord } from "./nemesis.ts";
 import { namespacesUnavailableReason } from "./namespace-network.ts";
 import type { NetworkKind } from "./network.ts";
@@ -71,9 +72,9 @@ function parseArguments(args: readonly string[]): Arguments | undefined {
   };
 }
 
-function formatRun(seed: number, { history, changes, faults, snapshots }: RunResult): string {
+function formatRun(seed: number, { history, changes, faults, snapshots, isCrossChecked }: RunResult): string {
   const { operations, watches } = history;
-  const outcomes = ["ok", "refused", "unknown"].map(
+  const outcomes = (["ok", "rejected", "unknown"] satisfies Operation["outcome"][]).map(
     (outcome) => `${operations.filter((operation) => operation.outcome === outcome).length} ${outcome}`,
   );
   const batches = watches.reduce((sum, watch) => sum + watch.batches.length, 0);
@@ -81,6 +82,7 @@ function formatRun(seed: number, { history, changes, faults, snapshots }: RunRes
     `seed ${seed}: all guarantees held`,
     `  ${operations.length} operations (${outcomes.join(", ")}), ${changes.length} revisions, ${batches} watch batches`,
     `  ${faults.length} faults, ${snapshots.begun} snapshot transfers (${snapshots.installed} installed)`,
+    ...(isCrossChecked ? [] : ["  the per-key linearizability check reached its step limit"]),
   ].join("\n");
 }
 

@@ -37,6 +37,8 @@ export interface RunResult {
   readonly changes: readonly DataChange[];
   readonly faults: readonly FaultRecord[];
   readonly snapshots: { readonly begun: number; readonly installed: number };
+  /** False if the per-key linearizability check reached its step limit. */
+  readonly isCrossChecked: boolean;
 }
 
 /** A run found a violation. Its directory holds the data, the logs and the history. */
@@ -121,9 +123,9 @@ class ChaosRun {
     await clients.stop();
     const changes = await this.#awaitConvergence(members, clients);
     this.#throwOnViolation();
-    checkHistory(clients.history, changes);
+    const isCrossChecked = checkHistory(clients.history, changes);
     const snapshots = { begun: members.snapshots("begun"), installed: members.snapshots("installed") };
-    return { history: clients.history, changes, faults: nemesis.injected, snapshots };
+    return { history: clients.history, changes, faults: nemesis.injected, snapshots, isCrossChecked };
   }
 
   async close(): Promise<void> {
