@@ -33,6 +33,7 @@ h2spec      go
 etcd-3.6    go
 etcd-tests  go      $peer_sources/etcd
 robustness  go      $root/test/interop/robustness/driver
+porcupine   go      $root/test/interop/porcupine/checker
 kubernetes  go      $peer_sources/kubernetes
 apiserver   micromamba
 compose     micromamba
@@ -137,6 +138,11 @@ install_etcd-tests() {
 install_robustness() {
   go -C "$1" build -o "$PWD/driver" .
   provide "ETCD_ROBUSTNESS=$PWD/driver"
+}
+
+install_porcupine() {
+  go -C "$1" build -o "$PWD/checker" .
+  provide "PORCUPINE=$PWD/checker"
 }
 
 install_kubernetes() {
