@@ -9,7 +9,7 @@ export default {
     "test/simulation/{cli,*-simulation}.ts",
     "test/**/*-process.ts",
     "test/support/faulty/*.ts",
-    "test/chaos/main.ts",
+    "test/{chaos,evidence}/main.ts",
     "scripts/{bundle,check-layers,kubernetes-schema,schema}.mjs",
     "examples/*.ts",
     "examples/{bank,bundle}/*.ts",

@@ -18,6 +18,7 @@ const usage = `usage: node scripts/run.mjs COMMAND [ARGUMENTS]
   check [NAME...]       static checks: types, lint, layers, format, dead code, package
   sim [ARGUMENTS]       the simulator: --seeds N, --from S, --seed S
   chaos [ARGUMENTS]     clusters of processes with faults: --minutes N, --seed S
+  evidence [ARGUMENTS]  the correctness campaign, which writes docs/evidence.md: --only PARTS, --minutes N
   bench [ARGUMENTS]     the benchmark: --quick, --json FILE, ...
   bench:rpc [N] [S]     the gRPC layer compared with grpc-js and node:http2: N rounds of S seconds
   bench:etcd [ARGUMENTS] the server compared with a real etcd: --quick, --against DIRECTORY, --only ROWS, --json FILE
@@ -32,6 +33,7 @@ const programs = {
   demo: "build/examples/demo/main.js",
   sim: "build/test/simulation/cli.js",
   chaos: "build/test/chaos/main.js",
+  evidence: "build/test/evidence/main.js",
   bench: "build/bench/main.js",
   "bench:rpc": "build/bench/rpc/bench.js",
   "bench:etcd": "build/bench/server/etcd.js",

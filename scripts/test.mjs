@@ -47,25 +47,35 @@ function print(text) {
 
 /** Callbacks that kill the running files and remove their temporary directories. */
 const cleanups = new Set();
+// The files run in their own process groups, which Ctrl-C does not reach.
+process.on("exit", () => cleanups.forEach((cleanup) => cleanup()));
 
 /**
  * Runs one file. Resolves to its counts and failures, with `isOutOfTime` set if the deadline stopped it.
  * Each file gets its own process group and temporary directory, so that its leftovers cannot affect
- * other files.
+ * other files. Concurrent files need different slots, which determine their ports.
  */
-async function runFile(file, { name, verbose, deadlineMs, environment }) {
+export async function runFile(file, { name, verbose, deadlineMs, environment, slot, observe, keepsFailures }) {
   const result = { file, passed: 0, skipped: [], failures: [], isOutOfTime: false, seconds: 0 };
   const startedMs = performance.now();
   const directory = mkdtempSync(path.join(tmpdir(), "test-"));
   // Some tests run a program as another user.
   chmodSync(directory, 0o755);
   const pattern = name === undefined ? [] : [`--test-name-pattern=${name.replaceAll(/[$()*+./?[\\\]^{|}]/g, "\\$&")}`];
+  const firstPort = 10_000 + slot * PORTS_PER_FILE;
   const child = spawn(process.execPath, [`--test-reporter=${REPORTER}`, ...pattern, file.compiled], {
     cwd: root,
     detached: process.platform !== "win32",
     stdio: ["ignore", "pipe", "pipe"],
     // Under another test runner, NODE_TEST_CONTEXT would override the reporter.
-    env: { ...process.env, ...environment, TMPDIR: directory, TEMP: directory, NODE_TEST_CONTEXT: undefined },
+    env: {
+      ...process.env,
+      ...environment,
+      D_ENGINE_TEST_PORTS: `${firstPort}-${firstPort + PORTS_PER_FILE}`,
+      TMPDIR: directory,
+      TEMP: directory,
+      NODE_TEST_CONTEXT: undefined,
+    },
   });
   const kill = () => {
     try {
@@ -76,7 +86,8 @@ async function runFile(file, { name, verbose, deadlineMs, environment }) {
   };
   const cleanup = () => {
     kill();
-    rmSync(directory, { recursive: true, force: true, maxRetries: 5 });
+    if (keepsFailures && result.failures.length > 0) print(`The files of ${file.source} are in ${directory}`);
+    else rmSync(directory, { recursive: true, force: true, maxRetries: 5 });
   };
   cleanups.add(cleanup);
 
@@ -87,10 +98,15 @@ async function runFile(file, { name, verbose, deadlineMs, environment }) {
   const capture = (text) => (output = (output + text).slice(-OUTPUT_CHARACTERS_MAX));
   const fail = (what, error, topLevel) => {
     const only = topLevel === undefined ? "" : ` --name ${quote(topLevel)}`;
-    result.failures.push({ what: `${file.source}: ${what}`, rerun: `${TIERS[file.tier].command} -- ${file.source}${only}` });
+    result.failures.push({
+      what: `${file.source}: ${what}`,
+      error,
+      rerun: `${TIERS[file.tier].command} -- ${file.source}${only}`,
+    });
     print(`\nFAILED ${file.source}: ${what}\n${error.trimEnd()}\n`);
   };
   const onEvent = (event) => {
+    observe?.(event);
     if (event.kind === "started") running = event.name;
     else if (event.kind === "finished") isFinished = true;
     else if (event.kind === "passed") result.passed += 1;
@@ -155,10 +171,8 @@ async function runTier(tier, files, options) {
   print(`Running ${files.length} ${tier} test ${files.length === 1 ? "file" : "files"} on Node.js ${process.versions.node}`);
   const ticker = setInterval(drawStatus, process.stdout.isTTY ? 250 : PROGRESS_LINE_MS);
   const drain = async (queue, slot = 0) => {
-    const firstPort = 10_000 + slot * PORTS_PER_FILE;
-    const environment = { ...options.environment, D_ENGINE_TEST_PORTS: `${firstPort}-${firstPort + PORTS_PER_FILE}` };
     while (queue.length > 0 && performance.now() < options.deadlineMs)
-      results.push(await runFile(queue.shift(), { ...options, environment }));
+      results.push(await runFile(queue.shift(), { ...options, slot }));
   };
   const concurrent = files.filter(({ isSerial }) => !isSerial);
   const inFlight = Math.min(FILES_IN_FLIGHT_MAX, Math.floor(availableParallelism() * TIERS[tier].filesPerCore));
@@ -206,8 +220,6 @@ export async function test(tiers, args) {
     process.stdout.write(USAGE);
     return 0;
   }
-  // The files run in their own process groups, which Ctrl-C does not reach.
-  process.on("exit", () => cleanups.forEach((cleanup) => cleanup()));
   const interrupt = () => {
     process.stdout.write("\nInterrupted\n");
     process.exit(130);

@@ -70,6 +70,7 @@ const SECTIONS = [
       "concepts/consistency",
       "concepts/leases",
       "guarantees",
+      "evidence",
       "performance",
     ],
   },

@@ -3,9 +3,10 @@
  * those matching D_ENGINE_ETCD_TESTS. The known failures listed in docs/compatibility.md are
  * skipped. The tests use the real etcdctl and etcdutl, and launch an `etcd` executable, which here is a wrapper
  * script for this server. ETCD_AUTH_TESTS is the path of a copy of their Go module, compiled by
- * scripts/install-peers.sh.
+ * scripts/install-peers.sh. D_ENGINE_ETCD_SHARD=I/N selects every Nth matching test, starting with the Ith.
  */
 import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
 import { mkdirSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { test } from "node:test";
@@ -13,6 +14,7 @@ import { CliProcess, temporaryDirectory } from "../cli/test/processes.ts";
 import { CLI, repoPath } from "../../test/support/paths.ts";
 
 const { ETCD_AUTH_TESTS: MODULE, NEWEST_ETCDCTL, NEWEST_ETCDUTL, D_ENGINE_ETCD_TESTS: PATTERN } = process.env;
+const [SHARD = 1, SHARDS = 1] = process.env["D_ENGINE_ETCD_SHARD"]?.split("/").map(Number) ?? [];
 /** The tests ask for the version, to choose the names of flags. The variables select etcd's defaults. Cheap hashes save time. */
 const SCRIPT = `#!/bin/sh
 if [ "$1" = --version ]; then echo "etcd Version: 3.7.0"; exit; fi
@@ -50,19 +52,38 @@ for (const [packageName, pattern] of Object.entries(TEST_PATTERNS)) {
     const cwd = path.join(binDirectory, packageName);
     mkdirSync(cwd);
     symlinkSync(path.join(MODULE!, "fixtures"), path.join(binDirectory, "fixtures"));
+    const program = path.join(MODULE!, packageName, "auth-tests");
+    const [topLevel, ...subtests] = pattern.split("/");
+    const listed = execFileSync(program, [`-test.list=${topLevel}`, `-bin-dir=${binDirectory}`], { cwd, encoding: "utf8" });
+    const selected = (listed.match(/^Test\w+$/gm) ?? []).filter((_, i) => i % SHARDS === SHARD - 1);
+    const known = knownFailures();
     const flags = [
       "-test.v",
       `-test.timeout=${TIMEOUT_MINUTES - 1}m`,
-      `-test.run=${pattern}`,
-      `-test.skip=${knownFailures().join("|")}`,
+      `-test.run=${[`^(${selected.join("|")})$`, ...subtests].join("/")}`,
+      `-test.skip=${known.join("|")}`,
       `-bin-dir=${binDirectory}`,
     ];
-    const tests = new CliProcess(context, flags, { command: [path.join(MODULE!, packageName, "auth-tests")], cwd });
+    const tests = new CliProcess(context, flags, { command: [program], cwd });
     const code = await tests.exited;
     const testsWithResult = (result: string): string[] => tests.stdout.match(new RegExp(`(?<=^--- ${result}: )\\S+`, "gm")) ?? [];
-    context.diagnostic(`etcd tests: ${testsWithResult("PASS").length} passed, ${testsWithResult("SKIP").length} skipped`);
-    assert.deepEqual([code, testsWithResult("FAIL")], [0, []], tests.stdout.slice(-20_000));
+    const [passed, failed] = [testsWithResult("PASS"), testsWithResult("FAIL")];
+    const partial = passed.filter((name) => known.some((each) => each.startsWith(`^${name}$/`)));
+    const counts = {
+      tests: selected.length,
+      passed: passed.length - partial.length,
+      "passed without their known failing subtests": partial.length,
+      "known failures, not run": selected.filter((name) => known.some((each) => new RegExp(each).test(name))).length,
+      "skipped by the suite": testsWithResult("SKIP").length,
+      failed: failed.length,
+    };
+    context.diagnostic(JSON.stringify({ counts }));
+    assert.deepEqual(
+      [code, failed],
+      [0, []],
+      `exit status ${code}, failed: ${failed.join(", ")}\n${tests.stdout.slice(-20_000)}`,
+    );
     // A pattern may match tests of only one package.
-    if (PATTERN === undefined) assert.notEqual(testsWithResult("PASS").length, 0);
+    if (PATTERN === undefined) assert.notEqual(passed.length, 0);
   });
 }

@@ -26,8 +26,8 @@ const SKIPPED_TESTS: readonly string[] = [
 void test(
   "Kubernetes' own storage tests pass",
   { skip: PROGRAM === undefined && "KUBERNETES_STORAGE_TESTS is not set", timeout: 540_000 },
-  async () => {
-    const child = spawn(PROGRAM!, ["-test.timeout=8m", `-test.skip=${SKIPPED_TESTS.join("|")}`], {
+  async (context) => {
+    const child = spawn(PROGRAM!, ["-test.v", "-test.timeout=8m", `-test.skip=${SKIPPED_TESTS.join("|")}`], {
       cwd: path.dirname(PROGRAM!),
       stdio: ["ignore", "pipe", "pipe"],
       env: { ...process.env, STORAGE_SERVER: SERVER.join("\n") },
@@ -37,6 +37,16 @@ void test(
     child.stderr.on("data", (chunk: Buffer) => (log = (log + chunk.toString()).slice(-20_000)));
     child.stdout.on("data", (chunk: Buffer) => (out += chunk.toString()));
     const code = await new Promise((resolve, reject) => child.once("error", reject).once("close", resolve));
-    assert.deepEqual([code, out], [0, "PASS\n"], `${out}\n${log}`);
+    const testsWithResult = (result: string): string[] => out.match(new RegExp(`(?<=^ *--- ${result}: )\\S+`, "gm")) ?? [];
+    const [passed, failed] = [testsWithResult("PASS"), testsWithResult("FAIL")];
+    const counts = {
+      "tests and subtests passed": passed.length,
+      "known failures, not run": SKIPPED_TESTS.length,
+      "skipped by the suite": testsWithResult("SKIP").length,
+      failed: failed.length,
+    };
+    context.diagnostic(JSON.stringify({ counts }));
+    assert.deepEqual([code, failed], [0, []], `exit status ${String(code)}, failed: ${failed.join(", ")}\n${out}\n${log}`);
+    assert.notEqual(passed.length, 0);
   },
 );

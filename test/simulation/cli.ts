@@ -17,6 +17,7 @@ Runs seeds of the simulator until one fails.
   --messages     with --trace, also prints every message between members
   --profile P    concentrates on one kind of fault or load. P is one of
                  ${wrapWords(Object.keys(PROFILES))}
+  --json         ends with the totals and failures as one line of JSON
   --help         prints this text
 
 Exit codes:
@@ -33,6 +34,7 @@ interface Arguments {
   readonly minutes: number;
   readonly profile: string | undefined;
   readonly continuesOnFailure: boolean;
+  readonly isJson: boolean;
   readonly isTraced: boolean;
   readonly isMessageTraced: boolean;
 }
@@ -62,6 +64,7 @@ function parseArguments(args: readonly string[]): Arguments | undefined {
       seed: { type: "string" },
       profile: { type: "string" },
       all: { type: "boolean", default: false },
+      json: { type: "boolean", default: false },
       trace: { type: "boolean", default: false },
       messages: { type: "boolean", default: false },
       help: { type: "boolean", short: "h", default: false },
@@ -86,6 +89,7 @@ function parseArguments(args: readonly string[]): Arguments | undefined {
     minutes: minutes > 0 ? minutes : Number.POSITIVE_INFINITY,
     profile,
     continuesOnFailure: values.all,
+    isJson: values.json,
     isTraced: values.trace,
     isMessageTraced: values.messages,
   };
@@ -100,6 +104,7 @@ class Totals {
   simulatedMs = 0;
   inconclusive = 0;
   readonly faults: Record<string, number> = {};
+  readonly failures: string[] = [];
   readonly startedAt: number = performance.now();
 
   add(result: SimulationResult): void {
@@ -142,7 +147,16 @@ async function main(args: readonly string[]): Promise<number> {
   return run(options);
 }
 
-async function run({ seeds, from, minutes, profile, continuesOnFailure, isTraced, isMessageTraced }: Arguments): Promise<number> {
+async function run({
+  seeds,
+  from,
+  minutes,
+  profile,
+  continuesOnFailure,
+  isJson,
+  isTraced,
+  isMessageTraced,
+}: Arguments): Promise<number> {
   const totals = new Totals();
   const deadline = totals.startedAt + minutes * 60_000;
   let reportAt = totals.startedAt + REPORT_EVERY_MS;
@@ -156,14 +170,15 @@ async function run({ seeds, from, minutes, profile, continuesOnFailure, isTraced
     try {
       // oxlint-disable-next-line no-await-in-loop -- seeds run one after the other
       const result = await simulate({ seed, ...options });
-      totals.add(result);
       if (seed % DETERMINISM_CHECK_EVERY === 0) {
         // oxlint-disable-next-line no-await-in-loop -- seeds run one after the other
         const replay = await simulate({ seed, ...options });
         if (replay.traceHash !== result.traceHash)
           throw new Error(`seed ${seed} is not deterministic: a second run produced a different trace`);
       }
+      totals.add(result);
     } catch (error) {
+      totals.failures.push(`seed ${seed}: ${String(error).split("\n", 1)[0]}`);
       console.error(error);
       console.error(
         `\nseed ${seed} failed. To trace its events, run: npm run sim -- --seed ${seed} --trace${profile === undefined ? "" : ` --profile ${profile}`}`,
@@ -176,7 +191,7 @@ async function run({ seeds, from, minutes, profile, continuesOnFailure, isTraced
       console.log(totals.report());
     }
   }
-  console.log(totals.report());
+  console.log(isJson ? JSON.stringify(totals) : totals.report());
   return exitCode;
 }
 

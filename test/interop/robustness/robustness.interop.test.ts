@@ -4,6 +4,7 @@
  * and reads of past revisions. ETCD_ROBUSTNESS names the program built from driver/.
  *
  * D_ENGINE_ROBUSTNESS_ROUNDS sets the number of rounds. 44 cover every workload with every fault.
+ * D_ENGINE_ROBUSTNESS_FROM sets the first round.
  */
 import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";
@@ -16,7 +17,7 @@ import { ChaosMembers } from "../../chaos/members.ts";
 import { ProxyNetwork } from "../../chaos/proxy-network.ts";
 import { persistedRequests } from "./persisted-requests.ts";
 
-const { ETCD_ROBUSTNESS: DRIVER, D_ENGINE_ROBUSTNESS_ROUNDS: ROUNDS = "4" } = process.env;
+const { ETCD_ROBUSTNESS: DRIVER, D_ENGINE_ROBUSTNESS_ROUNDS: ROUNDS = "4", D_ENGINE_ROBUSTNESS_FROM: FROM = "1" } = process.env;
 const NAMES = ["n1", "n2", "n3"];
 const WORKLOADS = ["EtcdPutDeleteLease", "Kubernetes", "EtcdPut", "KubernetesCreateDelete"];
 /** The length is coprime to that of WORKLOADS, so that the rounds reach every pair. */
@@ -109,16 +110,20 @@ async function runRound(context: TestContext, round: number, workload: string, f
   await driver.exited;
   const outcome = JSON.parse((await driver.waitForOutput(/^outcome (.*)\n/m))[1]!) as Outcome;
   const { verdict, operations, failed, staleReads, events, validationMs } = outcome;
-  context.diagnostic(
-    `${operations} operations, ${failed} failed, ${staleReads} stale reads, ${events} watch events; validated in ${validationMs} ms`,
-  );
+  const counts = {
+    operations,
+    "operations that returned an error": failed,
+    "reads of past revisions": staleReads,
+    "watch events": events,
+  };
+  context.diagnostic(JSON.stringify({ counts, faults: { [fault]: 1 }, validationMs }));
   assert.deepEqual(verdict, PASSED, `${JSON.stringify(verdict)}\n${(driver.stdout + driver.stderr).slice(0, 20_000)}`);
   assert.ok(events > 0);
   return outcome;
 }
 
 const skip = DRIVER === undefined && "ETCD_ROBUSTNESS is not set";
-for (let round = 0; round < Number(ROUNDS); round++) {
+for (let round = Number(FROM) - 1; round < Number(FROM) - 1 + Number(ROUNDS); round++) {
   const [workload, fault] = [WORKLOADS[round % WORKLOADS.length]!, FAULTS[round % FAULTS.length]!];
   const title = `etcd's robustness framework accepts the history of a cluster with faults, round ${round + 1}: ${workload}, ${fault}`;
   void test(title, { skip, timeout: 600_000 }, async (context) => {
@@ -126,7 +131,7 @@ for (let round = 0; round < Number(ROUNDS); round++) {
     if (round > 0) return;
     for (const [name, [check, reason]] of Object.entries(MUTANTS)) {
       assert.match(mutants[name]![check], reason, name);
-      context.diagnostic(`mutant history "${name}": ${check} ${mutants[name]![check].split(" - ")[0]}`);
+      context.diagnostic(JSON.stringify({ name, counts: { "doctored histories rejected": 1 } }));
     }
   });
 }
