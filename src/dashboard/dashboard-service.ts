@@ -1,4 +1,5 @@
 /** Serves the dashboard to requests whose origin has been checked and whose user is known. See decision 104. */
+import { FairQueue } from "../client/auth/fair-queue.ts";
 import { diagnose } from "../doctor/diagnose.ts";
 import { auditDenial } from "../engine/audit/audited-calls.ts";
 import type { Engine } from "../engine/engine.ts";
@@ -9,8 +10,8 @@ import { COORDINATION_READS, COORDINATION_WRITES } from "./calls/coordination.ts
 import { CallParams, type DashboardHandlers, type HandlerContext } from "./calls/handler.ts";
 import { HISTORY_READS, HISTORY_WRITES } from "./calls/history.ts";
 import { KEY_READS, KEY_WRITES } from "./calls/keys.ts";
-import { DASHBOARD_CALL_TIMEOUT_MS, DASHBOARD_CALLS_MAX, DASHBOARD_USER_CALLS_MAX } from "./limits.ts";
-import { CALL_CONTENT_TYPE, type DashboardReads, type DashboardWrites } from "./protocol.ts";
+import { DASHBOARD_BULK_CALLS_MAX, DASHBOARD_CALL_TIMEOUT_MS, DASHBOARD_CALLS_MAX, DASHBOARD_USER_CALLS_MAX } from "./limits.ts";
+import { CALL_CONTENT_TYPE, type DashboardCalls, type DashboardReads, type DashboardWrites } from "./protocol.ts";
 import { SECURITY_HEADERS, serveStaticFile, type DashboardExchange } from "./static-files.ts";
 import { describeSession, type Viewer } from "./viewer.ts";
 
@@ -30,12 +31,29 @@ const WRITES: DashboardHandlers<keyof DashboardWrites> = { ...KEY_WRITES, ...HIS
 type Handler = (params: CallParams<string>, context: HandlerContext) => Promise<unknown>;
 const HANDLERS: ReadonlyMap<string, Handler> = new Map(Object.entries({ ...READS, ...WRITES }));
 
+const BULK_CALLS: ReadonlySet<string> = new Set<keyof DashboardCalls>([
+  "history",
+  "changes",
+  "jobs",
+  "summarize",
+  "export",
+  "previewImport",
+  "import",
+  "previewRevert",
+  "revert",
+]);
+
 const RESULT_HEADERS = { ...SECURITY_HEADERS, "content-type": "application/json", "cache-control": "no-store" };
 
 export class DashboardService {
   readonly serveFile: (exchange: DashboardExchange) => void = serveStaticFile;
   readonly #engine: Engine;
   readonly #inFlight = new Set<{ readonly user: string }>();
+  readonly #bulkQueue = new FairQueue({
+    limit: "dashboardCalls",
+    runningMax: DASHBOARD_BULK_CALLS_MAX,
+    waitingMax: DASHBOARD_CALLS_MAX,
+  });
 
   constructor(engine: Engine) {
     this.#engine = engine;
@@ -73,7 +91,8 @@ export class DashboardService {
     exchange.onDisconnect(() => controller.abort());
     const deadline = internalsOf(this.#engine)!.context.clock.setTimer(DASHBOARD_CALL_TIMEOUT_MS, () => controller.abort());
     try {
-      const result = await handler(params, { engine: this.#engine, viewer, client: viewer.client, signal });
+      const run = async (): Promise<unknown> => handler(params, { engine: this.#engine, viewer, client: viewer.client, signal });
+      const result = await (BULK_CALLS.has(name) ? this.#bulkQueue.run({ source: viewer.caller.user, signal }, run) : run());
       // An aborted stream ends early without an error, so the result of a read may be incomplete.
       if (name in READS) signal.throwIfAborted();
       exchange.respond(200, RESULT_HEADERS, JSON.stringify(result ?? {}));

@@ -4,8 +4,10 @@
 export const DASHBOARD_BODY_BYTES_MAX: number = 4 << 20;
 /** Maximum number of JSON values in a call, which bounds the cost of parsing it. */
 export const DASHBOARD_BODY_FIELDS_MAX = 16;
-/** Calls in flight on one thread. Each holds a few megabytes at most. */
+/** Calls in flight on one thread. Each holds its request and response, which can have a few megabytes. */
 export const DASHBOARD_CALLS_MAX = 64;
+/** Of those, the calls that read many values at once, which can take tens of megabytes each. The others wait for their turn. */
+export const DASHBOARD_BULK_CALLS_MAX = 3;
 /** Calls in flight for one user, so that nobody can lock the others out. A browser opens six connections. */
 export const DASHBOARD_USER_CALLS_MAX = 24;
 /** Deadline of a call, including the transfer of its request and response. It allows for a search of the largest store. */

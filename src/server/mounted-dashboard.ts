@@ -76,7 +76,7 @@ interface FastifyScope<Request> {
  *
  *   await app.register(fastifyDashboard(engine), { prefix: "/admin" });
  */
-export function fastifyDashboard<Request extends { readonly raw: IncomingMessage }>(
+export function fastifyDashboard<Request extends { readonly raw: IncomingMessage; readonly headers: IncomingMessage["headers"] }>(
   engine: Client,
   options: DashboardOptions<Request> = {},
 ): (app: object) => Promise<void> {

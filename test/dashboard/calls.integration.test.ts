@@ -301,6 +301,7 @@ test("writes apply only what was previewed, and never make a leased key permanen
   const modRevision = (await engine.put("a/1", "newer")).revision;
   assert.equal((await post(url, "revert", { prefix: "a/", revision, digest })).status, 409);
   assert.equal((await post(url, "deletePrefix", { prefix: "", revision: modRevision })).status, 400);
+  assert.match((await post(url, "revisionAt", { time: new Date(Date.now() + 3_600_000) })).body, /in the future/);
   await engine.maintenance.compact(revision + 1);
   await call(url, "restore", { key: "a/1", revision, modRevision });
   assert.equal((await engine.get("a/1"))?.text(), "old");

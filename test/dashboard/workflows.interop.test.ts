@@ -44,18 +44,24 @@ test("the page follows a failover, and reconnects to a member that restarts", { 
   await onLeader.sees(`Open n${follower + 1}`);
   await onLeader.audit("disconnected");
 
-  // Without a quorum, the last member still reports, and a write waits until another one is back.
+  // Without a quorum, the last member still reports, and a write waits for a while and fails.
   await servers.stop((leader + 2) % 3, "SIGKILL");
+  assert.ok(!(await fetch(`http://${servers.addresses[follower]}/kv/during/outage`, { method: "PUT", body: "1" })).ok);
   await onFollower.sees(/^No leader$/);
   await onFollower.audit("no-quorum");
-  await Promise.all([
-    fetch(`http://${servers.addresses[follower]}/kv/during/outage`, { method: "PUT", body: "1" }),
-    servers.start(leader),
-  ]);
+  // With this uptime, it has samples that the restarted member will lack.
+  await onFollower.sees(/^(?:(?:1[2-9]|[2-5]\d) s|\d+ min)$/);
+  await onFollower.click("Live changes");
+  await onFollower.sees(/leader|quorum/, onFollower.page.getByRole("alert").filter({ hasText: "Try again" }));
+  await servers.start(leader);
   await onLeader.sees("2 of 3 members up");
   await onLeader.click("Slow requests");
   await onLeader.sees(`n${follower + 1}`, onLeader.row("during/outage"));
   await onLeader.audit("slow");
+  await onLeader.go("slow?q=absent");
+  await onLeader.sees("No matching requests");
+  await onLeader.click("Cluster");
+  await onLeader.sees(/The charts lack the requests/);
 });
 
 test("an edit never overwrites a concurrent change unasked, and can be reverted", { skip }, async (context) => {
@@ -74,6 +80,8 @@ test("an edit never overwrites a concurrent change unasked, and can be reverted"
   }
   await dashboard.click("Edit");
   await dialog.getByLabel("Value").fill('{"id":"mine"}');
+  await page.goBack();
+  await page.goForward();
   await client.put("app/é", '{"id":"theirs"}');
   await dashboard.sees("theirs");
   await dashboard.click("Save");
@@ -133,6 +141,8 @@ test("a directory is exported, deleted, reverted and imported, each after a prev
   await dialog.getByLabel("Time or revision").fill(before);
   await dashboard.confirm("Browse");
   await dashboard.click("Revert to this revision");
+  await dashboard.sees("value 0", dialog);
+  assert.ok((await dialog.locator("ins").count()) < 10);
   await dashboard.confirm("Revert 205 keys");
   assert.ok(exported.equals(await snapshot()));
 
@@ -172,6 +182,10 @@ test("locks, schedules and queues can be controlled, and their data is never mar
   await dashboard.sees(markup, dashboard.row("failing"));
   await dashboard.click("Pause");
   await until(async () => (await client.inspect.schedules()).schedules[0]!.isPaused);
+  await dashboard.click("Resume");
+  await dashboard.sees("Resumed");
+  await dashboard.click("Cluster");
+  await dashboard.sees("The last run of jobs/yearly failed");
 
   const queue = client.namespace("team/").queue("mail");
   let runs = 0;

@@ -56,6 +56,7 @@ test("doctor, slow-requests and events require the root role, and reject invalid
   };
   await expectOutput("events", /^time +member +level +message\n[^]*Z +\S+ +info +started\n/);
   await expectOutput("events --until 2001-01-01", /^$/, EXIT.negative);
+  await expectOutput("events --until 23:59:59 --since 2999-01-01", /must not be later/, EXIT.usage);
   await expectOutput("events --since teatime", /--since: must be a time such as/, EXIT.usage);
   await expectOutput("events --since now --until 2001-01-01", /must not be later/, EXIT.usage);
 

@@ -68,7 +68,12 @@ function timelineCommand<Item extends { readonly atMs: number }>(timeline: Timel
       summary: timeline.summary,
       positionals: [],
       options: [
-        { name: "since", kind: "text", value: "TIME", help: 'Earliest time, such as "10 minutes ago" or "2026-03-01 14:02"' },
+        {
+          name: "since",
+          kind: "text",
+          value: "TIME",
+          help: 'Earliest time, such as "10 minutes ago", "14:02" (today) or "2026-03-01 14:02"',
+        },
         { name: "until", kind: "text", value: "TIME", help: "Latest time" },
       ],
       notes: ["Members keep only the most recent ones, until they restart. Exits with status 1 if there are none.", ACCESS_NOTE],
@@ -98,8 +103,11 @@ function timelineCommand<Item extends { readonly atMs: number }>(timeline: Timel
 }
 
 function timeOf(line: CommandLine, option: string): number | undefined {
-  const text = line.text(option);
-  return text === undefined ? undefined : parseTime(text, `--${option}`, Date.now());
+  const now = new Date();
+  const today = formatTime(now.getTime() - 60_000 * now.getTimezoneOffset()).slice(0, 10);
+  // parseTime() requires a date, because restores depend on it. A filter can afford to assume one.
+  const text = line.text(option)?.replace(/^\d\d:\d\d(?::\d\d)?$/, `${today} $&`);
+  return text === undefined ? undefined : parseTime(text, `--${option}`, now.getTime());
 }
 
 const slowRequests = timelineCommand({

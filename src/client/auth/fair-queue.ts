@@ -1,6 +1,6 @@
 /**
- * A fair queue that limits concurrent expensive work for unauthenticated clients. Each source, such
- * as a client address, has its own queue, and the queues are served round-robin, so a source that
+ * A fair queue that limits concurrent expensive work. Each source, such
+ * as a client address or a user, has its own queue, and the queues are served round-robin, so a source that
  * submits thousands of jobs delays any other source by only one job.
  */
 import { EngineError } from "../../errors.ts";

@@ -4,6 +4,7 @@ import type { KeyVersion, RevertPlan } from "../../client/undo.ts";
 import { mapKey } from "../../core/bytes.ts";
 import { clipSpan, prefixSpan } from "../../core/key-spans.ts";
 import { invalidArgument } from "../../errors.ts";
+import { parsePastTime } from "../../host/time-text.ts";
 import { REVERT_CHANGE_OVERHEAD_BYTES } from "../../recipes/limits.ts";
 import * as limits from "../limits.ts";
 import type { KeyChange } from "../protocol.ts";
@@ -24,7 +25,10 @@ export const HISTORY_READS: DashboardHandlers<"history" | "revisionAt" | "timeOf
     return newest;
   },
 
-  revisionAt: async (params, { client, signal }) => ({ revision: await client.revisionAt(params.text("time"), { signal }) }),
+  async revisionAt(params, { client, signal }) {
+    const time = new Date(parsePastTime(params.text("time"), "time", Date.now()));
+    return { revision: await client.revisionAt(time, { signal }) };
+  },
 
   timeOf: async (params, { client, signal }) => ({ time: await client.timeOf(params.number("revision"), { signal }) }),
 
@@ -33,6 +37,8 @@ export const HISTORY_READS: DashboardHandlers<"history" | "revisionAt" | "timeOf
     const bounds = prefixSpan(mapKey(params.key("prefix")));
     const readable = await findViewerSpans(engine, viewer, "read");
     const spans = readable.map((span) => clipSpan(span, bounds)).filter(([start, end]) => start < end);
+    // The status is local, so a member without a quorum would appear idle. This linearizable read fails instead.
+    await client.members({ signal });
     const { revision, compactRevision } = await client.maintenance.status({ signal });
     const after =
       params.optional("number", "after") ?? Math.max(compactRevision, revision - limits.DASHBOARD_FEED_INITIAL_REVISIONS);

@@ -4,6 +4,8 @@
 export const POLL_MS = 2_000;
 /** The same for the user's permissions, which also reveals a lost connection on screens that do not poll. */
 export const SESSION_POLL_MS = 5_000;
+/** The same for the failing schedules on the cluster screen, which take several reads each. */
+export const JOBS_POLL_MS = 30_000;
 /** A poll that takes longer is abandoned. It exceeds the engine's default timeout, whose error is more specific. */
 export const POLL_TIMEOUT_MS = 15_000;
 /** How long a confirmation stays on screen. */
@@ -16,7 +18,8 @@ export const LOG_ROWS_MAX = 200;
 export const LARGEST_ENTRIES_SHOWN = 15;
 /** Levels of the tree that a deep link expands. Each takes a request. */
 export const TREE_REVEAL_DEPTH_MAX = 12;
-/** Characters of a value that are shown. Layout takes seconds for more. */
+/** Lines and characters of a value that are shown. */
+export const SHOWN_LINES_MAX = 5_000;
 export const SHOWN_LENGTH_MAX = 300_000;
 /** Longer text is not highlighted, which takes an element per token. */
 export const HIGHLIGHT_LENGTH_MAX = 60_000;
@@ -26,3 +29,5 @@ export const NESTING_MAX = 32;
 export const DIFF_EDITS_MAX = 2_000;
 /** Unchanged lines around each change in a diff. */
 export const DIFF_CONTEXT_LINES = 4;
+/** Diffs that the preview of a revert shows at first. The others are computed when they are opened. */
+export const PREVIEW_OPEN_DIFFS = 5;

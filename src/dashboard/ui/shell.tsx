@@ -93,6 +93,7 @@ export function Shell({ connectionError }: { connectionError: Error | undefined 
           ) : (
             <Header title="Not found" about="This screen does not exist, or requires the root role." />
           )}
+          {!isAdmin && current?.group === "Coordination" && <small>Only entries whose keys you may read are listed.</small>}
           <Overlays />
         </ErrorBoundary>
       </main>

@@ -16,9 +16,9 @@ import {
   type Tone,
 } from "../components/layout.tsx";
 import { formatBytes, formatCount, formatDuration, formatRate, formatTime, plural, toSentence } from "../formats/units.ts";
-import { CHART_HISTORY_MS, POLL_MS } from "../limits.ts";
+import { CHART_HISTORY_MS, JOBS_POLL_MS, LOG_ROWS_MAX, POLL_MS } from "../limits.ts";
 import { useCall } from "../state/query.ts";
-import { route } from "../state/route.ts";
+import { linkTo, route } from "../state/route.ts";
 import { useSession } from "../state/session.ts";
 import { Chart } from "./chart.tsx";
 import { listEntries, useCluster, type ClusterState } from "./diagnostics.ts";
@@ -89,6 +89,7 @@ function Overview() {
               </Table>
             </Card>
             <Findings cluster={cluster} severity="warning" />
+            <FailingSchedules />
             <Events cluster={cluster} />
           </>
         )}
@@ -133,7 +134,7 @@ function Summary({ cluster: { members, leader, memberId, findings }, isStale }: 
       </Tile>
       {report && (
         <Tile name="Keys" value={formatCount(report.keys)}>
-          {formatBytes(report.dataBytes)} of the {formatBytes(report.dataBytesMax)} quota
+          {formatBytes(report.dataBytes)} of {formatBytes(report.dataBytesMax)}, with history
         </Tile>
       )}
       {report && <BackupTile report={report} />}
@@ -145,7 +146,7 @@ function BackupTile({ report: { backup, backupLagMs } }: { report: MemberReport 
   if (backup === undefined)
     return (
       <Tile name="Continuous backup" value="Off">
-        Enable it with <code class="nowrap">--backup-url</code>
+        No backup URL is set
       </Tile>
     );
   if (backup.error !== undefined)
@@ -184,14 +185,42 @@ function Findings({ cluster, severity }: { cluster: ClusterState; severity: "cri
   );
 }
 
+function FailingSchedules() {
+  const schedules = useCall("schedules", { prefix: "" }, JOBS_POLL_MS).data?.schedules ?? [];
+  const [first, ...others] = schedules.filter(({ consecutiveFailures, isPaused }) => consecutiveFailures > 0 && !isPaused);
+  if (first === undefined) return null;
+  return (
+    <Notice
+      tone="warn"
+      action={
+        <a class="button" href={linkTo("schedules")}>
+          Show schedules
+        </a>
+      }
+    >
+      The last run of <strong>{first.name}</strong> {others.length > 0 && `and of ${plural(others.length, "other schedule")}`}{" "}
+      failed.
+    </Notice>
+  );
+}
+
 function Charts({ cluster, windowMs }: { cluster: ClusterState; windowMs: number }) {
   const { timesMs, writes, reads, p50, p99, bytes } = toSeries([...cluster.history.values()]);
   const time = { timesMs, windowMs };
+  // Members start at slightly different times, so the first interval does not count.
+  const startMs = timesMs.filter((atMs) => atMs >= timesMs.at(-1)! - windowMs)[1] ?? Infinity;
+  const incomplete = cluster.members.filter(({ id }) => (cluster.history.get(id)?.samples[0]?.atMs ?? Infinity) > startMs);
   return (
     <div class="charts">
       <Chart {...time} title="Throughput" series={{ Writes: writes, Reads: reads }} format={formatRate} />
       <Chart {...time} title="Write latency" series={{ p50, p99 }} format={formatDuration} />
       <Chart {...time} title="Size" series={{ "Data and history": bytes }} format={formatBytes} steps={POWERS_OF_TWO} />
+      {incomplete.length > 0 && (
+        <small>
+          The charts lack the requests of {incomplete.map(({ id, name }) => name || id).join(", ")} for part of this period. A
+          member's history starts when it does.
+        </small>
+      )}
     </div>
   );
 }
@@ -250,7 +279,7 @@ function MemberRow({ member: { id, name, role, peerAddress, report, error, error
 }
 
 function Events({ cluster }: { cluster: ClusterState }) {
-  const events = listEntries(cluster, (report) => report.events);
+  const events = listEntries(cluster, (report) => report.events).slice(0, LOG_ROWS_MAX);
   return (
     <Card title="Recent events">
       {events.length === 0 ? (

@@ -1,6 +1,6 @@
 /** Polls the cluster's diagnostics, and transfers only what is new. */
 import type { MemberReport } from "../../../client/diagnostics.ts";
-import { LOG_ROWS_MAX, POLL_MS } from "../limits.ts";
+import { POLL_MS } from "../limits.ts";
 import { call, type Result } from "../state/api.ts";
 import { useQuery } from "../state/query.ts";
 import { mergeReports } from "./series.ts";
@@ -36,6 +36,5 @@ export function listEntries<T extends { atMs: number }>(
     .flatMap(({ id, name }) =>
       (history.has(id) ? select(history.get(id)!) : []).map((entry) => ({ ...entry, member: name })).toReversed(),
     )
-    .toSorted((a, b) => b.atMs - a.atMs)
-    .slice(0, LOG_ROWS_MAX);
+    .toSorted((a, b) => b.atMs - a.atMs);
 }

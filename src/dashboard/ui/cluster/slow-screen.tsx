@@ -1,6 +1,9 @@
 /** The slow requests of all members, and where their time went. */
+import { SearchBox } from "../components/controls.tsx";
 import { Badge, Card, Empty, Header, Loaded, Table } from "../components/layout.tsx";
 import { formatDuration, formatTime, plural } from "../formats/units.ts";
+import { LOG_ROWS_MAX } from "../limits.ts";
+import { route } from "../state/route.ts";
 import { listEntries, useCluster, type ClusterState } from "./diagnostics.ts";
 
 const PHASES = [
@@ -13,12 +16,13 @@ const PHASES = [
 export function SlowScreen() {
   return (
     <>
-      <Header title="Slow requests" about="The latest on every member, and where their time went">
+      <Header title="Slow requests" about="Where the time went, on every member">
         {PHASES.map(([, name], at) => (
           <span class="legend muted">
             <i class={`swatch phase-${at}`} /> {name}
           </span>
         ))}
+        <SearchBox param="q" label="Filter by time, member or key" />
       </Header>
       <Card>
         <Loaded query={useCluster()}>{(cluster) => <SlowRequests cluster={cluster} />}</Loaded>
@@ -28,7 +32,16 @@ export function SlowScreen() {
 }
 
 function SlowRequests({ cluster }: { cluster: ClusterState }) {
-  const requests = listEntries(cluster, (report) => report.slowRequests);
+  const { q = "" } = route.use().params;
+  const requests = listEntries(cluster, (report) => report.slowRequests)
+    .filter(({ atMs, member, operation, key, user }) => [formatTime(atMs), member, operation, key, user].join(" ").includes(q))
+    .slice(0, LOG_ROWS_MAX);
+  if (requests.length === 0 && q !== "")
+    return (
+      <Empty icon="search" title="No matching requests">
+        Members keep only their latest slow requests. Older ones are in their logs.
+      </Empty>
+    );
   if (requests.length === 0)
     return (
       <Empty icon="clock" title="No slow requests">
@@ -45,9 +58,9 @@ function SlowRequests({ cluster }: { cluster: ClusterState }) {
         <tr>
           <td class="nowrap muted">{formatTime(request.atMs)}</td>
           <td class="nowrap">{request.member}</td>
-          <td class="wide">
-            <Badge>{request.operation}</Badge> <code>{request.key}</code>{" "}
-            {request.error && <Badge tone="bad">{request.error}</Badge>}
+          <td class="clipped" title={request.key}>
+            <Badge>{request.operation}</Badge> {request.error && <Badge tone="bad">{request.error}</Badge>}{" "}
+            <code>{request.key}</code>
             <small>
               {[
                 request.user && `by ${request.user}`,

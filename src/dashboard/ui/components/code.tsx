@@ -2,9 +2,9 @@
 import { structuredPatch } from "diff";
 import type { ComponentChildren } from "preact";
 import type { Base64 } from "../../protocol.ts";
-import { fromBase64 } from "../formats/bytes.ts";
+import { fromBase64, withoutStackedMarks } from "../formats/bytes.ts";
 import { renderValue, type Format } from "../formats/values.ts";
-import { DIFF_CONTEXT_LINES, DIFF_EDITS_MAX, HIGHLIGHT_LENGTH_MAX, SHOWN_LENGTH_MAX } from "../limits.ts";
+import { DIFF_CONTEXT_LINES, DIFF_EDITS_MAX, HIGHLIGHT_LENGTH_MAX, SHOWN_LENGTH_MAX, SHOWN_LINES_MAX } from "../limits.ts";
 import { useQuery } from "../state/query.ts";
 import { Footnote, Loaded } from "./layout.tsx";
 
@@ -24,14 +24,15 @@ function highlight(text: string): ComponentChildren {
 
 export function Value({ value, format }: { value: Base64; format: Format }) {
   const rendered = useQuery([value, format], async () => {
-    const text = await renderValue(fromBase64(value), format);
+    const text = withoutStackedMarks(await renderValue(fromBase64(value), format));
+    const shown = text.slice(0, SHOWN_LENGTH_MAX).split("\n", SHOWN_LINES_MAX).join("\n");
     const isPlain = format === "Text" || format === "Hex" || text.length > HIGHLIGHT_LENGTH_MAX;
     return (
       <>
         <pre class={format === "Hex" ? "code" : "code wrap"} role="group" aria-label="Value" tabIndex={0}>
-          {isPlain ? text.slice(0, SHOWN_LENGTH_MAX) || <span class="muted">(empty)</span> : highlight(text)}
+          {isPlain ? shown || <span class="muted">(empty)</span> : highlight(shown)}
         </pre>
-        {text.length > SHOWN_LENGTH_MAX && <Footnote>Only the start is shown. Download the value to see all of it.</Footnote>}
+        {text.length > shown.length && <Footnote>Only the start is shown. Download the value to see all of it.</Footnote>}
       </>
     );
   });
@@ -57,7 +58,7 @@ export function Diff({ before = "", after = "" }: { before: Base64 | undefined; 
       <pre class="code wrap diff" role="group" aria-label="Difference" tabIndex={0}>
         {lines.map((line) => {
           const Line = line.startsWith("+") ? "ins" : line.startsWith("-") ? "del" : "span";
-          return <Line>{`${line[0]} ${line.slice(1)}`}</Line>;
+          return <Line>{`${line[0]} ${withoutStackedMarks(line.slice(1))}`}</Line>;
         })}
       </pre>
     );

@@ -11,7 +11,9 @@ import { Notice, type Children } from "./layout.tsx";
 /** The open dialog. It keeps the props that it was opened with, so a poll cannot change what the user confirms. */
 export const dialog = new Store<ComponentChildren>(undefined);
 const closeDialog = () => dialog.set(undefined);
-addEventListener("hashchange", closeDialog);
+const hasUnsavedEdit = () => document.querySelector('[data-unsaved="true"]') !== null;
+addEventListener("hashchange", () => hasUnsavedEdit() || closeDialog());
+addEventListener("beforeunload", (event) => void (hasUnsavedEdit() && event.preventDefault()));
 
 export function DialogButton({ opens, kind, children }: Children & { opens: ComponentChildren; kind?: "primary" | "danger" }) {
   return (

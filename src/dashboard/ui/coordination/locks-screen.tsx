@@ -74,15 +74,19 @@ function LockRows({ lock }: { lock: Json<LockInfo> }) {
               </td>
             </>
           )}
-          <td class="owner">{holder ? ownerOf(holder) : <span class="muted">Restarting</span>}</td>
-          <td class="number">
+          <td class="owner" data-label="Holder">
+            {holder ? ownerOf(holder) : <span class="muted">Restarting</span>}
+          </td>
+          <td class="number" data-label="Held for">
             <RelativeTime time={holder?.since} isElapsed />
           </td>
-          <td class="number">{holder?.token}</td>
+          <td class="number" data-label="Token">
+            {holder?.token}
+          </td>
           {at === 0 && (
             <td rowSpan={holders.length} class="nowrap">
               {lock.waiting === 0 ? (
-                <span class="muted">–</span>
+                <span class="muted">No waiters</span>
               ) : (
                 <details>
                   <summary>{plural(lock.waiting, "waiter")}</summary>

@@ -1,7 +1,7 @@
 /** Job queues, and the jobs of one of them. */
 import type { QueueInfo } from "../../../client/inspection.ts";
 import { ActionButton, Pager } from "../components/controls.tsx";
-import { Badge, Card, Empty, Footnote, Header, Loaded, RelativeTime, Table, Tabs } from "../components/layout.tsx";
+import { Badge, Card, Empty, Footnote, Header, Loaded, Notice, RelativeTime, Table, Tabs } from "../components/layout.tsx";
 import { textToKey } from "../formats/bytes.ts";
 import { formatCount, formatTime } from "../formats/units.ts";
 import { POLL_MS } from "../limits.ts";
@@ -28,6 +28,7 @@ export function QueuesScreen() {
           </a>
         )}
       </Header>
+      {name && query.data && !selected && <Notice tone="warn">The queue {name} was not found.</Notice>}
       <Card>
         <Loaded query={query}>
           {({ queues, more }) =>
@@ -77,9 +78,13 @@ function QueueRow({ queue }: { queue: QueueInfo }) {
           <Badge tone="good">running</Badge>
         )}
       </td>
-      <td class="number">{workers}</td>
+      <td class="number" data-label="workers">
+        {workers}
+      </td>
       {STATES.map((state) => (
-        <td class={`number ${queue[state] === 0 ? "muted" : state === "failed" ? "error" : ""}`}>{formatCount(queue[state])}</td>
+        <td data-label={state} class={`number ${queue[state] === 0 ? "muted" : state === "failed" ? "error" : ""}`}>
+          {formatCount(queue[state])}
+        </td>
       ))}
       <td class="actions">
         {useCanWrite(queue) && (
@@ -133,7 +138,9 @@ function Jobs({ queue }: { queue: QueueInfo }) {
                         </details>
                       )}
                     </td>
-                    <td class="number">{attemptsMade}</td>
+                    <td class="number" data-label="Attempts">
+                      {attemptsMade}
+                    </td>
                     <td>
                       <RelativeTime time={finishedAt ?? dueAt ?? addedAt} />
                     </td>

@@ -135,10 +135,10 @@ function ScheduleRow({ schedule }: Props) {
                 .map(({ outcome, startedAt }) => <i class={RUN_TONES[outcome]} title={`${formatTime(startedAt)}: ${outcome}`} />)}
         </span>
       </td>
-      <td>
+      <td data-label="Last run">
         <RelativeTime time={runs[0]?.startedAt} />
       </td>
-      <td>
+      <td data-label="Next run">
         <RelativeTime time={nextAt} />
       </td>
       <td class="actions">

@@ -10,11 +10,18 @@ export const textToKey = (text: string): ByteString => mapKey(encodeText(text));
 const toHexByte = (byte: number) => byte.toString(16).padStart(2, "0");
 const escapeBytes = (bytes: Uint8Array) => Array.from(bytes, (byte) => `\\x${toHexByte(byte)}`).join("");
 
+/** More accents than any script puts on one letter. They would cover the neighboring lines. */
+const STACKED_MARKS = /\p{M}{9,}/gu;
+
+export const withoutStackedMarks = (text: string) => text.replaceAll(STACKED_MARKS, "\uFFFD");
+const escapeText = (text: string) => escapeBytes(encodeText(text));
+
 /** Shows a key unambiguously: invalid bytes and invisible characters become `\xNN`. parseKey() is its inverse. */
 export function showKey(key: ByteString): string {
   return (
-    decodeText(mapKeyToBytes(key))?.replaceAll(/[\p{Cc}\p{Cf}]|\\(?=x)/gu, (char) => escapeBytes(encodeText(char))) ??
-    key.replaceAll(/[^ -~]|\\(?=x)/g, (char) => escapeBytes(mapKeyToBytes(char)))
+    decodeText(mapKeyToBytes(key))
+      ?.replaceAll(/[\p{Cc}\p{Cf}]|\\(?=x)/gu, escapeText)
+      .replaceAll(STACKED_MARKS, escapeText) ?? key.replaceAll(/[^ -~]|\\(?=x)/g, (char) => escapeBytes(mapKeyToBytes(char)))
   );
 }
 
@@ -31,7 +38,7 @@ export function toPrintable(bytes: Uint8Array): string | undefined {
 /** Shows the start of a value, which may end in the middle of a character. */
 export function showExcerpt(value: Base64): string {
   const text = new TextDecoder().decode(fromBase64(value), { stream: true });
-  return /[\0-\x08\x0e-\x1f\uFFFD]/.test(text) ? "(binary)" : text;
+  return /[\0-\x08\x0e-\x1f\uFFFD]/.test(text) ? "(binary)" : withoutStackedMarks(text);
 }
 
 export const toHex = (bytes: Uint8Array) => Array.from(bytes, toHexByte).join(" ");

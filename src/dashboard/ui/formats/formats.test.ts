@@ -16,6 +16,11 @@ test("every key and value survives being shown and parsed", () => {
   fc.assert(fc.property(fc.uint8Array(), (bytes) => assert.deepEqual(parseHex(toHex(bytes)), bytes)));
 });
 
+test("ordinary accents are shown, and stacked ones are escaped", () => {
+  assert.equal(showKey(textToKey("e\u0301")), "e\u0301");
+  assert.equal(showKey(textToKey(`e${"\u0301".repeat(9)}`)), `e${String.raw`\xcc\x81`.repeat(9)}`);
+});
+
 test("indenting JSON changes only white space", () => {
   fc.assert(
     fc.property(fc.jsonValue({ maxDepth: 5 }), (value) =>

@@ -12,7 +12,8 @@ export const plural = (count: number, noun: string) => `${formatCount(count)} ${
 
 export function formatBytes(bytes: number): string {
   const unit = Math.min(3, Math.floor(Math.log2(Math.max(1, bytes)) / 10));
-  return `${unit === 0 ? Math.round(bytes) : rounded.format(bytes / 1024 ** unit)} ${["B", "KiB", "MiB", "GiB"][unit]}`;
+  const value = bytes / 1024 ** unit;
+  return `${value >= 100 ? Math.round(value) : rounded.format(value)} ${["B", "KiB", "MiB", "GiB"][unit]}`;
 }
 
 export function formatDuration(ms: number | undefined): string {
@@ -32,7 +33,11 @@ export function formatTime(time: number | string | undefined): string {
   return (date.toDateString() === new Date().toDateString() ? clock : dateAndClock).format(date);
 }
 
-/** The engine's messages are in lower case, without a final period. */
+/** The engine's messages are in lower case, without a final period, and may start with the name of an argument. */
 export function toSentence(message: string): string {
-  return message.replace(/^[a-z](?=[a-z]* )/, (letter) => letter.toUpperCase()) + (/[.?!]$/.test(message) ? "" : ".");
+  return (
+    message
+      .replace(/^(?:lines|time|prefix|key): (?=(must|cannot)?)/, (name, verb) => (verb ? `the ${name.replace(":", "")}` : ""))
+      .replace(/^[a-z](?=[a-z]* )/, (letter) => letter.toUpperCase()) + (/[.?!]$/.test(message) ? "" : ".")
+  );
 }

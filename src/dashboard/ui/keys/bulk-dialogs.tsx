@@ -1,12 +1,13 @@
 /** Export, import, deletion and revert of many keys, each with a preview. */
 import { useState } from "preact/hooks";
 import { DASHBOARD_CHUNK_BYTES, DASHBOARD_FILE_BYTES_MAX } from "../../limits.ts";
-import type { ByteString, PrefixSummary } from "../../protocol.ts";
+import type { ByteString, PrefixSummary, RevertPreview } from "../../protocol.ts";
 import { Diff } from "../components/code.tsx";
 import { Dialog, download } from "../components/controls.tsx";
 import { Badge, Facts, Footnote, Loaded, Notice, Table } from "../components/layout.tsx";
 import { showKey, toBase64 } from "../formats/bytes.ts";
 import { formatBytes, formatCount, plural } from "../formats/units.ts";
+import { PREVIEW_OPEN_DIFFS } from "../limits.ts";
 import { call } from "../state/api.ts";
 import { useCall, useQuery } from "../state/query.ts";
 import { linkWith, navigate } from "../state/route.ts";
@@ -109,17 +110,8 @@ export function RevertDialog({ prefix, revision }: { prefix: ByteString; revisio
             <p>There is nothing to revert.</p>
           ) : (
             <div class="card preview" role="group" aria-label="Preview" tabIndex={0}>
-              {sample.map(({ key, kind, values }) => (
-                <div key={key}>
-                  <p class="toolbar">
-                    <Badge tone={REVERT_TONES[kind]}>{kind}</Badge> <code>{showKey(key)}</code>
-                  </p>
-                  {values ? (
-                    <Diff before={values[0]} after={values[1]} />
-                  ) : (
-                    <Footnote>Too large to preview here. See the key's history.</Footnote>
-                  )}
-                </div>
+              {sample.map((change, at) => (
+                <RevertedKey key={change.key} change={change} startsOpen={at < PREVIEW_OPEN_DIFFS} />
               ))}
               {count > sample.length && <Footnote>And {formatCount(count - sample.length)} more.</Footnote>}
             </div>
@@ -128,6 +120,28 @@ export function RevertDialog({ prefix, revision }: { prefix: ByteString; revisio
       </Loaded>
       {skipped > 0 && <p class="muted">Left alone: {plural(skipped, "key")} of leases, locks, schedules or queues.</p>}
     </Dialog>
+  );
+}
+
+function RevertedKey({
+  change: { key, kind, values },
+  startsOpen,
+}: {
+  change: RevertPreview["sample"][number];
+  startsOpen: boolean;
+}) {
+  const [isOpen, setOpen] = useState(startsOpen);
+  return (
+    <details open={isOpen} onToggle={({ currentTarget }) => setOpen(currentTarget.open)}>
+      <summary class="toolbar">
+        <Badge tone={REVERT_TONES[kind]}>{kind}</Badge> <code>{showKey(key)}</code>
+      </summary>
+      {values ? (
+        isOpen && <Diff before={values[0]} after={values[1]} />
+      ) : (
+        <Footnote>Too large to preview here. See the key's history.</Footnote>
+      )}
+    </details>
   );
 }
 

@@ -61,6 +61,7 @@ export function EditDialog({ name, stored }: { name: ByteString; stored?: Json<S
       <label>
         {original.isHex ? "Value, in hex" : "Value"}
         <textarea
+          data-unsaved={text !== original.text}
           class="mono"
           rows={conflict ? 6 : 12}
           spellcheck={false}

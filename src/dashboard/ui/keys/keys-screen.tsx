@@ -22,7 +22,7 @@ export function KeysScreen() {
   const { params } = route.use();
   const key = params.key ? parseKey(params.key) : undefined;
   const prefix = key === undefined ? parseKey(params.prefix ?? "") : directoryOf(key);
-  const revision = params.rev ? Number(params.rev) : undefined;
+  const revision = /^\d+$/.test(params.rev ?? "") ? Number(params.rev) : undefined;
   const [expanded, setExpanded] = useState(listAncestors(prefix));
   useLayoutEffect(() => setExpanded((all) => [...new Set([...all, ...listAncestors(prefix)])]), [prefix]);
   const listings = useListings([prefix, ...expanded.toReversed(), ""], revision);
