@@ -169,7 +169,7 @@ A seed reproduces the faults, but not the timing.`,
     title: "Fresh simulator seeds",
     description: `The [simulator](guides/testing.md) runs the shipped code in virtual time, so a seed reproduces a run exactly on the same commit. The first
 seed is drawn at random. Every history is checked for linearizability by its revisions. A second check searches for a valid order on each key,
-and is inconclusive if it reaches its step limit.`,
+and is inconclusive if it reaches its step limit. The fault counts also include workload events, such as \`userServed\` and \`announced\`.`,
     units: "seeds",
     size: 3_000,
     batchSize: 50,
