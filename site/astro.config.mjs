@@ -5,6 +5,10 @@ import { defineConfig, passthroughImageService } from "astro/config";
 
 /** Where the site will be hosted, such as https://example.org/d-engine/. */
 const url = URL.parse(process.env.SITE_URL ?? "");
+const base = url?.pathname.replace(/\/$/, "") ?? "";
+
+/** Starlight has no option to replace the module that runs a search. */
+const imports = { [`${base}/pagefind/pagefind.js`]: `${base}/search.js` };
 
 export default defineConfig({
   site: url?.origin,
@@ -18,7 +22,8 @@ export default defineConfig({
       logo: { src: "./public/favicon.svg" },
       sidebar: JSON.parse(readFileSync("src/content/sidebar.json", "utf8")),
       customCss: ["@fontsource-variable/inter", "@fontsource-variable/jetbrains-mono", "./src/theme.css"],
-      components: { Search: "./src/components/search.astro", SocialIcons: "./src/components/header-links.astro" },
+      components: { SocialIcons: "./src/components/header-links.astro" },
+      head: [{ tag: "script", attrs: { type: "importmap" }, content: JSON.stringify({ imports }) }],
       // The default ranking favors long pages.
       pagefind: { ranking: { pageLength: 0.5, termFrequency: 0.8, termSaturation: 1.4, termSimilarity: 2 } },
       expressiveCode: {

@@ -119,7 +119,8 @@ function summaryOf(file) {
 }
 
 rmSync("src/content", { recursive: true, force: true });
-for (const name of readdirSync("public")) if (name !== "favicon.svg") rmSync(`public/${name}`, { recursive: true });
+for (const name of readdirSync("public")) if (name !== "search.js") rmSync(`public/${name}`, { recursive: true });
+write("public/favicon.svg", readFileSync(path.join(root, "src/dashboard/ui/assets/icon.svg")));
 await bundlePlayground("public/playground");
 
 const pages = new Map();

@@ -25,6 +25,13 @@ const QUESTIONS: readonly (readonly [string, string, RegExp])[] = [
   ["backup to S3", "/guides/backups/", /s3:\/\//],
   ["What is the maximum value size?", "/operations/capacity/", /1\.5 MiB/],
   ["electionTimeoutMs default", "/reference/openoptions/", /Defaults to 1,000/],
+  ["Can I run only two replicas?", "/operations/capacity/", /cannot fail over/],
+  ["database space exceeded", "/operations/recovery/", /--quota-backend-bytes/],
+  ["Which ports to open in the firewall?", "/production/", /other members only/],
+  ["Is data encrypted at rest?", "/operations/tls/", /encrypted volume/],
+  // The pages that answer these two lack some of the words.
+  ["run a cron job only once across replicas", "/guides/jobs/", /\.schedule\(/],
+  ["migrate existing etcd cluster without downtime", "/migration/", /short downtime/],
 ];
 
 async function checkFiles(context: TestContext): Promise<void> {

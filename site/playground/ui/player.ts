@@ -84,7 +84,7 @@ export class Player {
     history.replaceState(null, "", formatLink({ ...this.link, atMs: this.frame?.timeMs, traceHash: this.frame?.traceHash }));
     try {
       await navigator.clipboard.writeText(location.href);
-      this.#notify("good", "Link copied. It replays this run up to the moment at which you copied it.");
+      this.#notify("good", "Link copied. It replays this run up to this moment, without any edits that you have not run.");
     } catch {
       this.#notify("warn", "The clipboard is not available. Copy the link from the address bar.");
     }
