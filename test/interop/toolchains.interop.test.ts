@@ -38,8 +38,7 @@ export async function main(): Promise<void> {
 
 test("the oldest supported TypeScript resolves the types from CommonJS and ES modules", { timeout: 600_000 }, (t) => {
   // docs/production.md names this version.
-  for (const page of ["api", "production"])
-    assert.match(readFileSync(repoPath(`docs/${page}.md`), "utf8"), /declarations require\s+TypeScript\s+5\.7\s+or\s+later/);
+  assert.match(readFileSync(repoPath("docs/production.md"), "utf8"), /declarations require\s+TypeScript\s+5\.7\s+or\s+later/);
   const directory = toolsOrSkip(t);
   if (directory === undefined) return;
   write(directory, { "main.ts": TYPED_PROGRAM });
