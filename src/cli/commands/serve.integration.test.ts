@@ -34,7 +34,7 @@ test(
     assert.ok(program.stderr.includes(`  data     ${data} (fsync latency `), program.stderr);
     assert.match(
       program.stderr,
-      /\(fsync latency [\d.]+ ms\)\n  clients  http:\/\/127\.0\.0\.1:\d+\ntry, in another terminal:\n/,
+      /\(fsync latency [\d.]+ ms\)\n  clients  http:\/\/127\.0\.0\.1:\d+\ndashboard: http:\S+\ntry, in another terminal:\n/,
     );
     assert.equal(program.stdout, "", "only results are written to standard output, and a server has none");
     const suggestions = /try, in another terminal:\n {2}(.*)\n {2}(.*)\n {2}(.*)\n/.exec(program.stderr)?.slice(1) ?? [];
