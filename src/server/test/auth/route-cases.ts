@@ -1,5 +1,6 @@
 /** At least one request for each HTTP route (http/routes.ts), with its required permissions. */
 import { request as httpRequest, type IncomingMessage } from "node:http";
+import { CALL_CONTENT_TYPE } from "../../../dashboard/protocol.ts";
 import { until } from "../../../host/test/until.ts";
 import type { HttpCall } from "../../http/http-call.ts";
 import { getServerRoutes } from "../../server-routes.ts";
@@ -25,6 +26,8 @@ const CASES: readonly (readonly [required: Expectation["required"], request: str
   ["write", `DELETE /kv/${KEY}`, reseed],
   ["write", "DELETE /kv/s/?prefix", reseed],
   ["root", "DELETE /kv/?prefix", reseed],
+  ["nothing", "GET /"],
+  ["read", "POST /?call=export", reveals],
   ["nothing", "POST /login"],
   ["nothing", "POST /logout"],
   ["nothing", "GET /metrics"],
@@ -36,16 +39,25 @@ const CASES: readonly (readonly [required: Expectation["required"], request: str
 
 /** At least one request for each route, as routesWithoutCase() verifies. */
 export const ROUTE_REQUESTS: readonly { readonly method: string; readonly path: string; readonly isOpen: boolean }[] = CASES.map(
-  ([required, request]) => ({ method: request.split(" ")[0]!, path: request.split(" ")[1]!, isOpen: required === "nothing" }),
+  ([required, request]) => ({
+    method: request.split(" ")[0]!,
+    path: request.split(" ")[1]!,
+    // Admission control goes by path, and the dashboard's page shares its path with calls that require a user.
+    isOpen: required === "nothing" && request !== "GET /",
+  }),
 );
 
 async function send(server: SeededServer, request: string, token: string | undefined): Promise<Reply> {
   const [method, path] = request.split(" ") as [string, string];
-  const headers = token === undefined ? {} : { authorization: token };
+  const isDashboardCall = path.startsWith("/?call=");
+  const headers = {
+    ...(token !== undefined && { authorization: token }),
+    ...(isDashboardCall && { "content-type": CALL_CONTENT_TYPE }),
+  };
   const response = await new Promise<IncomingMessage>((resolve, reject) => {
     httpRequest(`http://${server.address}${path}`, { method, headers, agent: false }, resolve)
       .on("error", reject)
-      .end(path === "/login" ? LOGIN : undefined);
+      .end(path === "/login" ? LOGIN : isDashboardCall ? JSON.stringify({ prefix: "s/" }) : undefined);
   });
   let received = response.rawHeaders.join("\n");
   response.on("data", (chunk: Buffer) => (received += chunk.toString())).on("error", () => {});
