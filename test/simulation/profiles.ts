@@ -195,7 +195,12 @@ export const RESTARTS: SwarmProfile = {
 };
 
 /** The wall clock of a single member keeps stepping, and there is no majority to outvote it. */
-export const CLOCK_STEPS: SwarmProfile = { ...RESTARTS, faults: { wallJump: 4, kill: 1 } };
+export const CLOCK_STEPS: SwarmProfile = {
+  ...RESTARTS,
+  faults: { wallJump: 4, kill: 1 },
+  // Several writes fall between any two steps.
+  workload: { ...CROWDED, clientsPerNode: 1, thinkMs: 100, timeoutMs: 5_000 },
+};
 
 /** A single member uses inline appends, and loses power or its process. */
 export const SINGLE_MEMBER: SwarmProfile = {
