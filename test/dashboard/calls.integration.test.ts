@@ -9,13 +9,19 @@ import { test } from "node:test";
 import { setImmediate } from "node:timers/promises";
 import { dashboard, type DashboardGrant } from "d-engine/dashboard";
 import { temporaryDirectory } from "../../src/cli/test/processes.ts";
-import { DASHBOARD_BODY_BYTES_MAX, DASHBOARD_PAGE_ROWS, DASHBOARD_USER_CALLS_MAX } from "../../src/dashboard/limits.ts";
+import {
+  DASHBOARD_BODY_BYTES_MAX,
+  DASHBOARD_BULK_CALLS_MAX,
+  DASHBOARD_PAGE_ROWS,
+  DASHBOARD_USER_CALLS_MAX,
+} from "../../src/dashboard/limits.ts";
 import {
   CALL_CONTENT_TYPE,
   type DashboardCalls,
   type DashboardReads,
   type DashboardWrites,
 } from "../../src/dashboard/protocol.ts";
+import { freePorts } from "../../src/host/node-free-ports.ts";
 import { until } from "../../src/host/test/until.ts";
 import { fetchAuthToken, startWithUsers } from "../../src/server/test/http-users.ts";
 import { startServed } from "../../src/server/test/wire.ts";
@@ -225,6 +231,28 @@ test("malformed parameters get a typed error, and stalled calls do not lock othe
   await call(url, "session", {}, { from: "bob" });
   for (const each of stalled) each.destroy();
   await until(async () => (await post(url, "session")).status === 200);
+});
+
+test("bulk calls beyond the limit wait for their turn, and do not delay other calls", async (context) => {
+  const [first, second] = await freePorts(2);
+  const bootstrap = { n1: `127.0.0.1:${first}`, n2: `127.0.0.1:${second}` };
+  const openMember = (name: keyof typeof bootstrap): ReturnType<typeof openMemoryEngine> =>
+    openMemoryEngine(context, { name, peer: { listen: bootstrap[name] }, bootstrap, timeoutMs: 60_000 });
+  // Until the second member starts, only a call with invalid parameters can finish.
+  const handler = dashboard(await openMember("n1"));
+  let received = 0;
+  const url = await listen(context, (incoming, response) => {
+    incoming.on("end", () => received++);
+    handler(incoming, response);
+  });
+  const running = Array.from({ length: DASHBOARD_BULK_CALLS_MAX }, () => call(url, "export", { prefix: "" }));
+  await until(() => received === DASHBOARD_BULK_CALLS_MAX);
+  const queued = post(url, "export");
+  await until(() => received > DASHBOARD_BULK_CALLS_MAX);
+  assert.equal(await Promise.race([queued, post(url, "get").then(({ status }) => status)]), 400);
+  await openMember("n2");
+  await Promise.all(running);
+  assert.equal((await queued).status, 400);
 });
 
 test("a body that the application has stopped reading gets a typed error", async (context) => {
