@@ -1,7 +1,7 @@
 /**
  * Runs etcd's robustness framework against three processes. Each round starts a cluster, runs one of
- * the framework's workloads through one fault, and validates linearizability, the watch guarantees
- * and reads of past revisions. ETCD_ROBUSTNESS names the program built from driver/.
+ * the framework's workloads through one fault, and validates linearizability, the watch guarantees,
+ * reads of past revisions and the members' hashes. ETCD_ROBUSTNESS names the program built from driver/.
  *
  * D_ENGINE_ROBUSTNESS_ROUNDS sets the number of rounds. 44 cover every workload with every fault.
  * D_ENGINE_ROBUSTNESS_FROM sets the first round.
@@ -10,6 +10,7 @@ import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { CliProcess, temporaryDirectory } from "../../../src/cli/test/processes.ts";
+import { startServed } from "../../../src/server/test/wire.ts";
 import { SimRandom } from "../../../src/testing/simulated/sim-random.ts";
 import { Nemesis } from "../../chaos/nemesis.ts";
 import type { MembershipReport } from "../../chaos/member-protocol.ts";
@@ -122,6 +123,15 @@ async function runRound(context: TestContext, round: number, workload: string, f
   return outcome;
 }
 
+/** The mutant for the hash check: two servers with different data at the same revision. */
+async function assertDivergenceDetected(context: TestContext): Promise<void> {
+  const servers = [await startServed(context), await startServed(context)];
+  for (const { engine, address } of servers) await engine.put("key", address);
+  const driver = new CliProcess(context, ["-hashes", ...servers.map(({ address }) => address)], { command: [DRIVER!] });
+  assert.equal(await driver.exited, 1);
+  assert.match(driver.stderr, /hash mismatch/);
+}
+
 const skip = DRIVER === undefined && "ETCD_ROBUSTNESS is not set";
 for (let round = Number(FROM) - 1; round < Number(FROM) - 1 + Number(ROUNDS); round++) {
   const [workload, fault] = [WORKLOADS[round % WORKLOADS.length]!, FAULTS[round % FAULTS.length]!];
@@ -129,6 +139,7 @@ for (let round = Number(FROM) - 1; round < Number(FROM) - 1 + Number(ROUNDS); ro
   void test(title, { skip, timeout: 600_000 }, async (context) => {
     const { mutants } = await runRound(context, round, workload, fault);
     if (round > 0) return;
+    await assertDivergenceDetected(context);
     for (const [name, [check, reason]] of Object.entries(MUTANTS)) {
       assert.match(mutants[name]![check], reason, name);
       context.diagnostic(JSON.stringify({ name, counts: { "doctored histories rejected": 1 } }));

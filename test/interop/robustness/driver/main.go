@@ -1,12 +1,13 @@
 // Runs one round of etcd's robustness framework against a cluster that the caller starts and breaks.
 //
 //	driver -traffic NAME [-mutants] ENDPOINT...
+//	driver -hashes ENDPOINT...
 //
 // The caller and the driver alternate, one line at a time:
 //
 //	stdout  "running"    the clients have started
 //	stdin   any line     the fault is over
-//	stdout  "recorded"   the clients have stopped, and every member has delivered the last revision
+//	stdout  "recorded"   the clients have stopped, and every member has delivered the last revision and has the same hash
 //	stdin   JSON         the persisted requests, as []model.EtcdRequest
 //	stdout  "outcome"    followed by the results, as JSON
 package main
@@ -70,7 +71,12 @@ type outcome struct {
 func main() {
 	name := flag.String("traffic", "", "the name of a workload")
 	withMutants := flag.Bool("mutants", false, "also validate doctored copies of the history")
+	onlyHashes := flag.Bool("hashes", false, "only compare the hashes of the endpoints")
 	flag.Parse()
+	if *onlyHashes {
+		check(compareHashes(flag.Args()))
+		return
+	}
 	workload, ok := workloads[*name]
 	if !ok {
 		log.Fatalf("unknown traffic %q", *name)
@@ -86,6 +92,7 @@ func main() {
 		fmt.Println("running")
 		must(input.ReadString('\n'))
 	})
+	check(compareHashes(flag.Args()))
 	fmt.Println("recorded")
 	var persisted []model.EtcdRequest
 	check(json.NewDecoder(input).Decode(&persisted))

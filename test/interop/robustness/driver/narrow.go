@@ -28,14 +28,14 @@ func narrowIntervals(reports []report.ClientReport) {
 	}
 	revisions := slices.Sorted(maps.Keys(byRevision))
 	// An operation whose interval would become empty is a violation. It stays as it is, for the check to find.
-	var lastInboundDial int64
+	var lastCall int64
 	for _, revision := range revisions {
-		earliest := lastInboundDial + 1
+		earliest := lastCall + 1
 		for _, operation := range byRevision[revision] {
 			if earliest < operation.Return {
 				operation.Call = max(operation.Call, earliest)
 			}
-			lastInboundDial = max(lastInboundDial, operation.Call)
+			lastCall = max(lastInboundDial, operation.Call)
 		}
 	}
 	var firstReturn int64 = math.MaxInt64
