@@ -35,7 +35,7 @@ func narrowIntervals(reports []report.ClientReport) {
 			if earliest < operation.Return {
 				operation.Call = max(operation.Call, earliest)
 			}
-			lastCall = max(lastInboundDial, operation.Call)
+			lastCall = max(lastCall, operation.Call)
 		}
 	}
 	var firstReturn int64 = math.MaxInt64
