@@ -28,6 +28,7 @@ etcdutl     go
 go-clients  go      $peer_sources/go
 grpc-go     go      $peer_sources/grpc-go
 python      python3
+py-suites   python3
 java        mvn     $peer_sources/java
 h2spec      go
 etcd-3.6    go
@@ -189,6 +190,22 @@ install_python() {
   venv/bin/pip install --no-compile --target patroni 'patroni[etcd3,psycopg3]==4.1.5'
   provide "RPC_PYTHON=$PWD/venv/bin/python" "ETCD_PYTHON=$PWD/venv/bin/python"
   provide "ETCD_PYTHON_GATEWAY=$PWD/etcd3-py" "ETCD_PYTHON_PATRONI=$PWD/patroni"
+}
+
+# Unpacks a library's source distribution, which has its tests, and installs it with the remaining arguments.
+python_suite() {
+  local name=${1%==*}
+  python3 -m venv "$name/venv"
+  "$name/venv/bin/pip" download --no-deps --no-binary "$name" "$1"
+  tar --extract --file "${1/==/-}.tar.gz" --directory "$name" --strip-components 1
+  "$name/venv/bin/pip" install --no-compile pytest==9.0.3 "$@"
+}
+
+install_py-suites() {
+  python_suite aetcd==1.0.0 pytest-asyncio==1.3.0 pytest-mock==3.15.1
+  python_suite etcd3==0.12.0 'protobuf<3.21' tenacity==6.1.0 hypothesis==6.112.0 mock==5.1.0
+  python_suite etcd3gw==2.8.0 oslotest==5.0.0
+  provide "ETCD_PYTHON_SUITES=$PWD"
 }
 
 install_java() {

@@ -67,21 +67,28 @@ for (const [packageName, pattern] of Object.entries(TEST_PATTERNS)) {
     const tests = new CliProcess(context, flags, { command: [program], cwd });
     const code = await tests.exited;
     const testsWithResult = (result: string): string[] => tests.stdout.match(new RegExp(`(?<=^--- ${result}: )\\S+`, "gm")) ?? [];
-    const [passed, failed] = [testsWithResult("PASS"), testsWithResult("FAIL")];
+    // Go reports a test as passed even if all of its subtests were skipped.
+    const hasSubtest = (name: string, result: string): boolean => tests.stdout.includes(`--- ${result}: ${name}/`);
+    const vacuous = testsWithResult("PASS").filter((name) => hasSubtest(name, "SKIP") && !hasSubtest(name, "PASS"));
+    const [passed, failed] = [testsWithResult("PASS").filter((name) => !vacuous.includes(name)), testsWithResult("FAIL")];
     const partial = passed.filter((name) => known.some((each) => each.startsWith(`^${name}$/`)));
     const counts = {
-      tests: selected.length,
       passed: passed.length - partial.length,
       "passed without their known failing subtests": partial.length,
       "known failures, not run": selected.filter((name) => known.some((each) => new RegExp(each).test(name))).length,
-      "skipped by the suite": testsWithResult("SKIP").length,
+      "skipped by the suite": testsWithResult("SKIP").length + vacuous.length,
       failed: failed.length,
     };
-    context.diagnostic(JSON.stringify({ counts }));
+    context.diagnostic(JSON.stringify({ counts: { tests: selected.length, ...counts } }));
     assert.deepEqual(
       [code, failed],
       [0, []],
       `exit status ${code}, failed: ${failed.join(", ")}\n${tests.stdout.slice(-20_000)}`,
+    );
+    assert.equal(
+      Object.values(counts).reduce((sum, count) => sum + count),
+      selected.length,
+      "a test has no result",
     );
     // A pattern may match tests of only one package.
     if (PATTERN === undefined) assert.notEqual(passed.length, 0);

@@ -1,4 +1,4 @@
-/** Runs one batch with the test runner or the simulator's CLI. A batch that the deadline interrupts has no outcome. */
+/** Runs one batch with the test runner or the simulator's CLI. An interrupted batch has an outcome only if it has failed. */
 import { execFile } from "node:child_process";
 import { tmpdir } from "node:os";
 import { pathToFileURL } from "node:url";
@@ -77,19 +77,20 @@ export async function runSeeds(from: number, seeds: number, { deadlineMs }: Batc
   const args = [compiledPath("test/simulation/cli.ts"), "--all", "--json", `--from=${from}`, `--seeds=${seeds}`];
   const remainingMs = Math.max(1, Math.ceil(deadlineMs - performance.now()));
   const timeout = Math.min(seeds * SEED_MS_MAX, remainingMs);
-  const { stdout, isKilled } = await new Promise<{ stdout: string; isKilled: boolean }>((resolve) => {
+  const { stdout, stderr, isKilled } = await new Promise<{ stdout: string; stderr: string; isKilled: boolean }>((resolve) => {
     const kill = (): void => void child.kill();
-    const child = execFile(process.execPath, args, { timeout, maxBuffer: 64 << 20 }, (error, output, stderr) => {
+    const child = execFile(process.execPath, args, { timeout, maxBuffer: 64 << 20 }, (error, output, errors) => {
       process.off("exit", kill);
-      process.stderr.write(stderr);
-      resolve({ stdout: output, isKilled: error?.killed === true });
+      process.stderr.write(errors);
+      resolve({ stdout: output, stderr: errors, isKilled: error?.killed === true });
     });
     process.on("exit", kill);
   });
   const json = /^\{.*\}$/m.exec(stdout)?.[0];
   if (json === undefined) {
-    if (isKilled && timeout === remainingMs) return undefined;
-    return { counts: {}, faults: {}, failures: [`the simulator ${isKilled ? "hung" : "crashed"}`], skipped: [] };
+    const failures = [...(stderr.match(/^seed \d+ failed/gm) ?? [])];
+    if (!isKilled || timeout < remainingMs) failures.push(`the simulator ${isKilled ? "hung" : "crashed"}`);
+    return failures.length === 0 ? undefined : { counts: {}, faults: {}, failures, skipped: ["the rest of the batch"] };
   }
   const totals = JSON.parse(json) as Pick<Outcome, "faults" | "failures"> &
     Record<"seeds" | "inconclusive" | "operations" | "simulatedMs", number>;

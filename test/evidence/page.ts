@@ -64,7 +64,8 @@ export function renderPage(results: Results): string {
   const bugs = TRACK_RECORD.map(({ bug, foundBy = "Not recorded", file, test }) => [bug, foundBy, `${code(file)}: ${test}`]);
   return `# Evidence of correctness
 
-\`npm run evidence\` runs a correctness campaign against the [guarantees](guarantees.md), and generates this page. Each run is listed with its
+\`npm run evidence -- --reset\` runs a correctness campaign against the [guarantees](guarantees.md), and generates this page.
+Without \`--reset\`, it resumes an interrupted campaign. Each run is listed with its
 commit, its versions and the command that repeats it. We ran these tests ourselves; no third party has audited d-engine.
 
 ${table(["Part", "Status", "Totals"], summary)}

@@ -33,7 +33,9 @@ const pinned = (file: string, name: string): string =>
 const issueLink = (issue: number): string => `[#${issue}](https://github.com/etcd-io/etcd/issues/${issue})`;
 /** Returns a shell command that runs `command` for each value of `$i`. */
 const forEach = (first: number, count: number, command: string): string =>
-  count === 1 ? command.replace("$i", String(first)) : `for i in $(seq ${first} ${first + count - 1}); do ${command}; done`;
+  count === 1
+    ? command.replace("$i", String(first))
+    : `for i in $(seq ${first} ${first + count - 1}); do ${command} || break; done`;
 
 function pythonVersions(): readonly string[] {
   const directory = repoPath(".peers/python");
@@ -101,8 +103,17 @@ first write within 100 ms, which a busy machine can miss. \`TestWatch/WatchFromZ
     ...testFiles(["serve.kubernetes.interop"]),
   },
   {
+    name: "libraries",
+    title: "Client libraries' own tests",
+    description: `The integration tests of three Python libraries run against three members: aetcd and etcd3 over gRPC, and etcd3gw over the JSON gateway.
+[The compatibility page](compatibility.md#client-libraries-own-tests) gives the reason for each failure, and any other failure fails the run.`,
+    peers: ["etcd-3.4", "py-suites"],
+    versions: () => ["aetcd", "etcd3", "etcd3gw"].map((name) => `${name} ${pinned("scripts/install-peers.sh", `${name}==`)}`),
+    ...testFiles(["client-suites.interop"]),
+  },
+  {
     name: "clients",
-    title: "Client libraries",
+    title: "Programs that use client libraries",
     description: `These tests drive client libraries for Node.js, Go, Python, Java and Rust, and Patroni. They are our own programs, not the libraries'
 test suites. Their control runs against a real etcd are not counted.`,
     peers: ["etcd-3.4", "go-clients", "python", "java", "rust"],
@@ -122,8 +133,12 @@ test suites. Their control runs against a real etcd are not counted.`,
     name: "robustness",
     title: "etcd's robustness suite",
     description: `Each round runs one of the suite's workloads against three processes, while our harness injects one fault. A round passes only if all of
-the suite's validators succeed: linearizability, the watch guarantees, and reads of past revisions. A validator that times out fails the round.
-These clusters keep their whole log, because the validators need it. The first round also checks doctored histories.`,
+the suite's validators succeed: linearizability, the watch guarantees, reads of past revisions, and equal hashes on all members.
+A validator that times out fails the round. The first round also checks doctored histories and diverged servers.
+
+The setup differs from etcd's. Every round uses the medium load profile, of up to 200 requests per second, with a request timeout of 5 s instead of
+200 ms. It requires 60 revisions before and after the fault instead of a minimum throughput. The clusters keep their whole log, from which one member
+supplies the persisted requests. To shorten the search, failed writes are first resolved against that log, and each operation's interval is narrowed to what its revision implies.`,
     units: "rounds",
     size: 200,
     peers: ["robustness"],

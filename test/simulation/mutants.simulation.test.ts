@@ -17,6 +17,8 @@ async function findFailure(
     try {
       await simulate({ seed, profile });
     } catch (error) {
+      // These usually mean that the mutant refers to code that has since been renamed.
+      if (error instanceof Error && /is not (?:defined|a function)|Cannot read properties/.test(error.message)) throw error;
       return `seed ${seed}: ${String(error).split("\n", 1)[0]}`;
     }
   }

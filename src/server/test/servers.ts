@@ -14,6 +14,8 @@ import type { CleanupScope } from "./wire.ts";
 export type StopSignal = "SIGTERM" | "SIGKILL";
 
 export interface ServersOptions {
+  /** Names the members, which are numbered from 0. Default: n1, n2 and so on. */
+  readonly nameOf?: (member: number) => string;
   /** Returns extra flags for the named member. Default: short timeouts, for a quick election. */
   readonly flags?: (name: string) => readonly string[];
   /** Returns the environment variables of the named member, if the program is "ours". */
@@ -47,14 +49,15 @@ export class Servers {
    */
   static async start(context: CleanupScope, program: string, count: number, options: ServersOptions = {}): Promise<Servers> {
     const { flags = () => ["--heartbeat-interval", "50", "--election-timeout", "500"], tls, prepare } = options;
+    const { nameOf = (member) => `n${member + 1}` } = options;
     const parent = mkdtempSync(options.directoryPrefix ?? path.join(tmpdir(), "servers-"));
     const addresses = (await freePorts(count * 2)).map((port) => `127.0.0.1:${port}`);
     const peers = addresses.splice(count).map((address) => `${tls?.includes("members") ? "https" : "http"}://${address}`);
     const clients = addresses.map((address) => `${tls?.includes("clients") ? "https" : "http"}://${address}`);
-    const cluster = peers.map((peer, i) => `n${i + 1}=${peer}`).join(",");
-    const directories = addresses.map((_, i) => path.join(parent, `n${i + 1}`));
+    const cluster = peers.map((peer, i) => `${nameOf(i)}=${peer}`).join(",");
+    const directories = addresses.map((_, i) => path.join(parent, nameOf(i)));
     const servers = new Servers(addresses, directories, (i) => {
-      const [name, client, peer] = [`n${i + 1}`, clients[i]!, peers[i]!];
+      const [name, client, peer] = [nameOf(i), clients[i]!, peers[i]!];
       const args = [
         "--name",
         name,

@@ -38,7 +38,7 @@ function atEachCrashPoint(
     let point = 0;
     const attempt = (cluster: ScenarioCluster): Promise<boolean> => scenario(cluster, point);
     while (await new ScenarioCluster(nodes).run(attempt)) assert.ok(++point < CRASH_POINTS_MAX);
-    assert.ok(point > 0, "no crash was injected");
+    if (point === 0) throw new Error("no crash was injected");
   };
 }
 
