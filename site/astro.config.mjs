@@ -10,6 +10,11 @@ const base = url?.pathname.replace(/\/$/, "") ?? "";
 /** Starlight has no option to replace the module that runs a search. */
 const imports = { [`${base}/pagefind/pagefind.js`]: `${base}/search.js` };
 
+/** The copy button of a terminal transcript takes only the commands. Expressive Code separates its lines with DEL. */
+const COPY_COMMANDS = String.raw`
+for (const { dataset } of document.querySelectorAll('pre[data-language="console"] ~ .copy button'))
+  dataset.code = dataset.code.match(/(?<=(?:^|\x7f)\$ )[^\x7f]+/g).join("\x7f");`;
+
 export default defineConfig({
   site: url?.origin,
   base: url?.pathname,
@@ -23,7 +28,10 @@ export default defineConfig({
       sidebar: JSON.parse(readFileSync("src/content/sidebar.json", "utf8")),
       customCss: ["@fontsource-variable/inter", "@fontsource-variable/jetbrains-mono", "./src/theme.css"],
       components: { SocialIcons: "./src/components/header-links.astro" },
-      head: [{ tag: "script", attrs: { type: "importmap" }, content: JSON.stringify({ imports }) }],
+      head: [
+        { tag: "script", attrs: { type: "importmap" }, content: JSON.stringify({ imports }) },
+        { tag: "script", attrs: { type: "module" }, content: COPY_COMMANDS },
+      ],
       // The default ranking favors long pages.
       pagefind: { ranking: { pageLength: 0.5, termFrequency: 0.8, termSaturation: 1.4, termSimilarity: 2 } },
       expressiveCode: {

@@ -19,7 +19,7 @@ const CITATIONS = /^Tests:\n\n((?:\* `.*\n)+)/gm;
 const UNSEARCHED = /^(?:decisions\/|changelog$)/;
 
 /** These pages rank below the guides that cover the same subject. */
-const SECONDARY = /^(?:reference\/(?!client$)|formats$|guarantees$)/;
+const SECONDARY = /^(?:reference\/(?!client$)|evidence$|formats$|guarantees$)/;
 
 const slugOf = (file) =>
   file

@@ -60,14 +60,15 @@ cluster.heal();
       "At 17 s the leader crashes. Watch the votes, and the new term in the logs.",
       "Another node runs the second occurrence late. None is skipped, and none runs twice.",
     ],
-    program: `cluster.onStart(({ engine, log }) => {
+    program: `const startedAt = Date.now();
+cluster.onStart(({ engine, log }) => {
   const options = {
     cron: "*/10 * * * * *",
     ttlMs: 7_000,
     onSkipped: ({ reason }) => log("skipped:", reason),
   };
   engine.schedule("jobs/report", options, (run) => {
-    const due = run.scheduledAt.getUTCSeconds();
+    const due = (run.scheduledAt - startedAt) / 1_000;
     const lateMs = Date.now() - run.scheduledAt;
     log("ran the report for second %d, %d ms late", due, lateMs);
   });

@@ -17,12 +17,12 @@ const PYTHON_CLIENT = repoPath("test/interop/peers/python/client.py");
 /** Must match the number in the programs. */
 const ROUNDS = 10;
 const CONTENDERS = [
-  ...(go === undefined ? [] : [{ letter: "g", program: go, args: [] }]),
-  ...(classPath === undefined ? [] : [{ letter: "j", program: "java", args: ["-cp", classPath, "JetcdClient"] }]),
-  ...(python === undefined ? [] : [{ letter: "p", program: python, args: [PYTHON_CLIENT] }]),
+  { letter: "g", program: go!, args: [] },
+  { letter: "j", program: "java", args: ["-cp", classPath!, "JetcdClient"] },
+  { letter: "p", program: python!, args: [PYTHON_CLIENT] },
 ];
 const options = {
-  skip: CONTENDERS.length === 0 && "none of ETCD_GO_CLIENT, ETCD_JAVA_CLASS_PATH and ETCD_PYTHON is set",
+  skip: [go, classPath, python].includes(undefined) && "ETCD_GO_CLIENT, ETCD_JAVA_CLASS_PATH or ETCD_PYTHON is not set",
   timeout: 120_000,
 };
 

@@ -179,6 +179,14 @@ async function checkReproduction(context: TestContext, page: Page, { replay }: P
     await click(page, /^Remove crash n1/);
     await page.getByText((await replay("#at=4000")).traceHash).waitFor();
   });
+
+  await context.test("the page reports quorum loss", async () => {
+    await compare("#at=2000&faults=500.crash.n1_1000.cut.n2.n3");
+    await page.getByText("No quorum").waitFor();
+    await click(page, /^Remove crash n1/);
+    await page.getByText((await replay("#at=2000&faults=1000.cut.n2.n3")).traceHash).waitFor();
+    assert.equal(await page.getByText("No quorum").count(), 0);
+  });
 }
 
 async function checkSandbox(context: TestContext, page: Page, { url, strayRequests }: Playground): Promise<void> {

@@ -29,6 +29,10 @@ const QUESTIONS: readonly (readonly [string, string, RegExp])[] = [
   ["database space exceeded", "/operations/recovery/", /--quota-backend-bytes/],
   ["Which ports to open in the firewall?", "/production/", /other members only/],
   ["Is data encrypted at rest?", "/operations/tls/", /encrypted volume/],
+  ["lock holder crashes", "/guides/locks/", /10 seconds by default/],
+  ["replace dead node", "/operations/membership/", /ifWiped: "replace"/],
+  ["retry failed job with backoff", "/queues/", /retried with exponential/],
+  ["rate limit express", "/guides/express/", /keyGenerator/],
   // The pages that answer these two lack some of the words.
   ["run a cron job only once across replicas", "/guides/jobs/", /\.schedule\(/],
   ["migrate existing etcd cluster without downtime", "/migration/", /short downtime/],
@@ -126,6 +130,14 @@ test("the documentation site", { timeout: 1_100_000 }, async (context) => {
         problems.push(`external request: ${request.url()}`),
     );
     await checkSearch(inner, page);
+
+    await inner.test("copying a terminal transcript omits its prompt and output", async () => {
+      await page.context().grantPermissions(["clipboard-read", "clipboard-write"]);
+      await page.goto("/tutorial/");
+      await page.locator("figure", { hasText: "$ node app.mjs" }).getByRole("button").click();
+      await page.getByText("Copied!").waitFor();
+      assert.equal(await page.evaluate("navigator.clipboard.readText()"), "node app.mjs");
+    });
 
     await inner.test("the header leads to a running playground", async () => {
       await page.getByRole("banner").getByRole("link", { name: "Playground" }).click();

@@ -5,10 +5,10 @@ import { TRACK_RECORD } from "./track-record.ts";
 
 const number = (value: number): string => value.toLocaleString("en-US");
 const code = (text: string): string => `\`${text.replaceAll("`", "'")}\``;
-const list = (counts: Counts): string =>
+const list = (counts: Counts, separator = "; "): string =>
   Object.entries(counts)
     .map(([name, count]) => `${name}: ${number(count)}`)
-    .join("; ");
+    .join(separator);
 const current = (rows: readonly Row[]): readonly Row[] => rows.filter(({ isSuperseded }) => isSuperseded !== true);
 
 function table(header: readonly string[], rows: readonly (readonly string[])[]): string {
@@ -39,8 +39,11 @@ function renderRuns(part: Part, { firstSeed, rows }: PartResults): string {
     ...row.skipped.map((reason) => `  * **Skipped:** ${code(reason)}`),
     `  * ${code(part.command({ ...row, seed: firstSeed + row.from }))}`,
   ]);
-  const faults = list(sumCounts(current(rows).map((row) => row.faults)));
-  return [...runs, ...(faults === "" ? [] : ["", `Faults by kind. ${faults}.`])].join("\n");
+  const faults = Object.entries(sumCounts(current(rows).map((row) => row.faults)))
+    .filter(([name]) => part.faultLabels === undefined || name in part.faultLabels)
+    .toSorted(([, a], [, b]) => b - a)
+    .map(([name, count]) => [part.faultLabels?.[name] ?? name, number(count)]);
+  return [...runs, ...(faults.length === 0 ? [] : ["", table(["Fault", "Count"], faults)])].join("\n");
 }
 
 export function renderPage(results: Results): string {
@@ -50,7 +53,7 @@ export function renderPage(results: Results): string {
     return [
       `[${part.title}](#${anchor})`,
       describeStatus(part, rows),
-      list(sumCounts(current(rows).map(({ counts }) => counts))),
+      list(sumCounts(current(rows).map(({ counts }) => counts)), "<br>"),
     ];
   });
   const sections = PARTS.map((part) => {
@@ -61,12 +64,18 @@ export function renderPage(results: Results): string {
         : renderRuns(part, recorded!);
     return `## ${part.title}\n\n${part.description}\n\n${runs}`;
   });
-  const bugs = TRACK_RECORD.map(({ bug, foundBy = "Not recorded", file, test }) => [bug, foundBy, `${code(file)}: ${test}`]);
+  const bugs = TRACK_RECORD.map(({ bug, foundBy = "Not recorded", file, test }) => [
+    `**${bug}**<br>${code(file)}: ${test}`,
+    foundBy,
+  ]);
   return `# Evidence of correctness
 
 \`npm run evidence -- --reset\` runs a correctness campaign against the [guarantees](guarantees.md), and generates this page.
 Without \`--reset\`, it resumes an interrupted campaign. Each run is listed with its
 commit, its versions and the command that repeats it. We ran these tests ourselves; no third party has audited d-engine.
+
+The checkers are tested too. A *mutant* is a bug inserted into d-engine on purpose, and a *doctored history* is a recorded one that was edited to
+violate a guarantee. Both must be detected.
 
 ${table(["Part", "Status", "Totals"], summary)}
 
@@ -74,10 +83,10 @@ ${sections.join("\n\n")}
 
 ## Our own track record
 
-These bugs lost or misreported data, stalled a cluster, or weakened its security. All are fixed. \`npm run test:all -- FILE\` runs a regression test.
+These bugs lost or misreported data, stalled a cluster, exhausted its resources, or weakened its security. All are fixed. \`npm run test:all -- FILE\` runs a regression test.
 "Black-box testing" combined etcd's test suites, fault injection, hostile clients, cases from other systems' bug reports, and Kubernetes.
 The table does not distinguish between them.
 
-${table(["Bug", "Found by", "Regression test"], bugs)}
+${table(["Bug and regression test", "Found by"], bugs)}
 `;
 }

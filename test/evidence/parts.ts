@@ -4,6 +4,7 @@ import { OMITTED_ISSUES, SCENARIOS } from "../simulation/etcd-bugs/scenarios.ts"
 import { repoPath } from "../support/paths.ts";
 import { runSeeds, runTests, type BatchOptions } from "./batches.ts";
 import type { Outcome, Span } from "./results.ts";
+import { SIMULATOR_FAULTS } from "./simulator-faults.ts";
 
 /** `seed` is that of the first unit. */
 type SeededSpan = Span & { readonly seed: number };
@@ -20,6 +21,8 @@ export interface Part {
   /** Whether its batches use the same ports, and so must not overlap. */
   readonly isSerial?: boolean;
   readonly peers?: readonly string[];
+  /** Selects and names the fault counters. Default: all, as they were recorded. */
+  readonly faultLabels?: Readonly<Record<string, string>>;
   versions?(): readonly string[];
   command(span: SeededSpan): string;
   run(span: SeededSpan, options: BatchOptions): Promise<Outcome | undefined>;
@@ -63,7 +66,7 @@ export const PARTS: readonly Part[] = [
     name: "etcd-bugs",
     title: "Bugs from etcd's track record",
     description: `etcd lists its correctness bugs in \`tests/robustness/README.md\`. Each test recreates the situation of one on a simulated cluster,
-through the embedded API. It passes only if it also detects a mutant, which is a bug that is inserted into d-engine on purpose.
+through the embedded API. It passes only if it also detects a mutant.
 
 | etcd issue | Test |
 | --- | --- |
@@ -184,10 +187,11 @@ A seed reproduces the faults, but not the timing.`,
     title: "Fresh simulator seeds",
     description: `The [simulator](guides/testing.md) runs the shipped code in virtual time, so a seed reproduces a run exactly on the same commit. The first
 seed is drawn at random. Every history is checked for linearizability by its revisions. A second check searches for a valid order on each key,
-and is inconclusive if it reaches its step limit. The fault counts also include workload events, such as \`userServed\` and \`announced\`.`,
+and is inconclusive if it reaches its step limit.`,
     units: "seeds",
     size: 3_000,
     batchSize: 50,
+    faultLabels: SIMULATOR_FAULTS,
     command: ({ seed, count }) => `npm run sim -- --from ${seed} --seeds ${count} --all`,
     run: ({ seed, count }, options) => runSeeds(seed, count, options),
   },

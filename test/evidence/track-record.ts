@@ -127,6 +127,18 @@ export const TRACK_RECORD: readonly Bug[] = [
     test: "a member with a log does not fail even if impostors respond",
   },
   {
+    bug: "An update of a large value could report a write that had not happened.",
+    foundBy: BLACK_BOX,
+    file: "src/remote/connect.large-results.simulation.test.ts",
+    test: "a transaction whose values exceed the limit reports whether it has written",
+  },
+  {
+    bug: "A wiped member that had been rejected crashed on every start with `--if-wiped replace`.",
+    foundBy: BLACK_BOX,
+    file: "src/cli/commands/serve.corrections.integration.test.ts",
+    test: "a wiped member that was rejected rejoins",
+  },
+  {
     bug: "Continuous reads kept lost appends from being resent.",
     foundBy: "Simulator seed 7",
     file: "src/core/raft/raft.test.ts",
@@ -175,6 +187,7 @@ export const TRACK_RECORD: readonly Bug[] = [
   },
   {
     bug: "On a slow link, forwarded writes were resent until all timed out.",
+    foundBy: "A benchmark over slow links",
     file: "src/node/consensus/proposals.test.ts",
     test: "batches are resent once the leader reports them lost",
   },
@@ -182,5 +195,15 @@ export const TRACK_RECORD: readonly Bug[] = [
     bug: "On a network file system, a second host took the directory lock.",
     file: "src/storage/data-directory-lock.integration.test.ts",
     test: "the record of another host means that the directory is in use",
+  },
+  {
+    bug: "A follower with a full or hung disk made the leader's log grow without limit.",
+    file: "test/simulation/log-retention.simulation.test.ts",
+    test: "does not make the leader's log grow without bound",
+  },
+  {
+    bug: "A backup or a restore kept the whole stream in memory.",
+    file: "src/client/data/backup.integration.test.ts",
+    test: "neither a backup nor a restore retains the chunks",
   },
 ];

@@ -18,6 +18,12 @@ function along(from: string, to: string, fraction: number, size: number): { left
 
 const namesOf = (player: Player): readonly string[] => NODE_NAMES.slice(0, player.link.run.size);
 
+/** Returns whether some running node can reach a majority, including itself. */
+function hasQuorum({ nodes, cutLinks }: Frame): boolean {
+  const running = nodes.filter(({ status }) => !["down", "paused", "joining"].includes(status));
+  return running.some((a) => running.filter((b) => !cutLinks.includes(linkOf(a.name, b.name))).length > nodes.length / 2);
+}
+
 export function ClusterPanel({ player }: { player: Player }) {
   const { frame, isLive } = player;
   const names = namesOf(player);
@@ -29,6 +35,7 @@ export function ClusterPanel({ player }: { player: Player }) {
     <section>
       <header>
         <h2>Cluster</h2>
+        {frame !== undefined && !hasQuorum(frame) && <strong class="bad">No quorum</strong>}
         <button disabled={!isLive} onClick={() => player.inject("heal")}>
           Heal network
         </button>
@@ -135,7 +142,7 @@ export function NodesPanel({ player }: { player: Player }) {
           <i class="entry term-2" />
           Not known to be committed
         </span>
-        <span>Each entry shows its term</span>
+        <span>Number and color show the term</span>
       </footer>
     </section>
   );

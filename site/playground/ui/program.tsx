@@ -86,7 +86,7 @@ export function OutputPanel({ player }: { player: Player }) {
       )),
     [lines],
   );
-  const isPrepared = link.run.program === link.scenario.program;
+  const isPrepared = link.run.program === link.scenario.program && link.run.faults.length === 0;
   return (
     <section class="story">
       <header>
