@@ -175,6 +175,13 @@ export class ChaosMember {
     await this.start();
   }
 
+  /** Returns the member's state after the last fault. An injected disk error can surface after healDisk(), and then needs a restart. */
+  async pollRecovery(): Promise<string | undefined> {
+    const status = await this.pollStatus();
+    if (status?.failure !== undefined) await this.healDisk();
+    return status?.state;
+  }
+
   /** Makes the member leave the cluster if the others can do without it, then kills its process. */
   async leave(): Promise<void> {
     const { node } = this;

@@ -171,7 +171,7 @@ class ChaosRun {
       // A removal may have been applied even though its requester got no response.
       const isDecided = (state: string | undefined): boolean =>
         state === "ready" || (state === "removed" && member.isRemovalRequested);
-      await this.#waitFor(`${member.name} is ready`, async () => isDecided((await member.pollStatus())?.state));
+      await this.#waitFor(`${member.name} is ready`, async () => isDecided(await member.pollRecovery()));
       if (member.status?.state === "removed") await member.retire();
       else await this.#waitFor(`${member.name} accepts a write`, () => this.#write(member));
     }

@@ -1,0 +1,33 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { temporaryDirectory } from "../../src/cli/test/processes.ts";
+import { until } from "../../src/host/test/until.ts";
+import { ChaosMembers } from "./members.ts";
+import { ProxyNetwork } from "./proxy-network.ts";
+
+test("recovery restarts a member whose disk failure the nemesis did not see", { timeout: 120_000 }, async (context) => {
+  const names = ["n1", "n2"];
+  const violations: string[] = [];
+  context.after(() => members.close());
+  const members = new ChaosMembers({
+    directory: temporaryDirectory(context),
+    network: await ProxyNetwork.open(names),
+    names,
+    initialMembers: names,
+    log: () => {},
+    onNotification: () => {},
+    onViolation: (violation) => violations.push(violation),
+  });
+  await members.start();
+  const victim = members.all[0]!;
+  victim.injectDiskFault("failing", 0);
+  await until(async () => {
+    await fetch(`http://${victim.clientAddress}/kv/key`, { method: "PUT", body: "value" }).then(
+      (response) => response.text(),
+      String,
+    );
+    return (await victim.pollStatus())?.state === "failed";
+  });
+  await until(async () => (await victim.pollRecovery()) === "ready");
+  assert.deepEqual(violations, []);
+});
