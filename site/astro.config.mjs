@@ -15,6 +15,12 @@ const COPY_COMMANDS = String.raw`
 for (const { dataset } of document.querySelectorAll('pre[data-language="console"] ~ .copy button'))
   dataset.code = dataset.code.match(/(?<=(?:^|\x7f)\$ )[^\x7f]+/g).join("\x7f");`;
 
+/** Starlight loads its search box when the browser is idle, which on a busy machine can take over 30 seconds. */
+const LIMIT_IDLE_WAIT = `{
+  const request = window.requestIdleCallback;
+  if (request) window.requestIdleCallback = (callback, options) => request(callback, { timeout: 300, ...options });
+}`;
+
 export default defineConfig({
   site: url?.origin,
   base: url?.pathname,
@@ -31,6 +37,7 @@ export default defineConfig({
       head: [
         { tag: "script", attrs: { type: "importmap" }, content: JSON.stringify({ imports }) },
         { tag: "script", attrs: { type: "module" }, content: COPY_COMMANDS },
+        { tag: "script", content: LIMIT_IDLE_WAIT },
       ],
       // The default ranking favors long pages.
       pagefind: { ranking: { pageLength: 0.5, termFrequency: 0.8, termSaturation: 1.4, termSimilarity: 2 } },

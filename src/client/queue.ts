@@ -23,6 +23,7 @@ export interface JobPolicy {
   readonly priority?: number | undefined;
   /** How many times the handler may throw or time out before the job fails. Defaults to 3. */
   readonly attempts?: number | undefined;
+  /** The delay before each retry of a failed attempt. By default it starts at about a second, and doubles up to an hour. */
   readonly backoff?: Backoff | undefined;
   /** After this long, the attempt's signal aborts with TIMEOUT and the attempt fails. Unlimited by default. */
   readonly attemptTimeoutMs?: number | undefined;
