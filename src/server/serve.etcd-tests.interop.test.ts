@@ -80,10 +80,11 @@ for (const [packageName, pattern] of Object.entries(TEST_PATTERNS)) {
       failed: failed.length,
     };
     context.diagnostic(JSON.stringify({ counts: { tests: selected.length, ...counts } }));
+    const errors = tests.stdout.match(/Error Trace:[^]*?Test:.*/g) ?? [];
     assert.deepEqual(
       [code, failed],
       [0, []],
-      `exit status ${code}, failed: ${failed.join(", ")}\n${tests.stdout.slice(-20_000)}`,
+      `exit status ${code}, failed: ${failed.join(", ")}\n${errors.join("\n")}\n${tests.stdout.slice(-20_000)}`,
     );
     assert.equal(
       Object.values(counts).reduce((sum, count) => sum + count),

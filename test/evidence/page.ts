@@ -36,6 +36,7 @@ function renderRuns(part: Part, { firstSeed, rows }: PartResults): string {
     `* Commit ${code(row.commit)}, ${row.date}, ${number(row.seconds)} s. ${row.environment}.`,
     ...(Object.keys(row.counts).length > 0 ? [`  * ${list(row.counts)}`] : []),
     ...row.failures.map((failure) => `  * **Failed${row.isSuperseded === true ? ", and run again" : ""}:** ${code(failure)}`),
+    ...(row.diagnosis === undefined ? [] : [`  * Diagnosis: ${row.diagnosis}`]),
     ...row.skipped.map((reason) => `  * **Skipped:** ${code(reason)}`),
     `  * ${code(part.command({ ...row, seed: firstSeed + row.from }))}`,
   ]);

@@ -24,6 +24,8 @@ export interface Row extends Span, Outcome {
   readonly seconds: number;
   /** Whether these units were run again. The row stays, so that a retry cannot hide a failure. */
   readonly isSuperseded?: boolean;
+  /** The cause of the failures. This is the only field that is written by hand. */
+  readonly diagnosis?: string;
 }
 
 export interface PartResults {

@@ -127,7 +127,7 @@ export const TRACK_RECORD: readonly Bug[] = [
     test: "a member with a log does not fail even if impostors respond",
   },
   {
-    bug: "An update of a large value could report a write that had not happened.",
+    bug: "An update could report a write that had not happened.",
     foundBy: BLACK_BOX,
     file: "src/remote/connect.large-results.simulation.test.ts",
     test: "a transaction whose values exceed the limit reports whether it has written",
