@@ -468,6 +468,8 @@ export type FromNode =
       readonly count: number;
       readonly more: boolean;
       readonly revision: number;
+      /** The store's revision when the read began. Absent from the responses of etcd and version 0.2. */
+      readonly storeRevision?: number;
     }
   | { readonly kind: "members"; readonly call: CallId; readonly members: MembersState }
   | { readonly kind: "authUpdate"; readonly call: CallId; readonly update: AuthUpdate }

@@ -45,3 +45,23 @@ for (const megabytes of [0, 1, 20]) {
     }
   });
 }
+
+void test("a read of a past revision never reports a revision at which that was already compacted", async (context) => {
+  const { client, engine } = await startServed(context, {}, { timeoutMs: 60_000 });
+  // Counting these takes many slices, between which the compaction and the write are applied.
+  for (let batch = 0; batch < 50; batch++)
+    await Promise.all(Array.from({ length: 1_000 }, (_, i) => engine.put(`a/${batch}/${i}`, "")));
+  for (let served = 0, round = 0; served < 10; round++) {
+    assert.ok(round < 1_000, "the compaction always came first");
+    const { revision } = await engine.put("a/0", "");
+    const [read] = await Promise.allSettled([
+      client.call(KV, "Range", { ...ALL, revision: revision - 1, limit: 1 }),
+      client.call(KV, "Compact", { revision }).then(() => engine.put("a/0", "")),
+    ]);
+    if (read.status === "rejected") assert.match(String(read.reason), /compacted/);
+    else {
+      assert.equal(read.value.header!.revision, revision);
+      served++;
+    }
+  }
+});

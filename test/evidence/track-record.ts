@@ -139,6 +139,12 @@ export const TRACK_RECORD: readonly Bug[] = [
     test: "a wiped member that was rejected rejoins",
   },
   {
+    bug: "A read of a past revision reported a header revision at which that revision was already compacted.",
+    foundBy: "etcd's robustness suite",
+    file: "src/server/serve.list-revision.integration.test.ts",
+    test: "a read of a past revision never reports",
+  },
+  {
     bug: "Continuous reads kept lost appends from being resent.",
     foundBy: "Simulator seed 7",
     file: "src/core/raft/raft.test.ts",

@@ -37,6 +37,8 @@ interface QueuedRead {
   readonly deadline: number;
   /** Undefined until the first slice, so that a queued range holds no memory. */
   reader: RangeReader | ReadOnlyTxn | SurveyReader | undefined;
+  /** The store's revision when the reader was created, which is the read's linearization point. */
+  storeRevision: number;
 }
 
 export class RangeReads {
@@ -103,7 +105,7 @@ export class RangeReads {
     if (call.kind === "range") this.#scanPins.touch(call.pinned, now);
     const deadline = now + call.timeoutMs;
     this.#expireAt = Math.min(this.#expireAt, deadline);
-    this.#queue.push({ call, deadline, reader: undefined });
+    this.#queue.push({ call, deadline, reader: undefined, storeRevision: 0 });
   }
 
   /** Reads for about one iteration's budget. Returns whether more can be done immediately. */
@@ -125,10 +127,13 @@ export class RangeReads {
         this.#servePointReads(queued.call);
         continue;
       }
-      queued.reader ??= this.#createReader(queued.call);
+      if (queued.reader === undefined) {
+        queued.reader = this.#createReader(queued.call);
+        queued.storeRevision = this.#machine.revision;
+      }
       if (queued.reader !== undefined) {
         if (queued.reader.step(this.#sliceRecords))
-          this.#finish(queued.call, queued.reader, iterationDeadline - RANGE_ITERATION_MS_MAX);
+          this.#finish(queued.call, queued.reader, queued.storeRevision, iterationDeadline - RANGE_ITERATION_MS_MAX);
         else unfinished.push(queued);
       }
       remainingRecords -= this.#sliceRecords;
@@ -182,7 +187,12 @@ export class RangeReads {
     return undefined;
   }
 
-  #finish(call: RangeCall | TxnCall | SurveyCall, reader: RangeReader | ReadOnlyTxn | SurveyReader, now: number): void {
+  #finish(
+    call: RangeCall | TxnCall | SurveyCall,
+    reader: RangeReader | ReadOnlyTxn | SurveyReader,
+    storeRevision: number,
+    now: number,
+  ): void {
     const result = reader.result();
     if ("rejected" in result) {
       this.#fail(
@@ -213,7 +223,7 @@ export class RangeReads {
         return;
       }
     }
-    this.#post({ kind: "range", call: call.call, kvs, returned, count, more, revision });
+    this.#post({ kind: "range", call: call.call, kvs, returned, count, more, revision, storeRevision });
   }
 
   /** Aborts the oldest scan (pinned-history.ts), which ends with COMPACTED. */

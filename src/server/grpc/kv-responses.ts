@@ -230,6 +230,8 @@ export interface PackedRange {
   readonly count: number;
   readonly more: boolean;
   readonly revision: number;
+  /** The store's revision when the read began. Defaults to `revision`. */
+  readonly storeRevision?: number;
 }
 
 /** Encodes a RangeResponse, without a header if `headerEncoder` is undefined. */

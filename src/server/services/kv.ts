@@ -107,7 +107,7 @@ async function readRange(context: ServiceContext, request: RangeMessage, caller:
     const consistency = request.serializable ? "eventual" : "linearizable";
     const pages = await context.backend.range(toRangeRequest(request), consistency, BUFFERED_RANGE_BYTES_MAX, caller);
     if (!pages.isSinglePage) return await largeRangeResponse(context, request, pages);
-    const page = { ...pages.first, revision: headerRevision(context, request, pages.first) };
+    const page = { ...pages.first, revision: headerRevision(pages.first) };
     if (!isSortedAfterLimit(request)) return encodeRangeResponse(context.headerEncoder, page);
     const { kvs, more } = sortAfterLimit(request, unpackRange(page));
     return { header: context.header(page.revision), kvs, more: more || page.more, count: page.count };

@@ -50,7 +50,7 @@ interface PageEncoding {
  * sent or has failed.
  */
 export function largeRangeResponse(context: ServiceContext, request: RangeMessage, range: RangePages): Promise<LongMessage> {
-  const summary = { kvs: NO_KVS, returned: 0, count: range.first.count, revision: headerRevision(context, request, range.first) };
+  const summary = { kvs: NO_KVS, returned: 0, count: range.first.count, revision: headerRevision(range.first) };
   const encoding: PageEncoding = {
     head: (more) => encodeRangeResponse(context.headerEncoder, { ...summary, more }),
     fieldsBytes: ({ kvs, returned }) => packedBytes(kvs, returned),
@@ -151,12 +151,11 @@ function iterateChunks(
 }
 
 /**
- * Returns the revision for the header of a range response. That is the revision of its contents,
- * because clients list and then watch from the next one. Only a read of an explicit revision gets
- * the current one, as in etcd.
+ * Returns the revision for the header of a range response: the store's when the read began, as in etcd. A later one
+ * would make a client that lists and then watches miss events, and could postdate the compaction of what was read.
  */
-export function headerRevision(context: ServiceContext, request: RangeMessage, { revision }: PackedRange): number {
-  return request.revision > 0 ? Math.max(revision, context.backend.revision()) : revision;
+export function headerRevision({ revision, storeRevision = revision }: PackedRange): number {
+  return storeRevision;
 }
 
 /**
@@ -190,7 +189,7 @@ export async function rangeStream(
     const consistency = request.serializable ? "eventual" : "linearizable";
     range = await context.backend.range(toRangeRequest(request), consistency, RANGE_PAGE_INITIAL_BYTES, caller);
     const pages = isSortedAfterLimit(request) ? await sortedPages(request, range) : range;
-    const summary = { count: range.first.count, revision: headerRevision(context, request, range.first) };
+    const summary = { count: range.first.count, revision: headerRevision(range.first) };
     const encode = (page: PackedRange, isLast: boolean): Uint8Array =>
       isLast ? encodeLastStreamChunk(context.headerEncoder, { ...page, ...summary }) : encodeStreamChunk(page);
     for await (const chunk of pages.read(encode)) if (!call.send(chunk)) await call.writable();
