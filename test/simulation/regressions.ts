@@ -44,4 +44,5 @@ export const REGRESSIONS: readonly Regression[] = [
   { seed: 818_431_809, bug: "a member that had been paused reported a completed transfer to a former leader" },
   { seed: 239_746_597, bug: "the last write of a run went to an engine that was closing, and was retried forever" },
   { seed: 140_001_012, bug: "a follower kept rewriting the same snapshot, and so rejected every snapshot from its leader" },
+  { seed: 1_464_469_666, bug: "a follower acknowledged entries to a deposed leader after the next leader had replaced them" },
 ];
