@@ -1,6 +1,8 @@
 /** Tests calls between our client and server: what each side observes, and when. */
 import assert from "node:assert/strict";
-import { connect as connectHttp2 } from "node:http2";
+import { once } from "node:events";
+import { connect as connectHttp2, constants, createServer } from "node:http2";
+import type { AddressInfo } from "node:net";
 import { test } from "node:test";
 import type { CallContext, DuplexStream } from "./grpc/handler.ts";
 import { RpcError, GrpcStatus } from "./grpc/status.ts";
@@ -43,6 +45,26 @@ test("a deadline ends the call on both sides", async (context) => {
   // A call whose deadline has already passed is not sent.
   await assert.rejects(client.unary(Hang, EMPTY, { timeoutMs: 0 }), { code: GrpcStatus.DEADLINE_EXCEEDED });
   assert.equal(client.calls, 0);
+});
+
+test("a reset that arrives after the deadline, but before its timer, is DEADLINE_EXCEEDED", async (context) => {
+  const timeoutMs = 300;
+  const server = createServer().listen(0, "127.0.0.1");
+  context.after(() => server.close());
+  server.on("stream", (stream) => {
+    stream.on("error", () => {});
+    stream.respond({ "content-type": "application/grpc" }, { waitForTrailers: true });
+    stream.on("wantTrailers", () => stream.close(constants.NGHTTP2_CANCEL));
+    stream.end(new Uint8Array(5));
+  });
+  await once(server, "listening");
+  const client = startClient(context, (server.address() as AddressInfo).port);
+  // The deadline passes while the message that precedes the reset is decoded.
+  const decodeResponse = (bytes: Uint8Array): Uint8Array => {
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, timeoutMs);
+    return bytes;
+  };
+  await assert.rejects(client.unary({ ...Echo, decodeResponse }, EMPTY, { timeoutMs }), { code: GrpcStatus.DEADLINE_EXCEEDED });
 });
 
 test("aborting a signal cancels the call on both sides, with the signal's reason as the cause", async (context) => {

@@ -270,6 +270,8 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
   onReset(reset: StreamReset): void {
     if (this.#isSettled) return;
     this.#reader?.release();
+    // grpc-go resets the stream at the deadline, which can arrive before our own timer fires.
+    if (performance.now() >= this.deadlineAtMs) return this.onDeadline();
     if (reset.unprocessed && !this.#headersReceived && this.#hasOneRequest && this.#attempts < GRPC_CALL_ATTEMPTS_MAX) {
       this.#stream = undefined;
       this.#owner.sendMemory.forceReserve(this.#bufferedBytes);
