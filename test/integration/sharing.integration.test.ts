@@ -397,7 +397,7 @@ test("the node serves the messages of version 0.3.0, and survives those that it 
   const request = { interval, limit: 0, order: "ascending", sortBy: "key", keysOnly: false, countOnly: false };
   const range = { kind: "range", request, bytesMax: 0, pin: false, pinned: 0, ...fresh };
   const { kvs: _, ...page } = await client.request({ ...range, call: ++call }, "range");
-  assert.deepEqual(page, { kind: "range", call, returned: 1, count: 1, more: false, revision: 2 });
+  assert.deepEqual(page, { kind: "range", call, returned: 1, count: 1, more: false, revision: 2, storeRevision: 2 });
   const watch = { kind: "watch", interval, fromRevision: 1, initial: false, prevKv: false, onGap: "throw", progressMs: 0 };
   const update = await client.request({ ...watch, call: ++call, creditBytes: 1_000 }, "watchUpdate");
   assert.deepEqual(

@@ -102,7 +102,7 @@ test("a member's responses have the documented fields and expose no member secre
   for (const [request, fields] of [
     [write((batch) => batch.put(KEY, KEY)), "written: call kind results"],
     [{ read: READ }, "read: call kind omitted results"],
-    [{ range: { txn: txnOf(RANGE) } }, "range: call count kind kvs more returned revision"],
+    [{ range: { txn: txnOf(RANGE) } }, "range: call count kind kvs more returned revision storeRevision"],
     [{ leases: true }, "leases: call count idHigh idLow kind"],
     [{ hash: 0 }, "hash: call compactRevision hash kind revision"],
     [{}, "failed: call error kind"],
