@@ -10,7 +10,7 @@
 import assert from "node:assert/strict";
 import { mkdirSync, writeFileSync } from "node:fs";
 import { request, type IncomingMessage } from "node:http";
-import { test, type TestContext } from "node:test";
+import { test } from "node:test";
 import { Engine } from "../index.ts";
 import { serve } from "../server/index.ts";
 import { startServed } from "../server/test/wire.ts";
@@ -19,8 +19,8 @@ import { configCheck } from "./commands/config.ts";
 import { loadConfig } from "./config/load-config.ts";
 import { buildNodeConfig } from "./config/node-config.ts";
 import { EXIT } from "./exit.ts";
-import { temporaryDirectory } from "./test/processes.ts";
 import { run, type CliResult } from "./test/run-cli.ts";
+import { temporaryDirectory } from "../../test/support/temporary-directory.ts";
 
 /** A mistake, its message, and the remedies. A remedy that starts with "+" is appended to the mistake. */
 type Case = readonly [mistake: string, advice: RegExp, ...remedies: string[]];
@@ -43,14 +43,14 @@ async function followAdvice(cases: readonly Case[], execute: (line: string) => P
 }
 
 /** Returns a directory with the certificates of the member n1 and the client app. */
-async function withCertificates(context: TestContext): Promise<string> {
-  const directory = temporaryDirectory(context);
+async function withCertificates(): Promise<string> {
+  const directory = temporaryDirectory();
   assert.equal((await run(["certs", "create", "n1=127.0.0.1", "app", "--dir", directory])).code, EXIT.ok);
   return directory;
 }
 
-test("the advice about settings leads to a valid configuration", async (context) => {
-  const directory = await withCertificates(context);
+test("the advice about settings leads to a valid configuration", async () => {
+  const directory = await withCertificates();
   writeFileSync(`${directory}/join.key`, "0123456789abcdef".repeat(4));
   mkdirSync(`${directory}/etcd/member/wal`, { recursive: true });
   const [cert, key, ca] = ["cert-file @/n1/cert.pem", "key-file @/n1/key.pem", "trusted-ca-file @/n1/ca.pem"];
@@ -181,7 +181,7 @@ test("locks finds a lock among many keys without a prefix", async (context) => {
 });
 
 test("the advice about TLS, endpoints and missing arguments leads to success", async (context) => {
-  const directory = await withCertificates(context);
+  const directory = await withCertificates();
   const [ca, cert, key] = ["ca", "cert", "key"].map((name) => `${directory}/n1/${name}.pem`) as [string, string, string];
   const engine = await Engine.open({ dataDir: `${directory}/data`, thread: "inline", unsafeNoFsync: true });
   context.after(() => engine.close());

@@ -8,9 +8,9 @@ import { once } from "node:events";
 import path from "node:path";
 import { test, type TestContext } from "node:test";
 import { EXIT } from "./exit.ts";
-import { temporaryDirectory } from "./test/processes.ts";
 import { run } from "./test/run-cli.ts";
 import { ROOT } from "../../test/support/paths.ts";
+import { temporaryDirectory } from "../../test/support/temporary-directory.ts";
 
 interface StartedServer {
   readonly pid: number;
@@ -21,7 +21,7 @@ interface StartedServer {
 
 /** Starts the command in its own process group, as terminals and supervisors do. */
 async function start(context: TestContext, command: string, args: readonly string[]): Promise<StartedServer> {
-  const directory = temporaryDirectory(context);
+  const directory = temporaryDirectory();
   const options = [
     "--data-dir",
     path.join(directory, "data"),

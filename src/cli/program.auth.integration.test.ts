@@ -8,10 +8,11 @@ import { Servers } from "../server/test/servers.ts";
 import { ETCDS } from "../server/test/wire.ts";
 import { EXIT } from "./exit.ts";
 import { Remote } from "./remote.ts";
-import { CliProcess, temporaryDirectory } from "./test/processes.ts";
+import { CliProcess } from "./test/processes.ts";
 import { createCliClient, QUICK_AUTH, startCommand } from "./test/cli-client.ts";
 import { run } from "./test/run-cli.ts";
 import { CLI } from "../../test/support/paths.ts";
+import { temporaryDirectory } from "../../test/support/temporary-directory.ts";
 
 const PROGRAMS = ["ours", ...ETCDS.filter(({ version }) => version === "3.7").map(({ program }) => program)];
 /** util-linux's `script` runs a program in a pseudoterminal. */
@@ -105,7 +106,7 @@ for (const program of PROGRAMS) {
       await alice.expectOutput("status", /keys +unknown \(permission denied\)/);
       await root.expectOutput("status", /keys +1\n/);
       await alice.expectOutput("endpoint status --cluster", /leader/);
-      await root.expectOutput(`snapshot save ${path.join(temporaryDirectory(context), "backup")}`, /saved .+ to /);
+      await root.expectOutput(`snapshot save ${path.join(temporaryDirectory(), "backup")}`, /saved .+ to /);
       assert.match((await alice.exec("check perf --seconds 1 --clients 2 --prefix app/perf/")).stdout, /; 0 failed\n$/);
     });
 

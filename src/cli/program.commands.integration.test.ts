@@ -10,8 +10,9 @@ import { Readable } from "node:stream";
 import { after, before, test, type TestContext } from "node:test";
 import { ListeningServer } from "../rpc/test/listening-server.ts";
 import { EXIT } from "./exit.ts";
-import { startServer, temporaryDirectory, type ServerProcess } from "./test/processes.ts";
+import { startServer, type ServerProcess } from "./test/processes.ts";
 import { run, type CliResult, type RunOptions } from "./test/run-cli.ts";
+import { temporaryDirectory } from "../../test/support/temporary-directory.ts";
 
 let server: ServerProcess;
 const cleanups: (() => unknown)[] = [];
@@ -191,7 +192,7 @@ test("leases can be granted, listed, shown, renewed and revoked, and a missing l
     assert.equal((await runCli(args)).code, EXIT.usage, args.join(" "));
 });
 
-test("watch prints past and new changes as text and JSON, and can run a command for each change", async (context) => {
+test("watch prints past and new changes as text and JSON, and can run a command for each change", async () => {
   const start = await revision();
   await runCli(["put", "w/a", "1"]);
   await runCli(["put", "w/a", "2"]);
@@ -211,7 +212,7 @@ test("watch prints past and new changes as text and JSON, and can run a command 
       ["delete", start + 3, "w/a", undefined],
     ],
   );
-  const directory = temporaryDirectory(context);
+  const directory = temporaryDirectory();
   const file = path.join(directory, "seen");
   const script = `{ echo "$ETCD_WATCH_EVENT_TYPE $ETCD_WATCH_KEY $ETCD_WATCH_VALUE $ETCD_WATCH_REVISION"; cat; } >> ${file}`;
   await runCli([...watchArgs, "--", "sh", "-c", script], { environment: { PATH: process.env["PATH"] ?? "" } });
@@ -350,8 +351,8 @@ test("member list --watch reprints the list when a member changes", { timeout: 3
   assert.match(tables[1]!, /^id +name .*\n[0-9a-f]{16} +default +voter +http:\/\/10\.0\.0\.9:2380 /);
 });
 
-test("snapshot save writes a complete file or none", async (context) => {
-  const directory = temporaryDirectory(context);
+test("snapshot save writes a complete file or none", async () => {
+  const directory = temporaryDirectory();
   const file = path.join(directory, "backup");
   await expectOutput(["snapshot", "save", file], /^saved \S+ (Ki|Mi)?B to /);
   assert.deepEqual(readdirSync(directory), ["backup"]);
@@ -367,7 +368,7 @@ test("snapshot save writes a complete file or none", async (context) => {
 });
 
 test("serve starts a new cluster from the directory created by snapshot restore", { timeout: 60_000 }, async (context) => {
-  const directory = temporaryDirectory(context);
+  const directory = temporaryDirectory();
   const file = path.join(directory, "backup");
   await runCli(["put", "kept", "yes"]);
   await runCli(["snapshot", "save", file]);

@@ -5,8 +5,9 @@ import path from "node:path";
 import { test } from "node:test";
 import { EXIT } from "./exit.ts";
 import { startEtcd } from "../server/test/servers.ts";
-import { CliProcess, temporaryDirectory } from "./test/processes.ts";
+import { CliProcess } from "./test/processes.ts";
 import { run, type CliResult, type RunOptions } from "./test/run-cli.ts";
+import { temporaryDirectory } from "../../test/support/temporary-directory.ts";
 
 const NO_ETCD = spawnSync("etcd", ["--version"]).status === 0 ? false : "etcd is not installed";
 
@@ -14,7 +15,7 @@ test(
   "the key, watch, transaction, lease, lock, election and health commands work with a real etcd",
   { timeout: 60_000, skip: NO_ETCD },
   async (context) => {
-    const directory = temporaryDirectory(context);
+    const directory = temporaryDirectory();
     const address = await startEtcd(context);
     const runCli = (args: readonly string[], options: RunOptions = {}): Promise<CliResult> =>
       run(args, { ...options, environment: { ETCDCTL_ENDPOINTS: address } });

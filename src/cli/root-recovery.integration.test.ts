@@ -5,14 +5,14 @@ import { chmodSync, chownSync, linkSync, readdirSync, renameSync, rmSync, symlin
 import path from "node:path";
 import { test } from "node:test";
 import { writeRecoveryRequest, consumeRecoveryRequest } from "./root-recovery.ts";
-import { temporaryDirectory } from "./test/processes.ts";
+import { temporaryDirectory } from "../../test/support/temporary-directory.ts";
 
 const hash = `$2a$04$${"a".repeat(53)}`;
 
-test("an auth recover request is honored once, and only if the file is fresh and private to the server's user", async (context) => {
-  const directory = temporaryDirectory(context);
+test("an auth recover request is honored once, and only if the file is fresh and private to the server's user", async () => {
+  const directory = temporaryDirectory();
   const file = path.join(directory, "auth-recovery.request");
-  const elsewhere = (): string => path.join(temporaryDirectory(context), "file");
+  const elsewhere = (): string => path.join(temporaryDirectory(), "file");
   writeFileSync(path.join(directory, "identity"), "");
   await writeRecoveryRequest(directory, { hash, id: "1" });
   assert.deepEqual(await consumeRecoveryRequest(directory), { hash, id: "1" });

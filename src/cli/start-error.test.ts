@@ -6,8 +6,8 @@ import { test } from "node:test";
 import { EngineError } from "../errors.ts";
 import { EXIT, ExitError } from "./exit.ts";
 import { translateOptionNames, toStartupError } from "./start-error.ts";
-import { temporaryDirectory } from "./test/processes.ts";
 import { run } from "./test/run-cli.ts";
+import { temporaryDirectory } from "../../test/support/temporary-directory.ts";
 
 test("errors name CLI settings instead of engine options", () => {
   assert.equal(
@@ -34,8 +34,8 @@ test("a startup error does not claim that something may have been applied", () =
   assert.equal(toStartupError(other), other);
 });
 
-test("a server with an invalid certificate does not bootstrap a cluster", async (context) => {
-  const dataDir = path.join(temporaryDirectory(context), "data");
+test("a server with an invalid certificate does not bootstrap a cluster", async () => {
+  const dataDir = path.join(temporaryDirectory(), "data");
   const { code, stderr } = await run([
     ...["serve", "--data-dir", dataDir, "--listen-client-urls", "https://127.0.0.1:0"],
     ...["--cert-file", "/nowhere/cert.pem", "--key-file", "/nowhere/key.pem"],
@@ -45,8 +45,8 @@ test("a server with an invalid certificate does not bootstrap a cluster", async 
   assert.equal(existsSync(dataDir), false);
 });
 
-test("an etcd data directory is rejected and left untouched", async (context) => {
-  const dataDir = temporaryDirectory(context);
+test("an etcd data directory is rejected and left untouched", async () => {
+  const dataDir = temporaryDirectory();
   mkdirSync(path.join(dataDir, "member", "wal"), { recursive: true });
   const { code, stderr } = await run(["serve", "--data-dir", dataDir, "--listen-client-urls", "http://127.0.0.1:0"]);
   assert.equal(code, EXIT.rejected);
@@ -54,8 +54,8 @@ test("an etcd data directory is rejected and left untouched", async (context) =>
   assert.deepEqual(readdirSync(dataDir), ["member"]);
 });
 
-test("a data directory that is a file is rejected, with its path in the error", async (context) => {
-  const file = path.join(temporaryDirectory(context), "file");
+test("a data directory that is a file is rejected, with its path in the error", async () => {
+  const file = path.join(temporaryDirectory(), "file");
   writeFileSync(file, "");
   const { code, stderr } = await run(["serve", "--data-dir", file, "--listen-client-urls", "http://127.0.0.1:0"]);
   assert.equal(code, EXIT.usage);

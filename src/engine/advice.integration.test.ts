@@ -9,7 +9,6 @@ import assert from "node:assert/strict";
 import { rmSync } from "node:fs";
 import { test } from "node:test";
 import { z } from "zod";
-import { temporaryDirectory } from "../cli/test/processes.ts";
 import { freeAddresses } from "../host/node-free-ports.ts";
 import { until } from "../host/test/until.ts";
 import { connect, Engine, type EngineOptions } from "../index.ts";
@@ -17,6 +16,7 @@ import { RaftNode, type RaftNodeOptions } from "../raft.ts";
 import { serve, type ServeOptions } from "../server/index.ts";
 import { bytes, startServed } from "../server/test/wire.ts";
 import { MEMBER_TLS } from "../transport/test/certificates.ts";
+import { temporaryDirectory } from "../../test/support/temporary-directory.ts";
 
 const QUICK = { thread: "inline", unsafeNoFsync: true, timeoutMs: 60_000 } as const;
 const JOIN_KEY = "0123456789abcdef".repeat(4);
@@ -57,8 +57,8 @@ test("the advice of Engine.open() about its options leads to an open engine", as
   await check({ heartbeatMs: 1_000 }, /at least three times heartbeatMs/, { electionTimeoutMs: 3_000 });
 });
 
-test("the advice of Engine.open() about bootstrapping and data directories leads to an open engine", async (context) => {
-  const directory = temporaryDirectory(context);
+test("the advice of Engine.open() about bootstrapping and data directories leads to an open engine", async () => {
+  const directory = temporaryDirectory();
   const { a, b, c } = (await freeAddresses(["a", "b", "c"])) as Record<"a" | "b" | "c", string>;
   let count = 0;
   const open = (options: Partial<EngineOptions>): Promise<Engine> =>
@@ -93,8 +93,8 @@ test("the advice of Engine.open() about bootstrapping and data directories leads
   await alone.put("k", "v");
 });
 
-test("the advice about the directory of another cluster leads to an open engine", async (context) => {
-  const directory = temporaryDirectory(context);
+test("the advice about the directory of another cluster leads to an open engine", async () => {
+  const directory = temporaryDirectory();
   const { a, b, c } = (await freeAddresses(["a", "b", "c"])) as Record<"a" | "b" | "c", string>;
   const open = (options: Partial<EngineOptions>): Promise<Engine> =>
     Engine.open({ dataDir: `${directory}/a`, name: "a", peer: { listen: a }, bootstrap: { a, b }, ...QUICK, ...options });
@@ -130,7 +130,7 @@ test("a transaction whose response is too large succeeds with a limit, and its r
 });
 
 test("a node that joins under the name of a wiped member is told of ifWiped, and that admits it", async (context) => {
-  const directory = temporaryDirectory(context);
+  const directory = temporaryDirectory();
   const bootstrap = await freeAddresses(["a", "b", "c"]);
   const open = async (name: string, extra: Partial<EngineOptions>): Promise<Engine> => {
     const engine = await Engine.open({

@@ -1,15 +1,11 @@
 import assert from "node:assert/strict";
-import { mkdtempSync, rmSync } from "node:fs";
-import { tmpdir } from "node:os";
+import { rmSync } from "node:fs";
 import { join } from "node:path";
 import { describe, test } from "node:test";
 import { Engine, EngineError, type EngineOptions } from "../index.ts";
 import { createTestCluster } from "../testing/test-cluster.ts";
 import { clientSuite } from "../client/test/client-suite.ts";
-
-function temporaryDirectory(): string {
-  return mkdtempSync(join(tmpdir(), "d-engine-"));
-}
+import { temporaryDirectory } from "../../test/support/temporary-directory.ts";
 
 const modes: readonly { readonly name: string; options(directory: string): EngineOptions }[] = [
   { name: "disk, inline", options: (dataDir) => ({ dataDir, thread: "inline" }) },

@@ -1,6 +1,4 @@
 import assert from "node:assert/strict";
-import { mkdtempSync, rmSync } from "node:fs";
-import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { test, type TestContext } from "node:test";
 import { Engine, type Client } from "../index.ts";
@@ -9,6 +7,7 @@ import { AUTH_CACHE_STALE_MS_MAX } from "./limits.ts";
 import { whenAborted } from "../client/test/wait-helpers.ts";
 import { describeRevisions } from "../client/data/timestamps.ts";
 import { internalsOf } from "./engine-internals.ts";
+import { temporaryDirectory } from "../../test/support/temporary-directory.ts";
 
 const DENIED = { code: "PERMISSION_DENIED", mayHaveApplied: false };
 
@@ -176,9 +175,8 @@ test("a member without a quorum rejects users after ten seconds, but still serve
   await read();
 });
 
-test("users, roles and authors survive a restart and a restore", async (t) => {
-  const directory = mkdtempSync(join(tmpdir(), "d-engine-"));
-  t.after(() => rmSync(directory, { recursive: true }));
+test("users, roles and authors survive a restart and a restore", async () => {
+  const directory = temporaryDirectory();
   const first = await Engine.open({ dataDir: join(directory, "first") });
   await addUser(first);
   await Promise.all([first.as("u").put("w/a", "1"), first.put("w/a", "2")]);

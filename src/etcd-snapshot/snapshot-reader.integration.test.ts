@@ -2,7 +2,6 @@ import assert from "node:assert/strict";
 import path from "node:path";
 import { Readable } from "node:stream";
 import { test, type TestContext } from "node:test";
-import { temporaryDirectory } from "../cli/test/processes.ts";
 import { LocalBackup } from "../client/data/backup.ts";
 import { readSnapshot } from "../core/kv/snapshots/snapshot-serializer.ts";
 import { PLACEHOLDER_LEASE, PLACEHOLDER_VALUE } from "../core/kv/table/placeholder.ts";
@@ -16,9 +15,10 @@ import { encodeProto } from "../wire/codec/message-codec.ts";
 import { BboltWriter, listBucket, type BucketEntry } from "./bbolt-writer.ts";
 import { EtcdSnapshotWriter } from "./snapshot-writer.ts";
 import { checkBitFlips, checkForgeries, checkTruncations, openFilled } from "./test/damaged-snapshots.ts";
+import { temporaryDirectory } from "../../test/support/temporary-directory.ts";
 
 async function openRestored(context: TestContext, from: RestoreOptions["from"], skipHashCheck = false): Promise<Engine> {
-  const dataDir = path.join(temporaryDirectory(context), "data");
+  const dataDir = path.join(temporaryDirectory(), "data");
   assert.equal((await Engine.restore({ from, dataDir, bumpRevision: 0, skipHashCheck })).warnings, undefined);
   const engine = await Engine.open({ dataDir, thread: "inline" });
   context.after(() => engine.close());
@@ -116,8 +116,8 @@ test("a watch reports the previous value of an empty key that has the placeholde
   }
 });
 
-test("a sample of truncated, corrupted and forged snapshots is rejected", async (context) => {
-  await checkTruncations(context, 251);
-  await checkBitFlips(context, 127);
-  await checkForgeries(context, 120);
+test("a sample of truncated, corrupted and forged snapshots is rejected", async () => {
+  await checkTruncations(251);
+  await checkBitFlips(127);
+  await checkForgeries(120);
 });

@@ -1,9 +1,9 @@
 import { test } from "node:test";
 import { checkBitFlips, checkForgeries, checkTruncations } from "./test/damaged-snapshots.ts";
 
-test("a snapshot truncated at any byte is rejected with that offset", (context) => checkTruncations(context, 1));
+test("a snapshot truncated at any byte is rejected with that offset", () => checkTruncations(1));
 
-test("a snapshot with a flipped bit in any byte is rejected", (context) => checkBitFlips(context, 1));
+test("a snapshot with a flipped bit in any byte is rejected", () => checkBitFlips(1));
 
-test("a mutated snapshot with a valid SHA-256 is rejected with an offset, or loses its extra bucket", (context) =>
-  checkForgeries(context, 2_400));
+test("a mutated snapshot with a valid SHA-256 is rejected with an offset, or loses its extra bucket", () =>
+  checkForgeries(2_400));

@@ -1,13 +1,14 @@
 /** Tests listening on wildcards, localhost and Unix sockets, and that a failure leaves no server open. */
 import assert from "node:assert/strict";
 import { once } from "node:events";
-import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { writeFileSync } from "node:fs";
 import { connect, createServer, type Server } from "node:net";
-import { networkInterfaces, tmpdir } from "node:os";
+import { networkInterfaces } from "node:os";
 import path from "node:path";
 import { test, type TestContext } from "node:test";
 import type { Address } from "./address.ts";
 import { listenAt, type BoundServers } from "./node-listener.ts";
+import { temporaryDirectory } from "../../test/support/temporary-directory.ts";
 
 const hasIpv6 = Object.values(networkInterfaces()).some(
   (interfaces) => interfaces?.some(({ address }) => address === "::1") === true,
@@ -55,8 +56,7 @@ test("a non-local address is rejected", async () => {
 });
 
 test("a stale socket is replaced, but a live socket or a regular file is not", async (t) => {
-  const directory = mkdtempSync(path.join(tmpdir(), "d-engine-listening-"));
-  t.after(() => rmSync(directory, { recursive: true, force: true }));
+  const directory = temporaryDirectory();
   const served = { path: path.join(directory, "served") };
   await listen(t, served);
   await assert.rejects(listenAt(createServer, served), { code: "EADDRINUSE" });

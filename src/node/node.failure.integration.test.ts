@@ -4,8 +4,7 @@
  */
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
-import { closeSync, constants, mkdtempSync, openSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
-import { tmpdir } from "node:os";
+import { closeSync, constants, openSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { test } from "node:test";
 import { openEmbeddedEngine, type EmbeddedEngine } from "../engine/embedded-engine.ts";
@@ -19,10 +18,7 @@ import type { NodeOptions } from "./context/node-options.ts";
 import { createInlineEnvironment } from "./real-environment.ts";
 import { FailingFileSystem, type FileOperation } from "./test/failing-file-system.ts";
 import { compiledUrl } from "../../test/support/paths.ts";
-
-function temporaryDirectory(): string {
-  return mkdtempSync(join(tmpdir(), "d-engine-failure-"));
-}
+import { temporaryDirectory } from "../../test/support/temporary-directory.ts";
 
 async function open(
   directory: string,

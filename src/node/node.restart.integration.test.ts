@@ -6,10 +6,10 @@ import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { EXIT } from "../cli/exit.ts";
 import { createCliClient } from "../cli/test/cli-client.ts";
-import { temporaryDirectory } from "../cli/test/processes.ts";
 import { Engine, EngineError, type LogRecord } from "../index.ts";
 import { serve } from "../server/index.ts";
 import { LocalCluster } from "./test/local-cluster.ts";
+import { temporaryDirectory } from "../../test/support/temporary-directory.ts";
 
 function listFiles(directory: string): readonly string[] {
   return readdirSync(directory, { recursive: true, encoding: "utf8" }).filter(
@@ -28,8 +28,8 @@ function flipBit(path: string, offset: number): void {
   writeFileSync(path, bytes);
 }
 
-test("a damaged directory opens with every acknowledged write, or is CORRUPT", async (context) => {
-  const root = temporaryDirectory(context);
+test("a damaged directory opens with every acknowledged write, or is CORRUPT", async () => {
+  const root = temporaryDirectory();
   const [clean, unclean, copy] = [join(root, "clean"), join(root, "unclean"), join(root, "copy")];
   const open = (dataDir: string): Promise<Engine> =>
     Engine.open({ dataDir, thread: "inline", unsafeNoFsync: true, timeoutMs: 60_000 });

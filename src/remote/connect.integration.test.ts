@@ -1,9 +1,8 @@
 /** Tests connect() over real sockets against in-process servers. */
 import assert from "node:assert/strict";
 import { once } from "node:events";
-import { cpSync, mkdtempSync, rmSync } from "node:fs";
+import { cpSync } from "node:fs";
 import { createServer, type AddressInfo, type Socket } from "node:net";
-import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { test, type TestContext } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -17,15 +16,10 @@ import { serve } from "../server/serve.ts";
 import { startServed } from "../server/test/wire.ts";
 import { MEMBER_TLS, UNTRUSTED_TLS } from "../transport/test/certificates.ts";
 import { createBatchReader, connectForTest, startRelay } from "./test/clients.ts";
+import { temporaryDirectory } from "../../test/support/temporary-directory.ts";
 
 const INLINE = { thread: "inline" } as const;
 const LONG_TIMEOUTS = { timeoutMs: 30_000, connectTimeoutMs: 10_000 };
-
-function temporaryDirectory(context: TestContext): string {
-  const directory = mkdtempSync(join(tmpdir(), "d-engine-"));
-  context.after(() => rmSync(directory, { recursive: true, force: true }));
-  return directory;
-}
 
 /** Returns the address of a port that accepts connections but never responds. */
 async function hungEndpoint(context: TestContext, sockets: Socket[] = []): Promise<string> {
@@ -157,7 +151,7 @@ for (const [source, protocol] of [
     const opened: { close(): Promise<void> }[] = [];
     const stop = async (): Promise<void> => void (await Promise.all(opened.splice(0).map((resource) => resource.close())));
     context.after(stop);
-    const directory = temporaryDirectory(context);
+    const directory = temporaryDirectory();
     const [first, second, listen] = [join(directory, "first"), join(directory, "second"), `127.0.0.1:${(await freePorts(1))[0]}`];
     const start = async (dataDir: string): Promise<Engine> => {
       const engine = await Engine.open({ dataDir, name: "n1", unsafeNoFsync: true, ...INLINE });

@@ -4,15 +4,15 @@ import { freeAddresses } from "../host/node-free-ports.ts";
 import { until } from "../host/test/until.ts";
 import { Engine, type LogRecord } from "../index.ts";
 import { serve } from "../server/index.ts";
-import { temporaryDirectory } from "../cli/test/processes.ts";
 import { createBatchReader, connectForTest } from "./test/clients.ts";
+import { temporaryDirectory } from "../../test/support/temporary-directory.ts";
 
 /** Longer than a member lets a call wait for its leader. */
 const STRANDED_MS = 10_000;
 
 test("a watch and a view survive a period on a member that has not caught up", { timeout: 120_000 }, async (context) => {
   const { leader, lagging, nowhere } = await freeAddresses(["leader", "lagging", "nowhere"]);
-  const directory = temporaryDirectory(context);
+  const directory = temporaryDirectory();
   const a = await Engine.open({ dataDir: `${directory}/a`, name: "a", peer: { listen: leader! } });
   // The leader admits this member but cannot reach it to send the log.
   const peer = { listen: lagging!, advertise: nowhere! };

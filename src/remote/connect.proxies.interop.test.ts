@@ -4,12 +4,13 @@ import { readFileSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { test, type TestContext } from "node:test";
 import { TOKEN_LENGTH_MAX } from "../wire/limits.ts";
-import { CliProcess, temporaryDirectory } from "../cli/test/processes.ts";
+import { CliProcess } from "../cli/test/processes.ts";
 import { freePorts } from "../host/node-free-ports.ts";
 import type { Client, ConnectOptions } from "../index.ts";
 import { startServed } from "../server/test/wire.ts";
 import { createBatchReader, connectForTest } from "./test/clients.ts";
 import { repoPath } from "../../test/support/paths.ts";
+import { temporaryDirectory } from "../../test/support/temporary-directory.ts";
 
 const PROXIES_DOC = readFileSync(repoPath("docs/proxies.md"), "utf8");
 const LONG_TIMEOUTS = { timeoutMs: 60_000, connectTimeoutMs: 20_000, pingTimeoutMs: 60_000, waitForServerMs: 60_000 };
@@ -42,7 +43,7 @@ const PROXIES: Readonly<Record<string, Proxy>> = {
 };
 
 function startProxy(context: TestContext, proxy: Proxy, configuration: string): void {
-  const directory = temporaryDirectory(context);
+  const directory = temporaryDirectory();
   const file = path.join(directory, `proxy.${proxy.language}`);
   writeFileSync(file, proxy.wrapConfig?.(configuration, directory) ?? configuration);
   const program = new CliProcess(context, proxy.argumentsFor(file), { command: [proxy.program!] });

@@ -1,25 +1,18 @@
 /** Tests listening on Unix sockets as well as ports. */
 import assert from "node:assert/strict";
 import { existsSync, writeFileSync } from "node:fs";
-import { mkdtemp, rm } from "node:fs/promises";
 import { request } from "node:http";
-import { tmpdir } from "node:os";
 import path from "node:path";
 import { spawnSync } from "node:child_process";
-import { test, type TestContext } from "node:test";
+import { test } from "node:test";
 import { RpcClient } from "../rpc/index.ts";
 import { CERTIFICATE, KEY } from "../rpc/test/certificate.ts";
 import { parseListenAddress } from "./listen-addresses.ts";
 import { serve } from "./serve.ts";
 import { bytes, startServed, WireClient } from "./test/wire.ts";
+import { temporaryDirectory } from "../../test/support/temporary-directory.ts";
 
 const skip = process.platform === "win32" ? "Unix sockets are not supported on Windows" : false;
-
-async function createTempDirectory(context: TestContext): Promise<string> {
-  const directory = await mkdtemp(path.join(tmpdir(), "d-engine-unix-"));
-  context.after(() => rm(directory, { recursive: true, force: true }));
-  return directory;
-}
 
 function get(socketPath: string, target: string): Promise<string> {
   return new Promise((resolve, reject) => {
@@ -34,7 +27,7 @@ function get(socketPath: string, target: string): Promise<string> {
 }
 
 void test("gRPC and HTTP are served on a Unix socket, which is removed when the server closes", { skip }, async (context) => {
-  const socket = path.join(await createTempDirectory(context), "client.sock");
+  const socket = path.join(temporaryDirectory(), "client.sock");
   const { engine, server, client, address } = await startServed(context, {
     listen: ["127.0.0.1:0", `unix://${socket}`],
     serverThreads: 2,
@@ -54,7 +47,7 @@ void test("gRPC and HTTP are served on a Unix socket, which is removed when the 
 });
 
 void test("a stale socket from a killed server is replaced, and any other file is left alone", { skip }, async (context) => {
-  const directory = await createTempDirectory(context);
+  const directory = temporaryDirectory();
   const socket = path.join(directory, "stale.sock");
   const source = `import { createServer } from "node:net"; createServer().listen(${JSON.stringify(socket)}, () => process.kill(process.pid, "SIGKILL"));`;
   spawnSync(process.execPath, ["--input-type=module", "-e", source]);
@@ -70,7 +63,7 @@ void test("a stale socket from a killed server is replaced, and any other file i
 });
 
 void test("unixs:PATH uses the server's certificates, and unix:PATH is plaintext", { skip }, async (context) => {
-  const directory = await createTempDirectory(context);
+  const directory = temporaryDirectory();
   const [secure, plaintext] = [path.join(directory, "s.sock"), path.join(directory, "c.sock")];
   const { server } = await startServed(context, {
     listen: [`unixs:${secure}`, `unix:${plaintext}`],

@@ -3,14 +3,13 @@
  * correct values.
  */
 import assert from "node:assert/strict";
-import { mkdtemp, rm } from "node:fs/promises";
 import { readFileSync, writeFileSync } from "node:fs";
-import { tmpdir } from "node:os";
 import path from "node:path";
 import { test } from "node:test";
 import { MIXIN_METRICS, METRICS_ROWS, parseMetricNames } from "./test/etcd-metrics.ts";
 import { bytes, startServed } from "./test/wire.ts";
 import { repoPath } from "../../test/support/paths.ts";
+import { temporaryDirectory } from "../../test/support/temporary-directory.ts";
 
 const DOCUMENT = repoPath("docs/compatibility.md");
 const BEGIN = "<!-- metrics: written by src/server/metrics.integration.test.ts -->\n";
@@ -18,8 +17,7 @@ const END = "<!-- end of metrics -->";
 
 void test("metrics have etcd's names and types, and correct values", async (context) => {
   const startedAt = performance.now();
-  const directory = await mkdtemp(path.join(tmpdir(), "d-engine-metrics-"));
-  context.after(() => rm(directory, { recursive: true, force: true }));
+  const directory = temporaryDirectory();
   const { address, client, engine } = await startServed(context, {}, { dataDir: path.join(directory, "data") });
   const value = new Uint8Array(1_000);
   for (let i = 0; i < 20; i++) await client.call("etcdserverpb.KV", "Put", { key: bytes(`k${i}`), value });

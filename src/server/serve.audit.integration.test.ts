@@ -4,7 +4,7 @@ import { readFileSync } from "node:fs";
 import path from "node:path";
 import { test } from "node:test";
 import { inspect } from "node:util";
-import { startServer, temporaryDirectory } from "../cli/test/processes.ts";
+import { startServer } from "../cli/test/processes.ts";
 import { hashPassword } from "../client/auth/passwords.ts";
 import { UserCalls } from "../engine/auth/user-calls.ts";
 import { internalsOf } from "../engine/engine-internals.ts";
@@ -14,6 +14,7 @@ import { connect, Engine } from "../index.ts";
 import { freePorts } from "../host/node-free-ports.ts";
 import { startWithUsers, fetchAuthToken } from "./test/http-users.ts";
 import { bytes, startServed, WireClient } from "./test/wire.ts";
+import { temporaryDirectory } from "../../test/support/temporary-directory.ts";
 
 const [KV, AUTH] = ["etcdserverpb.KV", "etcdserverpb.Auth"] as const;
 const TEST_TIMEOUT = { timeout: 60_000 };
@@ -33,7 +34,7 @@ function summarizeAuditLog(text: string): readonly string[] {
 }
 
 test("each change and each denial logs one line, whichever entry point it used", TEST_TIMEOUT, async (context) => {
-  const to = path.join(temporaryDirectory(context), "audit");
+  const to = path.join(temporaryDirectory(), "audit");
   const { engine, address, client } = await startWithUsers(context, {}, { audit: { to } });
   const token = await fetchAuthToken(address, "ann");
   const asAnn = { headers: ["token", token] };
@@ -102,7 +103,7 @@ test("each change and each denial logs one line, whichever entry point it used",
 });
 
 test("a membership change is logged, as is a write whose caller does not wait for it", TEST_TIMEOUT, async (context) => {
-  const to = path.join(temporaryDirectory(context), "audit");
+  const to = path.join(temporaryDirectory(), "audit");
   const peer = { listen: `127.0.0.1:${(await freePorts(1))[0]}` };
   const { engine, client } = await startServed(context, {}, { peer, audit: { to } });
   const request = { peerURLs: ["http://127.0.0.1:1"], isLearner: true };
@@ -121,8 +122,8 @@ test("a membership change is logged, as is a write whose caller does not wait fo
   ]);
 });
 
-test("an audit log that cannot be created is rejected before the node starts", async (context) => {
-  const to = path.join(temporaryDirectory(context), "none", "audit");
+test("an audit log that cannot be created is rejected before the node starts", async () => {
+  const to = path.join(temporaryDirectory(), "none", "audit");
   await assert.rejects(Engine.open({ dataDir: "memory:", audit: { to } }), {
     code: "INVALID_ARGUMENT",
     message: /audit.to.*ENOENT/,

@@ -5,16 +5,16 @@
 import { generateKeyPairSync } from "node:crypto";
 import { writeFileSync } from "node:fs";
 import path from "node:path";
-import { describe, type TestContext } from "node:test";
+import { describe } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { createCertificate, generatePrivateKey } from "../cli/certificates/x509.ts";
-import { temporaryDirectory } from "../cli/test/processes.ts";
 import { until } from "../host/test/until.ts";
 import { grant, idOf, keys, READ, READ_WRITE } from "./test/auth/auth-fixture.ts";
 import { BAD_TOKEN, DENIED, failed, inBand, invalid, NO_USER, OK } from "./test/auth/outcomes.ts";
 import { authScenario, type AuthScenario, type StartAuthScenario } from "./test/auth/scenario.ts";
 import { call, RpcTransports, type ClientTls } from "./test/auth/transports.ts";
 import { bytes } from "./test/wire.ts";
+import { temporaryDirectory } from "../../test/support/temporary-directory.ts";
 
 const READ_A = call("KV.Range", keys("a"));
 const PUT_A = call("KV.Put", { key: bytes("a") });
@@ -30,19 +30,19 @@ async function startWithUser(start: StartAuthScenario, ...settings: Parameters<S
   return s;
 }
 
-function writeTempFile(context: TestContext, content: string): string {
-  const file = path.join(temporaryDirectory(context), "file.pem");
+function writeTempFile(content: string): string {
+  const file = path.join(temporaryDirectory(), "file.pem");
   writeFileSync(file, content);
   return file;
 }
 
-function jwtFlags(context: TestContext, ttlSeconds: number): readonly string[] {
+function jwtFlags(ttlSeconds: number): readonly string[] {
   const { publicKey, privateKey } = generateKeyPairSync("rsa", {
     modulusLength: 2_048,
     publicKeyEncoding: { type: "spki", format: "pem" },
     privateKeyEncoding: { type: "pkcs1", format: "pem" },
   });
-  const files = `pub-key=${writeTempFile(context, publicKey)},priv-key=${writeTempFile(context, privateKey)}`;
+  const files = `pub-key=${writeTempFile(publicKey)},priv-key=${writeTempFile(privateKey)}`;
   return ["--auth-token", `jwt,${files},sign-method=RS256,ttl=${ttlSeconds}s`];
 }
 
@@ -94,8 +94,8 @@ void describe("authentication works as in etcd", { concurrency: true }, () => {
     s.check("the events of the watch", watch.messages[1]!.events.length, 1);
   });
 
-  authScenario("A signed token expires on time, even if it is used", async (start, context) => {
-    const s = await startWithUser(start, jwtFlags(context, TTL_SECONDS));
+  authScenario("A signed token expires on time, even if it is used", async (start) => {
+    const s = await startWithUser(start, jwtFlags(TTL_SECONDS));
     await s.expect("u", READ_A, OK);
     const watch = await s.callAs("u", WATCH_A);
     await waitPastTokenTtl(() => s.callAs("u", READ_A));
@@ -106,8 +106,8 @@ void describe("authentication works as in etcd", { concurrency: true }, () => {
     s.check("the events of the watch", watch.messages[1]!.events.length, 1);
   });
 
-  authScenario("A signed token survives a restart, but not a password change or user deletion", async (start, context) => {
-    const s = await startWithUser(start, jwtFlags(context, 600));
+  authScenario("A signed token survives a restart, but not a password change or user deletion", async (start) => {
+    const s = await startWithUser(start, jwtFlags(600));
     const [header, claims] = s.tokens
       .get("u")!
       .split(".", 2)
@@ -152,12 +152,8 @@ void describe("authentication works as in etcd", { concurrency: true }, () => {
       };
     };
     const server = issue("server", "server");
-    const files = ["--cert-file", writeTempFile(context, server.cert), "--key-file", writeTempFile(context, server.key)];
-    const s = await startWithUser(
-      start,
-      [...files, "--trusted-ca-file", writeTempFile(context, ca), "--client-cert-auth"],
-      issue("root"),
-    );
+    const files = ["--cert-file", writeTempFile(server.cert), "--key-file", writeTempFile(server.key)];
+    const s = await startWithUser(start, [...files, "--trusted-ca-file", writeTempFile(ca), "--client-cert-auth"], issue("root"));
     const difference = "A certificate whose name is not a known user";
     for (const [name, read, list] of [
       ["root", OK, OK],

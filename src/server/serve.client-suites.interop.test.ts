@@ -6,10 +6,11 @@ import assert from "node:assert/strict";
 import { cpSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { test } from "node:test";
-import { CliProcess, temporaryDirectory } from "../cli/test/processes.ts";
+import { CliProcess } from "../cli/test/processes.ts";
 import { Servers } from "./test/servers.ts";
 import { isInstalled } from "./test/wire.ts";
 import { repoPath } from "../../test/support/paths.ts";
+import { temporaryDirectory } from "../../test/support/temporary-directory.ts";
 
 const { ETCD_PYTHON_SUITES: LIBRARIES } = process.env;
 const skip = (LIBRARIES === undefined || !isInstalled("etcdctl")) && "ETCD_PYTHON_SUITES is not set, or etcdctl is not installed";
@@ -47,7 +48,7 @@ for (const [library, selection] of Object.entries(SUITES)) {
   void test(`a client library's own tests pass: ${library}`, { skip, timeout: 360_000 }, async (context) => {
     // The suites find the members to pause by these names.
     const { addresses } = await Servers.start(context, "ours", 3, { nameOf: (member) => `pifpaf${member}`, flags: () => [] });
-    const cwd = temporaryDirectory(context);
+    const cwd = temporaryDirectory();
     copyLibrary(path.join(LIBRARIES!, library), cwd, addresses[0]!.split(":")[1]!);
     if (library === "etcd3") writeFileSync(path.join(cwd, "conftest.py"), HYPOTHESIS_SETTINGS);
     const pytest = new CliProcess(context, ["--override-ini=addopts=", "--verbose", "--tb=short", ...selection], {

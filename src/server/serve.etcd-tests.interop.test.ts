@@ -10,8 +10,9 @@ import { execFileSync } from "node:child_process";
 import { mkdirSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { test } from "node:test";
-import { CliProcess, temporaryDirectory } from "../cli/test/processes.ts";
+import { CliProcess } from "../cli/test/processes.ts";
 import { CLI, repoPath } from "../../test/support/paths.ts";
+import { temporaryDirectory } from "../../test/support/temporary-directory.ts";
 
 const { ETCD_AUTH_TESTS: MODULE, NEWEST_ETCDCTL, NEWEST_ETCDUTL, D_ENGINE_ETCD_TESTS: PATTERN } = process.env;
 const [SHARD = 1, SHARDS = 1] = process.env["D_ENGINE_ETCD_SHARD"]?.split("/").map(Number) ?? [];
@@ -44,7 +45,7 @@ for (const [packageName, pattern] of Object.entries(TEST_PATTERNS)) {
     [MODULE, NEWEST_ETCDCTL, NEWEST_ETCDUTL].includes(undefined) &&
     "ETCD_AUTH_TESTS, NEWEST_ETCDCTL or NEWEST_ETCDUTL is not set";
   void test(`etcd's own tests pass: ${packageName}`, { skip, timeout: TIMEOUT_MINUTES * 60_000 }, async (context) => {
-    const binDirectory = temporaryDirectory(context);
+    const binDirectory = temporaryDirectory();
     writeFileSync(path.join(binDirectory, "etcd"), SCRIPT, { mode: 0o755 });
     symlinkSync(NEWEST_ETCDCTL!, path.join(binDirectory, "etcdctl"));
     symlinkSync(NEWEST_ETCDUTL!, path.join(binDirectory, "etcdutl"));

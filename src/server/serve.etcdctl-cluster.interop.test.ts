@@ -4,20 +4,18 @@
  */
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
-import { mkdtemp, rm } from "node:fs/promises";
-import { tmpdir } from "node:os";
 import path from "node:path";
 import { test } from "node:test";
 import { Servers } from "./test/servers.ts";
 import { etcdctl } from "./test/etcdctl.ts";
 import { isInstalled } from "./test/wire.ts";
 import { CLI } from "../../test/support/paths.ts";
+import { temporaryDirectory } from "../../test/support/temporary-directory.ts";
 
 const SKIP = isInstalled("etcdctl") ? false : "etcdctl is not installed";
 
 void test("operator commands work against three members of this server", { skip: SKIP, timeout: 90_000 }, async (context) => {
-  const directory = await mkdtemp(path.join(tmpdir(), "etcdctl-"));
-  context.after(() => rm(directory, { recursive: true, force: true }));
+  const directory = temporaryDirectory();
   const servers = await Servers.start(context, "ours", 3, { flags: () => ["--election-timeout", "1500"] });
   const runAt = async (addresses: readonly string[], ...args: readonly string[]): Promise<string> => {
     const { code, out } = await etcdctl(addresses.join(","), args);

@@ -3,11 +3,10 @@ import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
 import { once } from "node:events";
 import { readFileSync } from "node:fs";
-import { mkdtemp, rm, writeFile } from "node:fs/promises";
+import { writeFile } from "node:fs/promises";
 import type { IncomingMessage } from "node:http";
 import { request as httpsRequest } from "node:https";
 import { connect } from "node:net";
-import { tmpdir } from "node:os";
 import path from "node:path";
 import { connect as connectTls, type TLSSocket } from "node:tls";
 import { test } from "node:test";
@@ -18,6 +17,7 @@ import { serve, type ServeOptions } from "./serve.ts";
 import { bytes, startServed, WireClient } from "./test/wire.ts";
 import { internalsOf } from "../engine/engine-internals.ts";
 import { compiledUrl } from "../../test/support/paths.ts";
+import { temporaryDirectory } from "../../test/support/temporary-directory.ts";
 
 void test("invalid options are rejected before the server listens", async (context) => {
   const { engine, address } = await startServed(context);
@@ -205,8 +205,7 @@ void test(
   "new connections get renewed certificates, and invalid ones are rejected in favor of the old",
   { skip: NO_OPENSSL },
   async (context) => {
-    const directory = await mkdtemp(path.join(tmpdir(), "certificates-"));
-    context.after(() => rm(directory, { recursive: true, force: true }));
+    const directory = temporaryDirectory();
     const [cert, key] = [path.join(directory, "cert.pem"), path.join(directory, "key.pem")];
     await Promise.all([writeFile(cert, CERTIFICATE), writeFile(key, KEY)]);
     const engine = await Engine.open({ dataDir: "memory:", name: "n1" });

@@ -1,9 +1,8 @@
 /** Tests the data-related Maintenance methods: size reporting, and snapshots (backups). */
 import assert from "node:assert/strict";
 import { createHash } from "node:crypto";
-import { mkdtempSync, rmSync, statSync } from "node:fs";
+import { statSync } from "node:fs";
 import { readdir } from "node:fs/promises";
-import { tmpdir } from "node:os";
 import path from "node:path";
 import { test } from "node:test";
 import { setTimeout } from "node:timers/promises";
@@ -13,6 +12,7 @@ import { isStreamFormat } from "../storage/backup/format.ts";
 import type { ProtoMessage } from "../wire/schema/messages.ts";
 import { Engine } from "../index.ts";
 import { bytes, startServed } from "./test/wire.ts";
+import { temporaryDirectory } from "../../test/support/temporary-directory.ts";
 
 void test("a snapshot is streamed in chunks that report the remaining bytes, ends with its digest, and can be restored", async (context) => {
   const { client } = await startServed(context);
@@ -32,8 +32,7 @@ void test("a snapshot is streamed in chunks that report the remaining bytes, end
   assert.deepEqual(Buffer.from(blobs.at(-1)!), createHash("sha256").update(snapshot.subarray(0, -32)).digest());
   assert.deepEqual(remainingBytes.slice(-2), [0, 0]);
   for (const [i, remaining] of remainingBytes.entries()) assert.ok(i === 0 || remaining <= remainingBytes[i - 1]!);
-  const directory = mkdtempSync(path.join(tmpdir(), "d-engine-"));
-  context.after(() => rmSync(directory, { recursive: true }));
+  const directory = temporaryDirectory();
   const from = (async function* () {
     yield* blobs;
   })();
@@ -56,8 +55,7 @@ void test("before an upgrade is finalized, a snapshot has the older format and e
   assert.deepEqual([last.remaining_bytes, last.blob.length], [0, 0]);
   assert.ok(parts.every((part) => part.remaining_bytes === 1));
   assert.ok(isStreamFormat(parts[0]!.blob));
-  const directory = mkdtempSync(path.join(tmpdir(), "d-engine-"));
-  context.after(() => rmSync(directory, { recursive: true }));
+  const directory = temporaryDirectory();
   const from = (async function* () {
     for (const { blob } of parts) yield blob;
   })();
@@ -73,8 +71,7 @@ async function fileBytes(directory: string): Promise<number> {
 }
 
 void test("Status reports the on-disk size and how much of it is data, even for a new server", async (context) => {
-  const directory = mkdtempSync(path.join(tmpdir(), "d-engine-status-"));
-  context.after(() => rmSync(directory, { recursive: true }));
+  const directory = temporaryDirectory();
   const dataDir = path.join(directory, "data");
   const { client } = await startServed(context, {}, { dataDir });
   const status = (): Promise<ProtoMessage<"etcdserverpb.StatusResponse">> =>
@@ -93,8 +90,7 @@ void test("Status reports the on-disk size and how much of it is data, even for 
 });
 
 void test("dbSize stays within the quota, and shrinks after a compaction and a defragmentation", async (context) => {
-  const directory = mkdtempSync(path.join(tmpdir(), "d-engine-status-"));
-  context.after(() => rmSync(directory, { recursive: true }));
+  const directory = temporaryDirectory();
   const limits = { dataBytesMax: 65_536 };
   const { client } = await startServed(context, {}, { dataDir: path.join(directory, "data"), history: "forever", limits });
   const put = (): Promise<unknown> => client.call("etcdserverpb.KV", "Put", { key: bytes("k"), value: new Uint8Array(4_096) });

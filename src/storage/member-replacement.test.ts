@@ -1,16 +1,15 @@
 /** Tests that replacing one member's files with another's survives the process dying at any point. */
 import assert from "node:assert/strict";
-import { existsSync, mkdirSync, mkdtempSync, readFileSync, readdirSync, rmSync, writeFileSync } from "node:fs";
-import { tmpdir } from "node:os";
+import { existsSync, mkdirSync, readFileSync, readdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { after, test } from "node:test";
+import { test } from "node:test";
 import { createNodeFileSystem } from "../host/node-file-system.ts";
 import { loadIdentity, saveIdentity } from "./identity-file.ts";
 import { replaceMember, archiveMember } from "./member-replacement.ts";
 import { fileSystemKilledAfter, KILLED } from "./test/crashing-file-system.ts";
+import { temporaryDirectory } from "../../test/support/temporary-directory.ts";
 
-const root = mkdtempSync(join(tmpdir(), "d-engine-replacement-"));
-after(() => rmSync(root, { recursive: true }));
+const root = temporaryDirectory();
 const realFileSystem = createNodeFileSystem({ sync: false });
 
 /** Writes a member with one or more segments and a store. Each file contains the member's name. */

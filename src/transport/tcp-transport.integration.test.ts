@@ -1,7 +1,5 @@
 import assert from "node:assert/strict";
-import { mkdtempSync, rmSync } from "node:fs";
 import { createServer, type AddressInfo } from "node:net";
-import { tmpdir } from "node:os";
 import path from "node:path";
 import { test, type TestContext } from "node:test";
 import { EngineError } from "../errors.ts";
@@ -13,6 +11,7 @@ import { Relay } from "./test/relay.ts";
 import { toFrameParts, eventually, createTestHello, RawListener, TestMember, waitIterations } from "./test/test-member.ts";
 import type { TcpTransportOptions } from "./tcp-transport.ts";
 import type { Hello, PeerTraffic } from "./transport.ts";
+import { temporaryDirectory } from "../../test/support/temporary-directory.ts";
 
 const TEST_TIMEOUT = { timeout: 20_000 };
 
@@ -87,8 +86,7 @@ test("traffic and ping times between two members are measured", TEST_TIMEOUT, as
 });
 
 test("a member with several addresses is reached at one that responds, which may be a Unix socket", TEST_TIMEOUT, async (t) => {
-  const directory = mkdtempSync(path.join(tmpdir(), "d-engine-transport-"));
-  t.after(() => rmSync(directory, { recursive: true, force: true }));
+  const directory = temporaryDirectory();
   const a = await open(t, 1);
   const b = await open(t, 2, { listen: `127.0.0.1:0,unix:${path.join(directory, "b")}` });
   const [address = "", socket = ""] = b.transport.listening?.split(",") ?? [];

@@ -4,7 +4,7 @@ import type { TestContext } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { connect, Engine, type Client } from "d-engine";
 import { serve } from "d-engine/server";
-import { temporaryDirectory } from "../../src/cli/test/processes.ts";
+import { temporaryDirectory } from "../support/temporary-directory.ts";
 
 /** Generous, for an overloaded machine. */
 const WAIT_MS = 60_000;
@@ -17,7 +17,7 @@ export interface Replicas {
 }
 
 export async function openReplicas(context: TestContext): Promise<Replicas> {
-  const engine = await Engine.open({ dataDir: temporaryDirectory(context), timeoutMs: WAIT_MS });
+  const engine = await Engine.open({ dataDir: temporaryDirectory(), timeoutMs: WAIT_MS });
   await engine.waitReady();
   const server = await serve(engine, { listen: "127.0.0.1:0" });
   const remote = await connect({ endpoints: server.addresses, timeoutMs: WAIT_MS });

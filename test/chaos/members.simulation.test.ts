@@ -1,16 +1,16 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { temporaryDirectory } from "../../src/cli/test/processes.ts";
 import { until } from "../../src/host/test/until.ts";
 import { ChaosMembers } from "./members.ts";
 import { ProxyNetwork } from "./proxy-network.ts";
+import { temporaryDirectory } from "../support/temporary-directory.ts";
 
 test("recovery restarts a member whose disk failure the nemesis did not see", { timeout: 120_000 }, async (context) => {
   const names = ["n1", "n2"];
   const violations: string[] = [];
   context.after(() => members.close());
   const members = new ChaosMembers({
-    directory: temporaryDirectory(context),
+    directory: temporaryDirectory(),
     network: await ProxyNetwork.open(names),
     names,
     initialMembers: names,

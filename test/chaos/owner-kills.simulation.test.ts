@@ -2,12 +2,12 @@
 import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";
 import { pathToFileURL } from "node:url";
-import { temporaryDirectory } from "../../src/cli/test/processes.ts";
 import { copyPackage } from "../support/edited-package.ts";
 import { disconnectPausedHolder, killOwners } from "../support/sharing.ts";
+import { temporaryDirectory } from "../support/temporary-directory.ts";
 
 test("the survivors of 100 kills of the owner lose no call, watch event or lock", { timeout: 900_000 }, (t) =>
-  killOwners(t, temporaryDirectory(t), 100),
+  killOwners(t, temporaryDirectory(), 100),
 );
 
 /** A kill hits a call in flight only by chance, but the check ends at the first violation. */
@@ -38,9 +38,9 @@ for (const [name, check, violation, edit] of [
   ],
 ] as const) {
   test(`the sharing checks detect the mutant: ${name}`, { timeout: 900_000 }, async (t) => {
-    const mutant = temporaryDirectory(t);
+    const mutant = temporaryDirectory();
     copyPackage(mutant, [edit]);
     const program = pathToFileURL(`${mutant}/build/test/support/sharing-process.js`);
-    await assert.rejects(check(t, temporaryDirectory(t), { program }), violation);
+    await assert.rejects(check(t, temporaryDirectory(), { program }), violation);
   });
 }

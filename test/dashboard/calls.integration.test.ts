@@ -8,7 +8,6 @@ import { text } from "node:stream/consumers";
 import { test } from "node:test";
 import { setImmediate } from "node:timers/promises";
 import { dashboard, type DashboardGrant } from "d-engine/dashboard";
-import { temporaryDirectory } from "../../src/cli/test/processes.ts";
 import {
   DASHBOARD_BODY_BYTES_MAX,
   DASHBOARD_BULK_CALLS_MAX,
@@ -26,6 +25,7 @@ import { until } from "../../src/host/test/until.ts";
 import { fetchAuthToken, startWithUsers } from "../../src/server/test/http-users.ts";
 import { startServed } from "../../src/server/test/wire.ts";
 import { APPLICATIONS, listen, openMemoryEngine } from "./applications.ts";
+import { temporaryDirectory } from "../support/temporary-directory.ts";
 
 type Headers = Readonly<Record<string, string>>;
 type ParamsOf<Calls> = { readonly [Name in keyof Calls & keyof DashboardCalls]: DashboardCalls[Name][0] };
@@ -160,7 +160,7 @@ async function assertRejectsOtherOrigins(url: string): Promise<void> {
 }
 
 test("other sites may link to the server's dashboard, but not call it, and its changes are audited", async (context) => {
-  const to = path.join(temporaryDirectory(context), "audit.log");
+  const to = path.join(temporaryDirectory(), "audit.log");
   const { address } = await startServed(context, { http: { allowedOrigins: ["http://other.example"] } }, { audit: { to } });
   await assertRejectsOtherOrigins(`http://${address}/`);
   const link = { "sec-fetch-site": "cross-site", "sec-fetch-mode": "navigate" };
@@ -172,7 +172,7 @@ test("other sites may link to the server's dashboard, but not call it, and its c
 
 for (const [name, start] of Object.entries(APPLICATIONS)) {
   test(`in ${name}, the dashboard is read-only unless authorize allows writes, which are audited`, async (context) => {
-    const to = path.join(temporaryDirectory(context), "audit.log");
+    const to = path.join(temporaryDirectory(), "audit.log");
     const engine = await openMemoryEngine(context, { audit: { to } });
     const readOnly = await start(context, engine, {});
     for (const [read, params] of Object.entries(READS)) assert.equal((await post(readOnly, read, params)).status, 200, read);

@@ -4,13 +4,14 @@ import { once } from "node:events";
 import { buffer } from "node:stream/consumers";
 import { test, type TestContext } from "node:test";
 import { connect, type Client } from "d-engine";
-import { startServer, temporaryDirectory } from "../../src/cli/test/processes.ts";
+import { startServer } from "../../src/cli/test/processes.ts";
 import { until } from "../../src/host/test/until.ts";
 import { fetchAuthToken, startWithUsers } from "../../src/server/test/http-users.ts";
 import { Servers } from "../../src/server/test/servers.ts";
 import { WITHOUT_BROWSER as skip } from "../support/browser.ts";
 import { APPLICATIONS, openMemoryEngine } from "./applications.ts";
 import { DashboardPage, PUBLIC_HOST } from "./dashboard-page.ts";
+import { temporaryDirectory } from "../support/temporary-directory.ts";
 
 async function openServer(context: TestContext): Promise<readonly [DashboardPage, Client]> {
   context.after(() => client.close());
@@ -20,7 +21,7 @@ async function openServer(context: TestContext): Promise<readonly [DashboardPage
 }
 
 test("the page follows a failover, and reconnects to a member that restarts", { skip }, async (context) => {
-  const backup = `file://${temporaryDirectory(context)}`;
+  const backup = `file://${temporaryDirectory()}`;
   const flags = (): string[] => ["--slow-request-threshold", "100ms", "--peer-auto-tls", "--backup-url", backup];
   const servers = await Servers.start(context, "ours", 3, { flags, tls: "members" });
   const probe = await DashboardPage.open(context, `http://${servers.addresses[0]}/`);

@@ -18,8 +18,8 @@ test("each guide has code, and these tests run all of its blocks", () => {
   }
 });
 
-test("every TypeScript block in the documentation compiles", (context) => {
-  assertCompiles(context, blocks);
+test("every TypeScript block in the documentation compiles", () => {
+  assertCompiles(blocks);
 });
 
 test("docs/errors.md has exactly one heading per error code", () => {

@@ -5,8 +5,9 @@ import { mkdirSync, readFileSync, readdirSync, symlinkSync, writeFileSync } from
 import path from "node:path";
 import type { TestContext } from "node:test";
 import { transform } from "esbuild";
-import { CliProcess, temporaryDirectory } from "../../src/cli/test/processes.ts";
+import { CliProcess } from "../../src/cli/test/processes.ts";
 import { ROOT } from "../support/paths.ts";
+import { temporaryDirectory } from "../support/temporary-directory.ts";
 
 export const DOCUMENTS: readonly string[] = [
   ...readdirSync(ROOT),
@@ -49,8 +50,8 @@ const LINKED_PACKAGES: readonly string[] = [
 ];
 
 /** Creates a temporary project in which "d-engine" resolves to this package. */
-export function createApplication(context: TestContext): string {
-  const directory = temporaryDirectory(context);
+export function createApplication(): string {
+  const directory = temporaryDirectory();
   mkdirSync(path.join(directory, "node_modules"));
   symlinkSync(ROOT, path.join(directory, "node_modules/d-engine"), "junction");
   for (const name of LINKED_PACKAGES)
@@ -60,8 +61,8 @@ export function createApplication(context: TestContext): string {
 }
 
 /** Type-checks each block as a module of a strict application. */
-export function assertCompiles(context: TestContext, blocks: readonly Omit<Block, "isRunnable">[]): void {
-  const directory = createApplication(context);
+export function assertCompiles(blocks: readonly Omit<Block, "isRunnable">[]): void {
+  const directory = createApplication();
   for (const [i, { document, line, code }] of blocks.entries()) {
     const imports = code.includes("import ") ? "" : 'import { Engine } from "d-engine"; ';
     writeFileSync(path.join(directory, `block-${i}.ts`), `// ${document}:${line}\n${imports}${code}`);
@@ -90,7 +91,7 @@ export function assertCompiles(context: TestContext, blocks: readonly Omit<Block
 
 /** Runs a block in its own process, which must exit with status 0. */
 export async function runBlock(context: TestContext, { code }: Block): Promise<void> {
-  const cwd = createApplication(context);
+  const cwd = createApplication();
   const tsconfigRaw = { compilerOptions: { experimentalDecorators: true } };
   writeFileSync(
     path.join(cwd, "block.js"),

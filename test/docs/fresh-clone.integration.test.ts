@@ -9,10 +9,11 @@ import { cpSync, existsSync, writeFileSync } from "node:fs";
 import { createServer } from "node:net";
 import path from "node:path";
 import { test } from "node:test";
-import { CliProcess, temporaryDirectory } from "../../src/cli/test/processes.ts";
+import { CliProcess } from "../../src/cli/test/processes.ts";
 import { isPortFree } from "../../src/host/node-free-ports.ts";
 import { COMMANDS, FILES, checkFailover, findWorker } from "./walkthrough.ts";
 import { ROOT } from "../support/paths.ts";
+import { temporaryDirectory } from "../support/temporary-directory.ts";
 
 /** Copies the files that a clone would have if the working tree were committed. */
 function cloneInto(directory: string): void {
@@ -28,7 +29,7 @@ test(
   { skip, timeout: 600_000 },
   async (context) => {
     assert.ok(await isPortFree(2379), "this test needs port 2379: stop the server that listens there");
-    const home = temporaryDirectory(context);
+    const home = temporaryDirectory();
     let cwd = path.join(home, "clone");
     cloneInto(cwd);
     // Keep the registry settings, but not those that describe the npm script running this test.

@@ -1,14 +1,14 @@
 /** Builds and serves the playground without the rest of the site, and runs its simulation in Node.js. */
 import { once } from "node:events";
-import { mkdtempSync, readFileSync, rmSync } from "node:fs";
+import { readFileSync } from "node:fs";
 import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
-import { tmpdir } from "node:os";
 import path from "node:path";
 import type { TestContext } from "node:test";
 import { pathToFileURL } from "node:url";
 import { build } from "esbuild";
 import { repoPath } from "../support/paths.ts";
+import { temporaryDirectory } from "../support/temporary-directory.ts";
 
 export interface Outcome {
   readonly traceHash: string;
@@ -41,8 +41,7 @@ const THEME = [
 const load = (file: string) => import(pathToFileURL(file).href);
 
 export async function startPlayground(context: TestContext): Promise<Playground> {
-  const directory = mkdtempSync(path.join(tmpdir(), "playground-"));
-  context.after(() => rmSync(directory, { recursive: true }));
+  const directory = temporaryDirectory();
   await (await load(repoPath("scripts/prepare.mjs"))).install(repoPath("site"));
   await (await load(repoPath("site/playground/bundle.mjs"))).bundlePlayground(directory);
 

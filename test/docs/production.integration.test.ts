@@ -8,11 +8,12 @@ import { cpSync, mkdirSync, readFileSync, renameSync, writeFileSync } from "node
 import path from "node:path";
 import { test, type TestContext } from "node:test";
 import { parseAllDocuments } from "yaml";
-import { CliProcess, temporaryDirectory } from "../../src/cli/test/processes.ts";
+import { CliProcess } from "../../src/cli/test/processes.ts";
 import { run } from "../../src/cli/test/run-cli.ts";
 import { freePorts } from "../../src/host/node-free-ports.ts";
 import { until } from "../../src/host/test/until.ts";
 import { repoPath } from "../support/paths.ts";
+import { temporaryDirectory } from "../support/temporary-directory.ts";
 
 const page = ["production", "operations/tls", "operations/snapshots"]
   .map((name) => readFileSync(repoPath(`docs/${name}.md`), "utf8"))
@@ -44,7 +45,7 @@ class Machines {
 
   private constructor(context: TestContext, ports: readonly number[]) {
     this.#context = context;
-    this.directory = temporaryDirectory(context);
+    this.directory = temporaryDirectory();
     this.#ports = new Map(["2379", "2380", "2381"].map((port, at) => [port, ports[at]!]));
   }
 

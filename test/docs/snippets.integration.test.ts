@@ -33,7 +33,7 @@ declare const transfer: Work, exportCatalog: Work, runExport: Work, sync: Work, 
 const EXPRESS = 'import { rateLimit } from "express-rate-limit"; declare const app: import("express").Express;';
 const FASTIFY = 'import rateLimit from "@fastify/rate-limit"; declare const app: import("fastify").FastifyInstance;';
 
-test("every example in the package's doc comments compiles", (context) => {
+test("every example in the package's doc comments compiles", () => {
   const files = readdirSync(repoPath("dist/types"), { recursive: true, encoding: "utf8" }).filter((name) =>
     name.endsWith(".d.ts"),
   );
@@ -46,7 +46,7 @@ test("every example in the package's doc comments compiles", (context) => {
     }));
   });
   assert.ok(examples.length > 20);
-  assertCompiles(context, examples);
+  assertCompiles(examples);
 });
 
 /** Checks a script's syntax, and its d-engine commands against the CLI's definitions. */

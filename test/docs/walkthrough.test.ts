@@ -29,7 +29,7 @@ for (const block of runnable) test(`the code at README.md:${block.line} runs`, o
 test("the tutorial's replicas form one cluster, and their singleton fails over", options, async (context) => {
   const ports = await freePorts(3);
   const onFreePorts = (text: string): string => text.replaceAll(/:710([123])\b/g, (_, n: string) => `:${ports[Number(n) - 1]}`);
-  const cwd = createApplication(context);
+  const cwd = createApplication();
   writeFileSync(path.join(cwd, "replica.mjs"), onFreePorts(FILES.get("replica.mjs")!));
   const replicas = COMMANDS.filter(({ command }) => command.startsWith("node replica.mjs")).map(
     ({ command }) => new CliProcess(context, onFreePorts(command).split(" ").slice(1), { command: [process.execPath], cwd }),

@@ -9,11 +9,12 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { pathToFileURL } from "node:url";
 import { Engine } from "d-engine";
 import { connect } from "d-engine/client";
-import { CliProcess, temporaryDirectory } from "../../src/cli/test/processes.ts";
+import { CliProcess } from "../../src/cli/test/processes.ts";
 import { run } from "../../src/cli/test/run-cli.ts";
 import { freePorts } from "../../src/host/node-free-ports.ts";
 import { S3_ENVIRONMENT, startMemoryS3 } from "../support/memory-s3.ts";
 import { CLI, repoPath } from "../support/paths.ts";
+import { temporaryDirectory } from "../support/temporary-directory.ts";
 
 const timeout = 600_000;
 
@@ -23,7 +24,7 @@ async function until(context: TestContext, condition: () => Promise<boolean> | b
 
 /** Starts a cluster in which each member has its own endpoint of one bucket. */
 async function startCluster(context: TestContext, count: number) {
-  const root = temporaryDirectory(context);
+  const root = temporaryDirectory();
   const keyFile = path.join(root, "key");
   writeFileSync(keyFile, randomBytes(32).toString("hex"));
   const urls = (await freePorts(2 * count)).map((port) => `http://127.0.0.1:${port}`);
@@ -104,7 +105,7 @@ test("a follower takes over from a leader that cannot reach the bucket", { timeo
 });
 
 test("a backup thread that crashes is replaced, also with authentication enabled", { timeout }, async (context) => {
-  const root = temporaryDirectory(context);
+  const root = temporaryDirectory();
   const at = (name: string): string => path.join(root, name);
   for (const name of ["worker.mjs", "disk-worker.mjs", "password-worker.mjs"]) cpSync(repoPath(`dist/${name}`), at(name));
   const real = JSON.stringify(pathToFileURL(repoPath("dist/backup-worker.mjs")).href);

@@ -3,13 +3,13 @@
  * revision.
  */
 import assert from "node:assert/strict";
-import { createReadStream, createWriteStream, mkdtempSync, rmSync } from "node:fs";
-import { tmpdir } from "node:os";
+import { createReadStream, createWriteStream } from "node:fs";
 import path from "node:path";
 import { pipeline } from "node:stream/promises";
 import { test } from "node:test";
 import { Engine } from "d-engine";
 import { inspectBackup } from "../../src/engine/restore.ts";
+import { temporaryDirectory } from "../support/temporary-directory.ts";
 
 const WRITERS = 16;
 const KEYS = 3_000;
@@ -22,9 +22,8 @@ interface AckedWrite {
   readonly value: string | undefined;
 }
 
-test("a backup under write load restores to the state of its revision", { timeout: 120_000 }, async (t) => {
-  const directory = mkdtempSync(path.join(tmpdir(), "d-engine-backup-"));
-  t.after(() => rmSync(directory, { recursive: true }));
+test("a backup under write load restores to the state of its revision", { timeout: 120_000 }, async () => {
+  const directory = temporaryDirectory();
   const file = path.join(directory, "backup");
   const source = await Engine.open({
     dataDir: path.join(directory, "source"),

@@ -13,15 +13,15 @@ import { Engine, type BucketRestoreOptions } from "d-engine";
 import { createCredentialsLoader, resolveBucketAddress } from "../../src/backup/buckets/bucket-environment.ts";
 import { openBucket } from "../../src/backup/buckets/open-bucket.ts";
 import { readBackupAt } from "../../src/backup/read-backup.ts";
-import { temporaryDirectory } from "../../src/cli/test/processes.ts";
 import { run } from "../../src/cli/test/run-cli.ts";
 import { createNodeClock } from "../../src/host/node-clock.ts";
 import { repoPath } from "../support/paths.ts";
+import { temporaryDirectory } from "../support/temporary-directory.ts";
 
 const encryptionKey = "0123456789abcdef0123456789abcdef";
 
 function createFixture(context: TestContext) {
-  const root = temporaryDirectory(context);
+  const root = temporaryDirectory();
   const at = (name: string): string => path.join(root, name);
   const from = { url: pathToFileURL(at("bucket")).href, encryptionKey };
   const open = async (name: string, thread: "worker" | "inline" = "worker"): Promise<Engine> => {
@@ -210,8 +210,8 @@ test("a PUT is path-style, with a length and a signed payload hash, and without 
   );
 });
 
-test("without credentials in the environment, the AWS provider chain reads a profile", async (context) => {
-  const file = path.join(temporaryDirectory(context), "credentials");
+test("without credentials in the environment, the AWS provider chain reads a profile", async () => {
+  const file = path.join(temporaryDirectory(), "credentials");
   writeFileSync(file, "[backup]\naws_access_key_id = from-profile\naws_secret_access_key = secret\n");
   Object.assign(process.env, { AWS_SHARED_CREDENTIALS_FILE: file, AWS_PROFILE: "backup" });
   assert.equal((await createCredentialsLoader(undefined, {})()).accessKeyId, "from-profile");

@@ -5,20 +5,21 @@ import { hostname } from "node:os";
 import path from "node:path";
 import { test, type TestContext } from "node:test";
 import { pathToFileURL } from "node:url";
-import { CliProcess, temporaryDirectory } from "../../src/cli/test/processes.ts";
+import { CliProcess } from "../../src/cli/test/processes.ts";
 import { run } from "../../src/cli/test/run-cli.ts";
 import { freePorts } from "../../src/host/node-free-ports.ts";
 import { until } from "../../src/host/test/until.ts";
 import { Engine, type EngineOptions } from "d-engine";
 import { eventually } from "../../src/transport/test/test-member.ts";
 import { startMemoryS3 } from "../support/memory-s3.ts";
+import { temporaryDirectory } from "../support/temporary-directory.ts";
 
 const joinKey = "k".repeat(32);
 
 async function createDeployment(context: TestContext) {
   const engines: Engine[] = [];
   context.after(() => Promise.all(engines.map((engine) => engine.close({ leave: false }))));
-  const root = temporaryDirectory(context);
+  const root = temporaryDirectory();
   const url = pathToFileURL(path.join(root, "bucket")).href;
   const ports = await freePorts(6);
   const logs: string[] = [];

@@ -3,11 +3,11 @@
  * learns immediately whether it still has the lease.
  */
 import assert from "node:assert/strict";
-import { mkdtemp, rm, writeFile } from "node:fs/promises";
-import { tmpdir } from "node:os";
+import { writeFile } from "node:fs/promises";
 import path from "node:path";
 import { test } from "node:test";
 import { withCluster, type PerformResult, type LeaseCheck, type TestNode } from "../support/node-commands.ts";
+import { temporaryDirectory } from "../support/temporary-directory.ts";
 
 const TTL_MS = 2_000;
 const BLOCK_MS = 5_000;
@@ -70,9 +70,8 @@ test(
     timeout: 60_000,
     skip: process.platform === "linux" ? false : "a node can distinguish a clock jump from a suspend only on Linux",
   },
-  async (t) => {
-    const directory = await mkdtemp(path.join(tmpdir(), "d-engine-clock-"));
-    t.after(() => rm(directory, { recursive: true, force: true }));
+  async () => {
+    const directory = temporaryDirectory();
     const triggerFile = path.join(directory, "set");
     const preloaded = path.join(directory, "clock.cjs");
     await writeFile(preloaded, clockJumpScript(triggerFile));

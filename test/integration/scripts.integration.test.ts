@@ -7,8 +7,9 @@ import path from "node:path";
 import { text } from "node:stream/consumers";
 import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { createTempDirectory, write } from "../support/toolchain.ts";
+import { write } from "../support/toolchain.ts";
 import { repoPath } from "../support/paths.ts";
+import { temporaryDirectory } from "../support/temporary-directory.ts";
 
 const options = { skip: process.platform === "win32", timeout: 60_000 };
 
@@ -17,7 +18,7 @@ const options = { skip: process.platform === "win32", timeout: 60_000 };
  * second to stop.
  */
 function createProject(start: string): string {
-  const directory = createTempDirectory();
+  const directory = temporaryDirectory();
   cpSync(repoPath("scripts"), path.join(directory, "scripts"), { recursive: true });
   write(directory, {
     "package.json": JSON.stringify({ scripts: { start: "node start.mjs" } }),

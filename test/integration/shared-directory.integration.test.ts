@@ -1,10 +1,9 @@
 /** Several processes on one data directory, some of which are killed, paused or blocked. */
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
-import { cpSync, mkdtempSync, readdirSync, renameSync, rmSync, writeFileSync } from "node:fs";
-import { tmpdir } from "node:os";
+import { cpSync, mkdtempSync, readdirSync, renameSync, writeFileSync } from "node:fs";
 import path from "node:path";
-import { after, test, type TestContext } from "node:test";
+import { test, type TestContext } from "node:test";
 import type { Worker } from "node:worker_threads";
 import { Engine, type EngineOptions } from "d-engine";
 import { CliProcess } from "../../src/cli/test/processes.ts";
@@ -14,9 +13,9 @@ import { until } from "../../src/host/test/until.ts";
 import { repoPath } from "../support/paths.ts";
 import { disconnectPausedHolder, findOwner, killOwners, startSharing, waitForSweep } from "../support/sharing.ts";
 import { openGuestEngine } from "../../src/sharing/open-guest.ts";
+import { temporaryDirectory } from "../support/temporary-directory.ts";
 
-const root = mkdtempSync(path.join(tmpdir(), "d-engine-shared-"));
-after(() => rmSync(root, { recursive: true, force: true }));
+const root = temporaryDirectory();
 const newDirectory = (): string => mkdtempSync(path.join(root, "data-"));
 /** No test runs long enough for such a lease to expire. */
 const ttlMs = 3_600_000;

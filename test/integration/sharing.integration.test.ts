@@ -15,9 +15,8 @@ import fs, {
 } from "node:fs";
 import { syncBuiltinESMExports } from "node:module";
 import { connect as connectSocket, createServer, type Socket } from "node:net";
-import { tmpdir } from "node:os";
 import path from "node:path";
-import { after, test, type TestContext } from "node:test";
+import { test, type TestContext } from "node:test";
 import { pathToFileURL } from "node:url";
 import { connect, Engine, type EngineOptions, type LogRecord } from "d-engine";
 import { serve } from "d-engine/server";
@@ -27,9 +26,9 @@ import { freeAddresses } from "../../src/host/node-free-ports.ts";
 import { until } from "../../src/host/test/until.ts";
 import { encodeProcessFrame, ProcessFrameReader } from "../../src/protocol/processes/process-frames.ts";
 import { ENGINES_PER_PROCESS_MAX } from "../../src/sharing/limits.ts";
+import { temporaryDirectory } from "../support/temporary-directory.ts";
 
-const root = mkdtempSync(path.join(tmpdir(), "d-engine-sharing-"));
-after(() => rmSync(root, { recursive: true, force: true }));
+const root = temporaryDirectory();
 const newDirectory = (): string => mkdtempSync(path.join(root, "data-"));
 const socketOf = (dataDir: string): string => path.join(dataDir, "processes/node.sock");
 const TIMEOUT = { timeout: 120_000 };

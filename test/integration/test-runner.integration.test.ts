@@ -3,16 +3,17 @@ import assert from "node:assert/strict";
 import { cpSync, readFileSync } from "node:fs";
 import path from "node:path";
 import { test, type TestContext } from "node:test";
-import { CliProcess, temporaryDirectory } from "../../src/cli/test/processes.ts";
+import { CliProcess } from "../../src/cli/test/processes.ts";
 import { until } from "../../src/host/test/until.ts";
 import { write } from "../support/toolchain.ts";
 import { repoPath } from "../support/paths.ts";
+import { temporaryDirectory } from "../support/temporary-directory.ts";
 
 const options = { skip: process.platform === "win32", timeout: 120_000 };
 
 /** `files` maps the stem of each test file to its code. */
-function createProject(context: TestContext, files: Readonly<Record<string, string>>): string {
-  const directory = temporaryDirectory(context);
+function createProject(files: Readonly<Record<string, string>>): string {
+  const directory = temporaryDirectory();
   cpSync(repoPath("scripts"), path.join(directory, "scripts"), { recursive: true });
   const run = "node run.mjs";
   write(directory, {
@@ -31,7 +32,7 @@ async function shell(context: TestContext, cwd: string, command: string): Promis
 
 test("each file runs in exactly one tier", options, async (context) => {
   const names = ["a", "simulation.b", "c.integration", "d.serial.integration", "e.simulation", "f.interop"];
-  const cwd = createProject(context, Object.fromEntries(names.map((name) => [name, 'test("t", () => {});'])));
+  const cwd = createProject(Object.fromEntries(names.map((name) => [name, 'test("t", () => {});'])));
   const ran: string[][] = [];
   for (const tier of ["quick", "integration", "simulation", "interop"]) {
     const { output } = await shell(context, cwd, `node run.mjs ${tier} --verbose --no-install`);
@@ -41,7 +42,7 @@ test("each file runs in exactly one tier", options, async (context) => {
 });
 
 test("a failure prints a command that reruns only that test", options, async (context) => {
-  const cwd = createProject(context, {
+  const cwd = createProject({
     "a.simulation": `test("passes", () => {}); test("it's (nested)", (t) => t.test("inner", () => { throw new Error("the reason"); }));`,
   });
   const first = await shell(context, cwd, "npm run test:simulation");
@@ -53,7 +54,7 @@ test("a failure prints a command that reruns only that test", options, async (co
 });
 
 test("a file fails if it crashes, exits early or has no test, and so does a filter without a match", options, async (context) => {
-  const cwd = createProject(context, {
+  const cwd = createProject({
     crashes: 'test("t", () => process.kill(process.pid, "SIGKILL"));',
     empty: "",
     exits:
@@ -68,7 +69,7 @@ test("a file fails if it crashes, exits early or has no test, and so does a filt
 });
 
 test("--seconds lists the unfinished files, and Ctrl-C leaves no process behind", options, async (context) => {
-  const cwd = createProject(context, {
+  const cwd = createProject({
     hangs: `import { writeFileSync } from "node:fs"; writeFileSync("pid", String(process.pid));
       test("t", () => new Promise((resolve) => setTimeout(resolve, 100_000)));`,
   });

@@ -13,9 +13,10 @@ import { OTLPTraceExporter } from "@opentelemetry/exporter-trace-otlp-http";
 import { BatchSpanProcessor, NodeTracerProvider } from "@opentelemetry/sdk-trace-node";
 import { connect, Engine } from "d-engine";
 import { Etcd3 } from "etcd3";
-import { CliProcess, temporaryDirectory } from "../../src/cli/test/processes.ts";
+import { CliProcess } from "../../src/cli/test/processes.ts";
 import { until } from "../../src/host/test/until.ts";
 import { repoPath } from "../support/paths.ts";
+import { temporaryDirectory } from "../support/temporary-directory.ts";
 
 interface ReceivedSpan {
   readonly name: string;
@@ -54,7 +55,7 @@ test(
   { timeout: 120_000 },
   async (context) => {
     const { url, spans } = await startReceiver(context);
-    const directory = temporaryDirectory(context);
+    const directory = temporaryDirectory();
     const setup = path.join(directory, "tracing.cjs");
     writeFileSync(setup, SERVER_SETUP);
     const environment = { NODE_OPTIONS: `--require ${JSON.stringify(setup)}`, OTEL_EXPORTER_OTLP_TRACES_ENDPOINT: url };

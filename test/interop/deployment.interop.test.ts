@@ -13,13 +13,14 @@ import { after, test, type TestContext } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { connect } from "d-engine";
 import { parseAllDocuments } from "yaml";
-import { CliProcess, startServer, temporaryDirectory } from "../../src/cli/test/processes.ts";
+import { CliProcess, startServer } from "../../src/cli/test/processes.ts";
 import { freePorts } from "../../src/host/node-free-ports.ts";
 import { decodeKubernetes, isKubernetes } from "../../src/dashboard/ui/formats/kubernetes.ts";
 import { until } from "../../src/host/test/until.ts";
 import { DashboardPage } from "../dashboard/dashboard-page.ts";
 import { WITHOUT_BROWSER } from "../support/browser.ts";
 import { CLI, repoPath, ROOT } from "../support/paths.ts";
+import { temporaryDirectory } from "../support/temporary-directory.ts";
 
 const { KUBE_APISERVER, DOCKER_COMPOSE } = process.env;
 const JOIN_KEY = "0123456789abcdef".repeat(4);
@@ -53,7 +54,7 @@ const manifestsIn = (name: string): readonly Manifest[] =>
 
 /** Starts kube-apiserver with d-engine as its store, which listens on `address`. */
 async function startApiServer(context: TestContext) {
-  const cwd = temporaryDirectory(context);
+  const cwd = temporaryDirectory();
   const { address } = await startServer(context, [], cwd);
   const [port] = await freePorts(1);
   writeFileSync(path.join(cwd, "tokens"), "token,admin,1,system:masters\n");
@@ -153,20 +154,16 @@ test(
   },
 );
 
-test(
-  "systemd finds nothing wrong with the unit",
-  { skip: spawnSync("systemd-analyze", ["--version"]).status !== 0 },
-  (context) => {
-    const unit = path.join(temporaryDirectory(context), "d-engine.service");
-    const verify = (text: string): string => {
-      writeFileSync(unit, text.replace("/usr/local/bin/d-engine", CLI));
-      const { stdout, stderr } = spawnSync("systemd-analyze", ["verify", unit], { encoding: "utf8" });
-      return stdout + stderr;
-    };
-    assert.equal(verify(read("deploy/d-engine.service")), "");
-    assert.match(verify(read("deploy/d-engine.service").replace("ProtectHome", "ProtectHouse")), /ProtectHouse/);
-  },
-);
+test("systemd finds nothing wrong with the unit", { skip: spawnSync("systemd-analyze", ["--version"]).status !== 0 }, () => {
+  const unit = path.join(temporaryDirectory(), "d-engine.service");
+  const verify = (text: string): string => {
+    writeFileSync(unit, text.replace("/usr/local/bin/d-engine", CLI));
+    const { stdout, stderr } = spawnSync("systemd-analyze", ["verify", unit], { encoding: "utf8" });
+    return stdout + stderr;
+  };
+  assert.equal(verify(read("deploy/d-engine.service")), "");
+  assert.match(verify(read("deploy/d-engine.service").replace("ProtectHome", "ProtectHouse")), /ProtectHouse/);
+});
 
 /** A stage of the Dockerfile, after its steps have run. */
 interface Image {

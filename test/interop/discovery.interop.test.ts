@@ -4,11 +4,12 @@ import { mkdirSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { test, type TestContext } from "node:test";
 import type { EngineOptions } from "d-engine";
-import { CliProcess, temporaryDirectory } from "../../src/cli/test/processes.ts";
+import { CliProcess } from "../../src/cli/test/processes.ts";
 import { namespacesUnavailableReason } from "../chaos/namespace-network.ts";
 import { NamespaceRouter } from "../chaos/namespaces.ts";
 import { compiledPath } from "../support/paths.ts";
 import { S3_KEYS, seaweedArguments } from "../support/seaweedfs.ts";
+import { temporaryDirectory } from "../support/temporary-directory.ts";
 
 const { S3_SEAWEEDFS, DNSMASQ } = process.env;
 const skip =
@@ -22,7 +23,7 @@ interface Replica {
 }
 
 async function createDeployment(context: TestContext, kind: "bucket" | "dns") {
-  const root = temporaryDirectory(context);
+  const root = temporaryDirectory();
   const router = await NamespaceRouter.open();
   context.after(() => router.close());
   const services = await router.addMachine();

@@ -8,10 +8,11 @@ import { promisify } from "node:util";
 import { Engine } from "d-engine";
 import { connect } from "d-engine/client";
 import { canRun } from "../../bench/server/bench-cluster.ts";
-import { CliProcess, startServer, temporaryDirectory } from "../../src/cli/test/processes.ts";
+import { CliProcess, startServer } from "../../src/cli/test/processes.ts";
 import { freePorts } from "../../src/host/node-free-ports.ts";
 import { Servers } from "../../src/server/test/servers.ts";
 import { CLI } from "../support/paths.ts";
+import { temporaryDirectory } from "../support/temporary-directory.ts";
 
 const { NEWEST_ETCD: ETCD = "", NEWEST_ETCDCTL: ETCDCTL = "", NEWEST_ETCDUTL: ETCDUTL = "" } = process.env;
 const skip = [ETCD, ETCDCTL, ETCDUTL].includes("") && "etcd 3.7 or its tools are not installed";
@@ -20,7 +21,7 @@ const test = (name: string, body: (context: TestContext) => Promise<void>): void
 
 const run = promisify(execFile);
 const cli = (...args: readonly string[]): Promise<{ stdout: string; stderr: string }> => run(process.execPath, [CLI, ...args]);
-const newPath = (context: TestContext): string => path.join(temporaryDirectory(context), "data");
+const newPath = (): string => path.join(temporaryDirectory(), "data");
 
 /** A single server, which is etcd or d-engine. */
 class Server {
@@ -49,7 +50,7 @@ class Server {
   }
 
   async save(flags = ""): Promise<string> {
-    const file = newPath(this.#context);
+    const file = newPath();
     await this.ctl(`snapshot save ${file}${flags}`);
     return file;
   }
@@ -99,7 +100,7 @@ test("three members import the directories that etcdutl restored, and need no --
   const file = await etcd.save();
   const peers = (await freePorts(3)).map((port) => `http://127.0.0.1:${port}`);
   const cluster = peers.map((peer, at) => `n${at}=${peer}`).join(",");
-  const directories = peers.map(() => temporaryDirectory(context));
+  const directories = peers.map(() => temporaryDirectory());
   const flags = (at: number): string[] => [`--name=n${at}`, `--initial-advertise-peer-urls=${peers[at]}`];
   const dataDir = (at: number): string => `--data-dir=${directories[at]}/data`;
   for (const at of peers.keys())
@@ -135,12 +136,12 @@ require("node:module").syncBuiltinESMExports();`;
 test("an import that crashes at any step is completed by the next start", async (context) => {
   const etcd = await startFilled(context, ETCD);
   const expected = await etcd.ctl("get --prefix  -w simple");
-  const [restored, hook] = [newPath(context), `${newPath(context)}.cjs`];
+  const [restored, hook] = [newPath(), `${newPath()}.cjs`];
   await run(ETCDUTL, ["snapshot", "restore", await etcd.save(), "--data-dir", restored]);
   writeFileSync(hook, CRASH_HOOK);
   const stages = new Set<string>();
   for (let step = 1; !stages.has("identity"); step++) {
-    const dataDir = newPath(context);
+    const dataDir = newPath();
     cpSync(restored, dataDir, { recursive: true });
     const crashing = new CliProcess(context, ["serve", "--data-dir", dataDir, "--listen-client-urls=http://127.0.0.1:0"], {
       command: [process.execPath, "--require", hook, CLI],
@@ -160,13 +161,13 @@ test("an import that crashes at any step is completed by the next start", async 
 
 test("snapshot restore accepts every flag of etcdutl, and a file without a valid digest only if asked to", async (context) => {
   const etcd = await startFilled(context, ETCD);
-  const [hashed, copied] = [await etcd.save(), newPath(context)];
+  const [hashed, copied] = [await etcd.save(), newPath()];
   // This command writes to the file, which invalidates its digest.
   await run(ETCDUTL, ["hashkv", hashed]);
   await etcd.servers.stop(0, "SIGTERM");
   copyFileSync(path.join(etcd.servers.directories[0]!, "member", "snap", "db"), copied);
   await etcd.servers.start(0);
-  const flags = ["--skip-hash-check=true", "--initial-cluster-token=token", `--wal-dir=${newPath(context)}`, "--bump-revision=0"];
+  const flags = ["--skip-hash-check=true", "--initial-cluster-token=token", `--wal-dir=${newPath()}`, "--bump-revision=0"];
   flags.push("--mark-compacted=false", "--initial-memory-map-size=1000000", "--write-out=simple", "--timeout=10s");
   const tried = [...flags, "--data-dir", "--name", "--initial-cluster", "--initial-advertise-peer-urls", "--help"];
   for (const flag of (await run(ETCDUTL, ["snapshot", "restore", "--help"])).stdout.match(/(?<=^ +(-\w, )?)--[\w-]+/gm)!)
@@ -175,7 +176,7 @@ test("snapshot restore accepts every flag of etcdutl, and a file without a valid
       flag,
     );
   for (const file of [hashed, copied]) {
-    const dataDir = newPath(context);
+    const dataDir = newPath();
     await assert.rejects(cli("snapshot", "restore", file, "--data-dir", dataDir), { stderr: /SHA-256[^]*skip/ });
     assert.ok(!existsSync(dataDir));
     await (await start(context, "ours", CLI, file, ...flags)).assertSameAs(etcd);
@@ -253,7 +254,7 @@ test("the extra bucket is trusted after a stay in etcd only if nothing has chang
   const source = await Engine.open({ dataDir: "memory:", thread: "inline" });
   context.after(() => source.close());
   await source.put("timed", "1", { ttlMs: 600_500 });
-  const file = newPath(context);
+  const file = newPath();
   const parts: Uint8Array[] = [];
   for await (const part of source.maintenance.backup()) parts.push(part);
   writeFileSync(file, Buffer.concat(parts));
@@ -262,7 +263,7 @@ test("the extra bucket is trusted after a stay in etcd only if nothing has chang
     const etcd = await start(context, ETCD, ETCDUTL, file);
     await etcd.ctl(change);
     const from = await etcd.save();
-    const dataDir = newPath(context);
+    const dataDir = newPath();
     const { warnings, revision } = await Engine.restore({ from, dataDir });
     assert.equal(revision, await etcd.revision());
     assert.equal(/has changed/.test(String(warnings)), change !== "get timed", change);
@@ -318,7 +319,7 @@ test("a large snapshot that is saved during writes and compactions holds the sta
     await Promise.race([client.maintenance.compact(revision), saving]);
   }
   assert.ok(statSync(file).size > 32 << 20);
-  const dataDir = newPath(context);
+  const dataDir = newPath();
   // A stream of this size is spooled to disk.
   const { revision } = await Engine.restore({ from: createReadStream(file), dataDir, bumpRevision: 0 });
   assert.ok(revision < changes.length - 1, "writes continued during the save");

@@ -8,9 +8,10 @@ import path from "node:path";
 import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { promisify } from "node:util";
-import { CliProcess, startServer, temporaryDirectory } from "../../src/cli/test/processes.ts";
+import { CliProcess, startServer } from "../../src/cli/test/processes.ts";
 import { canRun } from "../../bench/server/bench-cluster.ts";
 import { CLI, repoPath } from "../support/paths.ts";
+import { temporaryDirectory } from "../support/temporary-directory.ts";
 
 const { NEWEST_ETCD, NEWEST_ETCDCTL, NEWEST_ETCDUTL, KUBE_APISERVER } = process.env;
 const [moveIn = "", verify = "", moveBack = ""] = [
@@ -34,7 +35,7 @@ const CASES = [
 for (const { name, etcd, ctl, utl } of CASES) {
   const skip = (etcd === undefined || utl === undefined) && "a peer is not installed";
   test(`the data of ${name} survives the move to d-engine and back`, { skip, timeout: 300_000 }, async (context) => {
-    const cwd = temporaryDirectory(context);
+    const cwd = temporaryDirectory();
     const env: Record<string, string> = { PATH: process.env["PATH"] ?? "" };
     const aliases = `set -e; etcdctl() { command ${ctl} "$@"; }; etcdutl() { command ${utl} "$@"; }; d-engine() { "${process.execPath}" "${CLI}" "$@"; }`;
     const sh = async (script: string): Promise<string> =>
@@ -86,7 +87,7 @@ for (const { name, etcd, ctl, utl } of CASES) {
     await startEtcd("etcd-data");
     assert.match(await sh(verify), /hold the same data/);
 
-    const other = temporaryDirectory(context);
+    const other = temporaryDirectory();
     const checksums = `find ${other}/data/member -type f | sort | xargs cksum`;
     await sh(`etcdutl snapshot restore back.db --data-dir ${other}/data`);
     const before = await sh(checksums);

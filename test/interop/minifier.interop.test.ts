@@ -2,13 +2,14 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { APPLICATION, EXPECTED_OUTPUT, WEBPACK } from "../support/bundled-application.ts";
-import { install, createTempDirectory, runNode, write } from "../support/toolchain.ts";
+import { install, runNode, write } from "../support/toolchain.ts";
+import { temporaryDirectory } from "../support/temporary-directory.ts";
 
 test("an application minified by webpack starts the engine's threads", { timeout: 900_000 }, (t) => {
   const directory = install([WEBPACK]);
   if (directory === undefined) return t.skip("webpack cannot be installed from npm here");
   // Put the bundle in a separate directory so that it cannot resolve anything from node_modules.
-  const isolatedDir = createTempDirectory();
+  const isolatedDir = temporaryDirectory();
   write(directory, {
     "application.js": APPLICATION,
     "webpack.mjs": `

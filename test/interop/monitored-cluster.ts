@@ -4,11 +4,11 @@ import path from "node:path";
 import type { TestContext } from "node:test";
 import { connect, type Client } from "d-engine/client";
 import { createCertificate, generatePrivateKey } from "../../src/cli/certificates/x509.ts";
-import { temporaryDirectory } from "../../src/cli/test/processes.ts";
 import { run, type CliResult } from "../../src/cli/test/run-cli.ts";
 import { DAY_MS } from "../../src/host/time-units.ts";
 import { Servers } from "../../src/server/test/servers.ts";
 import { S3_ENVIRONMENT, startMemoryS3, type MemoryS3 } from "../support/memory-s3.ts";
+import { temporaryDirectory } from "../support/temporary-directory.ts";
 
 export const NAMES: readonly string[] = ["n1", "n2", "n3"];
 export const QUOTA_BYTES: number = 16 << 20;
@@ -26,7 +26,7 @@ export interface MonitoredCluster {
 }
 
 export async function startMonitoredCluster(context: TestContext, libfaketime: string): Promise<MonitoredCluster> {
-  const directory = temporaryDirectory(context);
+  const directory = temporaryDirectory();
   const file = (name: string): string => path.join(directory, name);
   const replaceFile = (name: string, text: string): void => {
     writeFileSync(file("new"), text);

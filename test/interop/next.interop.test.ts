@@ -10,7 +10,8 @@ import path from "node:path";
 import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { freePorts } from "../../src/host/node-free-ports.ts";
-import { install, createTempDirectory, run, write } from "../support/toolchain.ts";
+import { install, run, write } from "../support/toolchain.ts";
+import { temporaryDirectory } from "../support/temporary-directory.ts";
 
 const ROUTE = `
 import { Engine } from "d-engine";
@@ -26,7 +27,7 @@ export async function GET() {
 /** Starts the built application and polls its route until it responds. */
 async function fetchFromApp(directory: string): Promise<string> {
   const [port = 0] = await freePorts(1);
-  const env = { ...process.env, PORT: String(port), HOSTNAME: "127.0.0.1", DATA: path.join(createTempDirectory(), "data") };
+  const env = { ...process.env, PORT: String(port), HOSTNAME: "127.0.0.1", DATA: path.join(temporaryDirectory(), "data") };
   const server = spawn(process.execPath, ["server.js"], { cwd: directory, env, stdio: ["ignore", "inherit", "inherit"] });
   const exited = once(server, "exit");
   try {
@@ -66,7 +67,7 @@ test(
       assert.equal(built.status, 0, built.output);
       // Run the application standalone, as in a container image, with only the files that Next.js
       // traced.
-      const standaloneDir = path.join(createTempDirectory(), name);
+      const standaloneDir = path.join(temporaryDirectory(), name);
       cpSync(path.join(directory, ".next/standalone"), standaloneDir, { recursive: true });
       assert.equal(await fetchFromApp(standaloneDir), "served", name); // oxlint-disable-line no-await-in-loop -- one build at a time
       rmSync(path.join(directory, ".next"), { recursive: true });

@@ -3,9 +3,10 @@ import assert from "node:assert/strict";
 import { readFileSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import type { TestContext } from "node:test";
-import { CliProcess, temporaryDirectory } from "../../src/cli/test/processes.ts";
+import { CliProcess } from "../../src/cli/test/processes.ts";
 import { freePorts } from "../../src/host/node-free-ports.ts";
 import { repoPath } from "../support/paths.ts";
+import { temporaryDirectory } from "../support/temporary-directory.ts";
 
 export const JOB = "d-engine";
 
@@ -24,7 +25,7 @@ export interface Prometheus {
 
 /** `targets` are HTTPS addresses with self-signed certificates. */
 export async function startPrometheus(context: TestContext, program: string, targets: readonly string[]): Promise<Prometheus> {
-  const cwd = temporaryDirectory(context);
+  const cwd = temporaryDirectory();
   const rules = readFileSync(repoPath("deploy/prometheus/alerts.yml"), "utf8");
   writeFileSync(path.join(cwd, "alerts.yml"), rules.replaceAll(/(?<=(?:for: |\[)\d+)m/g, "s"));
   const config = {

@@ -8,9 +8,9 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { AwsClient } from "aws4fetch";
 import { Engine } from "d-engine";
 import { withBackupReader } from "../../src/backup/read-backup.ts";
-import { temporaryDirectory } from "../../src/cli/test/processes.ts";
 import { freePorts } from "../../src/host/node-free-ports.ts";
 import { S3_KEYS as keys, seaweedArguments } from "../support/seaweedfs.ts";
+import { temporaryDirectory } from "../support/temporary-directory.ts";
 
 for (const [name, program, honorsConditions] of [
   ["SeaweedFS", process.env["S3_SEAWEEDFS"], true],
@@ -19,8 +19,8 @@ for (const [name, program, honorsConditions] of [
   test(
     `a backup to ${name} is restored, and concurrent restores get different revisions`,
     { skip: program === undefined },
-    async (context) => {
-      const root = temporaryDirectory(context);
+    async () => {
+      const root = temporaryDirectory();
       mkdirSync(path.join(root, "store"));
       const ports = await freePorts(8);
       const rclone = [

@@ -11,7 +11,8 @@ import { freePorts } from "../../src/host/node-free-ports.ts";
 import { until } from "../../src/host/test/until.ts";
 import { VERSION } from "../../src/version.ts";
 import { editBundles, NEXT_VERSION, type BundleEdit } from "../support/edited-package.ts";
-import { createTempDirectory, install, write } from "../support/toolchain.ts";
+import { install, write } from "../support/toolchain.ts";
+import { temporaryDirectory } from "../support/temporary-directory.ts";
 
 const TIMEOUT = { timeout: 600_000 };
 const WAIT_MS = 200_000;
@@ -60,7 +61,7 @@ test("Next.js builds without running jobs or joining a cluster, and reloads a jo
       if (process.env.NEXT_RUNTIME === "nodejs") await import("./lib/engine.js");
     }`,
   });
-  const state = createTempDirectory();
+  const state = temporaryDirectory();
   const [dataDir, runs] = [path.join(state, "data"), path.join(state, "runs")];
   const [port = 0, peerPort = 0] = await freePorts(2);
   const next = (options: object, ...args: string[]): CliProcess =>
@@ -112,7 +113,7 @@ test("Vite's SSR reload replaces a job and keeps the data", TIMEOUT, async (t) =
         response.end(String((await engine.get("job"))?.text()));
       }).listen(Number(process.env.PORT), "127.0.0.1");`,
   });
-  const state = createTempDirectory();
+  const state = temporaryDirectory();
   const runs = path.join(state, "runs");
   const [port = 0] = await freePorts(1);
   const environment = { OPTIONS: JSON.stringify({ dataDir: path.join(state, "data") }), RUNS: runs, PORT: String(port) };
@@ -158,7 +159,7 @@ const NEXT_RELEASE: readonly BundleEdit[] = [
 test("pm2 reload loses no call, also when it changes the version of the package", TIMEOUT, async (t) => {
   const directory = install(["pm2@7.0.4"]);
   if (directory === undefined) return t.skip("pm2 cannot be installed from npm here");
-  const state = createTempDirectory();
+  const state = temporaryDirectory();
   const [dataDir, report] = [path.join(state, "data"), path.join(state, "report")];
   const app = { name: "app", script: "app.mjs", exec_mode: "cluster", instances: 2, wait_ready: true };
   const limits = { listen_timeout: WAIT_MS, kill_timeout: WAIT_MS };

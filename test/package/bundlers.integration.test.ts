@@ -6,8 +6,9 @@ import assert from "node:assert/strict";
 import { cpSync, readdirSync } from "node:fs";
 import path from "node:path";
 import { test } from "node:test";
-import { install, createTempDirectory, run, runNode, write } from "../support/toolchain.ts";
+import { install, run, runNode, write } from "../support/toolchain.ts";
 import { APPLICATION, EXPECTED_OUTPUT, WEBPACK } from "../support/bundled-application.ts";
+import { temporaryDirectory } from "../support/temporary-directory.ts";
 
 /** The documented workaround for bundlers that omit the worker files. */
 function copyWorkerFiles(directory: string, destination: string): void {
@@ -49,7 +50,7 @@ test("applications built by webpack and by Vite start the engine's threads", { t
   assert.deepEqual(readdirSync(path.join(directory, "without")), ["application.cjs"]);
   assert.equal(runNode(directory, "without/application.cjs"), EXPECTED_OUTPUT);
   // Put the bundles in a separate directory so that they cannot resolve anything from node_modules.
-  const isolatedDir = createTempDirectory();
+  const isolatedDir = temporaryDirectory();
   for (const name of ["commonjs", "modules"])
     cpSync(path.join(directory, name), path.join(isolatedDir, name), { recursive: true });
   assert.equal(runNode(isolatedDir, "commonjs/application.cjs"), EXPECTED_OUTPUT);

@@ -5,9 +5,9 @@ import { existsSync, readFileSync, readdirSync } from "node:fs";
 import module from "node:module";
 import path from "node:path";
 import { test } from "node:test";
-import { temporaryDirectory } from "../../src/cli/test/processes.ts";
 import { bundledModules } from "../support/bundles.ts";
 import { ROOT, repoPath } from "../support/paths.ts";
+import { temporaryDirectory } from "../support/temporary-directory.ts";
 
 const runModule = (source: string): string =>
   execFileSync(process.execPath, ["--input-type=module", "--eval", source], { cwd: ROOT, encoding: "utf8", env: {} });
@@ -42,8 +42,8 @@ test("the node's worker does not contain the disk's code", () => {
   assert.ok(!bundledModules(repoPath("dist/worker.mjs")).includes("src/storage/log/wal-recovery.js"));
 });
 
-test("a restore from a stream that fails while the code is loading rejects instead of crashing", (context) => {
-  const dataDir = JSON.stringify(path.join(temporaryDirectory(context), "data"));
+test("a restore from a stream that fails while the code is loading rejects instead of crashing", () => {
+  const dataDir = JSON.stringify(path.join(temporaryDirectory(), "data"));
   const output = runModule(`
     import { Readable } from "node:stream";
     import { Engine } from "d-engine";
@@ -55,8 +55,8 @@ test("a restore from a stream that fails while the code is loading rejects inste
 test(
   "the engine's threads use the application's compile cache, even if the process is killed",
   { skip: "flushCompileCache" in module ? false : "requires Node.js 22.10" },
-  (context) => {
-    const directory = temporaryDirectory(context);
+  () => {
+    const directory = temporaryDirectory();
     const cache = path.join(directory, "cache");
     const source = `
       import module from "node:module";

@@ -4,23 +4,10 @@
  */
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
-import { mkdirSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from "node:fs";
-import { tmpdir } from "node:os";
+import { mkdirSync, readdirSync, writeFileSync } from "node:fs";
 import path from "node:path";
-import { after } from "node:test";
 import { ROOT } from "./paths.ts";
-
-const directories: string[] = [];
-after(() => {
-  for (const directory of directories) rmSync(directory, { recursive: true, force: true });
-});
-
-/** Creates a directory that is removed after the file's tests. */
-export function createTempDirectory(): string {
-  const directory = mkdtempSync(path.join(tmpdir(), "d-engine-toolchain-"));
-  directories.push(directory);
-  return directory;
-}
+import { temporaryDirectory } from "./temporary-directory.ts";
 
 interface ExitResult {
   readonly status: number | null;
@@ -63,7 +50,7 @@ const UNREACHABLE = /ENOTFOUND|EAI_AGAIN|ECONNREFUSED|ECONNRESET|ETIMEDOUT|ENETU
  * if the npm registry is unreachable.
  */
 export function install(tools: readonly string[]): string | undefined {
-  const directory = createTempDirectory();
+  const directory = temporaryDirectory();
   write(directory, { "package.json": JSON.stringify({ name: "application", private: true }) });
   const packed = run(ROOT, "npm", ["pack", "--ignore-scripts", "--pack-destination", directory]);
   assert.equal(packed.status, 0, packed.output);

@@ -4,7 +4,7 @@ import { describe, test } from "node:test";
 import { Servers } from "../../server/test/servers.ts";
 import { EXIT } from "../exit.ts";
 import { createCliClient, QUICK_AUTH } from "../test/cli-client.ts";
-import { temporaryDirectory } from "../test/processes.ts";
+import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
 
 /** The command does not contact a server. */
 const local = createCliClient("127.0.0.1:1");
@@ -41,7 +41,7 @@ describe("auth recover", { concurrency: true, timeout: 120_000 }, () => {
     const [[address = ""], [directory = ""]] = [servers.addresses, servers.directories];
     await lockOut(address);
     await servers.stop(0, "SIGKILL");
-    await local.expectFailure(`auth recover --data-dir ${temporaryDirectory(context)}`, EXIT.rejected, /contains no member data/);
+    await local.expectFailure(`auth recover --data-dir ${temporaryDirectory()}`, EXIT.rejected, /contains no member data/);
     await local.expectOutput(`auth recover --data-dir ${directory} -o json`, '{"user":"root","applied":false}\n', {
       stdin: "new",
     });

@@ -8,15 +8,16 @@ import path from "node:path";
 import { test } from "node:test";
 import { EXIT } from "../exit.ts";
 import { createCertificate, generatePrivateKey } from "../certificates/x509.ts";
-import { startServer, temporaryDirectory } from "../test/processes.ts";
+import { startServer } from "../test/processes.ts";
 import { run, type CliResult } from "../test/run-cli.ts";
 import { NAMES, SecureCluster } from "../test/secure-cluster.ts";
+import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
 
 test(
   "one command secures a cluster, and three steps rotate its CA with no failed call or leader change",
   { timeout: 180_000 },
   async (context) => {
-    const directory = temporaryDirectory(context);
+    const directory = temporaryDirectory();
     const certs = (...args: readonly string[]): Promise<CliResult> =>
       run(["certs", ...args, "--dir", path.join(directory, "certs")]);
     const created = await certs("create", ...NAMES.map((name) => `${name}=127.0.0.1`), "app");
@@ -72,7 +73,7 @@ test(
 );
 
 test("the log, the status and a metric report a certificate that is about to expire", { timeout: 60_000 }, async (context) => {
-  const directory = temporaryDirectory(context);
+  const directory = temporaryDirectory();
   const [cert, key] = [path.join(directory, "cert.pem"), path.join(directory, "key.pem")];
   const privateKey = generatePrivateKey();
   writeFileSync(key, privateKey);
@@ -91,8 +92,8 @@ test("the log, the status and a metric report a certificate that is about to exp
   assert.match(status.stdout, /warning +certificate for clients: certificate expires within two hours/);
 });
 
-test("certificates are created, listed and renewed, and keys stay unchanged and readable only by their owner", async (context) => {
-  const directory = path.join(temporaryDirectory(context), "certs");
+test("certificates are created, listed and renewed, and keys stay unchanged and readable only by their owner", async () => {
+  const directory = path.join(temporaryDirectory(), "certs");
   const certs = (...args: readonly string[]): Promise<CliResult> => run(["certs", ...args, "--dir", directory]);
   const file = (name: string): string => path.join(directory, name);
   assert.equal((await certs("list")).code, EXIT.negative);

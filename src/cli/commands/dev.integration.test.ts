@@ -2,8 +2,9 @@ import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
 import { readdirSync } from "node:fs";
 import { test } from "node:test";
-import { CliProcess, temporaryDirectory } from "../test/processes.ts";
+import { CliProcess } from "../test/processes.ts";
 import { CLI } from "../../../test/support/paths.ts";
+import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
 
 const skip =
   !/util-linux/.test(String(spawnSync("script", ["--version"]).stdout)) && "script(1) from util-linux is not installed";
@@ -14,7 +15,7 @@ for (const isBusy of [false, true]) {
     `Ctrl-D ends dev cleanly ${isBusy ? "while a command runs" : "at its prompt"}`,
     { skip, timeout: 120_000 },
     async (context) => {
-      const TMPDIR = temporaryDirectory(context);
+      const TMPDIR = temporaryDirectory();
       const command = `'${process.execPath}' '${CLI}' dev --nodes 1 --port 0`;
       const dev = new CliProcess(context, ["-qec", command, "/dev/null"], { command: ["script"], environment: { TMPDIR } });
       await dev.waitForOutput(/d-engine> /);

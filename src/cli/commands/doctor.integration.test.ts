@@ -8,11 +8,12 @@ import type { SlowRequest } from "../../client/diagnostics.ts";
 import { Engine } from "../../index.ts";
 import { serve } from "../../server/index.ts";
 import { EXIT } from "../exit.ts";
-import { CliProcess, temporaryDirectory } from "../test/processes.ts";
+import { CliProcess } from "../test/processes.ts";
 import { run } from "../test/run-cli.ts";
+import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
 
 test("doctor and slow-requests blame a stalled disk, through the application's data directory", async (context) => {
-  const dataDir = path.join(temporaryDirectory(context), "data");
+  const dataDir = path.join(temporaryDirectory(), "data");
   const engine = await Engine.open({ dataDir, timeoutMs: 60_000, workerUrl: compiledUrl("test/support/faulty/worker.ts") });
   context.after(() => engine.close());
   const target = ["--data-dir", dataDir, "--timeout", "30s"];

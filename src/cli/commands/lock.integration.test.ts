@@ -7,8 +7,9 @@ import { readFileSync } from "node:fs";
 import path from "node:path";
 import { test } from "node:test";
 import { EXIT } from "../exit.ts";
-import { CliProcess, startServer, temporaryDirectory } from "../test/processes.ts";
+import { CliProcess, startServer } from "../test/processes.ts";
 import { run, type CliResult } from "../test/run-cli.ts";
+import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
 
 const runAt = (address: string, ...args: readonly string[]): Promise<CliResult> => run([...args, "--endpoints", address]);
 
@@ -83,7 +84,7 @@ test(
   { timeout: 60_000 },
   async (context) => {
     const { address, program: server } = await startServer(context);
-    const file = path.join(temporaryDirectory(context), "pids");
+    const file = path.join(temporaryDirectory(), "pids");
     // The script ignores SIGTERM.
     const script = `trap "echo told" TERM; echo $$ > ${file}; echo held; while :; do sleep 0.01; done`;
     const stubborn = new CliProcess(context, ["lock", "--ttl", "5", "--endpoints", address, "n", "--", "sh", "-c", script]);

@@ -5,14 +5,14 @@ import { until } from "../../host/test/until.ts";
 import { Engine } from "../../index.ts";
 import { serve } from "../../server/index.ts";
 import { EXIT } from "../exit.ts";
-import { temporaryDirectory } from "../test/processes.ts";
 import { run } from "../test/run-cli.ts";
+import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
 
 test(
   "the CLI and the metrics show shared locks, semaphores, schedules and distributions",
   { timeout: 120_000 },
   async (context) => {
-    const engine = await Engine.open({ dataDir: temporaryDirectory(context), timeoutMs: 60_000 });
+    const engine = await Engine.open({ dataDir: temporaryDirectory(), timeoutMs: 60_000 });
     const server = await serve(engine, { listen: "127.0.0.1:0" });
     context.after(() => server.close().then(() => engine.close()));
     const address = server.addresses[0]!;

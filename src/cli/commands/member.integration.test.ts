@@ -6,12 +6,12 @@ import { until } from "../../host/test/until.ts";
 import { Engine, type EngineOptions } from "../../index.ts";
 import { serve } from "../../server/index.ts";
 import { EXIT } from "../exit.ts";
-import { temporaryDirectory } from "../test/processes.ts";
 import { run, type CliResult } from "../test/run-cli.ts";
+import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
 
 test("the CLI changes membership, reports the result and explains rejections", { timeout: 60_000 }, async (context) => {
   const peers = await freeAddresses(["a", "b"]);
-  const directory = temporaryDirectory(context);
+  const directory = temporaryDirectory();
   const open = (name: string, options: Partial<EngineOptions> = {}): Promise<Engine> =>
     Engine.open({ dataDir: `${directory}/${name}`, name, peer: { listen: peers[name]! }, ...options });
   const b = await open("b", { join: [peers["a"]!] });
@@ -45,7 +45,7 @@ test("the CLI changes membership, reports the result and explains rejections", {
 
 test("member list marks the members that the server cannot reach, also without a quorum", async (context) => {
   const bootstrap = await freeAddresses(["a", "b", "c"]);
-  const directory = temporaryDirectory(context);
+  const directory = temporaryDirectory();
   const open = async (name: string): Promise<Engine> => {
     const peer = { listen: bootstrap[name]! };
     const engine = await Engine.open({

@@ -4,11 +4,11 @@ import { until } from "../../host/test/until.ts";
 import { connect, Engine } from "../../index.ts";
 import { serve } from "../../server/index.ts";
 import { EXIT } from "../exit.ts";
-import { temporaryDirectory } from "../test/processes.ts";
 import { run } from "../test/run-cli.ts";
+import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
 
 async function open(context: TestContext): Promise<{ readonly engine: Engine; readonly address: string }> {
-  const engine = await Engine.open({ dataDir: temporaryDirectory(context) });
+  const engine = await Engine.open({ dataDir: temporaryDirectory() });
   const server = await serve(engine, { listen: "127.0.0.1:0" });
   context.after(() => server.close().then(() => engine.close()));
   return { engine, address: server.addresses[0]! };

@@ -10,8 +10,9 @@ import { setTimeout } from "node:timers/promises";
 import { freePorts } from "../../host/node-free-ports.ts";
 import { RECOVERY_REVISION_BUMP } from "../../node/limits.ts";
 import { EXIT } from "../exit.ts";
-import { CliProcess, temporaryDirectory } from "../test/processes.ts";
+import { CliProcess } from "../test/processes.ts";
 import { run } from "../test/run-cli.ts";
+import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
 
 const NAMES = ["n1", "n2", "n3"] as const;
 const READY = /ready to serve client requests/;
@@ -33,7 +34,7 @@ test(
   "after two of three disks are lost under load, the survivor forms a new cluster with all its data, and others join",
   { timeout: 240_000 },
   async (context) => {
-    const directory = temporaryDirectory(context);
+    const directory = temporaryDirectory();
     const ports = await freePorts(7);
     const peers = NAMES.map((_, i) => `http://127.0.0.1:${ports[i]}`);
     const clients = NAMES.map((_, i) => `127.0.0.1:${ports[3 + i]}`);

@@ -5,11 +5,11 @@ import path from "node:path";
 import { test } from "node:test";
 import { Engine } from "../../index.ts";
 import { EXIT } from "../exit.ts";
-import { temporaryDirectory } from "../test/processes.ts";
 import { run } from "../test/run-cli.ts";
+import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
 
-test("a new cluster is created only if the operator confirms at the terminal", async (context) => {
-  const directory = path.join(temporaryDirectory(context), "data");
+test("a new cluster is created only if the operator confirms at the terminal", async () => {
+  const directory = path.join(temporaryDirectory(), "data");
   const engine = await Engine.open({ dataDir: directory, name: "n1", thread: "inline" });
   await engine.put("a", "1");
   await engine.close();
@@ -29,8 +29,8 @@ test("a new cluster is created only if the operator confirms at the terminal", a
   assert.ok(hasRecovered());
 });
 
-test("an incomplete command line changes nothing", async (context) => {
-  const directory = temporaryDirectory(context);
+test("an incomplete command line changes nothing", async () => {
+  const directory = temporaryDirectory();
   for (const [args, message] of [
     [[directory], /either --from-survivor or --inspect is required/],
     [["--inspect"], /missing argument DIRECTORY/],

@@ -4,13 +4,14 @@ import { rmSync } from "node:fs";
 import path from "node:path";
 import { test, type TestContext } from "node:test";
 import { freeAddresses } from "../../host/node-free-ports.ts";
-import { CliProcess, temporaryDirectory } from "../test/processes.ts";
+import { CliProcess } from "../test/processes.ts";
+import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
 
 const options = { timeout: 120_000 };
 const READY = /ready to serve client requests/;
 
 async function createCluster(context: TestContext) {
-  const directory = temporaryDirectory(context);
+  const directory = temporaryDirectory();
   const peers = await freeAddresses(["n1", "n2", "n3", "n4"]);
   const list = ["n1", "n2", "n3"].map((name) => `${name}=http://${peers[name]}`).join(",");
   const start = (name: string, ...flags: readonly string[]): CliProcess =>

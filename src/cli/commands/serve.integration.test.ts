@@ -16,8 +16,9 @@ import { setTimeout } from "node:timers/promises";
 import { CERTIFICATE, KEY } from "../../rpc/test/certificate.ts";
 import { EXIT } from "../exit.ts";
 import { freePorts } from "../../host/node-free-ports.ts";
-import { CliProcess, startServer, temporaryDirectory } from "../test/processes.ts";
+import { CliProcess, startServer } from "../test/processes.ts";
 import { run, type CliResult } from "../test/run-cli.ts";
+import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
 
 const runAt = (address: string, ...args: readonly string[]): Promise<CliResult> => run([...args, "--endpoints", address]);
 
@@ -55,7 +56,7 @@ test(
   "a signal shuts the server down gracefully with status 0, and its data survives a restart",
   { timeout: 60_000 },
   async (context) => {
-    const directory = temporaryDirectory(context);
+    const directory = temporaryDirectory();
     for (const [signal, value] of [
       ["SIGTERM", "1"],
       ["SIGINT", "2"],
@@ -78,7 +79,7 @@ test(
   "with the data directory memory: the server writes no files and reports that nothing is persisted",
   { timeout: 60_000 },
   async (context) => {
-    const cwd = temporaryDirectory(context);
+    const cwd = temporaryDirectory();
     const program = new CliProcess(context, ["serve", "--data-dir", "memory:", "--listen-client-urls", "http://127.0.0.1:0"], {
       cwd,
     });
@@ -89,7 +90,7 @@ test(
 );
 
 test("initial-cluster is ignored if the directory already holds this member's data", { timeout: 120_000 }, async (context) => {
-  const directory = temporaryDirectory(context);
+  const directory = temporaryDirectory();
   const data = path.join(directory, "data");
   const [firstPort = 0, secondPort = 0] = await freePorts(2);
   const serve = (args: readonly string[]): CliProcess =>
@@ -183,7 +184,7 @@ test("a port conflict is detected before the cluster is bootstrapped", { timeout
 
 test("a second signal terminates the server immediately", { timeout: 60_000 }, async (context) => {
   // The other two members are down, so a write has no quorum and delays graceful shutdown.
-  const directory = temporaryDirectory(context);
+  const directory = temporaryDirectory();
   const [firstPort = 0, secondPort = 0] = await freePorts(2);
   const program = new CliProcess(context, [
     ...["serve", "--name", "n1", "--data-dir", path.join(directory, "data"), "--listen-client-urls", "http://127.0.0.1:0"],
@@ -213,7 +214,7 @@ test(
   "with wait-for-dir, a second process with the same settings waits and takes over however the first one exits",
   { timeout: 120_000 },
   async (context) => {
-    const directory = temporaryDirectory(context);
+    const directory = temporaryDirectory();
     const [client = 0, metrics = 0, peer = 0] = await freePorts(3);
     const url = `http://127.0.0.1:${client}`;
     const start = (waitFor: string): CliProcess =>
@@ -287,7 +288,7 @@ test(
   "settings come from a file and the environment, and the command defaults to serve, as in etcd",
   { timeout: 60_000 },
   async (context) => {
-    const directory = temporaryDirectory(context);
+    const directory = temporaryDirectory();
     const file = path.join(directory, "etcd.yml");
     writeFileSync(file, `name: of-the-file\nlisten-client-urls: http://127.0.0.1:0\nlog-level: error\n`);
     const environment = { ETCD_DATA_DIR: path.join(directory, "data"), D_ENGINE_LOG_LEVEL: "info", ETCD_SNAPSHOT_COUNT: "10000" };
@@ -398,7 +399,7 @@ test(
   "the client port uses TLS for gRPC and HTTP, and rejects clients that lack a required certificate",
   { timeout: 60_000 },
   async (context) => {
-    const directory = temporaryDirectory(context);
+    const directory = temporaryDirectory();
     const [cert, key] = [path.join(directory, "cert.pem"), path.join(directory, "key.pem")];
     writeFileSync(cert, CERTIFICATE);
     writeFileSync(key, KEY);
@@ -436,7 +437,7 @@ test(
 );
 
 test("an https metrics URL is served with the server's certificate", { timeout: 60_000 }, async (context) => {
-  const directory = temporaryDirectory(context);
+  const directory = temporaryDirectory();
   const [cert, key] = [path.join(directory, "cert.pem"), path.join(directory, "key.pem")];
   writeFileSync(cert, CERTIFICATE);
   writeFileSync(key, KEY);
@@ -450,7 +451,7 @@ test("an https metrics URL is served with the server's certificate", { timeout: 
 });
 
 test("members connect over Unix sockets and fall back to the second of two URLs", { timeout: 60_000 }, async (context) => {
-  const cwd = temporaryDirectory(context);
+  const cwd = temporaryDirectory();
   const [unused = 0] = await freePorts(1);
   const list = `n1=unix://n1.sock,n2=http://127.0.0.1:${unused},n2=unix://n2.sock`;
   const start = (name: string, advertised: string): CliProcess =>
@@ -487,7 +488,7 @@ const NO_SYSTEMD = ["systemd-notify", "python3"].every((program) => spawnSync(pr
   : "systemd-notify or python3 is not installed";
 
 test("the server notifies systemd only once it is ready", { timeout: 60_000, skip: NO_SYSTEMD }, async (context) => {
-  const socket = path.join(temporaryDirectory(context), "notify");
+  const socket = path.join(temporaryDirectory(), "notify");
   const receiver = spawn("python3", ["-c", RECEIVER, socket], { stdio: ["ignore", "pipe", "inherit"] });
   context.after(() => receiver.kill("SIGKILL"));
   const lines = createInterface(receiver.stdout)[Symbol.asyncIterator]();
@@ -505,7 +506,7 @@ test(
   "SIGHUP reloads certificates, keeping the old ones if the new ones are invalid",
   { timeout: 60_000, skip: NO_OPENSSL },
   async (context) => {
-    const directory = temporaryDirectory(context);
+    const directory = temporaryDirectory();
     const [cert, key] = [path.join(directory, "cert.pem"), path.join(directory, "key.pem")];
     writeFileSync(cert, CERTIFICATE);
     writeFileSync(key, KEY);
@@ -553,7 +554,7 @@ test(
   "etcd's Procfile starts three members, a stopping leader transfers leadership, and a member restarts with the state existing",
   { timeout: 120_000 },
   async (context) => {
-    const directory = temporaryDirectory(context);
+    const directory = temporaryDirectory();
     const ports = await freePorts(6);
     const procfile = PROCFILE.replaceAll(/(CLIENT|PEER)(\d)/g, (_, kind, i) =>
       String(ports[(kind === "PEER" ? 3 : 0) + Number(i) - 1]),
@@ -628,7 +629,7 @@ test(
 );
 
 test("one server joins with --join, another the etcd way, and a removed one exits", { timeout: 90_000 }, async (context) => {
-  const directory = temporaryDirectory(context);
+  const directory = temporaryDirectory();
   const ports = await freePorts(6);
   const peers = ["a", "b", "c"].map((name, i) => `${name}=http://127.0.0.1:${ports[2 * i + 1]}`);
   const start = (i: number, ...args: readonly string[]): CliProcess => {
@@ -659,7 +660,7 @@ test(
   "a server resumes joining after a restart, rejoins after losing its data, and leaves on shutdown",
   { timeout: 90_000 },
   async (context) => {
-    const directory = temporaryDirectory(context);
+    const directory = temporaryDirectory();
     const ports = await freePorts(6);
     const peers = [0, 1, 2].map((i) => `http://127.0.0.1:${ports[2 * i + 1]}`) as [string, string, string];
     const start = (i: number, ...args: readonly string[]): CliProcess => {

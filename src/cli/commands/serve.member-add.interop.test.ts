@@ -9,12 +9,13 @@ import { setTimeout } from "node:timers/promises";
 import { freePorts } from "../../host/node-free-ports.ts";
 import { etcdctl } from "../../server/test/etcdctl.ts";
 import { isInstalled } from "../../server/test/wire.ts";
-import { CliProcess, temporaryDirectory } from "../test/processes.ts";
+import { CliProcess } from "../test/processes.ts";
+import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
 
 const SKIP = isInstalled("etcdctl") ? false : "etcdctl is not installed";
 
 test("new members start with the variables that etcdctl member add prints", { skip: SKIP, timeout: 60_000 }, async (context) => {
-  const directory = temporaryDirectory(context);
+  const directory = temporaryDirectory();
   const ports = await freePorts(6);
   const peerUrl = (i: number): string => `http://127.0.0.1:${ports[2 * i + 1]}`;
   const start = (i: number, environment: Readonly<Record<string, string>>): CliProcess => {

@@ -8,7 +8,8 @@ import { freePorts } from "../../host/node-free-ports.ts";
 import { etcdctl } from "../../server/test/etcdctl.ts";
 import { isInstalled } from "../../server/test/wire.ts";
 import { createCertificate, generatePrivateKey } from "../certificates/x509.ts";
-import { CliProcess, temporaryDirectory } from "../test/processes.ts";
+import { CliProcess } from "../test/processes.ts";
+import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
 
 const OPTIONS = { skip: !isInstalled("etcdctl") && "etcdctl is not installed", timeout: 300_000 };
 const READY = /ready to serve client requests/;
@@ -21,7 +22,7 @@ async function createCluster(context: TestContext) {
     await running[i]?.exited;
   };
   context.after(() => Promise.all(ALL.map((i) => stop(i, "SIGKILL"))));
-  const directory = temporaryDirectory(context);
+  const directory = temporaryDirectory();
   const ports = await freePorts(6);
   const endpoint = (i: number): string => `127.0.0.1:${ports[i]}`;
   const peerUrl = (i: number, scheme: string): string => `${scheme}://127.0.0.1:${ports[3 + i]}`;

@@ -6,13 +6,14 @@ import path from "node:path";
 import { test } from "node:test";
 import { canSharePort } from "../../server/listeners.ts";
 import { EXIT } from "../exit.ts";
-import { CliProcess, startServer, temporaryDirectory } from "../test/processes.ts";
+import { CliProcess, startServer } from "../test/processes.ts";
+import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
 
 test(
   "serve prints the number of server threads, or why there is only one, and all of them stop with it",
   { timeout: 120_000 },
   async (context) => {
-    const socket = path.join(temporaryDirectory(context), "client.sock");
+    const socket = path.join(temporaryDirectory(), "client.sock");
     const { program, address } = await startServer(context, [
       ...["--listen-client-urls", `http://127.0.0.1:0,unix://${socket}`],
       ...["--server-threads", "3", "--log-format", "text"],
@@ -25,13 +26,7 @@ test(
     await get.waitForOutput(/^1\n/);
     assert.equal(await get.exited, EXIT.ok);
     // A second server that could bind the same port would receive half of the connections.
-    const second = [
-      "serve",
-      "--data-dir",
-      path.join(temporaryDirectory(context), "data"),
-      "--listen-client-urls",
-      `http://${address}`,
-    ];
+    const second = ["serve", "--data-dir", path.join(temporaryDirectory(), "data"), "--listen-client-urls", `http://${address}`];
     assert.equal(await new CliProcess(context, [...second, "--server-threads", "2"]).exited, EXIT.rejected);
     program.child.kill("SIGTERM");
     assert.equal(await program.exited, EXIT.ok);
@@ -43,7 +38,7 @@ test(
   "the commands that serve suggests also work when it listens only on a Unix socket",
   { timeout: 120_000, skip: skipWithoutCurl() },
   async (context) => {
-    const directory = temporaryDirectory(context);
+    const directory = temporaryDirectory();
     const listen = ["--listen-client-urls", `unix://${path.join(directory, "client.sock")}`];
     const program = new CliProcess(context, [
       "serve",

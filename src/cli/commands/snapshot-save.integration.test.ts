@@ -1,17 +1,16 @@
 /** Tests the commands that save, inspect and restore backup files. */
 import assert from "node:assert/strict";
-import { createWriteStream, existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
-import { tmpdir } from "node:os";
+import { createWriteStream, existsSync, readFileSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { pipeline } from "node:stream/promises";
 import { test } from "node:test";
 import { Engine } from "../../index.ts";
 import { EXIT } from "../exit.ts";
 import { run } from "../test/run-cli.ts";
+import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
 
-test("a backup file can be inspected and restored, and a server can start from it", async (context) => {
-  const directory = mkdtempSync(path.join(tmpdir(), "d-engine-cli-"));
-  context.after(() => rmSync(directory, { recursive: true }));
+test("a backup file can be inspected and restored, and a server can start from it", async () => {
+  const directory = temporaryDirectory();
   const file = path.join(directory, "backup");
   const source = await Engine.open({ dataDir: "memory:", thread: "inline" });
   await source.put("a", "1");

@@ -7,12 +7,12 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { pathToFileURL } from "node:url";
 import { ROOT } from "../../../test/support/paths.ts";
 import { startServed } from "../../server/test/wire.ts";
-import { temporaryDirectory } from "../test/processes.ts";
 import { run } from "../test/run-cli.ts";
 import { Engine } from "../../index.ts";
 import { APP_CREDENTIALS, ROOT_CREDENTIALS, startServerWithUsers } from "../../remote/test/users.ts";
 import { EXIT } from "../exit.ts";
 import { createCliClient } from "../test/cli-client.ts";
+import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
 
 const APP = `${APP_CREDENTIALS.username}:${APP_CREDENTIALS.password}`;
 
@@ -74,7 +74,7 @@ test("history and export reveal neither the keys nor the authors of a range that
 });
 
 test("revert reads a namespace from a continuous backup, also in a cluster that was restored from it", async (context) => {
-  const directory = temporaryDirectory(context);
+  const directory = temporaryDirectory();
   const from = { url: pathToFileURL(path.join(directory, "bucket")).href, encryptionKey: "k".repeat(32) };
   const old = await Engine.open({ dataDir: path.join(directory, "old"), backup: from, closeTimeoutMs: 120_000 });
   context.after(() => old.close());
@@ -105,8 +105,8 @@ test("revert reads a namespace from a continuous backup, also in a cluster that 
   );
 });
 
-test("the mistakes of a restore are reported with the CLI's flags", async (context) => {
-  const directory = temporaryDirectory(context);
+test("the mistakes of a restore are reported with the CLI's flags", async () => {
+  const directory = temporaryDirectory();
   const restore = async (...args: string[]): Promise<string> => (await run(["snapshot", "restore", ...args])).stderr;
   const target = ["--data-dir", path.join(directory, "new")];
   assert.match(await restore("file:///missing", ...target, "--to-time", "2200-01-01"), /--to-time: \S+ is in the future/);
@@ -115,7 +115,7 @@ test("the mistakes of a restore are reported with the CLI's flags", async (conte
 });
 
 test("the commands of the undo guide restore the deleted prefix and copy it", async (context) => {
-  const directory = temporaryDirectory(context);
+  const directory = temporaryDirectory();
   const backup = { url: pathToFileURL(path.join(directory, "bucket")).href, encryptionKey: "k".repeat(32) };
   writeFileSync(path.join(directory, "backup.key"), backup.encryptionKey);
   const { address, engine } = await startServed(context, {}, { thread: "inline", dataDir: path.join(directory, "data"), backup });

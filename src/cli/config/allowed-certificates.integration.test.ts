@@ -11,8 +11,9 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { createCertificate, generatePrivateKey, type KeyPair } from "../certificates/x509.ts";
 import { freePorts } from "../../host/node-free-ports.ts";
 import { Servers } from "../../server/test/servers.ts";
-import { startServer, temporaryDirectory } from "../test/processes.ts";
+import { startServer } from "../test/processes.ts";
 import { revocationList } from "../test/revocation-list.ts";
+import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
 
 const TIMEOUT = { timeout: 120_000 };
 const LIFE_MS = 3_600_000;
@@ -23,8 +24,8 @@ class TestCa {
   readonly pair: KeyPair;
   readonly ca: string;
 
-  constructor(context: TestContext) {
-    this.directory = temporaryDirectory(context);
+  constructor() {
+    this.directory = temporaryDirectory();
     const key = generatePrivateKey();
     this.pair = { key, cert: createCertificate({ name: "ca", kind: "ca", hosts: [], validityMs: LIFE_MS }, key) };
     this.ca = this.write("ca.pem", this.pair.cert);
@@ -52,7 +53,7 @@ type Probe = (client?: KeyPair) => Promise<number | undefined>;
  * `probeMetrics` the metrics port.
  */
 async function open(context: TestContext, settings: (issuer: TestCa) => readonly string[]) {
-  const issuer = new TestCa(context);
+  const issuer = new TestCa();
   const server = issuer.issue("server", "server", ["127.0.0.1"]);
   const clients = { good: issuer.issue("good", "client", ["good.test"]), bad: issuer.issue("bad", "client", ["bad.test"]) };
   const [port = 0] = await freePorts(1);
@@ -116,7 +117,7 @@ test("client-crl-file rejects revoked clients and is reloaded", TIMEOUT, async (
 });
 
 test("peers reject a member with a revoked certificate until it is removed from the CRL", TIMEOUT, async (context) => {
-  const issuer = new TestCa(context);
+  const issuer = new TestCa();
   const names = ["n1", "n2", "n3"];
   const certificates = names.map((name) => issuer.issue(name, "server", ["127.0.0.1"]));
   const crl = issuer.write("crl.der", revocationList([], issuer.pair));

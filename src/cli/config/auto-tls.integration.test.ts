@@ -5,11 +5,12 @@ import path from "node:path";
 import { test } from "node:test";
 import { EXIT } from "../exit.ts";
 import { Servers } from "../../server/test/servers.ts";
-import { startServer, temporaryDirectory } from "../test/processes.ts";
+import { startServer } from "../test/processes.ts";
 import { run } from "../test/run-cli.ts";
+import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
 
 test("auto-tls generates and reuses a certificate that clients can trust", { timeout: 120_000 }, async (context) => {
-  const directory = temporaryDirectory(context);
+  const directory = temporaryDirectory();
   const data = path.join(directory, "data");
   const [cert, key] = ["cert.pem", "key.pem"].map((name) => path.join(data, "fixtures", "client", name)) as [string, string];
   const settings = ["--listen-client-urls", "https://127.0.0.1:0", "--auto-tls"];

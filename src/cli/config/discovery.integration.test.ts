@@ -6,14 +6,15 @@ import { test, type TestContext } from "node:test";
 import { EXIT } from "../exit.ts";
 import { startDnsServer, type SrvRecords } from "../test/dns-server.ts";
 import { freePorts } from "../../host/node-free-ports.ts";
-import { CliProcess, temporaryDirectory } from "../test/processes.ts";
+import { CliProcess } from "../test/processes.ts";
+import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
 
 const TIMEOUT = { timeout: 120_000 };
 
 /** Returns a function that runs the CLI against a DNS server with the given records. */
 async function createLauncher(context: TestContext, records: SrvRecords): Promise<(...args: readonly string[]) => CliProcess> {
   const server = await startDnsServer(context, records);
-  const directory = temporaryDirectory(context);
+  const directory = temporaryDirectory();
   const preloaded = path.join(directory, "names.cjs");
   writeFileSync(preloaded, `require("node:dns").setServers([${JSON.stringify(server)}]);`);
   return (...args) => new CliProcess(context, args, { cwd: directory, environment: { NODE_OPTIONS: `--require ${preloaded}` } });

@@ -1,9 +1,8 @@
 /** Tests settings: their sources, precedence, validation and effects. */
 import assert from "node:assert/strict";
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
-import { tmpdir } from "node:os";
+import { readFileSync, writeFileSync } from "node:fs";
 import path from "node:path";
-import { after, test } from "node:test";
+import { test } from "node:test";
 import { parseCommandLine } from "../command-line.ts";
 import { serve } from "../commands/serve.ts";
 import { parseDurationMs } from "../../engine/settings/setting.ts";
@@ -13,9 +12,9 @@ import { run } from "../test/run-cli.ts";
 import { loadConfig } from "./load-config.ts";
 import { buildNodeConfig, type NodeConfig } from "./node-config.ts";
 import { environmentNames, findSetting, SETTINGS } from "./settings.ts";
+import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
 
-const directory = mkdtempSync(path.join(tmpdir(), "d-engine-config-"));
-after(() => rmSync(directory, { recursive: true, force: true }));
+const directory = temporaryDirectory();
 
 let fileCount = 0;
 function writeConfigFile(extension: string, text: string): string {

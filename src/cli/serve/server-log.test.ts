@@ -1,11 +1,11 @@
 import assert from "node:assert/strict";
-import { mkdtempSync, readFileSync, renameSync, rmSync, truncateSync } from "node:fs";
-import { tmpdir } from "node:os";
+import { readFileSync, renameSync, truncateSync } from "node:fs";
 import path from "node:path";
 import { Readable } from "node:stream";
 import { test } from "node:test";
 import type { ProcessIo } from "../command.ts";
 import { createServerLog } from "./server-log.ts";
+import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
 
 function captureLog(
   format: "text" | "json" | undefined,
@@ -56,9 +56,8 @@ test("a field value cannot forge another line or field", () => {
   assert.ok(odd.endsWith(String.raw`odd name="a b\n2026 error \"forged\"" ok=true`), odd);
 });
 
-test("logging continues in a new file after rotation, and an unwritable file is rejected", (t) => {
-  const directory = mkdtempSync(path.join(tmpdir(), "d-engine-log-"));
-  t.after(() => rmSync(directory, { recursive: true, force: true }));
+test("logging continues in a new file after rotation, and an unwritable file is rejected", () => {
+  const directory = temporaryDirectory();
   const file = path.join(directory, "log");
   const world = {
     isTerminal: { stderr: false },

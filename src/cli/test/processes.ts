@@ -3,20 +3,13 @@
  * and signals. Each is terminated when its test ends.
  */
 import { spawn, type ChildProcess } from "node:child_process";
-import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import type { CleanupScope } from "../../server/test/wire.ts";
 import { CLI } from "../../../test/support/paths.ts";
+import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
 
 const OUTPUT_TIMEOUT_MS = 100_000;
-
-/** Creates a directory that is removed when the test ends. */
-export function temporaryDirectory(context: CleanupScope): string {
-  const directory = mkdtempSync(path.join(tmpdir(), "d-engine-cli-"));
-  context.after(() => rmSync(directory, { recursive: true, force: true }));
-  return directory;
-}
 
 export interface CliProcessOptions {
   /** A program to run instead of this CLI. */
@@ -128,7 +121,7 @@ export interface ServerProcess {
 export async function startServer(
   context: CleanupScope,
   args: readonly string[] = [],
-  directory: string = temporaryDirectory(context),
+  directory: string = temporaryDirectory(),
 ): Promise<ServerProcess> {
   const listen = args.includes("--listen-client-urls") ? [] : ["--listen-client-urls", "http://127.0.0.1:0"];
   const program = new CliProcess(context, ["serve", "--data-dir", path.join(directory, "data"), ...listen, ...args]);

@@ -2,18 +2,18 @@
 import assert from "node:assert/strict";
 import { randomUUID } from "node:crypto";
 import { once } from "node:events";
-import { mkdtempSync, readdirSync, rmSync } from "node:fs";
+import { readdirSync } from "node:fs";
 import { connect } from "node:net";
-import { networkInterfaces, tmpdir } from "node:os";
+import { networkInterfaces } from "node:os";
 import path from "node:path";
-import { after, test, type TestContext } from "node:test";
+import { test, type TestContext } from "node:test";
 import { setTimeout } from "node:timers/promises";
 import { Engine, type EngineOptions, type LogRecord } from "../../index.ts";
 import { MEMBER_TLS } from "../../transport/test/certificates.ts";
 import { freePorts } from "../../host/node-free-ports.ts";
+import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
 
-const root = mkdtempSync(path.join(tmpdir(), "d-engine-members-"));
-after(() => rmSync(root, { recursive: true, force: true }));
+const root = temporaryDirectory();
 let directories = 0;
 
 /** Opens a member in a new directory, and closes it after the test. */
@@ -246,6 +246,22 @@ test("members that lose their disks one after another rejoin automatically with 
     engines.every(({ memberId }) => !ids.includes(memberId)),
     "member IDs are never reused",
   );
+});
+
+test("a machine with another address replaces a dead member of the same name", async (context) => {
+  const ports = await freePorts(4);
+  const names = ["a", "b", "c"];
+  const bootstrap = Object.fromEntries(names.map((name, i) => [name, `127.0.0.1:${ports[i]}`]));
+  const [a, b, c] = await Promise.all(names.map((name, i) => open(context, ports[i]!, { name, bootstrap })));
+  await c!.waitReady({ timeoutMs: 60_000 });
+  await c!.put("k", "v", { timeoutMs: 60_000 });
+  await c!.close();
+  const replacement = await open(context, ports[3]!, { name: "c", join: [bootstrap["a"]!], ifWiped: "replace" });
+  await replacement.waitReady({ timeoutMs: 60_000 });
+  await until(async () => (await roles(b!)) === "voter voter voter");
+  // The quorum now depends on the replacement's vote.
+  await a!.close();
+  assert.equal((await replacement.get("k", { timeoutMs: 60_000 }))?.text(), "v");
 });
 
 test("a member that lost its disk rejoins even if half of the bootstrap list is gone", async (context) => {

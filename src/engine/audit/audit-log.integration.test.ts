@@ -5,12 +5,12 @@ import * as fs from "node:fs";
 import path from "node:path";
 import { test, type TestContext } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { temporaryDirectory } from "../../cli/test/processes.ts";
 import { createNodeClock } from "../../host/node-clock.ts";
 import type { AuditEvent } from "./audit-line.ts";
 import type { AuditLog } from "./audit-log.ts";
 import { resolveAudit, type AuditOptions } from "./audit-options.ts";
 import { createAuditLog, attachAuditLog } from "./audit-writer.ts";
+import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
 
 const LINUX = { skip: process.platform === "linux" ? false : "requires /dev/full and mkfifo", timeout: 20_000 };
 const clock = createNodeClock();
@@ -20,7 +20,7 @@ function put(key: string, overrides: Partial<AuditEvent> = {}): AuditEvent {
 }
 
 function openLog(context: TestContext, options: Partial<AuditOptions> = {}) {
-  const file = path.join(temporaryDirectory(context), "audit");
+  const file = path.join(temporaryDirectory(), "audit");
   const warnings: string[] = [];
   const warn = (message: string, fields: object): void => void warnings.push(`${message} ${JSON.stringify(fields)}`);
   const log: AuditLog = createAuditLog(resolveAudit({ to: file, ...options })!, { clock, member: "n1", warn });

@@ -8,6 +8,7 @@ import { createCertificate, generatePrivateKey, type KeyPair } from "../../cli/c
 import { EngineError } from "../../errors.ts";
 import { readCertificate, type Certificate, type CertificateSource } from "./certificate.ts";
 import { WatchedCertificate } from "./watched-certificate.ts";
+import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
 
 const DAY_MS = 86_400_000;
 
@@ -166,9 +167,8 @@ test("warnings start three weeks before a certificate or its CA expires, or in t
   assert.match(long.status(now + 990.5 * DAY_MS).warning ?? "", /^certificate expires in 9 days$/);
 });
 
-test("certificates are reloaded when a directory symlink is swapped, as Kubernetes does with secrets", (context) => {
-  const directory = mkdtempSync(path.join(tmpdir(), "d-engine-certificates-"));
-  context.after(() => rmSync(directory, { recursive: true, force: true }));
+test("certificates are reloaded when a directory symlink is swapped, as Kubernetes does with secrets", () => {
+  const directory = temporaryDirectory();
   const ca = createCa("ca");
   const put = (version: string, { cert, key }: KeyPair): void => {
     mkdirSync(path.join(directory, version));

@@ -3,19 +3,18 @@
  * waiting for its peers.
  */
 import assert from "node:assert/strict";
-import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
-import { tmpdir } from "node:os";
+import { writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { after, test } from "node:test";
+import { test } from "node:test";
 import { pathToFileURL } from "node:url";
 import { EngineError } from "../../errors.ts";
 import { LocalCluster } from "../../node/test/local-cluster.ts";
 import { type EngineOptions, resolveOptions } from "./engine-options.ts";
 import type { LogRecord } from "../../client/settings.ts";
 import { openEngine } from "../open-engine.ts";
+import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
 
-const directory = mkdtempSync(join(tmpdir(), "d-engine-founding-"));
-after(() => rmSync(directory, { recursive: true, force: true }));
+const directory = temporaryDirectory();
 
 const isInvalid = (argument: string, message: RegExp) => (error: unknown) => {
   assert.ok(EngineError.is(error, "INVALID_ARGUMENT"), String(error));

@@ -3,10 +3,8 @@
  * state machine.
  */
 import assert from "node:assert/strict";
-import { mkdtempSync, rmSync } from "node:fs";
-import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { after, describe, test } from "node:test";
+import { describe, test } from "node:test";
 import { EngineError } from "../../errors.ts";
 import {
   RecordingMachine,
@@ -18,9 +16,9 @@ import { openRaftNode } from "./open-raft-node.ts";
 import type { RaftNode } from "./raft-node.ts";
 import type { LogRecord } from "../../client/settings.ts";
 import { compiledUrl } from "../../../test/support/paths.ts";
+import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
 
-const directory = mkdtempSync(join(tmpdir(), "d-engine-raft-node-"));
-after(() => rmSync(directory, { recursive: true, force: true }));
+const directory = temporaryDirectory();
 
 const module = compiledUrl("src/node/user-machine/test/recording-machine.ts");
 const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);

@@ -9,13 +9,14 @@ import { serve } from "../../cli/commands/serve.ts";
 import { loadConfig } from "../../cli/config/load-config.ts";
 import { buildNodeConfig } from "../../cli/config/node-config.ts";
 import { SETTINGS } from "../../cli/config/settings.ts";
-import { CliProcess, temporaryDirectory } from "../../cli/test/processes.ts";
+import { CliProcess } from "../../cli/test/processes.ts";
 import { run } from "../../cli/test/run-cli.ts";
 import { freeAddresses } from "../../host/node-free-ports.ts";
 import { Engine, type EngineOptions, type LogRecord, type OpenOptions } from "../../index.ts";
 import { withEnvironment } from "./with-environment.ts";
 import { MEMBER_SETTINGS } from "./member-settings.ts";
 import { variableName } from "./setting.ts";
+import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
 
 const KEY = "0123456789abcdef".repeat(4);
 
@@ -24,8 +25,8 @@ const withoutUndefined = (options: EngineOptions): EngineOptions => JSON.parse(J
 /** Returns the options that Engine.open would use. */
 const complete = (options: OpenOptions): Promise<EngineOptions> => withEnvironment(options, async (all) => withoutUndefined(all));
 
-test("Engine.open and serve derive the same options from every variable", async (context) => {
-  const keyFile = path.join(temporaryDirectory(context), "key");
+test("Engine.open and serve derive the same options from every variable", async () => {
+  const keyFile = path.join(temporaryDirectory(), "key");
   writeFileSync(keyFile, `${KEY}\n`);
   const common = {
     D_ENGINE_NAME: "n1",
@@ -165,8 +166,8 @@ test("a mistyped variable is reported with the closest name, even without a logg
   assert.match(String(await warned), /D_ENGINE_JION; did you mean D_ENGINE_JOIN\?/);
 });
 
-test("invalid and unsafe variables are rejected by name, before anything is created", async (context) => {
-  const dataDir = path.join(temporaryDirectory(context), "data");
+test("invalid and unsafe variables are rejected by name, before anything is created", async () => {
+  const dataDir = path.join(temporaryDirectory(), "data");
   const exposed = { D_ENGINE_LISTEN_PEER_URLS: "http://10.0.0.1:2380" };
   for (const [env, message] of [
     [{ D_ENGINE_ELECTION_TIMEOUT: "soon" }, /D_ENGINE_ELECTION_TIMEOUT must be a duration/],
@@ -193,7 +194,7 @@ test("the CLI takes no secret as a flag, and does not print one", async () => {
 });
 
 test("the same program runs alone without variables, and as a cluster with them", async (context) => {
-  const cwd = temporaryDirectory(context);
+  const cwd = temporaryDirectory();
   writeFileSync(
     path.join(cwd, "app.mjs"),
     `import { Engine } from ${JSON.stringify(new URL("../../index.js", import.meta.url))};

@@ -5,10 +5,9 @@ import { existsSync } from "node:fs";
 import path from "node:path";
 import { Readable } from "node:stream";
 import { buffer } from "node:stream/consumers";
-import { temporaryDirectory } from "../../cli/test/processes.ts";
 import { inspectBackup } from "../../engine/restore.ts";
 import { Engine, EngineError } from "../../index.ts";
-import type { CleanupScope } from "../../server/test/wire.ts";
+import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
 
 /** Opens an engine with leases, deletions and compacted history, whose key bucket has a branch page. */
 export async function openFilled(): Promise<Engine> {
@@ -36,16 +35,16 @@ async function expectCorrupt(bytes: Uint8Array, dataDir: string): Promise<number
   return error.details.offset;
 }
 
-export async function checkTruncations(context: CleanupScope, stride: number): Promise<void> {
+export async function checkTruncations(stride: number): Promise<void> {
   const original = await createSnapshot();
-  const dataDir = path.join(temporaryDirectory(context), "data");
+  const dataDir = path.join(temporaryDirectory(), "data");
   for (let length = original.length - 1; length >= 0; length -= stride)
     assert.equal(await expectCorrupt(original.subarray(0, length), dataDir), length);
 }
 
-export async function checkBitFlips(context: CleanupScope, stride: number): Promise<void> {
+export async function checkBitFlips(stride: number): Promise<void> {
   const bytes = await createSnapshot();
-  const dataDir = path.join(temporaryDirectory(context), "data");
+  const dataDir = path.join(temporaryDirectory(), "data");
   for (let offset = bytes.length - 1; offset >= 0; offset -= stride) {
     bytes[offset]! ^= 1 << (offset % 8);
     await expectCorrupt(bytes, dataDir);
@@ -54,10 +53,10 @@ export async function checkBitFlips(context: CleanupScope, stride: number): Prom
 }
 
 /** Flips bits and repairs the SHA-256, as an attacker would. */
-export async function checkForgeries(context: CleanupScope, count: number): Promise<void> {
+export async function checkForgeries(count: number): Promise<void> {
   const original = await createSnapshot();
   const { digest } = await inspectBackup(Readable.from([original]));
-  const dataDir = path.join(temporaryDirectory(context), "data");
+  const dataDir = path.join(temporaryDirectory(), "data");
   const offsets = [...original.subarray(0, -32).keys()].filter((at) => original[at] !== 0 || at % 4_096 < 48);
   const outcomes = { rejected: 0, untrusted: 0 };
   for (let i = 0; i < count; i++) {

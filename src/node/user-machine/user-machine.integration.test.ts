@@ -3,10 +3,8 @@
  * if taking or restoring a snapshot fails.
  */
 import assert from "node:assert/strict";
-import { mkdtempSync, rmSync } from "node:fs";
-import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { after, test } from "node:test";
+import { test } from "node:test";
 import { openEmbeddedRaftNode, type EmbeddedRaftNode } from "../../engine/raft-node/embedded-raft-node.ts";
 import { resolveRaftOptions } from "../../engine/raft-node/open-raft-node.ts";
 import type { LogRecord } from "../../client/settings.ts";
@@ -17,9 +15,9 @@ import { openInlineNode } from "../threads/inline-port.ts";
 import { createInlineEnvironment } from "../real-environment.ts";
 import { LocalCluster } from "../test/local-cluster.ts";
 import { RecordingMachine, type RecordingMachineOptions } from "./test/recording-machine.ts";
+import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
 
-const directory = mkdtempSync(join(tmpdir(), "d-engine-user-machine-"));
-after(() => rmSync(directory, { recursive: true, force: true }));
+const directory = temporaryDirectory();
 
 const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);
 

@@ -2,9 +2,9 @@ import assert from "node:assert/strict";
 import path from "node:path";
 import { Readable } from "node:stream";
 import { test } from "node:test";
-import { temporaryDirectory } from "../../cli/test/processes.ts";
 import { until } from "../../host/test/until.ts";
 import { Engine } from "../../index.ts";
+import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
 
 test("runs that occurred after a backup are not repeated when it is restored", { timeout: 120_000 }, async (context) => {
   const options = { everyMs: 200, missed: "all", onError: assert.ifError } as const;
@@ -23,7 +23,7 @@ test("runs that occurred after a backup are not repeated when it is restored", {
   await original.close();
   const afterBackup = runs.slice(beforeBackup);
 
-  const dataDir = path.join(temporaryDirectory(context), "data");
+  const dataDir = path.join(temporaryDirectory(), "data");
   await Engine.restore({ from: Readable.from(backup), dataDir });
   const restored = await Engine.open({ dataDir });
   try {

@@ -1,8 +1,7 @@
 /** Tests client behavior specific to a real etcd. The conformance suite covers the common guarantees. */
 import assert from "node:assert/strict";
 import { generateKeyPairSync } from "node:crypto";
-import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
-import { tmpdir } from "node:os";
+import { rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { describe, test, type TestContext } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -12,6 +11,7 @@ import { Servers } from "../../server/test/servers.ts";
 import { bytes, skipWithout, WireClient } from "../../server/test/wire.ts";
 import { REMOTE_RESPONSE_BYTES_MAX } from "../limits.ts";
 import { createBatchReader, connectForTest, FAST_ETCD_FLAGS, startRelay, TESTED_ETCDS } from "../test/clients.ts";
+import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
 
 const LONG_TIMEOUTS = { timeoutMs: 30_000, connectTimeoutMs: 10_000 };
 const AUTH = "etcdserverpb.Auth";
@@ -21,8 +21,7 @@ async function startWithUsers(
   context: TestContext,
   program: string,
 ): Promise<{ readonly address: string; readonly wire: WireClient }> {
-  const directory = mkdtempSync(join(tmpdir(), "d-engine-"));
-  context.after(() => rmSync(directory, { recursive: true }));
+  const directory = temporaryDirectory();
   const keyFile = join(directory, "key.pem");
   writeFileSync(keyFile, generateKeyPairSync("ec", { namedCurve: "P-256" }).privateKey.export({ type: "sec1", format: "pem" }));
   const flags = [...FAST_ETCD_FLAGS, "--bcrypt-cost", "4", "--auth-token", `jwt,priv-key=${keyFile},sign-method=ES256,ttl=3s`];

@@ -6,9 +6,7 @@ import assert from "node:assert/strict";
 import { createServer as createHttp1Server, request as httpRequest } from "node:http";
 import { connect as connectHttp2 } from "node:http2";
 import { request as httpsRequest } from "node:https";
-import { mkdtempSync, rmSync } from "node:fs";
 import { connect, createServer, type Socket } from "node:net";
-import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { test } from "node:test";
 import { RpcClient } from "./client.ts";
@@ -21,6 +19,7 @@ import { unusedPort, listen, startRawServer } from "../test/raw-server.ts";
 import { onlyResponse } from "../test/streams.ts";
 import { Chat, Count, Echo, Hang, startClient, startServer } from "../test/server.ts";
 import { until } from "../../host/test/until.ts";
+import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
 
 const EMPTY = new Uint8Array(0);
 const { headers, rstStream, goaway } = FrameType;
@@ -294,8 +293,7 @@ test("a plain HTTP/2 response can be streamed, and reports when its client disco
 });
 
 test("a Unix socket works like a port", async (context) => {
-  const directory = mkdtempSync(join(tmpdir(), "rpc-"));
-  context.after(() => rmSync(directory, { recursive: true }));
+  const directory = temporaryDirectory();
   const path = join(directory, "socket");
   const server = new ListeningServer().add(Echo, (request) => request);
   context.after(() => server.close());

@@ -16,7 +16,6 @@ import { test, type TestContext } from "node:test";
 import { gzipSync } from "node:zlib";
 import { SignJWT, type JWTPayload } from "jose";
 import { createCertificate, generatePrivateKey } from "../../cli/certificates/x509.ts";
-import { temporaryDirectory } from "../../cli/test/processes.ts";
 import { AuthStore } from "../../core/kv/auth/auth-store.ts";
 import { until } from "../../host/test/until.ts";
 import { EngineError, type LogRecord } from "../../index.ts";
@@ -28,6 +27,7 @@ import { OidcVerifier } from "./oidc-verifier.ts";
 import { resolveAuthOptions, type OidcOptions } from "./auth-options.ts";
 import { SignatureQueue } from "./signature-queue.ts";
 import { setUpAuth, BAD_TOKEN, DENIED, logIn, logOut, readWith, startWithAuth } from "./test/auth-server.ts";
+import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
 
 const PAIRS = {
   one: generateKeyPairSync("ec", { namedCurve: "P-256" }),
@@ -272,7 +272,7 @@ test("of hundreds of groups, those that are roles count, including roles that ar
 test("keys come from a file, from another URL, or from behind a bearer token that stays at its origin", async (t) => {
   const [{ oidc, sign, state }, other] = [await startIssuer(t), await startIssuer(t)];
   const named = { ...oidc, issuer: "kubernetes/serviceaccount" };
-  const file = path.join(temporaryDirectory(t), "file");
+  const file = path.join(temporaryDirectory(), "file");
   assert.throws(() => createVerifier(t, { ...named, jwksFile: file }), /jwksFile.*ENOENT/);
   writeFileSync(file, keySetOf(["one"]));
   const fromFile = createVerifier(t, { ...named, jwksFile: file });

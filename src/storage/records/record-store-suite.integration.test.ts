@@ -1,17 +1,15 @@
 /** Runs the conformance suite against each of our stores, and against faulty stores that it must reject. */
 import assert from "node:assert/strict";
-import { mkdtempSync, rmSync } from "node:fs";
-import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { after, describe, test } from "node:test";
+import { describe, test } from "node:test";
 import { createSimFileSystem, seededRandom } from "../test/fixture.ts";
 import { openMemoryRecordStore } from "./memory-store.ts";
 import { recordStoreSuite } from "./record-store-suite.ts";
 import type { RecordStore } from "./record-store.ts";
 import { openSegmentRecordStore } from "./segment-store-adapter.ts";
+import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
 
-const directory = mkdtempSync(join(tmpdir(), "d-engine-records-"));
-after(() => rmSync(directory, { recursive: true, force: true }));
+const directory = temporaryDirectory();
 
 describe("the memory store", () => {
   for (const { name, run } of recordStoreSuite(openMemoryRecordStore, { persistent: false })) test(name, run);

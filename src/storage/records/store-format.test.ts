@@ -1,15 +1,13 @@
 import assert from "node:assert/strict";
-import { mkdtempSync, rmSync } from "node:fs";
-import os from "node:os";
 import path from "node:path";
-import { after, test } from "node:test";
+import { test } from "node:test";
 import { openDiskStorage } from "../thread/disk-storage.ts";
 import { meta } from "../test/fixture.ts";
 import { numberKey } from "./record-index.ts";
 import { PartWriter, readRecords } from "./store-format.ts";
+import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
 
-const root = mkdtempSync(path.join(os.tmpdir(), "d-engine-reading-"));
-after(() => rmSync(root, { recursive: true, force: true }));
+const root = temporaryDirectory();
 
 const TAG = 1;
 const RECORDS = 3_000;

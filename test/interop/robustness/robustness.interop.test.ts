@@ -9,7 +9,7 @@
 import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { CliProcess, temporaryDirectory } from "../../../src/cli/test/processes.ts";
+import { CliProcess } from "../../../src/cli/test/processes.ts";
 import { startServed } from "../../../src/server/test/wire.ts";
 import { SimRandom } from "../../../src/testing/simulated/sim-random.ts";
 import { Nemesis } from "../../chaos/nemesis.ts";
@@ -17,6 +17,7 @@ import type { MembershipReport } from "../../chaos/member-protocol.ts";
 import { ChaosMembers } from "../../chaos/members.ts";
 import { ProxyNetwork } from "../../chaos/proxy-network.ts";
 import { persistedRequests } from "./persisted-requests.ts";
+import { temporaryDirectory } from "../../support/temporary-directory.ts";
 
 const { ETCD_ROBUSTNESS: DRIVER, D_ENGINE_ROBUSTNESS_ROUNDS: ROUNDS = "4", D_ENGINE_ROBUSTNESS_FROM: FROM = "1" } = process.env;
 const NAMES = ["n1", "n2", "n3"];
@@ -81,7 +82,7 @@ async function runRound(context: TestContext, round: number, workload: string, f
   // Registered before the directory, so that the members stop before it is removed.
   context.after(() => members.close());
   const members = new ChaosMembers({
-    directory: temporaryDirectory(context),
+    directory: temporaryDirectory(),
     network: await ProxyNetwork.open(NAMES),
     names: NAMES,
     initialMembers: NAMES,

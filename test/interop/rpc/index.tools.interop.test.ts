@@ -7,10 +7,9 @@
  */
 import assert from "node:assert/strict";
 import { execFile, spawn, spawnSync, type ChildProcess } from "node:child_process";
-import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
-import { tmpdir } from "node:os";
+import { writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { test, type TestContext } from "node:test";
+import { test } from "node:test";
 import { CERTIFICATE, KEY } from "../../../src/rpc/test/certificate.ts";
 import { INTEROP_CASES } from "./cases.ts";
 import { ours } from "./ours.ts";
@@ -18,6 +17,7 @@ import { grpcMessage } from "../../../src/rpc/test/raw-peer.ts";
 import { ListeningServer } from "../../../src/rpc/test/listening-server.ts";
 import { startServer } from "../../../src/rpc/test/server.ts";
 import { repoPath } from "../../support/paths.ts";
+import { temporaryDirectory } from "../../support/temporary-directory.ts";
 
 const PYTHON_PEER = repoPath("test/interop/peers/python/peer.py");
 
@@ -50,9 +50,8 @@ function run(command: string, args: readonly string[]): Promise<{ readonly outpu
   });
 }
 
-function temporaryFile(context: TestContext, bytes: Uint8Array | string): string {
-  const directory = mkdtempSync(join(tmpdir(), "rpc-"));
-  context.after(() => rmSync(directory, { recursive: true }));
+function temporaryFile(bytes: Uint8Array | string): string {
+  const directory = temporaryDirectory();
   const path = join(directory, "file");
   writeFileSync(path, bytes);
   return path;
@@ -62,7 +61,7 @@ for (const isTls of [false, true]) {
   test(`curl calls${isTls ? " under TLS" : ""}`, { skip: skips.curl }, async (context) => {
     const { port } = await startServer(context, isTls ? { tls: { cert: CERTIFICATE, key: KEY } } : {});
     const message = grpcMessage(Buffer.from("hello from curl"));
-    const request = temporaryFile(context, message);
+    const request = temporaryFile(message);
     const { output, code } = await run("curl", [
       "-s",
       "-i",
@@ -86,7 +85,7 @@ for (const isTls of [false, true]) {
 for (const isTls of [false, true]) {
   test(`h2load calls${isTls ? " under TLS" : ""}, and all succeed`, { skip: skips.h2load }, async (context) => {
     const { port, server } = await startServer(context, isTls ? { tls: { cert: CERTIFICATE, key: KEY } } : {});
-    const request = temporaryFile(context, grpcMessage(Buffer.alloc(100)));
+    const request = temporaryFile(grpcMessage(Buffer.alloc(100)));
     const args = [
       "-n",
       "20000",
