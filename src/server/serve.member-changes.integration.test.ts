@@ -1,8 +1,11 @@
 /** Tests the Cluster methods that change membership, including etcd's validation. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
+import { until } from "../host/test/until.ts";
 import type { ProtoMessage } from "../wire/schema/messages.ts";
-import { startServed } from "./test/wire.ts";
+import { Servers } from "./test/servers.ts";
+import { startServed, WireClient } from "./test/wire.ts";
 
 const CLUSTER = "etcdserverpb.Cluster";
 
@@ -29,6 +32,27 @@ void test("MemberAdd, MemberPromote and MemberRemove validate as etcd does", asy
   await remove(added.ID);
   for (const change of [remove, promote])
     await assert.rejects(change(added.ID), { code: 5, message: "etcdserver: member not found" });
+});
+
+void test("a removed member is absent from the first serializable MemberList after a restart", async (context) => {
+  const servers = await Servers.start(context, "ours", 1);
+  // A new client for each call, so that no reconnection backoff delays it.
+  const connect = (): WireClient => new WireClient(context, servers.addresses[0]!);
+  for (const signal of ["SIGTERM", "SIGKILL"] as const) {
+    const { member } = await connect().call(CLUSTER, "MemberAdd", { peerURLs: ["http://127.0.0.1:1"], isLearner: true });
+    await connect().call(CLUSTER, "MemberRemove", { ID: member!.ID });
+    await servers.stop(0, signal);
+    let names: readonly string[] | undefined;
+    const hasResponded = async (): Promise<boolean> => {
+      const response = await connect()
+        .call(CLUSTER, "MemberList", { linearizable: false })
+        .catch(() => sleep(5, undefined));
+      names = response?.members.map(({ name }) => name);
+      return names !== undefined;
+    };
+    await Promise.all([servers.start(0), until(hasResponded, 60_000)]);
+    assert.deepEqual(names, ["n1"], signal);
+  }
 });
 
 void test("MemberUpdate changes a member's peer URLs and rejects invalid ones", async (context) => {
