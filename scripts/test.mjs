@@ -45,6 +45,15 @@ function print(text) {
   if (process.stdout.isTTY) drawStatus?.();
 }
 
+/** Removes a file's temporary directory. A process outside its group, such as a browser, may still be writing there. */
+function removeDirectory(directory) {
+  try {
+    rmSync(directory, { recursive: true, force: true });
+  } catch (error) {
+    print(`Could not remove ${directory}: ${error.message}`);
+  }
+}
+
 /** Callbacks that kill the running files and remove their temporary directories. */
 const cleanups = new Set();
 // The files run in their own process groups, which Ctrl-C does not reach.
@@ -87,7 +96,7 @@ export async function runFile(file, { name, verbose, deadlineMs, environment, sl
   const cleanup = () => {
     kill();
     if (keepsFailures && result.failures.length > 0) print(`The files of ${file.source} are in ${directory}`);
-    else rmSync(directory, { recursive: true, force: true, maxRetries: 5 });
+    else removeDirectory(directory);
   };
   cleanups.add(cleanup);
 

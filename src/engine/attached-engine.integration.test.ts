@@ -3,8 +3,6 @@
  * uses a real worker.
  */
 import assert from "node:assert/strict";
-import { mkdtempSync, rmSync } from "node:fs";
-import { tmpdir } from "node:os";
 import path from "node:path";
 import { test } from "node:test";
 import { Worker } from "node:worker_threads";
@@ -14,11 +12,12 @@ import type { Watch } from "../client/watch.ts";
 import type { Engine } from "./engine.ts";
 import { openEngine } from "./open-engine.ts";
 import { compiledUrl } from "../../test/support/paths.ts";
+import { temporaryDirectory } from "../../test/support/temporary-directory.ts";
 
 const ENGINE = { electionTimeoutMs: 100, heartbeatMs: 20 } as const;
 
 async function withEngine(run: (engine: Engine) => Promise<void>): Promise<void> {
-  const directory = mkdtempSync(path.join(tmpdir(), "d-engine-attached-"));
+  const directory = temporaryDirectory();
   let engine: Engine | undefined;
   try {
     engine = await openEngine({ dataDir: path.join(directory, "data"), ...ENGINE });
@@ -26,7 +25,6 @@ async function withEngine(run: (engine: Engine) => Promise<void>): Promise<void>
     await run(engine);
   } finally {
     await engine?.close();
-    rmSync(directory, { recursive: true, force: true });
   }
 }
 
@@ -95,23 +93,19 @@ test("an attached engine keeps its lease alive until it is closed", async () => 
 });
 
 test("closing the first engine closes all attached engines, with their calls and watches", async () => {
-  const directory = mkdtempSync(path.join(tmpdir(), "d-engine-attached-"));
-  try {
-    const engine = await openEngine({ dataDir: path.join(directory, "data"), ...ENGINE });
-    await engine.waitReady({ timeoutMs: 20_000 });
-    const attached = await attachEngine(createEngineHandle(engine));
-    const watch = attached.watch("k");
-    const rejection = assert.rejects(countEvents(watch, 1), { code: "CLOSED" });
-    await attached.put("other", "1");
-    await engine.close();
-    await rejection;
-    await assert.rejects(attached.get("k"), { code: "CLOSED" });
-    assert.equal(attached.state.kind, "closed");
-    await attached.close();
-    assert.throws(() => createEngineHandle(engine), { code: "CLOSED" });
-  } finally {
-    rmSync(directory, { recursive: true, force: true });
-  }
+  const directory = temporaryDirectory();
+  const engine = await openEngine({ dataDir: path.join(directory, "data"), ...ENGINE });
+  await engine.waitReady({ timeoutMs: 20_000 });
+  const attached = await attachEngine(createEngineHandle(engine));
+  const watch = attached.watch("k");
+  const rejection = assert.rejects(countEvents(watch, 1), { code: "CLOSED" });
+  await attached.put("other", "1");
+  await engine.close();
+  await rejection;
+  await assert.rejects(attached.get("k"), { code: "CLOSED" });
+  assert.equal(attached.state.kind, "closed");
+  await attached.close();
+  assert.throws(() => createEngineHandle(engine), { code: "CLOSED" });
 });
 
 test("at most 64 engines can be attached, and closing one frees its slot", async () => {

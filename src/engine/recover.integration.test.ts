@@ -1,9 +1,8 @@
 /** Tests recovering a new cluster from one member's data, and the state that it starts with. */
 import assert from "node:assert/strict";
-import { cpSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from "node:fs";
-import { tmpdir } from "node:os";
+import { cpSync, mkdtempSync, readdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { after, describe, test } from "node:test";
+import { describe, test } from "node:test";
 import { Engine, EngineError, type EngineOptions } from "../index.ts";
 import { freeAddresses } from "../host/node-free-ports.ts";
 import { until } from "../host/test/until.ts";
@@ -15,11 +14,11 @@ import { replaceMember } from "../storage/member-replacement.ts";
 import { fileSystemKilledAfter, KILLED } from "../storage/test/crashing-file-system.ts";
 import { readMemberIdentity } from "./member-identity.ts";
 import { compareRecoveryCandidates, inspectRecoveryCandidate, recoverWithConfirmation } from "./recover.ts";
+import { temporaryDirectory } from "../../test/support/temporary-directory.ts";
 
-const root = mkdtempSync(join(tmpdir(), "d-engine-recover-"));
+const root = temporaryDirectory();
 let directories = 0;
 const newDirectory = (): string => join(root, String((directories += 1)));
-after(() => rmSync(root, { recursive: true }));
 
 const open = (dataDir: string, options: Partial<EngineOptions> = {}): Promise<Engine> =>
   Engine.open({ dataDir, thread: "inline", ...options });

@@ -1,13 +1,11 @@
 import assert from "node:assert/strict";
-import { mkdtempSync, rmSync } from "node:fs";
-import { tmpdir } from "node:os";
-import { after, test } from "node:test";
+import { test } from "node:test";
 import { FileError } from "./file-system.ts";
 import { createNodeFileSystem } from "./node-file-system.ts";
 import { compiledUrl } from "../../test/support/paths.ts";
+import { temporaryDirectory } from "../../test/support/temporary-directory.ts";
 
-const root = mkdtempSync(`${tmpdir()}/d-engine-files-`);
-after(() => rmSync(root, { recursive: true, force: true }));
+const root = temporaryDirectory();
 const files = createNodeFileSystem();
 
 test("a file can be written, synced and partially read, with a short read at its end", () => {

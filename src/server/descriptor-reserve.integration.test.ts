@@ -5,22 +5,21 @@
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { once } from "node:events";
-import { mkdtempSync, rmSync } from "node:fs";
 import { connect, type Socket } from "node:net";
-import { tmpdir } from "node:os";
 import path from "node:path";
 import { createInterface } from "node:readline";
 import { test, type TestContext } from "node:test";
 import { setTimeout } from "node:timers/promises";
 import { until } from "../host/test/until.ts";
 import { compiledPath } from "../../test/support/paths.ts";
+import { temporaryDirectory } from "../../test/support/temporary-directory.ts";
 
 const FILES_MAX = 256;
 const skip = process.platform === "win32" ? "Windows has no ulimit" : false;
 
 /** Starts the application and stops it when the test ends. */
 async function start(context: TestContext): Promise<{ readonly address: string; send(line: string): Promise<string> }> {
-  const directory = mkdtempSync(path.join(tmpdir(), "d-engine-files-"));
+  const directory = temporaryDirectory();
   const program = compiledPath("src/server/test/low-fd-limit-application.ts");
   const command = `ulimit -n ${FILES_MAX} && exec "$0" "$1" "$2"`;
   const child = spawn("sh", ["-c", command, process.execPath, program, path.join(directory, "data")], {
@@ -30,7 +29,6 @@ async function start(context: TestContext): Promise<{ readonly address: string; 
   context.after(async () => {
     child.kill("SIGKILL");
     await closed;
-    rmSync(directory, { recursive: true, force: true });
   });
   const lines = createInterface(child.stdout)[Symbol.asyncIterator]();
   const next = async (): Promise<string> => {

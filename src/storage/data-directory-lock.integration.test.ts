@@ -1,17 +1,17 @@
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
-import { mkdirSync, mkdtempSync, readdirSync, renameSync, rmSync, writeFileSync } from "node:fs";
+import { mkdirSync, readdirSync, renameSync, writeFileSync } from "node:fs";
 import { createServer } from "node:net";
-import { hostname, tmpdir } from "node:os";
-import { after, test } from "node:test";
+import { hostname } from "node:os";
+import { test } from "node:test";
 import { EngineError } from "../errors.ts";
 import { createNodeRandom } from "../host/node-random.ts";
 import { lockDataDirectory } from "./data-directory-lock.ts";
 import { checkLockHost } from "./lock-host.ts";
 import { compiledUrl } from "../../test/support/paths.ts";
+import { temporaryDirectory } from "../../test/support/temporary-directory.ts";
 
-const root = mkdtempSync(`${tmpdir()}/d-engine-lock-`);
-after(() => rmSync(root, { recursive: true, force: true }));
+const root = temporaryDirectory();
 const random = createNodeRandom();
 let directories = 0;
 

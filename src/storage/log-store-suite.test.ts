@@ -1,16 +1,12 @@
 import assert from "node:assert/strict";
-import { mkdtempSync, rmSync } from "node:fs";
-import { tmpdir } from "node:os";
-import { after, describe, test } from "node:test";
+import { describe, test } from "node:test";
 import type { Entry } from "../core/raft/entry.ts";
 import { openDiskStorage } from "./thread/disk-storage.ts";
 import { logStoreSuite } from "./log-store-suite.ts";
 import { createMemoryStorage } from "./memory-storage.ts";
 import type { LogStore, LogWrite, Storage } from "./storage.ts";
 import { meta, createSimFileSystem, openSim } from "./test/fixture.ts";
-
-const directories: string[] = [];
-after(() => directories.forEach((directory) => rmSync(directory, { recursive: true, force: true })));
+import { temporaryDirectory } from "../../test/support/temporary-directory.ts";
 
 async function bootstrapped(storage: Storage): Promise<Storage> {
   await storage.bootstrap(meta());
@@ -18,8 +14,7 @@ async function bootstrapped(storage: Storage): Promise<Storage> {
 }
 
 async function onDisk(thread: "worker" | "inline"): Promise<Storage> {
-  const directory = mkdtempSync(`${tmpdir()}/d-engine-suite-`);
-  directories.push(directory);
+  const directory = temporaryDirectory();
   return bootstrapped(await openDiskStorage({ directory, unsafeNoFsync: true, thread, segmentBytes: 64 * 1024 }));
 }
 

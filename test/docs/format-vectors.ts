@@ -3,8 +3,7 @@
  * docs/formats.md shows the same bytes under the same names, and formats.test.ts compares the two.
  */
 import { readSnapshot } from "../../src/core/kv/snapshots/snapshot-serializer.ts";
-import { mkdtempSync, readFileSync, rmSync } from "node:fs";
-import { tmpdir } from "node:os";
+import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { BATCH_HEADER_BYTES, BATCH_PREFIX_BYTES, writeBatchHeader } from "../../src/core/batch.ts";
 import { ByteWriter } from "../../src/core/bytes.ts";
@@ -53,6 +52,7 @@ import { encodeHello, encodeRejection, PING_BODY, PONG_BODY } from "../../src/tr
 import { encodeRaftMessage } from "../../src/transport/message-codec.ts";
 import { userVectors } from "./user-vectors.ts";
 import { storeSegment } from "./store-vector.ts";
+import { temporaryDirectory } from "../support/temporary-directory.ts";
 
 export const MEMBER_A = "0a0b0c0d0e0f1011";
 export const MEMBER_B = "1a1b1c1d1e1f2021";
@@ -342,13 +342,9 @@ function dataGroup(): Uint8Array {
 }
 
 function identityFile(): Uint8Array {
-  const directory = mkdtempSync(join(tmpdir(), "d-engine-formats-"));
-  try {
-    saveIdentity(createNodeFileSystem({ sync: false }), directory, bytes("{}"));
-    return new Uint8Array(readFileSync(join(directory, "identity")));
-  } finally {
-    rmSync(directory, { recursive: true });
-  }
+  const directory = temporaryDirectory();
+  saveIdentity(createNodeFileSystem({ sync: false }), directory, bytes("{}"));
+  return new Uint8Array(readFileSync(join(directory, "identity")));
 }
 
 const envelope = { from: MEMBER_A, to: MEMBER_B, term: 3 };

@@ -4,8 +4,7 @@
  */
 import { decodeJson } from "../../src/host/text.ts";
 import assert from "node:assert/strict";
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
-import { tmpdir } from "node:os";
+import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { test } from "node:test";
 import { crc32 } from "node:zlib";
@@ -53,6 +52,7 @@ import { decodeControl } from "../../src/transport/control-frames.ts";
 import { decodeRaftMessage } from "../../src/transport/message-codec.ts";
 import { MEMBER_A, MEMBER_B, configuration, formatVectors, messages, segmentHead, snapshotMeta } from "./format-vectors.ts";
 import { repoPath } from "../support/paths.ts";
+import { temporaryDirectory } from "../support/temporary-directory.ts";
 
 const page = readFileSync(repoPath("docs/formats.md"), "utf8");
 const utf8 = new TextEncoder();
@@ -211,29 +211,20 @@ test("a snapshot stream restores the state that it was taken from", () => {
 });
 
 /** Runs `body` with a temporary directory for writing and reading back the example files. */
-function withDirectory(body: (directory: string) => void): void {
-  const directory = mkdtempSync(join(tmpdir(), "d-engine-formats-"));
-  try {
-    body(directory);
-  } finally {
-    rmSync(directory, { recursive: true });
-  }
-}
 
 test("an identity file is decoded, and a newer version is not mistaken for corruption", () => {
-  withDirectory((directory) => {
-    const fileSystem = createNodeFileSystem({ sync: false });
-    const path = join(directory, "identity");
-    const bytes = example("identity file").slice();
-    writeFileSync(path, bytes);
-    assert.equal(Buffer.from(loadIdentity(fileSystem, directory)!).toString(), "{}");
-    bytes[4] = 2;
-    writeFileSync(path, bytes);
-    assert.throws(() => loadIdentity(fileSystem, directory), { code: "CORRUPT" });
-    new DataView(bytes.buffer).setUint32(12, crc32(bytes.subarray(16), crc32(bytes.subarray(0, 12))), true);
-    writeFileSync(path, bytes);
-    assert.throws(() => loadIdentity(fileSystem, directory), { code: "INCOMPATIBLE" });
-  });
+  const directory = temporaryDirectory();
+  const fileSystem = createNodeFileSystem({ sync: false });
+  const path = join(directory, "identity");
+  const bytes = example("identity file").slice();
+  writeFileSync(path, bytes);
+  assert.equal(Buffer.from(loadIdentity(fileSystem, directory)!).toString(), "{}");
+  bytes[4] = 2;
+  writeFileSync(path, bytes);
+  assert.throws(() => loadIdentity(fileSystem, directory), { code: "CORRUPT" });
+  new DataView(bytes.buffer).setUint32(12, crc32(bytes.subarray(16), crc32(bytes.subarray(0, 12))), true);
+  writeFileSync(path, bytes);
+  assert.throws(() => loadIdentity(fileSystem, directory), { code: "INCOMPATIBLE" });
 });
 
 test("identities and pre-bootstrap requests match the documentation", () => {

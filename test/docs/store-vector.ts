@@ -2,32 +2,27 @@
  * The record store segment example in docs/formats.md. It has two batches, the second of which is
  * split into two parts and carries a state header.
  */
-import { mkdtempSync, readFileSync, rmSync } from "node:fs";
-import { tmpdir } from "node:os";
-import { join } from "node:path";
+import { readFileSync } from "node:fs";
 import { createNodeFileSystem } from "../../src/host/node-file-system.ts";
 import { numberKey } from "../../src/storage/records/record-index.ts";
 import { SegmentStore } from "../../src/storage/records/segment-store.ts";
 import { PartWriter } from "../../src/storage/records/store-format.ts";
+import { temporaryDirectory } from "../support/temporary-directory.ts";
 
 export function storeSegment(): Uint8Array {
-  const directory = mkdtempSync(join(tmpdir(), "d-engine-store-format-"));
-  try {
-    const fileSystem = createNodeFileSystem({ sync: false });
-    const store = SegmentStore.create({ fileSystem, directory, segmentBytes: 4096, random: { uint32: () => 0x0badcafe } });
-    const text = (value: string): Uint8Array => new TextEncoder().encode(value);
-    const writer = new PartWriter();
-    writer.put(numberKey(114, 2, 0), text("two"));
-    store.write(writer.take(), true);
-    store.sync();
-    writer.delete(numberKey(114, 2, 0));
-    store.write(writer.take(), false);
-    writer.put(text("header"), text("{}"));
-    store.write(writer.take(), true);
-    const { path } = store.end;
-    store.closeUnclean();
-    return readFileSync(path);
-  } finally {
-    rmSync(directory, { recursive: true });
-  }
+  const directory = temporaryDirectory();
+  const fileSystem = createNodeFileSystem({ sync: false });
+  const store = SegmentStore.create({ fileSystem, directory, segmentBytes: 4096, random: { uint32: () => 0x0badcafe } });
+  const text = (value: string): Uint8Array => new TextEncoder().encode(value);
+  const writer = new PartWriter();
+  writer.put(numberKey(114, 2, 0), text("two"));
+  store.write(writer.take(), true);
+  store.sync();
+  writer.delete(numberKey(114, 2, 0));
+  store.write(writer.take(), false);
+  writer.put(text("header"), text("{}"));
+  store.write(writer.take(), true);
+  const { path } = store.end;
+  store.closeUnclean();
+  return readFileSync(path);
 }

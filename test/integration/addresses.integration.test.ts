@@ -1,7 +1,6 @@
 /** Tests a member that comes back on another machine with the same disk and name, as a pod does. */
 import assert from "node:assert/strict";
-import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
-import { tmpdir } from "node:os";
+import { writeFileSync } from "node:fs";
 import path from "node:path";
 import { test } from "node:test";
 import type { EngineOptions } from "d-engine";
@@ -10,6 +9,7 @@ import { NamespaceRouter, type RoutedMachine } from "../chaos/namespaces.ts";
 import type { NodeProcessCommand, TestNode } from "../support/node-commands.ts";
 import { leaderOf, NodeProcess } from "../support/process-cluster.ts";
 import { compiledUrl } from "../support/paths.ts";
+import { temporaryDirectory } from "../support/temporary-directory.ts";
 
 const skip = (await namespacesUnavailableReason()) ?? false;
 const NAMES = ["n1", "n2", "n3"];
@@ -44,13 +44,12 @@ test(
   "a member that returns with a new IP under the same name is found in about a second",
   { skip, timeout: 120_000 },
   async (t) => {
-    const directory = mkdtempSync(path.join(tmpdir(), "d-engine-test-"));
+    const directory = temporaryDirectory();
     const router = await NamespaceRouter.open();
     const nodes = new Map<string, TestNode>();
     t.after(async () => {
       await Promise.all([...nodes.values()].map((node) => node.kill()));
       await router.close();
-      rmSync(directory, { recursive: true, force: true });
     });
     const machines = new Map<string, RoutedMachine>();
     const lines = new Map<string, string>();

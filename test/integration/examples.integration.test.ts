@@ -1,20 +1,11 @@
 /** Tests that every example exits cleanly, as does the demo with piped commands. */
 import assert from "node:assert/strict";
-import { mkdtempSync, readdirSync, rmSync } from "node:fs";
-import { tmpdir } from "node:os";
+import { readdirSync } from "node:fs";
 import path from "node:path";
 import { test } from "node:test";
 import { examples, run } from "./examples.ts";
 import { ROOT } from "../support/paths.ts";
-
-async function inDirectory(body: (directory: string) => Promise<void>): Promise<void> {
-  const directory = mkdtempSync(path.join(tmpdir(), "d-engine-example-"));
-  try {
-    await body(directory);
-  } finally {
-    rmSync(directory, { recursive: true, force: true });
-  }
-}
+import { temporaryDirectory } from "../support/temporary-directory.ts";
 
 const expectedOutput: Readonly<Record<string, RegExp>> = {
   "single-node.js": /^started 1 times, revision 2\nsession\/ann \{ page: '\/' \}\n$/,
@@ -34,24 +25,22 @@ test("this file lists every example", () => {
 
 for (const [name, expected] of Object.entries(expectedOutput)) {
   test(`the example ${name} runs, and runs again with the data of its first run`, { timeout: 60_000 }, async () => {
-    await inDirectory(async (directory) => {
-      const first = await run(path.join(examples, name), [], { kind: "none" }, directory);
-      assert.match(first.output, expected);
-      assert.equal(first.code, 0, first.output);
-      const second = await run(path.join(examples, name), [], { kind: "none" }, directory);
-      assert.equal(second.code, 0, second.output);
-    });
+    const directory = temporaryDirectory();
+    const first = await run(path.join(examples, name), [], { kind: "none" }, directory);
+    assert.match(first.output, expected);
+    assert.equal(first.code, 0, first.output);
+    const second = await run(path.join(examples, name), [], { kind: "none" }, directory);
+    assert.equal(second.code, 0, second.output);
   });
 }
 
 test("the bundle example builds and runs", { timeout: 60_000 }, async () => {
-  await inDirectory(async (directory) => {
-    const built = await run(path.join(examples, "bundle/build.js"), [directory], { kind: "none" }, ROOT);
-    assert.equal(built.code, 0, built.output);
-    const result = await run(path.join(directory, "application.js"), [], { kind: "none" }, directory);
-    assert.equal(result.output, "bundled: yes\n");
-    assert.equal(result.code, 0);
-  });
+  const directory = temporaryDirectory();
+  const built = await run(path.join(examples, "bundle/build.js"), [directory], { kind: "none" }, ROOT);
+  assert.equal(built.code, 0, built.output);
+  const result = await run(path.join(directory, "application.js"), [], { kind: "none" }, directory);
+  assert.equal(result.output, "bundled: yes\n");
+  assert.equal(result.code, 0);
 });
 
 test("the service sells each seat once even though one of its three replicas is killed", { timeout: 120_000 }, async () => {

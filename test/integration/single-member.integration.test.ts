@@ -3,27 +3,26 @@
  * shared memory. These tests cover what that optimization must not change.
  */
 import assert from "node:assert/strict";
-import { existsSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
-import { tmpdir } from "node:os";
+import { existsSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { test, type TestContext } from "node:test";
 import { setImmediate, setTimeout as sleep } from "node:timers/promises";
 import { Engine, EngineError } from "d-engine";
 import { serve } from "d-engine/server";
 import { compiledUrl } from "../support/paths.ts";
+import { temporaryDirectory } from "../support/temporary-directory.ts";
 
 /** Opens an engine and lets it establish that its disk is fast. */
 async function openWarmEngine(
   context: TestContext,
 ): Promise<{ engine: Engine; injectFault: (spec: string) => string; logged: string[] }> {
-  const directory = mkdtempSync(path.join(tmpdir(), "d-engine-lone-"));
+  const directory = temporaryDirectory();
   const dataDir = path.join(directory, "data");
   const workerUrl = compiledUrl("test/support/faulty/worker.ts");
   const logged: string[] = [];
   const engine = await Engine.open({ dataDir, workerUrl, log: ({ message }) => void logged.push(message) });
   context.after(async () => {
     await engine.close();
-    rmSync(directory, { recursive: true, force: true });
   });
   for (let i = 0; i < 200; i++) await engine.put("a", "1");
   const injectFault = (spec: string): string => {

@@ -1,11 +1,11 @@
 /** Fills a real 64 MB file system. The test mounts it, and is skipped where mounting is not permitted. */
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
-import { mkdtempSync, readdirSync, rmSync, writeFileSync } from "node:fs";
-import { tmpdir } from "node:os";
+import { readdirSync, rmSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { test } from "node:test";
 import { Engine, EngineError } from "d-engine";
+import { temporaryDirectory } from "../support/temporary-directory.ts";
 
 const DISK_MB = 64;
 const BALLAST_MB = 40;
@@ -28,9 +28,8 @@ test(
   "a full file system rejects growth but not deletes, loses no data, and accepts all writes once space is freed",
   { timeout: 120_000 },
   async (t) => {
-    const directory = mkdtempSync(path.join(tmpdir(), "d-engine-small-disk-"));
+    const directory = temporaryDirectory();
     if (!mount(directory)) {
-      rmSync(directory, { recursive: true, force: true });
       t.skip("a file system cannot be mounted here");
       return;
     }
@@ -73,7 +72,6 @@ test(
       await reopened.close();
     } finally {
       spawnSync("umount", [directory], { stdio: "ignore" });
-      rmSync(directory, { recursive: true, force: true });
     }
   },
 );
@@ -82,9 +80,8 @@ test(
   "a full file system regains free space after everything is deleted, over several rounds",
   { timeout: 120_000 },
   async (t) => {
-    const directory = mkdtempSync(path.join(tmpdir(), "d-engine-small-disk-"));
+    const directory = temporaryDirectory();
     if (!mount(directory)) {
-      rmSync(directory, { recursive: true, force: true });
       t.skip("a file system cannot be mounted here");
       return;
     }
@@ -115,7 +112,6 @@ test(
       await engine.close();
     } finally {
       spawnSync("umount", [directory], { stdio: "ignore" });
-      rmSync(directory, { recursive: true, force: true });
     }
   },
 );

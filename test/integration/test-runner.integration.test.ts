@@ -6,7 +6,7 @@ import { test, type TestContext } from "node:test";
 import { CliProcess } from "../../src/cli/test/processes.ts";
 import { until } from "../../src/host/test/until.ts";
 import { write } from "../support/toolchain.ts";
-import { repoPath } from "../support/paths.ts";
+import { compiledUrl, repoPath } from "../support/paths.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 
 const options = { skip: process.platform === "win32", timeout: 120_000 };
@@ -83,4 +83,32 @@ test("--seconds lists the unfinished files, and Ctrl-C leaves no process behind"
   const { status, output } = await shell(context, cwd, "npm test -- --seconds 1");
   assert.equal(status, 0);
   assert.match(output, /Out of time for:\n {2}src\/hangs\.test\.ts/);
+});
+
+test("a process that is still writing to a temporary directory fails neither its file nor the run", options, async (context) => {
+  // Like a browser's helper processes, the writer is outside the file's process group and outlives it.
+  const writer = `const { existsSync, writeFileSync } = require("node:fs");
+    const end = Date.now() + 60_000;
+    for (let i = 0; Date.now() < end && !existsSync(process.argv[1] + "/stop"); i++) {
+      writeFileSync(String(i % 1000), "");
+      if (i === 0) console.log("writing");
+    }`;
+  const cwd = createProject({
+    a: `import { spawn } from "node:child_process";
+      import { once } from "node:events";
+      import { setTimeout } from "node:timers/promises";
+      import { temporaryDirectory } from "${compiledUrl("test/support/temporary-directory.ts").href}";
+      test("t", async () => {
+        const options = { cwd: temporaryDirectory(), detached: true, stdio: ["ignore", "pipe", "ignore"] };
+        const child = spawn(process.execPath, ["-e", ${JSON.stringify(writer)}, process.cwd()], options);
+        await once(child.stdout, "data");
+        await setTimeout(300);
+        child.stdout.destroy();
+        child.unref();
+      });`,
+  });
+  const { status, output } = await shell(context, cwd, "node run.mjs quick");
+  write(cwd, { stop: "" });
+  assert.match(output, /\n1 passed, 0 failed\n$/);
+  assert.equal(status, 0);
 });

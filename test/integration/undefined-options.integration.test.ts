@@ -6,8 +6,6 @@
  * Each constant below must list every option of its type, or this file does not compile.
  */
 import assert from "node:assert/strict";
-import { mkdtempSync, rmSync } from "node:fs";
-import { tmpdir } from "node:os";
 import path from "node:path";
 import { test } from "node:test";
 import { pathToFileURL } from "node:url";
@@ -86,6 +84,7 @@ import {
   type SegmentRecordStoreOptions,
 } from "d-engine/storage";
 import { createTestCluster, type TestClusterOptions } from "d-engine/testing";
+import { temporaryDirectory } from "../support/temporary-directory.ts";
 
 /** The optional properties of T, all set to undefined. */
 type Undefined<T> = { readonly [K in keyof T as object extends Pick<T, K> ? K : never]-?: undefined };
@@ -182,116 +181,106 @@ const engineOptions: Undefined<EngineOptions> = {
   audit: undefined,
 };
 
-async function inDirectory(body: (directory: string) => Promise<void>): Promise<void> {
-  const directory = mkdtempSync(path.join(tmpdir(), "d-engine-undefined-"));
-  try {
-    await body(directory);
-  } finally {
-    rmSync(directory, { recursive: true, force: true });
-  }
-}
-
 test("an engine and its calls ignore undefined options", async () => {
-  await inDirectory(async (directory) => {
-    const dataDir = path.join(directory, "data");
-    const openOptions: Undefined<OpenOptions> = { ...engineOptions, dataDir: undefined, env: undefined };
-    const first = await Engine.open({ ...openOptions, dataDir });
-    await first.put("a", "1", put);
-    const restore: Undefined<RestoreOptions> = {
-      bootstrap: undefined,
-      name: undefined,
-      bumpRevision: undefined,
-      skipHashCheck: undefined,
-      signal: undefined,
-    };
-    await Engine.restore({ ...restore, dataDir: path.join(directory, "restored"), from: first.maintenance.backup(call) });
-    await first.close();
+  const directory = temporaryDirectory();
+  const dataDir = path.join(directory, "data");
+  const openOptions: Undefined<OpenOptions> = { ...engineOptions, dataDir: undefined, env: undefined };
+  const first = await Engine.open({ ...openOptions, dataDir });
+  await first.put("a", "1", put);
+  const restore: Undefined<RestoreOptions> = {
+    bootstrap: undefined,
+    name: undefined,
+    bumpRevision: undefined,
+    skipHashCheck: undefined,
+    signal: undefined,
+  };
+  await Engine.restore({ ...restore, dataDir: path.join(directory, "restored"), from: first.maintenance.backup(call) });
+  await first.close();
 
-    const recover: Undefined<RecoverOptions> = { dataDir: undefined, signal: undefined };
-    await Engine.recover({ ...recover, from: dataDir });
+  const recover: Undefined<RecoverOptions> = { dataDir: undefined, signal: undefined };
+  await Engine.recover({ ...recover, from: dataDir });
 
-    const rule: Undefined<AuditRule> = { users: undefined, operations: undefined, prefixes: undefined, outcomes: undefined };
-    const unset: Undefined<AuditOptions> = { omit: undefined, bufferBytesMax: undefined, rejectionsPerSecondMax: undefined };
-    const audit = { ...unset, to: path.join(directory, "audit"), omit: [{ ...rule, users: ["a"] }] };
-    const engine = await Engine.open({ dataDir, limits, history, audit, peer: { ...peer, listen: "127.0.0.1:0" } });
-    assert.equal((await engine.get("a", read))?.text(), "1");
-    assert.equal((await engine.range({ all: true }, range)).count, 1);
-    assert.ok((await engine.lease({ ...lease, ttlMs: 10_000 })).remainingMs() > 0);
-    const increment: Undefined<IncrementOptions> = { ...call, lease: undefined, ttlMs: undefined };
-    assert.equal(await engine.increment("n", undefined, increment), 1);
-    const collection: Undefined<CollectionOptions> = { codec: undefined, prefix: undefined };
-    const numbers = engine.collection("numbers", { ...collection, schema: z.number() });
-    await numbers.update("a", () => 1, put);
-    assert.equal((await numbers.view(call)).size, 1);
-    const backoff: Undefined<Backoff> = { delayMs: undefined, factor: undefined, delayMsMax: undefined, jitter: undefined };
-    const policy: Undefined<JobPolicy> = {
-      priority: undefined,
-      attempts: undefined,
-      backoff: undefined,
-      attemptTimeoutMs: undefined,
-      stallsMax: undefined,
-    };
-    const add: Undefined<AddOptions> = { ...policy, id: undefined, delayMs: undefined };
-    const keepFailed: Undefined<Retention> = { count: undefined, ageMs: undefined };
-    const queueOptions: Undefined<QueueOptions> = {
-      schema: undefined,
-      defaults: undefined,
-      backlogMax: undefined,
-      storeBytesMax: undefined,
-      keepCompleted: undefined,
-      keepFailed: undefined,
-    };
-    const work: Undefined<WorkOptions> = {
-      concurrency: undefined,
-      globalConcurrency: undefined,
-      rateLimit: undefined,
-      ttlMs: undefined,
-      appLagMsMax: undefined,
-      onError: undefined,
-      signal: undefined,
-    };
-    const page: Undefined<ListJobsOptions> = { ...call, limit: undefined, cursor: undefined };
-    const queue = engine.queue("q", { ...queueOptions, keepFailed, defaults: { ...policy, backoff } });
-    const worker = queue.work(work, () => 1);
-    assert.equal(await queue.result((await queue.add(0, add)).id, call), 1);
-    assert.equal((await queue.list("completed", page)).jobs.length, 1);
-    await worker.close({ timeoutMs: undefined });
-    const limit: Undefined<RateLimiterOptions> = { keysMax: undefined };
-    const consume: Undefined<ConsumeOptions> = { ...call, cost: undefined, max: undefined, windowMs: undefined };
-    assert.ok((await engine.rateLimiter("r", { ...limit, max: 1, windowMs: 1_000 }).consume("a", consume)).allowed);
-    const exportOptions: Undefined<ExportOptions> = { ...call, revision: undefined };
-    const importOptions: Undefined<ImportOptions> = { ...call, overwrite: undefined, dryRun: undefined };
-    assert.equal((await engine.import(engine.export({ all: true }, exportOptions), importOptions)).created, 0);
-    const diagnostics: Undefined<DiagnosticsOptions> = { ...call, sinceMs: undefined };
-    assert.equal((await engine.maintenance.diagnostics(diagnostics)).members.length, 1);
-    const keyPage: Undefined<PageOptions> = { ...call, revision: undefined, after: undefined, limit: undefined };
-    const children: Undefined<ChildrenOptions> = { ...keyPage, sizes: undefined, delimiter: undefined };
-    const search: Undefined<SearchOptions> = { ...keyPage, in: undefined, ignoreCase: undefined };
-    const listing: Undefined<ListingOptions> = { ...call, prefix: undefined, limit: undefined };
-    const forceRelease: Undefined<ForceReleaseOptions> = { ...call, token: undefined };
-    await Promise.all([engine.inspect.children("", children), engine.inspect.search({ all: true }, "a", search)]);
-    await Promise.all([engine.inspect.locks(listing), engine.inspect.forceRelease("none", forceRelease)]);
-    const keyHistory: Undefined<KeyHistoryOptions> = { ...call, fromRevision: undefined };
-    for await (const { key } of engine.history("b", keyHistory)) assert.equal(key, "b");
-    const mounted: Undefined<DashboardOptions> = { authorize: undefined, allowedHosts: undefined };
-    dashboard(engine, mounted);
-    const revert: Undefined<RevertOptions> = { ...call, from: undefined, timeline: undefined };
-    await engine.revert({ all: true }, { ...revert, to: "now" });
-    const stream = engine.watch("b", watch);
-    await stream.ready();
-    await stream.close();
-    const { succeeded } = await engine.txn({
-      success: [
-        { put: "b", value: "2", lease: undefined, ignoreLease: undefined, prevKv: undefined },
-        { range: { all: true }, limit: undefined, sortBy: undefined, order: undefined, keysOnly: undefined, revision: undefined },
-        { delete: "a", prevKv: undefined },
-      ],
-    });
-    assert.equal(succeeded, true);
-    assert.equal((await engine.delete("b", remove)).deleted, 1);
-    const close: Undefined<CloseOptions> = { leave: undefined };
-    await engine.close(close);
+  const rule: Undefined<AuditRule> = { users: undefined, operations: undefined, prefixes: undefined, outcomes: undefined };
+  const unset: Undefined<AuditOptions> = { omit: undefined, bufferBytesMax: undefined, rejectionsPerSecondMax: undefined };
+  const audit = { ...unset, to: path.join(directory, "audit"), omit: [{ ...rule, users: ["a"] }] };
+  const engine = await Engine.open({ dataDir, limits, history, audit, peer: { ...peer, listen: "127.0.0.1:0" } });
+  assert.equal((await engine.get("a", read))?.text(), "1");
+  assert.equal((await engine.range({ all: true }, range)).count, 1);
+  assert.ok((await engine.lease({ ...lease, ttlMs: 10_000 })).remainingMs() > 0);
+  const increment: Undefined<IncrementOptions> = { ...call, lease: undefined, ttlMs: undefined };
+  assert.equal(await engine.increment("n", undefined, increment), 1);
+  const collection: Undefined<CollectionOptions> = { codec: undefined, prefix: undefined };
+  const numbers = engine.collection("numbers", { ...collection, schema: z.number() });
+  await numbers.update("a", () => 1, put);
+  assert.equal((await numbers.view(call)).size, 1);
+  const backoff: Undefined<Backoff> = { delayMs: undefined, factor: undefined, delayMsMax: undefined, jitter: undefined };
+  const policy: Undefined<JobPolicy> = {
+    priority: undefined,
+    attempts: undefined,
+    backoff: undefined,
+    attemptTimeoutMs: undefined,
+    stallsMax: undefined,
+  };
+  const add: Undefined<AddOptions> = { ...policy, id: undefined, delayMs: undefined };
+  const keepFailed: Undefined<Retention> = { count: undefined, ageMs: undefined };
+  const queueOptions: Undefined<QueueOptions> = {
+    schema: undefined,
+    defaults: undefined,
+    backlogMax: undefined,
+    storeBytesMax: undefined,
+    keepCompleted: undefined,
+    keepFailed: undefined,
+  };
+  const work: Undefined<WorkOptions> = {
+    concurrency: undefined,
+    globalConcurrency: undefined,
+    rateLimit: undefined,
+    ttlMs: undefined,
+    appLagMsMax: undefined,
+    onError: undefined,
+    signal: undefined,
+  };
+  const page: Undefined<ListJobsOptions> = { ...call, limit: undefined, cursor: undefined };
+  const queue = engine.queue("q", { ...queueOptions, keepFailed, defaults: { ...policy, backoff } });
+  const worker = queue.work(work, () => 1);
+  assert.equal(await queue.result((await queue.add(0, add)).id, call), 1);
+  assert.equal((await queue.list("completed", page)).jobs.length, 1);
+  await worker.close({ timeoutMs: undefined });
+  const limit: Undefined<RateLimiterOptions> = { keysMax: undefined };
+  const consume: Undefined<ConsumeOptions> = { ...call, cost: undefined, max: undefined, windowMs: undefined };
+  assert.ok((await engine.rateLimiter("r", { ...limit, max: 1, windowMs: 1_000 }).consume("a", consume)).allowed);
+  const exportOptions: Undefined<ExportOptions> = { ...call, revision: undefined };
+  const importOptions: Undefined<ImportOptions> = { ...call, overwrite: undefined, dryRun: undefined };
+  assert.equal((await engine.import(engine.export({ all: true }, exportOptions), importOptions)).created, 0);
+  const diagnostics: Undefined<DiagnosticsOptions> = { ...call, sinceMs: undefined };
+  assert.equal((await engine.maintenance.diagnostics(diagnostics)).members.length, 1);
+  const keyPage: Undefined<PageOptions> = { ...call, revision: undefined, after: undefined, limit: undefined };
+  const children: Undefined<ChildrenOptions> = { ...keyPage, sizes: undefined, delimiter: undefined };
+  const search: Undefined<SearchOptions> = { ...keyPage, in: undefined, ignoreCase: undefined };
+  const listing: Undefined<ListingOptions> = { ...call, prefix: undefined, limit: undefined };
+  const forceRelease: Undefined<ForceReleaseOptions> = { ...call, token: undefined };
+  await Promise.all([engine.inspect.children("", children), engine.inspect.search({ all: true }, "a", search)]);
+  await Promise.all([engine.inspect.locks(listing), engine.inspect.forceRelease("none", forceRelease)]);
+  const keyHistory: Undefined<KeyHistoryOptions> = { ...call, fromRevision: undefined };
+  for await (const { key } of engine.history("b", keyHistory)) assert.equal(key, "b");
+  const mounted: Undefined<DashboardOptions> = { authorize: undefined, allowedHosts: undefined };
+  dashboard(engine, mounted);
+  const revert: Undefined<RevertOptions> = { ...call, from: undefined, timeline: undefined };
+  await engine.revert({ all: true }, { ...revert, to: "now" });
+  const stream = engine.watch("b", watch);
+  await stream.ready();
+  await stream.close();
+  const { succeeded } = await engine.txn({
+    success: [
+      { put: "b", value: "2", lease: undefined, ignoreLease: undefined, prevKv: undefined },
+      { range: { all: true }, limit: undefined, sortBy: undefined, order: undefined, keysOnly: undefined, revision: undefined },
+      { delete: "a", prevKv: undefined },
+    ],
   });
+  assert.equal(succeeded, true);
+  assert.equal((await engine.delete("b", remove)).deleted, 1);
+  const close: Undefined<CloseOptions> = { leave: undefined };
+  await engine.close(close);
 });
 
 test("locks, jobs and presence ignore undefined options", async () => {
@@ -423,27 +412,26 @@ test("the other entry points ignore undefined options", async () => {
   const query: Undefined<QueryOptions> = { ...call, consistency: undefined, stalenessMsMax: undefined };
   await raft.read(new Uint8Array(), query);
   await raft.close();
-  await inDirectory(async (directory) => {
-    const disk: Undefined<DiskStorageOptions> = {
-      workerUrl: undefined,
-      waitForDirMs: undefined,
-      segmentBytes: undefined,
-      store: undefined,
-      fileSystem: undefined,
-      tailBytesMax: undefined,
-      isCorrupt: undefined,
-      onProgress: undefined,
-    };
-    const storage = await openDiskStorage({
-      ...disk,
-      directory: path.join(directory, "log"),
-      unsafeNoFsync: true,
-      thread: "worker",
-    });
-    await storage.close();
-    const segments: Undefined<SegmentRecordStoreOptions> = { segmentBytes: undefined, fileSystem: undefined, random: undefined };
-    await (await openSegmentRecordStore(path.join(directory, "store"), segments)).close();
+  const directory = temporaryDirectory();
+  const disk: Undefined<DiskStorageOptions> = {
+    workerUrl: undefined,
+    waitForDirMs: undefined,
+    segmentBytes: undefined,
+    store: undefined,
+    fileSystem: undefined,
+    tailBytesMax: undefined,
+    isCorrupt: undefined,
+    onProgress: undefined,
+  };
+  const storage = await openDiskStorage({
+    ...disk,
+    directory: path.join(directory, "log"),
+    unsafeNoFsync: true,
+    thread: "worker",
   });
+  await storage.close();
+  const segments: Undefined<SegmentRecordStoreOptions> = { segmentBytes: undefined, fileSystem: undefined, random: undefined };
+  await (await openSegmentRecordStore(path.join(directory, "store"), segments)).close();
   const cluster: Undefined<TestClusterOptions> = {
     nodes: undefined,
     seed: undefined,
@@ -496,29 +484,29 @@ test("the adapters ignore undefined options", async () => {
   await nest.close();
 });
 
-test("continuous backup and its restore ignore undefined options", () =>
-  inDirectory(async (directory) => {
-    const url = pathToFileURL(path.join(directory, "bucket")).href;
-    const backup: Undefined<BackupOptions> = {
-      encryptionKey: undefined,
-      credentials: undefined,
-      intervalMs: undefined,
-      baseIntervalMs: undefined,
-      retentionMs: undefined,
-    };
-    await using engine = await Engine.open({ dataDir: "memory:", closeTimeoutMs: 60_000, backup: { ...backup, url } });
-    await engine.put("a", "1");
-    await engine.close();
-    const options: Undefined<BucketRestoreOptions> = {
-      bootstrap: undefined,
-      name: undefined,
-      bumpRevision: undefined,
-      signal: undefined,
-      toRevision: undefined,
-      toTime: undefined,
-      timeline: undefined,
-      dryRun: undefined,
-      onProgress: undefined,
-    };
-    assert.equal((await Engine.restore({ ...options, from: { url }, dataDir: path.join(directory, "new") })).keys, 1);
-  }));
+test("continuous backup and its restore ignore undefined options", async () => {
+  const directory = temporaryDirectory();
+  const url = pathToFileURL(path.join(directory, "bucket")).href;
+  const backup: Undefined<BackupOptions> = {
+    encryptionKey: undefined,
+    credentials: undefined,
+    intervalMs: undefined,
+    baseIntervalMs: undefined,
+    retentionMs: undefined,
+  };
+  await using engine = await Engine.open({ dataDir: "memory:", closeTimeoutMs: 60_000, backup: { ...backup, url } });
+  await engine.put("a", "1");
+  await engine.close();
+  const options: Undefined<BucketRestoreOptions> = {
+    bootstrap: undefined,
+    name: undefined,
+    bumpRevision: undefined,
+    signal: undefined,
+    toRevision: undefined,
+    toTime: undefined,
+    timeline: undefined,
+    dryRun: undefined,
+    onProgress: undefined,
+  };
+  assert.equal((await Engine.restore({ ...options, from: { url }, dataDir: path.join(directory, "new") })).keys, 1);
+});

@@ -1,13 +1,11 @@
 import assert from "node:assert/strict";
-import { mkdtempSync, rmSync } from "node:fs";
-import { tmpdir } from "node:os";
-import path from "node:path";
 import { test } from "node:test";
 import { Engine } from "../../index.ts";
 import { APP_CREDENTIALS, startServerWithUsers } from "../../remote/test/users.ts";
 import { startServed } from "../../server/test/wire.ts";
 import { EXIT } from "../exit.ts";
 import { createCliClient } from "../test/cli-client.ts";
+import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
 
 const APP = `${APP_CREDENTIALS.username}:${APP_CREDENTIALS.password}`;
 
@@ -61,10 +59,9 @@ test("history paginates many large versions without skipping any", async (contex
 test("history shows a key's version right after a restore, before any write", async (context) => {
   const { engine } = await startServed(context, {}, { thread: "inline" });
   await engine.put("k", "saved");
-  const dataDir = mkdtempSync(path.join(tmpdir(), "d-engine-"));
+  const dataDir = temporaryDirectory();
   await Engine.restore({ from: engine.maintenance.backup(), dataDir, name: "n1" });
   const { address } = await startServed(context, {}, { dataDir, thread: "inline" });
-  context.after(() => rmSync(dataDir, { recursive: true }));
   await createCliClient(address).expectOutput("history k", /value\n2 +- +put +- +saved\n$/);
   await createCliClient(address).expectFailure("history none", EXIT.negative, /^$/);
 });

@@ -5,15 +5,13 @@ import {
   createWriteStream,
   existsSync,
   mkdirSync,
-  mkdtempSync,
   readFileSync,
   readdirSync,
   rmSync,
   writeFileSync,
 } from "node:fs";
-import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { after, before, test } from "node:test";
+import { before, test } from "node:test";
 import { pipeline } from "node:stream/promises";
 import { setImmediate as nextIteration } from "node:timers/promises";
 import { setFlagsFromString } from "node:v8";
@@ -24,11 +22,11 @@ import { internalsOf } from "../../engine/engine-internals.ts";
 import { LocalBackup } from "./backup.ts";
 import { LocalCluster } from "../../node/test/local-cluster.ts";
 import { repoPath } from "../../../test/support/paths.ts";
+import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
 
-const root = mkdtempSync(join(tmpdir(), "d-engine-backup-"));
+const root = temporaryDirectory();
 let directories = 0;
 const newDirectory = (): string => join(root, String((directories += 1)));
-after(() => rmSync(root, { recursive: true }));
 
 async function* chunked(bytes: Uint8Array, length: number = bytes.byteLength): AsyncGenerator<Uint8Array> {
   for (let offset = 0; offset < bytes.byteLength; offset += length) yield bytes.subarray(offset, offset + length);

@@ -1,11 +1,10 @@
 /** Guarantees of the maintenance API that hold for every client. */
 import assert from "node:assert/strict";
 import { createHash } from "node:crypto";
-import { mkdtempSync, rmSync } from "node:fs";
-import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { Engine } from "../../index.ts";
 import type { ClientCase } from "./client-suite.ts";
+import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
 
 export const maintenanceSuite: readonly ClientCase[] = [
   {
@@ -58,24 +57,20 @@ export const maintenanceSuite: readonly ClientCase[] = [
       const bytes = Buffer.concat(parts);
       assert.equal(bytes.byteLength % 512, 32);
       assert.deepEqual(createHash("sha256").update(bytes.subarray(0, -32)).digest(), bytes.subarray(-32));
-      const directory = mkdtempSync(join(tmpdir(), "d-engine-"));
+      const directory = temporaryDirectory();
+      const dataDir = join(directory, "data");
+      const from = (async function* () {
+        yield* parts;
+      })();
+      const { revision } = await Engine.restore({ from, bumpRevision: 0, dataDir });
+      const restored = await Engine.open({ dataDir, thread: "inline" });
       try {
-        const dataDir = join(directory, "data");
-        const from = (async function* () {
-          yield* parts;
-        })();
-        const { revision } = await Engine.restore({ from, bumpRevision: 0, dataDir });
-        const restored = await Engine.open({ dataDir, thread: "inline" });
-        try {
-          assert.equal(await restored.count({ prefix: "backup/" }), 200);
-          assert.equal((await restored.get("backup/199"))?.text(), value);
-          const { hash } = await client.maintenance.hash({ revision });
-          assert.equal((await restored.maintenance.hash({ revision })).hash, hash);
-        } finally {
-          await restored.close();
-        }
+        assert.equal(await restored.count({ prefix: "backup/" }), 200);
+        assert.equal((await restored.get("backup/199"))?.text(), value);
+        const { hash } = await client.maintenance.hash({ revision });
+        assert.equal((await restored.maintenance.hash({ revision })).hash, hash);
       } finally {
-        rmSync(directory, { recursive: true });
+        await restored.close();
       }
     },
   },

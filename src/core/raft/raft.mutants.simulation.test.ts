@@ -4,15 +4,15 @@
  * schedules. Mutants are loaded from a copy of the compiled modules with one replacement applied.
  */
 import assert from "node:assert/strict";
-import { cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
-import { tmpdir } from "node:os";
+import { cpSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { after, test } from "node:test";
+import { test } from "node:test";
 import { pathToFileURL } from "node:url";
 import type { Raft } from "./raft.ts";
 import { runSchedule } from "./test/schedule.ts";
 import * as stories from "./test/scripted-scenarios.ts";
 import { compiledPath } from "../../../test/support/paths.ts";
+import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
 
 const SCHEDULES_MAX = Number(process.env["RAFT_MUTANT_SCHEDULES"] ?? 200);
 
@@ -199,8 +199,7 @@ const MUTANTS: readonly Mutant[] = [
   },
 ];
 
-const directory: string = mkdtempSync(join(tmpdir(), "raft-mutant-"));
-after(() => rmSync(directory, { recursive: true, force: true }));
+const directory: string = temporaryDirectory();
 
 /** Copies the shipped modules, applies the replacement and loads the result. */
 async function loadMutant(mutant: Mutant, name: string): Promise<typeof Raft> {

@@ -3,14 +3,14 @@
  * time must cause no disruption.
  */
 import assert from "node:assert/strict";
-import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
-import { tmpdir } from "node:os";
+import { mkdirSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { createCertificate, generatePrivateKey, type KeyPair } from "../../cli/certificates/x509.ts";
 import { freeAddresses } from "../../host/node-free-ports.ts";
 import { Engine, type LogRecord } from "../../index.ts";
+import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
 
 const LIFE_MS = 20_000;
 const NAMES: readonly string[] = ["n1", "n2", "n3"];
@@ -19,7 +19,7 @@ test(
   "members load renewed certificates before the old ones expire, so no write fails and a restarted member can connect",
   { timeout: 120_000 },
   async (context) => {
-    const directory = mkdtempSync(path.join(tmpdir(), "d-engine-renewal-"));
+    const directory = temporaryDirectory();
     const caKey = generatePrivateKey();
     const ca: KeyPair = {
       key: caKey,
@@ -57,7 +57,6 @@ test(
     const engines = await Promise.all(NAMES.map(open));
     context.after(async () => {
       await Promise.all(engines.map((engine) => engine.close()));
-      rmSync(directory, { recursive: true, force: true });
     });
     const { term } = await engines[0]!.waitReady({ timeoutMs: 30_000 });
 

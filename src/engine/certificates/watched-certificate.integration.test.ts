@@ -1,9 +1,8 @@
 /** Tests certificate renewal with real files and a test-controlled clock. */
 import assert from "node:assert/strict";
-import { mkdirSync, mkdtempSync, renameSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
-import { tmpdir } from "node:os";
+import { mkdirSync, renameSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import path from "node:path";
-import { test, type TestContext } from "node:test";
+import { test } from "node:test";
 import { createCertificate, generatePrivateKey, type KeyPair } from "../../cli/certificates/x509.ts";
 import { EngineError } from "../../errors.ts";
 import { readCertificate, type Certificate, type CertificateSource } from "./certificate.ts";
@@ -29,9 +28,8 @@ class CertificateFiles {
   readonly watched: WatchedCertificate;
   readonly #directory: string;
 
-  constructor(context: TestContext, first: KeyPair, ca: string) {
-    this.#directory = mkdtempSync(path.join(tmpdir(), "d-engine-certificates-"));
-    context.after(() => rmSync(this.#directory, { recursive: true, force: true }));
+  constructor(first: KeyPair, ca: string) {
+    this.#directory = temporaryDirectory();
     const file = (name: string): string => path.join(this.#directory, name);
     this.source = {
       option: "peer.tls",
@@ -67,9 +65,9 @@ class CertificateFiles {
   }
 }
 
-test("new certificate files are loaded once two consecutive polls see the same contents", (context) => {
+test("new certificate files are loaded once two consecutive polls see the same contents", () => {
   const ca = createCa("ca");
-  const files = new CertificateFiles(context, issueMemberCert(ca), ca.cert);
+  const files = new CertificateFiles(issueMemberCert(ca), ca.cert);
   assert.equal(files.watched.poll(Date.now()), "same");
   const next = issueMemberCert(ca);
   files.write({ cert: next.cert });
@@ -85,7 +83,7 @@ test("new certificate files are loaded once two consecutive polls see the same c
   assert.equal(files.settle(), undefined);
 });
 
-test("while new certificate files are corrupt or incomplete, the old certificate stays active and the status says why", (context) => {
+test("while new certificate files are corrupt or incomplete, the old certificate stays active and the status says why", () => {
   const ca = createCa("ca");
   const first = issueMemberCert(ca);
   const next = issueMemberCert(ca);
@@ -98,7 +96,7 @@ test("while new certificate files are corrupt or incomplete, the old certificate
     [{ ...next, ca: ca.cert + ca.cert.slice(0, 200) }, /peer\.tls\.ca: certificate is truncated/],
   ];
   for (const [broken, reason] of cases) {
-    const files = new CertificateFiles(context, first, ca.cert);
+    const files = new CertificateFiles(first, ca.cert);
     files.write(broken);
     assert.match(files.settle() ?? "", reason);
     assert.throws(
@@ -110,7 +108,7 @@ test("while new certificate files are corrupt or incomplete, the old certificate
     assert.equal(files.settle(), undefined);
     assert.equal(files.renewed.length, 1);
   }
-  const files = new CertificateFiles(context, first, ca.cert);
+  const files = new CertificateFiles(first, ca.cert);
   files.remove("key");
   assert.match(files.settle() ?? "", /peer\.tls\.key: not PEM data or a readable file: ENOENT/);
   files.write(next);
@@ -118,7 +116,7 @@ test("while new certificate files are corrupt or incomplete, the old certificate
   assert.deepEqual(files.renewed.length, 1);
 });
 
-test("a certificate that peers would reject does not replace one that they accept", (context) => {
+test("a certificate that peers would reject does not replace one that they accept", () => {
   const [ca, other] = [createCa("ca"), createCa("other")];
   const unacceptable: readonly (readonly [next: KeyPair, reason: RegExp])[] = [
     [issueMemberCert(other), /not signed by a CA in peer\.tls\.ca/],
@@ -126,21 +124,21 @@ test("a certificate that peers would reject does not replace one that they accep
     [issueMemberCert(ca, -1000), /certificate has expired/],
   ];
   for (const [next, reason] of unacceptable) {
-    const files = new CertificateFiles(context, issueMemberCert(ca), ca.cert);
+    const files = new CertificateFiles(issueMemberCert(ca), ca.cert);
     files.write(next);
     assert.match(files.settle() ?? "", reason);
     assert.deepEqual(files.renewed, []);
   }
   // Any certificate may replace an expired one.
-  const files = new CertificateFiles(context, issueMemberCert(ca, 1000), ca.cert);
+  const files = new CertificateFiles(issueMemberCert(ca, 1000), ca.cert);
   files.write(issueMemberCert(ca, 2000));
   files.settle(Date.now() + DAY_MS);
   assert.equal(files.renewed.length, 1);
 });
 
-test("a CA can be rotated in three steps, with each step's files arriving in any order", (context) => {
+test("a CA can be rotated in three steps, with each step's files arriving in any order", () => {
   const [before, after] = [createCa("before"), createCa("after")];
-  const files = new CertificateFiles(context, issueMemberCert(before), before.cert);
+  const files = new CertificateFiles(issueMemberCert(before), before.cert);
   files.write({ ca: before.cert + after.cert });
   assert.equal(files.settle(), undefined);
   const next = issueMemberCert(after);
@@ -152,18 +150,18 @@ test("a CA can be rotated in three steps, with each step's files arriving in any
   assert.deepEqual(files.renewed.at(-1)?.ca, after.cert);
 });
 
-test("warnings start three weeks before a certificate or its CA expires, or in the last quarter of a short lifetime", (context) => {
+test("warnings start three weeks before a certificate or its CA expires, or in the last quarter of a short lifetime", () => {
   const ca = createCa("ca");
   const now = Date.now();
-  const year = new CertificateFiles(context, issueMemberCert(ca, 365 * DAY_MS), ca.cert).watched;
+  const year = new CertificateFiles(issueMemberCert(ca, 365 * DAY_MS), ca.cert).watched;
   assert.equal(year.status(now + 343 * DAY_MS).warning, undefined);
   assert.match(year.status(now + 345.5 * DAY_MS).warning ?? "", /^certificate expires in 19 days$/);
   assert.match(year.status(now + 364.9 * DAY_MS).warning ?? "", /^certificate expires in 2 hours$/);
   assert.match(year.status(now + 366 * DAY_MS).warning ?? "", /^connections will be rejected: certificate has expired$/);
-  const day = new CertificateFiles(context, issueMemberCert(ca, DAY_MS), ca.cert).watched;
+  const day = new CertificateFiles(issueMemberCert(ca, DAY_MS), ca.cert).watched;
   assert.equal(day.status(now + DAY_MS / 2).warning, undefined);
   assert.match(day.status(now + 0.8 * DAY_MS).warning ?? "", /^certificate expires in 4 hours$/);
-  const long = new CertificateFiles(context, issueMemberCert(ca, 2000 * DAY_MS), ca.cert).watched;
+  const long = new CertificateFiles(issueMemberCert(ca, 2000 * DAY_MS), ca.cert).watched;
   assert.match(long.status(now + 990.5 * DAY_MS).warning ?? "", /^certificate expires in 9 days$/);
 });
 

@@ -3,8 +3,7 @@
  * and switching between store types.
  */
 import assert from "node:assert/strict";
-import { closeSync, mkdtempSync, openSync, readdirSync, rmSync, statSync, truncateSync, writeSync } from "node:fs";
-import { tmpdir } from "node:os";
+import { closeSync, openSync, readdirSync, rmSync, statSync, truncateSync, writeSync } from "node:fs";
 import { join } from "node:path";
 import { test } from "node:test";
 import { resolveOptions } from "../../engine/options/engine-options.ts";
@@ -18,16 +17,13 @@ import type { NodeOptions } from "../context/node-options.ts";
 import { createInlineEnvironment } from "../real-environment.ts";
 import { FailingFileSystem } from "../test/failing-file-system.ts";
 import { compiledUrl } from "../../../test/support/paths.ts";
+import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
 
 const JSON_STORE = compiledUrl("src/node/test/stores/json-store.ts");
 
 async function withDataDir(run: (dataDir: string) => Promise<void>): Promise<void> {
-  const directory = mkdtempSync(join(tmpdir(), "d-engine-store-"));
-  try {
-    await run(join(directory, "data"));
-  } finally {
-    rmSync(directory, { recursive: true });
-  }
+  const directory = temporaryDirectory();
+  await run(join(directory, "data"));
 }
 
 /** Opens a node with small limits: batches of a few kilobytes, 64 KiB segments and little history. */

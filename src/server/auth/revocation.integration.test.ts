@@ -1,7 +1,5 @@
 /** Tests that logouts and restores invalidate tokens. */
 import assert from "node:assert/strict";
-import { mkdtemp, rm } from "node:fs/promises";
-import { tmpdir } from "node:os";
 import path from "node:path";
 import { test } from "node:test";
 import { decodeJwt, SignJWT } from "jose";
@@ -11,6 +9,7 @@ import { NAMES, ServedCluster } from "../test/served-cluster.ts";
 import { bytes, startServed, WireClient } from "../test/wire.ts";
 import { setUpAuth, AUTH, BAD_TOKEN, logIn, logOut, readWith, startWithAuth } from "./test/auth-server.ts";
 import { EC, pem } from "./test/signing-keys.ts";
+import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
 
 const TIMEOUT = { timeout: 120_000 };
 const SIGNED = { bcryptCost: 4, signedTokens: { algorithm: "ES256", privateKey: pem(EC.privateKey) } } as const;
@@ -73,7 +72,7 @@ async function signExternally(client: WireClient): Promise<string> {
 
 test("a restore invalidates every earlier token, also when the same backup is restored again", TIMEOUT, async (t) => {
   const { client, engine } = await startWithAuth(t, SIGNED);
-  const directory = await mkdtemp(path.join(tmpdir(), "d-engine-restored-"));
+  const directory = temporaryDirectory();
   const earlier = [await signExternally(client), await logIn(client, "ann")];
   for (const token of earlier) assert.equal(await readWith(client, token), "ok");
   const chunks: Uint8Array[] = [];
@@ -91,5 +90,4 @@ test("a restore invalidates every earlier token, also when the same backup is re
     assert.equal((await restoredEngine.auth.status()).revision, decodeJwt(issued[0]!)["revision"]);
     earlier.push(...issued);
   }
-  t.after(() => rm(directory, { recursive: true, force: true }));
 });

@@ -1,60 +1,30 @@
 /** Tests the cookie and WebSockets in a real Chromium, if one is installed. */
 import assert from "node:assert/strict";
-import { spawn } from "node:child_process";
 import { once } from "node:events";
-import { mkdtempSync, rmSync } from "node:fs";
 import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
-import { tmpdir } from "node:os";
-import path from "node:path";
-import type { Readable, Writable } from "node:stream";
 import { test, type TestContext } from "node:test";
 import { startWithUsers, fetchAuthToken } from "../test/http-users.ts";
-import { isInstalled } from "../test/wire.ts";
+import { launchBrowser, WITHOUT_BROWSER } from "../../../test/support/browser.ts";
 
 /**
  * Starts Chromium. The returned function opens a page, evaluates a function body in it, and
  * resolves with the result.
  */
-function openBrowser(context: TestContext): (url: string, body: string) => Promise<unknown> {
-  const profile = mkdtempSync(path.join(tmpdir(), "d-engine-browser-"));
-  const flags = ["--headless", "--no-sandbox", "--disable-gpu", "--no-proxy-server", "--remote-debugging-pipe"];
-  const child = spawn("chromium", [...flags, `--user-data-dir=${profile}`], {
-    stdio: ["ignore", "ignore", "ignore", "pipe", "pipe"],
-  });
-  const exited = once(child, "exit");
-  const pending = new Map<number, (result: any) => void>();
-  let [buffered, lastId] = ["", 0];
-  (child.stdio[4] as Readable).setEncoding("utf8").on("data", (chunk: string) => {
-    const messages = (buffered + chunk).split("\0");
-    buffered = messages.pop()!;
-    for (const { id, result } of messages.map((message) => JSON.parse(message))) pending.get(id)?.(result);
-  });
-  const send = (method: string, params: object = {}, sessionId?: string): Promise<any> =>
-    new Promise((resolve) => {
-      pending.set(++lastId, resolve);
-      (child.stdio[3] as Writable).write(`${JSON.stringify({ id: lastId, method, params, sessionId })}\0`);
-    });
-  context.after(async () => {
-    child.kill();
-    await exited;
-    rmSync(profile, { recursive: true, force: true, maxRetries: 10 });
-  });
+async function openBrowser(context: TestContext): Promise<(url: string, body: string) => Promise<unknown>> {
+  const browser = await launchBrowser();
+  context.after(() => browser.close());
+  const profile = await browser.newContext();
   return async (url, body) => {
-    const { targetId } = await send("Target.createTarget", { url: "about:blank" });
-    const { sessionId } = await send("Target.attachToTarget", { targetId, flatten: true });
-    await send("Page.navigate", { url }, sessionId);
-    const expression = `(async () => { ${body} })()`;
-    const { result } = await send("Runtime.evaluate", { expression, awaitPromise: true, returnByValue: true }, sessionId);
-    return result.value ?? result.description;
+    const page = await profile.newPage();
+    await page.goto(url);
+    return page.evaluate(`(async () => { ${body} })()`);
   };
 }
 
-const skip = isInstalled("chromium") ? false : "Chromium is not installed";
-
 test(
   "a browser authenticates with a cookie that neither scripts nor other origins can use",
-  { skip, timeout: 120_000 },
+  { skip: WITHOUT_BROWSER, timeout: 120_000 },
   async (context) => {
     const { address, engine } = await startWithUsers(context, { http: { allowedOrigins: ["*"] } });
     // Another port on the same host is the same site, so the browser sends the cookie from its
@@ -62,7 +32,7 @@ test(
     const sameSiteServer = createServer((_request, response) => response.end("a page")).listen(0, "127.0.0.1");
     context.after(() => sameSiteServer.close().closeAllConnections());
     await once(sameSiteServer, "listening");
-    const run = openBrowser(context);
+    const run = await openBrowser(context);
     const ownPageUrl = `http://${address}/version`;
     const putOverSocket = `const put = (key, protocols) => new Promise((resolve) => {
     const socket = new WebSocket("ws://${address}/v3/kv/put", protocols);

@@ -1,13 +1,12 @@
 import assert from "node:assert/strict";
-import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
-import { tmpdir } from "node:os";
-import { after, test } from "node:test";
+import { rmSync, writeFileSync } from "node:fs";
+import { test } from "node:test";
 import { EngineError } from "../../errors.ts";
 import { openDiskStorage, type DiskStorageOptions } from "./disk-storage.ts";
 import { entry, meta, commitTestSnapshot, formatEntries, readAll, readSnapshotBytes } from "../test/fixture.ts";
+import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
 
-const root = mkdtempSync(`${tmpdir()}/d-engine-thread-`);
-after(() => rmSync(root, { recursive: true, force: true }));
+const root = temporaryDirectory();
 let directories = 0;
 const newDirectory = (): string => `${root}/d${directories++}/made`;
 

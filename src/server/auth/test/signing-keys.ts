@@ -1,14 +1,12 @@
 /** One signing key of each type, in files that are removed after the tests. */
 import { generateKeyPairSync, randomBytes, type KeyObject } from "node:crypto";
-import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
-import { tmpdir } from "node:os";
+import { writeFileSync } from "node:fs";
 import path from "node:path";
-import { after } from "node:test";
 import type { SignedTokenOptions } from "../token-keys.ts";
 import type { KeyPairKeyObjectResult } from "node:crypto";
+import { temporaryDirectory } from "../../../../test/support/temporary-directory.ts";
 
-export const directory: string = mkdtempSync(path.join(tmpdir(), "token-keys-"));
-after(() => rmSync(directory, { recursive: true }));
+export const directory: string = temporaryDirectory();
 
 export const generateEcKeyPair = (namedCurve = "P-256"): KeyPairKeyObjectResult => generateKeyPairSync("ec", { namedCurve });
 export const RSA: KeyPairKeyObjectResult = generateKeyPairSync("rsa", { modulusLength: 2048 });
