@@ -14,7 +14,14 @@ import { BackupWriter } from "../storage/backup/writer.ts";
 import { encodeProto } from "../wire/codec/message-codec.ts";
 import { BboltWriter, listBucket, type BucketEntry } from "./bbolt-writer.ts";
 import { EtcdSnapshotWriter } from "./snapshot-writer.ts";
-import { checkBitFlips, checkForgeries, checkTruncations, openFilled } from "./test/damaged-snapshots.ts";
+import {
+  checkBitFlips,
+  checkForgeries,
+  checkTruncations,
+  createSnapshot,
+  openFilled,
+  repairFileDigest,
+} from "./test/damaged-snapshots.ts";
 import { temporaryDirectory } from "../../test/support/temporary-directory.ts";
 
 async function openRestored(context: TestContext, from: RestoreOptions["from"], skipHashCheck = false): Promise<Engine> {
@@ -120,4 +127,15 @@ test("a sample of truncated, corrupted and forged snapshots is rejected", async 
   await checkTruncations(251);
   await checkBitFlips(127);
   await checkForgeries(120);
+});
+
+test("a raised compaction revision alone is not mistaken for a revision bump", async () => {
+  for (const name of ["scheduledCompactRev", "finishedCompactRev"]) {
+    const bytes = await createSnapshot();
+    bytes.writeBigUInt64BE(1_000n, bytes.indexOf(name) + name.length);
+    repairFileDigest(bytes);
+    const { description, bumpedBy, warnings } = await inspectBackup(Readable.from([bytes]));
+    assert.deepEqual({ name, clusterId: description.clusterId, bumpedBy }, { name, clusterId: "", bumpedBy: 0 });
+    assert.match(warnings.join(), /the data has changed/);
+  }
 });

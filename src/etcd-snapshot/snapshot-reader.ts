@@ -85,8 +85,7 @@ class SnapshotLoader {
   #lastRevision = 1;
   /** Like #lastRevision, but not counting a revision bump. */
   #lastChange = 1;
-  /** etcd's compaction revision, which is the oldest readable one. */
-  #compactedAt = 0;
+  readonly #compaction = { scheduledCompactRev: 0, finishedCompactRev: 0 };
   #leaseCount = 0;
   #hasEtcdRun = false;
   #storedDigest: string | undefined;
@@ -116,6 +115,11 @@ class SnapshotLoader {
     } catch (error) {
       throw error instanceof MalformedMessage ? this.#corrupt("a valid protobuf message", error.message) : error;
     }
+  }
+
+  /** etcd's compaction revision, which is the oldest readable one. */
+  get #compactedAt(): number {
+    return Math.max(this.#compaction.scheduledCompactRev, this.#compaction.finishedCompactRev);
   }
 
   #corrupt(expected: string, found: string): EngineError {
@@ -198,7 +202,7 @@ class SnapshotLoader {
     if (bucket === "meta") {
       this.#hasEtcdRun ||= name === "consistent_index";
       if (name === "scheduledCompactRev" || name === "finishedCompactRev")
-        this.#compactedAt = Math.max(this.#compactedAt, this.#readRevision(leaf, leaf.valueStart(index), leaf.valueEnd(index)));
+        this.#compaction[name] = this.#readRevision(leaf, leaf.valueStart(index), leaf.valueEnd(index));
       return false;
     }
     const value = leaf.value(index).subarray(0, BACKUP_DESCRIPTION_BYTES_MAX);
@@ -283,7 +287,11 @@ class SnapshotLoader {
 
   /** Returns whether the file's revisions are the described ones, or the result of a revision bump. */
   #hasRevisionsOf(stored: BackupDescription, revision: number): boolean {
-    if (revision > stored.revision) return this.#compactedAt === revision;
+    if (revision > stored.revision) {
+      // A bump adds an entry at the new revision and schedules a compaction there, which may remove that entry.
+      const { scheduledCompactRev, finishedCompactRev } = this.#compaction;
+      return scheduledCompactRev === revision && Math.max(this.#lastRevision, finishedCompactRev) === revision;
+    }
     const compactedAt = stored.compactRevision === 0 ? 0 : Math.min(stored.compactRevision + 1, revision);
     return revision === stored.revision && this.#compactedAt === compactedAt;
   }

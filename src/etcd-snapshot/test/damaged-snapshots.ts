@@ -18,7 +18,7 @@ export async function openFilled(): Promise<Engine> {
   return engine;
 }
 
-async function createSnapshot(): Promise<Buffer> {
+export async function createSnapshot(): Promise<Buffer> {
   const engine = await openFilled();
   try {
     return await buffer(engine.maintenance.backup());
@@ -52,6 +52,10 @@ export async function checkBitFlips(stride: number): Promise<void> {
   }
 }
 
+export function repairFileDigest(bytes: Buffer): void {
+  bytes.set(createHash("sha256").update(bytes.subarray(0, -32)).digest(), bytes.length - 32);
+}
+
 /** Flips bits and repairs the SHA-256, as an attacker would. */
 export async function checkForgeries(count: number): Promise<void> {
   const original = await createSnapshot();
@@ -62,7 +66,7 @@ export async function checkForgeries(count: number): Promise<void> {
   for (let i = 0; i < count; i++) {
     const bytes = Buffer.from(original);
     bytes[offsets[(i * 7_919) % offsets.length]!]! ^= 1 << (i % 8);
-    bytes.set(createHash("sha256").update(bytes.subarray(0, -32)).digest(), bytes.length - 32);
+    repairFileDigest(bytes);
     const result: unknown = await inspectBackup(Readable.from([bytes])).then(
       (backup) => void (backup.description.clusterId === "" ? outcomes.untrusted++ : assert.equal(backup.digest, digest)),
       (error: unknown) => error,
