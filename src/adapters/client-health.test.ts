@@ -15,3 +15,33 @@ test("embedded, namespaced and remote clients are ready only while their member 
     assert.ok(!ready && reasons.length > 0);
   }
 });
+
+test("replicas with a full store stay ready, and report it", async (context) => {
+  const cluster = await openCluster(context, { nodes: 3, engine: { limits: { dataBytesMax: 1 << 20 } } });
+  await cluster.engine("n1").put("a", new Uint8Array(900_000));
+  for (const engine of ["n1", "n2", "n3"].map((name) => cluster.engine(name))) {
+    await engine.get("a");
+    await assert.rejects(engine.put("b", new Uint8Array(200_000)), { code: "NO_SPACE" });
+    await until(cluster, () => engine.state.kind === "full");
+    const { ready, reasons } = await checkClientHealth(engine);
+    assert.ok(ready && reasons[0]!.startsWith("full: "), reasons.join());
+  }
+});
+
+test("a replica with a full disk is unready only while the others continue without it", async (context) => {
+  const cluster = await openCluster(context, { nodes: 3 });
+  const leader = await cluster.leader();
+  const engines = ["n1", "n2", "n3"].map((name) => cluster.engine(name));
+  const follower = engines.find(({ name }) => name !== leader.name)!;
+  cluster.disk(follower.name, "full");
+  while (follower.state.kind !== "full") await leader.put("a", new Uint8Array(2_000));
+  assert.deepEqual([follower.health().ready, leader.health().ready], [false, true]);
+  for (const { name } of engines) cluster.disk(name, "full");
+  await assert.rejects(
+    async () => {
+      for (;;) await leader.put("a", new Uint8Array(2_000));
+    },
+    { code: "NO_SPACE" },
+  );
+  await until(cluster, () => engines.every((engine) => engine.health().ready));
+});

@@ -6,7 +6,7 @@ import { HEALTH_CHECK_TIMEOUT_MS } from "./limits.ts";
 
 export interface ClientHealth {
   readonly ready: boolean;
-  /** Why the client is not ready. */
+  /** Why the client is not ready, and problems that leave it ready, such as a full store. */
   readonly reasons: readonly string[];
 }
 

@@ -46,6 +46,9 @@ export interface Engine extends Client {
   /**
    * Returns liveness and readiness, for the application's /livez and /readyz endpoints. `live` is false if the node
    * has failed or is closed. `reasons` explains why it is not ready, and lists unreachable members.
+   *
+   * A full store is listed too, but leaves the node ready, because reads and deletes still work. Only a follower whose
+   * disk is full while the cluster accepts writes is not ready.
    */
   health(): { readonly live: boolean; readonly ready: boolean; readonly reasons: readonly string[] };
   /**

@@ -58,21 +58,31 @@ export abstract class NodeClient {
 
   health(): { readonly live: boolean; readonly ready: boolean; readonly reasons: readonly string[] } {
     const state = this.#status.state.value;
-    const ready = state.kind === "ready";
+    const ready = state.kind === "ready" || (state.kind === "full" && !this.#fallsBehind(state.error));
     const live = state.kind !== "failed" && state.kind !== "closed";
     const { peerProblems } = this.#status.node;
-    const reasons = ready
-      ? []
-      : state.kind === "failed"
-        ? [`failed: ${state.error.code} ${state.error.message}`]
-        : state.kind === "full"
-          ? [`full: ${state.error.message}`]
-          : state.kind === "starting"
-            ? [`starting: ${state.phase}`]
-            : state.kind === "corrupt"
-              ? ["corrupt: this member's data has diverged from the majority"]
-              : [state.kind];
+    const reasons =
+      state.kind === "ready"
+        ? []
+        : state.kind === "failed"
+          ? [`failed: ${state.error.code} ${state.error.message}`]
+          : state.kind === "full"
+            ? [`full: ${state.error.message}`]
+            : state.kind === "starting"
+              ? [`starting: ${state.phase}`]
+              : state.kind === "corrupt"
+                ? ["corrupt: this member's data has diverged from the majority"]
+                : [state.kind];
     return { live, ready, reasons: live ? [...reasons, ...peerProblems] : reasons };
+  }
+
+  /** A full member still serves reads and deletes, unless its disk cannot take the writes that the others accept. */
+  #fallsBehind({ details }: EngineError<"NO_SPACE">): boolean {
+    const { memberId, role, members, fullMembers } = this.#status.node;
+    if (details.of !== "disk" || role === "leader") return false;
+    const voters = members.members.filter((member) => member.role === "voter");
+    const withSpace = voters.filter(({ id }) => id !== memberId && !fullMembers.includes(id));
+    return withSpace.length > voters.length / 2 && withSpace.some(({ id }) => id === members.leader);
   }
 
   async waitReady(options: CallOptions = {}): Promise<LeaderInfo> {

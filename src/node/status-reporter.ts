@@ -211,8 +211,11 @@ export class StatusReporter {
     if (this.#context.identity.isDiverged === true) return { kind: "corrupt" };
     if (!hasCommittedInTerm) return { kind: "noQuorum" };
     const { quota } = this.#sources;
-    if (quota.rejection !== undefined) return { kind: "full", error: toWire(quota.error()) };
-    return this.#previous.hasCaughtUp ? { kind: "ready" } : { kind: "starting", phase: "catchingUp", progress: 0 };
+    const { hasCaughtUp } = this.#previous;
+    // A full quota counts as ready, so it must not hide that the node is catching up. A full disk may be the reason for that.
+    if (quota.rejection !== undefined && (hasCaughtUp || quota.rejection.of === "disk"))
+      return { kind: "full", error: toWire(quota.error()) };
+    return hasCaughtUp ? { kind: "ready" } : { kind: "starting", phase: "catchingUp", progress: 0 };
   }
 }
 

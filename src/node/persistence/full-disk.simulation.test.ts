@@ -39,7 +39,7 @@ test("a single node on a full disk rejects only growth, and needs no restart onc
   assert.equal(error.mayHaveApplied, false);
   assert.ok(error.details.used > 0);
   assert.ok(engine.state.kind === "full" && engine.state.error.details.of === "disk");
-  assert.ok(engine.health().live && !engine.health().ready && engine.isLeader());
+  assert.ok(engine.health().live && engine.health().ready && engine.isLeader());
   for (let i = 0; i < 5; i++) await engine.delete(`k${i}`);
   assert.equal((await engine.get("kept"))?.text(), "1");
   await assert.rejects(engine.put("x", "1"), { code: "NO_SPACE" });

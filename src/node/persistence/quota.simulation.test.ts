@@ -49,7 +49,7 @@ for (const via of ["the leader", "a follower"] as const) {
     await until(cluster, () => engine.state.kind === "full");
     assert.ok(engine.state.kind === "full" && engine.state.error.details.of === "quota");
     const { ready, live, reasons } = engine.health();
-    assert.ok(live && !ready && reasons[0]!.startsWith("full: "), reasons.join());
+    assert.ok(live && ready && reasons[0]!.startsWith("full: "), reasons.join());
     assert.equal(leader.isLeader(), true);
     await assert.rejects(engine.put("k/0", "shorter"), { code: "NO_SPACE", mayHaveApplied: false });
     await assert.rejects(engine.compareAndSwap("k/0", VALUE, "other"), { code: "NO_SPACE" });
