@@ -44,6 +44,9 @@ export const SEAL_FEATURE_LEVEL = 2;
 /** The level at which a lease can be drained. */
 export const LEASE_DRAIN_FEATURE_LEVEL = 2;
 
+/** The level at which users cannot occupy the IDs of implicit leases even while auth is disabled. */
+export const LEASE_SECRET_FEATURE_LEVEL = 2;
+
 /** The level at which sessions cache results of more than 4 KiB. */
 export const LARGE_RESULTS_FEATURE_LEVEL = 2;
 

@@ -124,7 +124,12 @@ export class EmbeddedEngine extends NodeClient implements Engine {
       createAuditLog(settings.audit, { clock, member: status.node.name, warn: (...record) => status.log("warn", ...record) });
     if (audit !== undefined) context.calls.observeWrite = (batch, waiter, caller) => auditedWaiter(audit, batch, waiter, caller);
     const thread = Math.floor((opened.firstCall ?? 0) / CALL_IDS_PER_THREAD);
-    this.#authCache = new AuthCache(context, settings.meterMemory && new UsageMeters(settings.meterMemory, thread), audit);
+    this.#authCache = new AuthCache(
+      context,
+      random,
+      settings.meterMemory && new UsageMeters(settings.meterMemory, thread),
+      audit,
+    );
     this.#certificates = watchCertificates(settings, context, status);
     const tracing = findTracing();
     defineMethods(this, traceOperations(createOperations({ context, status, reads, watches, heldLeases, random }), tracing));

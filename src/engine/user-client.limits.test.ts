@@ -4,6 +4,7 @@ import { Engine, EngineError, type Client } from "../index.ts";
 import { createTestCluster, type TestCluster, type TestClusterOptions } from "../testing/test-cluster.ts";
 import { AUTH_CACHE_STALE_MS_MAX } from "./limits.ts";
 import { attachEngine, createEngineHandle } from "./attached-engine.ts";
+import { temporaryDirectory } from "../../test/support/temporary-directory.ts";
 
 async function addUsers({ auth }: Client): Promise<void> {
   await auth.addRole({ name: "team", permissions: [{ access: "readwrite", target: { prefix: "t/" } }] });
@@ -195,4 +196,27 @@ test("renewals, status, the auth cache and administrators get through while user
   const renewals = outcomesOf(Array.from({ length: 1_100 }, () => user.leases.renew(lease.id)));
   await engine.as("root").auth.deleteUser("v");
   for (const flood of [await statusCalls, await renewals]) assert.deepEqual([flood[1_000], flood.at(-1)], ["ok", "OVERLOADED"]);
+});
+
+test("with auth disabled, a user can neither predict nor occupy the IDs of locks, TTL keys and jobs", async (t) => {
+  const engine = await Engine.open({ dataDir: temporaryDirectory(), thread: "inline", unsafeNoFsync: true, timeoutMs: 60_000 });
+  t.after(() => engine.close());
+  await addUsers(engine);
+  const user = engine.as("u");
+  const kinds = [
+    { prefix: "t/lock/", step: 1n, create: (key: string) => engine.lock(key) },
+    { prefix: "t/ttl/", step: 1n << 16n, create: (key: string) => engine.put(key, "", { ttlMs: 600_000 }) },
+  ];
+  for (const { prefix, step, create } of kinds) {
+    const leases = async (): Promise<string[]> => (await user.range({ prefix })).kvs.map(({ lease }) => lease!);
+    await create(`${prefix}a`);
+    const seen = BigInt(`0x${(await leases())[0]}`);
+    const guesses = Array.from({ length: 20 }, (_, i) => (seen + BigInt(i + 1) * step).toString(16));
+    await Promise.all(guesses.map((id) => user.lease({ id, ttlMs: 600_000, keepAlive: false })));
+    for (const name of ["b", "c"]) await create(prefix + name);
+    assert.equal(new Set((await leases()).map((id) => id.slice(0, 10))).size, 3, prefix);
+  }
+  const queue = engine.queue("jobs");
+  const guess = (await queue.add(1)).id.replace("-1", "-2");
+  assert.notEqual((await queue.add(2)).id, guess);
 });

@@ -21,3 +21,8 @@ export function randomLeaseId(random: Random): string {
     if (id !== "0000000000000000") return id;
   }
 }
+
+/** Returns 128 random bits as 32 hex digits. */
+export function randomSecret(random: Random): string {
+  return randomId(random) + randomId(random);
+}

@@ -36,9 +36,9 @@ export const EXIT_CHECK_MS_MIN = 5;
 /** The interval doubles up to this. It applies to a process that outlives its connection. */
 export const EXIT_CHECK_MS_MAX = 1_000;
 /**
- * Hex digits of a lease ID that identify the process; the other six count its leases. An unrelated
- * lease has a given prefix with probability 2^-39.
+ * Counter values that a process encrypts under one secret. An unrelated lease ID decrypts to one of
+ * them with probability 2^-40.
  */
-export const LEASE_PREFIX_DIGITS = 10;
+export const LEASE_IDS_PER_SECRET: number = 2 ** 24;
 /** Maximum number of concurrent revocations, so that they leave capacity for the application's calls. */
 export const REVOCATIONS_IN_FLIGHT_MAX = 256;

@@ -1,13 +1,16 @@
 /**
- * Releases the locks and jobs of processes that have exited. An engine gives the leases of its
- * recipes IDs with a common random prefix, and records that prefix and its process in a file. Taking
- * a lock therefore costs no extra I/O, and the record outlives a crash of all processes.
+ * Releases the locks and jobs of processes that have exited. The lease IDs of an engine's recipes are a
+ * counter, encrypted so that no user can predict and occupy them. One file records the secret and the
+ * process. Taking a lock therefore costs no extra I/O, and the record outlives a crash of all processes.
  *
  * Every failure here is safe, because the leases then expire after their TTL. It is only logged.
  */
 import { readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import type { LeaseId } from "../client/kv.ts";
 import type { LogRecord } from "../client/settings.ts";
+import { wordsToHex } from "../core/bytes.ts";
+import { SpeckCipher } from "../core/kv/auth/speck-cipher.ts";
+import { leaseHigh, leaseLow } from "../core/kv/table/lease-id.ts";
 import type { Engine } from "../engine/engine.ts";
 import { EngineError, messageOf } from "../errors.ts";
 import { nextBackoff } from "../host/backoff.ts";
@@ -15,50 +18,59 @@ import type { Clock, Timer } from "../host/clock.ts";
 import { LogRateLimiter } from "../host/log-rate-limiter.ts";
 import { checkProcess, ownProcessIdentity, type ProcessIdentity } from "../host/node-process-identity.ts";
 import { RUNTIME } from "../host/node-runtime.ts";
-import { randomLeaseId, type Random } from "../host/random.ts";
-import { EXIT_CHECK_MS_MAX, EXIT_CHECK_MS_MIN, LEASE_PREFIX_DIGITS, REVOCATIONS_IN_FLIGHT_MAX } from "./limits.ts";
+import { randomSecret, type Random } from "../host/random.ts";
+import { EXIT_CHECK_MS_MAX, EXIT_CHECK_MS_MIN, LEASE_IDS_PER_SECRET, REVOCATIONS_IN_FLIGHT_MAX } from "./limits.ts";
 
-const RECORD_NAME = new RegExp(`^leases-([\\da-f]{${LEASE_PREFIX_DIGITS}})\\.json$`);
-const COUNTER_DIGITS = 16 - LEASE_PREFIX_DIGITS;
+const RECORD_NAME = /^leases-([\da-f]{32})\.json$/;
 
-const recordPath = (directory: string, prefix: string): string => `${directory}/leases-${prefix}.json`;
+const recordPath = (directory: string, secret: string): string => `${directory}/leases-${secret}.json`;
 
 /** One per engine. */
 export class ProcessLeaseIds {
   readonly #directory: string;
   readonly #random: Random;
   readonly #log: (record: LogRecord) => void;
-  readonly #prefixes: string[] = [];
+  readonly #secrets: string[] = [];
+  #cipher: SpeckCipher;
   #count = 0;
 
   constructor(directory: string, random: Random, log: (record: LogRecord) => void) {
     this.#log = log;
     this.#directory = directory;
     this.#random = random;
-    this.#addPrefix();
+    this.#cipher = this.#addSecret();
   }
 
   readonly next = (): LeaseId => {
-    if (++this.#count === 16 ** COUNTER_DIGITS) {
-      this.#addPrefix();
-      this.#count = 1;
+    for (;;) {
+      if (this.#count === LEASE_IDS_PER_SECRET) {
+        this.#cipher = this.#addSecret();
+        this.#count = 0;
+      }
+      const { high, low } = this.#cipher.encrypt(0, this.#count++);
+      // etcd's clients expect a positive ID, which half of the blocks are.
+      if (high > 0 && high < 2 ** 31) return wordsToHex(high, low);
     }
-    return this.#prefixes.at(-1)! + this.#count.toString(16).padStart(COUNTER_DIGITS, "0");
   };
 
   close(): void {
-    for (const prefix of this.#prefixes) removeRecord(this.#directory, prefix);
+    for (const secret of this.#secrets) removeRecord(this.#directory, secret);
   }
 
-  #addPrefix(): void {
-    const prefix = randomLeaseId(this.#random).slice(0, LEASE_PREFIX_DIGITS);
-    this.#prefixes.push(prefix);
+  #addSecret(): SpeckCipher {
+    const secret = randomSecret(this.#random);
+    this.#secrets.push(secret);
+    this.#writeRecord(secret);
+    return new SpeckCipher(secret);
+  }
+
+  #writeRecord(secret: string): void {
     const warn = (reason: string): void =>
       this.#log({ level: "warn", message: "if this process dies, its locks and jobs keep their TTL", fields: { reason } });
     const identity = ownProcessIdentity();
     if (identity.scope === "") return warn(`/proc cannot be read${RUNTIME === "Deno" ? " without --allow-all" : ""}`);
     try {
-      writeFileSync(recordPath(this.#directory, prefix), JSON.stringify(identity), { flag: "wx", mode: 0o600 });
+      writeFileSync(recordPath(this.#directory, secret), JSON.stringify(identity), { flag: "wx", mode: 0o600 });
     } catch (error) {
       warn(messageOf(error));
     }
@@ -66,7 +78,7 @@ export class ProcessLeaseIds {
 }
 
 interface LeaseRecord {
-  readonly prefix: string;
+  readonly secret: string;
   readonly pid: number;
   readonly state: ReturnType<typeof checkProcess>;
 }
@@ -135,12 +147,12 @@ export class LeaseReaper {
     const { kind } = this.#client.state;
     if (due.length > 0 && kind !== "ready" && kind !== "full") return true;
     const leases = due.length === 0 ? [] : await this.#client.leases.list();
-    for (const { prefix, pid, state } of due) {
-      const held = leases.filter((id) => id.startsWith(prefix));
+    for (const { secret, pid, state } of due) {
+      const held = generatedWith(secret, leases);
       if (state === "unknown" && held.length > 0) continue;
       for (let i = 0; i < held.length; i += REVOCATIONS_IN_FLIGHT_MAX)
         await Promise.all(held.slice(i, i + REVOCATIONS_IN_FLIGHT_MAX).map((id) => this.#revoke(id)));
-      removeRecord(this.#directory, prefix);
+      removeRecord(this.#directory, secret);
       if (held.length > 0)
         this.#log({
           level: "info",
@@ -162,22 +174,30 @@ export class LeaseReaper {
 
   #readRecords(): LeaseRecord[] {
     return readdirSync(this.#directory).flatMap((name): LeaseRecord[] => {
-      const prefix = RECORD_NAME.exec(name)?.[1];
-      if (prefix === undefined) return [];
+      const secret = RECORD_NAME.exec(name)?.[1];
+      if (secret === undefined) return [];
       try {
-        const identity = JSON.parse(readFileSync(recordPath(this.#directory, prefix), "utf8")) as ProcessIdentity;
-        return [{ prefix, pid: identity.pid, state: checkProcess(identity) }];
+        const identity = JSON.parse(readFileSync(recordPath(this.#directory, secret), "utf8")) as ProcessIdentity;
+        return [{ secret, pid: identity.pid, state: checkProcess(identity) }];
       } catch {
         // A power failure can leave the file empty.
-        return [{ prefix, pid: 0, state: "unknown" }];
+        return [{ secret, pid: 0, state: "unknown" }];
       }
     });
   }
 }
 
-function removeRecord(directory: string, prefix: string): void {
+function generatedWith(secret: string, leases: readonly LeaseId[]): LeaseId[] {
+  const cipher = new SpeckCipher(secret);
+  return leases.filter((id) => {
+    const { high, low } = cipher.decrypt(leaseHigh(id), leaseLow(id));
+    return high === 0 && low < LEASE_IDS_PER_SECRET;
+  });
+}
+
+function removeRecord(directory: string, secret: string): void {
   try {
-    rmSync(recordPath(directory, prefix), { force: true });
+    rmSync(recordPath(directory, secret), { force: true });
   } catch {
     // A later owner removes it.
   }

@@ -11,7 +11,7 @@ import {
   USER_ROLES_MAX,
 } from "../../core/limits.ts";
 import { invalidArgument } from "../../errors.ts";
-import { randomId, type Random } from "../../host/random.ts";
+import { randomSecret, type Random } from "../../host/random.ts";
 import type { FromNode } from "../../protocol/messages.ts";
 import type {
   Auth,
@@ -48,7 +48,7 @@ export function sendAuthChange(context: SenderContext, change: AuthChange, call:
 
 /** Returns the change that enables auth. It carries a fresh secret, because the state machine has no randomness. */
 export function createEnableChange(random: Random): AuthChange {
-  return { kind: "enable", secret: randomId(random) + randomId(random) };
+  return { kind: "enable", secret: randomSecret(random) };
 }
 
 /** See the Auth interface for method documentation. */

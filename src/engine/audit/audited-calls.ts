@@ -46,6 +46,7 @@ const COMMAND_NAMES: Readonly<Record<number, string>> = {
 
 const AUTH_CHANGE_NAMES: Readonly<Record<AuthChange["kind"], string>> = {
   enable: "AuthEnable",
+  initSecret: "AuthInitSecret",
   disable: "AuthDisable",
   addUser: "UserAdd",
   changePassword: "UserChangePassword",

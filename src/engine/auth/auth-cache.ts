@@ -32,6 +32,8 @@ import {
   AUTH_CACHE_CATCH_UP_TIMEOUT_MS,
   AUTH_CACHE_WAITING_MAX,
 } from "../limits.ts";
+import { LEASE_SECRET_FEATURE_LEVEL } from "../../core/feature-levels.ts";
+import { randomSecret, type Random } from "../../host/random.ts";
 
 /** Changes that never revoke a permission. */
 const NON_REVOKING_CHANGES: ReadonlySet<string> = new Set(["addUser", "addRole", "grantRole", "logIn", "requestLogOut"]);
@@ -58,6 +60,7 @@ export class AuthCache {
   /** Records users' calls and denials. Undefined unless the `audit` option is set. */
   readonly audit: AuditLog | undefined;
   readonly #context: ClientContext;
+  readonly #random: Random;
   readonly #trackedCalls = new Set<TrackedCall>();
   readonly #loginListeners = new Set<LoginListener>();
   #subscription: { readonly call: CallId; readonly opened: Promise<void> } | undefined;
@@ -70,13 +73,15 @@ export class AuthCache {
   #nextCatchUp: Promise<void> | undefined;
   readonly #waiterCounts = { unauthenticated: 0, users: 0, admins: 0, logins: 0 };
   #isRefreshing = false;
+  #hasProposedSecret = false;
   #hasAlwaysAuthorizeCaller = false;
 
   /** On an attached thread, `meters` are those of the thread that opened the node. */
-  constructor(context: ClientContext, meters?: UsageMeters, audit?: AuditLog) {
+  constructor(context: ClientContext, random: Random, meters?: UsageMeters, audit?: AuditLog) {
     this.audit = audit;
     this.rateLimiter = new UserRateLimiter(this, context.clock, meters);
     this.#context = context;
+    this.#random = random;
   }
 
   /** Resolves once the copy has arrived. Rejects if the node has stopped. */
@@ -125,6 +130,19 @@ export class AuthCache {
   /** Fetches the copy in the background. Writes are authorized without it, but it holds their limits. */
   openInBackground(): void {
     if (this.#subscription === undefined) this.open().catch(() => {}); // The write reports the same error.
+  }
+
+  /**
+   * Call before the write of a caller that is restricted although auth may never have been enabled. Without a secret, it
+   * could predict the IDs of implicit leases and occupy them.
+   */
+  initSecret(): void {
+    if (this.#hasProposedSecret || this.authStore.leaseCipher !== undefined) return;
+    if (this.#context.calls.featureLevel < LEASE_SECRET_FEATURE_LEVEL) return;
+    this.#hasProposedSecret = true;
+    this.#proposeChange(undefined, { kind: "initSecret", secret: randomSecret(this.#random) }).catch(() => {
+      this.#hasProposedSecret = false;
+    });
   }
 
   /** Returns whether a call may proceed immediately. If not, admit() decides. */

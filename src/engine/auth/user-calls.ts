@@ -86,6 +86,7 @@ export class UserCalls extends CallSender implements WatchPermissions {
   beginWrite(timeoutMs: number, isUrgent?: boolean, isAuthChange = false): CommandBatch {
     this.#checkOpen();
     this.#authCache.openInBackground();
+    if (this.caller.alwaysAuthorize === true) this.#authCache.initSecret();
     return (this.#batch = this.#calls.beginWrite(timeoutMs, isUrgent, isAuthChange && this.#authCache.isAdmin(this.caller)));
   }
 

@@ -119,7 +119,8 @@ export class Producer {
     checkAddOptions(options);
     const { keys, defaults, scope } = this.#queue;
     const sequence = this.#sequence;
-    const id = options.id ?? `${sequence.producer}-${(++sequence.count).toString(36)}`;
+    // The random suffix keeps anyone who may choose IDs from taking this one first.
+    const id = options.id ?? `${sequence.producer}-${(++sequence.count).toString(36)}-${scope.host.random.uint32().toString(36)}`;
     const json = toJson(data, keys.data + id);
     const addedAt = Math.floor(scope.host.clock.wallNow());
     const delayMs = Math.ceil(options.delayMs ?? 0);

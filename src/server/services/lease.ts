@@ -7,7 +7,7 @@ import {
   LEASE_ID_ATTEMPTS_MAX,
   NON_ADMIN_LEASE_LIST_MAX,
 } from "../limits.ts";
-import { randomId, type Random } from "../../host/random.ts";
+import { randomLeaseId } from "../../host/random.ts";
 import { EngineError } from "../../errors.ts";
 import { type DuplexStream, RpcError } from "../../rpc/index.ts";
 import { etcdError, toWireError } from "../grpc/etcd-errors.ts";
@@ -68,14 +68,6 @@ export async function grantLease(
       const isIdInUse = RpcError.is(error) && error.message === etcdError("leaseExists").message;
       if (request.ID !== NO_ID || !isIdInUse || attempt === LEASE_ID_ATTEMPTS_MAX) throw error;
     }
-  }
-}
-
-/** Returns a random positive 63-bit ID. */
-function randomLeaseId(random: Random): string {
-  for (;;) {
-    const id = randomId(random);
-    if (id < "8") return id;
   }
 }
 

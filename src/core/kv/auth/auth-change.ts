@@ -11,6 +11,8 @@ import { readLimitValues, readLimitSubject, type LimitValues } from "./usage-lim
 export type AuthChange =
   /** The first `secret` becomes the key that obfuscates lease IDs (AuthStore.leaseCipher). */
   | { readonly kind: "enable"; readonly secret?: string | undefined }
+  /** Sets that key, unless there is one, without enabling auth. */
+  | { readonly kind: "initSecret"; readonly secret: string }
   | { readonly kind: "disable" }
   /** A user without a hash has no password. */
   | { readonly kind: "addUser"; readonly user: string; readonly hash: string | undefined; readonly roles: readonly string[] }
@@ -59,6 +61,8 @@ export function readAuthChange(bytes: Uint8Array): AuthChange | undefined {
   switch (kind) {
     case "enable":
       return secret === undefined ? { kind } : isSecret(secret) ? { kind, secret } : undefined;
+    case "initSecret":
+      return isSecret(secret) ? { kind, secret } : undefined;
     case "logOut":
       return isAuthName(user) && isTokenId(token) && isCount(revision) ? { kind, user, token, revision } : undefined;
     case "disable":

@@ -79,7 +79,7 @@ export class AuthStore {
   revision = 1;
   /** The revision at which auth was last disabled. Earlier tokens are invalid. */
   tokensFrom = 1;
-  /** Encrypts the IDs of the leases that puts create, so that users cannot predict them. Enabling auth sets it. */
+  /** Encrypts the IDs of the leases that puts create, so that users cannot predict them. */
   leaseCipher: SpeckCipher | undefined = undefined;
   #secret: string | undefined = undefined;
   /** Only apply() and restore() may modify these. */
@@ -125,6 +125,7 @@ export class AuthStore {
     if (change.kind === "logIn" || change.kind === "requestLogOut") return this.isEnabled ? undefined : "authDisabled";
     if (change.kind === "enable") return this.#enable(change.secret);
     if (change.kind === "disable" && !this.isEnabled) return undefined;
+    if (change.kind === "initSecret" && this.#secret !== undefined) return undefined;
     const rejection = this.#applyChange(change);
     if (rejection === undefined) this.revision++;
     return rejection;
@@ -159,6 +160,10 @@ export class AuthStore {
 
   #applyChange(change: AuthChange): RejectionCode | undefined {
     if (this.isEnabled && removesRoot(change)) return "rootRequired";
+    if (change.kind === "initSecret") {
+      this.#initSecret(change.secret);
+      return undefined;
+    }
     if (change.kind === "setLimits") {
       const { of, values } = change;
       return "user" in of && !this.#users.has(of.user) ? "userNotFound" : this.limits.set(of, values, this.revision + 1);

@@ -6,6 +6,7 @@ import { SpeckCipher } from "./speck-cipher.ts";
 test("the cipher matches the published test vector of Speck64/128", () => {
   const cipher = new SpeckCipher("1b1a1918131211100b0a090803020100");
   assert.deepEqual(cipher.encrypt(0x3b72_6574, 0x7475_432d), { high: 0x8c6f_a548, low: 0x454e_028b });
+  assert.deepEqual(cipher.decrypt(0x8c6f_a548, 0x454e_028b), { high: 0x3b72_6574, low: 0x7475_432d });
 });
 
 test("a restore replaces the key that hides lease ids, identically on every member", () => {

@@ -28,6 +28,15 @@ export class SpeckCipher {
     }
     return { high: x >>> 0, low: y >>> 0 };
   }
+
+  decrypt(high: number, low: number): { readonly high: number; readonly low: number } {
+    let [x, y] = [high, low];
+    for (let round = ROUNDS - 1; round >= 0; round--) {
+      y = rotateLeft(y ^ x, 29);
+      x = rotateLeft((x ^ this.#roundKeys[round]!) - y, 8);
+    }
+    return { high: x >>> 0, low: y >>> 0 };
+  }
 }
 
 function mix(x: number, y: number, key: number): number {

@@ -159,7 +159,7 @@ test("an expired lease that still has keys can be revoked, but not renewed, used
   assert.equal(machine.nextDue(), 10);
 });
 
-test("a put is rejected if a client already chose its lease ID, and nothing is written", () => {
+test("a put skips a lease ID that a client already chose", () => {
   const machine = create();
   apply(machine, (batch) => batch.grantLease("20001", 100));
   const results = apply(machine, (batch) => {
@@ -167,8 +167,8 @@ test("a put is rejected if a client already chose its lease ID, and nothing is w
     batch.put(bytesOf("b"), bytesOf("2"), { ttlMs: 50 });
   });
   assert.equal(rejection(results), undefined);
-  assert.equal(rejection(results), "leaseExists");
-  assert.equal(machine.table.keys, 1);
+  assert.equal(rejection(results), undefined);
+  assert.deepEqual([machine.table.keys, machine.leases], [2, 2]);
 });
 
 test("both the builder and the state machine reject a malformed lease command", () => {

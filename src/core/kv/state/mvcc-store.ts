@@ -12,7 +12,7 @@ import { SessionTable } from "./session-table.ts";
 import type { DeletionCause, RecordRef, Table } from "../table/table.ts";
 import { AuthStore } from "../auth/auth-store.ts";
 import { RevisionAuthors } from "../auth/revision-authors.ts";
-import { leaseFromWords, leaseHigh, leaseLow, implicitLeaseId, LEASE_ORDINAL_MAX } from "../table/lease-id.ts";
+import { leaseFromWords, leaseHigh, leaseLow, implicitLeaseId } from "../table/lease-id.ts";
 import { LeaseWriterCache } from "../auth/lease-writer-cache.ts";
 import type { UserQuota } from "../auth/user-quota.ts";
 import type { LimitExcess } from "../rejections.ts";
@@ -103,20 +103,8 @@ export class MvccStore {
   }
 
   /**
-   * Returns the ordinal to pass to leaseIdOf() for a command's next lease, searching upward from
-   * `from`. While auth is enabled, IDs in use are skipped, because a user could otherwise grant
-   * them in advance and make other users' puts fail.
-   */
-  nextFreeLeaseOrdinal(index: number, command: number, from: number): number {
-    let ordinal = from;
-    while (this.authStore.isEnabled && ordinal < LEASE_ORDINAL_MAX && this.leases.has(this.leaseIdOf(index, command, ordinal)))
-      ordinal++;
-    return ordinal;
-  }
-
-  /**
-   * Returns the ID of the lease that a command creates with this ordinal. Once auth has been
-   * enabled, the ID is encrypted so that users cannot predict it.
+   * Returns the ID of the lease that a command creates with this ordinal. Once the auth store has a
+   * secret, the ID is encrypted so that users cannot predict it.
    */
   leaseIdOf(index: number, command: number, ordinal: number): string {
     const plainId = implicitLeaseId(index, command, ordinal);

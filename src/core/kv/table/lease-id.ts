@@ -49,7 +49,7 @@ export function leaseFromWords(high: number, low: number): string | undefined {
  *
  * A transaction can create several leases. `ordinal` numbers them from 0 and is mixed into the 14 bits
  * below the sign bit. Such an ID can recur after 2 ** 33 entries. If its lease is still alive by
- * then, the later command is rejected, just as if a client had chosen that ID.
+ * then, it is treated like an ID that a client has chosen.
  */
 export function implicitLeaseId(index: number, command: number, ordinal = 0): string {
   const { high, low } = commandIdWords(index, command);

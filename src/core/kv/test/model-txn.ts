@@ -256,8 +256,7 @@ export function runTxn(model: Model, txn: ModelTxn, leaseId: string): ModelTxnRe
     if (op.keep !== undefined && !state.has(op.key)) return reject("keyNotFound");
     if (op.lease !== undefined && (model.lease(op.lease)?.dueMs ?? 0) <= model.clockMs) return reject("leaseNotFound");
     if (op.ttlMs === undefined) continue;
-    implicitLeases.push((BigInt(`0x${leaseId}`) ^ (BigInt(implicitLeases.length) << 49n)).toString(16).padStart(16, "0"));
-    if (model.lease(implicitLeases.at(-1)!) !== undefined) return reject("leaseExists");
+    implicitLeases.push(freeLeaseId(model, leaseId, implicitLeases));
   }
   for (const op of flattenOps(path)) {
     if (op.op !== "range" || op.revision === undefined) continue;
@@ -347,4 +346,12 @@ export function runTxn(model: Model, txn: ModelTxn, leaseId: string): ModelTxnRe
   runPath(path);
   if (changes.length > 0) model.change(changes);
   return { rejection: undefined, max: 0, succeeded: path.succeeded, results };
+}
+
+/** Returns the first of a command's candidate IDs that is neither in use nor `taken` by its earlier writes. */
+export function freeLeaseId(model: { lease(id: string): unknown }, first: string, taken: readonly string[] = []): string {
+  for (let ordinal = 0n; ; ordinal++) {
+    const id = (BigInt(`0x${first}`) ^ (ordinal << 49n)).toString(16).padStart(16, "0");
+    if (model.lease(id) === undefined && !taken.includes(id)) return id;
+  }
 }

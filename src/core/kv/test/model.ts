@@ -5,7 +5,7 @@
  */
 import type { KeyInterval } from "../../bytes.ts";
 import { ModelSessions, sessionId, type EntrySession, type SessionCommand } from "./model-sessions.ts";
-import { runTxn, type ModelOpResult, type ModelIncrement, type ModelTxn } from "./model-txn.ts";
+import { runTxn, type ModelOpResult, type ModelIncrement, type ModelTxn, freeLeaseId } from "./model-txn.ts";
 
 export interface ModelKv {
   readonly key: string;
@@ -184,8 +184,7 @@ export class Model {
       lease = command.lease;
       if (!this.leases.some(({ id }) => id === lease)) return { ...result, rejection: "leaseNotFound", revision: this.revision };
     } else if (command.ttlMs !== undefined) {
-      lease = (BigInt(index) * 65_536n + BigInt(at)).toString(16).padStart(16, "0");
-      if (this.lease(lease) !== undefined) return { ...result, rejection: "leaseExists", revision: this.revision };
+      lease = freeLeaseId(this, (BigInt(index) * 65_536n + BigInt(at)).toString(16));
       this.leases.push({ id: lease, ttlMs: command.ttlMs, dueMs: this.clockMs + command.ttlMs, isImplicit: true });
     }
     this.change([{ key: command.key, put: { value: command.value, lease }, cause: undefined }]);

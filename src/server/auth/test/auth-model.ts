@@ -103,6 +103,7 @@ export class AuthModel {
         if (grants) this.#roles.set(change.role, without(change.key, change.end));
         break;
       case "setLimits":
+      case "initSecret":
       case "logIn":
       case "logOut":
       case "requestLogOut":
