@@ -255,3 +255,6 @@ export const BOOTSTRAP_POLL_MS = 50;
 
 /** The slow-request threshold of `dev --demo`. It is low enough for a healthy cluster to log a few. */
 export const DEMO_SLOW_REQUEST_MS = 50;
+
+/** Timeout for terminating a process tree on Windows, which blocks the CLI and normally takes a fraction of a second. */
+export const TASKKILL_TIMEOUT_MS = 10_000;

@@ -11,7 +11,7 @@ import { after, before, test } from "node:test";
 import { pathToFileURL } from "node:url";
 import { build, type BuildOptions } from "esbuild";
 import { VERSION } from "../../src/version.ts";
-import { ROOT } from "../support/paths.ts";
+import { ROOT, readText } from "../support/paths.ts";
 
 /**
  * Opens an engine with `options`, writes, reads from its own directory, closes, and prints
@@ -85,7 +85,7 @@ function pack(paths: readonly string[]): readonly Tarball[] {
 type LockfilePackages = Readonly<Record<string, { readonly dev?: boolean; readonly dependencies?: object }>>;
 
 /** Take d-engine's dependencies from the repository's lockfile. */
-const { packages: locked } = JSON.parse(readFileSync(path.join(ROOT, "package-lock.json"), "utf8")) as {
+const { packages: locked } = JSON.parse(readText("package-lock.json")) as {
   readonly packages: LockfilePackages;
 };
 const runtime = Object.keys(locked).filter((packagePath) => packagePath !== "" && locked[packagePath]?.dev !== true);
@@ -161,6 +161,7 @@ test("the published package contains the library, types and documentation, but n
     "asn1js",
     "aws4fetch",
     "croner",
+    "cross-spawn",
     "hash-wasm",
     "jose",
     "pino",

@@ -1,11 +1,11 @@
 /** `lock` holds a lock, optionally while running a command. */
-import { spawn } from "node:child_process";
 import { constants } from "node:os";
 import { printResult, OUTPUT_OPTION, type CliCommand, type ProcessIo } from "../command.ts";
 import { EXIT, ExitError, usageError, type ExitCode } from "../exit.ts";
 import { holdUntilAborted, TTL_OPTION, withLockHold, type LockHold } from "../holding.ts";
 import { REMOTE_OPTIONS } from "../remote.ts";
 import { LOCK_MARGIN_MS_MAX } from "../limits.ts";
+import { signalCommand, spawnCommand } from "../child-command.ts";
 
 /** The client considers a lock lost when this fraction of its TTL remains. */
 const MARGIN_SHARE = 0.1;
@@ -20,6 +20,7 @@ export const lock: CliCommand = {
     notes: [
       "COMMAND runs with D_ENGINE_LOCK_KEY and D_ENGINE_LOCK_TOKEN set. If the lock is lost, COMMAND receives SIGTERM a tenth of --ttl",
       "before another client can acquire the lock, and SIGKILL as soon as one can. d-engine then exits with status 4.",
+      "On Windows, COMMAND and its descendants are terminated instead of receiving SIGTERM.",
     ],
   },
   run: async (line, io) => {
@@ -43,7 +44,7 @@ async function runWhileLocked(
   const [file = "", ...args] = command;
   if (signal.aborted) return EXIT.negative;
   const env = { ...io.environment, D_ENGINE_LOCK_KEY: heldLock.key, D_ENGINE_LOCK_TOKEN: String(heldLock.token) };
-  const child = spawn(file, args, { env, stdio: "inherit" });
+  const child = spawnCommand(file, args, { env, stdio: "inherit" });
   const marginMs = Math.min(ttlMs * MARGIN_SHARE, LOCK_MARGIN_MS_MAX);
   // Record when the lease expires, because remainingMs() returns 0 once the lock is lost. If this process was suspended past the
   // expiry, the command must be killed without waiting for another margin.
@@ -54,10 +55,10 @@ async function runWhileLocked(
   };
   recordDeadline();
   let timer = setInterval(recordDeadline, marginMs);
-  const terminate = (): void => void child.kill("SIGTERM");
+  const terminate = (): void => signalCommand(child, "SIGTERM");
   const scheduleKill = (): void => {
     clearInterval(timer);
-    timer = setTimeout(() => child.kill("SIGKILL"), Math.max(0, Math.min(marginMs, expiresAt - performance.now())));
+    timer = setTimeout(() => signalCommand(child, "SIGKILL"), Math.max(0, Math.min(marginMs, expiresAt - performance.now())));
   };
   signal.addEventListener("abort", terminate);
   heldLock.signal.addEventListener("abort", scheduleKill);

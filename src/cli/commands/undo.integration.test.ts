@@ -1,11 +1,11 @@
 import assert from "node:assert/strict";
-import { readFileSync, writeFileSync } from "node:fs";
+import { writeFileSync } from "node:fs";
 import path from "node:path";
 import { PassThrough } from "node:stream";
 import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { pathToFileURL } from "node:url";
-import { ROOT } from "../../../test/support/paths.ts";
+import { ROOT, readText } from "../../../test/support/paths.ts";
 import { startServed } from "../../server/test/wire.ts";
 import { run } from "../test/run-cli.ts";
 import { Engine } from "../../index.ts";
@@ -123,7 +123,7 @@ test("the commands of the undo guide restore the deleted prefix and copy it", as
     while (((await engine.maintenance.status()).backup?.restorableRevision ?? 0) < revision) await sleep(20);
   };
   await waitForBackup(1);
-  const guide = readFileSync(path.join(ROOT, "docs/guides/undo.md"), "utf8");
+  const guide = readText("docs/guides/undo.md");
   for (const [, command] of guide.matchAll(/^ {4}(\S.*)$/gm)) {
     const [program, ...args] = command!
       .match(/"[^"]*"|\S+/g)!

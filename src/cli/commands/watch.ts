@@ -1,6 +1,5 @@
 /** `watch` prints the changes to a key or range, optionally running a command for each. */
 import { decodeText } from "../../host/text.ts";
-import { spawn } from "node:child_process";
 import type { WatchEvent } from "../../client/watch.ts";
 import { EngineError, messageOf } from "../../errors.ts";
 import { toGrpcError, doneIfInterrupted, withClient, type CommandClient } from "../client.ts";
@@ -10,6 +9,7 @@ import { parseKeyRange, RANGE_OPTIONS, clientTargetOf } from "../key-range.ts";
 import { jsonBytes, jsonKeyValue, formatBytes } from "../output.ts";
 import { REMOTE_OPTIONS } from "../remote.ts";
 import { WATCH_ENV_VALUE_BYTES_MAX } from "../limits.ts";
+import { signalCommand, spawnCommand } from "../child-command.ts";
 
 export const watch: CliCommand = {
   spec: {
@@ -115,9 +115,9 @@ async function runCommandForEvent(event: WatchEvent, revision: number, command: 
     ...(kv.value.length > WATCH_ENV_VALUE_BYTES_MAX ? {} : { ETCD_WATCH_VALUE: toEnvValue(kv.value) }),
   };
   await new Promise<void>((resolve) => {
-    const child = spawn(file, args, { env: environment, stdio: ["pipe", "inherit", "inherit"] });
+    const child = spawnCommand(file, args, { env: environment, stdio: ["pipe", "inherit", "inherit"] });
     const terminate = (): void => {
-      child.kill("SIGTERM");
+      signalCommand(child, "SIGTERM");
     };
     io.signal.addEventListener("abort", terminate, { once: true });
     const settle = (message: string | undefined): void => {
@@ -128,8 +128,8 @@ async function runCommandForEvent(event: WatchEvent, revision: number, command: 
     child.once("error", (error) => settle(`${file}: ${error.message}`));
     child.once("exit", (code, signal) => settle(code === 0 ? undefined : `${file} exited with ${signal ?? `status ${code}`}`));
     // The command does not have to read its stdin.
-    child.stdin.on("error", () => {});
-    child.stdin.end(formatEventJson(event, revision));
+    child.stdin?.on("error", () => {});
+    child.stdin?.end(formatEventJson(event, revision));
   });
 }
 

@@ -1,0 +1,29 @@
+/** Starts and stops the commands that `lock` and `watch` run. */
+import { spawnSync, type ChildProcess, type SpawnOptions } from "node:child_process";
+import path from "node:path";
+import spawn from "cross-spawn";
+import { messageOf } from "../errors.ts";
+import { usageError } from "./exit.ts";
+import { TASKKILL_TIMEOUT_MS } from "./limits.ts";
+
+/** Like Node.js's spawn(), but on Windows also runs batch files, such as npm. */
+export function spawnCommand(file: string, args: readonly string[], options: SpawnOptions): ChildProcess {
+  try {
+    return spawn(file, args, options);
+  } catch (error) {
+    throw usageError(`${file}: ${messageOf(error)}`);
+  }
+}
+
+/**
+ * Windows has no signals, so there the command is terminated with its descendants. Terminating only
+ * the shell of a batch file would leave the actual program running.
+ */
+export function signalCommand(child: ChildProcess, signal: NodeJS.Signals): void {
+  if (process.platform === "win32") {
+    const taskkill = path.join(process.env["SystemRoot"] ?? "C:\\Windows", "System32", "taskkill.exe");
+    // Synchronous, so that the shell's exit cannot release a lock while a descendant still runs.
+    spawnSync(taskkill, ["/f", "/t", "/pid", String(child.pid)], { stdio: "ignore", timeout: TASKKILL_TIMEOUT_MS });
+  }
+  child.kill(signal);
+}
