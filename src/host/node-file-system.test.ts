@@ -4,6 +4,7 @@ import { FileError } from "./file-system.ts";
 import { createNodeFileSystem } from "./node-file-system.ts";
 import { compiledUrl } from "../../test/support/paths.ts";
 import { temporaryDirectory } from "../../test/support/temporary-directory.ts";
+import { uncreatableDirectory } from "../../test/support/platform.ts";
 
 const root = temporaryDirectory();
 const files = createNodeFileSystem();
@@ -49,6 +50,10 @@ test("every failure is a FileError with the system error code", () => {
     ["EBADF", () => files.open(`${root}/a`, "read").write(new Uint8Array(1), 0)],
   ];
   for (const [errno, run] of failures) assert.throws(run, (error) => error instanceof FileError && error.errno === errno, errno);
+});
+
+test("creating a directory fails if no ancestor can be created, as on a missing drive", () => {
+  assert.throws(() => files.makeDirectory(uncreatableDirectory()), FileError);
 });
 
 test("all calls also work without syncing", () => {

@@ -99,7 +99,11 @@ class NodeFileSystem implements FileSystem {
       // Create the directories one at a time, because Node.js's `recursive` option never returns
       // for some paths on some systems.
       const target = resolve(path);
-      for (let ancestor = target; !existsSync(ancestor); ancestor = dirname(ancestor)) missing.push(ancestor);
+      for (let ancestor = target; !existsSync(ancestor); ancestor = dirname(ancestor)) {
+        missing.push(ancestor);
+        // On Windows even the root can be missing.
+        if (dirname(ancestor) === ancestor) break;
+      }
       for (const directory of missing.toReversed()) createDirectory(directory);
       if (missing.length === 0) createDirectory(target);
     } catch (error) {

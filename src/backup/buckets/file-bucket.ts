@@ -19,16 +19,13 @@ export class FileBucket implements Bucket {
 
   create(name: string, bytes: Uint8Array): Promise<boolean> {
     return this.#run("write", name, async (path) => {
-      const firstCreated = await mkdir(dirname(path), { recursive: true, mode: 0o700 });
+      await makeDirectory(dirname(path));
       const temporary = `${path}.${randomUUID()}${TEMPORARY_SUFFIX}`;
       try {
         await writeDurably(temporary, bytes);
         const isCreated = await publish(temporary, path);
-        const top = dirname(firstCreated ?? path);
-        for (let directory = dirname(path); ; directory = dirname(directory)) {
-          await syncDirectory(directory);
-          if (directory.length <= top.length) return isCreated;
-        }
+        await syncDirectory(dirname(path));
+        return isCreated;
       } finally {
         await rm(temporary, { force: true });
       }
@@ -111,6 +108,20 @@ async function publish(temporary: string, path: string): Promise<boolean> {
     await rename(temporary, path);
   }
   return true;
+}
+
+/** Durably creates a directory and its ancestors. Node.js's `recursive` option retries for as long as it gets ENOENT. */
+async function makeDirectory(path: string): Promise<void> {
+  if ((await unlessMissing(stat(path))) !== undefined) return;
+  const parent = dirname(path);
+  // On Windows even the root can be missing.
+  if (parent !== path) await makeDirectory(parent);
+  try {
+    await mkdir(path, 0o700);
+  } catch (error) {
+    if (codeOf(error) !== "EEXIST") throw error;
+  }
+  await syncDirectory(parent);
 }
 
 async function syncDirectory(path: string): Promise<void> {

@@ -1,0 +1,18 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { pathToFileURL } from "node:url";
+import { FileBucket } from "./file-bucket.ts";
+import { uncreatableDirectory } from "../../../test/support/platform.ts";
+import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
+
+test("concurrent writes create the directories that they share", async () => {
+  const bucket = new FileBucket(`${pathToFileURL(temporaryDirectory()).href}/new`);
+  const created = await Promise.all(["a/b/1", "a/b/2"].map((name) => bucket.create(name, Buffer.from(name))));
+  assert.deepEqual(created, [true, true]);
+  assert.deepEqual(await bucket.get("a/b/2"), Buffer.from("a/b/2"));
+});
+
+test("a write fails if its directory cannot be created, as on a missing drive", { timeout: 60_000 }, async () => {
+  const bucket = new FileBucket(pathToFileURL(uncreatableDirectory()).href);
+  await assert.rejects(bucket.create("a/b", new Uint8Array(1)), { code: "DISK_FAILED" });
+});
