@@ -1,9 +1,9 @@
 // Runs the static checks sequentially, printing a check's output only if it fails. The last line is
 // "N passed, N failed".
-import { spawnSync } from "node:child_process";
 import { mkdtempSync, readdirSync, rmSync } from "node:fs";
 import os from "node:os";
 import path from "node:path";
+import spawn from "cross-spawn";
 import { build, root } from "./prepare.mjs";
 
 const UNPACKED_BYTES_MAX = 10_000_000;
@@ -12,7 +12,7 @@ const UNPACKED_BYTES_MAX = 10_000_000;
 const tool = (packagePath) => [process.execPath, path.join(root, "node_modules", packagePath)];
 
 function run([command, ...args], options = {}) {
-  const { status, stdout, stderr, error } = spawnSync(command, args, {
+  const { status, stdout, stderr, error } = spawn.sync(command, args, {
     cwd: root,
     encoding: "utf8",
     maxBuffer: 64 << 20,
@@ -28,9 +28,7 @@ function run([command, ...args], options = {}) {
 function checkPackage() {
   const directory = mkdtempSync(path.join(os.tmpdir(), "d-engine-package-"));
   try {
-    const packed = run(["npm", "pack", "--json", "--ignore-scripts", "--pack-destination", directory], {
-      shell: process.platform === "win32",
-    });
+    const packed = run(["npm", "pack", "--json", "--ignore-scripts", "--pack-destination", directory]);
     const tarball = readdirSync(directory).find((name) => name.endsWith(".tgz"));
     if (!packed.passed || tarball === undefined) return packed;
     const file = path.join(directory, tarball);

@@ -8,7 +8,7 @@ import { fileURLToPath } from "node:url";
 export const root = path.dirname(path.dirname(fileURLToPath(import.meta.url)));
 
 /** The compiler mirrors these directories into build/. */
-const SOURCE_DIRECTORIES = ["src", "test", "bench", "examples"];
+export const SOURCE_DIRECTORIES = ["src", "test", "bench", "examples"];
 
 const say = (text) => process.stderr.write(`${text}\n`);
 

@@ -14,7 +14,7 @@ const usage = `usage: node scripts/run.mjs COMMAND [ARGUMENTS]
   build                 compiles into build/ and bundles the package into dist/
   site [OPTIONS]        builds the documentation site and serves it: --port N
   site:build            builds the documentation site into site/dist
-  test TIER [WORD...]   the tests of a tier: quick, integration, simulation, interop or all
+  test TIER [WORD...]   the tests of a tier: quick, integration, simulation, interop, a comma-separated list, or all
   check [NAME...]       static checks: types, lint, layers, format, dead code, package
   sim [ARGUMENTS]       the simulator: --seeds N, --from S, --seed S
   chaos [ARGUMENTS]     clusters of processes with faults: --minutes N, --seed S
@@ -24,6 +24,7 @@ const usage = `usage: node scripts/run.mjs COMMAND [ARGUMENTS]
   bench:etcd [ARGUMENTS] the server compared with a real etcd: --quick, --against DIRECTORY, --only ROWS, --json FILE
   trials [ARGUMENTS]    power cuts and paused leaders: --writes N, --pauses N
   nodes [VERSION...]    the quick tests on other versions of Node.js (default 22 24 26)
+  platforms [ARGUMENTS] tests on emulated macOS, Windows, musl and ARM64: see --help
 `;
 
 /** Commands that just run a compiled program. */
@@ -42,9 +43,9 @@ const programs = {
 const cliCommands = { start: ["serve"], dev: ["dev"] };
 
 async function main(command, args) {
-  const tiers = Object.keys(TIERS).filter((tier) => args[0] === tier || args[0] === "all");
+  const tiers = Object.keys(TIERS).filter((tier) => args[0]?.split(",").includes(tier) || args[0] === "all");
   if (
-    !["build", "test", "check", "nodes", "site", "site:build", ...Object.keys(programs)].includes(command) ||
+    !["build", "test", "check", "nodes", "platforms", "site", "site:build", ...Object.keys(programs)].includes(command) ||
     (command === "test" && tiers.length === 0)
   ) {
     process.stderr.write(usage);
@@ -59,6 +60,7 @@ async function main(command, args) {
   if (command === "build") return 0;
   if (command === "test") return (await import("./test.mjs")).test(tiers, args.slice(1));
   if (command.startsWith("site")) return (await import("./site.mjs")).site(command === "site" ? args : undefined);
+  if (command === "platforms") return (await import("./platforms.mjs")).testOnPlatforms(args);
   if (command === "nodes") return (await import("./nodes.mjs")).testOnOtherNodes(args);
   return runNode(path.join(root, programs[command]), [...(cliCommands[command] ?? []), ...args]);
 }

@@ -87,7 +87,7 @@ ${table("All enums, by fully qualified name.", "PROTO_ENUMS", protobuf.Enum, ({ 
 ${table("All services, by fully qualified name. Each method lists its kind, request type and response type.", "SERVICES", protobuf.Service, ({ methodsArray }) => methodsArray.map(methodRow))}`;
 
 if (!process.argv.includes("--check")) writeFileSync(target, text);
-else if (readFileSync(target, "utf8") !== text) {
+else if (readFileSync(target, "utf8").replaceAll("\r\n", "\n") !== text) {
   process.stderr.write(`${path.relative(root, target)} is out of date with the .proto files: run \`node scripts/schema.mjs\`\n`);
   process.exitCode = 1;
 }

@@ -23,6 +23,8 @@ export default async function* report(events) {
     if (type === "test:start" && data.nesting === 0) topLevel = name;
     else if (type === "test:dequeue") event = { kind: "started", name };
     else if (type === "test:diagnostic" && !SUMMARY_LINE.test(data.message)) event = { kind: "note", text: data.message };
+    else if (type === "test:pass" && skip === true)
+      event = { kind: "failed", name, topLevel, error: "The test was skipped without a reason. Set `skip` to a string." };
     else if (type === "test:pass" && skip !== undefined) event = { kind: "skipped", name, reason: String(skip) };
     else if (type === "test:pass" && details.type !== "suite") event = { kind: "passed", name, ms: details.duration_ms };
     else if (type === "test:fail" && details.error?.failureType !== "subtestsFailed")

@@ -34,7 +34,7 @@ const PROGRESS_LINE_MS = 20_000;
 const SLOWEST_SHOWN = 5;
 
 const secondsSince = (startedMs) => (performance.now() - startedMs) / 1000;
-const quote = (text) => `'${text.replaceAll("'", `'\\''`)}'`;
+const quote = (text) => (process.platform === "win32" ? `"${text.replaceAll('"', '""')}"` : `'${text.replaceAll("'", `'\\''`)}'`);
 
 /** Draws the running tier's status line: in place on a terminal, otherwise as a periodic new line. */
 let drawStatus;

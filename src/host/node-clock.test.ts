@@ -4,6 +4,7 @@ import { test } from "node:test";
 import { Worker } from "node:worker_threads";
 import { createNodeClock, monotonicOrigin } from "./node-clock.ts";
 import { compiledUrl } from "../../test/support/paths.ts";
+import { NO_PROCFS } from "../../test/support/platform.ts";
 
 test("the monotonic clock never goes back and has sub-millisecond resolution", () => {
   const clock = createNodeClock();
@@ -31,21 +32,17 @@ test("all threads of the process share the origin of the monotonic clock", async
   await worker.terminate();
 });
 
-test(
-  "elapsed time follows the monotonic clock, even if the wall clock is changed",
-  { skip: process.platform !== "linux" },
-  (t) => {
-    const clock = createNodeClock();
-    const wallNow = Date.now;
-    t.after(() => (Date.now = wallNow));
-    const sleptMs = (): number => clock.elapsedNow!() - clock.now();
-    const before = sleptMs();
-    for (const offsetMs of [3_600_000, -3_600_000, 100]) {
-      Date.now = () => wallNow() + offsetMs;
-      for (let i = 0; i < 100; i++) assert.ok(Math.abs(sleptMs() - before) < 50, `${sleptMs() - before} ms of sleep`);
-    }
-  },
-);
+test("elapsed time follows the monotonic clock, even if the wall clock is changed", { skip: NO_PROCFS }, (t) => {
+  const clock = createNodeClock();
+  const wallNow = Date.now;
+  t.after(() => (Date.now = wallNow));
+  const sleptMs = (): number => clock.elapsedNow!() - clock.now();
+  const before = sleptMs();
+  for (const offsetMs of [3_600_000, -3_600_000, 100]) {
+    Date.now = () => wallNow() + offsetMs;
+    for (let i = 0; i < 100; i++) assert.ok(Math.abs(sleptMs() - before) < 50, `${sleptMs() - before} ms of sleep`);
+  }
+});
 
 test("all processes on a machine report the same origin for the monotonic clock", () => {
   const module = compiledUrl("src/host/node-clock.ts").href;

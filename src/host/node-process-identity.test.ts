@@ -2,6 +2,7 @@ import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
 import { test } from "node:test";
 import { checkProcess, ownProcessIdentity } from "./node-process-identity.ts";
+import { NO_PROCFS } from "../../test/support/platform.ts";
 
 const own = ownProcessIdentity();
 
@@ -13,7 +14,7 @@ test("only a process of this boot and namespace can be known to have exited", ()
   assert.equal(checkProcess({ ...own, pid: -pid }), "unknown");
 });
 
-test("a reused PID does not keep its earlier process alive", { skip: process.platform !== "linux" }, () => {
+test("a reused PID does not keep its earlier process alive", { skip: NO_PROCFS }, () => {
   assert.equal(checkProcess({ ...own, startTime: "1" }), "exited");
   assert.equal(checkProcess({ ...own, startTime: "" }), "running");
 });

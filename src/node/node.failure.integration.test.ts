@@ -234,7 +234,7 @@ test("an in-flight range gets an error when its node fails", async () => {
 
 test(
   "close() returns in time even if the disk hangs and its thread cannot be terminated",
-  { skip: process.platform === "win32" },
+  { skip: process.platform === "win32" && "Windows has no FIFOs" },
   async () => {
     const directory = temporaryDirectory();
     const dataDir = join(directory, "data");

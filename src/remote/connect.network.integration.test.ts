@@ -41,7 +41,7 @@ test("connect() waits for a slow first lookup, and reconnects while DNS hangs", 
 
 test(
   "a server that hangs does not hide the other addresses of its name",
-  { skip: process.platform !== "linux" },
+  { skip: process.platform !== "linux" && "needs several loopback addresses" },
   async (context) => {
     const port = parsePort((await startServed(context, {}, INLINE)).address);
     const hung = createServer((socket) => socket.on("error", () => {}).resume()).listen(port, "127.0.0.2");

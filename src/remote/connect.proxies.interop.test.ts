@@ -1,6 +1,6 @@
 /** connect() behind real proxies: with the configurations of docs/proxies.md, and with nginx's defaults. */
 import assert from "node:assert/strict";
-import { readFileSync, writeFileSync } from "node:fs";
+import { writeFileSync } from "node:fs";
 import path from "node:path";
 import { test, type TestContext } from "node:test";
 import { TOKEN_LENGTH_MAX } from "../wire/limits.ts";
@@ -9,10 +9,10 @@ import { freePorts } from "../host/node-free-ports.ts";
 import type { Client, ConnectOptions } from "../index.ts";
 import { startServed } from "../server/test/wire.ts";
 import { createBatchReader, connectForTest } from "./test/clients.ts";
-import { repoPath } from "../../test/support/paths.ts";
+import { readText } from "../../test/support/paths.ts";
 import { temporaryDirectory } from "../../test/support/temporary-directory.ts";
 
-const PROXIES_DOC = readFileSync(repoPath("docs/proxies.md"), "utf8");
+const PROXIES_DOC = readText("docs/proxies.md");
 const LONG_TIMEOUTS = { timeoutMs: 60_000, connectTimeoutMs: 20_000, pingTimeoutMs: 60_000, waitForServerMs: 60_000 };
 
 interface Proxy {

@@ -1,12 +1,11 @@
 /** Runs the example in the index's doc comment. */
 import assert from "node:assert/strict";
-import { readFileSync } from "node:fs";
 import { test } from "node:test";
 import { transformSync } from "esbuild";
-import { compiledUrl, repoPath } from "../../test/support/paths.ts";
+import { compiledUrl, readText } from "../../test/support/paths.ts";
 
 test("the index's example runs", async () => {
-  const source = readFileSync(repoPath("src/rpc/index.ts"), "utf8");
+  const source = readText("src/rpc/index.ts");
   const lines = source.slice(0, source.indexOf("*/")).split("\n");
   const code = lines.filter((line) => line.startsWith(" *     ")).map((line) => line.slice(7));
   assert.ok(code.length > 10);

@@ -9,7 +9,7 @@ import { test } from "node:test";
 import { CliProcess } from "../cli/test/processes.ts";
 import { Servers } from "./test/servers.ts";
 import { isInstalled } from "./test/wire.ts";
-import { repoPath } from "../../test/support/paths.ts";
+import { readText } from "../../test/support/paths.ts";
 import { temporaryDirectory } from "../../test/support/temporary-directory.ts";
 
 const { ETCD_PYTHON_SUITES: LIBRARIES } = process.env;
@@ -38,7 +38,7 @@ function copyLibrary(from: string, to: string, port: string): void {
 }
 
 function knownFailures(library: string): readonly string[] {
-  const rows = readFileSync(repoPath("docs/compatibility.md"), "utf8").matchAll(/^\| ([\w, ]+) \| (`test_[^|]+)/gm);
+  const rows = readText("docs/compatibility.md").matchAll(/^\| ([\w, ]+) \| (`test_[^|]+)/gm);
   return [...rows].flatMap(([, libraries, tests]) =>
     libraries!.split(", ").includes(library) ? tests!.match(/test_\w+/g)! : [],
   );

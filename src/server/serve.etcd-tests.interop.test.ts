@@ -7,11 +7,11 @@
  */
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
-import { mkdirSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
+import { mkdirSync, symlinkSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { test } from "node:test";
 import { CliProcess } from "../cli/test/processes.ts";
-import { CLI, repoPath } from "../../test/support/paths.ts";
+import { CLI, readText } from "../../test/support/paths.ts";
 import { temporaryDirectory } from "../../test/support/temporary-directory.ts";
 
 const { ETCD_AUTH_TESTS: MODULE, NEWEST_ETCDCTL, NEWEST_ETCDUTL, D_ENGINE_ETCD_TESTS: PATTERN } = process.env;
@@ -32,7 +32,7 @@ const TEST_PATTERNS = {
 
 /** Returns the tests in the documented table of failures, as patterns for -test.skip. */
 function knownFailures(): readonly string[] {
-  const page = readFileSync(repoPath("docs/compatibility.md"), "utf8");
+  const page = readText("docs/compatibility.md");
   const cells = page.match(/^\| `Test[^|]*/gm) ?? [];
   assert.notEqual(cells.length, 0);
   return cells

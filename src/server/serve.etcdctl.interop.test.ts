@@ -131,7 +131,7 @@ function withoutLeases(outcome: Outcome): Outcome {
 
 void test(
   "etcdctl prints the same for this server and for etcd",
-  { skip: SKIP || !HAS_ETCD, timeout: 90_000 },
+  { skip: SKIP || (!HAS_ETCD && "etcd is not installed"), timeout: 90_000 },
   async (context: TestContext) => {
     const theirs = await startEtcd(context);
     const { address: ours } = await startServed(context);
@@ -167,7 +167,7 @@ void test("etcdctl's member, lease and status commands work", { skip: SKIP }, as
 
 void test(
   "etcdctl mirrors this server's data and all later changes into an etcd",
-  { skip: SKIP || !HAS_ETCD, timeout: 90_000 },
+  { skip: SKIP || (!HAS_ETCD && "etcd is not installed"), timeout: 90_000 },
   async (context: TestContext) => {
     const theirs = await startEtcd(context);
     const { address: ours } = await startServed(context);

@@ -5,13 +5,13 @@ import path from "node:path";
 import { test } from "node:test";
 import type { ErrorCode } from "d-engine";
 import { DOCUMENTS, assertCompiles, extractBlocks } from "./documents.ts";
-import { ROOT } from "../support/paths.ts";
+import { ROOT, readText } from "../support/paths.ts";
 
 const blocks = DOCUMENTS.flatMap(extractBlocks);
 
 test("each guide has code, and these tests run all of its blocks", () => {
   for (const guide of DOCUMENTS.filter((name) => name.startsWith("docs/guides/"))) {
-    const fences = readFileSync(path.join(ROOT, guide), "utf8").match(/^\s*```/gm) ?? [];
+    const fences = readText(guide).match(/^\s*```/gm) ?? [];
     const runnable = blocks.filter(({ document, isRunnable }) => document === guide && isRunnable);
     assert.ok(runnable.length > 0, `${guide} has no code`);
     assert.equal(fences.length, 2 * runnable.length, `${guide} has a block that does not run`);
@@ -49,7 +49,7 @@ test("docs/errors.md has exactly one heading per error code", () => {
     INVALID_VALUE: true,
     INTERNAL: true,
   };
-  const text = readFileSync(path.join(ROOT, "docs/errors.md"), "utf8");
+  const text = readText("docs/errors.md");
   const headings = [...text.matchAll(/^## (.+)$/gm)].map((match) => match[1] ?? "");
   assert.deepEqual(headings.toSorted(), Object.keys(codes).toSorted());
   for (const section of text.split(/^## /m).slice(1)) {
@@ -61,7 +61,7 @@ test("docs/errors.md has exactly one heading per error code", () => {
 
 /** Returns the files that a document links to, relative to the repository. */
 function linkTargets(document: string): readonly string[] {
-  return [...readFileSync(path.join(ROOT, document), "utf8").matchAll(/\]\(([^)#\s]+)(?:#[^)]*)?\)/g)]
+  return [...readText(document).matchAll(/\]\(([^)#\s]+)(?:#[^)]*)?\)/g)]
     .map(([, target = ""]) => target)
     .filter((target) => !/^[a-z]+:/.test(target))
     .map((target) => path.posix.join(path.posix.dirname(document), target));
@@ -75,7 +75,7 @@ test("links between documents resolve", () => {
 });
 
 test("links to headings resolve", () => {
-  const texts = new Map(DOCUMENTS.map((document) => [document, readFileSync(path.join(ROOT, document), "utf8")]));
+  const texts = new Map(DOCUMENTS.map((document) => [document, readText(document)]));
   const toAnchor = (heading: string): string =>
     heading
       .toLowerCase()

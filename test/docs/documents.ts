@@ -1,13 +1,14 @@
 /** Finds the TypeScript blocks of the Markdown documents, and runs them as an application would. */
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
-import { mkdirSync, readFileSync, readdirSync, symlinkSync, writeFileSync } from "node:fs";
+import { mkdirSync, readdirSync, symlinkSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import type { TestContext } from "node:test";
 import { transform } from "esbuild";
 import { CliProcess } from "../../src/cli/test/processes.ts";
-import { ROOT } from "../support/paths.ts";
+import { ROOT, readText } from "../support/paths.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
+import { IS_WINE } from "../support/platform.ts";
 
 export const DOCUMENTS: readonly string[] = [
   ...readdirSync(ROOT),
@@ -25,7 +26,7 @@ export interface Block {
 }
 
 export function extractBlocks(document: string): readonly Block[] {
-  const text = readFileSync(path.join(ROOT, document), "utf8");
+  const text = readText(document);
   return [...text.matchAll(/^```ts([^\n]*)\n([\s\S]*?)^```$/gm)].map((match) => ({
     document,
     line: text.slice(0, match.index).split("\n").length,
@@ -51,6 +52,8 @@ const LINKED_PACKAGES: readonly string[] = [
 
 /** Creates a temporary project in which "d-engine" resolves to this package. */
 export function createApplication(): string {
+  // Wine has no junctions, but inside the package its own name resolves without one.
+  if (IS_WINE) return temporaryDirectory(ROOT);
   const directory = temporaryDirectory();
   mkdirSync(path.join(directory, "node_modules"));
   symlinkSync(ROOT, path.join(directory, "node_modules/d-engine"), "junction");

@@ -4,7 +4,7 @@
  */
 import { decodeJson } from "../../src/host/text.ts";
 import assert from "node:assert/strict";
-import { readFileSync, writeFileSync } from "node:fs";
+import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { test } from "node:test";
 import { crc32 } from "node:zlib";
@@ -51,10 +51,10 @@ import { PeerFrameReader } from "../../src/transport/frame.ts";
 import { decodeControl } from "../../src/transport/control-frames.ts";
 import { decodeRaftMessage } from "../../src/transport/message-codec.ts";
 import { MEMBER_A, MEMBER_B, configuration, formatVectors, messages, segmentHead, snapshotMeta } from "./format-vectors.ts";
-import { repoPath } from "../support/paths.ts";
+import { readText } from "../support/paths.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 
-const page = readFileSync(repoPath("docs/formats.md"), "utf8");
+const page = readText("docs/formats.md");
 const utf8 = new TextEncoder();
 
 /**

@@ -4,7 +4,7 @@
  * use.
  */
 import assert from "node:assert/strict";
-import { execFileSync } from "node:child_process";
+import { execFileSync, spawnSync } from "node:child_process";
 import { cpSync, existsSync, writeFileSync } from "node:fs";
 import { createServer } from "node:net";
 import path from "node:path";
@@ -14,6 +14,7 @@ import { isPortFree } from "../../src/host/node-free-ports.ts";
 import { COMMANDS, FILES, checkFailover, findWorker } from "./walkthrough.ts";
 import { ROOT } from "../support/paths.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
+import { NO_POSIX_SHELL } from "../support/platform.ts";
 
 /** Copies the files that a clone would have if the working tree were committed. */
 function cloneInto(directory: string): void {
@@ -22,15 +23,15 @@ function cloneInto(directory: string): void {
     if (file !== "" && existsSync(path.join(ROOT, file))) cpSync(path.join(ROOT, file), path.join(directory, file));
 }
 
-const skip = process.platform === "win32" && "the commands require a POSIX shell";
+const NO_ETCDCTL = spawnSync("etcdctl", ["version"]).error !== undefined && "etcdctl is not installed";
 
 test(
   "the README, the tutorial and the server page work as written in a fresh clone",
-  { skip, timeout: 600_000 },
+  { skip: NO_POSIX_SHELL, timeout: 600_000 },
   async (context) => {
     assert.ok(await isPortFree(2379), "this test needs port 2379: stop the server that listens there");
     const home = temporaryDirectory();
-    let cwd = path.join(home, "clone");
+    let cwd = path.join(home, "a long path ").padEnd(150, "x");
     cloneInto(cwd);
     // Keep the registry settings, but not those that describe the npm script running this test.
     const isInherited = (name: string): boolean => !/^(?:npm_(?!config_(?:registry|cache)$)|D_ENGINE_|ETCD|INIT_CWD)/.test(name);
@@ -70,6 +71,9 @@ test(
       await runToCompletion(put);
       assert.equal(await runToCompletion(get), "greeting\nhello\n");
       assert.equal((await runToCompletion(curl)).trimEnd(), "hello");
+      await context.test("etcdctl writes and reads a key", { skip: NO_ETCDCTL }, async () => {
+        assert.equal(await runToCompletion("etcdctl put color blue && etcdctl get color"), "OK\ncolor\nblue\n");
+      });
       started.child.stdin?.write("\u0003");
       await started.waitForOutput(/info +closed/);
       await started.exited;

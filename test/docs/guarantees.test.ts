@@ -1,11 +1,11 @@
 /** Tests that every guarantee in docs/guarantees.md cites tests, and that they exist. */
 import assert from "node:assert/strict";
-import { existsSync, readFileSync } from "node:fs";
+import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { test } from "node:test";
-import { ROOT } from "../support/paths.ts";
+import { ROOT, readText } from "../support/paths.ts";
 
-const page = readFileSync(join(ROOT, "docs/guarantees.md"), "utf8");
+const page = readText("docs/guarantees.md");
 
 interface Citation {
   readonly file: string;
@@ -28,8 +28,7 @@ function findProblems(text: string): readonly string[] {
   const problems: string[] = [];
   for (const { file, name } of parseCitations(text)) {
     if (!existsSync(join(ROOT, file))) problems.push(`${file} does not exist`);
-    else if (name !== undefined && !hasTest(readFileSync(join(ROOT, file), "utf8"), name))
-      problems.push(`${file} has no test "${name}"`);
+    else if (name !== undefined && !hasTest(readText(file), name)) problems.push(`${file} has no test "${name}"`);
   }
   return problems;
 }

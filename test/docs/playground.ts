@@ -7,7 +7,7 @@ import path from "node:path";
 import type { TestContext } from "node:test";
 import { pathToFileURL } from "node:url";
 import { build } from "esbuild";
-import { repoPath } from "../support/paths.ts";
+import { repoPath, readText } from "../support/paths.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 
 export interface Outcome {
@@ -46,7 +46,7 @@ export async function startPlayground(context: TestContext): Promise<Playground>
   await (await load(repoPath("site/playground/bundle.mjs"))).bundlePlayground(directory);
 
   const page = `<!doctype html><html lang="en" data-theme="dark"><meta charset="utf-8"><title>Playground</title>
-    <style>${THEME.map((file) => readFileSync(repoPath(`site/${file}`), "utf8")).join("\n")}</style>
+    <style>${THEME.map((file) => readText(`site/${file}`)).join("\n")}</style>
     <link rel="icon" href="data:,"><link rel="stylesheet" href="app.css"><script type="module" src="app.js"></script>
     <main style="padding: 1rem"><h1 id="_top">Playground</h1><div id="playground"></div></main>`;
   const files = new Map([[BASE, { type: "text/html", body: page }]]);

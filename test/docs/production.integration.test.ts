@@ -4,7 +4,7 @@
  * 127.0.0.N.
  */
 import assert from "node:assert/strict";
-import { cpSync, mkdirSync, readFileSync, renameSync, writeFileSync } from "node:fs";
+import { cpSync, mkdirSync, renameSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { test, type TestContext } from "node:test";
 import { parseAllDocuments } from "yaml";
@@ -12,12 +12,10 @@ import { CliProcess } from "../../src/cli/test/processes.ts";
 import { run } from "../../src/cli/test/run-cli.ts";
 import { freePorts } from "../../src/host/node-free-ports.ts";
 import { until } from "../../src/host/test/until.ts";
-import { repoPath } from "../support/paths.ts";
+import { readText } from "../support/paths.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 
-const page = ["production", "operations/tls", "operations/snapshots"]
-  .map((name) => readFileSync(repoPath(`docs/${name}.md`), "utf8"))
-  .join("");
+const page = ["production", "operations/tls", "operations/snapshots"].map((name) => readText(`docs/${name}.md`)).join("");
 const skip = process.platform === "linux" ? false : "only Linux routes 127.0.0.2 by default";
 
 /** Returns the first code block in the given language under a heading. */
@@ -113,7 +111,7 @@ test(
     const machines = await Machines.create(context);
     // oxlint-disable-next-line no-await-in-loop -- intentionally sequential
     for (const command of cliCommands("TLS between members")) await machines.run(command);
-    const unit = readFileSync(repoPath("deploy/d-engine.service"), "utf8");
+    const unit = readText("deploy/d-engine.service");
     const [, args = ""] = /^ExecStart=\S+\/d-engine (.*)$/m.exec(unit) ?? [];
     const settings = codeBlock("systemd", "yaml");
     const file = "/etc/d-engine/d-engine.yaml";
@@ -198,7 +196,7 @@ test(
   "the documented StatefulSet's pods form a cluster, their probes report it, and every alert's metric exists",
   { skip, timeout: 300_000 },
   async (context) => {
-    const [service, budget, set] = parseAllDocuments(readFileSync(repoPath("deploy/kubernetes/server.yaml"), "utf8")).map(
+    const [service, budget, set] = parseAllDocuments(readText("deploy/kubernetes/server.yaml")).map(
       (document) => document.toJS() as Manifest,
     );
     assert.ok(service !== undefined && budget !== undefined && set !== undefined);

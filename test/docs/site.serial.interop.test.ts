@@ -4,7 +4,7 @@ import { spawnSync } from "node:child_process";
 import { readFileSync } from "node:fs";
 import { test, type TestContext } from "node:test";
 import { chromium, type Page } from "playwright-core";
-import { repoPath } from "../support/paths.ts";
+import { repoPath, readText } from "../support/paths.ts";
 import { DOCUMENTS } from "./documents.ts";
 import { findBrokenLinks, readSite, startSite } from "./site.ts";
 
@@ -72,9 +72,7 @@ async function checkFiles(context: TestContext): Promise<void> {
       ["engine/options/engine-options", "EngineOptions", "openoptions"],
       ["engine/options/engine-options", "LimitOptions", "limitoptions"],
     ]) {
-      const body = readFileSync(repoPath(`src/${source}.ts`), "utf8")
-        .split(`export interface ${declaration} `)[1]!
-        .split("\n}")[0]!;
+      const body = readText(`src/${source}.ts`).split(`export interface ${declaration} `)[1]!.split("\n}")[0]!;
       const members = [...body.matchAll(/^ {2}(?:readonly )?(\w+)[?(:<]/gm)];
       assert.ok(members.length > 5, declaration);
       for (const [, name] of members)

@@ -1,30 +1,18 @@
 /** Statically checks the examples in doc comments, and the shell and configuration blocks, not all of which can run here. */
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
-import { readFileSync, readdirSync } from "node:fs";
+import { readdirSync } from "node:fs";
 import { test } from "node:test";
 import { Script } from "node:vm";
 import { parse } from "yaml";
 import { parseCommandLine } from "../../src/cli/command-line.ts";
 import { commands } from "../../src/cli/commands/index.ts";
-import { repoPath } from "../support/paths.ts";
+import { repoPath, readText } from "../support/paths.ts";
 import { DOCUMENTS, assertCompiles } from "./documents.ts";
 
 /** What an example in a doc comment may use without declaring it. */
 const PRELUDE = `
-import { createReadStream, createWriteStream } from "node:fs";
-import { pipeline } from "node:stream/promises";
-import { ThrottlerModule } from "@nestjs/throttler";
-import { schedule, setRunCoordinator } from "node-cron";
-import { z } from "zod";
-import { Engine, connect, type Client, type Queue, type QueueJobContext } from "d-engine";
-import { createExpressStore } from "d-engine/express-rate-limit";
-import { dEnginePlugin } from "d-engine/fastify";
-import { createFastifyStore } from "d-engine/fastify-rate-limit";
-import { DEngineModule, D_ENGINE } from "d-engine/nestjs";
-import { createThrottlerStorage } from "d-engine/nestjs-throttler";
-import { createRunCoordinator } from "d-engine/node-cron";
-import { RateLimiterDEngine } from "d-engine/rate-limiter-flexible";
+import { Engine, type Client, type Queue, type QueueJobContext } from "d-engine";
 type Work = (...args: unknown[]) => Promise<void>;
 declare const engine: Engine, client: Client, receipts: Queue<unknown>, txn: QueueJobContext["txn"];
 declare const encryptionKey: string, user: string, order: string;
@@ -38,7 +26,7 @@ test("every example in the package's doc comments compiles", () => {
     name.endsWith(".d.ts"),
   );
   const examples = files.flatMap((document) => {
-    const text = readFileSync(repoPath(`dist/types/${document}`), "utf8");
+    const text = readText(`dist/types/${document}`);
     return [...text.matchAll(/@example\n([^]*?)\*\//g)].map(({ 1: code = "", index }) => ({
       document,
       line: text.slice(0, index).split("\n").length,
@@ -73,9 +61,7 @@ const OTHER_LANGUAGES = new Set(["", "text", "ts", "hex", "nginx", "haproxy"]);
 
 test("every shell command and configuration block is valid", () => {
   for (const document of DOCUMENTS.filter((name) => /^(?:README|docs\/(?!decisions))/.test(name))) {
-    for (const [, language = "", code = ""] of readFileSync(repoPath(document), "utf8").matchAll(
-      /^ *```(\w*).*\n([^]*?)^ *```$/gm,
-    )) {
+    for (const [, language = "", code = ""] of readText(document).matchAll(/^ *```(\w*).*\n([^]*?)^ *```$/gm)) {
       if (OTHER_LANGUAGES.has(language)) continue;
       const check = CHECKERS[language];
       assert.ok(check !== undefined, `${document}: no test checks blocks in "${language}"`);

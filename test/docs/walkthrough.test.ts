@@ -3,7 +3,7 @@
  * integration tier runs their commands exactly as written.
  */
 import assert from "node:assert/strict";
-import { readFileSync, writeFileSync } from "node:fs";
+import { writeFileSync } from "node:fs";
 import path from "node:path";
 import { test } from "node:test";
 import { CliProcess, startServer } from "../../src/cli/test/processes.ts";
@@ -11,14 +11,14 @@ import { freePorts } from "../../src/host/node-free-ports.ts";
 import { VERSION } from "../../src/version.ts";
 import { DOCUMENTS, extractBlocks, createApplication, runBlock } from "./documents.ts";
 import { COMMANDS, FILES, checkFailover, findWorker } from "./walkthrough.ts";
-import { ROOT } from "../support/paths.ts";
+import { readText } from "../support/paths.ts";
 
 const options = { timeout: 120_000 };
 
 const runnable = extractBlocks("README.md").filter(({ isRunnable }) => isRunnable);
 
 test("the README has at most 150 lines, the two commands of a fresh clone, and code to run", () => {
-  const readme = readFileSync(path.join(ROOT, "README.md"), "utf8");
+  const readme = readText("README.md");
   assert.ok(readme.trimEnd().split("\n").length <= 150);
   assert.match(readme, /^npm start\b.*\nnpm test\b/m);
   assert.ok(runnable.length > 0);
@@ -63,7 +63,7 @@ const FETCH_BY_NAME = /\b(?:npx|bunx|(?:npm|pnpm|yarn|bun) (?:i|install|add|exec
 test("no document tells its reader to fetch the unpublished package from a registry", () => {
   for (const command of ["npm install d-engine", "npx d-engine dev", "npm i -g d-engine@1"]) assert.match(command, FETCH_BY_NAME);
   for (const document of DOCUMENTS) {
-    const text = readFileSync(path.join(ROOT, document), "utf8");
+    const text = readText(document);
     assert.equal(FETCH_BY_NAME.exec(text)?.[0], undefined, document);
     for (const [file] of text.matchAll(/d-engine-[\d.]+\.tgz/g)) assert.equal(file, `d-engine-${VERSION}.tgz`, document);
   }

@@ -1,13 +1,10 @@
 /** Extracts the commands and programs of the README, the tutorial and the server page for the tests that run them. */
 import assert from "node:assert/strict";
-import { readFileSync } from "node:fs";
 import type { CliProcess } from "../../src/cli/test/processes.ts";
-import { repoPath } from "../support/paths.ts";
+import { readText } from "../support/paths.ts";
 
 /** The pages in the order in which a new user follows them. */
-const TEXT: string = ["README.md", "docs/tutorial.md", "docs/server.md"]
-  .map((page) => readFileSync(repoPath(page), "utf8"))
-  .join("");
+const TEXT: string = ["README.md", "docs/tutorial.md", "docs/server.md"].map((page) => readText(page)).join("");
 
 export interface ShellCommand {
   readonly command: string;

@@ -1,13 +1,11 @@
 import assert from "node:assert/strict";
-import { readFileSync } from "node:fs";
 import { test } from "node:test";
-import { repoPath } from "../support/paths.ts";
+import { readText } from "../support/paths.ts";
 import { describeStatus, renderPage } from "./page.ts";
 import { PARTS } from "./parts.ts";
 import { addRow, pendingSpans, type Results, type Row } from "./results.ts";
 import { TRACK_RECORD } from "./track-record.ts";
 
-const read = (file: string): string => readFileSync(repoPath(file), "utf8");
 const PART = { size: 10, units: "seeds", batchSize: 4, retries: false };
 const row = (from: number, count: number, fields: Partial<Row> = {}): Row => ({
   from,
@@ -24,13 +22,13 @@ const row = (from: number, count: number, fields: Partial<Row> = {}): Row => ({
 });
 
 test("the page shows exactly the recorded results", () => {
-  const expected = renderPage(JSON.parse(read("docs/evidence.json")) as Results);
-  assert.ok(read("docs/evidence.md") === expected, "docs/evidence.md is out of date: run npm run evidence -- --minutes 0");
+  const expected = renderPage(JSON.parse(readText("docs/evidence.json")) as Results);
+  assert.ok(readText("docs/evidence.md") === expected, "docs/evidence.md is out of date: run npm run evidence -- --minutes 0");
 });
 
 test("every regression test in the track record exists", () => {
   assert.deepEqual(
-    TRACK_RECORD.filter((bug) => !read(bug.file).includes(bug.test)),
+    TRACK_RECORD.filter((bug) => !readText(bug.file).includes(bug.test)),
     [],
   );
 });

@@ -1,7 +1,7 @@
 /** The parts of the campaign, in the order in which they run. */
-import { existsSync, readdirSync, readFileSync } from "node:fs";
+import { existsSync, readdirSync } from "node:fs";
 import { OMITTED_ISSUES, SCENARIOS } from "../simulation/etcd-bugs/scenarios.ts";
-import { repoPath } from "../support/paths.ts";
+import { repoPath, readText } from "../support/paths.ts";
 import { runSeeds, runTests, type BatchOptions } from "./batches.ts";
 import type { Outcome, Span } from "./results.ts";
 import { SIMULATOR_FAULTS } from "./simulator-faults.ts";
@@ -31,8 +31,7 @@ export interface Part {
 const ETCD_SHARDS = 16;
 
 /** Returns the first version number after a dependency's name in the file that pins it. */
-const pinned = (file: string, name: string): string =>
-  /\d+\.\d+\.\d+/.exec(readFileSync(repoPath(file), "utf8").split(name)[1]!)![0];
+const pinned = (file: string, name: string): string => /\d+\.\d+\.\d+/.exec(readText(file).split(name)[1]!)![0];
 const issueLink = (issue: number): string => `[#${issue}](https://github.com/etcd-io/etcd/issues/${issue})`;
 /** Returns a shell command that runs `command` for each value of `$i`. */
 const forEach = (first: number, count: number, command: string): string =>

@@ -15,7 +15,7 @@ import { openBucket } from "../../src/backup/buckets/open-bucket.ts";
 import { readBackupAt } from "../../src/backup/read-backup.ts";
 import { run } from "../../src/cli/test/run-cli.ts";
 import { createNodeClock } from "../../src/host/node-clock.ts";
-import { repoPath } from "../support/paths.ts";
+import { readText } from "../support/paths.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 
 const encryptionKey = "0123456789abcdef0123456789abcdef";
@@ -154,7 +154,7 @@ test("the commands in the guide run", async (context) => {
   await putEach(engine, "a");
   await engine.close();
   writeFileSync(at("key"), encryptionKey);
-  const guide = readFileSync(repoPath("docs/guides/backups.md"), "utf8");
+  const guide = readText("docs/guides/backups.md");
   const commands = [...guide.matchAll(/`d-engine ([^`]* URL[^`]*)`/g)].map((match) => match[1]!);
   assert.ok(commands.length >= 5);
   for (const [i, command] of commands.entries()) {

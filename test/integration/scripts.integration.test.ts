@@ -10,8 +10,9 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { write } from "../support/toolchain.ts";
 import { repoPath } from "../support/paths.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
+import { NO_POSIX_SHELL } from "../support/platform.ts";
 
-const options = { skip: process.platform === "win32", timeout: 60_000 };
+const options = { skip: NO_POSIX_SHELL, timeout: 60_000 };
 
 /**
  * Creates a project with our scripts. Its program creates the file "running" and takes half a

@@ -8,8 +8,9 @@ import { until } from "../../src/host/test/until.ts";
 import { write } from "../support/toolchain.ts";
 import { compiledUrl, repoPath } from "../support/paths.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
+import { NO_POSIX_SHELL } from "../support/platform.ts";
 
-const options = { skip: process.platform === "win32", timeout: 120_000 };
+const options = { skip: NO_POSIX_SHELL, timeout: 120_000 };
 
 /** `files` maps the stem of each test file to its code. */
 function createProject(files: Readonly<Record<string, string>>): string {
@@ -66,6 +67,14 @@ test("a file fails if it crashes, exits early or has no test, and so does a filt
   for (const name of ["crashes", "empty", "exits", "throws-late"]) assert.match(output, new RegExp(`Failed: src/${name}\\.`));
   assert.match(output, /too late/);
   assert.equal((await shell(context, cwd, "npm test -- nothing")).status, 1);
+});
+
+test("a skipped test fails unless it states its reason", options, async (context) => {
+  const cwd = createProject({
+    a: 'test("a", { skip: "no printer" }); test("b", { skip: true }); test("c", (t) => t.skip()); test("d", { skip: false }, () => {});',
+  });
+  const { output } = await shell(context, cwd, "node run.mjs quick");
+  assert.match(output, /without a reason[^]*Skipped 1 in src\/a\.test\.ts: no printer\n[^]*\n1 passed, 2 failed\n$/);
 });
 
 test("--seconds lists the unfinished files, and Ctrl-C leaves no process behind", options, async (context) => {

@@ -7,7 +7,7 @@
 import assert from "node:assert/strict";
 import { execFileSync, spawnSync } from "node:child_process";
 import { generateKeyPairSync } from "node:crypto";
-import { chmodSync, cpSync, mkdirSync, mkdtempSync, readFileSync, readdirSync, rmSync, statSync, writeFileSync } from "node:fs";
+import { chmodSync, cpSync, mkdirSync, mkdtempSync, readdirSync, rmSync, statSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { after, test, type TestContext } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -19,12 +19,12 @@ import { decodeKubernetes, isKubernetes } from "../../src/dashboard/ui/formats/k
 import { until } from "../../src/host/test/until.ts";
 import { DashboardPage } from "../dashboard/dashboard-page.ts";
 import { WITHOUT_BROWSER } from "../support/browser.ts";
-import { CLI, repoPath, ROOT } from "../support/paths.ts";
+import { CLI, repoPath, ROOT, readText } from "../support/paths.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 
 const { KUBE_APISERVER, DOCKER_COMPOSE } = process.env;
 const JOIN_KEY = "0123456789abcdef".repeat(4);
-const read = (name: string): string => readFileSync(repoPath(name), "utf8");
+const read = (name: string): string => readText(name);
 const poll = (condition: () => Promise<boolean>): Promise<void> =>
   until(async () => (await condition()) || sleep(250, false), 180_000);
 
@@ -154,16 +154,20 @@ test(
   },
 );
 
-test("systemd finds nothing wrong with the unit", { skip: spawnSync("systemd-analyze", ["--version"]).status !== 0 }, () => {
-  const unit = path.join(temporaryDirectory(), "d-engine.service");
-  const verify = (text: string): string => {
-    writeFileSync(unit, text.replace("/usr/local/bin/d-engine", CLI));
-    const { stdout, stderr } = spawnSync("systemd-analyze", ["verify", unit], { encoding: "utf8" });
-    return stdout + stderr;
-  };
-  assert.equal(verify(read("deploy/d-engine.service")), "");
-  assert.match(verify(read("deploy/d-engine.service").replace("ProtectHome", "ProtectHouse")), /ProtectHouse/);
-});
+test(
+  "systemd finds nothing wrong with the unit",
+  { skip: spawnSync("systemd-analyze", ["--version"]).status !== 0 && "systemd-analyze is not installed" },
+  () => {
+    const unit = path.join(temporaryDirectory(), "d-engine.service");
+    const verify = (text: string): string => {
+      writeFileSync(unit, text.replace("/usr/local/bin/d-engine", CLI));
+      const { stdout, stderr } = spawnSync("systemd-analyze", ["verify", unit], { encoding: "utf8" });
+      return stdout + stderr;
+    };
+    assert.equal(verify(read("deploy/d-engine.service")), "");
+    assert.match(verify(read("deploy/d-engine.service").replace("ProtectHome", "ProtectHouse")), /ProtectHouse/);
+  },
+);
 
 /** A stage of the Dockerfile, after its steps have run. */
 interface Image {

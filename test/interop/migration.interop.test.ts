@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
 import { generateKeyPairSync } from "node:crypto";
-import { readFileSync, writeFileSync } from "node:fs";
+import { writeFileSync } from "node:fs";
 import { createServer, type AddressInfo } from "node:net";
 import path from "node:path";
 import { test } from "node:test";
@@ -10,13 +10,13 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { promisify } from "node:util";
 import { CliProcess, startServer } from "../../src/cli/test/processes.ts";
 import { canRun } from "../../bench/server/bench-cluster.ts";
-import { CLI, repoPath } from "../support/paths.ts";
+import { CLI, readText } from "../support/paths.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 
 const { NEWEST_ETCD, NEWEST_ETCDCTL, NEWEST_ETCDUTL, KUBE_APISERVER } = process.env;
-const [moveIn = "", verify = "", moveBack = ""] = [
-  ...readFileSync(repoPath("docs/migration.md"), "utf8").matchAll(/```sh\n([^`]*)```/g),
-].map((match) => match[1]);
+const [moveIn = "", verify = "", moveBack = ""] = [...readText("docs/migration.md").matchAll(/```sh\n([^`]*)```/g)].map(
+  (match) => match[1],
+);
 
 async function freePort(): Promise<number> {
   const server = createServer();

@@ -1,7 +1,7 @@
 /** Injects one fault after another into three servers, while `d-engine doctor` and a real Prometheus watch them. */
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
-import { readdirSync, readFileSync } from "node:fs";
+import { readdirSync } from "node:fs";
 import { test, type TestContext } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { EXIT } from "../../src/cli/exit.ts";
@@ -9,7 +9,7 @@ import { CliProcess } from "../../src/cli/test/processes.ts";
 import type { SlowRequest } from "../../src/client/diagnostics.ts";
 import type { Finding } from "../../src/doctor/diagnose.ts";
 import { DAY_MS } from "../../src/host/time-units.ts";
-import { repoPath } from "../support/paths.ts";
+import { readText } from "../support/paths.ts";
 import { NAMES, QUOTA_BYTES, startMonitoredCluster, type MonitoredCluster } from "./monitored-cluster.ts";
 import { JOB, startPrometheus, type Prometheus } from "./prometheus.ts";
 
@@ -86,7 +86,7 @@ const SCENARIOS: Readonly<Record<string, (fixture: Fixture, context: TestContext
     client.queue("mail").work({ onError: ignore }, ignore);
     repeat(context, () => Promise.all([cli("put", "key", "value"), client.queue("mail").add(1)]));
     await expectHealthy(fixture);
-    const { panels, templating } = JSON.parse(readFileSync(repoPath("deploy/grafana/dashboard.json"), "utf8")) as {
+    const { panels, templating } = JSON.parse(readText("deploy/grafana/dashboard.json")) as {
       panels: { type: string; targets: { expr: string }[] }[];
       templating: { list: { query: string }[] };
     };

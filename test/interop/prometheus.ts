@@ -1,11 +1,11 @@
 /** A real Prometheus that evaluates the rules in deploy/, with each of their minutes shortened to a second. */
 import assert from "node:assert/strict";
-import { readFileSync, writeFileSync } from "node:fs";
+import { writeFileSync } from "node:fs";
 import path from "node:path";
 import type { TestContext } from "node:test";
 import { CliProcess } from "../../src/cli/test/processes.ts";
 import { freePorts } from "../../src/host/node-free-ports.ts";
-import { repoPath } from "../support/paths.ts";
+import { readText } from "../support/paths.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 
 export const JOB = "d-engine";
@@ -26,7 +26,7 @@ export interface Prometheus {
 /** `targets` are HTTPS addresses with self-signed certificates. */
 export async function startPrometheus(context: TestContext, program: string, targets: readonly string[]): Promise<Prometheus> {
   const cwd = temporaryDirectory();
-  const rules = readFileSync(repoPath("deploy/prometheus/alerts.yml"), "utf8");
+  const rules = readText("deploy/prometheus/alerts.yml");
   writeFileSync(path.join(cwd, "alerts.yml"), rules.replaceAll(/(?<=(?:for: |\[)\d+)m/g, "s"));
   const config = {
     global: { scrape_interval: "500ms", evaluation_interval: "500ms" },

@@ -18,7 +18,7 @@ for (const [name, program, honorsConditions] of [
 ] as const) {
   test(
     `a backup to ${name} is restored, and concurrent restores get different revisions`,
-    { skip: program === undefined },
+    { skip: program === undefined && `${name} is not installed` },
     async () => {
       const root = temporaryDirectory();
       mkdirSync(path.join(root, "store"));

@@ -1,9 +1,8 @@
 /** Tests the package with other tools: the oldest supported TypeScript, and Jest. */
 import assert from "node:assert/strict";
-import { readFileSync } from "node:fs";
 import { before, test, type TestContext } from "node:test";
 import { install, runNode, write } from "../support/toolchain.ts";
-import { repoPath } from "../support/paths.ts";
+import { readText } from "../support/paths.ts";
 
 /** The directory where the tools are installed. */
 let installed: string | undefined;
@@ -38,7 +37,7 @@ export async function main(): Promise<void> {
 
 test("the oldest supported TypeScript resolves the types from CommonJS and ES modules", { timeout: 600_000 }, (t) => {
   // docs/production.md names this version.
-  assert.match(readFileSync(repoPath("docs/production.md"), "utf8"), /declarations require\s+TypeScript\s+5\.7\s+or\s+later/);
+  assert.match(readText("docs/production.md"), /declarations require\s+TypeScript\s+5\.7\s+or\s+later/);
   const directory = toolsOrSkip(t);
   if (directory === undefined) return;
   write(directory, { "main.ts": TYPED_PROGRAM });

@@ -7,7 +7,7 @@ import { existsSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { test } from "node:test";
 import * as usage from "./api-usage.ts";
-import { ROOT } from "../support/paths.ts";
+import { ROOT, readText } from "../support/paths.ts";
 
 interface EntryPoint {
   readonly source: string;
@@ -341,7 +341,7 @@ for (const [name, { source, values, types }] of Object.entries(ENTRY_POINTS)) {
   });
 
   test(`${name} exports exactly these types`, () => {
-    assert.deepEqual(exportedTypes(readFileSync(join(ROOT, source), "utf8")), types);
+    assert.deepEqual(exportedTypes(readText(source)), types);
   });
 }
 
@@ -382,7 +382,7 @@ test("the package has exactly these entry points", () => {
 });
 
 test("every options type is tested with all options undefined", () => {
-  const tested = readFileSync(join(ROOT, "test/integration/undefined-options.integration.test.ts"), "utf8");
+  const tested = readText("test/integration/undefined-options.integration.test.ts");
   const types = Object.values(ENTRY_POINTS).flatMap((entry) => entry.types.filter((name) => name.endsWith("Options")));
   assert.deepEqual(
     types.filter((name) => !tested.includes(` Undefined<${name}>`)),
@@ -396,7 +396,7 @@ test("every method of an engine and every option of Engine.open has a doc commen
     ["src/engine/engine.ts", "Engine"],
     ["src/engine/options/engine-options.ts", "EngineOptions", "LimitOptions", "PeerOptions", "HistoryOptions"],
   ] as const) {
-    const text = readFileSync(join(ROOT, file), "utf8");
+    const text = readText(file);
     for (const declaration of declarations) {
       const [body = ""] = text.slice(text.indexOf(`export interface ${declaration} `)).split("\n}");
       const members = [...body.matchAll(/(\*\/)?\n {2}(?:readonly )?(\w+)[?(:<]/g)];

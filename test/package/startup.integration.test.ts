@@ -1,12 +1,12 @@
 /** Checks what the package loads at startup. Each module costs CPU time in every process that opens an engine. */
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
-import { existsSync, readFileSync, readdirSync } from "node:fs";
+import { existsSync, readdirSync } from "node:fs";
 import module from "node:module";
 import path from "node:path";
 import { test } from "node:test";
 import { bundledModules } from "../support/bundles.ts";
-import { ROOT, repoPath } from "../support/paths.ts";
+import { ROOT, repoPath, readText } from "../support/paths.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 
 const runModule = (source: string): string =>
@@ -26,8 +26,7 @@ for (const [entry, unneeded, filesMax] of [
     const chunks = new Set(CHUNKS.filter((chunk) => bundledModules(repoPath(`dist/${chunk}`)).includes(`src/${entry}.js`)));
     assert.equal(chunks.size, 1);
     for (const chunk of chunks)
-      for (const [, imported] of readFileSync(repoPath(`dist/${chunk}`), "utf8").matchAll(/^import .*"\.\/(.+\.js)";$/gm))
-        chunks.add(imported!);
+      for (const [, imported] of readText(`dist/${chunk}`).matchAll(/^import .*"\.\/(.+\.js)";$/gm)) chunks.add(imported!);
     const modules = [...chunks].flatMap((chunk) => bundledModules(repoPath(`dist/${chunk}`)));
     assert.deepEqual(
       modules.filter((name) => unneeded.test(name)),

@@ -10,15 +10,15 @@ process.on("exit", () => {
     try {
       rmSync(directory, { recursive: true, force: true });
     } catch (error) {
-      // A child process is still writing. The test runner kills it, and then removes what is left.
-      if ((error as NodeJS.ErrnoException).code !== "ENOTEMPTY") throw error;
+      // A child process is still writing or, on Windows, a file is still open. The test runner removes what is left.
+      if (!["ENOTEMPTY", "EBUSY", "EPERM"].includes((error as NodeJS.ErrnoException).code ?? "")) throw error;
     }
   }
 });
 
 /** Creates a directory that is removed when the process exits. */
-export function temporaryDirectory(): string {
-  const directory = mkdtempSync(path.join(tmpdir(), "d-engine-"));
+export function temporaryDirectory(parent: string = tmpdir()): string {
+  const directory = mkdtempSync(path.join(parent, "d-engine-"));
   directories.push(directory);
   return directory;
 }

@@ -149,7 +149,7 @@ function createCa(): KeyPair {
 /** Returns an empty list if the file does not exist. */
 function readCas(file: string): readonly KeyPair[] {
   if (!existsSync(file)) return [];
-  const blocks = readFileSync(file, "utf8").match(/-----BEGIN [^-]+-----[^-]+-----END [^-]+-----\n/g) ?? [];
+  const blocks = readFileSync(file, "utf8").match(/-----BEGIN [^-]+-----[^-]+-----END [^-]+-----\r?\n/g) ?? [];
   return Array.from({ length: blocks.length / 2 }, (_, i) => ({ cert: blocks[2 * i]!, key: blocks[2 * i + 1]! }));
 }
 

@@ -3,13 +3,13 @@
  * that the diff can be reviewed.
  */
 import assert from "node:assert/strict";
-import { readFileSync, writeFileSync } from "node:fs";
+import { writeFileSync } from "node:fs";
 import path from "node:path";
-import { ROOT } from "../../../test/support/paths.ts";
+import { ROOT, readText } from "../../../test/support/paths.ts";
 
 /** `file` is relative to the repository root. */
 export function assertGolden(file: string, text: string): void {
   const full = path.join(ROOT, file);
   if (process.env["D_ENGINE_WRITE_GOLDEN"] === "1") writeFileSync(full, text);
-  assert.equal(text, readFileSync(full, "utf8"), `${file} is out of date: run with D_ENGINE_WRITE_GOLDEN=1 to regenerate it`);
+  assert.equal(text, readText(full), `${file} is out of date: run with D_ENGINE_WRITE_GOLDEN=1 to regenerate it`);
 }

@@ -1,6 +1,5 @@
 /** Runs the loop shown in README.md with three in-memory members. */
 import assert from "node:assert/strict";
-import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { test } from "node:test";
 import { ENTRY_HEADER_BYTES, entryPayload, type Entry } from "./entry.ts";
@@ -8,7 +7,7 @@ import type { Message } from "./message.ts";
 import { Raft, type RaftOptions } from "./raft.ts";
 import type { ReadState, Vote } from "./ready.ts";
 import { createConfiguration, memberIdOf } from "./test/cluster.ts";
-import { repoPath } from "../../../test/support/paths.ts";
+import { repoPath, readText } from "../../../test/support/paths.ts";
 
 // The loop begins here.
 /** The services that the host provides to Raft. */
@@ -169,8 +168,8 @@ test("three members running the loop elect a leader, apply the same commands and
 
 test("README.md shows the loop that this file runs", () => {
   const folder = repoPath("src/core/raft");
-  const source = readFileSync(join(folder, "raft.loop.test.ts"), "utf8");
+  const source = readText(join(folder, "raft.loop.test.ts"));
   const loop = source.split("// The loop begins here.\n")[1]!.split("// The loop ends here.\n")[0]!;
-  const documented = readFileSync(join(folder, "README.md"), "utf8").split("```ts\n")[1]!.split("```")[0]!;
+  const documented = readText(join(folder, "README.md")).split("```ts\n")[1]!.split("```")[0]!;
   assert.equal(documented, loop);
 });

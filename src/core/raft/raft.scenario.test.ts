@@ -3,11 +3,11 @@
  * rewrites them with the current output. Review the diff before committing it.
  */
 import assert from "node:assert/strict";
-import { readdirSync, readFileSync, writeFileSync } from "node:fs";
+import { readdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { test } from "node:test";
 import { runScenario } from "./test/scenario.ts";
-import { repoPath } from "../../../test/support/paths.ts";
+import { repoPath, readText } from "../../../test/support/paths.ts";
 
 const directory = repoPath("src/core/raft/test/scenarios");
 
@@ -15,7 +15,7 @@ for (const name of readdirSync(directory).sort()) {
   if (!name.endsWith(".txt")) continue;
   test(`scenario ${name.slice(0, -4)}`, () => {
     const path = join(directory, name);
-    const text = readFileSync(path, "utf8");
+    const text = readText(path);
     const output = runScenario(text);
     if (process.env["RAFT_SCENARIOS"] === "write") writeFileSync(path, output);
     else assert.equal(output, text);

@@ -47,7 +47,7 @@ describe("connect() to a real etcd", { concurrency: 4, skip: skipWithout() }, ()
 
     test(
       `a scan shrinks a page whose values exceed the message limit: ${version}`,
-      { skip: version !== "3.7" },
+      { skip: version !== "3.7" && "tests the client, so one version of etcd suffices" },
       async (context) => {
         const client = await connectForTest(context, {
           endpoints: (await start(context)).addresses,

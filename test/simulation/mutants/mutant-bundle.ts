@@ -72,7 +72,7 @@ export async function buildEdited(
             onLoad({ filter: new RegExp(`(${names.join("|")})$`) }, async ({ path: filePath }) => {
               const fileEdits = edits.filter((edit) => path.join(SOURCES, edit.file) === filePath);
               if (fileEdits.length === 0) return undefined;
-              let contents = await readFile(filePath, "utf8");
+              let contents = (await readFile(filePath, "utf8")).replaceAll("\r\n", "\n");
               for (const edit of fileEdits) {
                 contents = replaceOnce(contents, edit);
                 unapplied.delete(edit);

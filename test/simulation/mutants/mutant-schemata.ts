@@ -5,10 +5,10 @@
  *
  * Each function that a mutant edits gets one branch for that mutant, with the edited body.
  */
-import { readFileSync } from "node:fs";
 import path from "node:path";
 import { parseSync, Visitor, type ArrowFunctionExpression, type Function as FunctionNode } from "oxc-parser";
 import { SOURCES, buildSimulator, replaceOnce, type Edit, type Simulate } from "./mutant-bundle.ts";
+import { readText } from "../../support/paths.ts";
 
 type Mutant = readonly Edit[];
 
@@ -28,7 +28,7 @@ interface SourceFile {
 const switches = globalThis as { activeMutant?: number };
 
 function parse(file: string): SourceFile {
-  const text = readFileSync(path.join(SOURCES, file), "utf8");
+  const text = readText(path.join(SOURCES, file));
   const bodies: Body[] = [];
   const onFunction = ({ body }: FunctionNode | ArrowFunctionExpression): void => {
     if (body?.type === "BlockStatement" && body.start >= (bodies.at(-1)?.end ?? 0))

@@ -3,16 +3,15 @@
  * its expectations.
  */
 import assert from "node:assert/strict";
-import { readFileSync } from "node:fs";
 import { test, type TestContext } from "node:test";
 import { inspect, isDeepStrictEqual } from "node:util";
 import { Servers, type ServersOptions } from "../servers.ts";
 import { skipWithout } from "../wire.ts";
 import { AuthFixture } from "./auth-fixture.ts";
 import { RpcTransports, type Call, type ClientTls } from "./transports.ts";
-import { repoPath } from "../../../../test/support/paths.ts";
+import { readText } from "../../../../test/support/paths.ts";
 
-const COMPATIBILITY_DOC = readFileSync(repoPath("docs/compatibility.md"), "utf8").replaceAll(/\s+/g, " ");
+const COMPATIBILITY_DOC = readText("docs/compatibility.md").replaceAll(/\s+/g, " ");
 
 /** One server and its failed expectations, which are all reported at the end. */
 export class AuthScenario extends AuthFixture {

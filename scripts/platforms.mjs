@@ -1,0 +1,95 @@
+// Runs tests on emulated platforms. See docs/decisions/117-test-other-platforms-by-emulation.md.
+import { isUtf8 } from "node:buffer";
+import { execFileSync, spawn } from "node:child_process";
+import { once } from "node:events";
+import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import path from "node:path";
+import { createInterface } from "node:readline";
+import { SOURCE_DIRECTORIES, filesUnder, onNpmExit, root } from "./prepare.mjs";
+
+const PLATFORMS = ["macos", "windows", "musl", "arm64"];
+
+const USAGE = `usage: npm run test:platforms -- [PLATFORM...] [--quick] [WORD...] [OPTIONS]
+
+  PLATFORM   ${PLATFORMS.join(", ")}: all by default. They need Debian 12 or later on x86-64, and are installed into .platforms/.
+             "host" runs the same tests on this machine, without emulation.
+  --quick    Runs the whole quick tier, instead of the tests that depend on the platform.
+  WORD       Runs the quick and integration files whose path contains one of the words.
+  OPTIONS    As for npm test.
+`;
+
+/** Selects the tests that depend on the operating system, the C library or the CPU. */
+const PLATFORM_TESTS = ["test/docs/walkthrough", "test/integration/smoke", "src/host/", "src/cli/child-command"];
+
+/** Mirrors the working tree with CRLF line endings. Unchanged files are left alone, to keep builds incremental. */
+function checkOutWithCrlf() {
+  const checkout = path.join(root, ".platforms/crlf checkout");
+  const listed = execFileSync("git", ["ls-files", "-z", "--cached", "--others", "--exclude-standard"], { cwd: root });
+  for (const file of String(listed).split("\0")) {
+    const [source, target] = [root, checkout].map((directory) => path.join(directory, file));
+    if (file === "" || !existsSync(source)) continue;
+    const original = readFileSync(source);
+    const bytes = isUtf8(original) ? Buffer.from(String(original).replaceAll(/\r?\n/g, "\r\n")) : original;
+    if (existsSync(target) && bytes.equals(readFileSync(target))) continue;
+    mkdirSync(path.dirname(target), { recursive: true });
+    writeFileSync(target, bytes);
+  }
+  for (const directory of [...SOURCE_DIRECTORIES, "docs"]) {
+    for (const file of filesUnder(path.join(checkout, directory)))
+      if (!existsSync(path.join(root, path.relative(checkout, file)))) rmSync(file);
+  }
+  return checkout;
+}
+
+/** Prints a command's output with the platform as a prefix. Resolves to its exit status and last line. */
+async function run(platform, [command, ...args], cwd = root) {
+  const child = spawn(command, args, { cwd, stdio: ["ignore", "pipe", "inherit"] });
+  // unshare(1) ignores SIGTERM.
+  const stop = () => child.kill(platform === "host" ? "SIGTERM" : "SIGHUP");
+  process.on("exit", stop);
+  let lastLine = "";
+  createInterface({ input: child.stdout }).on("line", (line) => {
+    lastLine = line;
+    process.stdout.write(`[${platform}] ${line}\n`);
+  });
+  const [status] = await once(child, "close");
+  process.off("exit", stop);
+  return { status, lastLine };
+}
+
+async function runTests(platform, args) {
+  const script = ["scripts/run.mjs", "test", ...args];
+  if (platform === "host") return run(platform, [process.execPath, ...script]);
+  const installed = await run(platform, [path.join(root, "scripts/platforms/install.sh"), platform]);
+  if (installed.status !== 0) return installed;
+  // Windows installs its own dependencies and builds for itself. The others use this checkout's build.
+  const cwd = platform === "windows" ? checkOutWithCrlf() : root;
+  return run(platform, [path.join(root, "scripts/platforms/node.sh"), platform, ...script], cwd);
+}
+
+/** Resolves to the exit status. The last line on standard output is "N passed, N failed". */
+export async function testOnPlatforms(args) {
+  const named = args.filter((arg) => [...PLATFORMS, "host"].includes(arg));
+  const platforms = named.length > 0 ? named : PLATFORMS;
+  const canEmulate = process.platform === "linux" && process.arch === "x64";
+  if (args.includes("--help") || (!canEmulate && platforms.some((platform) => platform !== "host"))) {
+    process.stdout.write(USAGE);
+    return args.includes("--help") ? 0 : 2;
+  }
+  for (const signal of ["SIGINT", "SIGTERM", "SIGHUP"]) process.on(signal, () => process.exit(130));
+  onNpmExit(() => process.exit(130));
+  const rest = args.filter((arg) => !named.includes(arg) && arg !== "--quick");
+  const hasWords = rest.length > 0 && !rest[0].startsWith("-");
+  const selection = args.includes("--quick") ? ["quick"] : ["quick,integration", ...(hasWords ? [] : PLATFORM_TESTS)];
+  const total = { passed: 0, failed: 0 };
+  let summary = "";
+  for (const platform of platforms) {
+    const { status, lastLine } = await runTests(platform, [...selection, ...rest]);
+    const [counts = "did not finish", passed = 0, failed = 1] = /^(\d+) passed, (\d+) failed$/.exec(lastLine) ?? [];
+    total.passed += Number(passed);
+    total.failed += Math.max(Number(failed), status === 0 ? 0 : 1);
+    summary += `${platform}: ${counts}${status === 0 ? "" : `. To rerun a file: npm run test:platforms -- ${platform} FILE`}\n`;
+  }
+  process.stdout.write(`\n${summary}${total.passed} passed, ${total.failed} failed\n`);
+  return total.failed === 0 ? 0 : 1;
+}
