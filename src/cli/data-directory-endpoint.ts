@@ -2,9 +2,9 @@
  * Implements --data-dir for the commands that contact a server. The CLI attaches to the application's
  * node and serves it to itself on a private socket, so every command works as it does over the network.
  */
-import { mkdtempSync, rmSync } from "node:fs";
-import { tmpdir } from "node:os";
+import { rmSync } from "node:fs";
 import path from "node:path";
+import { createSocketDirectory } from "../host/node-socket-directory.ts";
 import { serve } from "../server/serve.ts";
 import { openGuestEngine } from "../sharing/open-guest.ts";
 import type { CommandLine } from "./command-line.ts";
@@ -27,7 +27,7 @@ export async function withDataDirectoryEndpoint<T>(
     );
   let directory: string | undefined;
   try {
-    directory = mkdtempSync(path.join(tmpdir(), "d-engine-"));
+    directory = createSocketDirectory("cli.sock");
     const endpoint = `unix:${path.join(directory, "cli.sock")}`;
     const server = await serve(engine, { listen: endpoint, http: false, serverThreads: 1 });
     try {

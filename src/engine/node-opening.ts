@@ -1,5 +1,6 @@
 /** Waits for an in-process node to open, and connects a client to it. */
 import { EngineError, fromWire } from "../errors.ts";
+import { emitProcessWarning } from "../host/node-process.ts";
 import type { FromNode, NodePort, Opened } from "../protocol/messages.ts";
 import type { EngineSettings } from "./options/engine-options.ts";
 
@@ -29,6 +30,8 @@ export function openNodeClient<T extends NodeListener>(
           resolve(client);
         } else if (message.kind === "log") {
           const { level, message: text, fields } = message;
+          if (log === undefined && message.isUrgent === true)
+            emitProcessWarning(Object.assign(new Error(text), { name: "DEngineWarning" }));
           try {
             log?.({ level, message: text, fields });
           } catch {

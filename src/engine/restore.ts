@@ -15,6 +15,7 @@ import { PROCESSES_DIRECTORY } from "../protocol/processes/process-messages.ts";
 import { createNodeRandom } from "../host/node-random.ts";
 import { writeRestoredMember, type InitialState } from "../node/membership/restored-member.ts";
 import { RECOVERY_REVISION_BUMP } from "../node/limits.ts";
+import { LOCK_FILE } from "../storage/data-directory-lock.ts";
 import { openDiskStorage } from "../storage/thread/disk-storage.ts";
 import { MEMBER_NAME_LENGTH_MAX } from "../core/limits.ts";
 import { checkNumber, checkOptions, checkSignal } from "../client/validation.ts";
@@ -156,7 +157,7 @@ export function checkEmptyDirectory(directory: string): boolean {
 }
 
 function listContents(directory: string): string[] {
-  return readdirSync(directory).filter((name) => name !== PROCESSES_DIRECTORY);
+  return readdirSync(directory).filter((name) => name !== PROCESSES_DIRECTORY && name !== LOCK_FILE);
 }
 
 async function writeMember(directory: string, { signal, ...member }: MemberSeed): Promise<Revision> {

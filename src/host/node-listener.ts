@@ -9,6 +9,7 @@ import { lstatSync, unlinkSync } from "node:fs";
 import type { AddressInfo, ListenOptions, Server } from "node:net";
 import { networkInterfaces } from "node:os";
 import { connectTcp, isIP, lookup } from "./node-builtins.ts";
+import { openExclusively } from "./node-exclusive-open.ts";
 import { invalidArgument } from "../errors.ts";
 import { isWildcard, type Address } from "./address.ts";
 import { EPHEMERAL_PORT_ATTEMPTS_MAX } from "./limits.ts";
@@ -41,12 +42,7 @@ export async function listenAt<S extends Server>(
   endpoint: Address | { readonly path: string },
   options: SharingOptions = {},
 ): Promise<BoundServers<S>> {
-  if ("path" in endpoint) {
-    await removeStaleSocket(endpoint.path);
-    const server = create();
-    await listen(server, { path: endpoint.path });
-    return { servers: [server], port: 0 };
-  }
+  if ("path" in endpoint) return { servers: [await listenOnSocket(create(), endpoint.path)], port: 0 };
   const hosts = await resolveHosts(endpoint.host);
   for (let attempt = 1; ; attempt += 1) {
     try {
@@ -57,6 +53,23 @@ export async function listenAt<S extends Server>(
       if (!isPortCollision || attempt === EPHEMERAL_PORT_ATTEMPTS_MAX) throw error;
     }
   }
+}
+
+/**
+ * On macOS, a socket with a full backlog refuses connections like a stale one, so its server also
+ * holds a lock file. That file stays, because removing it would race with the next server.
+ */
+async function listenOnSocket<S extends Server>(server: S, path: string): Promise<S> {
+  const needsLock = process.platform === "darwin";
+  const lock = needsLock ? openExclusively(`${path}.lock`, "file") : undefined;
+  try {
+    if (!needsLock || lock !== undefined) await removeStaleSocket(path);
+    await listen(server, { path });
+  } catch (error) {
+    lock?.close();
+    throw error;
+  }
+  return server.once("close", () => lock?.close());
 }
 
 interface Hosts {

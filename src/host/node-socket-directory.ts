@@ -1,31 +1,62 @@
-/** Addresses Unix sockets in a directory whose path may be too long for a socket address. */
-import { closeSync, constants, openSync } from "node:fs";
-import { invalidArgument } from "../errors.ts";
+/**
+ * Addresses Unix sockets in a directory whose path may be too long for a socket address. The sockets
+ * stay in that directory. Only bind() and connect() go through a short alias, so processes need not
+ * agree on one, and nothing depends on it afterward.
+ */
+import { closeSync, constants, existsSync, mkdtempSync, openSync, rmdirSync, symlinkSync, unlinkSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { resolve } from "node:path";
 import { SOCKET_PATH_BYTES_MAX } from "./limits.ts";
 
-export interface SocketDirectory {
-  pathOf(name: string): string;
+export interface SocketAddress {
+  readonly path: string;
+  /** Call it once the socket is bound or connected. Idempotent. */
   close(): void;
 }
 
-/**
- * On Linux, a path that is too long is shortened by going through the directory's file descriptor.
- * Elsewhere it throws INVALID_ARGUMENT.
- */
-export function openSocketDirectory(directory: string, longestName: string): SocketDirectory {
-  if (Buffer.byteLength(`${directory}/${longestName}`) <= SOCKET_PATH_BYTES_MAX) {
-    return { pathOf: (name) => `${directory}/${name}`, close: () => {} };
+const fits = (path: string): boolean => Buffer.byteLength(path) <= SOCKET_PATH_BYTES_MAX;
+
+/** Throws the OS error if an alias is needed and cannot be created. */
+export function openSocketAddress(directory: string, name: string): SocketAddress {
+  if (fits(`${directory}/${name}`)) return { path: `${directory}/${name}`, close: () => {} };
+  // This works in a container without a writable temporary directory.
+  if (process.platform === "linux" && existsSync("/proc/self/fd")) {
+    const descriptor = openSync(directory, constants.O_RDONLY | constants.O_DIRECTORY);
+    return { path: `/proc/self/fd/${descriptor}/${name}`, close: createCleanup(() => closeSync(descriptor)) };
   }
-  if (process.platform !== "linux") {
-    const bytesMax = SOCKET_PATH_BYTES_MAX - longestName.length - 1;
-    throw invalidArgument("dataDir", `path must be at most ${bytesMax} bytes long to fit the lock socket`);
+  const parent = createSocketDirectory(`d/${name}`);
+  const close = createCleanup(
+    () => unlinkSync(`${parent}/d`),
+    () => rmdirSync(parent),
+  );
+  try {
+    symlinkSync(resolve(directory), `${parent}/d`);
+  } catch (error) {
+    close();
+    throw error;
   }
-  let descriptor: number | undefined = openSync(directory, constants.O_RDONLY | constants.O_DIRECTORY);
-  return {
-    pathOf: (name) => `/proc/self/fd/${descriptor}/${name}`,
-    close: () => {
-      if (descriptor !== undefined) closeSync(descriptor);
-      descriptor = undefined;
-    },
+  return { path: `${parent}/d/${name}`, close };
+}
+
+/** Creates a temporary directory that only this user can enter, and in which `name` fits a socket address. */
+export function createSocketDirectory(name: string): string {
+  const prefix = resolve(tmpdir(), "d-engine-");
+  try {
+    if (fits(`${prefix}XXXXXX/${name}`)) return mkdtempSync(prefix);
+  } catch {
+    // TMPDIR is missing or is another user's, as under sudo.
+  }
+  return mkdtempSync("/tmp/d-engine-");
+}
+
+function createCleanup(...steps: (() => void)[]): () => void {
+  return () => {
+    for (const step of steps.splice(0)) {
+      try {
+        step();
+      } catch {
+        // A cleaner of temporary files was faster, or will remove what is left.
+      }
+    }
   };
 }

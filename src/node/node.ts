@@ -230,6 +230,11 @@ export class Node {
       const message = `discarded a torn write at the end of the ${of}; no acknowledged write depends on it`;
       this.#post({ kind: "log", level: "warn", message, fields });
     }
+    if (storage.hasFallbackLock === true) {
+      const message =
+        "exclusive open does not work in the data directory, so it has a weaker lock, which a suspended process can lose; use Node.js and a local disk";
+      this.#deliver([{ kind: "log", level: "warn", message, fields: {}, isUrgent: true }]);
+    }
     // Raft must exist before the first frame can arrive.
     if (log !== undefined) {
       const clockMark = await readClockMark(storage, log);

@@ -450,6 +450,8 @@ export type FromNode =
   /** A message for the application's log. */
   | {
       readonly kind: "log";
+      /** Before "opened" only: without a logger, it becomes a process warning. */
+      readonly isUrgent?: true;
       readonly level: "info" | "warn" | "error";
       readonly message: string;
       readonly fields: Readonly<Record<string, string | number | boolean>>;

@@ -1,9 +1,14 @@
 import assert from "node:assert/strict";
-import { spawn } from "node:child_process";
-import { mkdirSync, readdirSync, renameSync, writeFileSync } from "node:fs";
-import { createServer } from "node:net";
+import { spawn, type ChildProcess } from "node:child_process";
+import { once } from "node:events";
+import { closeSync, mkdirSync, openSync, readdirSync, renameSync, rmSync, writeFileSync } from "node:fs";
+import { createServer, type Server } from "node:net";
 import { hostname } from "node:os";
-import { test } from "node:test";
+import { test, type TestContext } from "node:test";
+import { Worker } from "node:worker_threads";
+import { HAS_EXCLUSIVE_OPEN } from "../host/node-exclusive-open.ts";
+import { openSocketAddress } from "../host/node-socket-directory.ts";
+import { fillBacklog } from "../host/test/backlog.ts";
 import { EngineError } from "../errors.ts";
 import { createNodeRandom } from "../host/node-random.ts";
 import { lockDataDirectory } from "./data-directory-lock.ts";
@@ -14,6 +19,8 @@ import { temporaryDirectory } from "../../test/support/temporary-directory.ts";
 const root = temporaryDirectory();
 const random = createNodeRandom();
 let directories = 0;
+const SOCKETS = { skip: process.platform === "win32" && "the lock has no socket on Windows" };
+const EXCLUSIVE_OPEN = { skip: !HAS_EXCLUSIVE_OPEN && "only macOS and Windows have an exclusive open" };
 
 function newDirectory(name = `d${directories++}`): string {
   const path = `${root}/${name}`;
@@ -28,6 +35,32 @@ async function expectInUse(directory: string): Promise<EngineError<"IN_USE">> {
   );
   assert.ok(EngineError.is(error, "IN_USE"), String(error));
   return error;
+}
+
+async function listenAsHolder(directory: string): Promise<Server> {
+  const server = createServer();
+  const address = openSocketAddress(directory, "lock.new");
+  await once(server.listen(address.path), "listening");
+  address.close();
+  renameSync(`${directory}/lock.new`, `${directory}/lock-00000000deadbeef.sock`);
+  return server;
+}
+
+const importOf = (file: string): string => `(await import(${JSON.stringify(compiledUrl(file).href)}))`;
+const lockScript = (directory: string): string => `await ${importOf("src/storage/data-directory-lock.ts")}
+  .lockDataDirectory(${JSON.stringify(directory)}, ${importOf("src/host/node-random.ts")}.createNodeRandom());`;
+
+/** Runs the script in a process that then stays alive. `outcome` is what it returns, or the code of its error. */
+async function start(t: TestContext, script: string): Promise<{ child: ChildProcess; outcome: unknown }> {
+  const program = `process.on("message", () => {});
+    (async () => { ${script} })().catch((error) => error.code).then((outcome) => process.send(outcome ?? "done"));`;
+  const child = spawn(process.execPath, ["-e", program], { stdio: ["ignore", "ignore", "ignore", "ipc"] });
+  t.after(() => kill(child));
+  return { child, outcome: (await once(child, "message"))[0] };
+}
+
+async function kill(child: ChildProcess): Promise<void> {
+  if (child.kill("SIGKILL")) await once(child, "exit");
 }
 
 test("a second engine in the same process gets the directory only after the first releases it", async () => {
@@ -51,11 +84,9 @@ test("exactly one of many engines that lock a directory concurrently gets it", a
   }
 });
 
-test("a dead process's socket does not keep the directory locked", async () => {
+test("a dead process's socket does not keep the directory locked", SOCKETS, async () => {
   const directory = newDirectory();
-  const server = createServer();
-  await new Promise<void>((resolve) => server.listen(`${directory}/lock-1.new`, resolve));
-  renameSync(`${directory}/lock-1.new`, `${directory}/lock-00000000deadbeef.sock`);
+  const server = await listenAsHolder(directory);
   await new Promise((resolve) => server.close(resolve));
   assert.deepEqual(readdirSync(directory), ["lock-00000000deadbeef.sock"]);
   const lock = await lockDataDirectory(directory, random);
@@ -63,11 +94,9 @@ test("a dead process's socket does not keep the directory locked", async () => {
   lock.release();
 });
 
-test("the record of another host means that the directory is in use, except on a local file system", async () => {
+test("the record of another host means that the directory is in use, except on a local file system", SOCKETS, async () => {
   const directory = newDirectory();
-  const server = createServer();
-  await new Promise<void>((resolve) => server.listen(`${directory}/lock-3.new`, resolve));
-  renameSync(`${directory}/lock-3.new`, `${directory}/lock-00000000deadbeef.sock`);
+  const server = await listenAsHolder(directory);
   await new Promise((resolve) => server.close(resolve));
   const record = (host: string): void =>
     writeFileSync(`${directory}/lock-00000000deadbeef.host`, JSON.stringify({ host, bootId: "another boot" }));
@@ -80,52 +109,106 @@ test("the record of another host means that the directory is in use, except on a
   assert.deepEqual(readdirSync(directory), []);
 });
 
-test("the error names the process that holds the directory, and killing that process unlocks it", async () => {
+test("the error names the process that holds the directory, and killing that process unlocks it", async (t) => {
   const directory = newDirectory();
-  const script = `
-    const { lockDataDirectory } = await import(${JSON.stringify(compiledUrl("src/storage/data-directory-lock.ts").href)});
-    const { createNodeRandom } = await import(${JSON.stringify(compiledUrl("src/host/node-random.ts").href)});
-    await lockDataDirectory(${JSON.stringify(directory)}, createNodeRandom());
-    console.log("locked");
-    setInterval(() => {}, 1000);`;
-  const child = spawn(process.execPath, ["--input-type=module", "-e", script], { stdio: ["ignore", "pipe", "inherit"] });
-  try {
-    await new Promise<void>((resolve, reject) => {
-      child.stdout.once("data", () => resolve());
-      child.once("exit", () => reject(new Error("the child exited early")));
-    });
-    assert.equal((await expectInUse(directory)).details.pid, child.pid);
-  } finally {
-    const exited = new Promise((resolve) => child.once("exit", resolve));
-    child.kill("SIGKILL");
-    await exited;
-  }
+  // Its child outlives it, and must not have inherited the lock.
+  const { child, outcome } = await start(
+    t,
+    `${lockScript(directory)}
+    return require("node:child_process").spawn(process.execPath, ["-e", "setTimeout(() => {}, 60_000)"], { detached: true, stdio: "ignore" }).pid;`,
+  );
+  t.after(() => process.kill(outcome as number));
+  assert.equal((await expectInUse(directory)).details.pid, child.pid);
+  await kill(child);
+  (await lockDataDirectory(directory, random)).release();
+  assert.deepEqual(readdirSync(directory), []);
+});
+
+test("a thread that is terminated releases the directory", async () => {
+  const directory = newDirectory();
+  const script = `(async () => { ${lockScript(directory)} require("node:worker_threads").parentPort.on("message", () => {}).postMessage(0); })()`;
+  const thread = new Worker(script, { eval: true });
+  await once(thread, "message");
+  await expectInUse(directory).finally(() => thread.terminate());
   (await lockDataDirectory(directory, random)).release();
 });
 
-test("an unresponsive holder still holds the directory", async () => {
+test("an unresponsive holder still holds the directory", SOCKETS, async (t) => {
   const directory = newDirectory();
-  const sockets: { destroy(): void }[] = [];
-  const server = createServer((socket) => sockets.push(socket));
-  await new Promise<void>((resolve) => server.listen(`${directory}/lock-2.new`, resolve));
-  renameSync(`${directory}/lock-2.new`, `${directory}/lock-00000000cafecafe.sock`);
+  const server = await listenAsHolder(directory);
+  t.after(() => void server.close());
   assert.equal((await expectInUse(directory)).details.pid, undefined);
-  for (const socket of sockets) socket.destroy();
-  server.close();
 });
 
-test(
-  "a directory whose path is too long for a socket address can be locked",
-  { skip: process.platform !== "linux" },
-  async () => {
-    const directory = newDirectory(`${"long".repeat(20)}/${"path".repeat(20)}`);
+test("a suspended holder keeps the directory although its backlog is full", SOCKETS, async (t) => {
+  const directory = newDirectory();
+  const { child } = await start(t, lockScript(directory));
+  child.kill("SIGSTOP");
+  const address = openSocketAddress(directory, readdirSync(directory)[0]!);
+  await fillBacklog(address.path).finally(address.close);
+  await expectInUse(directory);
+});
+
+test("deleting the lock's files does not release an exclusive open", EXCLUSIVE_OPEN, async (t) => {
+  const directory = newDirectory();
+  const lock = await lockDataDirectory(directory, random);
+  t.after(lock.release);
+  assert.equal(lock.isFallback, false);
+  for (const name of readdirSync(directory)) {
+    if (name === "lock") assert.throws(() => rmSync(`${directory}/${name}`));
+    else rmSync(`${directory}/${name}`);
+  }
+  await expectInUse(directory);
+});
+
+for (const fault of ["ignored", "rejected"]) {
+  test(`a node whose exclusive open is ${fault} warns, and its fallback lock excludes others`, EXCLUSIVE_OPEN, async (t) => {
+    const directory = newDirectory();
+    const script = `const fs = require("node:fs"), { openSync } = fs, EXCLUSIVE = 0x10000020;
+      fs.openSync = (path, flags, mode) => {
+        if ((flags & EXCLUSIVE) === 0) return openSync(path, flags, mode);
+        if (${fault === "ignored"}) return openSync(path, flags & ~EXCLUSIVE, mode);
+        throw Object.assign(new Error(), { code: "ENOTSUP" });
+      };
+      require("node:module").syncBuiltinESMExports();
+      const { Engine } = await import(${JSON.stringify(import.meta.resolve("d-engine"))});
+      const warned = new Promise((resolve) => process.once("warning", resolve));
+      await Engine.open({ dataDir: ${JSON.stringify(directory)}, thread: "inline" });
+      return (await warned).message;`;
     const lock = await lockDataDirectory(directory, random);
-    assert.equal((await expectInUse(directory)).details.pid, process.pid);
-    lock.release();
+    assert.equal((await start(t, script).finally(lock.release)).outcome, "IN_USE");
+    const { child, outcome } = await start(t, script);
+    assert.match(String(outcome), /exclusive open does not work/);
+    await expectInUse(directory);
+    assert.equal((await start(t, script)).outcome, "IN_USE");
+    await kill(child);
     (await lockDataDirectory(directory, random)).release();
-    assert.deepEqual(readdirSync(directory), []);
+  });
+}
+
+test(
+  "a program that briefly has the lock file open is not taken for a holder",
+  { skip: process.platform !== "win32" && "only Windows has a lock file" },
+  async () => {
+    const directory = newDirectory();
+    const scanner = openSync(`${directory}/lock`, "w");
+    const locking = lockDataDirectory(directory, random);
+    closeSync(scanner);
+    (await locking).release();
   },
 );
+
+test("a directory whose path is too long for a socket address can be locked, whatever TMPDIR is", async (t) => {
+  const directory = newDirectory(`${"long".repeat(40)}/${"path".repeat(40)}`);
+  const lockWith = (temporary: string): ReturnType<typeof start> =>
+    start(t, `process.env.TMPDIR = ${JSON.stringify(temporary)}; ${lockScript(directory)}`);
+  const { child } = await lockWith(directory);
+  assert.equal((await expectInUse(directory)).details.pid, child.pid);
+  assert.equal((await lockWith("/missing")).outcome, "IN_USE");
+  await kill(child);
+  (await lockDataDirectory(directory, random)).release();
+  assert.deepEqual(readdirSync(directory), []);
+});
 
 test("a missing directory fails with DISK_FAILED", async () => {
   await assert.rejects(lockDataDirectory(`${root}/nowhere`, random), { code: "DISK_FAILED" });

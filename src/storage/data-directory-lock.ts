@@ -1,58 +1,48 @@
 /* oxlint-disable no-restricted-globals, no-restricted-imports -- runs in the disk thread, outside the deterministic core */
 /**
- * Ensures that only one engine uses a data directory. The lock is a Unix socket in the directory,
- * on which its holder listens. The OS closes the socket when the process exits, so a dead process
- * never holds the lock, and a contender can ask the holder for its PID. (A PID file would not work
- * across containers, and Node.js has no flock.) On Windows the lock is a named pipe, whose name the
- * OS keeps unique.
+ * Ensures that only one engine uses a data directory. The OS releases each of these locks when its
+ * holder exits.
  *
- *   1. Each candidate listens on a socket with a random name, and only then renames it to
- *      lock-<id>.sock.
- *   2. It then looks for other sockets. Of two candidates, the later one to look sees the other.
- *   3. A socket that refuses connections belongs to a dead process, and the candidate removes it.
- *      This is safe because the name is never reused. A socket of another host is the exception
- *      (lock-host.ts).
- *   4. A candidate that sees a holder, or a candidate with a lower ID, aborts. If it sees a
- *      candidate with a higher ID, it waits: that one will either abort or, having missed this
- *      candidate, become the holder.
+ * * Linux has no lock that Node.js can take, so the holder listens on a socket (socket-lock.ts).
+ * * On macOS, the socket of a suspended holder eventually refuses connections like that of a dead
+ *   one. The holder therefore first opens the directory itself exclusively. It still takes the socket
+ *   lock, which reports its PID and excludes a process whose exclusive open does not work.
+ * * On Windows, the holder opens the file `lock` exclusively, which also prevents its deletion. If
+ *   that does not work, it listens on a named pipe, and its open file fails the exclusive open of others.
  */
-import { readdirSync, realpathSync, renameSync, unlinkSync } from "node:fs";
-import type { Server } from "node:net";
-import { connectTcp, createHash, createTcpServer } from "../host/node-builtins.ts";
+import { readFileSync, writeFileSync } from "node:fs";
 import { EngineError } from "../errors.ts";
-import { checkLockHost, isOnNetworkFileSystem, recordLockHost } from "./lock-host.ts";
-import { randomId, type Random } from "../host/random.ts";
-import {
-  DIRECTORY_LOCK_PROBE_TIMEOUT_MS,
-  DIRECTORY_LOCK_CANDIDATE_WAIT_MS,
-  DIRECTORY_LOCK_CANDIDATE_POLL_MS,
-  DIRECTORY_LOCK_HOLDER_POLL_MS,
-  DIRECTORY_LOCK_RESPONSE_BYTES_MAX,
-} from "./limits.ts";
-import { openSocketDirectory, type SocketDirectory } from "../host/node-socket-directory.ts";
+import { HAS_EXCLUSIVE_OPEN, openExclusively, type ExclusiveFile } from "../host/node-exclusive-open.ts";
+import { checkProcess, ownProcessIdentity, type ProcessIdentity } from "../host/node-process-identity.ts";
+import type { Random } from "../host/random.ts";
+import { DIRECTORY_LOCK_CANDIDATE_POLL_MS, DIRECTORY_LOCK_CANDIDATE_WAIT_MS, DIRECTORY_LOCK_HOLDER_POLL_MS } from "./limits.ts";
+import { findSocketHolder, inUseError, lockPipe, lockSocket, removeLockFile } from "./socket-lock.ts";
 
 export interface DataDirectoryLock {
+  /** Set if the platform's exclusive open does not work here, so that a weaker lock is in use. */
+  readonly isFallback?: boolean;
   /** Unlocks the directory. Idempotent. */
   release(): void;
 }
 
-const SOCKET_NAME = /^lock-([0-9a-f]{16})\.sock$/;
+/** Exists only on Windows, where it may outlast its holder. */
+export const LOCK_FILE = "lock";
 
-interface Holder {
-  readonly state: "dead" | "candidate" | "holder";
-  readonly pid: number | undefined;
-}
+const IS_WINDOWS = process.platform === "win32";
+const lockFileOf = (directory: string): string => `${directory}/${LOCK_FILE}`;
+/** Nobody else can read the lock file itself. */
+const holderFileOf = (directory: string): string => `${directory}/lock.holder`;
 
 /**
  * Locks an existing directory. If another engine holds it, in this or another process, waits up to
  * `waitMs` milliseconds (default 0) and then rejects with IN_USE. Rejects with DISK_FAILED if the
- * directory cannot be locked, and with INVALID_ARGUMENT if its path is too long.
+ * directory cannot be locked.
  */
 export async function lockDataDirectory(directory: string, random: Random, waitMs = 0): Promise<DataDirectoryLock> {
   const deadline = performance.now() + waitMs;
   for (;;) {
     try {
-      return process.platform === "win32" ? await lockPipe(directory) : await lockSocket(directory, random, true);
+      return await lock(directory, random, "data");
     } catch (error) {
       if (!EngineError.is(error, "IN_USE") || performance.now() >= deadline) throw error;
     }
@@ -60,157 +50,70 @@ export async function lockDataDirectory(directory: string, random: Random, waitM
   }
 }
 
-/** Like lockDataDirectory(), but excludes only the processes of this host, and does not wait. Not for Windows. */
+/** Like lockDataDirectory(), but need not exclude other hosts or name the holder, and does not wait. */
 export function lockOnThisHost(directory: string, random: Random): Promise<DataDirectoryLock> {
-  return lockSocket(directory, random, false);
+  return lock(directory, random, "election");
 }
 
-async function lockPipe(directory: string): Promise<DataDirectoryLock> {
-  const name = createHash("sha256").update(realpathSync(directory).toLowerCase()).digest("hex").slice(0, 32);
-  const path = `\\\\.\\pipe\\d-engine-${name}`;
-  const server = createLockServer(() => "holder");
-  try {
-    await listen(server, path);
-  } catch (error) {
-    server.close();
-    const { code } = error as NodeJS.ErrnoException;
-    if (code !== "EADDRINUSE" && code !== "EACCES") throw lockFailedError(directory, error);
-    throw inUseError(directory, (await probe(path)).pid);
-  }
-  return { release: () => void server.close() };
-}
+type Purpose = "data" | "election";
 
-async function lockSocket(directory: string, random: Random, excludesOtherHosts: boolean): Promise<DataDirectoryLock> {
-  const id = randomId(random);
-  const sockets = openSocketDirectory(directory, `lock-${id}.sock`);
-  let isHeld = false;
-  const server = createLockServer(() => (isHeld ? "holder" : "candidate"));
-  const path = `${directory}/lock-${id}.sock`;
-  let isRenamed = false;
+async function lock(directory: string, random: Random, purpose: Purpose): Promise<DataDirectoryLock> {
+  const undo: (() => void)[] = [];
   const release = (): void => {
-    server.close();
-    if (isRenamed) removeFile(path);
-    removeFile(hostFileOf(path));
-    isRenamed = false;
-    sockets.close();
+    while (undo.length > 0) undo.pop()!();
   };
   try {
-    const temporary = `lock-${id}.new`;
-    await listen(server, sockets.pathOf(temporary));
-    if (excludesOtherHosts && isOnNetworkFileSystem(directory)) recordLockHost(hostFileOf(path));
-    renameSync(`${directory}/${temporary}`, path);
-    isRenamed = true;
-    await waitForRivals(directory, { id, sockets });
-    isHeld = true;
-    return { release };
+    const file = HAS_EXCLUSIVE_OPEN ? await openLock(directory, purpose) : undefined;
+    // The removal fails if the next holder has the file by then, unless that one has fallen back.
+    if (IS_WINDOWS && file!.isExclusive) undo.push(() => removeLockFile(lockFileOf(directory)));
+    if (file !== undefined) undo.push(file.close);
+    if (!IS_WINDOWS) undo.push(await lockSocket(directory, random, purpose === "data"));
+    else if (!file!.isExclusive) undo.push(await lockPipe(directory));
+    if (IS_WINDOWS && purpose === "data") undo.push(recordHolder(directory));
+    return { isFallback: file?.isExclusive === false, release };
   } catch (error) {
     release();
     if (EngineError.is(error)) throw error;
-    throw lockFailedError(directory, error);
+    const errno = (error as NodeJS.ErrnoException).code ?? "UNKNOWN";
+    const message = `failed to lock data directory ${directory}: ${errno}`;
+    throw new EngineError("DISK_FAILED", message, { operation: "lock", path: directory, errno }, { cause: error });
   }
 }
 
-async function waitForRivals(directory: string, own: { readonly id: string; readonly sockets: SocketDirectory }): Promise<void> {
+/** Retries while the lock is busy without a known holder, which may be starting or stopping, or be a virus scanner. */
+async function openLock(directory: string, purpose: Purpose): Promise<ExclusiveFile> {
   const deadline = performance.now() + DIRECTORY_LOCK_CANDIDATE_WAIT_MS;
   for (;;) {
-    let rival: Holder | undefined;
-    for (const name of readdirSync(directory)) {
-      const otherId = SOCKET_NAME.exec(name)?.[1];
-      if (otherId === undefined || otherId === own.id) continue;
-      const holder = await probe(own.sockets.pathOf(name));
-      if (holder.state === "dead") removeDeadSocket(directory, `${directory}/${name}`);
-      else if (holder.state === "holder" || otherId < own.id) throw inUseError(directory, holder.pid);
-      else rival = holder;
+    const isLastAttempt = performance.now() >= deadline;
+    try {
+      const file = IS_WINDOWS ? openExclusively(lockFileOf(directory), "file") : openExclusively(directory, "directory");
+      if (file !== undefined) return file;
+      if (purpose === "election") throw inUseError(directory, undefined);
+      const holder = IS_WINDOWS ? readHolder(directory) : await findSocketHolder(directory);
+      if (holder !== undefined || isLastAttempt) throw inUseError(directory, holder?.pid);
+    } catch (error) {
+      // Windows denies access to a file whose deletion is pending.
+      if (!IS_WINDOWS || (error as NodeJS.ErrnoException).code !== "EPERM" || isLastAttempt) throw error;
     }
-    if (rival === undefined) return;
-    if (performance.now() > deadline) throw inUseError(directory, rival.pid);
     await new Promise((resolve) => setTimeout(resolve, DIRECTORY_LOCK_CANDIDATE_POLL_MS));
   }
 }
 
-function createLockServer(state: () => "holder" | "candidate"): Server {
-  const server = createTcpServer((socket) => {
-    socket.on("error", () => socket.destroy());
-    socket.end(`${JSON.stringify({ pid: process.pid, state: state() })}\n`);
-  });
-  server.unref();
-  return server;
-}
-
-function listen(server: Server, path: string): Promise<void> {
-  return new Promise((resolve, reject) => {
-    server.once("error", reject);
-    // Without `exclusive`, a worker of node:cluster would have its primary listen instead.
-    server.listen({ path, exclusive: true }, () => {
-      server.off("error", reject);
-      // Later errors are ignored, because others can still connect and see that the lock is held.
-      server.on("error", () => {});
-      resolve();
-    });
-  });
-}
-
-/**
- * Queries the state of the process listening on a socket. One that times out or sends garbage is
- * still alive, and counts as a holder.
- */
-function probe(path: string): Promise<Holder> {
-  return new Promise((resolve) => {
-    let text = "";
-    const socket = connectTcp(path);
-    const settle = (holder: Holder): void => {
-      clearTimeout(timer);
-      socket.destroy();
-      resolve(holder);
-    };
-    const timer = setTimeout(() => settle({ state: "holder", pid: undefined }), DIRECTORY_LOCK_PROBE_TIMEOUT_MS);
-    socket.setEncoding("utf8");
-    socket.on("data", (chunk: string) => {
-      text = (text + chunk).slice(0, DIRECTORY_LOCK_RESPONSE_BYTES_MAX);
-    });
-    socket.on("error", (error: NodeJS.ErrnoException) => {
-      const isDead = error.code === "ECONNREFUSED" || error.code === "ENOENT";
-      settle({ state: isDead ? "dead" : "holder", pid: undefined });
-    });
-    socket.on("end", () => settle(parseProbeResponse(text)));
-  });
-}
-
-function parseProbeResponse(text: string): Holder {
+/** Returns a function that removes the record. */
+function recordHolder(directory: string): () => void {
   try {
-    const response = JSON.parse(text) as { pid?: unknown; state?: unknown };
-    const pid = typeof response.pid === "number" ? response.pid : undefined;
-    return { state: response.state === "candidate" ? "candidate" : "holder", pid };
+    writeFileSync(holderFileOf(directory), JSON.stringify(ownProcessIdentity()));
   } catch {
-    return { state: "holder", pid: undefined };
+    // It only improves an error message, and a directory on a full disk must still open.
   }
+  return () => removeLockFile(holderFileOf(directory));
 }
 
-const hostFileOf = (socket: string): string => socket.replace(/sock$/, "host");
-
-/** Throws IN_USE if the socket only seems dead because it is another host's. */
-function removeDeadSocket(directory: string, path: string): void {
-  if (isOnNetworkFileSystem(directory)) checkLockHost(directory, hostFileOf(path));
-  removeFile(path);
-  removeFile(hostFileOf(path));
-}
-
-function removeFile(path: string): void {
+function readHolder(directory: string): ProcessIdentity | undefined {
   try {
-    unlinkSync(path);
+    const holder = JSON.parse(readFileSync(holderFileOf(directory), "utf8")) as ProcessIdentity;
+    return checkProcess(holder) === "running" ? holder : undefined;
   } catch {
-    // The file is already gone, or the next candidate will find it dead and remove it.
+    return undefined;
   }
-}
-
-function inUseError(directory: string, pid: number | undefined): EngineError<"IN_USE"> {
-  const holder = pid === undefined ? "another process" : pid === process.pid ? "this process" : `process ${pid}`;
-  const details = { what: "dataDir", at: directory, ...(pid === undefined ? {} : { pid }) } as const;
-  return new EngineError("IN_USE", `${directory} is in use by ${holder}`, details);
-}
-
-function lockFailedError(directory: string, error: unknown): EngineError<"DISK_FAILED"> {
-  const errno = (error as NodeJS.ErrnoException).code ?? "UNKNOWN";
-  const message = `failed to lock data directory ${directory}: ${errno}`;
-  return new EngineError("DISK_FAILED", message, { operation: "lock", path: directory, errno }, { cause: error });
 }

@@ -106,6 +106,8 @@ export interface Recovered {
 
 export interface Storage extends LogStore {
   readonly recovered: Recovered;
+  /** See DataDirectoryLock.isFallback. */
+  readonly hasFallbackLock?: boolean;
   /**
    * Inline append: writes and syncs entries synchronously, blocking the caller's thread, if they
    * are small and the disk is fast and idle (log/inline-appender.ts). Returns false if the entries are

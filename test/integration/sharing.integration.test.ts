@@ -65,7 +65,7 @@ function interceptResponses(t: TestContext, dataDir: string): { isDropping: bool
 
 test("an attached engine has the whole interface, before and after it takes over", TIMEOUT, async (t) => {
   // The path is too long for a socket address.
-  const dataDir = path.join(newDirectory(), process.platform === "linux" ? "x".repeat(120) : "x");
+  const dataDir = path.join(newDirectory(), "x".repeat(120));
   const owner = await open(t, dataDir);
   const engine = await open(t, dataDir);
   assert.deepEqual([engine.name, engine.memberId], [owner.name, owner.memberId]);

@@ -8,7 +8,7 @@ import { chmodSync, lstatSync, renameSync, rmSync } from "node:fs";
 import type { Server, Socket } from "node:net";
 import { EngineError, messageOf, toWire } from "../../errors.ts";
 import { createTcpServer } from "../../host/node-builtins.ts";
-import { openSocketDirectory, type SocketDirectory } from "../../host/node-socket-directory.ts";
+import { openSocketAddress } from "../../host/node-socket-directory.ts";
 import { threadOfCall } from "../../protocol/call-ids.ts";
 import { getUnreadBytes } from "../../protocol/call-table.ts";
 import { PROCESS_ATTACHMENTS_MAX, PROCESS_CALL_BYTES_MAX, PROCESS_UNSENT_BYTES_MAX } from "../../protocol/limits.ts";
@@ -61,7 +61,6 @@ export class ProcessListener {
   readonly #connections = new Map<Socket, AttachedProcess>();
   #isAccepting: boolean;
   #socketFile: string | undefined;
-  #directory: SocketDirectory | undefined;
 
   /** Starts listening. A failure is logged, and leaves the node to this process alone. */
   constructor(options: ProcessListenerOptions, host: ProcessListenerHost) {
@@ -87,10 +86,11 @@ export class ProcessListener {
     this.#server.maxConnections = 2 * PROCESS_ATTACHMENTS_MAX;
     this.#server.on("error", warn).unref();
     try {
-      this.#directory = openSocketDirectory(directory, NODE_SOCKET);
       rmSync(`${directory}/${NEW_SOCKET}`, { force: true });
+      const address = openSocketAddress(directory, NEW_SOCKET);
       // libuv unlinks the path that it has bound when the thread exits, by when the final name may be a successor's.
-      this.#server.listen({ path: this.#directory.pathOf(NEW_SOCKET), exclusive: true });
+      this.#server.listen({ path: address.path, exclusive: true });
+      address.close();
       chmodSync(`${directory}/${NEW_SOCKET}`, 0o600);
       this.#socketFile = identifyFile(`${directory}/${NEW_SOCKET}`);
       renameSync(`${directory}/${NEW_SOCKET}`, this.#path);
@@ -116,7 +116,6 @@ export class ProcessListener {
       // The next owner replaces it.
     }
     this.#server.close();
-    this.#directory?.close();
     for (const socket of this.#connections.keys()) socket.destroy();
   }
 }

@@ -4,7 +4,7 @@ import { readBatchSession } from "../../core/batch.ts";
 import { EngineError, fromWire, invalidArgument, messageOf, toWire } from "../../errors.ts";
 import { connectTcp } from "../../host/node-builtins.ts";
 import { RUNTIME } from "../../host/node-runtime.ts";
-import { openSocketDirectory } from "../../host/node-socket-directory.ts";
+import { openSocketAddress } from "../../host/node-socket-directory.ts";
 import { PROCESS_CALL_BYTES_MAX } from "../../protocol/limits.ts";
 import type { CallId, FromNode, NodeStatus, ToNode } from "../../protocol/messages.ts";
 import { encodeProcessFrame, ProcessFrameReader, type ProcessFrame } from "../../protocol/processes/process-frames.ts";
@@ -43,9 +43,8 @@ export function openProcessConnection(options: ProcessConnectionOptions): Promis
     if (options.signal.aborted) return resolve(undefined);
     let socket: Socket;
     try {
-      const sockets = openSocketDirectory(options.directory, NODE_SOCKET);
-      socket = connectTcp(sockets.pathOf(NODE_SOCKET));
-      socket.once("connect", sockets.close).once("close", sockets.close);
+      const address = openSocketAddress(options.directory, NODE_SOCKET);
+      socket = connectTcp(address.path).once("connect", address.close).once("close", address.close);
     } catch {
       return resolve(undefined);
     }

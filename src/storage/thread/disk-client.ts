@@ -179,6 +179,10 @@ class DiskClient implements Storage {
     return Object.assign(this.#createStoreClient(file), { header: { ...header, meta } });
   }
 
+  get hasFallbackLock(): boolean {
+    return this.#port.hasFallbackLock === true;
+  }
+
   get recovered(): Recovered {
     return this.#recovered;
   }

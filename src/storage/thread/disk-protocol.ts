@@ -127,6 +127,8 @@ export interface DiskProgress {
 
 /** Connects a storage to its disk server, in whichever thread that runs. */
 export interface DiskPort {
+  /** See DataDirectoryLock.isFallback. */
+  readonly hasFallbackLock?: boolean;
   post(request: DiskRequest): void;
   /**
    * Called once, before the first post(). Replies are delivered one at a time, and never

@@ -58,7 +58,7 @@ export async function openDiskThread(
       worker.off("error", onEarlyError);
       worker.off("exit", onEarlyExit);
       if (startup.kind === "ready") {
-        resolve(new ThreadPort(worker, { directory, memory, requestPort }));
+        resolve(new ThreadPort(worker, { directory, memory, requestPort }, startup.hasFallbackLock));
         return;
       }
       worker.on("error", () => {});
@@ -85,6 +85,7 @@ function spawnDiskThread(file: URL, workerData: DiskWorkerData | undefined): Wor
 }
 
 class ThreadPort implements DiskPort {
+  readonly hasFallbackLock: boolean;
   readonly #worker: Worker;
   readonly #sender: RequestSender;
   readonly #exited: Promise<void>;
@@ -95,7 +96,9 @@ class ThreadPort implements DiskPort {
   constructor(
     worker: Worker,
     options: { readonly directory: string; readonly memory: SharedArrayBuffer; readonly requestPort: MessagePort },
+    hasFallbackLock: boolean,
   ) {
+    this.hasFallbackLock = hasFallbackLock;
     this.#worker = worker;
     this.#sender = new RequestSender(options.memory, (message) =>
       options.requestPort.postMessage(message, getTransferList(message)),
@@ -176,6 +179,7 @@ export async function openInlineDisk(
 }
 
 class InlinePort implements DiskPort {
+  readonly hasFallbackLock: boolean;
   readonly #lock: DataDirectoryLock;
   readonly #queue: DiskQueue;
   #callback: ((reply: DiskReply) => void) | undefined;
@@ -185,6 +189,7 @@ class InlinePort implements DiskPort {
   #onEmpty: (() => void) | undefined;
 
   constructor(lock: DataDirectoryLock, server: DiskServer) {
+    this.hasFallbackLock = lock.isFallback === true;
     this.#lock = lock;
     this.#queue = new DiskQueue(
       server,

@@ -36,7 +36,9 @@ export interface DiskWorkerData extends DiskOptions {
 }
 
 /** The thread's first message, which reports whether the directory could be locked. */
-export type DiskWorkerStartup = { readonly kind: "ready" } | { readonly kind: "failed"; readonly error: WireError };
+export type DiskWorkerStartup =
+  | { readonly kind: "ready"; readonly hasFallbackLock: boolean }
+  | { readonly kind: "failed"; readonly error: WireError };
 
 // If serve() rejects, the thread exits with that error. A standby thread receives its data later.
 if (workerData === undefined) parentPort?.once("message", (data: DiskWorkerData) => void serve(parentPort!, data));
@@ -108,7 +110,7 @@ async function serve(port: NonNullable<typeof parentPort>, data: DiskWorkerData)
     requests.onMessage(message);
     if (!scheduled) run();
   });
-  port.postMessage({ kind: "ready" } satisfies DiskWorkerStartup);
+  port.postMessage({ kind: "ready", hasFallbackLock: lock.isFallback === true } satisfies DiskWorkerStartup);
 }
 
 /** Returns the buffers that a reply transfers instead of copying. */

@@ -1,0 +1,197 @@
+/* oxlint-disable no-restricted-globals, no-restricted-imports -- runs in the disk thread, outside the deterministic core */
+/**
+ * Locks a directory with a Unix socket in it, on which the holder listens. The OS closes the socket
+ * when the process exits, so a dead process never holds the lock, and a contender can ask the holder
+ * for its PID. (A PID file would not work across containers.) On Windows it is a named pipe, whose
+ * name the OS keeps unique.
+ *
+ *   1. Each candidate listens on a socket with a random name, and only then renames it to
+ *      lock-<id>.sock.
+ *   2. It then looks for other sockets. Of two candidates, the later one to look sees the other.
+ *   3. A socket that refuses connections belongs to a dead process, and the candidate removes it.
+ *      This is safe because the name is never reused. A socket of another host is the exception
+ *      (lock-host.ts).
+ *   4. A candidate that sees a holder, or a candidate with a lower ID, aborts. If it sees a
+ *      candidate with a higher ID, it waits: that one will either abort or, having missed this
+ *      candidate, become the holder.
+ */
+import { lstatSync, readdirSync, realpathSync, renameSync, unlinkSync } from "node:fs";
+import type { Server } from "node:net";
+import { connectTcp, createHash, createTcpServer } from "../host/node-builtins.ts";
+import { EngineError } from "../errors.ts";
+import { checkLockHost, isOnNetworkFileSystem, recordLockHost } from "./lock-host.ts";
+import { randomId, type Random } from "../host/random.ts";
+import {
+  DIRECTORY_LOCK_PROBE_TIMEOUT_MS,
+  DIRECTORY_LOCK_CANDIDATE_WAIT_MS,
+  DIRECTORY_LOCK_CANDIDATE_POLL_MS,
+  DIRECTORY_LOCK_RESPONSE_BYTES_MAX,
+} from "./limits.ts";
+import { openSocketAddress } from "../host/node-socket-directory.ts";
+
+const SOCKET_NAME = /^lock-([0-9a-f]{16})\.sock$/;
+
+interface Holder {
+  readonly state: "missing" | "dead" | "candidate" | "holder";
+  readonly pid: number | undefined;
+}
+
+/** Like lockSocket(), for Windows. */
+export async function lockPipe(directory: string): Promise<() => void> {
+  const name = createHash("sha256").update(realpathSync(directory).toLowerCase()).digest("hex").slice(0, 32);
+  const path = `\\\\.\\pipe\\d-engine-${name}`;
+  // Wine lets two servers listen on one name.
+  const holder = await probe(path);
+  if (holder.state === "holder") throw inUseError(directory, holder.pid);
+  const server = createLockServer(() => "holder");
+  try {
+    await listen(server, path);
+  } catch (error) {
+    server.close();
+    const { code } = error as NodeJS.ErrnoException;
+    if (code !== "EADDRINUSE" && code !== "EACCES") throw error;
+    throw inUseError(directory, (await probe(path)).pid);
+  }
+  return () => void server.close();
+}
+
+/** Resolves with a function that releases the lock. Rejects with IN_USE or the OS error. */
+export async function lockSocket(directory: string, random: Random, excludesOtherHosts: boolean): Promise<() => void> {
+  const id = randomId(random);
+  let isHeld = false;
+  const server = createLockServer(() => (isHeld ? "holder" : "candidate"));
+  const path = `${directory}/lock-${id}.sock`;
+  const temporary = `lock-${id}.new`;
+  const release = (): void => {
+    server.close();
+    for (const file of [`${directory}/${temporary}`, path, hostFileOf(path)]) removeLockFile(file);
+  };
+  try {
+    const address = openSocketAddress(directory, temporary);
+    await listen(server, address.path).finally(address.close);
+    if (excludesOtherHosts && isOnNetworkFileSystem(directory)) recordLockHost(hostFileOf(path));
+    renameSync(`${directory}/${temporary}`, path);
+    await waitForRivals(directory, id);
+    isHeld = true;
+    return release;
+  } catch (error) {
+    release();
+    throw error;
+  }
+}
+
+/** Looks for the holder without competing for the lock. */
+export async function findSocketHolder(directory: string): Promise<Pick<Holder, "pid"> | undefined> {
+  for (const name of readdirSync(directory)) {
+    const holder = SOCKET_NAME.test(name) ? await probeSocket(directory, name) : undefined;
+    if (holder?.state === "holder") return holder;
+  }
+  return undefined;
+}
+
+async function waitForRivals(directory: string, id: string): Promise<void> {
+  const deadline = performance.now() + DIRECTORY_LOCK_CANDIDATE_WAIT_MS;
+  for (;;) {
+    let rival: Holder | undefined;
+    for (const name of readdirSync(directory)) {
+      const otherId = SOCKET_NAME.exec(name)?.[1];
+      if (otherId === undefined || otherId === id) continue;
+      const holder = await probeSocket(directory, name);
+      if (holder.state === "dead") removeDeadSocket(directory, `${directory}/${name}`);
+      else if (holder.state === "holder" || otherId < id) throw inUseError(directory, holder.pid);
+      else rival = holder;
+    }
+    if (rival === undefined) return;
+    if (performance.now() > deadline) throw inUseError(directory, rival.pid);
+    await new Promise((resolve) => setTimeout(resolve, DIRECTORY_LOCK_CANDIDATE_POLL_MS));
+  }
+}
+
+function createLockServer(state: () => "holder" | "candidate"): Server {
+  const server = createTcpServer((socket) => {
+    socket.on("error", () => socket.destroy());
+    socket.end(`${JSON.stringify({ pid: process.pid, state: state() })}\n`);
+  });
+  server.unref();
+  return server;
+}
+
+function listen(server: Server, path: string): Promise<void> {
+  return new Promise((resolve, reject) => {
+    server.once("error", reject);
+    // Without `exclusive`, a worker of node:cluster would have its primary listen instead.
+    server.listen({ path, exclusive: true }, () => {
+      server.off("error", reject);
+      // Later errors are ignored, because others can still connect and see that the lock is held.
+      server.on("error", () => {});
+      resolve();
+    });
+  });
+}
+
+async function probeSocket(directory: string, name: string): Promise<Holder> {
+  const address = openSocketAddress(directory, name);
+  const holder = await probe(address.path).finally(address.close);
+  if (holder.state !== "missing") return holder;
+  // It may be only the alias that is gone.
+  const isGone = lstatSync(`${directory}/${name}`, { throwIfNoEntry: false }) === undefined;
+  return { state: isGone ? "dead" : "holder", pid: undefined };
+}
+
+/**
+ * Queries the state of the process listening on a socket. One that times out or sends garbage is
+ * still alive, and counts as a holder.
+ */
+function probe(path: string): Promise<Holder> {
+  return new Promise((resolve) => {
+    let text = "";
+    const socket = connectTcp(path);
+    const settle = (holder: Holder): void => {
+      clearTimeout(timer);
+      socket.destroy();
+      resolve(holder);
+    };
+    const timer = setTimeout(() => settle({ state: "holder", pid: undefined }), DIRECTORY_LOCK_PROBE_TIMEOUT_MS);
+    socket.setEncoding("utf8");
+    socket.on("data", (chunk: string) => {
+      text = (text + chunk).slice(0, DIRECTORY_LOCK_RESPONSE_BYTES_MAX);
+    });
+    socket.on("error", (error: NodeJS.ErrnoException) => {
+      settle({ state: error.code === "ECONNREFUSED" ? "dead" : error.code === "ENOENT" ? "missing" : "holder", pid: undefined });
+    });
+    socket.on("end", () => settle(parseProbeResponse(text)));
+  });
+}
+
+function parseProbeResponse(text: string): Holder {
+  try {
+    const response = JSON.parse(text) as { pid?: unknown; state?: unknown };
+    const pid = typeof response.pid === "number" ? response.pid : undefined;
+    return { state: response.state === "candidate" ? "candidate" : "holder", pid };
+  } catch {
+    return { state: "holder", pid: undefined };
+  }
+}
+
+const hostFileOf = (socket: string): string => socket.replace(/sock$/, "host");
+
+/** Throws IN_USE if the socket only seems dead because it is another host's. */
+function removeDeadSocket(directory: string, path: string): void {
+  if (isOnNetworkFileSystem(directory)) checkLockHost(directory, hostFileOf(path));
+  removeLockFile(path);
+  removeLockFile(hostFileOf(path));
+}
+
+export function removeLockFile(path: string): void {
+  try {
+    unlinkSync(path);
+  } catch {
+    // The file is already gone, or the next candidate will find it dead and remove it.
+  }
+}
+
+export function inUseError(directory: string, pid: number | undefined): EngineError<"IN_USE"> {
+  const holder = pid === undefined ? "another process" : pid === process.pid ? "this process" : `process ${pid}`;
+  const details = { what: "dataDir", at: directory, ...(pid === undefined ? {} : { pid }) } as const;
+  return new EngineError("IN_USE", `${directory} is in use by ${holder}`, details);
+}
