@@ -456,11 +456,6 @@ export const SHARED_READ_ATTEMPTS_MAX = 8;
  */
 export const SHARED_READ_UNPUBLISHED_MAX = 4096;
 /**
- * Maximum number of attempts to read a seqlock-protected slot, at a few nanoseconds each. The
- * writer thread may have been preempted in the middle of an update.
- */
-export const SHARED_SLOT_ATTEMPTS_MAX = 10_000;
-/**
  * Values up to this size are copied into pooled buffers, since a separate ArrayBuffer would cost
  * more than the rest of the read.
  */

@@ -2,6 +2,10 @@
  * Counters for started and completed calls, unary call latency and message bytes, in memory shared
  * by all server threads. Each thread writes to its own region, and any thread can read the totals,
  * which may be slightly stale.
+ *
+ * Memory ordering: none is needed. Each slot has one writer, and only metrics read it. Slots are
+ * aligned, so 64-bit CPUs do not tear them, but a reader may see a call complete before it sees it
+ * start.
  */
 
 import { LATENCY_BUCKETS_MS, latencyBucket, type LatencyCounts } from "../engine/engine-internals.ts";

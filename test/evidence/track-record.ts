@@ -212,4 +212,9 @@ export const TRACK_RECORD: readonly Bug[] = [
     file: "src/client/data/backup.integration.test.ts",
     test: "neither a backup nor a restore retains the chunks",
   },
+  {
+    bug: "A read could report a live key as absent while the hash index grew.",
+    file: "src/core/kv/table/shared-reader.interleavings.test.ts",
+    test: "a read is linearizable in every interleaving while",
+  },
 ];

@@ -120,15 +120,15 @@ export class LocalReads {
   revision(): number {
     if (this.seenRevision !== undefined) return this.seenRevision();
     const published = this.shared?.published() ?? 0;
-    // `published` is NaN if the writer was interrupted mid-update.
+    // A repair replaces the table with one that may be behind it.
     if (published > this.#revision) this.#revision = published;
     return this.#revision;
   }
 
-  /** Returns the log indexes last published by the node, or 0 if it was mid-update. */
+  /** Returns the log indexes last published by the node. */
   indexes(): { readonly commitIndex: number; readonly appliedIndex: number } {
     const { shared } = this;
-    return { commitIndex: shared?.shared(SHARED_COMMIT_INDEX) || 0, appliedIndex: shared?.shared(SHARED_APPLIED_INDEX) || 0 };
+    return { commitIndex: shared?.shared(SHARED_COMMIT_INDEX) ?? 0, appliedIndex: shared?.shared(SHARED_APPLIED_INDEX) ?? 0 };
   }
 
   /**
@@ -141,7 +141,7 @@ export class LocalReads {
     return hit;
   }
 
-  /** Returns the version of the node's auth store, or NaN while the node is updating it. */
+  /** Returns the version of the node's auth store, or NaN if this thread shares no memory with the node. */
   authVersion(): number {
     return this.shared?.shared(SHARED_AUTH_VERSION) ?? Number.NaN;
   }
@@ -149,7 +149,7 @@ export class LocalReads {
   /**
    * Returns whether this thread may serve a read from shared memory.
    *
-   * For a lease read, the order of loads matters. The clock is read first: if the lease was valid
+   * Memory ordering: all slots are atomic, so only the order of the loads matters. The clock is read first: if the lease was valid
    * at that time, every previously acknowledged write is committed on this node. The two indexes,
    * read afterward, show that those writes are also applied.
    *
@@ -168,7 +168,7 @@ export class LocalReads {
     } else if (consistency === "lease") {
       const now = clock.now();
       // The monotonic clock stops while the machine is suspended, but leases still expire
-      // elsewhere. The conditions are written to fail on NaN.
+      // elsewhere.
       const isAwake = Math.abs(clock.wallNow() - now - shared.shared(SHARED_WALL_OFFSET)) <= SUSPENSION_MS;
       if (!(isAwake && now < shared.shared(SHARED_LEASE_UNTIL)) && shared.shared(SHARED_SINGLE_MEMBER) !== 1) return false;
     }

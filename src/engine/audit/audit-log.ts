@@ -5,6 +5,10 @@
  * Its cost is bounded: all threads track buffered bytes in one shared counter and drop lines that
  * do not fit. Calls never wait for their line, so the last few milliseconds of lines are lost if
  * the process is killed.
+ *
+ * Memory ordering: the counters are atomic and guard no other memory, since lines travel as
+ * messages. A thread adds its bytes before it sends them, so the count is never negative. Each
+ * thread can exceed the limit by the one batch that it has not added yet.
  */
 import type { Clock, Timer } from "../../host/clock.ts";
 import { createOmitFilter, formatAuditPrefix, formatAuditLine, type AuditEvent } from "./audit-line.ts";

@@ -8,6 +8,10 @@
  *
  * Each thread counts its watches in its own row. A thread that replaces a dead one clears the row,
  * so the dead thread's watches do not count forever.
+ *
+ * Memory ordering: every access is atomic, but a check and its charge are separate. Threads that
+ * pass the check together overdraw, which delays later operations. While one thread clears the slot
+ * of a new limit, another may still see the old limit's debt, or lose a charge.
  */
 import type { UsageLimit } from "../../core/kv/auth/usage-limits.ts";
 import { USAGE_LIMITS_MAX } from "../../core/limits.ts";

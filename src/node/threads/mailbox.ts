@@ -5,6 +5,10 @@
  * the payload in shared memory and posts only MAILBOX_FILLED, which stays in order with all other
  * messages. A mailbox holds one payload, and ordinary messages are used until the receiver has
  * copied it out.
+ *
+ * Memory ordering: the atomic flag transfers ownership of everything else. The sender writes only
+ * after it has loaded 0, and then stores 1 and posts. The receiver reads only after that message,
+ * which synchronizes the two threads, and stores 0 last.
  */
 import type { FromNode, ToNode } from "../../protocol/messages.ts";
 import type { Call } from "../../protocol/call-table.ts";

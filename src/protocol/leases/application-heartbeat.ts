@@ -1,6 +1,8 @@
 /**
  * The time at which the application's thread last ran, in memory shared with the node's thread. The
  * node checks it before renewing leases, so that a hung application does not keep them forever.
+ *
+ * Memory ordering: the timestamp is a single 64-bit atomic, and guards no other memory.
  */
 
 export class AppHeartbeat {

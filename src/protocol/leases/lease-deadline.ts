@@ -6,6 +6,10 @@
  * The deadline is the send time of the last acknowledged renewal, plus the TTL, minus a margin for
  * clock drift. Time that the holder's machine has since spent suspended is subtracted too, because
  * the monotonic clock stopped while the lease kept running.
+ *
+ * Memory ordering: both words are atomic. The offset is stored before the deadline and loaded after
+ * it, so it is at least as recent. A newer offset comes from an acknowledged renewal, which covers
+ * the older deadline. The deadline advances by compare-and-swap, so markLost() wins any race.
  */
 import { SUSPENSION_MS } from "../../core/limits.ts";
 import type { Clock } from "../../host/clock.ts";

@@ -5,6 +5,9 @@
  *
  * A successor counts until its departure is acknowledged. Once the owner has resigned, none is
  * acknowledged anymore, so a successor that the owner relied on takes over before it closes.
+ *
+ * Memory ordering: the count and the resignation share one atomic word, so both threads agree on
+ * which came first.
  */
 const RESIGNED: number = 1 << 30;
 

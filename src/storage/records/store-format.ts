@@ -128,6 +128,9 @@ export function readPut(record: Uint8Array): { readonly key: Uint8Array; readonl
  * adds. The store also fills in the checksums of the puts, to move that work to its own thread, so
  * the parts are in shared memory. All parts reuse one buffer, because many short-lived buffers of
  * this size would cause GC pressure.
+ *
+ * Memory ordering: the disk thread owns a part from the request until the reply, both of which are
+ * messages. The caller must await the write before it starts another record.
  */
 export class PartWriter {
   #bytes: Uint8Array = new Uint8Array(0);

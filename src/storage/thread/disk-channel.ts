@@ -14,6 +14,10 @@
  *   2. The sender increments the counter, then checks the flag.
  *
  * Atomics are sequentially consistent, so at least one side sees the other's write.
+ *
+ * Memory ordering: slots and records use plain accesses. The sender writes them before it stores the
+ * request counter, and the receiver reads them only after it has loaded that. The receiver clears a
+ * slot before it stores CONSUMED, which the sender loads before it reuses the slot.
  */
 import type { DiskReply, DiskRequest } from "./disk-protocol.ts";
 import { DISK_CHANNEL_BUFFERS, DISK_CHANNEL_BUFFER_BYTES_MAX } from "../limits.ts";

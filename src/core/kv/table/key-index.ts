@@ -9,9 +9,11 @@
  * Segments are never merged: after mass deletion, the index still takes 14 bytes per key of its
  * peak size.
  *
- * Readers need no lock. A slot's hash is written before its reference, and a segment before the
- * directory entry that points to it. A replaced segment is reused only after the caller has
- * notified the readers (`retired`, reclaim()).
+ * Memory ordering (see also shared-control.ts): a slot's hash is written before its reference, a
+ * segment before the directory entry that points to it, and the directory's new half before its
+ * depth. The second of each pair is atomic. The depth only grows, and does so before any entry
+ * depends on the new bit, so an entry is valid if the depth is the same before and after its load.
+ * A replaced segment keeps its keys until the caller has notified the readers (`retired`, reclaim()).
  */
 import { assert } from "../../assert.ts";
 import type { SlabAllocator } from "./slab-allocator.ts";

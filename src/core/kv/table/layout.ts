@@ -24,7 +24,8 @@
  *     words 8, 9  lease, high and low, if the flag is set
  *     byte 32/40  the value
  *
- * A linked record is immutable except for word 0 and, in a tombstone, word 5.
+ * A linked key or record is immutable except for word 0, which is accessed atomically, and word 5
+ * of a tombstone, which readers do not use.
  */
 import { wordsToHex } from "../../bytes.ts";
 
@@ -90,13 +91,13 @@ export const SLOT_DELETED = 0xffffffff;
 /** Word offsets in the control block. Each part is on its own cache line. */
 export const CONTROL_RECLAMATIONS = 0;
 export const CONTROL_DEPTH = 16;
-export const CONTROL_SLOTS_SEQUENCE = 32;
 /**
- * Offset of the slots, which are two words each, low word first. Slot 0 holds the published
- * revision as an integer, and the others hold floating-point numbers.
+ * Offset of the slots, each a 64-bit floating-point number. The table's owner assigns all but the
+ * last, which holds the published revision.
  */
-export const CONTROL_SLOTS = 48;
+export const CONTROL_SLOTS = 32;
 export const SHARED_SLOTS = 16;
+export const PUBLISHED_SLOT: number = SHARED_SLOTS - 1;
 export const CONTROL_DIRECTORY = 128;
 export const CONTROL_EPOCHS: number = CONTROL_DIRECTORY + (1 << DIRECTORY_DEPTH_MAX);
 export const CONTROL_WORDS: number = CONTROL_EPOCHS + SLABS_MAX;

@@ -374,6 +374,11 @@ export class PackedTable implements Table {
     this.#slabs.words[ref >>> SLAB_UNITS_LOG2]![((ref & SLAB_UNITS_MASK) << 1) + word] = value;
   }
 
+  /** Changes a link that readers in other threads may be following. */
+  #storeLink(ref: number, word: number, target: RecordRef): void {
+    Atomics.store(this.#slabs.words[ref >>> SLAB_UNITS_LOG2]!, ((ref & SLAB_UNITS_MASK) << 1) + word, target);
+  }
+
   #isPut(ref: number): boolean {
     return this.#word(ref, RECORD_VALUE_BYTES) >>> CAUSE_SHIFT === 0;
   }
@@ -446,7 +451,7 @@ export class PackedTable implements Table {
       this.#liveKeys++;
       this.#tree.setLive(key, true);
     }
-    Atomics.store(this.#slabs.words[key >>> SLAB_UNITS_LOG2]!, ((key & SLAB_UNITS_MASK) << 1) + KEY_HEAD, record);
+    this.#storeLink(key, KEY_HEAD, record);
   }
 
   #logicalPutBytes(ref: RecordRef): number {
@@ -463,7 +468,7 @@ export class PackedTable implements Table {
     const previous = this.#word(event, RECORD_PREVIOUS);
     if (previous !== 0) {
       assert(this.#isPut(previous), "a tombstone must be compacted before the record that follows it");
-      this.#setWord(event, RECORD_PREVIOUS, 0);
+      this.#storeLink(event, RECORD_PREVIOUS, 0);
       this.#unlinkRecord(previous, this.#logicalPutBytes(previous));
     }
     if (this.#isPut(event)) return;
@@ -472,7 +477,7 @@ export class PackedTable implements Table {
     const keyBytes = this.#word(key, KEY_BYTES);
     this.#unlinkRecord(event, keyBytes + RECORD_OVERHEAD_BYTES);
     if (successor !== 0) {
-      this.#setWord(successor, RECORD_PREVIOUS, 0);
+      this.#storeLink(successor, RECORD_PREVIOUS, 0);
       return;
     }
     this.#index.remove(key, this.#word(key, KEY_HASH));

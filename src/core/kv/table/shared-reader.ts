@@ -4,7 +4,7 @@
  *
  * Memory can be reused while it is being read. The reader detects this afterward from the table's
  * reclamation counter and retries. Until then it may be looking at garbage, so every loop here is
- * bounded and every offset is bounds-checked.
+ * bounded and every offset is bounds-checked. shared-control.ts explains the memory ordering.
  *
  * This class reads only one key at a time. Ranges, multiple keys at one revision, and past
  * revisions are read in the table's own thread.
@@ -17,8 +17,6 @@ import {
   CONTROL_EPOCHS,
   CONTROL_RECLAMATIONS,
   CONTROL_SLOTS,
-  CONTROL_SLOTS_SEQUENCE,
-  DIRECTORY_DEPTH_MAX,
   FLAG_LEASE,
   HASH_BITS,
   KEY_BYTES,
@@ -26,6 +24,7 @@ import {
   KEY_HEADER_BYTES,
   LEASE_BYTES,
   leaseAt,
+  PUBLISHED_SLOT,
   RECORD_CREATE_HIGH,
   RECORD_CREATE_LOW,
   RECORD_HEADER_BYTES,
@@ -38,6 +37,7 @@ import {
   SEGMENT_WORDS,
   SEGMENTS_LOG2,
   SEGMENTS_MASK,
+  SHARED_SLOTS,
   SLAB_UNITS_LOG2,
   SLAB_UNITS_MASK,
   SLOT_DELETED,
@@ -50,7 +50,6 @@ import {
 import {
   SHARED_READ_ATTEMPTS_MAX,
   SHARED_READ_UNPUBLISHED_MAX,
-  SHARED_SLOT_ATTEMPTS_MAX,
   SHARED_READ_POOLED_BYTES_MAX,
   SHARED_READ_POOL_BYTES,
 } from "../../limits.ts";
@@ -76,6 +75,7 @@ const RETRY = "retry";
 /** Reads one table from another thread. Each thread needs its own reader. */
 export class SharedTableReader {
   readonly #control: Uint32Array;
+  readonly #slots: BigUint64Array;
   readonly #seedLow: number;
   readonly #seedHigh: number;
   readonly #index: Uint32Array[] = [];
@@ -86,10 +86,11 @@ export class SharedTableReader {
   #pool: Uint32Array<ArrayBuffer> = new Uint32Array(SHARED_READ_POOL_BYTES / 4);
   #pooledWords = 0;
   readonly #float: Float64Array = new Float64Array(1);
-  readonly #halves: Uint32Array = new Uint32Array(this.#float.buffer);
+  readonly #bits: BigUint64Array = new BigUint64Array(this.#float.buffer);
 
   constructor(handle: SharedTableHandle) {
     this.#control = new Uint32Array(handle.control);
+    this.#slots = new BigUint64Array(handle.control, CONTROL_SLOTS * 4, SHARED_SLOTS);
     this.#seedLow = handle.hashSeedLow;
     this.#seedHigh = handle.hashSeedHigh;
     for (const growth of handle.buffers) this.add(growth);
@@ -119,55 +120,34 @@ export class SharedTableReader {
    * Returns the record for the key in the first `keyBytes` bytes of `key`, or undefined if the key
    * is absent or deleted.
    *
-   * Returns "retry" if the read must go to the table's own thread, either because the record is in
-   * a buffer that is not registered here yet or because memory was reclaimed during all eight
-   * attempts.
+   * Returns "retry" if the read must go to the table's own thread: the record is in a buffer that is
+   * not registered here yet, the index has just doubled, or memory was reclaimed during every attempt.
    */
   get(key: Uint8Array, keyBytes: number = key.length): SharedHit | undefined | "retry" {
     const hash = hashKey(key, 0, keyBytes, this.#seedLow, this.#seedHigh);
     for (let attempt = 0; attempt < SHARED_READ_ATTEMPTS_MAX; attempt++) {
       const reclamations = Atomics.load(this.#control, CONTROL_RECLAMATIONS);
       const result = this.#read(key, keyBytes, hash);
-      // Atomics.add with 0 counts as a write, so it cannot be reordered before the plain reads above. On arm64, an atomic load
-      // could be reordered.
+      // Unlike a load, an addition cannot be reordered before the plain loads above.
       if (Atomics.add(this.#control, CONTROL_RECLAMATIONS, 0) !== reclamations || result === AGAIN) continue;
       return result;
     }
     return RETRY;
   }
 
-  /**
-   * Returns the newest revision that get() can read, or NaN if the writer thread was preempted
-   * while updating it.
-   */
+  /** Returns the newest revision that get() can read. */
   published(): number {
-    if (!this.#readSlot(CONTROL_SLOTS)) return Number.NaN;
-    return this.#halves[1]! * 4294967296 + this.#halves[0]!;
+    return this.shared(PUBLISHED_SLOT);
   }
 
-  /**
-   * Returns the number that the table's owner set in this slot (initially 0), or NaN if the owner's
-   * thread was preempted while updating a slot.
-   */
+  /** Returns the number that the table's owner set in this slot, initially 0. */
   shared(slot: number): number {
-    return this.#readSlot(CONTROL_SLOTS + 2 + slot * 2) ? this.#float[0]! : Number.NaN;
-  }
-
-  #readSlot(at: number): boolean {
-    const control = this.#control;
-    for (let attempt = 0; attempt < SHARED_SLOT_ATTEMPTS_MAX; attempt++) {
-      const sequence = Atomics.load(control, CONTROL_SLOTS_SEQUENCE);
-      if ((sequence & 1) !== 0) continue;
-      this.#halves[0] = Atomics.load(control, at);
-      this.#halves[1] = Atomics.load(control, at + 1);
-      if (Atomics.load(control, CONTROL_SLOTS_SEQUENCE) === sequence) return true;
-    }
-    return false;
+    this.#bits[0] = Atomics.load(this.#slots, slot);
+    return this.#float[0]!;
   }
 
   #read(key: Uint8Array, keyBytes: number, hash: number): SharedHit | undefined | "retry" | "again" {
     const published = this.published();
-    if (Number.isNaN(published)) return RETRY;
     const keyRef = this.#find(key, keyBytes, hash);
     if (keyRef === 0) return undefined;
     if (keyRef === SLOT_DELETED) return RETRY;
@@ -184,9 +164,10 @@ export class SharedTableReader {
       if (!this.#isSlabCurrent(slab)) return RETRY;
       const words = this.#words[slab]!;
       const recordAt = (ref & SLAB_UNITS_MASK) << 1;
+      if (recordAt >= words.length) return AGAIN;
       const revision = combineWords(words[recordAt + RECORD_REVISION_LOW]!, words[recordAt + RECORD_REVISION_HIGH]!);
       if (revision <= published) return this.#copy(slab, recordAt, revision);
-      ref = words[recordAt + RECORD_PREVIOUS] ?? 0;
+      ref = Atomics.load(words, recordAt + RECORD_PREVIOUS);
     }
     return RETRY;
   }
@@ -196,8 +177,10 @@ export class SharedTableReader {
    * determine which.
    */
   #find(key: Uint8Array, keyBytes: number, hash: number): number {
-    const depth = Math.min(Atomics.load(this.#control, CONTROL_DEPTH), DIRECTORY_DEPTH_MAX);
+    const depth = Atomics.load(this.#control, CONTROL_DEPTH);
     const segment = Atomics.load(this.#control, CONTROL_DIRECTORY + (hash & ((1 << depth) - 1)));
+    // If the directory has doubled meanwhile, that entry may point to the wrong half of a split segment.
+    if (Atomics.load(this.#control, CONTROL_DEPTH) !== depth) return SLOT_DELETED;
     const words = this.#index[segment >>> SEGMENTS_LOG2];
     if (words === undefined) return SLOT_DELETED;
     const base = (segment & SEGMENTS_MASK) * SEGMENT_WORDS;

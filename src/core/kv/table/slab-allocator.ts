@@ -12,6 +12,9 @@
  *
  * The cost is fragmentation. If the workload shifts from many small values to many large ones, the
  * few remaining small values keep their slabs alive.
+ *
+ * Memory ordering (see also shared-control.ts): a slab's epoch is stored atomically before anything
+ * in its new buffer is linked, so a reader that follows such a link detects an outdated buffer.
  */
 import { assert } from "../../assert.ts";
 import {
