@@ -18,7 +18,7 @@ export async function openStore(directoryPrefix: string, keys: number): Promise<
   return engine;
 }
 
-async function timeMs(work: () => Promise<unknown>): Promise<number> {
+export async function timeMs(work: () => Promise<unknown>): Promise<number> {
   const startedAt = performance.now();
   await work();
   return performance.now() - startedAt;

@@ -36,6 +36,7 @@ import {
 import type { LoadResult } from "./load.ts";
 import { measureDashboard } from "./dashboard.ts";
 import { measureInspection } from "./inspection.ts";
+import { measureTombstones } from "./tombstones.ts";
 import { measureLocks } from "./locks.ts";
 import { measureBacklog, measureQueues } from "./queues.ts";
 import { measureLocksAgainstRedis } from "./redis-locks.ts";
@@ -510,6 +511,7 @@ const sections: Readonly<Record<string, () => Promise<void>>> = {
   view: () => measureViewReads(context),
   dashboard: () => measureDashboard(context),
   inspect: () => measureInspection(context),
+  tombstones: () => measureTombstones(context),
   connect: () => measureConnect(context),
   sharing: () => measureSharing(context),
   auth: () => measureAuth(context),

@@ -57,7 +57,6 @@ export function readBackupAt(from: BackupLocation, options: BackupTarget & Backu
 function* liveKeys({ table }: KvMachine, interval: KeyInterval): Generator<UnpackedKv, void> {
   const cursor = table.cursor(interval, "ascending");
   for (let ref = cursor.next(); ref !== 0; ref = cursor.next()) {
-    if (table.version(ref) === 0) continue;
     const writer = new ByteWriter();
     writeKv(writer, table, ref, false);
     yield decodeKv(writer.written(), 0);

@@ -50,6 +50,9 @@ export const LEASE_SECRET_FEATURE_LEVEL = 2;
 /** The level at which sessions cache results of more than 4 KiB. */
 export const LARGE_RESULTS_FEATURE_LEVEL = 2;
 
+/** The level at which keys deleted before the revision of a range stop counting toward TXN_KEYS_MAX. */
+export const SKIPPED_TOMBSTONES_FEATURE_LEVEL = 2;
+
 /** Members that support this level respond to requests for diagnostics, whatever the cluster's level is. */
 export const DIAGNOSTICS_FEATURE_LEVEL = 2;
 

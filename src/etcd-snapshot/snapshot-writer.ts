@@ -151,7 +151,7 @@ function* collectRecords({ table, revision, compactRevision }: SnapshotView, cau
     revision > compactRevision && table.asOf(newest, compactRevision + 1) !== ref;
   // Finding a key's base walks its history, so long histories leave room for fewer keys in a slice.
   const stepKeys = Math.ceil((SNAPSHOT_PLAN_STEP_ENTRIES * (table.keys + 1)) / (baseMax + 1));
-  const cursor = table.cursor({ start: new Uint8Array(0), end: undefined }, "ascending");
+  const cursor = table.cursor({ start: new Uint8Array(0), end: undefined }, "ascending", compactRevision);
   for (let i = 0, newest = cursor.next(); newest !== 0 && baseMax > 0; i++, newest = cursor.next()) {
     const ref = table.asOf(newest, compactRevision);
     if (ref !== 0 && table.version(ref) > 0 && !(isPlaceholder(table, ref) && isSuperseded(newest, ref))) {

@@ -396,7 +396,7 @@ class Batch {
 
   beginBase(compactRevision: number): void {
     this.#compactRevision = compactRevision;
-    this.#cursor = this.#table.cursor({ start: new Uint8Array(0), end: undefined }, "ascending");
+    this.#cursor = this.#table.cursor({ start: new Uint8Array(0), end: undefined }, "ascending", compactRevision);
   }
 
   writeBase(): boolean {

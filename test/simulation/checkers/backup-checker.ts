@@ -102,7 +102,7 @@ export class BackupChecker {
       );
       const { table } = kv;
       const restored: string[] = [];
-      const cursor = table.cursor({ start: new Uint8Array(0), end: undefined }, "ascending");
+      const cursor = table.cursor({ start: new Uint8Array(0), end: undefined }, "ascending", 0);
       for (let ref = cursor.next(); ref !== 0; ref = cursor.next())
         if (table.version(ref) > 0)
           restored.push(

@@ -323,6 +323,7 @@ export class EntryApplier {
       revision: context.revision,
       readableFrom: context.readableFrom,
       writer: context.writer,
+      featureLevel: context.featureLevel,
       keptBytesMax: KEPT_BYTES_MAX - context.keptBytes,
       results: context.wantsResult ? results.beginTxn() : undefined,
       resultsEnd: results.bytesMax,

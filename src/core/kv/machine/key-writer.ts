@@ -173,7 +173,7 @@ export class KeyWriter {
   /** Starts a range deletion. Call deleteSome() while `isDeleting` is true. */
   beginDeletion(interval: KeyInterval, previous: PreviousSink | undefined): void {
     assert(this.#cursor === undefined, "one range is deleted at a time");
-    this.#cursor = this.#data.table.cursor(interval, "ascending", "live");
+    this.#cursor = this.#data.table.cursor(interval, "ascending");
     this.#previousSink = previous;
     this.deleted = 0;
   }

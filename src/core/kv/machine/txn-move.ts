@@ -26,7 +26,7 @@ export interface MovePlan {
 /** Returns the keys to move, or the reason for rejecting the transaction. */
 export function planMove(data: MvccStore, move: TxnMove, copiedBytesMax: number): MovePlan | RejectionCode {
   const { table } = data;
-  const cursor = table.cursor(move.source, "ascending", "live");
+  const cursor = table.cursor(move.source, "ascending");
   const keys: MovedKey[] = [];
   const suffixes = mayRepeat(move) ? new Set<string>() : undefined;
   let copiedBytes = 0;

@@ -34,7 +34,6 @@ export class TxnPlanner {
   readonly #table: Table;
   readonly #revision: number;
   readonly #storeBytes: number;
-  readonly #isExclusive: boolean;
   readonly #isNewest: (() => boolean) | undefined;
   /** Stack of undecided transactions. The last one is being evaluated. */
   readonly #undecided: PlannedTxn[];
@@ -62,7 +61,6 @@ export class TxnPlanner {
     this.#table = table;
     this.#revision = revision;
     this.#storeBytes = storeBytes;
-    this.#isExclusive = isNewest === undefined;
     this.#isNewest = isNewest;
     this.root = createPlan(txn);
     this.#undecided = [this.root];
@@ -118,7 +116,7 @@ export class TxnPlanner {
     if (isOneKey(compare.where)) return this.#holds(compare, this.#asOf(table.find(compare.where)));
     if (compare.target === "count") return this.#evaluateCount(compare, compare.where);
     if (this.#cursor === undefined) {
-      this.#cursor = table.cursor(compare.where, "ascending", this.#isExclusive ? "live" : "all");
+      this.#cursor = table.cursor(compare.where, "ascending", this.#revision);
       this.#hasMatchedKey = false;
     }
     const newest = this.#cursor.next();
@@ -137,7 +135,7 @@ export class TxnPlanner {
   #evaluateCount({ result, number }: TxnCompare, interval: KeyInterval): boolean | undefined {
     if (this.#cursor === undefined) {
       if (this.#isNewest?.() !== false) return matchesResult(result, this.#table.count(interval) - number);
-      this.#cursor = this.#table.cursor(interval, "ascending", "all");
+      this.#cursor = this.#table.cursor(interval, "ascending", this.#revision);
       this.#countedKeys = 0;
     }
     const newest = this.#cursor.next();

@@ -142,3 +142,38 @@ test("members compute the same weight whether or not they have freed compacted t
   assert.ok(machine.table.historyBytes < historyBytes);
   assert.deepEqual(weigh(), before);
 });
+
+test("reads spend no slices on keys deleted before their revision, and see those deleted since", () => {
+  const machine = create(5_000);
+  apply(machine, (batch) => batch.deleteRange(intervalOf("k", "k998")));
+  const first = machine.range(range({ order: "ascending" }));
+  const comparisons = (["version", "count"] as const).map((target) => {
+    const compare = { where: ALL, target, result: "greater", number: 0, value: bytesOf(""), lease: undefined } as const;
+    return machine.readTxn(packTxn({ compare: [compare], success: [], failure: [] }, 10_000).slice());
+  });
+  const hasher = machine.hash();
+  apply(machine, (batch) => batch.deleteRange(ALL));
+  const count = machine.range(range({ countOnly: true, revision: machine.revision - 1 }));
+  for (const read of [first, count, hasher, ...comparisons])
+    assert.ok(typeof read === "object" && "step" in read && read.step(10));
+  assert.deepEqual(
+    [first.result(), count.result()].map((result) => "count" in result && [result.returned, result.count]),
+    [
+      [1, 2],
+      [0, 2],
+    ],
+  );
+});
+
+test("earlier tombstones count toward the weight of a range only at feature level 1", () => {
+  const machine = create(100);
+  apply(machine, (batch) => batch.deleteRange(ALL));
+  const { data } = machine as unknown as { readonly data: MvccStore };
+  const weights = [1, 2].map((level) => {
+    const weight = new TxnScanCost(data, machine.revision, level);
+    weight.add(range({ sortBy: "value" }));
+    weight.step(1_000);
+    return weight.keys;
+  });
+  assert.deepEqual(weights, [100, 0]);
+});

@@ -47,6 +47,8 @@ export interface TxnContext {
   readonly readableFrom: number;
   /** Performs the writes. Undefined for a read-only transaction. */
   readonly writer: KeyWriter | undefined;
+  /** The level of the log entry. Undefined for a read-only transaction. */
+  readonly featureLevel?: number;
   /** Limit on the total size of the values that the puts keep. */
   readonly keptBytesMax: number;
   /**
@@ -358,7 +360,7 @@ export class TxnExecutor implements PreviousSink {
     if (revision > context.revision) this.#revisionError ??= { code: "future", max: context.revision };
     else if (revision < context.readableFrom) this.#revisionError ??= { code: "compacted", max: context.readableFrom };
     else if (this.#blocksLog) {
-      this.#scanCost ??= new TxnScanCost(context.data, context.revision);
+      this.#scanCost ??= new TxnScanCost(context.data, context.revision, context.featureLevel);
       this.#scanCost.add(request);
     }
   }
@@ -479,7 +481,7 @@ export class TxnExecutor implements PreviousSink {
     const view = { table, revision, newest, pin: context.pins.acquire(revision) };
     const responseBytesMax = Math.max(0, context.resultsEnd - results.length);
     const inlineBytesMax = context.inlineEnd === undefined ? undefined : context.inlineEnd - results.length;
-    this.#rangeReader = new RangeReader(view, table, request, { responseBytesMax, inlineBytesMax, isExclusive: this.#blocksLog });
+    this.#rangeReader = new RangeReader(view, table, request, { responseBytesMax, inlineBytesMax });
   }
 
   #readRange(reader: RangeReader, budget: number): number {

@@ -27,7 +27,7 @@ export class KvHasher {
     this.#table = view.table;
     this.revision = view.revision;
     this.#pin = view.pin;
-    this.#cursor = view.table.cursor({ start: new Uint8Array(0), end: undefined }, "ascending");
+    this.#cursor = view.table.cursor({ start: new Uint8Array(0), end: undefined }, "ascending", view.revision);
   }
 
   /** Hashes up to `recordsMax` keys or half a megabyte. Returns true when the hash is complete. */

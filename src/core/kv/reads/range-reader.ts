@@ -30,8 +30,6 @@ export interface RangeReaderOptions {
   readonly responseBytesMax?: number | undefined;
   /** For the result of a write: long values that would extend past this many bytes are omitted. */
   readonly inlineBytesMax?: number | undefined;
-  /** Whether nothing will be written until the read finishes, which lets it skip tombstones faster. */
-  readonly isExclusive?: boolean | undefined;
   /** Whether the caller has pinned the revision, which keeps it readable even after compaction. */
   readonly pinned?: boolean | undefined;
 }
@@ -80,8 +78,7 @@ export class RangeReader {
     this.#isPage = options.bytesMax !== undefined;
     this.#table = table;
     this.#revision = view.revision;
-    const cursorMode = options.isExclusive === true && "newest" in view && view.newest ? "live" : "all";
-    this.#cursor = table.cursor(request.interval, request.sortBy === "key" ? request.order : "ascending", cursorMode);
+    this.#cursor = table.cursor(request.interval, request.sortBy === "key" ? request.order : "ascending", view.revision);
     this.#hasFilters = isFiltered(request);
     if ("rejected" in view) {
       this.#rejection = view;

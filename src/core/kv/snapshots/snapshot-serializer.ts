@@ -54,7 +54,7 @@ export class SnapshotSerializer {
     this.#isHashed = isHashed;
     this.#source = source;
     this.#authTexts = authRecordTexts(source);
-    this.#cursor = source.table.cursor({ start: new Uint8Array(0), end: undefined }, "ascending");
+    this.#cursor = source.table.cursor({ start: new Uint8Array(0), end: undefined }, "ascending", source.compactRevision);
     this.#event = source.table.seekEvent(source.compactRevision + 1);
   }
 

@@ -152,7 +152,7 @@ function restoreCopy(machine: KvMachine): KvMachine {
 /** Counts by scanning every key. `authStore` is the auth store that determines a user's keys. */
 function recount({ table }: KvMachine, { authStore }: KvMachine, { of }: UsageLimit): { keys: number; bytes: number } {
   const usage = { keys: 0, bytes: 0 };
-  const cursor = table.cursor({ start: new Uint8Array(0), end: undefined }, "ascending", "live");
+  const cursor = table.cursor({ start: new Uint8Array(0), end: undefined }, "ascending");
   for (let ref = cursor.next(); ref !== 0; ref = cursor.next()) {
     const keyBytes = table.key(ref);
     const isCounted =

@@ -50,7 +50,7 @@ export class SpanIterator {
 
   /** Returns the next record, or 0 at the end of a span. */
   next(): RecordRef {
-    this.#cursor ??= this.#table.cursor(spanToInterval(this.#spans.pop()!), "ascending", "live");
+    this.#cursor ??= this.#table.cursor(spanToInterval(this.#spans.pop()!), "ascending");
     const ref = this.#cursor.next();
     if (ref === 0) this.#cursor = undefined;
     return ref;

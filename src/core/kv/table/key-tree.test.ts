@@ -15,6 +15,7 @@ class NumberTree {
   readonly order: KeyTree = new KeyTree(this.slabs);
   readonly refs: Map<number, number> = new Map();
   readonly #prefix: string;
+  #revision = 0;
 
   constructor(prefix: string) {
     this.#prefix = prefix;
@@ -35,20 +36,19 @@ class NumberTree {
 
   remove(number: number): void {
     const ref = this.refs.get(number)!;
-    this.order.setLive(ref, false);
+    this.order.markDeleted(ref, ++this.#revision);
     this.order.remove(ref);
     this.slabs.release(ref);
     this.refs.delete(number);
   }
 
   /**
-   * Validates the whole tree and returns its keys. All leaves must be at the same depth and linked
-   * in order, and the lowest keys and counts must be exact.
+   * Validates the whole tree and returns its keys. All leaves must be at the same depth,
+   * and the lowest keys and counts must be exact.
    */
   check(): number[] {
     const { order } = this;
     const numbers: number[] = [];
-    let previousLeaf = NONE;
     const parseKey = (ref: number): number => {
       const from = (ref & SLAB_UNITS_MASK) * 8 + KEY_HEADER_BYTES;
       return Number(
@@ -62,11 +62,6 @@ class NumberTree {
       const size = nodes.size(node);
       assert.ok(size > 0 && size <= NODE_SLOTS);
       let live = 0;
-      if (level < 0) {
-        assert.equal(nodes.previous(node), previousLeaf);
-        if (previousLeaf !== NONE) assert.equal(nodes.next(previousLeaf), node);
-        previousLeaf = node;
-      }
       for (let slot = 0; slot < size; slot++) {
         if (level < 0) {
           numbers.push(parseKey(nodes.key(node, slot)));
@@ -75,6 +70,8 @@ class NumberTree {
           const subtree = walk(nodes.child(node, slot), level - 1);
           assert.equal(nodes.key(node, slot), subtree.first, "the lowest key below a child");
           assert.equal(nodes.count(node, slot), subtree.live, "the live keys below a child");
+          const lastDeletion = (level === 0 ? order.leaves : order.inner).lastDeletion(nodes.child(node, slot));
+          assert.ok(nodes.lastDeletion(node) >= lastDeletion, "the last deletion below a child");
           live += subtree.live;
         }
       }
@@ -82,7 +79,6 @@ class NumberTree {
     };
     if (order.root !== NONE) {
       assert.equal(walk(order.root, order.height - 1).live, order.total);
-      assert.equal(order.leaves.next(previousLeaf), NONE);
     }
     for (let i = 1; i < numbers.length; i++) assert.ok(numbers[i - 1]! < numbers[i]!, "keys ascend");
     return numbers;
@@ -138,9 +134,11 @@ describe("the key tree", () => {
     for (let i = 20_000; i > 0; i--) descending.insert(i);
     assert.equal(ascending.check().length, 20_000);
     assert.equal(descending.check().length, 20_000);
-    const countLeaves = (order: KeyTree): number => {
+    const countLeaves = (order: KeyTree, node = order.root, height = order.height): number => {
+      if (height === 0) return 1;
       let count = 0;
-      for (let leaf = order.outermostLeaf("first"); leaf !== NONE; leaf = order.leaves.next(leaf)) count++;
+      for (let slot = 0; slot < order.inner.size(node); slot++)
+        count += countLeaves(order, order.inner.child(node, slot), height - 1);
       return count;
     };
     assert.equal(countLeaves(ascending.order), Math.ceil(20_000 / NODE_SLOTS));

@@ -6,6 +6,9 @@
  * keys until they are compacted. A slot references the key rather than its newest record, so
  * overwriting a key does not touch the tree. Only the writer thread uses it.
  *
+ * Every node records the revision of the last deletion beneath it. A subtree that has no live key,
+ * and no deletion after some revision, had no live key at that revision either, so cursors skip it.
+ *
  * Empty nodes are removed. A node that is less than a quarter full is merged with a neighbor if the
  * result is at most three-quarters full.
  */
@@ -20,6 +23,12 @@ const MERGED_SLOTS_MAX = (NODE_SLOTS * 3) / 4;
 const HEIGHT_MAX = 27;
 /** The longest common prefix that a node can record. */
 const COMMON_PREFIX_BYTES_MAX = 65_535;
+
+/** A position in the tree: the node and the slot at each depth, from the root to a leaf. */
+export interface TreePosition {
+  readonly nodes: number[];
+  readonly slots: number[];
+}
 
 /** The ordered index of one table. */
 export class KeyTree {
@@ -87,7 +96,7 @@ export class KeyTree {
       node = this.inner.child(node, slot);
     }
 
-    let right = this.#insertIntoLeaf(node, ref);
+    let right = this.#insertIntoLeaf(node, ref, isLast);
     for (let level = 0; level < this.height; level++) {
       const parent = this.#path[level]!;
       const slot = this.#pathSlots[level]!;
@@ -132,8 +141,19 @@ export class KeyTree {
     }
   }
 
-  /** Marks a key in the tree as live or deleted. Does not invalidate cursors. */
-  setLive(ref: number, live: boolean): void {
+  /** Marks a deleted key as live. Does not invalidate cursors. */
+  markLive(ref: number): void {
+    this.#setLive(ref, true);
+  }
+
+  /** Marks a live key as deleted at `revision`, which must not decrease. Does not invalidate cursors. */
+  markDeleted(ref: number, revision: number): void {
+    this.leaves.setLastDeletion(this.#setLive(ref, false), revision);
+    for (let level = 0; level < this.height; level++) this.inner.setLastDeletion(this.#path[level]!, revision);
+  }
+
+  /** Returns the key's leaf. */
+  #setLive(ref: number, live: boolean): number {
     this.#seekRef(ref);
     const leaf = this.#descend();
     const slot = this.#lowerBound(this.leaves, leaf, false);
@@ -145,6 +165,7 @@ export class KeyTree {
       const pathSlot = this.#pathSlots[level]!;
       this.inner.setCount(parent, pathSlot, this.inner.count(parent, pathSlot) + (live ? 1 : -1));
     }
+    return leaf;
   }
 
   /** Returns the number of live keys less than this key. */
@@ -162,31 +183,25 @@ export class KeyTree {
     return rank + this.leaves.sum(node, this.#lowerBound(this.leaves, node, false));
   }
 
-  /** Returns the leaf where the key is or would be, or NONE if there are no keys. */
-  findLeaf(key: Uint8Array, length: number): number {
-    if (this.root === NONE) return NONE;
-    this.#seek(key, 0, length);
-    return this.#descend();
-  }
-
   /**
-   * Returns how many keys in the leaf are less than this key or, with `orEqual`, less than or equal
-   * to it.
+   * Returns the position after all keys that are less than the first `length` bytes of `key` or,
+   * with `orEqual`, less than or equal to them. An undefined key is greater than all others. The
+   * slot in the leaf may equal its size. The tree must not be empty.
    */
-  slotsBelow(leaf: number, key: Uint8Array, length: number, orEqual: boolean): number {
-    this.#seek(key, 0, length);
-    return this.#lowerBound(this.leaves, leaf, orEqual);
-  }
-
-  /** Returns the first or the last leaf, or NONE if there are no keys. */
-  outermostLeaf(end: "first" | "last"): number {
+  locate(key: Uint8Array | undefined, length: number, orEqual: boolean): TreePosition {
+    if (key !== undefined) this.#seek(key, 0, length);
+    const nodes: number[] = [];
+    const slots: number[] = [];
     let node = this.root;
-    if (node === NONE) return NONE;
-    for (let level = this.height - 1; level >= 0; level--) {
-      const slot = end === "first" ? 0 : this.inner.size(node) - 1;
+    for (let depth = 0; depth < this.height; depth++) {
+      const slot = Math.max(0, (key === undefined ? this.inner.size(node) : this.#lowerBound(this.inner, node, true)) - 1);
+      nodes.push(node);
+      slots.push(slot);
       node = this.inner.child(node, slot);
     }
-    return node;
+    nodes.push(node);
+    slots.push(key === undefined ? this.leaves.size(node) : this.#lowerBound(this.leaves, node, orEqual));
+    return { nodes, slots };
   }
 
   #seekRef(ref: number): void {
@@ -346,21 +361,16 @@ export class KeyTree {
   }
 
   /** Inserts a key into a leaf. Returns the new right sibling if the leaf split, otherwise NONE. */
-  #insertIntoLeaf(leaf: number, ref: number): number {
+  #insertIntoLeaf(leaf: number, ref: number, isLast: boolean): number {
     let slot = this.#lowerBound(this.leaves, leaf, false);
     let target = leaf;
     let right = NONE;
     if (this.leaves.size(leaf) === NODE_SLOTS) {
       right = this.leaves.allocate();
-      const next = this.leaves.next(leaf);
       // If the new key is the greatest in the tree, leave this leaf full and start a new one, so
       // that sequential inserts fill their leaves.
-      const splitAt = next === NONE && slot === NODE_SLOTS ? NODE_SLOTS : NODE_SLOTS / 2;
+      const splitAt = isLast && slot === NODE_SLOTS ? NODE_SLOTS : NODE_SLOTS / 2;
       this.leaves.move(leaf, splitAt, right);
-      this.leaves.setNext(leaf, right);
-      this.leaves.setPrevious(right, leaf);
-      this.leaves.setNext(right, next);
-      if (next !== NONE) this.leaves.setPrevious(next, right);
       if (slot > splitAt || splitAt === NODE_SLOTS) {
         target = right;
         slot -= splitAt;
@@ -406,6 +416,7 @@ export class KeyTree {
   #setChild(node: number, slot: number, childNodes: TreeNodes, child: number): void {
     this.inner.words(node)[this.inner.base(node) + CHILDREN + slot] = child;
     this.inner.setCount(node, slot, childNodes.total(child));
+    this.inner.setLastDeletion(node, Math.max(this.inner.lastDeletion(node), childNodes.lastDeletion(child)));
     this.#setKey(this.inner, node, slot, childNodes.key(child, 0));
   }
 
@@ -428,7 +439,6 @@ export class KeyTree {
   #rebalanceChild(node: number, slot: number, childNodes: TreeNodes, child: number): void {
     const size = childNodes.size(child);
     if (size === 0) {
-      if (childNodes === this.leaves) this.#unlinkLeaf(child);
       childNodes.free(child);
       this.inner.removeSlot(node, slot);
       return;
@@ -448,16 +458,8 @@ export class KeyTree {
     childNodes.move(right, 0, left);
     this.#recomputeShared(childNodes, left);
     this.inner.setCount(node, slot, this.inner.count(node, slot) + this.inner.count(node, slot + 1));
-    if (childNodes === this.leaves) this.#unlinkLeaf(right);
     childNodes.free(right);
     this.inner.removeSlot(node, slot + 1);
-  }
-
-  #unlinkLeaf(leaf: number): void {
-    const next = this.leaves.next(leaf);
-    const previous = this.leaves.previous(leaf);
-    if (previous !== NONE) this.leaves.setNext(previous, next);
-    if (next !== NONE) this.leaves.setPrevious(next, previous);
   }
 }
 

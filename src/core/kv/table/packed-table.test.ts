@@ -85,8 +85,8 @@ describe("mutants: the property rejects", () => {
   test("a table that forgets a deletion", () => {
     assertRejected(
       class extends SimpleTable {
-        override cursor(interval: KeyInterval, order: "ascending" | "descending") {
-          const cursor = super.cursor(interval, order);
+        override cursor(interval: KeyInterval, order: "ascending" | "descending", revision?: number) {
+          const cursor = super.cursor(interval, order, revision);
           return {
             next: (): RecordRef => {
               let ref = cursor.next();
@@ -103,7 +103,7 @@ describe("mutants: the property rejects", () => {
     assertRejected(
       class extends SimpleTable {
         override count(interval: KeyInterval): number {
-          const cursor = this.cursor(interval, "ascending");
+          const cursor = this.cursor(interval, "ascending", 0);
           let count = 0;
           while (cursor.next() !== 0) count++;
           return count;
@@ -158,7 +158,7 @@ describe("the packed table", () => {
       assert.equal(table.count({ start: Uint8Array.of(0x80), end: undefined }), countAbove(count));
       let seen = 0;
       let last = -1;
-      const cursor = table.cursor(ALL, "ascending");
+      const cursor = table.cursor(ALL, "ascending", 0);
       for (let ref = cursor.next(); ref !== 0; ref = cursor.next()) {
         const key = table.key(ref);
         const first = new DataView(key.buffer, key.byteOffset).getUint32(0);
@@ -175,7 +175,7 @@ describe("the packed table", () => {
       while (!table.compact(revision, 1000));
       assert.equal(table.dataBytes, 0);
       assert.equal(table.historyBytes, 0);
-      assert.equal(table.cursor(ALL, "descending").next(), 0);
+      assert.equal(table.cursor(ALL, "descending", 0).next(), 0);
     }
     // An eighth of the slabs, or eight of them, stay pooled. Each of the two size classes keeps one
     // open slab.

@@ -188,7 +188,7 @@ export class PackedTable implements Table {
     const ref = this.#allocateRecord(NO_VALUE, undefined, CAUSES.indexOf(record.cause) + 1, revision, 0, 0);
     this.#supersede(keyRef, previous, ref);
     this.#liveKeys--;
-    this.#tree.setLive(keyRef, false);
+    this.#tree.markDeleted(keyRef, revision);
     this.#dataBytes += key.length + RECORD_OVERHEAD_BYTES;
     this.#historyBytes += key.length + RECORD_OVERHEAD_BYTES + EVENT_BYTES;
     this.#events.push(ref);
@@ -283,8 +283,8 @@ export class PackedTable implements Table {
     return current;
   }
 
-  cursor(interval: KeyInterval, order: "ascending" | "descending", mode: "all" | "live" = "all"): TableCursor {
-    return new PackedCursor(this.#tree, this.#slabs, interval, { ascending: order === "ascending", liveOnly: mode === "live" });
+  cursor(interval: KeyInterval, order: "ascending" | "descending", revision: number = Number.POSITIVE_INFINITY): TableCursor {
+    return new PackedCursor({ table: this, tree: this.#tree, slabs: this.#slabs }, interval, order, revision);
   }
 
   count(interval: KeyInterval): number {
@@ -449,7 +449,7 @@ export class PackedTable implements Table {
     } else {
       this.#setWord(previous, DELETION_NEXT, record);
       this.#liveKeys++;
-      this.#tree.setLive(key, true);
+      this.#tree.markLive(key);
     }
     this.#storeLink(key, KEY_HEAD, record);
   }

@@ -84,11 +84,10 @@ export interface Table {
   asOf(ref: RecordRef, revision: number): RecordRef;
 
   /**
-   * Opens a cursor over an interval. With `mode` set to "all" (the default), it includes deleted
-   * keys whose tombstones are still in history. With "live", it returns only keys that are live
-   * when the cursor reaches them.
+   * Opens a cursor over the keys of an interval that are live when it reaches them. With `revision`,
+   * it also returns the keys deleted after that revision, and thus every key that was live at it.
    */
-  cursor(interval: KeyInterval, order: "ascending" | "descending", mode?: "all" | "live"): TableCursor;
+  cursor(interval: KeyInterval, order: "ascending" | "descending", revision?: number): TableCursor;
   /** Counts the live keys in the interval, in logarithmic time. */
   count(interval: KeyInterval): number;
 

@@ -10,14 +10,16 @@
  *
  *   word 0  slots in use
  *   word 1  length of the keys' common prefix (may be an underestimate)
- *   word 2  next leaf, or next free node
- *   word 3  previous leaf
+ *   word 2  revision of the last deletion in the subtree (may be an overestimate), low 32 bits;
+ *           in a free node, the next one
+ *   word 3  that revision's high bits
  *   then columns of NODE_SLOTS words each:
  *     HIGH and LOW  eight bytes of the key, zero-padded
  *     KEYS          the key's reference
  *     COUNTS        leaf: 1 for a live key, else 0; inner node: live keys under the child
  *     CHILDREN      inner node: the child
  */
+import { combineWords } from "./layout.ts";
 
 export const NODE_SLOTS = 64;
 /** The null node. */
@@ -25,8 +27,9 @@ export const NONE = 0xffffffff;
 
 const SIZE = 0;
 const SHARED = 1;
-const NEXT = 2;
-const PREVIOUS = 3;
+const DELETION_LOW = 2;
+const DELETION_HIGH = 3;
+const NEXT_FREE = DELETION_LOW;
 const HEADER_WORDS = 4;
 /** The offset of each column from the node's first word. */
 export const HIGH: number = HEADER_WORDS;
@@ -45,7 +48,7 @@ export class TreeNodes {
   readonly #nodeWords: number;
   readonly #chunks: Uint32Array[] = [];
   #nodes = 0;
-  /** The head of the free list, which is linked through NEXT. */
+  /** The head of the free list, which is linked through NEXT_FREE. */
   #free = NONE;
 
   constructor(kind: "leaf" | "inner") {
@@ -82,20 +85,17 @@ export class TreeNodes {
     this.words(node)[this.base(node) + SHARED] = bytes;
   }
 
-  next(node: number): number {
-    return this.words(node)[this.base(node) + NEXT]!;
+  lastDeletion(node: number): number {
+    const words = this.words(node);
+    const base = this.base(node);
+    return combineWords(words[base + DELETION_LOW]!, words[base + DELETION_HIGH]!);
   }
 
-  setNext(node: number, next: number): void {
-    this.words(node)[this.base(node) + NEXT] = next;
-  }
-
-  previous(node: number): number {
-    return this.words(node)[this.base(node) + PREVIOUS]!;
-  }
-
-  setPrevious(node: number, previous: number): void {
-    this.words(node)[this.base(node) + PREVIOUS] = previous;
+  setLastDeletion(node: number, revision: number): void {
+    const words = this.words(node);
+    const base = this.base(node);
+    words[base + DELETION_LOW] = revision;
+    words[base + DELETION_HIGH] = Math.floor(revision / 4294967296);
   }
 
   key(node: number, slot: number): number {
@@ -114,24 +114,23 @@ export class TreeNodes {
     this.words(node)[this.base(node) + COUNTS + slot] = count;
   }
 
-  /** Allocates an empty node with no neighbors. */
+  /** Allocates an empty node. */
   allocate(): number {
     let node = this.#free;
     if (node !== NONE) {
-      this.#free = this.next(node);
+      this.#free = this.words(node)[this.base(node) + NEXT_FREE]!;
     } else {
       node = this.#nodes++;
       if ((node & CHUNK_MASK) === 0) this.#chunks.push(new Uint32Array(CHUNK_NODES * this.#nodeWords));
     }
     this.setSize(node, 0);
     this.setShared(node, 0);
-    this.setNext(node, NONE);
-    this.setPrevious(node, NONE);
+    this.setLastDeletion(node, 0);
     return node;
   }
 
   free(node: number): void {
-    this.setNext(node, this.#free);
+    this.words(node)[this.base(node) + NEXT_FREE] = this.#free;
     this.#free = node;
   }
 
@@ -187,5 +186,6 @@ export class TreeNodes {
     }
     this.setSize(from, slot);
     this.setSize(to, size + slots);
+    this.setLastDeletion(to, Math.max(this.lastDeletion(from), this.lastDeletion(to)));
   }
 }

@@ -169,12 +169,13 @@ export class SimpleTable implements Table {
     return at;
   }
 
-  cursor(interval: KeyInterval, order: "ascending" | "descending", filter: "all" | "live" = "all"): TableCursor {
+  cursor(interval: KeyInterval, order: "ascending" | "descending", revision: number = Number.POSITIVE_INFINITY): TableCursor {
     let last: Uint8Array | undefined;
     return {
       next: (): RecordRef => {
         const remaining = this.sorted.filter((key) => {
-          if (!contains(interval, key) || (filter === "live" && this.liveRecord(key) === undefined)) return false;
+          if (!contains(interval, key) || (this.liveRecord(key) === undefined && this.revision(this.find(key)) <= revision))
+            return false;
           if (last === undefined) return true;
           return order === "ascending" ? compareKeys(key, last) > 0 : compareKeys(key, last) < 0;
         });

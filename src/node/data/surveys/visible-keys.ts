@@ -78,7 +78,7 @@ export class KeyWalk {
       if (span === undefined) return 0;
       const clipped = clipSpan(span, [this.#position, this.#end]);
       if (clipped[0] >= clipped[1]) return 0;
-      this.#cursor = table.cursor(spanToInterval(clipped), "ascending");
+      this.#cursor = table.cursor(spanToInterval(clipped), "ascending", revision);
       this.#position = clipped[1];
     }
     const newest = this.#cursor.next();

@@ -19,7 +19,12 @@ type Step =
     }
   | { readonly kind: "delete"; readonly key: number; readonly cause: DeletionCause; readonly sameRevision: boolean }
   | { readonly kind: "compact"; readonly back: number; readonly recordsMax: number }
-  | { readonly kind: "cursor"; readonly interval: readonly [number, number]; readonly ascending: boolean; readonly live: boolean }
+  | {
+      readonly kind: "cursor";
+      readonly interval: readonly [number, number];
+      readonly ascending: boolean;
+      readonly back: number | undefined;
+    }
   | { readonly kind: "next"; readonly cursor: number; readonly times: number }
   | { readonly kind: "count"; readonly interval: readonly [number, number] }
   | { readonly kind: "seek"; readonly back: number };
@@ -63,7 +68,12 @@ export function checkTableConformance(options: TableConformanceOptions): void {
     { weight: 3, arbitrary: fc.record({ kind: fc.constant("compact" as const), back, recordsMax: fc.nat(20) }) },
     {
       weight: 1,
-      arbitrary: fc.record({ kind: fc.constant("cursor" as const), interval, ascending: fc.boolean(), live: fc.boolean() }),
+      arbitrary: fc.record({
+        kind: fc.constant("cursor" as const),
+        interval,
+        ascending: fc.boolean(),
+        back: fc.option(back, { nil: undefined }),
+      }),
     },
     {
       weight: 3,
@@ -120,7 +130,11 @@ function run(options: TableConformanceOptions, base: readonly number[], steps: r
       case "cursor": {
         const interval = toInterval(options, step.interval);
         const [left, right] = tables.map((table) =>
-          table.cursor(interval, step.ascending ? "ascending" : "descending", step.live ? "live" : "all"),
+          table.cursor(
+            interval,
+            step.ascending ? "ascending" : "descending",
+            step.back === undefined ? undefined : revision - step.back,
+          ),
         );
         cursors.unshift([() => left!.next(), () => right!.next()]);
         if (cursors.length > 8) cursors.pop();
@@ -176,8 +190,8 @@ function assertSameContents(options: TableConformanceOptions, tested: Table, mod
     assertSameRecord(tested, tested.event(position), model, model.event(position));
   for (const order of ["ascending", "descending"] as const) {
     const allKeys: KeyInterval = { start: new Uint8Array(0), end: undefined };
-    const left = tested.cursor(allKeys, order);
-    const right = model.cursor(allKeys, order);
+    const left = tested.cursor(allKeys, order, 0);
+    const right = model.cursor(allKeys, order, 0);
     for (;;) {
       const ref = left.next();
       assertSameRecord(tested, ref, model, right.next());
