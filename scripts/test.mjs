@@ -1,4 +1,4 @@
-// Runs the compiled tests of one or more tiers, each file in its own process. The last line on
+// Runs the compiled tests of one or more tiers, in separate processes. The last line on
 // standard output is "N passed, N failed".
 import { spawn, spawnSync } from "node:child_process";
 import { chmodSync, mkdtempSync, rmSync } from "node:fs";
@@ -8,7 +8,7 @@ import { createInterface } from "node:readline";
 import { parseArgs } from "node:util";
 import { onNpmExit, root } from "./prepare.mjs";
 import { MARKER } from "./test-reporter.mjs";
-import { TIERS, peerEnvironment, testFiles } from "./tiers.mjs";
+import { TIERS, groupByDirectory, peerEnvironment, testFiles } from "./tiers.mjs";
 
 const USAGE = `usage: npm test -- [WORD...] [OPTIONS]     likewise test:integration, test:simulation, test:interop and test:all
 
@@ -60,7 +60,7 @@ const cleanups = new Set();
 process.on("exit", () => cleanups.forEach((cleanup) => cleanup()));
 
 /**
- * Runs one file. Resolves to its counts and failures, with `isOutOfTime` set if the deadline stopped it.
+ * Runs one file or group. Resolves to its counts and failures, with `isOutOfTime` set if the deadline stopped it.
  * Each file gets its own process group and temporary directory, so that its leftovers cannot affect
  * other files. Concurrent files need different slots, which determine their ports.
  */
@@ -72,7 +72,9 @@ export async function runFile(file, { name, verbose, deadlineMs, environment, sl
   chmodSync(directory, 0o755);
   const pattern = name === undefined ? [] : [`--test-name-pattern=${name.replaceAll(/[$()*+./?[\\\]^{|}]/g, "\\$&")}`];
   const firstPort = 10_000 + slot * PORTS_PER_FILE;
-  const child = spawn(process.execPath, [`--test-reporter=${REPORTER}`, ...pattern, file.compiled], {
+  const program =
+    file.members === undefined ? [file.compiled] : ["scripts/test-group.mjs", ...file.members.map(({ source }) => source)];
+  const child = spawn(process.execPath, [`--test-reporter=${REPORTER}`, ...pattern, ...program], {
     cwd: root,
     detached: process.platform !== "win32",
     stdio: ["ignore", "pipe", "pipe"],
@@ -105,24 +107,24 @@ export async function runFile(file, { name, verbose, deadlineMs, environment, sl
   let silence;
   let isFinished = false;
   const capture = (text) => (output = (output + text).slice(-OUTPUT_CHARACTERS_MAX));
-  const fail = (what, error, topLevel) => {
+  const fail = (what, error, { topLevel, source = file.source } = {}) => {
     const only = topLevel === undefined ? "" : ` --name ${quote(topLevel)}`;
     result.failures.push({
-      what: `${file.source}: ${what}`,
+      what: `${source}: ${what}`,
       error,
-      rerun: `${TIERS[file.tier].command} -- ${file.source}${only}`,
+      rerun: `${TIERS[file.tier].command} -- ${source}${only}`,
     });
-    print(`\nFAILED ${file.source}: ${what}\n${error.trimEnd()}\n`);
+    print(`\nFAILED ${source}: ${what}\n${error.trimEnd()}\n`);
   };
   const onEvent = (event) => {
     observe?.(event);
     if (event.kind === "started") running = event.name;
     else if (event.kind === "finished") isFinished = true;
     else if (event.kind === "passed") result.passed += 1;
-    else if (event.kind === "failed") fail(event.name, event.error, event.topLevel);
+    else if (event.kind === "failed") fail(event.name, event.error, event);
     else if (event.kind === "skipped" && !event.reason.includes("does not match pattern")) result.skipped.push(event.reason);
-    if (verbose && event.kind === "passed") print(`ok ${file.source}: ${event.name} (${event.ms.toFixed(0)} ms)`);
-    if (verbose && event.kind === "note") print(`   ${file.source}: ${event.text}`);
+    if (verbose && event.kind === "passed") print(`ok ${event.source ?? file.source}: ${event.name} (${event.ms.toFixed(0)} ms)`);
+    if (verbose && event.kind === "note") print(`   ${event.source ?? file.source}: ${event.text}`);
     // node:test reports an uncaught exception after the end of a test only as a diagnostic.
     if (event.kind === "note") capture(`${event.text}\n`);
     clearTimeout(silence);
@@ -155,6 +157,7 @@ export async function runFile(file, { name, verbose, deadlineMs, environment, sl
   clearTimeout(timeout);
   if (result.failures.length > 0 && output !== "") print(`Output of ${file.source}:\n${output.trimEnd()}\n`);
   if (result.failures.length === 0 && !result.isOutOfTime && (status !== 0 || !isFinished)) {
+    result.hasCrashed = true;
     const how = status === 0 ? "without finishing its tests" : `with ${status}`;
     fail(`the process exited ${how}`, `The last test that started: ${running}\n${output}`);
   }
@@ -164,6 +167,8 @@ export async function runFile(file, { name, verbose, deadlineMs, environment, sl
   result.seconds = secondsSince(startedMs);
   return result;
 }
+
+const filesOf = (results) => results.flatMap(({ file }) => file.members ?? file);
 
 function countsOf(results) {
   const sum = (count) => results.reduce((total, result) => total + count(result), 0);
@@ -175,15 +180,23 @@ async function runTier(tier, files, options) {
   const startedMs = performance.now();
   const results = [];
   const status = () =>
-    `${tier}: ${results.length}/${files.length} files, ${countsOf(results)}, ${secondsSince(startedMs).toFixed(0)} s`;
+    `${tier}: ${new Set(filesOf(results)).size}/${files.length} files, ${countsOf(results)}, ${secondsSince(startedMs).toFixed(0)} s`;
   drawStatus = () => process.stdout.write(process.stdout.isTTY ? `\r\u001B[K${status()}` : `${status()}\n`);
   print(`Running ${files.length} ${tier} test ${files.length === 1 ? "file" : "files"} on Node.js ${process.versions.node}`);
   const ticker = setInterval(drawStatus, process.stdout.isTTY ? 250 : PROGRESS_LINE_MS);
   const drain = async (queue, slot = 0) => {
-    while (queue.length > 0 && performance.now() < options.deadlineMs)
-      results.push(await runFile(queue.shift(), { ...options, slot }));
+    while (queue.length > 0 && performance.now() < options.deadlineMs) {
+      const result = await runFile(queue.shift(), { ...options, slot });
+      results.push(result);
+      if (!result.hasCrashed || result.file.members === undefined) continue;
+      // The group has failed in any case. Its files run again alone, to show which one is at fault.
+      Object.assign(result, { passed: 0, skipped: [] });
+      queue.push(...result.file.members);
+    }
   };
-  const concurrent = files.filter(({ isSerial }) => !isSerial);
+  // A name selects top-level tests, which a group would nest.
+  const concurrent =
+    tier === "quick" && options.name === undefined ? groupByDirectory(files) : files.filter(({ isSerial }) => !isSerial);
   const inFlight = Math.min(FILES_IN_FLIGHT_MAX, Math.floor(availableParallelism() * TIERS[tier].filesPerCore));
   await Promise.all(Array.from({ length: inFlight }, (_, slot) => drain(concurrent, slot)));
   await drain(files.filter(({ isSerial }) => isSerial));
@@ -198,11 +211,10 @@ async function runTier(tier, files, options) {
     );
   for (const { file, skipped } of results)
     if (skipped.length > 0) print(`Skipped ${skipped.length} in ${file.source}: ${[...new Set(skipped)].join("; ")}`);
-  const unfinished = files.filter((file) => !finished.some((result) => result.file === file));
+  const unfinished = files.filter((file) => !filesOf(finished).includes(file));
+  const count = files.length - unfinished.length;
   if (unfinished.length > 0) print(`Out of time for:\n${unfinished.map(({ source }) => `  ${source}`).join("\n")}`);
-  print(
-    `Finished ${finished.length} ${tier} test ${finished.length === 1 ? "file" : "files"} in ${secondsSince(startedMs).toFixed(0)} s`,
-  );
+  print(`Finished ${count} ${tier} test ${count === 1 ? "file" : "files"} in ${secondsSince(startedMs).toFixed(0)} s`);
   return results;
 }
 

@@ -9,7 +9,7 @@ import { filesUnder, root } from "./prepare.mjs";
  * slower.
  */
 export const TIERS = {
-  quick: { command: "npm test", filesPerCore: 1.5, fileMinutesMax: 5 },
+  quick: { command: "npm test", filesPerCore: 1.5, fileMinutesMax: 10 },
   integration: { command: "npm run test:integration", filesPerCore: 2, fileMinutesMax: 15 },
   simulation: { command: "npm run test:simulation", filesPerCore: 1, fileMinutesMax: 60 },
   interop: { command: "npm run test:interop", filesPerCore: 1.5, fileMinutesMax: 20 },
@@ -30,6 +30,22 @@ export function testFiles(words) {
     .filter((source) => source.endsWith(".test.ts") && (words.length === 0 || words.some((word) => source.includes(word))))
     .toSorted((a, b) => rankOf(a) - rankOf(b) || (a < b ? -1 : 1))
     .map((source) => ({ source, compiled: path.join(root, "build", source.replace(/ts$/, "js")), ...classify(source) }));
+}
+
+/**
+ * Combines the files of each directory, such as src/node or src/core/raft, to run in one process.
+ * Loading and optimizing the engine takes longer than most quick files do. The largest groups come
+ * first, so that none is left to run alone at the end.
+ */
+export function groupByDirectory(files) {
+  const groups = new Map();
+  for (const file of files) {
+    const directory = /^(?:src\/core|\w+)\/(?:[^/]+\/)?/.exec(file.source)[0];
+    groups.set(directory, [...(groups.get(directory) ?? []), file]);
+  }
+  return [...groups]
+    .toSorted(([, a], [, b]) => b.length - a.length)
+    .map(([source, members]) => (members.length === 1 ? members[0] : { source, tier: members[0].tier, members }));
 }
 
 /**

@@ -30,7 +30,8 @@ test("nothing is collected if memory is plentiful", () => {
 
 test("a large heap is left to V8", () => {
   const collect = createBufferCollector(1 << 20)!;
-  const heap = Array.from({ length: 16 }, () => Array.from({ length: 1 << 20 }, () => 0));
+  const block = Array.from({ length: 1 << 20 }, () => 0);
+  const heap = Array.from({ length: 16 }, () => block.slice());
   const retained: Uint8Array[] = [];
   const profiler = new GCProfiler();
   profiler.start();

@@ -7,6 +7,7 @@
  *
  * The suite cannot show that data survives a crash. A store needs its own crash tests for that.
  */
+import { compareBytes } from "../core/bytes.ts";
 import { EngineError } from "../errors.ts";
 import { ENTRY_HEADER_BYTES, sealEntry, type Entry } from "../core/raft/entry.ts";
 import type { LogStore } from "./storage.ts";
@@ -214,7 +215,7 @@ const CASES: readonly { readonly name: string; check(store: LogStore): Promise<v
 /** Creates an entry whose bytes are unique within the suite. */
 function createEntry(index: number, term: number, payloadBytes: number): Entry {
   const record = new Uint8Array(ENTRY_HEADER_BYTES + payloadBytes);
-  for (let i = ENTRY_HEADER_BYTES; i < record.byteLength; i++) record[i] = (index * 31 + term * 7 + i) & 0xff;
+  for (let i = ENTRY_HEADER_BYTES; i < record.length; i++) record[i] = (index * 31 + term * 7 + i) & 0xff;
   return sealEntry(record, {
     index,
     term,
@@ -247,7 +248,7 @@ function assertEntriesEqual(actual: readonly Entry[], expected: readonly Entry[]
       actualEntry.clockMs === expectedEntry.clockMs;
     const hasSameBytes =
       actualEntry.record.byteLength === expectedEntry.record.byteLength &&
-      actualEntry.record.every((byte, position) => byte === expectedEntry.record[position]);
+      compareBytes(actualEntry.record, expectedEntry.record) === 0;
     if (!hasSameFields || !hasSameBytes)
       throw new Error(`entry ${expectedEntry.index} of term ${expectedEntry.term} was read back with different contents`);
   });

@@ -77,6 +77,26 @@ test("a skipped test fails unless it states its reason", options, async (context
   assert.match(output, /without a reason[^]*Skipped 1 in src\/a\.test\.ts: no printer\n[^]*\n1 passed, 2 failed\n$/);
 });
 
+test("the quick files of a directory share a process, and each failure names its own file", options, async (context) => {
+  const cwd = createProject({
+    "x/a": 'test("sets", () => void (globalThis.mark = 1));',
+    "x/b": 'await new Promise(setImmediate); test("sees", () => void mark); test("fails", () => { throw new Error("no"); });',
+    "x/empty": "",
+    "x/unloadable": 'throw new Error("cannot load");',
+    "y/a": 'test("is isolated", () => { if (globalThis.mark) throw new Error("shared"); });',
+    "y/late": 'test("t", () => void setTimeout(() => { throw new Error("too late"); }, 100));',
+  });
+  const { output } = await shell(context, cwd, "node run.mjs quick");
+  assert.deepEqual([...output.matchAll(/Run: npm test -- src\/(.*)/g)].map(([, rest]) => rest!).toSorted(), [
+    "x/b.test.ts --name 'fails'",
+    "x/empty.test.ts",
+    "x/unloadable.test.ts",
+    "y/",
+    "y/late.test.ts",
+  ]);
+  assert.match(output, /\n4 passed, 5 failed\n$/);
+});
+
 test("--seconds lists the unfinished files, and Ctrl-C leaves no process behind", options, async (context) => {
   const cwd = createProject({
     hangs: `import { writeFileSync } from "node:fs"; writeFileSync("pid", String(process.pid));

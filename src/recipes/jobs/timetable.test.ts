@@ -79,7 +79,9 @@ test("the last occurrence in an interval matches the one found by iterating", ()
   }
 });
 
-test("occurrences depend on neither the machine's time zone nor when a replica starts", () => {
+test("occurrences depend on neither the machine's time zone nor when a replica starts", (context) => {
+  const original = process.env["TZ"];
+  context.after(() => (original === undefined ? delete process.env["TZ"] : (process.env["TZ"] = original)));
   process.env["TZ"] = "America/New_York";
   assert.equal(nextThree({ cron: "0 30 2 * * *" }, "2025-03-08T00:00Z"), "08T02:30 09T02:30 10T02:30");
   assert.equal(nextThree({ cron: "@daily", timeZone: "UTC" }, "2025-03-08T00:00Z"), "09T00:00 10T00:00 11T00:00");

@@ -45,7 +45,7 @@ export function meta(lastIncludedIndex = 0, lastIncludedTerm = 0): SnapshotMeta 
 
 export function entry(index: number, term: number, payloadBytes = 40, salt = 0): Entry {
   const record = new Uint8Array(ENTRY_HEADER_BYTES + payloadBytes);
-  for (let offset = ENTRY_HEADER_BYTES; offset < record.byteLength; offset++)
+  for (let offset = ENTRY_HEADER_BYTES; offset < record.length; offset++)
     record[offset] = (index * 31 + term * 7 + offset + salt) & 0xff;
   return sealEntry(record, {
     index,

@@ -147,11 +147,10 @@ void test("reflection serves the same definitions as the .proto files", () => {
     { includeDirs: [PROTO_DIRECTORY], keepCase: true },
   );
   const parsed = new Map<string, unknown>();
-  for (const { fileDescriptorProtos } of Object.values(definitions)) {
-    for (const bytes of fileDescriptorProtos ?? []) {
-      const file = decodeProto("google.protobuf.FileDescriptorProto", bytes);
-      parsed.set(file.package, comparable(file));
-    }
+  // Every definition refers to the same few buffers.
+  for (const bytes of new Set(Object.values(definitions).flatMap(({ fileDescriptorProtos }) => fileDescriptorProtos ?? []))) {
+    const file = decodeProto("google.protobuf.FileDescriptorProto", bytes);
+    parsed.set(file.package, comparable(file));
   }
   for (const file of PROTO_FILES) {
     const ours = comparable(decodeProto("google.protobuf.FileDescriptorProto", fileDescriptor(file)));

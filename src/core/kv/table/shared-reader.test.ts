@@ -4,6 +4,7 @@ import { once } from "node:events";
 import { MessageChannel, Worker } from "node:worker_threads";
 import * as fc from "fast-check";
 import { SharedTableReader, type SharedTableGrowth } from "./shared-reader.ts";
+import { SEGMENT_WORDS } from "./layout.ts";
 import { createTable, type PackedTable } from "./packed-table.ts";
 import { HISTORY_KEYS, historyKey, isDeletion, valueBytesOf } from "../test/shared-history.ts";
 import type { ReaderInput, ReaderReport } from "../test/shared-history-reader.ts";
@@ -132,7 +133,7 @@ describe("a reader of a shared table", () => {
         const handle = table.share();
         const reader = new SharedTableReader(handle);
         const index = new Uint32Array(handle.buffers.find((buffer) => buffer.kind === "index")!.buffer!);
-        const used = [...index.keys()].filter((at) => index[at] !== 0);
+        const used = [...index.subarray(0, SEGMENT_WORDS).keys()].filter((at) => index[at] !== 0);
         for (const [position, word] of garbage) {
           // Each buffer except the index is filled from its start.
           const { kind, buffer } = handle.buffers[position % handle.buffers.length]!;

@@ -56,7 +56,9 @@ export class SimpleTable implements Table {
   }
 
   get keys(): number {
-    return this.count({ start: new Uint8Array(0), end: undefined });
+    let keys = 0;
+    for (const chain of this.chains.values()) if (chain.at(-1)!.cause === undefined) keys++;
+    return keys;
   }
 
   get dataBytes(): number {
@@ -72,8 +74,8 @@ export class SimpleTable implements Table {
 
   get historyBytes(): number {
     let bytes = this.eventLog.length * EVENT_BYTES;
-    for (const record of this.records.values()) {
-      if (record.cause !== undefined || this.find(record.key) !== record.ref) bytes += sizeOf(record);
+    for (const chain of this.chains.values()) {
+      for (const record of chain) if (record.cause !== undefined || record !== chain.at(-1)) bytes += sizeOf(record);
     }
     return bytes;
   }
@@ -173,13 +175,12 @@ export class SimpleTable implements Table {
     let last: Uint8Array | undefined;
     return {
       next: (): RecordRef => {
-        const remaining = this.sorted.filter((key) => {
-          if (!contains(interval, key) || (this.liveRecord(key) === undefined && this.revision(this.find(key)) <= revision))
-            return false;
-          if (last === undefined) return true;
-          return order === "ascending" ? compareKeys(key, last) > 0 : compareKeys(key, last) < 0;
-        });
-        const key = order === "ascending" ? remaining[0] : remaining.at(-1);
+        const direction = order === "ascending" ? 1 : -1;
+        const isRemaining = (key: Uint8Array): boolean =>
+          (last === undefined || direction * compareKeys(key, last) > 0) &&
+          contains(interval, key) &&
+          (this.liveRecord(key) !== undefined || this.revision(this.find(key)) > revision);
+        const key = order === "ascending" ? this.sorted.find(isRemaining) : this.sorted.findLast(isRemaining);
         if (key === undefined) return 0;
         last = key;
         return this.find(key);
@@ -254,8 +255,7 @@ export class SimpleTable implements Table {
     const chain = this.chains.get(text(key));
     if (chain === undefined) {
       this.chains.set(text(key), [added]);
-      this.sorted.push(key);
-      this.sorted.sort(compareKeys);
+      this.sorted.splice(this.sorted.findLastIndex((other) => compareKeys(other, key) < 0) + 1, 0, key);
     } else {
       chain.push(added);
     }
@@ -279,7 +279,8 @@ function sizeOf(record: SimpleRecord): number {
 }
 
 function text(key: Uint8Array): string {
-  return String.fromCharCode(...key);
+  // Several times faster than spreading a typed array.
+  return Reflect.apply(String.fromCharCode, undefined, key) as string;
 }
 
 function contains(interval: KeyInterval, key: Uint8Array): boolean {
