@@ -1,5 +1,17 @@
-// Runs several test files in one process, in order, each as a suite named after its source.
-import { describe } from "node:test";
+// Runs several test files in one process, each as a suite named after its source. A file is loaded
+// only when the previous one has finished, because some start a cluster at their top level.
+import { after, describe } from "node:test";
 
-for (const source of process.argv.slice(2))
-  void describe(source, () => import(new URL(`../build/${source.replace(/ts$/, "js")}`, import.meta.url).href));
+for (const source of process.argv.slice(2)) {
+  await new Promise((resolve) => {
+    void describe(source, async () => {
+      after(() => resolve());
+      try {
+        await import(new URL(`../build/${source.replace(/ts$/, "js")}`, import.meta.url).href);
+      } catch (error) {
+        resolve();
+        throw error;
+      }
+    });
+  });
+}

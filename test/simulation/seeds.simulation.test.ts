@@ -3,7 +3,7 @@ import { test } from "node:test";
 import { simulate } from "./simulation.ts";
 
 /** `npm run sim -- --seeds N` runs more. */
-const SEEDS = 12;
+const SEEDS = 13;
 
 for (let seed = 1; seed <= SEEDS; seed++) {
   test(`seed ${seed} upholds every invariant, recovers, and has linearizable histories`, async () => {

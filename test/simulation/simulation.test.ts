@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { simulate } from "./simulation.ts";
 
-for (const seed of [6, 7, 13]) {
+for (const seed of [6, 7]) {
   test(`seed ${seed} upholds every invariant, recovers, and has linearizable histories`, async () => {
     await simulate({ seed });
   });

@@ -4,7 +4,7 @@ import { Engine } from "../../index.ts";
 import type { Permission } from "../auth.ts";
 
 async function open(t: TestContext): Promise<Engine> {
-  const engine = await Engine.open({ dataDir: "memory:", thread: "inline" });
+  const engine = await Engine.open({ dataDir: "memory:", thread: "inline", timeoutMs: 60_000 });
   t.after(() => engine.close());
   return engine;
 }

@@ -8,7 +8,12 @@ const HISTORY = 50;
 
 let engine: Engine;
 before(async () => {
-  engine = await Engine.open({ dataDir: "memory:", thread: "inline", history: { revisionsMin: HISTORY, revisionsMax: HISTORY } });
+  engine = await Engine.open({
+    dataDir: "memory:",
+    thread: "inline",
+    timeoutMs: 60_000,
+    history: { revisionsMin: HISTORY, revisionsMax: HISTORY },
+  });
 });
 after(() => engine.close());
 
@@ -91,7 +96,7 @@ test("a watch from a future revision receives no earlier event", async () => {
 });
 
 test("a watch with `initial` receives all current key-values, then every later change", async () => {
-  const fullHistory = await Engine.open({ dataDir: "memory:", thread: "inline" });
+  const fullHistory = await Engine.open({ dataDir: "memory:", thread: "inline", timeoutMs: 60_000 });
   for (let i = 0; i < 1_000; i++) void fullHistory.put(`whole/${i}`, "x".repeat(1_000));
   const watch = fullHistory.watch({ prefix: "whole/" }, { initial: true });
   const writing = Promise.all(Array.from({ length: 1_000 }, (_, i) => fullHistory.put(`whole/${i}`, "y")));

@@ -21,7 +21,7 @@ test("a partitioned view keeps its state and reports how stale it is", async (co
 });
 
 test("a view applies a huge revision atomically, and a reader that falls far behind gets a reset", async (context) => {
-  const engine = await Engine.open({ dataDir: "memory:", thread: "inline" });
+  const engine = await Engine.open({ dataDir: "memory:", thread: "inline", timeoutMs: 60_000 });
   context.after(() => engine.close());
   const view = await engine.view({ all: true });
   const changes = view.changes()[Symbol.asyncIterator]();

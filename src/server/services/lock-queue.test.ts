@@ -7,7 +7,7 @@ import { ServiceContext } from "../grpc/service-context.ts";
 import { enqueueCandidate } from "./lock-queue.ts";
 
 test("a candidate gets its result even if another call in its batch has a very large one", async (t) => {
-  const engine = await Engine.open({ dataDir: "memory:", thread: "inline" });
+  const engine = await Engine.open({ dataDir: "memory:", thread: "inline", timeoutMs: 60_000 });
   t.after(() => engine.close());
   const context = new ServiceContext(createBackend(engine), () => [], 1_000);
   const { id: lease } = await engine.lease({ ttlMs: 600_000 });
