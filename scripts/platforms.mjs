@@ -19,7 +19,14 @@ const USAGE = `usage: npm run test:platforms -- [PLATFORM...] [--quick] [WORD...
 `;
 
 /** Selects the tests that depend on the operating system, the C library or the CPU. */
-const PLATFORM_TESTS = ["test/docs/walkthrough", "test/integration/smoke", "src/host/", "src/cli/child-command"];
+const PLATFORM_TESTS = [
+  "test/docs/walkthrough",
+  "test/integration/smoke",
+  "src/host/",
+  "src/storage/data-directory-lock",
+  "test/integration/shar",
+  "src/cli/child-command",
+];
 
 /** Mirrors the working tree with CRLF line endings. Unchanged files are left alone, to keep builds incremental. */
 function checkOutWithCrlf() {

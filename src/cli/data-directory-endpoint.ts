@@ -2,8 +2,10 @@
  * Implements --data-dir for the commands that contact a server. The CLI attaches to the application's
  * node and serves it to itself on a private socket, so every command works as it does over the network.
  */
+import { randomUUID } from "node:crypto";
 import { rmSync } from "node:fs";
 import path from "node:path";
+import { privatePipePath } from "../host/node-private-pipe.ts";
 import { createSocketDirectory } from "../host/node-socket-directory.ts";
 import { serve } from "../server/serve.ts";
 import { openGuestEngine } from "../sharing/open-guest.ts";
@@ -27,8 +29,8 @@ export async function withDataDirectoryEndpoint<T>(
     );
   let directory: string | undefined;
   try {
-    directory = createSocketDirectory("cli.sock");
-    const endpoint = `unix:${path.join(directory, "cli.sock")}`;
+    if (process.platform !== "win32") directory = createSocketDirectory("cli.sock");
+    const endpoint = `unix:${directory === undefined ? privatePipePath(randomUUID()) : path.join(directory, "cli.sock")}`;
     const server = await serve(engine, { listen: endpoint, http: false, serverThreads: 1 });
     try {
       return await run(line.with("endpoints", endpoint));

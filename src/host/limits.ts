@@ -113,3 +113,13 @@ export const EVENT_LOOP_PROBE_BUSY_MS = 50;
 export const EVENT_LOOP_PROBE_IDLE_MS = 500;
 /** Utilization above which a thread counts as busy. The timer alone stays well below it. */
 export const EVENT_LOOP_BUSY_FRACTION = 0.02;
+
+// Private pipes
+
+/** How long either end of a pipe waits for the other to authenticate. That takes one and a half local round trips. */
+export const PIPE_HANDSHAKE_TIMEOUT_MS = 5_000;
+/** Maximum number of unauthenticated connections to a pipe. It lets all attached engines reconnect at once. */
+export const PIPE_HANDSHAKES_MAX = 512;
+/** Attempts to write the file that leads to a pipe, and the delay between them. They outlast a virus scan of that file. */
+export const PIPE_PUBLISH_ATTEMPTS_MAX = 100;
+export const PIPE_PUBLISH_RETRY_MS = 100;

@@ -302,7 +302,11 @@ export class Node {
       hasCaughtUp: () => reads.hasCaughtUp,
       iterationRecordsMax: options.iterationRecordsMax,
       onTerm: (term) => proposals.onTermApplied(term),
-      callOf: (header) => proposals.findCall(header),
+      callOf: (header) => {
+        const call = proposals.findCall(header);
+        if (call !== undefined) this.#components.status.recordCaughtUpRevision();
+        return call;
+      },
       getDelivery: (header) => proposals.getDelivery(header),
       onResults: (header, results) => {
         if (proposals.hasHeldBack) this.#wake();

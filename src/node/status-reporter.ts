@@ -41,6 +41,7 @@ interface StatusSources {
 export class StatusReporter {
   readonly #context: NodeContext;
   readonly #sources: StatusSources;
+  #caughtUpRevision: number | undefined;
   #previous: StatusInputs = {
     phase: undefined,
     removed: false,
@@ -71,6 +72,11 @@ export class StatusReporter {
   constructor(context: NodeContext, sources: StatusSources) {
     this.#context = context;
     this.#sources = sources;
+  }
+
+  /** Only the first call counts. Call it before applying a local write, which follows all that was committed before the start. */
+  recordCaughtUpRevision(): number {
+    return (this.#caughtUpRevision ??= this.#context.state.revision);
   }
 
   /** Whether the cluster has removed this member, which is permanent. */
@@ -188,6 +194,7 @@ export class StatusReporter {
       leader,
       ready: hasCommittedInTerm && phase === "open",
       hasCaughtUp: servesReads,
+      caughtUpRevision: servesReads ? this.recordCaughtUpRevision() : undefined,
       members: this.#members,
       durable: !options.unsafeNoFsync && options.directory !== undefined,
       listening: transport?.listening,

@@ -331,6 +331,8 @@ export interface NodeStatus {
   readonly ready: boolean;
   /** Whether the state is at least as new as any that this member served before it started. */
   readonly hasCaughtUp?: boolean;
+  /** The revision at which it caught up, without the writes that it has accepted since it started. */
+  readonly caughtUpRevision?: number | undefined;
   /** Set once the log has the cluster's seal, which may not be committed yet. */
   readonly isSealed?: true;
   readonly members: MembersState;

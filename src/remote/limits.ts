@@ -145,6 +145,10 @@ export const DIAL_STAGGER_MS = 100;
 export const LOCAL_RECONNECT_MS_MIN = 5;
 /** Longest such interval, reached while no process can start the node. */
 export const LOCAL_RECONNECT_MS_MAX = 250;
+/** How often an attached engine checks that it has heard from the node, and pings it. */
+export const LOCAL_PING_MS = 1_000;
+/** After this many silent intervals, it stops being ready. The node's thread normally responds within milliseconds. */
+export const LOCAL_SILENT_INTERVALS_MAX = 3;
 
 // Connection liveness
 

@@ -7,6 +7,7 @@ import { createServer as createTlsServer, type Server as TlsServer, type TLSSock
 import { checkCertificateRules } from "../host/certificate-rules.ts";
 import { FairShare } from "../host/fair-share.ts";
 import { listenAt } from "../host/node-listener.ts";
+import { isPrivatePipe, PipeAuthenticator } from "../host/node-private-pipe.ts";
 import { LogRateLimiter } from "../host/log-rate-limiter.ts";
 import { sniffTls } from "../host/tls-sniffer.ts";
 import type { RpcServer } from "../rpc/index.ts";
@@ -37,6 +38,7 @@ export class Listeners {
   readonly #sniffingBudget: FairShare;
   readonly #log: Log;
   readonly #rejectionLogLimiter = new LogRateLimiter();
+  readonly #pipeAuthenticators: PipeAuthenticator[] = [];
   /** The current certificates and client requirements. */
   #tls: ListenerTls | undefined;
 
@@ -77,6 +79,11 @@ export class Listeners {
   }
 
   #create(address: ListenAddress): NetServer {
+    if (address.kind === "unix" && !address.isSecure && isPrivatePipe(address.path)) {
+      const authenticator = new PipeAuthenticator(address.path);
+      this.#pipeAuthenticators.push(authenticator);
+      return createServer((socket) => authenticator.accept(socket, () => this.#accept(socket)));
+    }
     const isMixed = this.#addresses.some((other) => sharePort(other, address));
     const listener = address.isSecure && !isMixed ? this.#createTls() : createServer({ noDelay: true });
     listener.maxConnections = this.#connectionsMax;
@@ -154,6 +161,7 @@ export class Listeners {
   /** Stops accepting and aborts pending handshakes. Established connections stay with the RPC server. */
   close(): void {
     for (const listener of this.#listeners) listener.close();
+    for (const authenticator of this.#pipeAuthenticators) authenticator.close();
     for (const socket of this.#sniffingSockets) socket.destroy();
     for (const handshakes of this.#handshakes) handshakes.destroyAll();
   }

@@ -21,6 +21,8 @@ export interface AttachOptions {
   readonly timeoutMs: number;
   /** Ends the wait for that response early. */
   readonly signal?: AbortSignal | undefined;
+  /** Called if the node belongs to another user. */
+  readonly onDenied?: () => void;
   /** Omitted by a guest, which never runs the node. */
   readonly successor?: OptionsOfProcess & Successor;
 }
@@ -34,6 +36,7 @@ export async function attachToOwner({
   settings,
   timeoutMs,
   signal,
+  onDenied,
   successor,
 }: AttachOptions): Promise<Engine | undefined> {
   if (signal?.aborted === true) return undefined;
@@ -42,7 +45,7 @@ export async function attachToOwner({
   const abort = (): void => controller.abort();
   const timer = clock.setTimer(timeoutMs, abort);
   signal?.addEventListener("abort", abort);
-  const opening = openProcessConnection({ directory, isSuccessor: successor !== undefined, signal: controller.signal });
+  const opening = openProcessConnection({ directory, isSuccessor: successor !== undefined, signal: controller.signal, onDenied });
   const connection = await opening.finally(() => {
     timer.cancel();
     signal?.removeEventListener("abort", abort);
@@ -59,10 +62,9 @@ export async function attachToOwner({
     controller.abort();
     throw error;
   }
-  // The port calls these only after the engine has made a call or has reconnected.
+  // The port calls this only after the engine has opened.
   const log = ({ level, message, fields }: LogRecord): void => internals.status.log(level, message, fields);
-  const onRestored = (): void => internals.watches.onRestored();
-  const port = new ProcessPort({ directory, clock, connection, controller, successor, log, onRestored });
+  const port = new ProcessPort({ directory, clock, connection, controller, successor, log });
   const engine = await openEmbeddedEngine(port, clock, {
     ...settings,
     ...owner.limits,

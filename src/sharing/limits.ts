@@ -9,6 +9,10 @@
 export const OWNER_WAIT_MS = 120_000;
 /** How often Engine.open checks whether that process is done. */
 export const OWNER_POLL_MS = 10;
+/** Consecutive denials after which the owner counts as another user's. A race to create the user's secret can cause a few. */
+export const OWNER_DENIALS_MAX = 20;
+/** Attempts at an election on Windows, which denies access to a directory or file while another process deletes or scans it. */
+export const ELECTION_ATTEMPTS_MAX = 100;
 /**
  * How long a new owner waits for the data directory's lock after a crash. The kernel closes the
  * sockets of a killed process one at a time.

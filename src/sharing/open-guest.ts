@@ -15,8 +15,9 @@ export async function openGuestEngine(dataDir: string, timeoutMs: number): Promi
   const { node, settings } = resolveOptions({ dataDir });
   if (node.directory === undefined) return undefined;
   const directory = join(node.directory, PROCESSES_DIRECTORY);
-  const engine = await attachToOwner({ directory, settings, timeoutMs });
-  if (engine !== undefined || !isOwnDirectory(directory)) return engine;
+  let isDenied = false;
+  const engine = await attachToOwner({ directory, settings, timeoutMs, onDenied: () => (isDenied = true) });
+  if (engine !== undefined || isDenied || !isOwnDirectory(directory)) return engine;
   const election = await tryBecomeOwner(directory);
   election?.release();
   if (election !== undefined) return undefined;

@@ -15,7 +15,7 @@ import type { StandbyThread } from "../host/node-standby-thread.ts";
 import { preloadNodeThread } from "../node/threads/thread-port.ts";
 import { NODE_SOCKET, PROCESSES_DIRECTORY } from "../protocol/processes/process-messages.ts";
 import type { DataDirectoryLock } from "../storage/data-directory-lock.ts";
-import { ENGINES_PER_PROCESS_MAX, OWNER_POLL_MS, OWNER_WAIT_MS } from "./limits.ts";
+import { ENGINES_PER_PROCESS_MAX, OWNER_DENIALS_MAX, OWNER_POLL_MS, OWNER_WAIT_MS } from "./limits.ts";
 import { acquireLocalEngines, replaceClose, type LocalEngine, type LocalEngines } from "./local-engines.ts";
 import { compareNodeOptions, describeNodeOptions, type NodeOptionValues } from "./node-options.ts";
 import { isOwnDirectory, openOwner, removeIfEmpty, tryBecomeOwner } from "./ownership.ts";
@@ -33,7 +33,7 @@ export async function openSharedEngine(options: EngineOptions): Promise<Engine> 
   // oxlint-disable-next-line node/no-process-env -- Next.js announces its build step only here
   if (options.buildStep ?? process.env["NEXT_PHASE"] === "phase-production-build") return await openForBuildStep(options);
   const { directory: dataDir, unsafeNoFsync } = resolved.node;
-  if (dataDir === undefined || options.exclusive === true || resolved.thread === "inline" || process.platform === "win32")
+  if (dataDir === undefined || options.exclusive === true || resolved.thread === "inline")
     return await openResolvedEngine(resolved);
   const described = describeNodeOptions(options);
   let realPath: string;
@@ -84,15 +84,24 @@ async function openOrAttach(
   const waitMs = resolved.discovery === undefined ? Math.max(OWNER_WAIT_MS, options.waitForDirMs ?? 0) : Number.POSITIVE_INFINITY;
   const deadline = clock.now() + waitMs;
   const { name } = options;
-  const takeOver = async (signal: AbortSignal, standby?: StandbyThread): Promise<Engine | undefined> => {
+  const takeOver = async (signal: AbortSignal, onElected: () => void, standby?: StandbyThread): Promise<Engine | undefined> => {
     const election = await tryBecomeOwner(directory);
+    if (election === undefined) return undefined;
+    try {
+      onElected();
+    } catch (error) {
+      election.release();
+      throw error;
+    }
     // The hidden engine serves no users and runs no recipes.
     const settings = { ...resolved.settings, audit: undefined, sharing: {} };
     // The caller's signal aborts only Engine.open.
     const discovery = resolved.discovery && { ...resolved.discovery, signal };
-    return election && (await openOwner(directory, election, { ...resolved, settings, discovery }, described, standby));
+    return await openOwner(directory, election, { ...resolved, settings, discovery }, described, standby);
   };
-  while (clock.now() < deadline) {
+  let denials = 0;
+  while (clock.now() < deadline && denials < OWNER_DENIALS_MAX) {
+    let isDenied = false;
     if (resolved.discovery?.signal?.aborted === true) throw abortedError(resolved.discovery.signal, false);
     // Root can reach the socket of another user, but could never take over.
     if (existsSync(join(directory, NODE_SOCKET)) && isOwnDirectory(directory)) {
@@ -103,10 +112,12 @@ async function openOrAttach(
         settings: resolved.settings,
         timeoutMs: deadline - clock.now(),
         signal: resolved.discovery?.signal,
+        onDenied: () => (isDenied = true),
         successor,
       });
       if (engine !== undefined) return engine;
     }
+    denials = isDenied ? denials + 1 : 0;
     let election: DataDirectoryLock | undefined;
     try {
       election = await tryBecomeOwner(directory);
@@ -117,10 +128,8 @@ async function openOrAttach(
     await new Promise<void>((resolve) => clock.setTimer(OWNER_POLL_MS, resolve));
   }
   const at = String(options.dataDir);
-  throw new EngineError("IN_USE", `${at} is in use by a process that has not responded for ${waitMs} ms`, {
-    what: "dataDir",
-    at,
-  });
+  const holder = denials > 0 ? "of another user, or with other privileges" : `that has not responded for ${waitMs} ms`;
+  throw new EngineError("IN_USE", `${at} is in use by a process ${holder}`, { what: "dataDir", at });
 }
 
 /** The node usually fails for the same cause, and reports it properly. If not, it should run. */

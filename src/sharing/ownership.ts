@@ -10,14 +10,17 @@ import { openResolvedEngine } from "../engine/open-engine.ts";
 import type { ResolvedOptions } from "../engine/options/engine-options.ts";
 import { EngineError } from "../errors.ts";
 import { createNodeClock } from "../host/node-clock.ts";
+import { retireDeadListener } from "../host/node-private-socket.ts";
 import { createNodeRandom } from "../host/node-random.ts";
 import type { StandbyThread } from "../host/node-standby-thread.ts";
+import { loadUserSecret } from "../host/node-user-secret.ts";
+import { randomId } from "../host/random.ts";
 import type { NodePort } from "../protocol/messages.ts";
 import { NODE_SOCKET } from "../protocol/processes/process-messages.ts";
 import { Succession } from "../protocol/processes/succession.ts";
 import { lockOnThisHost, type DataDirectoryLock } from "../storage/data-directory-lock.ts";
 import { VERSION } from "../version.ts";
-import { DEAD_OWNER_WAIT_MS } from "./limits.ts";
+import { DEAD_OWNER_WAIT_MS, ELECTION_ATTEMPTS_MAX, OWNER_POLL_MS } from "./limits.ts";
 import type { NodeOptionValues } from "./node-options.ts";
 import { LeaseReaper } from "./process-leases.ts";
 
@@ -26,6 +29,21 @@ import { LeaseReaper } from "./process-leases.ts";
  * Rejects if the directory is another user's, or cannot be created or locked.
  */
 export async function tryBecomeOwner(directory: string): Promise<DataDirectoryLock | undefined> {
+  if (process.platform !== "win32") return await runElection(directory);
+  for (let attempt = 1; ; attempt++) {
+    try {
+      // Without it, nobody could attach.
+      loadUserSecret();
+      return await runElection(directory);
+    } catch (error) {
+      const { code } = error as NodeJS.ErrnoException;
+      if ((code !== "EPERM" && code !== "EBUSY") || attempt === ELECTION_ATTEMPTS_MAX) throw error;
+    }
+    await new Promise((resolve) => setTimeout(resolve, OWNER_POLL_MS));
+  }
+}
+
+async function runElection(directory: string): Promise<DataDirectoryLock | undefined> {
   try {
     mkdirSync(directory, 0o700);
   } catch (error) {
@@ -36,7 +54,7 @@ export async function tryBecomeOwner(directory: string): Promise<DataDirectoryLo
     stats = lstatSync(directory);
     if (!isOwn(stats)) throw new Error(`${directory} belongs to another user`);
     // Kubernetes grants the group access to everything on a volume when it mounts it.
-    if ((stats.mode & 0o077) !== 0) chmodSync(directory, 0o700);
+    if (process.platform !== "win32" && (stats.mode & 0o077) !== 0) chmodSync(directory, 0o700);
     const lock = await lockOnThisHost(directory, createNodeRandom());
     let isReleased = false;
     return {
@@ -61,8 +79,9 @@ export function isOwnDirectory(directory: string): boolean {
   return isOwn(readStats(directory));
 }
 
+/** Windows reports no owner. The pipe authenticates the user instead. */
 function isOwn(stats: Stats | undefined): boolean {
-  return stats?.isDirectory() === true && stats.uid === process.geteuid?.();
+  return stats?.isDirectory() === true && (process.platform === "win32" || stats.uid === process.geteuid?.());
 }
 
 function readStats(path: string): Stats | undefined {
@@ -92,8 +111,9 @@ export async function openOwner(
   const { node, settings } = resolved;
   const { requestBytesMax, txnOpsMax, responseBytesMax, keepAliveTtlMsMin, dataBytesMax } = settings;
   const limits = { requestBytesMax, txnOpsMax, responseBytesMax, keepAliveTtlMsMin, dataBytesMax };
-  const description = { pid: process.pid, version: VERSION, options, limits };
+  const description = { pid: process.pid, nodeId: randomId(createNodeRandom()), version: VERSION, options, limits };
   const waitForDirMs = Math.max(node.waitForDirMs ?? 0, existsSync(`${directory}/${NODE_SOCKET}`) ? DEAD_OWNER_WAIT_MS : 0);
+  retireDeadListener(`${directory}/${NODE_SOCKET}`);
   const isProvisional = resolved.discovery !== undefined;
   let succession: Succession;
   let reaper: LeaseReaper | undefined;

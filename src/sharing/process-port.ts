@@ -3,6 +3,7 @@
  * watches across takeovers, also in the process that takes over, which runs the node in a second,
  * hidden engine and attaches to it like any other.
  */
+import { dirname } from "node:path";
 import type { LogRecord } from "../client/settings.ts";
 import type { CloseOptions, Engine } from "../engine/engine.ts";
 import { asEngineError, EngineError, fromWire, messageOf, toWire } from "../errors.ts";
@@ -19,11 +20,12 @@ import { createLocalRouter, reconnectToNode } from "../remote/local/local-router
 import type { ProcessConnection } from "../remote/local/process-connection.ts";
 import type { Router } from "../remote/routing/router.ts";
 import { hasThreadFile, leaseThreadFile } from "../thread-files.ts";
+import { AttachedData } from "./attached-data.ts";
 import { LEASE_THREAD_IDLE_MS, STANDBY_HEAD_START_MS, TAKEOVER_RETRY_MS } from "./limits.ts";
 
 export interface Successor {
-  /** Starts the node in this process, or resolves with undefined if another is doing so. */
-  takeOver(signal: AbortSignal, standby?: StandbyThread): Promise<Engine | undefined>;
+  /** Starts the node in this process, or resolves with undefined if another is doing so. `onElected` may throw to prevent it. */
+  takeOver(signal: AbortSignal, onElected: () => void, standby?: StandbyThread): Promise<Engine | undefined>;
   /** Loads the node's threads ahead of a takeover. */
   preload(): StandbyThread;
 }
@@ -37,14 +39,18 @@ export interface ProcessPortOptions {
   /** Omitted by a guest such as the CLI, which also advertises no client addresses. */
   readonly successor: Successor | undefined;
   log(record: LogRecord): void;
-  /** Called when the cluster's data does not continue what this engine has seen. */
-  onRestored(): void;
+}
+
+/** Another version has taken over, or the data has changed. Retrying would only turn that into timeouts. */
+function isPermanent(error: unknown): error is EngineError {
+  return EngineError.is(error, "INCOMPATIBLE") && ["process protocol", "attached data"].includes(error.details.what);
 }
 
 export class ProcessPort implements NodePort {
   /** Passed on to the node's engine, if that is in this process when this one closes. */
   closeOptions: CloseOptions | undefined;
   readonly #options: ProcessPortOptions;
+  readonly #data: AttachedData;
   readonly #router: Router;
   readonly #leaseRenewer: LeaseRenewer;
   /** The latest connection, which the router may not have yet. */
@@ -67,15 +73,13 @@ export class ProcessPort implements NodePort {
     const clock = withUnrefTimers(options.clock);
     this.#options = options;
     this.#connection = connection;
+    this.#data = new AttachedData(dirname(directory), connection);
+    options.controller.signal.addEventListener("abort", () => this.#data.close());
     this.#adopt(connection);
     this.#router = createLocalRouter({ clock, random: createNodeRandom() }, () => this.#connect(), {
       onResponse: (response) => this.#onResponse(response),
       onUnreachable: () => {},
-      onConnection: (_connection, isRestored) => {
-        if (!isRestored) return;
-        options.onRestored();
-        this.#leaseRenewer.loseAll();
-      },
+      onConnection: () => {},
     });
     this.#leaseRenewer = new LeaseRenewer({
       clock,
@@ -142,20 +146,26 @@ export class ProcessPort implements NodePort {
       clock: withUnrefTimers(clock),
       signal: controller.signal,
       isSuccessor: successor !== undefined,
+      check: () => this.#data.checkDirectory(),
       takeOver: successor && (() => (this.#takingOver = this.#takeOver(successor))),
       takeOverIntervalMs: this.#connection.standby === "other" ? STANDBY_HEAD_START_MS : 0,
     })
       .then((connection) => {
+        try {
+          this.#data.checkDirectory();
+          this.#data.checkNode(connection);
+        } catch (error) {
+          connection.close();
+          throw error;
+        }
         this.#adopt(connection);
         this.#options.log({ level: "info", message: "attached to the node", fields: { pid: connection.owner.pid } });
         this.#onStatus(connection.status);
         return connection;
       })
       .catch((error: unknown) => {
-        // Another version has taken over. Retrying would only turn that into timeouts.
-        if (EngineError.is(error, "INCOMPATIBLE") && error.details.what === "process protocol")
-          this.#onStatus({ ...this.#connection.status, state: { kind: "failed", error: toWire(error) }, ready: false });
-        throw error;
+        if (isPermanent(error)) this.#abandon(error);
+        throw asEngineError(error);
       })
       .finally(() => (this.#connecting = undefined)));
   }
@@ -167,7 +177,17 @@ export class ProcessPort implements NodePort {
       if (!connection.isEnded && connection.standby === "self") this.#standby = this.#options.successor?.preload();
     };
     connection.onStandby();
-    connection.onNotice = (notice) => (notice.kind === "status" ? this.#onStatus(notice.status) : this.#receive([notice]));
+    connection.onNotice = (notice) => {
+      if (notice.kind !== "status") return this.#receive([notice]);
+      try {
+        this.#data.checkNode(connection);
+      } catch (error) {
+        return this.#abandon(asEngineError(error));
+      }
+      this.#onStatus(notice.status);
+    };
+    const { clock, log } = this.#options;
+    connection.monitor(withUnrefTimers(clock), (message) => log({ level: "warn", message, fields: {} }));
     for (const call of [this.#authSubscription, this.#announcement]) if (call !== undefined) connection.send(call);
     void connection.ended.then(() => {
       const state = { kind: "starting", phase: "locking", progress: 0 } as const;
@@ -178,7 +198,7 @@ export class ProcessPort implements NodePort {
   async #takeOver(successor: Successor): Promise<boolean> {
     const { clock, controller, log } = this.#options;
     try {
-      const host = await successor.takeOver(controller.signal, this.#standby);
+      const host = await successor.takeOver(controller.signal, () => this.#data.checkFiles(), this.#standby);
       if (host === undefined) return false;
       // The thread of an earlier node has crashed.
       void this.#host?.close();
@@ -186,10 +206,20 @@ export class ProcessPort implements NodePort {
       return true;
     } catch (error) {
       if (controller.signal.aborted) return false;
+      if (isPermanent(error)) throw error;
       log({ level: "error", message: "failed to take over the node; retrying", fields: { reason: messageOf(error) } });
       await new Promise<void>((resolve) => withUnrefTimers(clock).setTimer(TAKEOVER_RETRY_MS, resolve));
       throw asEngineError(error);
     }
+  }
+
+  /** Fails this engine, and leaves the directory to others. */
+  #abandon(error: EngineError): void {
+    const state = { kind: "failed", error: toWire(error) } as const;
+    this.#onStatus({ ...this.#connection.status, state, role: "follower", leader: undefined, ready: false });
+    this.#options.controller.abort();
+    this.#standby?.close();
+    void this.#host?.close({ leave: false });
   }
 
   #onStatus(status: NodeStatus): void {
@@ -227,6 +257,7 @@ export class ProcessPort implements NodePort {
       // The failure of the takeover has been logged.
     }
     await this.#closeHostAfterTakeover();
+    this.#data.close();
     this.#receive([{ kind: "closed" }]);
   }
 

@@ -20,6 +20,7 @@ const newDirectory = (): string => mkdtempSync(path.join(root, "data-"));
 /** No test runs long enough for such a lease to expire. */
 const ttlMs = 3_600_000;
 const TIMEOUT = { timeout: 120_000 };
+const PAUSES = { ...TIMEOUT, skip: process.platform === "win32" && "Windows has no SIGSTOP" };
 
 async function open(t: TestContext, dataDir: string, options: Partial<EngineOptions> = {}): Promise<Engine> {
   const engine = await Engine.open({ dataDir, timeoutMs: 60_000, ...options });
@@ -103,7 +104,7 @@ test("the records of a dead process do not keep an unreferenced engine without a
   const program = path.join(newDirectory(), "app.mjs");
   writeFileSync(
     program,
-    `import { Engine } from ${JSON.stringify(repoPath("dist/index.js"))};
+    `import { Engine } from ${JSON.stringify(import.meta.resolve("d-engine"))};
     const engine = await Engine.open(${JSON.stringify(options)});
     if (process.argv[2] === "crash") process.kill(process.pid, "SIGKILL");
     engine.unref();`,
@@ -112,17 +113,39 @@ test("the records of a dead process do not keep an unreferenced engine without a
   assert.equal(await new CliProcess(t, [program], { command: [process.execPath] }).exited, 0);
 });
 
-test("a paused process keeps its locks although its connection has closed", TIMEOUT, async (t) => {
+test("a paused process keeps its locks although its connection has closed", PAUSES, async (t) => {
   const { engine, paused } = await disconnectPausedHolder(t, newDirectory());
   await paused.kill();
   await assertReleased(engine);
+});
+
+test("an attached engine is not ready while its owner is paused, and its calls fail fast", PAUSES, async (t) => {
+  const dataDir = newDirectory();
+  const owner = await startSharing(t, { dataDir });
+  const engine = await open(t, dataDir);
+  await engine.increment("count");
+  owner.signal("SIGSTOP");
+  const pending = engine.increment("count");
+  await until(() => !engine.health().ready);
+  assert.ok(engine.health().live && !engine.isLeader());
+  assert.match(engine.health().reasons.join(), new RegExp(`process ${owner.pid}, which runs the node, does not respond`));
+  await assert.rejects(engine.put("k", "", { timeoutMs: 50 }), { mayHaveApplied: false });
+  await assert.rejects(engine.get("k", { timeoutMs: 10 }), { code: "UNAVAILABLE" });
+  owner.signal("SIGCONT");
+  assert.equal(await pending, 2);
+  await until(() => engine.health().ready);
 });
 
 const IN_PID_NAMESPACE = ["unshare", "--pid", "--fork", "--kill-child", "--mount-proc"];
 
 test(
   "a process in another PID namespace can attach, and its locks keep their TTL",
-  { ...TIMEOUT, skip: spawnSync("env", [...IN_PID_NAMESPACE, "true"]).status !== 0 && "cannot create a PID namespace" },
+  {
+    ...TIMEOUT,
+    skip:
+      (process.platform !== "linux" || spawnSync("env", [...IN_PID_NAMESPACE, "true"]).status !== 0) &&
+      "cannot create a PID namespace",
+  },
   async (t) => {
     const dataDir = newDirectory();
     const engine = await open(t, dataDir);
@@ -151,7 +174,7 @@ test("the workers of node:cluster share the directory, and exit once they have c
     program,
     `import cluster from "node:cluster";
     import { once } from "node:events";
-    import { Engine } from ${JSON.stringify(repoPath("dist/index.js"))};
+    import { Engine } from ${JSON.stringify(import.meta.resolve("d-engine"))};
     const open = () => Engine.open({ dataDir: ${JSON.stringify(newDirectory())}, timeoutMs: 60_000 });
     if (cluster.isPrimary) {
       await Promise.all([1, 2, 3].map(() => once(cluster.fork(), "exit")));
@@ -175,7 +198,7 @@ test("under node --watch, a singleton starts without waiting for its predecessor
   const save = (edit: number): void =>
     writeFileSync(
       program,
-      `import { Engine } from ${JSON.stringify(repoPath("dist/index.js"))};
+      `import { Engine } from ${JSON.stringify(import.meta.resolve("d-engine"))};
       const engine = await Engine.open({ dataDir: ${dataDir} });
       engine.singleton("job", { ttlMs: ${ttlMs} }, () => new Promise(() => console.log("running edit ${edit}")));`,
     );
@@ -222,7 +245,18 @@ test("the CLI reaches a running application through --data-dir, and its locks ke
   assert.equal((await cli("snapshot", "save", path.join(newDirectory(), "snapshot.db"))).code, 0);
   assert.equal((await cli("get", "a", "--endpoints", "127.0.0.1:1")).code, 2);
 
-  const args = ["lock", "nightly", "--data-dir", dataDir, "--ttl", "3600", "--", "sh", "-c", "echo holding; exec sleep 600"];
+  const args = [
+    "lock",
+    "nightly",
+    "--data-dir",
+    dataDir,
+    "--ttl",
+    "3600",
+    "--",
+    process.execPath,
+    "-e",
+    "console.log('holding'); setTimeout(() => {}, 600_000)",
+  ];
   const holder = new CliProcess(t, args, { isGroupLeader: true, environment: { TMPDIR: root } });
   await holder.waitForOutput(/holding/);
   holder.child.kill("SIGKILL");

@@ -14,8 +14,9 @@ import fs, {
   writeFileSync,
 } from "node:fs";
 import { syncBuiltinESMExports } from "node:module";
-import { connect as connectSocket, createServer, type Socket } from "node:net";
+import type { Socket } from "node:net";
 import path from "node:path";
+import { PassThrough } from "node:stream";
 import { test, type TestContext } from "node:test";
 import { pathToFileURL } from "node:url";
 import { connect, Engine, type EngineOptions, type LogRecord } from "d-engine";
@@ -23,6 +24,7 @@ import { serve } from "d-engine/server";
 import { copyPackage, NEXT_VERSION, type BundleEdit } from "../support/edited-package.ts";
 import { run } from "../../src/cli/test/run-cli.ts";
 import { freeAddresses } from "../../src/host/node-free-ports.ts";
+import { connectPrivately, PrivateListener } from "../../src/host/node-private-socket.ts";
 import { until } from "../../src/host/test/until.ts";
 import { encodeProcessFrame, ProcessFrameReader } from "../../src/protocol/processes/process-frames.ts";
 import { ENGINES_PER_PROCESS_MAX } from "../../src/sharing/limits.ts";
@@ -32,6 +34,10 @@ const root = temporaryDirectory();
 const newDirectory = (): string => mkdtempSync(path.join(root, "data-"));
 const socketOf = (dataDir: string): string => path.join(dataDir, "processes/node.sock");
 const TIMEOUT = { timeout: 120_000 };
+const unlessWindows = (reason: string): typeof TIMEOUT & { skip: string | false } => ({
+  ...TIMEOUT,
+  skip: process.platform === "win32" && reason,
+});
 
 async function open(t: TestContext, dataDir: string, options: Partial<EngineOptions> = {}, copy = Engine): Promise<Engine> {
   const engine = await copy.open({ dataDir, timeoutMs: 60_000, closeTimeoutMs: 60_000, ...options });
@@ -47,19 +53,19 @@ async function importCopy(...edits: readonly BundleEdit[]): Promise<typeof Engin
 
 /** Puts a proxy in front of the node's socket, for the engines that attach from now on. */
 function interceptResponses(t: TestContext, dataDir: string): { isDropping: boolean } {
-  const [realSocket, proxySocket] = ["real.sock", "proxy.sock"].map((name) => path.join(newDirectory(), name)) as [
-    string,
-    string,
-  ];
+  const realSocket = `${socketOf(dataDir)}.real`;
   renameSync(socketOf(dataDir), realSocket);
   const control = { isDropping: false };
-  const proxy = createServer((client) => {
-    const node = client.on("error", () => {}).pipe(connectSocket(realSocket));
-    node.on("data", (bytes: Buffer) => control.isDropping || client.write(bytes));
+  const relay = (client: Socket): void => {
+    client.on("error", () => {});
+    const calls = client.pipe(new PassThrough());
+    const node = connectPrivately(realSocket, () =>
+      calls.pipe(node).on("data", (bytes: Buffer) => control.isDropping || client.write(bytes)),
+    );
     node.on("error", () => {}).on("close", () => client.destroy());
-  }).listen(proxySocket);
-  t.after(() => void proxy.close());
-  renameSync(proxySocket, socketOf(dataDir));
+  };
+  const proxy = new PrivateListener(socketOf(dataDir), relay, assert.ifError);
+  t.after(() => proxy.close());
   return control;
 }
 
@@ -188,10 +194,12 @@ test("only the owner's user can reach the socket, and an exclusive engine shares
   mkdirSync(path.join(dataDir, "processes"));
   chmodSync(path.join(dataDir, "processes"), 0o777);
   const owner = await open(t, dataDir);
-  assert.deepEqual(
-    [statSync(path.join(dataDir, "processes")).mode & 0o777, statSync(socketOf(dataDir)).mode & 0o777],
-    [0o700, 0o600],
-  );
+  // Windows has no modes. node-private-pipe.test.ts covers what protects the node there.
+  if (process.platform !== "win32")
+    assert.deepEqual(
+      [statSync(path.join(dataDir, "processes")).mode & 0o777, statSync(socketOf(dataDir)).mode & 0o777],
+      [0o700, 0o600],
+    );
   await assert.rejects(open(t, dataDir, { exclusive: true }), { code: "IN_USE" });
   await owner.close();
   await open(t, dataDir, { exclusive: true });
@@ -253,25 +261,33 @@ test("an attached engine stops with its node when the member is removed", TIMEOU
   await assert.rejects(engine.put("a", ""), { code: "UNAVAILABLE", details: { reason: "removed" } });
 });
 
-test("a takeover stays in its directory when a symbolic link to it is repointed", TIMEOUT, async (t) => {
-  const link = path.join(newDirectory(), "current");
-  symlinkSync(newDirectory(), link);
-  const [owner, engine] = [await open(t, path.join(link, "data")), await open(t, path.join(link, "data"))];
-  await engine.put("k", "v");
-  fs.unlinkSync(link);
-  symlinkSync(newDirectory(), link);
-  await owner.close();
-  assert.equal((await engine.get("k"))?.text(), "v");
-});
+test(
+  "a takeover stays in its directory when a symbolic link to it is repointed",
+  unlessWindows("symbolic links need a privilege on Windows"),
+  async (t) => {
+    const link = path.join(newDirectory(), "current");
+    symlinkSync(newDirectory(), link);
+    const [owner, engine] = [await open(t, path.join(link, "data")), await open(t, path.join(link, "data"))];
+    await engine.put("k", "v");
+    fs.unlinkSync(link);
+    symlinkSync(newDirectory(), link);
+    await owner.close();
+    assert.equal((await engine.get("k"))?.text(), "v");
+  },
+);
 
-test("an owner whose directory was moved leaves the socket of the next owner alone", TIMEOUT, async (t) => {
-  const dataDir = newDirectory();
-  const moved = await open(t, dataDir);
-  renameSync(dataDir, `${dataDir}-moved`);
-  await open(t, dataDir);
-  await moved.close();
-  assert.ok(existsSync(socketOf(dataDir)));
-});
+test(
+  "an owner whose directory was moved leaves the socket of the next owner alone",
+  unlessWindows("Windows does not move a directory that is in use"),
+  async (t) => {
+    const dataDir = newDirectory();
+    const moved = await open(t, dataDir);
+    renameSync(dataDir, `${dataDir}-moved`);
+    await open(t, dataDir);
+    await moved.close();
+    assert.ok(existsSync(socketOf(dataDir)));
+  },
+);
 
 test("an election is repeated if the previous owner removes its directory meanwhile", TIMEOUT, async (t) => {
   const dataDir = newDirectory();
@@ -363,10 +379,15 @@ class RawClient {
   readonly socket: Socket;
   readonly #received: Record<string, unknown>[] = [];
 
-  constructor(dataDir: string) {
+  static open(dataDir: string): Promise<RawClient> {
+    return new Promise((resolve, reject) => {
+      const socket: Socket = connectPrivately(socketOf(dataDir), () => resolve(new RawClient(socket))).on("error", reject);
+    });
+  }
+
+  constructor(socket: Socket) {
     const reader = new ProcessFrameReader(Number.POSITIVE_INFINITY);
-    this.socket = connectSocket(socketOf(dataDir)).on("error", () => {});
-    this.socket.on("data", (chunk: Buffer) => this.#received.push(...reader.push(chunk).map(({ message }) => message)));
+    this.socket = socket.on("data", (chunk: Buffer) => this.#received.push(...reader.push(chunk).map(({ message }) => message)));
   }
 
   async request(
@@ -389,7 +410,7 @@ test("the node serves the messages of version 0.3.0, and survives those that it 
   const owner = await open(t, dataDir);
   await owner.put("k", "v");
   const hello = { kind: "hello", protocol: 1, isSuccessor: false };
-  const client = new RawClient(dataDir);
+  const client = await RawClient.open(dataDir);
   let call = (await client.request(hello, "opened"))["firstCall"] as number;
   const fresh = { consistency: "linearizable", minRevision: 0, timeoutMs: 60_000 };
   const interval = { start: Uint8Array.of(107), end: Uint8Array.of(108) };
@@ -414,7 +435,7 @@ test("the node serves the messages of version 0.3.0, and survives those that it 
   }
   await client.request({ kind: "close" }, "closed");
 
-  const newer = new RawClient(dataDir);
+  const newer = await RawClient.open(dataDir);
   assert.equal((await newer.request({ ...hello, protocol: 2 }, "welcome"))["protocol"], 1);
   await until(() => newer.socket.closed);
   const foreignId = Buffer.concat([
@@ -422,7 +443,7 @@ test("the node serves the messages of version 0.3.0, and survives those that it 
     encodeProcessFrame({ kind: "cancel", call: 1 } as { kind: string }),
   ]);
   for (const garbage of [Buffer.alloc(64), Buffer.alloc(64, 255), foreignId]) {
-    const { socket } = new RawClient(dataDir);
+    const { socket } = await RawClient.open(dataDir);
     socket.write(garbage);
     await until(() => socket.closed);
   }

@@ -3,12 +3,9 @@
  * an attachment like that of a thread (attachments.ts). It is served on the node's thread, so a
  * blocked application in the owning process does not affect the others.
  */
-// oxlint-disable-next-line no-restricted-imports -- the socket is renamed into place, once per node
-import { chmodSync, lstatSync, renameSync, rmSync } from "node:fs";
-import type { Server, Socket } from "node:net";
+import type { Socket } from "node:net";
 import { EngineError, messageOf, toWire } from "../../errors.ts";
-import { createTcpServer } from "../../host/node-builtins.ts";
-import { openSocketAddress } from "../../host/node-socket-directory.ts";
+import { PrivateListener } from "../../host/node-private-socket.ts";
 import { threadOfCall } from "../../protocol/call-ids.ts";
 import { getUnreadBytes } from "../../protocol/call-table.ts";
 import { PROCESS_ATTACHMENTS_MAX, PROCESS_CALL_BYTES_MAX, PROCESS_UNSENT_BYTES_MAX } from "../../protocol/limits.ts";
@@ -48,19 +45,10 @@ export interface ProcessListenerHost {
   notifyOwner(message: FromNode): void;
 }
 
-const NEW_SOCKET = "node.new";
-
-function identifyFile(path: string): string {
-  const { dev, ino } = lstatSync(path, { bigint: true });
-  return `${dev}:${ino}`;
-}
-
 export class ProcessListener {
-  readonly #path: string;
-  readonly #server: Server;
+  readonly #listener: PrivateListener;
   readonly #connections = new Map<Socket, AttachedProcess>();
   #isAccepting: boolean;
-  #socketFile: string | undefined;
 
   /** Starts listening. A failure is logged, and leaves the node to this process alone. */
   constructor(options: ProcessListenerOptions, host: ProcessListenerHost) {
@@ -74,29 +62,16 @@ export class ProcessListener {
         message: "failed to accept other processes on the data directory",
         fields: { reason: messageOf(error) },
       });
-    this.#path = `${directory}/${NODE_SOCKET}`;
     this.#isAccepting = !options.isProvisional;
-    this.#server = createTcpServer((socket) => {
+    const onConnection = (socket: Socket): void => {
+      // Leave capacity to respond to those that exceed the limit.
+      if (this.#connections.size >= 2 * PROCESS_ATTACHMENTS_MAX) return void socket.destroy();
       const connection = new AttachedProcess(socket, options.description, succession, { ...host, candidates });
       this.#connections.set(socket, connection);
       socket.once("close", () => this.#connections.delete(socket));
       if (this.#isAccepting) connection.accept();
-    });
-    // Leave capacity to respond to those that exceed the limit.
-    this.#server.maxConnections = 2 * PROCESS_ATTACHMENTS_MAX;
-    this.#server.on("error", warn).unref();
-    try {
-      rmSync(`${directory}/${NEW_SOCKET}`, { force: true });
-      const address = openSocketAddress(directory, NEW_SOCKET);
-      // libuv unlinks the path that it has bound when the thread exits, by when the final name may be a successor's.
-      this.#server.listen({ path: address.path, exclusive: true });
-      address.close();
-      chmodSync(`${directory}/${NEW_SOCKET}`, 0o600);
-      this.#socketFile = identifyFile(`${directory}/${NEW_SOCKET}`);
-      renameSync(`${directory}/${NEW_SOCKET}`, this.#path);
-    } catch (error) {
-      warn(error);
-    }
+    };
+    this.#listener = new PrivateListener(`${directory}/${NODE_SOCKET}`, onConnection, warn);
   }
 
   accept(): void {
@@ -109,14 +84,12 @@ export class ProcessListener {
    * calls on the next node instead of seeing them rejected.
    */
   close(): void {
-    try {
-      // If the directory has been moved, the path may lead to another node's socket.
-      if (identifyFile(this.#path) === this.#socketFile) rmSync(this.#path);
-    } catch {
-      // The next owner replaces it.
+    this.#listener.close();
+    for (const [socket, connection] of this.#connections) {
+      // It carries the last revision, which the next node must have.
+      connection.pong();
+      socket.destroy();
     }
-    this.#server.close();
-    for (const socket of this.#connections.keys()) socket.destroy();
   }
 }
 
@@ -179,6 +152,10 @@ class AttachedProcess implements AttachmentPort {
     this.#send([{ kind: "standby", standby }]);
   }
 
+  pong(): void {
+    this.#send([{ kind: "pong" }]);
+  }
+
   #attachIfDue(): void {
     if (this.#isWelcomed && this.#isAccepted && this.#socket.writable)
       this.#attachment ??= this.#host.attachments.attach(this, "process");
@@ -189,6 +166,7 @@ class AttachedProcess implements AttachmentPort {
     for (const { message } of frames) {
       if (!this.#socket.writable) return;
       if (this.#attachment === undefined) this.#onHello(message as ProcessHello);
+      else if (message.kind === "ping") this.pong();
       else if (!isSharedCall(message)) this.#rejectCall(message);
       else if ("call" in message && threadOfCall(message.call) !== this.#attachment.thread) this.#socket.destroy();
       else if (message.kind === "close" && !this.#leaveSuccession()) this.#socket.destroy();

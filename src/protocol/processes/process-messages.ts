@@ -32,6 +32,8 @@ export interface StandbyNotice {
 /** What a node reports about itself to attaching processes. */
 export interface OwnerDescription {
   readonly pid: number;
+  /** Differs for each start of the node. */
+  readonly nodeId: string;
   readonly version: string;
   /** The options that configure the node, by path. The values are digested before they are sent. */
   readonly options: Readonly<Record<string, string>>;
@@ -47,8 +49,8 @@ export interface ProcessWelcome extends OwnerDescription {
   readonly protocol: number;
 }
 
-export type FromProcess = ProcessHello | ToNode;
-export type ToProcess = ProcessWelcome | StandbyNotice | FromNode;
+export type FromProcess = ProcessHello | { readonly kind: "ping" } | ToNode;
+export type ToProcess = ProcessWelcome | StandbyNotice | { readonly kind: "pong" } | FromNode;
 
 type Shape = { readonly [field: string]: "number" | "string" | "boolean" | "bytes" | "array" | Shape };
 

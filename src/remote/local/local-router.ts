@@ -8,7 +8,9 @@ import { openProcessConnection, type ProcessConnection, type ProcessConnectionOp
 
 export interface ReconnectOptions extends ProcessConnectionOptions {
   readonly clock: Clock;
-  /** Called whenever no node listens. Resolves with true if it has started one. */
+  /** Called whenever no node listens. Throws to end the wait. */
+  readonly check?: () => void;
+  /** Called after that. Resolves with true if it has started one. */
   readonly takeOver?: (() => Promise<boolean>) | undefined;
   /** Minimum delay before each call of `takeOver`. Default: 0. */
   readonly takeOverIntervalMs?: number;
@@ -23,6 +25,7 @@ export async function reconnectToNode(options: ReconnectOptions): Promise<Proces
     const connection = await openProcessConnection(options);
     if (connection !== undefined) return connection;
     if (signal.aborted) throw noEndpointError("the engine is closed");
+    options.check?.();
     if (clock.now() - attemptedAt >= takeOverIntervalMs) {
       if ((await takeOver?.()) === true) continue;
       attemptedAt = clock.now();

@@ -2,9 +2,9 @@
 import type { Socket } from "node:net";
 import { readBatchSession } from "../../core/batch.ts";
 import { EngineError, fromWire, invalidArgument, messageOf, toWire } from "../../errors.ts";
-import { connectTcp } from "../../host/node-builtins.ts";
+import type { Clock } from "../../host/clock.ts";
+import { connectPrivately } from "../../host/node-private-socket.ts";
 import { RUNTIME } from "../../host/node-runtime.ts";
-import { openSocketAddress } from "../../host/node-socket-directory.ts";
 import { PROCESS_CALL_BYTES_MAX } from "../../protocol/limits.ts";
 import type { CallId, FromNode, NodeStatus, ToNode } from "../../protocol/messages.ts";
 import { encodeProcessFrame, ProcessFrameReader, type ProcessFrame } from "../../protocol/processes/process-frames.ts";
@@ -18,6 +18,7 @@ import {
 } from "../../protocol/processes/process-messages.ts";
 import { VERSION } from "../../version.ts";
 import type { MemberLimits } from "../../wire/remote-protocol.ts";
+import { LOCAL_PING_MS, LOCAL_SILENT_INTERVALS_MAX } from "../limits.ts";
 import {
   ConnectionEmitter,
   noEndpointError,
@@ -32,6 +33,8 @@ export interface ProcessConnectionOptions {
   readonly isSuccessor: boolean;
   /** Ends the attempt, and later the connection. */
   readonly signal: AbortSignal;
+  /** Called if the listener belongs to another user. */
+  readonly onDenied?: (() => void) | undefined;
 }
 
 /**
@@ -40,18 +43,28 @@ export interface ProcessConnectionOptions {
  */
 export function openProcessConnection(options: ProcessConnectionOptions): Promise<ProcessConnection | undefined> {
   return new Promise((resolve, reject) => {
-    if (options.signal.aborted) return resolve(undefined);
+    const { directory, signal, onDenied } = options;
+    if (signal.aborted) return resolve(undefined);
     let socket: Socket;
     try {
-      const address = openSocketAddress(options.directory, NODE_SOCKET);
-      socket = connectTcp(address.path).once("connect", address.close).once("close", address.close);
+      socket = connectPrivately(`${directory}/${NODE_SOCKET}`, () => {
+        const connection: ProcessConnection = new ProcessConnection(socket, options, (error) =>
+          error === undefined ? resolve(connection) : reject(error),
+        );
+      });
     } catch {
       return resolve(undefined);
     }
-    const connection: ProcessConnection = new ProcessConnection(socket, options, (error) =>
-      error === undefined ? resolve(connection) : reject(error),
-    );
-    void connection.ended.then(() => resolve(undefined));
+    const destroy = (): void => void socket.destroy();
+    signal.addEventListener("abort", destroy);
+    socket.on("error", ({ code }: NodeJS.ErrnoException) => {
+      if (code === "EACCES" || code === "EPERM") onDenied?.();
+      destroy();
+    });
+    socket.once("close", () => {
+      signal.removeEventListener("abort", destroy);
+      resolve(undefined);
+    });
   });
 }
 
@@ -76,25 +89,26 @@ export class ProcessConnection implements MemberConnection {
   #firstCall = 0;
   #isCorked = false;
   #isReleased = false;
+  #silentIntervals = 0;
+  /** The node's own status, while `status` reports its silence. */
+  #statusBeforeSilence: NodeStatus | undefined;
 
-  constructor(socket: Socket, { isSuccessor, signal }: ProcessConnectionOptions, onHandshake: (error?: EngineError) => void) {
+  constructor(socket: Socket, { isSuccessor }: ProcessConnectionOptions, onHandshake: (error?: EngineError) => void) {
     this.#socket = socket;
     this.#onHandshake = onHandshake;
     const reader = new ProcessFrameReader(Number.POSITIVE_INFINITY);
-    const destroy = (): void => void socket.destroy();
     let reason = "the process that ran the node has stopped";
-    signal.addEventListener("abort", destroy);
-    socket.on("error", destroy).on("data", (chunk: Buffer) => {
+    socket.on("data", (chunk: Buffer) => {
       try {
+        this.#onHeard();
         for (const frame of reader.push(chunk)) this.#onFrame(frame);
       } catch (error) {
         reason = `invalid response from the node: ${messageOf(error)}`;
-        destroy();
+        socket.destroy();
       }
     });
     this.ended = new Promise((resolve) =>
       socket.once("close", () => {
-        signal.removeEventListener("abort", destroy);
         this.#emitter.end(noEndpointError(reason));
         resolve(this.#isReleased);
       }),
@@ -123,8 +137,46 @@ export class ProcessConnection implements MemberConnection {
     queueMicrotask(() => this.#emitter.emit({ kind: "failed", call: call.call, error }));
   }
 
-  /** The kernel reports the end of a local connection, and a node that hangs has no replacement. */
+  /** The router would drop a silent connection, but a node that hangs has no replacement. See monitor(). */
   ping(): void {}
+
+  /**
+   * Reports the node as unavailable while it is silent, as when its process is suspended. Silence is
+   * counted in timer ticks, so that time during which this thread was blocked does not count.
+   */
+  monitor(clock: Clock, onSilent: (problem: string) => void): void {
+    clock.setTimer(LOCAL_PING_MS, () => {
+      if (this.isEnded) return;
+      if (this.#silentIntervals === 0) this.#write({ kind: "ping" });
+      if (this.#silentIntervals++ === LOCAL_SILENT_INTERVALS_MAX) {
+        const problem = `process ${this.owner.pid}, which runs the node, does not respond; resume or kill it`;
+        const status = (this.#statusBeforeSilence = this.status);
+        onSilent(problem);
+        this.#setStatus({
+          ...status,
+          state: { kind: "noQuorum" },
+          role: "follower",
+          leader: undefined,
+          ready: false,
+          peerProblems: [problem],
+        });
+      }
+      this.monitor(clock, onSilent);
+    });
+  }
+
+  #onHeard(): void {
+    const status = this.#statusBeforeSilence;
+    this.#silentIntervals = 0;
+    this.#statusBeforeSilence = undefined;
+    if (status !== undefined) this.#setStatus(status);
+  }
+
+  #setStatus(status: NodeStatus): void {
+    this.status = status;
+    this.onNotice?.({ kind: "status", status });
+    this.#emitter.emit({ kind: "status", status });
+  }
 
   close(): void {
     this.#emitter.end();
@@ -164,11 +216,8 @@ export class ProcessConnection implements MemberConnection {
       this.onStandby?.();
     } else if (message.kind === "openFailed") this.#onHandshake(fromWire(message.error));
     else if (message.kind === "closed") this.#isReleased = true;
-    else if (message.kind === "status") {
-      this.status = message.status;
-      this.onNotice?.(message);
-      this.#emitter.emit(message);
-    } else if (message.kind === "authUpdate") this.onNotice?.({ ...message, call: this.#fromNodeId(message.call) });
+    else if (message.kind === "status") this.#setStatus(message.status);
+    else if (message.kind === "authUpdate") this.onNotice?.({ ...message, call: this.#fromNodeId(message.call) });
     else if ("call" in message) this.#emitter.emit({ ...message, call: this.#fromNodeId(message.call) });
   }
 

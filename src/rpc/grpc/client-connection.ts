@@ -11,6 +11,7 @@ import type { WriteBatcher } from "../http2/write-batcher.ts";
 import { FrameHandler } from "../http2/frame-handler.ts";
 import type { EndpointAddress } from "./address.ts";
 import { ByteBudget } from "../../host/byte-budget.ts";
+import { authenticatePipe, isPrivatePipe } from "../../host/node-private-pipe.ts";
 
 const USER_AGENT = "grpc-typescript/1.0";
 
@@ -65,7 +66,7 @@ export class ClientConnection {
     const onClose = (): void => this.#onEnd(new Error("connection closed"));
     this.#socket.once("error", onFailure);
     this.#socket.once("close", onClose);
-    this.#socket.once(address.isTls ? "secureConnect" : "connect", () => {
+    const onConnected = (): void => {
       if (this.#isEnded) return;
       if (address.isTls && (this.#socket as TLSSocket).alpnProtocol !== "h2") {
         this.#onEnd(new Error("server did not negotiate HTTP/2"));
@@ -74,7 +75,10 @@ export class ClientConnection {
       this.#socket.removeListener("error", onFailure);
       this.#socket.removeListener("close", onClose);
       this.#startHttp2(keepaliveTimeMs);
-    });
+    };
+    if (address.isTls) this.#socket.once("secureConnect", onConnected);
+    else if (address.path !== undefined && isPrivatePipe(address.path)) authenticatePipe(this.#socket, address.path, onConnected);
+    else this.#socket.once("connect", onConnected);
     this.#timer = setTimeout(
       () => this.#onEnd(new Error(`connection timed out after ${settings.connectTimeoutMs} ms`)),
       settings.connectTimeoutMs,

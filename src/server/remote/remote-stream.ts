@@ -427,7 +427,7 @@ function notServing(): EngineError {
   return new EngineError("CLOSED", "this member is no longer serving clients", {});
 }
 
-function publicStatus(status: NodeStatus): NodeStatus {
+function publicStatus({ caughtUpRevision: _, ...status }: NodeStatus): NodeStatus {
   return { ...status, members: publicMembers(status.members) };
 }
 

@@ -1,0 +1,120 @@
+/**
+ * A listener that the processes of one user find through a file. That file is a Unix socket, which its
+ * permissions protect. On Windows it holds a random token, from which the name of a private pipe follows.
+ */
+import { chmodSync, lstatSync, readFileSync, realpathSync, renameSync, rmSync, truncateSync, writeFileSync } from "node:fs";
+import type { Server, Socket } from "node:net";
+import { basename, dirname } from "node:path";
+import { PIPE_PUBLISH_ATTEMPTS_MAX, PIPE_PUBLISH_RETRY_MS } from "./limits.ts";
+import { connectTcp, createTcpServer, loadCrypto } from "./node-builtins.ts";
+import { authenticatePipe, PipeAuthenticator, privatePipePath } from "./node-private-pipe.ts";
+import { openSocketAddress } from "./node-socket-directory.ts";
+
+const IS_WINDOWS = process.platform === "win32";
+
+/** Neither read nor write before `onConnected`. Failures are thrown or emitted, with EACCES or EPERM for another user's listener. */
+export function connectPrivately(file: string, onConnected: () => void): Socket {
+  if (IS_WINDOWS) {
+    const path = pipeOf(file, readFileSync(file, "latin1"));
+    const socket = connectTcp(path);
+    authenticatePipe(socket, path, onConnected);
+    return socket;
+  }
+  const address = openSocketAddress(dirname(file), basename(file));
+  return connectTcp(address.path).once("connect", address.close).once("close", address.close).once("connect", onConnected);
+}
+
+/** Keeps clients away from the pipe of a dead listener, whose name another user may have taken. */
+export function retireDeadListener(file: string): void {
+  try {
+    if (IS_WINDOWS) truncateSync(file);
+  } catch {
+    // There was none, or authentication keeps them away.
+  }
+}
+
+/** Does not keep its thread alive. The caller must be the only one to listen at the file, which is replaced. */
+export class PrivateListener {
+  readonly #file: string;
+  readonly #server: Server;
+  readonly #onError: (error: unknown) => void;
+  #authenticator: PipeAuthenticator | undefined;
+  #fileId: string | undefined;
+  #retryTimer: NodeJS.Timeout | undefined;
+
+  constructor(file: string, onConnection: (socket: Socket) => void, onError: (error: unknown) => void) {
+    this.#file = file;
+    this.#onError = onError;
+    this.#server = createTcpServer((socket) =>
+      IS_WINDOWS ? this.#authenticator!.accept(socket, () => onConnection(socket)) : onConnection(socket),
+    );
+    this.#server.on("error", onError).unref();
+    try {
+      if (IS_WINDOWS) this.#listenOnPipe();
+      else this.#listenOnSocket();
+    } catch (error) {
+      onError(error);
+    }
+  }
+
+  /** Established connections stay open. */
+  close(): void {
+    clearTimeout(this.#retryTimer);
+    try {
+      // If the directory has been moved, the path may lead to another listener's file.
+      if (identifyFile(this.#file) === this.#fileId) rmSync(this.#file);
+    } catch {
+      // The next listener replaces it.
+    }
+    this.#server.close();
+    this.#authenticator?.close();
+  }
+
+  #listenOnSocket(): void {
+    // libuv unlinks the path that it has bound when the thread exits, by when the final name may be a successor's.
+    const temporary = `${this.#file}.new`;
+    rmSync(temporary, { force: true });
+    const address = openSocketAddress(dirname(temporary), basename(temporary));
+    this.#server.listen({ path: address.path, exclusive: true });
+    address.close();
+    chmodSync(temporary, 0o600);
+    this.#fileId = identifyFile(temporary);
+    renameSync(temporary, this.#file);
+  }
+
+  #listenOnPipe(): void {
+    const token = loadCrypto().randomUUID();
+    const path = pipeOf(this.#file, token);
+    this.#authenticator = new PipeAuthenticator(path);
+    this.#server.listen({ path, exclusive: true });
+    this.#publish(token, 1);
+  }
+
+  #publish(token: string, attempt: number): void {
+    try {
+      // A rename would fail while a client reads the file. Part of a token leads to no pipe.
+      writeFileSync(this.#file, token);
+      this.#fileId = identifyFile(this.#file);
+    } catch (error) {
+      if (attempt === PIPE_PUBLISH_ATTEMPTS_MAX) return this.#onError(error);
+      this.#retryTimer = setTimeout(() => this.#publish(token, attempt + 1), PIPE_PUBLISH_RETRY_MS).unref();
+    }
+  }
+}
+
+/** The name depends on the directory, so that a copy of the file does not lead to the original's listener. */
+function pipeOf(file: string, token: string): string {
+  let directory = dirname(file);
+  try {
+    directory = realpathSync.native(directory);
+  } catch {
+    // Some RAM disks lack this call, which also resolves short names and substituted drives.
+    directory = realpathSync(directory);
+  }
+  return privatePipePath(`${token} ${directory.toLowerCase()}`);
+}
+
+function identifyFile(path: string): string {
+  const { dev, ino } = lstatSync(path, { bigint: true });
+  return `${dev}:${ino}`;
+}

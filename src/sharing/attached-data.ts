@@ -1,0 +1,85 @@
+/**
+ * Checks that an attached engine stays on the data that it attached to. If the directory is deleted,
+ * replaced or rolled back, its locks, fencing tokens and acknowledged writes mean nothing to the next node.
+ */
+import { closeSync, fstatSync, openSync, statSync } from "node:fs";
+import { join } from "node:path";
+import { readMemberIdentity } from "../engine/member-identity.ts";
+import { EngineError } from "../errors.ts";
+import type { ProcessConnection } from "../remote/local/process-connection.ts";
+import { IDENTITY_FILE } from "../storage/identity-file.ts";
+
+/** The checks throw INCOMPATIBLE, or the OS error if they cannot decide. */
+export class AttachedData {
+  readonly #dataDir: string;
+  /** Kept open, so that a new directory cannot get the same inode number. */
+  #descriptor: number | undefined;
+  #connection: ProcessConnection;
+  /** What earlier nodes have reported. */
+  #clusterId = "";
+  #revision = 0;
+
+  constructor(dataDir: string, connection: ProcessConnection) {
+    this.#dataDir = dataDir;
+    this.#connection = connection;
+    try {
+      this.#descriptor = openSync(dataDir, "r");
+    } catch {
+      // Not every runtime can open a directory on Windows. The other checks remain.
+    }
+  }
+
+  checkDirectory(): void {
+    if (!exists(this.#dataDir)) throw this.#error("no directory", "the original");
+    if (this.#descriptor === undefined) return;
+    // On Windows, stat() and fstat() may disagree about the device.
+    const current = openSync(this.#dataDir, "r");
+    try {
+      if (identify(current) !== identify(this.#descriptor)) throw this.#error("another directory", "the original");
+    } finally {
+      closeSync(current);
+    }
+  }
+
+  /** For the winner of an election, before it starts a node that would bootstrap a new cluster. */
+  checkFiles(): void {
+    if (!exists(join(this.#dataDir, IDENTITY_FILE.name))) throw this.#error("no data", "a member's files");
+    this.#clusterId ||= this.#connection.status.clusterId;
+    const identity = readMemberIdentity(this.#dataDir);
+    if (identity?.phase === "active") this.#checkCluster(identity.clusterId);
+  }
+
+  /** For each new connection and each of its statuses, before anything relies on them. */
+  checkNode(connection: ProcessConnection): void {
+    const previous = this.#connection;
+    this.#connection = connection;
+    this.#clusterId ||= previous.status.clusterId;
+    if (connection.owner.nodeId !== previous.owner.nodeId) this.#revision = Math.max(this.#revision, previous.revision);
+    // Not the current revision, which new writes may already have raised again.
+    const { clusterId, caughtUpRevision = Number.POSITIVE_INFINITY } = connection.status;
+    this.#checkCluster(clusterId);
+    if (caughtUpRevision < this.#revision) throw this.#error(`revision ${caughtUpRevision}`, `revision ${this.#revision}`);
+  }
+
+  close(): void {
+    if (this.#descriptor !== undefined) closeSync(this.#descriptor);
+    this.#descriptor = undefined;
+  }
+
+  #checkCluster(clusterId: string): void {
+    if (clusterId !== "" && this.#clusterId !== "" && clusterId !== this.#clusterId)
+      throw this.#error(`cluster ${clusterId}`, `cluster ${this.#clusterId}`);
+  }
+
+  #error(found: string, expected: string): EngineError {
+    const message = `${this.#dataDir} was deleted, replaced or restored while this engine was attached to it (found ${found} instead of ${expected}); open the engine again to use what is there now`;
+    return new EngineError("INCOMPATIBLE", message, { what: "attached data", found, supported: expected });
+  }
+}
+
+const exists = (path: string): boolean => statSync(path, { throwIfNoEntry: false }) !== undefined;
+
+function identify(descriptor: number): string {
+  const { dev, ino } = fstatSync(descriptor, { bigint: true });
+  return `${dev}:${ino}`;
+}

@@ -1,0 +1,163 @@
+/** What may happen to a shared data directory, and on Windows to its pipe, between one owner and the next. */
+import assert from "node:assert/strict";
+import { spawn, spawnSync } from "node:child_process";
+import { once } from "node:events";
+import {
+  copyFileSync,
+  cpSync,
+  existsSync,
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  realpathSync,
+  rmSync,
+} from "node:fs";
+import { createServer } from "node:net";
+import path from "node:path";
+import { test, type TestContext } from "node:test";
+import { Engine } from "d-engine";
+import { privatePipePath } from "../../src/host/node-private-pipe.ts";
+import { until } from "../../src/host/test/until.ts";
+import { startSharing } from "../support/sharing.ts";
+import { temporaryDirectory } from "../support/temporary-directory.ts";
+
+const root = temporaryDirectory();
+const newDirectory = (): string => mkdtempSync(path.join(root, "data-"));
+const TIMEOUT = { timeout: 120_000 };
+const PIPES = { ...TIMEOUT, skip: process.platform !== "win32" && "only Windows shares through named pipes" };
+
+async function open(t: TestContext, dataDir: string): Promise<Engine> {
+  const engine = await Engine.open({ dataDir, timeoutMs: 60_000 });
+  t.after(() => engine.close());
+  return engine;
+}
+
+const isData = (file: string): boolean => !/^(?:lock|processes)/.test(path.basename(file));
+const copyData = (from: string, to: string): void => cpSync(from, to, { recursive: true, filter: isData });
+const remove = (file: string): void => rmSync(file, { recursive: true, force: true, maxRetries: 20 });
+
+function replaceData(dataDir: string, source?: string): void {
+  for (const name of readdirSync(dataDir).filter(isData)) remove(path.join(dataDir, name));
+  if (source !== undefined) copyData(source, dataDir);
+}
+
+async function createData(): Promise<string> {
+  const dataDir = newDirectory();
+  const engine = await Engine.open({ dataDir, thread: "inline", timeoutMs: 60_000 });
+  await engine.put("k", "old");
+  await engine.close();
+  return dataDir;
+}
+
+const [original, unrelated] = [await createData(), await createData()];
+
+/** Blocks this thread, so that its engine cannot take over meanwhile. */
+function blockUntil(isDone: () => boolean): void {
+  const deadline = performance.now() + 60_000;
+  while (!isDone()) {
+    assert.ok(performance.now() < deadline, "timed out");
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 10);
+  }
+}
+
+/** Calls `change` after the owner has closed and before the attached engine notices, which must then fail. */
+async function assertFailsAfter(t: TestContext, found: RegExp, change: (dataDir: string) => void): Promise<string> {
+  const dataDir = newDirectory();
+  copyData(original, dataDir);
+  const owner = await startSharing(t, { dataDir });
+  const engine = await open(t, dataDir);
+  const lock = await engine.lock("lock", { ttlMs: 3_600_000 });
+  owner.request({ kind: "close" }).catch(() => {});
+  const isLocked = (name: string): boolean => name.startsWith("lock");
+  blockUntil(
+    () => ![dataDir, path.join(dataDir, "processes")].some((each) => existsSync(each) && readdirSync(each).some(isLocked)),
+  );
+  change(dataDir);
+  await assert.rejects(engine.put("k", "new"), { code: "UNAVAILABLE", message: found });
+  assert.equal(engine.state.kind === "failed" && engine.state.error.code, "INCOMPATIBLE");
+  assert.equal(engine.health().live, false);
+  await until(() => lock.signal.aborted);
+  await engine.close();
+  return dataDir;
+}
+
+const UNLESS_WINDOWS = {
+  ...TIMEOUT,
+  skip: process.platform === "win32" && "Windows may defer the deletion of a directory that is open",
+};
+
+test("a takeover fails if the directory was deleted", UNLESS_WINDOWS, async (t) => {
+  assert.ok(!existsSync(await assertFailsAfter(t, /found no directory/, remove)));
+});
+
+test("a takeover fails if the directory was replaced by a copy", UNLESS_WINDOWS, async (t) => {
+  await assertFailsAfter(t, /found another directory/, (dataDir) => {
+    const copy = newDirectory();
+    copyData(dataDir, copy);
+    remove(dataDir);
+    copyData(copy, dataDir);
+  });
+});
+
+test("a takeover starts no new cluster in a directory that was emptied", TIMEOUT, async (t) => {
+  assert.deepEqual(readdirSync(await assertFailsAfter(t, /found no data/, replaceData)), []);
+});
+
+test("a takeover fails on the files of another cluster", TIMEOUT, async (t) => {
+  await assertFailsAfter(t, /found cluster/, (dataDir) => replaceData(dataDir, unrelated));
+});
+
+test("a takeover fails on older files, and applies no pending write to them", TIMEOUT, async (t) => {
+  const restored = await assertFailsAfter(t, /found revision 2 /, (dataDir) => replaceData(dataDir, original));
+  assert.equal((await (await open(t, restored)).get("k"))?.text(), "old");
+});
+
+const importEngine = `const { Engine } = await import(${JSON.stringify(import.meta.resolve("d-engine"))});`;
+
+test("an engine does not attach to older files on which a new owner has passed its revision", TIMEOUT, async (t) => {
+  await assertFailsAfter(t, /found revision 2 /, (dataDir) => {
+    replaceData(dataDir, original);
+    const done = path.join(newDirectory(), "done");
+    const script = `${importEngine}
+      const engine = await Engine.open(${JSON.stringify({ dataDir, timeoutMs: 60_000 })});
+      await Promise.all(Array.from({ length: 10 }, () => engine.put("k", "other")));
+      (await import("node:fs")).writeFileSync(${JSON.stringify(done)}, "");`;
+    const child = spawn(process.execPath, ["--input-type=module", "-e", script], { stdio: "ignore" });
+    t.after(() => child.kill("SIGKILL") && once(child, "exit"));
+    blockUntil(() => existsSync(done));
+  });
+});
+
+test("a process with another profile cannot attach", PIPES, async (t) => {
+  const dataDir = newDirectory();
+  await open(t, dataDir);
+  const script = `process.env.USERPROFILE = ${JSON.stringify(newDirectory())}; ${importEngine}
+    await Engine.open(${JSON.stringify({ dataDir })}).then((engine) => engine.close(), (error) => console.log(error.code, error.message));`;
+  assert.match(String(spawnSync(process.execPath, ["--input-type=module", "-e", script]).stdout), /^IN_USE .* another user/);
+});
+
+test("a copy of a directory does not lead to the original's pipe", PIPES, async (t) => {
+  const [dataDir, copy] = [newDirectory(), newDirectory()];
+  await (await open(t, dataDir)).put("k", "");
+  mkdirSync(path.join(copy, "processes"));
+  copyFileSync(path.join(dataDir, "processes/node.sock"), path.join(copy, "processes/node.sock"));
+  assert.equal(await (await open(t, copy)).get("k"), undefined);
+});
+
+for (const responseBytes of [0, 64]) {
+  test(`an impostor on a dead owner's pipe that sends ${responseBytes} bytes gets only a nonce`, PIPES, async (t) => {
+    const dataDir = newDirectory();
+    await (await startSharing(t, { dataDir })).kill();
+    const directory = realpathSync.native(path.join(dataDir, "processes"));
+    let receivedBytes = 0;
+    const impostor = createServer((socket) => {
+      socket.on("error", () => {}).on("data", (bytes) => (receivedBytes += bytes.length));
+      if (responseBytes > 0) socket.write(Buffer.alloc(responseBytes));
+    }).listen(privatePipePath(`${readFileSync(path.join(directory, "node.sock"), "latin1")} ${directory.toLowerCase()}`));
+    t.after(() => void impostor.close());
+    await (await open(t, dataDir)).put("k", "v");
+    assert.equal((await (await open(t, dataDir)).get("k"))?.text(), "v");
+    assert.equal(receivedBytes, 32);
+  });
+}
