@@ -13,6 +13,7 @@ import { type EngineOptions, resolveOptions } from "./engine-options.ts";
 import type { LogRecord } from "../../client/settings.ts";
 import { openEngine } from "../open-engine.ts";
 import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
+import { IS_WINDOWS, uncreatableDirectory } from "../../../test/support/platform.ts";
 
 const directory = temporaryDirectory();
 
@@ -84,6 +85,11 @@ test("a dataDir that is a file is rejected", async () => {
       await assert.rejects(openEngine({ dataDir, thread }), isInvalid("dataDir", /is a file, not a directory/));
   }
   await assert.rejects(openEngine({ dataDir: join(file, "below") }), isInvalid("dataDir", /one of its parents is a file/));
+});
+
+test("a dataDir that cannot be created is rejected", async () => {
+  const expected = IS_WINDOWS ? /is on a drive that does not exist/ : /missing.data/;
+  await assert.rejects(openEngine({ dataDir: uncreatableDirectory() }), expected);
 });
 
 test("the error for an invalid ttlMs includes the value", async () => {

@@ -1,8 +1,8 @@
 /** Types, validation and defaults for the options of Engine.open. */
 import { SNAPSHOT_LOG_BYTES, LEADER_PRIORITY_MAX } from "../../node/limits.ts";
-import { existsSync, readFileSync, statSync, type Stats } from "node:fs";
+import { existsSync, readFileSync, statSync } from "node:fs";
 import { hostname } from "node:os";
-import { resolve } from "node:path";
+import { dirname, resolve } from "node:path";
 import { fileURLToPath, pathToFileURL } from "node:url";
 import {
   DATA_BYTES_MAX,
@@ -579,22 +579,25 @@ export function resolveDirectory(dataDir: string | URL): string | undefined {
 }
 
 /**
- * Throws INVALID_ARGUMENT if the path exists and is not a directory. The disk thread detects all
+ * Throws INVALID_ARGUMENT if the path cannot be a directory. The disk thread detects all
  * other problems.
  */
 function checkDirectory(path: string): string {
   checkDenoPermissions(path);
-  let stats: Stats | undefined;
-  try {
-    // Avoid `throwIfNoEntry: false`: newer Node.js versions then also return undefined for a path
-    // under a file.
-    stats = statSync(path);
-  } catch (error) {
-    if ((error as NodeJS.ErrnoException).code === "ENOTDIR")
-      throw invalidArgument("dataDir", `${path} cannot be a directory because one of its parents is a file`);
+  // Windows reports a path under a file as missing, so look for the nearest ancestor that exists.
+  for (let ancestor = path; ; ancestor = dirname(ancestor)) {
+    try {
+      if (statSync(ancestor).isDirectory()) return path;
+    } catch (error) {
+      const { code } = error as NodeJS.ErrnoException;
+      if (code !== "ENOTDIR" && (code !== "ENOENT" || process.platform !== "win32")) return path;
+      if (dirname(ancestor) !== ancestor) continue;
+      throw invalidArgument("dataDir", `${path} is on a drive that does not exist`);
+    }
+    const problem =
+      ancestor === path ? "is a file, not a directory" : "cannot be a directory because one of its parents is a file";
+    throw invalidArgument("dataDir", `${path} ${problem}`);
   }
-  if (stats !== undefined && !stats.isDirectory()) throw invalidArgument("dataDir", `${path} is a file, not a directory`);
-  return path;
 }
 
 function resolveUnreachableMs(
