@@ -18,14 +18,28 @@ const USAGE = `usage: npm run test:platforms -- [PLATFORM...] [--quick] [WORD...
   OPTIONS    As for npm test.
 `;
 
-/** Selects the tests that depend on the operating system, the C library or the CPU. */
-const PLATFORM_TESTS = [
+/** Selects the README's example, a failover, sharing, the CLI, and the layer that calls the operating system. */
+const CORE_TESTS = [
   "test/docs/walkthrough",
   "test/integration/smoke",
+  "test/integration/sharing-smoke",
   "src/host/",
-  "src/storage/data-directory-lock",
+  "src/backup/buckets/file-bucket",
+  "src/storage/member-replacement",
+];
+
+/** These also depend on the operating system, but start too many processes and threads for QEMU, which is 15 times slower. */
+const PROCESS_TESTS = [
   "test/integration/shar",
   "src/cli/child-command",
+  "src/cli/commands/snapshot-save.integration",
+  "src/cli/program.commands",
+  "src/cli/serve/server-log",
+  "src/cli/start-error",
+  "src/client/auth/passwords.test",
+  "src/engine/options/bootstrap.test",
+  "src/storage/data-directory-lock",
+  "src/storage/thread/disk-thread",
 ];
 
 /** Mirrors the working tree with CRLF line endings. Unchanged files are left alone, to keep builds incremental. */
@@ -69,6 +83,8 @@ async function runTests(platform, args) {
   if (platform === "host") return run(platform, [process.execPath, ...script]);
   const installed = await run(platform, [path.join(root, "scripts/platforms/install.sh"), platform]);
   if (installed.status !== 0) return installed;
+  // Under QEMU, concurrent files would time out.
+  if (platform === "arm64") script.push("--serial");
   // Windows installs its own dependencies and builds for itself. The others use this checkout's build.
   const cwd = platform === "windows" ? checkOutWithCrlf() : root;
   return run(platform, [path.join(root, "scripts/platforms/node.sh"), platform, ...script], cwd);
@@ -87,10 +103,11 @@ export async function testOnPlatforms(args) {
   onNpmExit(() => process.exit(130));
   const rest = args.filter((arg) => !named.includes(arg) && arg !== "--quick");
   const hasWords = rest.length > 0 && !rest[0].startsWith("-");
-  const selection = args.includes("--quick") ? ["quick"] : ["quick,integration", ...(hasWords ? [] : PLATFORM_TESTS)];
   const total = { passed: 0, failed: 0 };
   let summary = "";
   for (const platform of platforms) {
+    const defaults = platform === "arm64" ? CORE_TESTS : [...CORE_TESTS, ...PROCESS_TESTS];
+    const selection = args.includes("--quick") ? ["quick"] : ["quick,integration", ...(hasWords ? [] : defaults)];
     const { status, lastLine } = await runTests(platform, [...selection, ...rest]);
     const [counts = "did not finish", passed = 0, failed = 1] = /^(\d+) passed, (\d+) failed$/.exec(lastLine) ?? [];
     total.passed += Number(passed);

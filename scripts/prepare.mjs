@@ -69,7 +69,9 @@ function runCommand(command, args, options = {}) {
 export async function install(directory = root) {
   if (isInstalled(directory)) return;
   const npm = process.env.npm_execpath;
-  const [command, args] = npm === undefined ? ["npm", []] : [process.execPath, [npm]];
+  // On Windows, npm is a batch file.
+  const npmOnPath = process.platform === "win32" ? ["cmd.exe", "/d", "/c", "npm"] : ["npm"];
+  const [command, ...args] = npm === undefined ? npmOnPath : [process.execPath, npm];
   // After Ctrl-C, npm takes seconds to roll back. Wait for it, or the next command could start
   // installing while the old npm is still removing files.
   const keepWaiting = () => {};
@@ -77,7 +79,6 @@ export async function install(directory = root) {
   const isDone = await step("Installing dependencies", () =>
     runCommand(command, [...args, "ci", "--include=dev", "--dry-run=false", "--ignore-scripts", "--no-audit", "--no-fund"], {
       cwd: directory,
-      shell: npm === undefined && process.platform === "win32",
     }),
   );
   process.off("SIGINT", keepWaiting);

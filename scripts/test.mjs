@@ -15,6 +15,7 @@ const USAGE = `usage: npm test -- [WORD...] [OPTIONS]     likewise test:integrat
   WORD             Runs only the files whose path contains one of the words, in the order of the words.
   --name TEXT      Runs only the top-level tests whose name contains the text.
   --verbose        Prints every test, with its duration and diagnostics.
+  --serial         Runs one file at a time.
   --seconds N      Stops after this time. Files that have not finished are listed, and do not fail.
   --no-install     Runs the interop tests with the peers that are already installed.
 `;
@@ -90,7 +91,9 @@ export async function runFile(file, { name, verbose, deadlineMs, environment, sl
   });
   const kill = () => {
     try {
-      process.kill(process.platform === "win32" ? child.pid : -child.pid, "SIGKILL");
+      // Windows ends a process's children with it, and soon reuses its PID.
+      if (process.platform === "win32") child.kill();
+      else process.kill(-child.pid, "SIGKILL");
     } catch {
       // The process group is already gone.
     }
@@ -197,7 +200,9 @@ async function runTier(tier, files, options) {
   // A name selects top-level tests, which a group would nest.
   const concurrent =
     tier === "quick" && options.name === undefined ? groupByDirectory(files) : files.filter(({ isSerial }) => !isSerial);
-  const inFlight = Math.min(FILES_IN_FLIGHT_MAX, Math.floor(availableParallelism() * TIERS[tier].filesPerCore));
+  const inFlight = options.serial
+    ? 1
+    : Math.min(FILES_IN_FLIGHT_MAX, Math.floor(availableParallelism() * TIERS[tier].filesPerCore));
   await Promise.all(Array.from({ length: inFlight }, (_, slot) => drain(concurrent, slot)));
   await drain(files.filter(({ isSerial }) => isSerial));
   clearInterval(ticker);
@@ -222,7 +227,7 @@ async function runTier(tier, files, options) {
 function parse(args) {
   try {
     const [text, flag] = [{ type: "string" }, { type: "boolean" }];
-    const options = { help: flag, name: text, verbose: flag, seconds: text, "no-install": flag };
+    const options = { help: flag, name: text, verbose: flag, serial: flag, seconds: text, "no-install": flag };
     const { values, positionals } = parseArgs({ args, options, allowPositionals: true });
     const seconds = Number(values.seconds ?? Number.POSITIVE_INFINITY);
     if (Number.isNaN(seconds)) throw new Error(`--seconds must be a number, got "${values.seconds}"`);

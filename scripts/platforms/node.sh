@@ -12,7 +12,7 @@ cache=$(realpath -m "$here/../../.platforms")
 # In private namespaces, no mount and no process can outlive the run.
 if [[ $$ -ne 1 ]]; then
   [[ $EUID -eq 0 ]] || user=--map-root-user
-  exec unshare ${user-} --pid --mount-proc --kill-child=TERM "$0" "$@"
+  exec unshare ${user:+"$user"} --pid --mount-proc --kill-child=TERM "$0" "$@"
 fi
 scratch=$(mktemp -d)
 chmod 755 "$scratch"

@@ -20,7 +20,9 @@ function installTool(code: string): string {
 test("lock and watch run a script from PATH", { timeout: 240_000 }, async (context) => {
   const { address, program: server } = await startServer(context);
   const start = (code: string, ...args: readonly string[]): CliProcess =>
-    new CliProcess(context, args, { environment: { PATH: installTool(code), D_ENGINE_ENDPOINTS: address } });
+    new CliProcess(context, args, {
+      environment: { PATH: [installTool(code), process.env["PATH"]].join(path.delimiter), D_ENGINE_ENDPOINTS: address },
+    });
 
   await context.test("lock passes on the arguments and the exit status", async () => {
     const code = "console.log(JSON.stringify(process.argv.slice(2))); process.exitCode = 7;";

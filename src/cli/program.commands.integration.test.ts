@@ -13,6 +13,7 @@ import { EXIT } from "./exit.ts";
 import { startServer, type ServerProcess } from "./test/processes.ts";
 import { run, type CliResult, type RunOptions } from "./test/run-cli.ts";
 import { temporaryDirectory } from "../../test/support/temporary-directory.ts";
+import { IS_WINE } from "../../test/support/platform.ts";
 
 let server: ServerProcess;
 const cleanups: (() => unknown)[] = [];
@@ -214,19 +215,21 @@ test("watch prints past and new changes as text and JSON, and can run a command 
   );
   const directory = temporaryDirectory();
   const file = path.join(directory, "seen");
-  const script = `{ echo "$ETCD_WATCH_EVENT_TYPE $ETCD_WATCH_KEY $ETCD_WATCH_VALUE $ETCD_WATCH_REVISION"; cat; } >> ${file}`;
-  await runCli([...watchArgs, "--", "sh", "-c", script], { environment: { PATH: process.env["PATH"] ?? "" } });
+  const script = `const fields = ["EVENT_TYPE", "KEY", "VALUE", "REVISION"].map((name) => process.env["ETCD_WATCH_" + name]);
+    process.stdin.toArray().then((input) => fs.appendFileSync(process.argv[1], fields.join(" ") + "\\n" + input.join("")));`;
+  await runCli([...watchArgs, "--", "node", "-e", script, file], { environment: { PATH: process.env["PATH"] ?? "" } });
   const seen = readFileSync(file, "utf8").trimEnd().split("\n");
   assert.deepEqual([seen[0], seen[4]], [`PUT w/a 1 ${start + 1}`, `DELETE w/a  ${start + 3}`]);
   assert.deepEqual(JSON.parse(seen[1] ?? ""), lines[0]);
-  const failing = await runCli([...watchArgs, "--count", "1", "--", "sh", "-c", "exit 3"], {
+  const failing = await runCli([...watchArgs, "--count", "1", "--", "node", "-e", "process.exit(3)"], {
     environment: { PATH: process.env["PATH"] ?? "" },
   });
-  assert.deepEqual([failing.code, failing.stderr], [EXIT.ok, "sh exited with status 3\n"]);
+  assert.deepEqual([failing.code, failing.stderr], [EXIT.ok, "node exited with status 3\n"]);
   const absent = await runCli([...watchArgs, "--count", "1", "--", "no-such-command"], {
     environment: { PATH: process.env["PATH"] ?? "" },
   });
-  assert.match(absent.stderr, /ENOENT/);
+  // Wine's shell has its own exit status for an unknown command.
+  assert.match(absent.stderr, IS_WINE ? /status 9009/ : /ENOENT/);
 });
 
 test("a watch's command receives NUL bytes and large values", async () => {
@@ -239,9 +242,11 @@ test("a watch's command receives NUL bytes and large values", async () => {
   const result = await runCli(
     [
       ...args,
-      "sh",
-      "-c",
-      'test "$ETCD_WATCH_VALUE" = 0x0001 && test "$(wc -c)" -gt 10 || { test -z "$ETCD_WATCH_VALUE" && test "$(wc -c)" -gt 300000; }',
+      "node",
+      "-e",
+      `const value = process.env.ETCD_WATCH_VALUE;
+      assert(value === undefined || value === "0x0001");
+      process.stdin.toArray().then((input) => assert(input.join("").length > (value === undefined ? 300000 : 10)));`,
     ],
     { environment },
   );

@@ -59,6 +59,6 @@ test("a data directory that is a file is rejected, with its path in the error", 
   writeFileSync(file, "");
   const { code, stderr } = await run(["serve", "--data-dir", file, "--listen-client-urls", "http://127.0.0.1:0"]);
   assert.equal(code, EXIT.usage);
-  assert.ok(stderr.includes(file), stderr);
+  assert.ok(stderr.includes(JSON.stringify(file).slice(1, -1)), stderr);
   assert.doesNotMatch(stderr, /sync-time|may have been applied/);
 });

@@ -36,7 +36,8 @@ test("elapsed time follows the monotonic clock, even if the wall clock is change
   const clock = createNodeClock();
   const wallNow = Date.now;
   t.after(() => (Date.now = wallNow));
-  const sleptMs = (): number => clock.elapsedNow!() - clock.now();
+  // A pause between the two readings lowers a sample.
+  const sleptMs = (): number => Math.max(...[1, 2, 3].map(() => clock.elapsedNow!() - clock.now()));
   const before = sleptMs();
   for (const offsetMs of [3_600_000, -3_600_000, 100]) {
     Date.now = () => wallNow() + offsetMs;

@@ -4,7 +4,7 @@ import { FileError } from "./file-system.ts";
 import { createNodeFileSystem } from "./node-file-system.ts";
 import { compiledUrl } from "../../test/support/paths.ts";
 import { temporaryDirectory } from "../../test/support/temporary-directory.ts";
-import { uncreatableDirectory } from "../../test/support/platform.ts";
+import { uncreatableDirectory, IS_WINDOWS } from "../../test/support/platform.ts";
 
 const root = temporaryDirectory();
 const files = createNodeFileSystem();
@@ -38,17 +38,18 @@ test("a directory is created with its parents, and its files can be listed, rena
 });
 
 test("every failure is a FileError with the system error code", () => {
-  const failures: readonly [errno: string, run: () => void][] = [
+  const failures: [errno: string, run: () => void][] = [
     ["ENOENT", () => files.open(`${root}/none`, "read")],
     ["ENOENT", () => files.open(`${root}/none`, "write")],
     ["EEXIST", () => files.open(`${root}/a`, "create")],
     ["ENOENT", () => files.list(`${root}/none`)],
     ["ENOENT", () => files.rename(`${root}/none`, `${root}/other`)],
-    ["ENOENT", () => files.syncDirectory(`${root}/none`)],
-    ["ENOTDIR", () => files.makeDirectory(`${root}/a/b`)],
+    [IS_WINDOWS ? "ENOENT" : "ENOTDIR", () => files.makeDirectory(`${root}/a/b`)],
     ["EEXIST", () => files.makeDirectory(`${root}/a`)],
     ["EBADF", () => files.open(`${root}/a`, "read").write(new Uint8Array(1), 0)],
   ];
+  // Windows cannot sync a directory, so the call does nothing there.
+  if (!IS_WINDOWS) failures.push(["ENOENT", () => files.syncDirectory(`${root}/none`)]);
   for (const [errno, run] of failures) assert.throws(run, (error) => error instanceof FileError && error.errno === errno, errno);
 });
 

@@ -9,6 +9,7 @@ import { test, type TestContext } from "node:test";
 import type { Address } from "./address.ts";
 import { listenAt, type BoundServers } from "./node-listener.ts";
 import { temporaryDirectory } from "../../test/support/temporary-directory.ts";
+import { IS_WINDOWS } from "../../test/support/platform.ts";
 
 const hasIpv6 = Object.values(networkInterfaces()).some(
   (interfaces) => interfaces?.some(({ address }) => address === "::1") === true,
@@ -55,12 +56,16 @@ test("a non-local address is rejected", async () => {
   await assert.rejects(listenAt(createServer, { host: "192.0.2.1", port: 0 }), { code: "EADDRNOTAVAIL" });
 });
 
-test("a stale socket is replaced, but a live socket or a regular file is not", async (t) => {
-  const directory = temporaryDirectory();
-  const served = { path: path.join(directory, "served") };
-  await listen(t, served);
-  await assert.rejects(listenAt(createServer, served), { code: "EADDRINUSE" });
-  const file = { path: path.join(directory, "file") };
-  writeFileSync(file.path, "");
-  await assert.rejects(listenAt(createServer, file), { code: "EADDRINUSE" });
-});
+test(
+  "a stale socket is replaced, but a live socket or a regular file is not",
+  { skip: IS_WINDOWS && "Node.js has no Unix sockets on Windows" },
+  async (t) => {
+    const directory = temporaryDirectory();
+    const served = { path: path.join(directory, "served") };
+    await listen(t, served);
+    await assert.rejects(listenAt(createServer, served), { code: "EADDRINUSE" });
+    const file = { path: path.join(directory, "file") };
+    writeFileSync(file.path, "");
+    await assert.rejects(listenAt(createServer, file), { code: "EADDRINUSE" });
+  },
+);

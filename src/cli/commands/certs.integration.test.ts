@@ -145,3 +145,14 @@ test("certificates are created, listed and renewed, and keys stay unchanged and 
     "a rejected command creates no certificate",
   );
 });
+
+test("a CA file whose line endings became CRLF is still used", async () => {
+  const directory = temporaryDirectory();
+  const read = (file: string): string => readFileSync(path.join(directory, file), "utf8");
+  await run(["certs", "create", "first", "--dir", directory]);
+  const trusted = read("first/ca.pem");
+  writeFileSync(path.join(directory, "root-ca.pem"), read("root-ca.pem").replaceAll("\n", "\r\n"));
+  const { code, stderr } = await run(["certs", "create", "second", "--dir", directory]);
+  assert.equal(code, EXIT.ok, stderr);
+  assert.equal(read("second/ca.pem").replaceAll("\r", ""), trusted);
+});

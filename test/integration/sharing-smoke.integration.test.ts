@@ -1,0 +1,28 @@
+/** The smallest test of sharing between processes, which is fast enough for an emulated CPU. */
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { Engine } from "d-engine";
+import { CliProcess } from "../../src/cli/test/processes.ts";
+import { ROOT } from "../support/paths.ts";
+import { temporaryDirectory } from "../support/temporary-directory.ts";
+
+const OWNER = `import("d-engine").then(async ({ Engine }) => {
+  const engine = await Engine.open({ dataDir: process.argv[1] });
+  await engine.put("owner", "1");
+  console.log("open");
+  process.stdin.resume();
+})`;
+
+test("an engine attaches to another process, and takes over when it is killed", { timeout: 240_000 }, async (context) => {
+  const dataDir = temporaryDirectory();
+  const owner = new CliProcess(context, ["-e", OWNER, dataDir], { command: [process.execPath], cwd: ROOT });
+  await owner.waitForOutput(/^open$/m);
+  const engine = await Engine.open({ dataDir });
+  context.after(() => engine.close());
+  const options = { timeoutMs: 100_000 };
+  await engine.put("attached", "1", options);
+  owner.child.kill("SIGKILL");
+  await owner.exited;
+  await engine.put("successor", "1", options);
+  for (const key of ["owner", "attached", "successor"]) assert.equal((await engine.get(key, options))?.version, 1, key);
+});
