@@ -22,7 +22,8 @@ export function isDashboardNavigation(call: HttpCall): boolean {
 /** Throws PERMISSION_DENIED for a call from another origin, even one in `allowedOrigins`. */
 export function checkDashboardOrigin(call: Pick<HttpCall, "host" | "isSecure" | "header">): void {
   if (isSameOrigin(call)) return;
-  const message = "cross-origin request rejected; a reverse proxy must forward the Host header";
+  const message =
+    "cross-origin request rejected; a reverse proxy must forward the Host header with its port (nginx: Host $http_host)";
   throw new EngineError("PERMISSION_DENIED", message, { access: "read" });
 }
 

@@ -41,11 +41,15 @@ export function checkRequestOrigin(
         "Host header must be an IP address, a private name, an advertised name, or listed in allowedHosts (--allowed-hosts)",
     };
   const origin = call.header("origin");
-  if (origin !== undefined && !isAllowedOrigin(origin, call.host, options)) {
-    return { status: 403, reason: "Origin header must match this server or be listed in allowedOrigins (--allowed-origins)" };
+  const isAllowed = options.allowedOrigins.includes(ANY) || (origin !== undefined && options.allowedOrigins.includes(origin));
+  if (origin !== undefined && !isAllowed && !matchesHost(origin, call)) {
+    return {
+      status: 403,
+      reason:
+        "Origin header must match this server or be listed in allowedOrigins (--allowed-origins); a reverse proxy must forward the Host header with its port",
+    };
   }
   const site = call.header("sec-fetch-site");
-  const isAllowed = options.allowedOrigins.includes(ANY) || (origin !== undefined && options.allowedOrigins.includes(origin));
   if (!isAllowed && !isLinkable && (site === "cross-site" || site === "same-site")) {
     return { status: 403, reason: "cross-site request rejected" };
   }
@@ -61,9 +65,20 @@ export function isSameOrigin(call: Pick<HttpCall, "host" | "isSecure" | "header"
   if (site !== undefined && site !== "same-origin" && site !== "none") return false;
   const origin = call.header("origin");
   if (origin === undefined) return true;
-  const host = call.host.toLowerCase();
   // A TLS-terminating proxy forwards requests from an https origin in plaintext.
-  return origin === `https://${host}` || (!call.isSecure && origin === `http://${host}`);
+  return (origin.startsWith("https:") || (!call.isSecure && origin.startsWith("http:"))) && matchesHost(origin, call);
+}
+
+/**
+ * Proxies drop the port from the Host header, or add their own. The port is therefore compared only if the browser has not
+ * confirmed the origin, which it does for HTTPS and localhost. The name must always match, because of DNS rebinding.
+ */
+function matchesHost(origin: string, call: Pick<HttpCall, "host" | "header">): boolean {
+  if (!URL.canParse(origin) || parseHostName(call.host) === undefined) return false;
+  const source = new URL(origin);
+  const target = `${source.protocol}//${call.host}`;
+  const part = call.header("sec-fetch-site") === "same-origin" ? "hostname" : "host";
+  return URL.canParse(target) && new URL(target)[part] === source[part];
 }
 
 /** Matches a bracketed IPv6 address, an IPv4 address or a name, with an optional port. */
@@ -83,10 +98,4 @@ function isAllowedHost(name: string, options: OriginGuardOptions): boolean {
   if (PRIVATE_NAME.test(name) || isIP(name) !== 0) return true;
   if (options.allowedHosts.some((allowed) => allowed === ANY || parseHostName(allowed) === name)) return true;
   return options.advertised().some((url) => URL.canParse(url) && parseHostName(new URL(url).host) === name);
-}
-
-function isAllowedOrigin(origin: string, host: string, options: OriginGuardOptions): boolean {
-  if (options.allowedOrigins.includes(ANY) || options.allowedOrigins.includes(origin)) return true;
-  if (!URL.canParse(origin)) return false;
-  return new URL(origin).host === host.toLowerCase();
 }

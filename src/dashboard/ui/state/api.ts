@@ -40,13 +40,49 @@ export async function post(url: string, body: object, signal: AbortSignal | null
   } catch {
     throw new CallError({ error: "the server is not responding", code: "UNREACHABLE" });
   }
-  const type = response.headers.get("content-type") ?? "";
-  const result = type.startsWith("application/json") ? JSON.parse(text) : undefined;
-  if (response.ok && result !== undefined) return result;
-  if (typeof result?.error === "string") throw new CallError(result);
-  // A proxy or the application's login has responded.
-  if (type.startsWith("text/plain")) throw new CallError({ error: `status ${response.status}: ${text.trim().slice(0, 300)}` });
-  if (response.status >= 500)
-    throw new CallError({ error: `a proxy responded with status ${response.status}`, code: "UNREACHABLE" });
-  throw new CallError({ error: "the request did not reach the dashboard; your login may have expired, so reload the page" });
+  return readResponse(response, text);
+}
+
+const PROXY_HINTS: Readonly<Record<number, string>> = {
+  401: "your login may have expired, so reload the page",
+  403: "it denies access, or your login has expired",
+  404: "it does not forward this path to the dashboard",
+  405: "it must allow POST requests",
+  413: "the request exceeds its size limit",
+  429: "it limits the rate of requests",
+  502: "it cannot reach the server",
+  503: "the server is unavailable",
+  504: "the server did not respond in time",
+};
+
+/** Returns the result of a call, or throws its CallError. */
+export function readResponse({ ok, status, headers }: Pick<Response, "ok" | "status" | "headers">, text: string): unknown {
+  const type = headers.get("content-type") ?? "";
+  const result = type.startsWith("application/json") ? parseJson(text) : undefined;
+  if (ok && result !== undefined) return result;
+  // A gateway's JSON can have an `error` too.
+  if (typeof result?.mayHaveApplied === "boolean" || result?.error === "internal error") throw new CallError(result);
+  // A redirect has status 0.
+  if (status < 400)
+    throw new CallError({ error: "the response is not from the dashboard; your login may have expired, so reload the page" });
+  const outcome = status >= 500 ? { code: "UNREACHABLE" } : { mayHaveApplied: false };
+  // The server itself rejects an origin or a host name in plain text.
+  if (type.startsWith("text/plain") && status < 500)
+    throw new CallError({ error: `status ${status}: ${excerpt(text)}`, ...outcome });
+  const detail = type.startsWith("text/plain") ? text : (result?.message ?? result?.error);
+  const reason = typeof detail === "string" ? excerpt(detail) : PROXY_HINTS[status];
+  throw new CallError({
+    error: `a proxy or middleware responded with status ${status}${reason ? `: ${reason}` : ""}`,
+    ...outcome,
+  });
+}
+
+const excerpt = (text: string) => text.trim().slice(0, 300);
+
+function parseJson(text: string) {
+  try {
+    return JSON.parse(text);
+  } catch {
+    return undefined;
+  }
 }
