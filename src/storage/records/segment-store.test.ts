@@ -35,3 +35,22 @@ test("overwritten segments are reclaimed, so the files stay proportional to the 
     [145, 146, 147, 148, 149, 255],
   );
 });
+
+test("an unfinished batch is reported as a torn write after a crash, but not after a clean close", () => {
+  for (const close of ["close", "closeUnclean"] as const) {
+    const options = {
+      fileSystem: createSimFileSystem(),
+      directory: "/data/store",
+      segmentBytes: STORE_SEGMENT_BYTES,
+      random: seededRandom(1),
+    };
+    const store = SegmentStore.create(options);
+    for (const key of [1, 2])
+      for (const { part } of packBatch({ puts: [[numberKey(114, key, 0), new Uint8Array(10)]], deletes: [] }))
+        store.write(part, key === 1);
+    store[close]();
+    let isTorn = false;
+    const reopened = openSegmentStore({ ...options, onDiscarded: () => (isTorn = true) });
+    assert.deepEqual([reopened.records, isTorn], [1, close === "closeUnclean"]);
+  }
+});

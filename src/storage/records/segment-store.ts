@@ -254,7 +254,9 @@ export class SegmentStore {
     const current = this.#activeSegment;
     try {
       if (this.#batchEndOffset > 0) this.abort();
-      if (current.usedBytes > current.headBytes && !this.#mustRoll) {
+      // The next open would take the parts of an aborted batch at the end of the store for a torn write.
+      if (this.#mustRoll) this.#roll();
+      else if (current.usedBytes > current.headBytes) {
         this.sync();
         const marker = new Uint8Array(PART_HEADER_BYTES);
         this.#append(marker, { flags: PART_LAST | PART_MOVED, records: this.#index.count, offset: current.usedBytes });
