@@ -1,10 +1,10 @@
 /** What the commands that read a continuous backup share: its location, and a progress bar. */
-import { readFileSync } from "node:fs";
 import type { BackupLocation } from "../backup/options.ts";
 import { messageOf } from "../errors.ts";
 import type { CliCommand } from "./command.ts";
 import { usageError } from "./exit.ts";
 import { formatSize } from "./output.ts";
+import { readFileSync } from "../host/node-files.ts";
 
 type Invocation = Parameters<CliCommand["run"]>;
 

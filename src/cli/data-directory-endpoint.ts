@@ -3,7 +3,6 @@
  * node and serves it to itself on a private socket, so every command works as it does over the network.
  */
 import { randomUUID } from "node:crypto";
-import { rmSync } from "node:fs";
 import path from "node:path";
 import { privatePipePath } from "../host/node-private-pipe.ts";
 import { createSocketDirectory } from "../host/node-socket-directory.ts";
@@ -12,6 +11,7 @@ import { openGuestEngine } from "../sharing/open-guest.ts";
 import type { CommandLine } from "./command-line.ts";
 import { EXIT, ExitError, usageError } from "./exit.ts";
 import { parseTimeoutMs } from "./remote.ts";
+import { rmSync } from "../host/node-files.ts";
 
 /** Calls `run` with a command line whose endpoint leads to the node of `dataDir`. */
 export async function withDataDirectoryEndpoint<T>(

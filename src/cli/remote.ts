@@ -2,7 +2,6 @@
 import { LOCAL_STATUS_HEADER } from "../wire/schema/metadata.ts";
 import { messageOf } from "../errors.ts";
 import { OUTPUT_OPTION, type ProcessIo } from "./command.ts";
-import { readFileSync } from "node:fs";
 import type { ConnectionOptions } from "node:tls";
 import { clientMethod, untypedMethod } from "../wire/codec/client-methods.ts";
 import type { ProtoMessage, MessageInit, MessageName } from "../wire/schema/messages.ts";
@@ -14,6 +13,7 @@ import { usageError } from "./exit.ts";
 import { CREDENTIAL_OPTIONS, resolveCliCredentials, type CliCredentials } from "./credentials.ts";
 import { CliTokenCache } from "./token-cache.ts";
 import { CLI_TIMEOUT_MS_DEFAULT, CLI_TIMEOUT_MS_MAX, CLI_CONNECT_TIMEOUT_MS, CLI_MESSAGE_BYTES_MAX } from "./limits.ts";
+import { readFileSync } from "../host/node-files.ts";
 
 export const DATA_DIR_OPTION: OptionSpec = {
   name: "data-dir",

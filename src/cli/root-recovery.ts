@@ -8,11 +8,12 @@
  * the server's user could replace all the data anyway.
  */
 import { constants } from "node:fs";
-import { open, readFile, rename, rm, stat, unlink } from "node:fs/promises";
+import { stat } from "node:fs/promises";
 import path from "node:path";
 import { isPasswordHash } from "../core/kv/auth/auth-change.ts";
 import { parsedFields, parseAsciiJson } from "../core/kv/auth/ascii-json.ts";
 import { RECOVERY_REQUEST_BYTES_MAX, RECOVERY_REQUEST_AGE_MS_MAX } from "./limits.ts";
+import { open, readFile, rename, rm, unlink } from "../host/node-files.ts";
 
 const REQUEST_FILE = "auth-recovery.request";
 const RESPONSE_FILE = "auth-recovery.response";

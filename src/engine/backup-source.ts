@@ -1,6 +1,6 @@
 /** Loads a backup from a file or a stream, in etcd's format or in the stream format (storage/backup/format.ts). */
 // oxlint-disable-next-line no-restricted-imports -- runs before any node or disk thread exists
-import { closeSync, createReadStream, openSync, statSync } from "node:fs";
+import { closeSync, statSync } from "node:fs";
 import { join } from "node:path";
 import { BBOLT_PAGE_BYTES_MAX, SNAPSHOT_READ_STEP_BYTES } from "../etcd-snapshot/limits.ts";
 import { OpenFile, withSpooledStream } from "../etcd-snapshot/snapshot-input.ts";
@@ -9,6 +9,7 @@ import { randomId } from "../host/random.ts";
 import { loadBackup, type LoadBackupOptions } from "../node/membership/restored-member.ts";
 import { isStreamFormat } from "../storage/backup/format.ts";
 import { ByteSource } from "../storage/backup/reader.ts";
+import { openSync, createReadStream } from "../host/node-files.ts";
 
 /** A stream of bytes, or the path of a file. */
 export type BackupInput = AsyncIterable<Uint8Array> | string | URL;

@@ -7,7 +7,7 @@
  * After a crash, the next start repeats the first step or finishes the second.
  */
 // oxlint-disable-next-line no-restricted-imports -- runs before any node or disk thread exists
-import { existsSync, readdirSync, renameSync, rmSync } from "node:fs";
+import { existsSync, readdirSync } from "node:fs";
 import { join } from "node:path";
 import { invalidArgument } from "../errors.ts";
 import { createNodeFileSystem } from "../host/node-file-system.ts";
@@ -17,6 +17,7 @@ import { IDENTITY_FILE } from "../storage/identity-file.ts";
 import { parseSegmentNumber } from "../storage/log/segment.ts";
 import type { RestoreOptions, RestoreResult } from "./restore-options.ts";
 import { restoreEngine } from "./restore.ts";
+import { renameSync, rmSync } from "../host/node-files.ts";
 
 export { readRestoredMembers } from "../etcd-snapshot/restored-directory.ts";
 

@@ -5,7 +5,7 @@
  * The old files are preserved.
  */
 // oxlint-disable-next-line no-restricted-imports -- runs before any node or disk thread exists
-import { existsSync, rmSync } from "node:fs";
+import { existsSync } from "node:fs";
 import { join } from "node:path";
 import type { MemberRecord } from "../core/raft/configuration.ts";
 import { tallyVotes } from "../core/raft/quorum.ts";
@@ -28,6 +28,7 @@ import type { Revision } from "../client/kv.ts";
 import { readMemberIdentity } from "./member-identity.ts";
 import type { RecoverOptions, RecoverResult } from "./restore-options.ts";
 import { checkEmptyDirectory, yieldUnlessAborted, createMemberDirectory } from "./restore.ts";
+import { rmSync } from "../host/node-files.ts";
 
 /** Describes a survivor's state, to help an operator choose between survivors. */
 export interface RecoveryCandidate extends Pick<

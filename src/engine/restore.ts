@@ -4,7 +4,7 @@
  * in short steps on the caller's thread. On failure or abort, everything it created is removed.
  */
 // oxlint-disable-next-line no-restricted-imports -- runs before any node or disk thread exists
-import { existsSync, lstatSync, readdirSync, rmSync, type Stats } from "node:fs";
+import { existsSync, lstatSync, readdirSync, type Stats } from "node:fs";
 // oxlint-disable-next-line no-restricted-imports -- the default member name is the hostname, as in Engine.open
 import { hostname, tmpdir } from "node:os";
 import { dirname, join } from "node:path";
@@ -27,6 +27,7 @@ import type { LoadedEtcdSnapshot } from "../etcd-snapshot/snapshot-reader.ts";
 import type { BackupInput } from "./backup-source.ts";
 import type { Revision } from "../client/kv.ts";
 import type { RestoreOptions, RestoreResult } from "./restore-options.ts";
+import { rmSync } from "../host/node-files.ts";
 
 const clock: Clock = createNodeClock();
 const KNOWN_OPTIONS: ReadonlySet<string> = new Set([

@@ -3,13 +3,14 @@
  * change per member in term 1, and then a snapshot record. etcd appends to it as soon as it holds an election.
  */
 // oxlint-disable-next-line no-restricted-imports -- runs before any node or disk thread exists
-import { closeSync, openSync, readdirSync } from "node:fs";
+import { closeSync, readdirSync } from "node:fs";
 import { join } from "node:path";
 import { decodeJson } from "../host/text.ts";
 import { MalformedMessage } from "../wire/codec/malformed-message.ts";
 import { forEachField } from "./auth-messages.ts";
 import { ETCD_WAL_READ_BYTES } from "./limits.ts";
 import { OpenFile } from "./snapshot-input.ts";
+import { openSync } from "../host/node-files.ts";
 
 export interface EtcdMember {
   readonly name: string;

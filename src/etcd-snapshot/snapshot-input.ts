@@ -1,10 +1,11 @@
 /** Gives random access to a snapshot, which bbolt's trees require, whether it is a file or a stream. */
 // oxlint-disable-next-line no-restricted-imports -- runs before any node or disk thread exists
-import { closeSync, fstatSync, openSync, readSync, unlinkSync, writeFileSync } from "node:fs";
+import { closeSync, fstatSync, readSync } from "node:fs";
 import { corruptBackupError, type ByteSource } from "../storage/backup/reader.ts";
 import { readBboltMeta, type RandomAccessFile } from "./bbolt-reader.ts";
 import { FILE_DIGEST_BYTES } from "./format.ts";
 import { SNAPSHOT_READ_STEP_BYTES, SPOOL_MEMORY_BYTES_MAX } from "./limits.ts";
+import { openSync, unlinkSync, writeFileSync } from "../host/node-files.ts";
 
 export class OpenFile implements RandomAccessFile {
   readonly size: number;

@@ -5,7 +5,7 @@
  * thread in a single-member cluster. Other threads call it only at their caller's request. The
  * simulator's implementation models sectors, unsynced writes and faults. Every method throws
  * FileError on failure. Operations are retried only while file descriptors are exhausted
- * (NodeFileSystemOptions).
+ * (NodeFileSystemOptions) or another program holds the file (node-busy-files.ts).
  */
 export interface FileSystem {
   /**

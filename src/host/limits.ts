@@ -90,6 +90,10 @@ export const UPTIME_NOISE_MS = 20;
  * exhausted them usually releases some soon.
  */
 export const DESCRIPTOR_RETRY_MS = 20;
+/** Delay between retries while another program holds a file. A virus scanner takes milliseconds for a small one. */
+export const BUSY_FILE_RETRY_MS = 10;
+/** How long such a file is retried outside the disk thread. It may block the application, also if a permission is missing. */
+export const BUSY_FILE_WAIT_MS = 3_000;
 
 // Listeners
 

@@ -11,18 +11,16 @@ import {
   fstatSync,
   fsyncSync,
   mkdirSync,
-  openSync,
   readSync,
   readdirSync,
-  renameSync,
-  rmSync,
   statSync,
-  unlinkSync,
   writeSync,
 } from "node:fs";
 import { dirname, resolve } from "node:path";
 import { FileError, type FileHandle, type FileSystem } from "./file-system.ts";
 import { DESCRIPTOR_RETRY_MS } from "./limits.ts";
+import { sleep } from "./node-busy-files.ts";
+import { openSync, renameSync, rmSync, unlinkSync } from "./node-files.ts";
 
 export interface NodeFileSystemOptions {
   /**
@@ -41,9 +39,6 @@ export interface NodeFileSystemOptions {
 export function createNodeFileSystem(options: NodeFileSystemOptions = {}): FileSystem {
   return new NodeFileSystem(options.sync ?? true, options.descriptorWaitMs ?? 0);
 }
-
-/** Never notified, so waiting on it is a synchronous sleep. */
-const sleepWord = new Int32Array(new SharedArrayBuffer(4));
 
 const FLAGS = { create: "wx+", write: "r+", read: "r" } as const;
 
@@ -67,7 +62,7 @@ class NodeFileSystem implements FileSystem {
       } catch (error) {
         const errno = errnoOf(error);
         if ((errno !== "EMFILE" && errno !== "ENFILE") || waitedMs >= this.#descriptorWaitMs) throw error;
-        Atomics.wait(sleepWord, 0, 0, DESCRIPTOR_RETRY_MS);
+        sleep(DESCRIPTOR_RETRY_MS);
       }
     }
   }

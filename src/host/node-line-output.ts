@@ -8,10 +8,11 @@
  * A regular file is reopened for each write, so it can be rotated, truncated or deleted at any time
  * without a signal.
  */
-import { close, closeSync, constants, fstat, open, openSync, statSync, write } from "node:fs";
+import { close, closeSync, constants, fstat, open, statSync, write } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 import { promisify } from "node:util";
 import { LINE_OUTPUT_PIPE_RETRY_MS, LINE_OUTPUT_ERROR_RETRY_MS } from "./limits.ts";
+import { openSync } from "./node-files.ts";
 
 /** The destination that denotes stdout. */
 export const STANDARD_OUTPUT = "stdout";

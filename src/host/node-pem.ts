@@ -1,7 +1,8 @@
 /** Reads certificates, keys and revocation lists that are given as PEM or as a path. */
-import { readFileSync, statSync } from "node:fs";
+import { statSync } from "node:fs";
 import { invalidArgument, messageOf } from "../errors.ts";
 import { PEM_FILE_BYTES_MAX } from "./limits.ts";
+import { readFileSync } from "./node-files.ts";
 
 /** The first byte of a DER file. */
 const DER_SEQUENCE = 0x30;

@@ -222,6 +222,8 @@ export const DISK_THREAD_BUSY_MS_MAX = 100;
  * everything resumes once a descriptor is free.
  */
 export const DISK_DESCRIPTOR_WAIT_MS = 60_000;
+/** How long the disk thread retries a file that another program holds. That suffices to scan or upload a whole segment. */
+export const DISK_BUSY_FILE_WAIT_MS = 60_000;
 /** Idle time after which the disk thread starts background work. */
 export const DISK_THREAD_IDLE_MS = 2;
 /**

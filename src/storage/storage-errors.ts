@@ -18,7 +18,12 @@ export function diskError(error: FileError, usedBytes: number): EngineError {
     );
   }
   const { operation, path, errno } = error;
-  const hint = errno === "ENOENT" ? " (the file is missing; was the data directory deleted while the node was running?)" : "";
+  const hint =
+    errno === "ENOENT"
+      ? " (the file is missing; was the data directory deleted while the node was running?)"
+      : errno === "EBUSY"
+        ? " (another program holds the file; exclude the data directory from virus scans and file synchronization)"
+        : "";
   return new EngineError(
     "DISK_FAILED",
     `disk failure: ${operation} ${path}: ${errno}${hint}`,

@@ -10,13 +10,14 @@
  * is replaced atomically, so an interrupted step can be repeated.
  */
 import { randomUUID, X509Certificate } from "node:crypto";
-import { existsSync, readdirSync, readFileSync } from "node:fs";
+import { existsSync, readdirSync } from "node:fs";
 import path from "node:path";
 import { allowsPurpose } from "../../host/der.ts";
 import { EXIT, ExitError } from "../exit.ts";
 import { writePem } from "./pem-file.ts";
 import { createCertificate, generatePrivateKey, type CertificateRequest, type KeyPair } from "./x509.ts";
 import { CA_VALIDITY_MS } from "../limits.ts";
+import { readFileSync } from "../../host/node-files.ts";
 
 /** A certificate in the directory. */
 export interface IssuedCertificate {

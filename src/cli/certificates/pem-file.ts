@@ -1,10 +1,10 @@
 /** Writes certificate and key files. */
 import { randomUUID } from "node:crypto";
-import { renameSync, rmSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { FileError } from "../../host/file-system.ts";
 import { createNodeFileSystem } from "../../host/node-file-system.ts";
 import { EXIT, ExitError } from "../exit.ts";
+import { renameSync, rmSync, writeFileSync } from "../../host/node-files.ts";
 
 /** Writes the file atomically. If it contains a key, it is readable only by its owner. */
 export function writePem(file: string, text: string): void {

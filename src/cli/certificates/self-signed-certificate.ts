@@ -4,7 +4,7 @@
  * Members do not verify each other's.
  */
 import { X509Certificate } from "node:crypto";
-import { existsSync, readFileSync } from "node:fs";
+import { existsSync } from "node:fs";
 import { hostname } from "node:os";
 import path from "node:path";
 import { isWildcard } from "../../host/address.ts";
@@ -12,6 +12,7 @@ import { machineAddresses } from "../../host/node-listener.ts";
 import { writePem } from "./pem-file.ts";
 import type { KeyPair } from "./x509.ts";
 import { SELF_SIGNED_RENEWAL_FRACTION } from "../limits.ts";
+import { readFileSync } from "../../host/node-files.ts";
 
 export interface SelfSignedCertificateRequest {
   readonly use: "client" | "peer";

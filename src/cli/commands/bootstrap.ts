@@ -1,5 +1,5 @@
 /** `bootstrap` lets one waiting replica start the first cluster of a deployment that uses DNS discovery. */
-import { existsSync, rmSync, writeFileSync } from "node:fs";
+import { existsSync } from "node:fs";
 import path from "node:path";
 import { BOOTSTRAP_REQUEST_FILE } from "../../engine/discovery/bootstrap-request.ts";
 import { messageOf } from "../../errors.ts";
@@ -9,6 +9,7 @@ import { EXIT, ExitError, usageError } from "../exit.ts";
 import { BOOTSTRAP_POLL_MS, BOOTSTRAP_TIMEOUT_MS } from "../limits.ts";
 import { parseTimeoutMs } from "../remote.ts";
 import { withTimeoutSignal } from "../timeout-signal.ts";
+import { rmSync, writeFileSync } from "../../host/node-files.ts";
 
 export const bootstrap: CliCommand = {
   spec: {

@@ -1,6 +1,6 @@
 /** `dev` runs a throwaway local cluster for experimenting. */
 import { once } from "node:events";
-import { mkdtempSync, rmSync } from "node:fs";
+import { mkdtempSync } from "node:fs";
 import os from "node:os";
 import path from "node:path";
 import { createInterface } from "node:readline";
@@ -13,6 +13,7 @@ import { freePorts, isPortFree } from "../../host/node-free-ports.ts";
 import type { Engine } from "../../index.ts";
 import type { Server } from "../../server/index.ts";
 import { DEMO_SLOW_REQUEST_MS, DEV_NODES_MAX } from "../limits.ts";
+import { rmSync } from "../../host/node-files.ts";
 
 /** The default client port, so that clients need no --endpoints. */
 const DEFAULT_PORT = 2379;

@@ -1,5 +1,5 @@
 /** Offline commands that operate on a backup file. */
-import { createReadStream, type ReadStream } from "node:fs";
+import { type ReadStream } from "node:fs";
 import { BACKUP_FILE_READ_BYTES } from "../limits.ts";
 import { isBackupUrl } from "../backup-location.ts";
 import { rejectUrlOptions, RESTORE_URL_OPTIONS, restoreUrl } from "./restore-url.ts";
@@ -7,6 +7,7 @@ import { OUTPUT_OPTION, printResult, type CliCommand } from "../command.ts";
 import { parseBootstrapMembers } from "../../engine/settings/peer-settings.ts";
 import { EXIT, ExitError, usageError } from "../exit.ts";
 import { formatSize, formatTable } from "../output.ts";
+import { createReadStream } from "../../host/node-files.ts";
 
 const SKIP_HASH_CHECK_OPTION = {
   name: "skip-hash-check",

@@ -1,5 +1,5 @@
 /** `revert` restores the earlier state of a prefix. `export` and `import` move a prefix as JSON lines. */
-import { mkdtemp, open, rm } from "node:fs/promises";
+import { mkdtemp } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
@@ -18,6 +18,7 @@ import { formatBytes, formatCell, formatTable, jsonBytes, jsonKey } from "../out
 import { namespaceOption } from "../recipe-command.ts";
 import { REQUEST_OPTIONS } from "../remote.ts";
 import { withFile } from "./snapshot-file.ts";
+import { open, rm } from "../../host/node-files.ts";
 
 const RANGE_OPTIONS: readonly OptionSpec[] = [
   { name: "prefix", short: "p", kind: "text", value: "PREFIX", help: "Match all keys with this prefix" },

@@ -2,9 +2,10 @@
  * Measures the fsync latency of a small write, which is the lower bound on the latency of any
  * acknowledged write.
  */
-import { closeSync, fdatasyncSync, openSync, rmSync, writeSync } from "node:fs";
+import { closeSync, fdatasyncSync, writeSync } from "node:fs";
 import path from "node:path";
 import { createNodeFileSystem } from "../../host/node-file-system.ts";
+import { openSync, rmSync } from "../../host/node-files.ts";
 
 const PROBE_BYTES = 512;
 

@@ -1,8 +1,8 @@
 /** Typed accessors for settings. Also collects notices about them. */
 // oxlint-disable-next-line no-restricted-imports -- key files are read once, before the node starts
-import { readFileSync } from "node:fs";
 import { messageOf } from "../../errors.ts";
 import { SettingError, type Config, type Notice } from "./setting.ts";
+import { readFileSync } from "../../host/node-files.ts";
 
 export class SettingsReader {
   readonly notices: Notice[] = [];

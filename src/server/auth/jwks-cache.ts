@@ -3,7 +3,6 @@
  * Discovery 1.0 (section 4), from a URL or from a file. A request waits for the issuer only if no
  * cached key matches its token. jose's own fetcher has no size limit and refreshes in the foreground.
  */
-import { createReadStream } from "node:fs";
 import { text } from "node:stream/consumers";
 import type { JSONWebKeySet, JWTVerifyGetKey } from "jose";
 import { messageOf } from "../../errors.ts";
@@ -22,6 +21,7 @@ import {
   JWKS_WAIT_MS_MAX,
   JWKS_KEYS_MAX,
 } from "../limits.ts";
+import { createReadStream } from "../../host/node-files.ts";
 
 interface Refresh {
   /** Resolves with true when the refresh has ended, or with false after JWKS_WAIT_MS_MAX. */

@@ -3,12 +3,13 @@
  * server runs. A key that was removed from them is still accepted for one token TTL.
  */
 import { createPrivateKey, createPublicKey, createSecretKey, type KeyObject } from "node:crypto";
-import { readFileSync, statSync } from "node:fs";
+import { statSync } from "node:fs";
 import path from "node:path";
 import { isPem } from "../../host/node-pem.ts";
 import { checkChoice, checkOptions } from "../../client/validation.ts";
 import { invalidArgument, messageOf } from "../../errors.ts";
 import { TOKEN_KEY_FILE_BYTES_MAX, TOKEN_KEYS_MAX, TOKEN_SECRET_BYTES_MIN, TOKEN_RSA_BITS_MIN } from "../limits.ts";
+import { readFileSync } from "../../host/node-files.ts";
 
 /** The key type that each algorithm requires. For ECDSA, the curve name. */
 const KEY_TYPES = {

@@ -38,6 +38,7 @@ import {
   INLINE_APPEND_STALL_MS,
   INLINE_APPEND_BACKOFF_MS,
 } from "../limits.ts";
+import { withPatience } from "../../host/node-busy-files.ts";
 
 /** The space granted for inline appends: from `offset` to `end` in the active segment. */
 export interface InlineGrant {
@@ -131,7 +132,7 @@ export class InlineAppender {
     const group = this.#encode(active, entries);
     const startedAt = this.#host.now();
     try {
-      active.file ??= fileSystem.open(active.grant.path, "write");
+      active.file ??= withPatience({ waitMs: 0 }, () => fileSystem.open(active.grant.path, "write"));
       active.file.write(group, active.offset);
       active.file.dataSync();
       checkFileExists(fileSystem, active.grant.path);

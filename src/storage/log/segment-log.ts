@@ -16,6 +16,9 @@
  * releaseReserveAndRoll() releases a quarter of the reserved space, so that the record store can be
  * written and old segments then removed.
  *
+ * If another program holds a spare or an old segment, the log does without that file and tries again
+ * in the background. It waits only for the new file of a segment, or on a full disk.
+ *
  * Segments and spares are sized to the load. The size doubles, up to `segmentBytes`, as the state,
  * the log and its groups grow, and halves at each roll once a smaller size suffices.
  */
@@ -57,6 +60,7 @@ import {
   WAL_ZERO_AHEAD_URGENT_BYTES,
   WAL_RESERVE_RETAINED_FRACTION,
 } from "../limits.ts";
+import { unlessBusy } from "../../host/node-busy-files.ts";
 
 const ZEROS = new Uint8Array(WAL_SLICE_BYTES);
 
@@ -76,6 +80,8 @@ export class SegmentLog {
   #state: LogState;
   readonly #index: GroupIndex;
   readonly #segments: Segment[];
+  /** Discarded segments whose files remain, oldest first. */
+  readonly #obsolete: Segment[] = [];
   readonly #groupReader: GroupReader;
   /** Scratch buffer in which read() collects entries, and into which inline-appended groups are read. */
   #scratch = new Uint8Array(0);
@@ -180,6 +186,7 @@ export class SegmentLog {
   get diskBytes(): number {
     let bytes = this.#spareBytes + this.#nextSpareBytes;
     for (const segment of this.#segments) bytes += segment.fileBytes;
+    for (const segment of this.#obsolete) bytes += segment.fileBytes;
     return bytes;
   }
 
@@ -370,7 +377,8 @@ export class SegmentLog {
    */
   runBackgroundSlice(onlyUrgent: boolean): boolean {
     if (!onlyUrgent) checkFileExists(this.#options.fileSystem, this.#activeSegment.path);
-    return !this.#full && this.#zeroFill(onlyUrgent);
+    if (!onlyUrgent) this.#removeObsolete();
+    return !this.#full && unlessBusy(() => this.#zeroFill(onlyUrgent)) === true;
   }
 
   /**
@@ -579,9 +587,9 @@ export class SegmentLog {
   }
 
   /** Uses the spare if it is complete, or if there is no space for another segment. */
-  #createSegment(spec: NewSegment<SegmentHead>): Segment {
+  #createSegment(spec: NewSegment<SegmentHead>, isSpareBusy = false): Segment {
     const { directory, fileSystem } = this.#options;
-    if (this.#spareBytes < this.#segmentBytes && !(this.#full && this.#spareBytes > 0)) {
+    if ((isSpareBusy || this.#spareBytes < this.#segmentBytes) && !(this.#full && this.#spareBytes > 0)) {
       try {
         return createSegment(this.#options, spec);
       } catch (error) {
@@ -590,27 +598,42 @@ export class SegmentLog {
       }
     }
     this.#closeSpare();
-    const segment = createSegment(this.#options, { ...spec, from: `${directory}/${SPARE_NAME}` });
-    this.#spareBytes = this.#nextSpareBytes;
-    if (this.#nextSpareBytes > 0) fileSystem.rename(`${directory}/${SPARE_NEXT_NAME}`, `${directory}/${SPARE_NAME}`);
-    this.#nextSpareBytes = 0;
+    const fromSpare = (): Segment => createSegment(this.#options, { ...spec, from: `${directory}/${SPARE_NAME}` });
+    const segment = this.#full ? fromSpare() : unlessBusy(fromSpare);
+    if (segment === undefined) return this.#createSegment(spec, true);
+    const promoteNext = (): number => {
+      if (this.#nextSpareBytes > 0) fileSystem.rename(`${directory}/${SPARE_NEXT_NAME}`, `${directory}/${SPARE_NAME}`);
+      return this.#nextSpareBytes;
+    };
+    this.#spareBytes = this.#full ? promoteNext() : (unlessBusy(promoteNext) ?? 0);
+    this.#nextSpareBytes -= this.#spareBytes;
     return segment;
   }
 
   #removeSegments(count: number): void {
-    const { fileSystem, directory } = this.#options;
     for (const segment of this.#segments.splice(0, count)) {
       segment.file?.close();
-      // On a full disk, free the space instead of recycling the file.
-      const isReusable = segment.fileBytes === this.#segmentBytes;
-      if (!this.#full && this.#nextSpareBytes === 0 && isReusable) {
-        fileSystem.rename(segment.path, `${directory}/${SPARE_NEXT_NAME}`);
-        this.#nextSpareBytes = segment.fileBytes;
-      } else fileSystem.remove(segment.path);
-      // Segments are removed oldest first and each removal is synced, so a crash leaves no gap
-      // among the remaining ones.
-      fileSystem.syncDirectory(directory);
+      this.#obsolete.push(segment);
     }
+    this.#removeObsolete();
+  }
+
+  #removeObsolete(): void {
+    const { fileSystem, directory } = this.#options;
+    unlessBusy(() => {
+      for (; this.#obsolete.length > 0; this.#obsolete.shift()) {
+        const segment = this.#obsolete[0]!;
+        // On a full disk, free the space instead of recycling the file.
+        const isReusable = segment.fileBytes === this.#segmentBytes;
+        if (!this.#full && this.#nextSpareBytes === 0 && isReusable) {
+          fileSystem.rename(segment.path, `${directory}/${SPARE_NEXT_NAME}`);
+          this.#nextSpareBytes = segment.fileBytes;
+        } else fileSystem.remove(segment.path);
+        // Segments are removed oldest first and each removal is synced, so a crash leaves no gap
+        // among the remaining ones.
+        fileSystem.syncDirectory(directory);
+      }
+    });
   }
 
   #getSegment(number: number): Segment {

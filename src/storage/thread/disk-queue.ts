@@ -53,19 +53,22 @@ export class DiskQueue {
    * urgent background work. Returns false if there was nothing to do.
    */
   runOne(): boolean {
-    const first = this.#logRequests[0];
-    if (first !== undefined) {
-      if (first.kind === "append") this.#append();
-      else {
-        this.#logRequests.shift();
-        this.#deliver(this.#server.handle(first));
-      }
+    if (this.runLogRequest()) {
       this.#runBackgroundSlice(true);
       return true;
     }
     const other = this.#isWaiting ? undefined : this.#otherRequests.shift();
     if (other === undefined) return false;
     this.#deliver(this.#server.handle(other));
+    return true;
+  }
+
+  /** Handles the queued appends or one other log request. Returns false if there was none. */
+  runLogRequest(): boolean {
+    const first = this.#logRequests[0];
+    if (first === undefined) return false;
+    if (first.kind === "append") this.#append();
+    else this.#deliver(this.#server.handle(this.#logRequests.shift()!));
     return true;
   }
 

@@ -27,6 +27,7 @@ import { archiveCorruptMember } from "../member-replacement.ts";
 import { diskError, isNoSpace, type DiscardedTail } from "../storage-errors.ts";
 import { StoreManager } from "../records/store-manager.ts";
 import type { RecordStore } from "../records/record-store.ts";
+import { retryWhileBusy, withPatience } from "../../host/node-busy-files.ts";
 
 export interface DiskServerOptions {
   /** Generates segment nonces and file names. They are not secret, but must be unpredictable to callers. */
@@ -69,6 +70,8 @@ export class DiskServer {
   #closed = false;
   /** The fatal error, if there was one. */
   failure: WireError | undefined;
+  /** Handles appends for about this long, while other work waits for a file that another program holds. */
+  serveLog: ((ms: number) => void) | undefined;
 
   constructor(fileSystem: FileSystem, directory: string, options: DiskServerOptions) {
     this.#fileSystem = fileSystem;
@@ -141,7 +144,7 @@ export class DiskServer {
     if (this.failure !== undefined || this.#log === undefined || this.#closed) return false;
     try {
       const hasMore = this.#log.runBackgroundSlice(onlyUrgent);
-      return this.#stores.runBackgroundSlice(onlyUrgent) || hasMore;
+      return this.#besideLog(() => this.#stores.runBackgroundSlice(onlyUrgent)) || hasMore;
     } catch (error) {
       this.#toErrorReply(0, error);
       return false;
@@ -184,23 +187,15 @@ export class DiskServer {
         else this.#log.setBase(base);
         return undefined;
       }
-      case "read": {
-        const { from, through, bytesMax } = request;
-        const log = this.#requireLog();
-        if (!(from >= log.state.firstIndex && from <= through && through <= log.state.lastIndex)) {
-          throw invalidArgument(
-            "range",
-            `entries ${from} to ${through} are outside the log (${log.state.firstIndex} to ${log.state.lastIndex})`,
-          );
-        }
-        return log.read({ from, through, bytesMax });
-      }
+      case "read":
+        // Each attempt starts over, because appends in between may replace entries.
+        return this.#besideLog(() => retryWhileBusy(() => this.#read(request)));
       case "discard":
         this.#requireLog().discard(request.through);
         if (this.#requireLog().full) this.#stores.reclaim();
         return undefined;
       case "saveIdentity":
-        saveIdentity(this.#fileSystem, this.#directory, request.bytes);
+        this.#besideLog(() => saveIdentity(this.#fileSystem, this.#directory, request.bytes));
         this.#identityBytes = identityFileBytes(request.bytes);
         return undefined;
       case "restoreReserve":
@@ -211,8 +206,24 @@ export class DiskServer {
       case "openStore":
         return this.#openStore(request);
       default:
-        return this.#stores.handle(request);
+        return this.#besideLog(() => this.#stores.handle(request));
     }
+  }
+
+  /** Runs work that does not modify the log, so appends may continue while it waits for a file. */
+  #besideLog<T>(work: () => T): T {
+    return withPatience({ meanwhile: this.serveLog }, work);
+  }
+
+  #read({ from, through, bytesMax }: DiskRequest & { readonly kind: "read" }): Uint8Array {
+    const log = this.#requireLog();
+    if (!(from >= log.state.firstIndex && from <= through && through <= log.state.lastIndex)) {
+      throw invalidArgument(
+        "range",
+        `entries ${from} to ${through} are outside the log (${log.state.firstIndex} to ${log.state.lastIndex})`,
+      );
+    }
+    return log.read({ from, through, bytesMax });
   }
 
   /**

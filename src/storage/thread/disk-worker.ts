@@ -22,9 +22,11 @@ import {
   DISK_DESCRIPTOR_WAIT_MS,
   DISK_THREAD_IDLE_MS,
   DISK_THREAD_IDLE_RECHECK_MS,
+  DISK_BUSY_FILE_WAIT_MS,
 } from "../limits.ts";
 import { openDiskServer, type DiskOptions } from "./open-disk-server.ts";
 import { checkThreadVersion } from "../../thread-files.ts";
+import { withPatience } from "../../host/node-busy-files.ts";
 
 export interface DiskWorkerData extends DiskOptions {
   /** The version of the package that starts the thread. */
@@ -74,7 +76,14 @@ async function serve(port: NonNullable<typeof parentPort>, data: DiskWorkerData)
       closed ||= request.kind === "close";
     },
   });
-  const run = (): void => {
+  server.serveLog = (ms: number): void => {
+    for (const deadline = performance.now() + ms; performance.now() < deadline;) {
+      requests.receive();
+      if (!queue.runLogRequest()) requests.wait(ms);
+    }
+  };
+  const run = (): void => withPatience({ waitMs: DISK_BUSY_FILE_WAIT_MS }, runRequests);
+  const runRequests = (): void => {
     scheduled = false;
     const deadline = performance.now() + DISK_THREAD_BUSY_MS_MAX;
     for (let idle = false; ;) {
@@ -91,7 +100,7 @@ async function serve(port: NonNullable<typeof parentPort>, data: DiskWorkerData)
         return;
       } else if (!idle) {
         idle = !requests.wait(Math.max(DISK_THREAD_IDLE_MS, idleWorkAt - performance.now()));
-      } else if (!queue.runIdle()) {
+      } else if (!queue.runIdle() && queue.isEmpty) {
         queue.reportSize();
         idleWorkAt = performance.now() + DISK_THREAD_IDLE_RECHECK_MS;
         if (!requests.wait(DISK_FUTEX_WAIT_MS) && requests.tryStopWaiting()) return;
@@ -104,7 +113,7 @@ async function serve(port: NonNullable<typeof parentPort>, data: DiskWorkerData)
     }
   };
   setInterval(() => {
-    if (!closed && !scheduled && !queue.isWaiting) queue.runIdle();
+    if (!closed && !scheduled && !queue.isWaiting) run();
   }, DISK_IDLE_CHECK_MS).unref();
   data.requests.on("message", (message: DiskMessage) => {
     requests.onMessage(message);
