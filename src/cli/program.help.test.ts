@@ -85,7 +85,8 @@ ${commands.map(({ spec }) => `## ${spec.name}\n\n${section(spec)}`).join("\n")}
 
 \`serve\` recognizes every flag of etcd 3.4 to 3.7, including its environment variable and configuration file key. Most etcd command lines work
 unchanged. Those that require an unsupported feature, such as \`--enable-v2\`, are rejected: the last table lists these flags, and
-[compatibility.md](compatibility.md#starting-and-logging) the other differences. The flags that take effect are listed under [serve](#serve). Some have a different name:
+[compatibility.md](compatibility.md#starting-and-logging) the other differences. A variable that etcd 3.7 ignores, such as \`ETCD_ENABLE_V2\`,
+at most causes a warning. Settings that etcd lacks have only a \`D_ENGINE_\` variable. The flags that take effect are listed under [serve](#serve). Some have a different name:
 
 | etcd | d-engine |
 | --- | --- |

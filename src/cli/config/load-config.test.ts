@@ -5,7 +5,7 @@ import path from "node:path";
 import { test } from "node:test";
 import { parseCommandLine } from "../command-line.ts";
 import { serve } from "../commands/serve.ts";
-import { parseDurationMs } from "../../engine/settings/setting.ts";
+import { parseDurationMs, variableName } from "../../engine/settings/setting.ts";
 import { EXIT, toExitError } from "../exit.ts";
 import { ETCD_FLAGS, type EtcdFlag } from "../test/etcd-flags.ts";
 import { run } from "../test/run-cli.ts";
@@ -34,6 +34,8 @@ const omitUndefined = (options: unknown): unknown =>
 
 const node = (args: readonly string[], environment: Environment = {}): NodeConfig =>
   buildNodeConfig(load(args, environment).config);
+
+const isInLatestEtcd = (name: string): boolean => ETCD_FLAGS.some((flag) => flag.name === name && flag.versions.endsWith("3.7"));
 
 const assertRejected = (args: readonly string[], message: RegExp, environment: Environment = {}): void =>
   assert.throws(
@@ -584,7 +586,8 @@ for (const setting of SETTINGS.filter((candidate) => !WITH_DNS.has(candidate.nam
       const other = kind === "flag" ? String(!equivalentValues.includes("true")) : "5";
       if (isStrict === true) {
         assertRejected([`--${name}=${other}`], /is not supported/);
-        assertRejected([], /is not supported/, { [variable]: other });
+        assertRejected([], /is not supported/, { [variableName(name)]: other });
+        if (isInLatestEtcd(name)) assertRejected([], /is not supported/, { [variable]: other });
         return assertRejected(["--config-file", writeConfigFile("yml", `${name}: ${other}\n`)], /is not supported/);
       }
       const { config, notices } = load([], { [variable]: other });
@@ -611,6 +614,23 @@ test("every flag of etcd 3.4 to 3.7 is recognized, and takes a value if it does 
     if (setting !== undefined)
       assert.ok(kinds[kind].includes(setting.kind), `--${name} is a ${kind} in etcd, and a ${setting.kind} here`);
   }
+});
+
+test("every variable of etcd 3.7 is read, and none that it ignores stops the server", () => {
+  const ignored: string[] = [];
+  for (const setting of SETTINGS) {
+    for (const name of [setting.name, ...(setting.aliases ?? [])]) {
+      const variable = variableName(name, "ETCD_");
+      if (isInLatestEtcd(name)) assert.ok(environmentNames(setting).includes(variable), variable);
+      else ignored.push(variable);
+    }
+  }
+  for (const value of ["true", "0", "https://example.test/x"]) node([], Object.fromEntries(ignored.map((name) => [name, value])));
+  const { notices } = load([], { ETCD_ENABLE_V2: "true", ETCD_BACKUP_INTERVAL: "daily" });
+  assert.match(
+    notices.map(({ level, text }) => `${level} ${text}`).join(),
+    /^warn .*D_ENGINE_BACKUP_INTERVAL.*warn ETCD_ENABLE_V2/,
+  );
 });
 
 /** Defaults that differ from the latest etcd, with reasons. */

@@ -2,7 +2,7 @@
  * Merges settings from a file, the environment and flags, in increasing order of precedence. This
  * module knows the settings' types but not their meaning.
  */
-import { readFileSync, statSync } from "node:fs";
+import { statSync } from "node:fs";
 import { createRequire } from "node:module";
 import path from "node:path";
 import type * as Toml from "smol-toml";
@@ -16,13 +16,15 @@ import {
   type Notice,
   type Setting,
   type SettingValue,
+  SettingError,
 } from "../../engine/settings/setting.ts";
 import { DISCOVERY_PEER_PORT } from "../../engine/limits.ts";
 import { closestMatch } from "../../host/closest-match.ts";
 import type { CommandLine } from "../command-line.ts";
 import { ExitError, usageError } from "../exit.ts";
-import { environmentNames, findSetting, SETTINGS } from "./settings.ts";
+import { environmentNames, findSetting, SETTINGS, isObsoleteVariable } from "./settings.ts";
 import { CONFIG_FILE_BYTES_MAX } from "../limits.ts";
+import { readFileSync } from "../../host/node-files.ts";
 
 /** Variables with our prefix or etcd's that are not server settings. */
 const NON_SETTING_VARIABLES = new Set([
@@ -57,13 +59,19 @@ export function loadConfig(
       });
   const file = line.text("config-file") ?? environment["D_ENGINE_CONFIG_FILE"] ?? environment["ETCD_CONFIG_FILE"];
   if (file !== undefined) readConfigFile(file, config);
+  const notices = [...unknownVariables(environment)];
   // Our variables come last so that they override etcd's.
   for (const prefix of ["ETCD_", "D_ENGINE_"]) {
     for (const setting of SETTINGS) {
       for (const name of environmentNames(setting)) {
         const text = name.startsWith(prefix) ? environment[name] : undefined;
-        if (text !== undefined && text !== "")
+        if (text === undefined || text === "") continue;
+        try {
           config.set(setting.name, { value: parseSettingValue(setting, text, name), source: name });
+        } catch (error) {
+          if (!(error instanceof SettingError && isObsoleteVariable(name))) throw error;
+          notices.push({ level: "warn", text: `${error.message}; the variable is ignored, as in etcd 3.7` });
+        }
       }
     }
   }
@@ -77,7 +85,7 @@ export function loadConfig(
   if (!config.has("data-dir"))
     config.set("data-dir", { value: defaultDataDir(String(config.get("name")?.value)), source: DEFAULT_SOURCE });
   if (config.has("discovery")) applyDiscoveryDefaults(config);
-  return { config, notices: [...unknownVariables(environment), ...ignoredSettingNotices(config)] };
+  return { config, notices: [...notices, ...ignoredSettingNotices(config)] };
 }
 
 /** A setting that is deleted here gets its default from Engine.open. */
@@ -108,7 +116,8 @@ function unknownVariables(environment: Readonly<Record<string, string | undefine
   return Object.keys(environment).flatMap((name) => {
     const hasKnownPrefix = name.startsWith("D_ENGINE_") || (name.startsWith("ETCD_") && !name.startsWith("ETCD_WATCH_"));
     if (!hasKnownPrefix || NON_SETTING_VARIABLES.has(name) || known.includes(name) || isServiceLink(name)) return [];
-    const suggestion = closestMatch(name, known);
+    const ours = name.replace(/^ETCD_/, "D_ENGINE_");
+    const suggestion = known.includes(ours) ? ours : closestMatch(name, known);
     return [
       {
         level: "warn",

@@ -482,9 +482,36 @@ export const SETTINGS: readonly Setting[] = [...MEMBER_SETTINGS, ...SERVER_SETTI
 export const findSetting = (name: string): Setting | undefined =>
   SETTINGS.find((setting) => setting.name === name || setting.aliases?.includes(name) === true);
 
+/**
+ * The flags of etcd that take effect here. Our other settings have no ETCD_ variable: etcd ignores a name such as
+ * ETCD_BACKUP_INTERVAL, so other tools in its environment are free to use it.
+ */
+const ETCD_NAMES: ReadonlySet<string> = new Set(
+  `advertise-client-urls auth-token auth-token-ttl auto-compaction-mode auto-compaction-retention auto-tls bcrypt-cost
+  cert-file cipher-suites client-cert-allowed-hostname client-cert-auth client-crl-file cors data-dir debug discovery-srv
+  discovery-srv-name election-timeout enable-grpc-gateway experimental-warning-unary-request-duration
+  experimental-watch-progress-notify-interval force-new-cluster grpc-keepalive-interval grpc-keepalive-timeout
+  heartbeat-interval host-whitelist initial-advertise-peer-urls initial-cluster initial-cluster-state
+  initial-cluster-token key-file listen-client-http-urls listen-client-urls listen-metrics-urls listen-peer-urls
+  log-format log-level log-outputs max-concurrent-streams max-request-bytes max-txn-ops name peer-auto-tls
+  peer-cert-allowed-cn peer-cert-allowed-hostname peer-cert-file peer-client-cert-file peer-client-key-file peer-crl-file
+  peer-key-file peer-trusted-ca-file quota-backend-bytes self-signed-cert-validity tls-max-version tls-min-version
+  trusted-ca-file unsafe-no-fsync warning-unary-request-duration watch-progress-notify-interval`.split(/\s+/),
+);
+
 /** Returns a setting's environment variables, such as D_ENGINE_DATA_DIR and ETCD_DATA_DIR. */
-export const environmentNames = ({ name, aliases = [] }: Setting): readonly string[] =>
-  [name, ...aliases].flatMap((alias) => ["D_ENGINE_", "ETCD_"].map((prefix) => variableName(alias, prefix)));
+export const environmentNames = ({ name, aliases = [], ignoredReason }: Setting): readonly string[] =>
+  [name, ...aliases].flatMap((alias) =>
+    ignoredReason !== undefined || ETCD_NAMES.has(alias)
+      ? [variableName(alias), variableName(alias, "ETCD_")]
+      : [variableName(alias)],
+  );
+
+/** Returns whether etcd 3.7 no longer reads this variable, so that a working deployment may set it to anything. */
+export const isObsoleteVariable = (variable: string): boolean =>
+  /^ETCD_(?:EXPERIMENTAL_\w+|DEBUG|DISCOVERY_PROXY|ENABLE_V2|NEXT_CLUSTER_VERSION_COMPATIBLE|PROXY|SKIP_CLIENT_SAN_VERIFICATION)$/.test(
+    variable,
+  );
 
 export const optionKind = (kind: SettingKind): OptionKind => (kind === "flag" || kind === "ignored" ? kind : "text");
 
