@@ -57,8 +57,11 @@ export function withLockHold(
         if (lock.signal.aborted) throw lostError(name, await diagnoseLoss(client, lock));
         return code;
       } finally {
-        // If resigning fails, the lock is released when its lease expires.
-        await lock.resign({ timeoutMs: lock.signal.aborted ? LOST_LOCK_CALL_TIMEOUT_MS : timeoutMs }).catch(() => {});
+        const wasLost = lock.signal.aborted;
+        await lock.resign({ timeoutMs: wasLost ? LOST_LOCK_CALL_TIMEOUT_MS : timeoutMs }).catch((error: unknown) => {
+          if (!wasLost)
+            io.printStderr(`failed to release ${name}, which may stay held until its lease expires: ${messageOf(error)}`);
+        });
       }
     },
     { outageMsMax: Math.min(ttlMs, TIMER_MS_MAX) },

@@ -179,8 +179,9 @@ export class LeaseReaper {
       try {
         const identity = JSON.parse(readFileSync(recordPath(this.#directory, secret), "utf8")) as ProcessIdentity;
         return [{ secret, pid: identity.pid, state: checkProcess(identity) }];
-      } catch {
-        // A power failure can leave the file empty.
+      } catch (error) {
+        // A power failure can leave the file empty. One that cannot be read now is checked again.
+        if ((error as NodeJS.ErrnoException).syscall !== undefined) return [{ secret, pid: 0, state: "running" }];
         return [{ secret, pid: 0, state: "unknown" }];
       }
     });

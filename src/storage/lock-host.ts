@@ -31,8 +31,11 @@ export function checkLockHost(directory: string, file: string): void {
     const recorded = JSON.parse(readFileSync(file, "utf8")) as { readonly host: string; readonly bootId: string };
     if (recorded.host === hostname() || recorded.bootId === bootId()) return;
     host = recorded.host;
-  } catch {
-    return;
+  } catch (error) {
+    // A crash can leave the file missing or incomplete. An unreadable one may belong to a running host.
+    const { syscall, code } = error as NodeJS.ErrnoException;
+    if (syscall === undefined || code === "ENOENT") return;
+    host = `unknown (${code})`;
   }
   const message = `${directory} is in use by host ${host}, and only processes of one host can share it; if that host is down for good, delete ${file}`;
   throw new EngineError("IN_USE", message, { what: "dataDir", at: directory });

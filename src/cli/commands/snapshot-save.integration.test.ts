@@ -1,6 +1,7 @@
 /** Tests the commands that save, inspect and restore backup files. */
 import assert from "node:assert/strict";
-import { createWriteStream, existsSync, readFileSync, writeFileSync } from "node:fs";
+import fs, { createWriteStream, existsSync, readFileSync, writeFileSync } from "node:fs";
+import { syncBuiltinESMExports } from "node:module";
 import path from "node:path";
 import { pipeline } from "node:stream/promises";
 import { test } from "node:test";
@@ -8,6 +9,7 @@ import { Engine } from "../../index.ts";
 import { EXIT } from "../exit.ts";
 import { run } from "../test/run-cli.ts";
 import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
+import { serve } from "../../server/serve.ts";
 
 test("a backup file can be inspected and restored, and a server can start from it", async () => {
   const directory = temporaryDirectory();
@@ -64,4 +66,26 @@ test("a backup file can be inspected and restored, and a server can start from i
     assert.match(rejected.stderr, /corrupt at byte \d+/);
   }
   assert.ok(!existsSync(path.join(directory, "third")));
+});
+
+const skip = process.platform === "win32" && "Windows does not sync directories";
+
+test("a backup is not reported as saved if its directory cannot be synced", { skip }, async (t) => {
+  const engine = await Engine.open({ dataDir: "memory:", thread: "inline" });
+  const server = await serve(engine, { listen: "127.0.0.1:0" });
+  const { fsyncSync } = fs;
+  t.after(async () => {
+    fs.fsyncSync = fsyncSync;
+    syncBuiltinESMExports();
+    await server.close();
+    await engine.close();
+  });
+  fs.fsyncSync = (descriptor) => {
+    if (fs.fstatSync(descriptor).isDirectory()) throw Object.assign(new Error("injected by the test"), { code: "EIO" });
+    fsyncSync(descriptor);
+  };
+  syncBuiltinESMExports();
+  const saved = await run(["snapshot", "save", path.join(temporaryDirectory(), "backup"), "--endpoints", server.addresses[0]!]);
+  assert.deepEqual([saved.code, saved.stdout], [EXIT.rejected, ""]);
+  assert.match(saved.stderr, /may not survive a power failure.*EIO/);
 });

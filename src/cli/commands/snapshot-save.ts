@@ -1,11 +1,14 @@
 /** `snapshot save` writes a server's backup to a file. */
 import { REQUEST_OPTIONS, createRemote } from "../remote.ts";
-import { closeSync, fsyncSync, openSync, renameSync, rmSync, writeSync } from "node:fs";
+import { closeSync, fsyncSync, writeSync } from "node:fs";
 import path from "node:path";
 import { printResult, type CliCommand } from "../command.ts";
 import { EXIT, ExitError } from "../exit.ts";
 import { formatSize } from "../output.ts";
 import { SNAPSHOT_SAVE_PROGRESS_MS } from "../limits.ts";
+import { createNodeFileSystem } from "../../host/node-file-system.ts";
+import { messageOf } from "../../errors.ts";
+import { openSync, renameSync, rmSync } from "../../host/node-files.ts";
 
 export const snapshotSave: CliCommand = {
   spec: {
@@ -45,7 +48,6 @@ export const snapshotSave: CliCommand = {
       }
       fsyncSync(fd);
       renameSync(partial, file);
-      syncDirectory(path.dirname(file));
     } catch (error) {
       rmSync(partial, { force: true });
       throw error;
@@ -53,24 +55,16 @@ export const snapshotSave: CliCommand = {
       closeSync(fd);
       await remote.close();
     }
+    try {
+      createNodeFileSystem().syncDirectory(path.dirname(file));
+    } catch (cause) {
+      throw new ExitError(
+        EXIT.rejected,
+        `${file} may not survive a power failure (${messageOf(cause)}); save it to another disk`,
+        { cause },
+      );
+    }
     await printResult(line, io, { file, bytes }, `saved ${formatSize(bytes)} to ${file}\n`);
     return EXIT.ok;
   },
 };
-
-/**
- * Syncs the directory so that the file's name also survives a power failure. Windows cannot open
- * directories and does not need this.
- */
-function syncDirectory(directory: string): void {
-  try {
-    const fd = openSync(directory, "r");
-    try {
-      fsyncSync(fd);
-    } finally {
-      closeSync(fd);
-    }
-  } catch {
-    // Windows cannot open directories.
-  }
-}

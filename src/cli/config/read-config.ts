@@ -105,8 +105,9 @@ async function withRestoredMembers(config: Config, dataDir: string): Promise<Con
 function hasData(directory: string): boolean {
   try {
     return readdirSync(directory).some((name) => name !== SELF_SIGNED_DIRECTORY);
-  } catch {
-    return false;
+  } catch (error) {
+    // An unreadable directory is not an empty one, and opening it reports why.
+    return (error as NodeJS.ErrnoException).code !== "ENOENT";
   }
 }
 

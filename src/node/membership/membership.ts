@@ -268,12 +268,12 @@ export class Membership {
   }
 
   #save(identity: Identity): void {
-    void this.#persist(identity);
+    this.#persist(identity).catch(() => {}); // Storage reports its own failures.
   }
 
   #persist(identity: Identity): Promise<void> {
     assert(identity.incarnation === this.#identity.incarnation, "a data directory keeps its incarnation");
     this.#identity = identity;
-    return this.#context.storage.saveIdentity(encodeIdentity(identity)).catch(() => {}); // Storage reports its own failures.
+    return this.#context.storage.saveIdentity(encodeIdentity(identity));
   }
 }

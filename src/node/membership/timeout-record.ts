@@ -43,7 +43,7 @@ export class TimeoutRecord implements PolledComponent {
   }
 
   poll(_raft: unknown, now: number): void {
-    if (now >= this.#expiresAt) void this.#record();
+    if (now >= this.#expiresAt) this.#record().catch(() => {}); // Storage reports its own failures.
   }
 
   #record(): Promise<void> {

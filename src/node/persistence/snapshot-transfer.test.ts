@@ -108,6 +108,7 @@ test("the node keeps iterating while a snapshot is written, even if a slice is e
   let slices = 0;
   const done = new Promise<void>((resolve) => {
     const snapshotter = new Snapshotter({
+      onFailed: assert.ifError,
       storage,
       logBytesMin: 0,
       now: () => 0,

@@ -28,6 +28,8 @@ import { StoreSink } from "./store-sink.ts";
 import { StoreWriter } from "./store-writer.ts";
 import { usesStore, type StoreProgress } from "./stored-state.ts";
 import { CHECKPOINT_LOG_BYTES_MAX } from "../limits.ts";
+import { LogRateLimiter } from "../../host/log-rate-limiter.ts";
+import { EngineError } from "../../errors.ts";
 
 /** Placeholder for a snapshot whose contents are never read. */
 const NO_CONTENT: SnapshotSource = { read: () => Promise.resolve(undefined), cancel: () => {} };
@@ -104,6 +106,7 @@ export class Snapshots implements PolledComponent {
       this.#writer = this.#createWriter(kv, this.#stored);
       return;
     }
+    const logLimiter = new LogRateLimiter();
     this.#snapshotter = new Snapshotter({
       storage,
       logBytesMin: options.snapshotLogBytesMin,
@@ -126,6 +129,17 @@ export class Snapshots implements PolledComponent {
       isPersisted: (index) => raft.persistedIndex >= index,
       discardable: (index) => this.#discardable(index),
       onDiscarded: () => this.#onDiscarded(),
+      onFailed: (error) => {
+        const message = "failed to store a snapshot, so the log keeps growing";
+        const times = logLimiter.record(message, environment.clock.now());
+        if (times > 0)
+          this.#context.post({
+            kind: "log",
+            level: "warn",
+            message,
+            fields: { reason: EngineError.is(error) ? error.message : "the state machine failed", times },
+          });
+      },
       pause: this.#pause,
       onDone: wake,
     });

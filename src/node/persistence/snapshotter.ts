@@ -28,6 +28,8 @@ export interface SnapshotterOptions {
   onDiscarded(): void;
   /** Yields to the node's other work for one iteration. */
   pause(): Promise<void>;
+  /** The snapshot is retried later, and the log keeps growing until then. */
+  onFailed(error: unknown): void;
   onDone(): void;
 }
 
@@ -66,9 +68,8 @@ export class Snapshotter {
     this.#options.lag?.begin();
     this.#write(snapshot).then(
       () => this.#finish(),
-      () => {
-        // Storage reports its own failures. On a full disk, the snapshot is abandoned and the log
-        // keeps growing.
+      (error: unknown) => {
+        if (!this.#stopped) this.#options.onFailed(error);
         this.#retryAt = this.#options.now() + SNAPSHOT_WRITE_RETRY_MS;
         this.#finish();
       },

@@ -181,7 +181,7 @@ function canonicalizePath(path: string): string {
 }
 
 /**
- * Streams a large response. An error partway through truncates the JSON, because status 200 has
+ * Streams a large response. An error partway through aborts it, because status 200 has
  * already been sent.
  */
 async function respondLong(
@@ -190,8 +190,10 @@ async function respondLong(
   { response, signal }: { readonly response: LongMessage; readonly signal: AbortSignal },
 ): Promise<void> {
   call.writeHead(200, JSON_TYPE);
-  await writeLongJson(call, method.response, response, signal).catch(() => {});
-  call.end();
+  await writeLongJson(call, method.response, response, signal).then(
+    () => call.end(),
+    () => call.abort(),
+  );
 }
 
 /** Splits a body of concatenated JSON objects. Throws MalformedMessage. */

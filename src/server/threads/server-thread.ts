@@ -17,10 +17,11 @@ const port = parentPort;
 if (port !== null) {
   flushCompileCache();
   const report = (message: ServerWorkerReport): void => port.postMessage(message);
-  run(workerData as ServerWorkerData, (...line) => report({ kind: "log", line })).then(
+  const log: ServerThreadLog = (...line) => report({ kind: "log", line });
+  run(workerData as ServerWorkerData, log).then(
     ({ engine, stack }) => {
       port.on("message", (command: ServerWorkerCommand) => {
-        if (command.kind === "renew") return setCertificates(stack, command.tls);
+        if (command.kind === "renew") return setCertificates(stack, command.tls, log);
         const closePort = (): void => closeParentPort(port);
         stack
           .close(command.graceMs)
@@ -54,10 +55,10 @@ async function run(
   return { engine, stack };
 }
 
-function setCertificates(stack: ServerStack, tls: ListenerTls): void {
+function setCertificates(stack: ServerStack, tls: ListenerTls, log: ServerThreadLog): void {
   try {
     stack.setCertificates(tls);
-  } catch {
-    // Not expected, because the first server thread has already accepted the same certificates. Keep the old ones.
+  } catch (error) {
+    log("error", "a server thread failed to load the new certificates, and keeps the old ones", { reason: String(error) });
   }
 }
