@@ -24,7 +24,6 @@ export default {
   project: ["{src,test,bench,examples}/**/*.{ts,tsx}", "scripts/**/*.mjs"],
   ignoreExportsUsedInFile: true,
   ignoreDependencies: [
-    "@aws-sdk/credential-provider-node",
     "@arethetypeswrong/cli",
     "@grpc/proto-loader",
     "oxfmt",

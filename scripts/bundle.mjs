@@ -45,11 +45,9 @@ async function buildDashboard() {
     "app.css": read("node_modules/uplot/dist/uPlot.min.css") + asset("app.css"),
     "app.js": (await build(DASHBOARD_BUNDLE)).output[0].code,
   };
-  for (const [name, text] of Object.entries(files)) {
-    const gzipped = gzipSync(text, { level: 9 });
-    for (const directory of [dist, path.dirname(compiled(WORKER_LOCATOR))])
-      write(path.join(directory, `dashboard-ui/${name}.gz`), gzipped);
-  }
+  const assets = Object.entries(files).map(([name, text]) => [name, gzipSync(text, { level: 9 }).toString("base64")]);
+  for (const directory of [dist, compiled("src/dashboard")])
+    write(path.join(directory, "dashboard-assets.cjs"), `module.exports = ${JSON.stringify(Object.fromEntries(assets))};\n`);
 }
 
 rmSync(dist, { recursive: true, force: true });

@@ -1,9 +1,8 @@
 /** Serves the page and its assets, which the build stores compressed. */
 import { createHash } from "node:crypto";
-import { readFileSync } from "node:fs";
 import { gunzipSync } from "node:zlib";
-import { EngineError, invalidArgument } from "../errors.ts";
-import { nodeThreadFile } from "../thread-files.ts";
+import { invalidArgument } from "../errors.ts";
+import assets from "./dashboard-assets.cjs";
 
 const CONTENT_TYPES: ReadonlyMap<string, string> = new Map([
   ["index.html", "text/html; charset=utf-8"],
@@ -50,7 +49,7 @@ interface StaticFile {
 
 const cache = new Map<string, StaticFile>();
 
-/** Throws INVALID_ARGUMENT for an unknown file, and UNSUPPORTED if the package was bundled without the files. */
+/** Throws INVALID_ARGUMENT for an unknown file. */
 export function serveStaticFile(exchange: DashboardExchange): void {
   const name = exchange.query.get("file") ?? "index.html";
   const contentType = CONTENT_TYPES.get(name);
@@ -71,12 +70,6 @@ export function serveStaticFile(exchange: DashboardExchange): void {
 }
 
 function readStaticFile(name: string): StaticFile {
-  try {
-    const gzipped = readFileSync(new URL(`./dashboard-ui/${name}.gz`, nodeThreadFile()));
-    return { gzipped, plain: gunzipSync(gzipped), etag: `W/"${createHash("sha256").update(gzipped).digest("base64url")}"` };
-  } catch (cause) {
-    const message =
-      "cannot read the dashboard's files; if d-engine is bundled, copy node_modules/d-engine/dist/dashboard-ui next to its worker files";
-    throw new EngineError("UNSUPPORTED", message, { feature: "dashboard", server: "d-engine" }, { cause });
-  }
+  const gzipped = Buffer.from(assets[name]!, "base64");
+  return { gzipped, plain: gunzipSync(gzipped), etag: `W/"${createHash("sha256").update(gzipped).digest("base64url")}"` };
 }

@@ -184,6 +184,8 @@ interface RunningServerParts {
 }
 
 class RunningServer implements Server {
+  /** Never called. The import makes file tracers include the entry point of the server threads. */
+  static readonly importThread = (): Promise<unknown> => import("./threads/server-thread.ts");
   readonly addresses: readonly string[];
   readonly serverThreads: number;
   readonly #parts: RunningServerParts;

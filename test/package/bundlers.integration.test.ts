@@ -1,6 +1,6 @@
 /**
  * Bundles the package with webpack and Vite. package.integration.test.ts covers esbuild, and
- * next.interop.test.ts covers Next.js.
+ * file-tracing.interop.test.ts covers Next.js.
  */
 import assert from "node:assert/strict";
 import { cpSync, readdirSync } from "node:fs";

@@ -79,8 +79,8 @@ test("an adapter is only in its own entry point, and loads no engine", () => {
 });
 
 test("the dashboard's files take at most 150 KB gzipped, and only its own entry point imports its code", () => {
-  const assets = readdirSync(repoPath("dist/dashboard-ui")).map((name) => statSync(repoPath(`dist/dashboard-ui/${name}`)).size);
-  assert.ok(assets.reduce((sum, bytes) => sum + bytes) <= 150_000);
+  // Base64 takes four bytes for three.
+  assert.ok(statSync(repoPath("dist/dashboard-assets.cjs")).size * 0.75 <= 150_000);
   const loadsDashboard = (entry: string): boolean => {
     const loaded = new Set([repoPath(`dist/${entry}.js`)]);
     for (const file of loaded)

@@ -1,6 +1,7 @@
 /** Completes a backup's location from the process's environment, following the conventions of the AWS tools. */
 import { EngineError, invalidArgument, messageOf } from "../../errors.ts";
 import { isS3Endpoint, type BackupLocation, type S3Credentials } from "../options.ts";
+import loadAwsCredentials from "./load-aws-credentials.cts";
 import type { BucketAddress } from "./open-bucket.ts";
 
 export type Variables = Readonly<Record<string, string | undefined>>;
@@ -74,9 +75,11 @@ function readCredentials(env: Variables): S3Credentials {
 }
 
 async function loadProviderChain(): Promise<() => Promise<S3Credentials>> {
-  const chain = (await import(PROVIDER_CHAIN_PACKAGE).catch((cause: unknown) => {
-    const advice = `set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or install ${PROVIDER_CHAIN_PACKAGE} to use profiles and IAM roles`;
-    throw new Error(advice, { cause });
-  })) as { defaultProvider(): () => Promise<S3Credentials> };
+  // The import serves ES module bundles, which lack require(), and otherwise reports why the package cannot be loaded.
+  const chain = ((loadAwsCredentials as () => unknown)() ??
+    (await import(/* webpackIgnore: true */ /* @vite-ignore */ PROVIDER_CHAIN_PACKAGE).catch((cause: unknown) => {
+      const advice = `set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or install ${PROVIDER_CHAIN_PACKAGE} to use profiles and IAM roles`;
+      throw new Error(advice, { cause });
+    }))) as { defaultProvider(): () => Promise<S3Credentials> };
   return chain.defaultProvider();
 }

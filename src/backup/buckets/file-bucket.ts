@@ -1,10 +1,12 @@
 /** A bucket in a directory, such as a network mount. An object is a file that only its owner can read. */
 import { randomUUID } from "node:crypto";
-import { link, mkdir, open, opendir, readFile, rename, rm, stat } from "node:fs/promises";
+import type { Dirent } from "node:fs";
+import { mkdir, opendir, stat } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { EngineError, messageOf } from "../../errors.ts";
 import { type Bucket, type ListedObject } from "./bucket.ts";
+import { link, open, readFile, rename, rm } from "../../host/node-files.ts";
 
 const TEMPORARY_SUFFIX = ".tmp";
 
@@ -44,7 +46,7 @@ export class FileBucket implements Bucket {
     return this.#run("list", prefix, async () => {
       const directories = [prefix];
       for (const directory of directories) {
-        for await (const entry of (await unlessMissing(opendir(join(this.#root, directory)))) ?? []) {
+        for await (const entry of readEntries(join(this.#root, directory))) {
           const name = directory + entry.name;
           // The root of a mount has this directory, which only the superuser can read.
           if (entry.isDirectory() && name !== "lost+found") directories.push(`${name}/`);
@@ -86,6 +88,17 @@ function unlessMissing<T>(operation: Promise<T>): Promise<T | undefined> {
     if (codeOf(error) !== "ENOENT") throw error;
     return undefined;
   });
+}
+
+/** Yarn's Plug'n'Play replaces `node:fs`, and its directories are not async iterable. */
+async function* readEntries(path: string): AsyncIterable<Dirent> {
+  const directory = await unlessMissing(opendir(path));
+  if (directory === undefined) return;
+  try {
+    for (let entry = await directory.read(); entry !== null; entry = await directory.read()) yield entry;
+  } finally {
+    await directory.close();
+  }
 }
 
 async function writeDurably(path: string, bytes: Uint8Array): Promise<void> {

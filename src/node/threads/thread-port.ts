@@ -16,6 +16,7 @@ import { VERSION } from "../../version.ts";
 import { createMailboxMemory, Mailbox, MAILBOX_FILLED } from "./mailbox.ts";
 import type { ProcessListenerOptions } from "./process-listener.ts";
 import type { AcceptRequest, AttachRequest, StandbyStart, WorkerStart } from "./worker.ts";
+import { resolverEnvironment } from "../../host/node-package-resolver.ts";
 
 /** Throws INVALID_ARGUMENT if a worker file is missing. */
 export function openNodeThread(
@@ -72,12 +73,17 @@ export function preloadNodeThread(workerUrl: URL | undefined): StandbyThread {
   return new StandbyThread(file, () => spawnNodeThread(file, { version: VERSION, diskWorkerUrl: diskFile.href }));
 }
 
+/** A custom state machine or store may have dependencies, and a standby does not know its options yet. */
+function mayImportModules(start: WorkerStart | StandbyStart): boolean {
+  return !("options" in start) || start.options.stateMachine !== undefined || typeof start.options.store === "object";
+}
+
 function spawnNodeThread(file: URL, workerData: WorkerStart | StandbyStart): Worker {
   return new Worker(file, {
     workerData,
     execArgv: [],
     resourceLimits: threadHeapLimits(),
-    env: threadEnvironment(),
+    env: { ...threadEnvironment(), ...(mayImportModules(workerData) ? resolverEnvironment() : {}) },
     name: "d-engine",
   });
 }

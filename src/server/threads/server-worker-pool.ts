@@ -15,6 +15,7 @@ import { serverThreadFile } from "../../thread-files.ts";
 import type { ServerThreadLog } from "./server-stack.ts";
 import { VERSION } from "../../version.ts";
 import { SERVER_THREAD_RESTART_MS, SERVER_THREAD_TERMINATE_MS } from "../limits.ts";
+import { resolverEnvironment } from "../../host/node-package-resolver.ts";
 
 /** Startup data for a thread. */
 export interface ServerWorkerData {
@@ -103,7 +104,7 @@ export class ServerWorkerPool {
       workerData: data,
       transferList: getHandleTransferList(handle),
       execArgv: [],
-      env: threadEnvironment(),
+      env: { ...threadEnvironment(), ...resolverEnvironment() },
       name: `d-engine server thread ${threadIndex}`,
     });
     this.#workers.set(threadIndex, worker);
@@ -139,8 +140,9 @@ export class ServerWorkerPool {
         this.#start(threadIndex).catch((error: unknown) => {
           if (!this.#isClosing) this.#restart(threadIndex, String(error));
         });
-      } catch {
-        // The engine is closed. The application that closed it will close this server too.
+      } catch (error) {
+        // The application that closed the engine will close this server too.
+        if (!EngineError.is(error, "CLOSED")) this.#restart(threadIndex, String(error));
       }
     }, SERVER_THREAD_RESTART_MS);
     timer.unref();

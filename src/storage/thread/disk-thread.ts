@@ -23,6 +23,7 @@ import { openDiskServer, type DiskOptions } from "./open-disk-server.ts";
 import type { DiskWorkerData, DiskWorkerStartup } from "./disk-worker.ts";
 import { checkThreadFile, diskThreadFile } from "../../thread-files.ts";
 import { VERSION } from "../../version.ts";
+import { resolverEnvironment } from "../../host/node-package-resolver.ts";
 
 /**
  * Starts the disk thread and locks the directory, creating it if needed. Rejects with IN_USE,
@@ -79,7 +80,7 @@ function spawnDiskThread(file: URL, workerData: DiskWorkerData | undefined): Wor
     transferList: workerData === undefined ? [] : [workerData.requests],
     execArgv: [],
     resourceLimits: { maxYoungGenerationSizeMb: DISK_THREAD_YOUNG_GENERATION_MB },
-    env: threadEnvironment(),
+    env: { ...threadEnvironment(), ...resolverEnvironment() },
     name: "disk",
   });
 }
