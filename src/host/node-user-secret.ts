@@ -1,8 +1,9 @@
 /** A secret that only this user's processes know, because Windows keeps other users out of a profile. */
-import { mkdirSync, readFileSync, renameSync, rmSync, writeFileSync } from "node:fs";
+import { mkdirSync, renameSync } from "node:fs";
 import { homedir } from "node:os";
 import { dirname, join } from "node:path";
 import { loadCrypto } from "./node-builtins.ts";
+import { readFileSync, rmSync, writeFileSync } from "./node-files.ts";
 
 /**
  * Creates the secret if it is missing or damaged, and throws the OS error if that fails. Do not cache

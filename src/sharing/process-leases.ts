@@ -5,7 +5,7 @@
  *
  * Every failure here is safe, because the leases then expire after their TTL. It is only logged.
  */
-import { readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { readdirSync } from "node:fs";
 import type { LeaseId } from "../client/kv.ts";
 import type { LogRecord } from "../client/settings.ts";
 import { wordsToHex } from "../core/bytes.ts";
@@ -20,6 +20,7 @@ import { checkProcess, ownProcessIdentity, type ProcessIdentity } from "../host/
 import { RUNTIME } from "../host/node-runtime.ts";
 import { randomSecret, type Random } from "../host/random.ts";
 import { EXIT_CHECK_MS_MAX, EXIT_CHECK_MS_MIN, LEASE_IDS_PER_SECRET, REVOCATIONS_IN_FLIGHT_MAX } from "./limits.ts";
+import { readFileSync, rmSync, writeFileSync } from "../host/node-files.ts";
 
 const RECORD_NAME = /^leases-([\da-f]{32})\.json$/;
 

@@ -10,13 +10,13 @@
  * * On Windows, the holder opens the file `lock` exclusively, which also prevents its deletion. If
  *   that does not work, it listens on a named pipe, and its open file fails the exclusive open of others.
  */
-import { readFileSync, writeFileSync } from "node:fs";
 import { EngineError } from "../errors.ts";
 import { HAS_EXCLUSIVE_OPEN, openExclusively, type ExclusiveFile } from "../host/node-exclusive-open.ts";
 import { checkProcess, ownProcessIdentity, type ProcessIdentity } from "../host/node-process-identity.ts";
 import type { Random } from "../host/random.ts";
 import { DIRECTORY_LOCK_CANDIDATE_POLL_MS, DIRECTORY_LOCK_CANDIDATE_WAIT_MS, DIRECTORY_LOCK_HOLDER_POLL_MS } from "./limits.ts";
 import { findSocketHolder, inUseError, lockPipe, lockSocket, removeLockFile } from "./socket-lock.ts";
+import { readFileSync, writeFileSync } from "../host/node-files.ts";
 
 export interface DataDirectoryLock {
   /** Set if the platform's exclusive open does not work here, so that a weaker lock is in use. */
