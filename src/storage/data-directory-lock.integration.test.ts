@@ -124,12 +124,14 @@ test("the error names the process that holds the directory, and killing that pro
   assert.deepEqual(readdirSync(directory), []);
 });
 
-test("a thread that is terminated releases the directory", async () => {
+test("a thread that is terminated releases the directory", async (t) => {
   const directory = newDirectory();
   const script = `(async () => { ${lockScript(directory)} require("node:worker_threads").parentPort.on("message", () => {}).postMessage(0); })()`;
   const thread = new Worker(script, { eval: true });
+  t.after(() => thread.terminate());
   await once(thread, "message");
-  await expectInUse(directory).finally(() => thread.terminate());
+  await expectInUse(directory);
+  await thread.terminate();
   (await lockDataDirectory(directory, random)).release();
 });
 

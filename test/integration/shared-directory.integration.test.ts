@@ -11,6 +11,7 @@ import { run } from "../../src/cli/test/run-cli.ts";
 import { freeAddresses } from "../../src/host/node-free-ports.ts";
 import { until } from "../../src/host/test/until.ts";
 import { repoPath } from "../support/paths.ts";
+import { NO_SIGNALS } from "../support/platform.ts";
 import { disconnectPausedHolder, findOwner, killOwners, startSharing, waitForSweep } from "../support/sharing.ts";
 import { openGuestEngine } from "../../src/sharing/open-guest.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
@@ -20,7 +21,7 @@ const newDirectory = (): string => mkdtempSync(path.join(root, "data-"));
 /** No test runs long enough for such a lease to expire. */
 const ttlMs = 3_600_000;
 const TIMEOUT = { timeout: 120_000 };
-const PAUSES = { ...TIMEOUT, skip: process.platform === "win32" && "Windows has no SIGSTOP" };
+const PAUSES = { ...TIMEOUT, skip: NO_SIGNALS };
 
 async function open(t: TestContext, dataDir: string, options: Partial<EngineOptions> = {}): Promise<Engine> {
   const engine = await Engine.open({ dataDir, timeoutMs: 60_000, ...options });

@@ -427,8 +427,8 @@ function notServing(): EngineError {
   return new EngineError("CLOSED", "this member is no longer serving clients", {});
 }
 
-function publicStatus({ caughtUpRevision: _, ...status }: NodeStatus): NodeStatus {
-  return { ...status, members: publicMembers(status.members) };
+function publicStatus(status: NodeStatus): NodeStatus {
+  return { ...status, caughtUpRevision: undefined, members: publicMembers(status.members) };
 }
 
 /** Strips the incarnations, which members use to identify each other. */
