@@ -20,7 +20,7 @@ const fits = (path: string): boolean => Buffer.byteLength(path) <= SOCKET_PATH_B
 export function openSocketAddress(directory: string, name: string): SocketAddress {
   if (fits(`${directory}/${name}`)) return { path: `${directory}/${name}`, close: () => {} };
   // This works in a container without a writable temporary directory.
-  if (process.platform === "linux" && existsSync("/proc/self/fd")) {
+  if (hasProcfs()) {
     const descriptor = openSync(directory, constants.O_RDONLY | constants.O_DIRECTORY);
     return { path: `/proc/self/fd/${descriptor}/${name}`, close: createCleanup(() => closeSync(descriptor)) };
   }
@@ -47,6 +47,15 @@ export function createSocketDirectory(name: string): string {
     // TMPDIR is missing or is another user's, as under sudo.
   }
   return mkdtempSync("/tmp/d-engine-");
+}
+
+function hasProcfs(): boolean {
+  try {
+    return process.platform === "linux" && existsSync("/proc/self/fd");
+  } catch {
+    // Deno denies it without --allow-all.
+    return false;
+  }
 }
 
 function createCleanup(...steps: (() => void)[]): () => void {
