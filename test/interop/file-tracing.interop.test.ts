@@ -115,7 +115,8 @@ test("under Yarn's Plug'n'Play, all threads start, and a state machine finds its
     "yarn.lock": "",
     "features.mjs": LAZY_FEATURES,
     "machine.mjs": `import "@opentelemetry/api";
-      export default () => ({ apply: (commands) => commands.map(({ bytes }) => bytes), snapshot: () => [], async restore() {} });`,
+      export default () => ({ apply: (commands) => commands.map(({ bytes }) => bytes), read: (query) => query,
+        snapshot: () => [], async restore() {} });`,
     "app.mjs": `import { RaftNode } from "d-engine/raft";
       import { useLazyFeatures } from "./features.mjs";
       await (await RaftNode.open({ dataDir: "raft", stateMachine: { module: new URL("machine.mjs", import.meta.url) } })).close();
