@@ -18,6 +18,8 @@ export const BACKUP_KEY_LENGTH_MIN = 32;
 
 /** A part is closed at this size, before compression. It needs no multipart upload, and is cheap to retry. */
 export const BACKUP_PART_BYTES: number = 8 << 20;
+/** Parts are smaller in a small container, because a base and an increment each hold up to four copies of one. */
+export const BACKUP_PART_MEMORY_DIVISOR = 128;
 /** Maximum size of an object, compressed or not: a full part plus the largest log entry, with a wide margin. */
 export const BACKUP_OBJECT_BYTES_MAX: number = 128 << 20;
 /** Maximum number of objects that a restore lists, each of which takes a few hundred bytes of memory. It covers 90 days of increments. */

@@ -3,41 +3,50 @@ import { totalmem } from "node:os";
 import { getHeapStatistics } from "node:v8";
 import { YOUNG_GENERATION_BYTES, NODE_YOUNG_MB_MAX, BASELINE_MEMORY_BYTES } from "./limits.ts";
 
-/**
- * Returns the bytes available for data and clients: the process's memory limit minus the baseline
- * footprint, but at least half the limit. For example, 204 MiB of 300 MiB.
- */
+/** Returns the bytes available for calls, clients and watches, which use the heap. */
 export function usableMemory(): number {
-  const limit = memoryLimit();
+  return withoutBaseline(heapLimit());
+}
+
+/** Returns the bytes available for the data, which is stored outside the heap. */
+export function usableDataMemory(): number {
+  return withoutBaseline(processLimit());
+}
+
+/** Subtracts the baseline footprint, but leaves at least half. For example, 204 MiB of 300 MiB. */
+function withoutBaseline(limit: number): number {
   return Math.max(limit / 2, limit - BASELINE_MEMORY_BYTES);
 }
 
-/** Returns the minimum of physical memory, the cgroup limit (v1 or v2) and the heap limit, in bytes. */
-function memoryLimit(): number {
+/** Returns the minimum of physical memory, the cgroup limit (v1 or v2) and an explicit heap size, in bytes. */
+function processLimit(): number {
   // Without a limit, the value is 0 or larger than any real memory size.
   const constrained = process.constrainedMemory();
-  const limits = [totalmem(), heapLimit(), constrained > 0 ? constrained : Number.POSITIVE_INFINITY];
-  return Math.min(...limits);
+  return Math.min(totalmem(), configuredHeapSize(), constrained > 0 ? constrained : Number.POSITIVE_INFINITY);
+}
+
+/** By default, V8 limits its heap to about half of a container's memory. */
+function heapLimit(): number {
+  return Math.min(processLimit(), getHeapStatistics().heap_size_limit);
 }
 
 /**
- * Returns heap limits for a node's thread. The young generation gets 1/96 of the process's memory
+ * Returns heap limits for a node's or a backup's thread. The young generation gets 1/96 of the heap
  * limit (3 MB of 300 MB, for example), capped at NODE_YOUNG_MB_MAX.
  */
 export function threadHeapLimits(): { readonly maxYoungGenerationSizeMb: number } {
-  const mb = memoryLimit() / 2 ** 20;
+  const mb = heapLimit() / 2 ** 20;
   return { maxYoungGenerationSizeMb: Math.min(NODE_YOUNG_MB_MAX, Math.max(2, Math.floor(mb / 96))) };
 }
 
 /**
- * Returns the heap limit. V8's figure includes the young generation, for which later versions
- * double a small configured heap size, so the configured size is used instead.
+ * Returns the size that --max-old-space-size implies, or Infinity. On hosts that limit memory without a
+ * cgroup, that flag is the only sign of the limit.
  */
-function heapLimit(): number {
+function configuredHeapSize(): number {
   // oxlint-disable-next-line node/no-process-env -- V8 flags are not exposed anywhere else
   const flags = [process.env["NODE_OPTIONS"] ?? "", ...process.execArgv].join(" ");
   const sizes = [...flags.matchAll(/--max[-_]old[-_]space[-_]size[= ](\d+)/g)].map((match) => Number(match[1]) * 2 ** 20);
   const configuredBytes = sizes.at(-1) ?? 0;
-  const { heap_size_limit: limit } = getHeapStatistics();
-  return configuredBytes > 0 ? Math.min(limit, configuredBytes + YOUNG_GENERATION_BYTES) : limit;
+  return configuredBytes > 0 ? configuredBytes + YOUNG_GENERATION_BYTES : Number.POSITIVE_INFINITY;
 }

@@ -123,8 +123,8 @@ export const WALL_CLOCK_SKEW_MS_MAX = 5_000;
 /** How often a follower reports an unchanged clock, in case the last report was lost or delayed. */
 export const WALL_CLOCK_REPORT_INTERVAL_MS = 10_000;
 /**
- * Backups and scans may retain as much compacted history as the current data size, and at least
- * this much. The quota does not count it.
+ * Backups, scans and corruption checks may retain as much compacted history as the current data size, and at least
+ * this much if memory permits. The quota does not count it.
  */
 export const PINNED_HISTORY_BYTES_MIN: number = 256 << 20;
 /**
@@ -378,8 +378,6 @@ export const CORRUPTION_CHECK_SLICE_RECORDS = 1_000;
 export const CORRUPTION_CHECK_PAUSE_FACTOR = 9;
 /** Maximum pause between two slices. */
 export const CORRUPTION_CHECK_PAUSE_MS_MAX = 5;
-/** A check is aborted if the history that it retains exceeds both this and the total data size. */
-export const CORRUPTION_CHECK_PINNED_BYTES_MAX: number = 256 << 20;
 /**
  * Election timeouts for which a diverged member keeps requesting the leader's state. Bounded
  * because it applies nothing meanwhile, while its log grows.
@@ -423,6 +421,9 @@ export const PEER_PROBLEMS_LOGGED_MAX = 4;
 
 /** Fraction of a limit below which growth is allowed again. The hysteresis prevents flapping. */
 export const QUOTA_RESUME_FRACTION = 0.95;
+/** Measured memory per key and per lease beyond their logical size, including the copies made for a checkpoint. */
+export const KEY_INDEX_BYTES = 80;
+export const LEASE_INDEX_BYTES = 320;
 /**
  * Small moves are admitted until the store reaches this multiple of its quota, which is enough to drain a
  * queue. They need a limit because, unlike deletions, they can be repeated, and each adds history and can

@@ -59,6 +59,8 @@ async function openKvState({
       random,
       watchersMax,
       responseBytesMax,
+      indexBytesFree: options.indexBytesFree,
+      pinnedHistoryBytesMin: options.pinnedHistoryBytesMin,
       history: toRetentionPolicy(options),
       iterationRecordsMax: options.iterationRecordsMax,
       watchFragmentEvents: options.watchFragmentEvents,

@@ -15,6 +15,7 @@ import type { BucketAddress } from "../buckets/open-bucket.ts";
 import type { BackupPolicy, S3Credentials } from "../options.ts";
 import { createUploader } from "./create-uploader.ts";
 import type { Uploader } from "./uploader.ts";
+import { createBufferCollector } from "../../host/buffer-collector.ts";
 
 export interface BackupWorkerStart {
   readonly version: string;
@@ -56,9 +57,11 @@ function run(parent: MessagePort, { version, nodePort, address, encryptionKey, p
   };
 
   const port = openAttachedPort(nodePort);
+  const collectGarbage = createBufferCollector();
   let calls: Calls | undefined;
   const opened = new Promise<Uploader>((resolve) => {
     port.onMessages((messages) => {
+      collectGarbage?.();
       for (const message of messages) {
         if (message.kind === "closed") parent.close();
         if (message.kind === "closed") calls?.close(() => new EngineError("CLOSED", "engine is closed", {}));

@@ -4,6 +4,8 @@ import { openBucket, type BucketAddress } from "../buckets/open-bucket.ts";
 import { ObjectCodec } from "../object-codec.ts";
 import type { BackupPolicy, S3Credentials } from "../options.ts";
 import { Uploader, type UploaderOptions } from "./uploader.ts";
+import { usableMemory } from "../../host/node-memory.ts";
+import { BACKUP_PART_BYTES, BACKUP_PART_MEMORY_DIVISOR } from "../limits.ts";
 
 interface UploadTarget {
   readonly address: BucketAddress;
@@ -17,5 +19,15 @@ export function createUploader(
   { calls, clock, log }: Pick<UploaderOptions, "calls" | "clock" | "log">,
 ): Uploader {
   const bucket = openBucket(address, loadCredentials, clock);
-  return new Uploader({ calls, bucket, codec: new ObjectCodec(encryptionKey), policy, clock, random: createNodeRandom(), log });
+  const partBytes = Math.min(BACKUP_PART_BYTES, usableMemory() / BACKUP_PART_MEMORY_DIVISOR);
+  return new Uploader({
+    calls,
+    partBytes,
+    bucket,
+    codec: new ObjectCodec(encryptionKey),
+    policy,
+    clock,
+    random: createNodeRandom(),
+    log,
+  });
 }

@@ -13,6 +13,7 @@ import { createCredentialsLoader, resolveBucketAddress } from "../buckets/bucket
 import { BACKUP_THREAD_RESTART_MS } from "../limits.ts";
 import type { ResolvedBackup, S3Credentials } from "../options.ts";
 import type { BackupWorkerStart, FromBackupWorker, ToBackupWorker } from "./backup-worker.ts";
+import { threadHeapLimits } from "../../host/node-memory.ts";
 
 export interface RunningBackup {
   /** See Uploader.flush(). */
@@ -98,7 +99,7 @@ class BackupThread implements RunningBackup {
       const nodePort = this.#host.attach!();
       const workerData: BackupWorkerStart = { ...this.#start, nodePort };
       const options = { workerData, transferList: [nodePort], execArgv: [], env: threadEnvironment(), name: "d-engine backup" };
-      const worker = (this.#worker = new Worker(this.#file, options));
+      const worker = (this.#worker = new Worker(this.#file, { ...options, resourceLimits: threadHeapLimits() }));
       worker.on("message", (message: FromBackupWorker) => this.#onMessage(message));
       worker.on("error", (error) => this.#worker === worker && this.#onFailed(error));
       worker.on("exit", () => {

@@ -43,9 +43,9 @@ export interface UploadContext {
   readonly policy: BackupPolicy;
   readonly clock: Clock;
   readonly random: Random;
-  /** Replaces BACKUP_PART_BYTES. Simulations need it because they have little data. */
+  /** Default: BACKUP_PART_BYTES. */
   readonly partBytes?: number | undefined;
-  /** Replaces BACKUP_INCREMENTS_KEPT, for the same reason. */
+  /** Replaces BACKUP_INCREMENTS_KEPT. Simulations need it because they have little data. */
   readonly incrementsKept?: number | undefined;
   log(record: LogRecord): void;
 }

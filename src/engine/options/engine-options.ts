@@ -1,6 +1,6 @@
 /** Types, validation and defaults for the options of Engine.open. */
 import { SNAPSHOT_LOG_BYTES, LEADER_PRIORITY_MAX } from "../../node/limits.ts";
-import { existsSync, readFileSync, statSync } from "node:fs";
+import { existsSync, statSync } from "node:fs";
 import { hostname } from "node:os";
 import { dirname, resolve } from "node:path";
 import { fileURLToPath, pathToFileURL } from "node:url";
@@ -14,7 +14,7 @@ import {
 } from "../../core/limits.ts";
 import { resolveBackup, type BackupOptions, type ResolvedBackup } from "../../backup/options.ts";
 import { invalidArgument } from "../../errors.ts";
-import { usableMemory } from "../../host/node-memory.ts";
+import { usableMemory, usableDataMemory } from "../../host/node-memory.ts";
 import { checkDenoPermissions } from "../../host/node-runtime.ts";
 import type { NodeOptions, PeerListener } from "../../node/context/node-options.ts";
 import { isLoopback, isWildcard, parseMemberEndpoints } from "../../host/address.ts";
@@ -67,6 +67,7 @@ import {
   CALL_TIMEOUT_MS_DEFAULT,
 } from "../../client/limits.ts";
 import type { CertificateSettings } from "../certificates/certificate-watcher.ts";
+import { readFileSync } from "../../host/node-files.ts";
 
 /** Where a node listens for other members, and how they authenticate. */
 export interface PeerOptions {
@@ -135,6 +136,8 @@ export interface LimitOptions {
    * available memory after the first 96 MiB, capped at 2 GiB. The maximum is 4 GiB. Use the same
    * value on all members, because the leader's limit applies. A node also checks its own callers'
    * writes against its own limit.
+   *
+   * The default quota also counts the indexes of very many small keys (docs/operations/capacity.md).
    */
   readonly dataBytesMax?: number | undefined;
   /** Maximum number of keys. The default and maximum is 16,777,216. Use the same value on all members. */
@@ -400,7 +403,7 @@ export function resolveOptions(input: EngineOptions): ResolvedOptions {
   } = options;
   const { finishUpgradeAfterMs = FINISH_UPGRADE_AFTER_MS_DEFAULT } = options;
   const { requestBytesMax = REQUEST_BYTES_MAX, pendingCallsMax = PENDING_CALLS_DEFAULT, txnOpsMax = TXN_OPS_MAX } = limits;
-  const memory = computeMemoryLimits(usableMemory());
+  const memory = computeMemoryLimits(usableMemory(), usableDataMemory());
   const { dataBytesMax = memory.dataBytesMax, keysMax = KEYS_MAX, watchersMax = memory.watchersMax } = limits;
   checkNumber(dataBytesMax, "limits.dataBytesMax", { min: 1, max: DATA_BYTES_MAX });
   checkNumber(keysMax, "limits.keysMax", { min: 1, max: KEYS_MAX });
@@ -470,6 +473,8 @@ export function resolveOptions(input: EngineOptions): ResolvedOptions {
       ...resolveHistory(options.history, dataBytesMax),
       dataBytesMax,
       keysMax,
+      indexBytesFree: limits.dataBytesMax === undefined ? memory.indexBytesFree : undefined,
+      pinnedHistoryBytesMin: memory.pinnedHistoryBytesMin,
       logMemoryBytesMax: memory.logMemoryBytesMax,
       storeLagBytesMax: memory.storeLagBytesMax,
       pendingBytesMax: memory.pendingBytesMax,

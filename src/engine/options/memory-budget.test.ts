@@ -7,6 +7,8 @@ const MIB = 2 ** 20;
 test("all memory limits derive from the memory available to the process", () => {
   assert.deepEqual(computeMemoryLimits(300 * MIB), {
     dataBytesMax: 75 * MIB,
+    pinnedHistoryBytesMin: 37.5 * MIB,
+    indexBytesFree: 18.75 * MIB,
     logMemoryBytesMax: 18.75 * MIB,
     storeLagBytesMax: 4.6875 * MIB,
     pendingBytesMax: 37.5 * MIB,
@@ -19,6 +21,8 @@ test("all memory limits derive from the memory available to the process", () => 
   });
   assert.deepEqual(computeMemoryLimits(64 * 1024 * MIB), {
     dataBytesMax: 2048 * MIB,
+    pinnedHistoryBytesMin: 256 * MIB,
+    indexBytesFree: 4096 * MIB,
     logMemoryBytesMax: 64 * MIB,
     storeLagBytesMax: 1024 * MIB,
     pendingBytesMax: 256 * MIB,
@@ -31,6 +35,8 @@ test("all memory limits derive from the memory available to the process", () => 
   });
   assert.deepEqual(computeMemoryLimits(16 * MIB), {
     dataBytesMax: 4 * MIB,
+    pinnedHistoryBytesMin: 2 * MIB,
+    indexBytesFree: MIB,
     logMemoryBytesMax: 4 * MIB,
     storeLagBytesMax: MIB,
     pendingBytesMax: 24 * MIB,

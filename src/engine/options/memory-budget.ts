@@ -8,6 +8,10 @@ import { DEFAULT_DATA_BYTES_CEILING, IDLE_WATCH_BYTES } from "../limits.ts";
 export interface MemoryLimits {
   /** Data: 1/4, at most 2 GiB. */
   readonly dataBytesMax: number;
+  /** Indexes of keys and leases, beyond which they count toward the default quota: 1/16. */
+  readonly indexBytesFree: number;
+  /** Compacted history that long readers may pin even if there is less data: 1/8, at most 256 MiB. */
+  readonly pinnedHistoryBytesMin: number;
   /** In-memory log entries: 1/16, 4 to 64 MiB. */
   readonly logMemoryBytesMax: number;
   /**
@@ -34,11 +38,14 @@ export interface MemoryLimits {
   readonly watchersMax: number;
 }
 
-export function computeMemoryLimits(memoryBytes: number): MemoryLimits {
-  const fraction = (divisor: number, min: number, max: number): number =>
-    Math.min(max, Math.max(min, Math.floor(memoryBytes / divisor)));
+/** `dataMemoryBytes` includes the memory outside the heap. */
+export function computeMemoryLimits(memoryBytes: number, dataMemoryBytes: number = memoryBytes): MemoryLimits {
+  const fraction = (divisor: number, min: number, max: number, bytes = memoryBytes): number =>
+    Math.min(max, Math.max(min, Math.floor(bytes / divisor)));
   return {
-    dataBytesMax: fraction(4, 1 << 20, DEFAULT_DATA_BYTES_CEILING),
+    dataBytesMax: fraction(4, 1 << 20, DEFAULT_DATA_BYTES_CEILING, dataMemoryBytes),
+    indexBytesFree: Math.floor(dataMemoryBytes / 16),
+    pinnedHistoryBytesMin: fraction(8, 0, 256 << 20, dataMemoryBytes),
     logMemoryBytesMax: fraction(16, 4 << 20, 64 << 20),
     storeLagBytesMax: fraction(64, 1 << 20, Number.POSITIVE_INFINITY),
     pendingBytesMax: fraction(8, 24 << 20, 256 << 20),

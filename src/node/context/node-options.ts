@@ -57,6 +57,10 @@ export interface NodeOptions {
   /** The quota that this node enforces on its proposals: logical bytes including history, and key count. */
   readonly dataBytesMax: number;
   readonly keysMax: number;
+  /** Default: PINNED_HISTORY_BYTES_MIN. */
+  readonly pinnedHistoryBytesMin?: number | undefined;
+  /** If set, the memory that the indexes of keys and leases take beyond this counts toward the quota. */
+  readonly indexBytesFree?: number | undefined;
   /** Limits both the log entries kept in memory and a leader's unsettled entries (see RaftLimits). */
   readonly logMemoryBytesMax: number;
   /**

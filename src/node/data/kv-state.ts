@@ -56,6 +56,8 @@ import {
   PUSHED_VALUE_BYTES_MAX,
   WATCH_KEY_BYTES_PER_WATCH,
   WATCH_KEY_BYTES_MIN,
+  KEY_INDEX_BYTES,
+  LEASE_INDEX_BYTES,
 } from "../limits.ts";
 
 export interface KvStateOptions {
@@ -66,6 +68,8 @@ export interface KvStateOptions {
   readonly watchersMax: number;
   /** Maximum size of one entry's results. */
   readonly responseBytesMax: number;
+  readonly indexBytesFree?: number | undefined;
+  readonly pinnedHistoryBytesMin?: number | undefined;
   readonly history: RetentionPolicy;
   /** See NodeOptions for both. */
   readonly iterationRecordsMax?: number | undefined;
@@ -78,6 +82,7 @@ export class KvState implements ReplicatedState {
   readonly #clock: Clock;
   readonly #random: Random;
   readonly #watchLimit: LimitWarning;
+  readonly #indexBytesFree: number;
   readonly #responseBytesMax: number;
   #machine: NodeMachine;
   readonly #watches: NodeWatches;
@@ -106,6 +111,7 @@ export class KvState implements ReplicatedState {
       options;
     this.#machine = machine;
     this.#responseBytesMax = responseBytesMax;
+    this.#indexBytesFree = options.indexBytesFree ?? Number.POSITIVE_INFINITY;
     this.#compactor = new AutoCompactor(history, machine.kv);
     this.#host = host;
     this.#clock = clock;
@@ -134,7 +140,7 @@ export class KvState implements ReplicatedState {
       post,
       featureLevel: () => host.featureLevel(),
     });
-    this.#pinnedHistory = new PinnedHistoryLimiter([this.#maintenance, this.#ranges]);
+    this.#pinnedHistory = new PinnedHistoryLimiter([this.#maintenance, this.#ranges], options.pinnedHistoryBytesMin);
     this.handlers = this.#createHandlers();
   }
 
@@ -249,7 +255,10 @@ export class KvState implements ReplicatedState {
     return this.#machine.kv.maintain(MAINTENANCE_SLICE_RECORDS);
   }
   get usedBytes(): number {
-    return this.#machine.kv.usedBytes;
+    const { kv, table } = this.#machine;
+    // Granting a lease needs no permission, so leases alone must not fill the store.
+    const indexBytes = table.keys * KEY_INDEX_BYTES + Math.min(kv.leases, table.keys) * LEASE_INDEX_BYTES;
+    return kv.usedBytes + Math.max(0, indexBytes - this.#indexBytesFree);
   }
 
   get historyBytes(): number {

@@ -25,7 +25,7 @@ import {
   CORRUPTION_CHECK_SLICE_RECORDS,
   CORRUPTION_CHECK_PAUSE_FACTOR,
   CORRUPTION_CHECK_PAUSE_MS_MAX,
-  CORRUPTION_CHECK_PINNED_BYTES_MAX,
+  PINNED_HISTORY_BYTES_MIN,
   REPAIR_REQUEST_TIMEOUTS,
 } from "../limits.ts";
 
@@ -146,7 +146,8 @@ export class CorruptionCheck implements PolledComponent {
       this.#hashes.set(raft.id, reader.hash);
       this.#broadcast(raft, reader.hash);
       this.#compareHashes(raft);
-    } else if (kv.retainedBytes > Math.max(CORRUPTION_CHECK_PINNED_BYTES_MAX, kv.usedBytes)) this.#abandonRound();
+    } else if (kv.retainedBytes > Math.max(this.#context.options.pinnedHistoryBytesMin ?? PINNED_HISTORY_BYTES_MIN, kv.usedBytes))
+      this.#abandonRound();
   }
 
   /** Withdraws this member from the current round. */

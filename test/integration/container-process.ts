@@ -1,0 +1,73 @@
+/** A busy application with an embedded member, which container-memory.serial.simulation.test.ts drives over IPC. */
+import { setTimeout as sleep } from "node:timers/promises";
+import { Engine, EngineError, type EngineOptions } from "d-engine";
+
+export interface Shape {
+  readonly valueBytes: number;
+  readonly ttlMs?: number;
+}
+export type Step = keyof typeof steps;
+
+const { options, shape } = JSON.parse(process.argv[2]!) as { options: EngineOptions; shape: Shape };
+const FILLER = new Uint8Array(256 << 10).fill(1);
+
+// The application keeps an eighth of the container live on its heap, and replaces 8 MB of that per second.
+const createObject = (): number[] => Array<number>(1_024).fill(0.5);
+const objects = Array.from({ length: process.constrainedMemory() / 8 / 8_192 }, createObject);
+let replaced = 0;
+setInterval(() => {
+  for (let i = 0; i < 20; i++) objects[replaced++ % objects.length] = createObject();
+}, 20);
+
+let hasInstalled = false;
+const engine = await Engine.open({ ...options, log: ({ message }) => void (hasInstalled ||= message === "installed snapshot") });
+let keys = 0;
+
+const steps = {
+  /** Fills the store, except for the space that `overwrite` needs. Resolves with the quota. */
+  async fill(): Promise<number> {
+    for (let i = 0; i < 12; i++) await engine.put(`filler/${i}`, FILLER);
+    const value = new Uint8Array(shape.valueBytes).fill(7);
+    const length = shape.valueBytes < 1_000 ? 100 : 1;
+    const put = () => ({ put: `key/${(Math.imul(keys++, 0x9e3779b1) >>> 0).toString(16)}`, value, ttlMs: shape.ttlMs });
+    const write = async (): Promise<void> => {
+      try {
+        for (;;) await engine.txn({ success: Array.from({ length }, put) });
+      } catch (error) {
+        if (!EngineError.is(error, "NO_SPACE") && !(EngineError.is(error, "OVERLOADED") && /lease/.test(error.message)))
+          throw error;
+      }
+    };
+    await Promise.all(Array.from({ length: 20 }, write));
+    // Writes resume below 95% of a limit.
+    for (const prefix of ["filler/", "key/f"]) await engine.delete({ prefix });
+    return (await engine.maintenance.status()).dataBytesMax;
+  },
+  /** Writes enough for the log to be truncated. */
+  async overwrite(): Promise<void> {
+    for (let written = 0; written < 150 << 20;) {
+      try {
+        await engine.put("filler", FILLER);
+        written += FILLER.length;
+      } catch (error) {
+        if (!EngineError.is(error, "NO_SPACE")) throw error;
+        await sleep(10);
+      }
+    }
+  },
+  async backUp(): Promise<number> {
+    let bytes = 0;
+    for await (const chunk of engine.maintenance.backup()) bytes += chunk.length;
+    return bytes;
+  },
+  /** Resolves with whether that took a snapshot. */
+  async catchUp(): Promise<boolean> {
+    await engine.waitReady();
+    await engine.get("filler");
+    return hasInstalled;
+  },
+};
+
+process.on("message", (step: Step) => void steps[step]().then((result) => process.send!({ result })));
+process.on("disconnect", () => process.exit());
+process.send!({});
