@@ -13,7 +13,7 @@ import path from "node:path";
 import { isPasswordHash } from "../core/kv/auth/auth-change.ts";
 import { parsedFields, parseAsciiJson } from "../core/kv/auth/ascii-json.ts";
 import { RECOVERY_REQUEST_BYTES_MAX, RECOVERY_REQUEST_AGE_MS_MAX } from "./limits.ts";
-import { open, readFile, rename, rm, unlink } from "../host/node-files.ts";
+import { open, readFile, rename, rm, unlink, syncFile } from "../host/node-files.ts";
 
 const REQUEST_FILE = "auth-recovery.request";
 const RESPONSE_FILE = "auth-recovery.response";
@@ -39,7 +39,7 @@ async function writeAtomically(
   try {
     await handle.writeFile(JSON.stringify(content));
     if (owner !== undefined) await handle.chown(owner.uid, owner.gid);
-    await handle.sync();
+    await syncFile(handle);
     await rename(partial, file);
   } finally {
     await handle.close();

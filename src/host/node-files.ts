@@ -20,6 +20,9 @@ export const unlink: typeof fs.promises.unlink = (path) => retry(() => fs.promis
 export const rm: typeof fs.promises.rm = (path, options) => retry(() => fs.promises.rm(path, options));
 export const readFile = (path: string): Promise<Buffer> => retry(() => fs.promises.readFile(path), true);
 
+/** Never retried. Under Yarn's Plug'n'Play, a handle's own sync() throws "Method not implemented". */
+export const syncFile = ({ fd }: fs.promises.FileHandle): Promise<void> => promisify(fs.fsync)(fd);
+
 export function createReadStream(
   path: string | URL,
   options: { highWaterMark?: number; end?: number; signal?: AbortSignal | undefined },

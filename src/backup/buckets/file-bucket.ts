@@ -1,12 +1,11 @@
 /** A bucket in a directory, such as a network mount. An object is a file that only its owner can read. */
 import { randomUUID } from "node:crypto";
-import type { Dirent } from "node:fs";
 import { mkdir, opendir, stat } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { EngineError, messageOf } from "../../errors.ts";
 import { type Bucket, type ListedObject } from "./bucket.ts";
-import { link, open, readFile, rename, rm } from "../../host/node-files.ts";
+import { link, open, readFile, rename, rm, syncFile } from "../../host/node-files.ts";
 
 const TEMPORARY_SUFFIX = ".tmp";
 
@@ -46,7 +45,7 @@ export class FileBucket implements Bucket {
     return this.#run("list", prefix, async () => {
       const directories = [prefix];
       for (const directory of directories) {
-        for await (const entry of readEntries(join(this.#root, directory))) {
+        for await (const entry of (await unlessMissing(opendir(join(this.#root, directory)))) ?? []) {
           const name = directory + entry.name;
           // The root of a mount has this directory, which only the superuser can read.
           if (entry.isDirectory() && name !== "lost+found") directories.push(`${name}/`);
@@ -90,22 +89,11 @@ function unlessMissing<T>(operation: Promise<T>): Promise<T | undefined> {
   });
 }
 
-/** Yarn's Plug'n'Play replaces `node:fs`, and its directories are not async iterable. */
-async function* readEntries(path: string): AsyncIterable<Dirent> {
-  const directory = await unlessMissing(opendir(path));
-  if (directory === undefined) return;
-  try {
-    for (let entry = await directory.read(); entry !== null; entry = await directory.read()) yield entry;
-  } finally {
-    await directory.close();
-  }
-}
-
 async function writeDurably(path: string, bytes: Uint8Array): Promise<void> {
   const file = await open(path, "wx", 0o600);
   try {
     await file.writeFile(bytes);
-    await file.sync();
+    await syncFile(file);
   } finally {
     await file.close();
   }
@@ -142,7 +130,7 @@ async function syncDirectory(path: string): Promise<void> {
   if (process.platform === "win32") return;
   const directory = await open(path, "r");
   try {
-    await directory.sync();
+    await syncFile(directory);
   } finally {
     await directory.close();
   }
