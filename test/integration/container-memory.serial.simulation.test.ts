@@ -5,7 +5,7 @@
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { once } from "node:events";
-import { existsSync, mkdtempSync, readFileSync, rmdirSync, writeFileSync } from "node:fs";
+import { existsSync, mkdtempSync, readFileSync, rmdirSync, writeFileSync, readdirSync } from "node:fs";
 import { test, type TestContext } from "node:test";
 import { fileURLToPath, pathToFileURL } from "node:url";
 import type { EngineOptions } from "d-engine";
@@ -97,7 +97,8 @@ for (const mib of SIZES_MIB) {
       assert.equal(await leader.run("fill"), ((mib - 96) / 4) * 2 ** 20);
       await follower.run("catchUp");
       await follower.kill();
-      await leader.run("overwrite");
+      const segments = readdirSync(`${root}/leader`).filter((file) => file.endsWith(".log"));
+      while (segments.some((file) => existsSync(`${root}/leader/${file}`))) await leader.run("overwrite");
       follower = await start("follower", { join });
       const [hasInstalled] = await Promise.all([follower.run("catchUp"), leader.run("backUp")]);
       assert.ok(hasInstalled, "the follower needed a snapshot");

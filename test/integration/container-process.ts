@@ -43,7 +43,6 @@ const steps = {
     for (const prefix of ["filler/", "key/f"]) await engine.delete({ prefix });
     return (await engine.maintenance.status()).dataBytesMax;
   },
-  /** Writes enough for the log to be truncated. */
   async overwrite(): Promise<void> {
     for (let written = 0; written < 150 << 20;) {
       try {
