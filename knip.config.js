@@ -23,14 +23,7 @@ export default {
   ],
   project: ["{src,test,bench,examples}/**/*.{ts,tsx}", "scripts/**/*.mjs"],
   ignoreExportsUsedInFile: true,
-  ignoreDependencies: [
-    "@arethetypeswrong/cli",
-    "@grpc/proto-loader",
-    "oxfmt",
-    "oxlint",
-    "oxlint-tsgolint",
-    "publint",
-  ],
+  ignoreDependencies: ["@arethetypeswrong/cli", "@grpc/proto-loader", "oxfmt", "oxlint", "oxlint-tsgolint", "publint"],
   ignoreBinaries: [
     "taskset",
     "h2load",

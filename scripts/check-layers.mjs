@@ -32,7 +32,7 @@ const LAYERS = {
   dashboard: "errors.ts version.ts thread-files.ts core core/kv host client doctor recipes engine wire",
   server:
     "dashboard etcd-snapshot errors.ts version.ts thread-files.ts core core/raft core/kv host rpc protocol client engine wire",
-  sharing: "errors.ts version.ts thread-files.ts host storage protocol node client recipes engine wire remote",
+  sharing: "errors.ts version.ts thread-files.ts core core/kv host storage protocol node client recipes engine wire remote",
   "index.ts": "errors.ts core/raft storage client backup engine remote sharing",
   "raft.ts": "storage node engine",
   adapters: "errors.ts host client recipes engine",
