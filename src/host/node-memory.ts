@@ -1,7 +1,7 @@
 /** Determines how much memory this process may use. */
 import { totalmem } from "node:os";
 import { getHeapStatistics } from "node:v8";
-import { YOUNG_GENERATION_BYTES, NODE_YOUNG_MB_MAX, BASELINE_MEMORY_BYTES } from "./limits.ts";
+import { YOUNG_GENERATION_BYTES, NODE_YOUNG_MB_MAX, BASELINE_MEMORY_BYTES, SMALL_CONTAINER_BYTES } from "./limits.ts";
 
 /** Returns the bytes available for calls, clients and watches, which use the heap. */
 export function usableMemory(): number {
@@ -10,7 +10,8 @@ export function usableMemory(): number {
 
 /** Returns the bytes available for the data, which is stored outside the heap. */
 export function usableDataMemory(): number {
-  return withoutBaseline(processLimit());
+  const constrained = process.constrainedMemory();
+  return constrained > 0 && constrained < SMALL_CONTAINER_BYTES ? constrained / 4 : withoutBaseline(processLimit());
 }
 
 /** Subtracts the baseline footprint, but leaves at least half. For example, 204 MiB of 300 MiB. */

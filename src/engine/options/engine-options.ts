@@ -137,7 +137,8 @@ export interface LimitOptions {
    * value on all members, because the leader's limit applies. A node also checks its own callers'
    * writes against its own limit.
    *
-   * The default quota also counts the indexes of very many small keys (docs/operations/capacity.md).
+   * The default is lower in containers below 320 MiB, and also counts
+   * the indexes of very many small keys (docs/operations/capacity.md).
    */
   readonly dataBytesMax?: number | undefined;
   /** Maximum number of keys. The default and maximum is 16,777,216. Use the same value on all members. */
