@@ -1,6 +1,6 @@
 /**
  * Checks the default quota in real cgroups. The worst case is a follower with a full store that installs a snapshot, because it
- * holds both states. D_ENGINE_CONTAINER_MIB=256,2048 selects other sizes.
+ * holds both states. D_ENGINE_CONTAINER_MIB=1024,2048 selects other sizes.
  */
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
@@ -13,7 +13,7 @@ import { freeAddresses } from "../../src/host/node-free-ports.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 import type { Shape, Step } from "./container-process.ts";
 
-const SIZES_MIB = (process.env["D_ENGINE_CONTAINER_MIB"] ?? "512").split(",").map(Number);
+const SIZES_MIB = (process.env["D_ENGINE_CONTAINER_MIB"] ?? "256,512").split(",").map(Number);
 const SHAPES: Readonly<Record<string, Shape>> = {
   "small values": { valueBytes: 8 },
   "large values": { valueBytes: 100_000 },

@@ -27,7 +27,7 @@ import { StateStream } from "./state-stream.ts";
 import { StoreSink } from "./store-sink.ts";
 import { StoreWriter } from "./store-writer.ts";
 import { usesStore, type StoreProgress } from "./stored-state.ts";
-import { CHECKPOINT_LOG_BYTES_MAX } from "../limits.ts";
+import { CHECKPOINT_LOG_BYTES_MAX, PINNED_HISTORY_BYTES_MIN } from "../limits.ts";
 import { LogRateLimiter } from "../../host/log-rate-limiter.ts";
 import { EngineError } from "../../errors.ts";
 
@@ -229,6 +229,7 @@ export class Snapshots implements PolledComponent {
 
   poll(raft: Raft, now: number): void {
     if (raft.role !== "leader") this.#stopSending();
+    if (this.#senders.size > 0) this.#limitPinnedHistory();
     this.#nextSendAt = Number.POSITIVE_INFINITY;
     for (const sender of this.#senders.values()) this.#nextSendAt = Math.min(this.#nextSendAt, sender.poll(now, raft.lastIndex));
     for (const id of this.#waitingMembers) {
@@ -271,6 +272,20 @@ export class Snapshots implements PolledComponent {
       () => this.#onDiscarded(),
       () => {}, // Storage reports its own failures.
     );
+  }
+
+  /** A transfer pins what is overwritten meanwhile, also while its follower is down. Starting over beats running out of memory. */
+  #limitPinnedHistory(): void {
+    const { state, options, post } = this.#context;
+    const bytesMax = Math.max(options.pinnedHistoryBytesMin ?? PINNED_HISTORY_BYTES_MIN, options.dataBytesMax);
+    if ((state.kv?.retainedBytes ?? 0) <= bytesMax) return;
+    post({
+      kind: "log",
+      level: "warn",
+      message: "restarting snapshot transfers, which retain too much history",
+      fields: { bytesMax },
+    });
+    for (const sender of this.#senders.values()) sender.stop(false);
   }
 
   #stopSending(): void {
