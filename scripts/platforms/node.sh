@@ -62,9 +62,9 @@ run_windows() {
   export WINEDEBUG=-all WINEDLLOVERRIDES=mscoree,mshtml,winemenubuilder.exe= WINEPATH=Z:${cache//\//\\}\\windows
   export XDG_RUNTIME_DIR=/run/user/0 WINEPREFIX=$template.new
   unset npm_execpath
+  # Only once, because rewriting this library would break concurrent runs.
+  [[ -f /usr/lib/x86_64-linux-gnu/wine/x86_64-windows/zlib1.dll ]] || sh "$cache/debian/libwine/postinst" configure
   if [[ ! -d $template ]]; then
-    # Only once: it rewrites a DLL in place, which crashes the processes of a concurrent run.
-    sh "$cache/debian/libwine/postinst" configure
     $wine wineboot --init
     /usr/lib/wine/wineserver --wait
     mv "$WINEPREFIX" "$template"

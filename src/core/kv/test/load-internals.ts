@@ -35,7 +35,7 @@ export async function loadKvInternals(): Promise<typeof import("./internals.ts")
         {
           name: "expose private members",
           setup: ({ onLoad }) => {
-            onLoad({ filter: /\/core\/kv\/.*\.ts$/ }, async ({ path: file }) => {
+            onLoad({ filter: /[\\/]core[\\/]kv[\\/].*\.ts$/ }, async ({ path: file }) => {
               return { contents: exposePrivateMembers(await readFile(file, "utf8")), loader: "ts" };
             });
           },
