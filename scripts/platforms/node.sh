@@ -16,7 +16,11 @@ if [[ $$ -ne 1 ]]; then
 fi
 scratch=$(mktemp -d)
 chmod 755 "$scratch"
-trap 'rm -rf "$scratch"' EXIT
+clean_up() {
+  [[ ! -d $scratch/prefix ]] || WINEPREFIX=$scratch/prefix /usr/lib/wine/wineserver --kill || true
+  rm -rf "$scratch"
+}
+trap clean_up EXIT
 trap 'exit 130' INT TERM
 
 use_debian() {
@@ -79,7 +83,6 @@ run_windows() {
   touch "$scratch/output"
   $wine "$cache/windows/node.exe" "$@" </dev/null >>"$scratch/output" 2>&1 &
   tail --lines=+1 --follow --sleep-interval=0.1 --pid=$! "$scratch/output"
-  /usr/lib/wine/wineserver --kill || true
   wait $!
 }
 

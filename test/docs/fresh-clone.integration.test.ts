@@ -23,7 +23,10 @@ function cloneInto(directory: string): void {
     if (file !== "" && existsSync(path.join(ROOT, file))) cpSync(path.join(ROOT, file), path.join(directory, file));
 }
 
-const NO_ETCDCTL = spawnSync("etcdctl", ["version"]).error !== undefined && "etcdctl is not installed";
+const PATH = [process.env["PATH"], path.join(ROOT, ".peers/etcd-3.4/usr/bin")].join(path.delimiter);
+const NO_ETCDCTL =
+  spawnSync("etcdctl", ["version"], { env: { PATH } }).error !== undefined &&
+  "etcdctl is not installed: run scripts/install-peers.sh etcd-3.4";
 
 test(
   "the README, the tutorial and the server page work as written in a fresh clone",
@@ -40,7 +43,7 @@ test(
       npm_config_prefix: path.join(home, "global"),
       // This file's default location depends on the prefix.
       npm_config_globalconfig: String(execFileSync("npm", ["config", "get", "globalconfig"])).trimEnd(),
-      PATH: [path.join(home, "global/bin"), process.env["PATH"]].join(path.delimiter),
+      PATH: [path.join(home, "global/bin"), PATH].join(path.delimiter),
     };
     const startShell = (command: string): CliProcess =>
       new CliProcess(context, ["-c", command], { command: ["bash"], cwd, environment, isGroupLeader: true });
