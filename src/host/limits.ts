@@ -43,7 +43,7 @@ export const NODE_YOUNG_MB_MAX = 12;
  * the process's memory limit.
  */
 export const BASELINE_MEMORY_BYTES: number = 96 << 20;
-/** In a smaller container, the baseline and the 90 MiB of garbage from a burst of writes leave only a quarter for the data. */
+/** In a smaller container, the baseline and the garbage from a burst of writes leave only half for the data. */
 export const SMALL_CONTAINER_BYTES: number = 320 << 20;
 
 // Logging

@@ -11,7 +11,7 @@ export function usableMemory(): number {
 /** Returns the bytes available for the data, which is stored outside the heap. */
 export function usableDataMemory(): number {
   const constrained = process.constrainedMemory();
-  return constrained > 0 && constrained < SMALL_CONTAINER_BYTES ? constrained / 4 : withoutBaseline(processLimit());
+  return constrained > 0 && constrained < SMALL_CONTAINER_BYTES ? constrained / 2 : withoutBaseline(processLimit());
 }
 
 /** Subtracts the baseline footprint, but leaves at least half. For example, 204 MiB of 300 MiB. */

@@ -94,7 +94,7 @@ for (const mib of SIZES_MIB) {
         backup: mib > 256 ? { url: pathToFileURL(`${root}/bucket`).href } : undefined,
       });
       let follower = await start("follower", { join });
-      assert.equal(await leader.run("fill"), (mib < 320 ? mib / 16 : (mib - 96) / 4) * 2 ** 20);
+      assert.equal(await leader.run("fill"), (mib < 320 ? mib / 8 : (mib - 96) / 4) * 2 ** 20);
       await follower.run("catchUp");
       await follower.kill();
       const segments = readdirSync(`${root}/leader`).filter((file) => file.endsWith(".log"));
