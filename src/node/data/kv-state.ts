@@ -257,7 +257,7 @@ export class KvState implements ReplicatedState {
   get usedBytes(): number {
     const { kv, table } = this.#machine;
     // Granting a lease needs no permission, so leases alone must not fill the store.
-    const indexBytes = table.keys * KEY_INDEX_BYTES + Math.min(kv.leases, table.keys) * LEASE_INDEX_BYTES;
+    const indexBytes = table.keys * KEY_INDEX_BYTES + kv.leasesWithKeys * LEASE_INDEX_BYTES;
     return kv.usedBytes + Math.max(0, indexBytes - this.#indexBytesFree);
   }
 

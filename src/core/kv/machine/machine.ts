@@ -244,6 +244,10 @@ export class KvMachine {
     return this.data.leases.count;
   }
 
+  get leasesWithKeys(): number {
+    return this.data.leases.countWithKeys;
+  }
+
   /** Whether an entry is partially applied. */
   get applying(): boolean {
     return this.#applier.entry !== undefined;

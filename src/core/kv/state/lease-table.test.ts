@@ -121,3 +121,20 @@ test("a lease can hold more keys than a single set could without a long pause", 
   const sortedRefs = [...refs].sort((a, b) => a - b);
   assert.deepEqual([sortedRefs.length, sortedRefs[0], sortedRefs.at(-1)], [count / 2, 16, count * 8]);
 });
+
+test("only leases with keys count as such, after any attachments and removals", () => {
+  const step = fc.tuple(fc.nat(3), fc.constantFrom("attach", "attach", "detach", "remove"));
+  fc.assert(
+    fc.property(fc.array(step, { maxLength: 60, size: "max" }), (steps) => {
+      const table = new LeaseTable();
+      for (const [position, [number, action]] of steps.entries()) {
+        const id = leaseId(number);
+        if (!table.has(id)) table.add({ id, ttlMs: 1, dueMs: 1, kind: number === 0 ? LEASE_IMPLICIT : LEASE_GRANTED });
+        else if (action === "attach") table.attach(id, position);
+        else if (action === "detach") table.detach(id, [...table.refs(id).refs][0] ?? position);
+        else table.remove(id);
+        assert.equal(table.countWithKeys, [0, 1, 2, 3].filter((each) => table.refs(leaseId(each)).count > 0).length);
+      }
+    }),
+  );
+});

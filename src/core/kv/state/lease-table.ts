@@ -80,6 +80,7 @@ export class LeaseTable {
   readonly #owners: (OwnerUsage | undefined)[] = [];
   readonly #usageByOwner: Map<string, OwnerUsage> = new Map();
   #size = 0;
+  #countWithKeys = 0;
   /**
    * True during a restore. The table then holds the leases of the final state, so none may be
    * removed while events are replayed.
@@ -92,6 +93,10 @@ export class LeaseTable {
 
   get count(): number {
     return this.#size;
+  }
+
+  get countWithKeys(): number {
+    return this.#countWithKeys;
   }
 
   /** Slots are numbered from 0. A lease keeps its slot, so iterating over them may be spread over time. */
@@ -220,6 +225,7 @@ export class LeaseTable {
     const singleRef = this.#singleRef[slot]!;
     if (singleRef === 0) {
       this.#singleRef[slot] = ref;
+      this.#countWithKeys++;
       return;
     }
     this.#singleRef[slot] = 0;
@@ -244,6 +250,7 @@ export class LeaseTable {
       if (!set.delete(ref) || set.size > 0) return;
       this.#refSets.delete(slot);
     }
+    this.#countWithKeys--;
     if (this.#kinds[slot] === LEASE_IMPLICIT && !this.#restoring) this.#remove(id, slot);
   }
 
@@ -333,7 +340,7 @@ export class LeaseTable {
   #remove(id: string, slot: number): void {
     this.#shard(id).delete(id);
     if (this.#usageByOwner.size > 0) this.#clearOwner(slot);
-    this.#refSets.delete(slot);
+    if (this.#refSets.delete(slot) || this.#singleRef[slot] !== 0) this.#countWithKeys--;
     this.#singleRef[slot] = 0;
     const at = this.#heapIndex[slot]!;
     const last = --this.#size;
