@@ -78,7 +78,8 @@ export abstract class NodeClient {
 
   /** A full member still serves reads and deletes, unless its disk cannot take the writes that the others accept. */
   #fallsBehind({ details }: EngineError<"NO_SPACE">): boolean {
-    const { memberId, role, members, fullMembers } = this.#status.node;
+    const { memberId, role, members, fullMembers, hasCaughtUp } = this.#status.node;
+    if (hasCaughtUp !== true) return true;
     if (details.of !== "disk" || role === "leader") return false;
     const voters = members.members.filter((member) => member.role === "voter");
     const withSpace = voters.filter(({ id }) => id !== memberId && !fullMembers.includes(id));
