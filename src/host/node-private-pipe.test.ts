@@ -4,7 +4,7 @@ import { once } from "node:events";
 import { rmSync, writeFileSync } from "node:fs";
 import { connect, createServer, Socket, type AddressInfo } from "node:net";
 import path from "node:path";
-import { test, type TestContext } from "node:test";
+import { after, test, type TestContext } from "node:test";
 import { temporaryDirectory } from "../../test/support/temporary-directory.ts";
 import { PIPE_HANDSHAKES_MAX } from "./limits.ts";
 import { authenticatePipe, PipeAuthenticator } from "./node-private-pipe.ts";
@@ -12,7 +12,12 @@ import { loadUserSecret } from "./node-user-secret.ts";
 
 const profile = temporaryDirectory();
 // oxlint-disable-next-line node/no-process-env -- keeps the secret out of the real profile
-Object.assign(process.env, { HOME: profile, USERPROFILE: profile });
+const { env } = process;
+for (const name of ["HOME", "USERPROFILE"]) {
+  const original = env[name];
+  env[name] = profile;
+  after(() => void (original === undefined ? delete env[name] : (env[name] = original)));
+}
 const secretFile = path.join(profile, "AppData/Local/d-engine/pipe-secret");
 
 /** Returns a function that connects. */

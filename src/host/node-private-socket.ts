@@ -2,14 +2,14 @@
  * A listener that the processes of one user find through a file. That file is a Unix socket, which its
  * permissions protect. On Windows it holds a random token, from which the name of a private pipe follows.
  */
-import { chmodSync, lstatSync, realpathSync, truncateSync } from "node:fs";
+// Not node-files.ts, whose retries would block the node's thread.
+import { chmodSync, lstatSync, readFileSync, realpathSync, renameSync, rmSync, truncateSync, writeFileSync } from "node:fs";
 import type { Server, Socket } from "node:net";
 import { basename, dirname } from "node:path";
 import { PIPE_PUBLISH_ATTEMPTS_MAX, PIPE_PUBLISH_RETRY_MS } from "./limits.ts";
 import { connectTcp, createTcpServer, loadCrypto } from "./node-builtins.ts";
 import { authenticatePipe, PipeAuthenticator, privatePipePath } from "./node-private-pipe.ts";
 import { openSocketAddress } from "./node-socket-directory.ts";
-import { readFileSync, renameSync, rmSync, writeFileSync } from "./node-files.ts";
 
 const IS_WINDOWS = process.platform === "win32";
 

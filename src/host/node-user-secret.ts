@@ -1,13 +1,13 @@
 /** A secret that only this user's processes know, because Windows keeps other users out of a profile. */
-import { mkdirSync, renameSync } from "node:fs";
+import { mkdirSync, readFileSync, renameSync, rmSync, writeFileSync } from "node:fs";
 import { homedir } from "node:os";
 import { dirname, join } from "node:path";
 import { loadCrypto } from "./node-builtins.ts";
-import { readFileSync, rmSync, writeFileSync } from "./node-files.ts";
 
 /**
  * Creates the secret if it is missing or damaged, and throws the OS error if that fails. Do not cache
- * it: processes then agree again after a deletion, or after a race to create it.
+ * it: processes then agree again after a deletion, or after a race to create it. It runs on the
+ * node's thread, so it does not wait for a busy file. Its callers try again later.
  */
 export function loadUserSecret(): string {
   // Not LOCALAPPDATA, which the engine's threads do not inherit.
