@@ -8,6 +8,7 @@ import { readMemberIdentity } from "../engine/member-identity.ts";
 import { EngineError } from "../errors.ts";
 import type { ProcessConnection } from "../remote/local/process-connection.ts";
 import { IDENTITY_FILE } from "../storage/identity-file.ts";
+import { extendLineage, readLineage } from "./lineage.ts";
 
 /** The checks throw INCOMPATIBLE, or the OS error if they cannot decide. */
 export class AttachedData {
@@ -18,10 +19,16 @@ export class AttachedData {
   /** What earlier nodes have reported. */
   #clusterId = "";
   #revision = 0;
+  /** The last of this engine's nodes that the lineage file listed. */
+  #listedNodeId: string | undefined;
+  readonly #isGuest: boolean;
 
-  constructor(dataDir: string, connection: ProcessConnection) {
+  /** A guest creates no file, because it may be another user. */
+  constructor(dataDir: string, connection: ProcessConnection, isGuest: boolean) {
+    this.#isGuest = isGuest;
     this.#dataDir = dataDir;
     this.#connection = connection;
+    this.#listNode();
     try {
       this.#descriptor = openSync(dataDir, "r");
     } catch {
@@ -47,23 +54,37 @@ export class AttachedData {
     this.#clusterId ||= this.#connection.status.clusterId;
     const identity = readMemberIdentity(this.#dataDir);
     if (identity?.phase === "active") this.#checkCluster(identity.clusterId);
+    this.#checkLineage();
   }
 
   /** For each new connection and each of its statuses, before anything relies on them. */
   checkNode(connection: ProcessConnection): void {
     const previous = this.#connection;
+    const isNewNode = connection.owner.nodeId !== previous.owner.nodeId;
+    if (isNewNode) this.#checkLineage();
     this.#connection = connection;
     this.#clusterId ||= previous.status.clusterId;
-    if (connection.owner.nodeId !== previous.owner.nodeId) this.#revision = Math.max(this.#revision, previous.revision);
+    if (isNewNode) this.#revision = Math.max(this.#revision, previous.revision);
     // Not the current revision, which new writes may already have raised again.
     const { clusterId, caughtUpRevision = Number.POSITIVE_INFINITY } = connection.status;
     this.#checkCluster(clusterId);
     if (caughtUpRevision < this.#revision) throw this.#error(`revision ${caughtUpRevision}`, `revision ${this.#revision}`);
+    if (isNewNode) this.#listNode();
   }
 
   close(): void {
     if (this.#descriptor !== undefined) closeSync(this.#descriptor);
     this.#descriptor = undefined;
+  }
+
+  #listNode(): void {
+    const { nodeId } = this.#connection.owner;
+    if (!this.#isGuest && extendLineage(this.#dataDir, nodeId)) this.#listedNodeId = nodeId;
+  }
+
+  #checkLineage(): void {
+    if (this.#listedNodeId !== undefined && !readLineage(this.#dataDir).includes(this.#listedNodeId))
+      throw this.#error("an older copy", "the original");
   }
 
   #checkCluster(clusterId: string): void {

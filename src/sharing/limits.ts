@@ -46,3 +46,5 @@ export const EXIT_CHECK_MS_MAX = 1_000;
 export const LEASE_IDS_PER_SECRET: number = 2 ** 24;
 /** Maximum number of concurrent revocations, so that they leave capacity for the application's calls. */
 export const REVOCATIONS_IN_FLIGHT_MAX = 256;
+/** Nodes in the lineage file, after which its older half is dropped. An engine that sleeps through that many takeovers fails. */
+export const LINEAGE_NODES_MAX = 2_000;

@@ -73,7 +73,7 @@ export class ProcessPort implements NodePort {
     const clock = withUnrefTimers(options.clock);
     this.#options = options;
     this.#connection = connection;
-    this.#data = new AttachedData(dirname(directory), connection);
+    this.#data = new AttachedData(dirname(directory), connection, options.successor === undefined);
     options.controller.signal.addEventListener("abort", () => this.#data.close());
     this.#adopt(connection);
     this.#router = createLocalRouter({ clock, random: createNodeRandom() }, () => this.#connect(), {

@@ -12,12 +12,15 @@ import {
   readFileSync,
   realpathSync,
   rmSync,
+  writeFileSync,
 } from "node:fs";
 import { createServer } from "node:net";
 import path from "node:path";
 import { test, type TestContext } from "node:test";
 import { Engine } from "d-engine";
 import { privatePipePath } from "../../src/host/node-private-pipe.ts";
+import { BUSY_FILE_WAIT_MS } from "../../src/host/limits.ts";
+import { holdFile } from "../../src/host/test/busy-file.ts";
 import { until } from "../../src/host/test/until.ts";
 import { startSharing } from "../support/sharing.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
@@ -40,6 +43,13 @@ const remove = (file: string): void => rmSync(file, { recursive: true, force: tr
 function replaceData(dataDir: string, source?: string): void {
   for (const name of readdirSync(dataDir).filter(isData)) remove(path.join(dataDir, name));
   if (source !== undefined) copyData(source, dataDir);
+}
+
+/** Like restoring a copy that was made while the engine was already attached. */
+function rollBackWithinLineage(dataDir: string): void {
+  const lineage = readFileSync(path.join(dataDir, "lineage"));
+  replaceData(dataDir, original);
+  writeFileSync(path.join(dataDir, "lineage"), lineage);
 }
 
 async function createData(): Promise<string> {
@@ -109,7 +119,7 @@ test("a takeover fails on the files of another cluster", TIMEOUT, async (t) => {
 });
 
 test("a takeover fails on older files, and applies no pending write to them", TIMEOUT, async (t) => {
-  const restored = await assertFailsAfter(t, /found revision 2 /, (dataDir) => replaceData(dataDir, original));
+  const restored = await assertFailsAfter(t, /found revision 2 /, rollBackWithinLineage);
   assert.equal((await (await open(t, restored)).get("k"))?.text(), "old");
 });
 
@@ -117,7 +127,7 @@ const importEngine = `const { Engine } = await import(${JSON.stringify(import.me
 
 test("an engine does not attach to older files on which a new owner has passed its revision", TIMEOUT, async (t) => {
   await assertFailsAfter(t, /found revision 2 /, (dataDir) => {
-    replaceData(dataDir, original);
+    rollBackWithinLineage(dataDir);
     const done = path.join(newDirectory(), "done");
     const script = `${importEngine}
       const engine = await Engine.open(${JSON.stringify({ dataDir, timeoutMs: 60_000 })});
@@ -127,6 +137,15 @@ test("an engine does not attach to older files on which a new owner has passed i
     t.after(() => child.kill("SIGKILL") && once(child, "exit"));
     blockUntil(() => existsSync(done));
   });
+});
+
+test("a takeover fails on an older copy that an earlier owner has taken past the engine's revision", TIMEOUT, async (t) => {
+  const diverged = newDirectory();
+  copyData(original, diverged);
+  const other = await open(t, diverged);
+  await Promise.all(Array.from({ length: 10 }, () => other.put("k", "other")));
+  await other.close();
+  await assertFailsAfter(t, /found an older copy/, (dataDir) => replaceData(dataDir, diverged));
 });
 
 test("a process with another profile cannot attach", PIPES, async (t) => {
@@ -143,6 +162,19 @@ test("a copy of a directory does not lead to the original's pipe", PIPES, async 
   mkdirSync(path.join(copy, "processes"));
   copyFileSync(path.join(dataDir, "processes/node.sock"), path.join(copy, "processes/node.sock"));
   assert.equal(await (await open(t, copy)).get("k"), undefined);
+});
+
+test("a program that holds the pipe's file does not stall the node", PIPES, async (t) => {
+  const dataDir = newDirectory();
+  await (await startSharing(t, { dataDir })).kill();
+  t.after(holdFile(path.join(dataDir, "processes/node.sock")));
+  const engine = await open(t, dataDir);
+  await engine.waitReady();
+  for (const end = performance.now() + 1_000; performance.now() < end;) {
+    const startedAt = performance.now();
+    await engine.count({ all: true });
+    assert.ok(performance.now() - startedAt < BUSY_FILE_WAIT_MS * 0.9);
+  }
 });
 
 for (const responseBytes of [0, 64]) {
