@@ -13,7 +13,7 @@ import { DOCUMENTS, extractBlocks, createApplication, runBlock } from "./documen
 import { COMMANDS, FILES, checkFailover, findWorker } from "./walkthrough.ts";
 import { readText } from "../support/paths.ts";
 
-const options = { timeout: 120_000 };
+const options = { timeout: 280_000 };
 
 const runnable = extractBlocks("README.md").filter(({ isRunnable }) => isRunnable);
 

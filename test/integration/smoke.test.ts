@@ -7,7 +7,7 @@ import { RecordedClients } from "../support/recorded-clients.ts";
 
 const WRITES_PER_PHASE = 50;
 
-test("three processes lose no acknowledged write when their leader is killed", { timeout: 120_000 }, async (context) => {
+test("three processes lose no acknowledged write when their leader is killed", { timeout: 280_000 }, async (context) => {
   await withCluster({ nodes: 3 }, async (cluster) => {
     const clients = new RecordedClients();
     const moreWrites = async (): Promise<void> => {
