@@ -14,9 +14,11 @@ async function respond({ method, url }) {
   return [404];
 }
 
-const server = createServer(async (request, response) => {
-  const [status, body] = await respond(request).catch((error) => [503, `${error.message}\n`]);
-  response.writeHead(status).end(body);
+const server = createServer((request, response) => {
+  respond(request).then(
+    ([status, body]) => response.writeHead(status).end(body),
+    (error) => response.writeHead(503).end(`${error.message}\n`),
+  );
 }).listen(Number(process.env.PORT ?? 8080), process.env.HOST);
 
 // The engine installs no signal handlers, and a container's first process ignores SIGTERM without one.

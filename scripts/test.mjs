@@ -93,7 +93,7 @@ export async function runFile(file, { name, verbose, deadlineMs, environment, sl
     try {
       // Windows ends a process's children with it, and soon reuses its PID.
       if (process.platform === "win32") child.kill();
-      else process.kill(-child.pid, "SIGKILL");
+      else if (child.pid !== undefined) process.kill(-child.pid, "SIGKILL");
     } catch {
       // The process group is already gone.
     }
@@ -230,7 +230,7 @@ function parse(args) {
     const options = { help: flag, name: text, verbose: flag, serial: flag, seconds: text, "no-install": flag };
     const { values, positionals } = parseArgs({ args, options, allowPositionals: true });
     const seconds = Number(values.seconds ?? Number.POSITIVE_INFINITY);
-    if (Number.isNaN(seconds)) throw new Error(`--seconds must be a number, got "${values.seconds}"`);
+    if (Number.isNaN(seconds)) throw new Error(`--seconds must be a number, got "${String(values.seconds)}"`);
     return { ...values, words: positionals, deadlineMs: performance.now() + seconds * 1000 };
   } catch (error) {
     process.stderr.write(`${error.message.split(". ")[0]}\n\n${USAGE}`);

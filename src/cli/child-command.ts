@@ -21,6 +21,7 @@ export function spawnCommand(file: string, args: readonly string[], options: Spa
  */
 export function signalCommand(child: ChildProcess, signal: NodeJS.Signals): void {
   if (process.platform === "win32") {
+    // oxlint-disable-next-line node/no-process-env -- Windows announces its directory only here
     const taskkill = path.join(process.env["SystemRoot"] ?? "C:\\Windows", "System32", "taskkill.exe");
     // Synchronous, so that the shell's exit cannot release a lock while a descendant still runs.
     spawnSync(taskkill, ["/f", "/t", "/pid", String(child.pid)], { stdio: "ignore", timeout: TASKKILL_TIMEOUT_MS });
