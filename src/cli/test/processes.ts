@@ -74,6 +74,8 @@ export class CliProcess {
 
   /** Signals a group leader and its descendants, unless they have all exited. */
   signalGroup(signal: NodeJS.Signals): void {
+    // Windows has no process groups, but ends the children of a Node.js process with it.
+    if (process.platform === "win32") return void this.child.kill();
     try {
       if (!this.#hasExited) process.kill(-this.child.pid!, signal);
     } catch (error) {

@@ -115,7 +115,7 @@ void test("the gateway ends a call when its Grpc-Timeout expires", async (contex
   assert.equal((await postWithTimeout("/v3/lock/lock", "20S", { name })).status, 200);
   const timedOut = await postWithTimeout("/v3/lock/lock", "50m", { name });
   assert.deepEqual([timedOut.status, ((await timedOut.json()) as { code: number }).code], [504, 4]);
-  const watch = await postWithTimeout("/v3/watch", "50m", { create_request: { key: name } });
+  const watch = await postWithTimeout("/v3/watch", "2S", { create_request: { key: name } });
   assert.match(await watch.text(), /"created":true[^]*"code":4/);
   assert.equal((await postWithTimeout("/v3/kv/range", "soon", { key: name })).status, 400);
 });
