@@ -59,7 +59,9 @@ const CHUNKS = {
     "recipes/recipe-names",
     "recipes/recipes",
     "protocol/call-permissions",
-    ...["clock", "compile-cache", "pem", "private-pipe", "random", "runtime", "tracing"].map((name) => `host/node-${name}`),
+    ...["clock", "compile-cache", "file-system", "pem", "private-pipe", "random", "runtime", "tracing"].map(
+      (name) => `host/node-${name}`,
+    ),
     "host/address",
     "host/der",
     "host/certificate-rules",

@@ -66,7 +66,11 @@ export async function buildEdited(
       plugins: [
         {
           name: "edits",
-          setup: ({ onLoad }) => {
+          setup: ({ onLoad, onResolve }) => {
+            // The build generates this module, so it has no source.
+            onResolve({ filter: /dashboard-assets\.cjs$/ }, () => ({
+              path: repoPath("build/src/dashboard/dashboard-assets.cjs"),
+            }));
             // Let esbuild read all other files itself, which is much faster.
             const names = edits.map((edit) => path.basename(edit.file).replaceAll(".", "\\."));
             onLoad({ filter: new RegExp(`(${names.join("|")})$`) }, async ({ path: filePath }) => {
