@@ -12,7 +12,19 @@ import { DOCUMENTS, assertCompiles } from "./documents.ts";
 
 /** What an example in a doc comment may use without declaring it. */
 const PRELUDE = `
-import { Engine, type Client, type Queue, type QueueJobContext } from "d-engine";
+import { createReadStream, createWriteStream } from "node:fs";
+import { pipeline } from "node:stream/promises";
+import { ThrottlerModule } from "@nestjs/throttler";
+import { schedule, setRunCoordinator } from "node-cron";
+import { z } from "zod";
+import { Engine, connect, type Client, type Queue, type QueueJobContext } from "d-engine";
+import { createExpressStore } from "d-engine/express-rate-limit";
+import { dEnginePlugin } from "d-engine/fastify";
+import { createFastifyStore } from "d-engine/fastify-rate-limit";
+import { DEngineModule, D_ENGINE } from "d-engine/nestjs";
+import { createThrottlerStorage } from "d-engine/nestjs-throttler";
+import { createRunCoordinator } from "d-engine/node-cron";
+import { RateLimiterDEngine } from "d-engine/rate-limiter-flexible";
 type Work = (...args: unknown[]) => Promise<void>;
 declare const engine: Engine, client: Client, receipts: Queue<unknown>, txn: QueueJobContext["txn"];
 declare const encryptionKey: string, user: string, order: string;
