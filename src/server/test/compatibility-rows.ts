@@ -128,6 +128,8 @@ unary(KV, "Put", "prev_kv", { key: a, value: bytes("2"), prev_kv: true });
 unary("etcdserverpb.Lease", "LeaseGrant", "ID", { ID: LEASE, TTL: 600 });
 unary("etcdserverpb.Lease", "LeaseGrant", "ID of an existing lease", { ID: LEASE, TTL: 600 });
 unary("etcdserverpb.Lease", "LeaseGrant", "TTL below the minimum", { ID: "0000000000000012", TTL: 0 });
+// Its expiry would race with LeaseLeases below.
+unary("etcdserverpb.Lease", "LeaseRevoke", "for a stable list of leases", { ID: "0000000000000012" }, { select: () => "gone" });
 unary("etcdserverpb.Lease", "LeaseGrant", "TTL above the maximum", { ID: "0000000000000013", TTL: 9_000_000_001 });
 unary(
   "etcdserverpb.Lease",
