@@ -113,7 +113,10 @@ async function serve(port: NonNullable<typeof parentPort>, data: DiskWorkerData)
     }
   };
   setInterval(() => {
-    if (!closed && !scheduled && !queue.isWaiting) run();
+    if (closed || scheduled || queue.isWaiting) return;
+    // In a timer's callback, Deno may have set the next message aside for the port's listener.
+    scheduled = true;
+    setImmediate(run);
   }, DISK_IDLE_CHECK_MS).unref();
   data.requests.on("message", (message: DiskMessage) => {
     requests.onMessage(message);
