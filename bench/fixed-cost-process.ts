@@ -77,7 +77,7 @@ async function disk(): Promise<number[]> {
     await new Promise((resolve) => setTimeout(resolve, 1_000));
     return sizeOf(dataDir) / 1e6;
   };
-  const engine = await open({ history: { revisionsMax: 1_000 } });
+  const engine = await open({ history: { maxRevisions: 1_000 } });
   await engine.waitReady();
   const sizes = [await settledMb()];
   const value = new Uint8Array(1_000).fill(120);

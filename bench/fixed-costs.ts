@@ -16,7 +16,7 @@ interface FixedCost {
   readonly title: string;
   readonly unit: string;
   /** The goal, relative to version 0.2.0. */
-  readonly ratioMax: number;
+  readonly maxRatio: number;
   readonly rounds: { readonly quick: number; readonly full: number };
   measure(run: Run): { readonly value: number; readonly note?: string };
 }
@@ -25,28 +25,28 @@ const FIXED_COSTS: Readonly<Record<string, FixedCost>> = {
   startup: {
     title: "CPU time to import, open, put, get and close, less an empty process",
     unit: "ms",
-    ratioMax: 0.5,
+    maxRatio: 0.5,
     rounds: { quick: 7, full: 21 },
     measure: (run) => ({ value: run("startup")[0]! - run("empty")[0]! }),
   },
   schedules: {
     title: "resident memory for 10,000 cron schedules",
     unit: "MB",
-    ratioMax: 0.2,
+    maxRatio: 0.2,
     rounds: { quick: 1, full: 3 },
     measure: (run) => ({ value: run("schedules", ["--expose-gc"])[0]! }),
   },
   waiters: {
     title: "CPU time for 5,000 callers to queue for one lock",
     unit: "ms",
-    ratioMax: 0.2,
+    maxRatio: 0.2,
     rounds: { quick: 1, full: 3 },
     measure: (run) => ({ value: run("waiters")[0]! }),
   },
   disk: {
     title: "disk use after 100,000 writes on 3 MB of data",
     unit: "MB",
-    ratioMax: 0.25,
+    maxRatio: 0.25,
     rounds: { quick: 1, full: 3 },
     measure: (run) => {
       const [empty = 0, ...sizes] = run("disk");
@@ -76,7 +76,7 @@ function compare({ directoryPrefix, quick, print, goals }: BenchContext, checkou
   if (checkouts.length === 0) return;
   const ratios = rounds.map(([own, other]) => own!.value / other!.value);
   goals.push(
-    summarize(`${cost.title}, vs. the other build`, ratios, { unit: "x", required: cost.ratioMax, comparison: "atMost" }),
+    summarize(`${cost.title}, vs. the other build`, ratios, { unit: "x", required: cost.maxRatio, comparison: "atMost" }),
   );
 }
 

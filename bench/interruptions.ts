@@ -147,7 +147,7 @@ export async function measureSnapshotTransfer({ directoryPrefix, quick, print, g
   const cluster = await createMembers({
     directoryPrefix,
     nodes: 3,
-    engine: { ifWiped: "replace", limits: { dataBytesMax: 2 ** 31 } },
+    engine: { ifWiped: "replace", limits: { maxDataBytes: 2 ** 31 } },
   });
   await cluster.start();
   const leader = await cluster.leader();

@@ -12,7 +12,7 @@ const SAMPLES_MAX = 4_000_000;
 /** Runs the load. Latency is measured from call to response. */
 export async function runPacedLoad(
   perSecond: number,
-  secondsMin: number,
+  minSeconds: number,
   operation: (count: number) => Promise<unknown>,
 ): Promise<LoadResult> {
   const samples = new Float64Array(SAMPLES_MAX);
@@ -32,7 +32,7 @@ export async function runPacedLoad(
   };
   const cpu = process.cpuUsage();
   const startedAt = performance.now();
-  for (let now = startedAt; now < startedAt + secondsMin * 1000; now = performance.now()) {
+  for (let now = startedAt; now < startedAt + minSeconds * 1000; now = performance.now()) {
     const due = Math.min(Math.floor(((now - startedAt) / 1000) * perSecond), operations + PENDING_MAX);
     for (; issued < due; issued += 1) void call(issued);
     await new Promise((resolve) => setTimeout(resolve, 1));

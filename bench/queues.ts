@@ -14,7 +14,7 @@ const BULK_JOBS = 1_000;
 /** The default retention of d-engine's queues, which BullMQ is given too. */
 const KEEP_COMPLETED = 1_000;
 /** The default depends on the machine's memory. */
-const QUEUE_OPTIONS = { storeBytesMax: 2 ** 31 };
+const QUEUE_OPTIONS = { maxStoreBytes: 2 ** 31 };
 
 /** One fresh queue of either product. */
 interface BenchQueue {

@@ -13,7 +13,7 @@ const config = new Map<string, string>();
 let revision = 0;
 
 /**
- * Consumes the watch until it is closed. If the copy falls behind the compacted history, `onGap:
+ * Consumes the watch until it is closed. If the copy falls behind the compacted history, `ifCompacted:
  * "reset"` redelivers all keys in a batch of kind "reset".
  */
 async function follow(watch: Watch): Promise<void> {
@@ -33,7 +33,7 @@ async function follow(watch: Watch): Promise<void> {
   }
 }
 
-const following = follow(engine.watch({ prefix: "config/" }, { initial: true, onGap: "reset" }));
+const following = follow(engine.watch({ prefix: "config/" }, { initial: true, ifCompacted: "reset" }));
 
 await engine.put("config/log-level", "debug");
 await engine.delete("config/limit");

@@ -141,14 +141,14 @@ export async function runFile(file, { name, verbose, deadlineMs, environment, sl
     else if (line.endsWith("}")) onEvent(JSON.parse(line.slice(at + 1)));
   });
 
-  const { fileMinutesMax } = TIERS[file.tier];
+  const { maxFileMinutes } = TIERS[file.tier];
   const timeout = setTimeout(
     () => {
-      result.isOutOfTime = deadlineMs < startedMs + fileMinutesMax * 60_000;
-      if (!result.isOutOfTime) fail(`not finished after ${fileMinutesMax} minutes`, `The last test that started: ${running}`);
+      result.isOutOfTime = deadlineMs < startedMs + maxFileMinutes * 60_000;
+      if (!result.isOutOfTime) fail(`not finished after ${maxFileMinutes} minutes`, `The last test that started: ${running}`);
       kill();
     },
-    Math.min(fileMinutesMax * 60_000, deadlineMs - startedMs),
+    Math.min(maxFileMinutes * 60_000, deadlineMs - startedMs),
   );
   // An orphan outside the group may hold the pipes open, so "close" alone could take forever.
   child.on("exit", () => {

@@ -5,14 +5,14 @@ import { filesUnder, root } from "./prepare.mjs";
 
 /**
  * `filesPerCore` exceeds 1 where tests spend much of their time waiting for timers and sockets.
- * `fileMinutesMax` only guards against hangs, and allows for a machine that is several times
+ * `maxFileMinutes` only guards against hangs, and allows for a machine that is several times
  * slower.
  */
 export const TIERS = {
-  quick: { command: "npm test", filesPerCore: 1.5, fileMinutesMax: 10 },
-  integration: { command: "npm run test:integration", filesPerCore: 2, fileMinutesMax: 15 },
-  simulation: { command: "npm run test:simulation", filesPerCore: 1, fileMinutesMax: 60 },
-  interop: { command: "npm run test:interop", filesPerCore: 1.5, fileMinutesMax: 20 },
+  quick: { command: "npm test", filesPerCore: 1.5, maxFileMinutes: 10 },
+  integration: { command: "npm run test:integration", filesPerCore: 2, maxFileMinutes: 15 },
+  simulation: { command: "npm run test:simulation", filesPerCore: 1, maxFileMinutes: 60 },
+  interop: { command: "npm run test:interop", filesPerCore: 1.5, maxFileMinutes: 20 },
 };
 
 /** Returns a test file's tier, and whether it must run with no other file in parallel. */

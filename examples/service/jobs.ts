@@ -16,7 +16,7 @@ export function startJobs({ client, shows, deliveries }: Shop): void {
 
   // The operator adds each show. One replica then keeps its poster up to date.
   client.distribute("posters", [], { ttlMs: TTL_MS }, async (show, { signal, txn }) => {
-    for await (const batch of client.watch(shows.key(show), { initial: true, onGap: "reset", signal })) {
+    for await (const batch of client.watch(shows.key(show), { initial: true, ifCompacted: "reset", signal })) {
       if (batch.kind === "progress") continue;
       const seats = (await shows.get(show))?.value.seats ?? 0;
       await txn({ success: [{ put: `posters/${show}`, value: seats === 0 ? "sold out" : `${seats} seats left` }] });

@@ -17,7 +17,7 @@ test("embedded, namespaced and remote clients are ready only while their member 
 });
 
 test("replicas with a full store stay ready, and report it", async (context) => {
-  const cluster = await openCluster(context, { nodes: 3, engine: { limits: { dataBytesMax: 1 << 20 } } });
+  const cluster = await openCluster(context, { nodes: 3, engine: { limits: { maxDataBytes: 1 << 20 } } });
   await cluster.engine("n1").put("a", new Uint8Array(900_000));
   for (const engine of ["n1", "n2", "n3"].map((name) => cluster.engine(name))) {
     await engine.get("a");

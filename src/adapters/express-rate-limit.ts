@@ -14,7 +14,7 @@ export type { RateLimitStoreOptions } from "./hit-counter.ts";
  */
 export function createExpressStore(client: Client, options?: RateLimitStoreOptions): Store {
   const counter = new HitCounter(client, "express-rate-limit", options);
-  let hit = { windowMs: 60_000, hitsMax: Number.POSITIVE_INFINITY };
+  let hit = { windowMs: 60_000, maxHits: Number.POSITIVE_INFINITY };
   return {
     prefix: `${counter.name}/`,
     init({ windowMs, limit, skipFailedRequests, skipSuccessfulRequests }) {
@@ -22,7 +22,7 @@ export function createExpressStore(client: Client, options?: RateLimitStoreOptio
       // written, or the decrement would refund another request's hit. Every hit is also written if `limit` is a function, whose
       // value is unknown here.
       const countsEveryHit = skipFailedRequests || skipSuccessfulRequests || typeof limit !== "number";
-      hit = { windowMs, hitsMax: countsEveryHit ? Number.POSITIVE_INFINITY : limit };
+      hit = { windowMs, maxHits: countsEveryHit ? Number.POSITIVE_INFINITY : limit };
     },
     increment: async (key) => toInfo(await counter.hit(toKey(key), hit)),
     async get(key) {

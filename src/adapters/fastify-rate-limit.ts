@@ -62,8 +62,8 @@ class RouteStore implements FastifyRateLimitStore {
     const { ban = -1, continueExceeding = false, exponentialBackoff = false } = this.#settings;
     const extendsWindow = continueExceeding || exponentialBackoff;
     // The plugin bans when the count exceeds max + ban.
-    const hitsMax = extendsWindow ? Number.POSITIVE_INFINITY : max + Math.max(0, ban);
-    const window = await this.#counter.hit(key, { windowMs, hitsMax });
+    const maxHits = extendsWindow ? Number.POSITIVE_INFINITY : max + Math.max(0, ban);
+    const window = await this.#counter.hit(key, { windowMs, maxHits });
     if (!extendsWindow || window.used <= max) return window;
     return this.#counter.set(key, window.used, continueExceeding ? windowMs : windowMs * 2 ** (window.used - max - 1));
   }

@@ -10,7 +10,7 @@ export interface RateLimitStoreOptions {
   /** The name of the underlying rate limiter. Stores with the same name share their counters. Defaults to the library's name. */
   readonly name?: string | undefined;
   /** Maximum number of keys with an open window. See RateLimiterOptions. */
-  readonly keysMax?: number | undefined;
+  readonly maxKeys?: number | undefined;
   /** Timeout of each call. Defaults to the client's. */
   readonly timeoutMs?: number | undefined;
 }
@@ -18,11 +18,11 @@ export interface RateLimitStoreOptions {
 interface Hit {
   readonly windowMs: number;
   /** The highest count that the library needs to observe. Further hits are not written. */
-  readonly hitsMax: number;
+  readonly maxHits: number;
   readonly cost?: number;
 }
 
-const STORE_OPTIONS: ReadonlySet<string> = new Set(["name", "keysMax", "timeoutMs"]);
+const STORE_OPTIONS: ReadonlySet<string> = new Set(["name", "maxKeys", "timeoutMs"]);
 
 /** The libraries accept fractions and Infinity where a limiter takes integers. */
 const toAmount = (amount: number): number => Math.min(Math.max(0, Math.floor(amount)), RATE_LIMIT_AMOUNT_MAX);
@@ -36,17 +36,17 @@ export class HitCounter {
   constructor(client: Client, library: string, options: RateLimitStoreOptions = {}) {
     checkClient(client);
     checkOptions(options, STORE_OPTIONS, "options");
-    const { name = library, keysMax, timeoutMs } = options;
+    const { name = library, maxKeys, timeoutMs } = options;
     checkTimeout(timeoutMs);
     this.name = name;
     // `max` and `windowMs` are placeholders, because each hit overrides them.
-    this.#limiter = client.rateLimiter(name, { max: 0, windowMs: 1, keysMax });
+    this.#limiter = client.rateLimiter(name, { max: 0, windowMs: 1, maxKeys });
     this.#call = { timeoutMs };
   }
 
   /** `used` includes this hit, even if it was not written. */
-  async hit(key: string, { windowMs, hitsMax, cost = 1 }: Hit): Promise<RateLimitWindow & { readonly isWritten: boolean }> {
-    const options = { ...this.#call, cost, max: toAmount(hitsMax), windowMs: toDuration(windowMs) };
+  async hit(key: string, { windowMs, maxHits, cost = 1 }: Hit): Promise<RateLimitWindow & { readonly isWritten: boolean }> {
+    const options = { ...this.#call, cost, max: toAmount(maxHits), windowMs: toDuration(windowMs) };
     const { allowed, used, resetAfterMs } = await this.#limiter.consume(key, options);
     return { used: allowed ? used : used + cost, resetAfterMs, isWritten: allowed };
   }

@@ -20,7 +20,7 @@ export function createThrottlerStorage(client: Client, options?: RateLimitStoreO
     async increment(tracked, windowMs, limit, blockMs, throttler) {
       const key = `${throttler} ${tracked}`;
       // The first hit over the limit is written, so that exactly one replica starts the block.
-      const hit = await counter.hit(key, { windowMs, hitsMax: blockMs > 0 ? limit + 1 : limit });
+      const hit = await counter.hit(key, { windowMs, maxHits: blockMs > 0 ? limit + 1 : limit });
       const isBlocked = hit.used > limit;
       const { resetAfterMs } = isBlocked && hit.isWritten ? await counter.set(key, hit.used, blockMs) : hit;
       const seconds = Math.ceil(resetAfterMs / 1_000);

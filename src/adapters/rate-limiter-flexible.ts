@@ -27,8 +27,8 @@ export class RateLimiterDEngine extends StoreBase {
 
   constructor(settings: FlexibleLimiterSettings) {
     super(settings);
-    const { storeClient, name, keysMax, timeoutMs, inMemoryBlockOnConsumed = 0 } = settings;
-    this.#counter = new HitCounter(storeClient, "rate-limiter-flexible", { name, keysMax, timeoutMs });
+    const { storeClient, name, maxKeys, timeoutMs, inMemoryBlockOnConsumed = 0 } = settings;
+    this.#counter = new HitCounter(storeClient, "rate-limiter-flexible", { name, maxKeys, timeoutMs });
     this.#memoryBlockThreshold = inMemoryBlockOnConsumed;
   }
 
@@ -52,8 +52,8 @@ export class RateLimiterDEngine extends StoreBase {
     // Early releases of version 11 have no `blockOnConsumed`.
     const { blockOnConsumed = 0 } = this as { readonly blockOnConsumed?: number };
     const threshold = Math.max(this.points, blockOnConsumed - 1, this.#memoryBlockThreshold - 1);
-    const hitsMax = options?.isPenalty === true ? Number.POSITIVE_INFINITY : threshold + points;
-    return this.#counter.hit(key, { windowMs, hitsMax, cost: points });
+    const maxHits = options?.isPenalty === true ? Number.POSITIVE_INFINITY : threshold + points;
+    return this.#counter.hit(key, { windowMs, maxHits, cost: points });
   }
 
   protected _get(key: string | number): Promise<RateLimitWindow | undefined> {

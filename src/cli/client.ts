@@ -29,7 +29,7 @@ export interface CommandClient {
 
 export interface OutageOptions {
   /** Default: 30 seconds. */
-  readonly outageMsMax?: number;
+  readonly maxOutageMs?: number;
   onConnectionLost?(reason: string): void;
 }
 
@@ -51,7 +51,7 @@ export async function withClient<T>(
     if (typeof reason !== "string") return;
     if (address !== undefined) {
       options.onConnectionLost?.(reason);
-      outageTimer = setTimeout(abortUnreachable, options.outageMsMax ?? CLI_OUTAGE_MS_MAX, reason);
+      outageTimer = setTimeout(abortUnreachable, options.maxOutageMs ?? CLI_OUTAGE_MS_MAX, reason);
     } else if (client === undefined) {
       if (TRANSIENT_CONNECT_ERROR.test(reason)) options.onConnectionLost?.(reason);
       else abortUnreachable(reason);

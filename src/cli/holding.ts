@@ -64,7 +64,7 @@ export function withLockHold(
         });
       }
     },
-    { outageMsMax: Math.min(ttlMs, TIMER_MS_MAX) },
+    { maxOutageMs: Math.min(ttlMs, TIMER_MS_MAX) },
   );
 }
 

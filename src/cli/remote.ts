@@ -82,9 +82,9 @@ export class Remote {
     this.#client = new RpcClient({
       endpoints: options.endpoints,
       connectTimeoutMs: CLI_CONNECT_TIMEOUT_MS,
-      messageBytesMax: CLI_MESSAGE_BYTES_MAX,
-      memoryBytesMax: CLI_MESSAGE_BYTES_MAX * 2,
-      connectionMemoryBytesMax: CLI_MESSAGE_BYTES_MAX * 2,
+      maxMessageBytes: CLI_MESSAGE_BYTES_MAX,
+      maxMemoryBytes: CLI_MESSAGE_BYTES_MAX * 2,
+      maxConnectionMemoryBytes: CLI_MESSAGE_BYTES_MAX * 2,
       tls: options.tls,
     });
     this.#tokens = new CliTokenCache(options.credentials, async (user) => {

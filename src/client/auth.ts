@@ -46,36 +46,36 @@ export type LimitTarget = { readonly user: string } | { readonly prefix: Key };
 export interface UsageLimits {
   /**
    * Maximum total size of live keys and values. For a prefix this counts the keys under it; for a
-   * user, every key the user may write. A write that would exceed this or `keysMax` rejects with
+   * user, every key the user may write. A write that would exceed this or `maxKeys` rejects with
    * NO_SPACE.
    */
-  readonly bytesMax?: number | undefined;
-  readonly keysMax?: number | undefined;
+  readonly maxBytes?: number | undefined;
+  readonly maxKeys?: number | undefined;
   /** Maximum open watches per member. Additional watches fail with OVERLOADED. */
-  readonly watchesMax?: number | undefined;
+  readonly maxWatches?: number | undefined;
   /**
    * Maximum rate of reads, writes and lease grants per member; at least 1. Bursts of up to one
    * second's worth are allowed, and the excess rejects with OVERLOADED. Deletes and lease
    * keep-alives are not counted.
    */
-  readonly operationsPerSecondMax?: number | undefined;
+  readonly maxOperationsPerSecond?: number | undefined;
   /**
    * Maximum number of live leases created by the user, including those of keys with `ttlMs`.
    * Additional grants reject with OVERLOADED. Applies only to users. Defaults to 250,000, or
    * unlimited with the "root" role.
    */
-  readonly leasesMax?: number | undefined;
+  readonly maxLeases?: number | undefined;
   /**
    * Maximum number of deduplication sessions. Each connect() client that writes uses one;
    * additional clients still work, but do not retry writes. Applies only to users. Defaults to
    * 1,024, or unlimited with the "root" role.
    */
-  readonly sessionsMax?: number | undefined;
+  readonly maxSessions?: number | undefined;
   /**
    * Maximum number of open scans and multi-page ranges per member. Additional ones reject with
    * OVERLOADED. Applies only to users. Defaults to 2,500, or unlimited with the "root" role.
    */
-  readonly scansMax?: number | undefined;
+  readonly maxScans?: number | undefined;
 }
 
 export interface LimitStatus {
@@ -83,7 +83,7 @@ export interface LimitStatus {
   readonly limits: UsageLimits;
   readonly used: {
     /**
-     * `bytes` and `keys` are tracked only if `bytesMax` or `keysMax` is set, and are the same on
+     * `bytes` and `keys` are tracked only if `maxBytes` or `maxKeys` is set, and are the same on
      * all members.
      */
     readonly bytes: number | undefined;

@@ -37,9 +37,9 @@ export class ClientCore {
     const { port, clock, settings, opened } = options;
     const calls = new Calls({
       clock,
-      pendingCallsMax: settings.pendingCallsMax,
-      requestBytesMax: settings.requestBytesMax,
-      userResultBytesMax: settings.responseBytesMax,
+      maxPendingCalls: settings.maxPendingCalls,
+      maxRequestBytes: settings.maxRequestBytes,
+      maxUserResultBytes: settings.maxResponseBytes,
       firstCall: opened.firstCall === undefined ? undefined : opened.firstCall + 1,
       post: (messages) => {
         this.heldLeases.onPost();

@@ -136,9 +136,9 @@ export interface Status {
    */
   readonly oldestRevisionAgeMs: number | undefined;
   readonly keys: number;
-  /** Logical size of keys, values and history, as limited by `limits.dataBytesMax`. */
+  /** Logical size of keys, values and history, as limited by `limits.maxDataBytes`. */
   readonly dataBytes: number;
-  readonly dataBytesMax: number;
+  readonly maxDataBytes: number;
   /** Size of this node's files: WAL, record store and snapshots. 0 if it has no files. */
   readonly diskBytes: number;
   /** False if a power failure can lose acknowledged writes, as with `unsafeNoFsync` or "memory:". */

@@ -2,8 +2,8 @@
 import type { CallOptions } from "./kv.ts";
 import type { HoldOptions, LockContext } from "./lock.ts";
 
-/** `ttlMs` and `appLagMsMax` apply to one lease, under which this replica owns all of its items. */
-export interface DistributeOptions extends Omit<HoldOptions, "holdMsMax"> {
+/** `ttlMs` and `maxAppLagMs` apply to one lease, under which this replica owns all of its items. */
+export interface DistributeOptions extends Omit<HoldOptions, "maxHoldMs"> {
   /**
    * How long the number of replicas must stay changed before items are rebalanced. Until then, the
    * items of a departed replica wait for its replacement, and an additional replica stands by. 0

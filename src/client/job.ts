@@ -6,7 +6,7 @@ import type { CallOptions, Value } from "./kv.ts";
 import type { LockContext, HoldOptions } from "./lock.ts";
 
 /**
- * `holdMsMax` limits each run of the function. A run that exceeds it loses the lock, and its replica requeues
+ * `maxHoldMs` limits each run of the function. A run that exceeds it loses the lock, and its replica requeues
  * without waiting for it.
  */
 export interface JobOptions extends HoldOptions {
@@ -20,7 +20,7 @@ export interface JobOptions extends HoldOptions {
   /**
    * Whether the job may move to another replica to even out the load. Moving a singleton restarts it, and
    * happens only on a replica that runs more than its share of singletons. A schedule moves between runs.
-   * Defaults to true, or to false with `onReturn: "stop"`.
+   * Defaults to true, or to false with `ifReturned: "stop"`.
    */
   readonly rebalance?: boolean | undefined;
   /** Closes the job when aborted. */
@@ -32,7 +32,7 @@ export interface SingletonOptions extends JobOptions {
    * What happens when the function returns. With "restart" (the default), it runs again on some
    * replica. With "stop", this replica closes its job and the others continue.
    */
-  readonly onReturn?: "restart" | "stop" | undefined;
+  readonly ifReturned?: "restart" | "stop" | undefined;
   /**
    * Delay between runs; defaults to 1,000. A replica whose runs keep failing backs off, doubling
    * its delay up to one minute.
@@ -117,7 +117,7 @@ export interface Schedule extends Singleton {
 }
 
 /** `signal` and `timeoutMs` apply only to the initial put. */
-export interface RegisterOptions extends CallOptions, Pick<HoldOptions, "appLagMsMax"> {
+export interface RegisterOptions extends CallOptions, Pick<HoldOptions, "maxAppLagMs"> {
   /** Maximum time that the key outlives the process. Defaults to 10,000. */
   readonly ttlMs?: number | undefined;
 }

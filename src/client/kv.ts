@@ -50,7 +50,7 @@ export interface ReadOptions extends CallOptions {
    * quorum. Infinity skips that wait and accepts whatever the member has applied so far, even an
    * empty store.
    */
-  readonly stalenessMsMax?: number | undefined;
+  readonly maxStalenessMs?: number | undefined;
 }
 
 /** A key and its MVCC metadata, without the value. */

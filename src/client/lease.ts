@@ -42,7 +42,7 @@ export interface LeaseOptions extends CallOptions {
    * Keep-alives stop if the application's thread is blocked for this long, since it is presumed
    * hung. At least 10; defaults to 30,000.
    */
-  readonly appLagMsMax?: number | undefined;
+  readonly maxAppLagMs?: number | undefined;
 }
 
 /** Closing a lease revokes it, which deletes its keys. */

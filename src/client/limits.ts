@@ -63,7 +63,7 @@ export const RESPONSE_ACK_BYTES: number = 1 << 20;
  */
 export const CALL_SWEEP_INTERVAL_MS = 500;
 /**
- * Each priority class may exceed pendingCallsMax by this many more calls than the class below it,
+ * Each priority class may exceed maxPendingCalls by this many more calls than the class below it,
  * so a flood in one class never starves a higher one.
  */
 export const RESERVED_CALLS_PER_PRIORITY = 1_024;
@@ -151,17 +151,17 @@ export const BACKUP_CHUNK_TIMEOUT_MS = 30_000;
 export const LEASE_CLOSE_TIMEOUT_MS = 1_000;
 /**
  * Maximum interval between the application thread's liveness pulses. It is shortened to a quarter
- * of the smallest appLagMsMax of any held lease.
+ * of the smallest maxAppLagMs of any held lease.
  */
 export const APP_PULSE_INTERVAL_MS_MAX = 1_000;
 /** Maximum number of leases that one engine keeps alive. Each has a timer and a slot in shared memory. */
 export const KEEP_ALIVE_LEASES_MAX = 100_000;
 /**
- * Default for appLagMsMax: keep-alives stop once the application's thread has been blocked for this
+ * Default for maxAppLagMs: keep-alives stop once the application's thread has been blocked for this
  * long, since it is presumed hung.
  */
 export const APP_LAG_MS_DEFAULT = 30_000;
-/** Smallest allowed appLagMsMax. The application's thread must pulse four times within that interval. */
+/** Smallest allowed maxAppLagMs. The application's thread must pulse four times within that interval. */
 export const APP_LAG_MS_MIN = 10;
 /** Number of random IDs tried when granting a lease. They practically never collide, so a few attempts suffice. */
 export const CLIENT_LEASE_ID_ATTEMPTS_MAX = 4;
@@ -248,7 +248,7 @@ export const WATCH_CREDIT_PLAIN_ARRAY_MAX = 16;
  * returns it at once.
  */
 export const WATCH_CREDIT_DELAY_MS = 20;
-/** The retry delay suggested when a thread has reached watchersMax. */
+/** The retry delay suggested when a thread has reached maxWatchers. */
 export const WATCH_LIMIT_RETRY_AFTER_MS = 1_000;
 
 // bcrypt

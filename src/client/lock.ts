@@ -10,12 +10,12 @@ export interface HoldOptions {
   /** The value of the holder's key, which identifies it in TIMEOUT errors. Defaults to "HOST/PID". */
   readonly owner?: string | undefined;
   /** Keep-alives stop if the application's thread is blocked for this long. Defaults to 30,000. */
-  readonly appLagMsMax?: number | undefined;
+  readonly maxAppLagMs?: number | undefined;
   /**
    * Maximum hold time, after which the holder's signal aborts and the next waiter acquires the
    * lock. Guards against a holder stuck in an `await`. Unlimited by default.
    */
-  readonly holdMsMax?: number | undefined;
+  readonly maxHoldMs?: number | undefined;
 }
 
 /**

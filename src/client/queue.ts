@@ -5,14 +5,14 @@ import type { CallOptions } from "./kv.ts";
 import type { HoldOptions } from "./lock.ts";
 import type { Comparison, Op, TxnOp } from "./transaction.ts";
 
-/** The delay before retry number n is `delayMs * factor ** (n - 1)`, at most `delayMsMax`, minus jitter. */
+/** The delay before retry number n is `delayMs * factor ** (n - 1)`, at most `maxDelayMs`, minus jitter. */
 export interface Backoff {
   /** Defaults to 1,000. */
   readonly delayMs?: number | undefined;
   /** Defaults to 2. Use 1 for a fixed delay. */
   readonly factor?: number | undefined;
   /** Defaults to one hour, or to `delayMs` if that is longer. */
-  readonly delayMsMax?: number | undefined;
+  readonly maxDelayMs?: number | undefined;
   /** Each delay is shortened by a random fraction of at most this value, from 0 to 1. Defaults to 0.25. */
   readonly jitter?: number | undefined;
 }
@@ -28,7 +28,7 @@ export interface JobPolicy {
   /** After this long, the attempt's signal aborts with TIMEOUT and the attempt fails. Unlimited by default. */
   readonly attemptTimeoutMs?: number | undefined;
   /** Maximum number of times that the job is requeued after its worker dies, beyond which it fails. Defaults to 3. */
-  readonly stallsMax?: number | undefined;
+  readonly maxStalls?: number | undefined;
 }
 
 export interface AddOptions extends JobPolicy {
@@ -54,12 +54,12 @@ export interface QueueOptions<In = unknown, Out = In> {
   /** Defaults for the jobs that this object adds. */
   readonly defaults?: JobPolicy | undefined;
   /** Maximum number of waiting and delayed jobs. Defaults to 1,000,000. */
-  readonly backlogMax?: number | undefined;
+  readonly maxBacklog?: number | undefined;
   /**
    * Jobs are rejected if they would take the live data of the whole store beyond this many bytes, or beyond two thirds of it
    * if this queue has 100 or more waiting and delayed jobs. Defaults to three quarters of the storage quota.
    */
-  readonly storeBytesMax?: number | undefined;
+  readonly maxStoreBytes?: number | undefined;
   /** Defaults to 1,000 jobs and one day. */
   readonly keepCompleted?: Retention | undefined;
   /** Defaults to 10,000 jobs and seven days. */
@@ -126,7 +126,7 @@ export type QueueHandler<Data = unknown, Result = unknown> = (
 ) => Result | PromiseLike<Result>;
 
 /** `ttlMs` is how long the jobs of a dead worker wait before they are requeued. */
-export interface WorkOptions extends Pick<HoldOptions, "ttlMs" | "appLagMsMax"> {
+export interface WorkOptions extends Pick<HoldOptions, "ttlMs" | "maxAppLagMs"> {
   /** Maximum number of jobs that this worker runs at once. Defaults to 1. */
   readonly concurrency?: number | undefined;
   /** Maximum number of active jobs across all workers. Use the same value on every worker. Unlimited by default. */

@@ -10,7 +10,7 @@ export interface RateLimiterOptions {
    * Maximum number of keys with an open window. All limiters of a namespace together have at most
    * 200,000, or one per 4 KiB of the storage quota if that is fewer. Defaults to half of that.
    */
-  readonly keysMax?: number | undefined;
+  readonly maxKeys?: number | undefined;
 }
 
 export interface ConsumeOptions extends CallOptions {
@@ -52,7 +52,7 @@ export interface RateLimiter {
   /**
    * Consumes from the key's allowance if enough remains, in one round trip. Once this client has
    * seen that a key is exhausted, it denies that key with a read instead of a write. Rejects with
-   * OVERLOADED if the key has no open window and `keysMax` other keys already have one.
+   * OVERLOADED if the key has no open window and `maxKeys` other keys already have one.
    */
   consume(key: string, options?: ConsumeOptions): Promise<RateLimitResult>;
   /** Resolves with undefined if the key has no open window. */

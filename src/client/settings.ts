@@ -12,19 +12,19 @@ export interface ClientSettings {
   readonly allowConsistencyOverride: boolean;
   readonly timeoutMs: number;
   readonly closeTimeoutMs: number;
-  readonly pendingCallsMax: number;
-  readonly requestBytesMax: number;
-  readonly txnOpsMax: number;
+  readonly maxPendingCalls: number;
+  readonly maxRequestBytes: number;
+  readonly maxTxnOps: number;
   /** The storage quota, if the member reports it. */
-  readonly dataBytesMax?: number | undefined;
+  readonly maxDataBytes?: number | undefined;
   /** Maximum size of one log entry's results on this node. */
-  readonly responseBytesMax: number;
-  readonly watchersMax: number;
+  readonly maxResponseBytes: number;
+  readonly maxWatchers: number;
   /** Maximum unread bytes that the node sends to one watch. */
   readonly watchCreditBytes: number;
   /** Approximate number of bytes that a scan holds at a time. */
   readonly scanPageBytes: number;
   /** Minimum TTL of a kept-alive lease. */
-  readonly keepAliveTtlMsMin: number;
+  readonly minKeepAliveTtlMs: number;
   readonly log: ((record: LogRecord) => void) | undefined;
 }

@@ -138,7 +138,7 @@ export interface AbortOp {
 
 /**
  * A nested transaction. Its comparisons see the data as it was before the outermost transaction. A transaction
- * that contains one counts as a write, even if it only reads. It shares `limits.txnOpsMax` with its parent, and
+ * that contains one counts as a write, even if it only reads. It shares `limits.maxTxnOps` with its parent, and
  * can be 16 levels deep.
  */
 export interface TxnOp {

@@ -91,14 +91,14 @@ export function describeObject(value: object): string {
 
 /** Validates a lease's durations. Recipes that grant their leases in the background call this up front. */
 export function checkLeaseTiming(
-  { ttlMs, appLagMsMax }: { readonly ttlMs: number; readonly appLagMsMax: number | undefined },
-  ttlMsMin: number,
+  { ttlMs, maxAppLagMs }: { readonly ttlMs: number; readonly maxAppLagMs: number | undefined },
+  minTtlMs: number,
 ): void {
-  checkNumber(appLagMsMax, "appLagMsMax", { min: APP_LAG_MS_MIN, integer: false });
+  checkNumber(maxAppLagMs, "maxAppLagMs", { min: APP_LAG_MS_MIN, integer: false });
   checkNumber(ttlMs, "ttlMs", { min: 1, max: TTL_MS_MAX });
-  if (ttlMs < ttlMsMin)
+  if (ttlMs < minTtlMs)
     throw invalidArgument(
       "ttlMs",
-      `must be at least ${ttlMsMin} (three times heartbeatMs) for a lease that is kept alive, got ${ttlMs}`,
+      `must be at least ${minTtlMs} (three times heartbeatMs) for a lease that is kept alive, got ${ttlMs}`,
     );
 }

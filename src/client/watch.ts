@@ -20,7 +20,7 @@ export interface WatchOptions {
    * What to do if a revision that the watch needs has been compacted. "throw" (the default) ends
    * the watch with COMPACTED. "reset" yields all matching key-values and continues.
    */
-  readonly onGap?: "throw" | "reset" | undefined;
+  readonly ifCompacted?: "throw" | "reset" | undefined;
   /**
    * Requests a "progress" batch after this much idle time. Defaults to 10,000 ms; 0 disables it. An unread one is
    * superseded by the next. Over the network, the interval is at least 100 ms per thousand watches on the server.

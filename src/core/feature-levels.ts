@@ -11,22 +11,22 @@
  *
  * Code that applies an entry checks the entry's level (Entry.featureLevel), and code that writes or
  * sends checks the configuration's. Neither may check the level that this build supports. New
- * command operations need no check, because `operationMax` covers them. A client call that needs a
+ * command operations need no check, because `maxOperation` covers them. A client call that needs a
  * level confirms it first with `withFeatureLevel()`. mutants/next-version.ts is a worked example.
  */
 export interface FeatureLevel {
   /** The first version of this package that supports the level. */
   readonly since: string;
   /** The highest command operation code. Higher ones are rejected (kv/commands/command.ts). */
-  readonly operationMax: number;
+  readonly maxOperation: number;
 }
 
 /** The first item is level 1. Released levels never change. */
 const FEATURE_LEVELS: readonly FeatureLevel[] = [
   // Level 1 is the baseline: everything that the first release writes and sends.
-  { since: "0.2.0", operationMax: 16 },
+  { since: "0.2.0", maxOperation: 16 },
   // Level 2 adds timestamps, draining leases, and move, abort, count and storeBytes in transactions (docs/formats.md).
-  { since: "0.3.0", operationMax: 17 },
+  { since: "0.3.0", maxOperation: 17 },
 ];
 
 /** The highest level that this build supports. */

@@ -75,13 +75,13 @@ export const AUTH_STORE_BYTES_MAX = 16_777_216;
 // Transactions
 
 /**
- * Default for `limits.txnOpsMax`, the limit on a transaction's comparisons and on the operations in
+ * Default for `limits.maxTxnOps`, the limit on a transaction's comparisons and on the operations in
  * each branch. It matches etcd's --max-txn-ops.
  */
 export const TXN_OPS_MAX = 128;
 /**
  * Hard limit on the comparisons and operations in one transaction, including nested ones. It
- * applies even if `limits.txnOpsMax` is higher.
+ * applies even if `limits.maxTxnOps` is higher.
  * Replicated.
  */
 export const TXN_OPS_CEILING = 10_000;
@@ -159,7 +159,7 @@ export const VALUE_INLINE_BYTES = 64;
  * Replicated.
  */
 export const KEY_BYTES_MAX = 32_768;
-/** Maximum size of a command, excluding its session. Also the ceiling for the `requestBytesMax` option. Replicated. */
+/** Maximum size of a command, excluding its session. Also the ceiling for the `maxRequestBytes` option. Replicated. */
 export const COMMAND_BYTES_MAX = 16_777_216;
 /**
  * Maximum number of live keys. It is fixed, so that whether a command is applied never depends on
@@ -185,7 +185,7 @@ export const COMMANDS_MAX = 65_536;
 // Requests
 
 /**
- * Default for `requestBytesMax`, which covers one command's key, value and header. It matches
+ * Default for `maxRequestBytes`, which covers one command's key, value and header. It matches
  * etcd's --max-request-bytes (1.5 MiB).
  * Replicated.
  */
@@ -555,18 +555,18 @@ export const ISSUER_REVOCATIONS_MAX = 8_192;
  * are always kept.
  */
 export interface HistoryLimits {
-  readonly revisionsMax: number;
-  readonly bytesMax: number;
+  readonly maxRevisions: number;
+  readonly maxBytes: number;
 }
 
 /** The history limits until a command sets others. Replicated. */
-export const DEFAULT_HISTORY_LIMITS: HistoryLimits = { revisionsMax: 100_000, bytesMax: 67_108_864 };
+export const DEFAULT_HISTORY_LIMITS: HistoryLimits = { maxRevisions: 100_000, maxBytes: 67_108_864 };
 
 /**
  * Limits on the compacted history that watchers may keep in memory. Watchers that are not in the
  * middle of a revision are also capped by the history limits themselves.
  */
-export const RETAINED_HISTORY_LIMITS: HistoryLimits = { revisionsMax: 100_000, bytesMax: 64 << 20 };
+export const RETAINED_HISTORY_LIMITS: HistoryLimits = { maxRevisions: 100_000, maxBytes: 64 << 20 };
 
 // Large revisions
 
@@ -576,14 +576,14 @@ export interface PartLimits {
   bytes: number;
   /**
    * Limit on the total size of the parts that a cohort's watchers hold at once. Above it, a part is
-   * full at `bytesMin`.
+   * full at `minBytes`.
    */
   totalBytes: number;
-  bytesMin: number;
+  minBytes: number;
 }
 
 /** Keeps each part of a large revision, and all buffered parts together, to a bounded amount of memory. */
-export const PART_LIMITS: PartLimits = { events: REVISION_PART_EVENTS, bytes: 2 << 20, totalBytes: 32 << 20, bytesMin: 4_096 };
+export const PART_LIMITS: PartLimits = { events: REVISION_PART_EVENTS, bytes: 2 << 20, totalBytes: 32 << 20, minBytes: 4_096 };
 
 // Raft flow control
 
@@ -593,31 +593,31 @@ export interface RaftLimits {
    * Persisted and applied entries are evicted from memory while the log exceeds this size. Default:
    * 64 MiB.
    */
-  readonly entriesInMemoryBytesMax: number;
+  readonly maxEntriesInMemoryBytes: number;
   /**
    * Limits on a follower's unacknowledged appends, in messages and in bytes. Defaults: 256 and
    * 24 MiB, which lets a member catch up at 160 MB/s over a round-trip time of 150 ms.
    */
-  readonly inflightMessagesMax: number;
-  readonly inflightBytesMax: number;
+  readonly maxInflightMessages: number;
+  readonly maxInflightBytes: number;
   /**
    * Limit on the size of the entries in one append. A single larger entry is still sent. A follower
    * hears nothing else while an append arrives. Default: 256 KiB, half a second at 4 Mbit/s.
    */
-  readonly appendBytesMax: number;
+  readonly maxAppendBytes: number;
   /**
    * Limit on the size of the leader's entries that are not yet committed or not yet persisted
    * locally. Above it, proposals are rejected. Default: 64 MiB.
    */
-  readonly uncommittedBytesMax: number;
+  readonly maxUncommittedBytes: number;
 }
 
 export const RAFT_LIMITS_DEFAULT: RaftLimits = {
-  entriesInMemoryBytesMax: 64 << 20,
-  inflightMessagesMax: 256,
-  inflightBytesMax: 24 << 20,
-  appendBytesMax: 256 << 10,
-  uncommittedBytesMax: 64 << 20,
+  maxEntriesInMemoryBytes: 64 << 20,
+  maxInflightMessages: 256,
+  maxInflightBytes: 24 << 20,
+  maxAppendBytes: 256 << 10,
+  maxUncommittedBytes: 64 << 20,
 };
 
 /** Maximum number of schedules, and of namespaces with queues, that a member can list. Their index is on the JavaScript heap. */

@@ -51,8 +51,8 @@ export class DashboardService {
   readonly #inFlight = new Set<{ readonly user: string }>();
   readonly #bulkQueue = new FairQueue({
     limit: "dashboardCalls",
-    runningMax: DASHBOARD_BULK_CALLS_MAX,
-    waitingMax: DASHBOARD_CALLS_MAX,
+    maxRunning: DASHBOARD_BULK_CALLS_MAX,
+    maxWaiting: DASHBOARD_CALLS_MAX,
   });
 
   constructor(engine: Engine) {

@@ -33,7 +33,7 @@ test("a lost member is a warning, and critical once the quorum is lost", async (
 });
 
 test("a nearly full quota is a warning, and critical once it rejects writes", async (context) => {
-  const { leader } = await start(context, { nodes: 1, engine: { limits: { dataBytesMax: 2_000_000 } } });
+  const { leader } = await start(context, { nodes: 1, engine: { limits: { maxDataBytes: 2_000_000 } } });
   await leader.put("a", new Uint8Array(1_000_000));
   assert.deepEqual(await findingsOf(leader), []);
   await leader.put("b", new Uint8Array(860_000));

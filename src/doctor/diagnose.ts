@@ -98,15 +98,15 @@ function longestWriteMs(threads: MemberReport["threads"]): number {
   return threads.find(({ thread }) => thread === "disk")?.delayMs ?? 0;
 }
 
-function* checkOpenFiles({ openFiles = 0, openFilesMax }: MemberReport): Findings {
-  if (openFilesMax === undefined) return;
-  const isExhausted = openFiles >= openFilesMax * limits.DOCTOR_OPEN_FILES_CRITICAL_FRACTION;
-  if (!isExhausted && openFilesMax >= limits.DOCTOR_OPEN_FILES_LIMIT_MIN) return;
+function* checkOpenFiles({ openFiles = 0, maxOpenFiles }: MemberReport): Findings {
+  if (maxOpenFiles === undefined) return;
+  const isExhausted = openFiles >= maxOpenFiles * limits.DOCTOR_OPEN_FILES_CRITICAL_FRACTION;
+  if (!isExhausted && maxOpenFiles >= limits.DOCTOR_OPEN_FILES_LIMIT_MIN) return;
   yield {
     check: "file-descriptors",
     severity: severityOf(isExhausted),
-    message: `the file descriptor limit is ${isExhausted ? "nearly reached" : "low"}: ${openFiles} of ${openFilesMax} are in use`,
-    advice: `Raise the hard limit to ${Math.max(65_536, 2 * openFilesMax)} (LimitNOFILE in systemd, --ulimit nofile in Docker), and restart the member.`,
+    message: `the file descriptor limit is ${isExhausted ? "nearly reached" : "low"}: ${openFiles} of ${maxOpenFiles} are in use`,
+    advice: `Raise the hard limit to ${Math.max(65_536, 2 * maxOpenFiles)} (LimitNOFILE in systemd, --ulimit nofile in Docker), and restart the member.`,
   };
 }
 
@@ -132,13 +132,13 @@ function* checkNames({ unresolvedNames }: MemberReport): Findings {
     };
 }
 
-function* checkQuota({ alarms, dataBytes, dataBytesMax, keys, keysMax }: MemberReport): Findings {
+function* checkQuota({ alarms, dataBytes, maxDataBytes, keys, maxKeys }: MemberReport): Findings {
   const isFull = alarms.includes("NOSPACE");
-  const fraction = Math.max(dataBytes / dataBytesMax, keys / keysMax);
+  const fraction = Math.max(dataBytes / maxDataBytes, keys / maxKeys);
   if (!isFull && fraction < limits.DOCTOR_QUOTA_WARNING_FRACTION) return;
-  const isKeys = keys / keysMax > dataBytes / dataBytesMax;
-  const usage = `${Math.floor(100 * fraction)}% of the quota of ${isKeys ? `${keysMax} keys` : `${dataBytesMax} bytes`} is used`;
-  const option = isKeys ? "limits.keysMax" : "--quota-backend-bytes (limits.dataBytesMax)";
+  const isKeys = keys / maxKeys > dataBytes / maxDataBytes;
+  const usage = `${Math.floor(100 * fraction)}% of the quota of ${isKeys ? `${maxKeys} keys` : `${maxDataBytes} bytes`} is used`;
+  const option = isKeys ? "limits.maxKeys" : "--quota-backend-bytes (limits.maxDataBytes)";
   yield {
     check: "quota",
     severity: severityOf(isFull),

@@ -193,10 +193,10 @@ test("the advice of serve(), connect() and RaftNode.open() leads to success", as
 
 test("the advice of calls leads to success", async () => {
   const [large, many] = ["x".repeat(2 << 20), { success: Array.from({ length: 200 }, (_, i) => ({ put: `k${i}`, value: "" })) }];
-  await using strict = await Engine.open({ dataDir: "memory:", ...QUICK, limits: { txnOpsMax: 128 } });
-  await assert.rejects(strict.put("k", large), /limits.requestBytesMax/);
-  await assert.rejects(strict.txn(many), /limits.txnOpsMax/);
-  await using engine = await Engine.open({ dataDir: "memory:", ...QUICK, limits: { requestBytesMax: 3 << 20, txnOpsMax: 200 } });
+  await using strict = await Engine.open({ dataDir: "memory:", ...QUICK, limits: { maxTxnOps: 128 } });
+  await assert.rejects(strict.put("k", large), /limits.maxRequestBytes/);
+  await assert.rejects(strict.txn(many), /limits.maxTxnOps/);
+  await using engine = await Engine.open({ dataDir: "memory:", ...QUICK, limits: { maxRequestBytes: 3 << 20, maxTxnOps: 200 } });
   await engine.txn(many);
   for (let i = 0; i < 33; i++) await engine.put(`large/${i}`, large);
   await assert.rejects(engine.range({ prefix: "large/" }), /set a limit, or use scan\(\)/);

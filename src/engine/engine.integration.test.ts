@@ -167,21 +167,21 @@ test("an engine reports its state, leader and readiness", async () => {
   assert.equal(engine.isLeader(), true);
   assert.deepEqual(engine.leader(), leader);
   assert.deepEqual(engine.health(), { live: true, ready: true, reasons: [] });
-  for await (const state of engine.stateChanges()) {
+  for await (const state of engine.watchState()) {
     assert.equal(state.kind, "ready");
     break;
   }
   const states: string[] = [];
   const following = (async () => {
-    for await (const state of engine.stateChanges()) states.push(state.kind);
+    for await (const state of engine.watchState()) states.push(state.kind);
   })();
   await engine.close();
   await following;
   assert.deepEqual(states, ["ready", "closed"]);
 });
 
-test("a call is rejected immediately if pendingCallsMax calls are already pending", async () => {
-  const engine = await Engine.open({ dataDir: "memory:", limits: { pendingCallsMax: 10 } });
+test("a call is rejected immediately if maxPendingCalls calls are already pending", async () => {
+  const engine = await Engine.open({ dataDir: "memory:", limits: { maxPendingCalls: 10 } });
   const results = await Promise.allSettled(Array.from({ length: 30 }, (_, i) => engine.put(`k${i}`, "x")));
   const rejected = results.filter((result) => result.status === "rejected");
   assert.equal(rejected.length, 20);

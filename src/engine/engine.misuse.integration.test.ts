@@ -188,7 +188,7 @@ test("1,000 calls can share a signal without a listener leak warning", async () 
   await withEngine(async (engine) => {
     const { signal } = new AbortController();
     const watches = Array.from({ length: 20 }, () => engine.watch({ all: true }, { signal }));
-    await Promise.all(Array.from({ length: 20 }, () => engine.stateChanges({ signal })[Symbol.asyncIterator]().next()));
+    await Promise.all(Array.from({ length: 20 }, () => engine.watchState({ signal })[Symbol.asyncIterator]().next()));
     await Promise.all(
       Array.from({ length: 1_000 }, (_, i) =>
         i % 2 === 0 ? engine.put(`k${i}`, "x", { signal }) : engine.range({ prefix: "k" }, { signal, limit: 1 }),
@@ -238,7 +238,7 @@ test("1,000 concurrent next() calls get one batch each, in call order", async ()
 });
 
 test("thousands of open watches and scans close with the engine, even if never read", async (context) => {
-  const engine = await openForTest(context, { limits: { watchersMax: 3_000 } });
+  const engine = await openForTest(context, { limits: { maxWatchers: 3_000 } });
   await Promise.all(Array.from({ length: 100 }, (_, i) => engine.put(`k${i}`, "x")));
   const watches = Array.from({ length: 3_001 }, (_, i) => engine.watch(`k${i % 100}`, { progressMs: 20, initial: i % 2 === 0 }));
   const readyResults = await Promise.allSettled(watches.map((watch) => watch.ready()));
@@ -247,7 +247,7 @@ test("thousands of open watches and scans close with the engine, even if never r
   assert.ok(
     rejected?.status === "rejected" &&
       EngineError.is(rejected.reason, "OVERLOADED") &&
-      rejected.reason.details.limit === "watchersMax",
+      rejected.reason.details.limit === "maxWatchers",
   );
   const scans = Array.from({ length: 1_000 }, () => engine.scan({ all: true }));
   await Promise.all(scans.map((scan) => scan.ready()));
@@ -255,7 +255,7 @@ test("thousands of open watches and scans close with the engine, even if never r
   for await (const batch of watches[1]!) {
     if (batch.kind === "events") break;
   }
-  const states = engine.stateChanges()[Symbol.asyncIterator]();
+  const states = engine.watchState()[Symbol.asyncIterator]();
   await states.next();
   const pending = watches[2]![Symbol.asyncIterator]();
   await engine.close();
@@ -354,7 +354,7 @@ test("Engine.open rejects options of the wrong type", async () => {
     { workerUrl: "" },
     { workerUrl: 7 },
     { workerUrl: "/no/such/file" },
-    { history: { revisionsMax: 7n } },
+    { history: { maxRevisions: 7n } },
     { workerUrl: new URL("https://example.org/worker.js") },
     { peer: { listen: 7 } },
     { peer: { listen: "127.0.0.1:0", advertise: 7 } },
@@ -363,7 +363,7 @@ test("Engine.open rejects options of the wrong type", async () => {
     { bootstrap: null },
     { bootstrap: "n1" },
     { limits: null },
-    { limits: { watchersMax: "many" } },
+    { limits: { maxWatchers: "many" } },
     { log: "console" },
     { thread: "process" },
     { timeoutMs: -1 },
@@ -484,13 +484,13 @@ test("non-boolean flags are rejected", async () => {
   });
 });
 
-test("stateChanges(), leaderChanges() and watchMembers() reject unknown options", async () => {
+test("watchState(), watchLeader() and watchMembers() reject unknown options", async () => {
   await withEngine(async (engine) => {
     const unknownOptions = { nobody: 1 } as object;
-    assert.throws(() => engine.stateChanges(unknownOptions), INVALID);
-    assert.throws(() => engine.leaderChanges(unknownOptions), INVALID);
+    assert.throws(() => engine.watchState(unknownOptions), INVALID);
+    assert.throws(() => engine.watchLeader(unknownOptions), INVALID);
     assert.throws(() => engine.watchMembers(unknownOptions), INVALID);
-    assert.throws(() => engine.stateChanges({ signal: {} as AbortSignal }), INVALID);
+    assert.throws(() => engine.watchState({ signal: {} as AbortSignal }), INVALID);
   });
 });
 
@@ -522,23 +522,23 @@ test("an update whose function never settles is ended by its timeout or signal",
 });
 
 test("a watch rejected by the node does not count toward the watch limit, even if never closed", async () => {
-  const watchersMax = 50;
+  const maxWatchers = 50;
   await withEngine(
     async (engine) => {
       // The total size of watched keys is also limited, so most of these are rejected.
       const open: Watch[] = [];
-      for (let i = 0; i < 2 * watchersMax; i++) {
+      for (let i = 0; i < 2 * maxWatchers; i++) {
         const watch = engine.watch("k".repeat(30_000) + i);
         await watch.ready().then(
           () => open.push(watch),
           (error: unknown) => assert.equal(EngineError.is(error, "OVERLOADED"), true),
         );
       }
-      assert.ok(open.length < watchersMax);
+      assert.ok(open.length < maxWatchers);
       for (const watch of open) await watch.close();
-      for (let i = 0; i < watchersMax; i++) await engine.watch(`short${i}`).ready();
+      for (let i = 0; i < maxWatchers; i++) await engine.watch(`short${i}`).ready();
     },
-    { limits: { dataBytesMax: 60_000_000, watchersMax } },
+    { limits: { maxDataBytes: 60_000_000, maxWatchers } },
   );
 });
 

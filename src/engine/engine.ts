@@ -28,7 +28,7 @@ export interface Engine extends Client {
    * Yields the current state, then each change, until the signal aborts or the engine closes. A slow consumer sees
    * only the latest.
    */
-  stateChanges(options?: { readonly signal?: AbortSignal | undefined }): AsyncIterable<EngineState>;
+  watchState(options?: { readonly signal?: AbortSignal | undefined }): AsyncIterable<EngineState>;
   /**
    * Resolves once a leader has committed an entry in the current term. Other calls wait for this
    * automatically, so it is meant for health checks.
@@ -42,7 +42,7 @@ export interface Engine extends Client {
   /** Returns the last Raft leader known to this node. */
   leader(): LeaderInfo | undefined;
   /** Yields the result of leader() when the leader or its addresses change. */
-  leaderChanges(options?: { readonly signal?: AbortSignal | undefined }): AsyncIterable<LeaderInfo | undefined>;
+  watchLeader(options?: { readonly signal?: AbortSignal | undefined }): AsyncIterable<LeaderInfo | undefined>;
   /**
    * Returns liveness and readiness, for the application's /livez and /readyz endpoints. `live` is false if the node
    * has failed or is closed. `reasons` explains why it is not ready, and lists unreachable members.

@@ -53,7 +53,7 @@ export const AUTH_CACHE_CATCH_UP_TIMEOUT_MS = 7_000;
 // Usage limits
 
 /**
- * Burst window of operationsPerSecondMax: after this much idle time, a full second's worth of
+ * Burst window of maxOperationsPerSecond: after this much idle time, a full second's worth of
  * operations may arrive together.
  */
 export const RATE_LIMIT_BURST_MS = 1_000;
@@ -104,9 +104,9 @@ export const HEARTBEAT_MS_DEFAULT = 100;
 export const HEARTBEAT_MS_MAX = 60_000;
 /** Upper limit of `waitForDirMs` and `closeTimeoutMs`, so that opening and closing always end. */
 export const OPEN_CLOSE_WAIT_MS_MAX = 3_600_000;
-/** Smallest `limits.requestBytesMax`. Ordinary requests would not fit in less. */
+/** Smallest `limits.maxRequestBytes`. Ordinary requests would not fit in less. */
 export const REQUEST_BYTES_LIMIT_MIN = 1_024;
-/** Largest `limits.pendingCallsMax`. Each pending call holds memory. */
+/** Largest `limits.maxPendingCalls`. Each pending call holds memory. */
 export const PENDING_CALLS_CEILING = 10_000_000;
 /** Shortest delay before an automatic membership change, so that a brief outage does not trigger one. */
 export const PEER_AUTOPILOT_DELAY_MS_MIN = 1_000;
@@ -122,9 +122,9 @@ export const WAL_SEGMENT_BYTES_DEFAULT: number = 64 << 20;
  * hard limits on count and size.
  */
 export const HISTORY_MS_DEFAULT = 3_600_000;
-/** Default for history.revisionsMin: the number of revisions retained even though they are older than history.ms. */
+/** Default for history.minRevisions: the number of revisions retained even though they are older than history.ms. */
 export const HISTORY_REVISIONS_MIN_DEFAULT = 10_000;
-/** Default for history.revisionsMax: the hard limit on retained revisions, however recent they are. */
+/** Default for history.maxRevisions: the hard limit on retained revisions, however recent they are. */
 export const HISTORY_REVISIONS_MAX_DEFAULT = 1_000_000;
 /**
  * Default for peer.replaceAfterMs: a voter that is unreachable for this long is demoted and
@@ -136,15 +136,15 @@ export const REPLACE_AFTER_MS_DEFAULT = 600_000;
  * is permanent, so this is much longer than REPLACE_AFTER_MS_DEFAULT.
  */
 export const REMOVE_AFTER_MS_DEFAULT = 86_400_000;
-/** Upper limit on the default of limits.dataBytesMax, which is otherwise a quarter of the available memory. */
+/** Upper limit on the default of limits.maxDataBytes, which is otherwise a quarter of the available memory. */
 export const DEFAULT_DATA_BYTES_CEILING: number = 2 * 1024 ** 3;
 
 // Watches
 
-/** Largest value allowed for limits.watchersMax; ten times the largest default. */
+/** Largest value allowed for limits.maxWatchers; ten times the largest default. */
 export const WATCHERS_CEILING = 10_000_000;
 /**
- * Memory used by an idle watch, including the client's stream. The default of limits.watchersMax is
+ * Memory used by an idle watch, including the client's stream. The default of limits.maxWatchers is
  * derived from it.
  */
 export const IDLE_WATCH_BYTES = 8_192;

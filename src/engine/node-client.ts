@@ -39,7 +39,7 @@ export abstract class NodeClient {
     return this.#status.state.value;
   }
 
-  stateChanges(options: { readonly signal?: AbortSignal | undefined } = {}): AsyncIterable<EngineState> {
+  watchState(options: { readonly signal?: AbortSignal | undefined } = {}): AsyncIterable<EngineState> {
     return this.#status.state.subscribe(checkSubscribeOptions(options));
   }
 
@@ -47,7 +47,7 @@ export abstract class NodeClient {
     return this.#status.leader.value;
   }
 
-  leaderChanges(options: { readonly signal?: AbortSignal | undefined } = {}): AsyncIterable<LeaderInfo | undefined> {
+  watchLeader(options: { readonly signal?: AbortSignal | undefined } = {}): AsyncIterable<LeaderInfo | undefined> {
     return this.#status.leader.subscribe(checkSubscribeOptions(options));
   }
 
@@ -78,11 +78,11 @@ export abstract class NodeClient {
 
   /** A full member still serves reads and deletes, unless its disk cannot take the writes that the others accept. */
   #fallsBehind({ details }: EngineError<"NO_SPACE">): boolean {
-    const { memberId, role, members, fullMembers, hasCaughtUp } = this.#status.node;
+    const { memberId, role, members, spaceAlarms, hasCaughtUp } = this.#status.node;
     if (hasCaughtUp !== true) return true;
     if (details.of !== "disk" || role === "leader") return false;
     const voters = members.members.filter((member) => member.role === "voter");
-    const withSpace = voters.filter(({ id }) => id !== memberId && !fullMembers.includes(id));
+    const withSpace = voters.filter(({ id }) => id !== memberId && !spaceAlarms.includes(id));
     return withSpace.length > voters.length / 2 && withSpace.some(({ id }) => id === members.leader);
   }
 

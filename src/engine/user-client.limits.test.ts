@@ -38,8 +38,8 @@ function outcomesOf(calls: readonly Promise<unknown>[]): Promise<string[]> {
 test("a prefix limit applies to everyone and a user limit to that user, and all members agree on usage", async (t) => {
   const { cluster, engine } = await openCluster(t);
   await engine.put("t/old", "12345");
-  await engine.auth.setLimits({ prefix: "t/" }, { keysMax: 3 });
-  await engine.auth.setLimits({ user: "u" }, { bytesMax: 15 });
+  await engine.auth.setLimits({ prefix: "t/" }, { maxKeys: 3 });
+  await engine.auth.setLimits({ user: "u" }, { maxBytes: 15 });
   await engine.as("u").put("t/a", "12");
   await assert.rejects(cluster.engine("n2").as("u").increment("t/a", 100), {
     code: "NO_SPACE",
@@ -71,7 +71,7 @@ test("a prefix limit applies to everyone and a user limit to that user, and all 
 test("only administrators can set limits or see those of others", async (t) => {
   const { engine } = await openCluster(t);
   for (const subject of [{ user: "u" }, { user: "v" }, { prefix: "t/secret" }])
-    await engine.as("root").auth.setLimits(subject, { keysMax: 1 });
+    await engine.as("root").auth.setLimits(subject, { maxKeys: 1 });
   await assert.rejects(engine.as("u").auth.setLimits({ user: "u" }, {}), { code: "PERMISSION_DENIED" });
   const visibleLimits = async (client: Client): Promise<unknown[]> =>
     (await client.maintenance.status()).limits.map(({ target }) => target);
@@ -81,8 +81,8 @@ test("only administrators can set limits or see those of others", async (t) => {
   assert.doesNotMatch(await engine.metrics(), /secret/);
   await assert.rejects(engine.auth.setLimits({ user: "nobody" }, {}), { details: { what: "user", id: "nobody" } });
   for (const [subject, limits] of [
-    [{ user: "u" }, { keysMax: -1 }],
-    [{ user: "u" }, { operationsPerSecondMax: 0 }],
+    [{ user: "u" }, { maxKeys: -1 }],
+    [{ user: "u" }, { maxOperationsPerSecond: 0 }],
     [{ user: "u" }, { keys: 1 }],
     [{ user: "u", prefix: "t/" }, {}],
     [{ prefix: "" }, {}],
@@ -93,7 +93,7 @@ test("only administrators can set limits or see those of others", async (t) => {
 
 test("a rate-limited user receives a retry delay, and can still delete and renew", async (t) => {
   const { cluster, engine } = await openCluster(t);
-  await engine.auth.setLimits({ user: "u" }, { operationsPerSecondMax: 4 });
+  await engine.auth.setLimits({ user: "u" }, { maxOperationsPerSecond: 4 });
   const user = engine.as("u");
   const lease = await user.lease({ ttlMs: 60_000, keepAlive: false });
   await cluster.clock.advance(1_000);
@@ -112,7 +112,7 @@ test("a rate-limited user receives a retry delay, and can still delete and renew
   assert.deepEqual(new Set(await outcomesOf([...allowed, ...exempt])), new Set(["ok"]));
   const error = await rejection;
   assert.ok(EngineError.is(error, "OVERLOADED") && !error.mayHaveApplied);
-  assert.deepEqual(error.details, { limit: "operationsPerSecondMax", max: 4, retryAfterMs: 250, user: "u" });
+  assert.deepEqual(error.details, { limit: "maxOperationsPerSecond", max: 4, retryAfterMs: 250, user: "u" });
   assert.equal(await engine.get("t/refused"), undefined);
   await cluster.clock.advance(250);
   assert.deepEqual(await outcomesOf([user.put("t/a", ""), user.put("t/a", "")]), ["ok", "OVERLOADED"]);
@@ -122,7 +122,7 @@ test("a rate-limited user receives a retry delay, and can still delete and renew
 
 test("a call that is denied or reads beyond a prefix consumes none of that prefix's budget", async (t) => {
   const { engine } = await openCluster(t);
-  await engine.auth.setLimits({ prefix: "t/a/" }, { operationsPerSecondMax: 1 });
+  await engine.auth.setLimits({ prefix: "t/a/" }, { maxOperationsPerSecond: 1 });
   const [user, unprivileged] = [engine.as("u"), engine.as("unprivileged")];
   const calls = [
     unprivileged.put("t/a/1", ""),
@@ -141,14 +141,14 @@ test("a call that is denied or reads beyond a prefix consumes none of that prefi
 
 test("a remote client's rejected write does not fail the rest of its batch", async (t) => {
   const { cluster, engine } = await openCluster(t);
-  await engine.auth.setLimits({ prefix: "t/" }, { operationsPerSecondMax: 2 });
+  await engine.auth.setLimits({ prefix: "t/" }, { maxOperationsPerSecond: 2 });
   const client = await cluster.connect();
   await client.auth.status();
   const [first, second, third] = [client.put("t/1", ""), client.put("t/2", ""), client.put("t/3", "")];
   const others = [client.delete("t/1"), client.put("free", "")];
   await assert.rejects(third, {
     mayHaveApplied: false,
-    details: { limit: "operationsPerSecondMax", max: 2, retryAfterMs: 500, prefix: "t/" },
+    details: { limit: "maxOperationsPerSecond", max: 2, retryAfterMs: 500, prefix: "t/" },
   });
   await Promise.all([first, second, ...others]);
   await assert.rejects(client.put("t/4", ""), { code: "OVERLOADED", mayHaveApplied: false });
@@ -167,10 +167,10 @@ test("watches and operations are counted across a member's threads, including wa
   await addUsers(engine);
   const older = other.as("u").watch("t/a");
   await older.ready();
-  await engine.auth.setLimits({ user: "u" }, { watchesMax: 2, operationsPerSecondMax: 1 });
+  await engine.auth.setLimits({ user: "u" }, { maxWatches: 2, maxOperationsPerSecond: 1 });
   await other.auth.status();
   await engine.as("u").watch({ prefix: "t/" }).ready();
-  const details = { limit: "watchesMax", max: 2, retryAfterMs: 1_000, user: "u" };
+  const details = { limit: "maxWatches", max: 2, retryAfterMs: 1_000, user: "u" };
   for (const thread of [engine, other])
     await assert.rejects(thread.as("u").watch("t/b").ready(), { code: "OVERLOADED", details });
   await engine.as("v").watch("t/b").ready();
@@ -180,15 +180,15 @@ test("watches and operations are counted across a member's threads, including wa
   assert.deepEqual(await outcomesOf([engine.as("u").put("t/a", ""), other.as("u").put("t/a", "")]), ["ok", "OVERLOADED"]);
 });
 
-test("renewals, status, the auth cache and administrators get through while users exhaust pendingCallsMax", async (t) => {
-  const { cluster, engine } = await openCluster(t, { engine: { limits: { pendingCallsMax: 10 } } });
+test("renewals, status, the auth cache and administrators get through while users exhaust maxPendingCalls", async (t) => {
+  const { cluster, engine } = await openCluster(t, { engine: { limits: { maxPendingCalls: 10 } } });
   const user = engine.as("u");
   const lease = await user.lease({ ttlMs: 60_000, keepAlive: false });
   const watch = user.watch("t/a");
   await watch.ready();
   for (let calls = 0; calls < 10; calls++) user.get("t/a", { minRevision: 1_000, timeoutMs: 60_000 }).catch(() => {});
   await cluster.clock.advance(AUTH_CACHE_STALE_MS_MAX + 2_000);
-  await assert.rejects(user.put("t/a", ""), { details: { limit: "pendingCallsMax", max: 10, retryAfterMs: 50 } });
+  await assert.rejects(user.put("t/a", ""), { details: { limit: "maxPendingCalls", max: 10, retryAfterMs: 50 } });
   await assert.rejects(user.auth.deleteUser("v"), { code: "OVERLOADED" });
   // The watch would have been canceled if the auth cache had not reached the leader.
   await watch.requestProgress();

@@ -64,7 +64,7 @@ function* planBucket(source: BucketSource): SlicedWork<BucketPlan> {
   const leafEnds: number[] = [];
   const leafPages: number[] = [];
   let used = PAGE_HEADER_BYTES;
-  let keyBytesMax = 0;
+  let maxKeyBytes = 0;
   for (let index = 0; index < source.count; index++) {
     const keyBytes = source.keyBytes(index);
     const bytes = PAGE_ELEMENT_BYTES + keyBytes + source.valueBytes(index);
@@ -76,12 +76,12 @@ function* planBucket(source: BucketSource): SlicedWork<BucketPlan> {
       used = PAGE_HEADER_BYTES;
     }
     used += bytes;
-    keyBytesMax = Math.max(keyBytesMax, keyBytes);
+    maxKeyBytes = Math.max(maxKeyBytes, keyBytes);
     if ((index + 1) % SNAPSHOT_PLAN_STEP_ENTRIES === 0) yield;
   }
   leafEnds.push(source.count);
   leafPages.push(pagesFor(used));
-  const fanout = Math.floor((BBOLT_PAGE_BYTES - PAGE_HEADER_BYTES) / (PAGE_ELEMENT_BYTES + keyBytesMax));
+  const fanout = Math.floor((BBOLT_PAGE_BYTES - PAGE_HEADER_BYTES) / (PAGE_ELEMENT_BYTES + maxKeyBytes));
   assert(fanout >= 3, "keys must be short enough for every branch to have two children");
   let pages = leafPages.reduce((sum, count) => sum + count, 0);
   for (let nodes = leafEnds.length; nodes > 1; pages += nodes) nodes = Math.ceil(nodes / fanout);

@@ -56,18 +56,18 @@ export async function withSpooledStream<T>(
   use: (file: RandomAccessFile) => Promise<T>,
 ): Promise<T> {
   const { pageBytes, pageCount } = readBboltMeta(start);
-  const bytesMax = Math.max(start.length, pageBytes * pageCount + FILE_DIGEST_BYTES + 1);
+  const maxBytes = Math.max(start.length, pageBytes * pageCount + FILE_DIGEST_BYTES + 1);
   const copy = async (write: (chunk: Uint8Array, offset: number) => void): Promise<number> => {
     let size = 0;
-    for (let chunk = start; chunk.length > 0; chunk = await source.read(Math.min(SNAPSHOT_READ_STEP_BYTES, bytesMax - size))) {
+    for (let chunk = start; chunk.length > 0; chunk = await source.read(Math.min(SNAPSHOT_READ_STEP_BYTES, maxBytes - size))) {
       write(chunk, size);
       size += chunk.length;
       await pause();
     }
     return size;
   };
-  if (bytesMax <= SPOOL_MEMORY_BYTES_MAX) {
-    const bytes = new Uint8Array(bytesMax);
+  if (maxBytes <= SPOOL_MEMORY_BYTES_MAX) {
+    const bytes = new Uint8Array(maxBytes);
     const size = await copy((chunk, offset) => bytes.set(chunk, offset));
     return use({ size, read: (offset, length) => bytes.subarray(offset, offset + length) });
   }

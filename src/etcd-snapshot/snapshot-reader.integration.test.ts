@@ -47,7 +47,7 @@ function createDatabase(puts: readonly { key: string; revision: number; lease?: 
   return Readable.from([writer.output.written()]);
 }
 
-function readAll(reader: { read(bytesMax: number): Uint8Array | undefined }): Buffer {
+function readAll(reader: { read(maxBytes: number): Uint8Array | undefined }): Buffer {
   const slices: Uint8Array[] = [];
   for (let slice = reader.read(65_536); slice !== undefined; slice = reader.read(65_536)) slices.push(slice);
   return Buffer.concat(slices);

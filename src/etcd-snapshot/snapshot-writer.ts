@@ -46,7 +46,7 @@ export class EtcdSnapshotWriter {
   }
 
   /** Behaves like SnapshotSerializer.read(). */
-  read(bytesMax: number, targetBytes: number = bytesMax): Uint8Array<ArrayBuffer> | undefined {
+  read(maxBytes: number, targetBytes: number = maxBytes): Uint8Array<ArrayBuffer> | undefined {
     const { output } = this.#database;
     if (this.#sent === output.length) {
       if (this.#steps === undefined) return undefined;
@@ -55,7 +55,7 @@ export class EtcdSnapshotWriter {
       this.#database.targetBytes = targetBytes;
       if (this.#steps.next().done === true) this.#finish();
     }
-    const slice = output.written(this.#sent).slice(0, bytesMax);
+    const slice = output.written(this.#sent).slice(0, maxBytes);
     this.#sent += slice.length;
     return slice;
   }
@@ -142,17 +142,17 @@ function* radixSort(
 function* collectRecords({ table, revision, compactRevision }: SnapshotView, causes: ByteWriter): SlicedWork<Uint32Array> {
   // A key that was live at the compact revision is either still live or has a retained deletion.
   // The first change has revision 2, so an uncompacted state has no such keys.
-  const baseMax = compactRevision < 2 ? 0 : table.keys + table.endEvent - table.firstEvent;
-  const base = new Uint32Array(baseMax);
-  const revisions = new Float64Array(baseMax);
+  const maxBase = compactRevision < 2 ? 0 : table.keys + table.endEvent - table.firstEvent;
+  const base = new Uint32Array(maxBase);
+  const revisions = new Float64Array(maxBase);
   let baseCount = 0;
   // A client's record can look like a placeholder, but a real one never outlives the compact revision.
   const isSuperseded = (newest: number, ref: number): boolean =>
     revision > compactRevision && table.asOf(newest, compactRevision + 1) !== ref;
   // Finding a key's base walks its history, so long histories leave room for fewer keys in a slice.
-  const stepKeys = Math.ceil((SNAPSHOT_PLAN_STEP_ENTRIES * (table.keys + 1)) / (baseMax + 1));
+  const stepKeys = Math.ceil((SNAPSHOT_PLAN_STEP_ENTRIES * (table.keys + 1)) / (maxBase + 1));
   const cursor = table.cursor({ start: new Uint8Array(0), end: undefined }, "ascending", compactRevision);
-  for (let i = 0, newest = cursor.next(); newest !== 0 && baseMax > 0; i++, newest = cursor.next()) {
+  for (let i = 0, newest = cursor.next(); newest !== 0 && maxBase > 0; i++, newest = cursor.next()) {
     const ref = table.asOf(newest, compactRevision);
     if (ref !== 0 && table.version(ref) > 0 && !(isPlaceholder(table, ref) && isSuperseded(newest, ref))) {
       base[baseCount] = ref;

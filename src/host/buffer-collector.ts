@@ -14,13 +14,13 @@ const V8_THRESHOLD_BYTES = 64 << 20;
  * Returns a function to call frequently, which takes a microsecond and collects when due. Returns
  * undefined if the process has enough memory for V8's own threshold to suffice.
  */
-export function createBufferCollector(bytesMax: number = usableMemory() / BUFFER_GC_MEMORY_DIVISOR): (() => void) | undefined {
-  if (bytesMax >= V8_THRESHOLD_BYTES) return undefined;
+export function createBufferCollector(maxBytes: number = usableMemory() / BUFFER_GC_MEMORY_DIVISOR): (() => void) | undefined {
+  if (maxBytes >= V8_THRESHOLD_BYTES) return undefined;
   let baselineBytes = Number.POSITIVE_INFINITY;
   return () => {
     const { external_memory: bytes, used_heap_size: heapBytes } = getHeapStatistics();
     baselineBytes = Math.min(baselineBytes, bytes);
-    if (bytes - baselineBytes < bytesMax || heapBytes > BUFFER_GC_HEAP_BYTES_MAX) return;
+    if (bytes - baselineBytes < maxBytes || heapBytes > BUFFER_GC_HEAP_BYTES_MAX) return;
     signalMemoryPressure();
     baselineBytes = getHeapStatistics().external_memory;
   };

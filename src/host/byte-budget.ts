@@ -6,12 +6,12 @@ import { assert } from "../core/assert.ts";
  * reservation fails (rejection, backpressure or eviction) is up to the caller.
  */
 export class ByteBudget {
-  readonly bytesMax: number;
+  readonly maxBytes: number;
   readonly #parent: ByteBudget | undefined;
   #bytes = 0;
 
-  constructor(bytesMax: number, parent?: ByteBudget) {
-    this.bytesMax = bytesMax;
+  constructor(maxBytes: number, parent?: ByteBudget) {
+    this.maxBytes = maxBytes;
     this.#parent = parent;
   }
 
@@ -22,12 +22,12 @@ export class ByteBudget {
 
   /** Bytes left in this budget, regardless of its parent. Negative while forced reservations exceed the limit. */
   get freeBytes(): number {
-    return this.bytesMax - this.#bytes;
+    return this.maxBytes - this.#bytes;
   }
 
   /** Reserves bytes. Returns false, reserving nothing, if there are not enough. */
   reserve(bytes: number): boolean {
-    if (this.#bytes + bytes > this.bytesMax) return false;
+    if (this.#bytes + bytes > this.maxBytes) return false;
     if (this.#parent !== undefined && !this.#parent.reserve(bytes)) return false;
     this.#bytes += bytes;
     return true;

@@ -7,12 +7,12 @@
 export function closestMatch(
   input: string,
   known: readonly string[],
-  distanceMax: number = Math.max(2, Math.floor(input.length / 3)),
+  maxDistance: number = Math.max(2, Math.floor(input.length / 3)),
 ): string | undefined {
   const prefixMatches = known.filter((name) => input !== "" && name.startsWith(`${input}-`));
   if (prefixMatches.length === 1) return prefixMatches[0];
   let best: string | undefined;
-  let bestDistance = distanceMax + 1;
+  let bestDistance = maxDistance + 1;
   for (const name of known) {
     const distance = editDistance(input, name);
     if (distance < bestDistance) {

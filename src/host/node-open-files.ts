@@ -2,7 +2,7 @@
 import { readdirSync, readFileSync, statSync } from "node:fs";
 
 /** Returns the process's open-file limit, or undefined if the OS does not report it. */
-export function openFilesMax(): number | undefined {
+export function maxOpenFiles(): number | undefined {
   try {
     const max = /^Max open files +(\d+)/m.exec(readFileSync("/proc/self/limits", "utf8"))?.[1];
     return max === undefined ? undefined : Number(max);

@@ -104,8 +104,8 @@ export class CallRouter {
   }
 
   /** Calls `serve` once the state is recent enough. Reads wait for bootstrap, because the empty state is no valid result. */
-  read({ call, consistency, minRevision, stalenessMsMax, timeoutMs }: ReadCall, now: number, serve: () => void): void {
-    this.#options.reads.add({ call, consistency, minRevision, stalenessMsMax, timeoutMs, deadline: now + timeoutMs, serve });
+  read({ call, consistency, minRevision, maxStalenessMs, timeoutMs }: ReadCall, now: number, serve: () => void): void {
+    this.#options.reads.add({ call, consistency, minRevision, maxStalenessMs, timeoutMs, deadline: now + timeoutMs, serve });
     this.#expireBy(now + timeoutMs);
   }
 

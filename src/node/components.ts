@@ -30,7 +30,7 @@ import { LeaderProposals } from "./leadership/leader-proposals.ts";
 import { LeadershipTransfers } from "./leadership/leadership-transfers.ts";
 import { LeaderPriorities } from "./leadership/leader-priorities.ts";
 import { SlowDiskTransfer } from "./leadership/slow-disk-transfer.ts";
-import { FullMembers } from "./membership/full-members.ts";
+import { SpaceAlarms } from "./membership/space-alarms.ts";
 import type { Membership } from "./membership/membership.ts";
 import { StatusReporter } from "./status-reporter.ts";
 import { FRAME_BACKUP_REPORT } from "./frames/backup-frames.ts";
@@ -78,8 +78,8 @@ export function createComponents(context: NodeContext, host: ComponentHost): Com
   const isHeld = (): boolean => state.holdsCalls;
 
   const monitor = new Monitor(context);
-  const fullMembers = new FullMembers(context);
-  const quota = new Quota(context, fullMembers);
+  const spaceAlarms = new SpaceAlarms(context);
+  const quota = new Quota(context, spaceAlarms);
   const backup = new BackupFeed(context, host.isBetweenEntries);
   const snapshots = new Snapshots({
     context,
@@ -88,13 +88,13 @@ export function createComponents(context: NodeContext, host: ComponentHost): Com
     isBetweenEntries: host.isBetweenEntries,
     install: host.install,
     isTooNew: (from, level) => membership.isTooNew(from, level),
-    hasFullDisk: (id) => fullMembers.hasFullDisk(id),
+    hasFullDisk: (id) => spaceAlarms.hasFullDisk(id),
   });
   const proposals = new Proposals({
     memberId: () => membership.identity.memberId,
     bootId,
     resendMs: options.electionTimeoutMs / 2,
-    pendingBytesMax: options.pendingBytesMax,
+    maxPendingBytes: options.maxPendingBytes,
     quota,
     isHeld: () => isHeld() || timeMarks.holdsWrites,
     isCheckpointLagging: () => snapshots.lag?.blocksProposals === true,
@@ -135,7 +135,7 @@ export function createComponents(context: NodeContext, host: ComponentHost): Com
     transfers,
     ...membership.parts,
     // Must determine whether a quorum has space before anything is proposed.
-    fullMembers,
+    spaceAlarms,
     // A time mark must precede the writes that it timestamps.
     timeMarks,
     proposals,
@@ -149,7 +149,7 @@ export function createComponents(context: NodeContext, host: ComponentHost): Com
     membership.addresses,
     quota,
     fullDisk,
-    new SlowDiskTransfer(context, output, fullMembers),
+    new SlowDiskTransfer(context, output, spaceAlarms),
     priorities,
     // Flush whatever the components above have proposed or requested since.
     output,
@@ -193,7 +193,7 @@ export function createComponents(context: NodeContext, host: ComponentHost): Com
     [FRAME_BACKUP_REPORT]: (from, bytes, raft, at) => backup.onPeerReport(from, bytes, raft, at),
     [FRAME_DIAGNOSTICS_REQUEST]: (from, bytes) => diagnostics.onRequest(from, bytes),
     [FRAME_DIAGNOSTICS_RESPONSE]: (from, bytes, _raft, at) => diagnostics.onResponse(from, bytes, at),
-    [FRAME_FULL_DISK]: (from, bytes, _raft, at) => fullMembers.onFullDisk(from, bytes, at),
+    [FRAME_FULL_DISK]: (from, bytes, _raft, at) => spaceAlarms.onFullDisk(from, bytes, at),
   };
   const getPolledComponents = (applier: PolledComponent): readonly PolledComponent[] =>
     [...beforeApplying, applier, ...afterApplying].filter(isPolled);

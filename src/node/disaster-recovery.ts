@@ -99,7 +99,7 @@ async function applyAll(
   const { through, pause } = options;
   const { kv } = options.machine;
   while (kv.appliedIndex < through) {
-    for (const entry of await storage.read({ from: kv.appliedIndex + 1, through, bytesMax: RECOVERY_READ_BYTES_MAX })) {
+    for (const entry of await storage.read({ from: kv.appliedIndex + 1, through, maxBytes: RECOVERY_READ_BYTES_MAX })) {
       const { index, term, clockMs } = entry;
       const { header: _, ...commands } = readCommands(entry);
       kv.begin({ index, term, clockMs, ...commands }, false);

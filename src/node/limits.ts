@@ -361,7 +361,7 @@ export const PEER_JSON_BYTES_MAX: number = 1 << 20;
  * The bulk lane must fit the largest entry, a full batch that ends with the largest command.
  * Otherwise that entry would block everything behind it. It may follow a full window of appends.
  */
-export const PEER_BULK_LANE_BYTES_MAX: number = COMMAND_BYTES_MAX + RAFT_LIMITS_DEFAULT.inflightBytesMax;
+export const PEER_BULK_LANE_BYTES_MAX: number = COMMAND_BYTES_MAX + RAFT_LIMITS_DEFAULT.maxInflightBytes;
 
 // Corruption check
 

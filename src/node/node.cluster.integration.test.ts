@@ -102,9 +102,9 @@ test("writes continue across a leader change, and each is applied once", async (
 
 test("a member that was down catches up from a snapshot, and its watches are notified", async () => {
   const cluster = await LocalCluster.create(names, {
-    snapshotLogBytesMin: 64 << 10,
+    minSnapshotLogBytes: 64 << 10,
     logSegmentBytes: 128 << 10,
-    historyRevisionsMax: 500,
+    maxHistoryRevisions: 500,
   });
   try {
     const engines = await cluster.openAll();
@@ -141,9 +141,9 @@ test("a member that was down catches up from a snapshot, and its watches are not
 
 test("a node that opens from its store and the subsequent log has every acknowledged write", async () => {
   const cluster = await LocalCluster.create(["n1"], {
-    snapshotLogBytesMin: 32 << 10,
+    minSnapshotLogBytes: 32 << 10,
     logSegmentBytes: 64 << 10,
-    historyRevisionsMax: 200,
+    maxHistoryRevisions: 200,
   });
   try {
     let engine = await cluster.open("n1");
@@ -164,7 +164,7 @@ test("a node that opens from its store and the subsequent log has every acknowle
       watch[Symbol.asyncIterator]().next(),
       (error) => EngineError.is(error, "COMPACTED") && error.details.compactRevision > 2,
     );
-    for await (const batch of engine.watch({ prefix: "round" }, { fromRevision: 2, onGap: "reset" })) {
+    for await (const batch of engine.watch({ prefix: "round" }, { fromRevision: 2, ifCompacted: "reset" })) {
       assert.equal(batch.kind === "reset" && batch.kvs[0]?.text(), "4");
       break;
     }
@@ -340,7 +340,7 @@ test("a member logs that its machine's address has changed", async (context) => 
 test("every member accepts the largest possible request, even if the leader has a lower limit for its own callers", async () => {
   const cluster = await LocalCluster.create(names);
   try {
-    const largeLimits = { limits: { requestBytesMax: 16 << 20 }, electionTimeoutMs: 2_000, heartbeatMs: 100 };
+    const largeLimits = { limits: { maxRequestBytes: 16 << 20 }, electionTimeoutMs: 2_000, heartbeatMs: 100 };
     const opened = await Promise.all(
       names.map((name) => cluster.open(name, { ...largeLimits, ...(name === "n1" ? { limits: {} } : {}) })),
     );

@@ -34,7 +34,7 @@ async function open(
     electionTimeoutMs: 200,
     heartbeatMs: 20,
   });
-  const options: NodeOptions = { ...resolved.node, logSegmentBytes: 64 << 10, snapshotLogBytesMin: 32 << 10, ...overrides.node };
+  const options: NodeOptions = { ...resolved.node, logSegmentBytes: 64 << 10, minSnapshotLogBytes: 32 << 10, ...overrides.node };
   const environment: Environment = {
     ...createInlineEnvironment(options),
     openStorage: () =>
@@ -213,7 +213,7 @@ test("an in-flight range gets an error when its node fails", async () => {
   const directory = temporaryDirectory();
   const fileSystem = new FailingFileSystem();
   try {
-    const engine = await open(directory, { fileSystem, node: { logSegmentBytes: 4 << 20, snapshotLogBytesMin: 64 << 20 } });
+    const engine = await open(directory, { fileSystem, node: { logSegmentBytes: 4 << 20, minSnapshotLogBytes: 64 << 20 } });
     for (let round = 0; round < 3; round++)
       await Promise.all(Array.from({ length: 10_000 }, (_, i) => engine.put(`k${round}/${i}`, "")));
     const ranges = Array.from({ length: 50 }, () =>

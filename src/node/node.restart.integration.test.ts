@@ -150,8 +150,8 @@ test("a member that restarts without a quorum serves health, members and local s
   for (const read of [engine.get("key", eventual), engine.count({ all: true }, eventual)].map((pending) =>
     pending.catch((error: Error) => error.message),
   ))
-    assert.match(String(await read), /has not caught up.*stalenessMsMax: Infinity/);
-  assert.ok((await engine.count({ all: true }, { consistency: "eventual", stalenessMsMax: Infinity })) <= 2);
+    assert.match(String(await read), /has not caught up.*maxStalenessMs: Infinity/);
+  assert.ok((await engine.count({ all: true }, { consistency: "eventual", maxStalenessMs: Infinity })) <= 2);
   await assert.rejects(engine.maintenance.hash({ timeoutMs: 100 }), { code: "TIMEOUT" });
   await assert.rejects(engine.maintenance.backup({ timeoutMs: 100 })[Symbol.asyncIterator]().next(), { code: "TIMEOUT" });
   const watch = engine.watch("key", { fromRevision: 1 });

@@ -182,8 +182,8 @@ export class Node {
     corruption: Corruption | undefined,
   ): Promise<Node> {
     const reportProgress = createOpenProgressLogger(environment.clock, deliver);
-    const onProgress = ({ bytes, bytesMax }: DiskProgress): void =>
-      reportProgress("replaying", bytesMax === 0 ? 1 : bytes / bytesMax);
+    const onProgress = ({ bytes, maxBytes }: DiskProgress): void =>
+      reportProgress("replaying", maxBytes === 0 ? 1 : bytes / maxBytes);
     const isCorrupt = corruption !== undefined;
     const storage = await environment.openStorage({ unsafeNoFsync: options.unsafeNoFsync, isCorrupt, onProgress });
     let opened: OpenedState | undefined;
@@ -277,14 +277,14 @@ export class Node {
     assert(this.#applier === undefined, "a node starts Raft once");
     const { clock, random, clockOrigin } = this.#environment;
     const { options, storage, identity } = this.#context;
-    const { electionTimeoutMs, heartbeatMs, logMemoryBytesMax } = options;
+    const { electionTimeoutMs, heartbeatMs, maxLogMemoryBytes } = options;
     const { proposals, reads, snapshots, calls } = this.#components;
     const raft = new Raft({
       id: identity.memberId,
       recovered,
       timing: { electionTimeoutMs, heartbeatMs, batchDelayMs: Math.min(REPLICATION_BATCH_DELAY_MS, heartbeatMs / 2) },
       previousTimeoutMs,
-      limits: { entriesInMemoryBytesMax: logMemoryBytesMax, uncommittedBytesMax: logMemoryBytesMax },
+      limits: { maxEntriesInMemoryBytes: maxLogMemoryBytes, maxUncommittedBytes: maxLogMemoryBytes },
       random: () => random.uint32(),
       now: clock.now(),
       clockOrigin,
@@ -300,7 +300,7 @@ export class Node {
       now: () => clock.now(),
       isSuspended: () => raft.needsSnapshot,
       hasCaughtUp: () => reads.hasCaughtUp,
-      iterationRecordsMax: options.iterationRecordsMax,
+      maxIterationRecords: options.maxIterationRecords,
       onTerm: (term) => proposals.onTermApplied(term),
       callOf: (header) => {
         const call = proposals.findCall(header);

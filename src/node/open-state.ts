@@ -49,7 +49,7 @@ async function openKvState({
   onProgress,
 }: OpenStateOptions): Promise<(host: StateHost) => OpenedState> {
   const { clock, random } = environment;
-  const { watchersMax, responseBytesMax = RESULT_BYTES_MAX } = options;
+  const { maxWatchers, maxResponseBytes = RESULT_BYTES_MAX } = options;
   const machine = await restoreMachine(storage, options, random, onProgress);
   return (host) => {
     const kv = new KvState({
@@ -57,12 +57,12 @@ async function openKvState({
       host,
       clock,
       random,
-      watchersMax,
-      responseBytesMax,
+      maxWatchers,
+      maxResponseBytes,
       indexBytesFree: options.indexBytesFree,
-      pinnedHistoryBytesMin: options.pinnedHistoryBytesMin,
+      minPinnedHistoryBytes: options.minPinnedHistoryBytes,
       history: toRetentionPolicy(options),
-      iterationRecordsMax: options.iterationRecordsMax,
+      maxIterationRecords: options.maxIterationRecords,
       watchFragmentEvents: options.watchFragmentEvents,
     });
     return { state: kv, kv, stored: machine.stored };

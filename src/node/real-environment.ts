@@ -5,7 +5,7 @@ import { createBufferCollector } from "../host/buffer-collector.ts";
 import { createNodeClock, kernelBootId, monotonicOrigin } from "../host/node-clock.ts";
 import { readHostsFile } from "../host/node-hosts-file.ts";
 import { machineAddresses } from "../host/node-listener.ts";
-import { countOpenFiles, openFilesMax } from "../host/node-open-files.ts";
+import { countOpenFiles, maxOpenFiles } from "../host/node-open-files.ts";
 import { createNodeRandom } from "../host/node-random.ts";
 import type { StandbyThread } from "../host/node-standby-thread.ts";
 import { createMemoryStorage } from "../storage/memory-storage.ts";
@@ -23,8 +23,8 @@ import type { NodeOptions } from "./context/node-options.ts";
 import { PEER_BULK_LANE_BYTES_MAX, PEER_SNAPSHOT_LANE_BYTES_MAX, OPEN_LOG_TAIL_BYTES_MAX } from "./limits.ts";
 
 const PEER_LIMITS: Partial<TransportLimits> = {
-  bulkBytesMax: PEER_BULK_LANE_BYTES_MAX,
-  snapshotBytesMax: PEER_SNAPSHOT_LANE_BYTES_MAX,
+  maxBulkBytes: PEER_BULK_LANE_BYTES_MAX,
+  maxSnapshotBytes: PEER_SNAPSHOT_LANE_BYTES_MAX,
 };
 
 /** For a node on its own thread, with a disk thread. The worker's bundle therefore omits the disk's code. */
@@ -57,15 +57,15 @@ function createEnvironment(
       host: hostname(),
       machineId: kernelBootId(),
       openFiles: countOpenFiles(),
-      openFilesMax: openFilesMax(),
+      maxOpenFiles: maxOpenFiles(),
     }),
     openStorage: async ({ unsafeNoFsync, isCorrupt, onProgress }) => {
       const { directory, waitForDirMs, logSegmentBytes: segmentBytes } = options;
       if (directory === undefined) return createMemoryStorage();
       const store = typeof options.store === "object" ? options.store : undefined;
       const port = await openDisk({ directory, unsafeNoFsync, waitForDirMs, segmentBytes, store });
-      const tailBytesMax = Math.min(options.logMemoryBytesMax, OPEN_LOG_TAIL_BYTES_MAX);
-      return openStorageOn(port, { directory, unsafeNoFsync, isCorrupt, onProgress, tailBytesMax });
+      const maxTailBytes = Math.min(options.maxLogMemoryBytes, OPEN_LOG_TAIL_BYTES_MAX);
+      return openStorageOn(port, { directory, unsafeNoFsync, isCorrupt, onProgress, maxTailBytes });
     },
     openStateMachine: () => {
       const dataDir = options.directory ?? "memory:";

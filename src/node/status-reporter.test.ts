@@ -11,7 +11,7 @@ test("a returning member is ready only once it has caught up", async () => {
   const restarted = await cluster.restart(name);
   const states: string[] = [];
   const collecting = (async () => {
-    for await (const state of restarted.stateChanges()) {
+    for await (const state of restarted.watchState()) {
       states.push(state.kind === "starting" ? state.phase : state.kind);
       if (state.kind === "ready") break;
     }

@@ -25,7 +25,7 @@ interface StatusInputs {
   readonly isCommitted: boolean;
   readonly shortage: Shortage | undefined;
   readonly isDiverged: boolean;
-  readonly fullMembers: readonly MemberId[];
+  readonly spaceAlarms: readonly MemberId[];
   readonly corruptMembers: readonly MemberId[];
   readonly peerProblems: readonly string[];
   readonly isAuthEnabled: boolean;
@@ -56,7 +56,7 @@ export class StatusReporter {
     isCommitted: false,
     shortage: undefined,
     isDiverged: false,
-    fullMembers: [],
+    spaceAlarms: [],
     corruptMembers: [],
     peerProblems: [],
     isAuthEnabled: false,
@@ -67,7 +67,7 @@ export class StatusReporter {
   #removed = false;
   #isReplacing = false;
   #lastLeader: MemberId | undefined;
-  #leaderChanges = 0;
+  #watchLeader = 0;
 
   constructor(context: NodeContext, sources: StatusSources) {
     this.#context = context;
@@ -90,8 +90,8 @@ export class StatusReporter {
   }
 
   /** Number of new leaders seen. */
-  get leaderChanges(): number {
-    return this.#leaderChanges;
+  get watchLeader(): number {
+    return this.#watchLeader;
   }
 
   get members(): MembersState {
@@ -111,7 +111,7 @@ export class StatusReporter {
     const { quota, membership } = this.#sources;
     const { peerProblems: peers } = membership;
     const shortage = quota.rejection?.of;
-    const { fullMembers } = quota;
+    const { spaceAlarms } = quota;
     const corruptMembers = membership.divergedMembers;
     const peerProblems = peers.messages;
     const isAuthEnabled = this.#context.state.kv?.authStore.isEnabled === true;
@@ -134,7 +134,7 @@ export class StatusReporter {
       previous.isCommitted === isCommitted &&
       previous.shortage === shortage &&
       previous.isDiverged === isDiverged &&
-      previous.fullMembers === fullMembers &&
+      previous.spaceAlarms === spaceAlarms &&
       previous.corruptMembers === corruptMembers &&
       previous.peerProblems === peerProblems &&
       previous.isAuthEnabled === isAuthEnabled
@@ -155,14 +155,14 @@ export class StatusReporter {
       isCommitted,
       shortage,
       isDiverged,
-      fullMembers,
+      spaceAlarms,
       corruptMembers,
       peerProblems,
       isAuthEnabled,
     };
     if (leader !== undefined && leader !== this.#lastLeader) {
       this.#lastLeader = leader;
-      this.#leaderChanges++;
+      this.#watchLeader++;
     }
     const { identity, options, transport } = this.#context;
     if (raft !== undefined && raft.commitIndex >= configurationIndex && this.#reportedConfigurationIndex !== configurationIndex) {
@@ -199,7 +199,7 @@ export class StatusReporter {
       durable: !options.unsafeNoFsync && options.directory !== undefined,
       listening: transport?.listening,
       peerAddress: options.peer?.advertise,
-      fullMembers,
+      spaceAlarms,
       corruptMembers,
       peerProblems,
       unreachableMembers: peers.unreachable,

@@ -60,10 +60,10 @@ export interface MemberReport {
   readonly lagEntries: number;
   readonly revision: number;
   readonly keys: number;
-  readonly keysMax: number;
-  /** Logical size of keys, values and history, which is what the quota `dataBytesMax` counts. */
+  readonly maxKeys: number;
+  /** Logical size of keys, values and history, which is what the quota `maxDataBytes` counts. */
   readonly dataBytes: number;
-  readonly dataBytesMax: number;
+  readonly maxDataBytes: number;
   readonly diskBytes: number;
   /** As in `Status`. */
   readonly alarms: readonly string[];
@@ -77,7 +77,7 @@ export interface MemberReport {
   readonly backupLagMs?: number;
   /** The process's open file descriptors and their limit. Reported on Linux only. */
   readonly openFiles: number | undefined;
-  readonly openFilesMax: number | undefined;
+  readonly maxOpenFiles: number | undefined;
   readonly threads: readonly ThreadDelay[];
   /** The WAL syncs of the last five minutes, whatever `sinceMs` is. `p99Ms` is undefined if there were none. */
   readonly recentSyncs: { readonly count: number; readonly p99Ms: number | undefined };

@@ -1,7 +1,7 @@
 /**
  * The plain-data messages between a caller's thread and the node's thread. Frequent calls are
  * packed into one buffer per event-loop tick, and rare ones are objects. Both directions have
- * backpressure: calls are limited by `pendingCallsMax`, and watch events by byte credits.
+ * backpressure: calls are limited by `maxPendingCalls`, and watch events by byte credits.
  * Most of them also pass between processes of different versions (processes/process-messages.ts).
  */
 // oxlint-disable-next-line no-restricted-imports -- type-only import
@@ -29,7 +29,7 @@ export type { CertificateStatus };
 /** How current a read must be. See docs/concepts/consistency.md. */
 export type Consistency = "linearizable" | "lease" | "eventual";
 
-/** As `stalenessMsMax`, this accepts any local state, even before a restarted node has caught up. */
+/** As `maxStalenessMs`, this accepts any local state, even before a restarted node has caught up. */
 export const ANY_STALENESS: number = Number.MAX_SAFE_INTEGER;
 
 /** Identifies one call, or one batch of calls that share a response. Never reused while the node is open. */
@@ -75,7 +75,7 @@ export type ToNode =
        * Only for "eventual". The response reflects every write acknowledged at least this many
        * milliseconds before the call.
        */
-      readonly stalenessMsMax?: number | undefined;
+      readonly maxStalenessMs?: number | undefined;
       readonly timeoutMs: number;
     }
   /**
@@ -88,10 +88,10 @@ export type ToNode =
       readonly issuedAt?: number | undefined;
       readonly txn: Uint8Array;
       /** Larger responses are rejected. 0 means that only the node's own limit applies. */
-      readonly bytesMax: number;
+      readonly maxBytes: number;
       readonly consistency: Consistency;
       readonly minRevision: number;
-      readonly stalenessMsMax?: number | undefined;
+      readonly maxStalenessMs?: number | undefined;
       readonly timeoutMs: number;
     }
   | {
@@ -103,13 +103,13 @@ export type ToNode =
        * The response is cut off after this many bytes and sets `more`. 0 means that only the node's
        * own limit applies.
        */
-      readonly bytesMax: number;
+      readonly maxBytes: number;
       /** Both describe one page of a larger range. See RangeOptions. */
       readonly isCounted?: boolean | undefined;
       readonly skip?: number | undefined;
       readonly consistency: Consistency;
       readonly minRevision: number;
-      readonly stalenessMsMax?: number | undefined;
+      readonly maxStalenessMs?: number | undefined;
       /**
        * If the response is truncated, keeps the revision readable until this call is canceled. The
        * call ID identifies the pin.
@@ -130,7 +130,7 @@ export type ToNode =
       readonly caller?: Caller | undefined;
       readonly consistency: Consistency;
       readonly minRevision: number;
-      readonly stalenessMsMax?: number | undefined;
+      readonly maxStalenessMs?: number | undefined;
       readonly timeoutMs: number;
     }
   /** Packed queries for a custom state machine (user-machine/opaque-commands.ts). */
@@ -141,7 +141,7 @@ export type ToNode =
       readonly queries: Uint8Array;
       readonly count: number;
       readonly consistency: Consistency;
-      readonly stalenessMsMax?: number | undefined;
+      readonly maxStalenessMs?: number | undefined;
       readonly minRevision: number;
       readonly timeoutMs: number;
     }
@@ -153,7 +153,7 @@ export type ToNode =
       readonly initial: boolean;
       readonly prevKv: boolean;
       readonly only: "puts" | "deletes" | undefined;
-      readonly onGap: "throw" | "reset";
+      readonly ifCompacted: "throw" | "reset";
       readonly progressMs: number;
       readonly creditBytes: number;
     }
@@ -214,7 +214,7 @@ export type ToNode =
       readonly ttlMs: number;
       /** Send time, on the node's clock, of the most recently acknowledged grant or renewal. */
       readonly sentAt: number;
-      readonly appLagMsMax: number;
+      readonly maxAppLagMs: number;
       readonly slot: SharedArrayBuffer;
       readonly pulse: SharedArrayBuffer;
       /** The identity under which renewals are authorized. Defaults to the application. */
@@ -270,7 +270,7 @@ export type ToNode =
       readonly call: CallId;
       readonly from: number;
       readonly through: number;
-      readonly bytesMax: number;
+      readonly maxBytes: number;
       readonly timeoutMs: number;
     }
   /** Reports the uploader's progress. No response. */
@@ -341,7 +341,7 @@ export interface NodeStatus {
   /** The peer address that this member advertises. */
   readonly peerAddress: string | undefined;
   /** Peers that have reported that they reject writes that grow the data. */
-  readonly fullMembers: readonly string[];
+  readonly spaceAlarms: readonly string[];
   /** Peers whose data diverges from the majority's. */
   readonly corruptMembers: readonly string[];
   /**
@@ -371,12 +371,12 @@ export interface NodeInspection {
   readonly keys: number;
   /** Logical bytes including history, which is what the quota counts. */
   readonly dataBytes: number;
-  readonly dataBytesMax: number;
+  readonly maxDataBytes: number;
   /** Total size of the log and state files. */
   readonly diskBytes: number;
   readonly isFull: boolean;
   /** Number of new leaders seen since the node was opened. */
-  readonly leaderChanges: number;
+  readonly watchLeader: number;
   /** Local callers' batches: the number in flight, and the number abandoned since the node was opened. */
   readonly proposalsPending: number;
   readonly proposalsFailed: number;

@@ -3,7 +3,8 @@ import { EngineError } from "../errors.ts";
 import { RETRY_AFTER_RESOURCE_MS } from "../host/limits.ts";
 
 export function userQuotaError(resource: "leases" | "sessions" | "scans", max: number): EngineError<"OVERLOADED"> {
-  const advice = `release some, or ask an administrator to raise ${resource}Max (d-engine limit set user NAME --${resource} N)`;
-  const details = { limit: `user.${resource}Max`, max, retryAfterMs: RETRY_AFTER_RESOURCE_MS };
+  const option = { leases: "maxLeases", sessions: "maxSessions", scans: "maxScans" }[resource];
+  const advice = `release some, or ask an administrator to raise ${option} (d-engine limit set user NAME --${resource} N)`;
+  const details = { limit: `user.${option}`, max, retryAfterMs: RETRY_AFTER_RESOURCE_MS };
   return new EngineError("OVERLOADED", `the user has reached its limit of ${max} ${resource}: ${advice}`, details);
 }

@@ -17,7 +17,7 @@ test("successive locks reuse a lease with the same settings, and concurrent ones
   assert.equal(await leaseOfHold(engine, "b"), first);
   assert.equal(await leaseOfHold(engine.namespace("tenant/"), "c"), first);
   assert.notEqual(await leaseOfHold(engine, "a", { ttlMs: 3_000 }), first);
-  assert.notEqual(await leaseOfHold(engine, "a", { appLagMsMax: 5_000 }), first);
+  assert.notEqual(await leaseOfHold(engine, "a", { maxAppLagMs: 5_000 }), first);
   assert.equal(new Set(await Promise.all(["a", "a", "b"].map((name) => leaseOfHold(engine, name)))).size, 3);
   assert.equal(await engine.count({ all: true }), 0);
 });
@@ -79,7 +79,7 @@ test("a client that is created per request leaves no idle lease that counts towa
   await engine.auth.addRole({ name: "locks" });
   await engine.auth.grantPermission("locks", { access: "readwrite", target: { prefix: "a/" } });
   await engine.auth.addUser({ name: "ann", roles: ["locks"] });
-  await engine.auth.setLimits({ user: "ann" }, { leasesMax: 2 });
+  await engine.auth.setLimits({ user: "ann" }, { maxLeases: 2 });
   await engine.auth.enable();
   for (let request = 0; request < 5; request++) await leaseOfHold(engine.as("ann"), "a");
 });

@@ -11,7 +11,7 @@ import { LEASE_POOL_IDLE_MAX, LEASE_POOL_REUSE_MS } from "./limits.ts";
 /** Leases are interchangeable only if these match. */
 export interface LeaseSettings {
   readonly ttlMs: number;
-  readonly appLagMsMax: number | undefined;
+  readonly maxAppLagMs: number | undefined;
 }
 
 /** A kept-alive lease whose loss is reported to its current user. */
@@ -43,12 +43,12 @@ export class LeasePool {
   readonly client: Primitives;
   readonly #clock: Clock;
   readonly #idle = new Map<number | string, ObservedLease[]>();
-  readonly #idleMax: number;
+  readonly #maxIdle: number;
   #idleCount = 0;
   #timer: Timer | undefined;
 
-  constructor(client: Primitives, clock: Clock, idleMax: number = LEASE_POOL_IDLE_MAX) {
-    this.#idleMax = idleMax;
+  constructor(client: Primitives, clock: Clock, maxIdle: number = LEASE_POOL_IDLE_MAX) {
+    this.#maxIdle = maxIdle;
     this.client = client;
     this.#clock = clock;
   }
@@ -62,7 +62,7 @@ export class LeasePool {
 
   /** Keeps a lease that has no keys for reuse. Returns false if the caller must revoke it instead. */
   offer(observed: ObservedLease): boolean {
-    if (this.#idleCount >= this.#idleMax || this.#clock.now() - observed.grantedAt >= LEASE_POOL_REUSE_MS) return false;
+    if (this.#idleCount >= this.#maxIdle || this.#clock.now() - observed.grantedAt >= LEASE_POOL_REUSE_MS) return false;
     observed.onLost = undefined;
     const key = poolKey(observed.settings);
     if (this.#idle.get(key)?.push(observed) === undefined) this.#idle.set(key, [observed]);
@@ -85,6 +85,6 @@ export class LeasePool {
   }
 }
 
-function poolKey({ ttlMs, appLagMsMax }: LeaseSettings): number | string {
-  return appLagMsMax === undefined ? ttlMs : `${ttlMs}/${appLagMsMax}`;
+function poolKey({ ttlMs, maxAppLagMs }: LeaseSettings): number | string {
+  return maxAppLagMs === undefined ? ttlMs : `${ttlMs}/${maxAppLagMs}`;
 }

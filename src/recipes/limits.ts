@@ -38,7 +38,7 @@ export const UNKNOWN_FIELD_PROBES_MAX = 256;
 
 /**
  * Maximum number of in-flight update() calls per client, across all keys. It equals the default of
- * pendingCallsMax.
+ * maxPendingCalls.
  */
 export const PENDING_UPDATES_MAX = 100_000;
 
@@ -143,7 +143,7 @@ export const RATE_LIMIT_QUOTA_BYTES_PER_KEY = 4_096;
 /** Maximum number of exhausted keys that a client remembers. Forgetting one costs a write that changes nothing. */
 export const RATE_LIMIT_EXHAUSTED_KEYS_MAX = 100_000;
 /**
- * How long a limiter checks with a read before writing, after it reaches `keysMax` or finds an
+ * How long a limiter checks with a read before writing, after it reaches `maxKeys` or finds an
  * exhausted window that should have expired.
  */
 export const RATE_LIMIT_RECHECK_MS = 1_000;
@@ -203,10 +203,10 @@ export const QUEUE_RESULT_BYTES_MAX = 65_536;
 export const QUEUE_SMALL_JOB_BYTES_MAX = 1_024;
 /** Default limit on waiting and delayed jobs. With two keys each, they take an eighth of KEYS_MAX. */
 export const QUEUE_BACKLOG_MAX = 1_000_000;
-/** The default `storeBytesMax` as a fraction of the quota, which leaves the rest for locks, other data and history. */
+/** The default `maxStoreBytes` as a fraction of the quota, which leaves the rest for locks, other data and history. */
 export const QUEUE_STORE_QUOTA_FRACTION = 0.75;
 /**
- * A backlog of this many jobs is rejected at this fraction of `storeBytesMax`. The rest is for queues whose workers keep up,
+ * A backlog of this many jobs is rejected at this fraction of `maxStoreBytes`. The rest is for queues whose workers keep up,
  * and for counting failed attempts, which adds up to 60% to the smallest jobs.
  */
 export const QUEUE_LONG_BACKLOG: { readonly jobs: number; readonly storeFraction: number } = { jobs: 100, storeFraction: 2 / 3 };
@@ -228,15 +228,15 @@ export const QUEUE_ATTEMPTS_DEFAULT = 3;
  */
 export const QUEUE_STALLS_MAX_DEFAULT = 3;
 /** The jitter keeps jobs that failed together from being retried together. */
-export const QUEUE_BACKOFF_DEFAULT = { delayMs: 1_000, factor: 2, delayMsMax: 3_600_000, jitter: 0.25 };
+export const QUEUE_BACKOFF_DEFAULT = { delayMs: 1_000, factor: 2, maxDelayMs: 3_600_000, jitter: 0.25 };
 /** Limits on the errors stored with a job, which keep its state below 5 KB of ASCII text. */
-export const QUEUE_ERRORS = { countMax: 5, messageLengthMax: 500, stackLengthMax: 2_000 };
+export const QUEUE_ERRORS = { maxCount: 5, maxMessageLength: 500, maxStackLength: 2_000 };
 /** Upper limit of `concurrency` and `rateLimit.max`. Each rate-limited claim holds a lease for the length of the window. */
 export const QUEUE_CONCURRENCY_MAX = 100_000;
 /** Maximum number of jobs per claim. With a rate limit, each takes one of a transaction's operations. */
 export const QUEUE_CLAIM_JOBS_MAX = 120;
 /** Limits on the writes that are merged into one transaction. Beyond them, merging saves nothing more. */
-export const QUEUE_BATCH = { opsMax: 128, bytesMax: 131_072 };
+export const QUEUE_BATCH = { maxOps: 128, maxBytes: 131_072 };
 /** Number of jobs per step of addBulk(), per promotion of due jobs and per removal of finished ones, and the largest page. */
 export const QUEUE_PAGE_JOBS = 1_000;
 /** Default page size of list(). */

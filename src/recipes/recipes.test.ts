@@ -8,7 +8,7 @@ test("a recipe that runs in the background throws at the call for the options th
   const cluster = await openCluster(context);
   const remote = await cluster.connect();
   for (const client of [cluster.engine("n1"), remote.namespace("app/")]) {
-    for (const options of [{ ttlMs: 10 }, { ttlMs: Number.MAX_SAFE_INTEGER }, { appLagMsMax: 5 }]) {
+    for (const options of [{ ttlMs: 10 }, { ttlMs: Number.MAX_SAFE_INTEGER }, { maxAppLagMs: 5 }]) {
       const expected = { code: "INVALID_ARGUMENT", message: new RegExp(Object.keys(options)[0]!) };
       await assert.rejects(client.lease({ ttlMs: 10_000, ...options }), expected);
       assert.throws(() => client.singleton("s", options, nothing), expected);

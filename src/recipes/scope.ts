@@ -22,9 +22,9 @@ export interface RecipeHost {
   /** Timeout for the client's close(), half of which goes to the recipes. */
   readonly closeTimeoutMs: number;
   /** The limits of the member. */
-  readonly txnOpsMax: number;
-  readonly keepAliveTtlMsMin: number;
-  readonly dataBytesMax: number | undefined;
+  readonly maxTxnOps: number;
+  readonly minKeepAliveTtlMs: number;
+  readonly maxDataBytes: number | undefined;
   /** Whether the server is etcd, which cannot run queues. */
   readonly isEtcd?: boolean;
   /** For reads that a `minRevision` makes safe at any level. Undefined if only the default may be used. */

@@ -82,13 +82,13 @@ class NativeConnection implements MemberConnection, CallStreamListener {
     const request = toRequest(call);
     const { write, read, range, read_txn: txn, watch, id } = request;
     const bytes = ((write?.commands ?? read?.keys ?? range?.txn ?? txn ?? watch?.start)?.length ?? 0) + (watch?.end?.length ?? 0);
-    const { messageBytesMax } = this.limits;
+    const { maxMessageBytes } = this.limits;
     // A request that is close to the limit goes without, so that tracing never makes a call fail.
-    if ("traceparent" in call && bytes + 2 * REQUEST_OVERHEAD_BYTES <= messageBytesMax)
+    if ("traceparent" in call && bytes + 2 * REQUEST_OVERHEAD_BYTES <= maxMessageBytes)
       return this.#stream.send({ ...request, traceparent: call.traceparent as string });
-    if (bytes + REQUEST_OVERHEAD_BYTES <= messageBytesMax) return this.#stream.send(request);
+    if (bytes + REQUEST_OVERHEAD_BYTES <= maxMessageBytes) return this.#stream.send(request);
     // Fail locally, because the server would terminate the whole stream.
-    const error = toWire(invalidArgument("request", `exceeds the server's maximum message size of ${messageBytesMax} bytes`));
+    const error = toWire(invalidArgument("request", `exceeds the server's maximum message size of ${maxMessageBytes} bytes`));
     queueMicrotask(() => this.#emitter.emit({ kind: "failed", call: id!, error }));
   }
 
@@ -106,11 +106,11 @@ class NativeConnection implements MemberConnection, CallStreamListener {
       this.revision = Math.max(this.revision, message.revision);
       if (response.kind === "hello" || response.kind === "status") this.status = checkStatus(response.status);
       if (response.kind === "hello") {
-        const { messageBytesMax, requestBytesMax, txnOpsMax, responseBytesMax, keepAliveTtlMsMin } = response.limits;
-        this.limits = { messageBytesMax, requestBytesMax, txnOpsMax, responseBytesMax, keepAliveTtlMsMin };
+        const { maxMessageBytes, maxRequestBytes, maxTxnOps, maxResponseBytes, minKeepAliveTtlMs } = response.limits;
+        this.limits = { maxMessageBytes, maxRequestBytes, maxTxnOps, maxResponseBytes, minKeepAliveTtlMs };
         checkTypes("number", [...Object.values(this.limits), response.leaderlessMs]);
-        const { dataBytesMax } = response.limits;
-        if (typeof dataBytesMax === "number") this.limits = { ...this.limits, dataBytesMax };
+        const { maxDataBytes } = response.limits;
+        if (typeof maxDataBytes === "number") this.limits = { ...this.limits, maxDataBytes };
         this.leaderlessMs = response.leaderlessMs;
         this.user = response.user ?? "";
         this.#onHandshake();
@@ -167,11 +167,11 @@ function toRequest(call: ToNode): Request {
 
 function toFreshness(call: ToNode): Request["freshness"] {
   if (!("consistency" in call)) return undefined;
-  const staleness = "stalenessMsMax" in call ? call.stalenessMsMax : undefined;
+  const staleness = "maxStalenessMs" in call ? call.maxStalenessMs : undefined;
   return {
     consistency: WIRE_CONSISTENCIES.indexOf(call.consistency),
     min_revision: call.minRevision,
-    staleness_ms_max: staleness === undefined ? undefined : Math.floor(staleness),
+    max_staleness_ms: staleness === undefined ? undefined : Math.floor(staleness),
   };
 }
 
@@ -213,11 +213,11 @@ function toRequestBody(call: ToNode): Request {
   }
 }
 
-function toRangeBody({ request, bytesMax, pin, pinned }: Call<"range">): Request["range"] {
+function toRangeBody({ request, maxBytes, pin, pinned }: Call<"range">): Request["range"] {
   const writer = new ByteWriter();
   const range = { kind: "range", request: { ...request, interval: truncateBounds(request.interval) } } as const;
   writeTxn(writer, { compare: [], success: [range], failure: [] });
-  return { txn: writer.take(), bytes_max: bytesMax, pin, pinned };
+  return { txn: writer.take(), max_bytes: maxBytes, pin, pinned };
 }
 
 function toWatchBody(watch: Call<"watch">): Request["watch"] {
@@ -227,7 +227,7 @@ function toWatchBody(watch: Call<"watch">): Request["watch"] {
     initial: watch.initial,
     prev_kv: watch.prevKv,
     only: WIRE_FILTERS.indexOf(watch.only),
-    reset_on_gap: watch.onGap === "reset",
+    reset_on_gap: watch.ifCompacted === "reset",
     progress_ms: Math.min(Math.ceil(watch.progressMs), TIMER_MS_MAX),
     credit_bytes: watch.creditBytes,
   };

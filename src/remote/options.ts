@@ -26,7 +26,7 @@ export interface RemoteClient extends Client {
    * Lets the process exit while the client is idle. Calls in flight still keep it alive. Watches and leases keep
    * working while something else does, and leases expire after the exit. A pending lock(), campaign() or
    * watch.ready() is a call in flight, but a job that waits for its lock is not. The timers of a running job and of
-   * `holdMsMax` keep the process alive.
+   * `maxHoldMs` keep the process alive.
    *
    * @example
    * const client = (await connect("store:2379")).unref(); // reused by each invocation of a serverless function

@@ -168,7 +168,7 @@ class RemotePort implements NodePort, RouterListener {
     const { calls } = core.context;
     // etcd takes one command per request. With a session, several batches fit in the window at
     // once.
-    calls.limitBatches({ calls: protocol === "etcd" ? 1 : CLIENT_SESSION.window / 4, bytes: getBatchBytesMax(limits) });
+    calls.limitBatches({ calls: protocol === "etcd" ? 1 : CLIENT_SESSION.window / 4, bytes: getMaxBatchBytes(limits) });
     this.#stopConnecting();
     this.#settle(this.#createClient(core, protocol));
     return core;
@@ -213,9 +213,9 @@ class RemotePort implements NodePort, RouterListener {
       random,
       timeoutMs: this.#settings.timeoutMs,
       closeTimeoutMs: CLOSE_TIMEOUT_MS_DEFAULT,
-      txnOpsMax: context.settings.txnOpsMax,
-      keepAliveTtlMsMin: context.settings.keepAliveTtlMsMin,
-      dataBytesMax: context.settings.dataBytesMax,
+      maxTxnOps: context.settings.maxTxnOps,
+      minKeepAliveTtlMs: context.settings.minKeepAliveTtlMs,
+      maxDataBytes: context.settings.maxDataBytes,
       tracing,
       isEtcd: protocol === "etcd",
       cheapestConsistency: "eventual",
@@ -291,21 +291,21 @@ function passPlaintextPassword(password: string): Promise<string> {
 }
 
 /** A batch is closed once it exceeds this size, which leaves space in the message for its last command. */
-function getBatchBytesMax({ messageBytesMax }: MemberLimits): number {
-  return Math.min(CALL_BATCH_BYTES_MAX, Math.floor(messageBytesMax / 8));
+function getMaxBatchBytes({ maxMessageBytes }: MemberLimits): number {
+  return Math.min(CALL_BATCH_BYTES_MAX, Math.floor(maxMessageBytes / 8));
 }
 
 function clientSettingsOf({ consistency, timeoutMs, log }: ConnectSettings, limits: MemberLimits): ClientSettings {
   return {
     ...limits,
-    requestBytesMax: Math.min(limits.requestBytesMax, limits.messageBytesMax - getBatchBytesMax(limits) - REQUEST_OVERHEAD_BYTES),
+    maxRequestBytes: Math.min(limits.maxRequestBytes, limits.maxMessageBytes - getMaxBatchBytes(limits) - REQUEST_OVERHEAD_BYTES),
     consistency,
     timeoutMs,
     log,
     allowConsistencyOverride: true,
     closeTimeoutMs: CLOSE_TIMEOUT_MS_DEFAULT,
-    pendingCallsMax: PENDING_CALLS_DEFAULT,
-    watchersMax: REMOTE_WATCHES_MAX,
+    maxPendingCalls: PENDING_CALLS_DEFAULT,
+    maxWatchers: REMOTE_WATCHES_MAX,
     watchCreditBytes: WATCH_WINDOW_BYTES,
     scanPageBytes: SCAN_PAGE_BYTES,
   };

@@ -297,7 +297,7 @@ test("a callback that throws fails only its call", async (context) => {
 
 test("a response above the client's size limit fails its call", async (context) => {
   const { port } = await startServer(context);
-  const client = startClient(context, port, { messageBytesMax: 1000 });
+  const client = startClient(context, port, { maxMessageBytes: 1000 });
   await assert.rejects(client.unary(Echo, new Uint8Array(1001)), { code: GrpcStatus.RESOURCE_EXHAUSTED });
   assert.equal((await client.unary(Echo, new Uint8Array(1000))).length, 1000);
 });

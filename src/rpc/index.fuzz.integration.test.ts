@@ -167,7 +167,7 @@ for (const [name, generate] of [
 ] as const) {
   test(`a server survives ${name}`, async (context) => {
     const { server, port, seen } = await startServer(context, {
-      limits: { concurrentStreamsMax: 10, handshakeTimeoutMs: 1000 },
+      limits: { maxConcurrentStreams: 10, handshakeTimeoutMs: 1000 },
       onHttpRequest: (exchange) => {
         exchange.respond(200, {});
         while (exchange.write(exchange.body)) exchange.end();

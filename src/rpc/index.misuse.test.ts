@@ -116,13 +116,13 @@ test("invalid TLS options reject calls instead of leaving them pending", async (
 
 test("options that are not numbers or would overflow a timer are rejected", async (context) => {
   for (const options of [
-    { callsMax: Number.NaN },
+    { maxCalls: Number.NaN },
     { requestTimeoutMs: -1 },
-    { messageBytesMax: Number.NaN },
-    { messageBytesMax: 2 ** 32 },
-    { connectionMemoryBytesMax: 1.5 },
-    { memoryBytesMax: Number.NaN },
-    { sendMemoryBytesMax: -1 },
+    { maxMessageBytes: Number.NaN },
+    { maxMessageBytes: 2 ** 32 },
+    { maxConnectionMemoryBytes: 1.5 },
+    { maxMemoryBytes: Number.NaN },
+    { maxSendMemoryBytes: -1 },
     { limits: { frameTimeoutMs: 0 } },
     { limits: { outputBytesHigh: 0 } },
     { limits: { controlFramesBurst: 0 } },
@@ -131,12 +131,12 @@ test("options that are not numbers or would overflow a timer are rejected", asyn
   }
   const endpoints = ["127.0.0.1:1"];
   for (const options of [
-    { messageBytesMax: Number.NaN },
+    { maxMessageBytes: Number.NaN },
     { connectTimeoutMs: Number.POSITIVE_INFINITY },
     { connectTimeoutMs: 0 },
-    { connectionMemoryBytesMax: Number.NaN },
-    { memoryBytesMax: Number.NaN },
-    { sendMemoryBytesMax: Number.NaN },
+    { maxConnectionMemoryBytes: Number.NaN },
+    { maxMemoryBytes: Number.NaN },
+    { maxSendMemoryBytes: Number.NaN },
   ]) {
     assert.throws(() => new RpcClient({ endpoints, ...options }), RangeError, JSON.stringify(options));
   }
@@ -148,12 +148,12 @@ test("options that are not numbers or would overflow a timer are rejected", asyn
   assert.equal(client.calls, 0);
 });
 
-test("requests waiting for a connection count toward sendMemoryBytesMax", async (context) => {
-  const { port, server } = await startServer(context, { limits: { concurrentStreamsMax: 1 } });
+test("requests waiting for a connection count toward maxSendMemoryBytes", async (context) => {
+  const { port, server } = await startServer(context, { limits: { maxConcurrentStreams: 1 } });
   const hold = { ...Echo, path: "/test.Raw/Hold" };
   let release = (): void => {};
   server.add(hold, (request) => new Promise<Uint8Array>((resolve) => (release = (): void => resolve(request))));
-  const client = startClient(context, port, { sendMemoryBytesMax: 1000 });
+  const client = startClient(context, port, { maxSendMemoryBytes: 1000 });
   const first = client.unary(hold, EMPTY);
   await until(() => server.runningCalls === 1);
   const second = client.unary(Echo, Buffer.alloc(600));

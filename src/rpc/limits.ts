@@ -82,7 +82,7 @@ export const GRPC_RECEIVE_MEMORY_BYTES_DEFAULT: number = 256 << 20;
 export const HTTP2_BODY_BUFFER_BYTES_MIN = 1024;
 /**
  * Queued bytes on a connection above which long responses should wait. Far below
- * `sendQueueBytesMax`, at which its streams are reset.
+ * `maxSendQueueBytes`, at which its streams are reset.
  */
 export const GRPC_CONGESTED_BYTES: number = 1 << 20;
 /**
@@ -214,7 +214,7 @@ export interface Http2Limits {
    * Maximum number of streams that the peer may have open (SETTINGS_MAX_CONCURRENT_STREAMS).
    * Further ones are refused with REFUSED_STREAM.
    */
-  readonly concurrentStreamsMax: number;
+  readonly maxConcurrentStreams: number;
   /** The stream flow-control window: how many unread bytes the peer may send. */
   readonly streamWindowBytes: number;
   /**
@@ -226,22 +226,22 @@ export interface Http2Limits {
    * Number of unread bytes above which the connection's window shrinks. Together with
    * connectionWindowBytes, this bounds a connection's unread bytes.
    */
-  readonly unreadBytesMax: number;
+  readonly maxUnreadBytes: number;
   /**
    * Maximum decoded header list size (SETTINGS_MAX_HEADER_LIST_SIZE). A call that exceeds it fails,
    * and the excess is not stored.
    */
-  readonly headerListBytesMax: number;
+  readonly maxHeaderListBytes: number;
   /**
    * Maximum encoded header block size: HEADERS plus its CONTINUATION frames. Exceeding it closes
    * the connection with ENHANCE_YOUR_CALM.
    */
-  readonly headerBlockBytesMax: number;
+  readonly maxHeaderBlockBytes: number;
   /**
    * Maximum number of CONTINUATION frames per block. Exceeding it closes the connection with
    * ENHANCE_YOUR_CALM.
    */
-  readonly continuationFramesMax: number;
+  readonly maxContinuationFrames: number;
   /**
    * Burst size and per-second rate for overhead frames from the peer: PING, SETTINGS, PRIORITY,
    * WINDOW_UPDATE, empty DATA, unknown frames, and frames for closed streams. Each frame that does
@@ -257,7 +257,7 @@ export interface Http2Limits {
    * that ends normally earns one more. Exceeding the limit closes the connection with
    * ENHANCE_YOUR_CALM.
    *
-   * The burst should be at least concurrentStreamsMax, or a client that cancels all its calls
+   * The burst should be at least maxConcurrentStreams, or a client that cancels all its calls
    * together looks like an attacker.
    */
   readonly resetsBurst: number;
@@ -268,12 +268,12 @@ export interface Http2Limits {
    * checked after each read, so the responses to one read may overshoot it.
    */
   readonly outputBytesHigh: number;
-  readonly outputBytesMax: number;
+  readonly maxOutputBytes: number;
   /**
    * Maximum bytes queued across a connection's streams, waiting for a window or the socket. Above
    * this, a stream that sends more is reset with ENHANCE_YOUR_CALM.
    */
-  readonly sendQueueBytesMax: number;
+  readonly maxSendQueueBytes: number;
   /** Timeout from the first byte to the peer's SETTINGS, and from our SETTINGS to their acknowledgment. */
   readonly handshakeTimeoutMs: number;
   /**
@@ -296,20 +296,20 @@ export interface Http2Limits {
 
 /** The defaults for servers and clients. */
 export const HTTP2_LIMITS: Http2Limits = {
-  concurrentStreamsMax: 1000,
+  maxConcurrentStreams: 1000,
   streamWindowBytes: 262_144,
   connectionWindowBytes: 1_048_576,
-  unreadBytesMax: 8_388_608,
-  headerListBytesMax: 16_384,
-  headerBlockBytesMax: 32_768,
-  continuationFramesMax: 16,
+  maxUnreadBytes: 8_388_608,
+  maxHeaderListBytes: 16_384,
+  maxHeaderBlockBytes: 32_768,
+  maxContinuationFrames: 16,
   controlFramesBurst: 2000,
   controlFramesPerSecond: 200,
   resetsBurst: 1000,
   resetsPerSecond: 100,
   outputBytesHigh: 131_072,
-  outputBytesMax: 1_048_576,
-  sendQueueBytesMax: 67_108_864,
+  maxOutputBytes: 1_048_576,
+  maxSendQueueBytes: 67_108_864,
   handshakeTimeoutMs: 10_000,
   frameTimeoutMs: 10_000,
   writeTimeoutMs: 30_000,

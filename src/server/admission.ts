@@ -23,7 +23,7 @@ import { PUBLIC_REQUEST_BYTES_MAX, PROTECTED_REQUEST_BYTES_MAX, UNAUTHENTICATED_
 export interface AdmissionOptions {
   readonly backend: Backend;
   readonly authenticator: Authenticator;
-  readonly bytesMax: number;
+  readonly maxBytes: number;
   /** Returns whether the method or route checks credentials at all. */
   readonly isProtected: (headers: RequestHeaders) => boolean;
   readonly onEvicted: () => void;
@@ -36,13 +36,13 @@ export class RequestAdmission implements AdmissionControl {
   /** Each connection has only a few requests in this queue. */
   readonly #startQueue = new FairQueue({
     limit: "unauthenticatedRequests",
-    runningMax: UNAUTHENTICATED_STARTS_PER_ITERATION,
-    waitingMax: Infinity,
+    maxRunning: UNAUTHENTICATED_STARTS_PER_ITERATION,
+    maxWaiting: Infinity,
   });
 
   constructor(options: AdmissionOptions) {
     this.#options = options;
-    this.#budget = new FairShare(options.bytesMax);
+    this.#budget = new FairShare(options.maxBytes);
   }
 
   get isActive(): boolean {
@@ -90,7 +90,7 @@ export class RequestAdmission implements AdmissionControl {
       return "authenticated";
     };
     return {
-      bytesMax: requiresAuth ? PROTECTED_REQUEST_BYTES_MAX : PUBLIC_REQUEST_BYTES_MAX,
+      maxBytes: requiresAuth ? PROTECTED_REQUEST_BYTES_MAX : PUBLIC_REQUEST_BYTES_MAX,
       started,
       verdict: decide()
         .catch((error: unknown): Verdict => {

@@ -7,7 +7,7 @@
  * therefore means that all lower ones are in use, and nothing needs to be counted.
  */
 import type { Socket } from "node:net";
-import { openFilesMax } from "../host/node-open-files.ts";
+import { maxOpenFiles } from "../host/node-open-files.ts";
 import { RESERVED_DESCRIPTORS_MIN, RESERVED_DESCRIPTORS_MAX, DESCRIPTOR_WARNING_INTERVAL_MS } from "./limits.ts";
 
 /** Returns a socket's file descriptor, or -1 if it is unavailable. */
@@ -25,9 +25,9 @@ export class DescriptorReserve {
   #reportedAt = Number.NEGATIVE_INFINITY;
 
   /** `onRefused` is called for the first refused connection, and then at most once a minute. */
-  constructor(onRefused: () => void, filesMax: number = openFilesMax() ?? Number.POSITIVE_INFINITY) {
+  constructor(onRefused: () => void, maxFiles: number = maxOpenFiles() ?? Number.POSITIVE_INFINITY) {
     this.#firstReserved =
-      filesMax - Math.min(RESERVED_DESCRIPTORS_MAX, Math.max(RESERVED_DESCRIPTORS_MIN, Math.floor(filesMax / 8)));
+      maxFiles - Math.min(RESERVED_DESCRIPTORS_MAX, Math.max(RESERVED_DESCRIPTORS_MIN, Math.floor(maxFiles / 8)));
     this.#onRefused = onRefused;
   }
 

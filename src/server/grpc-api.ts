@@ -36,12 +36,12 @@ export interface Api {
 /**
  * Creates all services. `clientUrls` returns this member's advertised client URLs, for MemberList.
  * `watchProgressMs` is the idle time after which a watch that requested progress notifications gets
- * one (default: ten minutes). `messageBytesMax` limits the request size.
+ * one (default: ten minutes). `maxMessageBytes` limits the request size.
  */
 export function createApi(
   backend: Backend,
   authenticator: Authenticator,
-  messageBytesMax: number,
+  maxMessageBytes: number,
   clientUrls: () => readonly string[] = (): readonly string[] => [],
   watchProgressMs: number = WATCH_PROGRESS_NOTIFY_MS_DEFAULT,
 ): Api {
@@ -78,7 +78,7 @@ export function createApi(
     ...bindService("grpc.reflection.v1.ServerReflection", reflectionService(), "grpc.reflection.v1alpha.ServerReflection"),
     ...bindService("d_engine.client.RaftClientService", raftClientService(context)),
     ...bindService("d_engine.server.cluster.ClusterManagementService", clusterManagementService(context)),
-    ...bindService("d_engine.remote.Remote", remoteService(context, messageBytesMax)),
+    ...bindService("d_engine.remote.Remote", remoteService(context, maxMessageBytes)),
   ];
   return { methods, authenticator, stop: () => context.stop() };
 }

@@ -11,9 +11,9 @@ export class HandshakeTracker {
   /** Raw sockets, keyed by the file descriptor that they share with their TLS sockets. */
   readonly #sockets = new Map<number, { readonly socket: Socket; readonly share: Share }>();
 
-  /** Beyond `countMax`, a handshake is evicted, so that idle connections cannot take all of the listener's slots. */
-  constructor(server: Server, countMax: number = Number.POSITIVE_INFINITY) {
-    const budget = new FairShare(countMax);
+  /** Beyond `maxCount`, a handshake is evicted, so that idle connections cannot take all of the listener's slots. */
+  constructor(server: Server, maxCount: number = Number.POSITIVE_INFINITY) {
+    const budget = new FairShare(maxCount);
     server.on("connection", (socket: Socket) => {
       const descriptor = getSocketDescriptor(socket);
       if (descriptor < 0) return;

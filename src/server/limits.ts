@@ -199,7 +199,7 @@ export const CLIENT_TLS_HANDSHAKE_TIMEOUT_MS = 10_000;
  */
 export const SNIFFING_CONNECTIONS_MAX = 1_024;
 /**
- * Minimum burst of stream resets allowed per connection. It is raised to `concurrentStreamsMax`,
+ * Minimum burst of stream resets allowed per connection. It is raised to `maxConcurrentStreams`,
  * because a client may cancel all of its in-flight calls at once.
  */
 export const SERVER_RESETS_BURST_MIN = 1_000;
@@ -405,19 +405,19 @@ export const REMOTE_PAGE_BYTES_MAX: number = 1 << 20;
 
 // Server options
 
-/** Largest `requestBytesMax`. A request is buffered completely before it is decoded. */
+/** Largest `maxRequestBytes`. A request is buffered completely before it is decoded. */
 export const SERVER_REQUEST_BYTES_CEILING: number = 64 << 20;
 /** Default maximum number of client connections, each of which holds a file descriptor and buffers. */
 export const SERVER_CONNECTIONS_DEFAULT = 20_000;
-/** Largest `connectionsMax`, about the most file descriptors that Linux allows a process by default. */
+/** Largest `maxConnections`, about the most file descriptors that Linux allows a process by default. */
 export const SERVER_CONNECTIONS_CEILING = 1_000_000;
 /** Default maximum number of streams per connection. A client multiplexes all its calls on one connection. */
 export const SERVER_STREAMS_DEFAULT = 10_000;
-/** Default of `requestBytesMax`: etcd's maximum request size of 1.5 MiB plus 512 KiB of overhead. */
+/** Default of `maxRequestBytes`: etcd's maximum request size of 1.5 MiB plus 512 KiB of overhead. */
 export const WIRE_REQUEST_BYTES_MAX = 2_097_152;
 /** Maximum number of listen addresses, the same as the number of client URLs that a member can advertise. */
 export const LISTEN_ADDRESSES_MAX = 16;
-/** The largest accepted value of `concurrentStreamsMax`. */
+/** The largest accepted value of `maxConcurrentStreams`. */
 export const CONCURRENT_STREAMS_CEILING = 1_000_000;
 /** Default time that Server.close() waits for in-flight calls before it terminates them. */
 export const SERVER_CLOSE_TIMEOUT_MS_DEFAULT = 5_000;

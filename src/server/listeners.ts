@@ -24,7 +24,7 @@ type TcpListenAddress = ListenAddress & { readonly kind: "tcp" };
 /** The listeners of one server thread. */
 export class Listeners {
   readonly #rpc: RpcServer;
-  readonly #connectionsMax: number;
+  readonly #maxConnections: number;
   readonly #descriptorReserve: DescriptorReserve;
   readonly #unauthenticatedConnections: UnauthenticatedConnections;
   readonly #alpn: string[];
@@ -46,7 +46,7 @@ export class Listeners {
   constructor(
     rpc: RpcServer,
     options: {
-      readonly connectionsMax: number;
+      readonly maxConnections: number;
       readonly hasHttp: boolean;
       readonly reserve: DescriptorReserve;
       readonly unauthenticated: UnauthenticatedConnections;
@@ -56,10 +56,10 @@ export class Listeners {
     },
   ) {
     this.#rpc = rpc;
-    this.#connectionsMax = options.connectionsMax;
+    this.#maxConnections = options.maxConnections;
     this.#descriptorReserve = options.reserve;
     this.#unauthenticatedConnections = options.unauthenticated;
-    this.#sniffingBudget = new FairShare(Math.min(SNIFFING_CONNECTIONS_MAX, Math.ceil(options.unauthenticated.countMax / 2)));
+    this.#sniffingBudget = new FairShare(Math.min(SNIFFING_CONNECTIONS_MAX, Math.ceil(options.unauthenticated.maxCount / 2)));
     this.#addresses = options.addresses;
     this.#log = options.log;
     this.#alpn = options.hasHttp ? ["h2", "http/1.1"] : ["h2"];
@@ -86,7 +86,7 @@ export class Listeners {
     }
     const isMixed = this.#addresses.some((other) => sharePort(other, address));
     const listener = address.isSecure && !isMixed ? this.#createTls() : createServer({ noDelay: true });
-    listener.maxConnections = this.#connectionsMax;
+    listener.maxConnections = this.#maxConnections;
     listener.on("connection", (socket: Socket) => this.#descriptorReserve.check(socket));
     if (isMixed) {
       const tlsServer = this.#createTls();
@@ -141,7 +141,7 @@ export class Listeners {
       if (code.startsWith("ERR_SSL")) this.#logRejection(socket, code);
       socket.destroy();
     });
-    this.#handshakes.push(new HandshakeTracker(listener, Math.ceil(this.#unauthenticatedConnections.countMax / 2)));
+    this.#handshakes.push(new HandshakeTracker(listener, Math.ceil(this.#unauthenticatedConnections.maxCount / 2)));
     listener.on("secureConnection", (socket) => {
       if (!rejectByCertificateRules(socket, this.#tls)) this.#accept(socket);
     });

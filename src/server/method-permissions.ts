@@ -83,8 +83,8 @@ export const RULES: Rules = {
     // The handler reauthorizes a read-only transaction when its response is ready.
     Txn: {
       mode: "write",
-      isOperation: (request, txnOpsMax) => !isDeleteOnlyTxn(parseTxnRequest(request, txnOpsMax)),
-      requiredPermissions: (request, txnOpsMax) => txnPermissions(parseTxnRequest(request, txnOpsMax)),
+      isOperation: (request, maxTxnOps) => !isDeleteOnlyTxn(parseTxnRequest(request, maxTxnOps)),
+      requiredPermissions: (request, maxTxnOps) => txnPermissions(parseTxnRequest(request, maxTxnOps)),
     },
     Compact: admin("write"),
   },

@@ -23,7 +23,7 @@ void test("metrics have etcd's names and types, and correct values", async (cont
   for (let i = 0; i < 20; i++) await client.call("etcdserverpb.KV", "Put", { key: bytes(`k${i}`), value });
   await client.call("etcdserverpb.KV", "Compact", { revision: 5 });
   const text = await (await fetch(`http://${address}/metrics`)).text();
-  const { dataBytes, dataBytesMax, diskBytes } = await engine.maintenance.status();
+  const { dataBytes, maxDataBytes, diskBytes } = await engine.maintenance.status();
   const read = (name: string, labels = ""): number => {
     const line = text.split("\n").find((candidate) => candidate.startsWith(`${name}${labels} `));
     assert.ok(line !== undefined, `${name}${labels} is missing`);
@@ -55,7 +55,7 @@ void test("metrics have etcd's names and types, and correct values", async (cont
   assert.ok(read("etcd_server_proposals_committed_total") >= 21);
   assert.equal(read("etcd_mvcc_db_total_size_in_bytes"), dataBytes);
   assert.equal(read("etcd_mvcc_db_total_size_in_use_in_bytes"), dataBytes);
-  assert.equal(read("etcd_server_quota_backend_bytes"), dataBytesMax);
+  assert.equal(read("etcd_server_quota_backend_bytes"), maxDataBytes);
   assert.ok(diskBytes > 20_000 && read("d_engine_disk_bytes") > 20_000);
   assert.equal(read("etcd_debugging_mvcc_keys_total"), 20);
   assert.equal(read("etcd_debugging_mvcc_compact_revision"), 5);

@@ -9,7 +9,7 @@ import { counter, gauge, histogram, infoGauge, metric, METRICS_CONTENT_TYPE } fr
 import { ETCD_CLUSTER_VERSION, ETCD_VERSION } from "./grpc/versions.ts";
 import type { CallCounters } from "./call-counters.ts";
 import { CODE_NAMES, instrumentMethod } from "./instrumentation.ts";
-import { countOpenFiles, openFilesMax } from "../host/node-open-files.ts";
+import { countOpenFiles, maxOpenFiles } from "../host/node-open-files.ts";
 import { METRICS_RENDER_PAUSE_MS } from "./limits.ts";
 
 const GRPC_TYPES: Readonly<Record<ServedMethod["kind"], string>> = {
@@ -132,6 +132,6 @@ function processMetrics(): string[] {
     counter("process_cpu_seconds_total", "Total user and system CPU time spent in seconds.", (user + system) / 1e6),
     gauge("process_start_time_seconds", "Start time of the process since the Unix epoch in seconds.", startedAt),
     ...["process_open_fds", "os_fd_used"].map((name) => gauge(name, "Number of open file descriptors.", countOpenFiles())),
-    ...["process_max_fds", "os_fd_limit"].map((name) => gauge(name, "Maximum number of open file descriptors.", openFilesMax())),
+    ...["process_max_fds", "os_fd_limit"].map((name) => gauge(name, "Maximum number of open file descriptors.", maxOpenFiles())),
   ];
 }

@@ -129,14 +129,14 @@ export interface ServeOptions {
    */
   readonly http?: boolean | HttpOptions | undefined;
   /** Maximum size of a client message. Default 2 MiB: etcd's maximum request size plus 512 KiB. */
-  readonly requestBytesMax?: number | undefined;
+  readonly maxRequestBytes?: number | undefined;
   /** Maximum number of connections, split evenly among server threads. Default 20,000. */
-  readonly connectionsMax?: number | undefined;
+  readonly maxConnections?: number | undefined;
   /**
    * Maximum number of concurrent calls and streams per connection. Default 10,000, because some
    * clients open a stream per watch.
    */
-  readonly concurrentStreamsMax?: number | undefined;
+  readonly maxConcurrentStreams?: number | undefined;
   /**
    * How long a watch that requested progress notifications may be idle before it is sent one, in
    * milliseconds. Default 600,000.
@@ -190,9 +190,9 @@ export interface ResolvedServeOptions {
   readonly auth: ResolvedAuthOptions;
   readonly http: { readonly [K in Exclude<keyof HttpOptions, `dashboard${string}`>]-?: NonNullable<HttpOptions[K]> } | undefined;
   readonly dashboard: DashboardPolicy;
-  readonly requestBytesMax: number;
-  readonly connectionsMax: number;
-  readonly concurrentStreamsMax: number;
+  readonly maxRequestBytes: number;
+  readonly maxConnections: number;
+  readonly maxConcurrentStreams: number;
   readonly watchProgressNotifyMs: number;
   readonly keepaliveMs: number;
   readonly keepaliveTimeoutMs: number;
@@ -202,8 +202,8 @@ export interface ResolvedServeOptions {
    * Memory limits across all server threads: the first for incomplete or pending requests, the
    * second for responses that clients have not read.
    */
-  readonly requestsBytesMax: number;
-  readonly responsesBytesMax: number;
+  readonly maxRequestsBytes: number;
+  readonly maxResponsesBytes: number;
 }
 
 const KNOWN_OPTIONS = new Set([
@@ -213,9 +213,9 @@ const KNOWN_OPTIONS = new Set([
   "auth",
   "insecure",
   "http",
-  "requestBytesMax",
-  "connectionsMax",
-  "concurrentStreamsMax",
+  "maxRequestBytes",
+  "maxConnections",
+  "maxConcurrentStreams",
   "watchProgressNotifyMs",
   "keepaliveMs",
   "keepaliveTimeoutMs",
@@ -268,21 +268,21 @@ export function resolveServeOptions(options: ServeOptions): ResolvedServeOptions
     auth: resolveAuthOptions(options.auth),
     http: http === false ? undefined : { allowedHosts, allowedOrigins, gateway, metrics },
     dashboard: resolveDashboardPolicy(http, addresses),
-    requestBytesMax: resolvePositiveInteger(
-      options.requestBytesMax,
-      "requestBytesMax",
+    maxRequestBytes: resolvePositiveInteger(
+      options.maxRequestBytes,
+      "maxRequestBytes",
       WIRE_REQUEST_BYTES_MAX,
       SERVER_REQUEST_BYTES_CEILING,
     ),
-    connectionsMax: resolvePositiveInteger(
-      options.connectionsMax,
-      "connectionsMax",
+    maxConnections: resolvePositiveInteger(
+      options.maxConnections,
+      "maxConnections",
       SERVER_CONNECTIONS_DEFAULT,
       SERVER_CONNECTIONS_CEILING,
     ),
-    concurrentStreamsMax: resolvePositiveInteger(
-      options.concurrentStreamsMax,
-      "concurrentStreamsMax",
+    maxConcurrentStreams: resolvePositiveInteger(
+      options.maxConcurrentStreams,
+      "maxConcurrentStreams",
       SERVER_STREAMS_DEFAULT,
       CONCURRENT_STREAMS_CEILING,
     ),
@@ -305,11 +305,11 @@ export function resolveServeOptions(options: ServeOptions): ResolvedServeOptions
     serverThreads: resolvePositiveInteger(
       options.serverThreads,
       "serverThreads",
-      Math.min(defaultServerThreads(), memory.serverThreadsMax),
+      Math.min(defaultServerThreads(), memory.maxServerThreads),
       SERVER_THREADS_MAX,
     ),
-    requestsBytesMax: memory.clientRequestsBytesMax,
-    responsesBytesMax: memory.clientResponsesBytesMax,
+    maxRequestsBytes: memory.maxClientRequestsBytes,
+    maxResponsesBytes: memory.maxClientResponsesBytes,
   };
 }
 

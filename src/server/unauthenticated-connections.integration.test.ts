@@ -12,7 +12,7 @@ import { bytes, WireClient } from "./test/wire.ts";
 const WITH_TIMEOUT = { timeout: 30_000 };
 
 test("idle unauthenticated clients can neither displace users nor lock out a new one", WITH_TIMEOUT, async (context) => {
-  const { address, engine } = await startWithUsers(context, { connectionsMax: 20 });
+  const { address, engine } = await startWithUsers(context, { maxConnections: 20 });
   const headers = ["token", await fetchAuthToken(address, "ann")];
   const watch = new WireClient(context, address).stream("etcdserverpb.Watch", "Watch", { headers });
   const responses = watch[Symbol.asyncIterator]();
@@ -37,7 +37,7 @@ test(
   async (context) => {
     // Never respond, so that no client disconnects on its own.
     const rpc = new RpcServer({ onHttpRequest: ({ path, peer }) => path === "/user" && tracker.markAuthenticated(peer) });
-    const options = { countMax: 10, isAuthEnabled: () => true, drain: rpc.drain.bind(rpc) };
+    const options = { maxCount: 10, isAuthEnabled: () => true, drain: rpc.drain.bind(rpc) };
     const tracker: UnauthenticatedConnections = new UnauthenticatedConnections(options, {
       drainAfterMs: 700,
       closeAfterMs: 2_200,

@@ -31,7 +31,7 @@ interface TrackedConnection {
 }
 
 export interface UnauthenticatedConnectionsOptions {
-  readonly countMax: number;
+  readonly maxCount: number;
   readonly onEvicted?: () => void;
   readonly isAuthEnabled: () => boolean;
   /** Asks an HTTP/2 client to move to a new connection. */
@@ -50,11 +50,11 @@ export class UnauthenticatedConnections {
   constructor(options: UnauthenticatedConnectionsOptions, timeouts: UnauthenticatedTimeouts = DEFAULT_TIMEOUTS) {
     this.#options = options;
     this.#timeouts = timeouts;
-    this.#budget = new FairShare(options.countMax);
+    this.#budget = new FairShare(options.maxCount);
   }
 
-  get countMax(): number {
-    return this.#options.countMax;
+  get maxCount(): number {
+    return this.#options.maxCount;
   }
 
   /** Tracks a new connection. */

@@ -109,8 +109,8 @@ export async function openOwner(
   standby?: StandbyThread,
 ): Promise<EmbeddedEngine> {
   const { node, settings } = resolved;
-  const { requestBytesMax, txnOpsMax, responseBytesMax, keepAliveTtlMsMin, dataBytesMax } = settings;
-  const limits = { requestBytesMax, txnOpsMax, responseBytesMax, keepAliveTtlMsMin, dataBytesMax };
+  const { maxRequestBytes, maxTxnOps, maxResponseBytes, minKeepAliveTtlMs, maxDataBytes } = settings;
+  const limits = { maxRequestBytes, maxTxnOps, maxResponseBytes, minKeepAliveTtlMs, maxDataBytes };
   const description = { pid: process.pid, nodeId: randomId(createNodeRandom()), version: VERSION, options, limits };
   const waitForDirMs = Math.max(node.waitForDirMs ?? 0, existsSync(`${directory}/${NODE_SOCKET}`) ? DEAD_OWNER_WAIT_MS : 0);
   retireDeadListener(`${directory}/${NODE_SOCKET}`);

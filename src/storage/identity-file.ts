@@ -8,7 +8,7 @@ export const IDENTITY_FILE: SmallFile = {
   name: "identity",
   magic: 0x65646964,
   description: "an identity",
-  bytesMax: IDENTITY_BYTES_MAX,
+  maxBytes: IDENTITY_BYTES_MAX,
 };
 
 /** Returns the size of the file with this identity, or 0 if there is no identity. */

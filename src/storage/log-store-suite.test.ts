@@ -65,16 +65,16 @@ const MUTANTS: Readonly<Record<string, () => Promise<LogStore>>> = {
         await store.append(write);
         for (const stored of write.entries) retained[stored.index] = stored;
       },
-      read: async ({ from, through, bytesMax }) => {
+      read: async ({ from, through, maxBytes }) => {
         const entries = retained.slice(from, through + 1);
-        if (from < 1 || through < from || entries.length < through + 1 - from) return store.read({ from, through, bytesMax });
-        return store.lastIndex >= through ? store.read({ from, through, bytesMax }) : entries;
+        if (from < 1 || through < from || entries.length < through + 1 - from) return store.read({ from, through, maxBytes });
+        return store.lastIndex >= through ? store.read({ from, through, maxBytes }) : entries;
       },
     };
   }),
-  "reads past bytesMax": createMutant((store) => ({ read: (range) => store.read({ ...range, bytesMax: range.bytesMax * 2 }) })),
-  "returns no entry if bytesMax is small": createMutant((store) => ({
-    read: async (range) => (range.bytesMax < 10 ? [] : store.read(range)),
+  "reads past maxBytes": createMutant((store) => ({ read: (range) => store.read({ ...range, maxBytes: range.maxBytes * 2 }) })),
+  "returns no entry if maxBytes is small": createMutant((store) => ({
+    read: async (range) => (range.maxBytes < 10 ? [] : store.read(range)),
   })),
   "accepts a read beyond its end": createMutant((store) => ({
     read: (range) => store.read({ ...range, through: Math.min(range.through, store.lastIndex) }),

@@ -42,7 +42,7 @@ const CASES: readonly { readonly name: string; check(store: LogStore): Promise<v
     check: async (store) => {
       assertEqual(store.firstIndex, 1, "firstIndex");
       assertEqual(store.lastIndex, 0, "lastIndex");
-      await assertRejects(store.read({ from: 1, through: 1, bytesMax: 1000 }), "a read of an empty log");
+      await assertRejects(store.read({ from: 1, through: 1, maxBytes: 1000 }), "a read of an empty log");
     },
   },
   {
@@ -111,7 +111,7 @@ const CASES: readonly { readonly name: string; check(store: LogStore): Promise<v
       await store.append({ vote: { term: 2, votedFor: undefined }, entries: replaced });
       assertEqual(store.lastIndex, 5, "lastIndex");
       await assertLogContains(store, [...old.slice(0, 3), ...replaced]);
-      await assertRejects(store.read({ from: 6, through: 6, bytesMax: 1000 }), "a read of a replaced entry");
+      await assertRejects(store.read({ from: 6, through: 6, maxBytes: 1000 }), "a read of a replaced entry");
       const more = [createEntry(6, 3, 7)];
       await store.append({ vote: undefined, entries: more });
       await assertLogContains(store, [...old.slice(0, 3), ...replaced, ...more]);
@@ -132,24 +132,24 @@ const CASES: readonly { readonly name: string; check(store: LogStore): Promise<v
     },
   },
   {
-    name: "a read stops before it exceeds bytesMax, but returns at least one entry",
+    name: "a read stops before it exceeds maxBytes, but returns at least one entry",
     check: async (store) => {
       const entries = Array.from({ length: 20 }, (_, i) => createEntry(i + 1, 1, 1000));
       await store.append({ vote: undefined, entries });
       const bytes = entries[0]!.record.byteLength;
-      assertEqual((await store.read({ from: 3, through: 20, bytesMax: 1 })).length, 1, "entries read with a limit of one byte");
+      assertEqual((await store.read({ from: 3, through: 20, maxBytes: 1 })).length, 1, "entries read with a limit of one byte");
       assertEqual(
-        (await store.read({ from: 3, through: 20, bytesMax: bytes * 4 })).length,
+        (await store.read({ from: 3, through: 20, maxBytes: bytes * 4 })).length,
         4,
         "entries read with a limit of four entries",
       );
       assertEqual(
-        (await store.read({ from: 3, through: 20, bytesMax: bytes * 5 - 1 })).length,
+        (await store.read({ from: 3, through: 20, maxBytes: bytes * 5 - 1 })).length,
         4,
         "entries read with a limit just below five entries",
       );
       assertEqual(
-        (await store.read({ from: 19, through: 20, bytesMax: bytes * 10 })).length,
+        (await store.read({ from: 19, through: 20, maxBytes: bytes * 10 })).length,
         2,
         "entries read to the end of the log",
       );
@@ -164,23 +164,23 @@ const CASES: readonly { readonly name: string; check(store: LogStore): Promise<v
         await store.append({ vote: undefined, entries: entries.slice(i, i + 7) });
       }
       await assertLogContains(store, entries);
-      assertEntriesEqual(await store.read({ from: 150, through: 250, bytesMax: 10_000_000 }), entries.slice(149, 250));
+      assertEntriesEqual(await store.read({ from: 150, through: 250, maxBytes: 10_000_000 }), entries.slice(149, 250));
     },
   },
   {
     name: "a read outside the log is rejected",
     check: async (store) => {
       await store.append({ vote: undefined, entries: [createEntry(1, 1, 1), createEntry(2, 1, 1)] });
-      await assertRejects(store.read({ from: 0, through: 1, bytesMax: 100 }), "a read before the first entry");
-      await assertRejects(store.read({ from: 1, through: 3, bytesMax: 100 }), "a read beyond the last entry");
-      await assertRejects(store.read({ from: 2, through: 1, bytesMax: 100 }), "a read of a range that ends before it begins");
+      await assertRejects(store.read({ from: 0, through: 1, maxBytes: 100 }), "a read before the first entry");
+      await assertRejects(store.read({ from: 1, through: 3, maxBytes: 100 }), "a read beyond the last entry");
+      await assertRejects(store.read({ from: 2, through: 1, maxBytes: 100 }), "a read of a range that ends before it begins");
     },
   },
   {
     name: "entries already read are unaffected by later writes",
     check: async (store) => {
       await store.append({ vote: undefined, entries: [createEntry(1, 1, 100), createEntry(2, 1, 100)] });
-      const before = await store.read({ from: 1, through: 2, bytesMax: 10_000 });
+      const before = await store.read({ from: 1, through: 2, maxBytes: 10_000 });
       await store.append({ vote: undefined, entries: [createEntry(2, 2, 100)] });
       for (let index = 3; index < 40; index++) {
         await store.append({ vote: undefined, entries: [createEntry(index, 2, 100)] });
@@ -207,7 +207,7 @@ const CASES: readonly { readonly name: string; check(store: LogStore): Promise<v
       await closed;
       await store.close();
       await assertRejects(store.append({ vote: undefined, entries: [createEntry(2, 1, 3)] }), "a write after close()", "CLOSED");
-      await assertRejects(store.read({ from: 1, through: 1, bytesMax: 3 }), "a read after close()", "CLOSED");
+      await assertRejects(store.read({ from: 1, through: 1, maxBytes: 3 }), "a read after close()", "CLOSED");
     },
   },
 ];
@@ -230,7 +230,7 @@ async function assertLogContains(store: LogStore, entries: readonly Entry[]): Pr
   assertEqual(store.lastIndex, last, "lastIndex");
   const actual: Entry[] = [];
   while (actual.length < entries.length) {
-    const page = await store.read({ from: entries[actual.length]!.index, through: last, bytesMax: 100_000 });
+    const page = await store.read({ from: entries[actual.length]!.index, through: last, maxBytes: 100_000 });
     if (page.length === 0) throw new Error("read returned no entries");
     actual.push(...page);
   }

@@ -66,9 +66,9 @@ class MemoryStorage implements Storage {
     }
   }
 
-  async read(range: { readonly from: number; readonly through: number; readonly bytesMax: number }): Promise<readonly Entry[]> {
+  async read(range: { readonly from: number; readonly through: number; readonly maxBytes: number }): Promise<readonly Entry[]> {
     this.#checkOpen();
-    const { from, through, bytesMax } = range;
+    const { from, through, maxBytes } = range;
     if (this.#base === undefined || !(from >= this.#firstIndex && from <= through && through <= this.lastIndex)) {
       throw invalidArgument(
         "range",
@@ -80,7 +80,7 @@ class MemoryStorage implements Storage {
     for (let index = from; index <= through; index++) {
       const entry = this.#entries[index - this.#firstIndex]!;
       bytes += entry.record.byteLength;
-      if (entries.length > 0 && bytes > bytesMax) break;
+      if (entries.length > 0 && bytes > maxBytes) break;
       entries.push(entry);
     }
     return entries;

@@ -18,7 +18,7 @@ export interface SmallFile {
   readonly magic: number;
   /** What the file holds, for error messages. */
   readonly description: string;
-  readonly bytesMax: number;
+  readonly maxBytes: number;
 }
 
 export function saveSmallFile(fileSystem: FileSystem, directory: string, { name, magic }: SmallFile, content: Uint8Array): void {
@@ -54,12 +54,12 @@ export function copySmallFile(fileSystem: FileSystem, from: string, to: string, 
   if (bytes !== undefined) replaceFile(fileSystem, to, kind.name, bytes);
 }
 
-function readUnverified(fileSystem: FileSystem, directory: string, { name, bytesMax }: SmallFile): Uint8Array | undefined {
+function readUnverified(fileSystem: FileSystem, directory: string, { name, maxBytes }: SmallFile): Uint8Array | undefined {
   const path = `${directory}/${name}`;
   if (!fileSystem.exists(path)) return undefined;
   const file = fileSystem.open(path, "read");
   try {
-    const bytes = new Uint8Array(Math.min(file.size(), SMALL_FILE_HEADER_BYTES + bytesMax));
+    const bytes = new Uint8Array(Math.min(file.size(), SMALL_FILE_HEADER_BYTES + maxBytes));
     file.read(bytes, 0);
     return bytes;
   } finally {

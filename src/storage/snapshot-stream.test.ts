@@ -52,7 +52,7 @@ for (const [name, open] of [
       formatEntries(await readAll(storage)),
       formatEntries(Array.from({ length: 41 - storage.firstIndex }, (_, i) => entry(storage.firstIndex + i, 1, 500))),
     );
-    await assert.rejects(storage.read({ from: storage.firstIndex - 1, through: 40, bytesMax: 1 }), { code: "INVALID_ARGUMENT" });
+    await assert.rejects(storage.read({ from: storage.firstIndex - 1, through: 40, maxBytes: 1 }), { code: "INVALID_ARGUMENT" });
   });
 
   test(`a snapshot with resetLog drops the log, ${name}`, async () => {

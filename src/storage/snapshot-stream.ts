@@ -50,7 +50,7 @@ export class SnapshotStreamWriter {
    * if `pause` rejects.
    */
   async writeAll(
-    source: { read(bytesMax: number): Uint8Array | undefined | Promise<Uint8Array | undefined> },
+    source: { read(maxBytes: number): Uint8Array | undefined | Promise<Uint8Array | undefined> },
     pause: () => Promise<void>,
   ): Promise<void> {
     for (

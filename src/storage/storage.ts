@@ -34,10 +34,10 @@ export interface LogStore {
   append(write: LogWrite): Promise<void>;
   /**
    * Returns the entries from `from` to `through`, inclusive. Returns fewer if they would exceed
-   * `bytesMax` bytes, but always at least one. Rejects with INVALID_ARGUMENT if the range is not in
+   * `maxBytes` bytes, but always at least one. Rejects with INVALID_ARGUMENT if the range is not in
    * the log.
    */
-  read(range: { readonly from: number; readonly through: number; readonly bytesMax: number }): Promise<readonly Entry[]>;
+  read(range: { readonly from: number; readonly through: number; readonly maxBytes: number }): Promise<readonly Entry[]>;
   /**
    * Removes entries up to and including `through`. Some may remain, because only whole files are
    * removed. Entries after the state that the log references are never removed.

@@ -41,7 +41,7 @@ const RESULTS_AFTER_CRASH: ReadonlyMap<string | symbol, unknown> = new Map<strin
 ]);
 /** Methods that return a stream. After a crash, reading from the stream rejects. */
 const STREAMS: ReadonlySet<string | symbol> = new Set([
-  ...["scan", "watch", "watchMembers", "stateChanges", "leaderChanges", "observe", "changes", "history", "export"],
+  ...["scan", "watch", "watchMembers", "watchState", "watchLeader", "observe", "changes", "history", "export"],
   Symbol.asyncIterator,
 ]);
 

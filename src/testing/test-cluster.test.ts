@@ -131,7 +131,7 @@ test("acknowledged writes survive a crash of all members, and calls to a crashed
     assert.equal(staleEngine.health().live, false);
     const isClosedError = (error: unknown): boolean => EngineError.is(error, "CLOSED");
     await assert.rejects(staleEngine.get("a"), isClosedError);
-    for (const stream of [staleEngine.watch("a"), staleEngine.scan({ prefix: "a" }), staleEngine.stateChanges()]) {
+    for (const stream of [staleEngine.watch("a"), staleEngine.scan({ prefix: "a" }), staleEngine.watchState()]) {
       await assert.rejects(async () => {
         for await (const _ of stream) assert.fail("a crashed machine delivered an item");
       }, isClosedError);

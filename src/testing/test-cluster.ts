@@ -180,12 +180,12 @@ class VirtualCluster implements TestCluster {
   readonly #simClients: SimClients;
   readonly #clients: Client[] = [];
   readonly #fullDisks = new Set<string>();
-  readonly #waitMsMax: number;
+  readonly #maxWaitMs: number;
   #closing: Promise<void> | undefined;
 
-  constructor(cluster: SimCluster, seed: number, time: "virtual" | "real", waitMsMax: number) {
+  constructor(cluster: SimCluster, seed: number, time: "virtual" | "real", maxWaitMs: number) {
     this.seed = seed;
-    this.#waitMsMax = waitMsMax;
+    this.#maxWaitMs = maxWaitMs;
     this.#cluster = cluster;
     const driver = new TimeDriver(cluster.scheduler, time);
     this.#driver = driver;
@@ -243,7 +243,7 @@ class VirtualCluster implements TestCluster {
   }
 
   async leader(): Promise<Engine> {
-    const deadline = this.#cluster.scheduler.now + this.#waitMsMax;
+    const deadline = this.#cluster.scheduler.now + this.#maxWaitMs;
     for (;;) {
       const claimants = (): readonly SimNode[] => this.#running().filter(({ engine }) => engine!.isLeader());
       await this.#waitUntil(() => claimants().length > 0, deadline, "has no leader");
@@ -273,8 +273,8 @@ class VirtualCluster implements TestCluster {
     const states = this.#cluster.nodes.map(
       ({ name, engine, process }) => `${name} is ${process?.isPaused === true ? "paused" : (engine?.state.kind ?? "down")}`,
     );
-    const details = { timeoutMs: this.#waitMsMax, waitedFor: "leader" } as const;
-    throw new EngineError("TIMEOUT", `the cluster ${problem} after ${this.#waitMsMax} ms: ${states.join(", ")}`, details);
+    const details = { timeoutMs: this.#maxWaitMs, waitedFor: "leader" } as const;
+    throw new EngineError("TIMEOUT", `the cluster ${problem} after ${this.#maxWaitMs} ms: ${states.join(", ")}`, details);
   }
 
   partition(...groups: readonly (readonly string[])[]): void {
@@ -358,7 +358,7 @@ class VirtualCluster implements TestCluster {
         this.#cluster.inspect(node)?.appliedIndex === this.#cluster.inspect(leader)?.appliedIndex;
       return running.every((node) => follows(node) || (this.#fullDisks.has(node.name) && node.engine!.state.kind === "full"));
     };
-    await this.#waitUntil(isSettled, this.#cluster.scheduler.now + this.#waitMsMax, "has not settled");
+    await this.#waitUntil(isSettled, this.#cluster.scheduler.now + this.#maxWaitMs, "has not settled");
   }
 
   close(): Promise<void> {

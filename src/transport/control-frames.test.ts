@@ -19,8 +19,8 @@ const hello: Hello = {
   name: "nöde",
   peerAddress: "h:1",
   bootId: 0xffff_ffff,
-  protocolMin: 1,
-  protocolMax: 3,
+  minProtocol: 1,
+  maxProtocol: 3,
   featureLevel: 2,
   electionTimeoutMs: 1000,
 };
@@ -46,7 +46,7 @@ test("a handshake is rejected if it is truncated, comes from another program, or
   for (let offset = 1; offset < 7; offset += 1) {
     assert.equal(decodeControl(bytes.map((byte, i) => (i === offset ? byte ^ 1 : byte))), undefined);
   }
-  assert.equal(decodeControl(encodeHello({ ...hello, protocolMin: 4 }, "consensus")), undefined);
+  assert.equal(decodeControl(encodeHello({ ...hello, minProtocol: 4 }, "consensus")), undefined);
   assert.equal(decodeControl(encodeHello({ ...hello, memberId: "nobody" }, "consensus")), undefined);
   assert.equal(decodeControl(encodeHello({ ...hello, bootId: 0.5 }, "consensus")), undefined);
 });
@@ -68,7 +68,7 @@ test("arbitrary bytes decode without throwing, and unknown frames are reported a
 });
 
 test("the negotiated version is the highest that both sides support", () => {
-  const range = (protocolMin: number, protocolMax: number): Hello => ({ ...hello, protocolMin, protocolMax });
+  const range = (minProtocol: number, maxProtocol: number): Hello => ({ ...hello, minProtocol, maxProtocol });
   assert.equal(commonProtocol(range(1, 3), range(2, 5)), 3);
   assert.equal(commonProtocol(range(2, 5), range(1, 3)), 3);
   assert.equal(commonProtocol(range(1, 1), range(1, 1)), 1);

@@ -57,8 +57,8 @@ export function encodeHello(hello: Hello, purpose: ConnectionPurpose, target?: M
   bytes[0] = HELLO;
   bytes.set(MAGIC, 1);
   bytes[7] = PURPOSES.indexOf(purpose);
-  view.setUint32(8, hello.protocolMin, true);
-  view.setUint32(12, hello.protocolMax, true);
+  view.setUint32(8, hello.minProtocol, true);
+  view.setUint32(12, hello.maxProtocol, true);
   view.setFloat64(16, hello.featureLevel, true);
   view.setFloat64(24, hello.bootId, true);
   view.setFloat64(32, hello.electionTimeoutMs, true);
@@ -122,8 +122,8 @@ export function decodeControl(body: Uint8Array): ControlFrame | undefined {
 
 /** Returns the highest version that both members support, or undefined if there is none. */
 export function commonProtocol(a: Hello, b: Hello): number | undefined {
-  const highest = Math.min(a.protocolMax, b.protocolMax);
-  return highest >= Math.max(a.protocolMin, b.protocolMin) ? highest : undefined;
+  const highest = Math.min(a.maxProtocol, b.maxProtocol);
+  return highest >= Math.max(a.minProtocol, b.minProtocol) ? highest : undefined;
 }
 
 function decodeHello(body: Uint8Array): ControlFrame | undefined {
@@ -132,12 +132,12 @@ function decodeHello(body: Uint8Array): ControlFrame | undefined {
   const purpose = PURPOSES[body[7] as number];
   if (purpose === undefined) return undefined;
   const view = new DataView(body.buffer, body.byteOffset, body.byteLength);
-  const protocolMin = view.getUint32(8, true);
-  const protocolMax = view.getUint32(12, true);
+  const minProtocol = view.getUint32(8, true);
+  const maxProtocol = view.getUint32(12, true);
   const featureLevel = view.getFloat64(16, true);
   const bootId = view.getFloat64(24, true);
   const electionTimeoutMs = view.getFloat64(32, true);
-  if (protocolMin > protocolMax || !isCount(featureLevel) || !isCount(bootId) || !(electionTimeoutMs >= 0)) return undefined;
+  if (minProtocol > maxProtocol || !isCount(featureLevel) || !isCount(bootId) || !(electionTimeoutMs >= 0)) return undefined;
   const texts: string[] = [];
   let offset = FIXED_BYTES;
   while (texts.length < 5) {
@@ -158,8 +158,8 @@ function decodeHello(body: Uint8Array): ControlFrame | undefined {
     name,
     peerAddress,
     bootId,
-    protocolMin,
-    protocolMax,
+    minProtocol,
+    maxProtocol,
     featureLevel,
     electionTimeoutMs,
   };

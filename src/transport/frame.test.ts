@@ -22,10 +22,10 @@ function join(parts: readonly Uint8Array[]): Uint8Array {
 
 function readAll(
   chunks: readonly Uint8Array[],
-  bodyBytesMax = 1000,
+  maxBodyBytes = 1000,
 ): { readonly frames: Frame[]; readonly problem: string | undefined } {
   const read: Frame[] = [];
-  const reader = new PeerFrameReader(bodyBytesMax, (lane, body) => read.push({ lane, body: body.slice() }));
+  const reader = new PeerFrameReader(maxBodyBytes, (lane, body) => read.push({ lane, body: body.slice() }));
   for (const chunk of chunks) {
     const problem = reader.read(chunk);
     if (problem !== undefined) return { frames: read, problem };

@@ -56,11 +56,11 @@ export function encodeFrame(lane: FrameLane, body: readonly Uint8Array[]): Uint8
 /**
  * Splits a byte stream into frames. A body within one chunk is a view of that chunk. Any other is
  * copied once, into an array allocated when its header arrives. The reader therefore holds at most
- * one body of `bodyBytesMax`, however the stream is chunked.
+ * one body of `maxBodyBytes`, however the stream is chunked.
  */
 export class PeerFrameReader {
   /** Maximum accepted body size. May be changed between chunks or from onFrame. */
-  bodyBytesMax: number;
+  maxBodyBytes: number;
   readonly #onFrame: (lane: FrameLane, body: Uint8Array) => void;
   /** A partial header that continues in the next chunk. */
   readonly #header: Uint8Array = new Uint8Array(PEER_FRAME_HEADER_BYTES);
@@ -74,8 +74,8 @@ export class PeerFrameReader {
   #lane: FrameLane = "control";
   #stopped = false;
 
-  constructor(bodyBytesMax: number, onFrame: (lane: FrameLane, body: Uint8Array) => void) {
-    this.bodyBytesMax = bodyBytesMax;
+  constructor(maxBodyBytes: number, onFrame: (lane: FrameLane, body: Uint8Array) => void) {
+    this.maxBodyBytes = maxBodyBytes;
     this.#onFrame = onFrame;
   }
 
@@ -143,7 +143,7 @@ export class PeerFrameReader {
     if (version !== FRAME_VERSION) return `unsupported frame version ${version}, expected ${FRAME_VERSION}`;
     if (lane === undefined) return `frame on unknown lane ${laneCode}`;
     if (length === 0) return "empty frame";
-    if (length > this.bodyBytesMax) return `frame of ${length} bytes exceeds the limit of ${this.bodyBytesMax}`;
+    if (length > this.maxBodyBytes) return `frame of ${length} bytes exceeds the limit of ${this.maxBodyBytes}`;
     this.#bodyLength = length;
     this.#lane = lane;
     this.#headerHash = headerHash;

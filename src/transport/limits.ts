@@ -2,30 +2,30 @@
 
 export interface TransportLimits {
   /** Maximum frame body size. A larger frame is not sent, and receiving one closes the connection. */
-  readonly frameBytesMax: number;
+  readonly maxFrameBytes: number;
   /**
    * Per-peer limits on the bytes queued in each lane, including bytes that the kernel has not
    * accepted yet.
    */
-  readonly urgentBytesMax: number;
-  readonly bulkBytesMax: number;
-  readonly snapshotBytesMax: number;
+  readonly maxUrgentBytes: number;
+  readonly maxBulkBytes: number;
+  readonly maxSnapshotBytes: number;
   /**
    * Limit on bytes written to a socket that the kernel has not accepted yet. Urgent frames cannot
    * overtake these bytes.
    */
-  readonly socketBytesMax: number;
+  readonly maxSocketBytes: number;
   /** Maximum frame size during the handshake. */
-  readonly handshakeFrameBytesMax: number;
+  readonly maxHandshakeFrameBytes: number;
   /** Timeout from the start of a connection to the end of its handshake. */
   readonly handshakeTimeoutMs: number;
   /**
    * Maximum number of inbound connections with a handshake in progress. Beyond it, the oldest
    * from the busiest source is closed.
    */
-  readonly handshakesMax: number;
+  readonly maxHandshakes: number;
   /** Maximum number of inbound connections that have completed their handshake. */
-  readonly acceptedMax: number;
+  readonly maxAccepted: number;
   /**
    * Backoff after the first failed dial. It doubles with each further failure, up to the maximum.
    * Half of it is jitter.
@@ -43,14 +43,14 @@ export interface TransportLimits {
    * Beats after which a connection is closed if nothing was received, or if bytes are queued and
    * the kernel accepts none.
    */
-  readonly silentIntervalsMax: number;
+  readonly maxSilentIntervals: number;
   /**
    * The same limit for a connection that carries a snapshot, which fills every buffer on the path
    * and delays responses.
    */
-  readonly snapshotSilentIntervalsMax: number;
+  readonly maxSnapshotSilentIntervals: number;
   /** Idle beats after which a snapshot connection is closed. */
-  readonly idleIntervalsMax: number;
+  readonly maxIdleIntervals: number;
 }
 
 // Handshake
@@ -135,20 +135,20 @@ export const QUEUED_FRAME_OVERHEAD_BYTES = 64;
 
 /** The default limits. */
 export const TRANSPORT_LIMITS: TransportLimits = {
-  frameBytesMax: 32 << 20,
-  urgentBytesMax: 1 << 20,
-  bulkBytesMax: 16 << 20,
-  snapshotBytesMax: 4 << 20,
-  socketBytesMax: 256 << 10,
-  handshakeFrameBytesMax: 64 << 10,
+  maxFrameBytes: 32 << 20,
+  maxUrgentBytes: 1 << 20,
+  maxBulkBytes: 16 << 20,
+  maxSnapshotBytes: 4 << 20,
+  maxSocketBytes: 256 << 10,
+  maxHandshakeFrameBytes: 64 << 10,
   handshakeTimeoutMs: 5000,
-  handshakesMax: 64,
-  acceptedMax: 256,
+  maxHandshakes: 64,
+  maxAccepted: 256,
   backoffMinMs: 50,
   backoffMaxMs: 2000,
   backoffRejectedMs: REJECTED_PEER_BACKOFF_MS,
   pingIntervalMs: 2000,
-  silentIntervalsMax: 5,
-  snapshotSilentIntervalsMax: 15,
-  idleIntervalsMax: 30,
+  maxSilentIntervals: 5,
+  maxSnapshotSilentIntervals: 15,
+  maxIdleIntervals: 30,
 };

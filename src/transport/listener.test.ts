@@ -71,7 +71,7 @@ test("a connection that sends no handshake in time is closed", TEST_TIMEOUT, asy
 });
 
 test("unauthenticated connections are limited and cannot lock out a member", TEST_TIMEOUT, async (t) => {
-  const a = await open(t, 1, { limits: { handshakesMax: 8 } });
+  const a = await open(t, 1, { limits: { maxHandshakes: 8 } });
   const b = await open(t, 2);
   const clients: RawPeer[] = [];
   for (let i = 0; i < 100; i += 1) {
@@ -85,7 +85,7 @@ test("unauthenticated connections are limited and cannot lock out a member", TES
 });
 
 test("idle connections do not displace a member whose handshake is in flight", TEST_TIMEOUT, async (t) => {
-  const a = await open(t, 1, { clock: new ManualClock(), limits: { handshakesMax: 8 } });
+  const a = await open(t, 1, { clock: new ManualClock(), limits: { maxHandshakes: 8 } });
   const hello = encodeFrame("control", [encodeHello(createTestHello(2), "consensus")]);
   const member = await dial(t, a);
   member.socket.write(hello.subarray(0, 1));
@@ -102,7 +102,7 @@ test("idle connections do not displace a member whose handshake is in flight", T
 });
 
 test("connections from accepted members are also limited", TEST_TIMEOUT, async (t) => {
-  const a = await open(t, 1, { limits: { acceptedMax: 3 } });
+  const a = await open(t, 1, { limits: { maxAccepted: 3 } });
   const peers: RawPeer[] = [];
   for (let number = 2; number < 6; number += 1) {
     const peer = await dial(t, a);
@@ -199,7 +199,7 @@ test("a peer that sends pings without reading the replies cannot exhaust memory"
 });
 
 test("full-size frames are accepted after the handshake, and larger ones are not", TEST_TIMEOUT, async (t) => {
-  const a = await open(t, 1, { limits: { frameBytesMax: 1 << 20 } });
+  const a = await open(t, 1, { limits: { maxFrameBytes: 1 << 20 } });
   const peer = await dial(t, a);
   peer.sendHello(createTestHello(2));
   await eventually(() => peer.controls.length === 1);

@@ -159,7 +159,7 @@ export class Listener {
 
   checkLiveness(): void {
     for (const { connection } of this.#accepted)
-      connection.beat(false, this.#context.limits.silentIntervalsMax * INBOUND_SILENCE_FACTOR);
+      connection.beat(false, this.#context.limits.maxSilentIntervals * INBOUND_SILENCE_FACTOR);
   }
 
   async close(): Promise<void> {
@@ -177,7 +177,7 @@ export class Listener {
       socket.destroy();
       return;
     }
-    if (this.#handshakes.size >= this.#context.limits.handshakesMax)
+    if (this.#handshakes.size >= this.#context.limits.maxHandshakes)
       this.#drop(chooseEviction(this.#handshakes), "too many pending handshakes");
     const handshake: PendingHandshake = { socket, connection: undefined, timer: undefined, key };
     this.#handshakes.add(handshake);
@@ -271,7 +271,7 @@ export class Listener {
   #checkHello(hello: Hello, target: MemberId | undefined): string | undefined {
     const local = this.#context.hello();
     if (hello.memberId === local.memberId) return `a process with the same member ID dialed ${local.name}`;
-    if (this.#accepted.size >= this.#context.limits.acceptedMax) return `${local.name} has too many connections`;
+    if (this.#accepted.size >= this.#context.limits.maxAccepted) return `${local.name} has too many connections`;
     const rejection = checkProtocol(local, hello) ?? this.#context.admit(hello);
     // A rejection for the wrong target takes precedence, so that the dialer does not attribute any other rejection to the member
     // that it wanted. A cluster mismatch is still reported, because member IDs from another cluster mean nothing to the dialer.

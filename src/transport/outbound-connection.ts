@@ -208,13 +208,13 @@ export class OutboundConnection {
     const { limits } = this.#context;
     if (this.#purpose === "snapshot") {
       this.#idleIntervals = connection.queue.pendingBytes("snapshot") === 0 ? this.#idleIntervals + 1 : 0;
-      if (this.#idleIntervals > limits.idleIntervalsMax) {
+      if (this.#idleIntervals > limits.maxIdleIntervals) {
         connection.close("idle");
         return;
       }
     }
     this.#pingSentAt ??= this.#context.clock.now();
-    connection.beat(true, this.#purpose === "snapshot" ? limits.snapshotSilentIntervalsMax : limits.silentIntervalsMax);
+    connection.beat(true, this.#purpose === "snapshot" ? limits.maxSnapshotSilentIntervals : limits.maxSilentIntervals);
   }
 
   /** Closes the connection permanently. */
@@ -421,6 +421,6 @@ function isSameTarget(target: DialTarget, other: DialTarget | undefined): boolea
 /** Returns why two members cannot communicate, or undefined if they can. */
 export function checkProtocol(local: Hello, remote: Hello): string | undefined {
   if (commonProtocol(local, remote) !== undefined) return undefined;
-  const range = ({ protocolMin, protocolMax }: Hello): string => `${protocolMin} to ${protocolMax}`;
+  const range = ({ minProtocol, maxProtocol }: Hello): string => `${minProtocol} to ${maxProtocol}`;
   return `no common protocol version: ${local.name} supports ${range(local)}, ${remote.name} supports ${range(remote)}`;
 }

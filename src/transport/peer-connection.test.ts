@@ -53,10 +53,10 @@ test("a connection is closed if the peer reads nothing for several beats, even i
     await new Promise<void>((resolve) => setImmediate(resolve));
   }
   for (let beat = 1; closed.length === 0; beat += 1) {
-    assert.ok(beat <= TRANSPORT_LIMITS.silentIntervalsMax + 2, "the connection must have been closed by now");
+    assert.ok(beat <= TRANSPORT_LIMITS.maxSilentIntervals + 2, "the connection must have been closed by now");
     remote.write(encodeFrame("control", [PONG_BODY]));
     await eventually(() => received.length === beat);
-    connection.beat(true, TRANSPORT_LIMITS.silentIntervalsMax);
+    connection.beat(true, TRANSPORT_LIMITS.maxSilentIntervals);
   }
   assert.deepEqual(closed, ["peer is not reading"]);
   assert.equal(written, offered);
@@ -71,14 +71,14 @@ test("a connection stays open while the peer reads, however slowly", TEST_TIMEOU
     while (connection.queue.offer("bulk", [new Uint8Array(500_000)], undefined)) idleIterations = 0;
     await new Promise<void>((resolve) => setImmediate(resolve));
   }
-  for (let beat = 1; beat <= 3 * TRANSPORT_LIMITS.silentIntervalsMax; beat += 1) {
+  for (let beat = 1; beat <= 3 * TRANSPORT_LIMITS.maxSilentIntervals; beat += 1) {
     const writesBefore = connection.queue.completedWrites;
     remote.resume();
     await eventually(() => connection.queue.completedWrites > writesBefore || !connection.queue.isWriting);
     remote.pause();
     remote.write(encodeFrame("control", [PONG_BODY]));
     await eventually(() => received.length === beat);
-    connection.beat(true, TRANSPORT_LIMITS.silentIntervalsMax);
+    connection.beat(true, TRANSPORT_LIMITS.maxSilentIntervals);
   }
   assert.deepEqual(closed, []);
 });
@@ -87,13 +87,13 @@ test("a connection is closed if the peer sends nothing for several beats", TEST_
   const { connection, remote, received, closed } = await openConnection(t);
   remote.resume();
   for (let beat = 1; beat <= 20; beat += 1) {
-    connection.beat(true, TRANSPORT_LIMITS.silentIntervalsMax);
+    connection.beat(true, TRANSPORT_LIMITS.maxSilentIntervals);
     remote.write(encodeFrame("control", [PONG_BODY]));
     await eventually(() => received.length === beat);
   }
-  for (let beat = 0; beat < TRANSPORT_LIMITS.silentIntervalsMax; beat += 1)
-    connection.beat(true, TRANSPORT_LIMITS.silentIntervalsMax);
+  for (let beat = 0; beat < TRANSPORT_LIMITS.maxSilentIntervals; beat += 1)
+    connection.beat(true, TRANSPORT_LIMITS.maxSilentIntervals);
   assert.deepEqual(closed, []);
-  connection.beat(true, TRANSPORT_LIMITS.silentIntervalsMax);
+  connection.beat(true, TRANSPORT_LIMITS.maxSilentIntervals);
   assert.deepEqual(closed, ["keepalive timed out"]);
 });

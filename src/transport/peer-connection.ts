@@ -43,7 +43,7 @@ export class PeerConnection {
     this.#socket = socket;
     this.#limits = limits;
     this.#events = events;
-    this.#reader = new PeerFrameReader(limits.handshakeFrameBytesMax, (lane, body) => {
+    this.#reader = new PeerFrameReader(limits.maxHandshakeFrameBytes, (lane, body) => {
       events.onFrame(lane, body);
     });
     this.queue = new PeerSendQueue(socket, limits);
@@ -87,7 +87,7 @@ export class PeerConnection {
 
   /** Completes the handshake: accepts full-size frames from now on, and sends the queued ones. */
   open(): void {
-    this.#reader.bodyBytesMax = this.#limits.frameBytesMax;
+    this.#reader.maxBodyBytes = this.#limits.maxFrameBytes;
     this.queue.open();
   }
 
@@ -126,14 +126,14 @@ export class PeerConnection {
    * This counts beats rather than time, so a process that was paused for a minute counts one missed
    * beat instead of thirty, and first reads the bytes that have arrived.
    */
-  beat(sendsPings: boolean, beatsSilentMax: number): void {
+  beat(sendsPings: boolean, maxBeatsSilent: number): void {
     this.#beatsSilent += 1;
     const writesCompleted = this.queue.completedWrites;
     this.#beatsStalled = this.queue.isWriting && writesCompleted === this.#lastWritesCompleted ? this.#beatsStalled + 1 : 0;
     this.#lastWritesCompleted = writesCompleted;
-    if (this.#beatsSilent > beatsSilentMax) {
+    if (this.#beatsSilent > maxBeatsSilent) {
       this.close("keepalive timed out");
-    } else if (this.#beatsStalled > this.#limits.silentIntervalsMax) {
+    } else if (this.#beatsStalled > this.#limits.maxSilentIntervals) {
       this.close("peer is not reading");
     } else if (sendsPings) {
       this.#queueControl(PING_BODY);

@@ -44,7 +44,7 @@ function sendOnce(
     );
     const connection: PeerConnection = new PeerConnection(
       socket,
-      { ...limits, handshakeFrameBytesMax: PEER_RESPONSE_BYTES_MAX },
+      { ...limits, maxHandshakeFrameBytes: PEER_RESPONSE_BYTES_MAX },
       {
         onFrame: (lane, body) => {
           const control = lane === "control" ? decodeControl(body) : undefined;

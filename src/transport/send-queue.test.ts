@@ -8,10 +8,10 @@ import { eventually } from "./test/test-member.ts";
 
 const TEST_TIMEOUT = { timeout: 20_000 };
 const LIMITS: LaneLimits = {
-  urgentBytesMax: 1 << 20,
-  bulkBytesMax: 4 << 20,
-  snapshotBytesMax: 1 << 20,
-  socketBytesMax: 64 << 10,
+  maxUrgentBytes: 1 << 20,
+  maxBulkBytes: 4 << 20,
+  maxSnapshotBytes: 1 << 20,
+  maxSocketBytes: 64 << 10,
 };
 
 interface Pair {
@@ -81,7 +81,7 @@ test("a frame completes if its last part is empty and the socket's budget ends j
   const queue = new PeerSendQueue(local, LIMITS);
   queue.open();
   let written = 0;
-  const filling = new Uint8Array(LIMITS.socketBytesMax - 12);
+  const filling = new Uint8Array(LIMITS.maxSocketBytes - 12);
   assert.equal(
     queue.offer("bulk", [filling, new Uint8Array(0)], () => (written += 1)),
     true,
@@ -127,7 +127,7 @@ test("the overhead of many small frames counts toward the limit", TEST_TIMEOUT, 
   const queue = new PeerSendQueue(local, LIMITS);
   let accepted = 0;
   while (queue.offer("urgent", [Uint8Array.of(1)], undefined)) accepted += 1;
-  assert.ok(accepted > 1000 && accepted <= LIMITS.urgentBytesMax / 64, `${accepted} frames`);
+  assert.ok(accepted > 1000 && accepted <= LIMITS.maxUrgentBytes / 64, `${accepted} frames`);
 });
 
 test("`written` can offer more frames", TEST_TIMEOUT, async (t) => {

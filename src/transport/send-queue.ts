@@ -19,10 +19,10 @@ const EMPTY = new Uint8Array(0);
 
 /** Limits on queued bytes; see TransportLimits. */
 export interface LaneLimits {
-  readonly urgentBytesMax: number;
-  readonly bulkBytesMax: number;
-  readonly snapshotBytesMax: number;
-  readonly socketBytesMax: number;
+  readonly maxUrgentBytes: number;
+  readonly maxBulkBytes: number;
+  readonly maxSnapshotBytes: number;
+  readonly maxSocketBytes: number;
 }
 
 interface QueuedFrame {
@@ -63,8 +63,8 @@ interface Batch {
 /** The send queue of one connection. */
 export class PeerSendQueue {
   readonly #socket: Socket;
-  readonly #socketBytesMax: number;
-  readonly #laneBytesMax: readonly number[];
+  readonly #maxSocketBytes: number;
+  readonly #maxLaneBytes: readonly number[];
   readonly #queues: readonly FrameQueue[] = LANE_ORDER.map(() => new FrameQueue());
   /** Per lane, the bytes that were offered but not yet written. */
   readonly #pendingBytesByLane: number[] = LANE_ORDER.map(() => 0);
@@ -82,8 +82,8 @@ export class PeerSendQueue {
 
   constructor(socket: Socket, limits: LaneLimits) {
     this.#socket = socket;
-    this.#socketBytesMax = limits.socketBytesMax;
-    this.#laneBytesMax = [CONTROL_LANE_BYTES_MAX, limits.urgentBytesMax, limits.bulkBytesMax, limits.snapshotBytesMax];
+    this.#maxSocketBytes = limits.maxSocketBytes;
+    this.#maxLaneBytes = [CONTROL_LANE_BYTES_MAX, limits.maxUrgentBytes, limits.maxBulkBytes, limits.maxSnapshotBytes];
   }
 
   /** Starts sending, including the frames that were offered earlier. */
@@ -101,7 +101,7 @@ export class PeerSendQueue {
     let bytes = PEER_FRAME_HEADER_BYTES;
     for (const part of parts) bytes += part.byteLength;
     const pending = this.pendingBytes(lane) + bytes + QUEUED_FRAME_OVERHEAD_BYTES;
-    if (this.#closed || pending > (this.#laneBytesMax[laneIndex] as number)) return false;
+    if (this.#closed || pending > (this.#maxLaneBytes[laneIndex] as number)) return false;
     this.#pendingBytesByLane[laneIndex] = pending;
     this.#bytesQueued += bytes;
     (this.#queues[laneIndex] as FrameQueue).add({ lane: laneIndex, parts, bytes, onWritten });
@@ -164,10 +164,10 @@ export class PeerSendQueue {
   readonly #flush = (): void => {
     this.#flushing = false;
     if (this.#closed || this.#bytesQueued === 0) return;
-    const freeBytes = this.#socketBytesMax - this.#bytesInSocket;
+    const freeBytes = this.#maxSocketBytes - this.#bytesInSocket;
     // A few large writes are cheaper than many small ones, so wait until half of the share is free
     // again.
-    if (freeBytes < this.#socketBytesMax / 2) return;
+    if (freeBytes < this.#maxSocketBytes / 2) return;
     this.#write(freeBytes);
   };
 

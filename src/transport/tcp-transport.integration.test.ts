@@ -139,7 +139,7 @@ test("urgent frames overtake queued bulk frames, and queued bytes are limited", 
   const listener = new RawListener();
   t.after(() => listener.close());
   listener.onPeer = (peer) => peer.sendHello(createTestHello(2));
-  const limits = { bulkBytesMax: 2 << 20, urgentBytesMax: 64 << 10, socketBytesMax: 128 << 10 };
+  const limits = { maxBulkBytes: 2 << 20, maxUrgentBytes: 64 << 10, maxSocketBytes: 128 << 10 };
   const a = await open(t, 1, { limits });
   const b = createTestHello(2).memberId;
   a.transport.setPeers([{ id: b, address: await listener.listen() }]);
@@ -163,9 +163,9 @@ test("urgent frames overtake queued bulk frames, and queued bytes are limited", 
     }
     dropped += 1;
     await waitIterations(1);
-    assert.ok(a.transport.pendingBytes(b, "bulk") <= limits.bulkBytesMax);
+    assert.ok(a.transport.pendingBytes(b, "bulk") <= limits.maxBulkBytes);
   }
-  assert.ok(a.transport.pendingBytes(b, "bulk") > limits.bulkBytesMax - 2 * frameBytes);
+  assert.ok(a.transport.pendingBytes(b, "bulk") > limits.maxBulkBytes - 2 * frameBytes);
   assert.equal(a.transport.send(b, "urgent", toFrameParts("first"), onWritten), true);
   while (a.transport.send(b, "urgent", bulk, onWritten)) sent += 1;
   dropped += 1;
@@ -177,7 +177,7 @@ test("urgent frames overtake queued bulk frames, and queued bytes are limited", 
   assert.equal(new TextDecoder().decode(frames[firstUrgent]?.body), "first");
   assert.ok(frames.slice(firstUrgent, lastUrgent + 1).every(({ lane }) => lane === "urgent"));
   const overtaken = (frames.length - 1 - lastUrgent) * frameBytes;
-  assert.ok(overtaken >= limits.bulkBytesMax - limits.socketBytesMax - 4 * frameBytes, `${overtaken} bytes were overtaken`);
+  assert.ok(overtaken >= limits.maxBulkBytes - limits.maxSocketBytes - 4 * frameBytes, `${overtaken} bytes were overtaken`);
   await eventually(() => written === sent + 1 + dropped);
 });
 
@@ -185,7 +185,7 @@ test("a broken connection calls `written` once for each queued frame", TEST_TIME
   const listener = new RawListener();
   t.after(() => listener.close());
   listener.onPeer = (peer) => peer.sendHello(createTestHello(2));
-  const a = await open(t, 1, { limits: { bulkBytesMax: 1 << 20 } });
+  const a = await open(t, 1, { limits: { maxBulkBytes: 1 << 20 } });
   const b = createTestHello(2).memberId;
   a.transport.setPeers([{ id: b, address: await listener.listen() }]);
   await a.waitForReport(`up ${b}`);
@@ -214,7 +214,7 @@ test(
   "a frame is dropped, and `written` is called, if it is too large, has no peer, or its connection is down",
   TEST_TIMEOUT,
   async (t) => {
-    const a = await open(t, 1, { limits: { frameBytesMax: 1000 } });
+    const a = await open(t, 1, { limits: { maxFrameBytes: 1000 } });
     const b = await open(t, 2);
     let written = 0;
     const onWritten = (): void => {
@@ -473,8 +473,8 @@ test(
   "a connection is rejected if there is no common version, or if the wrong member or this one responds",
   TEST_TIMEOUT,
   async (t) => {
-    const a = await open(t, 1, {}, { protocolMin: 2, protocolMax: 3 });
-    const b = await open(t, 2, {}, { protocolMin: 1, protocolMax: 1 });
+    const a = await open(t, 1, {}, { minProtocol: 2, maxProtocol: 3 });
+    const b = await open(t, 2, {}, { minProtocol: 1, maxProtocol: 1 });
     a.transport.setPeers([b.address]);
     await a.waitForReport(/^refused .*: no common protocol version: n2 supports 1 to 1, n1 supports 2 to 3$/);
     const c = await open(t, 3);
@@ -514,8 +514,8 @@ test("a member that does not know the caller does not respond on behalf of anoth
 });
 
 test("members with overlapping protocol versions can communicate", TEST_TIMEOUT, async (t) => {
-  const a = await open(t, 1, {}, { protocolMin: 1, protocolMax: 3 });
-  const b = await open(t, 2, {}, { protocolMin: 2, protocolMax: 9 });
+  const a = await open(t, 1, {}, { minProtocol: 1, maxProtocol: 3 });
+  const b = await open(t, 2, {}, { minProtocol: 2, maxProtocol: 9 });
   introduce(a, b);
   await Promise.all([a.waitForReport(`up ${b.id}`), b.waitForReport(`up ${a.id}`)]);
 });
@@ -542,7 +542,7 @@ test("removing a peer closes both directions, and changing its address redials",
 
 test("a snapshot connection is dialed on demand and closed when idle, without onUp or onDown", TEST_TIMEOUT, async (t) => {
   const clock = new ManualClock();
-  const a = await open(t, 1, { clock, limits: { idleIntervalsMax: 3 } });
+  const a = await open(t, 1, { clock, limits: { maxIdleIntervals: 3 } });
   const b = await open(t, 2);
   a.transport.setPeers([b.address]);
   await a.waitForReport(`up ${b.id}`);

@@ -213,7 +213,7 @@ class TcpPeerTransport implements TcpTransport {
     let bytes = 0;
     for (const part of frame) bytes += part.byteLength;
     assert(bytes > 0, "a frame must contain at least its type");
-    if (connection !== undefined && bytes <= this.#limits.frameBytesMax && connection.send(lane, frame, onWritten)) return true;
+    if (connection !== undefined && bytes <= this.#limits.maxFrameBytes && connection.send(lane, frame, onWritten)) return true;
     const meter = this.#meters.get(to);
     if (meter !== undefined) meter.sendFailures++;
     // oxlint-disable-next-line no-restricted-globals -- importing node:process would initialize the standard streams

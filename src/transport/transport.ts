@@ -18,8 +18,8 @@ export interface Hello {
   /** A random number, new for each start of the node. */
   readonly bootId: number;
   /** The range of peer protocol versions and the highest feature level that this member supports. */
-  readonly protocolMin: number;
-  readonly protocolMax: number;
+  readonly minProtocol: number;
+  readonly maxProtocol: number;
   readonly featureLevel: number;
   /** How long the member rejects votes after hearing from a leader. Leader leases depend on it. */
   readonly electionTimeoutMs: number;

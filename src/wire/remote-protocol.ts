@@ -17,13 +17,13 @@ export const STREAM_CALL_ID = 0;
 /** Limits that a member imposes on its clients. Most are documented with the engine's settings. */
 export interface MemberLimits {
   /** Maximum request size on the wire. */
-  readonly messageBytesMax: number;
-  readonly requestBytesMax: number;
-  readonly txnOpsMax: number;
-  readonly responseBytesMax: number;
-  readonly keepAliveTtlMsMin: number;
+  readonly maxMessageBytes: number;
+  readonly maxRequestBytes: number;
+  readonly maxTxnOps: number;
+  readonly maxResponseBytes: number;
+  readonly minKeepAliveTtlMs: number;
   /** The storage quota. Version 0.2 and etcd do not report it. */
-  readonly dataBytesMax?: number | undefined;
+  readonly maxDataBytes?: number | undefined;
 }
 
 /** Any message from a member. */

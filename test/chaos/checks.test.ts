@@ -62,7 +62,7 @@ function validRun(): RecordedRun {
     fromRevision: 2,
     prevKv: true,
     only: undefined,
-    onGap: "throw",
+    ifCompacted: "throw",
     initial: false,
   } as const;
   const lease = {

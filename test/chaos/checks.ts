@@ -22,7 +22,7 @@ export function checkHistory({ operations, watches, leases }: History, changes: 
   checkLinearizability(operations, model);
   const isCrossChecked = checkKeys(operations, {
     skip: (key) => [TXN_PREFIX, LOCK_PREFIX, LEASE_PREFIX].some((prefix) => key.startsWith(prefix)),
-    stepsMax: STEPS_MAX,
+    maxSteps: STEPS_MAX,
   });
   checkBankAccounts(model, TOTAL_BALANCE);
   checkLists(operations, changes);

@@ -398,7 +398,7 @@ export class ChaosClients {
       fromRevision: 2,
       prevKv: true,
       only: undefined,
-      onGap: "throw",
+      ifCompacted: "throw",
       initial: false,
       batches: [],
       compactRevision: undefined,

@@ -10,7 +10,7 @@ test("an error is retryable only if waiting can help and a retry cannot apply tw
     [new EngineError("UNAVAILABLE", "", { reason: "noQuorum" }), true],
     [new EngineError("UNAVAILABLE", "", { reason: "removed" }), false],
     [new EngineError("UNAVAILABLE", "", { reason: "failed" }), false],
-    [new EngineError("OVERLOADED", "", { limit: "pendingCallsMax", max: 1, retryAfterMs: 50 }), true],
+    [new EngineError("OVERLOADED", "", { limit: "maxPendingCalls", max: 1, retryAfterMs: 50 }), true],
     [new EngineError("OVERLOADED", "", { limit: "rangeBytes", max: 1, retryAfterMs: 0 }), false],
     [new EngineError("CLOSED", "", {}), false],
     [noSpaceError("quota", 1, 1), false],

@@ -182,7 +182,7 @@ function txnCommands(): { readonly commands: Uint8Array; readonly results: Uint8
   batch.txn(packTxn(txnExample));
   batch.compact(2);
   batch.compact(2);
-  batch.limitHistory({ revisionsMax: 100, bytesMax: 1024 });
+  batch.limitHistory({ maxRevisions: 100, maxBytes: 1024 });
   const { count } = batch;
   const packed = batch.finish().subarray(BATCH_PREFIX_BYTES);
   kv.begin({ index: 9, term: 3, clockMs: 1000, featureLevel: 1, commands: packed, count }, true);
@@ -241,7 +241,7 @@ function commandEntry(): Entry {
   return sealEntry(record, { index: 8, term: 3, clockMs: 1000, kind: "command", featureLevel: 1 });
 }
 
-function createMachine(history = { revisionsMax: 100, bytesMax: 1_000_000 }): KvMachine {
+function createMachine(history = { maxRevisions: 100, maxBytes: 1_000_000 }): KvMachine {
   return new KvMachine({
     table: createTable({ hashSeed: { low: 1, high: 2 } }),
     history,
@@ -293,7 +293,7 @@ function watchEvents(): Uint8Array {
 
 /** Retains one revision of history, so that the stream has both a base and an event. */
 function snapshotStream(): Uint8Array {
-  const kv = createMachine({ revisionsMax: 2, bytesMax: 1_000_000 });
+  const kv = createMachine({ maxRevisions: 2, maxBytes: 1_000_000 });
   apply(kv, { index: 8, clockMs: 1000 }, (batch) => batch.put(bytes("a"), bytes("1")));
   apply(kv, { index: 9, clockMs: 1001 }, (batch) => batch.put(bytes("b"), bytes("2")));
   apply(kv, { index: 10, clockMs: 1002 }, (batch) => batch.put(bytes("c"), bytes("3"), { ttlMs: 5000 }));
@@ -380,8 +380,8 @@ export function formatVectors(): ReadonlyMap<string, Uint8Array> {
     name: "n1",
     peerAddress: "h:1",
     bootId: 0x01020304,
-    protocolMin: 1,
-    protocolMax: 1,
+    minProtocol: 1,
+    maxProtocol: 1,
     featureLevel: 1,
     electionTimeoutMs: 1000,
   };

@@ -271,8 +271,8 @@ test("frames and peer connection messages are decoded", () => {
       name: "n1",
       peerAddress: "h:1",
       bootId: 0x01020304,
-      protocolMin: 1,
-      protocolMax: 1,
+      minProtocol: 1,
+      maxProtocol: 1,
       featureLevel: 1,
       electionTimeoutMs: 1000,
     },
@@ -315,7 +315,7 @@ test("node frames are decoded", () => {
 test("history and data sizes match the documented logical bytes", () => {
   const kv = new KvMachine({
     table: createTable({ hashSeed: { low: 1, high: 2 } }),
-    history: { revisionsMax: 1000, bytesMax: 1_000_000 },
+    history: { maxRevisions: 1000, maxBytes: 1_000_000 },
   });
   let index = 0;
   const run = (add: (batch: CommandBatch) => void): void => {

@@ -102,7 +102,7 @@ first write within 100 ms, which a busy machine can miss. \`TestWatch/WatchFromZ
 [d-engine can serve](compatibility.md#history-and-watches).`,
     peers: ["kubernetes"],
     versions: () => [`k8s.io/apiserver ${pinned("scripts/install-peers.sh", "k8s.io/apiserver@")}`],
-    ...testFiles(["serve.kubernetes.interop"]),
+    ...testFiles(["server/kubernetes.interop"]),
   },
   {
     name: "libraries",
@@ -126,7 +126,7 @@ test suites. Their control runs against a real etcd are not counted.`,
       `d-engine-client ${pinned("test/interop/peers/rust/Cargo.toml", "d-engine-client")}`,
       ...pythonVersions(),
     ],
-    ...testFiles(["serve.etcd3.interop", "go-client.interop", "language-clients.interop"], {
+    ...testFiles(["server/etcd3.interop", "go-client.interop", "language-clients.interop"], {
       passed: "tests passed",
       controls: /hold for etcd|: etcd$/,
     }),

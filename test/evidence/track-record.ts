@@ -33,31 +33,31 @@ export const TRACK_RECORD: readonly Bug[] = [
   {
     bug: "A large list reported a newer revision than its contents.",
     foundBy: BLACK_BOX,
-    file: "src/server/serve.list-revision.integration.test.ts",
+    file: "test/server/list-revision.integration.test.ts",
     test: "list reports the revision of its contents during writes",
   },
   {
     bug: "Watch progress went backward, so clients received events twice.",
     foundBy: BLACK_BOX,
-    file: "src/server/serve.watch-progress.integration.test.ts",
+    file: "test/server/watch-progress.integration.test.ts",
     test: "a watch that resumes on a lagging member gets no progress below its start revision",
   },
   {
     bug: "A watch that was disconnected within a large revision lost events.",
     foundBy: BLACK_BOX,
-    file: "src/server/serve.large-responses.integration.test.ts",
+    file: "test/server/large-responses.integration.test.ts",
     test: "a revision of any size is one response",
   },
   {
     bug: "A remote view stopped updating after it resumed on a lagging member.",
     foundBy: BLACK_BOX,
-    file: "src/remote/connect.lagging-member.integration.test.ts",
+    file: "test/remote/lagging-member.integration.test.ts",
     test: "a watch and a view survive a period on a member that has not caught up",
   },
   {
     bug: "Writes with large results were applied, but returned errors.",
     foundBy: BLACK_BOX,
-    file: "src/remote/connect.large-results.simulation.test.ts",
+    file: "test/remote/large-results.simulation.test.ts",
     test: "concurrent writes get their large results",
   },
   {
@@ -87,13 +87,13 @@ export const TRACK_RECORD: readonly Bug[] = [
   {
     bug: "A client could crash the server.",
     foundBy: BLACK_BOX,
-    file: "src/server/serve.hostile-clients.integration.test.ts",
+    file: "test/server/hostile-clients.integration.test.ts",
     test: "no client crashes the serving application",
   },
   {
     bug: "Unauthenticated clients could exhaust the server's memory.",
     foundBy: BLACK_BOX,
-    file: "src/server/serve.request-cost.integration.test.ts",
+    file: "test/server/request-cost.integration.test.ts",
     test: "every RPC rejects input just over each limit",
   },
   {
@@ -129,19 +129,19 @@ export const TRACK_RECORD: readonly Bug[] = [
   {
     bug: "An update could report a write that had not happened.",
     foundBy: BLACK_BOX,
-    file: "src/remote/connect.large-results.simulation.test.ts",
+    file: "test/remote/large-results.simulation.test.ts",
     test: "a transaction whose values exceed the limit reports whether it has written",
   },
   {
     bug: "A wiped member that had been rejected crashed on every start with `--if-wiped replace`.",
     foundBy: BLACK_BOX,
-    file: "src/cli/commands/serve.corrections.integration.test.ts",
+    file: "test/cli/serve.corrections.integration.test.ts",
     test: "a wiped member that was rejected rejoins",
   },
   {
     bug: "A read of a past revision reported a header revision at which that revision was already compacted.",
     foundBy: "etcd's robustness suite",
-    file: "src/server/serve.list-revision.integration.test.ts",
+    file: "test/server/list-revision.integration.test.ts",
     test: "a read of a past revision never reports",
   },
   {

@@ -145,14 +145,14 @@ for (const fault of ["slow", "full", "unreachable"] as const) {
         .reduce((sum, size) => sum + size, 0);
     s3.fault = fault;
     const value = new Uint8Array(1 << 20);
-    let [revision, diskBytesMax] = [0, 0];
+    let [revision, maxDiskBytes] = [0, 0];
     for (let written = 0; written < 640; written += 8) {
       revision = Math.max(...(await Promise.all(Array.from({ length: 8 }, () => put("big", value)))));
       assert.equal((await run(["compact", String(revision), "--endpoints", url])).code, 0);
-      diskBytesMax = Math.max(diskBytesMax, diskBytes());
+      maxDiskBytes = Math.max(maxDiskBytes, diskBytes());
     }
-    context.diagnostic(`at most ${diskBytesMax >> 20} MiB on disk`);
-    assert.ok(diskBytesMax < 400 << 20, `${diskBytesMax} bytes on disk`);
+    context.diagnostic(`at most ${maxDiskBytes >> 20} MiB on disk`);
+    assert.ok(maxDiskBytes < 400 << 20, `${maxDiskBytes} bytes on disk`);
     await until(context, async () => /backup is failing/.test(await status()));
     await program.waitForOutput(/backup failed; retrying/);
     assert.ok(await members[0]!.isBackedUp(2));

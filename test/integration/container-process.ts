@@ -41,7 +41,7 @@ const steps = {
     await Promise.all(Array.from({ length: 20 }, write));
     // Writes resume below 95% of a limit.
     for (const prefix of ["filler/", "key/f"]) await engine.delete({ prefix });
-    return (await engine.maintenance.status()).dataBytesMax;
+    return (await engine.maintenance.status()).maxDataBytes;
   },
   async overwrite(): Promise<void> {
     for (let written = 0; written < 150 << 20;) {

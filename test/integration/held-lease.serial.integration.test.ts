@@ -29,8 +29,8 @@ test(
       const [busy, hanging] = await cluster.followers();
       const leader = await cluster.leader();
       assert.ok(busy !== undefined && hanging !== undefined);
-      await busy.request({ kind: "hold", ttlMs: TTL_MS, appLagMsMax: 30_000, key: "busy" });
-      await hanging.request({ kind: "hold", ttlMs: TTL_MS, appLagMsMax: 1_000, key: "hanging" });
+      await busy.request({ kind: "hold", ttlMs: TTL_MS, maxAppLagMs: 30_000, key: "busy" });
+      await hanging.request({ kind: "hold", ttlMs: TTL_MS, maxAppLagMs: 1_000, key: "hanging" });
       const [kept, lost] = await Promise.all([
         busy.request<LeaseCheck>({ kind: "blockHolding", ms: BLOCK_MS }),
         hanging.request<LeaseCheck>({ kind: "blockHolding", ms: BLOCK_MS }),
@@ -77,7 +77,7 @@ test(
     await writeFile(preloaded, clockJumpScript(triggerFile));
     await withCluster({ nodes: 1, execArgv: ["--require", preloaded] }, async (cluster) => {
       const node = await cluster.leader();
-      await node.request({ kind: "hold", ttlMs: TTL_MS, appLagMsMax: 30_000, key: "held" });
+      await node.request({ kind: "hold", ttlMs: TTL_MS, maxAppLagMs: 30_000, key: "held" });
       await writeFile(triggerFile, "");
       const held = await node.request<LeaseCheck>({ kind: "blockHolding", ms: BLOCK_MS });
       assert.equal(held.thrown, undefined);
@@ -95,7 +95,7 @@ for (const [nodes, name] of [
     await withCluster({ nodes }, async (cluster) => {
       const ttlMs = 5_000;
       const heldAt = performance.now();
-      await (await cluster.leader()).request({ kind: "hold", ttlMs, appLagMsMax: 30_000, key: "held" });
+      await (await cluster.leader()).request({ kind: "hold", ttlMs, maxAppLagMs: 30_000, key: "held" });
       const starts: number[] = [];
       do {
         await Promise.all(cluster.nodes.map((node) => node.kill()));

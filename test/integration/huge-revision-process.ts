@@ -41,13 +41,13 @@ let immediate = setImmediate(countIteration);
  * blocked it.
  */
 let burst = 0;
-let togetherMax = 0;
+let maxTogether = 0;
 let lastIteration = 0;
 const reading = (async () => {
   for await (const batch of watch) {
     if (batch.kind !== "events") continue;
     burst = iterations === lastIteration ? burst + batch.events.length : batch.events.length;
-    togetherMax = Math.max(togetherMax, burst);
+    maxTogether = Math.max(maxTogether, burst);
     lastIteration = iterations;
     events += batch.events.length;
     largest = Math.max(largest, batch.events.length);
@@ -66,5 +66,5 @@ await reading;
 clearInterval(sampler);
 clearImmediate(immediate);
 const grownMb = (peak - before) / 2 ** 20;
-process.stdout.write(`${JSON.stringify({ deleted, events, batches, largest, togetherMax, isOrdered, grownMb })}\n`);
+process.stdout.write(`${JSON.stringify({ deleted, events, batches, largest, maxTogether, isOrdered, grownMb })}\n`);
 await engine.close();

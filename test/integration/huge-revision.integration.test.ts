@@ -22,6 +22,6 @@ test("a watch reads a huge deletion in parts and in bounded memory, yielding to 
   assert.equal(report["isOrdered"], true);
   assert.equal(report["largest"], REVISION_PART_EVENTS);
   assert.equal(report["batches"], Math.ceil(KEYS / REVISION_PART_EVENTS));
-  assert.ok(report["togetherMax"]! <= 2 * REVISION_PART_EVENTS, `${report["togetherMax"]} events in one iteration`);
+  assert.ok(report["maxTogether"]! <= 2 * REVISION_PART_EVENTS, `${report["maxTogether"]} events in one iteration`);
   assert.ok(report["grownMb"]! < GROWTH_MB_MAX, `${report["grownMb"]} MB`);
 });

@@ -53,7 +53,7 @@ test(
     assert.deepEqual(report.failures, {}, "writes fail only for lack of space");
     assert.ok(report.refused >= 6_000);
     assert.equal(report.stateWhenFull, "full");
-    assert.ok(report.max <= computeMemoryLimits((LIMIT_MB + 8 - 96) * 2 ** 20).dataBytesMax, `the quota is ${report.max}`);
+    assert.ok(report.max <= computeMemoryLimits((LIMIT_MB + 8 - 96) * 2 ** 20).maxDataBytes, `the quota is ${report.max}`);
     assert.ok(report.used <= report.max);
     assert.equal(report.deleted, report.first);
     assert.ok(report.second > 0.9 * report.first, `${report.second} of ${report.first} fit again`);

@@ -184,8 +184,8 @@ test("options that conflict on identity or security are an error, and other diff
   const log = ({ level, fields }: LogRecord): void => void (level === "warn" && warnings.push(fields));
   await open(t, dataDir, { peer, consistency: "lease", unsafeNoFsync: false, log });
   assert.equal(warnings.length, 0);
-  const engine = await open(t, dataDir, { peer, history: "forever", limits: { requestBytesMax: 4_096 }, log });
-  assert.deepEqual(warnings, [{ options: "history, limits.requestBytesMax", pid: process.pid }]);
+  const engine = await open(t, dataDir, { peer, history: "forever", limits: { maxRequestBytes: 4_096 }, log });
+  assert.deepEqual(warnings, [{ options: "history, limits.maxRequestBytes", pid: process.pid }]);
   await engine.put("large", new Uint8Array(10_000));
 });
 
@@ -415,10 +415,10 @@ test("the node serves the messages of version 0.3.0, and survives those that it 
   const fresh = { consistency: "linearizable", minRevision: 0, timeoutMs: 60_000 };
   const interval = { start: Uint8Array.of(107), end: Uint8Array.of(108) };
   const request = { interval, limit: 0, order: "ascending", sortBy: "key", keysOnly: false, countOnly: false };
-  const range = { kind: "range", request, bytesMax: 0, pin: false, pinned: 0, ...fresh };
+  const range = { kind: "range", request, maxBytes: 0, pin: false, pinned: 0, ...fresh };
   const { kvs: _, ...page } = await client.request({ ...range, call: ++call }, "range");
   assert.deepEqual(page, { kind: "range", call, returned: 1, count: 1, more: false, revision: 2, storeRevision: 2 });
-  const watch = { kind: "watch", interval, fromRevision: 1, initial: false, prevKv: false, onGap: "throw", progressMs: 0 };
+  const watch = { kind: "watch", interval, fromRevision: 1, initial: false, prevKv: false, ifCompacted: "throw", progressMs: 0 };
   const update = await client.request({ ...watch, call: ++call, creditBytes: 1_000 }, "watchUpdate");
   assert.deepEqual(
     [update["call"], update["type"], update["revision"], update["count"], update["more"]],

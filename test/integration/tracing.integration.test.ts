@@ -121,7 +121,7 @@ test(
 
       await traced("startup", async () => {
         engine.schedule("nightly", { everyMs: 100, onError: () => {} }, () => assert.fail("no printer"));
-        engine.singleton("once", { onReturn: "stop" }, () => engine.put("done", ""));
+        engine.singleton("once", { ifReturned: "stop" }, () => engine.put("done", ""));
       });
       assert.equal((await expectSpan("schedule nightly")).status.message, "no printer");
       await expectSpan("singleton once > d-engine put");

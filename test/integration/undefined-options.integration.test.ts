@@ -95,7 +95,7 @@ const read: Undefined<ReadOptions> = {
   consistency: undefined,
   revision: undefined,
   minRevision: undefined,
-  stalenessMsMax: undefined,
+  maxStalenessMs: undefined,
 };
 const range: Undefined<RangeOptions> = {
   ...read,
@@ -110,29 +110,29 @@ const range: Undefined<RangeOptions> = {
 };
 const put: Undefined<PutOptions> = { ...call, lease: undefined, ttlMs: undefined, ignoreLease: undefined, prevKv: undefined };
 const remove: Undefined<DeleteOptions> = { ...call, prevKv: undefined };
-const lease: Undefined<LeaseOptions> = { ...call, id: undefined, keepAlive: undefined, appLagMsMax: undefined };
+const lease: Undefined<LeaseOptions> = { ...call, id: undefined, keepAlive: undefined, maxAppLagMs: undefined };
 const watch: Undefined<WatchOptions> = {
   fromRevision: undefined,
   initial: undefined,
   prevKv: undefined,
   only: undefined,
-  onGap: undefined,
+  ifCompacted: undefined,
   progressMs: undefined,
   signal: undefined,
 };
 const limits: Undefined<NonNullable<EngineOptions["limits"]>> = {
-  dataBytesMax: undefined,
-  keysMax: undefined,
-  requestBytesMax: undefined,
-  pendingCallsMax: undefined,
-  watchersMax: undefined,
-  txnOpsMax: undefined,
+  maxDataBytes: undefined,
+  maxKeys: undefined,
+  maxRequestBytes: undefined,
+  maxPendingCalls: undefined,
+  maxWatchers: undefined,
+  maxTxnOps: undefined,
 };
 const history: Undefined<HistoryOptions> = {
   ms: undefined,
-  revisionsMin: undefined,
-  revisionsMax: undefined,
-  bytesMax: undefined,
+  minRevisions: undefined,
+  maxRevisions: undefined,
+  maxBytes: undefined,
 };
 const peer: Undefined<PeerOptions> = {
   listen: undefined,
@@ -201,7 +201,7 @@ test("an engine and its calls ignore undefined options", async () => {
   await Engine.recover({ ...recover, from: dataDir });
 
   const rule: Undefined<AuditRule> = { users: undefined, operations: undefined, prefixes: undefined, outcomes: undefined };
-  const unset: Undefined<AuditOptions> = { omit: undefined, bufferBytesMax: undefined, rejectionsPerSecondMax: undefined };
+  const unset: Undefined<AuditOptions> = { omit: undefined, maxBufferBytes: undefined, maxRejectionsPerSecond: undefined };
   const audit = { ...unset, to: path.join(directory, "audit"), omit: [{ ...rule, users: ["a"] }] };
   const engine = await Engine.open({ dataDir, limits, history, audit, peer: { ...peer, listen: "127.0.0.1:0" } });
   assert.equal((await engine.get("a", read))?.text(), "1");
@@ -213,21 +213,21 @@ test("an engine and its calls ignore undefined options", async () => {
   const numbers = engine.collection("numbers", { ...collection, schema: z.number() });
   await numbers.update("a", () => 1, put);
   assert.equal((await numbers.view(call)).size, 1);
-  const backoff: Undefined<Backoff> = { delayMs: undefined, factor: undefined, delayMsMax: undefined, jitter: undefined };
+  const backoff: Undefined<Backoff> = { delayMs: undefined, factor: undefined, maxDelayMs: undefined, jitter: undefined };
   const policy: Undefined<JobPolicy> = {
     priority: undefined,
     attempts: undefined,
     backoff: undefined,
     attemptTimeoutMs: undefined,
-    stallsMax: undefined,
+    maxStalls: undefined,
   };
   const add: Undefined<AddOptions> = { ...policy, id: undefined, delayMs: undefined };
   const keepFailed: Undefined<Retention> = { count: undefined, ageMs: undefined };
   const queueOptions: Undefined<QueueOptions> = {
     schema: undefined,
     defaults: undefined,
-    backlogMax: undefined,
-    storeBytesMax: undefined,
+    maxBacklog: undefined,
+    maxStoreBytes: undefined,
     keepCompleted: undefined,
     keepFailed: undefined,
   };
@@ -236,7 +236,7 @@ test("an engine and its calls ignore undefined options", async () => {
     globalConcurrency: undefined,
     rateLimit: undefined,
     ttlMs: undefined,
-    appLagMsMax: undefined,
+    maxAppLagMs: undefined,
     onError: undefined,
     signal: undefined,
   };
@@ -246,7 +246,7 @@ test("an engine and its calls ignore undefined options", async () => {
   assert.equal(await queue.result((await queue.add(0, add)).id, call), 1);
   assert.equal((await queue.list("completed", page)).jobs.length, 1);
   await worker.close({ timeoutMs: undefined });
-  const limit: Undefined<RateLimiterOptions> = { keysMax: undefined };
+  const limit: Undefined<RateLimiterOptions> = { maxKeys: undefined };
   const consume: Undefined<ConsumeOptions> = { ...call, cost: undefined, max: undefined, windowMs: undefined };
   assert.ok((await engine.rateLimiter("r", { ...limit, max: 1, windowMs: 1_000 }).consume("a", consume)).allowed);
   const exportOptions: Undefined<ExportOptions> = { ...call, revision: undefined };
@@ -285,13 +285,13 @@ test("an engine and its calls ignore undefined options", async () => {
 
 test("locks, jobs and presence ignore undefined options", async () => {
   await using engine = await Engine.open({ dataDir: "memory:", thread: "inline" });
-  const lockDefaults = { ttlMs: undefined, owner: undefined, appLagMsMax: undefined, holdMsMax: undefined, signal: undefined };
+  const lockDefaults = { ttlMs: undefined, owner: undefined, maxAppLagMs: undefined, maxHoldMs: undefined, signal: undefined };
   const permit: Undefined<PermitOptions> = { ...call, ...lockDefaults };
   const lock: Undefined<LockOptions> = { ...permit, mode: undefined };
   const campaign: Undefined<CampaignOptions> = { ...permit, value: undefined };
-  const register: Undefined<RegisterOptions> = { ...call, ttlMs: undefined, appLagMsMax: undefined };
+  const register: Undefined<RegisterOptions> = { ...call, ttlMs: undefined, maxAppLagMs: undefined };
   const job = { ...lockDefaults, onError: undefined, rebalance: undefined };
-  const singleton: Undefined<SingletonOptions> = { ...job, onReturn: undefined, restartDelayMs: undefined };
+  const singleton: Undefined<SingletonOptions> = { ...job, ifReturned: undefined, restartDelayMs: undefined };
   const timing = { cron: undefined, everyMs: undefined, timeZone: undefined };
   const schedule: Undefined<ScheduleOptions> = {
     ...job,
@@ -308,7 +308,7 @@ test("locks, jobs and presence ignore undefined options", async () => {
   const distribute: Undefined<DistributeOptions> = {
     ttlMs: undefined,
     owner: undefined,
-    appLagMsMax: undefined,
+    maxAppLagMs: undefined,
     graceMs: undefined,
     restartDelayMs: undefined,
     onError: undefined,
@@ -333,9 +333,9 @@ test("a server ignores undefined options", async () => {
     auth: undefined,
     insecure: undefined,
     http: undefined,
-    requestBytesMax: undefined,
-    connectionsMax: undefined,
-    concurrentStreamsMax: undefined,
+    maxRequestBytes: undefined,
+    maxConnections: undefined,
+    maxConcurrentStreams: undefined,
     watchProgressNotifyMs: undefined,
     keepaliveMs: undefined,
     keepaliveTimeoutMs: undefined,
@@ -409,7 +409,7 @@ test("certificates ignore undefined options", async () => {
 test("the other entry points ignore undefined options", async () => {
   const machine = { apply: () => [], read: () => new Uint8Array(), snapshot: () => [], restore: () => Promise.resolve() };
   const raft = await RaftNode.open({ ...node, thread: "inline", dataDir: "memory:", stateMachine: () => machine });
-  const query: Undefined<QueryOptions> = { ...call, consistency: undefined, stalenessMsMax: undefined };
+  const query: Undefined<QueryOptions> = { ...call, consistency: undefined, maxStalenessMs: undefined };
   await raft.read(new Uint8Array(), query);
   await raft.close();
   const directory = temporaryDirectory();
@@ -419,7 +419,7 @@ test("the other entry points ignore undefined options", async () => {
     segmentBytes: undefined,
     store: undefined,
     fileSystem: undefined,
-    tailBytesMax: undefined,
+    maxTailBytes: undefined,
     isCorrupt: undefined,
     onProgress: undefined,
   };
@@ -466,7 +466,7 @@ test("connect() ignores undefined options", async () => {
 test("the adapters ignore undefined options", async () => {
   await using engine = await Engine.open({ dataDir: "memory:", thread: "inline" });
   const open = () => engine.namespace("app/");
-  const store: Undefined<RateLimitStoreOptions> = { name: undefined, keysMax: undefined, timeoutMs: undefined };
+  const store: Undefined<RateLimitStoreOptions> = { name: undefined, maxKeys: undefined, timeoutMs: undefined };
   assert.equal((await createExpressStore(engine, store).increment("a")).totalHits, 1);
   const plugin: Undefined<DEnginePluginOptions> = { healthPath: undefined };
   const app = fastify();

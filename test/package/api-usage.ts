@@ -61,8 +61,8 @@ export async function opening(): Promise<void> {
     allowConsistencyOverride: false,
     timeoutMs: Number.POSITIVE_INFINITY,
     closeTimeoutMs: 1_000,
-    history: { ms: 60_000, revisionsMin: 10, revisionsMax: 1_000, bytesMax: 1 << 20 },
-    limits: { txnOpsMax: 256, requestBytesMax: 1 << 20, pendingCallsMax: 1_000, watchersMax: 10 },
+    history: { ms: 60_000, minRevisions: 10, maxRevisions: 1_000, maxBytes: 1 << 20 },
+    limits: { maxTxnOps: 256, maxRequestBytes: 1 << 20, maxPendingCalls: 1_000, maxWatchers: 10 },
     log: ({ level, message, fields }: LogRecord) => void [level, message, fields],
   };
   await Engine.open(options);
@@ -209,13 +209,13 @@ export async function transactions(client: Client): Promise<void> {
   await client.put("n", undefined, { prevKv: true });
   await client.put("n", "1", { ignoreLease: true });
   await client.maintenance.compact(updated?.revision ?? 1);
-  await client.get("n", { consistency: "eventual", stalenessMsMax: 500 });
+  await client.get("n", { consistency: "eventual", maxStalenessMs: 500 });
 }
 
 // Leases.
 
 export async function leases(client: Client, work: (signal: AbortSignal) => void): Promise<number> {
-  const lease: Lease = await client.lease({ ttlMs: 10_000, appLagMsMax: 5_000 });
+  const lease: Lease = await client.lease({ ttlMs: 10_000, maxAppLagMs: 5_000 });
   const held: HeldResource = lease;
   try {
     await client.put("workers/7", "here", { lease });
@@ -242,7 +242,7 @@ export async function watches(client: Client, signal: AbortSignal): Promise<void
   try {
     for await (const batch of client.watch(
       { prefix: "config/" },
-      { initial: true, onGap: "reset", prevKv: true, only: "puts", progressMs: 0, signal },
+      { initial: true, ifCompacted: "reset", prevKv: true, only: "puts", progressMs: 0, signal },
     )) {
       if (batch.kind === "reset") {
         cache.clear();
@@ -321,8 +321,8 @@ export async function service(engine: Engine): Promise<void> {
   const leader: LeaderInfo = await engine.waitReady({ timeoutMs: 10_000 });
   const members: Members = await engine.members();
   for await (const update of engine.watchMembers()) void update.index;
-  for await (const change of engine.leaderChanges()) void change?.term;
-  for await (const state of engine.stateChanges({ signal: AbortSignal.timeout(1_000) })) void describe(state);
+  for await (const change of engine.watchLeader()) void change?.term;
+  for await (const state of engine.watchState({ signal: AbortSignal.timeout(1_000) })) void describe(state);
   void [
     leader.clientAddresses,
     members.members[0]?.role,
@@ -397,7 +397,7 @@ export async function users(engine: Engine): Promise<Client> {
   await auth.addRole({ name: "billing", permissions: [{ access: "readwrite", target: { prefix: "billing/" } }] });
   await auth.addUser({ name: "root", password: "secret", roles: ["root"] });
   await auth.addUser({ name: "plugin" });
-  await auth.setLimits({ user: "plugin" }, { keysMax: 1_000, operationsPerSecondMax: 100 });
+  await auth.setLimits({ user: "plugin" }, { maxKeys: 1_000, maxOperationsPerSecond: 100 });
   await auth.grantRole("plugin", "billing");
   await auth.grantPermission("billing", { access: "read", target: "config/currency" });
   await auth.revokePermission("billing", "config/currency");

@@ -14,7 +14,7 @@ const runModule = (source: string): string =>
 
 const CHUNKS = readdirSync(repoPath("dist")).filter((name) => name.endsWith(".js"));
 
-for (const [entry, unneeded, filesMax] of [
+for (const [entry, unneeded, maxFiles] of [
   ["index", /^src\/(?:node\/node\.js|storage\/(?:log|records|thread)|core\/kv\/machine|rpc|server|cli\/)/, 5],
   ["remote/network-client", /^src\/(?:engine\/open-engine|server\/serve\.js|cli\/)/, 10],
   ["cli/program", /^src\/(?:engine\/open-engine|server\/serve\.js)/, 15],
@@ -32,7 +32,7 @@ for (const [entry, unneeded, filesMax] of [
       modules.filter((name) => unneeded.test(name)),
       [],
     );
-    assert.ok(chunks.size <= filesMax, [...chunks].join(", "));
+    assert.ok(chunks.size <= maxFiles, [...chunks].join(", "));
   });
 }
 

@@ -14,7 +14,7 @@ export interface BackupFixture {
 }
 
 export async function startBackedUpCluster(retentionMs: number = Number.POSITIVE_INFINITY): Promise<BackupFixture> {
-  const node = { snapshotLogBytesMin: 32 << 10, historyRevisionsMax: 20, historyRevisionsMin: 5 };
+  const node = { minSnapshotLogBytes: 32 << 10, maxHistoryRevisions: 20, minHistoryRevisions: 5 };
   const cluster = new ObservedCluster({ seed: 7, nodes: 3, segmentBytes: 8 << 10, node });
   const backup = new BackupChecker(cluster, { intervalMs: 500, baseIntervalMs: retentionMs / 2, retentionMs });
   cluster.onOpened = (opened) => backup.attach(opened);

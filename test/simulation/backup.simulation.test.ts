@@ -105,7 +105,7 @@ test("an outage that affects every member does not move the leadership", async (
 test("takeovers that do not help become rare", async () => {
   const { cluster, backup, write, followerStatus } = await startBackedUpCluster();
   const { term } = await followerStatus();
-  backup.bucket.objectBytesMax = 1;
+  backup.bucket.maxObjectBytes = 1;
   await write(1);
   await cluster.scheduler.advance(1_800_000);
   // Without the backoff, there would be more than 20.

@@ -196,7 +196,7 @@ const MUTANTS: readonly {
   readonly name: string;
   readonly edits: readonly Edit[];
   readonly options: Partial<BootstrapSimulationOptions>;
-  readonly seedsMax: number;
+  readonly maxSeeds: number;
 }[] = [
   {
     name: "a member keeps a log that it started before a crash, despite a later bootstrap",
@@ -208,7 +208,7 @@ const MUTANTS: readonly {
       },
     ],
     options: { crashesCoordinator: true },
-    seedsMax: 2,
+    maxSeeds: 2,
   },
   {
     name: "the coordinator does not wait for the last disk",
@@ -220,7 +220,7 @@ const MUTANTS: readonly {
       },
     ],
     options: {},
-    seedsMax: 5,
+    maxSeeds: 5,
   },
   {
     name: "a coordinator with a new disk reuses the ID that an earlier one generated",
@@ -232,18 +232,18 @@ const MUTANTS: readonly {
       },
     ],
     options: {},
-    seedsMax: 5,
+    maxSeeds: 5,
   },
 ];
 
-for (const { name, edits, options, seedsMax } of MUTANTS) {
+for (const { name, edits, options, maxSeeds } of MUTANTS) {
   test(`the bootstrap simulation detects the mutant: ${name}`, async (context) => {
     const { simulate: simulateMutant, close } = await buildSimulator<SimulateBootstrap>(
       edits,
       "test/simulation/bootstrap-simulation.ts",
     );
     try {
-      for (let seed = 1; seed <= seedsMax; seed++) {
+      for (let seed = 1; seed <= maxSeeds; seed++) {
         try {
           // oxlint-disable-next-line no-await-in-loop -- seeds run sequentially
           await simulateMutant({ seed, ...options });
@@ -252,7 +252,7 @@ for (const { name, edits, options, seedsMax } of MUTANTS) {
           return;
         }
       }
-      assert.fail(`not detected in ${seedsMax} seeds`);
+      assert.fail(`not detected in ${maxSeeds} seeds`);
     } finally {
       await close();
     }

@@ -124,7 +124,7 @@ export class SimDeployment {
       const engine = (replica.engine = await this.#open(replica, random, options));
       if (replica.isStopping) await engine.close();
       else void this.#work(replica, engine, random).catch((error: Error) => (this.#violation ??= error));
-      for await (const _ of engine.stateChanges());
+      for await (const _ of engine.watchState());
     };
     const onError = (error: Error): void => {
       if (error instanceof SimulatedCrash) this.crash(replica);

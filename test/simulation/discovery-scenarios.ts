@@ -233,11 +233,11 @@ export const SCENARIOS: Readonly<Record<string, (seed: number) => Promise<void>>
     deployment.stop(last!);
     // The seal reaches the bucket, but from then on no response reaches the replica.
     await deployment.scheduler.run(() => [...deployment.bucket.objects.keys()].some((name) => name.endsWith("_seal")));
-    deployment.bucket.latencyMsMax = 5;
+    deployment.bucket.maxLatencyMs = 5;
     last!.process.pause();
     const next = deployment.start();
     await deployment.until("the successor serves", () => next.engine !== undefined);
-    deployment.bucket.latencyMsMax = 100_000;
+    deployment.bucket.maxLatencyMs = 100_000;
     last!.process.resume();
     await deployment.settle();
   },
@@ -246,10 +246,10 @@ export const SCENARIOS: Readonly<Record<string, (seed: number) => Promise<void>>
     const deployment = await deploy(1, withBucket(seed));
     const [last] = deployment.running;
     // Only the ledger's small objects fit.
-    deployment.bucket.objectBytesMax = 60;
+    deployment.bucket.maxObjectBytes = 60;
     await deployment.scheduler.advance(1_000);
     await deployment.scaleTo(0);
-    deployment.bucket.objectBytesMax = Number.POSITIVE_INFINITY;
+    deployment.bucket.maxObjectBytes = Number.POSITIVE_INFINITY;
     await expectWaiting(deployment, [deployment.start()], /waiting for a cluster/);
     deployment.start({ disk: last!.disk });
     await deployment.settle();
@@ -332,11 +332,11 @@ export const SCENARIOS: Readonly<Record<string, (seed: number) => Promise<void>>
   "abandoning a cluster that never uploaded keeps the data of its predecessor": async (seed) => {
     const deployment = await deploy(1, withBucket(seed));
     await deployment.scaleTo(0);
-    deployment.bucket.objectBytesMax = 120;
+    deployment.bucket.maxObjectBytes = 120;
     await deployment.scaleTo(1);
     deployment.crash(deployment.running[0]!);
     await deployment.scheduler.advance(100);
-    deployment.bucket.objectBytesMax = Number.POSITIVE_INFINITY;
+    deployment.bucket.maxObjectBytes = Number.POSITIVE_INFINITY;
     deployment.start({ abandonCluster: deployment.clusters[1] });
     await deployment.settle();
   },

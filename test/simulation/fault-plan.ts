@@ -92,22 +92,22 @@ export interface SwarmPlan {
   /** Mean interval between faults. */
   readonly faultEveryMs: number;
   /** Maximum duration of a transient fault. */
-  readonly faultMsMax: number;
+  readonly maxFaultMs: number;
   /** Whether faults can start before the cluster has bootstrapped. */
   readonly hasEarlyFaults: boolean;
   readonly segmentBytes: number;
-  readonly snapshotLogBytesMin: number;
+  readonly minSnapshotLogBytes: number;
   /** The record store that all members use. */
   readonly store: "segments" | "memory";
-  readonly historyRevisionsMax: number;
+  readonly maxHistoryRevisions: number;
   /** History younger than this is retained, as is the minimum number of revisions regardless of age. */
   readonly historyMs: number;
-  readonly historyRevisionsMin: number;
+  readonly minHistoryRevisions: number;
   /**
    * A small quota makes members constantly compact history early, and reject bursts of writes. Live
    * data always fits.
    */
-  readonly dataBytesMax: number;
+  readonly maxDataBytes: number;
   /** How often voters are demoted or learners promoted. */
   readonly membershipEveryMs: number | undefined;
   /** How often a member advertises a new client address, or leadership is transferred. */
@@ -127,7 +127,7 @@ export interface SwarmPlan {
   readonly progress?: ProgressGuarantees;
   readonly transactions: TxnPlan;
   /** A small value splits commands and reads into parts, interleaved with other work. */
-  readonly iterationRecordsMax: number;
+  readonly maxIterationRecords: number;
   /** A small value splits scans into many pages. */
   readonly scanPageBytes: number;
   /** Grants and revokes users' permissions. Undefined means that there are no users. */
@@ -196,11 +196,11 @@ export function generatePlan(random: SimRandom, profile?: SwarmProfile): SwarmPl
     },
     faults,
     faultEveryMs: random.pick([200, 600, 2_000]),
-    faultMsMax: random.pick([500, 2_000, 5_000]),
+    maxFaultMs: random.pick([500, 2_000, 5_000]),
     hasEarlyFaults: random.chance(0.2),
     segmentBytes: random.pick([8, 16, 64]) << 10,
-    snapshotLogBytesMin: random.pick([8 << 10, 32 << 10, 1 << 20]),
-    historyRevisionsMax: random.pick([200, 1_000, 100_000]),
+    minSnapshotLogBytes: random.pick([8 << 10, 32 << 10, 1 << 20]),
+    maxHistoryRevisions: random.pick([200, 1_000, 100_000]),
     membershipEveryMs: random.chance(0.3) ? random.pick([500, 2_000]) : undefined,
     workload: {
       clientsPerNode: 1 + random.below(3),
@@ -219,22 +219,22 @@ export function generatePlan(random: SimRandom, profile?: SwarmProfile): SwarmPl
     leases: {
       holdersPerNode: random.below(3),
       // A kept-alive lease needs at least three heartbeats.
-      ttlMsMin: random.pick([300, 300, 1_000]),
-      ttlMsMax: random.pick([1_000, 3_000]),
+      minTtlMs: random.pick([300, 300, 1_000]),
+      maxTtlMs: random.pick([1_000, 3_000]),
       keepAliveShare: random.between(0.2, 0.8),
       renewedShare: 0.3,
       revokedShare: 0.3,
     },
-    leaseGuarantees: { lateMsMax: undefined, keepAliveHolds: false },
+    leaseGuarantees: { maxLateMs: undefined, keepAliveHolds: false },
     requiresResponses: false,
     watchCreditBytes: random.pick([256, 2_048, 256 << 10]),
     // The small quota often fills with history, which is compacted automatically, but it must fit
     // what clients keep permanently. With 40,000, two runs in a thousand ended up full of live data
     // that was never deleted.
-    dataBytesMax: random.pick([80_000, 1 << 30, 1 << 30]),
+    maxDataBytes: random.pick([80_000, 1 << 30, 1 << 30]),
     store: random.chance(0.8) ? "segments" : "memory",
     historyMs: random.pick([500, 3_000, 3_600_000]),
-    historyRevisionsMin: random.pick([10, 100]),
+    minHistoryRevisions: random.pick([10, 100]),
     transactions: {
       clientsPerNode: random.chance(0.6) ? 1 + random.below(2) : 0,
       thinkMs: random.pick([20, 50]),
@@ -251,7 +251,7 @@ export function generatePlan(random: SimRandom, profile?: SwarmProfile): SwarmPl
       leaseShare: 0.3,
       watchesPerNode: random.below(2),
     },
-    iterationRecordsMax: random.pick([3, 1 << 30, 1 << 30]),
+    maxIterationRecords: random.pick([3, 1 << 30, 1 << 30]),
     scanPageBytes: random.pick([1, 200, 256 << 10]),
     operatorEveryMs: random.chance(0.3) ? random.pick([200, 2_000]) : undefined,
     watchPartEvents: random.pick([1, 2, 1 << 30, 1 << 30]),
@@ -263,7 +263,7 @@ export function generatePlan(random: SimRandom, profile?: SwarmProfile): SwarmPl
     // Users would change the behavior of a profile's seeds, which mutation tests rely on.
     permissions:
       profile === undefined && random.split("users").fraction() > 1 - AUTH_SEED_SHARE
-        ? { changeEveryMs: 400, thinkMs: 40, enablesAuth: random.chance(0.5), remoteShare: 0, watchEndsMsMax: undefined }
+        ? { changeEveryMs: 400, thinkMs: 40, enablesAuth: random.chance(0.5), remoteShare: 0, maxWatchEndsMs: undefined }
         : undefined,
   };
   // Each transaction client keeps about ten marks permanently. With large values, they need extra
@@ -272,7 +272,7 @@ export function generatePlan(random: SimRandom, profile?: SwarmProfile): SwarmPl
   const markBytes = profile === undefined ? marks * plan.workload.bigShare * plan.workload.bigBytes : 0;
   return {
     ...plan,
-    dataBytesMax: Math.min(1 << 30, plan.dataBytesMax + Math.round(markBytes)),
+    maxDataBytes: Math.min(1 << 30, plan.maxDataBytes + Math.round(markBytes)),
     ...profile,
     workload: { ...plan.workload, ...profile?.workload },
     leases: { ...plan.leases, ...profile?.leases },

@@ -14,7 +14,7 @@ test("snapshot offers to a follower with a full disk back off, and it accepts on
     nodes: 3,
     segmentBytes: 4 << 10,
     engine: { electionTimeoutMs: 300, heartbeatMs: 30 },
-    node: { snapshotLogBytesMin: 4 << 10, historyRevisionsMax: 60, historyRevisionsMin: 10 },
+    node: { minSnapshotLogBytes: 4 << 10, maxHistoryRevisions: 60, minHistoryRevisions: 10 },
   });
   const { scheduler, network, nodes } = cluster;
   const waitUntil = async (description: string, condition: () => boolean): Promise<void> => {

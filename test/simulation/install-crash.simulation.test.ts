@@ -33,7 +33,7 @@ class Installation {
       nodes: 3,
       segmentBytes: 4 << 10,
       engine: { electionTimeoutMs: 300, heartbeatMs: 30 },
-      node: { store, snapshotLogBytesMin: 4 << 10, historyRevisionsMax: 60, historyRevisionsMin: 10 },
+      node: { store, minSnapshotLogBytes: 4 << 10, maxHistoryRevisions: 60, minHistoryRevisions: 10 },
     });
   }
 
@@ -102,7 +102,7 @@ class Installation {
     const { model } = this.cluster.observer;
     const run = async (): Promise<void> => {
       let last = 0;
-      for await (const batch of node.engine!.watch({ all: true }, { fromRevision: 2, onGap: "reset" })) {
+      for await (const batch of node.engine!.watch({ all: true }, { fromRevision: 2, ifCompacted: "reset" })) {
         if (batch.kind === "reset") last = batch.revision;
         if (batch.kind !== "events") continue;
         assert.ok(last === 0 ? batch.revision === 2 : batch.revision === last + 1, `revision ${batch.revision} follows ${last}`);

@@ -10,7 +10,7 @@ test("with a leader lost every second for ten minutes, kept-alive leases survive
   // A 5 s lease may outlive its TTL by 100 ms per failover during its life, plus any leaderless
   // time at its end.
   const { leaseGuarantees } = FAILOVERS;
-  assert.deepEqual(leaseGuarantees, { lateMsMax: 1_000, keepAliveHolds: true });
+  assert.deepEqual(leaseGuarantees, { maxLateMs: 1_000, keepAliveHolds: true });
   const result = await simulate({
     seed: 1,
     profile: { ...FAILOVERS, faultsMs: 600_000, workload: { ...CROWDED, clientsPerNode: 1, thinkMs: 500, timeoutMs: 5_000 } },
@@ -23,7 +23,7 @@ test("with a leader lost every second for ten minutes, kept-alive leases survive
 });
 
 test("if a single member restarts every second, unrenewed leases expire on time and no lease expires early", async () => {
-  assert.deepEqual(RESTARTS.leaseGuarantees, { lateMsMax: 3_000, keepAliveHolds: false });
+  assert.deepEqual(RESTARTS.leaseGuarantees, { maxLateMs: 3_000, keepAliveHolds: false });
   let restarts = 0;
   for (let seed = 1; seed <= 10; seed++) {
     // oxlint-disable-next-line no-await-in-loop -- one simulation at a time
@@ -39,7 +39,7 @@ class SingleMember {
   readonly node: SimNode;
 
   constructor() {
-    this.cluster = new ObservedCluster({ seed: 1, nodes: 1, segmentBytes: 4 << 10, node: { snapshotLogBytesMin: 4 << 10 } });
+    this.cluster = new ObservedCluster({ seed: 1, nodes: 1, segmentBytes: 4 << 10, node: { minSnapshotLogBytes: 4 << 10 } });
     this.node = this.cluster.nodes[0]!;
   }
 

@@ -19,7 +19,7 @@ class Fixture {
       nodes: 3,
       segmentBytes: SEGMENT_BYTES,
       engine: { electionTimeoutMs: 300, heartbeatMs: 30 },
-      node: { store, snapshotLogBytesMin: LIMIT_BYTES, historyRevisionsMax: 20, historyRevisionsMin: 5 },
+      node: { store, minSnapshotLogBytes: LIMIT_BYTES, maxHistoryRevisions: 20, minHistoryRevisions: 5 },
     });
   }
 
@@ -57,8 +57,8 @@ for (const store of ["segments", "memory"] as const) {
       const bytes = (await fixture.write(400)) * VALUE.length;
       // A hung follower is offered snapshots, each of which retains the log for ten election
       // timeouts, or 150 writes.
-      const bytesMax = 4 * LIMIT_BYTES + (fault === "hung" ? 150 * VALUE.length : 0);
-      assert.ok(bytes > LIMIT_BYTES && bytes < bytesMax, `the leader retained ${bytes} bytes`);
+      const maxBytes = 4 * LIMIT_BYTES + (fault === "hung" ? 150 * VALUE.length : 0);
+      assert.ok(bytes > LIMIT_BYTES && bytes < maxBytes, `the leader retained ${bytes} bytes`);
       if (fault === "full") follower.disk.fileSystem.clearFaults();
       else follower.disk.release();
       await cluster.scheduler.advance(10_000);

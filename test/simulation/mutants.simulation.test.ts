@@ -11,9 +11,9 @@ after(() => schemata.close());
 /** Returns the first failing seed and its error, or undefined if none fails. */
 async function findFailure(
   simulate: Simulate,
-  { profile, seedsMax, likelySeed = 1 }: SimulatorMutant,
+  { profile, maxSeeds, likelySeed = 1 }: SimulatorMutant,
 ): Promise<string | undefined> {
-  for (const seed of new Set([likelySeed, ...Array.from({ length: seedsMax }, (_, i) => i + 1)])) {
+  for (const seed of new Set([likelySeed, ...Array.from({ length: maxSeeds }, (_, i) => i + 1)])) {
     try {
       await simulate({ seed, profile });
     } catch (error) {
@@ -28,7 +28,7 @@ async function findFailure(
 for (const mutant of SIMULATOR_MUTANTS) {
   test(`the simulator detects the mutant: ${mutant.name}`, async (context) => {
     const failure = await schemata.with(mutant.edits, (simulate) => findFailure(simulate, mutant));
-    assert.ok(failure !== undefined, `not detected in ${mutant.seedsMax} seeds`);
+    assert.ok(failure !== undefined, `not detected in ${mutant.maxSeeds} seeds`);
     context.diagnostic(failure);
   });
 }

@@ -107,7 +107,7 @@ export class Nemesis<E extends SimNodeClient = Engine> {
 
   /** Ends a fault after a random time. */
   #scheduleRecovery(run: () => void): void {
-    this.#cluster.scheduler.after(this.#random.fraction() * this.#plan.faultMsMax, () => {
+    this.#cluster.scheduler.after(this.#random.fraction() * this.#plan.maxFaultMs, () => {
       if (!this.#isStopped) run();
     });
   }
@@ -260,7 +260,7 @@ export class Nemesis<E extends SimNodeClient = Engine> {
   #resetLeader(kind: "killLeader" | "severLeader" | "resetLeader", leader: SimNode<E>): boolean {
     const cluster = this.#cluster;
     if (cluster.scheduler.now < this.#recoveredAt || !this.#isAllReady) return false;
-    this.#recoveredAt = cluster.scheduler.now + this.#plan.faultMsMax + 2 * this.#plan.electionTimeoutMs;
+    this.#recoveredAt = cluster.scheduler.now + this.#plan.maxFaultMs + 2 * this.#plan.electionTimeoutMs;
     if (kind === "severLeader") this.#partition("isolateLeader", leader);
     for (const { name } of cluster.nodes) {
       cluster.network.reset(name, leader.name);
@@ -269,7 +269,7 @@ export class Nemesis<E extends SimNodeClient = Engine> {
     if (kind !== "killLeader") return true;
     cluster.kill(leader);
     this.onLeaderKilled?.();
-    cluster.scheduler.after(this.#plan.faultMsMax, () => cluster.start(leader));
+    cluster.scheduler.after(this.#plan.maxFaultMs, () => cluster.start(leader));
     return true;
   }
 

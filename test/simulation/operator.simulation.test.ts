@@ -99,7 +99,7 @@ test("followers are notified when the leader's client address changes", async ()
   const follower = nodes.find((node) => node !== leader)!;
   const leaderAddresses: (readonly string[] | undefined)[] = [];
   const members: number[] = [];
-  const changes = follower.engine!.leaderChanges()[Symbol.asyncIterator]();
+  const changes = follower.engine!.watchLeader()[Symbol.asyncIterator]();
   const memberChanges = follower.engine!.watchMembers()[Symbol.asyncIterator]();
   const follow = async (): Promise<void> => {
     for (;;) {

@@ -28,8 +28,8 @@ export const CROWDED: WorkloadOptions = {
 
 const NO_LEASES: LeasePlan = {
   holdersPerNode: 0,
-  ttlMsMin: 300,
-  ttlMsMax: 1_000,
+  minTtlMs: 300,
+  maxTtlMs: 1_000,
   keepAliveShare: 0.5,
   renewedShare: 0.3,
   revokedShare: 0.3,
@@ -60,16 +60,16 @@ const SHORT: SwarmProfile = {
   diskMaxMs: 0.5,
   network: CALM,
   faultEveryMs: 200,
-  faultMsMax: 600,
+  maxFaultMs: 600,
   hasEarlyFaults: false,
   membershipEveryMs: undefined,
   operatorEveryMs: undefined,
   historyMs: 3_600_000,
-  historyRevisionsMin: 10,
+  minHistoryRevisions: 10,
   workload: CROWDED,
   leases: NO_LEASES,
   transactions: NO_TRANSACTIONS,
-  iterationRecordsMax: 1 << 30,
+  maxIterationRecords: 1 << 30,
   watchPartEvents: 1 << 30,
   scanPageBytes: 256 << 10,
 };
@@ -93,8 +93,8 @@ export const STORES: SwarmProfile = {
   ...SHORT,
   store: "segments",
   segmentBytes: 4 << 10,
-  snapshotLogBytesMin: 2 << 10,
-  historyRevisionsMax: 200,
+  minSnapshotLogBytes: 2 << 10,
+  maxHistoryRevisions: 200,
   faults: { slowDisk: 3, crash: 3, crashLeader: 2, crashAll: 2, isolateLeader: 2, kill: 1 },
 };
 
@@ -103,7 +103,7 @@ export const FULL_DISKS: SwarmProfile = {
   ...SHORT,
   faultsMs: 8_000,
   segmentBytes: 16 << 10,
-  faultMsMax: 3_000,
+  maxFaultMs: 3_000,
   faults: { fullDisk: 4, slowDisk: 1, hungDisk: 1, crash: 1, kill: 1, crashLeader: 1, isolateLeader: 1 },
   workload: { ...CROWDED, thinkMs: 5, writeShare: 0.7, bigShare: 0.1, bigBytes: 4_000 },
 };
@@ -117,7 +117,7 @@ export const FULL_MAJORITIES: SwarmProfile = {
   faultsMs: 6_000,
   segmentBytes: 64 << 10,
   faultEveryMs: 1_500,
-  faultMsMax: 3_000,
+  maxFaultMs: 3_000,
   faults: { fullMajority: 1 },
   workload: { ...CROWDED, clientsPerNode: 1, thinkMs: 20, writeShare: 0.8, bigShare: 0.8, bigBytes: 8_000, timeoutMs: 1_000 },
   requiresResponses: true,
@@ -143,7 +143,7 @@ export const LEASE_HOLDERS: SwarmProfile = {
   faultsMs: 8_000,
   faults: { isolateLeader: 2, oneWay: 2, partition: 2, crash: 1, kill: 1, pause: 1, pauseLeader: 2, suspend: 1, close: 0.5 },
   workload: { ...CROWDED, clientsPerNode: 1, thinkMs: 40, leaseReadShare: 0.2 },
-  leases: { ...NO_LEASES, holdersPerNode: 4, ttlMsMax: 1_500 },
+  leases: { ...NO_LEASES, holdersPerNode: 4, maxTtlMs: 1_500 },
 };
 
 /** Members are constantly partitioned and reconnected, so they learn late of what was applied long ago. */
@@ -151,9 +151,9 @@ export const LATE_RESPONSES: SwarmProfile = {
   ...LEASE_HOLDERS,
   faultsMs: 10_000,
   faultEveryMs: 150,
-  faultMsMax: 900,
+  maxFaultMs: 900,
   faults: { oneWay: 3, partition: 3, slowDisk: 1 },
-  leases: { ...NO_LEASES, holdersPerNode: 6, ttlMsMin: 600, ttlMsMax: 900, keepAliveShare: 1 },
+  leases: { ...NO_LEASES, holdersPerNode: 6, minTtlMs: 600, maxTtlMs: 900, keepAliveShare: 1 },
 };
 
 /** Continuous backup to a faulty bucket, while leaders are deposed and members crash. */
@@ -175,11 +175,11 @@ export const FAILOVERS: SwarmProfile = {
   ...SHORT,
   faultsMs: 20_000,
   faultEveryMs: 1_000,
-  faultMsMax: 400,
+  maxFaultMs: 400,
   faults: { isolateLeader: 2, pauseLeader: 1 },
   workload: { ...CROWDED, clientsPerNode: 1, thinkMs: 100, timeoutMs: 5_000 },
-  leases: { ...NO_LEASES, holdersPerNode: 3, ttlMsMin: 5_000, ttlMsMax: 5_000 },
-  leaseGuarantees: { lateMsMax: 1_000, keepAliveHolds: true },
+  leases: { ...NO_LEASES, holdersPerNode: 3, minTtlMs: 5_000, maxTtlMs: 5_000 },
+  leaseGuarantees: { maxLateMs: 1_000, keepAliveHolds: true },
 };
 
 /**
@@ -191,7 +191,7 @@ export const RESTARTS: SwarmProfile = {
   nodes: 1,
   faults: { kill: 2, close: 1 },
   workload: { ...CROWDED, clientsPerNode: 1, thinkMs: 2_000, timeoutMs: 5_000 },
-  leaseGuarantees: { lateMsMax: 3_000, keepAliveHolds: false },
+  leaseGuarantees: { maxLateMs: 3_000, keepAliveHolds: false },
 };
 
 /** The wall clock of a single member keeps stepping, and there is no majority to outvote it. */
@@ -207,7 +207,7 @@ export const SINGLE_MEMBER: SwarmProfile = {
   ...STORES,
   nodes: 1,
   segmentBytes: 32 << 10,
-  snapshotLogBytesMin: 64 << 10,
+  minSnapshotLogBytes: 64 << 10,
   faultEveryMs: 600,
   faults: { crash: 3, kill: 1, close: 1, pause: 1, slowDisk: 1 },
   workload: { ...CROWDED, clientsPerNode: 4, watchesPerNode: 1 },
@@ -225,7 +225,7 @@ const GROWING: SwarmProfile = {
 export const STRANDED: SwarmProfile = {
   ...SHORT,
   faultEveryMs: 400,
-  faultMsMax: 2_000,
+  maxFaultMs: 2_000,
   faults: { strandLeader: 1, stallLeader: 1 },
   workload: { ...CROWDED, clientsPerNode: 4, thinkMs: 15, writeShare: 0.2, leaseReadShare: 0.5 },
 };
@@ -233,11 +233,11 @@ export const STRANDED: SwarmProfile = {
 /** Many watches start in the past and lag behind, so that compactions and snapshots overtake them. */
 export const WATCHES: SwarmProfile = {
   ...SHORT,
-  historyRevisionsMax: 100,
-  snapshotLogBytesMin: 8 << 10,
+  maxHistoryRevisions: 100,
+  minSnapshotLogBytes: 8 << 10,
   segmentBytes: 8 << 10,
   watchCreditBytes: 256,
-  faultMsMax: 2_000,
+  maxFaultMs: 2_000,
   faults: { isolateLeader: 1, partition: 3, pause: 2, crash: 2, kill: 1 },
   workload: { ...CROWDED, writeShare: 0.8, ttlShare: 0.1, watchesPerNode: 6 },
 };
@@ -259,9 +259,9 @@ const DEFAULT_TIMING: SwarmProfile = {
   electionTimeoutMs: 1_000,
   heartbeatMs: 100,
   faults: {},
-  dataBytesMax: 1 << 30,
+  maxDataBytes: 1 << 30,
   segmentBytes: 4 << 20,
-  snapshotLogBytesMin: 64 << 20,
+  minSnapshotLogBytes: 64 << 20,
   workload: { ...CROWDED, clientsPerNode: 1, thinkMs: 50, timeoutMs: 5_000 },
 };
 
@@ -289,22 +289,22 @@ export const KILLED_LEADERS: SwarmProfile = {
   ...DEFAULT_TIMING,
   faultsMs: 15_000,
   faults: { killLeader: 1 },
-  progress: { failoverMsMax: 400 },
+  progress: { maxFailoverMs: 400 },
 };
 
 /** The same with round trips of 160 to 220 ms, where no vote may be split. */
 export const DISTANT_FAILOVERS: SwarmProfile = {
   ...KILLED_LEADERS,
   faultsMs: 25_000,
-  faultMsMax: 2_000,
+  maxFaultMs: 2_000,
   network: { ...CALM, distancesMs: [30, 50, 60] },
-  progress: { failoverMsMax: 1_800 },
+  progress: { maxFailoverMs: 1_800 },
 };
 
 /** All connections of a distant, healthy leader are reset, which must not cause an election. */
 export const RESET_LEADERS: SwarmProfile = {
   ...DISTANT_FAILOVERS,
-  faultMsMax: 0,
+  maxFaultMs: 0,
   faults: { resetLeader: 1 },
   requiresResponses: true,
 };
@@ -347,7 +347,7 @@ export const JOINS: SwarmProfile = {
   ...SHORT,
   nodes: 5,
   joiners: 2,
-  snapshotLogBytesMin: 8 << 10,
+  minSnapshotLogBytes: 8 << 10,
   segmentBytes: 8 << 10,
   faults: { isolateLeader: 2, partition: 1, crashLeader: 1, crash: 2, kill: 2, pause: 1 },
 };
@@ -357,7 +357,7 @@ export const LOST_DISKS: SwarmProfile = {
   ...SHORT,
   replacesLostDisks: true,
   faultsMs: 12_000,
-  snapshotLogBytesMin: 8 << 10,
+  minSnapshotLogBytes: 8 << 10,
   segmentBytes: 8 << 10,
   faults: { wipe: 6, isolateLeader: 1, crashLeader: 1, kill: 1, close: 1 },
 };
@@ -386,7 +386,7 @@ export const UNREACHABLE_MEMBERS: SwarmProfile = {
   replaceAfterMs: 400,
   faultsMs: 12_000,
   faultEveryMs: 500,
-  faultMsMax: 4_000,
+  maxFaultMs: 4_000,
   faults: { isolateLeader: 0.3, crash: 3, kill: 2, pause: 2 },
 };
 
@@ -394,9 +394,9 @@ export const UNREACHABLE_MEMBERS: SwarmProfile = {
 export const CORRUPTION_CHECKS: SwarmProfile = {
   ...SHORT,
   corruptionCheckMs: 200,
-  snapshotLogBytesMin: 8 << 10,
+  minSnapshotLogBytes: 8 << 10,
   segmentBytes: 8 << 10,
-  historyRevisionsMax: 200,
+  maxHistoryRevisions: 200,
   faults: { isolateLeader: 2, partition: 1, crash: 1, crashLeader: 1, kill: 2, pause: 1 },
 };
 
@@ -408,12 +408,12 @@ export const TRANSACTIONS: SwarmProfile = {
   ...SHORT,
   store: "segments",
   segmentBytes: 8 << 10,
-  snapshotLogBytesMin: 8 << 10,
-  historyRevisionsMax: 100_000,
+  minSnapshotLogBytes: 8 << 10,
+  maxHistoryRevisions: 100_000,
   faults: { isolateLeader: 2, partition: 1, crash: 1, crashLeader: 1, kill: 1, pauseLeader: 1 },
   workload: QUIET,
   transactions: { ...NO_TRANSACTIONS, clientsPerNode: 3, watchesPerNode: 1 },
-  iterationRecordsMax: 3,
+  maxIterationRecords: 3,
   scanPageBytes: 200,
 };
 
@@ -426,10 +426,10 @@ export const INCREMENTS: SwarmProfile = {
 /** Lagging watches receive transactions in several batches, while snapshots are installed. */
 export const SPLIT_WATCH_BATCHES: SwarmProfile = {
   ...TRANSACTIONS,
-  historyRevisionsMax: 100,
+  maxHistoryRevisions: 100,
   watchCreditBytes: 256,
   watchPartEvents: 1,
-  faultMsMax: 2_000,
+  maxFaultMs: 2_000,
   faults: { isolateLeader: 1, partition: 3, pause: 2, crash: 1, kill: 1 },
   transactions: { ...NO_TRANSACTIONS, clientsPerNode: 3, watchesPerNode: 6 },
 };
@@ -437,9 +437,9 @@ export const SPLIT_WATCH_BATCHES: SwarmProfile = {
 /** Historical reads under constant compaction: manual, by age and by revision count. */
 export const HISTORICAL_READS: SwarmProfile = {
   ...TRANSACTIONS,
-  historyRevisionsMax: 300,
+  maxHistoryRevisions: 300,
   historyMs: 1_000,
-  historyRevisionsMin: 20,
+  minHistoryRevisions: 20,
   faults: { isolateLeader: 1, partition: 1, kill: 1, pause: 1 },
   transactions: {
     ...NO_TRANSACTIONS,
@@ -455,7 +455,7 @@ export const HISTORICAL_READS: SwarmProfile = {
 /** Clients send bounded-staleness reads to partitioned members. */
 export const STALE: SwarmProfile = {
   ...TRANSACTIONS,
-  faultMsMax: 1_500,
+  maxFaultMs: 1_500,
   faults: { isolateLeader: 1, partition: 2, oneWay: 2, pause: 1 },
   transactions: {
     ...NO_TRANSACTIONS,
@@ -474,7 +474,7 @@ export const BOOTSTRAPS: SwarmProfile = { ...SHORT, hasEarlyFaults: true, faults
 /** An impostor responds at the address of a member that is down, and rejects the others. */
 export const IMPOSTORS: SwarmProfile = { ...SHORT, faults: { impostor: 2, isolateLeader: 1 } };
 
-const USERS: PermissionPlan = { changeEveryMs: 150, thinkMs: 20, enablesAuth: true, remoteShare: 0.3, watchEndsMsMax: undefined };
+const USERS: PermissionPlan = { changeEveryMs: 150, thinkMs: 20, enablesAuth: true, remoteShare: 0.3, maxWatchEndsMs: undefined };
 
 /**
  * Permissions are granted and revoked while members are partitioned, pause, restart and install
@@ -483,8 +483,8 @@ const USERS: PermissionPlan = { changeEveryMs: 150, thinkMs: 20, enablesAuth: tr
 export const PERMISSION_CHANGES: SwarmProfile = {
   ...SHORT,
   faultEveryMs: 400,
-  faultMsMax: 1_200,
-  snapshotLogBytesMin: 8 << 10,
+  maxFaultMs: 1_200,
+  minSnapshotLogBytes: 8 << 10,
   segmentBytes: 8 << 10,
   faults: { partition: 2, isolateLeader: 2, oneWay: 1, crash: 1, crashLeader: 1, kill: 1, pause: 1, suspend: 1, slowDisk: 1 },
   workload: { ...CROWDED, clientsPerNode: 1, thinkMs: 50 },
@@ -496,7 +496,7 @@ export const CALM_PERMISSIONS: SwarmProfile = {
   ...PERMISSION_CHANGES,
   faultsMs: 2_000,
   faults: {},
-  permissions: { ...USERS, watchEndsMsMax: 1_000 },
+  permissions: { ...USERS, maxWatchEndsMs: 1_000 },
 };
 
 /** Members are partitioned for longer than they may serve users. Auth is disabled, which must not matter. */
@@ -506,7 +506,7 @@ export const STALE_PERMISSIONS: SwarmProfile = {
   electionTimeoutMs: 1_000,
   heartbeatMs: 100,
   faultEveryMs: 6_000,
-  faultMsMax: 60_000,
+  maxFaultMs: 60_000,
   faults: { isolateLeader: 1 },
   workload: { ...CROWDED, clientsPerNode: 1, thinkMs: 500 },
   // A member checks with a quorum once a second, and each request may take a second.
@@ -515,7 +515,7 @@ export const STALE_PERMISSIONS: SwarmProfile = {
     thinkMs: 150,
     enablesAuth: false,
     remoteShare: 0,
-    watchEndsMsMax: AUTH_CACHE_STALE_MS_MAX + 2_000,
+    maxWatchEndsMs: AUTH_CACHE_STALE_MS_MAX + 2_000,
   },
 };
 

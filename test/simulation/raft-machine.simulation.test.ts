@@ -15,9 +15,9 @@ const PROFILE_SEEDS = 2;
 /** Forces many snapshots: followers miss many entries, and logs are discarded early. */
 const SNAPSHOTS: SwarmProfile = {
   ...DISKS,
-  snapshotLogBytesMin: 2 << 10,
+  minSnapshotLogBytes: 2 << 10,
   segmentBytes: 4 << 10,
-  faultMsMax: 2_000,
+  maxFaultMs: 2_000,
   faults: { crash: 2, crashLeader: 2, isolateLeader: 2, partition: 2 },
   workload: { ...CROWDED, clientsPerNode: 3, writeShare: 0.8, bigShare: 0.2, bigBytes: 500 },
 };
@@ -55,13 +55,13 @@ const MUTANTS: readonly {
   readonly name: string;
   readonly edits: readonly Edit[];
   readonly profile: SwarmProfile;
-  readonly seedsMax: number;
+  readonly maxSeeds: number;
 }[] = [
   {
     name: "commands are applied while the state machine is being restored",
     edits: [{ file: "node/user-machine/user-state.ts", find: "return this.#restoring === undefined;", replace: "return true;" }],
     profile: SNAPSHOTS,
-    seedsMax: 10,
+    maxSeeds: 10,
   },
   {
     name: "a restored state machine reapplies the snapshot's last entry",
@@ -73,7 +73,7 @@ const MUTANTS: readonly {
       },
     ],
     profile: SNAPSHOTS,
-    seedsMax: 10,
+    maxSeeds: 10,
   },
   {
     name: "a snapshot contains commands applied after it started",
@@ -86,7 +86,7 @@ const MUTANTS: readonly {
     ],
     // The state must be large enough for a snapshot to take several iterations.
     profile: { ...SNAPSHOTS, workload: { ...SNAPSHOTS.workload!, bigShare: 0.9, bigBytes: 4_000 } },
-    seedsMax: 5,
+    maxSeeds: 5,
   },
   {
     name: "a query is served before the commands that it must see are applied",
@@ -98,15 +98,15 @@ const MUTANTS: readonly {
       },
     ],
     profile: ELECTIONS,
-    seedsMax: 5,
+    maxSeeds: 5,
   },
 ];
 
-for (const { name, edits, profile, seedsMax } of MUTANTS) {
+for (const { name, edits, profile, maxSeeds } of MUTANTS) {
   test(`the user state machine simulation detects the mutant: ${name}`, async (context) => {
     const { simulate: simulateMutant, close } = await buildSimulator<SimulateRaft>(edits, "test/simulation/raft-simulation.ts");
     try {
-      for (let seed = 1; seed <= seedsMax; seed++) {
+      for (let seed = 1; seed <= maxSeeds; seed++) {
         try {
           // oxlint-disable-next-line no-await-in-loop -- seeds run sequentially
           await simulateMutant({ seed, profile });
@@ -115,7 +115,7 @@ for (const { name, edits, profile, seedsMax } of MUTANTS) {
           return;
         }
       }
-      assert.fail(`not detected in ${seedsMax} seeds`);
+      assert.fail(`not detected in ${maxSeeds} seeds`);
     } finally {
       await close();
     }

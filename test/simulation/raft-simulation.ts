@@ -78,14 +78,14 @@ class RaftSimulation {
     const planRandom = new SimCluster({ seed, nodes: 0 }).random.split("plan");
     const plan = generatePlan(planRandom, profile);
     this.#plan = plan;
-    const { electionTimeoutMs, heartbeatMs, snapshotLogBytesMin, segmentBytes, clockDrift, nodes } = plan;
+    const { electionTimeoutMs, heartbeatMs, minSnapshotLogBytes, segmentBytes, clockDrift, nodes } = plan;
     this.#cluster = new ObservedCluster<RaftNode>({
       seed,
       nodes,
       clockDrift,
       segmentBytes,
       engine: { electionTimeoutMs, heartbeatMs },
-      node: { snapshotLogBytesMin },
+      node: { minSnapshotLogBytes },
       kind: this.#kind(seed),
     });
     this.#cluster.scheduler.onTrace = trace;

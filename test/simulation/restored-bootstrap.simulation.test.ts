@@ -23,7 +23,7 @@ async function takeBackup(seed: number, store: "segments" | "memory"): Promise<B
     nodes: 3,
     segmentBytes: 8 << 10,
     engine: { electionTimeoutMs, heartbeatMs, timeoutMs: 1_000 },
-    node: { store, snapshotLogBytesMin: 8 << 10, historyRevisionsMax: 120 + (seed % 3) * 500, historyRevisionsMin: 10 },
+    node: { store, minSnapshotLogBytes: 8 << 10, maxHistoryRevisions: 120 + (seed % 3) * 500, minHistoryRevisions: 10 },
   });
   const { scheduler, nodes, random } = cluster;
   const writerRandom = random.split("writers");

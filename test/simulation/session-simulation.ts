@@ -262,14 +262,14 @@ class SessionSimulation {
   constructor({ seed, profile }: SessionSimulationOptions) {
     const plan = generatePlan(new SimCluster({ seed, nodes: 0 }).random.split("plan"), profile);
     this.#plan = plan;
-    const { electionTimeoutMs, heartbeatMs, snapshotLogBytesMin, segmentBytes, clockDrift, nodes, store } = plan;
+    const { electionTimeoutMs, heartbeatMs, minSnapshotLogBytes, segmentBytes, clockDrift, nodes, store } = plan;
     this.#cluster = new ObservedCluster<SessionEngine>({
       seed,
       nodes,
       clockDrift,
       segmentBytes,
       engine: { electionTimeoutMs, heartbeatMs },
-      node: { snapshotLogBytesMin, store },
+      node: { minSnapshotLogBytes, store },
       kind: {
         state: undefined,
         resolve: resolveOptions,

@@ -13,9 +13,9 @@ import { simulate, type SimulateSessions } from "./session-simulation.ts";
 /** Forces many snapshots: followers miss many entries, and logs are discarded early. */
 const SNAPSHOTS: SwarmProfile = {
   ...DISKS,
-  snapshotLogBytesMin: 2 << 10,
+  minSnapshotLogBytes: 2 << 10,
   segmentBytes: 4 << 10,
-  faultMsMax: 2_000,
+  maxFaultMs: 2_000,
   faults: { crash: 2, crashLeader: 2, isolateLeader: 2, partition: 2 },
 };
 
@@ -72,7 +72,7 @@ const MUTANTS: readonly { readonly name: string; readonly edits: readonly Edit[]
  */
 const OVERTAKEN: SwarmProfile = {
   ...SNAPSHOTS,
-  faultMsMax: 4_000,
+  maxFaultMs: 4_000,
   faults: { isolateLeader: 3, partition: 3 },
   workload: { ...CROWDED, clientsPerNode: 3, writeShare: 0.8, timeoutMs: 5_000 },
 };

@@ -10,10 +10,10 @@ export class SimBucket {
   readonly requests: string[] = [];
   /** The probability that a request fails before it takes effect, and also that it fails after. */
   failureRate = 0;
-  latencyMsMax = 20;
+  maxLatencyMs = 20;
   isFull = false;
   /** Larger objects are not stored, as in a bucket that is almost full. */
-  objectBytesMax: number = Number.POSITIVE_INFINITY;
+  maxObjectBytes: number = Number.POSITIVE_INFINITY;
   /** Processes whose requests all fail. */
   readonly cutOff: Set<SimProcess> = new Set();
   readonly #random: SimRandom;
@@ -30,15 +30,15 @@ export class SimBucket {
       this.requests.push(operation);
       const { scheduler } = process.machine;
       return new Promise((resolve, reject) => {
-        scheduler.after(this.#random.between(1, this.latencyMsMax), () => {
+        scheduler.after(this.#random.between(1, this.maxLatencyMs), () => {
           const isApplied =
             !this.cutOff.has(process) &&
             !this.#random.chance(this.failureRate) &&
             !(this.isFull && operation === "create") &&
-            bytes <= this.objectBytesMax;
+            bytes <= this.maxObjectBytes;
           const result = isApplied ? apply() : undefined;
           const isLost = !isApplied || this.#random.chance(this.failureRate);
-          scheduler.after(this.#random.between(1, this.latencyMsMax), () =>
+          scheduler.after(this.#random.between(1, this.maxLatencyMs), () =>
             process.deliver(
               () =>
                 isLost

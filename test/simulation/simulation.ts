@@ -111,15 +111,15 @@ class Simulation {
       segmentBytes: plan.segmentBytes,
       engine: { electionTimeoutMs, heartbeatMs, ifWiped: plan.replacesLostDisks ? "replace" : "fail" },
       node: {
-        snapshotLogBytesMin: plan.snapshotLogBytesMin,
+        minSnapshotLogBytes: plan.minSnapshotLogBytes,
         // Leaders often wait for their record store.
-        storeLagBytesMax: plan.snapshotLogBytesMin / 2,
-        historyRevisionsMax: plan.historyRevisionsMax,
-        historyRevisionsMin: Math.min(plan.historyRevisionsMin, plan.historyRevisionsMax),
+        maxStoreLagBytes: plan.minSnapshotLogBytes / 2,
+        maxHistoryRevisions: plan.maxHistoryRevisions,
+        minHistoryRevisions: Math.min(plan.minHistoryRevisions, plan.maxHistoryRevisions),
         historyMs: plan.historyMs,
-        iterationRecordsMax: plan.iterationRecordsMax,
+        maxIterationRecords: plan.maxIterationRecords,
         watchFragmentEvents: plan.watchPartEvents,
-        dataBytesMax: plan.dataBytesMax,
+        maxDataBytes: plan.maxDataBytes,
         store: plan.store,
         ...(plan.replaceAfterMs === undefined ? {} : { replaceAfterMs: plan.replaceAfterMs }),
         ...(plan.corruptionCheckMs === undefined ? {} : { corruptionCheckMs: plan.corruptionCheckMs }),
@@ -162,10 +162,10 @@ class Simulation {
     model.now = () => scheduler.now;
     observer.history.rules = {
       ms: plan.historyMs,
-      revisionsMin: Math.min(plan.historyRevisionsMin, plan.historyRevisionsMax),
-      revisionsMax: plan.historyRevisionsMax,
+      minRevisions: Math.min(plan.minHistoryRevisions, plan.maxHistoryRevisions),
+      maxRevisions: plan.maxHistoryRevisions,
       // The limit is half the quota, which is out of reach unless the quota is small.
-      hasByteLimit: plan.dataBytesMax < 1 << 30,
+      hasByteLimit: plan.maxDataBytes < 1 << 30,
       isRequested: (revision) => this.#transactions.compactions.some((compaction) => compaction.revision === revision),
       wasDiskFull: () => (this.#nemesis.counts.fullDisk ?? 0) + (this.#nemesis.counts.fullMajority ?? 0) > 0,
     };
@@ -365,7 +365,7 @@ class Simulation {
     }
     this.#isCrossChecked = checkKeys(this.#workload.operations, {
       skip: (key) => SKIPPED_PREFIXES.some((prefix) => key.startsWith(prefix)),
-      stepsMax: CROSS_CHECK_STEPS,
+      maxSteps: CROSS_CHECK_STEPS,
     });
   }
 

@@ -95,7 +95,7 @@ class StallFixture {
 // history are always in memory.
 
 test("a leader keeps leading and serving reads while its disk takes five seconds to read entries for a lagging follower", async () => {
-  const stall = new StallFixture(1, { logMemoryBytesMax: 1_000 });
+  const stall = new StallFixture(1, { maxLogMemoryBytes: 1_000 });
   await stall.ready();
   const lagging = await stall.leaveBehind(100);
   const { cluster, leader, terms } = stall;
@@ -120,7 +120,7 @@ test("a leader keeps leading and serving reads while its disk takes five seconds
 });
 
 test("a follower that needs a snapshot gets it even if the leader's disk stalls", async () => {
-  const stall = new StallFixture(3, { snapshotLogBytesMin: 16 << 10 });
+  const stall = new StallFixture(3, { minSnapshotLogBytes: 16 << 10 });
   await stall.ready();
   const lagging = await stall.leaveBehind(300);
   const { cluster, leader, terms } = stall;

@@ -32,7 +32,7 @@ export interface NodeSummary {
   readonly memberId: string;
   readonly state: string;
   /** Number of leader changes seen since the node opened, including loss of the leader. */
-  readonly leaderChanges: number;
+  readonly watchLeader: number;
 }
 
 /** The result of an operation in a recorded history. */
@@ -74,7 +74,7 @@ export type NodeProcessCommand =
   /** Blocks the main thread. */
   | { readonly kind: "block"; readonly ms: number }
   /** Grants a kept-alive lease and attaches a key to it. */
-  | { readonly kind: "hold"; readonly ttlMs: number; readonly appLagMsMax: number; readonly key: string }
+  | { readonly kind: "hold"; readonly ttlMs: number; readonly maxAppLagMs: number; readonly key: string }
   /** Blocks the main thread, then immediately checks whether the lease is still held. */
   | { readonly kind: "blockHolding"; readonly ms: number }
   /** Keeps this many password hashes in flight in the thread pool. */

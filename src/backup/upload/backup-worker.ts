@@ -68,7 +68,7 @@ function run(parent: MessagePort, { version, nodePort, address, encryptionKey, p
         else if (message.kind === "openFailed") throw fromWire(message.error);
         else if (message.kind !== "opened") calls?.receive(message);
         else {
-          const limits = { pendingCallsMax: PENDING_CALLS_DEFAULT, requestBytesMax: REQUEST_BYTES_MAX };
+          const limits = { maxPendingCalls: PENDING_CALLS_DEFAULT, maxRequestBytes: REQUEST_BYTES_MAX };
           calls = new Calls({ clock, ...limits, firstCall: message.firstCall! + 1, post: port.post });
           const log = (record: LogRecord): void => post({ kind: "log", record });
           resolve(createUploader({ address, loadCredentials, encryptionKey, policy }, { calls, clock, log }));

@@ -61,14 +61,14 @@ export class NodeSource {
   async *entries(first: number, through: number): AsyncGenerator<Uint8Array, void> {
     const catchUpAt = this.#clock.now() + BACKUP_CATCH_UP_AFTER_MS;
     for (let next = first; next <= through;) {
-      const bytesMax = this.#clock.now() < catchUpAt ? BACKUP_READ_BYTES : BACKUP_CATCH_UP_READ_BYTES;
+      const maxBytes = this.#clock.now() < catchUpAt ? BACKUP_READ_BYTES : BACKUP_CATCH_UP_READ_BYTES;
       const from = next;
       const request = this.#calls.request<"backupEntries">(timeoutMs, (call) => ({
         kind: "backupEntries",
         call,
         from,
         through,
-        bytesMax,
+        maxBytes,
         timeoutMs,
       }));
       const { bytes, count } = await request.reply;

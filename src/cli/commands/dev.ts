@@ -117,8 +117,8 @@ export const createDevCommand = (getCommands: () => readonly CliCommand[]): CliC
 /** Returns `count` free ports: consecutive from `first`, or else from the default port if possible. */
 async function choosePorts(first: number | undefined, count: number, io: ProcessIo): Promise<readonly number[]> {
   if (first === 0) return freePorts(count);
-  const firstMax = PORT_MAX - count + 1;
-  if (first !== undefined && (first < 0 || first > firstMax)) throw usageError(`--port must be between 0 and ${firstMax}`);
+  const maxFirst = PORT_MAX - count + 1;
+  if (first !== undefined && (first < 0 || first > maxFirst)) throw usageError(`--port must be between 0 and ${maxFirst}`);
   const ports = Array.from({ length: count }, (_, i) => (first ?? DEFAULT_PORT) + i);
   const busy = ports[(await Promise.all(ports.map(isPortFree))).indexOf(false)];
   if (busy === undefined) return ports;

@@ -124,7 +124,7 @@ export function statusJson({
     version: response.version,
     dataBytes: response.dbSizeInUse,
     diskBytes: response.diskBytes || response.dbSize,
-    dataBytesMax: response.dbSizeQuota,
+    maxDataBytes: response.dbSizeQuota,
     role: response.leader === id ? "leader" : response.isLearner ? "learner" : "follower",
     leader: response.leader,
     term: response.raftTerm,

@@ -23,7 +23,7 @@ test("limit sets, lists and removes limits, and status shows them to authorized 
   await root.expectOutput("status", /limit +prefix app\/: 6 B of 2.00 KiB, 1 of 1 keys\n/);
   await root.expectOutput(
     "status -o json",
-    /\{"target":\{"prefix":"app\/"\},"limits":\{"bytesMax":2048,"keysMax":1\},"used":\{"bytes":6,"keys":1,/,
+    /\{"target":\{"prefix":"app\/"\},"limits":\{"maxBytes":2048,"maxKeys":1\},"used":\{"bytes":6,"keys":1,/,
   );
   assert.doesNotMatch((await app.exec("status")).stdout, /prefix/);
 
@@ -40,7 +40,7 @@ test("etcd clients are rejected with RESOURCE_EXHAUSTED, except for deletes and 
   const asApp = { headers: ["token", await logIn(client, APP_CREDENTIALS.username, APP_CREDENTIALS.password)] };
   const key = bytes("app/a");
   const { ID } = await client.call("etcdserverpb.Lease", "LeaseGrant", { TTL: 60 }, asApp);
-  await engine.auth.setLimits({ user: "app" }, { operationsPerSecondMax: 1, watchesMax: 1 });
+  await engine.auth.setLimits({ user: "app" }, { maxOperationsPerSecond: 1, maxWatches: 1 });
   // One read batch consumes a minute's worth of operations, so the test is not timing-dependent.
   await engine.as("app").getMany(Array.from({ length: 60 }, () => key));
   const rejected = [
@@ -80,7 +80,7 @@ test("etcd clients are rejected with RESOURCE_EXHAUSTED, except for deletes and 
 
 test("prefix limits apply while auth is disabled", async (context) => {
   const { client, engine } = await startServed(context, {}, { thread: "inline" });
-  await engine.auth.setLimits({ prefix: "a" }, { operationsPerSecondMax: 1 });
+  await engine.auth.setLimits({ prefix: "a" }, { maxOperationsPerSecond: 1 });
   const puts = ["a1", "a2", "b"].map((key) => outcomeOf(client.call(KV, "Put", { key: bytes(key) })));
   assert.deepEqual(await Promise.all(puts), ["ok", TOO_MANY, "ok"]);
 });

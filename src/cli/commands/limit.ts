@@ -106,15 +106,15 @@ function describeSubject(subject: LimitTarget): string {
 /** Returns a row for each user or prefix: its name, and its limits and usage. */
 export function limitRows(statuses: readonly LimitStatus[]): string[][] {
   return statuses.map(({ target, limits, used }) => {
-    const { bytesMax, keysMax, watchesMax, operationsPerSecondMax: rate, leasesMax, sessionsMax, scansMax } = limits;
+    const { maxBytes, maxKeys, maxWatches, maxOperationsPerSecond: rate, maxLeases, maxSessions, maxScans } = limits;
     const parts = [
-      bytesMax !== undefined && `${used.bytes === undefined ? "?" : formatSize(used.bytes)} of ${formatSize(bytesMax)}`,
-      keysMax !== undefined && `${used.keys ?? "?"} of ${keysMax} keys`,
-      watchesMax !== undefined && `${used.watches} of ${watchesMax} watches`,
+      maxBytes !== undefined && `${used.bytes === undefined ? "?" : formatSize(used.bytes)} of ${formatSize(maxBytes)}`,
+      maxKeys !== undefined && `${used.keys ?? "?"} of ${maxKeys} keys`,
+      maxWatches !== undefined && `${used.watches} of ${maxWatches} watches`,
       rate !== undefined && `${rate} operations per second (${used.operations} admitted, ${used.rejectedOperations} rejected)`,
-      leasesMax !== undefined && `${used.leases ?? "?"} of ${leasesMax} leases`,
-      sessionsMax !== undefined && `${used.sessions ?? "?"} of ${sessionsMax} sessions`,
-      scansMax !== undefined && `${scansMax} scans`,
+      maxLeases !== undefined && `${used.leases ?? "?"} of ${maxLeases} leases`,
+      maxSessions !== undefined && `${used.sessions ?? "?"} of ${maxSessions} sessions`,
+      maxScans !== undefined && `${maxScans} scans`,
     ];
     return [describeSubject(target), parts.filter((part) => part !== false).join(", ")];
   });

@@ -40,8 +40,8 @@ export const watch: CliCommand = {
     // connect() accepts an empty range, which would never have an event. etcd's Watch rejects it.
     if (typeof target === "object" && "end" in target && Buffer.compare(Buffer.from(target.start), Buffer.from(target.end!)) >= 0)
       throw new ExitError(EXIT.rejected, "watch canceled: mvcc: watcher range is empty");
-    const countMax = line.number("count") ?? Number.POSITIVE_INFINITY;
-    if (countMax < 1) throw usageError("--count must be at least 1");
+    const maxCount = line.number("count") ?? Number.POSITIVE_INFINITY;
+    if (maxCount < 1) throw usageError("--count must be at least 1");
     const startRevision = line.number("rev") ?? 0;
     if (startRevision < 0) throw usageError("--rev cannot be negative");
     const json = isJson(line, io);
@@ -57,7 +57,7 @@ export const watch: CliCommand = {
           for (const event of batch.kind === "events" ? batch.events : []) {
             await io.print(json ? formatEventJson(event, revision) : formatEventText(event));
             if (line.rest.length > 0) await runCommandForEvent(event, revision, line.rest, io);
-            if (++count >= countMax) return EXIT.ok;
+            if (++count >= maxCount) return EXIT.ok;
             signal.throwIfAborted();
           }
           nextRevision = "more" in batch ? revision : revision + 1;

@@ -320,23 +320,23 @@ const EFFECTS: Readonly<
   "force-new-cluster": [["--force-new-cluster"], ({ forcesNewCluster }) => forcesNewCluster, true],
   "heartbeat-interval": [["--heartbeat-interval", "50"], ({ engine }) => engine.heartbeatMs, 50],
   "election-timeout": [["--election-timeout", "2s"], ({ engine }) => engine.electionTimeoutMs, 2_000],
-  "quota-backend-bytes": [["--quota-backend-bytes", "5000000"], ({ engine }) => engine.limits?.dataBytesMax, 5_000_000],
+  "quota-backend-bytes": [["--quota-backend-bytes", "5000000"], ({ engine }) => engine.limits?.maxDataBytes, 5_000_000],
   "max-concurrent-streams": [
     ["--max-concurrent-streams", "77"],
-    ({ serve: { concurrentStreamsMax } }) => concurrentStreamsMax,
+    ({ serve: { maxConcurrentStreams } }) => maxConcurrentStreams,
     77,
   ],
   "max-request-bytes": [
     ["--max-request-bytes", "3000000"],
-    ({ engine, serve: { requestBytesMax } }) => [engine.limits?.requestBytesMax, requestBytesMax],
+    ({ engine, serve: { maxRequestBytes } }) => [engine.limits?.maxRequestBytes, maxRequestBytes],
     [3_000_000, 3_524_288],
   ],
-  "max-watches": [["--max-watches", "50000"], ({ engine }) => engine.limits?.watchersMax, 50_000],
-  "max-txn-ops": [["--max-txn-ops", "7"], ({ engine }) => engine.limits?.txnOpsMax, 7],
+  "max-watches": [["--max-watches", "50000"], ({ engine }) => engine.limits?.maxWatchers, 50_000],
+  "max-txn-ops": [["--max-txn-ops", "7"], ({ engine }) => engine.limits?.maxTxnOps, 7],
   "auto-compaction-mode": [
     ["--auto-compaction-mode", "revision", "--auto-compaction-retention", "500"],
     ({ engine }) => engine.history,
-    { ms: Number.POSITIVE_INFINITY, revisionsMin: 500, revisionsMax: 500 },
+    { ms: Number.POSITIVE_INFINITY, minRevisions: 500, maxRevisions: 500 },
   ],
   "auto-compaction-retention": [["--auto-compaction-retention", "30m"], ({ engine }) => engine.history, { ms: 1_800_000 }],
   insecure: [["--insecure", "--listen-client-urls", "http://0.0.0.0:1"], ({ notices }) => notices, []],
@@ -387,12 +387,12 @@ const EFFECTS: Readonly<
   ],
   "audit-buffer-bytes": [
     ["--audit-log", "a", "--audit-buffer-bytes", "70000"],
-    ({ engine }) => engine.audit?.bufferBytesMax,
+    ({ engine }) => engine.audit?.maxBufferBytes,
     70_000,
   ],
   "audit-rejections-per-second": [
     ["--audit-log", "a", "--audit-rejections-per-second", "5"],
-    ({ engine }) => engine.audit?.rejectionsPerSecondMax,
+    ({ engine }) => engine.audit?.maxRejectionsPerSecond,
     5,
   ],
   "log-level": [["--log-level", "warn"], ({ logLevel }) => logLevel, "warn"],
@@ -732,7 +732,7 @@ test("limits above the supported maximum are clamped with a warning", () => {
   ] as const)
     assert.equal(remarksOf(`--${name}`, requested), `warn ${name} ${requested} exceeds the maximum; using ${used}`);
   assert.equal(
-    node(["--quota-backend-bytes", "-1"]).engine.limits?.dataBytesMax,
+    node(["--quota-backend-bytes", "-1"]).engine.limits?.maxDataBytes,
     4 * 2 ** 30,
     "a negative number means the largest quota",
   );

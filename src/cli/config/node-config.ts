@@ -81,8 +81,8 @@ export function buildNodeConfig(config: Config, isBootstrapped = false): NodeCon
     serve: {
       ...serve,
       auth: parseAuthOptions(settings),
-      requestBytesMax: (member.limits?.requestBytesMax ?? 0) + GRPC_OVERHEAD_BYTES,
-      concurrentStreamsMax: settings.number("max-concurrent-streams", { max: CONCURRENT_STREAMS_CEILING }),
+      maxRequestBytes: (member.limits?.maxRequestBytes ?? 0) + GRPC_OVERHEAD_BYTES,
+      maxConcurrentStreams: settings.number("max-concurrent-streams", { max: CONCURRENT_STREAMS_CEILING }),
       watchProgressNotifyMs: parseProgressNotifyMs(settings),
       keepaliveMs: settings.number("grpc-keepalive-interval", { max: TIMER_MS_MAX }),
       keepaliveTimeoutMs: settings.number("grpc-keepalive-timeout", { min: 1, max: TIMER_MS_MAX }),

@@ -207,7 +207,7 @@ function announceReady(
 /** Resolves on a signal. Rejects if the member fails or is removed. */
 async function waitForShutdown(engine: Engine, signal: AbortSignal): Promise<void> {
   try {
-    for await (const state of engine.stateChanges({ signal })) {
+    for await (const state of engine.watchState({ signal })) {
       if (state.kind === "failed")
         throw new ExitError(EXIT.rejected, `member failed: ${translateOptionNames(state.error.message)}`, { cause: state.error });
       if (state.kind === "removed")

@@ -194,7 +194,7 @@ export function checkUserOrRoleName(name: unknown, argument: string): string {
 export function createLimitsChange(target: LimitTarget, limits: UsageLimits): AuthChange {
   checkOptions(target ?? null, KNOWN_LIMIT_TARGET, "target");
   checkOptions(limits ?? null, KNOWN_LIMITS, "limits");
-  for (const name of LIMIT_NAMES) checkNumber(limits[name], name, { min: name === "operationsPerSecondMax" ? 1 : 0 });
+  for (const name of LIMIT_NAMES) checkNumber(limits[name], name, { min: name === "maxOperationsPerSecond" ? 1 : 0 });
   const values = Object.fromEntries(LIMIT_NAMES.map((name) => [name, limits[name]]));
   if ("user" in target === "prefix" in target) throw invalidArgument("target", "must have exactly one of user and prefix");
   if ("user" in target) return { kind: "setLimits", of: { user: checkUserOrRoleName(target.user, "user") }, values };
@@ -216,10 +216,10 @@ function checkPasswordArgument(password: unknown): string {
   return password;
 }
 
-function checkList<T>(list: readonly T[] | undefined, argument: string, lengthMax: number): readonly T[] {
+function checkList<T>(list: readonly T[] | undefined, argument: string, maxLength: number): readonly T[] {
   if (list === undefined) return [];
-  if (Array.isArray(list) && list.length <= lengthMax) return [...(list as readonly T[])];
-  throw invalidArgument(argument, `must be an array of at most ${lengthMax} elements`);
+  if (Array.isArray(list) && list.length <= maxLength) return [...(list as readonly T[])];
+  throw invalidArgument(argument, `must be an array of at most ${maxLength} elements`);
 }
 
 function byName(a: { readonly name: string }, b: { readonly name: string }): number {

@@ -4,8 +4,8 @@ import type { EngineError } from "../../errors.ts";
 import { FairQueue } from "./fair-queue.ts";
 
 /** Submits one task per name. The first letter of the name is its source. */
-async function outcomes(names: readonly string[], waitingMax: number, abandoned?: string): Promise<readonly string[]> {
-  const queue = new FairQueue({ limit: "pieces", runningMax: 1, waitingMax });
+async function outcomes(names: readonly string[], maxWaiting: number, abandoned?: string): Promise<readonly string[]> {
+  const queue = new FairQueue({ limit: "pieces", maxRunning: 1, maxWaiting });
   const controller = new AbortController();
   const seen: string[] = [];
   const tasks = names.map((name) =>

@@ -16,9 +16,9 @@ export interface Requester {
 export interface FairQueueOptions {
   /** Name of the limit reported in OVERLOADED errors. */
   readonly limit: string;
-  readonly runningMax: number;
+  readonly maxRunning: number;
   /** Maximum queued jobs across all sources. */
-  readonly waitingMax: number;
+  readonly maxWaiting: number;
 }
 
 interface Waiter {
@@ -43,7 +43,7 @@ export class FairQueue {
    */
   async run<T>(requester: Requester, work: () => Promise<T>): Promise<T> {
     if (requester.signal?.aborted === true) throw cancelledError(requester.signal);
-    if (this.#runningCount < this.#options.runningMax) this.#runningCount++;
+    if (this.#runningCount < this.#options.maxRunning) this.#runningCount++;
     else await this.#wait(requester);
     try {
       return await work();
@@ -75,14 +75,14 @@ export class FairQueue {
       this.#queues.set(source, queue);
       queue.push(waiter);
       signal?.addEventListener("abort", onAbort);
-      if (++this.#waitingCount > this.#options.waitingMax) this.#shedLoad(queue);
+      if (++this.#waitingCount > this.#options.maxWaiting) this.#shedLoad(queue);
     });
   }
 
   #shedLoad(newest: readonly Waiter[]): void {
     let longest = newest;
     for (const queue of this.#queues.values()) if (queue.length > longest.length) longest = queue;
-    longest.at(-1)!.reject(limitReachedError(this.#options.limit, this.#options.waitingMax));
+    longest.at(-1)!.reject(limitReachedError(this.#options.limit, this.#options.maxWaiting));
   }
 
   #startNext(): void {

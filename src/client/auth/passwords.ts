@@ -46,9 +46,9 @@ export class PasswordPool {
   #isClosed = false;
 
   constructor({ pools = 1, entry }: PasswordPoolOptions = {}) {
-    const runningMax = Math.ceil(Math.min(PASSWORD_THREADS_MAX, availableParallelism()) / pools);
+    const maxRunning = Math.ceil(Math.min(PASSWORD_THREADS_MAX, availableParallelism()) / pools);
     this.#entry = entry;
-    this.#queue = new FairQueue({ limit: "waitingPasswords", runningMax, waitingMax: PASSWORD_QUEUE_MAX });
+    this.#queue = new FairQueue({ limit: "waitingPasswords", maxRunning, maxWaiting: PASSWORD_QUEUE_MAX });
   }
 
   /**

@@ -39,7 +39,7 @@ export interface ReadWaiter {
 export interface Freshness {
   readonly consistency: Consistency;
   readonly minRevision: number;
-  readonly stalenessMsMax?: number | undefined;
+  readonly maxStalenessMs?: number | undefined;
   readonly timeoutMs: number;
 }
 
@@ -47,7 +47,7 @@ export abstract class CallSender {
   /** The cluster's feature level. Commands that require a higher one are rejected locally. */
   abstract featureLevel: number;
   /** The limit on the result of one write, with its values. */
-  abstract readonly resultBytesMax: number;
+  abstract readonly maxResultBytes: number;
 
   /**
    * Returns the current tick's batch. The caller packs one command into it, then calls finishWrite().
@@ -99,10 +99,10 @@ export abstract class CallSender {
 
   /**
    * Sends a read-only transaction, transferring ownership of the packed bytes to the node.
-   * `bytesMax` limits the response size; 0 means the node's own limit.
+   * `maxBytes` limits the response size; 0 means the node's own limit.
    */
-  readTxn(txn: Uint8Array, options: Freshness, bytesMax = 0): InFlightCall<"written"> {
-    return this.request(options.timeoutMs, (call) => ({ kind: "readTxn", call, txn, bytesMax, ...options }));
+  readTxn(txn: Uint8Array, options: Freshness, maxBytes = 0): InFlightCall<"written"> {
+    return this.request(options.timeoutMs, (call) => ({ kind: "readTxn", call, txn, maxBytes, ...options }));
   }
 
   members(timeoutMs: number): InFlightCall<"members"> {

@@ -37,10 +37,10 @@ interface PendingCall {
 
 export interface CallsOptions {
   readonly clock: Clock;
-  readonly pendingCallsMax: number;
-  readonly requestBytesMax: number;
+  readonly maxPendingCalls: number;
+  readonly maxRequestBytes: number;
   /** Result size limit for writes made on behalf of a user. Defaults to the application's limit. */
-  readonly userResultBytesMax?: number | undefined;
+  readonly maxUserResultBytes?: number | undefined;
   /** The first call ID; defaults to 1. Threads that share a node must use distinct IDs. */
   readonly firstCall?: CallId | undefined;
   post(messages: readonly ToNode[]): void;
@@ -60,12 +60,12 @@ interface OpenReadBatch {
   readonly waiters: ReadWaiter[];
   readonly consistency: Consistency;
   readonly minRevision: number;
-  readonly stalenessMsMax: number | undefined;
+  readonly maxStalenessMs: number | undefined;
   readonly timeoutMs: number;
 }
 
 export class Calls extends CallSender {
-  readonly resultBytesMax: number = RESULT_BYTES_MAX;
+  readonly maxResultBytes: number = RESULT_BYTES_MAX;
   readonly #options: CallsOptions;
   readonly #valueFetcher: ValueFetcher;
   readonly #calls = new Map<CallId, PendingCall>();
@@ -76,8 +76,8 @@ export class Calls extends CallSender {
   /** Whichever of the two batches the caller is packing into. */
   #currentWrites: OpenWriteBatch | undefined;
   #reads: OpenReadBatch | undefined;
-  #batchCallsMax = Math.min(COMMANDS_MAX, POINT_READS_MAX);
-  #batchBytesMax = CALL_BATCH_BYTES_MAX;
+  #maxBatchCalls = Math.min(COMMANDS_MAX, POINT_READS_MAX);
+  #maxBatchBytes = CALL_BATCH_BYTES_MAX;
   #isolateAboveBytes = Number.POSITIVE_INFINITY;
   /** Initial batch capacity: slightly more than the last batch's size, so that it rarely grows. */
   #capacityBytes = 0;
@@ -120,8 +120,8 @@ export class Calls extends CallSender {
    * double that size gets its own batch, so that no other write fails if a proxy rejects it.
    */
   limitBatches({ calls, bytes }: { readonly calls: number; readonly bytes: number }): void {
-    this.#batchCallsMax = calls;
-    this.#batchBytesMax = bytes;
+    this.#maxBatchCalls = calls;
+    this.#maxBatchBytes = bytes;
     this.#isolateAboveBytes = 2 * bytes;
   }
 
@@ -133,13 +133,13 @@ export class Calls extends CallSender {
       writes.timeoutMs !== timeoutMs ||
       writes.isAuthChange !== isAuthChange ||
       writes.batch.isWide ||
-      writes.batch.bytes > this.#batchBytesMax ||
+      writes.batch.bytes > this.#maxBatchBytes ||
       writes.batch.bytes > Math.max(1, writes.waiters.length) * BATCHED_COMMAND_BYTES_MAX ||
-      writes.waiters.length >= this.#batchCallsMax
+      writes.waiters.length >= this.#maxBatchCalls
     ) {
       this.#sealWrites();
       writes = {
-        batch: new CommandBatch(this.#capacityBytes, this.#options.requestBytesMax, this.featureLevel),
+        batch: new CommandBatch(this.#capacityBytes, this.#options.maxRequestBytes, this.featureLevel),
         waiters: [],
         hasCaller: [],
         timeoutMs,
@@ -176,19 +176,19 @@ export class Calls extends CallSender {
 
   read(key: Uint8Array, options: Freshness, waiter: ReadWaiter): void {
     this.#admit();
-    const { consistency, minRevision, stalenessMsMax, timeoutMs } = options;
+    const { consistency, minRevision, maxStalenessMs, timeoutMs } = options;
     let reads = this.#reads;
     if (
       reads === undefined ||
       reads.consistency !== consistency ||
       reads.timeoutMs !== timeoutMs ||
       reads.minRevision !== minRevision ||
-      reads.stalenessMsMax !== stalenessMsMax ||
-      reads.batch.bytes > this.#batchBytesMax ||
-      reads.waiters.length >= this.#batchCallsMax
+      reads.maxStalenessMs !== maxStalenessMs ||
+      reads.batch.bytes > this.#maxBatchBytes ||
+      reads.waiters.length >= this.#maxBatchCalls
     ) {
       this.#sealReads();
-      reads = { batch: new ReadBatch(), waiters: [], consistency, minRevision, stalenessMsMax, timeoutMs };
+      reads = { batch: new ReadBatch(), waiters: [], consistency, minRevision, maxStalenessMs, timeoutMs };
       this.#reads = reads;
     }
     reads.batch.get(key);
@@ -338,11 +338,11 @@ export class Calls extends CallSender {
 
   #admit(reserve = 0): void {
     if (this.#rejection !== undefined) throw cloneError(this.#rejection);
-    const { pendingCallsMax } = this.#options;
-    if (this.#pendingCount >= pendingCallsMax + reserve) {
-      throw new EngineError("OVERLOADED", `too many pending calls (limit ${pendingCallsMax})`, {
-        limit: "pendingCallsMax",
-        max: pendingCallsMax,
+    const { maxPendingCalls } = this.#options;
+    if (this.#pendingCount >= maxPendingCalls + reserve) {
+      throw new EngineError("OVERLOADED", `too many pending calls (limit ${maxPendingCalls})`, {
+        limit: "maxPendingCalls",
+        max: maxPendingCalls,
         retryAfterMs: RETRY_AFTER_CALLS_MS,
       });
     }
@@ -434,7 +434,7 @@ export class Calls extends CallSender {
       result: reader.bytes(),
       revision: reader.revision,
       timeoutMs,
-      bytesMax: (hasCaller ? this.#options.userResultBytesMax : undefined) ?? this.resultBytesMax,
+      maxBytes: (hasCaller ? this.#options.maxUserResultBytes : undefined) ?? this.maxResultBytes,
       isCongested: () => waiter.outlet?.isCongested === true,
       done: (result) => {
         this.#pendingCount--;
@@ -485,8 +485,8 @@ export class Calls extends CallSender {
         this.#scheduleFlush();
       },
     });
-    const { consistency, minRevision, stalenessMsMax, timeoutMs } = options;
-    this.#outbox.push({ kind: "read", call, reads, count, revision: 0, consistency, minRevision, stalenessMsMax, timeoutMs });
+    const { consistency, minRevision, maxStalenessMs, timeoutMs } = options;
+    this.#outbox.push({ kind: "read", call, reads, count, revision: 0, consistency, minRevision, maxStalenessMs, timeoutMs });
   }
 
   /** Registers a call whose response `count` callers await. */

@@ -20,13 +20,13 @@ import type { ClientSettings } from "../settings.ts";
 /** Options accepted by every call. */
 export const CALL_OPTIONS: ReadonlySet<string> = new Set(["signal", "timeoutMs"]);
 /** Options accepted by every read. */
-export const READ_OPTIONS: readonly string[] = [...CALL_OPTIONS, "consistency", "revision", "minRevision", "stalenessMsMax"];
+export const READ_OPTIONS: readonly string[] = [...CALL_OPTIONS, "consistency", "revision", "minRevision", "maxStalenessMs"];
 
 /** Validated read options with defaults applied. */
 export interface CheckedRead {
   readonly consistency: Consistency;
   readonly minRevision: number;
-  readonly stalenessMsMax: number | undefined;
+  readonly maxStalenessMs: number | undefined;
   readonly timeoutMs: number;
 }
 
@@ -85,12 +85,12 @@ export class ClientContext<Sender extends CallSender = Calls> {
     }
     checkNumber(revision, "revision", { min: 1 });
     checkNumber(minRevision, "minRevision", { min: 0 });
-    const stalenessMsMax = options.stalenessMsMax === Number.POSITIVE_INFINITY ? ANY_STALENESS : options.stalenessMsMax;
-    checkNumber(stalenessMsMax, "stalenessMsMax", { min: 0, integer: false });
+    const maxStalenessMs = options.maxStalenessMs === Number.POSITIVE_INFINITY ? ANY_STALENESS : options.maxStalenessMs;
+    checkNumber(maxStalenessMs, "maxStalenessMs", { min: 0, integer: false });
     return {
       consistency: consistency ?? settings.consistency,
       minRevision: minRevision ?? 0,
-      stalenessMsMax,
+      maxStalenessMs,
       timeoutMs: this.timeout(timeoutMs, signal),
     };
   }

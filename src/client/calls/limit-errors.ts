@@ -18,7 +18,7 @@ export function limitError({
 }: Omit<LimitExcess, "of"> & { readonly of: LimitSubject | undefined }): EngineError {
   const { label, subjectDetails } = describeSubject(of);
   if (code === "operationsLimit") {
-    const details = { limit: "operationsPerSecondMax", max, retryAfterMs: Math.max(1, used), ...subjectDetails };
+    const details = { limit: "maxOperationsPerSecond", max, retryAfterMs: Math.max(1, used), ...subjectDetails };
     return new EngineError("OVERLOADED", `${label} exceeded its rate limit of ${max} operations per second`, details);
   }
   const message = `write would exceed the quota of ${label}: ${used} of ${max} ${code === "keysLimit" ? "keys" : "bytes"} used`;
@@ -27,7 +27,7 @@ export function limitError({
 
 export function watchLimitError(subject: LimitSubject, max: number): EngineError {
   const { label, subjectDetails } = describeSubject(subject);
-  const details = { limit: "watchesMax", max, retryAfterMs: WATCH_QUOTA_RETRY_AFTER_MS, ...subjectDetails };
+  const details = { limit: "maxWatches", max, retryAfterMs: WATCH_QUOTA_RETRY_AFTER_MS, ...subjectDetails };
   return new EngineError("OVERLOADED", `${label} reached its limit of ${max} watches on this member`, details);
 }
 

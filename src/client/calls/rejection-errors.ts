@@ -45,7 +45,7 @@ export function rejectionError(rejection: Rejection): EngineError {
     case "requestBytes":
       return invalidArgument(
         "value",
-        `request is too large: key and value together must be at most ${max} bytes (limits.requestBytesMax)`,
+        `request is too large: key and value together must be at most ${max} bytes (limits.maxRequestBytes)`,
       );
     case "ttlMs":
       return invalidArgument("ttlMs", `must be an integer from 1 to ${max}`);
@@ -57,19 +57,19 @@ export function rejectionError(rejection: Rejection): EngineError {
       return new EngineError("NOT_FOUND", `lease ${lease} not found`, { what: "lease", id: lease ?? "" });
     case "leaseExists":
       return new EngineError("ALREADY_EXISTS", `lease ${lease} already exists`, { what: "lease", id: lease ?? "" });
-    case "leasesMax":
+    case "maxLeases":
       return new EngineError("OVERLOADED", `too many leases (limit ${max})`, {
-        limit: "leasesMax",
+        limit: "maxLeases",
         max,
         retryAfterMs: RETRY_AFTER_RESOURCE_MS,
       });
-    case "userLeasesMax":
+    case "maxUserLeases":
       return userQuotaError("leases", max);
-    case "userSessionsMax":
+    case "maxUserSessions":
       return userQuotaError("sessions", max);
-    case "keysMax":
+    case "maxKeys":
       return new EngineError("NO_SPACE", `key limit of ${max} reached: delete some keys first`, { of: "keys", used: max, max });
-    case "dataBytesMax":
+    case "maxDataBytes":
       return new EngineError("NO_SPACE", `write would exceed the storage quota of ${max} bytes: delete some keys first`, {
         of: "quota",
         used: max,
@@ -96,7 +96,7 @@ export function rejectionError(rejection: Rejection): EngineError {
     case "txnOps":
       return invalidArgument(
         "txn",
-        `too many operations: at most ${max} comparisons and as many operations per branch are allowed (limits.txnOpsMax)`,
+        `too many operations: at most ${max} comparisons and as many operations per branch are allowed (limits.maxTxnOps)`,
       );
     case "txnKeys":
       return invalidArgument(
@@ -139,8 +139,8 @@ export function rejectionError(rejection: Rejection): EngineError {
     case "sessionNotFound":
     case "sessionWindow":
     case "resultNotCached":
-    case "sessionsMax":
-    case "sessionSlotsMax":
+    case "maxSessions":
+    case "maxSessionSlots":
       return sessionError(code, max);
     case "malformed":
       return new EngineError("UNSUPPORTED", "cluster rejected the command as malformed", { feature: code, server: "member" });

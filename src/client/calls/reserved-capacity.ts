@@ -1,12 +1,12 @@
 /**
  * Reserves capacity for the calls that keep a cluster alive. Each priority class may exceed
- * `pendingCallsMax` by more than the one below it, so a flood in one class never starves a higher
+ * `maxPendingCalls` by more than the one below it, so a flood in one class never starves a higher
  * one: users spamming lease keep-alives cannot lock out the administrator trying to stop them.
  */
 import type { ToNode } from "../../protocol/messages.ts";
 import { RESERVED_CALLS_PER_PRIORITY } from "../limits.ts";
 
-/** Number of calls allowed beyond `pendingCallsMax`, by class. */
+/** Number of calls allowed beyond `maxPendingCalls`, by class. */
 export const RESERVED_CALLS: Readonly<Record<"none" | "status" | "renewal" | "admin" | "authCache", number>> = {
   none: 0,
   status: RESERVED_CALLS_PER_PRIORITY,

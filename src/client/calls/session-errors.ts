@@ -4,7 +4,7 @@ import { EngineError } from "../../errors.ts";
 import { RETRY_AFTER_RESOURCE_MS } from "../../host/limits.ts";
 
 export function sessionError(
-  code: "sessionNotFound" | "sessionWindow" | "resultNotCached" | "sessionsMax" | "sessionSlotsMax",
+  code: "sessionNotFound" | "sessionWindow" | "resultNotCached" | "maxSessions" | "maxSessionSlots",
   max: number,
 ): EngineError {
   switch (code) {
@@ -25,8 +25,8 @@ export function sessionError(
         { limit: "responseBytes", max: CACHED_RESULT_BYTES_MAX, retryAfterMs: 0 },
         { mayHaveApplied: true },
       );
-    case "sessionsMax":
-    case "sessionSlotsMax":
+    case "maxSessions":
+    case "maxSessionSlots":
       return new EngineError("OVERLOADED", `session table is full (${code} is ${max})`, {
         limit: code,
         max,

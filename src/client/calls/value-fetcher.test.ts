@@ -32,7 +32,7 @@ test("a read of omitted values that times out is retried, but not forever", asyn
   });
   const results: Uint8Array[] = [];
   const done = (result: Uint8Array): void => void results.push(result);
-  fetcher.add({ result: incompleteResult(), revision: 3, timeoutMs: 5_000, bytesMax: 1 << 20, isCongested: () => false, done });
+  fetcher.add({ result: incompleteResult(), revision: 3, timeoutMs: 5_000, maxBytes: 1 << 20, isCongested: () => false, done });
   fetcher.pump();
   await scheduler.advance(20_000);
   assert.deepEqual([reads, results.length], [4, 0]);

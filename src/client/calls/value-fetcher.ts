@@ -26,7 +26,7 @@ export interface IncompleteResult {
   readonly revision: number;
   readonly timeoutMs: number;
   /** The limit on the complete result. */
-  readonly bytesMax: number;
+  readonly maxBytes: number;
   /** While this returns true, the values are not read. */
   readonly isCongested: () => boolean;
   /** Called once, with the complete result or with one that is marked as truncated. */
@@ -57,11 +57,11 @@ export class ValueFetcher {
 
   /** Call pump() after the last result of a batch. */
   add(incomplete: IncompleteResult): void {
-    const { result, bytesMax } = incomplete;
+    const { result, maxBytes } = incomplete;
     const fetch = { ...incomplete, addedAt: this.#clock.now(), omitted: undefined, values: [], bytes: result.length };
     this.#fetches.add(fetch);
     this.#largeResultBytes += largeResultBytes(result);
-    if (largeResultBytes(result) > 0 && this.#largeResultBytes > VALUE_FETCH_LARGE_RESULTS_MAX * bytesMax)
+    if (largeResultBytes(result) > 0 && this.#largeResultBytes > VALUE_FETCH_LARGE_RESULTS_MAX * maxBytes)
       this.#finish(fetch, withoutKvs(result));
   }
 
@@ -124,7 +124,7 @@ export class ValueFetcher {
       if (kv === "omitted") return;
       if (!this.#fetches.has(fetch)) continue;
       const { result, omitted, values } = fetch;
-      if (kv === undefined || (fetch.bytes += kv.value.length) > fetch.bytesMax) this.#finish(fetch, withoutKvs(result));
+      if (kv === undefined || (fetch.bytes += kv.value.length) > fetch.maxBytes) this.#finish(fetch, withoutKvs(result));
       else if (values.push(kv.value) === omitted!.length) this.#finish(fetch, withValues(result, omitted!, values));
     }
   }

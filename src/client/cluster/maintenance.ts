@@ -42,7 +42,7 @@ export class LocalMaintenance implements Maintenance {
     const request = this.#context.calls.inspect(this.#context.timeout(options.timeoutMs, signal), limitsFor);
     const { inspection } = await this.#context.cancellable(signal, request.call, request.reply);
     const { clusterId, memberId, role, leader, durable, peerProblems } = this.#status.node;
-    const { term, commitIndex, revision, compactRevision, keys, dataBytes, dataBytesMax, diskBytes, appliedIndex } = inspection;
+    const { term, commitIndex, revision, compactRevision, keys, dataBytes, maxDataBytes, diskBytes, appliedIndex } = inspection;
     return {
       version: VERSION,
       clusterId,
@@ -57,7 +57,7 @@ export class LocalMaintenance implements Maintenance {
       oldestRevisionAgeMs: inspection.oldestRevisionAgeMs,
       keys,
       dataBytes,
-      dataBytesMax,
+      maxDataBytes,
       diskBytes,
       durable,
       alarms: collectAlarms(this.#status.node, inspection),

@@ -229,7 +229,7 @@ test("pipeline() can write a backup to a restorable file", async () => {
 });
 
 test("a backup is a point-in-time copy despite concurrent writes, deletes and compaction", async () => {
-  const engine = await Engine.open({ dataDir: "memory:", history: { ms: 0, revisionsMin: 0, revisionsMax: 10 } });
+  const engine = await Engine.open({ dataDir: "memory:", history: { ms: 0, minRevisions: 0, maxRevisions: 10 } });
   await Promise.all(Array.from({ length: 2_000 }, (_, i) => engine.put(`key/${i}`, randomBytes(200))));
   const kvs = await dumpAll(engine);
   const parts: Uint8Array[] = [];
@@ -459,7 +459,7 @@ test("members do not bootstrap together unless all of them restored the same bac
 
 test("status() returns the node's state, sizes and alarms", async () => {
   const dataDir = newDirectory();
-  const engine = await Engine.open({ dataDir, limits: { dataBytesMax: 1 << 20 } });
+  const engine = await Engine.open({ dataDir, limits: { maxDataBytes: 1 << 20 } });
   await engine.put("a", "1");
   const { revision } = await engine.put("b", "2");
   const {
@@ -472,7 +472,7 @@ test("status() returns the node's state, sizes and alarms", async () => {
     lastApplied,
     keys,
     dataBytes,
-    dataBytesMax,
+    maxDataBytes,
     diskBytes,
     durable,
     alarms,
@@ -480,7 +480,7 @@ test("status() returns the node's state, sizes and alarms", async () => {
   } = await engine.maintenance.status();
   assert.equal(version, (JSON.parse(readFileSync(repoPath("package.json"), "utf8")) as { version: string }).version);
   assert.deepEqual([clusterId, memberId, leader], [engine.clusterId, engine.memberId, engine.memberId]);
-  assert.deepEqual([role, keys, dataBytesMax, durable, alarms], ["leader", 2, 1 << 20, true, []]);
+  assert.deepEqual([role, keys, maxDataBytes, durable, alarms], ["leader", 2, 1 << 20, true, []]);
   assert.deepEqual([rest.revision, rest.compactRevision], [revision, 1]);
   assert.ok(commitIndex > 1 && lastApplied === commitIndex && rest.term > 1 && dataBytes > 0);
   assert.ok(diskBytes > 0);
@@ -504,7 +504,7 @@ test("status() returns the node's state, sizes and alarms", async () => {
 
 test("the hash of a revision does not depend on later writes or on compacted history", async () => {
   const first = await Engine.open({ dataDir: "memory:", thread: "inline" });
-  const second = await Engine.open({ dataDir: "memory:", thread: "inline", history: { revisionsMax: 3, revisionsMin: 0 } });
+  const second = await Engine.open({ dataDir: "memory:", thread: "inline", history: { maxRevisions: 3, minRevisions: 0 } });
   for (let i = 0; i < 50; i++) for (const engine of [first, second]) await engine.put(`k/${i % 7}`, `v${i}`);
   const { revision } = await second.maintenance.status();
   const hash = await second.maintenance.hash();

@@ -19,7 +19,7 @@ export class LocalOperatorCalls implements OperatorCalls {
     const context = this.#context;
     const { signal, consistency = "linearizable" } = options;
     const timeoutMs = context.timeout(options.timeoutMs, signal);
-    const freshness = { consistency, minRevision: 0, stalenessMsMax: options.consistency && ANY_STALENESS } as const;
+    const freshness = { consistency, minRevision: 0, maxStalenessMs: options.consistency && ANY_STALENESS } as const;
     const { call, reply } = context.calls.request<"survey">(timeoutMs, (id) => {
       return { kind: "survey", call: id, query: encodeJson(query), ...freshness, timeoutMs };
     });

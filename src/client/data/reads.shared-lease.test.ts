@@ -32,7 +32,7 @@ const status: NodeStatus = {
   ready: true,
   members: { members: [], leader: "00000000000000aa", index: 1, featureLevel: 1 },
   durable: true,
-  fullMembers: [],
+  spaceAlarms: [],
   corruptMembers: [],
   peerProblems: [],
   listening: undefined,

@@ -66,7 +66,7 @@ export class LocalReads {
       if (options === undefined) return this.#get(key, settings.consistency, 0, undefined, settings.timeoutMs, undefined);
       const read = this.#context.checkRead(options, KNOWN_READ);
       if (options.revision !== undefined) return this.#getAt(key, options.revision, read, options.signal);
-      return this.#get(key, read.consistency, read.minRevision, read.stalenessMsMax, read.timeoutMs, options.signal);
+      return this.#get(key, read.consistency, read.minRevision, read.maxStalenessMs, read.timeoutMs, options.signal);
     } catch (error) {
       return Promise.reject(error as Error);
     }
@@ -76,12 +76,12 @@ export class LocalReads {
     key: Key,
     consistency: Consistency,
     minRevision: number,
-    stalenessMsMax: number | undefined,
+    maxStalenessMs: number | undefined,
     timeoutMs: number,
     signal: AbortSignal | undefined,
   ): Promise<KeyValue | undefined> {
     // Only the node knows how stale its state may be.
-    if (stalenessMsMax === undefined && this.#canReadShared(consistency, minRevision)) {
+    if (maxStalenessMs === undefined && this.#canReadShared(consistency, minRevision)) {
       const shortKeyLength = encodeShortKey(key);
       const sharedKey = shortKeyLength > 0 ? shortKeyBuffer : toKey(key);
       const hit = this.shared!.get(sharedKey, shortKeyLength > 0 ? shortKeyLength : sharedKey.byteLength);
@@ -93,7 +93,7 @@ export class LocalReads {
     }
     const bytes = toKey(key);
     const { calls } = this.#context;
-    const freshness = { consistency, minRevision, stalenessMsMax, timeoutMs };
+    const freshness = { consistency, minRevision, maxStalenessMs, timeoutMs };
     if (signal === undefined) return new Promise((resolve) => calls.read(bytes, freshness, new GetWaiter(resolve)));
     return this.#context.abortable(signal, false, (resolve, reject) => {
       calls.read(bytes, freshness, { onResult: (kv) => resolve(kv && createKeyValue(kv)), reject });
@@ -216,13 +216,13 @@ export class LocalReads {
   #range(interval: KeyInterval, options: RangeOptions, countOnly: boolean): Promise<RangeReply> {
     const read = this.#context.checkRead(options, KNOWN_RANGE);
     const request = createRangeRequest(interval, options, countOnly);
-    const { call, reply } = this.#context.calls.range({ request, bytesMax: 0, ...read, pin: false, pinned: 0 });
+    const { call, reply } = this.#context.calls.range({ request, maxBytes: 0, ...read, pin: false, pinned: 0 });
     return this.#context.cancellable(options.signal, call, reply);
   }
 
   scan(range: KeyRange, options: Omit<RangeOptions, "sortBy"> = {}): Scan {
     checkOptions(options, KNOWN_SCAN, "options");
-    const { consistency, minRevision, stalenessMsMax, timeoutMs } = this.#context.checkRead(options, KNOWN_SCAN);
+    const { consistency, minRevision, maxStalenessMs, timeoutMs } = this.#context.checkRead(options, KNOWN_SCAN);
     const interval = toInterval(range);
     const descending = options.order === "descending";
     return new LocalScan<KeyValue>({
@@ -244,11 +244,11 @@ export class LocalReads {
               limit,
               ...(cursor === undefined ? {} : { revision: cursor.first.revision }),
             },
-            bytesMax: this.#context.settings.scanPageBytes,
+            maxBytes: this.#context.settings.scanPageBytes,
             // The first page pinned the revision, so this node is known to have it.
             consistency: cursor === undefined ? consistency : "eventual",
             minRevision: cursor === undefined ? minRevision : 0,
-            stalenessMsMax: cursor === undefined || stalenessMsMax === ANY_STALENESS ? stalenessMsMax : undefined,
+            maxStalenessMs: cursor === undefined || maxStalenessMs === ANY_STALENESS ? maxStalenessMs : undefined,
             pin: cursor === undefined,
             pinned: cursor?.first.call ?? 0,
             timeoutMs,

@@ -66,16 +66,16 @@ test("an abort in a nested transaction rejects the outer one with the caller's e
 test("a move is charged to the limits of its destination and credited to those of its source", async (context) => {
   const engine = await open(context);
   await Promise.all(["q/todo/a", "q/todo/b", "q/todo/c"].map((key) => engine.put(key, "")));
-  await engine.auth.setLimits({ prefix: "q/" }, { keysMax: 3 });
-  await engine.auth.setLimits({ prefix: "q/doing/" }, { keysMax: 2 });
+  await engine.auth.setLimits({ prefix: "q/" }, { maxKeys: 3 });
+  await engine.auth.setLimits({ prefix: "q/doing/" }, { maxKeys: 2 });
   const client = engine.namespace("q/");
   await client.txn({ success: [CLAIM] });
   await assert.rejects(client.txn({ success: [CLAIM] }), { code: "NO_SPACE", message: /q\/doing\// });
 });
 
 test("moves cannot grow a store far beyond its quota", async (context) => {
-  const dataBytesMax = 1 << 16;
-  const cluster = await createTestCluster({ seed: 1, nodes: 1, engine: { limits: { dataBytesMax }, history: "forever" } });
+  const maxDataBytes = 1 << 16;
+  const cluster = await createTestCluster({ seed: 1, nodes: 1, engine: { limits: { maxDataBytes }, history: "forever" } });
   context.after(() => cluster.close());
   const engine = await cluster.leader();
   const step = (at: number): MoveOp => ({ move: { prefix: `${at % 2}/` }, limit: 1, strip: 2, to: `${(at + 1) % 2}/` });
@@ -83,12 +83,12 @@ test("moves cannot grow a store far beyond its quota", async (context) => {
   // The leader cannot know the size of a kept value, so it must not admit many such moves at once.
   await engine.put(`0/${"k".repeat(1_000)}`, "x".repeat(5_000));
   await Promise.allSettled(Array.from({ length: 100 }, (_, at) => engine.txn({ success: [step(at)] })));
-  assert.ok((await usedBytes()) < 2 * dataBytesMax, `${await usedBytes()} bytes`);
+  assert.ok((await usedBytes()) < 2 * maxDataBytes, `${await usedBytes()} bytes`);
   const shuffle = async (): Promise<void> => {
     for (let at = 0; at < 100; at++) await engine.txn({ success: [{ ...step(at), value: "" }] });
   };
   await assert.rejects(shuffle(), { code: "NO_SPACE" });
-  assert.equal(Math.floor((await usedBytes()) / dataBytesMax), 2);
+  assert.equal(Math.floor((await usedBytes()) / maxDataBytes), 2);
   assert.equal((await engine.delete({ all: true })).deleted, 1);
 });
 

@@ -74,17 +74,17 @@ export class LocalTransactions {
 
   #send(txn: TxnCommand, timeoutMs: number, signal: AbortSignal | undefined): Promise<AnyTxnResult> {
     const { settings, calls } = this.#context;
-    const packed = packTxn(txn, settings.txnOpsMax);
+    const packed = packTxn(txn, settings.maxTxnOps);
     if (isReadOnly(txn)) {
       const { call, reply } = calls.readTxn(packed.slice(), { consistency: "linearizable", minRevision: 0, timeoutMs });
       return this.#context.cancellable(signal, call, reply).then(({ results }) => {
         const reader = new ResultReader(results);
         reader.next();
-        return readTxnResult(txn, reader, calls.resultBytesMax);
+        return readTxnResult(txn, reader, calls.maxResultBytes);
       });
     }
     if (signal === undefined) {
-      const waiter = new TxnWaiter(txn, calls.resultBytesMax);
+      const waiter = new TxnWaiter(txn, calls.maxResultBytes);
       calls.beginWrite(timeoutMs).txn(packed, isWideTxn(txn));
       calls.finishWrite(waiter);
       return waiter.promise;
@@ -92,7 +92,7 @@ export class LocalTransactions {
     return this.#context.command(
       { signal, timeoutMs, enrichError: (error) => withDeniedKeys(error, () => txnPermissions(txn)) },
       (batch) => batch.txn(packed, isWideTxn(txn)),
-      (result) => readTxnResult(txn, result, calls.resultBytesMax),
+      (result) => readTxnResult(txn, result, calls.maxResultBytes),
     );
   }
 }
@@ -102,11 +102,11 @@ class TxnWaiter implements WriteWaiter {
   readonly promise: Promise<AnyTxnResult> = new Promise<AnyTxnResult>(capture);
   readonly #resolve: (result: AnyTxnResult | PromiseLike<never>) => void = capturedResolve;
   readonly #txn: TxnCommand;
-  readonly #resultBytesMax: number;
+  readonly #maxResultBytes: number;
 
-  constructor(txn: TxnCommand, resultBytesMax: number) {
+  constructor(txn: TxnCommand, maxResultBytes: number) {
     this.#txn = txn;
-    this.#resultBytesMax = resultBytesMax;
+    this.#maxResultBytes = maxResultBytes;
   }
 
   reject(error: EngineError): void {
@@ -114,7 +114,7 @@ class TxnWaiter implements WriteWaiter {
   }
 
   onResult(reader: ResultReader): void {
-    this.#resolve(readTxnResult(this.#txn, reader, this.#resultBytesMax));
+    this.#resolve(readTxnResult(this.#txn, reader, this.#maxResultBytes));
   }
 }
 
@@ -123,7 +123,7 @@ const capture = (resolve: (result: AnyTxnResult | PromiseLike<never>) => void): 
   capturedResolve = resolve;
 };
 
-function readTxnResult(txn: TxnCommand, reader: ResultReader, resultBytesMax: number): AnyTxnResult {
+function readTxnResult(txn: TxnCommand, reader: ResultReader, maxResultBytes: number): AnyTxnResult {
   const { succeeded, revision } = reader;
   const branch = succeeded ? txn.success : txn.failure;
   if (!reader.truncated) return { succeeded, revision, results: readOpResults(branch, reader.opResults()) };
@@ -131,7 +131,7 @@ function readTxnResult(txn: TxnCommand, reader: ResultReader, resultBytesMax: nu
   const outcome = `transaction executed its ${succeeded ? "success" : "failure"} branch at revision ${revision}`;
   throw writeResultTooLargeError(
     `${outcome}${hasWritten ? "" : " and wrote nothing"}, but the values it read`,
-    resultBytesMax,
+    maxResultBytes,
     hasWritten,
   );
 }

@@ -67,7 +67,7 @@ export class LocalWrites {
       const timeoutMs = this.#context.timeout(options.timeoutMs, signal);
       const keyBytes = toKey(key);
       const valueBytes = ignoreValue === true ? EMPTY : toValue(value!);
-      const { resultBytesMax } = this.#context.calls;
+      const { maxResultBytes } = this.#context.calls;
       return this.#context.command(
         { signal, timeoutMs, enrichError: (error) => enrichWriteError(error, key, lease) },
         (batch) => batch.put(keyBytes, valueBytes, { ttlMs, prevKv, lease, ignoreLease, ignoreValue }),
@@ -75,7 +75,7 @@ export class LocalWrites {
           if (result.truncated)
             throw writeResultTooLargeError(
               `key was written at revision ${result.revision}, but the previous values`,
-              resultBytesMax,
+              maxResultBytes,
             );
           return readPutResult(result);
         },
@@ -93,7 +93,7 @@ export class LocalWrites {
       const timeoutMs = this.#context.timeout(options.timeoutMs, signal);
       const interval = isKey(target) ? undefined : toInterval(target);
       const key = isKey(target) ? toKey(target) : undefined;
-      const { resultBytesMax } = this.#context.calls;
+      const { maxResultBytes } = this.#context.calls;
       const add = (batch: CommandBatch): void => {
         if (key !== undefined) batch.deleteKey(key, { prevKv });
         else batch.deleteRange(interval!, { prevKv });
@@ -105,7 +105,7 @@ export class LocalWrites {
         if (result.truncated)
           throw writeResultTooLargeError(
             `${deleted} keys were deleted at revision ${revision}, but their previous values`,
-            resultBytesMax,
+            maxResultBytes,
           );
         return { deleted, revision, prevKvs: result.prevKvs().map(createKeyValue) };
       });

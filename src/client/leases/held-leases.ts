@@ -18,7 +18,7 @@ interface GrantedLease {
   readonly slot: LeaseDeadline;
   readonly sentAt: ClockReading;
   readonly keepAlive: boolean;
-  readonly appLagMsMax: number;
+  readonly maxAppLagMs: number;
   /** Undefined for the application. */
   readonly caller: Caller | undefined;
   readonly renew: (options: CallOptions) => Promise<{ readonly ttlMs: number; readonly sentAt: ClockReading }>;
@@ -48,7 +48,7 @@ export class HeldLeases {
   }
 
   hold(lease: GrantedLease): Lease {
-    const { id, ttlMs, slot, sentAt, keepAlive, appLagMsMax, caller, renew, revoke } = lease;
+    const { id, ttlMs, slot, sentAt, keepAlive, maxAppLagMs, caller, renew, revoke } = lease;
     const { calls, clock } = this.#context;
     const keepAliveId = keepAlive && !this.#context.isClosed ? calls.newId() : undefined;
     const handle = new LocalLease({
@@ -67,7 +67,7 @@ export class HeldLeases {
     if (keepAliveId === undefined) return handle;
     this.#keptAlive.set(keepAliveId, handle);
     this.#heartbeat.beat(clock.now());
-    this.#heartbeatIntervalMs = Math.min(this.#heartbeatIntervalMs, appLagMsMax / 4);
+    this.#heartbeatIntervalMs = Math.min(this.#heartbeatIntervalMs, maxAppLagMs / 4);
     this.#startHeartbeat();
     const { buffer } = this.#heartbeat;
     calls.send({
@@ -76,7 +76,7 @@ export class HeldLeases {
       lease: id,
       ttlMs,
       sentAt: sentAt.now,
-      appLagMsMax,
+      maxAppLagMs,
       slot: slot.buffer,
       pulse: buffer,
       caller,

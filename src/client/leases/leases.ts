@@ -15,7 +15,7 @@ import type { HeldLeases } from "./held-leases.ts";
 import { KEEP_ALIVE_LEASES_MAX, APP_LAG_MS_DEFAULT, CLIENT_LEASE_ID_ATTEMPTS_MAX } from "../limits.ts";
 
 const KNOWN_GET: ReadonlySet<string> = new Set([...CALL_OPTIONS, "keys"]);
-const KNOWN_LEASE: ReadonlySet<string> = new Set([...CALL_OPTIONS, "ttlMs", "id", "keepAlive", "appLagMsMax"]);
+const KNOWN_LEASE: ReadonlySet<string> = new Set([...CALL_OPTIONS, "ttlMs", "id", "keepAlive", "maxAppLagMs"]);
 
 /** One per engine and one per user client. */
 export class LocalLeases implements Leases {
@@ -33,12 +33,12 @@ export class LocalLeases implements Leases {
 
   async lease(options: Partial<LeaseOptions> = {}): Promise<Lease> {
     checkOptions(options, KNOWN_LEASE, "options");
-    const { ttlMs, keepAlive = true, appLagMsMax = APP_LAG_MS_DEFAULT, signal } = options;
+    const { ttlMs, keepAlive = true, maxAppLagMs = APP_LAG_MS_DEFAULT, signal } = options;
     const requestedId = options.id === undefined ? undefined : toLeaseId(options.id);
     const { clock, settings } = this.#context;
     checkFlag(keepAlive, "keepAlive");
     if (ttlMs === undefined) throw invalidArgument("ttlMs", "is required");
-    checkLeaseTiming({ ttlMs, appLagMsMax }, keepAlive ? settings.keepAliveTtlMsMin : 1);
+    checkLeaseTiming({ ttlMs, maxAppLagMs }, keepAlive ? settings.minKeepAliveTtlMs : 1);
     if (keepAlive && this.#heldLeases.count >= KEEP_ALIVE_LEASES_MAX) {
       throw new EngineError("OVERLOADED", `too many kept-alive leases on this engine (limit ${KEEP_ALIVE_LEASES_MAX})`, {
         limit: "keepAliveLeases",
@@ -68,7 +68,7 @@ export class LocalLeases implements Leases {
         slot,
         sentAt,
         keepAlive,
-        appLagMsMax,
+        maxAppLagMs,
         caller: this.#caller,
         renew: (callOptions) => this.renewWithSendTime(id, callOptions),
         revoke: (callOptions) => this.revoke(id, callOptions),

@@ -359,7 +359,7 @@ export const clientSuite: readonly ClientCase[] = [
       await assert.rejects(client.lease({ ttlMs: 1 }), hasErrorCode("INVALID_ARGUMENT"), "the TTL is too short to keep alive");
       await assert.rejects(client.lease({} as { ttlMs: number }), hasErrorCode("INVALID_ARGUMENT"));
       await assert.rejects(client.lease({ ttlMs: 5_000, id: "xyz" }), hasErrorCode("INVALID_ARGUMENT"));
-      await assert.rejects(client.lease({ ttlMs: 5_000, appLagMsMax: 1 }), hasErrorCode("INVALID_ARGUMENT"));
+      await assert.rejects(client.lease({ ttlMs: 5_000, maxAppLagMs: 1 }), hasErrorCode("INVALID_ARGUMENT"));
       await assert.rejects(
         client.lease({ ttlMs: 5_000, keepalive: true } as { ttlMs: number }),
         hasErrorCode("INVALID_ARGUMENT"),
@@ -394,13 +394,13 @@ export const clientSuite: readonly ClientCase[] = [
       const keys = 10_000;
       await Promise.all(Array.from({ length: keys }, (_, i) => client.put(`huge/${String(i).padStart(5, "0")}`, "")));
       const { revision } = await client.delete({ prefix: "huge/" }, { timeoutMs: 30_000 });
-      for (const batchesMax of [1, Number.POSITIVE_INFINITY]) {
+      for (const maxBatches of [1, Number.POSITIVE_INFINITY]) {
         const watch = client.watch({ prefix: "huge/" }, { fromRevision: revision });
         const batches = watch[Symbol.asyncIterator]();
         const received: string[] = [];
         let count = 0;
         let hasMore = true;
-        for (; hasMore && count < batchesMax; count++) {
+        for (; hasMore && count < maxBatches; count++) {
           const batch = await nextBatch(batches);
           assert.ok(batch.kind === "events" && batch.revision === revision);
           received.push(...describeBatch(batch));
@@ -411,8 +411,8 @@ export const clientSuite: readonly ClientCase[] = [
           deletions(server, "request", "huge/00000")[0],
           "the revision is delivered from its first event",
         );
-        assert.equal(hasMore, batchesMax === 1, "only the last batch has more unset");
-        if (batchesMax > 1) {
+        assert.equal(hasMore, maxBatches === 1, "only the last batch has more unset");
+        if (maxBatches > 1) {
           assert.deepEqual([count, received.length, new Set(received).size], [2, keys, keys]);
           await client.put("huge/after", "");
           assert.deepEqual(describeBatch(await nextBatch(batches)), ["put huge/after="]);

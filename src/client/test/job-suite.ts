@@ -18,7 +18,7 @@ export const jobSuite: readonly ClientCase[] = [
       });
       await until(() => first.state === "running");
       const checkpoints: (string | undefined)[] = [];
-      const second = client.singleton("one", { onReturn: "stop" }, async () =>
+      const second = client.singleton("one", { ifReturned: "stop" }, async () =>
         checkpoints.push((await client.get("one-checkpoint"))?.text()),
       );
       await waitForQueueLength(client, "one", 2);
@@ -127,7 +127,7 @@ export const jobSuite: readonly ClientCase[] = [
       const invalid = hasErrorCode("INVALID_ARGUMENT");
       assert.throws(() => Reflect.apply(client.schedule, client, ["late", "0 3 * * *", () => {}, { timeZone: "UTC" }]), invalid);
       const work = (): void => {};
-      for (const options of [null, { onReturn: "no" }, { onError: 1 }, { restartDelayMs: -1 }, { timeoutMs: 1 }])
+      for (const options of [null, { ifReturned: "no" }, { onError: 1 }, { restartDelayMs: -1 }, { timeoutMs: 1 }])
         assert.throws(() => client.singleton("unfit", options as never, work), invalid);
       for (const when of [undefined, null, {}, "nightly", { everyMs: 1_000, missed: "some" }, { everyMs: 1_000, onSkipped: 1 }])
         assert.throws(() => client.schedule("unfit", when as never, work), invalid);

@@ -150,16 +150,16 @@ export const lockSuite: readonly ClientCase[] = [
     },
   },
   {
-    name: "holdMsMax takes the lock from a hung function, and withLock still waits for the function",
+    name: "maxHoldMs takes the lock from a hung function, and withLock still waits for the function",
     run: async (client) => {
       const hang = createLatch();
       let signal: AbortSignal | undefined;
-      const hung = client.withLock("hung", { ...LONG, holdMsMax: 200 }, (lock) => {
+      const hung = client.withLock("hung", { ...LONG, maxHoldMs: 200 }, (lock) => {
         signal = lock.signal;
         return hang.opened;
       });
       await until(() => signal !== undefined);
-      await client.withLock("hung", () => assert.match(String(signal!.reason), /holdMsMax/));
+      await client.withLock("hung", () => assert.match(String(signal!.reason), /maxHoldMs/));
       assert.equal(await Promise.race([hung, sleep(10, "pending")]), "pending");
       hang.open();
       await assert.rejects(hung, hasErrorCode("LOST"));
@@ -207,7 +207,7 @@ export const lockSuite: readonly ClientCase[] = [
         null,
         { ttl: 1 },
         { ttlMs: 0 },
-        { holdMsMax: Number.NaN },
+        { maxHoldMs: Number.NaN },
         { timeoutMs: -1 },
         { signal: 1 },
         { owner: 1 },

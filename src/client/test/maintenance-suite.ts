@@ -17,7 +17,7 @@ export const maintenanceSuite: readonly ClientCase[] = [
       assert.ok(
         status.revision >= revision && status.lastApplied > before.lastApplied && status.commitIndex >= status.lastApplied,
       );
-      assert.ok(status.keys >= 1 && status.dataBytes > before.dataBytes && status.dataBytesMax > status.dataBytes);
+      assert.ok(status.keys >= 1 && status.dataBytes > before.dataBytes && status.maxDataBytes > status.dataBytes);
       assert.ok(status.compactRevision >= 1 && status.compactRevision <= status.revision);
       assert.match(`${status.clusterId} ${status.memberId} ${status.leader}`, /^[0-9a-f]{16} [0-9a-f]{16} [0-9a-f]{16}$/);
       assert.match(status.version, /^\d+\.\d+\.\d+/);

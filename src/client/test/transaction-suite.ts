@@ -279,7 +279,7 @@ export const transactionSuite: readonly ClientCase[] = [
     },
   },
   {
-    name: "getMany() can read a past revision, and an eventual read is no staler than stalenessMsMax",
+    name: "getMany() can read a past revision, and an eventual read is no staler than maxStalenessMs",
     run: async (client) => {
       const { revision } = await client.put("then/a", "old");
       const written = await client.txn({
@@ -298,13 +298,13 @@ export const transactionSuite: readonly ClientCase[] = [
         client.getMany(["then/a"], { revision: written.revision + 1_000_000 }),
         hasErrorCode("FUTURE_REVISION"),
       );
-      for (const stalenessMsMax of [0, 1_000]) {
-        const options = { consistency: "eventual", stalenessMsMax, minRevision: written.revision } as const;
+      for (const maxStalenessMs of [0, 1_000]) {
+        const options = { consistency: "eventual", maxStalenessMs, minRevision: written.revision } as const;
         assert.equal((await client.get("then/a", options))?.text(), "new");
         assert.equal((await client.range({ prefix: "then/" }, options)).count, 2);
         assert.equal((await client.getMany(["then/b"], options))[0]?.text(), "new");
       }
-      await assert.rejects(client.get("then/a", { stalenessMsMax: -1 }), hasErrorCode("INVALID_ARGUMENT"));
+      await assert.rejects(client.get("then/a", { maxStalenessMs: -1 }), hasErrorCode("INVALID_ARGUMENT"));
     },
   },
   {

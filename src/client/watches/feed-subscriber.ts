@@ -220,7 +220,7 @@ export class FeedSubscription implements FeedSubscriber {
   #restartAfterRestore(): void {
     this.#restoreCount = this.#registry.restores;
     if (this.#isRegistered || this.#spec.fromRevision !== undefined) {
-      if (this.#spec.onGap === "throw") return this.onCompacted(this.#registry.revision());
+      if (this.#spec.ifCompacted === "throw") return this.onCompacted(this.#registry.revision());
       this.#spec = { ...this.#spec, fromRevision: undefined, initial: true };
       this.isRestored = true;
     }

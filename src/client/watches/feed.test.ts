@@ -28,7 +28,7 @@ test("a reader that declines events and is woken while its feed is throttled rec
   };
   const interval = singleKeyInterval(Buffer.from("k"));
   const request = { interval, fromRevision: undefined, initial: false, prevKv: false, only: undefined, progressMs: 0 };
-  const member = new FeedSubscription(internalsOf(engine)!.watches, { ...request, onGap: "throw" }, reader);
+  const member = new FeedSubscription(internalsOf(engine)!.watches, { ...request, ifCompacted: "throw" }, reader);
   member.open();
   await sim.advance(100);
   const first = await sim.wait(engine.put("k", "1"));

@@ -76,7 +76,7 @@ export interface FeedSubscriber {
 /** A feed's interface to the manager of all feeds on its thread. `LocalWatches` documents the members. */
 export interface FeedOwner {
   bytes: number;
-  readonly bytesMax: number;
+  readonly maxBytes: number;
   readonly count: number;
   readonly isFull: boolean;
   readonly clock: Clock;
@@ -180,7 +180,7 @@ export class WatchFeed {
    * memory budget.
    */
   get chunkBytes(): number {
-    return Math.min(WATCH_CHUNK_BYTES_MAX, Math.floor(this.#owner.bytesMax / this.#owner.count));
+    return Math.min(WATCH_CHUNK_BYTES_MAX, Math.floor(this.#owner.maxBytes / this.#owner.count));
   }
 
   /** Whether several watches share the entries. */
@@ -452,7 +452,7 @@ export class WatchFeed {
   /** Evicts entries that exceed the limits. Subscribers that still need them fall back to history. */
   #evictOverLimit(): void {
     if (!this.isShared) return;
-    const bytesMax =
+    const maxBytes =
       this.#batchingCount > 0
         ? FEED_LOG_BYTES_MAX
         : Math.min(FEED_LOG_BYTES_MAX, this.#subscribers.size * FEED_LOG_BYTES_PER_READER);
@@ -460,7 +460,7 @@ export class WatchFeed {
     while (
       this.isShared &&
       this.head > this.#firstPosition &&
-      (this.#owner.isFull || (this.#bytes > bytesMax && this.head - this.#firstPosition > 1))
+      (this.#owner.isFull || (this.#bytes > maxBytes && this.head - this.#firstPosition > 1))
     ) {
       if (this.#detachLaggards()) continue;
       this.#evictFirst();
@@ -513,8 +513,8 @@ export class WatchFeed {
   /** Bytes that the log may buffer for a sole subscriber beyond its credit. */
   get #freeBytes(): number {
     if (this.#batchingCount === 0) return 0;
-    const { bytes, bytesMax } = this.#owner;
-    const free = bytesMax - bytes + this.#uncreditedBytes - (this.#bytes - this.#chargedBytes);
+    const { bytes, maxBytes } = this.#owner;
+    const free = maxBytes - bytes + this.#uncreditedBytes - (this.#bytes - this.#chargedBytes);
     return Math.max(
       0,
       Math.min(free, this.#log.at(-1)?.message.more === true ? WATCH_WHOLE_REVISION_BYTES_MAX : this.chunkBytes),

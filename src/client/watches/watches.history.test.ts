@@ -12,7 +12,7 @@ before(async () => {
     dataDir: "memory:",
     thread: "inline",
     timeoutMs: 60_000,
-    history: { revisionsMin: HISTORY, revisionsMax: HISTORY },
+    history: { minRevisions: HISTORY, maxRevisions: HISTORY },
   });
 });
 after(() => engine.close());
@@ -60,8 +60,8 @@ test("a slow reader receives the events already sent, then COMPACTED if history 
   assert.ok(last - revision >= HISTORY, `${last - revision} revisions`);
 });
 
-test('with onGap: "reset", a slow reader gets all present key-values and then goes on', async () => {
-  const watch = engine.watch({ prefix: "again/" }, { onGap: "reset" });
+test('with ifCompacted: "reset", a slow reader gets all present key-values and then goes on', async () => {
+  const watch = engine.watch({ prefix: "again/" }, { ifCompacted: "reset" });
   const state = new Map<string, number>();
   await watch.ready();
   const lastRevision = await writePastHistory("again/");

@@ -41,8 +41,8 @@ function createFixture(watchCreditBytes = 256 << 10): Fixture {
   const { settings } = resolveOptions({ dataDir: "memory:" });
   const calls = new Calls({
     clock,
-    pendingCallsMax: 10,
-    requestBytesMax: 1_000_000,
+    maxPendingCalls: 10,
+    maxRequestBytes: 1_000_000,
     post: (messages) => void posted.push(...messages),
   });
   const watches = new LocalWatches(new ClientContext({ calls, clock, settings: { ...settings, watchCreditBytes } }), {
@@ -73,7 +73,7 @@ function hubMessages(
 ): Watched[] {
   const machine = new KvMachine({ table: createTable({ hashSeed: { low: 1, high: 2 } }) });
   const interval = { start: new Uint8Array(0), end: undefined };
-  const rest = { fromRevision: undefined, prevKv: false, only: undefined, initial: false, onGap: "throw" } as const;
+  const rest = { fromRevision: undefined, prevKv: false, only: undefined, initial: false, ifCompacted: "throw" } as const;
   const hub = new WatchHub(machine);
   hub.add({ id: 1, interval, ...rest, ...options });
   hub.credit(1, 1_000_000);

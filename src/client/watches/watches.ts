@@ -34,13 +34,21 @@ import {
   WATCH_LIMIT_RETRY_AFTER_MS,
 } from "../limits.ts";
 
-const KNOWN_WATCH: ReadonlySet<string> = new Set(["fromRevision", "initial", "prevKv", "only", "onGap", "progressMs", "signal"]);
+const KNOWN_WATCH: ReadonlySet<string> = new Set([
+  "fromRevision",
+  "initial",
+  "prevKv",
+  "only",
+  "ifCompacted",
+  "progressMs",
+  "signal",
+]);
 
 /** One per engine. */
 export class LocalWatches implements FeedOwner, WatchRegistry {
   /** Bytes buffered in all feeds' logs beyond the node's credit, and the limit on them. */
   bytes = 0;
-  bytesMax: number = THREAD_WATCH_BYTES_MAX;
+  maxBytes: number = THREAD_WATCH_BYTES_MAX;
   readonly clock: Clock;
   readonly #context: ClientContext;
   readonly #revision: () => number;
@@ -79,7 +87,7 @@ export class LocalWatches implements FeedOwner, WatchRegistry {
     this.clock = context.clock;
     this.#revision = options.revision;
     this.#warn = options.warn;
-    this.#limitWarning = new LimitWarning(context.settings.watchersMax);
+    this.#limitWarning = new LimitWarning(context.settings.maxWatchers);
     context.calls.onFlush = () => this.#createCreditMessage();
   }
 
@@ -91,14 +99,14 @@ export class LocalWatches implements FeedOwner, WatchRegistry {
       initial = false,
       prevKv = false,
       only,
-      onGap = "throw",
+      ifCompacted = "throw",
       progressMs = WATCH_PROGRESS_INTERVAL_MS_DEFAULT,
       signal,
     } = options;
     checkNumber(fromRevision, "fromRevision", { min: 1 });
     checkNumber(progressMs, "progressMs", { min: 0, integer: false });
     checkChoice(only, "only", ["puts", "deletes"]);
-    checkChoice(onGap, "onGap", ["throw", "reset"]);
+    checkChoice(ifCompacted, "ifCompacted", ["throw", "reset"]);
     checkFlag(initial, "initial");
     checkFlag(prevKv, "prevKv");
     checkSignal(signal);
@@ -107,7 +115,12 @@ export class LocalWatches implements FeedOwner, WatchRegistry {
     const watch = new LocalWatch(signal);
     if (signal?.aborted !== true)
       watch.open(
-        new FeedSubscription(this, { interval, fromRevision, initial, prevKv, only, onGap, progressMs }, watch, permissions),
+        new FeedSubscription(
+          this,
+          { interval, fromRevision, initial, prevKv, only, ifCompacted, progressMs },
+          watch,
+          permissions,
+        ),
       );
     return watch;
   }
@@ -124,7 +137,7 @@ export class LocalWatches implements FeedOwner, WatchRegistry {
 
   /** Whether the logs have exceeded their budget. */
   get isFull(): boolean {
-    return this.bytes > this.bytesMax;
+    return this.bytes > this.maxBytes;
   }
 
   /** Counts a new watch, or returns an error if it cannot be admitted. */
@@ -133,7 +146,7 @@ export class LocalWatches implements FeedOwner, WatchRegistry {
     if (closedError !== undefined) return closedError;
     const { max } = this.#limitWarning;
     if (this.count >= max) {
-      const details = { limit: "watchersMax", max, retryAfterMs: WATCH_LIMIT_RETRY_AFTER_MS };
+      const details = { limit: "maxWatchers", max, retryAfterMs: WATCH_LIMIT_RETRY_AFTER_MS };
       return new EngineError("OVERLOADED", `too many watches on this thread (limit ${max})`, details);
     }
     const count = ++this.count;
@@ -205,7 +218,7 @@ export class LocalWatches implements FeedOwner, WatchRegistry {
 
   /**
    * After a restore, history no longer continues from what the watches have seen. Each proceeds
-   * according to its `onGap`.
+   * according to its `ifCompacted`.
    */
   onRestored(): void {
     this.restores++;
@@ -240,9 +253,9 @@ export class LocalWatches implements FeedOwner, WatchRegistry {
     if (this.#isRunning) this.clock.defer(this.#serveNextSlice);
   };
 
-  #serve(bytesMax: number): void {
+  #serve(maxBytes: number): void {
     const busy = this.#busyFeeds;
-    let remainingBytes = bytesMax;
+    let remainingBytes = maxBytes;
     let next = 0;
     for (; next < busy.length && remainingBytes > 0; next++) {
       const feed = busy[next]!;
@@ -300,8 +313,8 @@ export class LocalWatches implements FeedOwner, WatchRegistry {
 }
 
 /** Returns the same key for all watch requests that one feed can serve. */
-function feedKey({ interval, fromRevision, prevKv, only, onGap, progressMs }: WatchSpec): string {
+function feedKey({ interval, fromRevision, prevKv, only, ifCompacted, progressMs }: WatchSpec): string {
   const { start, end: close } = interval;
-  const rest = `${fromRevision ?? ""} ${prevKv ? "p" : ""}${only ?? ""} ${onGap} ${progressMs}`;
+  const rest = `${fromRevision ?? ""} ${prevKv ? "p" : ""}${only ?? ""} ${ifCompacted} ${progressMs}`;
   return `${rest} ${start.length} ${mapKey(start)}${close === undefined ? "" : ` ${mapKey(close)}`}`;
 }

@@ -24,9 +24,9 @@ export const REJECTION_CODES = [
   "leaseAndTtl",
   "leaseId",
   "leaseNotFound",
-  "leasesMax",
-  "keysMax",
-  "dataBytesMax",
+  "maxLeases",
+  "maxKeys",
+  "maxDataBytes",
   "leaseExists",
   "keyNotFound",
   "txnOps",
@@ -40,8 +40,8 @@ export const REJECTION_CODES = [
   "sessionNotFound",
   "sessionWindow",
   "resultNotCached",
-  "sessionsMax",
-  "sessionSlotsMax",
+  "maxSessions",
+  "maxSessionSlots",
   "keptBytes",
   "txnKeys",
   "notCounter",
@@ -66,8 +66,8 @@ export const REJECTION_CODES = [
   "keysLimit",
   "bytesLimit",
   "operationsLimit",
-  "userLeasesMax",
-  "userSessionsMax",
+  "maxUserLeases",
+  "maxUserSessions",
   "moveKeyExists",
   "moveKeyBytes",
   "aborted",
@@ -128,19 +128,19 @@ export function limitForCode(code: RejectionCode): number {
       return COMMAND_BYTES_MAX;
     case "ttlMs":
       return TTL_MS_MAX;
-    case "leasesMax":
+    case "maxLeases":
       return LEASES_MAX;
-    case "keysMax":
+    case "maxKeys":
       return KEYS_MAX;
-    case "dataBytesMax":
+    case "maxDataBytes":
       return DATA_BYTES_MAX;
     case "txnOps":
       return TXN_OPS_CEILING;
     case "txnDepth":
       return TXN_DEPTH_MAX;
-    case "sessionsMax":
+    case "maxSessions":
       return SESSIONS_MAX;
-    case "sessionSlotsMax":
+    case "maxSessionSlots":
       return SESSION_SLOTS_MAX;
     case "keptBytes":
       return KEPT_BYTES_MAX;

@@ -12,11 +12,11 @@ export class LeaderLeaseState {
   /** The time at which the latest confirmed round was sent. */
   confirmedSentAt: number = Number.NEGATIVE_INFINITY;
   /** The first round that counts. Confirmations of earlier rounds are ignored. */
-  roundMin = 0;
+  minRound = 0;
   /** The term in which this member sent TimeoutNow, or 0. */
   forfeitedTerm = 0;
   /** The wall clock minus the monotonic clock, as of the first comparison or the last suspension. */
   clockOffset: number | undefined;
   /** The shortest election timeout among the peers, which determines the shortest promise. */
-  stickinessMsMin: number = Number.POSITIVE_INFINITY;
+  minStickinessMs: number = Number.POSITIVE_INFINITY;
 }

@@ -27,20 +27,20 @@ export function leaseUntil(state: RaftState): number {
   // vote under C_new alone have heard from it.
   if (!state.configuration.incoming.includes(state.id)) return 0;
   const sentAt = isSoleVoter(state.configuration, state.id) ? state.now : lease.confirmedSentAt;
-  const shortestTimeoutMs = Math.min(timing.electionTimeoutMs, lease.stickinessMsMin);
+  const shortestTimeoutMs = Math.min(timing.electionTimeoutMs, lease.minStickinessMs);
   const until = sentAt + promiseMs(shortestTimeoutMs, state.configuration.featureLevel) - timing.leaseDriftMs;
   return until > Math.max(0, sentAt) ? until : 0;
 }
 
 /** Records that a quorum has confirmed the round sent at `sentAt`. */
 export function onRoundConfirmed(state: RaftState, round: number, sentAt: number): void {
-  if (round >= state.lease.roundMin) state.lease.confirmedSentAt = Math.max(state.lease.confirmedSentAt, sentAt);
+  if (round >= state.lease.minRound) state.lease.confirmedSentAt = Math.max(state.lease.confirmedSentAt, sentAt);
 }
 
 /** Drops the lease. Only a round sent from now on can reacquire it. */
 export function dropLease(state: RaftState): void {
   state.lease.confirmedSentAt = Number.NEGATIVE_INFINITY;
-  state.lease.roundMin = state.round + 1;
+  state.lease.minRound = state.round + 1;
 }
 
 /** Forfeits the lease for the rest of the term. */

@@ -52,7 +52,7 @@ export class RaftLog {
   #unsettledBytes = 0;
   /** The cached result of the last slice(). Followers that are in sync all request the same entries. */
   #cachedSlice: readonly Entry[] = NO_ENTRIES;
-  #cachedSliceBytesMax = 0;
+  #maxCachedSliceBytes = 0;
 
   constructor(recovered: RecoveredLog) {
     const { base, firstIndex, lastIndex, terms, tail } = recovered;
@@ -239,11 +239,11 @@ export class RaftLog {
 
   /**
    * Evicts entries up to `through` from memory, oldest first, while the in-memory entries exceed
-   * `bytesMax`.
+   * `maxBytes`.
    */
-  release(through: number, bytesMax: number): void {
+  release(through: number, maxBytes: number): void {
     const last = Math.min(through, this.#persistedIndex, this.#settledIndex);
-    while (this.#memoryBytes > bytesMax && this.#memoryFirst <= last) this.#dropFirst();
+    while (this.#memoryBytes > maxBytes && this.#memoryFirst <= last) this.#dropFirst();
   }
 
   /** Records that the log on disk now starts after this index. */
@@ -279,26 +279,26 @@ export class RaftLog {
   }
 
   /**
-   * Returns in-memory entries from `from` to at most `through`, limited to `bytesMax` but always
+   * Returns in-memory entries from `from` to at most `through`, limited to `maxBytes` but always
    * including the first entry. The result is empty if `from` is not in memory.
    */
-  slice(from: number, through: number, bytesMax: number): readonly Entry[] {
+  slice(from: number, through: number, maxBytes: number): readonly Entry[] {
     if (!(from >= this.#memoryFirst)) return NO_ENTRIES;
     const last = Math.min(through, this.#lastIndex);
     if (!(from <= last)) return NO_ENTRIES;
     const cached = this.#cachedSlice;
-    if (last === this.#lastIndex && bytesMax === this.#cachedSliceBytesMax && cached[0]?.index === from) return cached;
+    if (last === this.#lastIndex && maxBytes === this.#maxCachedSliceBytes && cached[0]?.index === from) return cached;
     let bytes = (this.entryAt(from) as Entry).record.byteLength;
     let end = from;
     while (end < last) {
       bytes += (this.entryAt(end + 1) as Entry).record.byteLength;
-      if (bytes > bytesMax) break;
+      if (bytes > maxBytes) break;
       end++;
     }
     const entries = this.#copy(from, end);
     if (last === this.#lastIndex) {
       this.#cachedSlice = entries;
-      this.#cachedSliceBytesMax = bytesMax;
+      this.#maxCachedSliceBytes = maxBytes;
     }
     return entries;
   }

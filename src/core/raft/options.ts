@@ -63,12 +63,12 @@ export function resolveTiming(timing: RaftTiming): Required<RaftTiming> {
 export function resolveRaftLimits(limits: Partial<RaftLimits> = {}): RaftLimits {
   const resolved = { ...RAFT_LIMITS_DEFAULT, ...limits };
   assert(
-    resolved.inflightMessagesMax >= 1 && resolved.inflightBytesMax >= 1,
-    "inflightMessagesMax and inflightBytesMax must be at least 1",
+    resolved.maxInflightMessages >= 1 && resolved.maxInflightBytes >= 1,
+    "maxInflightMessages and maxInflightBytes must be at least 1",
   );
   assert(
-    resolved.appendBytesMax >= 1 && resolved.uncommittedBytesMax >= 1,
-    "appendBytesMax and uncommittedBytesMax must be at least 1",
+    resolved.maxAppendBytes >= 1 && resolved.maxUncommittedBytes >= 1,
+    "maxAppendBytes and maxUncommittedBytes must be at least 1",
   );
   return resolved;
 }

@@ -3,7 +3,7 @@ import { test } from "node:test";
 import { Inflight, Progress } from "./progress.ts";
 
 test("the ring is full at its message or byte limit, and frees what is acknowledged", () => {
-  const inflight = new Inflight({ messagesMax: 3, bytesMax: 100 });
+  const inflight = new Inflight({ maxMessages: 3, maxBytes: 100 });
   for (let round = 0; round < 5; round++) {
     inflight.add(10 * round + 1, 10);
     inflight.add(10 * round + 2, 10);
@@ -20,7 +20,7 @@ test("the ring is full at its message or byte limit, and frees what is acknowled
 });
 
 test("a probe never starts below the match index", () => {
-  const inflight = new Inflight({ messagesMax: 3, bytesMax: 100 });
+  const inflight = new Inflight({ maxMessages: 3, maxBytes: 100 });
   const progress = new Progress({ id: "a", nextIndex: 9, now: 0, inflight });
   progress.matchIndex = 5;
   progress.becomeProbe(2);

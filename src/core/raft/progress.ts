@@ -101,17 +101,17 @@ export class Progress {
 
 /** Unacknowledged appends, as a ring buffer of their last indexes and sizes. */
 export class Inflight {
-  readonly #bytesMax: number;
+  readonly #maxBytes: number;
   readonly #lastIndexes: Float64Array;
   readonly #sizes: Float64Array;
   #first = 0;
   #messages = 0;
   #bytes = 0;
 
-  constructor(limits: { readonly messagesMax: number; readonly bytesMax: number }) {
-    this.#bytesMax = limits.bytesMax;
-    this.#lastIndexes = new Float64Array(limits.messagesMax);
-    this.#sizes = new Float64Array(limits.messagesMax);
+  constructor(limits: { readonly maxMessages: number; readonly maxBytes: number }) {
+    this.#maxBytes = limits.maxBytes;
+    this.#lastIndexes = new Float64Array(limits.maxMessages);
+    this.#sizes = new Float64Array(limits.maxMessages);
   }
 
   get messages(): number {
@@ -127,7 +127,7 @@ export class Inflight {
    * than the limit could otherwise never be sent.
    */
   get full(): boolean {
-    return this.#messages >= this.#lastIndexes.length || this.#bytes >= this.#bytesMax;
+    return this.#messages >= this.#lastIndexes.length || this.#bytes >= this.#maxBytes;
   }
 
   add(lastIndex: number, bytes: number): void {

@@ -138,7 +138,7 @@ test("the same calls produce the same results", () => {
 });
 
 test("in-flight appends are limited in count and bytes, and more are sent as they are acknowledged", () => {
-  const limits = { inflightMessagesMax: 3, inflightBytesMax: 10_000, appendBytesMax: 100 };
+  const limits = { maxInflightMessages: 3, maxInflightBytes: 10_000, maxAppendBytes: 100 };
   const cluster = new TestCluster({ letters: "AB", limits });
   new Invariants(cluster);
   const a = cluster.elect("A");
@@ -149,7 +149,7 @@ test("in-flight appends are limited in count and bytes, and more are sent as the
   cluster.settle();
   assert.equal(cluster.member("B").raft.lastIndex, a.raft.lastIndex);
 
-  const byteLimited = new TestCluster({ letters: "AB", limits: { ...limits, inflightMessagesMax: 100, inflightBytesMax: 150 } });
+  const byteLimited = new TestCluster({ letters: "AB", limits: { ...limits, maxInflightMessages: 100, maxInflightBytes: 150 } });
   const leader = byteLimited.elect("A");
   for (let i = 0; i < 20; i++) leader.propose("x".repeat(40));
   assert.equal(byteLimited.messages.filter(({ kind }) => kind === "AppendEntries").length, 3);
@@ -168,7 +168,7 @@ test("the entries of one iteration are sent in one append", () => {
 });
 
 test("proposals are rejected while too many bytes are uncommitted or not on the leader's disk", () => {
-  const cluster = new TestCluster({ letters: "ABC", limits: { uncommittedBytesMax: 100 } });
+  const cluster = new TestCluster({ letters: "ABC", limits: { maxUncommittedBytes: 100 } });
   const a = cluster.elect("A");
   assert.ok(a.propose("x".repeat(40)) !== undefined);
   assert.ok(a.propose("x".repeat(40)) !== undefined);
@@ -189,7 +189,7 @@ test("proposals are rejected while too many bytes are uncommitted or not on the 
 });
 
 test("a follower that needs evicted entries is served from disk, one read at a time", () => {
-  const cluster = new TestCluster({ letters: "ABC", limits: { entriesInMemoryBytesMax: 0, appendBytesMax: 200 } });
+  const cluster = new TestCluster({ letters: "ABC", limits: { maxEntriesInMemoryBytes: 0, maxAppendBytes: 200 } });
   new Invariants(cluster);
   const a = cluster.elect("A");
   for (let i = 0; i < 30; i++) a.propose(`x${i}`);
@@ -250,7 +250,7 @@ test("a leader keeps up to 512 KiB of applied entries in memory, with or without
 });
 
 test("a follower whose entries cannot be read gets a snapshot, one at a time", () => {
-  const cluster = new TestCluster({ letters: "ABC", limits: { entriesInMemoryBytesMax: 0 } });
+  const cluster = new TestCluster({ letters: "ABC", limits: { maxEntriesInMemoryBytes: 0 } });
   const a = cluster.elect("A");
   for (let i = 0; i < 10; i++) a.propose(`x${i}`);
   cluster.settle(involving("C"));

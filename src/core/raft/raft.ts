@@ -369,7 +369,7 @@ export class Raft {
     if (state.role !== "leader") return "notLeader";
     if (state.configuration.isSealed === true) return "sealed";
     if (state.transfer !== undefined) return "transferring";
-    return state.log.unsettledBytes >= state.limits.uncommittedBytesMax ? "overloaded" : undefined;
+    return state.log.unsettledBytes >= state.limits.maxUncommittedBytes ? "overloaded" : undefined;
   }
 
   /**
@@ -441,13 +441,13 @@ export class Raft {
    * it, so it caps the leader lease, including one that is already confirmed.
    * The caller must set it before any peer can confirm a round.
    */
-  limitLease(stickinessMsMin: number): void {
-    this.#state.lease.stickinessMsMin = stickinessMsMin;
+  limitLease(minStickinessMs: number): void {
+    this.#state.lease.minStickinessMs = minStickinessMs;
   }
 
   /** Limits the size of the entries held back for a member that is not needed for the quorum. */
-  limitBatchBytes(bytesMax: number): void {
-    this.#state.batchBytesMax = bytesMax;
+  limitBatchBytes(maxBytes: number): void {
+    this.#state.maxBatchBytes = maxBytes;
   }
 
   /**
@@ -554,13 +554,13 @@ export class Raft {
   onApplied(index: number): void {
     const state = this.#state;
     state.appliedIndex = Math.max(state.appliedIndex, Math.min(index, state.commitIndex));
-    const bytesMax = state.limits.entriesInMemoryBytesMax;
-    state.log.release(state.appliedIndex, bytesMax);
+    const maxBytes = state.limits.maxEntriesInMemoryBytes;
+    state.log.release(state.appliedIndex, maxBytes);
     // Evict an entry early once every member has it, and read it from disk if it is needed after all. Short-lived memory is
     // cheapest for the garbage collector.
     let matchedIndex = state.appliedIndex;
     for (const progress of state.progress.values()) matchedIndex = Math.min(matchedIndex, progress.matchIndex);
-    state.log.release(matchedIndex, Math.min(bytesMax, MATCHED_ENTRIES_BYTES_MAX));
+    state.log.release(matchedIndex, Math.min(maxBytes, MATCHED_ENTRIES_BYTES_MAX));
   }
 
   /** Reports that the log on disk now starts after this index. */
@@ -574,11 +574,11 @@ export class Raft {
   }
 
   /**
-   * Returns in-memory entries from `from` to at most `through`, limited to `bytesMax` but always
+   * Returns in-memory entries from `from` to at most `through`, limited to `maxBytes` but always
    * including the first entry. An empty result means that the caller must read from disk.
    */
-  entries(from: number, through: number, bytesMax: number): readonly Entry[] {
-    return this.#state.log.slice(from, through, bytesMax);
+  entries(from: number, through: number, maxBytes: number): readonly Entry[] {
+    return this.#state.log.slice(from, through, maxBytes);
   }
 
   /** Returns the term of an index, or undefined if it is outside the log. */

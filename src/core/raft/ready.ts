@@ -41,7 +41,7 @@ export interface LogRead {
   /** The requested index range, inclusive. */
   readonly from: number;
   readonly through: number;
-  readonly bytesMax: number;
+  readonly maxBytes: number;
 }
 
 /**

@@ -193,11 +193,11 @@ function sendTo(state: RaftState, progress: Progress): void {
       return;
     }
     if (progress.nextIndex > log.lastIndex) break;
-    const entries = log.slice(progress.nextIndex, log.lastIndex, limits.appendBytesMax);
+    const entries = log.slice(progress.nextIndex, log.lastIndex, limits.maxAppendBytes);
     if (entries.length === 0) {
       progress.logReadFrom = progress.nextIndex;
       const { id: to, nextIndex: from } = progress;
-      state.logReads.push({ to, from, through: log.memoryFirst - 1, bytesMax: limits.appendBytesMax });
+      state.logReads.push({ to, from, through: log.memoryFirst - 1, maxBytes: limits.maxAppendBytes });
       return;
     }
     sendEntries(state, progress, entries);
@@ -231,7 +231,7 @@ function canDelayAppend(state: RaftState, progress: Progress): boolean {
   if (progress.state !== "replicate" || progress.nextIndex > log.lastIndex) return false;
   // With appends to this member delayed, the quorum relies on the leader's own disk, which must therefore be keeping up.
   if (state.transfer !== undefined || isJoint(configuration) || log.persistedIndex < state.commitIndex) return false;
-  if (log.slice(progress.nextIndex, log.lastIndex, state.batchBytesMax).at(-1)?.index !== log.lastIndex) return false;
+  if (log.slice(progress.nextIndex, log.lastIndex, state.maxBatchBytes).at(-1)?.index !== log.lastIndex) return false;
   if (!configuration.incoming.includes(progress.id)) return true;
   let votersAhead = configuration.incoming.includes(state.id) ? 1 : 0;
   for (const other of state.progress.values())

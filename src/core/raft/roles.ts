@@ -90,8 +90,8 @@ function syncProgress(state: RaftState): void {
   const { members } = state.configuration;
   for (const { id } of members) {
     if (id === state.id || state.progress.has(id)) continue;
-    const { inflightMessagesMax: messagesMax, inflightBytesMax: bytesMax } = state.limits;
-    const inflight = new Inflight({ messagesMax, bytesMax });
+    const { maxInflightMessages: maxMessages, maxInflightBytes: maxBytes } = state.limits;
+    const inflight = new Inflight({ maxMessages, maxBytes });
     state.progress.set(id, new Progress({ id, nextIndex: state.log.lastIndex + 1, now: state.now, inflight }));
   }
   for (const id of state.progress.keys()) {

@@ -100,7 +100,7 @@ export class RaftState {
   /** Whether this iteration may have produced messages to send. */
   flushNeeded = false;
   /** Limit on the total size of the entries held back for one member. */
-  batchBytesMax: number = Number.POSITIVE_INFINITY;
+  maxBatchBytes: number = Number.POSITIVE_INFINITY;
 
   constructor(options: RaftOptions) {
     const { id, recovered, now } = options;
@@ -261,6 +261,6 @@ export class RaftState {
     const settled = Math.min(this.commitIndex, this.log.persistedIndex);
     this.log.settle(settled);
     // If applying falls behind, evict the waiting entries and read them back from disk later.
-    this.log.release(settled, 2 * this.limits.entriesInMemoryBytesMax);
+    this.log.release(settled, 2 * this.limits.maxEntriesInMemoryBytes);
   }
 }

@@ -87,8 +87,8 @@ export function toByteString(key: Key): ByteString {
   return mapKey(typeof key === "string" ? encodeText(key) : key);
 }
 
-export function encodeBase64(bytes: Uint8Array | undefined, bytesMax?: number): Base64 {
-  return bytes === undefined ? "" : Buffer.from(bytes.subarray(0, bytesMax)).toString("base64");
+export function encodeBase64(bytes: Uint8Array | undefined, maxBytes?: number): Base64 {
+  return bytes === undefined ? "" : Buffer.from(bytes.subarray(0, maxBytes)).toString("base64");
 }
 
 export function spanToKeyRange([start, end]: Span): KeyRange {

@@ -86,8 +86,8 @@ export const HISTORY_WRITES: DashboardHandlers<"revert"> = {
   },
 };
 
-function toKeyChange({ key, value, ...version }: KeyVersion, bytesMax?: number): KeyChange {
-  return { ...version, key: toByteString(key), value: value && encodeBase64(value, bytesMax), bytes: value?.length ?? 0 };
+function toKeyChange({ key, value, ...version }: KeyVersion, maxBytes?: number): KeyChange {
+  return { ...version, key: toByteString(key), value: value && encodeBase64(value, maxBytes), bytes: value?.length ?? 0 };
 }
 
 /** Returns the last versions that fit in a response, newest first. */

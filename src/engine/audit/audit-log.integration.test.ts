@@ -119,7 +119,7 @@ test("after the file is moved, lines go to a new file without a signal", { timeo
 });
 
 test("a flood of denials is counted and displaces no change, even from another thread's log", async (context) => {
-  const { log, file } = openLog(context, { rejectionsPerSecondMax: 10 });
+  const { log, file } = openLog(context, { maxRejectionsPerSecond: 10 });
   const other = createAuditLog(attachAuditLog(log), { clock, member: "n1", warn: assert.fail });
   for (let i = 0; i < 1_000; i++) other.record(put("a", { outcome: "unauthenticated" }));
   other.record(put("change"));
@@ -136,7 +136,7 @@ test(
   "on a full disk, lines are buffered up to the limit, and drops are reported once space is available",
   LINUX,
   async (context) => {
-    const { log, file, warnings } = openLog(context, { bufferBytesMax: 65_536 });
+    const { log, file, warnings } = openLog(context, { maxBufferBytes: 65_536 });
     fs.symlinkSync("/dev/full", file);
     for (let i = 0; i < 2_000; i++) log.record(put(String(i)));
     await until(() => warnings.length > 0);

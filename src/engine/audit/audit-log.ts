@@ -87,11 +87,11 @@ export class AuditLog {
   #freeBytesFor({ outcome }: AuditEvent): number {
     const { counts, settings } = this.shared;
     const usedBytes = Number(Atomics.load(counts, AUDIT_COUNT.waitingBytes)) + this.#bytes;
-    if (outcome !== "denied" && outcome !== "unauthenticated") return settings.bufferBytesMax - usedBytes;
+    if (outcome !== "denied" && outcome !== "unauthenticated") return settings.maxBufferBytes - usedBytes;
     const second = Math.floor(this.#clock.now() / 1_000);
     this.#rejectionsThisSecond = second === this.#currentSecond ? this.#rejectionsThisSecond + 1 : 1;
     this.#currentSecond = second;
-    return this.#rejectionsThisSecond > settings.rejectionsPerSecondMax ? 0 : settings.bufferBytesMax / 2 - usedBytes;
+    return this.#rejectionsThisSecond > settings.maxRejectionsPerSecond ? 0 : settings.maxBufferBytes / 2 - usedBytes;
   }
 
   #flush(): void {

@@ -42,18 +42,18 @@ export interface AuditOptions {
    * Maximum bytes of lines waiting to be written. Excess lines are dropped and counted. From 64 KiB
    * to 256 MiB; defaults to 4 MiB.
    */
-  readonly bufferBytesMax?: number | undefined;
+  readonly maxBufferBytes?: number | undefined;
   /**
    * Maximum denied and unauthenticated calls logged per second, per thread. The rest are only
    * counted, so that an unauthenticated client cannot quickly fill the disk. Defaults to 1,000.
    */
-  readonly rejectionsPerSecondMax?: number | undefined;
+  readonly maxRejectionsPerSecond?: number | undefined;
 }
 
 /** The option with defaults applied, as plain data. */
 export type AuditSettings = { readonly [Name in keyof AuditOptions]-?: NonNullable<AuditOptions[Name]> };
 
-const OPTION_NAMES: ReadonlySet<string> = new Set(["to", "omit", "bufferBytesMax", "rejectionsPerSecondMax"]);
+const OPTION_NAMES: ReadonlySet<string> = new Set(["to", "omit", "maxBufferBytes", "maxRejectionsPerSecond"]);
 const RULE_OPTION_NAMES: ReadonlySet<string> = new Set(["users", "operations", "prefixes", "outcomes"]);
 const OUTCOMES: readonly AuditOutcome[] = ["ok", "denied", "unauthenticated", "failed", "unknown"];
 
@@ -64,16 +64,16 @@ export function resolveAudit(options: AuditOptions | undefined): AuditSettings |
   const {
     to,
     omit = [],
-    bufferBytesMax = AUDIT_BUFFER_BYTES_DEFAULT,
-    rejectionsPerSecondMax = AUDIT_REJECTIONS_PER_SECOND_DEFAULT,
+    maxBufferBytes = AUDIT_BUFFER_BYTES_DEFAULT,
+    maxRejectionsPerSecond = AUDIT_REJECTIONS_PER_SECOND_DEFAULT,
   } = options;
   if (typeof to !== "string" || to === "")
     throw invalidArgument("audit.to", `must be a path or "${STANDARD_OUTPUT}", not ${describeValue(to)}`);
   if (!Array.isArray(omit) || omit.length > AUDIT_OMIT_RULES_MAX)
     throw invalidArgument("audit.omit", `must be an array of at most ${AUDIT_OMIT_RULES_MAX} rules`);
-  checkNumber(bufferBytesMax, "audit.bufferBytesMax", { min: AUDIT_BUFFER_BYTES_MIN, max: AUDIT_BUFFER_BYTES_MAX });
-  checkNumber(rejectionsPerSecondMax, "audit.rejectionsPerSecondMax", { min: 1 });
-  return { to: to === STANDARD_OUTPUT ? to : resolve(to), omit: omit.map(validateRule), bufferBytesMax, rejectionsPerSecondMax };
+  checkNumber(maxBufferBytes, "audit.maxBufferBytes", { min: AUDIT_BUFFER_BYTES_MIN, max: AUDIT_BUFFER_BYTES_MAX });
+  checkNumber(maxRejectionsPerSecond, "audit.maxRejectionsPerSecond", { min: 1 });
+  return { to: to === STANDARD_OUTPUT ? to : resolve(to), omit: omit.map(validateRule), maxBufferBytes, maxRejectionsPerSecond };
 }
 
 function validateRule(rule: AuditRule): AuditRule {

@@ -82,7 +82,7 @@ export class UserRateLimiter {
       const waitMs = meters.waitMs(limit, nowMs);
       if (waitMs === 0) continue;
       meters.recordRejected(limit, countOf(limit));
-      return { code: "operationsLimit", used: waitMs, max: limit.values.operationsPerSecondMax!, of: limit.of };
+      return { code: "operationsLimit", used: waitMs, max: limit.values.maxOperationsPerSecond!, of: limit.of };
     }
     for (const limit of limits) meters.charge(limit, countOf(limit), nowMs);
     return undefined;
@@ -98,10 +98,10 @@ export class UserRateLimiter {
     // Increment before checking, so that two threads cannot both take the last slot.
     this.#watches.add(watch);
     for (const limit of watch.limits) this.meters.addWatches(limit, 1);
-    const exceeded = watch.limits.find((limit) => this.meters.watches(limit) > (limit.values.watchesMax ?? Infinity));
+    const exceeded = watch.limits.find((limit) => this.meters.watches(limit) > (limit.values.maxWatches ?? Infinity));
     if (exceeded === undefined) return release;
     release();
-    throw watchLimitError(exceeded.of, exceeded.values.watchesMax!);
+    throw watchLimitError(exceeded.of, exceeded.values.maxWatches!);
   }
 
   /** Adds this member's usage counts. For a remote client, limits arrive with their usage or not at all. */

@@ -47,7 +47,7 @@ export class UsageMeters {
 
   /** Returns the milliseconds until the limit allows another operation, or 0 if it does now. */
   waitMs(limit: UsageLimit, nowMs: number): number {
-    const rate = limit.values.operationsPerSecondMax;
+    const rate = limit.values.maxOperationsPerSecond;
     if (rate === undefined) return 0;
     const aheadMs = Number(Atomics.load(this.#words, this.#claim(limit) + PAID_AT_NS)) / 1e6 - nowMs;
     // Subtract a microsecond so that rounding never rejects the last operation of a burst.
@@ -59,7 +59,7 @@ export class UsageMeters {
     const words = this.#words;
     const offset = this.#claim(limit);
     Atomics.add(words, offset + OPERATIONS, BigInt(operations));
-    const rate = limit.values.operationsPerSecondMax;
+    const rate = limit.values.maxOperationsPerSecond;
     if (rate === undefined) return;
     const nowNs = BigInt(Math.floor(nowMs * 1e6));
     const paidAtNs = Atomics.load(words, offset + PAID_AT_NS);

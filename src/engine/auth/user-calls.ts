@@ -49,7 +49,7 @@ interface UserRequest {
 
 export class UserCalls extends CallSender implements WatchPermissions {
   readonly caller: Caller;
-  readonly resultBytesMax: number;
+  readonly maxResultBytes: number;
   readonly #calls: Calls;
   readonly #clock: Clock;
   readonly #authCache: AuthCache;
@@ -68,7 +68,7 @@ export class UserCalls extends CallSender implements WatchPermissions {
   constructor({ calls, clock, settings }: ClientContext, authCache: AuthCache, caller: Caller) {
     super();
     this.caller = caller;
-    this.resultBytesMax = settings.responseBytesMax;
+    this.maxResultBytes = settings.maxResponseBytes;
     this.#calls = calls;
     this.#clock = clock;
     this.#authCache = authCache;
@@ -184,7 +184,7 @@ export class UserCalls extends CallSender implements WatchPermissions {
       const user = localUserOf(caller);
       return { ...call, limitsFor: user === undefined ? undefined : { user } };
     }
-    if (call.kind === "range" && call.pin) return { ...call, quota: getUserQuota(authCache.authStore, caller, "scansMax") };
+    if (call.kind === "range" && call.pin) return { ...call, quota: getUserQuota(authCache.authStore, caller, "maxScans") };
     if (call.kind === "survey") return { ...call, caller };
     if (call.kind !== "write") return call;
     const isAuthChange = call.isAuthChange === true && authCache.isAdmin(caller);

@@ -35,7 +35,7 @@ export interface StartingState extends Omit<InitialState, "digest"> {
 const DIGEST = "discovery";
 
 /** Not part of the identity, because it must outlive the members that are discarded. The magic number is "dled". */
-const LEDGER_FILE: SmallFile = { name: "ledger", magic: 0x64656c64, description: "a cluster ID", bytesMax: IDENTITY_BYTES_MAX };
+const LEDGER_FILE: SmallFile = { name: "ledger", magic: 0x64656c64, description: "a cluster ID", maxBytes: IDENTITY_BYTES_MAX };
 
 /** Returns whether discovery created this cluster, and it has never run. */
 export function isPrepared({ phase, generation, restored }: Identity): boolean {

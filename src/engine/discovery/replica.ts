@@ -140,7 +140,7 @@ export class Replica implements Departure {
   }
 
   async #closeOnRemoval(): Promise<void> {
-    for await (const { kind } of this.engine.stateChanges())
+    for await (const { kind } of this.engine.watchState())
       if (kind === "removed") return this.#close("this replica was removed from its cluster");
   }
 

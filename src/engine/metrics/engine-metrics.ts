@@ -67,7 +67,7 @@ function nodeMetrics(node: NodeInspection | undefined): string[] {
   const diskHistogram = (name: string, help: string, kind: "sync" | "commit"): string =>
     metric("histogram", name, help, node?.diskTimes === undefined ? [] : histogram(name, node.diskTimes[kind], {}));
   return [
-    counter("etcd_server_leader_changes_seen_total", "Total number of leader changes seen.", node?.leaderChanges),
+    counter("etcd_server_leader_changes_seen_total", "Total number of leader changes seen.", node?.watchLeader),
     gauge("etcd_server_proposals_pending", pendingHelp, node?.proposalsPending),
     counter(
       "etcd_server_proposals_failed_total",
@@ -85,7 +85,7 @@ function nodeMetrics(node: NodeInspection | undefined): string[] {
       "Longest event-loop delay of the thread in the last minute. For the disk thread, the longest WAL write.",
       (node?.threads ?? []).map(({ thread, delayMs }) => ({ labels: { thread }, value: delayMs / 1e3 })),
     ),
-    gauge("etcd_server_quota_backend_bytes", "Storage quota in bytes.", node?.dataBytesMax),
+    gauge("etcd_server_quota_backend_bytes", "Storage quota in bytes.", node?.maxDataBytes),
     // etcd's alerts compare this size with the quota. Older dashboards use the second name.
     gauge("etcd_mvcc_db_total_size_in_bytes", sizeHelp, node?.dataBytes),
     gauge("etcd_debugging_mvcc_db_total_size_in_bytes", sizeHelp, node?.dataBytes),

@@ -4,5 +4,5 @@ import type { RecipeHost } from "../../recipes/scope.ts";
 import { METRICS_INSPECT_TIMEOUT_MS } from "../limits.ts";
 
 export function localReadOptions({ cheapestConsistency: consistency }: RecipeHost): Listing["read"] {
-  return { consistency, stalenessMsMax: consistency && Number.POSITIVE_INFINITY, timeoutMs: METRICS_INSPECT_TIMEOUT_MS };
+  return { consistency, maxStalenessMs: consistency && Number.POSITIVE_INFINITY, timeoutMs: METRICS_INSPECT_TIMEOUT_MS };
 }

@@ -122,11 +122,11 @@ export interface HistoryOptions {
    */
   readonly ms?: number | undefined;
   /** Retains this many revisions regardless of age, subject to the two maximums. Defaults to 10,000. */
-  readonly revisionsMin?: number | undefined;
+  readonly minRevisions?: number | undefined;
   /** Retains at most this many revisions. Defaults to 1,000,000. */
-  readonly revisionsMax?: number | undefined;
-  /** Retains at most this many logical bytes. Defaults to half of `limits.dataBytesMax`. */
-  readonly bytesMax?: number | undefined;
+  readonly maxRevisions?: number | undefined;
+  /** Retains at most this many logical bytes. Defaults to half of `limits.maxDataBytes`. */
+  readonly maxBytes?: number | undefined;
 }
 
 export interface LimitOptions {
@@ -140,29 +140,29 @@ export interface LimitOptions {
    * The default is lower in containers below 320 MiB, and also counts
    * the indexes of very many small keys (docs/operations/capacity.md).
    */
-  readonly dataBytesMax?: number | undefined;
+  readonly maxDataBytes?: number | undefined;
   /** Maximum number of keys. The default and maximum is 16,777,216. Use the same value on all members. */
-  readonly keysMax?: number | undefined;
+  readonly maxKeys?: number | undefined;
   /**
    * Maximum request size in bytes, including keys and values. Defaults to 1.5 MiB; at most 16 MiB. At least 1,024.
    * Each operation adds a few tens of bytes.
    */
-  readonly requestBytesMax?: number | undefined;
+  readonly maxRequestBytes?: number | undefined;
   /**
    * Maximum number of in-flight calls. Additional calls reject with OVERLOADED. Defaults to 100,000. At most
    * 10,000,000. Some calls have reserved capacity beyond it (docs/auth.md).
    */
-  readonly pendingCallsMax?: number | undefined;
+  readonly maxPendingCalls?: number | undefined;
   /**
    * Maximum number of watches. Defaults to one per 64 KiB of the process's available memory, clamped to between
    * 1,000 and 1,000,000. A warning is logged at 80%. Can be set from 0 to 10,000,000.
    */
-  readonly watchersMax?: number | undefined;
+  readonly maxWatchers?: number | undefined;
   /**
    * Maximum number of comparisons in a transaction, and of operations in each branch. Defaults to
    * 128; at most 10,000.
    */
-  readonly txnOpsMax?: number | undefined;
+  readonly maxTxnOps?: number | undefined;
 }
 
 export interface EngineOptions {
@@ -280,8 +280,8 @@ export interface EngineOptions {
   readonly slowRequestMs?: number | undefined;
   /**
    * Automatic compaction policy. Revisions newer than `ms` (default: one hour) are retained, as are
-   * the last `revisionsMin` (10,000) of the older ones, subject to hard limits of `revisionsMax`
-   * revisions (1,000,000) and `bytesMax` logical bytes (half of `limits.dataBytesMax`). "forever"
+   * the last `minRevisions` (10,000) of the older ones, subject to hard limits of `maxRevisions`
+   * revisions (1,000,000) and `maxBytes` logical bytes (half of `limits.maxDataBytes`). "forever"
    * retains everything until it is compacted manually. Use the same value on all members, because
    * the leader's setting applies.
    */
@@ -351,7 +351,7 @@ const KNOWN_OPTIONS: ReadonlySet<string> = new Set([
   "audit",
   "backup",
 ]);
-const KNOWN_HISTORY: ReadonlySet<string> = new Set(["ms", "revisionsMin", "revisionsMax", "bytesMax"]);
+const KNOWN_HISTORY: ReadonlySet<string> = new Set(["ms", "minRevisions", "maxRevisions", "maxBytes"]);
 const KNOWN_PEER: ReadonlySet<string> = new Set([
   "listen",
   "advertise",
@@ -364,12 +364,12 @@ const KNOWN_PEER: ReadonlySet<string> = new Set([
   "zone",
 ]);
 const KNOWN_LIMITS: ReadonlySet<string> = new Set([
-  "dataBytesMax",
-  "keysMax",
-  "requestBytesMax",
-  "pendingCallsMax",
-  "watchersMax",
-  "txnOpsMax",
+  "maxDataBytes",
+  "maxKeys",
+  "maxRequestBytes",
+  "maxPendingCalls",
+  "maxWatchers",
+  "maxTxnOps",
 ]);
 
 /** Validated options with defaults applied. */
@@ -403,11 +403,11 @@ export function resolveOptions(input: EngineOptions): ResolvedOptions {
     closeTimeoutMs = CLOSE_TIMEOUT_MS_DEFAULT,
   } = options;
   const { finishUpgradeAfterMs = FINISH_UPGRADE_AFTER_MS_DEFAULT } = options;
-  const { requestBytesMax = REQUEST_BYTES_MAX, pendingCallsMax = PENDING_CALLS_DEFAULT, txnOpsMax = TXN_OPS_MAX } = limits;
+  const { maxRequestBytes = REQUEST_BYTES_MAX, maxPendingCalls = PENDING_CALLS_DEFAULT, maxTxnOps = TXN_OPS_MAX } = limits;
   const memory = computeMemoryLimits(usableMemory(), usableDataMemory());
-  const { dataBytesMax = memory.dataBytesMax, keysMax = KEYS_MAX, watchersMax = memory.watchersMax } = limits;
-  checkNumber(dataBytesMax, "limits.dataBytesMax", { min: 1, max: DATA_BYTES_MAX });
-  checkNumber(keysMax, "limits.keysMax", { min: 1, max: KEYS_MAX });
+  const { maxDataBytes = memory.maxDataBytes, maxKeys = KEYS_MAX, maxWatchers = memory.maxWatchers } = limits;
+  checkNumber(maxDataBytes, "limits.maxDataBytes", { min: 1, max: DATA_BYTES_MAX });
+  checkNumber(maxKeys, "limits.maxKeys", { min: 1, max: KEYS_MAX });
   checkChoice(thread, "thread", ["worker", "inline"]);
   // The string "false" is truthy and must not disable fsync.
   checkFlag(options.unsafeNoFsync, "unsafeNoFsync");
@@ -433,10 +433,10 @@ export function resolveOptions(input: EngineOptions): ResolvedOptions {
     checkNumber(options.slowRequestMs, "slowRequestMs", { min: 1, integer: false });
   if (finishUpgradeAfterMs !== Number.POSITIVE_INFINITY)
     checkNumber(finishUpgradeAfterMs, "finishUpgradeAfterMs", { min: 0, integer: false });
-  checkNumber(requestBytesMax, "limits.requestBytesMax", { min: REQUEST_BYTES_LIMIT_MIN, max: COMMAND_BYTES_MAX });
-  checkNumber(pendingCallsMax, "limits.pendingCallsMax", { min: 1, max: PENDING_CALLS_CEILING });
-  checkNumber(txnOpsMax, "limits.txnOpsMax", { min: 1, max: TXN_OPS_CEILING });
-  checkNumber(watchersMax, "limits.watchersMax", { min: 0, max: WATCHERS_CEILING });
+  checkNumber(maxRequestBytes, "limits.maxRequestBytes", { min: REQUEST_BYTES_LIMIT_MIN, max: COMMAND_BYTES_MAX });
+  checkNumber(maxPendingCalls, "limits.maxPendingCalls", { min: 1, max: PENDING_CALLS_CEILING });
+  checkNumber(maxTxnOps, "limits.maxTxnOps", { min: 1, max: TXN_OPS_CEILING });
+  checkNumber(maxWatchers, "limits.maxWatchers", { min: 0, max: WATCHERS_CEILING });
   if (log !== undefined && typeof log !== "function")
     throw invalidArgument("log", `must be a function, got ${describeValue(log)}`);
   if (name !== undefined) checkMemberName(name, "name");
@@ -471,19 +471,19 @@ export function resolveOptions(input: EngineOptions): ResolvedOptions {
       electionTimeoutMs,
       heartbeatMs,
       consistency,
-      ...resolveHistory(options.history, dataBytesMax),
-      dataBytesMax,
-      keysMax,
-      indexBytesFree: limits.dataBytesMax === undefined ? memory.indexBytesFree : undefined,
-      pinnedHistoryBytesMin: memory.pinnedHistoryBytesMin,
-      logMemoryBytesMax: memory.logMemoryBytesMax,
-      storeLagBytesMax: memory.storeLagBytesMax,
-      pendingBytesMax: memory.pendingBytesMax,
-      requestBytesMax,
-      watchersMax,
-      responseBytesMax: memory.responseBytesMax,
+      ...resolveHistory(options.history, maxDataBytes),
+      maxDataBytes,
+      maxKeys,
+      indexBytesFree: limits.maxDataBytes === undefined ? memory.indexBytesFree : undefined,
+      minPinnedHistoryBytes: memory.minPinnedHistoryBytes,
+      maxLogMemoryBytes: memory.maxLogMemoryBytes,
+      maxStoreLagBytes: memory.maxStoreLagBytes,
+      maxPendingBytes: memory.maxPendingBytes,
+      maxRequestBytes,
+      maxWatchers,
+      maxResponseBytes: memory.maxResponseBytes,
       // Without a directory, the whole log is held in memory.
-      snapshotLogBytesMin: directory === undefined ? memory.logMemoryBytesMax : SNAPSHOT_LOG_BYTES,
+      minSnapshotLogBytes: directory === undefined ? memory.maxLogMemoryBytes : SNAPSHOT_LOG_BYTES,
       logSegmentBytes: WAL_SEGMENT_BYTES_DEFAULT,
       store: resolveStore(options.store),
       stateMachine: undefined,
@@ -492,17 +492,17 @@ export function resolveOptions(input: EngineOptions): ResolvedOptions {
     settings: {
       consistency,
       allowConsistencyOverride: options.allowConsistencyOverride ?? true,
-      watchersMax,
+      maxWatchers,
       watchCreditBytes: WATCH_WINDOW_BYTES,
       scanPageBytes: SCAN_PAGE_BYTES,
       timeoutMs: timeoutMs === Number.POSITIVE_INFINITY ? Number.MAX_SAFE_INTEGER : timeoutMs,
       closeTimeoutMs,
-      pendingCallsMax,
-      requestBytesMax,
-      txnOpsMax,
-      dataBytesMax,
-      responseBytesMax: memory.responseBytesMax,
-      keepAliveTtlMsMin: Math.ceil(3 * heartbeatMs),
+      maxPendingCalls,
+      maxRequestBytes,
+      maxTxnOps,
+      maxDataBytes,
+      maxResponseBytes: memory.maxResponseBytes,
+      minKeepAliveTtlMs: Math.ceil(3 * heartbeatMs),
       log,
       peerCertificate,
       hasPeerTls: peer?.tls !== undefined && peerCertificate?.optional !== true,
@@ -526,35 +526,35 @@ function isRecord(value: unknown): boolean {
   return typeof value === "object" && value !== null && !Array.isArray(value);
 }
 
-type HistorySettings = Pick<NodeOptions, "historyMs" | "historyRevisionsMin" | "historyRevisionsMax" | "historyBytesMax">;
+type HistorySettings = Pick<NodeOptions, "historyMs" | "minHistoryRevisions" | "maxHistoryRevisions" | "maxHistoryBytes">;
 
-function resolveHistory(history: HistoryOptions | "forever" | undefined, dataBytesMax: number): HistorySettings {
+function resolveHistory(history: HistoryOptions | "forever" | undefined, maxDataBytes: number): HistorySettings {
   if (history === "forever") {
     const unlimited = Number.MAX_SAFE_INTEGER;
     return {
       historyMs: Number.POSITIVE_INFINITY,
-      historyRevisionsMin: 0,
-      historyRevisionsMax: unlimited,
-      historyBytesMax: unlimited,
+      minHistoryRevisions: 0,
+      maxHistoryRevisions: unlimited,
+      maxHistoryBytes: unlimited,
     };
   }
   if (history !== undefined && (typeof history !== "object" || history === null))
     throw invalidArgument(
       "history",
-      `must be { ms, revisionsMin, revisionsMax, bytesMax } or "forever", got ${describeValue(history)}`,
+      `must be { ms, minRevisions, maxRevisions, maxBytes } or "forever", got ${describeValue(history)}`,
     );
   checkOptions(history, KNOWN_HISTORY, "history");
   const {
     ms = HISTORY_MS_DEFAULT,
-    revisionsMax = HISTORY_REVISIONS_MAX_DEFAULT,
-    bytesMax = Math.floor(dataBytesMax / 2),
+    maxRevisions = HISTORY_REVISIONS_MAX_DEFAULT,
+    maxBytes = Math.floor(maxDataBytes / 2),
   } = history ?? {};
   if (ms !== Number.POSITIVE_INFINITY) checkNumber(ms, "history.ms", { min: 0, integer: false });
-  checkNumber(revisionsMax, "history.revisionsMax", { min: 1 });
-  const { revisionsMin = Math.min(HISTORY_REVISIONS_MIN_DEFAULT, revisionsMax) } = history ?? {};
-  checkNumber(revisionsMin, "history.revisionsMin", { min: 0, max: revisionsMax });
-  checkNumber(bytesMax, "history.bytesMax", { min: 0 });
-  return { historyMs: ms, historyRevisionsMin: revisionsMin, historyRevisionsMax: revisionsMax, historyBytesMax: bytesMax };
+  checkNumber(maxRevisions, "history.maxRevisions", { min: 1 });
+  const { minRevisions = Math.min(HISTORY_REVISIONS_MIN_DEFAULT, maxRevisions) } = history ?? {};
+  checkNumber(minRevisions, "history.minRevisions", { min: 0, max: maxRevisions });
+  checkNumber(maxBytes, "history.maxBytes", { min: 0 });
+  return { historyMs: ms, minHistoryRevisions: minRevisions, maxHistoryRevisions: maxRevisions, maxHistoryBytes: maxBytes };
 }
 
 function resolveWorkerUrl(workerUrl: string | URL | undefined): URL | undefined {

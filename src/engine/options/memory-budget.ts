@@ -7,35 +7,35 @@ import { DEFAULT_DATA_BYTES_CEILING, IDLE_WATCH_BYTES } from "../limits.ts";
 /** Each limit is a fraction of the memory, clamped to a range. */
 export interface MemoryLimits {
   /** Data: 1/4, at most 2 GiB. */
-  readonly dataBytesMax: number;
+  readonly maxDataBytes: number;
   /** Indexes of keys and leases, beyond which they count toward the default quota: 1/16. */
   readonly indexBytesFree: number;
   /** Compacted history that long readers may pin even if there is less data: 1/8, at most 256 MiB. */
-  readonly pinnedHistoryBytesMin: number;
+  readonly minPinnedHistoryBytes: number;
   /** In-memory log entries: 1/16, 4 to 64 MiB. */
-  readonly logMemoryBytesMax: number;
+  readonly maxLogMemoryBytes: number;
   /**
    * Log growth allowed while the record store is being written: 1/64, at least 1 MiB. Until the
    * write completes, the node keeps whatever the store lacks in memory.
    */
-  readonly storeLagBytesMax: number;
+  readonly maxStoreLagBytes: number;
   /** In-flight writes: 1/8, 24 to 256 MiB. The minimum fits the largest write. */
-  readonly pendingBytesMax: number;
+  readonly maxPendingBytes: number;
   /**
    * Client requests that are incomplete or waiting for a handler: 1/32, 8 to 256 MiB. HTTP/1.1 has
    * a separate budget of the same size.
    */
-  readonly clientRequestsBytesMax: number;
+  readonly maxClientRequestsBytes: number;
   /** Responses that clients have not read: 1/16, 16 to 512 MiB. */
-  readonly clientResponsesBytesMax: number;
+  readonly maxClientResponsesBytes: number;
   /** Watch events that a server buffers for clients: 1/32, 8 to 64 MiB. The node may buffer as much again. */
-  readonly clientWatchesBytesMax: number;
+  readonly maxClientWatchesBytes: number;
   /** A single response that cannot be chunked, such as a transaction's: 1/32, 8 to 64 MiB. */
-  readonly responseBytesMax: number;
+  readonly maxResponseBytes: number;
   /** Server threads, cores permitting: one per 256 MiB. */
-  readonly serverThreadsMax: number;
+  readonly maxServerThreads: number;
   /** Watches: 1/8 at 8 KiB each, 1,000 to 1,000,000. */
-  readonly watchersMax: number;
+  readonly maxWatchers: number;
 }
 
 /** `dataMemoryBytes` includes the memory outside the heap. */
@@ -43,17 +43,17 @@ export function computeMemoryLimits(memoryBytes: number, dataMemoryBytes: number
   const fraction = (divisor: number, min: number, max: number, bytes = memoryBytes): number =>
     Math.min(max, Math.max(min, Math.floor(bytes / divisor)));
   return {
-    dataBytesMax: fraction(4, 1 << 20, DEFAULT_DATA_BYTES_CEILING, dataMemoryBytes),
+    maxDataBytes: fraction(4, 1 << 20, DEFAULT_DATA_BYTES_CEILING, dataMemoryBytes),
     indexBytesFree: Math.floor(dataMemoryBytes / 16),
-    pinnedHistoryBytesMin: fraction(8, 0, 256 << 20, dataMemoryBytes),
-    logMemoryBytesMax: fraction(16, 4 << 20, 64 << 20),
-    storeLagBytesMax: fraction(64, 1 << 20, Number.POSITIVE_INFINITY),
-    pendingBytesMax: fraction(8, 24 << 20, 256 << 20),
-    clientRequestsBytesMax: fraction(32, 8 << 20, 256 << 20),
-    clientResponsesBytesMax: fraction(16, 16 << 20, 512 << 20),
-    clientWatchesBytesMax: fraction(32, 8 << 20, 64 << 20),
-    responseBytesMax: fraction(32, 8 << 20, 64 << 20),
-    serverThreadsMax: Math.max(1, Math.floor(memoryBytes / (256 << 20))),
-    watchersMax: fraction(8 * IDLE_WATCH_BYTES, 1_000, 1_000_000),
+    minPinnedHistoryBytes: fraction(8, 0, 256 << 20, dataMemoryBytes),
+    maxLogMemoryBytes: fraction(16, 4 << 20, 64 << 20),
+    maxStoreLagBytes: fraction(64, 1 << 20, Number.POSITIVE_INFINITY),
+    maxPendingBytes: fraction(8, 24 << 20, 256 << 20),
+    maxClientRequestsBytes: fraction(32, 8 << 20, 256 << 20),
+    maxClientResponsesBytes: fraction(16, 16 << 20, 512 << 20),
+    maxClientWatchesBytes: fraction(32, 8 << 20, 64 << 20),
+    maxResponseBytes: fraction(32, 8 << 20, 64 << 20),
+    maxServerThreads: Math.max(1, Math.floor(memoryBytes / (256 << 20))),
+    maxWatchers: fraction(8 * IDLE_WATCH_BYTES, 1_000, 1_000_000),
   };
 }

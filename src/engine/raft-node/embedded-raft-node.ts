@@ -18,7 +18,7 @@ import { Lifecycle } from "../../client/lifecycle.ts";
 import { watchCertificates } from "../certificates/certificate-watcher.ts";
 import type { Members } from "../../client/cluster.ts";
 
-const KNOWN_READ: ReadonlySet<string> = new Set([...CALL_OPTIONS, "consistency", "stalenessMsMax"]);
+const KNOWN_READ: ReadonlySet<string> = new Set([...CALL_OPTIONS, "consistency", "maxStalenessMs"]);
 
 /** Waits for the node to open. Rejects like RaftNode.open. */
 export function openEmbeddedRaftNode(port: NodePort, clock: Clock, settings: EngineSettings): Promise<EmbeddedRaftNode> {
@@ -33,9 +33,9 @@ export class EmbeddedRaftNode extends NodeClient implements RaftNode, NodeListen
   readonly #lifecycle: Lifecycle;
 
   constructor(port: NodePort, clock: Clock, settings: EngineSettings, opened: Opened) {
-    const { pendingCallsMax, requestBytesMax } = settings;
+    const { maxPendingCalls, maxRequestBytes } = settings;
     const post = (messages: readonly ToNode[]): void => postOrFail(port, messages, (failure) => this.receive(failure));
-    const calls = new Calls({ clock, pendingCallsMax, requestBytesMax, post });
+    const calls = new Calls({ clock, maxPendingCalls, maxRequestBytes, post });
     const context = new ClientContext({ calls, clock, settings });
     const status = new StatusTracker(context, opened.status);
     super(port, context, status);
@@ -81,11 +81,11 @@ export class EmbeddedRaftNode extends NodeClient implements RaftNode, NodeListen
 
   #checkBytes(bytes: Uint8Array, argument: string): Uint8Array {
     if (!types.isUint8Array(bytes)) throw invalidArgument(argument, `must be a Uint8Array, got ${describeValue(bytes)}`);
-    const { requestBytesMax } = this.#context.settings;
-    if (bytes.byteLength > requestBytesMax)
+    const { maxRequestBytes } = this.#context.settings;
+    if (bytes.byteLength > maxRequestBytes)
       throw invalidArgument(
         argument,
-        `must be at most ${requestBytesMax} bytes (limits.requestBytesMax), got ${bytes.byteLength}`,
+        `must be at most ${maxRequestBytes} bytes (limits.maxRequestBytes), got ${bytes.byteLength}`,
       );
     return bytes;
   }

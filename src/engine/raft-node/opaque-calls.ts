@@ -24,7 +24,7 @@ interface OpenBatch {
   readonly timeoutMs: number;
   /** Undefined for commands. */
   readonly consistency: Consistency | undefined;
-  readonly stalenessMsMax?: number | undefined;
+  readonly maxStalenessMs?: number | undefined;
 }
 
 /** One per node. */
@@ -57,17 +57,17 @@ export class OpaqueCalls {
   }
 
   /** Like propose(), for a query. */
-  read(query: Uint8Array, { consistency, stalenessMsMax, timeoutMs }: Freshness, waiter: OpaqueWaiter): void {
+  read(query: Uint8Array, { consistency, maxStalenessMs, timeoutMs }: Freshness, waiter: OpaqueWaiter): void {
     this.#calls.admit();
     let openBatch = this.#queries;
     if (
       openBatch === undefined ||
       openBatch.consistency !== consistency ||
-      openBatch.stalenessMsMax !== stalenessMsMax ||
+      openBatch.maxStalenessMs !== maxStalenessMs ||
       !canAppend(openBatch, timeoutMs)
     ) {
       this.#seal(openBatch);
-      openBatch = { batch: new OpaqueBatch(0), waiters: [], timeoutMs, consistency, stalenessMsMax };
+      openBatch = { batch: new OpaqueBatch(0), waiters: [], timeoutMs, consistency, maxStalenessMs };
       this.#queries = openBatch;
     }
     openBatch.batch.add(query);
@@ -76,7 +76,7 @@ export class OpaqueCalls {
 
   #seal(openBatch: OpenBatch | undefined): void {
     if (openBatch === undefined) return;
-    const { batch, waiters, timeoutMs, consistency, stalenessMsMax } = openBatch;
+    const { batch, waiters, timeoutMs, consistency, maxStalenessMs } = openBatch;
     const count = waiters.length;
     const bytes = batch.finish();
     this.#calls.sendBatch({
@@ -86,7 +86,7 @@ export class OpaqueCalls {
       message: (call) =>
         consistency === undefined
           ? { kind: "write", call, record: bytes, commands: count, timeoutMs }
-          : { kind: "query", call, queries: bytes, count, consistency, minRevision: 0, stalenessMsMax, timeoutMs },
+          : { kind: "query", call, queries: bytes, count, consistency, minRevision: 0, maxStalenessMs, timeoutMs },
       fail: (error) => {
         for (const waiter of waiters) waiter.reject(count === 1 ? error : cloneError(error));
       },

@@ -15,7 +15,7 @@ import { openNode } from "../open-engine.ts";
 import type { RaftNode, RaftNodeOptions } from "./raft-node.ts";
 
 const KNOWN_MODULE: ReadonlySet<string> = new Set(["module", "options"]);
-const KNOWN_LIMITS: ReadonlySet<string> = new Set(["requestBytesMax", "pendingCallsMax"]);
+const KNOWN_LIMITS: ReadonlySet<string> = new Set(["maxRequestBytes", "maxPendingCalls"]);
 
 /**
  * Resolves once the data directory is locked and recovered, the state machine is restored, and the
@@ -51,8 +51,8 @@ export function resolveRaftOptions(
     ...resolved.node,
     stateMachine: isFunction ? { module: "", options: undefined } : resolveModule(stateMachine),
     // The state machine enforces its own size limits.
-    dataBytesMax: Number.MAX_SAFE_INTEGER,
-    keysMax: Number.MAX_SAFE_INTEGER,
+    maxDataBytes: Number.MAX_SAFE_INTEGER,
+    maxKeys: Number.MAX_SAFE_INTEGER,
   };
   return { ...resolved, node, openMachine: isFunction ? stateMachine : undefined };
 }

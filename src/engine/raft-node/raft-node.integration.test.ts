@@ -141,7 +141,7 @@ test("options, commands and queries are validated before anything is sent", asyn
   await assert.rejects(openRaftNode({ dataDir, stateMachine: { module: "./relative.js" } }), isInvalid("stateMachine.module"));
   await assert.rejects(openRaftNode({ dataDir, stateMachine: { module, options: () => {} } }), isInvalid("stateMachine.options"));
   await assert.rejects(
-    openRaftNode({ dataDir, stateMachine: { module }, limits: { watchersMax: 1 } } as never),
+    openRaftNode({ dataDir, stateMachine: { module }, limits: { maxWatchers: 1 } } as never),
     isInvalid("limits"),
   );
   for (const thread of ["worker", "inline"] as const) {
@@ -158,7 +158,7 @@ test("options, commands and queries are validated before anything is sent", asyn
     dataDir,
     thread: "inline",
     stateMachine: () => new RecordingMachine(),
-    limits: { requestBytesMax: 1_024 },
+    limits: { maxRequestBytes: 1_024 },
   });
   await assert.rejects(node.propose("text" as never), isInvalid("command"));
   await assert.rejects(node.propose(new Uint8Array(1_025)), isInvalid("command"));

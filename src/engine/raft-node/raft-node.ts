@@ -26,11 +26,11 @@ export interface RaftNode {
   readonly memberId: MemberId;
   readonly clusterId: ClusterId;
   readonly state: EngineState;
-  stateChanges(options?: { readonly signal?: AbortSignal | undefined }): AsyncIterable<EngineState>;
+  watchState(options?: { readonly signal?: AbortSignal | undefined }): AsyncIterable<EngineState>;
   /**
    * Resolves with the state machine's result once the command is durable on a quorum and applied on
    * this node. Can be called on any node. Commands from the same event-loop tick are batched, but
-   * each gets its own result. A command is limited to `limits.requestBytesMax`.
+   * each gets its own result. A command is limited to `limits.maxRequestBytes`.
    */
   propose(command: Uint8Array, options?: CallOptions): Promise<ProposeResult>;
   /**
@@ -48,7 +48,7 @@ export interface RaftNode {
   /** Returns whether this node last knew itself to be the Raft leader. Never use it for mutual exclusion. */
   isLeader(): boolean;
   leader(): LeaderInfo | undefined;
-  leaderChanges(options?: { readonly signal?: AbortSignal | undefined }): AsyncIterable<LeaderInfo | undefined>;
+  watchLeader(options?: { readonly signal?: AbortSignal | undefined }): AsyncIterable<LeaderInfo | undefined>;
   members(options?: CallOptions): Promise<Members>;
   /** Returns liveness and readiness, for the application's /livez and /readyz endpoints. */
   health(): { readonly live: boolean; readonly ready: boolean; readonly reasons: readonly string[] };
@@ -59,7 +59,7 @@ export interface RaftNode {
   [Symbol.asyncDispose](): Promise<void>;
 }
 
-type RaftNodeLimits = Pick<LimitOptions, "requestBytesMax" | "pendingCallsMax">;
+type RaftNodeLimits = Pick<LimitOptions, "maxRequestBytes" | "maxPendingCalls">;
 
 /** The options of Engine.open, minus those specific to the key-value store. */
 export type RaftNodeOptions = Omit<

@@ -106,13 +106,13 @@ test("an option overrides its variable, and groups of options merge field by fie
     D_ENGINE_BACKUP_ENCRYPTION_KEY: KEY,
     D_ENGINE_AUTO_COMPACTION_RETENTION: "2h",
   };
-  const code = { dataDir: "here", name: "from-code", history: { revisionsMax: 5 } };
-  const groups = { peer: { joinKey: KEY, priority: 2 }, limits: { keysMax: 9 }, backup: { url: "s3://bucket" } };
+  const code = { dataDir: "here", name: "from-code", history: { maxRevisions: 5 } };
+  const groups = { peer: { joinKey: KEY, priority: 2 }, limits: { maxKeys: 9 }, backup: { url: "s3://bucket" } };
   assert.deepEqual(await complete({ env, ...code, ...groups, heartbeatMs: undefined }), {
     ...code,
     heartbeatMs: 50,
     peer: { listen: "10.0.0.1:2380", joinKey: KEY, priority: 2 },
-    limits: { keysMax: 9, watchersMax: 30 },
+    limits: { maxKeys: 9, maxWatchers: 30 },
     backup: { url: "s3://bucket", encryptionKey: KEY },
   });
 });

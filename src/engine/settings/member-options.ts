@@ -30,10 +30,10 @@ export function parseMemberOptions(
     audit: parseAuditOptions(settings),
     backup: parseBackupOptions(settings),
     limits: {
-      dataBytesMax: parseQuota(settings),
-      txnOpsMax: settings.number("max-txn-ops", { max: TXN_OPS_CEILING }),
-      requestBytesMax: settings.number("max-request-bytes", { max: COMMAND_BYTES_MAX }),
-      watchersMax: settings.number("max-watches", { max: WATCHERS_CEILING }),
+      maxDataBytes: parseQuota(settings),
+      maxTxnOps: settings.number("max-txn-ops", { max: TXN_OPS_CEILING }),
+      maxRequestBytes: settings.number("max-request-bytes", { max: COMMAND_BYTES_MAX }),
+      maxWatchers: settings.number("max-watches", { max: WATCHERS_CEILING }),
     },
   };
 }
@@ -59,8 +59,8 @@ function parseHistoryOptions(settings: SettingsReader): HistoryOptions | "foreve
     if (!Number.isSafeInteger(revisions)) throw new SettingError(`auto-compaction-retention ${retention} is too large`);
     return {
       ms: Number.POSITIVE_INFINITY,
-      revisionsMin: Math.min(revisions, HISTORY_REVISIONS_MIN_DEFAULT),
-      revisionsMax: revisions,
+      minRevisions: Math.min(revisions, HISTORY_REVISIONS_MIN_DEFAULT),
+      maxRevisions: revisions,
     };
   }
   const ms = /^\d+$/.test(retention) ? Number(retention) * HOUR_MS : parseDurationMs(retention, "auto-compaction-retention");

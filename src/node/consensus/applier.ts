@@ -29,7 +29,7 @@ export interface ApplierOptions {
   /** See Reads.hasCaughtUp. */
   hasCaughtUp(): boolean;
   /** Maximum number of records applied per iteration. */
-  readonly iterationRecordsMax?: number | undefined;
+  readonly maxIterationRecords?: number | undefined;
   /** Called before the first entry of a new term is applied. */
   onTerm(term: number): void;
   /** Returns the local call, if any, that is waiting for a batch's results. */
@@ -158,7 +158,7 @@ export class Applier implements PolledComponent {
     const { raft, now } = this.#options;
     if (!this.#state.isReady || this.#options.isSuspended()) return false;
     const deadline = now() + APPLY_ITERATION_MS_MAX;
-    let remainingRecords = this.#options.iterationRecordsMax ?? Number.POSITIVE_INFINITY;
+    let remainingRecords = this.#options.maxIterationRecords ?? Number.POSITIVE_INFINITY;
     for (;;) {
       if (this.#current !== undefined) {
         if (remainingRecords <= 0) return true;
@@ -238,7 +238,7 @@ export class Applier implements PolledComponent {
     this.#isReading = true;
     const { raft, storage } = this.#options;
     const generation = this.#stateGeneration;
-    storage.read({ from, through: raft.commitIndex, bytesMax: APPLY_READ_BYTES_MAX }).then(
+    storage.read({ from, through: raft.commitIndex, maxBytes: APPLY_READ_BYTES_MAX }).then(
       (entries) => {
         this.#isReading = false;
         if (generation === this.#stateGeneration) {

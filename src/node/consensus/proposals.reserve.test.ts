@@ -8,7 +8,7 @@ test("renewals and then auth changes still fit when writes have exhausted the pe
     memberId: () => "1".repeat(16),
     bootId: 1,
     resendMs: 100,
-    pendingBytesMax: 1 << 20,
+    maxPendingBytes: 1 << 20,
     isHeld: () => false,
     hasLeader: () => false,
     send: () => false,

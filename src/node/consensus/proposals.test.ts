@@ -21,8 +21,8 @@ const member = (id: string): Parameters<typeof createInitialBase>[0][number] => 
 });
 
 /** Returns a sole-voter leader to which another member forwards batches. */
-function createLeader(uncommittedBytesMax?: number): Raft {
-  const raft = createRaft([LEADER], uncommittedBytesMax);
+function createLeader(maxUncommittedBytes?: number): Raft {
+  const raft = createRaft([LEADER], maxUncommittedBytes);
   raft.advance(0, 0);
   persist(raft);
   assert.equal(raft.role, "leader");
@@ -46,7 +46,7 @@ function createFollower(featureLevel?: number): Raft {
   return raft;
 }
 
-function createRaft(ids: readonly string[], uncommittedBytesMax?: number, featureLevel?: number): Raft {
+function createRaft(ids: readonly string[], maxUncommittedBytes?: number, featureLevel?: number): Raft {
   const base = createInitialBase(ids.map(member), undefined, featureLevel);
   return new Raft({
     id: LEADER,
@@ -60,7 +60,7 @@ function createRaft(ids: readonly string[], uncommittedBytesMax?: number, featur
       tail: [],
     },
     timing: { electionTimeoutMs: 1_000, heartbeatMs: 100 },
-    limits: uncommittedBytesMax === undefined ? {} : { uncommittedBytesMax },
+    limits: maxUncommittedBytes === undefined ? {} : { maxUncommittedBytes },
     random: () => 7,
     now: 0,
   });

@@ -38,7 +38,7 @@ import {
 } from "../limits.ts";
 import { ForwardedWrites } from "./forwarded-writes.ts";
 import { TwoPriorityQueue } from "./two-priority-queue.ts";
-import { WideWrites } from "./wide-writes.ts";
+import { WriteBackpressure } from "./write-backpressure.ts";
 import type { ResultDelivery } from "../context/replicated-state.ts";
 
 interface Batch extends ResultDelivery {
@@ -74,7 +74,7 @@ export interface ProposalsOptions {
    * Maximum bytes of queued and in-flight batches. Calls beyond it are rejected immediately.
    * Default: 256 MiB.
    */
-  readonly pendingBytesMax?: number;
+  readonly maxPendingBytes?: number;
   /** Checks proposals against the available space. Default: unlimited. */
   readonly quota?: Pick<Quota, "checkSpace" | "error" | "withoutGrowth" | "onProposed">;
   /** Assigns sequence numbers to commands. Default: unnumbered. */
@@ -113,7 +113,7 @@ export class Proposals implements PolledComponent, PendingCalls {
   readonly #options: ProposalsOptions;
   /** Sequence numbers of the batches waiting to be proposed or forwarded. */
   readonly #waiting = new TwoPriorityQueue<number>();
-  readonly #wideWrites = new WideWrites();
+  readonly #writeBackpressure = new WriteBackpressure();
   readonly #batches = new Map<number, Batch>();
   readonly #sequenceByCall = new Map<CallId, number>();
   /** Writes forwarded by other members while this node is leader. */
@@ -176,7 +176,9 @@ export class Proposals implements PolledComponent, PendingCalls {
 
   /** The next time to check for lost batches or release a delayed one. */
   deadline(): number {
-    return this.#wideWrites.mayAdmit && this.#wideWrites.hasHeldBack ? 0 : Math.min(this.#resendAt, this.#heldUntil);
+    return this.#writeBackpressure.mayAdmit && this.#writeBackpressure.hasHeldBack
+      ? 0
+      : Math.min(this.#resendAt, this.#heldUntil);
   }
 
   add(
@@ -193,16 +195,16 @@ export class Proposals implements PolledComponent, PendingCalls {
     },
     now: number,
   ): void {
-    const { pendingBytesMax = PROPOSAL_PENDING_BYTES_DEFAULT } = this.#options;
+    const { maxPendingBytes = PROPOSAL_PENDING_BYTES_DEFAULT } = this.#options;
     const reservedBytes =
       call.isAuthChange === true ? 2 * PROPOSAL_RESERVED_BYTES : call.isUrgent === true ? PROPOSAL_RESERVED_BYTES : 0;
     // Internal writes are exempt, because they are small and few.
-    if (call.call >= 0 && this.#pendingBytes + call.record.byteLength > pendingBytesMax + reservedBytes) {
+    if (call.call >= 0 && this.#pendingBytes + call.record.byteLength > maxPendingBytes + reservedBytes) {
       this.#options.fail(
         call.call,
-        new EngineError("OVERLOADED", `pending writes exceed ${pendingBytesMax} bytes`, {
+        new EngineError("OVERLOADED", `pending writes exceed ${maxPendingBytes} bytes`, {
           limit: "pendingBytes",
-          max: pendingBytesMax,
+          max: maxPendingBytes,
           retryAfterMs: RETRY_AFTER_QUEUE_MS,
         }),
       );
@@ -230,18 +232,18 @@ export class Proposals implements PolledComponent, PendingCalls {
     });
     this.#sequenceByCall.set(call.call, sequence);
     const isHeldBack =
-      call.call >= 0 && call.isUrgent !== true && this.#wideWrites.holdIfNeeded(call.call, sequence, call.isWide === true);
+      call.call >= 0 && call.isUrgent !== true && this.#writeBackpressure.holdIfNeeded(call.call, sequence, call.isWide === true);
     if (!isHeldBack) this.#waiting.add(sequence, call.isUrgent === true);
   }
 
   /** Whether any batch is waiting for earlier wide writes to be applied. */
   get hasHeldBack(): boolean {
-    return this.#wideWrites.hasHeldBack;
+    return this.#writeBackpressure.hasHeldBack;
   }
 
   getDelivery(header: { readonly sequence: number }): ResultDelivery | undefined {
     const batch = this.#batches.get(header.sequence);
-    if (batch?.isWide !== true || this.#wideWrites.isGuaranteed(batch.call, header.sequence)) return batch;
+    if (batch?.isWide !== true || this.#writeBackpressure.isGuaranteed(batch.call, header.sequence)) return batch;
     return { isWide: false, isRelayed: batch.isRelayed };
   }
 
@@ -276,7 +278,7 @@ export class Proposals implements PolledComponent, PendingCalls {
       this.#waiting.requeue([header.sequence]);
       return true;
     }
-    if (batch?.isWide === true) this.#wideWrites.onResult(batch.call, results.length);
+    if (batch?.isWide === true) this.#writeBackpressure.onResult(batch.call, results.length);
     this.#remove(header.sequence);
     return false;
   }
@@ -344,8 +346,8 @@ export class Proposals implements PolledComponent, PendingCalls {
 
   /** Submits queued batches to Raft if this node is leader, and otherwise forwards them. */
   poll(raft: Raft, now: number): void {
-    if (this.#wideWrites.hasHeldBack)
-      for (const sequence of this.#wideWrites.admit((call) => this.#options.isCallerBehind?.(call) === true))
+    if (this.#writeBackpressure.hasHeldBack)
+      for (const sequence of this.#writeBackpressure.admit((call) => this.#options.isCallerBehind?.(call) === true))
         this.#waiting.add(sequence, false);
     const isHeld = this.#options.isHeld();
     this.#heldUntil = Number.POSITIVE_INFINITY;
@@ -561,7 +563,7 @@ export class Proposals implements PolledComponent, PendingCalls {
     this.#markQueued(batch);
     this.#batches.delete(sequence);
     this.#sequenceByCall.delete(batch.call);
-    this.#wideWrites.remove(batch.call, sequence);
+    this.#writeBackpressure.remove(batch.call, sequence);
     this.#pendingBytes -= batch.record.byteLength;
     assert(this.#pendingBytes >= 0, "a batch releases no more bytes than it reserved");
     if (batch.sequenceRange !== undefined) this.#options.session!.settle(batch.sequenceRange);

@@ -19,7 +19,7 @@ test("a call fails fast with UNAVAILABLE if quorum has been lost for longer than
     () => engine.update("a", () => "2"),
     () => engine.get("a"),
     () => engine.get("a", { consistency: "lease" }),
-    () => engine.get("a", { consistency: "eventual", stalenessMsMax: 100 }),
+    () => engine.get("a", { consistency: "eventual", maxStalenessMs: 100 }),
     () => engine.range({ all: true }),
     () => engine.lease({ ttlMs: 5_000 }),
     () => engine.leases.list(),
@@ -30,7 +30,7 @@ test("a call fails fast with UNAVAILABLE if quorum has been lost for longer than
   for (const call of calls) await assert.rejects(call, unavailable);
   assert.ok(cluster.clock.now().getTime() - startedAt < 100);
   assert.equal(await engine.count({ prefix: "a" }, { consistency: "eventual" }), 1);
-  assert.equal((await engine.get("a", { consistency: "eventual", stalenessMsMax: 60_000 }))?.text(), "1");
+  assert.equal((await engine.get("a", { consistency: "eventual", maxStalenessMs: 60_000 }))?.text(), "1");
 
   const longTimeoutCall = engine.increment("a", 1, { timeoutMs: 60_000 });
   await cluster.clock.advance(1_000);

@@ -39,6 +39,6 @@ function toleratedOutageMs(call: ToNode, hasCaughtUp: boolean): number {
   if (!("consistency" in call)) return Number.POSITIVE_INFINITY;
   if (call.consistency !== "eventual") return call.timeoutMs;
   // An eventual read needs a quorum only if the local data may be too stale for it.
-  const stalenessMsMax = "stalenessMsMax" in call ? call.stalenessMsMax : undefined;
-  return Math.max(call.timeoutMs, stalenessMsMax ?? (hasCaughtUp ? Number.POSITIVE_INFINITY : 0));
+  const maxStalenessMs = "maxStalenessMs" in call ? call.maxStalenessMs : undefined;
+  return Math.max(call.timeoutMs, maxStalenessMs ?? (hasCaughtUp ? Number.POSITIVE_INFINITY : 0));
 }

@@ -97,8 +97,8 @@ export class RaftOutput implements PolledComponent {
       if (ready.messages.length > 0 && ready.entries.length > 0) this.#context.transport?.flush();
       if (!this.#persistInline(ready, raft, now)) this.#persist(ready, now);
       for (const readState of ready.readStates) this.#reads.onReadState(readState, now);
-      for (const { to, from, through, bytesMax } of ready.logReads) {
-        storage.read({ from, through, bytesMax }).then(
+      for (const { to, from, through, maxBytes } of ready.logReads) {
+        storage.read({ from, through, maxBytes }).then(
           (entries) => this.#context.defer(() => this.#context.raft?.onLogRead(to, from, entries)),
           () => this.#context.defer(() => this.#context.raft?.onLogRead(to, from, [])),
         );

@@ -8,9 +8,9 @@ test("a partitioned member serves eventual reads only while its data is within t
   const follower = cluster.engines.find((engine) => engine !== leader)!;
   const others = cluster.engines.filter((engine) => engine !== follower).map(({ name }) => name);
   const { revision } = await leader.put("k", "before");
-  const read = (stalenessMsMax: number | undefined, timeoutMs = 300): Promise<string | undefined> =>
+  const read = (maxStalenessMs: number | undefined, timeoutMs = 300): Promise<string | undefined> =>
     follower
-      .get("k", { consistency: "eventual", timeoutMs, ...(stalenessMsMax === undefined ? {} : { stalenessMsMax }) })
+      .get("k", { consistency: "eventual", timeoutMs, ...(maxStalenessMs === undefined ? {} : { maxStalenessMs }) })
       .then((kv) => kv?.text());
   await follower.get("k", { consistency: "eventual", minRevision: revision });
   // This read confirms with the leader, which keeps the data fresh enough for the next two seconds.
@@ -34,7 +34,7 @@ test("a leader and a follower serve many bounded-staleness reads", async () => {
   const { revision } = await leader.put("k", "1");
   for (const engine of [leader, follower]) {
     for (let i = 0; i < 50; i++) {
-      const options = { consistency: "eventual", stalenessMsMax: 1_000, minRevision: revision } as const;
+      const options = { consistency: "eventual", maxStalenessMs: 1_000, minRevision: revision } as const;
       assert.equal((await engine.get("k", options))?.text(), "1");
       const read = await engine.range({ all: true }, options);
       assert.equal(read.count, 1);

@@ -19,7 +19,7 @@ export interface PendingRead {
   readonly consistency: Consistency;
   readonly minRevision: number;
   /** Maximum staleness of the response. Only for "eventual". */
-  readonly stalenessMsMax?: number | undefined;
+  readonly maxStalenessMs?: number | undefined;
   readonly timeoutMs: number;
   /** On the node's clock. */
   readonly deadline: number;
@@ -53,7 +53,7 @@ interface Freshness {
 }
 
 export const NOT_CAUGHT_UP =
-  "This member has not caught up since it started. To read its local state anyway, set stalenessMsMax: Infinity";
+  "This member has not caught up since it started. To read its local state anyway, set maxStalenessMs: Infinity";
 
 /** Request ID of the startup read index. */
 const STARTUP_REQUEST_ID = 1;
@@ -186,18 +186,18 @@ export class Reads implements PolledComponent, PendingCalls {
    * committed before its request is known here, and serves all reads until it is too old. A read
    * that finds none requests one, like a linearizable read.
    */
-  #isFresh({ stalenessMsMax }: PendingRead, raft: Raft, now: number): boolean {
-    if (stalenessMsMax === undefined) return this.#startupIndex !== undefined;
-    if (stalenessMsMax === ANY_STALENESS) return true;
+  #isFresh({ maxStalenessMs }: PendingRead, raft: Raft, now: number): boolean {
+    if (maxStalenessMs === undefined) return this.#startupIndex !== undefined;
+    if (maxStalenessMs === ANY_STALENESS) return true;
     if (raft.leaseUntil() > now) {
       this.#freshness = { at: now, wallAt: this.#options.wallNow(), index: raft.commitIndex };
       return true;
     }
-    return now - this.#freshness.at <= stalenessMsMax && this.#options.wallNow() - this.#freshness.wallAt <= stalenessMsMax;
+    return now - this.#freshness.at <= maxStalenessMs && this.#options.wallNow() - this.#freshness.wallAt <= maxStalenessMs;
   }
 
-  #freshIndex({ stalenessMsMax }: PendingRead): number {
-    if (stalenessMsMax !== undefined) return stalenessMsMax === ANY_STALENESS ? 0 : this.#freshness.index;
+  #freshIndex({ maxStalenessMs }: PendingRead): number {
+    if (maxStalenessMs !== undefined) return maxStalenessMs === ANY_STALENESS ? 0 : this.#freshness.index;
     assert(this.#startupIndex !== undefined, "an eventual read waits for the startup read index");
     return this.#startupIndex;
   }
@@ -258,7 +258,7 @@ export class Reads implements PolledComponent, PendingCalls {
 
   /** `waitedFor` is "queue" if this node has not applied what the response must reflect. */
   #timeoutError(
-    { minRevision, timeoutMs, consistency, stalenessMsMax }: PendingRead,
+    { minRevision, timeoutMs, consistency, maxStalenessMs }: PendingRead,
     waitedFor: "leader" | "quorum" | "queue",
   ): EngineError {
     const { index, revision } = this.#options.applied();
@@ -270,7 +270,7 @@ export class Reads implements PolledComponent, PendingCalls {
           : revision < minRevision
             ? `this node did not reach revision ${minRevision} (minRevision) within ${timeoutMs} ms: it is at revision ${revision}`
             : `this node did not apply the read index within ${timeoutMs} ms: its applied index is ${index}`;
-    const isCatchingUp = consistency === "eventual" && stalenessMsMax === undefined && !this.hasCaughtUp;
+    const isCatchingUp = consistency === "eventual" && maxStalenessMs === undefined && !this.hasCaughtUp;
     return new EngineError("TIMEOUT", isCatchingUp ? `${message}. ${NOT_CAUGHT_UP}` : message, { timeoutMs, waitedFor });
   }
 

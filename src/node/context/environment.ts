@@ -32,7 +32,7 @@ export interface Environment {
   /** Returns this machine's IP addresses. Absent in environments that have none. */
   readonly machineAddresses?: () => readonly string[];
   /** Absent in environments that have no process of their own. */
-  describeProcess?(): Pick<MemberReport, "host" | "machineId" | "openFiles" | "openFilesMax">;
+  describeProcess?(): Pick<MemberReport, "host" | "machineId" | "openFiles" | "maxOpenFiles">;
   /** Listens as configured in the node's options. Rejects with IN_USE if the port is taken. */
   createTransport(hello: () => Hello, events: TransportEvents): Promise<Transport>;
   /** Called at the end of each iteration. */

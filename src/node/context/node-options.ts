@@ -51,40 +51,40 @@ export interface NodeOptions {
   readonly consistency: Consistency;
   /** History retention while this node is leader. See RetentionPolicy. */
   readonly historyMs: number;
-  readonly historyRevisionsMin: number;
-  readonly historyRevisionsMax: number;
-  readonly historyBytesMax: number;
+  readonly minHistoryRevisions: number;
+  readonly maxHistoryRevisions: number;
+  readonly maxHistoryBytes: number;
   /** The quota that this node enforces on its proposals: logical bytes including history, and key count. */
-  readonly dataBytesMax: number;
-  readonly keysMax: number;
+  readonly maxDataBytes: number;
+  readonly maxKeys: number;
   /** Default: PINNED_HISTORY_BYTES_MIN. */
-  readonly pinnedHistoryBytesMin?: number | undefined;
+  readonly minPinnedHistoryBytes?: number | undefined;
   /** If set, the memory that the indexes of keys and leases take beyond this counts toward the quota. */
   readonly indexBytesFree?: number | undefined;
   /** Limits both the log entries kept in memory and a leader's unsettled entries (see RaftLimits). */
-  readonly logMemoryBytesMax: number;
+  readonly maxLogMemoryBytes: number;
   /**
    * Bytes of log that may accumulate while the record store is being written. Beyond that, a leader
    * stops proposing until the write completes.
    */
-  readonly storeLagBytesMax: number;
+  readonly maxStoreLagBytes: number;
   /** Maximum total bytes of queued and in-flight writes. */
-  readonly pendingBytesMax: number;
-  readonly requestBytesMax: number;
-  readonly watchersMax: number;
+  readonly maxPendingBytes: number;
+  readonly maxRequestBytes: number;
+  readonly maxWatchers: number;
   /** Maximum size of one entry's results. Default: RESULT_BYTES_MAX. */
-  readonly responseBytesMax?: number;
+  readonly maxResponseBytes?: number;
   /**
    * A new snapshot is taken once the log after the last one exceeds both this size and that
    * snapshot's size.
    */
-  readonly snapshotLogBytesMin: number;
+  readonly minSnapshotLogBytes: number;
   readonly logSegmentBytes: number;
   /**
    * Maximum records applied, and read, per iteration regardless of remaining time. Simulations need
    * it because virtual time does not advance within an iteration.
    */
-  readonly iterationRecordsMax?: number;
+  readonly maxIterationRecords?: number;
   /** Interval between divergence checks. Simulations cannot wait ten minutes. */
   readonly corruptionCheckMs?: number;
   /**

@@ -97,7 +97,7 @@ export interface StateHost {
 
 export type ReadCall = Pick<
   ToNode & { readonly kind: "read" },
-  "call" | "consistency" | "minRevision" | "stalenessMsMax" | "timeoutMs"
+  "call" | "consistency" | "minRevision" | "maxStalenessMs" | "timeoutMs"
 >;
 
 export interface ReplicatedState extends PendingCalls {
@@ -110,7 +110,7 @@ export interface ReplicatedState extends PendingCalls {
   /** Starts applying an entry. Results are produced only if a `call` is waiting for them. */
   begin(entry: StateEntry, call: CallId | undefined, delivery?: ResultDelivery): void;
   /** Applies up to this many records or commands of the entry. Returns true when the entry is finished. */
-  step(recordsMax: number): boolean;
+  step(maxRecords: number): boolean;
   /** Returns the results of the entry just finished, if they were requested. May be called only once. */
   results(): Uint8Array<ArrayBuffer>;
   /** Reports that results of this size are being sent to a call's thread. */
@@ -211,10 +211,10 @@ export interface ReplicatedState extends PendingCalls {
 
 export interface SnapshotSource {
   /**
-   * Returns up to `bytesMax` bytes, possibly none for now, or undefined at the end. Calls must not
+   * Returns up to `maxBytes` bytes, possibly none for now, or undefined at the end. Calls must not
    * overlap.
    */
-  read(bytesMax: number): Uint8Array | undefined | Promise<Uint8Array | undefined>;
+  read(maxBytes: number): Uint8Array | undefined | Promise<Uint8Array | undefined>;
   /** Stops reading, so that the pinned revision can be freed. */
   cancel(): void;
 }

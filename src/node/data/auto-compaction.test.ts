@@ -10,10 +10,10 @@ import { AutoCompactor, type RetentionPolicy } from "./auto-compaction.ts";
 import type { StateBatch } from "../context/replicated-state.ts";
 
 const KEY = new Uint8Array([107]);
-const LIMITS = { revisionsMax: 100_000, bytesMax: 67_108_864 };
+const LIMITS = { maxRevisions: 100_000, maxBytes: 67_108_864 };
 
 function rules(overrides: Partial<RetentionPolicy>): RetentionPolicy {
-  return { ageMs: 60_000, revisionsMin: 0, ...LIMITS, ...overrides };
+  return { ageMs: 60_000, minRevisions: 0, ...LIMITS, ...overrides };
 }
 
 function create(): KvMachine {
@@ -55,7 +55,7 @@ test("history is compacted within a sixtieth of the retention period after it ex
 
 test("without further writes, all but the last revisions are compacted on time, and then the keeper goes idle", () => {
   const machine = create();
-  const compactor = new AutoCompactor(rules({ revisionsMin: 3 }), machine);
+  const compactor = new AutoCompactor(rules({ minRevisions: 3 }), machine);
   put(machine, 1_000, 50);
   compactor.observe(machine);
   put(machine, 1_001, 50);
@@ -90,18 +90,18 @@ test("changed limits are proposed immediately, and unlimited history is kept for
   put(machine, 0, 100);
   const unlimited = {
     ageMs: Number.POSITIVE_INFINITY,
-    revisionsMin: 0,
-    revisionsMax: Number.MAX_SAFE_INTEGER,
-    bytesMax: Number.MAX_SAFE_INTEGER,
+    minRevisions: 0,
+    maxRevisions: Number.MAX_SAFE_INTEGER,
+    maxBytes: Number.MAX_SAFE_INTEGER,
   };
   const compactor = new AutoCompactor(unlimited, machine);
   assert.equal(compactor.isManualOnly, true);
   const batch = compactor.nextBatch(machine, 0);
   assert.ok(batch !== undefined);
   apply(machine, 0, batch);
-  assert.equal(machine.history.revisionsMax, Number.MAX_SAFE_INTEGER);
+  assert.equal(machine.history.maxRevisions, Number.MAX_SAFE_INTEGER);
   assert.equal(compactor.dueAt(machine), Number.POSITIVE_INFINITY);
-  const limited = new AutoCompactor(rules({ revisionsMax: 10 }), machine);
+  const limited = new AutoCompactor(rules({ maxRevisions: 10 }), machine);
   assert.equal(limited.isManualOnly, false);
   apply(machine, 0, limited.nextBatch(machine, 0)!);
   assert.equal(machine.readableFrom, machine.revision - 9);
@@ -109,7 +109,7 @@ test("changed limits are proposed immediately, and unlimited history is kept for
 });
 
 test("all members compact the same history by age, even across leader changes", async () => {
-  const cluster = await createTestCluster({ seed: 11, engine: { history: { ms: 20_000, revisionsMin: 5 } } });
+  const cluster = await createTestCluster({ seed: 11, engine: { history: { ms: 20_000, minRevisions: 5 } } });
   let leader = await cluster.leader();
   const first = await leader.put("k", "0");
   for (let i = 1; i <= 30; i++) {
@@ -150,7 +150,7 @@ test("all members compact the same history by age, even across leader changes", 
 test("the age of the oldest revision shows when the revision limit shortens history", () => {
   for (const ageMs of [3_600_000, Number.POSITIVE_INFINITY]) {
     const machine = create();
-    const compactor = new AutoCompactor(rules({ ageMs, revisionsMax: 100 }), machine);
+    const compactor = new AutoCompactor(rules({ ageMs, maxRevisions: 100 }), machine);
     for (let second = 1; second <= 300; second++) {
       put(machine, 1_000 * second);
       compactor.observe(machine);

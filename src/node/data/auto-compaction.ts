@@ -25,16 +25,16 @@ export interface RetentionPolicy {
    */
   readonly ageMs: number;
   /** Number of recent revisions retained regardless of age. */
-  readonly revisionsMin: number;
-  readonly revisionsMax: number;
+  readonly minRevisions: number;
+  readonly maxRevisions: number;
   /** Logical bytes (docs/formats.md). */
-  readonly bytesMax: number;
+  readonly maxBytes: number;
 }
 
 /** Returns the retention policy from a node's options. */
 export function toRetentionPolicy(options: NodeOptions): RetentionPolicy {
-  const { historyMs, historyRevisionsMin, historyRevisionsMax, historyBytesMax } = options;
-  return { ageMs: historyMs, revisionsMin: historyRevisionsMin, revisionsMax: historyRevisionsMax, bytesMax: historyBytesMax };
+  const { historyMs, minHistoryRevisions, maxHistoryRevisions, maxHistoryBytes } = options;
+  return { ageMs: historyMs, minRevisions: minHistoryRevisions, maxRevisions: maxHistoryRevisions, maxBytes: maxHistoryBytes };
 }
 
 interface Sample {
@@ -59,8 +59,8 @@ export class AutoCompactor {
 
   /** Whether history is removed only by manual compaction. */
   get isManualOnly(): boolean {
-    const { ageMs, revisionsMax, bytesMax } = this.#policy;
-    return ageMs === Number.POSITIVE_INFINITY && revisionsMax === Number.MAX_SAFE_INTEGER && bytesMax === Number.MAX_SAFE_INTEGER;
+    const { ageMs, maxRevisions, maxBytes } = this.#policy;
+    return ageMs === Number.POSITIVE_INFINITY && maxRevisions === Number.MAX_SAFE_INTEGER && maxBytes === Number.MAX_SAFE_INTEGER;
   }
 
   /** Called when the state has been replaced. */
@@ -78,10 +78,10 @@ export class AutoCompactor {
    * Infinity for never.
    */
   dueAt(machine: KvMachine): number {
-    const { ageMs, revisionsMin } = this.#policy;
+    const { ageMs, minRevisions } = this.#policy;
     if (this.#limitsDiffer(machine)) return 0;
     const { readableFrom, revision } = machine;
-    if (ageMs === Number.POSITIVE_INFINITY || revision - revisionsMin <= readableFrom) return Number.POSITIVE_INFINITY;
+    if (ageMs === Number.POSITIVE_INFINITY || revision - minRevisions <= readableFrom) return Number.POSITIVE_INFINITY;
     const lastSample = this.#samples.at(-1)!;
     // Revisions since the last sample must be sampled soon, even if no more writes arrive.
     const nextSampleAt = lastSample.revision < revision ? lastSample.clockMs + this.#sampleIntervalMs : Number.POSITIVE_INFINITY;
@@ -107,15 +107,15 @@ export class AutoCompactor {
   /** Returns what a leader should propose at this lease clock reading, if anything. */
   nextBatch(machine: KvMachine, clockMs: number): StateBatch | undefined {
     if (clockMs < this.dueAt(machine)) return undefined;
-    const { ageMs, revisionsMin, revisionsMax, bytesMax } = this.#policy;
+    const { ageMs, minRevisions, maxRevisions, maxBytes } = this.#policy;
     const batch = new CommandBatch(128);
-    if (this.#limitsDiffer(machine)) batch.limitHistory({ revisionsMax, bytesMax });
+    if (this.#limitsDiffer(machine)) batch.limitHistory({ maxRevisions, maxBytes });
     if (clockMs >= this.#samples.at(-1)!.clockMs + this.#sampleIntervalMs) this.#addSample(clockMs, machine.revision);
     let expiredRevision = 0;
     for (const sample of this.#samples) {
       if (sample.clockMs <= clockMs - ageMs) expiredRevision = sample.revision;
     }
-    const revision = Math.min(expiredRevision, machine.revision - revisionsMin);
+    const revision = Math.min(expiredRevision, machine.revision - minRevisions);
     if (revision > machine.readableFrom) batch.compact(revision);
     const commands = batch.count;
     return commands === 0 ? undefined : { record: batch.finish(), commands, bytes: 0 };
@@ -123,7 +123,7 @@ export class AutoCompactor {
 
   /** Returns whether the state's limits differ from this policy. */
   #limitsDiffer({ history }: KvMachine): boolean {
-    return history.revisionsMax !== this.#policy.revisionsMax || history.bytesMax !== this.#policy.bytesMax;
+    return history.maxRevisions !== this.#policy.maxRevisions || history.maxBytes !== this.#policy.maxBytes;
   }
 
   #addSample(clockMs: number, revision: number): void {

@@ -65,14 +65,14 @@ export interface KvStateOptions {
   readonly host: StateHost;
   readonly clock: Clock;
   readonly random: Random;
-  readonly watchersMax: number;
+  readonly maxWatchers: number;
   /** Maximum size of one entry's results. */
-  readonly responseBytesMax: number;
+  readonly maxResponseBytes: number;
   readonly indexBytesFree?: number | undefined;
-  readonly pinnedHistoryBytesMin?: number | undefined;
+  readonly minPinnedHistoryBytes?: number | undefined;
   readonly history: RetentionPolicy;
   /** See NodeOptions for both. */
-  readonly iterationRecordsMax?: number | undefined;
+  readonly maxIterationRecords?: number | undefined;
   readonly watchFragmentEvents?: number | undefined;
 }
 
@@ -83,7 +83,7 @@ export class KvState implements ReplicatedState {
   readonly #random: Random;
   readonly #watchLimit: LimitWarning;
   readonly #indexBytesFree: number;
-  readonly #responseBytesMax: number;
+  readonly #maxResponseBytes: number;
   #machine: NodeMachine;
   readonly #watches: NodeWatches;
   readonly #ranges: RangeReads;
@@ -99,7 +99,7 @@ export class KvState implements ReplicatedState {
   /** Total size of the deferred watches' intervals. */
   #deferredBytes = 0;
   /** How many bytes of omitted values are added to the results of the current entry. */
-  #valueBytesMax = 0;
+  #maxValueBytes = 0;
   #wallOffset = Number.NaN;
   /** Creates the error for reads of diverged data. Undefined while the data is trusted. */
   #createDivergedError: ((mayHaveApplied: boolean) => EngineError) | undefined;
@@ -107,20 +107,20 @@ export class KvState implements ReplicatedState {
   #sharedTable: NodeMachine["table"] | undefined;
 
   constructor(options: KvStateOptions) {
-    const { machine, host, clock, random, watchersMax, responseBytesMax, history, iterationRecordsMax, watchFragmentEvents } =
+    const { machine, host, clock, random, maxWatchers, maxResponseBytes, history, maxIterationRecords, watchFragmentEvents } =
       options;
     this.#machine = machine;
-    this.#responseBytesMax = responseBytesMax;
+    this.#maxResponseBytes = maxResponseBytes;
     this.#indexBytesFree = options.indexBytesFree ?? Number.POSITIVE_INFINITY;
     this.#compactor = new AutoCompactor(history, machine.kv);
     this.#host = host;
     this.#clock = clock;
     this.#random = random;
-    this.#watchLimit = new LimitWarning(watchersMax);
+    this.#watchLimit = new LimitWarning(maxWatchers);
     this.#watches = new NodeWatches(machine.kv, (message) => host.post(message), watchFragmentEvents);
     this.#ranges = new RangeReads(machine.kv, (message) => host.post(message), {
-      responseBytesMax,
-      iterationRecordsMax,
+      maxResponseBytes,
+      maxIterationRecords,
       clockMs: () => host.leaseClock(),
     });
     const post = (message: FromNode): void => host.post(message);
@@ -129,7 +129,7 @@ export class KvState implements ReplicatedState {
       now: () => clock.now(),
       clockMs: () => host.leaseClock(),
       post,
-      responseBytesMax,
+      maxResponseBytes,
       unread: this.#ranges.unread,
     });
     this.#keepAlives = new KeepAliveManager({ clock, write: (write) => host.write(write), post });
@@ -140,7 +140,7 @@ export class KvState implements ReplicatedState {
       post,
       featureLevel: () => host.featureLevel(),
     });
-    this.#pinnedHistory = new PinnedHistoryLimiter([this.#maintenance, this.#ranges], options.pinnedHistoryBytesMin);
+    this.#pinnedHistory = new PinnedHistoryLimiter([this.#maintenance, this.#ranges], options.minPinnedHistoryBytes);
     this.handlers = this.#createHandlers();
   }
 
@@ -224,17 +224,17 @@ export class KvState implements ReplicatedState {
     // subject to backpressure.
     const isCallerFarBehind = call !== undefined && delivery?.isWide !== true && unread.isFarBehind(call);
     const isPulled = call === undefined || delivery?.isRelayed === true;
-    this.#valueBytesMax = isPulled ? 0 : PUSHED_VALUE_BYTES_MAX - (this.#responseBytesMax - unread.freeBytes(call));
-    kv.setResultBytesMax(isCallerFarBehind ? 0 : this.#responseBytesMax);
+    this.#maxValueBytes = isPulled ? 0 : PUSHED_VALUE_BYTES_MAX - (this.#maxResponseBytes - unread.freeBytes(call));
+    kv.setMaxResultBytes(isCallerFarBehind ? 0 : this.#maxResponseBytes);
     kv.begin(entry, call !== undefined);
   }
 
-  step(recordsMax: number): boolean {
-    return this.#machine.kv.step(recordsMax);
+  step(maxRecords: number): boolean {
+    return this.#machine.kv.step(maxRecords);
   }
 
   results(): Uint8Array<ArrayBuffer> {
-    return this.#machine.kv.results(this.#valueBytesMax);
+    return this.#machine.kv.results(this.#maxValueBytes);
   }
 
   onResultsSent(call: CallId, bytes: number): void {
@@ -415,12 +415,12 @@ export class KvState implements ReplicatedState {
     const count = this.#watches.count + this.#deferredWatches.length;
     if (this.#watchLimit.shouldWarn(count + 1)) this.#host.log("warn", "approaching the watch limit", { count: count + 1, max });
     if (count >= max)
-      return this.#rejectWatch(call.call, `too many watches on this node (limit ${max})`, { limit: "watchersMax", max });
+      return this.#rejectWatch(call.call, `too many watches on this node (limit ${max})`, { limit: "maxWatchers", max });
     const bytes = boundBytes(call.interval);
-    const bytesMax = Math.max(WATCH_KEY_BYTES_MIN, max * WATCH_KEY_BYTES_PER_WATCH);
-    if (this.#watches.keyBytes + this.#deferredBytes + bytes > bytesMax) {
-      const message = `the keys of this node's watches would exceed ${bytesMax} bytes`;
-      return this.#rejectWatch(call.call, message, { limit: "watchedBytes", max: bytesMax });
+    const maxBytes = Math.max(WATCH_KEY_BYTES_MIN, max * WATCH_KEY_BYTES_PER_WATCH);
+    if (this.#watches.keyBytes + this.#deferredBytes + bytes > maxBytes) {
+      const message = `the keys of this node's watches would exceed ${maxBytes} bytes`;
+      return this.#rejectWatch(call.call, message, { limit: "watchedBytes", max: maxBytes });
     }
     if (this.#caughtUp) return this.#watches.add(call, now);
     this.#deferredWatches.push(call);

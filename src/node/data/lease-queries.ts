@@ -29,14 +29,14 @@ export interface LeaseQueriesOptions {
   clockMs(): number;
   post(message: FromNode): void;
   /** Limit on the size of the keys in one response. Default: RESULT_BYTES_MAX. */
-  readonly responseBytesMax?: number;
+  readonly maxResponseBytes?: number;
   /** Backpressure: large responses wait until their thread has consumed earlier ones. */
   readonly unread: UnreadResponses;
 }
 
 export class LeaseQueries {
   readonly #options: LeaseQueriesOptions;
-  readonly #bytesMax: number;
+  readonly #maxBytes: number;
   #machine: KvMachine;
   /** Bounded by the limit on callers' pending calls. */
   #queue: PendingQuery[] = [];
@@ -44,7 +44,7 @@ export class LeaseQueries {
   constructor(options: LeaseQueriesOptions) {
     this.#options = options;
     this.#machine = options.machine;
-    this.#bytesMax = options.responseBytesMax ?? RESULT_BYTES_MAX;
+    this.#maxBytes = options.maxResponseBytes ?? RESULT_BYTES_MAX;
   }
 
   /** Queues a call that may now read the state. */
@@ -89,7 +89,7 @@ export class LeaseQueries {
     if (query.reader === undefined) {
       if (machine.applying) return false;
       query.reader =
-        call.kind === "leases" ? new LeaseLister(machine.leaseColumns()) : machine.lease(call.lease, call.keys, this.#bytesMax);
+        call.kind === "leases" ? new LeaseLister(machine.leaseColumns()) : machine.lease(call.lease, call.keys, this.#maxBytes);
       if (query.reader === undefined) {
         this.#options.post({ kind: "lease", call: call.call, info: undefined });
         return true;
@@ -107,7 +107,7 @@ export class LeaseQueries {
         call.call,
         new EngineError("OVERLOADED", "the lease's keys exceed the maximum response size: read the lease without its keys", {
           limit: "responseBytes",
-          max: this.#bytesMax,
+          max: this.#maxBytes,
           retryAfterMs: 0,
         }),
       );

@@ -203,8 +203,8 @@ export class MaintenanceCalls {
 
   #readChunk(call: BackupCall, now: number): void {
     const backup = this.#backups.get(call.backup);
-    const retainedBytesMax = this.#abortedBackups.get(call.backup);
-    if (retainedBytesMax !== undefined) return this.#fail(call.call, backupTooSlowError(retainedBytesMax));
+    const maxRetainedBytes = this.#abortedBackups.get(call.backup);
+    if (maxRetainedBytes !== undefined) return this.#fail(call.call, backupTooSlowError(maxRetainedBytes));
     if (backup === undefined) {
       const timeoutMs = BACKUP_IDLE_MS;
       this.#fail(

@@ -18,14 +18,14 @@ export interface PinnedHistoryUsage {
 
 export class PinnedHistoryLimiter {
   readonly #readers: readonly LongReaders[];
-  readonly #bytesMin: number;
+  readonly #minBytes: number;
   #nextCheckAt = 0;
   #previousBytes = 0;
 
   /** Readers earlier in the list are aborted first. */
-  constructor(readers: readonly LongReaders[], bytesMin: number = PINNED_HISTORY_BYTES_MIN) {
+  constructor(readers: readonly LongReaders[], minBytes: number = PINNED_HISTORY_BYTES_MIN) {
     this.#readers = readers;
-    this.#bytesMin = bytesMin;
+    this.#minBytes = minBytes;
   }
 
   /** Called once per iteration while there are readers. */
@@ -35,7 +35,7 @@ export class PinnedHistoryLimiter {
     const { retainedBytes, usedBytes } = state;
     const isFalling = retainedBytes < this.#previousBytes;
     this.#previousBytes = retainedBytes;
-    const max = Math.max(this.#bytesMin, usedBytes);
+    const max = Math.max(this.#minBytes, usedBytes);
     if (retainedBytes <= max || isFalling) return;
     for (const readers of this.#readers) if (readers.abortOldest(max)) return;
   }

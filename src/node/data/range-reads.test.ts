@@ -15,7 +15,7 @@ const RECORDS = 5_000;
 function createFilledMachine(records = RECORDS): KvMachine {
   const machine = new KvMachine({
     table: createTable({ hashSeed: { low: 1, high: 2 } }),
-    history: { revisionsMax: 10, bytesMax: 1 << 20 },
+    history: { maxRevisions: 10, maxBytes: 1 << 20 },
   });
   write(machine, records);
   return machine;
@@ -51,7 +51,7 @@ function call(id: number, overrides: Partial<ToNode & { readonly kind: "range" }
       countOnly: false,
       revision: undefined,
     },
-    bytesMax: 0,
+    maxBytes: 0,
     consistency: "eventual",
     minRevision: 0,
     pin: false,
@@ -118,12 +118,12 @@ test("a pin is released when its caller cancels it, or after a minute of disuse"
   const posted: FromNode[] = [];
   const machine = createFilledMachine(10);
   const ranges = new RangeReads(machine, (message) => posted.push(message));
-  ranges.add(call(1, { pin: true, bytesMax: 100 }), 0);
-  ranges.add(call(2, { pin: true, bytesMax: 100 }), 0);
+  ranges.add(call(1, { pin: true, maxBytes: 100 }), 0);
+  ranges.add(call(2, { pin: true, maxBytes: 100 }), 0);
   // These two calls get no pin because nothing is left to read: one read the whole range, and the
   // other reached its limit.
-  ranges.add(call(4, { pin: true, bytesMax: 10_000 }), 0);
-  ranges.add(call(5, { pin: true, bytesMax: 10_000, request: { ...call(5).request, limit: 3 } }), 0);
+  ranges.add(call(4, { pin: true, maxBytes: 10_000 }), 0);
+  ranges.add(call(5, { pin: true, maxBytes: 10_000, request: { ...call(5).request, limit: 3 } }), 0);
   assert.equal(
     ranges.step(() => 0),
     false,
@@ -150,7 +150,7 @@ test("a pin is released when its caller cancels it, or after a minute of disuse"
 
 test("backpressure makes a thread that does not read its responses wait without a timeout, and other threads are unaffected", () => {
   const posted: FromNode[] = [];
-  const ranges = new RangeReads(createFilledMachine(1_000), (message) => posted.push(message), { responseBytesMax: 50_000 });
+  const ranges = new RangeReads(createFilledMachine(1_000), (message) => posted.push(message), { maxResponseBytes: 50_000 });
   const responseCount = (owner: number): number =>
     posted.filter((message) => "call" in message && Math.floor(message.call / CALL_IDS_PER_THREAD) === owner).length;
   const run = (): void => {
@@ -188,7 +188,7 @@ test("reads that do not fit in one response are returned to the caller and serve
     false,
   );
   while (!machine.step(10_000));
-  const ranges = new RangeReads(machine, (message) => posted.push(message), { responseBytesMax: 100_000 });
+  const ranges = new RangeReads(machine, (message) => posted.push(message), { maxResponseBytes: 100_000 });
   const reads = new ReadBatch();
   for (let i = 0; i < 10; i++) reads.get(Buffer.from(`large${i}`));
   const freshness = { consistency: "eventual", minRevision: 0, timeoutMs: 1_000, revision: 0 } as const;
@@ -216,7 +216,7 @@ test("reads that do not fit in one response are returned to the caller and serve
 
 test("an unpaginated range is rejected if it is too large for the process's memory", () => {
   const posted: FromNode[] = [];
-  const ranges = new RangeReads(createFilledMachine(), (message) => posted.push(message), { responseBytesMax: 10_000 });
+  const ranges = new RangeReads(createFilledMachine(), (message) => posted.push(message), { maxResponseBytes: 10_000 });
   ranges.add(call(1), 0);
   while (ranges.step(() => 0));
   assert.ok(posted[0]?.kind === "failed" && posted[0].error.code === "OVERLOADED");

@@ -51,33 +51,33 @@ export class RangeReads {
   readonly #scanPins = new ScanPins();
   /** Pins on the history that holds results' omitted values, keyed by the write's call ID. */
   readonly #valuePins = new ScanPins();
-  readonly #responseBytesMax: number;
+  readonly #maxResponseBytes: number;
   readonly #iterationRecords: number;
   readonly #sliceRecords: number;
   readonly #clockMs: () => number;
   #expireAt = Number.POSITIVE_INFINITY;
 
   /**
-   * `responseBytesMax` limits each thread's unconsumed responses. `iterationRecordsMax` lowers the number
+   * `maxResponseBytes` limits each thread's unconsumed responses. `maxIterationRecords` lowers the number
    * of records read per iteration. `clockMs` reads the lease clock.
    */
   constructor(
     machine: KvMachine,
     post: (message: FromNode) => void,
     options: {
-      readonly responseBytesMax?: number;
-      readonly iterationRecordsMax?: number | undefined;
+      readonly maxResponseBytes?: number;
+      readonly maxIterationRecords?: number | undefined;
       readonly clockMs?: () => number;
     } = {},
   ) {
-    const { responseBytesMax = RESULT_BYTES_MAX, iterationRecordsMax = RANGE_ITERATION_RECORDS_MAX } = options;
+    const { maxResponseBytes = RESULT_BYTES_MAX, maxIterationRecords = RANGE_ITERATION_RECORDS_MAX } = options;
     this.#machine = machine;
     this.#post = post;
     this.#clockMs = options.clockMs ?? (() => this.#machine.clockMs);
-    this.#responseBytesMax = responseBytesMax;
-    this.unread = new UnreadResponses(responseBytesMax);
-    this.#iterationRecords = Math.min(RANGE_ITERATION_RECORDS_MAX, iterationRecordsMax);
-    this.#sliceRecords = Math.min(RANGE_SLICE_RECORDS, iterationRecordsMax);
+    this.#maxResponseBytes = maxResponseBytes;
+    this.unread = new UnreadResponses(maxResponseBytes);
+    this.#iterationRecords = Math.min(RANGE_ITERATION_RECORDS_MAX, maxIterationRecords);
+    this.#sliceRecords = Math.min(RANGE_SLICE_RECORDS, maxIterationRecords);
   }
 
   get pinned(): number {
@@ -151,13 +151,13 @@ export class RangeReads {
       this.unread.onSent(call.call, results.length);
       return this.#post({ kind: "read", call: call.call, results });
     }
-    const bytesMax = revision === 0 ? Math.max(this.unread.freeBytes(call.call), POINT_READ_BYTES_MIN) : this.#responseBytesMax;
+    const maxBytes = revision === 0 ? Math.max(this.unread.freeBytes(call.call), POINT_READ_BYTES_MIN) : this.#maxResponseBytes;
     const results =
-      revision === 0 ? this.#machine.read(reads, count, bytesMax) : this.#machine.readAt(reads, count, revision, bytesMax);
+      revision === 0 ? this.#machine.read(reads, count, maxBytes) : this.#machine.readAt(reads, count, revision, maxBytes);
     if (!(results instanceof Uint8Array)) return this.#fail(call.call, readRejectionError(results, revision));
     this.unread.onSent(call.call, results.length);
     // A read at a specific revision returns all of its keys or fails, so it never omits any.
-    const omitted = revision === 0 && results.length >= bytesMax ? omittedReads(reads, count, results) : undefined;
+    const omitted = revision === 0 && results.length >= maxBytes ? omittedReads(reads, count, results) : undefined;
     this.#post({ kind: "read", call: call.call, results, ...(omitted === undefined ? {} : { omitted }) });
   }
 
@@ -172,13 +172,13 @@ export class RangeReads {
     }
     if (call.kind === "range") {
       const pinned = this.#scanPins.has(call.pinned);
-      const { request, bytesMax, isCounted, skip } = call;
+      const { request, maxBytes, isCounted, skip } = call;
       return this.#machine.range(
         request,
-        bytesMax === 0 ? { responseBytesMax: this.#responseBytesMax, pinned } : { bytesMax, isCounted, skip, pinned },
+        maxBytes === 0 ? { maxResponseBytes: this.#maxResponseBytes, pinned } : { maxBytes, isCounted, skip, pinned },
       );
     }
-    const reader = this.#machine.readTxn(call.txn, call.bytesMax === 0 ? undefined : call.bytesMax);
+    const reader = this.#machine.readTxn(call.txn, call.maxBytes === 0 ? undefined : call.maxBytes);
     if (typeof reader !== "string") return reader;
     this.#fail(
       call.call,
@@ -200,7 +200,7 @@ export class RangeReads {
         readRejectionError(
           result,
           call.kind === "range" ? call.request.revision : undefined,
-          ("bytesMax" in call && call.bytesMax) || this.#responseBytesMax,
+          ("maxBytes" in call && call.maxBytes) || this.#maxResponseBytes,
         ),
       );
       return;
@@ -300,7 +300,7 @@ export class RangeReads {
 export function readRejectionError(
   { rejected, revision }: ReadRejection,
   requestedRevision: number | undefined,
-  bytesMax: number = RESULT_BYTES_MAX,
+  maxBytes: number = RESULT_BYTES_MAX,
 ): EngineError {
   const subject = requestedRevision === undefined ? "the revision" : `revision ${requestedRevision}`;
   switch (rejected) {
@@ -315,7 +315,7 @@ export function readRejectionError(
     case "tooLarge":
       return new EngineError("OVERLOADED", "the result exceeds the maximum response size: set a limit, or use scan()", {
         limit: "rangeBytes",
-        max: bytesMax,
+        max: maxBytes,
         retryAfterMs: 0,
       });
     case "pins":

@@ -10,11 +10,11 @@ import type { CallId } from "../../protocol/messages.ts";
 
 export class UnreadResponses {
   /** Per-thread limit. The last response may overshoot. */
-  readonly #bytesMax: number;
+  readonly #maxBytes: number;
   readonly #budgets = new Map<number, ByteBudget>();
 
-  constructor(bytesMax: number) {
-    this.#bytesMax = bytesMax;
+  constructor(maxBytes: number) {
+    this.#maxBytes = maxBytes;
   }
 
   /**
@@ -22,7 +22,7 @@ export class UnreadResponses {
    * consume earlier responses.
    */
   freeBytes(call: CallId): number {
-    return this.#budgets.get(threadOfCall(call))?.freeBytes ?? this.#bytesMax;
+    return this.#budgets.get(threadOfCall(call))?.freeBytes ?? this.#maxBytes;
   }
 
   /**
@@ -30,13 +30,13 @@ export class UnreadResponses {
    * threshold is 1.5 times the limit, because reads alone often reach the limit.
    */
   isFarBehind(call: CallId): boolean {
-    return this.freeBytes(call) < -this.#bytesMax / 2;
+    return this.freeBytes(call) < -this.#maxBytes / 2;
   }
 
   onSent(call: CallId, bytes: number): void {
     const thread = threadOfCall(call);
     let budget = this.#budgets.get(thread);
-    if (budget === undefined) this.#budgets.set(thread, (budget = new ByteBudget(this.#bytesMax)));
+    if (budget === undefined) this.#budgets.set(thread, (budget = new ByteBudget(this.#maxBytes)));
     budget.forceReserve(bytes);
   }
 

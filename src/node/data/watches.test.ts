@@ -17,7 +17,7 @@ const watchRequest = (watch: number, progressMs: number, creditBytes = 100_000):
   initial: false,
   prevKv: false,
   only: undefined,
-  onGap: "throw",
+  ifCompacted: "throw",
   progressMs,
   creditBytes,
 });

@@ -41,8 +41,8 @@ export class NodeWatches {
   }
 
   add(message: ToNode & { readonly kind: "watch" }, now: number): void {
-    const { call: id, interval, fromRevision, initial, prevKv, only, onGap, progressMs, creditBytes } = message;
-    const { revision } = this.#hub.add({ id, interval, fromRevision, initial, prevKv, only, onGap });
+    const { call: id, interval, fromRevision, initial, prevKv, only, ifCompacted, progressMs, creditBytes } = message;
+    const { revision } = this.#hub.add({ id, interval, fromRevision, initial, prevKv, only, ifCompacted });
     this.#hub.credit(id, creditBytes);
     this.#post({ kind: "watchCreated", call: id, revision });
     if (progressMs === 0 || progressMs === Number.POSITIVE_INFINITY) return;

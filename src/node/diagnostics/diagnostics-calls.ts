@@ -169,12 +169,12 @@ export class DiagnosticsCalls implements PendingCalls {
     const { monitor } = this.#sources;
     const status = this.#sources.status();
     const inspection = this.#sources.inspect();
-    const { term, commitIndex, appliedIndex, revision, keys, dataBytes, dataBytesMax, diskBytes, certificates, backup } =
+    const { term, commitIndex, appliedIndex, revision, keys, dataBytes, maxDataBytes, diskBytes, certificates, backup } =
       inspection;
     const isNew = ({ atMs }: { readonly atMs: number }): boolean => atMs > sinceMs;
     return {
       version: VERSION,
-      ...(environment.describeProcess?.() ?? { host: "", machineId: "", openFiles: undefined, openFilesMax: undefined }),
+      ...(environment.describeProcess?.() ?? { host: "", machineId: "", openFiles: undefined, maxOpenFiles: undefined }),
       startedAtMs: monitor.startedAtMs,
       nowMs: Math.round(environment.clock.wallNow()),
       term,
@@ -182,9 +182,9 @@ export class DiagnosticsCalls implements PendingCalls {
       appliedIndex,
       revision,
       keys,
-      keysMax: Math.min(options.keysMax, Number.MAX_SAFE_INTEGER),
+      maxKeys: Math.min(options.maxKeys, Number.MAX_SAFE_INTEGER),
       dataBytes,
-      dataBytesMax,
+      maxDataBytes,
       diskBytes,
       alarms: collectAlarms(status, inspection),
       warnings: collectWarnings(status, inspection),

@@ -14,25 +14,25 @@ import { nextBackoff } from "../../host/backoff.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import type { PolledComponent } from "../context/node-component.ts";
 import type { RaftOutput } from "../consensus/raft-output.ts";
-import type { FullMembers } from "../membership/full-members.ts";
+import type { SpaceAlarms } from "../membership/space-alarms.ts";
 import { SLOW_DISK_BACKOFF_TIMEOUTS_MIN, SLOW_DISK_BACKOFF_TIMEOUTS_MAX } from "../limits.ts";
 
 export class SlowDiskTransfer implements PolledComponent {
   readonly #context: NodeContext;
   readonly #output: RaftOutput;
-  readonly #fullMembers: FullMembers;
+  readonly #spaceAlarms: SpaceAlarms;
   #nextAttemptAt = 0;
   #backoffTimeouts = SLOW_DISK_BACKOFF_TIMEOUTS_MIN;
 
-  constructor(context: NodeContext, output: RaftOutput, fullMembers: FullMembers) {
+  constructor(context: NodeContext, output: RaftOutput, spaceAlarms: SpaceAlarms) {
     this.#context = context;
     this.#output = output;
-    this.#fullMembers = fullMembers;
+    this.#spaceAlarms = spaceAlarms;
   }
 
   /** Whether this disk is full while others have space. */
   get #isFull(): boolean {
-    return this.#context.storage.full && this.#fullMembers.usedBytes === undefined;
+    return this.#context.storage.full && this.#spaceAlarms.usedBytes === undefined;
   }
 
   isIdle(raft: Raft): boolean {

@@ -15,7 +15,7 @@ const TEST_OPTIONS = { timeout: 60_000 };
 test("a member connects to a new member that it learns of only through a snapshot", TEST_OPTIONS, async (t) => {
   const cluster = await LocalCluster.create(NAMES, {
     electionTimeoutMs: 1_000,
-    snapshotLogBytesMin: 1 << 16,
+    minSnapshotLogBytes: 1 << 16,
     logSegmentBytes: 1 << 16,
   });
   t.after(() => cluster.destroy());

@@ -59,8 +59,8 @@ export class Admission implements PolledComponent {
       incarnation,
       name,
       bootId,
-      protocolMin: PROTOCOL_VERSION,
-      protocolMax: PROTOCOL_VERSION,
+      minProtocol: PROTOCOL_VERSION,
+      maxProtocol: PROTOCOL_VERSION,
       featureLevel: FEATURE_LEVEL,
       electionTimeoutMs: options.electionTimeoutMs,
     };

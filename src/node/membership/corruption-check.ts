@@ -146,7 +146,7 @@ export class CorruptionCheck implements PolledComponent {
       this.#hashes.set(raft.id, reader.hash);
       this.#broadcast(raft, reader.hash);
       this.#compareHashes(raft);
-    } else if (kv.retainedBytes > Math.max(this.#context.options.pinnedHistoryBytesMin ?? PINNED_HISTORY_BYTES_MIN, kv.usedBytes))
+    } else if (kv.retainedBytes > Math.max(this.#context.options.minPinnedHistoryBytes ?? PINNED_HISTORY_BYTES_MIN, kv.usedBytes))
       this.#abandonRound();
   }
 

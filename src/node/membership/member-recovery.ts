@@ -191,7 +191,7 @@ export async function readClockMark(storage: Storage, log: RecoveredLog): Promis
   // The term's first entry may have been compacted. This is always possible if the log holds only one term.
   if (log.terms.length < 2 || index < log.firstIndex) return log.base.clockMark;
   const cached = log.tail.find((entry) => entry.index === index);
-  const termStart = cached ?? (await storage.read({ from: index, through: index, bytesMax: 1 }))[0];
+  const termStart = cached ?? (await storage.read({ from: index, through: index, maxBytes: 1 }))[0];
   return termStart === undefined ? undefined : decodeClockMark(termStart);
 }
 

@@ -102,7 +102,7 @@ export class BackupFeed implements PolledComponent {
   }
 
   /** Responds with one chunk of entries, or with none if the log no longer has the first. */
-  onEntriesCall({ call, from, through, bytesMax }: Call<"backupEntries">): void {
+  onEntriesCall({ call, from, through, maxBytes }: Call<"backupEntries">): void {
     const { raft, storage, post, defer } = this.#context;
     const respond = (entries: readonly Entry[]): void => {
       const bytes = new Uint8Array(entries.reduce((sum, { record }) => sum + record.byteLength, 0));
@@ -114,10 +114,10 @@ export class BackupFeed implements PolledComponent {
       post({ kind: "backupEntries", call, bytes, count: entries.length });
     };
     if (raft === undefined || through > raft.commitIndex) return respond([]);
-    const inMemory = raft.entries(from, through, bytesMax);
+    const inMemory = raft.entries(from, through, maxBytes);
     if (inMemory.length > 0 || from < storage.firstIndex) return respond(inMemory);
     // Later entries may be committed without being on this member's disk yet.
-    storage.read({ from, through: Math.min(through, raft.persistedIndex), bytesMax }).then(
+    storage.read({ from, through: Math.min(through, raft.persistedIndex), maxBytes }).then(
       (entries) => defer(() => respond(entries)),
       // The entries were discarded meanwhile. Storage reports its own failures.
       () => defer(() => respond([])),

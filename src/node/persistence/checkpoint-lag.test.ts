@@ -4,7 +4,7 @@ import { CheckpointLag } from "./checkpoint-lag.ts";
 
 test("the lag counts only what came after the copy being written", () => {
   const storage = { logBytes: 5_000 };
-  const lag = new CheckpointLag({ storage, proposedBytesMax: 100, appliedBytesMax: 300 });
+  const lag = new CheckpointLag({ storage, maxProposedBytes: 100, maxAppliedBytes: 300 });
   const flags = (): readonly boolean[] => [lag.blocksProposals, lag.blocksApply];
   lag.onApplied(5_000);
   assert.deepEqual(flags(), [false, false]);

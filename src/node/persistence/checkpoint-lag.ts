@@ -12,9 +12,9 @@ import type { Storage } from "../../storage/storage.ts";
 export interface CheckpointLagOptions {
   readonly storage: Pick<Storage, "logBytes">;
   /** Bytes of log that may accumulate before a leader stops proposing. */
-  readonly proposedBytesMax: number;
+  readonly maxProposedBytes: number;
   /** Bytes of entries that may be applied in the meantime. */
-  readonly appliedBytesMax: number;
+  readonly maxAppliedBytes: number;
 }
 
 export class CheckpointLag {
@@ -47,11 +47,11 @@ export class CheckpointLag {
   }
 
   get blocksProposals(): boolean {
-    const { storage, proposedBytesMax } = this.#options;
-    return storage.logBytes - this.#logBytesAtStart > proposedBytesMax;
+    const { storage, maxProposedBytes } = this.#options;
+    return storage.logBytes - this.#logBytesAtStart > maxProposedBytes;
   }
 
   get blocksApply(): boolean {
-    return this.#appliedBytes - this.#appliedBytesAtStart > this.#options.appliedBytesMax;
+    return this.#appliedBytes - this.#appliedBytesAtStart > this.#options.maxAppliedBytes;
   }
 }

@@ -15,8 +15,8 @@ async function until(cluster: TestCluster, description: string, condition: () =>
   assert.ok(condition(), description);
 }
 
-async function fillDisk(engine: Engine, writesMax = 500): Promise<EngineError<"NO_SPACE">> {
-  for (let i = 0; i < writesMax; i++) {
+async function fillDisk(engine: Engine, maxWrites = 500): Promise<EngineError<"NO_SPACE">> {
+  for (let i = 0; i < maxWrites; i++) {
     try {
       await engine.put(`k${i % 10}`, VALUE);
     } catch (error) {

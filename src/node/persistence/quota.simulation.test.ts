@@ -16,9 +16,9 @@ const VALUE = "v".repeat(20_000);
 async function fill(
   engine: Engine,
   prefix: string,
-  writesMax = 2_000,
+  maxWrites = 2_000,
 ): Promise<{ accepted: number; rejection: EngineError<"NO_SPACE"> }> {
-  for (let accepted = 0; accepted < writesMax; accepted++) {
+  for (let accepted = 0; accepted < maxWrites; accepted++) {
     try {
       await engine.put(`${prefix}${accepted}`, VALUE);
     } catch (error) {
@@ -36,7 +36,7 @@ async function until(cluster: TestCluster, condition: () => boolean): Promise<vo
 
 for (const via of ["the leader", "a follower"] as const) {
   test(`growth above the quota is rejected through ${via} until space is freed, while other calls continue`, async () => {
-    const cluster = await createTestCluster({ seed: 7, engine: { limits: { dataBytesMax: 2 * MIB } } });
+    const cluster = await createTestCluster({ seed: 7, engine: { limits: { maxDataBytes: 2 * MIB } } });
     const leader = await cluster.leader();
     const engine = via === "the leader" ? leader : cluster.engines.find((member) => member !== leader)!;
     await engine.put("kept", "1", { ttlMs: 3_600_000 });
@@ -78,7 +78,7 @@ for (const via of ["the leader", "a follower"] as const) {
 }
 
 test("once a large write is rejected, smaller ones are too, until the large one would fit", async () => {
-  const cluster = await createTestCluster({ nodes: 1, seed: 11, engine: { limits: { dataBytesMax: 2 * MIB } } });
+  const cluster = await createTestCluster({ nodes: 1, seed: 11, engine: { limits: { maxDataBytes: 2 * MIB } } });
   const engine = cluster.engine("n1");
   const large = "v".repeat(300_000);
   for (let i = 0; i < 6; i++) await engine.put(`k${i}`, large);
@@ -96,7 +96,7 @@ test("once a large write is rejected, smaller ones are too, until the large one 
 });
 
 test("a follower that rejected a large write accepts it after a delete, before the leader compacts history", async () => {
-  const cluster = await createTestCluster({ seed: 13, engine: { limits: { dataBytesMax: 2 * MIB } } });
+  const cluster = await createTestCluster({ seed: 13, engine: { limits: { maxDataBytes: 2 * MIB } } });
   const leader = await cluster.leader();
   const follower = cluster.engines.find((engine) => engine !== leader)!;
   const large = "v".repeat(420_000);
@@ -110,7 +110,7 @@ test("a follower that rejected a large write accepts it after a delete, before t
 });
 
 test("a nearly empty node accepts other writes after rejecting one larger than the whole quota", async () => {
-  const cluster = await createTestCluster({ nodes: 1, seed: 12, engine: { limits: { dataBytesMax: MIB } } });
+  const cluster = await createTestCluster({ nodes: 1, seed: 12, engine: { limits: { maxDataBytes: MIB } } });
   const engine = cluster.engine("n1");
   await engine.put("a", "1");
   await assert.rejects(engine.put("large", "v".repeat(1_200_000)), { code: "NO_SPACE" });
@@ -120,7 +120,7 @@ test("a nearly empty node accepts other writes after rejecting one larger than t
 });
 
 test("history is compacted early, so a key can be overwritten indefinitely", async () => {
-  const cluster = await createTestCluster({ nodes: 1, seed: 3, engine: { limits: { dataBytesMax: 2 * MIB } } });
+  const cluster = await createTestCluster({ nodes: 1, seed: 3, engine: { limits: { maxDataBytes: 2 * MIB } } });
   const engine = cluster.engine("n1");
   for (let round = 0; round < 30; round++)
     await Promise.all(Array.from({ length: 10 }, (_, i) => engine.put(`k${i}`, `${round}${VALUE}`)));
@@ -130,8 +130,8 @@ test("history is compacted early, so a key can be overwritten indefinitely", asy
 });
 
 test("bounded history is compacted early, and history kept forever fills the quota", async () => {
-  for (const history of [{ ms: Number.POSITIVE_INFINITY, revisionsMax: 100_000 }, "forever"] as const) {
-    const cluster = await createTestCluster({ nodes: 1, seed: 3, engine: { history, limits: { dataBytesMax: 2 * MIB } } });
+  for (const history of [{ ms: Number.POSITIVE_INFINITY, maxRevisions: 100_000 }, "forever"] as const) {
+    const cluster = await createTestCluster({ nodes: 1, seed: 3, engine: { history, limits: { maxDataBytes: 2 * MIB } } });
     const engine = cluster.engine("n1");
     let rejected = false;
     for (let round = 0; round < 30 && !rejected; round++) {
@@ -147,7 +147,7 @@ test("a small put that keeps a large value is rejected if that value does not fi
   const cluster = await createTestCluster({
     nodes: 1,
     seed: 3,
-    engine: { history: "forever", limits: { dataBytesMax: 4 * MIB } },
+    engine: { history: "forever", limits: { maxDataBytes: 4 * MIB } },
   });
   const engine = cluster.engine("n1");
   await engine.put("large", "v".repeat(MIB));
@@ -164,7 +164,7 @@ test("a small put that keeps a large value is rejected if that value does not fi
 });
 
 test("concurrent writes do not exceed the quota", async () => {
-  const cluster = await createTestCluster({ seed: 5, engine: { limits: { dataBytesMax: 2 * MIB } } });
+  const cluster = await createTestCluster({ seed: 5, engine: { limits: { maxDataBytes: 2 * MIB } } });
   const leader = await cluster.leader();
   const results = await Promise.allSettled(
     cluster.engines.flatMap((engine, at) => Array.from({ length: 150 }, (_, i) => engine.put(`${at}/${i}`, VALUE))),
@@ -181,8 +181,8 @@ test("concurrent writes do not exceed the quota", async () => {
   await cluster.close();
 });
 
-test("new keys are rejected above keysMax, and accepted again once there are fewer", async () => {
-  const cluster = await createTestCluster({ seed: 9, engine: { limits: { keysMax: 100 } } });
+test("new keys are rejected above maxKeys, and accepted again once there are fewer", async () => {
+  const cluster = await createTestCluster({ seed: 9, engine: { limits: { maxKeys: 100 } } });
   const leader = await cluster.leader();
   const results: PromiseSettledResult<unknown>[] = [];
   for (let i = 0; i < 120; i++) results.push(...(await Promise.allSettled([leader.put(`k${i}`, "1")])));
@@ -200,7 +200,7 @@ test("a leader enforces its own smaller quota on writes forwarded by a follower 
   const cluster = await LocalCluster.create(["n1", "n2", "n3"]);
   try {
     const sizes: Record<string, number> = { n1: 2 * MIB, n2: 64 * MIB, n3: 64 * MIB };
-    await Promise.all(Object.entries(sizes).map(([name, dataBytesMax]) => cluster.open(name, { limits: { dataBytesMax } })));
+    await Promise.all(Object.entries(sizes).map(([name, maxDataBytes]) => cluster.open(name, { limits: { maxDataBytes } })));
     const small = cluster.engines.get("n1")!;
     while (!(await cluster.leader()).isLeader());
     const first = await cluster.leader();

@@ -80,7 +80,7 @@ export class Quota implements PolledComponent {
   }
 
   /** Peers that are out of space. */
-  get fullMembers(): readonly string[] {
+  get spaceAlarms(): readonly string[] {
     return this.#disks.fullPeers;
   }
 
@@ -100,19 +100,19 @@ export class Quota implements PolledComponent {
     this.#lastChecked = { record, cost: state.growthCost(record, commands) };
     const { bytes: cost, keys: added } = this.#lastChecked.cost;
     const keys = state.keys + this.#proposedKeys + added;
-    if (keys <= options.keysMax && this.#exceeded === undefined && !isDiskFull) {
-      if (this.#projectedBytes + cost <= options.dataBytesMax) return "none";
+    if (keys <= options.maxKeys && this.#exceeded === undefined && !isDiskFull) {
+      if (this.#projectedBytes + cost <= options.maxDataBytes) return "none";
       // A leader frees history for the write. Other members leave that to the leader.
       if (raft?.role === "leader") this.#compact(raft, cost);
-      else if (!this.#keepsHistory && state.usedBytes - state.historyBytes + cost <= options.dataBytesMax) return "none";
+      else if (!this.#keepsHistory && state.usedBytes - state.historyBytes + cost <= options.maxDataBytes) return "none";
     }
-    const exceedsBytes = this.#projectedBytes + cost > options.dataBytesMax;
-    if (!exceedsBytes && keys <= options.keysMax && this.#exceeded === undefined && !isDiskFull) return "none";
+    const exceedsBytes = this.#projectedBytes + cost > options.maxDataBytes;
+    if (!exceedsBytes && keys <= options.maxKeys && this.#exceeded === undefined && !isDiskFull) return "none";
     const growth = state.growth(record, commands, this.#countsMoves);
-    if (growth !== "none" && (exceedsBytes || keys > options.keysMax))
+    if (growth !== "none" && (exceedsBytes || keys > options.maxKeys))
       this.#exceeded ??= exceedsBytes
-        ? { of: "quota", neededFree: resumeThreshold(cost, options.dataBytesMax) }
-        : { of: "keys", neededFree: resumeThreshold(added, options.keysMax) };
+        ? { of: "quota", neededFree: resumeThreshold(cost, options.maxDataBytes) }
+        : { of: "keys", neededFree: resumeThreshold(added, options.maxKeys) };
     return growth;
   }
 
@@ -152,26 +152,26 @@ export class Quota implements PolledComponent {
       // A follower does not count history, because the leader frees it as soon as a write needs the space.
       const bytes = raft.role === "leader" || this.#keepsHistory ? this.#projectedBytes : state.usedBytes - state.historyBytes;
       const [used, max] =
-        exceeded.of === "quota" ? [bytes, options.dataBytesMax] : [state.keys + this.#proposedKeys, options.keysMax];
+        exceeded.of === "quota" ? [bytes, options.maxDataBytes] : [state.keys + this.#proposedKeys, options.maxKeys];
       if (used + exceeded.neededFree < max) this.#exceeded = undefined;
     }
     this.#disks.isOverQuota = this.#exceeded !== undefined;
     const neededBytes = exceeded?.of === "quota" ? exceeded.neededFree : 0;
-    if (raft.role === "leader" && this.#projectedBytes + neededBytes > options.dataBytesMax * QUOTA_COMPACT_ABOVE_FRACTION)
+    if (raft.role === "leader" && this.#projectedBytes + neededBytes > options.maxDataBytes * QUOTA_COMPACT_ABOVE_FRACTION)
       this.#compact(raft, neededBytes);
   }
 
   /** Whether history is unlimited, and so only compacted manually. */
   get #keepsHistory(): boolean {
-    const { historyMs, historyRevisionsMax, historyBytesMax } = this.#context.options;
+    const { historyMs, maxHistoryRevisions, maxHistoryBytes } = this.#context.options;
     const unlimited = Number.MAX_SAFE_INTEGER;
-    return historyMs === Number.POSITIVE_INFINITY && historyRevisionsMax === unlimited && historyBytesMax === unlimited;
+    return historyMs === Number.POSITIVE_INFINITY && maxHistoryRevisions === unlimited && maxHistoryBytes === unlimited;
   }
 
   /** Whether the moves that are admitted over quota have used up their allowance. */
   get #countsMoves(): boolean {
     const { state, options } = this.#context;
-    return state.usedBytes >= options.dataBytesMax * QUOTA_MOVE_FACTOR;
+    return state.usedBytes >= options.maxDataBytes * QUOTA_MOVE_FACTOR;
   }
 
   /** Logical bytes, including in-flight entries. */
@@ -183,10 +183,10 @@ export class Quota implements PolledComponent {
   #compact(raft: Raft, extraBytes: number): void {
     assert(raft.role === "leader", "only a leader compacts to free space");
     const { state, options, identity, bootId } = this.#context;
-    const { dataBytesMax } = options;
+    const { maxDataBytes } = options;
     if (!raft.ready) return;
-    if (state.appliedIndex < this.#compactionIndex || state.historyBytes < dataBytesMax * QUOTA_COMPACT_FRACTION_MIN) return;
-    const neededBytes = this.#projectedBytes + extraBytes - dataBytesMax * QUOTA_COMPACT_TARGET_FRACTION;
+    if (state.appliedIndex < this.#compactionIndex || state.historyBytes < maxDataBytes * QUOTA_COMPACT_FRACTION_MIN) return;
+    const neededBytes = this.#projectedBytes + extraBytes - maxDataBytes * QUOTA_COMPACT_TARGET_FRACTION;
     const batch = state.compaction(neededBytes);
     if (batch === undefined) return;
     // Sequence 0 means that no call is waiting for this batch.
@@ -200,8 +200,8 @@ export class Quota implements PolledComponent {
   #describeExcess(of: "quota" | "keys"): SpaceRejection {
     const { state, options } = this.#context;
     return of === "keys"
-      ? { of, used: state.keys, max: options.keysMax }
-      : { of, used: state.usedBytes, max: options.dataBytesMax };
+      ? { of, used: state.keys, max: options.maxKeys }
+      : { of, used: state.usedBytes, max: options.maxDataBytes };
   }
 
   /** Counts the entries left by earlier terms as in-flight growth, because they may still be applied. */

@@ -110,7 +110,7 @@ test("the node keeps iterating while a snapshot is written, even if a slice is e
     const snapshotter = new Snapshotter({
       onFailed: assert.ifError,
       storage,
-      logBytesMin: 0,
+      minLogBytes: 0,
       now: () => 0,
       begin: () => ({
         meta: base,
@@ -132,11 +132,11 @@ test("the node keeps iterating while a snapshot is written, even if a slice is e
   assert.equal(iterations, 100);
 });
 
-/** Returns the MiB sent in each round trip of an endless snapshot, of which at most `mibMax` are acknowledged. */
+/** Returns the MiB sent in each round trip of an endless snapshot, of which at most `maxMib` are acknowledged. */
 async function measureWindows(link: {
   readonly featureLevel: number;
   readonly roundTripMs: number;
-  readonly mibMax: number;
+  readonly maxMib: number;
 }): Promise<readonly number[]> {
   const slice = new Uint8Array(1 << 20);
   const configuration = { ...meta.configuration, featureLevel: link.featureLevel };
@@ -164,7 +164,7 @@ async function measureWindows(link: {
     const before = sent;
     sender.poll(round * link.roundTripMs);
     const now = round * link.roundTripMs;
-    acked = Math.min(sent, acked + link.mibMax);
+    acked = Math.min(sent, acked + link.maxMib);
     if (acked > 0) {
       sender.onAck(Buffer.concat(encodeSnapshotAck({ transfer: 3, received: acked << 20, outcome: "receiving" })), now);
     }
@@ -175,10 +175,10 @@ async function measureWindows(link: {
 }
 
 test("the window grows to 32 MiB on a long link, but not for a receiver of an older version", async () => {
-  assert.deepEqual(await measureWindows({ featureLevel: 2, roundTripMs: 150, mibMax: 100 }), [2, 8, 32, 32, 32]);
-  assert.deepEqual(await measureWindows({ featureLevel: 1, roundTripMs: 150, mibMax: 100 }), [2, 2, 2, 2, 2]);
+  assert.deepEqual(await measureWindows({ featureLevel: 2, roundTripMs: 150, maxMib: 100 }), [2, 8, 32, 32, 32]);
+  assert.deepEqual(await measureWindows({ featureLevel: 1, roundTripMs: 150, maxMib: 100 }), [2, 2, 2, 2, 2]);
 });
 
 test("a sender repeats nothing while a slow connection is still transmitting", async () => {
-  assert.deepEqual(await measureWindows({ featureLevel: 2, roundTripMs: 2_000, mibMax: 0 }), [2, 0, 0, 0, 0]);
+  assert.deepEqual(await measureWindows({ featureLevel: 2, roundTripMs: 2_000, maxMib: 0 }), [2, 0, 0, 0, 0]);
 });

@@ -88,8 +88,8 @@ export class Snapshots implements PolledComponent {
         ? undefined
         : new CheckpointLag({
             storage,
-            proposedBytesMax: options.storeLagBytesMax,
-            appliedBytesMax: options.storeLagBytesMax + 2 * options.logMemoryBytesMax,
+            maxProposedBytes: options.maxStoreLagBytes,
+            maxAppliedBytes: options.maxStoreLagBytes + 2 * options.maxLogMemoryBytes,
           });
     this.#retention = new LogRetention(storage);
     this.#stored = stored;
@@ -109,7 +109,7 @@ export class Snapshots implements PolledComponent {
     const logLimiter = new LogRateLimiter();
     this.#snapshotter = new Snapshotter({
       storage,
-      logBytesMin: options.snapshotLogBytesMin,
+      minLogBytes: options.minSnapshotLogBytes,
       lag: this.lag,
       now: () => environment.clock.now(),
       begin: () => {
@@ -151,7 +151,7 @@ export class Snapshots implements PolledComponent {
       storage,
       kv,
       stored,
-      logBytesMin: Math.min(options.snapshotLogBytesMin, CHECKPOINT_LOG_BYTES_MAX),
+      minLogBytes: Math.min(options.minSnapshotLogBytes, CHECKPOINT_LOG_BYTES_MAX),
       lag: this.lag,
       meta: () => this.#meta(),
       isPersisted: (index) => (this.#context.raft?.persistedIndex ?? 0) >= index,
@@ -187,8 +187,8 @@ export class Snapshots implements PolledComponent {
     const { raft, state, options } = this.#context;
     if (raft === undefined) return 0;
     const thresholdBytes =
-      this.#snapshotter?.logBytesMax ??
-      Math.max(Math.min(options.snapshotLogBytesMin, CHECKPOINT_LOG_BYTES_MAX), state.usedBytes);
+      this.#snapshotter?.maxLogBytes ??
+      Math.max(Math.min(options.minSnapshotLogBytes, CHECKPOINT_LOG_BYTES_MAX), state.usedBytes);
     const followers =
       raft.role === "leader" ? raft.progress().filter((follower) => follower.active && follower.state !== "snapshot") : [];
     const inFlightIndexes = [...this.#senders.values()].map(({ lastIncludedIndex }) => lastIncludedIndex);
@@ -277,13 +277,13 @@ export class Snapshots implements PolledComponent {
   /** A transfer pins what is overwritten meanwhile, also while its follower is down. Starting over beats running out of memory. */
   #limitPinnedHistory(): void {
     const { state, options, post } = this.#context;
-    const bytesMax = Math.max(options.pinnedHistoryBytesMin ?? PINNED_HISTORY_BYTES_MIN, options.dataBytesMax);
-    if ((state.kv?.retainedBytes ?? 0) <= bytesMax) return;
+    const maxBytes = Math.max(options.minPinnedHistoryBytes ?? PINNED_HISTORY_BYTES_MIN, options.maxDataBytes);
+    if ((state.kv?.retainedBytes ?? 0) <= maxBytes) return;
     post({
       kind: "log",
       level: "warn",
       message: "restarting snapshot transfers, which retain too much history",
-      fields: { bytesMax },
+      fields: { maxBytes },
     });
     for (const sender of this.#senders.values()) sender.stop(false);
   }

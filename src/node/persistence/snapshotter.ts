@@ -13,7 +13,7 @@ import { SNAPSHOT_WRITE_RETRY_MS } from "../limits.ts";
 
 export interface SnapshotterOptions {
   readonly storage: Storage;
-  readonly logBytesMin: number;
+  readonly minLogBytes: number;
   readonly lag?: CheckpointLag | undefined;
   now(): number;
   /**
@@ -50,8 +50,8 @@ export class Snapshotter {
   }
 
   /** The log size that triggers the next snapshot, which grows with the state. */
-  get logBytesMax(): number {
-    return Math.max(this.#options.logBytesMin, this.#lastSnapshotBytes);
+  get maxLogBytes(): number {
+    return Math.max(this.#options.minLogBytes, this.#lastSnapshotBytes);
   }
 
   stop(): void {
@@ -61,7 +61,7 @@ export class Snapshotter {
   /** Called once per iteration. */
   poll(): void {
     if (this.#running || this.#stopped || this.#options.now() < this.#retryAt) return;
-    if (this.#options.storage.logBytes <= this.logBytesMax) return;
+    if (this.#options.storage.logBytes <= this.maxLogBytes) return;
     const snapshot = this.#options.begin();
     if (snapshot === undefined) return;
     this.#running = true;

@@ -47,7 +47,7 @@ export class StoreSink implements SnapshotSink<StateRestorer> {
       storage,
       kv: restorer.machine.kv,
       stored: undefined,
-      logBytesMin: Number.POSITIVE_INFINITY,
+      minLogBytes: Number.POSITIVE_INFINITY,
       meta: () => meta,
       isPersisted: () => true,
       onCheckpoint: () => Promise.resolve(),

@@ -26,7 +26,7 @@ import { StoreWriter } from "./store-writer.ts";
 const nextIteration = (): Promise<void> => new Promise((resolve) => setImmediate(resolve));
 const text = (value: string): Uint8Array => new TextEncoder().encode(value);
 
-function emptyMachine(history: { readonly revisionsMax: number; readonly bytesMax: number }): NodeMachine {
+function emptyMachine(history: { readonly maxRevisions: number; readonly maxBytes: number }): NodeMachine {
   const table = createTable({ hashSeed: { low: 1, high: 2 } });
   return { kv: new KvMachine({ table, history, applied: { index: 1, term: 1, clockMs: 0 } }), table };
 }
@@ -91,12 +91,12 @@ interface SimulatedNode {
   clockMs: number;
 }
 
-function createWriter(node: SimulatedNode, stored: StoreProgress | undefined, logBytesMin: number): StoreWriter {
+function createWriter(node: SimulatedNode, stored: StoreProgress | undefined, minLogBytes: number): StoreWriter {
   return new StoreWriter({
     storage: node.storage,
     kv: node.machine.kv,
     stored,
-    logBytesMin,
+    minLogBytes,
     meta: () => ({ ...meta(node.machine.kv.appliedIndex, 1), clockMs: node.machine.kv.clockMs }),
     isPersisted: (index) => index <= node.storage.lastIndex,
     onCheckpoint: async ({ lastIncludedIndex }) => {
@@ -123,7 +123,7 @@ async function apply(node: SimulatedNode, draw: Draw): Promise<void> {
 async function createNode(
   fileSystem: SimFileSystem,
   seed: number,
-  history: { revisionsMax: number; bytesMax: number },
+  history: { maxRevisions: number; maxBytes: number },
 ): Promise<SimulatedNode> {
   const { storage, port } = await openSim(fileSystem, { seed, segmentBytes: 4096 });
   await storage.bootstrap(meta(1, 1));
@@ -193,7 +193,7 @@ test("after a power failure, the store holds the complete state as of some entry
     const random = seededRandom(seed);
     const draw: Draw = (below) => random.uint32() % below;
     const fileSystem = createSimFileSystem(seed);
-    const node = await createNode(fileSystem, seed, { revisionsMax: [5, 20, 100][seed % 3]!, bytesMax: 1 << 20 });
+    const node = await createNode(fileSystem, seed, { maxRevisions: [5, 20, 100][seed % 3]!, maxBytes: 1 << 20 });
     for (let run = 0; run < 4; run++) {
       const context = `seed ${seed}, run ${run}`;
       if (draw(4) > 0) fileSystem.crashAfterOperations(40 + draw(400));
@@ -228,7 +228,7 @@ test("a batch that hits a full disk is abandoned, and the next succeeds once the
   const random = seededRandom(5);
   const draw: Draw = (below) => random.uint32() % below;
   const fileSystem = createSimFileSystem(5);
-  const node = await createNode(fileSystem, 5, { revisionsMax: 20, bytesMax: 1 << 20 });
+  const node = await createNode(fileSystem, 5, { maxRevisions: 20, maxBytes: 1 << 20 });
   for (let step = 0; step < 30; step++) {
     await apply(node, draw);
     node.writer.poll();
@@ -256,7 +256,7 @@ test("a batch that hits a full disk is abandoned, and the next succeeds once the
 test("a state streamed from one store is restored into another, which replaces the old store once the log references it", async () => {
   const random = seededRandom(9);
   const draw: Draw = (below) => random.uint32() % below;
-  const source = await createNode(createSimFileSystem(9), 9, { revisionsMax: 30, bytesMax: 1 << 20 });
+  const source = await createNode(createSimFileSystem(9), 9, { maxRevisions: 30, maxBytes: 1 << 20 });
   for (let step = 0; step < 80; step++) {
     await apply(source, draw);
     source.writer.poll();
@@ -286,7 +286,7 @@ test("a state streamed from one store is restored into another, which replaces t
   stream.release();
   assert.equal(restorer.finish(snapshotMeta), undefined);
 
-  const target = await createNode(createSimFileSystem(11), 11, { revisionsMax: 30, bytesMax: 1 << 20 });
+  const target = await createNode(createSimFileSystem(11), 11, { maxRevisions: 30, maxBytes: 1 << 20 });
   target.writer.poll();
   await target.writer.settled();
   const old = target.storage.store!.file;

@@ -52,7 +52,7 @@ export interface StoreWriterOptions {
   /** What the store already holds. If undefined, the entire state is written to a new store. */
   readonly stored: StoreProgress | undefined;
   /** A checkpoint is taken once the log has grown by this many bytes since the last one, or sooner if the state is small. */
-  readonly logBytesMin: number;
+  readonly minLogBytes: number;
   readonly lag?: CheckpointLag | undefined;
   /** Describes the last applied entry, or returns undefined if it is currently unknown. */
   meta(): SnapshotMeta | undefined;
@@ -73,7 +73,7 @@ interface StoreTarget {
   readonly endEvent: number;
   readonly revision: number;
   readonly compactRevision: number;
-  readonly preamble: { read(bytesMax: number): Uint8Array | undefined; cancel(): void };
+  readonly preamble: { read(maxBytes: number): Uint8Array | undefined; cancel(): void };
   readonly pin: Pin;
   readonly logBytes: number;
 }
@@ -187,13 +187,13 @@ export class StoreWriter {
   }
 
   #isDue(): boolean {
-    const { storage, logBytesMin, kv } = this.#options;
+    const { storage, minLogBytes, kv } = this.#options;
     if (this.#reclaimIndex !== undefined) return kv.appliedIndex >= this.#reclaimIndex;
     if (this.#stored === undefined) return storage.logBytes >= this.#retryAtLogBytes;
     const { logBytes } = storage;
     if (logBytes < this.#retryAtLogBytes) return false;
     const thresholdBytes = Math.max(
-      Math.min(STORE_BATCH_LOG_BYTES, logBytesMin / STORE_BATCHES_PER_CHECKPOINT),
+      Math.min(STORE_BATCH_LOG_BYTES, minLogBytes / STORE_BATCHES_PER_CHECKPOINT),
       STORE_PREAMBLE_COST_FACTOR * this.#stored.preamble.length,
     );
     return logBytes - this.#logBytesAtLastBatch > thresholdBytes;
@@ -234,7 +234,7 @@ export class StoreWriter {
     if (this.#stopped) return;
     // Storage reports its own failures.
     if (EngineError.is(error, "NO_SPACE"))
-      this.#retryAtLogBytes = this.#options.storage.logBytes + Math.min(STORE_BATCH_LOG_BYTES, this.#options.logBytesMin);
+      this.#retryAtLogBytes = this.#options.storage.logBytes + Math.min(STORE_BATCH_LOG_BYTES, this.#options.minLogBytes);
     else this.#options.onFailed(error);
   }
 
@@ -248,8 +248,8 @@ export class StoreWriter {
   }
 
   async #checkpoint(store: StateStore, meta: SnapshotMeta, isNew: boolean): Promise<void> {
-    const { storage, logBytesMin, kv } = this.#options;
-    const dueBytes = Math.min(logBytesMin, Math.max(CHECKPOINT_LOG_BYTES_MIN, kv.usedBytes));
+    const { storage, minLogBytes, kv } = this.#options;
+    const dueBytes = Math.min(minLogBytes, Math.max(CHECKPOINT_LOG_BYTES_MIN, kv.usedBytes));
     if (this.#stopped || !(isNew || this.isReclaiming || storage.logBytes > dueBytes)) return;
     try {
       await store.activate({ resetLog: false });

@@ -36,8 +36,8 @@ async function openSmall(
   const options: NodeOptions = {
     ...resolved.node,
     logSegmentBytes: 64 << 10,
-    snapshotLogBytesMin: 64 << 10,
-    historyRevisionsMax: 50,
+    minSnapshotLogBytes: 64 << 10,
+    maxHistoryRevisions: 50,
     store,
   };
   const environment: Environment = {

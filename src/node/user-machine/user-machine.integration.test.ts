@@ -27,11 +27,11 @@ interface OpenedNode {
   readonly logRecords: readonly LogRecord[];
 }
 
-/** Opens a node that takes a snapshot whenever the log since the last one exceeds `snapshotLogBytesMin`. */
+/** Opens a node that takes a snapshot whenever the log since the last one exceeds `minSnapshotLogBytes`. */
 async function open(
   dataDir: string,
   options: RecordingMachineOptions = {},
-  snapshotLogBytesMin = 4 << 10,
+  minSnapshotLogBytes = 4 << 10,
   peers: Partial<RaftNodeOptions> = {},
 ): Promise<OpenedNode> {
   const machine = new RecordingMachine(options);
@@ -43,7 +43,7 @@ async function open(
     stateMachine: () => machine,
     log: (record) => logRecords.push(record),
   });
-  const nodeOptions = { ...resolved.node, snapshotLogBytesMin, logSegmentBytes: 8 << 10 };
+  const nodeOptions = { ...resolved.node, minSnapshotLogBytes, logSegmentBytes: 8 << 10 };
   const environment = createInlineEnvironment(nodeOptions, resolved.openMachine);
   const node = await openEmbeddedRaftNode(await openInlineNode(environment, nodeOptions), createNodeClock(), resolved.settings);
   return { node, machine, logRecords };
@@ -179,5 +179,5 @@ test("after a restart without a quorum, only a query that accepts any staleness 
   await Promise.all(nodes.map((node) => node.close()));
   const soleNode = await start("n1");
   await assert.rejects(soleNode.read(bytes("count"), { consistency: "eventual", timeoutMs: 50 }), /has not caught up/);
-  await soleNode.read(bytes("count"), { consistency: "eventual", stalenessMsMax: Infinity });
+  await soleNode.read(bytes("count"), { consistency: "eventual", maxStalenessMs: Infinity });
 });

@@ -41,9 +41,9 @@ export class UserSnapshotSource implements SnapshotSource {
     if (this.#firstResult instanceof Promise) this.#firstResult.catch(() => {});
   }
 
-  async read(bytesMax: number): Promise<Uint8Array | undefined> {
+  async read(maxBytes: number): Promise<Uint8Array | undefined> {
     if (this.#ended) return undefined;
-    const slice = new Uint8Array(bytesMax);
+    const slice = new Uint8Array(maxBytes);
     let offset = 0;
     if (!this.#hasWrittenHeader) {
       this.#hasWrittenHeader = true;
@@ -51,21 +51,21 @@ export class UserSnapshotSource implements SnapshotSource {
       offset = USER_SNAPSHOT_HEADER_BYTES;
     }
     const deadline = this.#now() + USER_SNAPSHOT_SLICE_MS_MAX;
-    while (!this.#exhausted && offset < bytesMax) {
+    while (!this.#exhausted && offset < maxBytes) {
       let chunk = this.#chunkRemainder;
       if (chunk === undefined) {
         // oxlint-disable-next-line no-await-in-loop -- chunks are requested sequentially
         chunk = await this.#nextChunk();
         if (chunk === undefined) continue;
       }
-      const copied = chunk.subarray(0, bytesMax - offset);
+      const copied = chunk.subarray(0, maxBytes - offset);
       slice.set(copied, offset);
       offset += copied.byteLength;
       this.#chunkRemainder = copied.byteLength < chunk.byteLength ? chunk.subarray(copied.byteLength) : undefined;
       this.#crc = crc32(copied, this.#crc);
       if (this.#now() >= deadline) break;
     }
-    if (this.#exhausted && bytesMax - offset >= USER_SNAPSHOT_FOOTER_BYTES) {
+    if (this.#exhausted && maxBytes - offset >= USER_SNAPSHOT_FOOTER_BYTES) {
       new DataView(slice.buffer).setUint32(offset, this.#crc, true);
       offset += USER_SNAPSHOT_FOOTER_BYTES;
       this.#ended = true;

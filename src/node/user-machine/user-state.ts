@@ -121,12 +121,12 @@ export class UserState implements ReplicatedState {
     if (wantResults) this.#results.f64(entry.index);
   }
 
-  step(recordsMax: number): boolean {
+  step(maxRecords: number): boolean {
     assert(this.#entry !== undefined, "an entry was begun");
     const { index, term, clockMs: proposedAtMs } = this.#entry;
-    const commandsMax = Math.max(1, Math.min(recordsMax, APPLY_COMMANDS_MAX));
+    const maxCommands = Math.max(1, Math.min(maxRecords, APPLY_COMMANDS_MAX));
     const commands: Command[] = [];
-    while (this.#remainingCommands > 0 && commands.length < commandsMax) {
+    while (this.#remainingCommands > 0 && commands.length < maxCommands) {
       this.#remainingCommands--;
       const bytes = this.#commands.next();
       // Skip the rest of a malformed batch, as every member does.
@@ -198,8 +198,8 @@ export class UserState implements ReplicatedState {
     try {
       const source = this.#machine.snapshot();
       return {
-        read: (bytesMax) =>
-          this.#withTimeout(source.read(bytesMax)).catch((error: unknown) => {
+        read: (maxBytes) =>
+          this.#withTimeout(source.read(maxBytes)).catch((error: unknown) => {
             this.#onSnapshotFailed(error);
             throw error;
           }),

@@ -52,7 +52,7 @@ class Fixture {
     });
   }
 
-  keep(keep: number, ttlMs = 900, appLagMsMax = 30_000): LeaseDeadline {
+  keep(keep: number, ttlMs = 900, maxAppLagMs = 30_000): LeaseDeadline {
     const slot = new LeaseDeadline();
     const sent = readClocks(this.clock);
     slot.extend(sent, ttlMs);
@@ -63,7 +63,7 @@ class Fixture {
       lease: leaseId(keep),
       ttlMs,
       sentAt: sent.now,
-      appLagMsMax,
+      maxAppLagMs,
       slot: slot.buffer,
       pulse: this.heartbeat.buffer,
     });

@@ -38,7 +38,7 @@ class KeepAlive {
   readonly call: CallId;
   readonly lease: string;
   readonly ttlMs: number;
-  readonly appLagMsMax: number;
+  readonly maxAppLagMs: number;
   readonly slot: LeaseDeadline;
   readonly appHeartbeat: AppHeartbeat;
   readonly caller: Caller | undefined;
@@ -52,12 +52,12 @@ class KeepAlive {
    */
   readonly piggyback: HeapEntry;
 
-  constructor({ call, lease, ttlMs, appLagMsMax, slot, pulse, caller }: KeepAliveCall) {
+  constructor({ call, lease, ttlMs, maxAppLagMs, slot, pulse, caller }: KeepAliveCall) {
     this.caller = caller;
     this.call = call;
     this.lease = lease;
     this.ttlMs = ttlMs;
-    this.appLagMsMax = appLagMsMax;
+    this.maxAppLagMs = maxAppLagMs;
     this.slot = new LeaseDeadline(slot);
     this.appHeartbeat = new AppHeartbeat(pulse);
     this.check = { keepAlive: this, deadline: 0, heapIndex: -1 };
@@ -291,5 +291,5 @@ export class KeepAliveManager {
 }
 
 function isAppResponsive(keepAlive: KeepAlive, now: number): boolean {
-  return keepAlive.appHeartbeat.lagMs(now) <= keepAlive.appLagMsMax;
+  return keepAlive.appHeartbeat.lagMs(now) <= keepAlive.maxAppLagMs;
 }

@@ -46,13 +46,13 @@ export function encodeProcessFrame(message: { readonly kind: string }, revision 
 
 /** One per socket. */
 export class ProcessFrameReader {
-  readonly #frameBytesMax: number;
+  readonly #maxFrameBytes: number;
   #chunks: Buffer[] = [];
   #bufferedBytes = 0;
   #neededBytes = HEADER_BYTES;
 
-  constructor(frameBytesMax: number) {
-    this.#frameBytesMax = frameBytesMax;
+  constructor(maxFrameBytes: number) {
+    this.#maxFrameBytes = maxFrameBytes;
   }
 
   /** Returns the frames that this chunk completes. Throws if one is malformed or too large. */
@@ -64,7 +64,7 @@ export class ProcessFrameReader {
     const frames: ProcessFrame[] = [];
     for (;;) {
       this.#neededBytes = HEADER_BYTES + (bytes.length < HEADER_BYTES ? 0 : bytes.readUInt32LE(0) + bytes.readUInt32LE(4));
-      if (this.#neededBytes > this.#frameBytesMax) throw new RangeError(`frame exceeds ${this.#frameBytesMax} bytes`);
+      if (this.#neededBytes > this.#maxFrameBytes) throw new RangeError(`frame exceeds ${this.#maxFrameBytes} bytes`);
       if (bytes.length < this.#neededBytes) break;
       frames.push(decodeFrame(bytes.subarray(0, this.#neededBytes)));
       bytes = bytes.subarray(this.#neededBytes);

@@ -38,8 +38,8 @@ export interface OwnerDescription {
   /** The options that configure the node, by path. The values are digested before they are sent. */
   readonly options: Readonly<Record<string, string>>;
   /** The settings that every caller of the node must have. */
-  readonly limits: Readonly<Record<"requestBytesMax" | "txnOpsMax" | "responseBytesMax" | "keepAliveTtlMsMin", number>> & {
-    readonly dataBytesMax?: number | undefined;
+  readonly limits: Readonly<Record<"maxRequestBytes" | "maxTxnOps" | "maxResponseBytes" | "minKeepAliveTtlMs", number>> & {
+    readonly maxDataBytes?: number | undefined;
   };
 }
 
@@ -62,8 +62,8 @@ const INTERVAL = { start: "bytes" } as const;
 export const SHARED_CALLS: { readonly [K in CallKind]?: Shape } = {
   write: { ...UNARY, record: "bytes", commands: "number" },
   read: { ...READ, reads: "bytes", count: "number", revision: "number" },
-  readTxn: { ...READ, txn: "bytes", bytesMax: "number" },
-  range: { ...READ, request: { interval: INTERVAL, limit: "number" }, bytesMax: "number", pin: "boolean", pinned: "number" },
+  readTxn: { ...READ, txn: "bytes", maxBytes: "number" },
+  range: { ...READ, request: { interval: INTERVAL, limit: "number" }, maxBytes: "number", pin: "boolean", pinned: "number" },
   watch: { call: "number", interval: INTERVAL, progressMs: "number", creditBytes: "number" },
   watchCredit: { watches: "array", bytes: "array" },
   survey: { ...READ, query: "bytes" },

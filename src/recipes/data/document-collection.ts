@@ -17,7 +17,7 @@ import { versionAfterPut } from "./updates.ts";
 
 const KNOWN_OPTIONS: ReadonlySet<string> = new Set(["schema", "codec", "prefix"]);
 const KNOWN_OP: ReadonlySet<string> = new Set(["lease", "ttlMs", "ignoreLease", "prevKv"]);
-const FRESHNESS_OPTIONS = ["consistency", "revision", "minRevision", "stalenessMsMax"];
+const FRESHNESS_OPTIONS = ["consistency", "revision", "minRevision", "maxStalenessMs"];
 const KNOWN_LIST: ReadonlySet<string> = new Set(["signal", "timeoutMs", "startId", ...FRESHNESS_OPTIONS]);
 
 /** See the Collection interface for method documentation. */

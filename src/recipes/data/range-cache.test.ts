@@ -42,7 +42,7 @@ test("a collection watch reports a gap before it restarts", async (context) => {
   await numbers.delete("a");
   await cluster.engine("n1").maintenance.compact((await numbers.put("b", 2)).revision);
   const received: string[] = [];
-  for await (const event of numbers.watch({ fromRevision: revision, onGap: "reset" }))
+  for await (const event of numbers.watch({ fromRevision: revision, ifCompacted: "reset" }))
     if (received.push(event.kind === "put" ? event.item.id : event.kind) === 2) break;
   assert.deepEqual(received, ["reset", "b"]);
 });

@@ -135,7 +135,7 @@ export class RangeCache {
 
   async #runWatch(target: Target, prepare: Prepare | undefined): Promise<void> {
     if (this.#cancellation.isCancelled()) return;
-    this.#watch = this.#scope.client.watch(target, { initial: true, onGap: "reset" });
+    this.#watch = this.#scope.client.watch(target, { initial: true, ifCompacted: "reset" });
     let events: WatchEvent[] = [];
     for await (const batch of this.#watch) {
       if (batch.kind === "progress") {

@@ -137,7 +137,7 @@ test("replacing items in the list does not move the others", async (context) => 
 });
 
 test("in a full store, replicas keep their items, and claim the others once there is space", async (context) => {
-  const cluster = await openCluster(context, { nodes: 1, engine: { limits: { dataBytesMax: 1 << 20 } } });
+  const cluster = await openCluster(context, { nodes: 1, engine: { limits: { maxDataBytes: 1 << 20 } } });
   const engine = cluster.engine("n1");
   const errors: unknown[] = [];
   const options = { graceMs: 2_000, onError: (error: unknown) => errors.push(error) };

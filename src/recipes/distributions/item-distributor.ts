@@ -18,7 +18,7 @@ import { ReplicaSession, type ReplicaSettings } from "./replica-session.ts";
 const KNOWN_OPTIONS: ReadonlySet<string> = new Set([
   "ttlMs",
   "owner",
-  "appLagMsMax",
+  "maxAppLagMs",
   "graceMs",
   "restartDelayMs",
   "onError",
@@ -43,8 +43,8 @@ export class ItemDistributor extends ItemSet implements Distributor {
   constructor(scope: Scope, name: string, items: readonly string[], options: DistributeOptions, work: ItemHandler) {
     super(scope, name);
     checkOptions(options, KNOWN_OPTIONS, "options");
-    const { ttlMs, appLagMsMax, value } = toLockRequest(name, options);
-    checkLeaseTiming({ ttlMs, appLagMsMax }, scope.host.keepAliveTtlMsMin);
+    const { ttlMs, maxAppLagMs, value } = toLockRequest(name, options);
+    checkLeaseTiming({ ttlMs, maxAppLagMs }, scope.host.minKeepAliveTtlMs);
     const { graceMs = ttlMs, restartDelayMs = JOB_RESTART_DELAY_MS, onError, signal } = options;
     checkNumber(graceMs, "graceMs", { min: 0, integer: false });
     checkNumber(restartDelayMs, "restartDelayMs", { min: 0, integer: false });
@@ -54,7 +54,7 @@ export class ItemDistributor extends ItemSet implements Distributor {
     this.#list = toItems(items);
     this.#scope = scope;
     this.#onError = onError;
-    this.#leaseOptions = { ttlMs, appLagMsMax };
+    this.#leaseOptions = { ttlMs, maxAppLagMs };
     this.#settings = {
       name,
       owner: value as string,

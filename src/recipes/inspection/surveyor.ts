@@ -24,7 +24,7 @@ export interface Listing {
   readonly prefix: string;
   readonly limit: number;
   /** The options of each read. */
-  readonly read: SurveyOptions & { readonly stalenessMsMax?: number | undefined };
+  readonly read: SurveyOptions & { readonly maxStalenessMs?: number | undefined };
 }
 
 export function parseListing(options: ListingOptions = {}, known: ReadonlySet<string> = LISTING_OPTIONS): Listing {

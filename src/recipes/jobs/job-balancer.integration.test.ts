@@ -75,7 +75,7 @@ test("a lone singleton stays, as do those that opt out or run once", async (cont
   for (const [host, engine] of sim.engines.entries()) {
     jobs.start(engine, host, ["lone", `private/${host}`]);
     jobs.start(engine, host, ["a", "b"], { rebalance: false });
-    jobs.start(engine, host, ["c", "d"], { onReturn: "stop" });
+    jobs.start(engine, host, ["c", "d"], { ifReturned: "stop" });
     engine.schedule("report", { everyMs: 5_000, ttlMs: TTL_MS }, () => sim.sleep(10_000));
     await sim.advance(100);
   }
@@ -103,7 +103,7 @@ test("a singleton that runs once does not count a move as its completion", async
   const cluster = await openCluster(context, { nodes: 2 });
   const jobs = new Singletons();
   const [first, second] = cluster.engines;
-  const options = { onReturn: "stop", rebalance: true } as const;
+  const options = { ifReturned: "stop", rebalance: true } as const;
   jobs.start(first!, 0, namesOf(2), options);
   await cluster.clock.advance(100);
   jobs.start(second!, 1, namesOf(2), options);
@@ -113,7 +113,7 @@ test("a singleton that runs once does not count a move as its completion", async
 });
 
 test("in a full store, a replica keeps a job that it would otherwise pass on", async (context) => {
-  const cluster = await openCluster(context, { nodes: 3, engine: { limits: { dataBytesMax: 1 << 20 } } });
+  const cluster = await openCluster(context, { nodes: 3, engine: { limits: { maxDataBytes: 1 << 20 } } });
   const jobs = new Singletons();
   // The last job is not watched, so no replica can tell that it is that job's only remaining candidate.
   const names = namesOf(JOB_WATCHES_MAX + 1);

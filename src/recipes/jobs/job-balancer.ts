@@ -210,7 +210,7 @@ export class JobBalancer {
     entry.isWatched = true;
     const { scope, name } = entry.job;
     const follow = async (): Promise<void> => {
-      const watch = scope.client.watch({ prefix: `${name}/` }, { initial: true, onGap: "reset", progressMs: 0 });
+      const watch = scope.client.watch({ prefix: `${name}/` }, { initial: true, ifCompacted: "reset", progressMs: 0 });
       await entry.removed.consumeWatch(watch, (batch) => {
         if (!entry.removed.isCancelled()) this.#apply(entry, batch);
         return false;

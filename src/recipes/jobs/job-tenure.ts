@@ -19,7 +19,7 @@ export interface RunResult {
 type OnRunEnd = (result: RunResult) => void;
 
 interface RunLimit {
-  readonly holdMsMax: number;
+  readonly maxHoldMs: number;
   /** Takes ownership of a run that exceeded the limit. The promise resolves if the function ever settles. */
   onExceeded(run: Promise<unknown>): void;
 }
@@ -41,7 +41,7 @@ export class JobTenure<Holder extends TenureHolder = Candidate> {
   /** Runs that have neither settled nor exceeded their limit. They never reject. */
   readonly runs: Set<Promise<boolean>> = new Set();
   readonly #clock: Clock;
-  readonly #holdMsMax: number;
+  readonly #maxHoldMs: number;
   readonly #limit: RunLimit | undefined;
 
   constructor({ holder, clock, limit, report }: JobTenureOptions<Holder>) {
@@ -49,7 +49,7 @@ export class JobTenure<Holder extends TenureHolder = Candidate> {
     this.holder = holder;
     this.report = report;
     this.#clock = clock;
-    this.#holdMsMax = limit?.holdMsMax ?? Number.POSITIVE_INFINITY;
+    this.#maxHoldMs = limit?.maxHoldMs ?? Number.POSITIVE_INFINITY;
     this.cancellation.cancelWith(holder.cancellation);
     // Report the loss immediately, since a hung function would otherwise hide it.
     holder.cancellation.onCancel(() => {
@@ -72,9 +72,9 @@ export class JobTenure<Holder extends TenureHolder = Candidate> {
 
   /** A hung function must not keep this replica from acquiring the lock again. */
   #callWithinLimit(work: (context: LockContext) => unknown, onEnd: OnRunEnd | undefined): Promise<boolean> {
-    if (this.#holdMsMax === Number.POSITIVE_INFINITY) return this.#call(work, onEnd);
+    if (this.#maxHoldMs === Number.POSITIVE_INFINITY) return this.#call(work, onEnd);
     return new Promise((resolve) => {
-      const timer = this.#clock.setTimer(this.#holdMsMax, () => {
+      const timer = this.#clock.setTimer(this.#maxHoldMs, () => {
         this.#limit!.onExceeded(call);
         resolve(false);
       });
@@ -89,7 +89,7 @@ export class JobTenure<Holder extends TenureHolder = Candidate> {
     const cancellation = new Cancellation();
     const undoCancellation = cancellation.cancelWith(this.cancellation);
     const startedAt = this.#clock.now();
-    const deadline = startedAt + this.#holdMsMax;
+    const deadline = startedAt + this.#maxHoldMs;
     const end = (outcome: RunResult["outcome"], error: unknown): boolean => {
       onEnd?.({ outcome, error, durationMs: this.#clock.now() - startedAt });
       return outcome === "succeeded";

@@ -1,6 +1,6 @@
 /**
  * Runs a singleton or a schedule. Each replica queues for the lock named after the job, does its
- * work, waits until its runs have settled or exceeded holdMsMax, releases the lock and queues
+ * work, waits until its runs have settled or exceeded maxHoldMs, releases the lock and queues
  * again.
  */
 import { EngineError } from "../../errors.ts";
@@ -48,7 +48,7 @@ export class Job implements Singleton {
   #isMoving = false;
   /** The backoff after the last of consecutive failures, or 0. */
   #backoffMs = 0;
-  /** Number of unsettled runs that exceeded holdMsMax, and the wakeup for close(). */
+  /** Number of unsettled runs that exceeded maxHoldMs, and the wakeup for close(). */
   #abandonedRuns = 0;
   #onAbandonedRunsSettled: (() => void) | undefined;
 
@@ -57,7 +57,7 @@ export class Job implements Singleton {
     const { onError, signal, rebalance = strategy.rebalancesByDefault } = options;
     checkFlag(rebalance, "rebalance");
     this.#request = { ...toLockRequest(name, options), kind: strategy.kind };
-    checkLeaseTiming(this.#request, scope.host.keepAliveTtlMsMin);
+    checkLeaseTiming(this.#request, scope.host.minKeepAliveTtlMs);
     if (onError !== undefined) checkCallback(onError, "onError");
     checkSignal(signal);
     this.name = name;
@@ -131,7 +131,7 @@ export class Job implements Singleton {
   async #acquireAndRun(): ReturnType<JobStrategy["runTenure"]> {
     const { clock } = this.#scope.host;
     const unlimited = Number.POSITIVE_INFINITY;
-    const acquisition = new Acquisition(this.#scope, { ...this.#request, holdMsMax: unlimited }, { timeoutMs: unlimited });
+    const acquisition = new Acquisition(this.#scope, { ...this.#request, maxHoldMs: unlimited }, { timeoutMs: unlimited });
     const undo = acquisition.cancellation.cancelWith(this.#closing);
     try {
       const holder = (await acquisition.run())!;
@@ -143,7 +143,7 @@ export class Job implements Singleton {
       this.#tenure = new JobTenure({
         holder,
         clock,
-        limit: { holdMsMax: this.#request.holdMsMax, onExceeded: (run) => this.#abandon(holder, run) },
+        limit: { maxHoldMs: this.#request.maxHoldMs, onExceeded: (run) => this.#abandon(holder, run) },
         report: (error) => this.#report(error),
       });
       this.#tenure.cancellation.cancelWith(acquisition.cancellation);

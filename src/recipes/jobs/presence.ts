@@ -19,21 +19,21 @@ import { toWaitOptions } from "../locks/locks.ts";
 import type { Scope } from "../scope.ts";
 
 const KNOWN_UPDATE: ReadonlySet<string> = new Set(["signal", "timeoutMs"]);
-const KNOWN_REGISTER: ReadonlySet<string> = new Set([...KNOWN_UPDATE, "ttlMs", "appLagMsMax"]);
+const KNOWN_REGISTER: ReadonlySet<string> = new Set([...KNOWN_UPDATE, "ttlMs", "maxAppLagMs"]);
 
 /** See the Recipes interface. */
 export async function registerKey(scope: Scope, key: Key, value: Value, options: RegisterOptions = {}): Promise<Presence> {
   checkOptions(options, KNOWN_REGISTER, "options");
   const { client, host } = scope;
-  const { ttlMs = LOCK_TTL_MS_DEFAULT, appLagMsMax } = options;
+  const { ttlMs = LOCK_TTL_MS_DEFAULT, maxAppLagMs } = options;
   const { timeoutMs, signal } = toWaitOptions(options, host.timeoutMs);
   const entry = { key: new Uint8Array(toBytes(key, "key")), value: new Uint8Array(toBytes(value, "value")) };
   const deadline = host.clock.now() + timeoutMs;
-  const lease = await client.lease({ id: host.newLeaseId?.(), ttlMs, appLagMsMax, timeoutMs, signal });
+  const lease = await client.lease({ id: host.newLeaseId?.(), ttlMs, maxAppLagMs, timeoutMs, signal });
   try {
     const remainingMs = Math.max(1, Math.ceil(deadline - host.clock.now()));
     const { revision } = await client.put(entry.key, entry.value, { lease, signal, timeoutMs: remainingMs });
-    return new PresenceKey(scope, { ...entry, lease, leaseOptions: { ttlMs, appLagMsMax }, revision });
+    return new PresenceKey(scope, { ...entry, lease, leaseOptions: { ttlMs, maxAppLagMs }, revision });
   } catch (error) {
     await lease.close();
     throw error;
@@ -163,7 +163,7 @@ class PresenceKey implements Presence {
       this.#ownsKey = event.kind === "put" && event.kv.lease === this.#lease.id;
       return event.kind === "delete";
     };
-    const watch = this.#scope.client.watch(this.#key, { fromRevision: revision + 1, onGap: "reset", progressMs: 0 });
+    const watch = this.#scope.client.watch(this.#key, { fromRevision: revision + 1, ifCompacted: "reset", progressMs: 0 });
     // Only the lease's signal is needed to stop the watch, because close() aborts that signal too.
     const cancellation = new Cancellation();
     await cancellation.consumeWatch(watch, needsRestore).finally(cancellation.cancelOnAbort(this.#lease.signal));

@@ -26,7 +26,7 @@ export interface SchedulePlan extends ScheduleOrigin {
   /** Whether to run every occurrence within the grace period, rather than only the latest. */
   readonly runsAllMissed: boolean;
   readonly misfireGraceMs: number;
-  readonly runsMax: number;
+  readonly maxRuns: number;
   readonly onSkipped: ScheduleOptions["onSkipped"];
   readonly work: (context: ScheduleContext) => unknown;
 }
@@ -79,7 +79,7 @@ export class ScheduleRunner {
     const key = runRequestKey(holder.request.name);
     while (!serving.isCancelled()) {
       try {
-        const watch = this.#scope.client.watch(key, { initial: true, onGap: "reset", only: "puts", progressMs: 0 });
+        const watch = this.#scope.client.watch(key, { initial: true, ifCompacted: "reset", only: "puts", progressMs: 0 });
         await serving.consumeWatch(watch, (batch) => batch.kind === "events" || (batch.kind === "reset" && batch.kvs.length > 0));
         if (serving.isCancelled()) return;
         const { succeeded } = await holder.txn({ compare: [{ key, exists: true }], success: [{ delete: key }] });
@@ -148,7 +148,7 @@ export class ScheduleRunner {
   }
 
   #isAtRunLimit(): boolean {
-    return this.#tenure.runs.size >= this.#plan.runsMax;
+    return this.#tenure.runs.size >= this.#plan.maxRuns;
   }
 
   /** Resolves once the function has been invoked. */

@@ -190,12 +190,12 @@ test("catching up after a year takes two writes and reports the remaining misfir
   assert.equal((await sim.wait(sim.engines[0].get("job/last-run")))?.version, 3);
 });
 
-test("runs that hang past holdMsMax remove no replica from the schedule", async (context) => {
-  const { sim, jobs, events } = await startSchedule(context, { everyMs: 4_000, holdMsMax: 1_000 }, () => new Promise(() => {}));
+test("runs that hang past maxHoldMs remove no replica from the schedule", async (context) => {
+  const { sim, jobs, events } = await startSchedule(context, { everyMs: 4_000, maxHoldMs: 1_000 }, () => new Promise(() => {}));
   await sim.advance(28_000);
   const ranOn = events.flatMap((line) => / (n\d)$/.exec(line)?.[1] ?? []);
   assert.deepEqual(ranOn, ["n1", "n2", "n3", "n1", "n2", "n3", "n1"]);
-  assert.equal(events.filter((line) => line.includes("holdMsMax")).length, 7);
+  assert.equal(events.filter((line) => line.includes("maxHoldMs")).length, 7);
   assert.equal(jobs[0]!.state, "stopping");
 });
 

@@ -63,7 +63,7 @@ function createPlan(options: ScheduleOptions, work: SchedulePlan["work"], host: 
   checkChoice(overlap, "overlap", ["skip", "allow"]);
   if (onSkipped !== undefined) checkCallback(onSkipped, "onSkipped");
   checkCallback(work, "fn");
-  const runsMax = overlap === "allow" ? SCHEDULE_CONCURRENT_RUNS_MAX : 1;
+  const maxRuns = overlap === "allow" ? SCHEDULE_CONCURRENT_RUNS_MAX : 1;
   const nextOccurrence = parseTimetable(options);
   const { cron, everyMs, timeZone = "UTC" } = options;
   return {
@@ -73,7 +73,7 @@ function createPlan(options: ScheduleOptions, work: SchedulePlan["work"], host: 
     clusterId: host.clusterId(),
     runsAllMissed: missed === "all",
     misfireGraceMs,
-    runsMax,
+    maxRuns,
     onSkipped,
     work,
   };

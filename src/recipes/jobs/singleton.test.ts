@@ -39,16 +39,16 @@ test("the backoff after failures doubles up to a minute, and more replicas do no
   assert.deepEqual(gaps(returned), [10, 10, 10, 10]);
 });
 
-test("bull 308 and 484: holdMsMax moves a hung job and notifies its host, which can still close", async (context) => {
+test("bull 308 and 484: maxHoldMs moves a hung job and notifies its host, which can still close", async (context) => {
   const sim = await Replicas.open(context);
   const [a, b] = sim.engines;
   const errors: unknown[] = [];
-  const hung = a.singleton("job", { holdMsMax: 5_000, onError: (error) => errors.push(error) }, () => createLatch().opened);
+  const hung = a.singleton("job", { maxHoldMs: 5_000, onError: (error) => errors.push(error) }, () => createLatch().opened);
   await sim.advance(1_000);
   const next = b.singleton("job", ({ signal }) => whenAborted(signal));
   await sim.advance(4_500);
   assert.deepEqual([hung.state, next.state], ["stopping", "running"]);
-  assert.match(errors.join(), /holdMsMax/);
+  assert.match(errors.join(), /maxHoldMs/);
   const startedAt = sim.now;
   await sim.wait(a.close());
   assert.ok(sim.now - startedAt < 10_000);
@@ -65,7 +65,7 @@ test("a run's signal aborts when its function settles, stopping anything that it
 test("a job that can never acquire its lock reports why, and its signal closes it", async (context) => {
   const sim = await Replicas.open(context);
   const stop = new AbortController();
-  const limited = sim.engines[0].auth.setLimits({ prefix: "job/" }, { bytesMax: 1 });
+  const limited = sim.engines[0].auth.setLimits({ prefix: "job/" }, { maxBytes: 1 });
   await sim.advance(500);
   await limited;
   const job = sim.engines[0].singleton("job", { signal: stop.signal, onError: (error) => stop.abort(error) }, () => {});

@@ -10,7 +10,7 @@ import type { JobTenure, RunResult } from "./job-tenure.ts";
 import { RunLog } from "./run-log.ts";
 import { traceRuns } from "./run-span.ts";
 
-const KNOWN_OPTIONS: ReadonlySet<string> = new Set([...JOB_OPTIONS, "onReturn", "restartDelayMs"]);
+const KNOWN_OPTIONS: ReadonlySet<string> = new Set([...JOB_OPTIONS, "ifReturned", "restartDelayMs"]);
 
 /** See the Recipes interface. */
 export function startSingleton(
@@ -20,14 +20,14 @@ export function startSingleton(
   work: (context: LockContext) => unknown,
 ): Singleton {
   checkOptions(options, KNOWN_OPTIONS, "options");
-  const { onReturn = "restart", restartDelayMs = JOB_RESTART_DELAY_MS } = options;
-  checkChoice(onReturn, "onReturn", ["restart", "stop"]);
+  const { ifReturned = "restart", restartDelayMs = JOB_RESTART_DELAY_MS } = options;
+  checkChoice(ifReturned, "ifReturned", ["restart", "stop"]);
   checkNumber(restartDelayMs, "restartDelayMs", { min: 0, integer: false });
   checkCallback(work, "fn");
   const run = traceRuns(scope.host, "singleton", name, work);
   return new Job(scope, name, options, {
     kind: "singleton",
-    rebalancesByDefault: onReturn === "restart",
+    rebalancesByDefault: ifReturned === "restart",
     isMovable: () => true,
     restartDelayMs,
     runTenure: async (tenure) => {
@@ -36,7 +36,7 @@ export function startSingleton(
         if (result.outcome === "failed") logFailure(scope, tenure, result);
       });
       // A function that returns because the job is moving has not finished its work.
-      if (hasReturned && onReturn === "stop" && !tenure.cancellation.isCancelled()) return "stop";
+      if (hasReturned && ifReturned === "stop" && !tenure.cancellation.isCancelled()) return "stop";
       // Hold the lock during the delay; otherwise the next replica would start immediately.
       await tenure.cancellation.sleep(scope.host.clock, restartDelayMs);
       return hasReturned || tenure.hasEnded() ? "again" : "failed";

@@ -57,13 +57,13 @@ export function lastOccurrenceIn(nextOccurrence: NextOccurrence, after: number, 
 }
 
 /** Memoizes the most recently used results, so that schedules share them. */
-function memoize<T>(create: (key: string) => T, entriesMax: number): (key: string) => T {
+function memoize<T>(create: (key: string) => T, maxEntries: number): (key: string) => T {
   const cache = new Map<string, T>();
   return (key) => {
     const value = cache.get(key) ?? create(key);
     cache.delete(key);
     cache.set(key, value);
-    if (cache.size > entriesMax) cache.delete(cache.keys().next().value!);
+    if (cache.size > maxEntries) cache.delete(cache.keys().next().value!);
     return value;
   };
 }

@@ -69,14 +69,14 @@ export class Candidate {
 
   /** Starts holding the lock, which no older candidate blocks any more. The keys existed at `revision`. */
   hold(revision: Revision, requestedAt: number): void {
-    const { holdMsMax } = this.request;
+    const { maxHoldMs } = this.request;
     this.#heldAtRevision = revision;
     this.#heldAt = this.#clock.now();
     this.#scope.host.lockTimes?.of(this.request.kind).wait.add(this.#heldAt - requestedAt);
     this.#watchTimer = this.#clock.setTimer(LOCK_WATCH_DELAY_MS, () => this.watchKey());
-    if (holdMsMax === Number.POSITIVE_INFINITY) return;
-    this.#holdDeadline = this.#clock.now() + holdMsMax;
-    this.#holdTimer = this.#clock.setTimer(holdMsMax, () => this.onHoldTimeout());
+    if (maxHoldMs === Number.POSITIVE_INFINITY) return;
+    this.#holdDeadline = this.#clock.now() + maxHoldMs;
+    this.#holdTimer = this.#clock.setTimer(maxHoldMs, () => this.onHoldTimeout());
   }
 
   /** Starts watching the holder's key now, so that its deletion is noticed without delay. Idempotent. */
@@ -111,7 +111,7 @@ export class Candidate {
       return batch.reason === "restored" || batch.kvs[0]?.createRevision !== this.token || batch.kvs[0].lease !== this.#lease.id;
     };
     const watchUntilLost = async (): Promise<void> => {
-      const options = { fromRevision: this.#heldAtRevision + 1, onGap: "reset", progressMs: 0 } as const;
+      const options = { fromRevision: this.#heldAtRevision + 1, ifCompacted: "reset", progressMs: 0 } as const;
       await this.cancellation.consumeWatch(this.#client.watch(this.keyIn(name), options), isKeyLost);
     };
     watchUntilLost().then(
@@ -121,7 +121,7 @@ export class Candidate {
   }
 
   onHoldTimeout(): void {
-    this.markLost("held for longer than holdMsMax");
+    this.markLost("held for longer than maxHoldMs");
     this.close().catch(() => {}); // Never rejects.
   }
 

@@ -21,7 +21,7 @@ const KNOWN_LEADER: ReadonlySet<string> = new Set([
   "consistency",
   "revision",
   "minRevision",
-  "stalenessMsMax",
+  "maxStalenessMs",
 ]);
 
 export class NamedElection implements Election {

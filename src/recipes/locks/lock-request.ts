@@ -8,7 +8,7 @@ import { LOCK_NAMES_MAX, LOCK_TTL_MS_DEFAULT } from "../limits.ts";
 import { formatSharedValue } from "./lock-values.ts";
 import type { LockKind } from "../../client/inspection.ts";
 
-export const HOLD_OPTIONS: readonly string[] = ["ttlMs", "owner", "appLagMsMax", "holdMsMax"];
+export const HOLD_OPTIONS: readonly string[] = ["ttlMs", "owner", "maxAppLagMs", "maxHoldMs"];
 
 export interface LockRequest {
   readonly what: "lock" | "leadership" | "permit";
@@ -24,20 +24,20 @@ export interface LockRequest {
   readonly permits: number;
   readonly value: Value;
   readonly ttlMs: number;
-  readonly appLagMsMax: number | undefined;
+  readonly maxAppLagMs: number | undefined;
   /** Infinity if unlimited. */
-  readonly holdMsMax: number;
+  readonly maxHoldMs: number;
 }
 
 /** Throws INVALID_ARGUMENT. Lease limits vary by kind of client, so the client checks those. */
 export function toLockRequest(name: string, options: HoldOptions): LockRequest {
-  const { ttlMs = LOCK_TTL_MS_DEFAULT, owner = processName(), appLagMsMax, holdMsMax = Number.POSITIVE_INFINITY } = options;
+  const { ttlMs = LOCK_TTL_MS_DEFAULT, owner = processName(), maxAppLagMs, maxHoldMs = Number.POSITIVE_INFINITY } = options;
   requireNonEmptyString(name, "name");
   requireNonEmptyString(owner, "owner");
   if (owner.startsWith("\0")) throw invalidArgument("owner", "must not start with a NUL character, which marks a lock's mode");
   checkNumber(ttlMs, "ttlMs", { min: 1 });
-  checkNumber(appLagMsMax, "appLagMsMax", { min: 1, integer: false });
-  checkNumber(holdMsMax, "holdMsMax", { min: 1, max: Number.POSITIVE_INFINITY, integer: false });
+  checkNumber(maxAppLagMs, "maxAppLagMs", { min: 1, integer: false });
+  checkNumber(maxHoldMs, "maxHoldMs", { min: 1, max: Number.POSITIVE_INFINITY, integer: false });
   return {
     what: "lock",
     kind: "lock",
@@ -47,8 +47,8 @@ export function toLockRequest(name: string, options: HoldOptions): LockRequest {
     permits: 1,
     value: owner,
     ttlMs,
-    appLagMsMax,
-    holdMsMax,
+    maxAppLagMs,
+    maxHoldMs,
   };
 }
 

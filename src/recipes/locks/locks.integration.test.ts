@@ -147,11 +147,11 @@ test("bull 1416: a paused or suspended holder detects it before any timer fires"
   }
 });
 
-test("redlock 309, bullmq 3183 and 3056: a blocked event loop keeps its lock, up to appLagMsMax", async () => {
+test("redlock 309, bullmq 3183 and 3056: a blocked event loop keeps its lock, up to maxAppLagMs", async () => {
   await using engine = await Engine.open({ dataDir: "memory:" });
   const [kept, strict] = await Promise.all([
     engine.lock("a", { ttlMs: 2_000 }),
-    engine.lock("b", { ttlMs: 2_000, appLagMsMax: 100 }),
+    engine.lock("b", { ttlMs: 2_000, maxAppLagMs: 100 }),
   ]);
   Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 2_200);
   assert.throws(strict.throwIfLost, hasErrorCode("LOST"));

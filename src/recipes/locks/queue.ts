@@ -64,13 +64,13 @@ export async function enqueue(
   id: LeaseId,
   timeoutMs: number,
 ): Promise<Enqueued> {
-  const { ttlMs, appLagMsMax } = request;
+  const { ttlMs, maxAppLagMs } = request;
   const key = formatCandidateKey(request.names[0]!, id);
   const putKey = (): Promise<TxnResult> =>
     withQueueRead(scope, request.names[0]!, (readsQueue) =>
       putCandidate(scope.client, request, { put: key, value: request.value, lease: id }, readsQueue, timeoutMs),
     );
-  const [granted, put] = await Promise.allSettled([grantor.lease({ id, ttlMs, appLagMsMax, timeoutMs }), putKey()]);
+  const [granted, put] = await Promise.allSettled([grantor.lease({ id, ttlMs, maxAppLagMs, timeoutMs }), putKey()]);
   if (granted.status === "rejected") {
     // If only the response was lost, an orphaned key would block the lock for ttlMs.
     if (EngineError.is(granted.reason) && granted.reason.mayHaveApplied) grantor.leases.revoke(id).catch(() => {});

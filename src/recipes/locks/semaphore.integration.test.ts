@@ -11,13 +11,13 @@ for (const permits of [3, 20]) {
     const semaphores = sim.engines.map((engine) => engine.semaphore("s", { permits }));
     await sim.wait(semaphores[0]!.acquire());
     const admitted: number[] = [];
-    let [holders, holdersMax] = [1, 1];
+    let [holders, maxHolders] = [1, 1];
     const callers = [];
     for (let caller = 0; caller < 60; caller++) {
       callers.push(
         semaphores[caller % 3]!.withPermit(PATIENT, async () => {
           admitted.push(caller);
-          holdersMax = Math.max(holdersMax, ++holders);
+          maxHolders = Math.max(maxHolders, ++holders);
           await sim.sleep(caller < permits ? 1_500 + 50 * caller : 50 * (permits - 1));
           holders--;
         }),
@@ -25,7 +25,7 @@ for (const permits of [3, 20]) {
       await sim.advance(20);
     }
     await sim.wait(Promise.all(callers));
-    assert.deepEqual([admitted, holdersMax], [admitted.toSorted((a, b) => a - b), permits]);
+    assert.deepEqual([admitted, maxHolders], [admitted.toSorted((a, b) => a - b), permits]);
   });
 }
 

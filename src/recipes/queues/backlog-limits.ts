@@ -10,10 +10,10 @@ import type { QueueContext } from "./queue-options.ts";
 
 /** Returns comparisons that, if they all hold, imply that this many jobs of this total size are within every limit. */
 export function hasAmpleSpace(queue: QueueContext, jobs: number, bytes: number): Comparison[] {
-  const { keys, backlogMax } = queue;
+  const { keys, maxBacklog } = queue;
   return [
-    { range: { prefix: keys.backlog }, count: { lessThan: backlogMax - jobs + 1 } },
-    { key: keys.backlog, storeBytes: { lessThan: longBacklogBytesMax(queue) - bytes + 1 } },
+    { range: { prefix: keys.backlog }, count: { lessThan: maxBacklog - jobs + 1 } },
+    { key: keys.backlog, storeBytes: { lessThan: maxLongBacklogBytes(queue) - bytes + 1 } },
   ];
 }
 
@@ -21,15 +21,15 @@ export function hasAmpleSpace(queue: QueueContext, jobs: number, bytes: number):
 export function isCrowded(queue: QueueContext, bytes: number): Comparison[] {
   const { backlog } = queue.keys;
   return [
-    { key: backlog, storeBytes: { greaterThan: longBacklogBytesMax(queue) - bytes } },
+    { key: backlog, storeBytes: { greaterThan: maxLongBacklogBytes(queue) - bytes } },
     { range: { prefix: backlog }, count: { greaterThan: QUEUE_LONG_BACKLOG.jobs - 1 } },
   ];
 }
 
 /** Returns operations that abort their transaction with OVERLOADED unless a job of this size is within every limit. */
 export function backlogGuards(queue: QueueContext, bytes: number): Op[] {
-  const { keys, name, backlogMax, storeBytesMax } = queue;
-  const rejectIf = (compare: Comparison[], limit: "backlogMax" | "storeBytesMax", reason: string): Op => {
+  const { keys, name, maxBacklog, maxStoreBytes } = queue;
+  const rejectIf = (compare: Comparison[], limit: "maxBacklog" | "maxStoreBytes", reason: string): Op => {
     const abort = (): EngineError =>
       new EngineError(
         "OVERLOADED",
@@ -39,16 +39,16 @@ export function backlogGuards(queue: QueueContext, bytes: number): Op[] {
     return { txn: { compare, success: [{ abort }] } };
   };
   return [
-    rejectIf([{ range: { prefix: keys.backlog }, count: { greaterThan: backlogMax - 1 } }], "backlogMax", ""),
+    rejectIf([{ range: { prefix: keys.backlog }, count: { greaterThan: maxBacklog - 1 } }], "maxBacklog", ""),
     rejectIf(
-      [{ key: keys.backlog, storeBytes: { greaterThan: storeBytesMax - bytes } }],
-      "storeBytesMax",
+      [{ key: keys.backlog, storeBytes: { greaterThan: maxStoreBytes - bytes } }],
+      "maxStoreBytes",
       "all data in the store counts, and ",
     ),
     rejectIf(
       isCrowded(queue, bytes),
-      "storeBytesMax",
-      `a long backlog may fill the store to ${longBacklogBytesMax(queue)} bytes, because `,
+      "maxStoreBytes",
+      `a long backlog may fill the store to ${maxLongBacklogBytes(queue)} bytes, because `,
     ),
   ];
 }
@@ -58,9 +58,9 @@ export function backlogGuards(queue: QueueContext, bytes: number): Op[] {
  * while holding a job.
  */
 export function isBacklogFull(error: unknown): boolean {
-  return EngineError.is(error, "OVERLOADED") && ["backlogMax", "storeBytesMax"].includes(error.details.limit);
+  return EngineError.is(error, "OVERLOADED") && ["maxBacklog", "maxStoreBytes"].includes(error.details.limit);
 }
 
-function longBacklogBytesMax({ storeBytesMax }: QueueContext): number {
-  return Math.ceil(storeBytesMax * QUEUE_LONG_BACKLOG.storeFraction);
+function maxLongBacklogBytes({ maxStoreBytes }: QueueContext): number {
+  return Math.ceil(maxStoreBytes * QUEUE_LONG_BACKLOG.storeFraction);
 }

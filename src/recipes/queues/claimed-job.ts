@@ -108,7 +108,7 @@ export class ClaimedJob {
     const stalls = this.state.stalls + 1;
     const error = `its worker died or lost its lease (${stalls} times so far)`;
     const state = { ...this.state, stalls, errors: withError(this.state, error, this.#now()) };
-    const isFinal = stalls > (this.record?.stallsMax ?? QUEUE_STALLS_MAX_DEFAULT);
+    const isFinal = stalls > (this.record?.maxStalls ?? QUEUE_STALLS_MAX_DEFAULT);
     const ops = isFinal ? this.#finish("failed", state) : this.#requeue(state, undefined);
     return this.#commitOr(ops, () => [this.#context.queue.keys.release(this.#slot, undefined)]);
   }

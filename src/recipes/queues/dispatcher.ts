@@ -88,10 +88,10 @@ export class Dispatcher {
     const { view, worker, clock, id, running, queue, takeoverMs } = this.#session;
     const { concurrency, rateLimit } = worker.options;
     const owned = view.owned.get(id) ?? 0;
-    const batchMax =
-      rateLimit === undefined ? QUEUE_CLAIM_JOBS_MAX : Math.min(QUEUE_CLAIM_JOBS_MAX, queue.scope.host.txnOpsMax - 1);
+    const maxBatch =
+      rateLimit === undefined ? QUEUE_CLAIM_JOBS_MAX : Math.min(QUEUE_CLAIM_JOBS_MAX, queue.scope.host.maxTxnOps - 1);
     // `2 * concurrency - owned` limits the number of finished jobs whose outcome is still being recorded.
-    const free = Math.min(concurrency - worker.active, 2 * concurrency - owned, batchMax);
+    const free = Math.min(concurrency - worker.active, 2 * concurrency - owned, maxBatch);
     const { mine, claimable, ahead } = claimShare(view, id, Math.max(0, owned - running), worker.options);
     if (free <= 0 || mine > 0 || claimable === 0) {
       this.#deferred = undefined;

@@ -31,12 +31,12 @@ interface Batch {
 
 export class JobBatcher {
   readonly #queue: QueueContext;
-  readonly #opsMax: number;
+  readonly #maxOps: number;
   #batch: Batch | undefined;
 
   constructor(queue: QueueContext) {
     this.#queue = queue;
-    this.#opsMax = Math.min(QUEUE_BATCH.opsMax, queue.scope.host.txnOpsMax);
+    this.#maxOps = Math.min(QUEUE_BATCH.maxOps, queue.scope.host.maxTxnOps);
   }
 
   /** Resolves with whether the write was applied. Rejects only in an outage, or if the outcome is unknown. */
@@ -60,9 +60,9 @@ export class JobBatcher {
   /** Two comparisons are reserved for the backlog. */
   #fits({ compare, success, bytes }: Batch, write: BatchedWrite): boolean {
     return (
-      compare.length + write.compare.length + 2 <= this.#opsMax &&
-      success.length + write.success.length <= this.#opsMax &&
-      bytes + write.bytes <= QUEUE_BATCH.bytesMax
+      compare.length + write.compare.length + 2 <= this.#maxOps &&
+      success.length + write.success.length <= this.#maxOps &&
+      bytes + write.bytes <= QUEUE_BATCH.maxBytes
     );
   }
 

@@ -129,7 +129,7 @@ test("an attempt that times out is aborted, and its late writes are discarded", 
 
 test("a job is added atomically with the caller's write, and completes atomically with the handler's", async (context) => {
   const engine = (await openCluster(context)).engine("n1").namespace("app/");
-  const queue = engine.queue("q", { backlogMax: 2, defaults: { backoff: { delayMs: 0 } } });
+  const queue = engine.queue("q", { maxBacklog: 2, defaults: { backoff: { delayMs: 0 } } });
   await engine.txn({ compare: [{ key: "order", exists: true }], success: [queue.addOp("never")] });
   const op = queue.addOp("first");
   await engine.txn({ success: [{ put: "order", value: "1" }, op, queue.addOp("second")] });
@@ -192,7 +192,7 @@ test("an invalid payload is rejected on add, and one that is stored fails only i
 test("finished jobs are removed by count and by age, and leave no keys", async (context) => {
   const cluster = await openCluster(context, {
     nodes: 1,
-    engine: { limits: { txnOpsMax: 16 }, allowConsistencyOverride: false },
+    engine: { limits: { maxTxnOps: 16 }, allowConsistencyOverride: false },
   });
   const engine = cluster.engine("n1");
   const queue = engine.queue<number | string>("q", { keepCompleted: { count: 5, ageMs: 3_000 }, keepFailed: { ageMs: 4_000 } });
@@ -205,15 +205,15 @@ test("finished jobs are removed by count and by age, and leave no keys", async (
 });
 
 test("by default, a backlog is rejected before it takes the space that locks need", async (context) => {
-  const cluster = await openCluster(context, { nodes: 1, engine: { limits: { dataBytesMax: 1 << 20 } } });
+  const cluster = await openCluster(context, { nodes: 1, engine: { limits: { maxDataBytes: 1 << 20 } } });
   const remote = await cluster.connect();
-  const small = remote.queue("small", { backlogMax: 3 });
+  const small = remote.queue("small", { maxBacklog: 3 });
   const outcomes = await Promise.allSettled(numberedJobs(5).map(({ data }) => small.add(data)));
   assert.deepEqual(
     outcomes.map(({ status }) => status === "fulfilled"),
     [true, true, true, false, false],
   );
-  const isFull = (error: unknown): boolean => EngineError.is(error, "OVERLOADED") && error.details.limit === "storeBytesMax";
+  const isFull = (error: unknown): boolean => EngineError.is(error, "OVERLOADED") && error.details.limit === "maxStoreBytes";
   const fill = (queue: Queue, bytes: number): Promise<void> =>
     assert.rejects(async () => {
       for (;;) await queue.addBulk(numberedJobs(bytes < 1_000 ? 50 : 1).map(() => ({ data: "x".repeat(bytes) })));
@@ -238,7 +238,7 @@ test("by default, a backlog is rejected before it takes the space that locks nee
 });
 
 test("the errors of a full backlog do not take the space that locks need", async (context) => {
-  const cluster = await openCluster(context, { nodes: 1, engine: { limits: { dataBytesMax: 1 << 18 } } });
+  const cluster = await openCluster(context, { nodes: 1, engine: { limits: { maxDataBytes: 1 << 18 } } });
   const engine = cluster.engine("n1");
   const queue = engine.queue("q", { defaults: { backoff: { delayMs: 3_600_000 } } });
   await assert.rejects(
@@ -256,7 +256,7 @@ test("the errors of a full backlog do not take the space that locks need", async
 
 for (const limit of ["quota", "prefix limit"]) {
   test(`a worker that starts in a store that is at its ${limit} drains the queue`, async (context) => {
-    const cluster = await openCluster(context, { nodes: 1, engine: { limits: { dataBytesMax: 1 << 18 }, history: "forever" } });
+    const cluster = await openCluster(context, { nodes: 1, engine: { limits: { maxDataBytes: 1 << 18 }, history: "forever" } });
     const engine = cluster.engine("n1");
     const queue = engine.queue("q");
     await queue.addBulk(numberedJobs(12).map(({ data }) => ({ data, delayMs: data % 2 })));
@@ -267,7 +267,7 @@ for (const limit of ["quota", "prefix limit"]) {
         },
         { code: "NO_SPACE" },
       );
-    else await engine.auth.setLimits({ prefix: queue.prefix }, { keysMax: 1, bytesMax: 1 });
+    else await engine.auth.setLimits({ prefix: queue.prefix }, { maxKeys: 1, maxBytes: 1 });
     await assert.rejects(queue.add(null), { code: "NO_SPACE" });
     const starts: number[] = [];
     const errors: unknown[] = [];
@@ -319,7 +319,7 @@ test("permissions on a queue's prefix suffice, and other queues stay closed", as
 test("a full backlog fails the attempt or the occurrence that adds to it", async (context) => {
   const cluster = await openCluster(context);
   const queue = cluster.engine("n1").queue("q");
-  const full = cluster.engine("n1").queue("full", { backlogMax: 1 });
+  const full = cluster.engine("n1").queue("full", { maxBacklog: 1 });
   await full.add(null);
   queue.work((_job, { txn }) => txn({ success: [full.addOp(null)] }));
   const { id } = await queue.add(null, { attempts: 1 });

@@ -65,10 +65,10 @@ export function parseState(kv: KeyValue | undefined): StateRecord {
 }
 
 export function withError({ errors }: StateRecord, error: unknown, at: number): readonly JobError[] {
-  const earlier = errors.slice(1 - QUEUE_ERRORS.countMax).map((entry) => ({ message: entry.message, at: entry.at }));
+  const earlier = errors.slice(1 - QUEUE_ERRORS.maxCount).map((entry) => ({ message: entry.message, at: entry.at }));
   try {
-    const stack = error instanceof Error ? error.stack?.slice(0, QUEUE_ERRORS.stackLengthMax) : undefined;
-    return [...earlier, { message: messageOf(error).slice(0, QUEUE_ERRORS.messageLengthMax), stack, at }];
+    const stack = error instanceof Error ? error.stack?.slice(0, QUEUE_ERRORS.maxStackLength) : undefined;
+    return [...earlier, { message: messageOf(error).slice(0, QUEUE_ERRORS.maxMessageLength), stack, at }];
   } catch {
     return [...earlier, { message: "the thrown value cannot be converted to a string", at }];
   }
@@ -78,9 +78,9 @@ export function withError({ errors }: StateRecord, error: unknown, at: number): 
 export function retryDelayMs({ backoff = {} }: JobRecord, attemptsMade: number, random: Random): number {
   const defaults = QUEUE_BACKOFF_DEFAULT;
   const { delayMs = defaults.delayMs, factor = defaults.factor, jitter = defaults.jitter } = backoff;
-  const { delayMsMax = Math.max(delayMs, defaults.delayMsMax) } = backoff;
+  const { maxDelayMs = Math.max(delayMs, defaults.maxDelayMs) } = backoff;
   if (delayMs === 0) return 0;
-  return Math.ceil(withJitter(Math.min(delayMsMax, delayMs * factor ** (attemptsMade - 1)), random, 1 - jitter, 1));
+  return Math.ceil(withJitter(Math.min(maxDelayMs, delayMs * factor ** (attemptsMade - 1)), random, 1 - jitter, 1));
 }
 
 export function issuesOf({ issues = [] }: SchemaResult): ValueIssue[] {

@@ -132,7 +132,7 @@ export class Producer {
       attempts: options.attempts ?? defaults.attempts,
       backoff: options.backoff ?? defaults.backoff,
       attemptTimeoutMs: options.attemptTimeoutMs ?? defaults.attemptTimeoutMs,
-      stallsMax: options.stallsMax ?? defaults.stallsMax,
+      maxStalls: options.maxStalls ?? defaults.maxStalls,
       traceparent: scope.host.tracing?.activeTraceparent(),
     };
     const value = json === undefined ? JSON.stringify(header) : `${JSON.stringify(header).slice(0, -1)},"data":${json}}`;

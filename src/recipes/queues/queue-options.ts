@@ -19,10 +19,10 @@ import { checkCallback } from "../locks/lock-request.ts";
 import type { RecipeHost, Scope } from "../scope.ts";
 import { QueueKeys, type FinishedState } from "./queue-keys.ts";
 
-const POLICY_OPTIONS = ["priority", "attempts", "backoff", "attemptTimeoutMs", "stallsMax"];
+const POLICY_OPTIONS = ["priority", "attempts", "backoff", "attemptTimeoutMs", "maxStalls"];
 const KNOWN_POLICY: ReadonlySet<string> = new Set(POLICY_OPTIONS);
 const KNOWN_ADD: ReadonlySet<string> = new Set([...POLICY_OPTIONS, "id", "delayMs"]);
-const KNOWN_BACKOFF: ReadonlySet<string> = new Set(["delayMs", "factor", "delayMsMax", "jitter"]);
+const KNOWN_BACKOFF: ReadonlySet<string> = new Set(["delayMs", "factor", "maxDelayMs", "jitter"]);
 const DURATION = { min: 0, max: QUEUE_DELAY_MS_MAX, integer: false };
 const UNLIMITED = { min: 0, max: Number.POSITIVE_INFINITY, integer: false };
 
@@ -33,28 +33,28 @@ export interface QueueContext {
   readonly keys: QueueKeys;
   readonly schema: DocumentSchema | undefined;
   readonly defaults: JobPolicy;
-  readonly backlogMax: number;
-  readonly storeBytesMax: number;
+  readonly maxBacklog: number;
+  readonly maxStoreBytes: number;
   readonly retention: Readonly<Record<FinishedState, { readonly count: number; readonly ageMs: number }>>;
 }
 
 export function createQueueContext(scope: Scope, name: string, options: QueueOptions): QueueContext {
   checkName(name, "name");
   if (name.includes("/")) throw invalidArgument("name", `must not contain a slash, got ${describeValue(name)}`);
-  checkOptions(options, new Set(["schema", "defaults", "backlogMax", "storeBytesMax", "keepCompleted", "keepFailed"]), "options");
-  const { schema, defaults = {}, backlogMax = QUEUE_BACKLOG_MAX } = options;
-  const { storeBytesMax = Math.ceil((scope.host.dataBytesMax ?? QUEUE_QUOTA_BYTES_ASSUMED) * QUEUE_STORE_QUOTA_FRACTION) } =
+  checkOptions(options, new Set(["schema", "defaults", "maxBacklog", "maxStoreBytes", "keepCompleted", "keepFailed"]), "options");
+  const { schema, defaults = {}, maxBacklog = QUEUE_BACKLOG_MAX } = options;
+  const { maxStoreBytes = Math.ceil((scope.host.maxDataBytes ?? QUEUE_QUOTA_BYTES_ASSUMED) * QUEUE_STORE_QUOTA_FRACTION) } =
     options;
   if (schema !== undefined && typeof schema?.["~standard"]?.validate !== "function")
     throw invalidArgument("schema", "must be a Standard Schema, such as one from zod, valibot or arktype");
   checkPolicyOptions(defaults, "defaults");
-  checkNumber(backlogMax, "backlogMax", { min: 1 });
-  checkNumber(storeBytesMax, "storeBytesMax", { min: 1 });
+  checkNumber(maxBacklog, "maxBacklog", { min: 1 });
+  checkNumber(maxStoreBytes, "maxStoreBytes", { min: 1 });
   const retention = {
     completed: toRetention(options.keepCompleted, QUEUE_KEEP_COMPLETED, "keepCompleted"),
     failed: toRetention(options.keepFailed, QUEUE_KEEP_FAILED, "keepFailed"),
   };
-  return { scope, name, keys: new QueueKeys(name), schema, defaults: { ...defaults }, backlogMax, storeBytesMax, retention };
+  return { scope, name, keys: new QueueKeys(name), schema, defaults: { ...defaults }, maxBacklog, maxStoreBytes, retention };
 }
 
 type Limits = QueueContext["retention"][FinishedState];
@@ -67,9 +67,9 @@ function toRetention(retention: Retention | undefined, defaults: Limits, argumen
   return { count, ageMs };
 }
 
-export function checkName(name: string, argument: string, lengthMax: number = QUEUE_NAME_LENGTH_MAX): void {
-  const isValid = typeof name === "string" && name !== "" && name.length <= lengthMax && !/\p{Surrogate}/u.test(name);
-  if (!isValid) throw invalidArgument(argument, `must be a string of 1 to ${lengthMax} characters, got ${describeValue(name)}`);
+export function checkName(name: string, argument: string, maxLength: number = QUEUE_NAME_LENGTH_MAX): void {
+  const isValid = typeof name === "string" && name !== "" && name.length <= maxLength && !/\p{Surrogate}/u.test(name);
+  if (!isValid) throw invalidArgument(argument, `must be a string of 1 to ${maxLength} characters, got ${describeValue(name)}`);
 }
 
 export function checkPolicyOptions(policy: JobPolicy, argument: string): void {
@@ -77,15 +77,15 @@ export function checkPolicyOptions(policy: JobPolicy, argument: string): void {
   checkPolicy(policy);
 }
 
-export function checkPolicy({ priority, attempts, backoff, attemptTimeoutMs, stallsMax }: JobPolicy): void {
+export function checkPolicy({ priority, attempts, backoff, attemptTimeoutMs, maxStalls }: JobPolicy): void {
   if (priority !== undefined) checkNumber(priority, "priority", { min: -QUEUE_PRIORITY_MAX, max: QUEUE_PRIORITY_MAX });
   checkNumber(attempts, "attempts", { min: 1 });
   checkNumber(attemptTimeoutMs, "attemptTimeoutMs", { min: 1, max: QUEUE_DELAY_MS_MAX });
-  checkNumber(stallsMax, "stallsMax", { min: 0 });
+  checkNumber(maxStalls, "maxStalls", { min: 0 });
   if (backoff === undefined) return;
   checkOptions(backoff, KNOWN_BACKOFF, "backoff");
   checkNumber(backoff.delayMs, "backoff.delayMs", DURATION);
-  checkNumber(backoff.delayMsMax, "backoff.delayMsMax", DURATION);
+  checkNumber(backoff.maxDelayMs, "backoff.maxDelayMs", DURATION);
   checkNumber(backoff.factor, "backoff.factor", { min: 1, integer: false });
   checkNumber(backoff.jitter, "backoff.jitter", { min: 0, max: 1, integer: false });
 }
@@ -109,12 +109,12 @@ export function checkNotNamed(options: AddOptions, thirdArgument: unknown): void
 }
 
 export function checkWorkOptions(options: WorkOptions, host: RecipeHost): void {
-  const known = ["concurrency", "globalConcurrency", "rateLimit", "ttlMs", "appLagMsMax", "onError", "signal"];
+  const known = ["concurrency", "globalConcurrency", "rateLimit", "ttlMs", "maxAppLagMs", "onError", "signal"];
   checkOptions(options, new Set(known), "options");
-  const { rateLimit, onError, ttlMs = LOCK_TTL_MS_DEFAULT, appLagMsMax } = options;
+  const { rateLimit, onError, ttlMs = LOCK_TTL_MS_DEFAULT, maxAppLagMs } = options;
   checkNumber(options.concurrency, "concurrency", { min: 1, max: QUEUE_CONCURRENCY_MAX });
   checkNumber(options.globalConcurrency, "globalConcurrency", { min: 1 });
-  checkLeaseTiming({ ttlMs, appLagMsMax }, host.keepAliveTtlMsMin);
+  checkLeaseTiming({ ttlMs, maxAppLagMs }, host.minKeepAliveTtlMs);
   checkSignal(options.signal);
   if (onError !== undefined) checkCallback(onError, "onError");
   if (rateLimit === undefined) return;

@@ -52,10 +52,10 @@ export class RetentionSweeper {
     const limit = expiryOf(head.kvs[0]) > now ? Math.min(excess + 1, QUEUE_PAGE_JOBS) : QUEUE_PAGE_JOBS;
     const { kvs, revision } = await client.range({ prefix }, { ...freshness, limit });
     const expired = kvs.filter((kv, at) => at < excess || expiryOf(kv) <= now);
-    const jobsMax = Math.max(1, Math.floor((Math.min(QUEUE_BATCH.opsMax, host.txnOpsMax) - 1) / 2));
+    const maxJobs = Math.max(1, Math.floor((Math.min(QUEUE_BATCH.maxOps, host.maxTxnOps) - 1) / 2));
     const removals: Promise<void>[] = [];
-    for (let at = 0; at < expired.length; at += jobsMax)
-      removals.push(this.#remove(prefix, expired.slice(at, at + jobsMax), revision));
+    for (let at = 0; at < expired.length; at += maxJobs)
+      removals.push(this.#remove(prefix, expired.slice(at, at + maxJobs), revision));
     await Promise.all(removals);
     return expired.length === kvs.length ? 0 : expiryOf(kvs[expired.length]);
   }

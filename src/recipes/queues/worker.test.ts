@@ -5,19 +5,19 @@ import { numberedJobs, openCluster, until, untilAborted, untilCount } from "../t
 test("the concurrency and rate limits hold across the cluster", async (context) => {
   const cluster = await openCluster(context, { nodes: 3 });
   const starts: number[] = [];
-  let [running, runningMax] = [0, 0];
+  let [running, maxRunning] = [0, 0];
   const queues = cluster.engines.map((engine) => engine.queue("q"));
   await queues[0]!.addBulk(numberedJobs(35));
   for (const queue of queues) {
     queue.work({ concurrency: 3, globalConcurrency: 4, rateLimit: { max: 10, windowMs: 1_000 } }, async () => {
       starts.push(cluster.clock.now().getTime());
-      runningMax = Math.max(runningMax, ++running);
+      maxRunning = Math.max(maxRunning, ++running);
       await cluster.clock.sleep(100);
       running--;
     });
   }
   await untilCount(cluster, queues[0]!, "completed", 35);
-  assert.equal(runningMax, 4);
+  assert.equal(maxRunning, 4);
   const windows = starts.slice(10).map((at, i) => at - starts[i]!);
   assert.ok(Math.min(...windows) >= 980 && Math.max(...windows) < 1_300, String(windows));
 });
@@ -77,7 +77,7 @@ test("a partitioned worker's job is aborted before it is requeued once, with a h
 
 test("a job that keeps crashing its worker ends up failed", async (context) => {
   const cluster = await openCluster(context);
-  const { id } = await cluster.engine("n1").queue("q").add(null, { stallsMax: 2 });
+  const { id } = await cluster.engine("n1").queue("q").add(null, { maxStalls: 2 });
   let runs = 0;
   for (let engine = cluster.engine("n1"); ; engine = await cluster.restart("n1")) {
     const before = runs;

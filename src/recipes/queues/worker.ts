@@ -126,13 +126,13 @@ export class Worker implements QueueWorker, SessionHost {
 
   async #runSession(): Promise<void> {
     const { scope, keys } = this.queue;
-    const { ttlMs = LOCK_TTL_MS_DEFAULT, appLagMsMax } = this.options;
+    const { ttlMs = LOCK_TTL_MS_DEFAULT, maxAppLagMs } = this.options;
     const { signal } = this.#closing;
     // Fails if the server cannot run queues or the user may not read this one.
     await scope.client.txn({ compare: [{ range: { prefix: keys.workers }, count: 0 }] }, { signal });
     const session = new WorkerSession(
       this,
-      await scope.client.lease({ id: scope.host.newLeaseId?.(), ttlMs, appLagMsMax, signal }),
+      await scope.client.lease({ id: scope.host.newLeaseId?.(), ttlMs, maxAppLagMs, signal }),
     );
     this.#session = session;
     const undoStop = session.stopping.cancelWith(this.#closing);

@@ -101,7 +101,7 @@ test("the largest limit and windows of every magnitude are stored accurately", a
 });
 
 test("a flood of long keys on many limiters is bounded, stops writing, and leaves space for locks", async (context) => {
-  const cluster = await openCluster(context, { nodes: 1, engine: { limits: { dataBytesMax: 1 << 20 } } });
+  const cluster = await openCluster(context, { nodes: 1, engine: { limits: { maxDataBytes: 1 << 20 } } });
   const engine = cluster.engine("n1");
   const limiters = ["a", "b", "c"].map((name) => engine.rateLimiter(name, LIMIT));
   const keyOf = (at: number): string => "k".repeat(10_000) + at;
@@ -124,7 +124,7 @@ test("a flood of long keys on many limiters is bounded, stops writing, and leave
 
 test("a full limiter stops writing even if it is created per request, and admits a key as soon as there is capacity", async (context) => {
   const engine = (await openCluster(context)).engine("n1");
-  const open = (): RateLimiter => engine.rateLimiter("api", { ...LIMIT, keysMax: 1 });
+  const open = (): RateLimiter => engine.rateLimiter("api", { ...LIMIT, maxKeys: 1 });
   const limiter = open();
   await limiter.consume("ann");
   await assert.rejects(limiter.consume("bob"), { code: "OVERLOADED" });
@@ -167,7 +167,7 @@ test("any string is a key, and invalid arguments and foreign values are rejected
   const limiter = engine.rateLimiter("api", LIMIT);
   for (const key of ["", "\0", "a/b", "\uD800", "\uD801", "\uFFFD"]) assert.equal((await limiter.consume(key)).used, 1);
   const invalid = { code: "INVALID_ARGUMENT" };
-  for (const options of [undefined, { max: 1 }, { max: -1, windowMs: 1 }, { ...LIMIT, keysMax: 0 }, { ...LIMIT, limit: 1 }])
+  for (const options of [undefined, { max: 1 }, { max: -1, windowMs: 1 }, { ...LIMIT, maxKeys: 0 }, { ...LIMIT, limit: 1 }])
     assert.throws(() => engine.rateLimiter("api", options as never), invalid);
   assert.throws(() => engine.rateLimiter("a/b", LIMIT), invalid);
   await assert.rejects(limiter.consume(undefined as never), invalid);

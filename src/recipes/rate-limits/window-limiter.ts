@@ -31,7 +31,7 @@ import {
   withoutRounding,
 } from "./window-codec.ts";
 
-const LIMITER_OPTIONS: ReadonlySet<string> = new Set(["max", "windowMs", "keysMax"]);
+const LIMITER_OPTIONS: ReadonlySet<string> = new Set(["max", "windowMs", "maxKeys"]);
 const CONSUME_OPTIONS: ReadonlySet<string> = new Set(["cost", "max", "windowMs", "signal", "timeoutMs"]);
 const AMOUNT = { min: 0, max: RATE_LIMIT_AMOUNT_MAX };
 const DURATION = { min: 1, max: RATE_LIMIT_WINDOW_MS_MAX };
@@ -50,8 +50,8 @@ export class WindowLimiter implements RateLimiter {
   readonly #prefix: string;
   readonly #max: number;
   readonly #windowMs: number;
-  readonly #keysMax: number;
-  readonly #totalKeysMax: number;
+  readonly #maxKeys: number;
+  readonly #maxTotalKeys: number;
   readonly #hasCapacity: readonly Comparison[];
 
   constructor(scope: Scope, name: string, options: RateLimiterOptions) {
@@ -62,19 +62,19 @@ export class WindowLimiter implements RateLimiter {
       throw invalidArgument("options", "must have max and windowMs");
     checkNumber(options.max, "max", AMOUNT);
     checkNumber(options.windowMs, "windowMs", DURATION);
-    checkNumber(options.keysMax, "keysMax", { min: 1, max: RATE_LIMIT_KEYS_MAX });
-    const { dataBytesMax = Number.POSITIVE_INFINITY } = scope.host;
+    checkNumber(options.maxKeys, "maxKeys", { min: 1, max: RATE_LIMIT_KEYS_MAX });
+    const { maxDataBytes = Number.POSITIVE_INFINITY } = scope.host;
     this.name = name;
     this.#scope = scope;
     this.#memory = limiterMemoryOf(scope.host);
     this.#prefix = limiterPrefix(name);
     this.#max = options.max;
     this.#windowMs = options.windowMs;
-    this.#totalKeysMax = Math.min(RATE_LIMIT_KEYS_MAX, Math.ceil(dataBytesMax / RATE_LIMIT_QUOTA_BYTES_PER_KEY));
-    this.#keysMax = options.keysMax ?? Math.ceil(this.#totalKeysMax / 2);
+    this.#maxTotalKeys = Math.min(RATE_LIMIT_KEYS_MAX, Math.ceil(maxDataBytes / RATE_LIMIT_QUOTA_BYTES_PER_KEY));
+    this.#maxKeys = options.maxKeys ?? Math.ceil(this.#maxTotalKeys / 2);
     this.#hasCapacity = [
-      { range: { prefix: this.#prefix }, count: { lessThan: this.#keysMax } },
-      { range: { prefix: RATE_LIMITS_PREFIX }, count: { lessThan: this.#totalKeysMax } },
+      { range: { prefix: this.#prefix }, count: { lessThan: this.#maxKeys } },
+      { range: { prefix: RATE_LIMITS_PREFIX }, count: { lessThan: this.#maxTotalKeys } },
     ];
   }
 
@@ -133,9 +133,9 @@ export class WindowLimiter implements RateLimiter {
     this.#memory.markFull(this.name, this.#scope.host.clock.now());
     return new EngineError(
       "OVERLOADED",
-      `rate limiter ${describeValue(this.name)} cannot open a window for another key (keysMax is ${this.#keysMax}, and all ` +
-        `limiters share ${this.#totalKeysMax}); retry when windows have ended, or use a shorter window or coarser keys`,
-      { limit: "keysMax", max: Math.min(this.#keysMax, this.#totalKeysMax), retryAfterMs: RATE_LIMIT_RECHECK_MS },
+      `rate limiter ${describeValue(this.name)} cannot open a window for another key (maxKeys is ${this.#maxKeys}, and all ` +
+        `limiters share ${this.#maxTotalKeys}); retry when windows have ended, or use a shorter window or coarser keys`,
+      { limit: "maxKeys", max: Math.min(this.#maxKeys, this.#maxTotalKeys), retryAfterMs: RATE_LIMIT_RECHECK_MS },
     );
   }
 

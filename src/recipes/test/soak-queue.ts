@@ -13,7 +13,7 @@ const RATE_WINDOW_MS_MIN = 0.97 * RATE_LIMIT.windowMs;
 const COMPLETIONS = "completions/";
 /** A clock step can delay a job beyond one quiet period, and a backlog beyond the next. */
 const QUIET_PERIODS_MAX = 3;
-const NEVER_GIVE_UP = { attempts: 1_000, stallsMax: 1_000, backoff: { delayMs: 500, factor: 1 } };
+const NEVER_GIVE_UP = { attempts: 1_000, maxStalls: 1_000, backoff: { delayMs: 500, factor: 1 } };
 
 interface Replica {
   readonly engine: Client;

@@ -21,7 +21,7 @@ const SAMPLE_MS = 1_000;
 /** With the default timing, heartbeats would dominate the run time. */
 const TIMING = { heartbeatMs: 500, electionTimeoutMs: 1_500 };
 /** Avoids replaying hours of log at each restart. History still covers the last quiet period. */
-const SHORT_RETENTION = { snapshotLogBytesMin: 64 << 10, historyMs: 300_000, historyRevisionsMin: 100 };
+const SHORT_RETENTION = { minSnapshotLogBytes: 64 << 10, historyMs: 300_000, minHistoryRevisions: 100 };
 const PROGRESS_COUNTERS = ["writes under lock", "writes under election", "writes under singleton", "occurrences started"];
 
 export type SoakResult = Pick<SoakChecker, "violations" | "counts">;

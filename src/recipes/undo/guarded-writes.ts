@@ -56,11 +56,11 @@ export async function writeGuarded(
     await write(group.slice(0, group.length >> 1));
     await write(group.slice(group.length >> 1));
   };
-  const keysMax = Math.min(UNDO_TXN_KEYS_MAX, scope.host.txnOpsMax);
+  const maxKeys = Math.min(UNDO_TXN_KEYS_MAX, scope.host.maxTxnOps);
   let [start, bytes] = [0, 0];
   for (const [at, { key, value }] of writes.entries()) {
     const writeBytes = 2 * key.length + (value?.length ?? 0);
-    if (at > start && (at - start >= keysMax || bytes + writeBytes > UNDO_TXN_BYTES_MAX)) {
+    if (at > start && (at - start >= maxKeys || bytes + writeBytes > UNDO_TXN_BYTES_MAX)) {
       await write(writes.slice(start, at));
       [start, bytes] = [at, 0];
     }

@@ -116,7 +116,7 @@ test("a revert that races with writers loses none of their writes", async () => 
 });
 
 test("a revert adapts to a low request limit, and a value at the limit does not block the other keys", async (context) => {
-  const small = await createTestCluster({ seed: 1, nodes: 1, engine: { limits: { requestBytesMax: 65_536 } } });
+  const small = await createTestCluster({ seed: 1, nodes: 1, engine: { limits: { maxRequestBytes: 65_536 } } });
   context.after(() => small.close());
   const client = await small.connect();
   await client.put("a", new Uint8Array(65_536 - 48));
@@ -128,7 +128,7 @@ test("a revert adapts to a low request limit, and a value at the limit does not 
 });
 
 test("history keeps up with a cluster that compacts after every write", async (context) => {
-  const busy = await createTestCluster({ seed: 1, nodes: 1, engine: { history: { revisionsMax: 200, revisionsMin: 0 } } });
+  const busy = await createTestCluster({ seed: 1, nodes: 1, engine: { history: { maxRevisions: 200, minRevisions: 0 } } });
   context.after(() => busy.close());
   const [writer, reader] = [busy.engine("n1"), await busy.connect()];
   for (let i = 0; i < 300; i++) await writer.put(`a/${i % 7}`, "");

@@ -173,7 +173,10 @@ describe("connect() to a real etcd", { concurrency: 4, skip: skipWithout() }, ()
         { code: "COMPACTED" },
         "no progress notification may precede the gap",
       );
-      const [strict, lenient] = [client.watch("k"), createBatchReader(client.watch("k", { fromRevision: 1, onGap: "reset" }))];
+      const [strict, lenient] = [
+        client.watch("k"),
+        createBatchReader(client.watch("k", { fromRevision: 1, ifCompacted: "reset" })),
+      ];
       const first = await lenient();
       assert.deepEqual(first.kind === "reset" && [first.reason, first.kvs[0]?.text()], ["compacted", "2"]);
       await strict.ready();

@@ -30,11 +30,11 @@ import { readSingleCommand, writeToEtcd } from "./etcd-writes.ts";
 
 /** etcd does not advertise its limits, and itself rejects whatever exceeds them. */
 const LIMITS: MemberLimits = {
-  messageBytesMax: 2 * COMMAND_BYTES_MAX,
-  requestBytesMax: COMMAND_BYTES_MAX,
-  txnOpsMax: TXN_OPS_CEILING,
-  responseBytesMax: REMOTE_RESPONSE_BYTES_MAX,
-  keepAliveTtlMsMin: ETCD_KEEP_ALIVE_TTL_MS_MIN,
+  maxMessageBytes: 2 * COMMAND_BYTES_MAX,
+  maxRequestBytes: COMMAND_BYTES_MAX,
+  maxTxnOps: TXN_OPS_CEILING,
+  maxResponseBytes: REMOTE_RESPONSE_BYTES_MAX,
+  minKeepAliveTtlMs: ETCD_KEEP_ALIVE_TTL_MS_MIN,
 };
 
 /** Resolves once the member has reported its status. Rejects with an RpcError or UNAUTHENTICATED. */

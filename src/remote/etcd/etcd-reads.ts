@@ -23,9 +23,9 @@ const SMALL_PAGE_KEYS = 16;
  * without its leader. etcd has neither lease reads nor bounded staleness, so both fall back to a linearizable
  * read.
  */
-async function mayReadLocally(etcd: EtcdCalls, { consistency, minRevision, stalenessMsMax }: Freshness): Promise<boolean> {
+async function mayReadLocally(etcd: EtcdCalls, { consistency, minRevision, maxStalenessMs }: Freshness): Promise<boolean> {
   while (etcd.connection.revision < minRevision && (await etcd.revision()) < minRevision) await etcd.pause();
-  return consistency === "eventual" && (stalenessMsMax ?? ANY_STALENESS) === ANY_STALENESS;
+  return consistency === "eventual" && (maxStalenessMs ?? ANY_STALENESS) === ANY_STALENESS;
 }
 
 export async function readEtcdKeys(etcd: EtcdCalls, call: Call<"read">): Promise<FromNode> {
@@ -54,13 +54,13 @@ export async function readEtcdKeys(etcd: EtcdCalls, call: Call<"read">): Promise
 }
 
 export async function readEtcdRange(etcd: EtcdCalls, call: Call<"range">): Promise<FromNode> {
-  const { request, bytesMax } = call;
-  const firstLimit = bytesMax === 0 ? request.limit : Math.min(request.limit || ETCD_PAGE_KEYS, ETCD_PAGE_KEYS);
+  const { request, maxBytes } = call;
+  const firstLimit = maxBytes === 0 ? request.limit : Math.min(request.limit || ETCD_PAGE_KEYS, ETCD_PAGE_KEYS);
   const serializable = await mayReadLocally(etcd, call);
   const read = (limit: number): Promise<ProtoMessage<"etcdserverpb.RangeResponse">> =>
     etcd.request("KV", "Range", { ...toEtcdRange(request), limit, serializable }).catch((error: unknown) => {
       const isTooLarge = RpcError.is(error) && error.code === GrpcStatus.RESOURCE_EXHAUSTED;
-      if (bytesMax === 0 || !isTooLarge || limit === 1) throw error;
+      if (maxBytes === 0 || !isTooLarge || limit === 1) throw error;
       return read(limit > SMALL_PAGE_KEYS ? SMALL_PAGE_KEYS : 1);
     });
   const response = await read(firstLimit);

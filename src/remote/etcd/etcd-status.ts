@@ -61,7 +61,7 @@ export async function readEtcdStatus(etcd: EtcdCalls, tracker: EtcdMembers): Pro
     durable: true,
     listening: undefined,
     peerAddress: undefined,
-    fullMembers: [],
+    spaceAlarms: [],
     corruptMembers: [],
     peerProblems: [],
   };

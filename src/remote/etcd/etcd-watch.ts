@@ -63,7 +63,7 @@ export class EtcdWatch {
     if (this.#request.initial) await this.#reset("initial");
     for (;;) {
       const compactRevision = await this.#streamEvents();
-      if (this.#request.onGap === "throw") return this.#emit({ type: "ended", compactRevision });
+      if (this.#request.ifCompacted === "throw") return this.#emit({ type: "ended", compactRevision });
       await this.#reset("compacted");
     }
   }

@@ -45,12 +45,12 @@ export class Channel {
       keepsAlive: false,
       tls: parseEndpoint(address, false).isTls ? readClientTls(tls) : undefined,
       connectTimeoutMs,
-      messageBytesMax: REMOTE_RESPONSE_BYTES_MAX,
-      memoryBytesMax: REMOTE_UNREAD_BYTES_MAX,
-      connectionMemoryBytesMax: REMOTE_UNREAD_BYTES_MAX,
+      maxMessageBytes: REMOTE_RESPONSE_BYTES_MAX,
+      maxMemoryBytes: REMOTE_UNREAD_BYTES_MAX,
+      maxConnectionMemoryBytes: REMOTE_UNREAD_BYTES_MAX,
       // The layer above has its own pings, and etcd disconnects clients that send too many HTTP/2
       // pings.
-      limits: { keepaliveTimeMs: 0, unreadBytesMax: REMOTE_UNREAD_BYTES_MAX },
+      limits: { keepaliveTimeMs: 0, maxUnreadBytes: REMOTE_UNREAD_BYTES_MAX },
       onConnectionLost: (isDraining) =>
         queueMicrotask(() => {
           if (isDraining && this.onDraining !== undefined) return this.onDraining();

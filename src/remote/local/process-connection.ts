@@ -120,7 +120,7 @@ export class ProcessConnection implements MemberConnection {
   }
 
   get limits(): MemberLimits {
-    return { ...this.owner.limits, messageBytesMax: PROCESS_CALL_BYTES_MAX };
+    return { ...this.owner.limits, maxMessageBytes: PROCESS_CALL_BYTES_MAX };
   }
 
   get isEnded(): boolean {

@@ -14,7 +14,7 @@ export type Verdict = "authenticated" | "limited" | "rejected";
 
 export interface Ticket {
   /** The largest message or HTTP body. */
-  readonly bytesMax: number;
+  readonly maxBytes: number;
   /** Resolves when the request has been scheduled, even if it was aborted before. The verdict may take longer. */
   readonly started: Promise<void>;
   /** Never rejects. After "authenticated", the ticket is released. */

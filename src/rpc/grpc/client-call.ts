@@ -20,7 +20,7 @@ import { formatTimeout } from "./timeout.ts";
 
 /** A call's interface to its client. */
 export interface CallOwner {
-  readonly messageBytesMax: number;
+  readonly maxMessageBytes: number;
   /** Budget for requests that are waiting for a connection. */
   readonly sendMemory: ByteBudget;
   /** Assigns the call to a connection, now or later. */
@@ -171,7 +171,7 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
     this.#memory = connection.memory;
     const stream = connection.http2.openStream(this);
     this.#stream = stream;
-    this.#reader = new MessageReader(this, this.#owner.messageBytesMax, connection.memory, undefined);
+    this.#reader = new MessageReader(this, this.#owner.maxMessageBytes, connection.memory, undefined);
     stream.sendHeaders(connection.getHeaderTemplate(this.method.path), fields, false);
     const messages = this.#buffered;
     for (let i = 0; i < messages.length; i++) writeMessage(stream, messages[i]!, this.#requestEnded && i === messages.length - 1);

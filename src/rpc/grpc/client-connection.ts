@@ -23,7 +23,7 @@ export interface ConnectionSettings {
   readonly connectTimeoutMs: number;
   readonly keepsAlive: boolean;
   readonly memory: ByteBudget;
-  readonly connectionMemoryBytesMax: number;
+  readonly maxConnectionMemoryBytes: number;
 }
 
 /** The events that a connection reports to its endpoint. */
@@ -60,7 +60,7 @@ export class ClientConnection {
     this.#address = address;
     this.#settings = settings;
     this.#events = events;
-    this.memory = new ByteBudget(settings.connectionMemoryBytesMax, settings.memory);
+    this.memory = new ByteBudget(settings.maxConnectionMemoryBytes, settings.memory);
     this.#socket = openSocket(address, settings);
     const onFailure = (error: Error): void => this.#onEnd(error);
     const onClose = (): void => this.#onEnd(new Error("connection closed"));

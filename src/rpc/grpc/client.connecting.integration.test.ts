@@ -63,7 +63,7 @@ test("an unresponsive endpoint delays a call by a few tenths of a second, not by
 });
 
 test("calls beyond the server's stream limit are queued, up to a limit", async (context) => {
-  const { server, port } = await startServer(context, { limits: { concurrentStreamsMax: 3 } });
+  const { server, port } = await startServer(context, { limits: { maxConcurrentStreams: 3 } });
   const client = startClient(context, port);
   await client.unary(Echo, EMPTY);
   const calls = Array.from({ length: 100_003 }, () => client.unary(Echo, EMPTY));
@@ -164,7 +164,7 @@ test("client keepalive detects a vanished server", async (context) => {
 
 test("the server's stream limit and windows are respected, even when they change", async (context) => {
   let open = 0;
-  let openMax = 0;
+  let maxOpen = 0;
   const port = await startRawServer(
     context,
     (peer) => {
@@ -172,7 +172,7 @@ test("the server's stream limit and windows are respected, even when they change
         for (;;) {
           const request = await peer.next((candidate) => candidate.type === headers);
           if (request === undefined) return;
-          openMax = Math.max(openMax, ++open);
+          maxOpen = Math.max(maxOpen, ++open);
           setImmediate(() => {
             open--;
             const block = peer.block(":status", "200", "content-type", "application/grpc", "grpc-status", "5");
@@ -187,7 +187,7 @@ test("the server's stream limit and windows are respected, even when they change
   const client = startClient(context, port);
   const results = await Promise.allSettled(Array.from({ length: 20 }, () => client.unary(Echo, EMPTY)));
   assert.ok(results.every((result) => result.status === "rejected" && (result.reason as RpcError).code === 5));
-  assert.ok(openMax <= 2, String(openMax));
+  assert.ok(maxOpen <= 2, String(maxOpen));
 });
 
 test("TLS with ALPN, with and without a client certificate", async (context) => {
@@ -263,7 +263,7 @@ for (const tls of [undefined, { cert: CERTIFICATE, key: KEY }]) {
 test("a plain HTTP/2 response can be streamed, and reports when its client disconnects", async (context) => {
   let cancelled = 0;
   const { port } = await startServer(context, {
-    messageBytesMax: 1000,
+    maxMessageBytes: 1000,
     onHttpRequest: (exchange) => {
       exchange.onCancel = () => cancelled++;
       exchange.respond(200, {});

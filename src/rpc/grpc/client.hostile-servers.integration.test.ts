@@ -144,11 +144,11 @@ function unfinishedResponse(peer: RawPeer, id: number, messageBytes: number, cou
   return Buffer.concat(frames);
 }
 
-test("unread responses count toward connectionMemoryBytesMax and fail their call at the limit", async (context) => {
+test("unread responses count toward maxConnectionMemoryBytes and fail their call at the limit", async (context) => {
   const port = await startRawServer(context, (peer) => {
     void onEachStream(peer, (id) => peer.send(unfinishedResponse(peer, id, 50_000, 5)));
   });
-  const client = startClient(context, port, { connectionMemoryBytesMax: 200_000 });
+  const client = startClient(context, port, { maxConnectionMemoryBytes: 200_000 });
   const call = client.stream(Chat);
   await until(() => call.isSettled);
   await assert.rejects(call[Symbol.asyncIterator]().next(), { code: GrpcStatus.RESOURCE_EXHAUSTED });
@@ -161,7 +161,7 @@ test("unary responses also count until their status arrives", async (context) =>
   const port = await startRawServer(context, (peer) => {
     void onEachStream(peer, (id) => peer.send(unfinishedResponse(peer, id, 200_000, 1)));
   });
-  const client = startClient(context, port, { memoryBytesMax: 700_000 });
+  const client = startClient(context, port, { maxMemoryBytes: 700_000 });
   const calls = Array.from({ length: 4 }, () => client.unary(Echo, EMPTY));
   await assert.rejects(Promise.race(calls), { code: GrpcStatus.RESOURCE_EXHAUSTED });
   assert.equal(client.calls, 3);
@@ -219,7 +219,7 @@ test("oversized trailers turn an OK into an error and leave an error unchanged",
       peer.send(frame(data, 0, id, grpcMessage(EMPTY)), frame(headers, 5, id, trailers));
     });
   });
-  const client = startClient(context, port, { limits: { headerListBytesMax: 1000 } });
+  const client = startClient(context, port, { limits: { maxHeaderListBytes: 1000 } });
   await assert.rejects(client.unary(Echo, EMPTY), { code: GrpcStatus.RESOURCE_EXHAUSTED });
   await assert.rejects(client.unary(Echo, EMPTY), { code: GrpcStatus.FAILED_PRECONDITION });
 });
@@ -265,7 +265,7 @@ test("a connection that runs out of stream IDs is replaced, and closes after its
       keepsAlive: true,
       connectTimeoutMs: 5000,
       memory: new ByteBudget(1_000_000),
-      connectionMemoryBytesMax: 1_000_000,
+      maxConnectionMemoryBytes: 1_000_000,
     },
     {
       onReady,

@@ -43,18 +43,18 @@ export interface RpcClientOptions {
    */
   readonly connectTimeoutMs?: number;
   /** Maximum response message size. Default: 4 MiB. */
-  readonly messageBytesMax?: number;
+  readonly maxMessageBytes?: number;
   /**
    * Memory limits for incomplete or unread responses, per connection and in total. Calls that
    * exceed them fail with RESOURCE_EXHAUSTED. Defaults: 64 MiB and 256 MiB.
    */
-  readonly connectionMemoryBytesMax?: number;
-  readonly memoryBytesMax?: number;
+  readonly maxConnectionMemoryBytes?: number;
+  readonly maxMemoryBytes?: number;
   /**
    * Memory limit for requests that are waiting for a connection or that servers are not accepting
    * yet. Calls that exceed it fail with RESOURCE_EXHAUSTED. Default: 512 MiB.
    */
-  readonly sendMemoryBytesMax?: number;
+  readonly maxSendMemoryBytes?: number;
   /** Called when a connection is lost, or accepts no further calls but completes those in flight (`isDraining`). */
   readonly onConnectionLost?: (isDraining: boolean) => void;
   /** IP addresses to dial instead of resolving the host of the only endpoint. They are tried in order, with a stagger. */
@@ -68,7 +68,7 @@ export interface RpcClientOptions {
  * because open connections keep the process alive.
  */
 export class RpcClient implements CallOwner {
-  readonly messageBytesMax: number;
+  readonly maxMessageBytes: number;
   readonly sendMemory: ByteBudget;
   readonly #endpoints: readonly Endpoint[];
   readonly #limits: Http2Limits;
@@ -87,9 +87,9 @@ export class RpcClient implements CallOwner {
   /** Throws TypeError or RangeError for invalid options. */
   constructor(options: RpcClientOptions) {
     if (options.endpoints.length === 0) throw new TypeError("at least one endpoint is required");
-    this.messageBytesMax = resolveIntegerOption(
-      "messageBytesMax",
-      options.messageBytesMax,
+    this.maxMessageBytes = resolveIntegerOption(
+      "maxMessageBytes",
+      options.maxMessageBytes,
       GRPC_MESSAGE_BYTES_DEFAULT,
       0,
       GRPC_PREFIX_LENGTH_MAX,
@@ -98,7 +98,7 @@ export class RpcClient implements CallOwner {
     const { keepsAlive = true } = options;
     this.#deadlines = new Deadlines({ keepsAlive });
     const batcher = new WriteBatcher(
-      resolveIntegerOption("sendMemoryBytesMax", options.sendMemoryBytesMax, GRPC_SEND_MEMORY_BYTES_DEFAULT),
+      resolveIntegerOption("maxSendMemoryBytes", options.maxSendMemoryBytes, GRPC_SEND_MEMORY_BYTES_DEFAULT),
     );
     this.sendMemory = batcher.sendMemory;
     const settings: ConnectionSettings = {
@@ -113,10 +113,10 @@ export class RpcClient implements CallOwner {
         1,
         TIMER_MS_MAX,
       ),
-      memory: new ByteBudget(resolveIntegerOption("memoryBytesMax", options.memoryBytesMax, GRPC_RECEIVE_MEMORY_BYTES_DEFAULT)),
-      connectionMemoryBytesMax: resolveIntegerOption(
-        "connectionMemoryBytesMax",
-        options.connectionMemoryBytesMax,
+      memory: new ByteBudget(resolveIntegerOption("maxMemoryBytes", options.maxMemoryBytes, GRPC_RECEIVE_MEMORY_BYTES_DEFAULT)),
+      maxConnectionMemoryBytes: resolveIntegerOption(
+        "maxConnectionMemoryBytes",
+        options.maxConnectionMemoryBytes,
         GRPC_CLIENT_CONNECTION_BYTES_DEFAULT,
       ),
     };

@@ -6,9 +6,9 @@
 import { gunzipSync } from "node:zlib";
 
 /** Decompresses a message. Returns the failure reason if it is malformed or exceeds the limit. */
-export function decompress(bytes: Uint8Array, bytesMax: number): Uint8Array | "malformed" | "tooLarge" {
+export function decompress(bytes: Uint8Array, maxBytes: number): Uint8Array | "malformed" | "tooLarge" {
   try {
-    return gunzipSync(bytes, { maxOutputLength: Math.max(1, bytesMax) });
+    return gunzipSync(bytes, { maxOutputLength: Math.max(1, maxBytes) });
   } catch (error) {
     return (error as { readonly code?: unknown }).code === "ERR_BUFFER_TOO_LARGE" ? "tooLarge" : "malformed";
   }

@@ -53,7 +53,7 @@ export class HttpExchange implements StreamListener {
   onDrain: (() => void) | undefined = undefined;
   readonly #stream: Stream;
   readonly #block: HeaderBlock;
-  readonly #bodyBytesMax: number;
+  readonly #maxBodyBytes: number;
   readonly #memory: ByteBudget;
   readonly #onRequest: HttpRequestListener;
   readonly #onFailure: (error: unknown, path: string) => void;
@@ -73,7 +73,7 @@ export class HttpExchange implements StreamListener {
     stream: Stream,
     block: HeaderBlock,
     options: {
-      readonly bodyBytesMax: number;
+      readonly maxBodyBytes: number;
       readonly memory: ByteBudget;
       readonly ticket?: Ticket | undefined;
       /** Bytes already reserved from the budget, which the exchange releases when it ends. */
@@ -90,7 +90,7 @@ export class HttpExchange implements StreamListener {
     this.peer = getCallPeer(stream.connection.socket);
     this.#stream = stream;
     this.#block = block;
-    this.#bodyBytesMax = options.bodyBytesMax;
+    this.#maxBodyBytes = options.maxBodyBytes;
     this.#memory = options.memory;
     this.ticket = options.ticket;
     this.#reservedBytes = options.reservedBytes;
@@ -211,10 +211,10 @@ export class HttpExchange implements StreamListener {
    */
   #appendBody(source: Buffer, start: number, end: number): boolean {
     const requiredBytes = this.#bodyBytes + end - start;
-    if (requiredBytes > this.#bodyBytesMax) return false;
+    if (requiredBytes > this.#maxBodyBytes) return false;
     const buffer = this.#body;
     if (requiredBytes > buffer.length) {
-      const size = Math.min(this.#bodyBytesMax, Math.max(requiredBytes, buffer.length * 2, HTTP2_BODY_BUFFER_BYTES_MIN));
+      const size = Math.min(this.#maxBodyBytes, Math.max(requiredBytes, buffer.length * 2, HTTP2_BODY_BUFFER_BYTES_MIN));
       if (!this.#memory.reserve(size - buffer.length)) return false;
       this.#reservedBytes += size - buffer.length;
       this.#body = Buffer.allocUnsafeSlow(size);

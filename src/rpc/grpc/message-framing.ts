@@ -42,7 +42,7 @@ export class MessageReader {
   /** Number of messages read. */
   messagesRead = 0;
   readonly #sink: MessageSink;
-  readonly #messageBytesMax: number;
+  readonly #maxMessageBytes: number;
   readonly #budget: ByteBudget;
   readonly #meter: InflationMeter | undefined;
   /** The part of the prefix received so far, with the flag and the length parsed separately. */
@@ -54,9 +54,9 @@ export class MessageReader {
   #partialBytes = 0;
 
   /** `meter` is given if the peer declared gzip. Without it, a compressed message is an error. */
-  constructor(sink: MessageSink, messageBytesMax: number, budget: ByteBudget, meter: InflationMeter | undefined) {
+  constructor(sink: MessageSink, maxMessageBytes: number, budget: ByteBudget, meter: InflationMeter | undefined) {
     this.#sink = sink;
-    this.#messageBytesMax = messageBytesMax;
+    this.#maxMessageBytes = maxMessageBytes;
     this.#budget = budget;
     this.#meter = meter;
   }
@@ -122,7 +122,7 @@ export class MessageReader {
     if (this.#prefixFlag > 1) return new RpcError(GrpcStatus.INTERNAL, `invalid message compression flag ${this.#prefixFlag}`);
     if (this.#prefixFlag === 1 && this.#meter === undefined)
       return new RpcError(GrpcStatus.INTERNAL, "received a compressed message without grpc-encoding");
-    if (this.#prefixLength > this.#messageBytesMax) return createTooLargeError(this.#prefixLength, this.#messageBytesMax);
+    if (this.#prefixLength > this.#maxMessageBytes) return createTooLargeError(this.#prefixLength, this.#maxMessageBytes);
     return undefined;
   }
 
@@ -147,12 +147,12 @@ export class MessageReader {
   #emit(bytes: Uint8Array, frameBytes: number): RpcError | typeof STOPPED | undefined {
     this.messagesRead++;
     if (this.#prefixFlag === 1) {
-      const inflated = decompress(bytes, this.#messageBytesMax);
+      const inflated = decompress(bytes, this.#maxMessageBytes);
       // Charge a failed decompression as a maximum-size message, because it may have taken as long.
-      const inflatedBytes = typeof inflated === "string" ? this.#messageBytesMax : inflated.length;
+      const inflatedBytes = typeof inflated === "string" ? this.#maxMessageBytes : inflated.length;
       if (!this.#meter!.chargeInflation(bytes.length, inflatedBytes)) return STOPPED;
       if (inflated === "malformed") return new RpcError(GrpcStatus.INTERNAL, "failed to decompress message");
-      if (inflated === "tooLarge") return createTooLargeError("more", this.#messageBytesMax);
+      if (inflated === "tooLarge") return createTooLargeError("more", this.#maxMessageBytes);
       bytes = inflated;
     }
     return this.#sink.onMessage(bytes, frameBytes) ? undefined : STOPPED;
@@ -161,8 +161,8 @@ export class MessageReader {
 
 const STOPPED = Symbol("stopped");
 
-function createTooLargeError(bytes: number | "more", bytesMax: number): RpcError {
-  return new RpcError(GrpcStatus.RESOURCE_EXHAUSTED, `grpc: received message larger than max (${bytes} vs. ${bytesMax})`);
+function createTooLargeError(bytes: number | "more", maxBytes: number): RpcError {
+  return new RpcError(GrpcStatus.RESOURCE_EXHAUSTED, `grpc: received message larger than max (${bytes} vs. ${maxBytes})`);
 }
 
 /** Validates an encoder's result before any of it is sent. Throws TypeError if it is not a Uint8Array. */

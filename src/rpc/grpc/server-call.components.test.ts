@@ -65,7 +65,7 @@ interface ReadOutcome {
 
 function read(
   chunks: readonly Buffer[],
-  options: { readonly isCompressed?: boolean; readonly bytesMax?: number; readonly budget?: ByteBudget } = {},
+  options: { readonly isCompressed?: boolean; readonly maxBytes?: number; readonly budget?: ByteBudget } = {},
 ): ReadOutcome {
   const messages: string[] = [];
   let frameBytes = 0;
@@ -77,7 +77,7 @@ function read(
     },
   };
   const charge = options.isCompressed === true ? { chargeInflation: () => true } : undefined;
-  const reader = new MessageReader(sink, options.bytesMax ?? 100_000, options.budget ?? new ByteBudget(1_000_000), charge);
+  const reader = new MessageReader(sink, options.maxBytes ?? 100_000, options.budget ?? new ByteBudget(1_000_000), charge);
   let problem: RpcError | undefined;
   for (const chunk of chunks) {
     // The chunk is surrounded by other bytes, as in a socket buffer, and is zeroed after the call.
@@ -124,8 +124,8 @@ for (const [name, chunk, code, options] of [
   ["an unknown flag", grpcMessage(Buffer.from("x"), 2), 13, {}],
   ["compression that was not announced", grpcMessage(gzipSync("x"), 1), 13, {}],
   ["compression that is malformed", grpcMessage(Buffer.from("no gzip"), 1), 13, { isCompressed: true }],
-  ["a length above the limit", Buffer.from([0, 0, 0, 0, 11]), 8, { bytesMax: 10 }],
-  ["inflated bytes above the limit", grpcMessage(gzipSync(Buffer.alloc(1000)), 1), 8, { isCompressed: true, bytesMax: 500 }],
+  ["a length above the limit", Buffer.from([0, 0, 0, 0, 11]), 8, { maxBytes: 10 }],
+  ["inflated bytes above the limit", grpcMessage(gzipSync(Buffer.alloc(1000)), 1), 8, { isCompressed: true, maxBytes: 500 }],
   [
     "more than the budget",
     Buffer.concat([Buffer.from([0, 0, 0, 40, 0]), Buffer.alloc(5000)]),

@@ -38,7 +38,7 @@ const UNDECODABLE = Symbol("undecodable");
 export interface CallSession {
   readonly head: HeaderTemplate;
   readonly okTrailers: HeaderTemplate;
-  readonly messageBytesMax: number;
+  readonly maxMessageBytes: number;
   readonly deadlines: Deadlines;
   readonly peer: CallPeer;
   onHandlerStart(): void;
@@ -111,8 +111,8 @@ export class ServerCall
     this.#registration = registration;
     this.#block = block;
     const isCompressed = parseRequestHead(block).encoding === "gzip";
-    const bytesMax = ticket?.bytesMax ?? session.messageBytesMax;
-    this.#reader = new MessageReader(this, bytesMax, memory, isCompressed ? stream.connection : undefined);
+    const maxBytes = ticket?.maxBytes ?? session.maxMessageBytes;
+    this.#reader = new MessageReader(this, maxBytes, memory, isCompressed ? stream.connection : undefined);
   }
 
   /**

@@ -29,11 +29,11 @@ const TOO_LARGE_HEAD: readonly string[] = [":status", "431"];
 export interface SessionOwner {
   readonly registrations: ReadonlyMap<string, Registration>;
   readonly deadlines: Deadlines;
-  readonly messageBytesMax: number;
-  readonly bodyBytesMax: number;
-  readonly connectionMemoryBytesMax: number;
+  readonly maxMessageBytes: number;
+  readonly maxBodyBytes: number;
+  readonly maxConnectionMemoryBytes: number;
   readonly memory: ByteBudget;
-  readonly callsMax: number;
+  readonly maxCalls: number;
   readonly requestTimeoutMs: number;
   readonly onHttpRequest: HttpRequestListener | undefined;
   readonly admission: AdmissionControl | undefined;
@@ -47,7 +47,7 @@ export class ServerSession implements CallSession {
   readonly head: HeaderTemplate = createHeaderTemplate(HEAD);
   readonly okTrailers: HeaderTemplate = createHeaderTemplate(OK_TRAILERS);
   readonly memory: ByteBudget;
-  readonly messageBytesMax: number;
+  readonly maxMessageBytes: number;
   readonly deadlines: Deadlines;
   readonly peer: CallPeer;
   /** Whether any request on this connection was authenticated or needed no ticket. */
@@ -55,7 +55,7 @@ export class ServerSession implements CallSession {
   readonly #tickets = new Map<Stream, Ticket>();
   readonly #owner: SessionOwner;
   readonly #connection: Http2Connection;
-  readonly #handlersMax: number;
+  readonly #maxHandlers: number;
   #runningHandlers = 0;
   /** Number of tickets that are queued and have not started yet. */
   #queuedTickets = 0;
@@ -64,12 +64,12 @@ export class ServerSession implements CallSession {
     this.#owner = owner;
     this.#connection = connection;
     this.peer = getCallPeer(connection.socket);
-    this.messageBytesMax = owner.messageBytesMax;
+    this.maxMessageBytes = owner.maxMessageBytes;
     this.deadlines = owner.deadlines;
-    this.memory = new ByteBudget(owner.connectionMemoryBytesMax, owner.memory);
+    this.memory = new ByteBudget(owner.maxConnectionMemoryBytes, owner.memory);
     // Streams that the client has reset no longer count as open, but their handlers may still be
     // running.
-    this.#handlersMax = connection.limits.concurrentStreamsMax * 2;
+    this.#maxHandlers = connection.limits.maxConcurrentStreams * 2;
   }
 
   onHandlerStart(): void {
@@ -144,11 +144,11 @@ export class ServerSession implements CallSession {
       const { code, message } = limited.ticket.deny();
       return this.#reject(stream, code, message);
     }
-    if (this.#runningHandlers >= this.#handlersMax) {
+    if (this.#runningHandlers >= this.#maxHandlers) {
       this.#connection.refuseStream(stream);
       return IGNORING_LISTENER;
     }
-    if (owner.running >= owner.callsMax) return this.#reject(stream, GrpcStatus.RESOURCE_EXHAUSTED, "too many concurrent calls");
+    if (owner.running >= owner.maxCalls) return this.#reject(stream, GrpcStatus.RESOURCE_EXHAUSTED, "too many concurrent calls");
     if (block.oversized) return this.#reject(stream, GrpcStatus.RESOURCE_EXHAUSTED, "request headers exceed the size limit");
     const registration = owner.registrations.get(head.path);
     if (registration === undefined)
@@ -196,7 +196,7 @@ export class ServerSession implements CallSession {
     { memory, limited }: { readonly memory: ByteBudget; readonly limited: Unauthenticated | undefined },
   ): StreamListener {
     const { onHttpRequest } = this.#owner;
-    const bodyBytesMax = limited?.ticket.bytesMax ?? this.#owner.bodyBytesMax;
+    const maxBodyBytes = limited?.ticket.maxBytes ?? this.#owner.maxBodyBytes;
     // Never pass on truncated headers, which the listener would assume to be complete.
     if (onHttpRequest === undefined || block.oversized) {
       stream.sendHeaders(createHeaderTemplate(block.oversized ? TOO_LARGE_HEAD : NOT_GRPC_HEAD), undefined, true);
@@ -211,7 +211,7 @@ export class ServerSession implements CallSession {
       stream,
       block,
       {
-        bodyBytesMax,
+        maxBodyBytes,
         memory,
         ticket: limited?.ticket,
         reservedBytes,

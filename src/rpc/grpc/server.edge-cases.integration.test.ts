@@ -100,9 +100,9 @@ test("an error after some messages is sent in the trailers", async (context) => 
   await assert.rejects(iterator.next(), { code: GrpcStatus.DATA_LOSS });
 });
 
-test("unread messages count toward connectionMemoryBytesMax and are released when their call ends", async (context) => {
+test("unread messages count toward maxConnectionMemoryBytes and are released when their call ends", async (context) => {
   // Exactly enough for five messages and one open call with its headers.
-  const { port, server } = await startServer(context, { connectionMemoryBytesMax: 52_200 });
+  const { port, server } = await startServer(context, { maxConnectionMemoryBytes: 52_200 });
   const peer = await RawPeer.connect(port);
   peer.send(frame(headers, END_HEADERS, 1, peer.request("/test.Raw/Ignore")));
   assert.equal(await peer.sync(), true);
@@ -120,8 +120,8 @@ test("unread messages count toward connectionMemoryBytesMax and are released whe
   peer.destroy();
 });
 
-test("unread responses are limited across all connections (sendMemoryBytesMax)", async (context) => {
-  const { port } = await startServer(context, { sendMemoryBytesMax: 25_000 });
+test("unread responses are limited across all connections (maxSendMemoryBytes)", async (context) => {
+  const { port } = await startServer(context, { maxSendMemoryBytes: 25_000 });
   const peers = await Promise.all([1, 2, 3].map(() => RawPeer.connect(port)));
   for (const peer of peers) {
     peer.send(frame(settings, 0, 0, settingsPayload(Http2Setting.initialWindowSize, 0)));

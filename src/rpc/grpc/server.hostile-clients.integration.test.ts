@@ -82,11 +82,11 @@ test("useful work earns control frame budget, so a peer can acknowledge every me
 
 test("rapid reset ends with ENHANCE_YOUR_CALM after resetsBurst, and running handlers stay bounded", async (context) => {
   const { port, server } = await startServer(context, {
-    limits: { resetsBurst: 200, resetsPerSecond: 0, concurrentStreamsMax: 10 },
+    limits: { resetsBurst: 200, resetsPerSecond: 0, maxConcurrentStreams: 10 },
   });
-  let runningMax = 0;
+  let maxRunning = 0;
   server.add({ ...Echo, path: "/test.Raw/Stubborn" }, () => {
-    runningMax = Math.max(runningMax, server.runningCalls);
+    maxRunning = Math.max(maxRunning, server.runningCalls);
     return new Promise(() => {});
   });
   const peer = await RawPeer.connect(port);
@@ -99,7 +99,7 @@ test("rapid reset ends with ENHANCE_YOUR_CALM after resetsBurst, and running han
     ]);
   });
   assert.equal(code, Http2ErrorCode.ENHANCE_YOUR_CALM);
-  assert.equal(runningMax, 20);
+  assert.equal(maxRunning, 20);
 });
 
 test("resets that the peer provokes count like its own", async (context) => {
@@ -109,14 +109,14 @@ test("resets that the peer provokes count like its own", async (context) => {
   assert.equal(code, Http2ErrorCode.ENHANCE_YOUR_CALM);
 });
 
-test("a CONTINUATION flood ends with ENHANCE_YOUR_CALM after continuationFramesMax", async (context) => {
-  const { port } = await startServer(context, { limits: { continuationFramesMax: 5, frameTimeoutMs: 600_000 } });
+test("a CONTINUATION flood ends with ENHANCE_YOUR_CALM after maxContinuationFrames", async (context) => {
+  const { port } = await startServer(context, { limits: { maxContinuationFrames: 5, frameTimeoutMs: 600_000 } });
   const peer = await RawPeer.connect(port);
   assert.equal(await flood(peer, 100, (i) => frame(i === 0 ? headers : continuation, 0, 1)), Http2ErrorCode.ENHANCE_YOUR_CALM);
 });
 
-test("a header block above headerBlockBytesMax ends with ENHANCE_YOUR_CALM before it is decoded", async (context) => {
-  const { port } = await startServer(context, { limits: { headerBlockBytesMax: 20_000, frameTimeoutMs: 600_000 } });
+test("a header block above maxHeaderBlockBytes ends with ENHANCE_YOUR_CALM before it is decoded", async (context) => {
+  const { port } = await startServer(context, { limits: { maxHeaderBlockBytes: 20_000, frameTimeoutMs: 600_000 } });
   const peer = await RawPeer.connect(port);
   const code = await flood(peer, 100, (i) => frame(i === 0 ? headers : continuation, 0, 1, Buffer.alloc(10_000, 0x82)));
   assert.equal(code, Http2ErrorCode.ENHANCE_YOUR_CALM);
@@ -137,8 +137,8 @@ test("an HPACK bomb fails its call and uses no more memory than the header list 
   peer.destroy();
 });
 
-test("headers above headerListBytesMax fail their call, and the connection stays open", async (context) => {
-  const { port } = await startServer(context, { limits: { headerListBytesMax: 1000 } });
+test("headers above maxHeaderListBytes fail their call, and the connection stays open", async (context) => {
+  const { port } = await startServer(context, { limits: { maxHeaderListBytes: 1000 } });
   const peer = await RawPeer.connect(port);
   peer.send(frame(headers, END_HEADERS, 1, peer.request("/test.Raw/Echo", "x-long", "y".repeat(2000))));
   assert.equal((await peer.headers(1))?.get("grpc-status"), "8");
@@ -305,8 +305,8 @@ test("a peer cannot earn budget from the frames that its one-byte windows cause"
   assert.equal(await flood(peer, 1000, () => frame(windowUpdate, 0, 1, number32(1))), Http2ErrorCode.ENHANCE_YOUR_CALM);
 });
 
-test("the server stops reading from a peer that triggers many responses without reading them (outputBytesMax)", async (context) => {
-  const limits = { controlFramesBurst: 100_000_000, outputBytesMax: 100_000, outputBytesHigh: 50_000, writeTimeoutMs: 300 };
+test("the server stops reading from a peer that triggers many responses without reading them (maxOutputBytes)", async (context) => {
+  const limits = { controlFramesBurst: 100_000_000, maxOutputBytes: 100_000, outputBytesHigh: 50_000, writeTimeoutMs: 300 };
   const { port, server } = await startServer(context, { limits });
   const peer = await RawPeer.connect(port);
   peer.socket.pause();
@@ -323,8 +323,8 @@ test("the server stops reading from a peer that triggers many responses without 
   peer.destroy();
 });
 
-test("calls beyond callsMax fail with RESOURCE_EXHAUSTED", async (context) => {
-  const { port, server } = await startServer(context, { callsMax: 2 });
+test("calls beyond maxCalls fail with RESOURCE_EXHAUSTED", async (context) => {
+  const { port, server } = await startServer(context, { maxCalls: 2 });
   const peer = await RawPeer.connect(port);
   for (const id of [1, 3]) peer.send(openStream(peer, "Hang", id), frame(data, END_STREAM, id, grpcMessage(EMPTY)));
   await until(() => server.runningCalls === 2);
@@ -355,9 +355,9 @@ test("a peer that vanishes at any point leaks no memory", async (context) => {
 
 test("a call counts as a reset if the client violates the gRPC protocol while its handler runs", async (context) => {
   const { port, server } = await startServer(context, { limits: { resetsBurst: 50, resetsPerSecond: 0 } });
-  let runningMax = 0;
+  let maxRunning = 0;
   server.add({ ...Echo, path: "/test.Raw/StubbornStream", kind: "bidi" }, () => {
-    runningMax = Math.max(runningMax, server.runningCalls);
+    maxRunning = Math.max(maxRunning, server.runningCalls);
     return new Promise(() => {});
   });
   const peer = await RawPeer.connect(port);
@@ -365,7 +365,7 @@ test("a call counts as a reset if the client violates the gRPC protocol while it
     Buffer.concat([openStream(peer, "StubbornStream", i * 2 + 1), frame(data, END_STREAM, i * 2 + 1, [9, 0, 0, 0, 0])]),
   );
   assert.equal(code, Http2ErrorCode.ENHANCE_YOUR_CALM);
-  assert.ok(runningMax <= 51, String(runningMax));
+  assert.ok(maxRunning <= 51, String(maxRunning));
 });
 
 test("messages with an extreme compression ratio end with ENHANCE_YOUR_CALM, but merely high ratios do not", async (context) => {

@@ -21,8 +21,8 @@ function openStream(peer: RawPeer, method: string, id = 1): Buffer {
   return frame(headers, END_HEADERS, id, peer.request(`/test.Raw/${method}`));
 }
 
-test("a handler that ignores backpressure has its call fail at sendQueueBytesMax", async (context) => {
-  const { port, server } = await startServer(context, { limits: { sendQueueBytesMax: 1_000_000 } });
+test("a handler that ignores backpressure has its call fail at maxSendQueueBytes", async (context) => {
+  const { port, server } = await startServer(context, { limits: { maxSendQueueBytes: 1_000_000 } });
   let sentCount = 0;
   server.add({ ...Echo, path: "/test.Raw/Careless", kind: "serverStream" }, async (_request, call) => {
     while (!call.isCancelled) {
@@ -38,8 +38,8 @@ test("a handler that ignores backpressure has its call fail at sendQueueBytesMax
   peer.destroy();
 });
 
-test("a message above messageBytesMax fails its call as soon as its length is read", async (context) => {
-  const { port } = await startServer(context, { messageBytesMax: 1000 });
+test("a message above maxMessageBytes fails its call as soon as its length is read", async (context) => {
+  const { port } = await startServer(context, { maxMessageBytes: 1000 });
   const peer = await RawPeer.connect(port);
   peer.send(openStream(peer, "Echo"), frame(data, 0, 1, Buffer.from([0, 0, 0, 3, 0xe9])));
   const block = await peer.headers(1);
@@ -48,8 +48,8 @@ test("a message above messageBytesMax fails its call as soon as its length is re
   peer.destroy();
 });
 
-test("memory is allocated for received bytes rather than the declared length, and is limited (connectionMemoryBytesMax)", async (context) => {
-  const { port, server } = await startServer(context, { connectionMemoryBytesMax: 70_000 });
+test("memory is allocated for received bytes rather than the declared length, and is limited (maxConnectionMemoryBytes)", async (context) => {
+  const { port, server } = await startServer(context, { maxConnectionMemoryBytes: 70_000 });
   const peer = await RawPeer.connect(port);
   const partialMessage = Buffer.concat([Buffer.from([0, 0, 0x30, 0, 0]), Buffer.alloc(10)]);
   for (let id = 1; id <= 19; id += 2) peer.send(openStream(peer, "Count", id));
@@ -66,8 +66,8 @@ test("memory is allocated for received bytes rather than the declared length, an
   await until(() => server.memoryBytes === 0);
 });
 
-test("incomplete messages are limited across all connections (memoryBytesMax)", async (context) => {
-  const { port, server } = await startServer(context, { memoryBytesMax: 12_000 });
+test("incomplete messages are limited across all connections (maxMemoryBytes)", async (context) => {
+  const { port, server } = await startServer(context, { maxMemoryBytes: 12_000 });
   const partialMessage = Buffer.concat([Buffer.from([0, 0, 0x30, 0, 0]), Buffer.alloc(10)]);
   const peers = await Promise.all([1, 2, 3].map(() => RawPeer.connect(port)));
   for (const peer of peers) {
@@ -80,7 +80,7 @@ test("incomplete messages are limited across all connections (memoryBytesMax)", 
 });
 
 test("a gzip bomb fails its call at the message limit", async (context) => {
-  const { port } = await startServer(context, { messageBytesMax: 100_000 });
+  const { port } = await startServer(context, { maxMessageBytes: 100_000 });
   const peer = await RawPeer.connect(port);
   const bomb = gzipSync(Buffer.alloc(50_000_000));
   assert.ok(bomb.length < 100_000);
@@ -92,8 +92,8 @@ test("a gzip bomb fails its call at the message limit", async (context) => {
   peer.destroy();
 });
 
-test("the headers of open calls count toward connectionMemoryBytesMax", async (context) => {
-  const { port, server } = await startServer(context, { connectionMemoryBytesMax: 100_000 });
+test("the headers of open calls count toward maxConnectionMemoryBytes", async (context) => {
+  const { port, server } = await startServer(context, { maxConnectionMemoryBytes: 100_000 });
   const peer = await RawPeer.connect(port);
   const openLarge = (id: number): Buffer =>
     frame(headers, END_HEADERS, id, peer.request("/test.Raw/Ignore", "x-large", "y".repeat(10_000)));
@@ -107,7 +107,7 @@ test("the headers of open calls count toward connectionMemoryBytesMax", async (c
 });
 
 test("empty messages count while they are queued", async (context) => {
-  const { port, server } = await startServer(context, { connectionMemoryBytesMax: 50_000 });
+  const { port, server } = await startServer(context, { maxConnectionMemoryBytes: 50_000 });
   const peer = await RawPeer.connect(port);
   peer.send(openStream(peer, "Ignore"), frame(data, 0, 1, Buffer.alloc(5000)));
   assert.equal((await peer.headers(1))?.get("grpc-status"), "8");
@@ -115,9 +115,9 @@ test("empty messages count while they are queued", async (context) => {
   peer.destroy();
 });
 
-test("unread responses are limited across all connections (sendMemoryBytesMax)", async (context) => {
-  const limits = { outputBytesMax: 10_000_000, outputBytesHigh: 50_000, controlFramesBurst: 1_000_000 };
-  const { server } = await startServer(context, { limits, sendMemoryBytesMax: 250_000, requestTimeoutMs: 20 });
+test("unread responses are limited across all connections (maxSendMemoryBytes)", async (context) => {
+  const limits = { maxOutputBytes: 10_000_000, outputBytesHigh: 50_000, controlFramesBurst: 1_000_000 };
+  const { server } = await startServer(context, { limits, maxSendMemoryBytes: 250_000, requestTimeoutMs: 20 });
   const pings = Buffer.concat(Array.from({ length: 5000 }, () => frame(FrameType.ping, 0, 0, new Uint8Array(8))));
   const sockets = [1, 2, 3, 4].map(() => new SlowSocket());
   for (const [i, socket] of sockets.entries()) {

@@ -107,7 +107,7 @@ test("a TLS client without ALPN is routed by its first bytes, and one that negot
 test("a plain request with oversized headers gets 431 and never reaches its listener", async (context) => {
   let seen = 0;
   const { port, server } = await startServer(context, {
-    limits: { headerListBytesMax: 1000 },
+    limits: { maxHeaderListBytes: 1000 },
     onHttpRequest: (exchange) => {
       seen++;
       exchange.respond(200, {}, EMPTY);
@@ -128,7 +128,7 @@ test("a body in one-byte frames uses no more memory than a single frame, and cou
   let body: Buffer | undefined;
   let respond = (): void => {};
   const { port, server } = await startServer(context, {
-    messageBytesMax: 200_000,
+    maxMessageBytes: 200_000,
     onHttpRequest: (exchange) => {
       ({ body } = exchange);
       respond = () => exchange.respond(200, {}, EMPTY);
@@ -156,8 +156,8 @@ test("a body in one-byte frames uses no more memory than a single frame, and cou
   peer.destroy();
 });
 
-test("plain requests above connectionMemoryBytesMax get 503 or 413 and release their memory", async (context) => {
-  const { port, server } = await startServer(context, { connectionMemoryBytesMax: 5000, onHttpRequest: () => {} });
+test("plain requests above maxConnectionMemoryBytes get 503 or 413 and release their memory", async (context) => {
+  const { port, server } = await startServer(context, { maxConnectionMemoryBytes: 5000, onHttpRequest: () => {} });
   const peer = await RawPeer.connect(port);
   const post = (id: number): Buffer =>
     frame(headers, 4, id, peer.block(":method", "POST", ":scheme", "http", ":path", "/", ":authority", "x"));

@@ -39,7 +39,7 @@ export interface RpcServerOptions {
   /** Per-connection limits. */
   readonly limits?: Partial<Http2Limits>;
   /** Maximum number of running handlers. Further calls fail with RESOURCE_EXHAUSTED. Default: 100,000. */
-  readonly callsMax?: number;
+  readonly maxCalls?: number;
   /**
    * Time limit for receiving a request: from headers to end for a single message, and per message
    * for a stream. A call that exceeds it fails with DEADLINE_EXCEEDED. 0 means no limit. Default:
@@ -47,16 +47,16 @@ export interface RpcServerOptions {
    */
   readonly requestTimeoutMs?: number;
   /** Maximum request message size. Calls that exceed it fail with RESOURCE_EXHAUSTED. Default: 4 MiB. */
-  readonly messageBytesMax?: number;
-  /** Maximum body size of a plain HTTP/2 request. A larger one gets status 413. Default: messageBytesMax. */
-  readonly bodyBytesMax?: number;
+  readonly maxMessageBytes?: number;
+  /** Maximum body size of a plain HTTP/2 request. A larger one gets status 413. Default: maxMessageBytes. */
+  readonly maxBodyBytes?: number;
   /**
    * Memory limits, per connection and in total, for open calls and their headers, and for requests
    * that are incomplete or not yet read by their handlers. Calls that exceed them fail with
    * RESOURCE_EXHAUSTED. Defaults: 32 MiB and 256 MiB.
    */
-  readonly connectionMemoryBytesMax?: number;
-  readonly memoryBytesMax?: number;
+  readonly maxConnectionMemoryBytes?: number;
+  readonly maxMemoryBytes?: number;
   /**
    * Memory limit, across all connections, for responses that clients are not accepting yet. Calls
    * that exceed it are reset with ENHANCE_YOUR_CALM.
@@ -64,7 +64,7 @@ export interface RpcServerOptions {
    * Once per second, the server also totals the bytes waiting on sockets. If they exceed this
    * limit, it destroys connections that have more than outputBytesHigh. Default: 512 MiB.
    */
-  readonly sendMemoryBytesMax?: number;
+  readonly maxSendMemoryBytes?: number;
   /**
    * The server for connections that do not use HTTP/2. Its own timeouts apply to them, and the
    * caller must close it. Without it, such connections are closed.
@@ -105,31 +105,31 @@ export class RpcServer {
     this.#options = options;
     this.#limits = resolveHttp2Limits(options.limits);
     this.#batcher = new WriteBatcher(
-      resolveIntegerOption("sendMemoryBytesMax", options.sendMemoryBytesMax, GRPC_SEND_MEMORY_BYTES_DEFAULT),
+      resolveIntegerOption("maxSendMemoryBytes", options.maxSendMemoryBytes, GRPC_SEND_MEMORY_BYTES_DEFAULT),
     );
     const { onHandlerFailure } = options;
     this.#owner = {
       registrations: this.#registrations,
       deadlines: new Deadlines({ keepsAlive: false }),
-      messageBytesMax: resolveIntegerOption(
-        "messageBytesMax",
-        options.messageBytesMax,
+      maxMessageBytes: resolveIntegerOption(
+        "maxMessageBytes",
+        options.maxMessageBytes,
         GRPC_MESSAGE_BYTES_DEFAULT,
         0,
         GRPC_PREFIX_LENGTH_MAX,
       ),
-      bodyBytesMax: resolveIntegerOption(
-        "bodyBytesMax",
-        options.bodyBytesMax,
-        options.messageBytesMax ?? GRPC_MESSAGE_BYTES_DEFAULT,
+      maxBodyBytes: resolveIntegerOption(
+        "maxBodyBytes",
+        options.maxBodyBytes,
+        options.maxMessageBytes ?? GRPC_MESSAGE_BYTES_DEFAULT,
       ),
-      connectionMemoryBytesMax: resolveIntegerOption(
-        "connectionMemoryBytesMax",
-        options.connectionMemoryBytesMax,
+      maxConnectionMemoryBytes: resolveIntegerOption(
+        "maxConnectionMemoryBytes",
+        options.maxConnectionMemoryBytes,
         GRPC_SERVER_CONNECTION_BYTES_DEFAULT,
       ),
-      memory: new ByteBudget(resolveIntegerOption("memoryBytesMax", options.memoryBytesMax, GRPC_RECEIVE_MEMORY_BYTES_DEFAULT)),
-      callsMax: resolveIntegerOption("callsMax", options.callsMax, GRPC_SERVER_CALLS_DEFAULT),
+      memory: new ByteBudget(resolveIntegerOption("maxMemoryBytes", options.maxMemoryBytes, GRPC_RECEIVE_MEMORY_BYTES_DEFAULT)),
+      maxCalls: resolveIntegerOption("maxCalls", options.maxCalls, GRPC_SERVER_CALLS_DEFAULT),
       requestTimeoutMs: resolveIntegerOption("requestTimeoutMs", options.requestTimeoutMs, GRPC_REQUEST_TIMEOUT_MS_DEFAULT),
       onHttpRequest: options.onHttpRequest,
       admission: options.admission,
@@ -336,7 +336,7 @@ export class RpcServer {
       }
       unsentBytes += connection.sender.output.unsentBytes;
     }
-    if (unsentBytes > this.#batcher.sendMemory.bytesMax) this.#shedConnections(unsentBytes - this.#batcher.sendMemory.bytesMax);
+    if (unsentBytes > this.#batcher.sendMemory.maxBytes) this.#shedConnections(unsentBytes - this.#batcher.sendMemory.maxBytes);
   }
 
   /**

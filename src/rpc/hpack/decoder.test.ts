@@ -2,9 +2,9 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import fc from "fast-check";
 import { HpackDecoder } from "./decoder.ts";
-import { createHeaderTemplate, encodedBytesMax, HpackEncoder, writeInteger } from "./encoder.ts";
+import { createHeaderTemplate, maxEncodedBytes, HpackEncoder, writeInteger } from "./encoder.ts";
 import { isHeaderNameValid, isHeaderValueValid, type HeaderBlock } from "./header-field.ts";
-import { huffmanDecode, huffmanDecodedBytesMax, huffmanEncode, huffmanEncodedBytes } from "./huffman.ts";
+import { huffmanDecode, maxHuffmanDecodedBytes, huffmanEncode, huffmanEncodedBytes } from "./huffman.ts";
 
 function pairs(block: HeaderBlock | undefined): [string, string][] {
   assert.ok(block !== undefined);
@@ -16,13 +16,13 @@ function decodeHex(decoder: HpackDecoder, hex: string): HeaderBlock | undefined 
   return decoder.decode(bytes, 0, bytes.length);
 }
 
-function createDecoder(tableBytesMax = 4096): HpackDecoder {
-  return new HpackDecoder({ tableBytesMax, listBytesMax: 65_536 });
+function createDecoder(maxTableBytes = 4096): HpackDecoder {
+  return new HpackDecoder({ maxTableBytes, maxListBytes: 65_536 });
 }
 
 function encode(encoder: HpackEncoder, fields: readonly [string, string][], repeats = false): Buffer {
   const flat = fields.flat();
-  const target = Buffer.alloc(encodedBytesMax(flat) + 12);
+  const target = Buffer.alloc(maxEncodedBytes(flat) + 12);
   let offset = encoder.writeSizeUpdates(target, 0);
   for (const [name, value] of fields) offset = encoder.writeField(name, value, repeats, target, offset);
   return target.subarray(0, offset);
@@ -161,7 +161,7 @@ for (const [name, hex, error] of [
 }
 
 test("fields beyond the limit are dropped and the block is flagged, but the table is still updated", () => {
-  const decoder = new HpackDecoder({ tableBytesMax: 4096, listBytesMax: 100 });
+  const decoder = new HpackDecoder({ maxTableBytes: 4096, maxListBytes: 100 });
   const block = decodeHex(decoder, `4001610162${"be".repeat(50)}`);
   assert.equal(block?.oversized, true);
   assert.equal(block.fields.length, 2);
@@ -197,7 +197,7 @@ test("Huffman strings round-trip and have the predicted length", () => {
       const target = Buffer.alloc(bytes.length * 4 + 4);
       const length = huffmanEncode(text, target, 0);
       assert.equal(length, huffmanEncodedBytes(text));
-      const decoded = Buffer.alloc(huffmanDecodedBytesMax(length));
+      const decoded = Buffer.alloc(maxHuffmanDecodedBytes(length));
       const count = huffmanDecode(target, 0, length, decoded);
       assert.deepEqual([...decoded.subarray(0, count)], [...bytes]);
     }),
@@ -240,7 +240,7 @@ test("the decoder reads everything that the encoder writes, across many blocks a
         const encoder = new HpackEncoder();
         const decoder = createDecoder();
         for (const block of blocks) {
-          if (block.resize !== undefined) encoder.setTableBytesMax(block.resize);
+          if (block.resize !== undefined) encoder.setMaxTableBytes(block.resize);
           const bytes = encode(encoder, block.fields as [string, string][], block.repeats);
           const decoded = decoder.decode(bytes, 0, bytes.length);
           assert.deepEqual(pairs(decoded), block.fields, decoder.error);

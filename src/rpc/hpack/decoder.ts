@@ -16,7 +16,7 @@ import {
   isHeaderNameValid,
   isHeaderValueValid,
 } from "./header-field.ts";
-import { huffmanDecode, huffmanDecodedBytesMax } from "./huffman.ts";
+import { huffmanDecode, maxHuffmanDecodedBytes } from "./huffman.ts";
 import { STATIC_TABLE, STATIC_TABLE_LENGTH } from "./static-table.ts";
 import {
   HPACK_CACHED_BLOCKS_MAX,
@@ -38,9 +38,9 @@ let scratch: Buffer = Buffer.allocUnsafeSlow(1024);
 export class HpackDecoder {
   /** Why the last call to `decode` returned undefined. */
   error = "";
-  readonly #listBytesMax: number;
+  readonly #maxListBytes: number;
   /** Upper limit for table size updates. */
-  readonly #tableBytesMax: number;
+  readonly #maxTableBytes: number;
   #tableCapacity: number;
   #tableBytes = 0;
   /** The dynamic table, as a ring buffer with a power-of-two length. Allocated with the first entry. */
@@ -57,13 +57,13 @@ export class HpackDecoder {
   #position = 0;
 
   /**
-   * `tableBytesMax` is the table's initial and maximum size. `listBytesMax` limits a block's header
+   * `maxTableBytes` is the table's initial and maximum size. `maxListBytes` limits a block's header
    * list: excess fields are dropped, and the block is marked as oversized.
    */
-  constructor(options: { readonly tableBytesMax: number; readonly listBytesMax: number }) {
-    this.#tableBytesMax = options.tableBytesMax;
-    this.#tableCapacity = options.tableBytesMax;
-    this.#listBytesMax = options.listBytesMax;
+  constructor(options: { readonly maxTableBytes: number; readonly maxListBytes: number }) {
+    this.#maxTableBytes = options.maxTableBytes;
+    this.#tableCapacity = options.maxTableBytes;
+    this.#maxListBytes = options.maxListBytes;
   }
 
   /** Size of the dynamic table, as defined in RFC 7541, section 4.1. */
@@ -108,7 +108,7 @@ export class HpackDecoder {
         // Size updates are allowed only at the start of a block, and only up to our limit (RFC
         // 7541, section 4.2).
         if (fieldSeen) return this.#fail("table size update after a header field");
-        if (capacity > this.#tableBytesMax) return this.#fail("table size update exceeds the limit");
+        if (capacity > this.#maxTableBytes) return this.#fail("table size update exceeds the limit");
         this.#resize(capacity);
         continue;
       } else {
@@ -117,7 +117,7 @@ export class HpackDecoder {
       }
       fieldSeen = true;
       block.listBytes += headerFieldBytes(field.name, field.value);
-      if (block.listBytes > this.#listBytesMax) block.oversized = true;
+      if (block.listBytes > this.#maxListBytes) block.oversized = true;
       else block.fields.push(field);
     }
     if (this.#tableVersion === versionBefore && length <= HPACK_CACHED_BLOCK_BYTES_MAX)
@@ -184,8 +184,8 @@ export class HpackDecoder {
     if (stop > end) return this.#fail("truncated string");
     this.#position = stop;
     if (!huffman) return source.toString("latin1", start, stop);
-    const bytesMax = huffmanDecodedBytesMax(length);
-    if (scratch.length < bytesMax) scratch = Buffer.allocUnsafeSlow(bytesMax);
+    const maxBytes = maxHuffmanDecodedBytes(length);
+    if (scratch.length < maxBytes) scratch = Buffer.allocUnsafeSlow(maxBytes);
     const written = huffmanDecode(source, start, stop, scratch);
     if (written < 0) return this.#fail("invalid Huffman-encoded string");
     return scratch.toString("latin1", 0, written);
@@ -258,7 +258,7 @@ export class HpackDecoder {
     this.#tableBytes += bytes;
   }
 
-  /** Grows the ring. It never needs more than tableBytesMax / 32 entries, rounded up to a power of two. */
+  /** Grows the ring. It never needs more than maxTableBytes / 32 entries, rounded up to a power of two. */
   #grow(): void {
     const old = this.#ring;
     const length = old.length === 0 ? 16 : old.length * 2;
@@ -270,8 +270,8 @@ export class HpackDecoder {
     this.#newestSlot = this.#entryCount === 0 ? length - 1 : this.#entryCount - 1;
   }
 
-  #evict(bytesMax: number): void {
-    while (this.#tableBytes > bytesMax && this.#entryCount > 0) {
+  #evict(maxBytes: number): void {
+    while (this.#tableBytes > maxBytes && this.#entryCount > 0) {
       const slot = (this.#newestSlot - this.#entryCount + 1) & (this.#ring.length - 1);
       const oldest = this.#ring[slot]!;
       this.#ring[slot] = undefined;

@@ -38,7 +38,7 @@ export function createHeaderTemplate(fields: readonly string[]): HeaderTemplate 
 }
 
 /** Returns an upper bound on the encoded size of `fields`, which alternates names and values. */
-export function encodedBytesMax(fields: readonly string[]): number {
+export function maxEncodedBytes(fields: readonly string[]): number {
   let bytes = 0;
   // Each name and value has a length or index of up to five bytes. The other five are headroom.
   for (let i = 0; i < fields.length; i++) bytes += fields[i]!.length + 10;
@@ -71,7 +71,7 @@ export class HpackEncoder {
   #isUpdatePending = false;
 
   /** Applies the peer's SETTINGS_HEADER_TABLE_SIZE. */
-  setTableBytesMax(bytes: number): void {
+  setMaxTableBytes(bytes: number): void {
     const capacity = Math.min(bytes, HPACK_ENCODER_TABLE_BYTES_MAX);
     if (capacity === this.#capacity) return;
     this.#capacity = capacity;
@@ -188,8 +188,8 @@ export class HpackEncoder {
     this.version++;
   }
 
-  #evict(bytesMax: number): void {
-    while (this.#bytes > bytesMax) {
+  #evict(maxBytes: number): void {
+    while (this.#bytes > maxBytes) {
       // There are at most 128 entries, so shift() is cheap.
       const key = this.#entries.shift()!;
       const entryNumber = this.#evicted++;

@@ -94,14 +94,14 @@ buildCodes();
 buildTransitions();
 
 /** Returns the maximum decoded size of `length` bytes. No code is shorter than five bits. */
-export function huffmanDecodedBytesMax(length: number): number {
+export function maxHuffmanDecodedBytes(length: number): number {
   return Math.floor((length * 8) / 5);
 }
 
 /**
  * Decodes source[start, end) to the start of `target` and returns the decoded size. Returns -1 if
  * the string is malformed: it contains EOS, or its padding is longer than seven bits or not all
- * ones. `target` must hold at least `huffmanDecodedBytesMax(end - start)` bytes.
+ * ones. `target` must hold at least `maxHuffmanDecodedBytes(end - start)` bytes.
  */
 export function huffmanDecode(source: Uint8Array, start: number, end: number, target: Uint8Array): number {
   let state = 0;

@@ -16,12 +16,12 @@ const RANGES: Readonly<Partial<Record<keyof Http2Limits, readonly [number, numbe
   // A client may use the default window size until it has read our SETTINGS.
   streamWindowBytes: [65_535, 2_147_483_647],
   connectionWindowBytes: [65_535, 2_147_483_647],
-  concurrentStreamsMax: [1, 4_294_967_295],
-  headerListBytesMax: [1, 4_294_967_295],
+  maxConcurrentStreams: [1, 4_294_967_295],
+  maxHeaderListBytes: [1, 4_294_967_295],
   // Each handshake is charged for two SETTINGS frames.
   controlFramesBurst: [4, Number.MAX_SAFE_INTEGER],
   outputBytesHigh: [1, Number.MAX_SAFE_INTEGER],
-  outputBytesMax: [1, Number.MAX_SAFE_INTEGER],
+  maxOutputBytes: [1, Number.MAX_SAFE_INTEGER],
   handshakeTimeoutMs: TIMEOUT_RANGE,
   frameTimeoutMs: TIMEOUT_RANGE,
   writeTimeoutMs: [1, TIMER_MS_MAX],

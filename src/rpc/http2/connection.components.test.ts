@@ -14,7 +14,7 @@ import { StreamSendQueue } from "./send-queue.ts";
 
 test("limits have defaults and must be integers in range", () => {
   assert.equal(resolveHttp2Limits(undefined), HTTP2_LIMITS);
-  assert.equal(resolveHttp2Limits({ concurrentStreamsMax: 5 }).concurrentStreamsMax, 5);
+  assert.equal(resolveHttp2Limits({ maxConcurrentStreams: 5 }).maxConcurrentStreams, 5);
   for (const bad of [
     { streamWindowBytes: 65_534 },
     { streamWindowBytes: 2 ** 31 },

@@ -56,7 +56,7 @@ export class Http2Connection implements StreamConnection {
   /** The highest stream ID opened by the peer (server) or by this side (client). */
   lastStreamId = 0;
   /** The peer's SETTINGS_MAX_CONCURRENT_STREAMS. */
-  peerStreamsMax: number = STREAM_ID_MAX;
+  maxPeerStreams: number = STREAM_ID_MAX;
   isClosed = false;
   /** Whether either side has sent GOAWAY, so that no new streams may be opened. */
   isDraining = false;
@@ -99,7 +99,7 @@ export class Http2Connection implements StreamConnection {
     this.#events = options.events;
     this.controlBudget = new TokenBucket(limits.controlFramesBurst, limits.controlFramesPerSecond);
     this.resetBudget = new TokenBucket(limits.resetsBurst, limits.resetsPerSecond);
-    this.decoder = new HpackDecoder({ tableBytesMax: HEADER_TABLE_BYTES_DEFAULT, listBytesMax: limits.headerListBytesMax });
+    this.decoder = new HpackDecoder({ maxTableBytes: HEADER_TABLE_BYTES_DEFAULT, maxListBytes: limits.maxHeaderListBytes });
     this.sender = new Sender(socket, this.#batcher, limits, this.controlBudget, {
       onDirty: () => this.#onDirty(),
       onLocalEnd: (stream) => this.onLocalEnd(stream),
@@ -151,7 +151,7 @@ export class Http2Connection implements StreamConnection {
 
   /** Client: whether a stream can be opened now. */
   get hasCapacity(): boolean {
-    return !this.isDraining && !this.isClosed && this.streams.size < this.peerStreamsMax && this.lastStreamId < STREAM_ID_MAX - 2;
+    return !this.isDraining && !this.isClosed && this.streams.size < this.maxPeerStreams && this.lastStreamId < STREAM_ID_MAX - 2;
   }
 
   /**
@@ -345,7 +345,7 @@ export class Http2Connection implements StreamConnection {
 
   /** Server: returns whether the peer may open a stream with this ID now. */
   canOpen(id: number): boolean {
-    return this.streams.size < this.limits.concurrentStreamsMax && id <= this.#finalStreamId;
+    return this.streams.size < this.limits.maxConcurrentStreams && id <= this.#finalStreamId;
   }
 
   /** Records that the peer has sent END_STREAM. */
@@ -414,13 +414,13 @@ export class Http2Connection implements StreamConnection {
     const { limits, sender } = this;
     if (!this.isServer) sender.output.appendSegment(CLIENT_PREFACE);
     const settings: number[] = [];
-    if (this.isServer) settings.push(Http2Setting.maxConcurrentStreams, limits.concurrentStreamsMax);
+    if (this.isServer) settings.push(Http2Setting.maxConcurrentStreams, limits.maxConcurrentStreams);
     else settings.push(Http2Setting.enablePush, 0);
     settings.push(
       Http2Setting.initialWindowSize,
       limits.streamWindowBytes,
       Http2Setting.maxHeaderListSize,
-      limits.headerListBytesMax,
+      limits.maxHeaderListBytes,
     );
     sender.settings(settings);
     const increment = limits.connectionWindowBytes - WINDOW_BYTES_DEFAULT;

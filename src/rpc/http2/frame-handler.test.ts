@@ -372,8 +372,8 @@ test("the first frame must be SETTINGS (3.4)", async (context) => {
 test("a server's settings reflect its limits", async (context) => {
   const { port } = await startServer(context, {
     limits: {
-      concurrentStreamsMax: 7,
-      headerListBytesMax: 1234,
+      maxConcurrentStreams: 7,
+      maxHeaderListBytes: 1234,
       streamWindowBytes: 99_999,
     },
   });
@@ -395,7 +395,7 @@ test("a server's settings reflect its limits", async (context) => {
 });
 
 test("streams beyond the limit are refused, and the others continue (5.1.2)", async (context) => {
-  const { port } = await startServer(context, { limits: { concurrentStreamsMax: 2 } });
+  const { port } = await startServer(context, { limits: { maxConcurrentStreams: 2 } });
   const peer = await RawPeer.connect(port);
   for (const id of [1, 3, 5]) peer.send(frame(headers, END_HEADERS, id, peer.request("/test.Raw/Hang")));
   assert.equal(await peer.resetCode(5), Http2ErrorCode.REFUSED_STREAM);

@@ -217,7 +217,7 @@ export class FrameHandler implements FrameSink {
     // Copy, because a view would pin the socket's entire buffer until the block is complete.
     this.#fragments.push(end > start ? Buffer.from(source.subarray(start, end)) : EMPTY);
     this.#fragmentBytes += end - start;
-    if (this.#fragmentBytes > limits.headerBlockBytesMax || this.#fragments.length > limits.continuationFramesMax + 1) {
+    if (this.#fragmentBytes > limits.maxHeaderBlockBytes || this.#fragments.length > limits.maxContinuationFrames + 1) {
       return this.#connection.fail(Http2ErrorCode.ENHANCE_YOUR_CALM, "header block too large");
     }
     return true;
@@ -225,7 +225,7 @@ export class FrameHandler implements FrameSink {
 
   #onBlock(streamId: number, flags: number, source: Buffer, start: number, end: number): boolean {
     const connection = this.#connection;
-    if (end - start > connection.limits.headerBlockBytesMax)
+    if (end - start > connection.limits.maxHeaderBlockBytes)
       return connection.fail(Http2ErrorCode.ENHANCE_YOUR_CALM, "header block too large");
     // Decode every block, even for a closed stream, to keep both sides' HPACK tables in sync.
     const block = connection.decoder.decode(source, start, end);
@@ -342,14 +342,14 @@ export class FrameHandler implements FrameSink {
       const value = source.readUInt32BE(offset + 2);
       switch (id) {
         case Http2Setting.headerTableSize:
-          connection.sender.encoder.setTableBytesMax(value);
+          connection.sender.encoder.setMaxTableBytes(value);
           break;
         case Http2Setting.enablePush:
           if (value > 1 || (value === 1 && !connection.isServer))
             return connection.fail(Http2ErrorCode.PROTOCOL_ERROR, "invalid ENABLE_PUSH");
           break;
         case Http2Setting.maxConcurrentStreams:
-          connection.peerStreamsMax = value;
+          connection.maxPeerStreams = value;
           break;
         case Http2Setting.initialWindowSize:
           if (value > WINDOW_BYTES_MAX)

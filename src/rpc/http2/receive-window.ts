@@ -1,7 +1,7 @@
 /**
  * Connection-level flow control for received data (RFC 9113, section 5.2). The window is
  * replenished when data arrives rather than when it is read, so a stalled stream does not block the
- * others. It shrinks only when more than `unreadBytesMax` bytes are unread.
+ * others. It shrinks only when more than `maxUnreadBytes` bytes are unread.
  */
 import { assert } from "../../core/assert.ts";
 import type { Http2Limits } from "../limits.ts";
@@ -9,13 +9,13 @@ import type { Http2Limits } from "../limits.ts";
 /** The receive window of one connection. */
 export class ReceiveWindow {
   readonly #windowBytes: number;
-  readonly #unreadBytesMax: number;
+  readonly #maxUnreadBytes: number;
   #remainingBytes: number;
   #unreadBytes = 0;
 
   constructor(limits: Http2Limits) {
     this.#windowBytes = limits.connectionWindowBytes;
-    this.#unreadBytesMax = limits.unreadBytesMax;
+    this.#maxUnreadBytes = limits.maxUnreadBytes;
     this.#remainingBytes = limits.connectionWindowBytes;
   }
 
@@ -37,7 +37,7 @@ export class ReceiveWindow {
    * is used.
    */
   grant(): number {
-    const excess = this.#unreadBytes - this.#unreadBytesMax;
+    const excess = this.#unreadBytes - this.#maxUnreadBytes;
     const increment = this.#windowBytes - this.#remainingBytes - (excess > 0 ? excess : 0);
     if (increment * 2 < this.#windowBytes) return 0;
     this.#remainingBytes += increment;

@@ -1,7 +1,7 @@
 /**
  * Outbound data of one stream that is waiting for a flow-control window or for the socket. Small
  * writes are coalesced so that they go out in few frames. Large ones are retained without copying
- * and must not be modified. Bounded by the connection's `sendQueueBytesMax`.
+ * and must not be modified. Bounded by the connection's `maxSendQueueBytes`.
  */
 import { assert } from "../../core/assert.ts";
 import type { HeaderTemplate } from "../hpack/encoder.ts";
@@ -68,12 +68,12 @@ export class StreamSendQueue {
   }
 
   /**
-   * Dequeues up to `lengthMax` bytes and returns a view of them. The view never spans buffers, and
+   * Dequeues up to `maxLength` bytes and returns a view of them. The view never spans buffers, and
    * its contents are not modified afterward.
    */
-  dequeue(lengthMax: number): Buffer {
+  dequeue(maxLength: number): Buffer {
     const segment = this.#segments[this.#head]!;
-    const count = Math.min(lengthMax, segment.end - segment.start);
+    const count = Math.min(maxLength, segment.end - segment.start);
     const view = segment.bytes.subarray(segment.start, segment.start + count);
     this.bytes -= count;
     this.#advance(segment, count);

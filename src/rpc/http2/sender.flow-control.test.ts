@@ -112,7 +112,7 @@ test("exceeding the stream window resets the stream (6.9.1)", async (context) =>
 
 test("exceeding the connection window closes the connection (6.9.1)", async (context) => {
   const { port } = await startServer(context, {
-    limits: { streamWindowBytes: 70_000, connectionWindowBytes: 100_000, unreadBytesMax: 0 },
+    limits: { streamWindowBytes: 70_000, connectionWindowBytes: 100_000, maxUnreadBytes: 0 },
   });
   const peer = await RawPeer.connect(port);
   const message = grpcMessage(new Uint8Array(15_995));
@@ -125,7 +125,7 @@ test("exceeding the connection window closes the connection (6.9.1)", async (con
 
 test("the window is replenished for bytes that a handler has read or will never read (5.2)", async (context) => {
   const { port } = await startServer(context, {
-    limits: { streamWindowBytes: 70_000, connectionWindowBytes: 70_000, unreadBytesMax: 0 },
+    limits: { streamWindowBytes: 70_000, connectionWindowBytes: 70_000, maxUnreadBytes: 0 },
   });
   const peer = await RawPeer.connect(port);
   const message = grpcMessage(new Uint8Array(15_995));
@@ -141,9 +141,9 @@ test("the window is replenished for bytes that a handler has read or will never 
   peer.destroy();
 });
 
-test("unread streams do not block others on their connection, up to unreadBytesMax", async (context) => {
+test("unread streams do not block others on their connection, up to maxUnreadBytes", async (context) => {
   const { port } = await startServer(context, {
-    limits: { streamWindowBytes: 70_000, connectionWindowBytes: 70_000, unreadBytesMax: 200_000 },
+    limits: { streamWindowBytes: 70_000, connectionWindowBytes: 70_000, maxUnreadBytes: 200_000 },
   });
   const peer = await RawPeer.connect(port);
   const message = grpcMessage(new Uint8Array(15_995));

@@ -8,7 +8,7 @@
  */
 import type { Socket } from "node:net";
 import { assert } from "../../core/assert.ts";
-import { encodedBytesMax, HpackEncoder, type HeaderTemplate } from "../hpack/encoder.ts";
+import { maxEncodedBytes, HpackEncoder, type HeaderTemplate } from "../hpack/encoder.ts";
 import type { TokenBucket } from "./token-bucket.ts";
 import { type Http2Limits, GOAWAY_REASON_BYTES_MAX, HTTP2_COPIED_PAYLOAD_BYTES_MAX, STREAM_WRITABLE_BYTES } from "../limits.ts";
 import type { ByteBudget } from "../../host/byte-budget.ts";
@@ -34,7 +34,7 @@ export interface SenderEvents {
   /** Called when the last frame of the stream is in the output. */
   onLocalEnd(stream: Stream): void;
   /**
-   * Called when a stream tries to send while more than `sendQueueBytesMax` bytes are queued across
+   * Called when a stream tries to send while more than `maxSendQueueBytes` bytes are queued across
    * all streams.
    */
   onQueueFull(stream: Stream): void;
@@ -71,7 +71,7 @@ export class Sender {
 
   /** Whether the socket's backlog is so large that the peer cannot be reading. */
   get isFlooded(): boolean {
-    return this.output.unsentBytes >= this.#limits.outputBytesMax;
+    return this.output.unsentBytes >= this.#limits.maxOutputBytes;
   }
 
   /** Sends our SETTINGS. `values` holds alternating identifiers and values. */
@@ -137,15 +137,15 @@ export class Sender {
   headers(streamId: number, template: HeaderTemplate | undefined, fields: readonly string[] | undefined, end: boolean): void {
     const { output, encoder } = this;
     this.#events.onDirty();
-    let bytesMax = 12;
-    if (template !== undefined) bytesMax += encodedBytesMax(template.fields);
-    if (fields !== undefined) bytesMax += encodedBytesMax(fields);
-    if (bytesMax > FRAME_BYTES_DEFAULT) {
-      const block = Buffer.allocUnsafe(bytesMax);
+    let maxBytes = 12;
+    if (template !== undefined) maxBytes += maxEncodedBytes(template.fields);
+    if (fields !== undefined) maxBytes += maxEncodedBytes(fields);
+    if (maxBytes > FRAME_BYTES_DEFAULT) {
+      const block = Buffer.allocUnsafe(maxBytes);
       this.#sendFragmentedHeaders(streamId, block, this.#encode(template, fields, block, 0), end);
       return;
     }
-    output.reserve(HTTP2_FRAME_HEADER_BYTES + bytesMax);
+    output.reserve(HTTP2_FRAME_HEADER_BYTES + maxBytes);
     output.writeFrameHeader(0, FrameType.headers, FLAG_END_HEADERS | (end ? FLAG_END_STREAM : 0), streamId);
     const { buffer, position } = output;
     const blockEnd =
@@ -188,7 +188,7 @@ export class Sender {
   enqueue(stream: Stream, bytes: Uint8Array): void {
     if (bytes.length === 0) return;
     // A single write may exceed the limit, so that a very large message can always be sent.
-    if (this.queuedBytes > this.#limits.sendQueueBytesMax || !this.#memory.reserve(bytes.length)) {
+    if (this.queuedBytes > this.#limits.maxSendQueueBytes || !this.#memory.reserve(bytes.length)) {
       this.#events.onQueueFull(stream);
       return;
     }

@@ -20,8 +20,8 @@ export class WriteBatcher {
   #spare: Flushable[] = [];
   readonly #run: () => void = () => this.#flushAll();
 
-  constructor(sendMemoryBytesMax: number) {
-    this.sendMemory = new ByteBudget(sendMemoryBytesMax);
+  constructor(maxSendMemoryBytes: number) {
+    this.sendMemory = new ByteBudget(maxSendMemoryBytes);
   }
 
   /** Schedules a flush. The caller must not add the connection again before it is flushed. */

@@ -80,7 +80,7 @@ export class HeaderBlocks {
 /** A connection that the test controls. */
 export class RawPeer extends HeaderBlocks {
   readonly socket: Socket;
-  readonly decoder: HpackDecoder = new HpackDecoder({ tableBytesMax: 4096, listBytesMax: 1 << 20 });
+  readonly decoder: HpackDecoder = new HpackDecoder({ maxTableBytes: 4096, maxListBytes: 1 << 20 });
   /** Frames that have been received but not yet consumed. */
   readonly frames: RawFrame[] = [];
   isClosed = false;

@@ -5,11 +5,11 @@ const ENTRY_OVERHEAD_BYTES = 256;
 
 export class BoundedMap<V> {
   readonly #entries = new Map<string, V>();
-  readonly #bytesMax: number;
+  readonly #maxBytes: number;
   #bytes = 0;
 
-  constructor(bytesMax: number) {
-    this.#bytesMax = bytesMax;
+  constructor(maxBytes: number) {
+    this.#maxBytes = maxBytes;
   }
 
   get(key: string): V | undefined {
@@ -21,7 +21,7 @@ export class BoundedMap<V> {
     this.delete(key);
     this.#entries.set(key, value);
     this.#bytes += key.length + ENTRY_OVERHEAD_BYTES;
-    while (this.#bytes > this.#bytesMax) this.delete(this.#entries.keys().next().value!);
+    while (this.#bytes > this.#maxBytes) this.delete(this.#entries.keys().next().value!);
   }
 
   delete(key: string): void {

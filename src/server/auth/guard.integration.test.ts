@@ -40,7 +40,7 @@ test("a user who occupies all of a member's scan slots does not block short rang
   const request = prefixRange(bytes("a/"), { limit: 0, revision: undefined });
   const scan = {
     request,
-    bytesMax: 1,
+    maxBytes: 1,
     pin: true,
     pinned: 0,
     consistency: "eventual",
@@ -59,7 +59,7 @@ test("a user who occupies all of a member's scan slots does not block short rang
 test("a user's limit of scans stops only that user, on every interface", TIMEOUT, async (context) => {
   const { address, client, engine } = await startWithUsers(context);
   await Promise.all(Array.from({ length: 30 }, (_, i) => engine.put(`a/${i}`, new Uint8Array(200_000))));
-  await engine.auth.setLimits({ user: "ann" }, { scansMax: 1, leasesMax: 0 });
+  await engine.auth.setLimits({ user: "ann" }, { maxScans: 1, maxLeases: 0 });
   const startScan = (user: string) => engine.as(user).scan({ prefix: "a/" })[Symbol.asyncIterator]();
   const stream = async (user: string): Promise<unknown> => {
     const method = methodOf("etcdserverpb.KV", "RangeStream") as Method<unknown, unknown, "serverStream">;
@@ -77,7 +77,7 @@ test("a user's limit of scans stops only that user, on every interface", TIMEOUT
   assert.equal(await outcomeOf(stream("ann")), "ok");
   await assert.rejects(engine.as("ann").put("a/t", "", { ttlMs: 1_000 }), { code: "OVERLOADED", message: /--leases/ });
   assert.equal((await engine.auth.limits())[0]!.used.leases, 0);
-  await assert.rejects(engine.auth.setLimits({ prefix: "a/" }, { scansMax: 1 }), { code: "INVALID_ARGUMENT" });
+  await assert.rejects(engine.auth.setLimits({ prefix: "a/" }, { maxScans: 1 }), { code: "INVALID_ARGUMENT" });
 });
 
 test("a flood of denied calls starves neither authentication nor administrators", TIMEOUT, async (context) => {
@@ -92,7 +92,7 @@ test("a flood of denied calls starves neither authentication nor administrators"
 
 test("an election observer counts toward the watch limit", TIMEOUT, async (context) => {
   const { address, client, engine } = await startWithUsers(context);
-  await engine.auth.setLimits({ user: "ann" }, { watchesMax: 1 });
+  await engine.auth.setLimits({ user: "ann" }, { maxWatches: 1 });
   await client.call(
     "v3electionpb.Election",
     "Campaign",

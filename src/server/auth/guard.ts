@@ -40,7 +40,7 @@ export class Guard {
   readonly #operation: string;
   readonly #authCache: AuthCache;
   readonly #clock: Clock;
-  readonly #txnOpsMax: number;
+  readonly #maxTxnOps: number;
   readonly #authenticator: Authenticator;
   readonly #kind: MethodKind;
   readonly #rule: Rule<unknown>;
@@ -60,7 +60,7 @@ export class Guard {
     this.#operation = method.operation;
     this.#authCache = backend.internals.authCache;
     this.#clock = backend.clock;
-    this.#txnOpsMax = backend.txnOpsMax;
+    this.#maxTxnOps = backend.maxTxnOps;
     this.#authenticator = authenticator;
     this.#kind = method.kind;
     this.#rule = method.rule as Rule<unknown>;
@@ -93,7 +93,7 @@ export class Guard {
   }
 
   #requiredPermissions(request: unknown): readonly RequiredPermission[] {
-    return this.#rule.requiredPermissions(request, this.#txnOpsMax);
+    return this.#rule.requiredPermissions(request, this.#maxTxnOps);
   }
 
   /** A lagging member may think that auth is disabled, and treat a client with a certificate as anonymous. */
@@ -190,7 +190,7 @@ export class Guard {
 
   /** Throws if the request counts as an operation and exceeds the rate limit of its user or a prefix. */
   #enforceRateLimit(request: unknown, caller: Caller, required: readonly RequiredPermission[] | undefined): void {
-    if (this.#rule.isOperation?.(request, this.#txnOpsMax) !== true) return;
+    if (this.#rule.isOperation?.(request, this.#maxTxnOps) !== true) return;
     const excess = this.#authCache.rateLimiter.charge(caller, required ?? this.#requiredPermissions(request));
     if (excess !== undefined) throw this.#toWireError(limitError(excess));
   }

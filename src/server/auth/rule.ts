@@ -20,13 +20,13 @@ export interface Rule<Request> {
    * which etcd reports before checking the token. A request stream is authorized as a whole, so no
    * request is passed for it.
    */
-  readonly requiredPermissions: (request: Request, txnOpsMax: number) => readonly RequiredPermission[];
+  readonly requiredPermissions: (request: Request, maxTxnOps: number) => readonly RequiredPermission[];
   /**
    * Returns whether the guard counts the request against operation rate limits. Deletions and
    * renewals are exempt, as are calls whose handler uses the caller's own client, which does its
    * own counting.
    */
-  readonly isOperation?: (request: Request, txnOpsMax: number) => boolean;
+  readonly isOperation?: (request: Request, maxTxnOps: number) => boolean;
   /** The guard counts this continuous call against watch limits, because its handler watches as the application. */
   readonly isWatch?: boolean;
   /** As in etcd, locks and elections report a denial with status UNKNOWN. */

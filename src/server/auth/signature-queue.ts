@@ -16,8 +16,8 @@ export function loadJose(): Promise<typeof Jose> {
 export class SignatureQueue {
   readonly #queue = new FairQueue({
     limit: "waitingSignatures",
-    runningMax: SIGNATURE_CONCURRENCY_MAX,
-    waitingMax: SIGNATURE_QUEUE_MAX,
+    maxRunning: SIGNATURE_CONCURRENCY_MAX,
+    maxWaiting: SIGNATURE_QUEUE_MAX,
   });
 
   run<T>(requester: Requester, work: (jose: typeof Jose) => Promise<T>): Promise<T> {

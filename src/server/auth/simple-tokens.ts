@@ -43,7 +43,7 @@ export class SimpleTokens implements TokenProvider {
   /** Both hold digests, least recently announced first. */
   readonly #tokens = new Map<string, SimpleToken>();
   readonly #digestsByUser = new Map<string, Set<string>>();
-  readonly #unknownLogouts = new FairQueue({ limit: "unknownLogouts", runningMax: 1, waitingMax: UNKNOWN_LOGOUTS_WAITING_MAX });
+  readonly #unknownLogouts = new FairQueue({ limit: "unknownLogouts", maxRunning: 1, maxWaiting: UNKNOWN_LOGOUTS_WAITING_MAX });
   #lastUnknownLogoutAt = -Infinity;
   readonly close: () => void;
 

@@ -57,7 +57,7 @@ export interface WatchSink {
 }
 
 /** Selects the events of a client's watch. */
-export type WatchSelection = Omit<WatchSpec, "initial" | "onGap">;
+export type WatchSelection = Omit<WatchSpec, "initial" | "ifCompacted">;
 
 /**
  * Creates the backend for an engine. `serverThreads` is the number of server threads that share the
@@ -82,9 +82,9 @@ export class Backend {
   /** The watches of this thread. */
   readonly watches: LocalWatches;
   /** Maximum number of comparisons in a transaction, and of operations in each branch. */
-  readonly txnOpsMax: number;
+  readonly maxTxnOps: number;
   /** Event memory budget, shared by all watches. */
-  readonly watchesBytesMax: number;
+  readonly maxWatchesBytes: number;
   /** The engine itself, for calls that need no packed form. It has full permissions; see clientFor(). */
   readonly client: Engine;
   readonly node: BackendNode;
@@ -95,7 +95,7 @@ export class Backend {
   readonly waitingRequests: PendingRequestBudget;
   readonly #internals: EngineInternals;
   readonly #responseBudget: ResponseBudget;
-  readonly #responseBytesMax: number;
+  readonly #maxResponseBytes: number;
   readonly #clients = new WeakMap<Caller, Client>();
 
   constructor(engine: Engine, internals: EngineInternals, memory: MemoryLimits) {
@@ -104,16 +104,16 @@ export class Backend {
     this.node = new BackendNode(engine, internals);
     this.clock = context.clock;
     this.watches = watches;
-    this.watches.bytesMax = memory.clientWatchesBytesMax;
-    this.txnOpsMax = context.settings.txnOpsMax;
+    this.watches.maxBytes = memory.maxClientWatchesBytes;
+    this.maxTxnOps = context.settings.maxTxnOps;
     this.hasPeerTls = internals.settings.hasPeerTls;
-    this.watchesBytesMax = memory.clientWatchesBytesMax;
+    this.maxWatchesBytes = memory.maxClientWatchesBytes;
     this.waitingRequests = new PendingRequestBudget(
-      Math.max(memory.clientRequestsBytesMax, 4 * context.settings.requestBytesMax),
+      Math.max(memory.maxClientRequestsBytes, 4 * context.settings.maxRequestBytes),
     );
     this.#internals = internals;
-    this.#responseBytesMax = memory.responseBytesMax;
-    this.#responseBudget = new ResponseBudget(memory.clientResponsesBytesMax);
+    this.#maxResponseBytes = memory.maxResponseBytes;
+    this.#responseBudget = new ResponseBudget(memory.maxClientResponsesBytes);
   }
 
   /** False only if auth is known to be disabled. */
@@ -188,14 +188,14 @@ export class Backend {
     return reads.authVersion() === authCache.authStore.version ? kv : "retry";
   }
 
-  /** Reads a range. `firstBytesMax` is the approximate size of the first page. Several pages count as a scan of `caller`. */
+  /** Reads a range. `maxFirstBytes` is the approximate size of the first page. Several pages count as a scan of `caller`. */
   async range(
     request: RangeRequest,
     consistency: Consistency,
-    firstBytesMax: number = SERVER_RANGE_PAGE_BYTES,
+    maxFirstBytes: number = SERVER_RANGE_PAGE_BYTES,
     caller?: Caller,
   ): Promise<RangePages> {
-    const quota = getUserQuota(this.#internals.authCache.authStore, caller, "scansMax");
+    const quota = getUserQuota(this.#internals.authCache.authStore, caller, "maxScans");
     const { calls } = this.#internals.context;
     const budget = this.#responseBudget;
     let retainedBytes = 0;
@@ -223,12 +223,12 @@ export class Backend {
         calls.send({ kind: "cancel", call: pin });
       },
     };
-    const bytesMax = budget.reserve(firstBytesMax);
+    const maxBytes = budget.reserve(maxFirstBytes);
     try {
-      return await RangePages.open(request, source, bytesMax);
+      return await RangePages.open(request, source, maxBytes);
     } finally {
       // A single-page response is sent right away, and the sender accounts for its bytes.
-      budget.budget.release(bytesMax);
+      budget.budget.release(maxBytes);
     }
   }
 
@@ -239,8 +239,8 @@ export class Backend {
    */
   readTxn(pack: () => Uint8Array, consistency: Consistency): Promise<Uint8Array> {
     const { calls } = this.#internals.context;
-    return this.#responseBudget.readBuffered(this.#responseBytesMax, async (bytesMax) => {
-      const { reply } = calls.readTxn(pack(), { consistency, minRevision: 0, timeoutMs: SERVER_REQUEST_TIMEOUT_MS }, bytesMax);
+    return this.#responseBudget.readBuffered(this.#maxResponseBytes, async (maxBytes) => {
+      const { reply } = calls.readTxn(pack(), { consistency, minRevision: 0, timeoutMs: SERVER_REQUEST_TIMEOUT_MS }, maxBytes);
       return (await reply).results;
     });
   }
@@ -289,7 +289,7 @@ export class BackendWatch implements WatchReader {
 
   constructor(watches: LocalWatches, selection: WatchSelection, sink: WatchSink, permissions: WatchPermissions | undefined) {
     this.#sink = sink;
-    this.#subscription = new FeedSubscription(watches, { ...selection, initial: false, onGap: "throw" }, this, permissions);
+    this.#subscription = new FeedSubscription(watches, { ...selection, initial: false, ifCompacted: "throw" }, this, permissions);
   }
 
   /** Must be called only once. */
@@ -395,9 +395,9 @@ class BackendNode {
   }
 
   /** IDs of all members that are out of space, including this one. */
-  get fullMembers(): readonly string[] {
-    const { fullMembers, memberId } = this.#internals.status.node;
-    return this.full ? [memberId, ...fullMembers] : fullMembers;
+  get spaceAlarms(): readonly string[] {
+    const { spaceAlarms, memberId } = this.#internals.status.node;
+    return this.full ? [memberId, ...spaceAlarms] : spaceAlarms;
   }
 
   /** Whether this member has diverged from the majority or has failed because of a corrupt file. */

@@ -14,7 +14,7 @@ import type {
 import { etcdError, malformedRequest } from "./etcd-errors.ts";
 import { decodePutRequest, decodeRangeRequest } from "../../wire/codec/fast-decoders.ts";
 import { decodeProto, encodeProto } from "../../wire/codec/message-codec.ts";
-import { requestFieldsMax, TooManyFields } from "../../wire/codec/request-limits.ts";
+import { maxRequestFields, TooManyFields } from "../../wire/codec/request-limits.ts";
 import type { ProtoMessage, MessageInit, MessageName } from "../../wire/schema/messages.ts";
 import { gatewayPathsOf, type MethodRow, type ServiceName } from "../../wire/schema/services.ts";
 import { SERVICES } from "../../wire/schema/tables.ts";
@@ -71,8 +71,8 @@ export function createServedMethods(
   return Object.entries(rows).map(([name, [kind, request, response]]): ServedMethod => {
     const requestName = request as MessageName;
     const responseName = response as MessageName;
-    const fieldsMax = requestFieldsMax(requestName);
-    const decode = DECODERS[requestName] ?? ((bytes: Uint8Array): unknown => decodeProto(requestName, bytes, fieldsMax));
+    const maxFields = maxRequestFields(requestName);
+    const decode = DECODERS[requestName] ?? ((bytes: Uint8Array): unknown => decodeProto(requestName, bytes, maxFields));
     return {
       kind,
       request: requestName,

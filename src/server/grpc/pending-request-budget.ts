@@ -15,9 +15,9 @@ export class PendingRequestBudget {
   readonly #authenticated: ByteBudget;
   readonly #unauthenticated: ByteBudget;
 
-  constructor(bytesMax: number) {
-    this.#authenticated = new ByteBudget(bytesMax);
-    this.#unauthenticated = new ByteBudget(bytesMax);
+  constructor(maxBytes: number) {
+    this.#authenticated = new ByteBudget(maxBytes);
+    this.#unauthenticated = new ByteBudget(maxBytes);
   }
 
   /**

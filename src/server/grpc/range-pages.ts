@@ -12,7 +12,7 @@ import { SORTED_RANGE_PAGE_BYTES, RANGE_PAGE_INITIAL_BYTES, SERVER_RANGE_PAGE_BY
 /** The request for one page. */
 export interface PageRequest {
   readonly request: RangeRequest;
-  readonly bytesMax: number;
+  readonly maxBytes: number;
   /** Whether the page must include the range's `count`. */
   readonly isCounted: boolean;
   /** Number of kvs in the earlier pages. Used only if the range is not sorted by key. */
@@ -46,14 +46,14 @@ export class RangePages {
     this.first = isPageTruncated(request, first) ? { ...first, kvs: NO_KVS } : first;
   }
 
-  /** Reads the first page, of roughly `firstBytesMax` bytes. */
+  /** Reads the first page, of roughly `maxFirstBytes` bytes. */
   static async open(
     request: RangeRequest,
     source: PageSource,
-    firstBytesMax: number = SERVER_RANGE_PAGE_BYTES,
+    maxFirstBytes: number = SERVER_RANGE_PAGE_BYTES,
   ): Promise<RangePages> {
-    const bytesMax = request.sortBy === "key" ? firstBytesMax : Math.max(firstBytesMax, SORTED_RANGE_PAGE_BYTES);
-    return new RangePages(request, await source.page({ request, bytesMax, isCounted: true, skip: 0 }), source);
+    const maxBytes = request.sortBy === "key" ? maxFirstBytes : Math.max(maxFirstBytes, SORTED_RANGE_PAGE_BYTES);
+    return new RangePages(request, await source.page({ request, maxBytes, isCounted: true, skip: 0 }), source);
   }
 
   /** Whether the first page covers the whole range, in which case close() is not needed. */
@@ -89,7 +89,7 @@ export class RangePages {
     let returned = 0;
     return async () => {
       if (isDone) return { done: true, value: undefined };
-      const paging = isByKey ? { bytesMax: pageBytes, skip: 0 } : { bytesMax: SORTED_RANGE_PAGE_BYTES, skip: returned };
+      const paging = isByKey ? { maxBytes: pageBytes, skip: 0 } : { maxBytes: SORTED_RANGE_PAGE_BYTES, skip: returned };
       pageBytes = Math.min(SERVER_RANGE_PAGE_BYTES, 2 * pageBytes);
       const page =
         (isFirst ? this.#cachedFirstPage : undefined) ?? (await this.#source.page({ request, isCounted: false, ...paging }));

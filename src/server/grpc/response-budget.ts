@@ -17,8 +17,8 @@ export class ResponseBudget {
   readonly budget: ByteBudget;
   readonly #largeReads = new ConcurrencyLimiter(1);
 
-  constructor(bytesMax: number) {
-    this.budget = new ByteBudget(bytesMax);
+  constructor(maxBytes: number) {
+    this.budget = new ByteBudget(maxBytes);
   }
 
   /**
@@ -36,10 +36,10 @@ export class ResponseBudget {
 
   /**
    * Reads a response that cannot be streamed. `read` must reject if the response exceeds the given
-   * limit, in which case it is retried with `bytesMax` once no other large response is being read.
+   * limit, in which case it is retried with `maxBytes` once no other large response is being read.
    */
-  async readBuffered<T>(bytesMax: number, read: (bytesMax: number) => Promise<T>): Promise<T> {
-    const bytes = this.reserve(Math.min(bytesMax, BUFFERED_RESPONSE_INITIAL_BYTES));
+  async readBuffered<T>(maxBytes: number, read: (maxBytes: number) => Promise<T>): Promise<T> {
+    const bytes = this.reserve(Math.min(maxBytes, BUFFERED_RESPONSE_INITIAL_BYTES));
     try {
       return await read(bytes);
     } catch (error) {
@@ -47,7 +47,7 @@ export class ResponseBudget {
     } finally {
       this.budget.release(bytes);
     }
-    return this.#largeReads.run(() => read(bytesMax));
+    return this.#largeReads.run(() => read(maxBytes));
   }
 }
 

@@ -40,7 +40,7 @@ export class ServiceContext {
     this.backend = backend;
     this.watchProgressMs = watchProgressMs;
     this.clientUrls = clientUrls;
-    this.waiterBudget = new ByteBudget(backend.watchesBytesMax);
+    this.waiterBudget = new ByteBudget(backend.maxWatchesBytes);
     this.headerEncoder = new ResponseHeaderEncoder(backend, () => backend.node.term);
   }
 

@@ -36,7 +36,7 @@ export interface EventBatch extends SharedResponse {
 export function batchAt(feed: WatchFeed, position: number, end: number): EventBatch | undefined {
   const { response } = feed.entry(position);
   if (response !== undefined && (response.isFull || response.next >= end)) return response as EventBatch;
-  const bytesMax = feed.isLive ? WATCH_COALESCE_BYTES_MAX : feed.chunkBytes;
+  const maxBytes = feed.isLive ? WATCH_COALESCE_BYTES_MAX : feed.chunkBytes;
   const parts: PackedEvents[] = [];
   let bytes = 0;
   let next = position;
@@ -47,7 +47,7 @@ export function batchAt(feed: WatchFeed, position: number, end: number): EventBa
     bytes += message.bytes.length;
     isFull =
       message.type !== "events" ||
-      (!isMidRevision && (message.more || bytes > bytesMax || parts.length >= WATCH_CHUNK_REVISIONS_MAX));
+      (!isMidRevision && (message.more || bytes > maxBytes || parts.length >= WATCH_CHUNK_REVISIONS_MAX));
     if (isFull) break;
     parts.push(message);
     isMidRevision = message.more;

@@ -9,19 +9,19 @@ import { HTTP_BODY_PREFIX_BYTES } from "../limits.ts";
 /** Accounts for the bodies of requests that have not been responded to yet. */
 export class BodyBudget {
   /** Maximum size of one body. */
-  readonly bodyBytesMax: number;
+  readonly maxBodyBytes: number;
   /** The budgets for all prefixes, and for the remainders of all bodies. */
   readonly #prefixBytes: ByteBudget;
   readonly #remainderBytes: ByteBudget;
 
   /**
-   * `bytesMax` applies separately to all prefixes and to all remainders. It is raised to at least
-   * `bodyBytesMax`.
+   * `maxBytes` applies separately to all prefixes and to all remainders. It is raised to at least
+   * `maxBodyBytes`.
    */
-  constructor(bodyBytesMax: number, bytesMax: number) {
-    this.bodyBytesMax = bodyBytesMax;
-    this.#prefixBytes = new ByteBudget(Math.max(bytesMax, bodyBytesMax));
-    this.#remainderBytes = new ByteBudget(this.#prefixBytes.bytesMax);
+  constructor(maxBodyBytes: number, maxBytes: number) {
+    this.maxBodyBytes = maxBodyBytes;
+    this.#prefixBytes = new ByteBudget(Math.max(maxBytes, maxBodyBytes));
+    this.#remainderBytes = new ByteBudget(this.#prefixBytes.maxBytes);
   }
 
   /**

@@ -6,7 +6,7 @@
 import { messageFromJson, messageToJsonBytes, parseJson } from "../../wire/codec/json-codec.ts";
 import { encodeProto } from "../../wire/codec/message-codec.ts";
 import { MalformedMessage } from "../../wire/codec/malformed-message.ts";
-import { requestFieldsMax } from "../../wire/codec/request-limits.ts";
+import { maxRequestFields } from "../../wire/codec/request-limits.ts";
 import type { ServiceResponse, ServedMethod } from "../grpc/handlers.ts";
 import type { MessageName } from "../../wire/schema/messages.ts";
 import {
@@ -38,12 +38,12 @@ import {
 /** Dispatches requests to methods by path. */
 export class Gateway {
   readonly #methods = new Map<string, ServedMethod>();
-  readonly #requestBytesMax: number;
+  readonly #maxRequestBytes: number;
   readonly #onInternalError: InternalErrorListener;
 
-  /** `requestBytesMax` limits the size that a request would have over gRPC. */
-  constructor(methods: readonly ServedMethod[], requestBytesMax: number, onInternalError: InternalErrorListener) {
-    this.#requestBytesMax = requestBytesMax;
+  /** `maxRequestBytes` limits the size that a request would have over gRPC. */
+  constructor(methods: readonly ServedMethod[], maxRequestBytes: number, onInternalError: InternalErrorListener) {
+    this.#maxRequestBytes = maxRequestBytes;
     this.#onInternalError = onInternalError;
     for (const method of methods) for (const path of method.paths) this.#methods.set(path, method);
   }
@@ -78,7 +78,7 @@ export class Gateway {
       call.onMessage = (text): void => {
         call.onMessage = undefined;
         call.body = Buffer.from(text);
-        if (ticket !== undefined && call.body.length > ticket.bytesMax) return rejectGatewayCall(call, ticket.deny());
+        if (ticket !== undefined && call.body.length > ticket.maxBytes) return rejectGatewayCall(call, ticket.deny());
         ticket?.charge(call.body.length);
         this.#dispatch(method, call, ticket).catch(() => call.end());
       };
@@ -94,7 +94,7 @@ export class Gateway {
         try {
           for (const object of splitJsonObjects(text)) {
             const bytes = WEB_SOCKET_REQUEST_OVERHEAD_BYTES + object.length;
-            if (ticket !== undefined && (++requestCount > UNAUTHENTICATED_MESSAGES_MAX || object.length > ticket.bytesMax))
+            if (ticket !== undefined && (++requestCount > UNAUTHENTICATED_MESSAGES_MAX || object.length > ticket.maxBytes))
               throw ticket.deny();
             ticket?.charge(bytes);
             if (!stream.inbox.add(this.#parseRequest(method, object), 0, bytes)) addQueuedBytes(bytes);
@@ -160,11 +160,11 @@ export class Gateway {
    * for example, adds a third.
    */
   #parseRequest(method: ServedMethod, text: string): unknown {
-    const request = messageFromJson(method.request, parseJson(text, requestFieldsMax(method.request)));
-    if (text.length <= this.#requestBytesMax) return request;
+    const request = messageFromJson(method.request, parseJson(text, maxRequestFields(method.request)));
+    if (text.length <= this.#maxRequestBytes) return request;
     const { length } = encodeProto(method.request, request);
-    if (length <= this.#requestBytesMax) return request;
-    const message = `grpc: received message larger than max (${length} vs. ${this.#requestBytesMax})`;
+    if (length <= this.#maxRequestBytes) return request;
+    const message = `grpc: received message larger than max (${length} vs. ${this.#maxRequestBytes})`;
     throw new RpcError(GrpcStatus.RESOURCE_EXHAUSTED, message);
   }
 }

@@ -122,8 +122,8 @@ export function readHttp1Request(
   if (memory.isRejected === true) return deny();
   const onData = (chunk: Buffer): void => {
     const total = bytes + chunk.length;
-    if (ticket !== undefined && total > ticket.bytesMax) return deny();
-    if (total > budget.bodyBytesMax) return reject(413, `request body exceeds ${budget.bodyBytesMax} bytes`);
+    if (ticket !== undefined && total > ticket.maxBytes) return deny();
+    if (total > budget.maxBodyBytes) return reject(413, `request body exceeds ${budget.maxBodyBytes} bytes`);
     if (ticket !== undefined) ticket.charge(TICKET_ITEM_BYTES + chunk.length);
     else if (!budget.grow(bytes, total)) return reject(503, "too many large requests in flight");
     bytes += chunk.length;

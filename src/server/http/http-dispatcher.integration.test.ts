@@ -97,7 +97,7 @@ void test("gateway errors have a code, a message and an HTTP status", async (con
 });
 
 void test("the gateway's size limit applies to a request's gRPC encoding", async (context) => {
-  const { address, engine } = await startServed(context, { requestBytesMax: 1_000_000 });
+  const { address, engine } = await startServed(context, { maxRequestBytes: 1_000_000 });
   const put = (bytes: number): Promise<JsonResponse> =>
     post(address, "/v3/kv/put", { key: base64("k"), value: Buffer.alloc(bytes).toString("base64") });
   assert.equal((await put(990_000)).status, 200);

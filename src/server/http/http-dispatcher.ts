@@ -64,31 +64,31 @@ export class HttpDispatcher {
     readonly unauthenticated: UnauthenticatedConnections;
     readonly admission: AdmissionControl;
     /** The memory for unread responses to unauthenticated clients. */
-    readonly unauthenticatedBytesMax: number;
+    readonly maxUnauthenticatedBytes: number;
     readonly methods: readonly ServedMethod[];
     readonly options: ResolvedServeOptions;
     readonly clientUrls: () => readonly string[];
-    readonly bodiesBytesMax: number;
+    readonly maxBodiesBytes: number;
     /** Memory budget for responses that HTTP/1.1 and WebSocket clients have not read. */
-    readonly responsesBytesMax: number;
+    readonly maxResponsesBytes: number;
     /** Runs garbage collection on this thread if it is due. */
     readonly collectGarbage: (() => void) | undefined;
     readonly onInternalError: InternalErrorListener;
   }) {
-    const { methods, options, clientUrls, bodiesBytesMax, responsesBytesMax, onInternalError } = parts;
+    const { methods, options, clientUrls, maxBodiesBytes, maxResponsesBytes, onInternalError } = parts;
     this.#routes = parts.routes;
     this.#unauthenticatedConnections = parts.unauthenticated;
     this.#onInternalError = onInternalError;
-    this.#gateway = options.http?.gateway === false ? undefined : new Gateway(methods, options.requestBytesMax, onInternalError);
+    this.#gateway = options.http?.gateway === false ? undefined : new Gateway(methods, options.maxRequestBytes, onInternalError);
     this.#originGuardOptions = { allowedHosts: [], allowedOrigins: [], ...options.http, advertised: clientUrls };
-    this.#bodyBudget = new BodyBudget(JSON_EXPANSION_FACTOR * options.requestBytesMax, bodiesBytesMax);
+    this.#bodyBudget = new BodyBudget(JSON_EXPANSION_FACTOR * options.maxRequestBytes, maxBodiesBytes);
     this.#responseBudget = new ResponseBacklogBudget(
-      Math.ceil(responsesBytesMax * JSON_RESPONSE_BUDGET_FRACTION),
+      Math.ceil(maxResponsesBytes * JSON_RESPONSE_BUDGET_FRACTION),
       parts.collectGarbage,
     );
     this.#admission = parts.admission;
-    this.#pipelineBudget = new BodyBudget(0, bodiesBytesMax);
-    this.#unauthenticatedResponseBudget = new ResponseBacklogBudget(parts.unauthenticatedBytesMax);
+    this.#pipelineBudget = new BodyBudget(0, maxBodiesBytes);
+    this.#unauthenticatedResponseBudget = new ResponseBacklogBudget(parts.maxUnauthenticatedBytes);
   }
 
   /** Returns whether the request target leads to a method or route that checks credentials. */

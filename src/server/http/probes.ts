@@ -40,7 +40,7 @@ export async function serveHealth(backend: Backend, call: HttpCall): Promise<voi
 
 async function getUnhealthyReason(backend: Backend, isLocal: boolean, excluded: readonly string[]): Promise<string> {
   const node = backend.node;
-  if (node.fullMembers.length > 0 && !excluded.includes("NOSPACE")) return "ALARM NOSPACE";
+  if (node.spaceAlarms.length > 0 && !excluded.includes("NOSPACE")) return "ALARM NOSPACE";
   if (node.corrupt && !excluded.includes("CORRUPT")) return "ALARM CORRUPT";
   if (!node.live) return `RANGE ERROR:${node.reasons.join(", ")}`;
   if (isLocal) return "";

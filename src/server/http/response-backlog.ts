@@ -40,8 +40,8 @@ export class ResponseBacklogBudget {
   readonly #onAdded: (() => void) | undefined;
 
   /** `onAdded` is called before each write to a client. */
-  constructor(bytesMax: number, onAdded?: () => void) {
-    this.budget = new ByteBudget(bytesMax);
+  constructor(maxBytes: number, onAdded?: () => void) {
+    this.budget = new ByteBudget(maxBytes);
     this.#onAdded = onAdded;
   }
 

@@ -139,7 +139,7 @@ test(
   async (context) => {
     const { address, engine } = await startWithUsers(context);
     const open = (headers: Headers = {}): Promise<Response> => fetch(`http://${address}/kv/a/?prefix&watch`, { headers });
-    await engine.auth.setLimits({ user: "ann" }, { watchesMax: 1 });
+    await engine.auth.setLimits({ user: "ann" }, { maxWatches: 1 });
     const stream = await open({ authorization: await fetchAuthToken(address, "ann") });
     const second = await open({ authorization: await fetchAuthToken(address, "ann") });
     assert.deepEqual([second.status, ((await second.json()) as { readonly code: string }).code], [429, "OVERLOADED"]);

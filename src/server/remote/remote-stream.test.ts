@@ -51,7 +51,7 @@ test("a member rejects member-only commands and truncated requests", async (cont
   const { engine, stream, next } = await openStream(context);
   const put = (batch: CommandBatch): void => batch.put(KEY, KEY);
   for (const request of [
-    write((batch) => [put(batch), batch.limitHistory({ revisionsMax: 1, bytesMax: 1 })]),
+    write((batch) => [put(batch), batch.limitHistory({ maxRevisions: 1, maxBytes: 1 })]),
     write((batch) => batch.freeHistory(2)),
     write((batch) => batch.openSession(CLIENT_SESSION)),
     write((batch) => batch.closeSession({ high: 0, low: 3 << 16 })),
@@ -132,9 +132,9 @@ test("corrupted requests never crash the member", async (context) => {
     ]),
     write((batch) => batch.txn(txnOf(RANGE, DELETE)), { low: (5 << 16) + 1, sequence: 2, acked: 1 }),
     openSessionRequest(4),
-    { read: { ...READ, revision: 2 }, freshness: { consistency: 2, min_revision: 1, staleness_ms_max: 5 } },
+    { read: { ...READ, revision: 2 }, freshness: { consistency: 2, min_revision: 1, max_staleness_ms: 5 } },
     { read_txn: txnOf(RANGE, { kind: "get", key: KEY }) },
-    { range: { txn: txnOf(RANGE), bytes_max: 10, pin: true, pinned: 3 } },
+    { range: { txn: txnOf(RANGE), max_bytes: 10, pin: true, pinned: 3 } },
     { watch: { start: KEY, end: bytes("z"), from_revision: 2, only: 1, reset_on_gap: true, progress_ms: 9, credit_bytes: 99 } },
     ...[
       { credit: 99 },

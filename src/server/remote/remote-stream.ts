@@ -41,7 +41,7 @@ export interface RemoteStreamOptions {
   /** Memory budget shared by the calls of all streams. */
   readonly budget: ByteBudget;
   readonly writes: WriteWindow;
-  readonly messageBytesMax: number;
+  readonly maxMessageBytes: number;
   /** Returns false to signal backpressure. onWritable() must then be called once the buffer has drained. */
   send(response: MessageInit<"d_engine.remote.Response">): boolean;
   /** Ends the stream. Any error other than an EngineError is an internal server error. */
@@ -84,7 +84,7 @@ export class RemoteStream implements WatchTransport {
   /** Size of the queued writes, also charged to the budget that all streams share. */
   readonly #writeQueueBudget: ByteBudget;
   /** The wide writes in flight. Their window keeps large results from piling up in the connection. */
-  readonly #wideWrites = new Set<RelayedCall>();
+  readonly #writeBackpressure = new Set<RelayedCall>();
   readonly #wideWindow = new WideWindow(1);
   /** Node call IDs of writes whose omitted values are pinned, keyed by client call ID. */
   readonly #pinnedWrites = new Map<CallId, CallId>();
@@ -105,14 +105,14 @@ export class RemoteStream implements WatchTransport {
     this.#stopAuthTracking = this.#userCalls.track(REQUIRES_USER, (error) => {
       if (error.code === "UNAUTHENTICATED") this.#fail(STREAM_CALL_ID, error);
     });
-    const { requestBytesMax, txnOpsMax, responseBytesMax, keepAliveTtlMsMin, dataBytesMax } = options.engine.context.settings;
+    const { maxRequestBytes, maxTxnOps, maxResponseBytes, minKeepAliveTtlMs, maxDataBytes } = options.engine.context.settings;
     this.#limits = {
-      messageBytesMax: options.messageBytesMax,
-      requestBytesMax,
-      txnOpsMax,
-      responseBytesMax,
-      keepAliveTtlMsMin,
-      dataBytesMax,
+      maxMessageBytes: options.maxMessageBytes,
+      maxRequestBytes,
+      maxTxnOps,
+      maxResponseBytes,
+      minKeepAliveTtlMs,
+      maxDataBytes,
     };
   }
 
@@ -230,7 +230,7 @@ export class RemoteStream implements WatchTransport {
     this.#flushWrites();
     if (!this.#queuedWrites.has(relayed) || writes.queued.freeBytes >= 0) return;
     this.#cancel(relayed.call.call);
-    const details = { limit: "pendingBytes", max: writes.queued.bytesMax, retryAfterMs: RETRY_AFTER_QUEUE_MS };
+    const details = { limit: "pendingBytes", max: writes.queued.maxBytes, retryAfterMs: RETRY_AFTER_QUEUE_MS };
     throw new EngineError("OVERLOADED", `queued writes exceed ${details.max} bytes: the write was not applied`, details);
   }
 
@@ -241,11 +241,11 @@ export class RemoteStream implements WatchTransport {
       for (const [relayed, { resultBytes, arrivedAt }] of this.#queuedWrites) {
         const { call } = relayed;
         const isWide = call.kind === "write" && call.isWide === true;
-        if (resultBytes > 0 && (this.#isCongested || (isWide && this.#wideWrites.size >= this.#wideWindow.size))) break;
+        if (resultBytes > 0 && (this.#isCongested || (isWide && this.#writeBackpressure.size >= this.#wideWindow.size))) break;
         if (!writes.reserve(resultBytes, this.#flushWrites)) return;
         assert(relayed.resultBytes === 0, "a write reserves memory for its results once");
         relayed.resultBytes = resultBytes;
-        if (isWide) this.#wideWrites.add(relayed);
+        if (isWide) this.#writeBackpressure.add(relayed);
         this.#dequeueWrite(relayed);
         const timeoutMs = Math.max(0, Math.ceil(call.timeoutMs - (this.#engine.context.clock.now() - arrivedAt)));
         this.#submit(relayed, timeoutMs).catch(this.#terminate);
@@ -305,7 +305,7 @@ export class RemoteStream implements WatchTransport {
       this.#deferredReads.add(relayed);
       return;
     }
-    if (response.kind === "written" && this.#wideWrites.has(relayed)) this.#wideWindow.onResult(response.results.length);
+    if (response.kind === "written" && this.#writeBackpressure.has(relayed)) this.#wideWindow.onResult(response.results.length);
     endSpan(relayed);
     if (!isLongLivedCall(call)) this.#removeCall(relayed);
     if (relayed.resultBytes > 0 && response.kind === "written" && splitResults(response.results).some(omitsValues))
@@ -364,7 +364,7 @@ export class RemoteStream implements WatchTransport {
     if (relayed.call.kind !== "write") return;
     this.#dequeueWrite(relayed);
     this.#options.writes.release(relayed.resultBytes);
-    this.#wideWrites.delete(relayed);
+    this.#writeBackpressure.delete(relayed);
     // Flush in a microtask, so that this write's result is sent first. It may fill the stream.
     if (this.#queuedWrites.size > 0) queueMicrotask(this.#flushWrites);
   }

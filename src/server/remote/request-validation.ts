@@ -64,7 +64,7 @@ export function parseRemoteCall(request: RemoteRequest, limits: MemberLimits): U
   if (range !== undefined) return { kind: "range", ...readCommon, ...parseRange(range, limits) };
   if (txn !== undefined) {
     ensure(isReadOnly(parseTxn(txn, limits)), "a transaction with writes must be sent as a write");
-    return { kind: "readTxn", ...readCommon, txn: new Uint8Array(txn), bytesMax: limits.responseBytesMax };
+    return { kind: "readTxn", ...readCommon, txn: new Uint8Array(txn), maxBytes: limits.maxResponseBytes };
   }
   if (lease !== undefined) {
     ensure(canonicalLease(lease.id) === lease.id, "lease ID must be 16 hex digits");
@@ -113,7 +113,7 @@ export function parseRemoteWatch(watch: ProtoMessage<"d_engine.remote.Watch">, w
     initial: watch.initial,
     prevKv: watch.prev_kv,
     only: WIRE_FILTERS[watch.only],
-    onGap: watch.reset_on_gap ? "reset" : "throw",
+    ifCompacted: watch.reset_on_gap ? "reset" : "throw",
     // The minimum interval rises in steps of a thousand watches, because only watches with the same interval can share a feed.
     progressMs: watch.progress_ms && Math.max(watch.progress_ms, Math.floor(watchCount / 1_000) * REMOTE_WATCH_PROGRESS_MS_MIN),
   };
@@ -152,7 +152,7 @@ function checkNextCommand(reader: command.CommandReader, position: number, limit
   const fault = reader.next();
   ensure(fault !== "end", "truncated command");
   if (fault !== undefined) throw commandRejection(fault);
-  if (reader.length > limits.requestBytesMax) throw commandRejection("requestBytes", limits.requestBytesMax);
+  if (reader.length > limits.maxRequestBytes) throw commandRejection("requestBytes", limits.maxRequestBytes);
   ensure(CLIENT_OPS.has(reader.op), "only members may send this command");
   // Only a member may announce a login or logout.
   const change = reader.op === command.OP_AUTH ? readAuthChange(reader.value()) : undefined;
@@ -173,11 +173,11 @@ function checkSessionOwner(lowWord: number): void {
   ensure((lowWord & 0xffff) === CLIENT_SESSION_POSITION, "not a client session");
 }
 
-function parseTxn(bytes: Uint8Array, { txnOpsMax }: MemberLimits): TxnCommand {
+function parseTxn(bytes: Uint8Array, { maxTxnOps }: MemberLimits): TxnCommand {
   const txn = readTxn(bytes);
   if (typeof txn === "string") throw commandRejection(txn);
-  const fault = checkTxn(txn, txnOpsMax);
-  if (fault !== undefined) throw commandRejection(fault, fault === "txnOps" ? txnOpsMax : undefined);
+  const fault = checkTxn(txn, maxTxnOps);
+  if (fault !== undefined) throw commandRejection(fault, fault === "txnOps" ? maxTxnOps : undefined);
   return txn;
 }
 
@@ -201,19 +201,19 @@ function countKeys(keys: Uint8Array): number {
 }
 
 function parseRange(
-  { txn, bytes_max: bytesMax, pin, pinned }: ProtoMessage<"d_engine.remote.Range">,
+  { txn, max_bytes: maxBytes, pin, pinned }: ProtoMessage<"d_engine.remote.Range">,
   limits: MemberLimits,
-): Pick<Call<"range">, "request" | "bytesMax" | "pin" | "pinned"> {
+): Pick<Call<"range">, "request" | "maxBytes" | "pin" | "pinned"> {
   const [op] = parseTxn(new Uint8Array(txn), limits).success;
   ensure(op?.kind === "range", "transaction contains no range");
-  ensure(bytesMax === 0 || op.request.sortBy === "key", "a paged range must be sorted by key");
-  return { request: op.request, bytesMax: Math.min(bytesMax, REMOTE_PAGE_BYTES_MAX), pin, pinned };
+  ensure(maxBytes === 0 || op.request.sortBy === "key", "a paged range must be sorted by key");
+  return { request: op.request, maxBytes: Math.min(maxBytes, REMOTE_PAGE_BYTES_MAX), pin, pinned };
 }
 
 function parseFreshness({ freshness }: RemoteRequest): Omit<Freshness, "timeoutMs"> {
   const consistency = WIRE_CONSISTENCIES[freshness?.consistency ?? 0];
   ensure(consistency !== undefined, "unknown consistency level");
-  return { consistency, minRevision: freshness?.min_revision ?? 0, stalenessMsMax: freshness?.staleness_ms_max };
+  return { consistency, minRevision: freshness?.min_revision ?? 0, maxStalenessMs: freshness?.max_staleness_ms };
 }
 
 function parseMemberChange(change: ProtoMessage<"d_engine.remote.Change">): ClusterChange {

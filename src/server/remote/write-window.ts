@@ -17,9 +17,9 @@ export class WriteWindow {
   /** The retry callback of each waiting stream. */
   readonly #waiters = new Set<() => void>();
 
-  constructor(resultBytesMax: number, queuedBytesMax: number) {
-    this.#resultBudget = new ByteBudget(resultBytesMax);
-    this.queued = new ByteBudget(queuedBytesMax);
+  constructor(maxResultBytes: number, maxQueuedBytes: number) {
+    this.#resultBudget = new ByteBudget(maxResultBytes);
+    this.queued = new ByteBudget(maxQueuedBytes);
   }
 
   /** Reserves the bytes, or returns false and calls `retry` later. An empty window admits a write of any size. */

@@ -40,7 +40,7 @@ export function maintenanceService(context: ServiceContext): ServiceHandlers<"et
 export function activeAlarms(context: ServiceContext): MessageInit<"etcdserverpb.AlarmMember">[] {
   const { backend } = context;
   const node = backend.node;
-  const alarms: MessageInit<"etcdserverpb.AlarmMember">[] = node.fullMembers.map((memberID) => ({
+  const alarms: MessageInit<"etcdserverpb.AlarmMember">[] = node.spaceAlarms.map((memberID) => ({
     memberID,
     alarm: ALARM_NOSPACE,
   }));
@@ -153,7 +153,7 @@ function downgrade(
 export async function sizesAndWarnings(context: ServiceContext): Promise<MessageInit<"etcdserverpb.StatusResponse">> {
   try {
     const status = await context.backend.status();
-    const { dataBytes, dataBytesMax, diskBytes, certificates, peerProblems, featureLevels } = status;
+    const { dataBytes, maxDataBytes, diskBytes, certificates, peerProblems, featureLevels } = status;
     const warnings = [
       ...status.warnings,
       ...certificates.flatMap(({ use, warning }) => (warning === undefined ? [] : [`certificate for ${use}: ${warning}`])),
@@ -161,7 +161,7 @@ export async function sizesAndWarnings(context: ServiceContext): Promise<Message
     ];
     const dbSize = Math.max(1, dataBytes);
     const indexes = { raftIndex: status.commitIndex, raftAppliedIndex: status.lastApplied };
-    return { ...indexes, dbSize, dbSizeInUse: dbSize, dbSizeQuota: dataBytesMax, diskBytes, warnings, featureLevels };
+    return { ...indexes, dbSize, dbSizeInUse: dbSize, dbSizeQuota: maxDataBytes, diskBytes, warnings, featureLevels };
   } catch (error) {
     throw toWireError(error);
   }

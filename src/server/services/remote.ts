@@ -9,11 +9,11 @@ import type { ServiceContext } from "../grpc/service-context.ts";
 import { readKeyHistory } from "./key-history.ts";
 import { HISTORY_READ_CONCURRENCY_MAX } from "../limits.ts";
 
-/** Returns the handlers. `messageBytesMax` is the server's maximum request size. */
-export function remoteService(context: ServiceContext, messageBytesMax: number): ServiceHandlers<"d_engine.remote.Remote"> {
-  const budget = new ByteBudget(Math.max(context.backend.watchesBytesMax, 4 * messageBytesMax));
-  const { responseBytesMax } = context.backend.internals.context.settings;
-  const writes = new WriteWindow(2 * responseBytesMax, Math.max(2 * responseBytesMax, 4 * messageBytesMax));
+/** Returns the handlers. `maxMessageBytes` is the server's maximum request size. */
+export function remoteService(context: ServiceContext, maxMessageBytes: number): ServiceHandlers<"d_engine.remote.Remote"> {
+  const budget = new ByteBudget(Math.max(context.backend.maxWatchesBytes, 4 * maxMessageBytes));
+  const { maxResponseBytes } = context.backend.internals.context.settings;
+  const writes = new WriteWindow(2 * maxResponseBytes, Math.max(2 * maxResponseBytes, 4 * maxMessageBytes));
   const historyLimiter = new ConcurrencyLimiter(HISTORY_READ_CONCURRENCY_MAX);
   return {
     History: (request, call) =>
@@ -32,7 +32,7 @@ export function remoteService(context: ServiceContext, messageBytesMax: number):
         caller,
         budget,
         writes,
-        messageBytesMax,
+        maxMessageBytes,
         end: fail,
         send: (response) => {
           if (!call.send(response)) writable ??= call.writable().then(onWritable).catch(fail);

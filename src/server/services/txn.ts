@@ -43,14 +43,14 @@ export function txn(
   call: CallContext,
   caller: Caller,
 ): Promise<ServiceResponse<"etcdserverpb.TxnResponse">> {
-  const { txnOpsMax } = context.backend;
-  const command = parseTxnRequest(request, txnOpsMax);
+  const { maxTxnOps } = context.backend;
+  const command = parseTxnRequest(request, maxTxnOps);
   context.admit(call);
   const isReadOnly = [...request.success, ...request.failure].every((op) => op.request_range !== undefined);
   if (isReadOnly) return readOnlyTxn(context, request, command, caller);
   return context.write(
     caller,
-    (batch) => batch.txn(packTxn(command, txnOpsMax), isWideTxn(command)),
+    (batch) => batch.txn(packTxn(command, maxTxnOps), isWideTxn(command)),
     (reader) => encodeTxnResult(context, request, reader),
     false,
     call,
@@ -69,7 +69,7 @@ async function readOnlyTxn(
   try {
     // Copy, because packTxn() reuses its buffer.
     const results = await context.backend.readTxn(
-      () => packTxn(command, context.backend.txnOpsMax).slice(),
+      () => packTxn(command, context.backend.maxTxnOps).slice(),
       isSerializable ? "eventual" : "linearizable",
     );
     const { authCache } = context.backend.internals;

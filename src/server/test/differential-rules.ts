@@ -69,7 +69,7 @@ export const RULES: readonly Rule[] = [
   {
     description: "Unlock of a key that is not a lock key",
     reason:
-      "etcd deletes any key passed to Unlock. This server leaves it unchanged (server/serve.auth-calls.integration.test.ts).",
+      "etcd deletes any key passed to Unlock. This server leaves it unchanged (test/server/auth-calls.integration.test.ts).",
     skips: (_step, { unlocksOtherKey }) => unlocksOtherKey,
   },
   {
@@ -107,7 +107,7 @@ export const RULES: readonly Rule[] = [
   },
   {
     description: "a lock request whose lease ends while it waits",
-    reason: "etcd 3.4 grants it. Later versions and this server reject it (server/serve.differential-streams.interop.test.ts).",
+    reason: "etcd 3.4 grants it. Later versions and this server reject it (test/server/differential-streams.interop.test.ts).",
   },
   {
     description: "progress on a stream with a watch that starts at a future revision",

@@ -186,9 +186,9 @@ export async function shrink(
   open: () => Promise<Pair>,
   steps: readonly Step[],
   initial: Difference,
-  shrinkMsMax: number,
+  maxShrinkMs: number,
 ): Promise<{ readonly steps: readonly Step[]; readonly difference: Difference }> {
-  const deadlineMs = performance.now() + shrinkMsMax;
+  const deadlineMs = performance.now() + maxShrinkMs;
   let best = steps.slice(0, initial.steps);
   let difference = initial;
   for (let size = Math.ceil(best.length / 2); ; size = Math.ceil(size / 2)) {

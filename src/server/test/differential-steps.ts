@@ -94,8 +94,8 @@ export class StepRandom {
     return this.below(100) < percent;
   }
 
-  list<T>(lengthMax: number, create: () => T): T[] {
-    return Array.from({ length: this.below(lengthMax + 1) }, create);
+  list<T>(maxLength: number, create: () => T): T[] {
+    return Array.from({ length: this.below(maxLength + 1) }, create);
   }
 }
 

@@ -91,7 +91,7 @@ const GATEWAY_CALLS = ROWS.flatMap(([service, name, [kind, request]]) =>
 );
 
 async function callOverGrpc(address: string, random: SimRandom, bursts: number): Promise<void> {
-  const rpc = new RpcClient({ endpoints: [address], messageBytesMax: 64 << 20 });
+  const rpc = new RpcClient({ endpoints: [address], maxMessageBytes: 64 << 20 });
   const grpcJs = new GrpcJsClient(address, credentials.createInsecure());
   const calls: Promise<void>[] = [];
   let rows: (typeof ROWS)[number][] = [];

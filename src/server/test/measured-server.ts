@@ -10,7 +10,7 @@ export interface Cost {
   readonly allocatedBytes: number;
 }
 
-const options = { requestBytesMax: Number(process.argv[2]) };
+const options = { maxRequestBytes: Number(process.argv[2]) };
 const { address } = await startWithUsers({ after: () => {} }, options, { thread: "inline" });
 const collect = globalThis.gc as unknown as (options: { readonly type: "minor" }) => void;
 const read = (): Cost => {

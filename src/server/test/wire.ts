@@ -33,7 +33,7 @@ export class WireClient {
   readonly #grpcJs: GrpcJsClient;
 
   constructor(context: CleanupScope, address: string, tls?: ConnectionOptions) {
-    this.rpc = new RpcClient({ endpoints: [address], tls, messageBytesMax: 64 << 20 });
+    this.rpc = new RpcClient({ endpoints: [address], tls, maxMessageBytes: 64 << 20 });
     this.#grpcJs = new GrpcJsClient(address, credentials.createInsecure());
     context.after(() => {
       this.#grpcJs.close();

@@ -28,7 +28,7 @@ import { createHttp1Server } from "../http/http1-server.ts";
 import { Routes } from "../http/routes.ts";
 import { UnauthenticatedConnections } from "../unauthenticated-connections.ts";
 import { Listeners } from "../listeners.ts";
-import { openFilesMax } from "../../host/node-open-files.ts";
+import { maxOpenFiles } from "../../host/node-open-files.ts";
 import { DescriptorReserve } from "../descriptor-reserve.ts";
 import { Metrics } from "../metrics.ts";
 import type { ListenAddress } from "../listen-addresses.ts";
@@ -90,7 +90,7 @@ export class ServerStack {
       log,
       clusterId: () => backend.clusterId,
     });
-    this.#api = createApi(backend, authenticator, options.requestBytesMax, clientUrls, options.watchProgressNotifyMs);
+    this.#api = createApi(backend, authenticator, options.maxRequestBytes, clientUrls, options.watchProgressNotifyMs);
     this.counters = thread.counters ?? createCallCounters(this.#api.methods.length, thread.serverThreads);
     const metrics = new Metrics(backend, new CallCounters(this.counters, thread), (options.http?.metrics ?? "open") === "open");
     this.metrics = metrics;
@@ -98,9 +98,9 @@ export class ServerStack {
       traceMethod(metrics.instrument(method), backend.internals.scope.host.tracing),
     );
     const memory = splitClientMemory(options, thread.serverThreads);
-    const connectionsMax = Math.ceil(options.connectionsMax / thread.serverThreads);
+    const maxConnections = Math.ceil(options.maxConnections / thread.serverThreads);
     const unauthenticated = new UnauthenticatedConnections({
-      countMax: Math.ceil(Math.min(connectionsMax / 2, memory.requestsBytesMax / UNAUTHENTICATED_CONNECTION_BYTES)),
+      maxCount: Math.ceil(Math.min(maxConnections / 2, memory.maxRequestsBytes / UNAUTHENTICATED_CONNECTION_BYTES)),
       onEvicted: () => metrics.onEvicted(),
       isAuthEnabled: () => backend.internals.authCache.authStore.isEnabled,
       drain: (socket) => this.#rpc.drain(socket),
@@ -115,24 +115,24 @@ export class ServerStack {
       dashboard: options.dashboard,
     });
     const protectedMethods = new Set(methods.filter(({ isProtected }) => isProtected).map(({ method }) => method.path));
-    const unauthenticatedBytesMax = Math.min(UNAUTHENTICATED_MEMORY_BYTES_MAX, Math.ceil(memory.requestsBytesMax / 2));
+    const maxUnauthenticatedBytes = Math.min(UNAUTHENTICATED_MEMORY_BYTES_MAX, Math.ceil(memory.maxRequestsBytes / 2));
     const admission = new RequestAdmission({
       backend,
       authenticator,
-      bytesMax: unauthenticatedBytesMax,
+      maxBytes: maxUnauthenticatedBytes,
       isProtected: ({ isGrpc, path }) => (isGrpc ? protectedMethods.has(path) : this.#http.isProtected(path)),
       onEvicted: () => metrics.onEvicted(),
     });
     this.#http = new HttpDispatcher({
       admission,
-      unauthenticatedBytesMax,
+      maxUnauthenticatedBytes,
       routes: this.routes,
       unauthenticated,
       methods,
       options,
       clientUrls,
-      bodiesBytesMax: memory.requestsBytesMax,
-      responsesBytesMax: memory.responsesBytesMax,
+      maxBodiesBytes: memory.maxRequestsBytes,
+      maxResponsesBytes: memory.maxResponsesBytes,
       collectGarbage,
       onInternalError,
     });
@@ -148,10 +148,10 @@ export class ServerStack {
     });
     const reserve = new DescriptorReserve(() => {
       const message = "refusing connections: remaining file descriptors are reserved for the node";
-      log("warn", message, { openFilesMax: openFilesMax() ?? 0 });
+      log("warn", message, { maxOpenFiles: maxOpenFiles() ?? 0 });
     });
     this.#listeners = new Listeners(this.#rpc, {
-      connectionsMax,
+      maxConnections,
       hasHttp: this.#http1 !== undefined,
       reserve,
       unauthenticated,
@@ -201,18 +201,18 @@ export class ServerStack {
 
 /** One server thread's memory budget for clients. A single connection may use half of it. */
 interface ClientMemory {
-  readonly requestsBytesMax: number;
-  readonly responsesBytesMax: number;
+  readonly maxRequestsBytes: number;
+  readonly maxResponsesBytes: number;
 }
 
 /** Splits the budget evenly among server threads. Each share fits at least four maximum-size requests. */
 function splitClientMemory(
-  { requestsBytesMax, responsesBytesMax, requestBytesMax }: ResolvedServeOptions,
+  { maxRequestsBytes, maxResponsesBytes, maxRequestBytes }: ResolvedServeOptions,
   serverThreads: number,
 ): ClientMemory {
   return {
-    requestsBytesMax: Math.max(4 * requestBytesMax, Math.ceil(requestsBytesMax / serverThreads)),
-    responsesBytesMax: Math.ceil(responsesBytesMax / serverThreads),
+    maxRequestsBytes: Math.max(4 * maxRequestBytes, Math.ceil(maxRequestsBytes / serverThreads)),
+    maxResponsesBytes: Math.ceil(maxResponsesBytes / serverThreads),
   };
 }
 
@@ -229,17 +229,17 @@ function createRpcServer(parts: {
   const server = new RpcServer({
     ...(http1 === undefined ? {} : { http1, onHttpRequest: (exchange) => http.onHttp2(exchange) }),
     limits: {
-      concurrentStreamsMax: options.concurrentStreamsMax,
+      maxConcurrentStreams: options.maxConcurrentStreams,
       keepaliveTimeMs: options.keepaliveMs,
       keepaliveTimeoutMs: options.keepaliveTimeoutMs,
-      resetsBurst: Math.max(SERVER_RESETS_BURST_MIN, options.concurrentStreamsMax),
-      sendQueueBytesMax: Math.ceil(memory.responsesBytesMax / 2),
+      resetsBurst: Math.max(SERVER_RESETS_BURST_MIN, options.maxConcurrentStreams),
+      maxSendQueueBytes: Math.ceil(memory.maxResponsesBytes / 2),
     },
-    messageBytesMax: options.requestBytesMax,
-    bodyBytesMax: JSON_EXPANSION_FACTOR * options.requestBytesMax,
-    connectionMemoryBytesMax: Math.ceil(memory.requestsBytesMax / 2),
-    memoryBytesMax: memory.requestsBytesMax,
-    sendMemoryBytesMax: memory.responsesBytesMax,
+    maxMessageBytes: options.maxRequestBytes,
+    maxBodyBytes: JSON_EXPANSION_FACTOR * options.maxRequestBytes,
+    maxConnectionMemoryBytes: Math.ceil(memory.maxRequestsBytes / 2),
+    maxMemoryBytes: memory.maxRequestsBytes,
+    maxSendMemoryBytes: memory.maxResponsesBytes,
     admission,
     onHandlerFailure: onInternalError,
   });

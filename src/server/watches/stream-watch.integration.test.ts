@@ -148,9 +148,9 @@ interface Services {
   readonly watches: LocalWatches;
 }
 
-/** Calls `run` with an engine and its services. `bytesMax` limits the combined size of all feed logs. */
+/** Calls `run` with an engine and its services. `maxBytes` limits the combined size of all feed logs. */
 async function withServices<T>(
-  bytesMax: number | undefined,
+  maxBytes: number | undefined,
   run: (served: Services) => Promise<T>,
   thread: "inline" | "worker" = "inline",
   history: EngineOptions["history"] = {},
@@ -159,7 +159,7 @@ async function withServices<T>(
   try {
     const context = new ServiceContext(createBackend(engine), () => [], 600_000);
     const { watches } = internalsOf(engine)!;
-    watches.bytesMax = bytesMax ?? watches.bytesMax;
+    watches.maxBytes = maxBytes ?? watches.maxBytes;
     return await run({ engine, context, watches });
   } finally {
     await engine.close();
@@ -208,8 +208,8 @@ const steps: fc.Arbitrary<Step> = fc.oneof(
 
 void test("each watch receives every event after its start revision once and in order, however slow its client is", async () => {
   await fc.assert(
-    fc.asyncProperty(fc.array(steps, { maxLength: 60 }), fc.constantFrom(1, 20_000, 200_000), async (plan, bytesMax) => {
-      await withServices(bytesMax, async ({ engine, context, watches }) => {
+    fc.asyncProperty(fc.array(steps, { maxLength: 60 }), fc.constantFrom(1, 20_000, 200_000), async (plan, maxBytes) => {
+      await withServices(maxBytes, async ({ engine, context, watches }) => {
         const written: SentEvent[] = [];
         const clients: Client[] = [];
         const startRevisions = new Map<Client, number>();
@@ -380,7 +380,7 @@ void test("a revision too large for memory reaches each client whole, even if co
       assert.match(await context.backend.client.metrics(), /^etcd_debugging_mvcc_watcher_total 0$/m);
     },
     "worker",
-    { bytesMax: 1 << 20 },
+    { maxBytes: 1 << 20 },
   );
 });
 

@@ -96,7 +96,7 @@ export class StreamWatch implements WatchReader {
       only: this.#filtersAllEvents ? undefined : noPuts ? ("deletes" as const) : noDeletes ? ("puts" as const) : undefined,
       progressMs: wantsProgress ? jitteredProgressMs(interval, stream.context.watchProgressMs) : 0,
       initial: false,
-      onGap: "throw" as const,
+      ifCompacted: "throw" as const,
     };
     this.#subscription = new FeedSubscription(stream.context.backend.watches, spec, this, stream.permissions);
   }

@@ -53,14 +53,14 @@ test("an acknowledged write is on disk even if everything unsynced is lost", asy
   }
 });
 
-test("recovery returns the last entries up to tailBytesMax, and all configuration entries", async () => {
+test("recovery returns the last entries up to maxTailBytes, and all configuration entries", async () => {
   const fileSystem = createSimFileSystem();
   const { storage } = await openSim(fileSystem);
   await storage.bootstrap(meta());
   const entries = Array.from({ length: 50 }, (_, i) => entry(i + 1, 1 + Math.floor(i / 20), 200));
   for (const item of entries) await storage.append({ vote: undefined, entries: [item] });
   fileSystem.crash();
-  const { storage: reopened } = await openSim(fileSystem, { tailBytesMax: 232 * 5 });
+  const { storage: reopened } = await openSim(fileSystem, { maxTailBytes: 232 * 5 });
   const log = reopened.recovered.log!;
   assert.deepEqual(formatEntries(log.tail), formatEntries(entries.slice(-5)));
   assert.deepEqual(
@@ -76,14 +76,14 @@ test("recovery returns the last entries up to tailBytesMax, and all configuratio
   assert.deepEqual(formatEntries(await readAll(reopened)), formatEntries(entries));
 });
 
-test("recovery returns the last entry even if it is larger than tailBytesMax", async () => {
+test("recovery returns the last entry even if it is larger than maxTailBytes", async () => {
   const fileSystem = createSimFileSystem();
   const { storage } = await openSim(fileSystem);
   await storage.bootstrap(meta());
   const entries = [entry(1, 1, 100), entry(2, 1, 3000), entry(3, 1, 5000)];
   for (const item of entries) await storage.append({ vote: undefined, entries: [item] });
   fileSystem.crash();
-  const { storage: reopened } = await openSim(fileSystem, { tailBytesMax: 1000 });
+  const { storage: reopened } = await openSim(fileSystem, { maxTailBytes: 1000 });
   assert.deepEqual(formatEntries(reopened.recovered.log!.tail), formatEntries(entries.slice(2)));
 });
 
@@ -96,7 +96,7 @@ test("a group is read from disk only once, even if requested in many slices", as
   const [path] = fileSystem.paths().filter((name) => name.endsWith(".log"));
   const actual: Entry[] = [];
   while (actual.length < entries.length) {
-    actual.push(...(await storage.read({ from: actual.length + 1, through: 20, bytesMax: 500 })));
+    actual.push(...(await storage.read({ from: actual.length + 1, through: 20, maxBytes: 500 })));
     // Corrupt the group on disk, so that rereading it would fail.
     if (actual.length < 4) fileSystem.flipBit(path!, 3000, 1);
   }
@@ -151,7 +151,7 @@ test("only the last group of a large segment is copied, and a power failure at a
 });
 
 test("a write is rejected immediately, with nothing written, if too many bytes are waiting for the disk", async () => {
-  const { storage } = await openSim(createSimFileSystem(), { background: false, batchedBytesMax: 20_000 });
+  const { storage } = await openSim(createSimFileSystem(), { background: false, maxBatchedBytes: 20_000 });
   await storage.bootstrap(meta());
   const outcomes: Promise<void>[] = [];
   for (let index = 1; index <= 5; index++) outcomes.push(storage.append({ vote: undefined, entries: [entry(index, 1, 10_000)] }));

@@ -95,7 +95,7 @@ export class SegmentLog {
   /** The size of the next segment, and thus of a complete spare. */
   #segmentBytes = 0;
   /** The largest group in the active segment. */
-  #groupBytesMax = 0;
+  #maxGroupBytes = 0;
   /**
    * Whether the disk is full. If so, only restoreReserve() writes zeros, and the log continues for as
    * long as it can.
@@ -208,18 +208,18 @@ export class SegmentLog {
   }
 
   /**
-   * Sizes segments for the current load, with a minimum of `bytesMin`. Sizes are powers of two, so
+   * Sizes segments for the current load, with a minimum of `minBytes`. Sizes are powers of two, so
    * that files can be recycled.
    */
-  #resizeSegments(bytesMin: number): void {
+  #resizeSegments(minBytes: number): void {
     const neededBytes = Math.max(
-      bytesMin,
+      minBytes,
       SEGMENT_BYTES_LIGHT_LOAD,
       // The node checkpoints a larger state less often, and only one segment is recycled per checkpoint, so segments grow with
       // the state.
       this.#options.stateBytes?.() ?? 0,
       this.usedBytes / SEGMENTS_BEFORE_GROWTH,
-      this.#groupBytesMax * SEGMENT_GROUPS_MIN,
+      this.#maxGroupBytes * SEGMENT_GROUPS_MIN,
     );
     this.#segmentBytes = Math.min(this.#options.segmentBytes, 2 ** Math.ceil(Math.log2(neededBytes)));
   }
@@ -329,8 +329,8 @@ export class SegmentLog {
    * Returns at least one entry, encoded and concatenated. The caller must have checked that the
    * range is in the log.
    */
-  read(range: { readonly from: number; readonly through: number; readonly bytesMax: number }): Uint8Array {
-    const limit = Math.min(range.bytesMax, WAL_SLICE_BYTES);
+  read(range: { readonly from: number; readonly through: number; readonly maxBytes: number }): Uint8Array {
+    const limit = Math.min(range.maxBytes, WAL_SLICE_BYTES);
     const slice = this.#getScratch(WAL_SLICE_BYTES);
     let bytes = 0;
     let nextIndex = range.from;
@@ -473,7 +473,7 @@ export class SegmentLog {
     const { fileSystem, directory } = this.#options;
     const segmentBytes = this.#segmentBytes;
     const { usedBytes } = this.#activeSegment;
-    const targetBytes = Math.min(segmentBytes, onlyUrgent ? usedBytes : Math.max(usedBytes * 2, this.#spareBytesMin));
+    const targetBytes = Math.min(segmentBytes, onlyUrgent ? usedBytes : Math.max(usedBytes * 2, this.#minSpareBytes));
     if (this.#spareBytes >= targetBytes) return false;
     const path = `${directory}/${SPARE_NAME}`;
     if (this.#spareFile === undefined) {
@@ -488,7 +488,7 @@ export class SegmentLog {
     return true;
   }
 
-  get #spareBytesMin(): number {
+  get #minSpareBytes(): number {
     return Math.max(SPARE_BYTES_MIN, Math.min(SEGMENT_BYTES_LIGHT_LOAD, this.#storedBytes * SPARE_BYTES_PER_STORED_BYTE));
   }
 
@@ -510,8 +510,8 @@ export class SegmentLog {
     // A group larger than a segment gets its own segment.
     const end = current.usedBytes + storedBytes(LOG_FORMAT_VERSION, bytes);
     if (end > this.#activeEnd && !isEmptySegment) this.#roll(this.#nextHead());
-    if (bytes > this.#groupBytesMax) {
-      this.#groupBytesMax = bytes;
+    if (bytes > this.#maxGroupBytes) {
+      this.#maxGroupBytes = bytes;
       this.#resizeSegments(this.#segmentBytes);
     }
     try {
@@ -579,7 +579,7 @@ export class SegmentLog {
     this.#segments.push(segment);
     this.#zeroedTo = segment.fileBytes;
     this.#resizeSegments(this.#segmentBytes / 2);
-    this.#groupBytesMax = 0;
+    this.#maxGroupBytes = 0;
     previous.file?.close();
     previous.file = undefined;
     // The log cannot use the rest of the old segment, so return it to the file system.

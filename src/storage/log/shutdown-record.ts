@@ -7,7 +7,7 @@ import type { FileSystem } from "../../host/file-system.ts";
 import { loadSmallFile, saveSmallFile, type SmallFile } from "../small-file.ts";
 
 /** The magic number is "dend". */
-export const SHUTDOWN_FILE: SmallFile = { name: "shutdown", magic: 0x646e6564, description: "a shutdown record", bytesMax: 8 };
+export const SHUTDOWN_FILE: SmallFile = { name: "shutdown", magic: 0x646e6564, description: "a shutdown record", maxBytes: 8 };
 
 export function saveShutdownRecord(fileSystem: FileSystem, directory: string, groupNumber: number): void {
   const bytes = new Uint8Array(8);

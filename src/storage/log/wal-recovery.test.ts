@@ -355,7 +355,7 @@ describe("damaged files", () => {
     const [, group] = findGroups(fileSystem, path);
     fileSystem.flipBit(path, group!.offset + 100, 1);
     const code = { code: "CORRUPT" };
-    await assert.rejects(storage.read({ from: 1, through: 1, bytesMax: 1000 }), code);
+    await assert.rejects(storage.read({ from: 1, through: 1, maxBytes: 1000 }), code);
     await assert.rejects(storage.append({ vote: undefined, entries: [entry(2, 1)] }), code);
     assert.equal((await storage.failed).code, "CORRUPT");
   });

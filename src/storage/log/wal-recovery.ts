@@ -59,7 +59,7 @@ export interface LogRecovery {
   /** Size of the spare segment, which may be incomplete. */
   readonly spareBytes: number;
   /**
-   * First index of the longest log suffix that fits in `tailBytesMax`. The last entry is always
+   * First index of the longest log suffix that fits in `maxTailBytes`. The last entry is always
    * included, if there is one after the base.
    */
   readonly tailFrom: number;
@@ -83,7 +83,7 @@ interface ChainSegment {
 export function recoverLog(
   options: SegmentLogOptions,
   request: {
-    readonly tailBytesMax: number;
+    readonly maxTailBytes: number;
     onProgress?(done: number, total: number): void;
     onDiscarded?(tail: DiscardedTail): void;
   },
@@ -111,7 +111,7 @@ export function recoverLog(
   const state = new LogState(chain[0]!.head);
   const index = new GroupIndex();
   const segments: Segment[] = [];
-  const entries = new EntryCollector(request.tailBytesMax);
+  const entries = new EntryCollector(request.maxTailBytes);
   const window = new ReadWindow();
   // An entry from a newer version may look corrupt, so check this before throwing CORRUPT.
   const checkLevel = (): void => {
@@ -460,21 +460,21 @@ function copyGroups(
 }
 
 /**
- * Finds the log suffix that fits in `bytesMax`, and collects every configuration entry that was not
+ * Finds the log suffix that fits in `maxBytes`, and collects every configuration entry that was not
  * replaced.
  */
 class EntryCollector implements RecordObserver {
   readonly configurations: Entry[] = [];
   malformed = false;
-  readonly #bytesMax: number;
+  readonly #maxBytes: number;
   /** Sizes of the trailing entries. Only those from `#start` onward are valid. */
   #sizes: number[] = [];
   #start = 0;
   #bytes = 0;
   #lastIndex = 0;
 
-  constructor(bytesMax: number) {
-    this.#bytesMax = bytesMax;
+  constructor(maxBytes: number) {
+    this.#maxBytes = maxBytes;
   }
 
   /** First index of the suffix, or the index after the log if the suffix is empty. */
@@ -500,7 +500,7 @@ class EntryCollector implements RecordObserver {
     this.#sizes.push(entry.record.byteLength);
     this.#bytes += entry.record.byteLength;
     // Raft needs the last entry, however large it is.
-    while (this.#bytes > this.#bytesMax && this.#sizes.length - this.#start > 1) this.#bytes -= this.#sizes[this.#start++]!;
+    while (this.#bytes > this.#maxBytes && this.#sizes.length - this.#start > 1) this.#bytes -= this.#sizes[this.#start++]!;
     if (this.#start > 4096 && this.#start * 2 > this.#sizes.length) {
       this.#sizes = this.#sizes.slice(this.#start);
       this.#start = 0;

@@ -52,7 +52,7 @@ interface Tail {
  */
 export function openSegmentStore(
   options: SegmentStoreOptions,
-  onProgress?: (bytes: number, bytesMax: number) => void,
+  onProgress?: (bytes: number, maxBytes: number) => void,
 ): SegmentStore {
   const { directory, fileSystem } = options;
   const numbers = fileSystem.exists(directory) ? listStoreSegments(options) : [];

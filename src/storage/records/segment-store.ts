@@ -504,12 +504,12 @@ export class StoreCursor {
 
   /**
    * Returns the next page, formatted as a batch part with space for a header. A page holds about
-   * `bytesMax` bytes and at least one record. At the end, returns undefined and closes the cursor.
+   * `maxBytes` bytes and at least one record. At the end, returns undefined and closes the cursor.
    * The page starts at offset 0 of its own buffer, which is that of `into` if large enough.
    */
-  read(bytesMax: number, into?: Uint8Array): Uint8Array | undefined {
+  read(maxBytes: number, into?: Uint8Array): Uint8Array | undefined {
     if (this.#closed) return undefined;
-    const limit = PART_HEADER_BYTES + bytesMax;
+    const limit = PART_HEADER_BYTES + maxBytes;
     let page = into === undefined ? new Uint8Array(limit) : new Uint8Array(into.buffer);
     if (page.byteLength < limit) page = new Uint8Array(limit);
     let used = PART_HEADER_BYTES;

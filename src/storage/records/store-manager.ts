@@ -50,7 +50,7 @@ export type StoreRequestBody =
       readonly kind: "readStore";
       readonly store: string;
       readonly cursor: number;
-      readonly bytesMax: number;
+      readonly maxBytes: number;
       readonly into?: Uint8Array | undefined;
     }
   | { readonly kind: "removeStore"; readonly store: string };
@@ -66,7 +66,7 @@ interface OpenStore {
   sync(): void | Promise<void>;
   get(key: Uint8Array): Uint8Array | undefined | Promise<Uint8Array | undefined>;
   openCursor(range: { readonly start: Uint8Array; readonly end: Uint8Array }): number;
-  read(cursor: number, bytesMax: number, into?: Uint8Array): Uint8Array | undefined | Promise<Uint8Array | undefined>;
+  read(cursor: number, maxBytes: number, into?: Uint8Array): Uint8Array | undefined | Promise<Uint8Array | undefined>;
   readonly bytes: { readonly used: number; readonly free: number };
   runBackgroundSlice(onlyUrgent: boolean): boolean;
   reclaim(): void;
@@ -82,7 +82,7 @@ export interface StoreManagerOptions {
   readonly segmentBytes: number | undefined;
   /** Opens a custom store. Undefined if the default store is used. */
   readonly openStore: ((path: string) => Promise<RecordStore>) | undefined;
-  onProgress(bytes: number, bytesMax: number): void;
+  onProgress(bytes: number, maxBytes: number): void;
   onDiscarded(tail: DiscardedTail): void;
 }
 
@@ -131,7 +131,7 @@ export class StoreManager {
       case "openCursor":
         return this.#getStore(request.store).openCursor(request);
       case "readStore":
-        return this.#getStore(request.store).read(request.cursor, request.bytesMax, request.into);
+        return this.#getStore(request.store).read(request.cursor, request.maxBytes, request.into);
       case "removeStore":
         return this.#remove(request.store);
     }
@@ -292,8 +292,8 @@ class BuiltInStore implements OpenStore {
     return cursor;
   }
 
-  read(cursor: number, bytesMax: number, into?: Uint8Array): Uint8Array | undefined {
-    const page = this.#cursors.get(cursor)?.read(bytesMax, into);
+  read(cursor: number, maxBytes: number, into?: Uint8Array): Uint8Array | undefined {
+    const page = this.#cursors.get(cursor)?.read(maxBytes, into);
     if (page === undefined) this.#cursors.delete(cursor);
     return page;
   }

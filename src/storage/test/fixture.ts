@@ -116,8 +116,8 @@ export async function openSim(
     readonly seed?: number;
     readonly segmentBytes?: number;
     readonly background?: boolean;
-    readonly tailBytesMax?: number;
-    readonly batchedBytesMax?: number;
+    readonly maxTailBytes?: number;
+    readonly maxBatchedBytes?: number;
     readonly inlineHost?: InlineAppendHost;
   } = {},
 ): Promise<OpenedSim> {
@@ -130,8 +130,8 @@ export async function openSim(
   const crash = port.whenCrashed.then((): never => {
     throw new SimulatedCrash();
   });
-  const { tailBytesMax = 64 * 1024 * 1024, batchedBytesMax = 1024 * 1024, inlineHost } = options;
-  const storage = await Promise.race([openStorage({ port, tailBytesMax, batchedBytesMax, inlineHost }), crash]);
+  const { maxTailBytes = 64 * 1024 * 1024, maxBatchedBytes = 1024 * 1024, inlineHost } = options;
+  const storage = await Promise.race([openStorage({ port, maxTailBytes, maxBatchedBytes, inlineHost }), crash]);
   return { storage, port };
 }
 
@@ -166,7 +166,7 @@ export async function readSnapshotBytes(storage: Storage): Promise<Buffer | unde
 export async function readAll(store: LogStore): Promise<readonly Entry[]> {
   const entries: Entry[] = [];
   for (let next = store.firstIndex; next <= store.lastIndex; next = store.firstIndex + entries.length) {
-    const page = await store.read({ from: next, through: store.lastIndex, bytesMax: 50_000 });
+    const page = await store.read({ from: next, through: store.lastIndex, maxBytes: 50_000 });
     assert.ok(page.length > 0);
     entries.push(...page);
   }

@@ -35,17 +35,17 @@ export interface OpenStorageOptions {
   /** Skips recovery, which has failed with CORRUPT. See Storage.archiveCorrupt(). */
   readonly isCorrupt?: boolean | undefined;
   /** Bytes of trailing log entries to load into memory on open. Default 64 MiB. */
-  readonly tailBytesMax?: number | undefined;
+  readonly maxTailBytes?: number | undefined;
   /**
    * Maximum number of appends in flight. The disk merges those that are queued. Default 2, so that
    * the disk never idles waiting for the next one.
    */
-  readonly appendsInFlightMax?: number;
+  readonly maxAppendsInFlight?: number;
   /**
    * Limit on the bytes batched while appends are in flight. Beyond it, append() rejects with
    * OVERLOADED. Default 256 MiB.
    */
-  readonly batchedBytesMax?: number;
+  readonly maxBatchedBytes?: number;
   /** The file system and clock for appendInline(), which always returns false without them. */
   readonly inlineHost?: InlineAppendHost | undefined;
   readonly onProgress?: ((progress: DiskProgress) => void) | undefined;
@@ -58,7 +58,7 @@ export interface OpenStorageOptions {
 export async function openStorage(options: OpenStorageOptions): Promise<Storage> {
   const storage = new DiskClient(options);
   try {
-    await storage.open(options.tailBytesMax ?? LOG_RECOVERED_TAIL_BYTES_MAX, options.isCorrupt);
+    await storage.open(options.maxTailBytes ?? LOG_RECOVERED_TAIL_BYTES_MAX, options.isCorrupt);
   } catch (error) {
     await storage.close();
     throw error;
@@ -77,8 +77,8 @@ class DiskClient implements Storage {
   readonly failed: Promise<EngineError>;
   readonly #port: DiskPort;
   readonly #onProgress: ((progress: DiskProgress) => void) | undefined;
-  readonly #appendsInFlightMax: number;
-  readonly #batchedBytesMax: number;
+  readonly #maxAppendsInFlight: number;
+  readonly #maxBatchedBytes: number;
   readonly #batcher = new AppendBatcher();
   readonly #pending = new Map<number, PendingDiskRequest>();
   readonly #appendsInFlight = new Map<number, AppendBatch>();
@@ -123,8 +123,8 @@ class DiskClient implements Storage {
   constructor(options: OpenStorageOptions) {
     this.#port = options.port;
     this.#onProgress = options.onProgress;
-    this.#appendsInFlightMax = options.appendsInFlightMax ?? APPENDS_IN_FLIGHT_DEFAULT;
-    this.#batchedBytesMax = options.batchedBytesMax ?? LOG_UNSYNCED_BYTES_MAX;
+    this.#maxAppendsInFlight = options.maxAppendsInFlight ?? APPENDS_IN_FLIGHT_DEFAULT;
+    this.#maxBatchedBytes = options.maxBatchedBytes ?? LOG_UNSYNCED_BYTES_MAX;
     this.#inlineAppender =
       options.inlineHost &&
       new InlineAppender(options.inlineHost, (report, onResponse) => this.#sendInlineReport(report, onResponse));
@@ -132,8 +132,8 @@ class DiskClient implements Storage {
     this.#port.onReply((reply) => this.#onReply(reply));
   }
 
-  async open(tailBytesMax: number, isCorrupt: boolean | undefined): Promise<void> {
-    const recovered = (await this.#request({ kind: "open", tailBytesMax, isCorrupt })) as RecoveredWire;
+  async open(maxTailBytes: number, isCorrupt: boolean | undefined): Promise<void> {
+    const recovered = (await this.#request({ kind: "open", maxTailBytes, isCorrupt })) as RecoveredWire;
     const { identity, log } = recovered;
     if (log === undefined) {
       this.#recovered = { identity, log: undefined };
@@ -280,20 +280,20 @@ class DiskClient implements Storage {
     const bytes = logWriteBytes(write);
     if (bytes > LOG_WRITE_BYTES_MAX)
       return Promise.reject(invalidArgument("write", `${bytes} bytes exceeds the limit of ${LOG_WRITE_BYTES_MAX}`));
-    if (this.#batcher.bytes > this.#batchedBytesMax) {
-      const details = { limit: "unsyncedBytes", max: this.#batchedBytesMax, retryAfterMs: Math.ceil(this.syncMs) + 1 };
+    if (this.#batcher.bytes > this.#maxBatchedBytes) {
+      const details = { limit: "unsyncedBytes", max: this.#maxBatchedBytes, retryAfterMs: Math.ceil(this.syncMs) + 1 };
       return Promise.reject(new EngineError("OVERLOADED", "too many bytes waiting to be written to disk", details));
     }
     if (write.vote === undefined && write.entries.length === 0) return this.#whenDurable();
     this.#recordWrite(write);
     const done = new Promise<void>((resolve, reject) => this.#batcher.add(write, { resolve, reject }));
-    if (this.#appendsInFlight.size < this.#appendsInFlightMax) this.#postAppend();
+    if (this.#appendsInFlight.size < this.#maxAppendsInFlight) this.#postAppend();
     if (wantsGrant) this.#inlineAppender!.requestGrant();
     return done;
   }
 
-  async read(range: { readonly from: number; readonly through: number; readonly bytesMax: number }): Promise<readonly Entry[]> {
-    const { from, through, bytesMax } = range;
+  async read(range: { readonly from: number; readonly through: number; readonly maxBytes: number }): Promise<readonly Entry[]> {
+    const { from, through, maxBytes } = range;
     if (this.#terminalError !== undefined) throw this.#terminalError;
     const isRange = Number.isSafeInteger(from) && Number.isSafeInteger(through) && from >= this.#firstIndex && from <= through;
     if (this.#base === undefined || !isRange || through > this.#lastIndex) {
@@ -304,9 +304,9 @@ class DiskClient implements Storage {
     }
     await this.#whenDurable();
     const entries: Entry[] = [];
-    let remainingBytes = bytesMax;
+    let remainingBytes = maxBytes;
     for (let nextIndex = from; nextIndex <= through;) {
-      const bytes = (await this.#request({ kind: "read", from: nextIndex, through, bytesMax: remainingBytes })) as Uint8Array;
+      const bytes = (await this.#request({ kind: "read", from: nextIndex, through, maxBytes: remainingBytes })) as Uint8Array;
       for (const entry of decodeEntries(bytes)) {
         remainingBytes -= entry.record.byteLength;
         if (remainingBytes < 0 && entries.length > 0) return entries;
@@ -490,7 +490,7 @@ class DiskClient implements Storage {
     if (batch !== undefined) {
       this.#appendsInFlight.delete(reply.id);
       this.#batcher.recycle(batch);
-      if (this.#appendsInFlight.size < this.#appendsInFlightMax) this.#postAppend();
+      if (this.#appendsInFlight.size < this.#maxAppendsInFlight) this.#postAppend();
       const error = reply.error === undefined ? undefined : fromWire(reply.error);
       for (const waiter of batch.waiters) {
         if (error === undefined) waiter.resolve();
@@ -589,7 +589,7 @@ class StoreClient implements StateStore {
     let prefetched: Promise<Uint8Array | undefined> | undefined;
     let into: Uint8Array | undefined;
     const readPage = async (): Promise<Uint8Array | undefined> => {
-      const request = { kind: "readStore", store: file, cursor: cursor!, bytesMax: SNAPSHOT_SLICE_BYTES, into } as const;
+      const request = { kind: "readStore", store: file, cursor: cursor!, maxBytes: SNAPSHOT_SLICE_BYTES, into } as const;
       into = undefined;
       return (await this.#storage.request(request)) as Uint8Array | undefined;
     };

@@ -14,7 +14,7 @@ import type { DiscardedTail } from "../storage-errors.ts";
 export interface OpenRequest {
   readonly id: number;
   readonly kind: "open";
-  readonly tailBytesMax: number;
+  readonly maxTailBytes: number;
   /** Reads only the identity, if that is intact, and changes nothing until "archiveCorrupt". */
   readonly isCorrupt?: boolean | undefined;
 }
@@ -44,7 +44,7 @@ export type LogRequest =
     };
 
 export type OtherRequest =
-  | { readonly id: number; readonly kind: "read"; readonly from: number; readonly through: number; readonly bytesMax: number }
+  | { readonly id: number; readonly kind: "read"; readonly from: number; readonly through: number; readonly maxBytes: number }
   | { readonly id: number; readonly kind: "discard"; readonly through: number }
   | { readonly id: number; readonly kind: "saveIdentity"; readonly bytes: Uint8Array }
   | { readonly id: number; readonly kind: "archiveCorrupt"; readonly name: string; readonly identity: Uint8Array }
@@ -122,7 +122,7 @@ export interface DiskReply {
 /** How much data recovery has read. */
 export interface DiskProgress {
   readonly bytes: number;
-  readonly bytesMax: number;
+  readonly maxBytes: number;
 }
 
 /** Connects a storage to its disk server, in whichever thread that runs. */

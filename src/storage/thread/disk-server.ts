@@ -92,7 +92,7 @@ export class DiskServer {
       random: options.random,
       segmentBytes: options.segmentBytes,
       openStore: options.openStore,
-      onProgress: (bytes, bytesMax) => this.#reportProgress(bytes, bytesMax),
+      onProgress: (bytes, maxBytes) => this.#reportProgress(bytes, maxBytes),
       onDiscarded: (tail) => this.#discarded.push(tail),
     });
   }
@@ -155,7 +155,7 @@ export class DiskServer {
     if (this.#isCorrupt && request.kind !== "archiveCorrupt") throw invalidArgument(request.kind, "data directory is corrupt");
     switch (request.kind) {
       case "open":
-        return request.isCorrupt === true ? this.#openCorrupt() : this.#open(request.tailBytesMax);
+        return request.isCorrupt === true ? this.#openCorrupt() : this.#open(request.maxTailBytes);
       case "archiveCorrupt": {
         if (!this.#isCorrupt) throw invalidArgument("archiveCorrupt", "data directory is in use");
         const directory = this.#directory;
@@ -215,7 +215,7 @@ export class DiskServer {
     return withPatience({ meanwhile: this.serveLog }, work);
   }
 
-  #read({ from, through, bytesMax }: DiskRequest & { readonly kind: "read" }): Uint8Array {
+  #read({ from, through, maxBytes }: DiskRequest & { readonly kind: "read" }): Uint8Array {
     const log = this.#requireLog();
     if (!(from >= log.state.firstIndex && from <= through && through <= log.state.lastIndex)) {
       throw invalidArgument(
@@ -223,7 +223,7 @@ export class DiskServer {
         `entries ${from} to ${through} are outside the log (${log.state.firstIndex} to ${log.state.lastIndex})`,
       );
     }
-    return log.read({ from, through, bytesMax });
+    return log.read({ from, through, maxBytes });
   }
 
   /**
@@ -257,15 +257,15 @@ export class DiskServer {
     }
   }
 
-  #open(tailBytesMax: number): RecoveredWire {
+  #open(maxTailBytes: number): RecoveredWire {
     if (this.#opened) throw invalidArgument("open", "storage is already open");
     this.#opened = true;
     this.#fileSystem.makeDirectory(this.#directory);
     const identity = loadIdentity(this.#fileSystem, this.#directory);
     this.#identityBytes = identityFileBytes(identity);
     const { log, spareBytes, tailFrom, configurationEntries } = recoverLog(this.#logOptions, {
-      tailBytesMax,
-      onProgress: (bytes, bytesMax) => this.#reportProgress(bytes, bytesMax),
+      maxTailBytes,
+      onProgress: (bytes, maxBytes) => this.#reportProgress(bytes, maxBytes),
       onDiscarded: (tail) => this.#discarded.push(tail),
     });
     this.#log = log;
@@ -390,10 +390,10 @@ export class DiskServer {
     return (closing as void | Promise<void>)?.catch(() => {}); // An error here is harmless too.
   }
 
-  #reportProgress(bytes: number, bytesMax: number): void {
-    if (bytes - this.#reportedBytes < RECOVERY_PROGRESS_BYTES && bytes < bytesMax) return;
-    this.#reportedBytes = bytes < bytesMax ? bytes : 0;
-    this.#options.onProgress?.({ bytes, bytesMax });
+  #reportProgress(bytes: number, maxBytes: number): void {
+    if (bytes - this.#reportedBytes < RECOVERY_PROGRESS_BYTES && bytes < maxBytes) return;
+    this.#reportedBytes = bytes < maxBytes ? bytes : 0;
+    this.#options.onProgress?.({ bytes, maxBytes });
   }
 }
 
@@ -405,7 +405,7 @@ function readTail(log: SegmentLog, from: number): Uint8Array[] {
   const { lastIndex } = log.state;
   const tail: Uint8Array[] = [];
   for (let nextIndex = from; nextIndex <= lastIndex;) {
-    const entries = log.read({ from: nextIndex, through: lastIndex, bytesMax: WAL_SLICE_BYTES });
+    const entries = log.read({ from: nextIndex, through: lastIndex, maxBytes: WAL_SLICE_BYTES });
     tail.push(entries);
     for (let offset = 0; offset < entries.byteLength; nextIndex++) offset += decodeEntry(entries, offset)!.record.byteLength;
   }

@@ -31,7 +31,7 @@ export interface DiskStorageOptions {
   /** The file system to use. Only for "inline". */
   readonly fileSystem?: FileSystem | undefined;
   /** Bytes of trailing log entries to load into memory on open. Default 64 MiB. */
-  readonly tailBytesMax?: number | undefined;
+  readonly maxTailBytes?: number | undefined;
   /** Skips recovery, which has failed with CORRUPT. See Storage.archiveCorrupt(). */
   readonly isCorrupt?: boolean | undefined;
   readonly onProgress?: ((progress: DiskProgress) => void) | undefined;
@@ -50,6 +50,6 @@ export async function openDiskStorage(options: DiskStorageOptions): Promise<Stor
 export function openStorageOn(port: DiskPort, options: Omit<DiskStorageOptions, "thread">): Promise<Storage> {
   const fileSystem = options.fileSystem ?? createNodeFileSystem({ sync: !options.unsafeNoFsync });
   const inlineHost = { fileSystem, now: createNodeClock().now };
-  const { tailBytesMax, isCorrupt, onProgress } = options;
-  return openStorage({ port, inlineHost, tailBytesMax, isCorrupt, onProgress });
+  const { maxTailBytes, isCorrupt, onProgress } = options;
+  return openStorage({ port, inlineHost, maxTailBytes, isCorrupt, onProgress });
 }

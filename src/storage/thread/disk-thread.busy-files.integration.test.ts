@@ -67,7 +67,7 @@ test("appends continue while other requests wait for a held file", async (t) => 
   await append(storage);
   for (const [path, request] of [
     [`${directory}/identity`, () => storage.saveIdentity(Buffer.from("new"))],
-    [oldestSegment(directory), () => storage.read({ from: 1, through: 1, bytesMax: 10_000 })],
+    [oldestSegment(directory), () => storage.read({ from: 1, through: 1, maxBytes: 10_000 })],
   ] as const) {
     const release = await holdWhenClosed(path);
     const waiting = request();

@@ -35,7 +35,7 @@ for (const thread of ["worker", "inline"] as const) {
     const progress: number[] = [];
     const reopened = await openDiskStorage({
       ...options(directory),
-      onProgress: ({ bytes, bytesMax }) => progress.push(bytes / bytesMax),
+      onProgress: ({ bytes, maxBytes }) => progress.push(bytes / maxBytes),
     });
     assert.equal(Buffer.from(reopened.recovered.identity!).toString(), "me");
     assert.deepEqual(reopened.recovered.log!.vote, { term: 4, votedFor: "00000000000000aa" });

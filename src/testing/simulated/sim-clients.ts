@@ -94,7 +94,7 @@ export class SimClients {
       budget: new ByteBudget(SIM_CLIENT_CALLS_BYTES_MAX),
       // The window is small, to exercise backpressure.
       writes: new WriteWindow(32_768, SIM_CLIENT_CALLS_BYTES_MAX),
-      messageBytesMax: SIM_CLIENT_MESSAGE_BYTES_MAX,
+      maxMessageBytes: SIM_CLIENT_MESSAGE_BYTES_MAX,
       end: hangUp,
       send: (response) => {
         const bytes = new Uint8Array(encodeProto("d_engine.remote.Response", response));

@@ -442,7 +442,7 @@ export class SimEndpoint implements Transport {
       this.#redial(connection);
       // A cut may also refuse connections, so followers sometimes suspect a leader that is running.
       if (remote !== undefined && connection.bootId !== 0)
-        this.#deliverAfter(this.#roundTripMsMin(remote), () => {
+        this.#deliverAfter(this.#minRoundTripMs(remote), () => {
           if (!this.#closed) this.#events.onRedialFailed?.(connection.peer.id);
         });
       return;
@@ -454,7 +454,7 @@ export class SimEndpoint implements Transport {
       const remoteHello = remote.#hello();
       if (rejection === undefined) remote.#onAccepted(hello);
       // One round trip for TCP's handshake, and one for ours.
-      this.#scheduler.after(this.#delay() + 2 * this.#roundTripMsMin(remote), () => {
+      this.#scheduler.after(this.#delay() + 2 * this.#minRoundTripMs(remote), () => {
         this.#process.deliver(() => {
           if (connection.generation !== generation || !this.isOpen) return;
           if (!remote.isOpen || !this.#canReach(remote)) this.#redial(connection);
@@ -548,7 +548,7 @@ export class SimEndpoint implements Transport {
   }
 
   /** Returns the part of a round trip that is due to distance, beyond that of a local network. */
-  #roundTripMsMin({ machineName }: SimEndpoint): number {
+  #minRoundTripMs({ machineName }: SimEndpoint): number {
     const { delayMinMs: outMs } = this.#network.linkFaults(this.machineName, machineName);
     const { delayMinMs: backMs } = this.#network.linkFaults(machineName, this.machineName);
     return Math.max(0, outMs + backMs - 2 * HEALTHY_LINK.delayMinMs);

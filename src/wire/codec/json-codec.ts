@@ -47,10 +47,10 @@ const NINE = 0x39;
 
 /**
  * Parses JSON. Integers that are too large for a number become text. Throws MalformedMessage, also
- * if an object has the same member twice, or if there are more than `fieldsMax` members and elements.
+ * if an object has the same member twice, or if there are more than `maxFields` members and elements.
  */
-export function parseJson(text: string, fieldsMax: number = REQUEST_FIELDS_MAX): unknown {
-  const checked = quoteLongIntegers(text, fieldsMax);
+export function parseJson(text: string, maxFields: number = REQUEST_FIELDS_MAX): unknown {
+  const checked = quoteLongIntegers(text, maxFields);
   try {
     return JSON.parse(checked);
   } catch {
@@ -63,7 +63,7 @@ export function parseJson(text: string, fieldsMax: number = REQUEST_FIELDS_MAX):
  * keep the last. Scans by hand because a regular expression would overflow the stack on megabytes
  * of input.
  */
-function quoteLongIntegers(text: string, fieldsMax: number): string {
+function quoteLongIntegers(text: string, maxFields: number): string {
   /** Member names of each open object, innermost last. */
   const openObjects: (Set<string> | undefined)[] = [];
   let quoted = "";
@@ -76,7 +76,7 @@ function quoteLongIntegers(text: string, fieldsMax: number): string {
   while (offset < text.length) {
     const c = text.charCodeAt(offset);
     if (c === 0x2c || c === 0x5b || c === 0x7b) fields++;
-    if (fields > fieldsMax || scalars > 4 * fieldsMax) throw new TooManyFields(fieldsMax);
+    if (fields > maxFields || scalars > 4 * maxFields) throw new TooManyFields(maxFields);
     if (c === 0x22) {
       scalars++;
       const end = findStringEnd(text, offset);

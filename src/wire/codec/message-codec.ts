@@ -100,13 +100,13 @@ function defaultValueFor(kind: ScalarKind, isId: boolean): unknown {
   }
 }
 
-/** Decodes a message of at most `fieldsMax` fields (request-limits.ts). Throws only MalformedMessage. */
+/** Decodes a message of at most `maxFields` fields (request-limits.ts). Throws only MalformedMessage. */
 export function decodeProto<Name extends MessageName>(
   name: Name,
   bytes: Uint8Array,
-  fieldsMax: number = Infinity,
+  maxFields: number = Infinity,
 ): ProtoMessage<Name> {
-  fieldLimit = fieldsMax;
+  fieldLimit = maxFields;
   fieldCount = 0;
   return decode(getLayout(name), new ProtoReader(bytes), undefined, 0) as ProtoMessage<Name>;
 }

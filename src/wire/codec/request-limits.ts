@@ -15,7 +15,7 @@ const FIELDS_MAX_BY_MESSAGE: Readonly<Partial<Record<MessageName, number>>> = {
   "d_engine.client.ClientReadRequest": READ_KEYS_MAX + 512,
 };
 
-export function requestFieldsMax(name: MessageName): number {
+export function maxRequestFields(name: MessageName): number {
   return FIELDS_MAX_BY_MESSAGE[name] ?? REQUEST_FIELDS_MAX;
 }
 

@@ -407,12 +407,12 @@ export const PROTO_MESSAGES = {
   "d_engine.remote.Freshness": {
     consistency: [1, "enum d_engine.remote.Freshness.Consistency"],
     min_revision: [2, "uint64"],
-    staleness_ms_max: [3, "optional uint64"],
+    max_staleness_ms: [3, "optional uint64"],
   },
   "d_engine.remote.Write": { commands: [1, "bytes"], session: [2, "message d_engine.remote.Session"] },
   "d_engine.remote.Session": { high: [1, "uint32"], low: [2, "uint32"], sequence: [3, "uint64"], acked: [4, "uint64"] },
   "d_engine.remote.Read": { keys: [1, "bytes"], revision: [2, "uint64"], mod_revisions: [3, "repeated uint64"] },
-  "d_engine.remote.Range": { txn: [1, "bytes"], bytes_max: [2, "uint32"], pin: [3, "bool"], pinned: [4, "uint64"] },
+  "d_engine.remote.Range": { txn: [1, "bytes"], max_bytes: [2, "uint32"], pin: [3, "bool"], pinned: [4, "uint64"] },
   "d_engine.remote.Watch": {
     start: [1, "bytes"],
     end: [2, "optional bytes"],

@@ -27,7 +27,7 @@ export async function persistedRequests(directory: string): Promise<string> {
   try {
     assert.ok(storage.firstIndex <= 2, `the log in ${directory} starts at index ${storage.firstIndex}`);
     for (let from = storage.firstIndex; from <= storage.lastIndex;) {
-      for (const entry of await storage.read({ from, through: storage.lastIndex, bytesMax: 1 << 20 })) {
+      for (const entry of await storage.read({ from, through: storage.lastIndex, maxBytes: 1 << 20 })) {
         from++;
         const { commands, count, session, featureLevel } = readCommands(entry);
         if (commands !== undefined) reader.open(commands, featureLevel);

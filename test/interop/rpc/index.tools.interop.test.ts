@@ -114,7 +114,7 @@ const H2SPEC_FAILURES: ReadonlySet<string> = new Set([
 
 test("h2spec finds no violation of RFC 9113", { skip: skips.h2spec }, async (context) => {
   const server = new ListeningServer({
-    limits: { concurrentStreamsMax: 20 },
+    limits: { maxConcurrentStreams: 20 },
     // Respond asynchronously, because some cases need a stream that stays open briefly.
     onHttpRequest: (exchange) =>
       void setTimeout(() => exchange.respond(200, { "content-type": "text/plain" }, Buffer.from("hello")), 20),

@@ -75,7 +75,7 @@ export const ours: Implementation = {
     return { port: await server.listen(), drain: () => server.close({ graceMs: 5000 }), close: () => server.close() };
   },
   startClient: (port) => {
-    const client = new RpcClient({ endpoints: [`127.0.0.1:${port}`], messageBytesMax: 16_777_216 });
+    const client = new RpcClient({ endpoints: [`127.0.0.1:${port}`], maxMessageBytes: 16_777_216 });
     return {
       unary: async (method, request, options) => {
         try {

@@ -68,8 +68,8 @@ export class BackupChecker {
   /** Changes the bucket's faults twice a second, and heals it after `durationMs`. */
   injectFaults(durationMs: number): void {
     const random = this.#cluster.random.split("bucket faults");
-    const set = (failureRate: number, latencyMsMax: number, isFull: boolean): void =>
-      void Object.assign(this.bucket, { failureRate, latencyMsMax, isFull });
+    const set = (failureRate: number, maxLatencyMs: number, isFull: boolean): void =>
+      void Object.assign(this.bucket, { failureRate, maxLatencyMs, isFull });
     for (let atMs = 0; atMs < durationMs; atMs += 500)
       this.#cluster.scheduler.after(atMs, () =>
         set(random.pick([0, 0, 0, 0.2, 1]), random.pick([5, 20, 20, 600]), random.chance(0.1)),

@@ -130,7 +130,7 @@ export interface Operation {
   /** Reads only: the result must not be older than this revision. */
   readonly minRevision?: number;
   /** Eventual reads only: the maximum staleness, including clock skew. */
-  readonly staleMsMax?: number;
+  readonly maxStaleMs?: number;
   /** The error code, if the call failed. */
   error?: string;
   /** The revision reported by a rejected historical read: where history starts or ends. */

@@ -4,7 +4,7 @@
  * its response. This is the Wing and Gong algorithm with Lowe's memoization of visited states. It
  * uses only values, so it is independent of how revisions are assigned.
  *
- * The search is abandoned as inconclusive after `stepsMax` steps.
+ * The search is abandoned as inconclusive after `maxSteps` steps.
  */
 import { CheckFailure, isWrite, type Operation } from "./history.ts";
 
@@ -30,7 +30,7 @@ interface KeyOperation {
  */
 export function checkKeys(
   operations: readonly Operation[],
-  options: { readonly skip: (key: string) => boolean; readonly stepsMax: number },
+  options: { readonly skip: (key: string) => boolean; readonly maxSteps: number },
 ): boolean {
   const keys = new Map<string, KeyOperation[]>();
   const add = (key: string, operation: KeyOperation): void => {
@@ -48,7 +48,7 @@ export function checkKeys(
   }
   let isConclusive = true;
   for (const [key, list] of keys) {
-    const isLinearizable = findOrder(list, options.stepsMax);
+    const isLinearizable = findOrder(list, options.maxSteps);
     if (isLinearizable === false)
       throw new CheckFailure(
         "key linearizability",
@@ -88,7 +88,7 @@ function getSteps(operation: Operation): readonly (readonly [key: string, step: 
 }
 
 /** Returns whether there is a valid order, or undefined if the search was abandoned. */
-function findOrder(list: readonly KeyOperation[], stepsMax: number): boolean | undefined {
+function findOrder(list: readonly KeyOperation[], maxSteps: number): boolean | undefined {
   const operations = [...list].sort((a, b) => a.call - b.call);
   const linearized = new Uint8Array(operations.length);
   const visited = new Set<string>();
@@ -100,7 +100,7 @@ function findOrder(list: readonly KeyOperation[], stepsMax: number): boolean | u
   let from = 0;
   for (let steps = 0; ; steps++) {
     if (required === 0) return true;
-    if (steps > stepsMax) return undefined;
+    if (steps > maxSteps) return undefined;
     let next = -1;
     let nextValue: string | undefined;
     // An operation can come next only if it was called before the earliest response among the

@@ -38,7 +38,7 @@ export interface LeaseRecord {
 /** The lease guarantees, beyond safety, that a fault plan leaves intact. */
 export interface LeaseGuarantees {
   /** How long an unrenewed lease may outlive its TTL. */
-  readonly lateMsMax: number | undefined;
+  readonly maxLateMs: number | undefined;
   /** Whether a kept-alive lease must never expire. */
   readonly keepAliveHolds: boolean;
 }
@@ -120,12 +120,12 @@ export class LeaseHistory {
   }
 
   #checkNotLate(record: LeaseRecord, now: number): void {
-    const { lateMsMax } = this.#guarantees;
+    const { maxLateMs } = this.#guarantees;
     const { respondedAt, attachedAt, isKeptAlive, revokeCalledAt, renewals, hasIndeterminateRenewal, ttlMs } = record;
-    if (lateMsMax === undefined || isKeptAlive || hasIndeterminateRenewal) return;
+    if (maxLateMs === undefined || isKeptAlive || hasIndeterminateRenewal) return;
     if (respondedAt === undefined || attachedAt === undefined || revokeCalledAt !== undefined) return;
-    const last = Math.max(respondedAt, ...renewals.map((call) => call + lateMsMax));
-    const latest = last + ttlMs * (1 + this.#drift) + lateMsMax;
+    const last = Math.max(respondedAt, ...renewals.map((call) => call + maxLateMs));
+    const latest = last + ttlMs * (1 + this.#drift) + maxLateMs;
     const endedAt = record.endedAt ?? now;
     if (endedAt > latest)
       this.#fail(record, `lived until ${endedAt}, ${endedAt - latest} ms longer than its TTL and tolerance allow`);

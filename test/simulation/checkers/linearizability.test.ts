@@ -43,7 +43,7 @@ const get = (call: number, end: number, values: readonly ReadValue[], overrides:
 
 const assertBothAccept = (operations: readonly Operation[], data: DataModel): void => {
   checkLinearizability(operations, data);
-  assert.equal(checkKeys(operations, { skip: () => false, stepsMax: 10_000 }), true);
+  assert.equal(checkKeys(operations, { skip: () => false, maxSteps: 10_000 }), true);
 };
 const assertRevisionCheckFails = (operations: readonly Operation[], data: DataModel, finding: RegExp): void => {
   assert.throws(
@@ -52,7 +52,7 @@ const assertRevisionCheckFails = (operations: readonly Operation[], data: DataMo
   );
 };
 const assertKeyCheckFails = (operations: readonly Operation[]): void => {
-  assert.throws(() => checkKeys(operations, { skip: () => false, stepsMax: 10_000 }), CheckFailure);
+  assert.throws(() => checkKeys(operations, { skip: () => false, maxSteps: 10_000 }), CheckFailure);
 };
 
 test("a history whose responses are all consistent with the revisions is accepted", () => {
@@ -327,8 +327,8 @@ test("an eventual read must respect its staleness limit and minimum revision, an
   const writes = [put(0, 1, "a", "1", { revision: 2, node }), put(2, 3, "a", "2", { revision: 3, node })];
   const staleRead = (overrides: Partial<Operation>): Operation =>
     query(10, history.at("a", 2), { consistency: "eventual", revision: 2, ...overrides });
-  checkLinearizability([...writes, staleRead({}), staleRead({ staleMsMax: 8 })], history);
-  assertRevisionCheckFails([...writes, staleRead({ staleMsMax: 6 })], history, /older/);
+  checkLinearizability([...writes, staleRead({}), staleRead({ maxStaleMs: 8 })], history);
+  assertRevisionCheckFails([...writes, staleRead({ maxStaleMs: 6 })], history, /older/);
   assertRevisionCheckFails([...writes, staleRead({ minRevision: 3 })], history, /behind the revision/);
   const late = new DataModel();
   late.now = () => 100;
@@ -340,5 +340,5 @@ test("the per-key check aborts and returns false if the search is too long", () 
   const data = model([["a", "1"]]);
   const many = Array.from({ length: 30 }, (_, i) => put(0, 1, "a", `u${i}`, { outcome: "unknown" }));
   const history = [...many, get(2, 3, [data.at("a", 1)]), swap(4, 5, "a", undefined, "x", true), get(6, 7, [data.at("a", 2)])];
-  assert.equal(checkKeys(history, { skip: () => false, stepsMax: 50 }), false);
+  assert.equal(checkKeys(history, { skip: () => false, maxSteps: 50 }), false);
 });

@@ -451,9 +451,9 @@ function checkOrder(operations: readonly Operation[], model: DataModel): void {
       if (revisionOf(before) > revisionOf(floors.get(memberOf(before)))) floors.set(memberOf(before), before);
     }
     let predecessor = isEventual(operation) ? floors.get(memberOf(operation)) : floor;
-    const { staleMsMax } = operation;
-    if (isEventual(operation) && staleMsMax !== undefined) {
-      const old = floorHistory.findLast((before) => before.end < operation.call - staleMsMax);
+    const { maxStaleMs } = operation;
+    if (isEventual(operation) && maxStaleMs !== undefined) {
+      const old = floorHistory.findLast((before) => before.end < operation.call - maxStaleMs);
       if (revisionOf(old) > revisionOf(predecessor)) predecessor = old;
     }
     const revision = firstFit(operation, Math.max(revisionOf(predecessor), operation.minRevision ?? 0), model);

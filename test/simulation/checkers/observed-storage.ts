@@ -96,7 +96,7 @@ export class ObservedStorage implements Storage {
     return true;
   }
 
-  read(range: { readonly from: number; readonly through: number; readonly bytesMax: number }): Promise<readonly Entry[]> {
+  read(range: { readonly from: number; readonly through: number; readonly maxBytes: number }): Promise<readonly Entry[]> {
     return this.#storage.read(range);
   }
 

@@ -60,7 +60,7 @@ export interface PermissionGuarantees {
    * Each watch must end within this time of losing its permission. Faults may rule out any such
    * guarantee.
    */
-  readonly watchEndsMsMax: number | undefined;
+  readonly maxWatchEndsMs: number | undefined;
 }
 
 /** Throws CheckFailure with the first offending use. May be called while calls are in flight. */
@@ -116,8 +116,8 @@ function findLateEnd(
 ): string | undefined {
   if (watch.kind !== "watch" || !watch.isServed) return undefined;
   const from = Math.max(grant.revokedAt, watch.call);
-  if (watch.end - from > (guarantees.watchEndsMsMax ?? Infinity))
-    return `a watch outlived its permission by more than ${guarantees.watchEndsMsMax} ms`;
+  if (watch.end - from > (guarantees.maxWatchEndsMs ?? Infinity))
+    return `a watch outlived its permission by more than ${guarantees.maxWatchEndsMs} ms`;
   const proof = confirmed.find(
     ({ node, call, end }) => node !== undefined && node === watch.node && call > from && end < watch.end,
   );

@@ -8,7 +8,7 @@ import { CheckFailure, type Operation } from "./history.ts";
 /** With any of these, the only elections must be one for each leader that is killed. */
 export interface ProgressGuarantees {
   /** A new leader has committed an entry this long after the old one was killed. */
-  readonly failoverMsMax?: number;
+  readonly maxFailoverMs?: number;
   /** A call takes at most this much longer than the round trips that it needs. For three voters. */
   readonly latencySlackMs?: number;
 }
@@ -33,11 +33,11 @@ export class ProgressChecker {
 
   onLeaderKilled(): void {
     this.#kills++;
-    const { failoverMsMax } = this.#guarantees;
-    if (failoverMsMax === undefined) return;
-    this.#cluster.scheduler.after(failoverMsMax, () => {
+    const { maxFailoverMs } = this.#guarantees;
+    if (maxFailoverMs === undefined) return;
+    this.#cluster.scheduler.after(maxFailoverMs, () => {
       if (this.#leader() === undefined)
-        throw new CheckFailure("progress", `no leader ${failoverMsMax} ms after the last was killed`);
+        throw new CheckFailure("progress", `no leader ${maxFailoverMs} ms after the last was killed`);
     });
   }
 

@@ -40,7 +40,7 @@ const watch = (batches: readonly WatchedBatch[], overrides: Partial<WatchRecord>
   fromRevision: 2,
   prevKv: true,
   only: undefined,
-  onGap: "throw",
+  ifCompacted: "throw",
   initial: false,
   batches: [...batches],
   compactRevision: undefined,
@@ -86,12 +86,12 @@ test("an event with the wrong value, previous value, cause or creation is reject
 
 test("a watch may get a reset with the current data, or an error, instead of compacted events", () => {
   const reset: WatchedBatch = { kind: "reset", revision: 4, values: [data.at("a/1", 4)], reason: "compacted" };
-  checkWatch(watch([reset, EXPIRY], { onGap: "reset" }), data);
+  checkWatch(watch([reset, EXPIRY], { ifCompacted: "reset" }), data);
   assertCheckFails(watch([reset, EXPIRY]), /nobody asked for/);
   assertCheckFails(watch([EXPIRY], { initial: true, fromRevision: 5 }), /must come first/);
-  assertCheckFails(watch([{ ...reset, reason: "initial" }, EXPIRY], { onGap: "reset" }), /must come first/);
+  assertCheckFails(watch([{ ...reset, reason: "initial" }, EXPIRY], { ifCompacted: "reset" }), /must come first/);
   checkWatch(watch([{ ...reset, reason: "initial" }, EXPIRY], { initial: true, fromRevision: 4 }), data);
-  assertCheckFails(watch([{ ...reset, values: [] }], { onGap: "reset" }), /other data/);
+  assertCheckFails(watch([{ ...reset, values: [] }], { ifCompacted: "reset" }), /other data/);
   checkWatch(watch([], { compactRevision: 4 }), data);
   assertCheckFails(watch([], { compactRevision: 1 }), /still there/);
   assertCheckFails(watch([FIRST, SECOND], { compactRevision: 5 }), /5 was still there/);
@@ -104,7 +104,7 @@ test("a revision split across batches must be complete, ordered and contiguous",
   model.apply({ revision: 3, events: [{ kind: "put", key: "a/1", value: "w", cause: undefined }] });
   const [one, two, three] = keys.map((key) => put(key, `v ${key}`, true)) as [WatchedEvent, WatchedEvent, WatchedEvent];
   const next = events(3, put("a/1", "w", false, "v a/1"));
-  const check = (...batches: readonly WatchedBatch[]): void => checkWatch(watch(batches, { onGap: "reset" }), model);
+  const check = (...batches: readonly WatchedBatch[]): void => checkWatch(watch(batches, { ifCompacted: "reset" }), model);
   const assertBatchesFail = (finding: RegExp, ...batches: readonly WatchedBatch[]): void => {
     assert.throws(
       () => check(...batches),

@@ -35,7 +35,7 @@ export interface WatchRecord {
   fromRevision: number;
   readonly prevKv: boolean;
   readonly only: "puts" | "deletes" | undefined;
-  readonly onGap: "throw" | "reset";
+  readonly ifCompacted: "throw" | "reset";
   /** Whether the watch requested the current data first. */
   readonly initial: boolean;
   readonly batches: WatchedBatch[];
@@ -71,7 +71,7 @@ export function checkWatch(watch: WatchRecord, model: DataModel): void {
     const isInitial = batch.kind === "reset" && batch.reason === "initial";
     if (isInitial !== (watch.initial && i === 0))
       fail("the initial data must come first, exactly once, and only if the watch requested it", batch);
-    if (batch.kind === "reset" && !isInitial && watch.onGap !== "reset") fail("a reset that nobody asked for", batch);
+    if (batch.kind === "reset" && !isInitial && watch.ifCompacted !== "reset") fail("a reset that nobody asked for", batch);
     if (batch.revision > model.revision) fail(`a batch has a revision that does not exist`, batch);
     if (batch.kind === "reset") {
       if (batch.revision < next - 1) fail(`a reset goes back to an earlier revision`, batch);
@@ -120,7 +120,7 @@ export function checkWatch(watch: WatchRecord, model: DataModel): void {
     receivedOfNext = batch.more ? received : 0;
   }
   if (watch.compactRevision !== undefined) {
-    if (watch.onGap === "reset") fail("ended with COMPACTED although the watch requested a reset");
+    if (watch.ifCompacted === "reset") fail("ended with COMPACTED although the watch requested a reset");
     if (watch.compactRevision <= next) fail(`ended with COMPACTED though ${next} was still there`);
     return;
   }

@@ -17,7 +17,7 @@ export class ScenarioCluster extends SimCluster {
       nodes,
       segmentBytes: 4 << 10,
       engine: { electionTimeoutMs: 300, heartbeatMs: 30 },
-      node: { snapshotLogBytesMin: 4 << 10 },
+      node: { minSnapshotLogBytes: 4 << 10 },
       settings: { watchCreditBytes: 1 << 10 },
     });
   }

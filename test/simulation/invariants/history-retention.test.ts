@@ -25,8 +25,8 @@ function create(wasDiskFull = false): HistoryRetentionInvariant {
   const invariant = new HistoryRetentionInvariant(() => 5);
   invariant.rules = {
     ms: 1_000,
-    revisionsMin: 3,
-    revisionsMax: 100,
+    minRevisions: 3,
+    maxRevisions: 100,
     hasByteLimit: false,
     isRequested: (revision) => revision === 8,
     wasDiskFull: () => wasDiskFull,

@@ -8,8 +8,8 @@ import type { Invariant, MachineView, MemberView } from "./invariant.ts";
 
 export interface HistoryRulesView {
   readonly ms: number;
-  readonly revisionsMin: number;
-  readonly revisionsMax: number;
+  readonly minRevisions: number;
+  readonly maxRevisions: number;
   /** Byte limits may remove any part of history. */
   readonly hasByteLimit: boolean;
   /** Returns whether a compaction to this revision was requested. */
@@ -54,9 +54,9 @@ export class HistoryRetentionInvariant implements Invariant {
     const { rules } = this;
     if (rules === undefined || rules.hasByteLimit) return;
     // Revisions are removed with the next entry, which may itself have created some.
-    if (through <= revision - rules.revisionsMax) return;
+    if (through <= revision - rules.maxRevisions) return;
     if (rules.isRequested(through + 1) || rules.wasDiskFull()) return;
-    const isOld = clockMs - (this.#clocks[through + 1] ?? 0) >= rules.ms && through + 1 <= revision - rules.revisionsMin;
+    const isOld = clockMs - (this.#clocks[through + 1] ?? 0) >= rules.ms && through + 1 <= revision - rules.minRevisions;
     if (!isOld)
       throw new CheckFailure(
         "history retention",

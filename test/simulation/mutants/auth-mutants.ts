@@ -22,13 +22,13 @@ export const AUTH_MUTANTS: readonly AuthMutant[] = [
       },
     ],
     profile: CALM_PERMISSIONS,
-    seedsMax: 2,
+    maxSeeds: 2,
   },
   {
     name: "a watch outlives its permission",
     edits: [authCache("if (!NON_REVOKING_CHANGES.has(change.kind)) this.#scheduleReauthorize();", "")],
     profile: CALM_PERMISSIONS,
-    seedsMax: 2,
+    maxSeeds: 2,
   },
   {
     name: "a watch outlives a permission whose revocation arrived in a snapshot",
@@ -38,9 +38,9 @@ export const AUTH_MUTANTS: readonly AuthMutant[] = [
         "this.#staleness ??= update.staleness;",
       ),
     ],
-    profile: { ...PERMISSION_CHANGES, faultMsMax: 3_000, faultEveryMs: 1_000, faults: { isolateLeader: 1 } },
+    profile: { ...PERMISSION_CHANGES, maxFaultMs: 3_000, faultEveryMs: 1_000, faults: { isolateLeader: 1 } },
     firstSeed: 2,
-    seedsMax: 10,
+    maxSeeds: 10,
   },
   {
     name: "a decision stays cached after a role changes",
@@ -55,7 +55,7 @@ export const AUTH_MUTANTS: readonly AuthMutant[] = [
       },
     ],
     profile: CALM_PERMISSIONS,
-    seedsMax: 2,
+    maxSeeds: 2,
   },
   {
     name: "a write is authorized only on admission",
@@ -77,7 +77,7 @@ export const AUTH_MUTANTS: readonly AuthMutant[] = [
       ),
     ],
     profile: PERMISSION_CHANGES,
-    seedsMax: 10,
+    maxSeeds: 10,
   },
   {
     name: "a read is authorized only on admission",
@@ -87,7 +87,7 @@ export const AUTH_MUTANTS: readonly AuthMutant[] = [
     ],
     profile: PERMISSION_CHANGES,
     firstSeed: 2,
-    seedsMax: 10,
+    maxSeeds: 10,
   },
   {
     name: "a member denies a permission that it has not learned of yet",
@@ -98,20 +98,20 @@ export const AUTH_MUTANTS: readonly AuthMutant[] = [
       ),
     ],
     profile: PERMISSION_CHANGES,
-    seedsMax: 12,
+    maxSeeds: 12,
   },
   {
     name: "a member without a quorum keeps serving reads",
     edits: [authCache("this.#ageMs() <= AUTH_CACHE_STALE_MS_MAX && authorize(", "this.#ageMs() < Infinity && authorize(")],
     profile: STALE_PERMISSIONS,
     firstSeed: 22,
-    seedsMax: 10,
+    maxSeeds: 10,
   },
   {
     name: "a member without a quorum keeps its watches open",
     edits: [authCache("if (remainingMs() <= 0)\n          this.#cancelTracked(", "if (false) this.#cancelTracked(")],
     profile: STALE_PERMISSIONS,
     firstSeed: 22,
-    seedsMax: 10,
+    maxSeeds: 10,
   },
 ];

@@ -1,5 +1,5 @@
 /**
- * Mutants: edits to the shipped sources, each of which the simulator must detect within `seedsMax`
+ * Mutants: edits to the shipped sources, each of which the simulator must detect within `maxSeeds`
  * seeds of its profile.
  */
 import type { SwarmProfile } from "../fault-plan.ts";
@@ -46,7 +46,7 @@ export interface SimulatorMutant {
   readonly name: string;
   readonly edits: readonly Edit[];
   readonly profile: SwarmProfile;
-  readonly seedsMax: number;
+  readonly maxSeeds: number;
   /** A seed that has detected the bug before, and is tried first. */
   readonly likelySeed?: number;
 }
@@ -78,7 +78,7 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
       raft("state.ts", '(!this.#votePersisted && this.role !== "leader");', "false;"),
     ],
     profile: ELECTIONS,
-    seedsMax: 10,
+    maxSeeds: 10,
   },
   {
     name: "a member votes twice in a term",
@@ -98,14 +98,14 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
       ),
     ],
     profile: ELECTIONS,
-    seedsMax: 40,
+    maxSeeds: 40,
     likelySeed: 3,
   },
   {
     name: "a member votes for a candidate whose log is behind",
     edits: [raft("election.ts", "const granted = upToDate && !sticky && canVote;", "const granted = !sticky && canVote;")],
     profile: ELECTIONS,
-    seedsMax: 40,
+    maxSeeds: 40,
   },
   {
     name: "a leader commits an entry from an earlier term by counting replicas",
@@ -117,14 +117,14 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
       ),
     ],
     profile: DISKS,
-    seedsMax: 40,
+    maxSeeds: 40,
     likelySeed: 10,
   },
   {
     name: "a commit needs only the new half of a joint configuration",
     edits: [raft("quorum.ts", "return Math.min(incoming, majorityValue(configuration.outgoing, getValue));", "return incoming;")],
     profile: MEMBERSHIP,
-    seedsMax: 20,
+    maxSeeds: 20,
     likelySeed: 4,
   },
   {
@@ -137,7 +137,7 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
       ),
     ],
     profile: { ...OPERATED, membershipEveryMs: 100 },
-    seedsMax: 20,
+    maxSeeds: 20,
   },
   {
     name: "a node is told that it has joined before that is committed",
@@ -150,7 +150,7 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
     ],
     // On a slow network, the node asks while the entry is in flight.
     profile: { ...JOINS, network: { ...JOINS.network!, delayMaxMs: 50 }, faultEveryMs: 150, faults: { isolateLeader: 1 } },
-    seedsMax: 40,
+    maxSeeds: 40,
     likelySeed: 7,
   },
   {
@@ -163,8 +163,8 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
       },
     ],
     // While a member is down for a long time, a newly joined one becomes leader.
-    profile: { ...JOINS, snapshotLogBytesMin: 1 << 20, faultMsMax: 5_000, faults: { partition: 2, crashLeader: 2 } },
-    seedsMax: 40,
+    profile: { ...JOINS, minSnapshotLogBytes: 1 << 20, maxFaultMs: 5_000, faults: { partition: 2, crashLeader: 2 } },
+    maxSeeds: 40,
     likelySeed: 36,
   },
   {
@@ -174,11 +174,11 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
     profile: {
       ...LOST_DISKS,
       faultEveryMs: 10,
-      faultMsMax: 50,
+      maxFaultMs: 50,
       network: { ...LOST_DISKS.network!, delayMaxMs: 20 },
       faults: { wipe: 1 },
     },
-    seedsMax: 20,
+    maxSeeds: 20,
   },
   {
     name: "a write rejected for lack of space is proposed anyway",
@@ -190,19 +190,19 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
       },
     ],
     profile: FULL_DISKS,
-    seedsMax: 20,
+    maxSeeds: 20,
   },
   {
     name: "a leader with space accepts growth even though a majority's disks are full",
     edits: [
       {
-        file: "node/membership/full-members.ts",
+        file: "node/membership/space-alarms.ts",
         find: 'tallyVotes(raft.configuration, hasSpace) === "won" ? undefined : first?.usedBytes;',
         replace: "hasSpace(raft.id) ? undefined : first?.usedBytes;",
       },
     ],
     profile: FULL_MAJORITIES,
-    seedsMax: 10,
+    maxSeeds: 10,
   },
   {
     name: "an election needs only the new half of a joint configuration",
@@ -214,7 +214,7 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
       ),
     ],
     profile: { ...MEMBERSHIP, membershipEveryMs: 50 },
-    seedsMax: 60,
+    maxSeeds: 60,
   },
   {
     name: "a removed member's vote counts in an election",
@@ -227,7 +227,7 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
       faults: { isolateLeader: 1, partition: 1 },
       workload: { ...CROWDED, clientsPerNode: 1, thinkMs: 500 },
     },
-    seedsMax: 60,
+    maxSeeds: 60,
   },
   {
     name: "a learner counts toward a commit",
@@ -239,13 +239,13 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
       ),
     ],
     profile: MEMBERSHIP,
-    seedsMax: 10,
+    maxSeeds: 10,
   },
   {
     name: "a learner counts in an election",
     edits: countedInElections("state.configuration.learners"),
     profile: MEMBERSHIP,
-    seedsMax: 40,
+    maxSeeds: 40,
   },
   {
     name: "a snapshot has the latest configuration instead of the one at its index",
@@ -259,11 +259,11 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
     profile: {
       ...MEMBERSHIP,
       membershipEveryMs: 50,
-      snapshotLogBytesMin: 1 << 10,
+      minSnapshotLogBytes: 1 << 10,
       segmentBytes: 4 << 10,
       faults: { slowDisk: 1 },
     },
-    seedsMax: 20,
+    maxSeeds: 20,
   },
   {
     name: "a store mistakes part of a batch for the whole batch",
@@ -280,7 +280,7 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
       },
     ],
     profile: STORES,
-    seedsMax: 20,
+    maxSeeds: 20,
   },
   {
     name: "a store is ahead of the log after a crash",
@@ -292,7 +292,7 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
       },
     ],
     profile: STORES,
-    seedsMax: 20,
+    maxSeeds: 20,
   },
   {
     name: "a store marks an entry as applied before it has the entry's changes",
@@ -310,7 +310,7 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
       },
     ],
     profile: STORES,
-    seedsMax: 20,
+    maxSeeds: 20,
   },
   {
     name: "a store removes data that history still needs",
@@ -322,13 +322,13 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
       },
     ],
     profile: STORES,
-    seedsMax: 20,
+    maxSeeds: 20,
   },
   {
     name: "a leader counts an entry as persisted before it is on its own disk",
     edits: [raft("commit.ts", "id === state.id ? state.log.persistedIndex :", "id === state.id ? state.log.lastIndex :")],
     profile: DISKS,
-    seedsMax: 10,
+    maxSeeds: 10,
   },
   {
     name: "a late disk completion counts for an entry that replaced the written one",
@@ -341,18 +341,18 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
       // replace.
       faultsMs: 20_000,
       faultEveryMs: 1_000,
-      faultMsMax: 1_000,
+      maxFaultMs: 1_000,
       faults: { isolateLeader: 1 },
       workload: { ...CROWDED, clientsPerNode: 6, writeShare: 0.9, thinkMs: 5 },
     },
-    seedsMax: 60,
+    maxSeeds: 60,
     likelySeed: 4,
   },
   {
     name: "acknowledgments do not wait for the disk",
     edits: [raft("state.ts", `(message.kind === "AppendEntriesReply" && message.success) ||`, "")],
     profile: DISKS,
-    seedsMax: 5,
+    maxSeeds: 5,
   },
   {
     name: "the disk confirms a log group that it has not synced",
@@ -364,37 +364,37 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
       },
     ],
     profile: DISKS,
-    seedsMax: 10,
+    maxSeeds: 10,
   },
   {
     name: "recovery mistakes a corrupt last group for a torn write",
     edits: [{ file: "storage/log/segment.ts", find: `if (state !== "written") return undefined;`, replace: "" }],
     profile: CORRUPTIONS,
-    seedsMax: 20,
+    maxSeeds: 20,
   },
   {
     name: "recovery ignores the shutdown record",
     edits: [{ file: "storage/log/wal-recovery.ts", find: " && groupNumber >= recorded) return", replace: ") return" }],
     profile: CORRUPTIONS,
-    seedsMax: 60,
+    maxSeeds: 60,
   },
   {
     name: "a restarted member serves eventual reads before it has caught up",
     edits: [{ file: "node/data/kv-state.ts", find: "SHARED_OPEN, this.#caughtUp ? 1 : 0", replace: "SHARED_OPEN, 1" }],
     profile: DISKS,
-    seedsMax: 10,
+    maxSeeds: 10,
   },
   {
     name: "a lone member acknowledges an inline append without syncing it",
     edits: [{ file: "storage/log/inline-appender.ts", find: "active.file.dataSync();", replace: "" }],
-    profile: { ...SINGLE_MEMBER, segmentBytes: 256 << 10, snapshotLogBytesMin: 1 << 20 },
-    seedsMax: 5,
+    profile: { ...SINGLE_MEMBER, segmentBytes: 256 << 10, minSnapshotLogBytes: 1 << 20 },
+    maxSeeds: 5,
   },
   {
     name: "a leader reads as if it were alone",
     edits: [{ file: "node/data/kv-state.ts", find: "raft.isSoleMember ? 1 : 0", replace: "raft.ready ? 1 : 0" }],
     profile: { ...STRANDED, workload: { ...STRANDED.workload!, leaseReadShare: 0 } },
-    seedsMax: 20,
+    maxSeeds: 20,
   },
   {
     name: "a follower acknowledges across a gap",
@@ -406,7 +406,7 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
       ),
     ],
     profile: LOSSY,
-    seedsMax: 10,
+    maxSeeds: 10,
   },
   {
     name: "a duplicate append removes the entries that follow it",
@@ -418,7 +418,7 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
       ),
     ],
     profile: LOSSY,
-    seedsMax: 10,
+    maxSeeds: 10,
   },
   {
     name: "a heartbeat sends a commit index that the follower's log may not have reached",
@@ -432,14 +432,14 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
     ],
     // A partitioned leader returns with entries that must be replaced.
     profile: { ...ELECTIONS, faults: { isolateLeader: 1 } },
-    seedsMax: 40,
+    maxSeeds: 40,
     likelySeed: 5,
   },
   {
     name: "a leader returns a read index before committing an entry in its term",
     edits: [raft("read-index.ts", "    if (!state.ready) return;\n", "")],
     profile: { ...ELECTIONS, workload: { ...CROWDED, leaseReadShare: 0, eventualReadShare: 0, writeShare: 0.3 } },
-    seedsMax: 60,
+    maxSeeds: 60,
   },
   {
     name: "a read is served without confirming with a quorum",
@@ -451,13 +451,13 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
       ),
     ],
     profile: STRANDED,
-    seedsMax: 10,
+    maxSeeds: 10,
   },
   {
     name: "a member votes right after a restart, while the old leader's lease is still valid",
     edits: [raft("state.ts", "new ElectionState(now + promisedMs)", "new ElectionState(now)")],
     profile: FORGETFUL,
-    seedsMax: 20,
+    maxSeeds: 20,
   },
   {
     name: "a follower that hears from its leader votes for another candidate",
@@ -465,7 +465,7 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
       raft("election.ts", '  return state.role === "leader" || state.now < state.election.stickyUntil;', "  return false;"),
     ],
     profile: FORGETFUL,
-    seedsMax: 20,
+    maxSeeds: 20,
   },
   {
     name: "a follower votes right after a reset, while the old leader's lease is still valid",
@@ -477,19 +477,19 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
       ),
     ],
     profile: SEVERED_LEADERS,
-    seedsMax: 10,
+    maxSeeds: 10,
   },
   {
     name: "a leader's lease ignores the shorter election timeouts of its followers",
-    edits: [raft("leader-lease.ts", "Math.min(timing.electionTimeoutMs, lease.stickinessMsMin)", "timing.electionTimeoutMs")],
+    edits: [raft("leader-lease.ts", "Math.min(timing.electionTimeoutMs, lease.minStickinessMs)", "timing.electionTimeoutMs")],
     profile: MIXED_TIMEOUTS,
-    seedsMax: 20,
+    maxSeeds: 20,
   },
   {
     name: "followers wait a whole election timeout for a leader that is down",
     edits: [raft("raft.ts", "onLeaderDown(this.#state, peer, roundTripMs);", "")],
     profile: KILLED_LEADERS,
-    seedsMax: 3,
+    maxSeeds: 3,
   },
   {
     name: "a reset connection is taken for a dead leader",
@@ -497,13 +497,13 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
       raft("raft.ts", "shortenElectionTimer(this.#state, peer, roundTripMs);", "onLeaderDown(this.#state, peer, roundTripMs);"),
     ],
     profile: RESET_LEADERS,
-    seedsMax: 5,
+    maxSeeds: 5,
   },
   {
     name: "candidates are staggered without regard to the round-trip time",
     edits: [raft("election-timer.ts", "CAMPAIGN_STAGGER_ROUND_TRIPS * roundTripMs", "0 * roundTripMs")],
     profile: DISTANT_FAILOVERS,
-    seedsMax: 5,
+    maxSeeds: 5,
   },
   {
     name: "a follower learns of a commit only after its own acknowledgment has arrived",
@@ -515,13 +515,13 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
       ),
     ],
     profile: DISTANT_MEMBER,
-    seedsMax: 10,
+    maxSeeds: 10,
   },
   {
     name: "a follower's lease read waits for a heartbeat round",
     edits: [raft("read-index.ts", "message.allowsLease === true && ", "message.requestId < 0 && ")],
     profile: DISTANT_MEMBER,
-    seedsMax: 10,
+    maxSeeds: 10,
   },
   {
     name: "a member resends every unacknowledged batch on a live connection",
@@ -533,13 +533,13 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
       },
     ],
     profile: THIN_LINKS,
-    seedsMax: 3,
+    maxSeeds: 3,
   },
   {
     name: "a leader reacquires its lease after sending TimeoutNow",
     edits: [raft("leader-lease.ts", "  state.lease.forfeitedTerm = state.term;\n", "")],
     profile: LATE_TRANSFERS,
-    seedsMax: 20,
+    maxSeeds: 20,
   },
   {
     name: "a node does not notice that its machine was suspended",
@@ -551,7 +551,7 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
       ),
     ],
     profile: STRANDED,
-    seedsMax: 10,
+    maxSeeds: 10,
   },
   {
     name: "a node reads the clock before gathering an iteration's input",
@@ -585,7 +585,7 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
       faults: { stallLeader: 1 },
       workload: { ...CROWDED, clientsPerNode: 6, thinkMs: 20, writeShare: 0.15, leaseReadShare: 1 },
     },
-    seedsMax: 20,
+    maxSeeds: 20,
   },
   {
     name: "a member with a wiped disk participates under its old name",
@@ -603,7 +603,7 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
       },
     ],
     profile: BOOTSTRAPS,
-    seedsMax: 10,
+    maxSeeds: 10,
   },
   {
     name: "a member fails because a single peer rejects it",
@@ -615,7 +615,7 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
       },
     ],
     profile: { ...IMPOSTORS, hasEarlyFaults: true },
-    seedsMax: 5,
+    maxSeeds: 5,
   },
   {
     name: "a leader accepts a forwarded batch every time it arrives",
@@ -633,7 +633,7 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
       },
     ],
     profile: LOSSY,
-    seedsMax: 5,
+    maxSeeds: 5,
   },
   {
     name: "a write is reproposed while it may still be committed",
@@ -645,7 +645,7 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
       },
     ],
     profile: ELECTIONS,
-    seedsMax: 20,
+    maxSeeds: 20,
   },
   {
     name: "overwriting a key does not clear its TTL",
@@ -657,7 +657,7 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
       },
     ],
     profile: { ...LOSSY, workload: { ...CROWDED, ttlShare: 0.5 } },
-    seedsMax: 5,
+    maxSeeds: 5,
   },
   {
     name: "a watch misses its start revision",
@@ -669,13 +669,13 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
       ),
     ],
     profile: { ...LOSSY, workload: { ...CROWDED, watchesPerNode: 3 } },
-    seedsMax: 5,
+    maxSeeds: 5,
   },
   {
     name: "a watch misses the revision at which it fell behind",
     edits: [kv("watches/cohort.ts", "member.nextRevision = this.#activeRevision;", "member.nextRevision = this.boundary;")],
     profile: WATCHES,
-    seedsMax: 5,
+    maxSeeds: 5,
   },
   {
     name: "a watch that falls behind between two parts of a revision loses an event",
@@ -687,7 +687,7 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
       ),
     ],
     profile: SPLIT_WATCH_BATCHES,
-    seedsMax: 5,
+    maxSeeds: 5,
   },
   {
     name: "part of a revision is not sent to a watch",
@@ -699,7 +699,7 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
       ),
     ],
     profile: SPLIT_WATCH_BATCHES,
-    seedsMax: 5,
+    maxSeeds: 5,
   },
   {
     name: "a lagging watch is not notified that history was compacted",
@@ -712,7 +712,7 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
       kv("watches/hub.ts", "if (cohort.members.size === 0 || cohort.frontier > freedRevision) return;", "return;"),
     ],
     profile: WATCHES,
-    seedsMax: 5,
+    maxSeeds: 5,
   },
   {
     name: "a watch receives duplicate events after a snapshot",
@@ -731,7 +731,7 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
       },
     ],
     profile: WATCHES,
-    seedsMax: 10,
+    maxSeeds: 10,
   },
   {
     name: "a lagging watch is sent progress that it has not made",
@@ -740,7 +740,7 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
       kv("watches/hub.ts", "if (watcher.cohort !== synced) {", "if (watcher.progressRevision < 0) {"),
     ],
     profile: WATCHES,
-    seedsMax: 10,
+    maxSeeds: 10,
   },
   {
     name: "a lease regains its full TTL after a failover",
@@ -753,7 +753,7 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
       },
     ],
     profile: FAILOVERS,
-    seedsMax: 5,
+    maxSeeds: 5,
   },
   {
     name: "lease time stands still between a member's last write and its next start",
@@ -765,7 +765,7 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
       },
     ],
     profile: RESTARTS,
-    seedsMax: 5,
+    maxSeeds: 5,
   },
   {
     name: "a member treats another machine's clock reading as its own",
@@ -782,7 +782,7 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
       },
     ],
     profile: { ...LEASE_HOLDERS, faults: { crashAll: 3, kill: 1 } },
-    seedsMax: 20,
+    maxSeeds: 20,
   },
   {
     name: "a renewal revives an expired lease",
@@ -795,7 +795,7 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
       },
     ],
     profile: LEASE_HOLDERS,
-    seedsMax: 10,
+    maxSeeds: 10,
   },
   {
     name: "a member, even a deposed leader, expires leases by its own reading of the lease clock",
@@ -807,7 +807,7 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
       },
     ],
     profile: LEASE_HOLDERS,
-    seedsMax: 10,
+    maxSeeds: 10,
   },
   {
     name: "a holder relies on its lease past the cluster's expiry time",
@@ -819,7 +819,7 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
       },
     ],
     profile: LEASE_HOLDERS,
-    seedsMax: 10,
+    maxSeeds: 10,
   },
   {
     name: "a holder's deadline counts from a renewal's response instead of its send",
@@ -831,13 +831,13 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
       },
     ],
     profile: LATE_RESPONSES,
-    seedsMax: 40,
+    maxSeeds: 40,
   },
   {
     name: "members of two versions apply an entry according to their own version instead of its feature level",
     edits: [
       // A second level marks put values, and half of the members support that level.
-      { file: "core/feature-levels.ts", find: "},\n];", replace: '}, { since: "99.0.0", operationMax: 17 }];' },
+      { file: "core/feature-levels.ts", find: "},\n];", replace: '}, { since: "99.0.0", maxOperation: 17 }];' },
       kv(
         "machine/key-commands.ts",
         "undefined : commands.value();",
@@ -855,7 +855,7 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
       },
     ],
     profile: RESTARTS,
-    seedsMax: 5,
+    maxSeeds: 5,
   },
   {
     name: "timestamps follow the wall clock when it steps back",
@@ -864,13 +864,13 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
       kv("state/revision-times.ts", "&& timeMs > this.#lastTimeMs)", "&& timeMs !== this.#lastTimeMs)"),
     ],
     profile: CLOCK_STEPS,
-    seedsMax: 5,
+    maxSeeds: 5,
   },
   {
     name: "snapshots omit timestamps",
     edits: [kv("snapshots/auth-records.ts", "  yield* times;", "  yield* times.slice(0, 0);")],
     profile: STORES,
-    seedsMax: 10,
+    maxSeeds: 10,
   },
   ...TXN_MUTANTS,
 ];

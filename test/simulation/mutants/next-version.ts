@@ -4,11 +4,11 @@ import type { Edit } from "./mutant-bundle.ts";
 
 export const NEXT_VERSION = "99.0.0";
 export const NEXT_LEVEL: number = FEATURE_LEVEL + 1;
-export const NEXT_PUT: number = featureLevelOf(FEATURE_LEVEL).operationMax + 1;
+export const NEXT_PUT: number = featureLevelOf(FEATURE_LEVEL).maxOperation + 1;
 
 /** Edits that add a feature level at which every put is the new operation NEXT_PUT. */
 export const NEXT_EDITS: readonly Edit[] = [
-  { file: "core/feature-levels.ts", find: "},\n];", replace: `}, { since: "${NEXT_VERSION}", operationMax: ${NEXT_PUT} }];` },
+  { file: "core/feature-levels.ts", find: "},\n];", replace: `}, { since: "${NEXT_VERSION}", maxOperation: ${NEXT_PUT} }];` },
   {
     file: "core/kv/commands/command.ts",
     find: "KNOWN_FLAGS[op];",

@@ -18,7 +18,7 @@ export const TXN_MUTANTS: readonly SimulatorMutant[] = [
       },
     ],
     profile: TRANSACTIONS,
-    seedsMax: 20,
+    maxSeeds: 20,
   },
   {
     name: "an increment is applied twice",
@@ -31,7 +31,7 @@ export const TXN_MUTANTS: readonly SimulatorMutant[] = [
       },
     ],
     profile: INCREMENTS,
-    seedsMax: 2,
+    maxSeeds: 2,
   },
   {
     name: "a read sees a partially applied transaction",
@@ -44,7 +44,7 @@ export const TXN_MUTANTS: readonly SimulatorMutant[] = [
       },
     ],
     profile: TRANSACTIONS,
-    seedsMax: 5,
+    maxSeeds: 5,
   },
   {
     name: "a store has only part of a transaction after a crash",
@@ -61,20 +61,20 @@ export const TXN_MUTANTS: readonly SimulatorMutant[] = [
       },
     ],
     profile: { ...TRANSACTIONS, faults: { crash: 2, crashLeader: 1, kill: 3, crashAll: 1 } },
-    seedsMax: 10,
+    maxSeeds: 10,
   },
   {
     name: "a compaction removes one event too many",
     edits: [
       {
         file: "core/kv/machine/machine.ts",
-        find: "return this.table.compact(this.#freedRevision, Math.max(1, recordsMax));",
+        find: "return this.table.compact(this.#freedRevision, Math.max(1, maxRecords));",
         replace:
-          "return this.table.compact(Math.min(this.#freedRevision + 1, this.#publishedRevision - 1), Math.max(1, recordsMax));",
+          "return this.table.compact(Math.min(this.#freedRevision + 1, this.#publishedRevision - 1), Math.max(1, maxRecords));",
       },
     ],
     profile: HISTORICAL_READS,
-    seedsMax: 10,
+    maxSeeds: 10,
   },
   {
     name: "a read of a compacted revision returns what is left of it",
@@ -86,7 +86,7 @@ export const TXN_MUTANTS: readonly SimulatorMutant[] = [
       },
     ],
     profile: HISTORICAL_READS,
-    seedsMax: 5,
+    maxSeeds: 5,
   },
   {
     name: "history is compacted by age too early",
@@ -98,27 +98,27 @@ export const TXN_MUTANTS: readonly SimulatorMutant[] = [
       },
     ],
     profile: HISTORICAL_READS,
-    seedsMax: 5,
+    maxSeeds: 5,
   },
   {
     name: "a bounded-staleness read returns data older than its limit",
     edits: [
       {
         file: "node/consensus/reads.ts",
-        find: "return now - this.#freshness.at <= stalenessMsMax && this.#options.wallNow() - this.#freshness.wallAt <= stalenessMsMax;",
-        replace: "return now - this.#freshness.at <= 4 * stalenessMsMax;",
+        find: "return now - this.#freshness.at <= maxStalenessMs && this.#options.wallNow() - this.#freshness.wallAt <= maxStalenessMs;",
+        replace: "return now - this.#freshness.at <= 4 * maxStalenessMs;",
       },
     ],
     profile: STALE,
-    seedsMax: 20,
+    maxSeeds: 20,
   },
   {
     name: "a bounded-staleness read does not wait for this member to apply the entries that it needs",
     edits: [
       {
         file: "node/consensus/reads.ts",
-        find: "return stalenessMsMax === ANY_STALENESS ? 0 : this.#freshness.index;",
-        replace: "return stalenessMsMax === ANY_STALENESS ? 0 : Math.min(0, this.#freshness.index);",
+        find: "return maxStalenessMs === ANY_STALENESS ? 0 : this.#freshness.index;",
+        replace: "return maxStalenessMs === ANY_STALENESS ? 0 : Math.min(0, this.#freshness.index);",
       },
     ],
     profile: {
@@ -126,7 +126,7 @@ export const TXN_MUTANTS: readonly SimulatorMutant[] = [
       network: { lossRate: 0.1, duplicateRate: 0, reorderRate: 0.2, delayMaxMs: 20 },
       transactions: { ...STALE.transactions!, clientsPerNode: 5, thinkMs: 5, pastShare: 0 },
     },
-    seedsMax: 60,
+    maxSeeds: 60,
     likelySeed: 7,
   },
   {
@@ -139,7 +139,7 @@ export const TXN_MUTANTS: readonly SimulatorMutant[] = [
       },
     ],
     profile: STALE,
-    seedsMax: 5,
+    maxSeeds: 5,
   },
   {
     name: "a read-only transaction gets this member's possibly stale data",
@@ -151,7 +151,7 @@ export const TXN_MUTANTS: readonly SimulatorMutant[] = [
       },
     ],
     profile: TRANSACTIONS,
-    seedsMax: 10,
+    maxSeeds: 10,
   },
   {
     name: "a range comparison checks only the first key",
@@ -163,7 +163,7 @@ export const TXN_MUTANTS: readonly SimulatorMutant[] = [
       },
     ],
     profile: TRANSACTIONS,
-    seedsMax: 5,
+    maxSeeds: 5,
   },
   {
     name: "a range in a transaction does not see the transaction's earlier writes",
@@ -175,7 +175,7 @@ export const TXN_MUTANTS: readonly SimulatorMutant[] = [
       },
     ],
     profile: TRANSACTIONS,
-    seedsMax: 5,
+    maxSeeds: 5,
   },
   {
     name: "a compacted read's error says that history starts later than it does",
@@ -187,7 +187,7 @@ export const TXN_MUTANTS: readonly SimulatorMutant[] = [
       },
     ],
     profile: HISTORICAL_READS,
-    seedsMax: 5,
+    maxSeeds: 5,
   },
   {
     name: "a historical read mistakes this member's latest revision for the cluster's",
@@ -209,7 +209,7 @@ export const TXN_MUTANTS: readonly SimulatorMutant[] = [
         txnShare: 0.15,
       },
     },
-    seedsMax: 20,
+    maxSeeds: 20,
   },
   {
     name: "later pages of a scan show later revisions than the first",
@@ -221,7 +221,7 @@ export const TXN_MUTANTS: readonly SimulatorMutant[] = [
       },
     ],
     profile: { ...TRANSACTIONS, scanPageBytes: 1 },
-    seedsMax: 10,
+    maxSeeds: 10,
   },
   {
     name: "an update overwrites a change that it has not seen",
@@ -233,6 +233,6 @@ export const TXN_MUTANTS: readonly SimulatorMutant[] = [
       },
     ],
     profile: TRANSACTIONS,
-    seedsMax: 20,
+    maxSeeds: 20,
   },
 ];

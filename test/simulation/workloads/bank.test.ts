@@ -56,7 +56,7 @@ test("a watch that receives only half of a transfer is rejected", () => {
     fromRevision: 2,
     prevKv: true,
     only: undefined,
-    onGap: "throw",
+    ifCompacted: "throw",
     initial: false,
     batches: [{ kind: "events", revision: 3, events, more: false }],
     compactRevision: undefined,

@@ -14,8 +14,8 @@ import type { Workload } from "./workload.ts";
 export interface LeasePlan {
   /** Number of holders colocated with each node. */
   readonly holdersPerNode: number;
-  readonly ttlMsMin: number;
-  readonly ttlMsMax: number;
+  readonly minTtlMs: number;
+  readonly maxTtlMs: number;
   /** Fraction of leases that the node keeps alive automatically. */
   readonly keepAliveShare: number;
   /** Fractions of the other leases that are renewed manually for a while, or revoked. The rest expire. */
@@ -80,9 +80,9 @@ export class LeaseWorkload {
 
   async #hold(node: HolderNode): Promise<void> {
     const random = this.#random;
-    const { ttlMsMin, ttlMsMax, keepAliveShare, renewedShare, revokedShare } = this.#plan;
+    const { minTtlMs, maxTtlMs, keepAliveShare, renewedShare, revokedShare } = this.#plan;
     const { process, client } = node;
-    const ttlMs = ttlMsMin + random.below(ttlMsMax - ttlMsMin + 1);
+    const ttlMs = minTtlMs + random.below(maxTtlMs - minTtlMs + 1);
     const record: LeaseRecord = {
       label: `${LEASE_PREFIX}l${++this.#labels}`,
       ttlMs,

@@ -32,7 +32,7 @@ export interface PermissionPlan {
   /** Fraction of users that also have a connect() client. Requires `enablesAuth`. */
   readonly remoteShare: number;
   /** Each watch must end within this time of losing its permission. */
-  readonly watchEndsMsMax: number | undefined;
+  readonly maxWatchEndsMs: number | undefined;
 }
 
 /** Every user may write this key, for as long as the user exists. */
@@ -84,7 +84,7 @@ export class PermissionWorkload {
 
   /** Throws CheckFailure if there has been a violation so far. */
   check(): void {
-    const guarantees = { clockDrift: this.#clockDrift, watchEndsMsMax: this.#plan.watchEndsMsMax };
+    const guarantees = { clockDrift: this.#clockDrift, maxWatchEndsMs: this.#plan.maxWatchEndsMs };
     checkPermissionHistory(this.#grants, this.#cluster.observer.model, guarantees);
   }
 
@@ -179,7 +179,7 @@ export class PermissionWorkload {
   }
 
   async #watch(use: PermissionUse, client: Client, key: string): Promise<void> {
-    const watch = client.watch({ prefix: key }, { initial: this.#random.chance(0.3), onGap: "reset", progressMs: 0 });
+    const watch = client.watch({ prefix: key }, { initial: this.#random.chance(0.3), ifCompacted: "reset", progressMs: 0 });
     await watch.ready();
     use.isServed = true;
     for await (const batch of watch) if (batch.kind !== "progress") use.seenRevision = batch.revision;

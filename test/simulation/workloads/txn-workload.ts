@@ -259,13 +259,13 @@ export class TxnWorkload {
       roll < eventualShare ? "eventual" : roll < eventualShare + leaseShare ? "lease" : "linearizable";
     const at = random.chance(pastShare) ? Math.max(1, this.#generator.pastRevision()) : undefined;
     const minRevision = at === undefined && random.chance(0.2) ? Math.max(0, this.#generator.pastRevision()) : undefined;
-    const stalenessMsMax = consistency === "eventual" && random.chance(0.7) ? random.pick([0, 20, 200, 1_000]) : undefined;
+    const maxStalenessMs = consistency === "eventual" && random.chance(0.7) ? random.pick([0, 20, 200, 1_000]) : undefined;
     const options = {
       consistency,
       timeoutMs,
       ...(at === undefined ? {} : { revision: at }),
       ...(minRevision === undefined ? {} : { minRevision }),
-      ...(stalenessMsMax === undefined ? {} : { stalenessMsMax }),
+      ...(maxStalenessMs === undefined ? {} : { maxStalenessMs }),
     };
     const { machine } = node.process;
     const operation = {
@@ -273,9 +273,9 @@ export class TxnWorkload {
       ...(minRevision === undefined ? {} : { minRevision }),
       // A machine that was suspended and had its wall clock changed cannot know how much time has
       // passed, so staleness is not checked.
-      ...(stalenessMsMax === undefined || (machine.suspendCount > 0 && machine.wallOffsetMs !== 0)
+      ...(maxStalenessMs === undefined || (machine.suspendCount > 0 && machine.wallOffsetMs !== 0)
         ? {}
-        : { staleMsMax: stalenessMsMax / (1 - this.#drift) + ROUNDING_MS }),
+        : { maxStaleMs: maxStalenessMs / (1 - this.#drift) + ROUNDING_MS }),
     };
     if (random.chance(0.3)) {
       const keys = Array.from({ length: 1 + random.below(3) }, () => this.#generator.key());

@@ -152,7 +152,7 @@ export class Workload {
       fromRevision: 0,
       prevKv: random.chance(0.5),
       only: random.chance(0.2) ? random.pick(["puts", "deletes"] as const) : undefined,
-      onGap: random.chance(0.5) ? "reset" : "throw",
+      ifCompacted: random.chance(0.5) ? "reset" : "throw",
       initial: !startsInPast && random.chance(0.3),
       batches: [],
       compactRevision: undefined,
@@ -167,7 +167,7 @@ export class Workload {
         ...(initial ? { initial } : {}),
         ...(record.only === undefined ? {} : { only: record.only }),
         prevKv: record.prevKv,
-        onGap: record.onGap,
+        ifCompacted: record.ifCompacted,
         progressMs: random.pick([0, 500, 3_000]),
       },
     );

@@ -19,7 +19,7 @@ export interface FaultySetup {
 }
 
 const { routes = {}, logBytes = 0 } = (getEnvironmentData("faulty") ?? {}) as FaultySetup;
-const shortLog: Partial<NodeOptions> = { snapshotLogBytesMin: logBytes, logSegmentBytes: logBytes / 2 };
+const shortLog: Partial<NodeOptions> = { minSnapshotLogBytes: logBytes, logSegmentBytes: logBytes / 2 };
 if (logBytes > 0) Object.assign((workerData as WorkerStart).options, shortLog);
 
 const { directory } = (workerData as WorkerStart).options;

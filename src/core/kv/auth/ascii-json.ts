@@ -22,6 +22,6 @@ export function parsedFields(value: unknown): Readonly<Record<string, unknown>> 
   return typeof value === "object" && value !== null ? (value as Record<string, unknown>) : {};
 }
 
-export function isListOf<T>(value: unknown, lengthMax: number, isItem: (item: unknown) => item is T): value is readonly T[] {
-  return Array.isArray(value) && value.length <= lengthMax && value.every(isItem);
+export function isListOf<T>(value: unknown, maxLength: number, isItem: (item: unknown) => item is T): value is readonly T[] {
+  return Array.isArray(value) && value.length <= maxLength && value.every(isItem);
 }

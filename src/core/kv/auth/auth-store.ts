@@ -212,11 +212,11 @@ export class AuthStore {
   #logOut(user: UserRecord, token: string, issuedAt: number): RejectionCode | undefined {
     const revoked = new Map(user.revoked).set(token, Math.min(issuedAt, this.revision));
     // Revocations must leave space for users and roles.
-    const revocationsMax =
+    const maxRevocations =
       this.#bytes > AUTH_STORE_BYTES_MAX / 2 ? Math.min(user.revoked.size, USER_REVOCATIONS_MAX) : USER_REVOCATIONS_MAX;
     let { since } = user;
     for (const [oldest, revision] of revoked) {
-      if (revoked.size <= revocationsMax) break;
+      if (revoked.size <= maxRevocations) break;
       revoked.delete(oldest);
       since = Math.max(since, revision + 1);
     }
@@ -272,10 +272,10 @@ export class AuthStore {
     return this.#set(this.#roles, ROLES_MAX, new RoleRecord(name, grants));
   }
 
-  #set<T extends UserRecord | RoleRecord>(records: Map<string, T>, countMax: number, record: T): RejectionCode | undefined {
+  #set<T extends UserRecord | RoleRecord>(records: Map<string, T>, maxCount: number, record: T): RejectionCode | undefined {
     const previous = records.get(record.name);
     const bytes = this.#bytes + record.text.length - (previous?.text.length ?? 0);
-    if ((previous === undefined && records.size >= countMax) || bytes > AUTH_STORE_BYTES_MAX) return "authStoreFull";
+    if ((previous === undefined && records.size >= maxCount) || bytes > AUTH_STORE_BYTES_MAX) return "authStoreFull";
     this.#bytes = bytes;
     records.set(record.name, record);
     return undefined;

@@ -12,12 +12,12 @@ import { isAuthName } from "./caller.ts";
 import { isKeyBound } from "./grants.ts";
 
 /** Only users have these limits, and they have defaults (user-quota.ts). */
-export const USER_LIMIT_NAMES = ["leasesMax", "sessionsMax", "scansMax"] as const;
-export const LIMIT_NAMES: readonly ["bytesMax", "keysMax", "watchesMax", "operationsPerSecondMax", ...typeof USER_LIMIT_NAMES] = [
-  "bytesMax",
-  "keysMax",
-  "watchesMax",
-  "operationsPerSecondMax",
+export const USER_LIMIT_NAMES = ["maxLeases", "maxSessions", "maxScans"] as const;
+export const LIMIT_NAMES: readonly ["maxBytes", "maxKeys", "maxWatches", "maxOperationsPerSecond", ...typeof USER_LIMIT_NAMES] = [
+  "maxBytes",
+  "maxKeys",
+  "maxWatches",
+  "maxOperationsPerSecond",
   ...USER_LIMIT_NAMES,
 ];
 
@@ -45,7 +45,7 @@ export function readLimitSubject(value: unknown): LimitSubject | undefined {
 export function readLimitValues(value: unknown): LimitValues | undefined {
   const fields = parsedFields(value);
   const names = LIMIT_NAMES.filter((name) => fields[name] !== undefined);
-  if (!names.every((name) => isCount(fields[name])) || fields["operationsPerSecondMax"] === 0) return undefined;
+  if (!names.every((name) => isCount(fields[name])) || fields["maxOperationsPerSecond"] === 0) return undefined;
   return Object.fromEntries(names.map((name) => [name, fields[name]]));
 }
 

@@ -11,9 +11,9 @@ import { authorize, REQUIRES_ADMIN } from "./authorizer.ts";
 type QuotaName = (typeof USER_LIMIT_NAMES)[number];
 
 const DEFAULTS: Readonly<Record<QuotaName, number>> = {
-  leasesMax: USER_LEASES_MAX,
-  sessionsMax: USER_SESSIONS_MAX,
-  scansMax: USER_SCANS_MAX,
+  maxLeases: USER_LEASES_MAX,
+  maxSessions: USER_SESSIONS_MAX,
+  maxScans: USER_SCANS_MAX,
 };
 
 export interface UserQuota {

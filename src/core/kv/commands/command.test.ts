@@ -110,13 +110,13 @@ test("the builder rejects a command that no member would apply", () => {
     rejectionOf((batch) => batch.deleteRange({ start: a, end: new Uint8Array(KEY_BYTES_MAX + 2) })),
     "keyBytes",
   );
-  const valueBytesMax = REQUEST_BYTES_MAX - COMMAND_HEADER_BYTES - 1;
+  const maxValueBytes = REQUEST_BYTES_MAX - COMMAND_HEADER_BYTES - 1;
   assert.equal(
-    rejectionOf((batch) => batch.put(a, new Uint8Array(valueBytesMax))),
+    rejectionOf((batch) => batch.put(a, new Uint8Array(maxValueBytes))),
     undefined,
   );
   assert.equal(
-    rejectionOf((batch) => batch.put(a, new Uint8Array(valueBytesMax + 1))),
+    rejectionOf((batch) => batch.put(a, new Uint8Array(maxValueBytes + 1))),
     "requestBytes",
   );
   for (const ttlMs of [0, -1, 0.5, Number.NaN, Number.POSITIVE_INFINITY, TTL_MS_MAX + 1]) {

@@ -36,7 +36,7 @@ export const OP_COMPACT = 6;
 export const OP_LEASE_GRANT = 7;
 export const OP_LEASE_RENEW = 8;
 export const OP_LEASE_REVOKE = 9;
-/** `value` is f64 revisionsMax | f64 bytesMax: the new history limits. */
+/** `value` is f64 maxRevisions | f64 maxBytes: the new history limits. */
 export const OP_HISTORY_LIMITS = 10;
 /** Replaces a command that the leader rejected for lack of space (commands/no-space.ts). */
 export const OP_NO_SPACE = 11;
@@ -107,7 +107,7 @@ interface CommandShape {
  */
 function checkCommand(shape: Readonly<CommandShape>, featureLevel: number): RejectionCode | undefined {
   const { op, flags, keyBytes } = shape;
-  if (op > featureLevelOf(featureLevel).operationMax) return "unsupported";
+  if (op > featureLevelOf(featureLevel).maxOperation) return "unsupported";
   if (op >= OP_LEASE_GRANT && op <= OP_LEASE_REVOKE) return checkLeaseCommand(shape);
   if (op === OP_SESSION_OPEN || op === OP_SESSION_CLOSE) return checkSessionCommand(shape);
   if (op === OP_TXN || op === OP_COMPACT || op === OP_HISTORY_LIMITS || op === OP_NO_SPACE || op === OP_FREE_HISTORY)
@@ -221,7 +221,7 @@ const amountView = new DataView(amountBytes.buffer);
 export class CommandBatch {
   /** The last command is wide (wide-commands.ts), so no other should follow it. */
   isWide = false;
-  readonly #requestBytesMax: number;
+  readonly #maxRequestBytes: number;
   readonly #featureLevel: number;
   #capacityBytes: number;
   #buffer: Uint8Array<ArrayBuffer>;
@@ -245,8 +245,8 @@ export class CommandBatch {
    * `featureLevel` is the cluster's level, and newer commands are rejected. Every cluster supports
    * the default, 1.
    */
-  constructor(capacityBytes = 4_096, requestBytesMax: number = REQUEST_BYTES_MAX, featureLevel = 1) {
-    this.#requestBytesMax = Math.min(requestBytesMax, COMMAND_BYTES_MAX);
+  constructor(capacityBytes = 4_096, maxRequestBytes: number = REQUEST_BYTES_MAX, featureLevel = 1) {
+    this.#maxRequestBytes = Math.min(maxRequestBytes, COMMAND_BYTES_MAX);
     this.#featureLevel = featureLevel;
     this.#capacityBytes = Math.max(capacityBytes, BATCH_PREFIX_BYTES + COMMAND_HEADER_BYTES);
     this.#buffer = EMPTY_BYTES;
@@ -287,7 +287,7 @@ export class CommandBatch {
   /** Moves the command that was just added to a new batch. It must have no caller yet. */
   splitLast(): CommandBatch {
     const { length } = this.#shape;
-    const next = new CommandBatch(0, this.#requestBytesMax, this.#featureLevel);
+    const next = new CommandBatch(0, this.#maxRequestBytes, this.#featureLevel);
     next.#end += length;
     next.#commands = 1;
     next.#buffer = new Uint8Array(next.#end);
@@ -357,12 +357,12 @@ export class CommandBatch {
   }
 
   /** Adds a change of the history limits. From then on, history beyond either limit is compacted. */
-  limitHistory(limits: { readonly revisionsMax: number; readonly bytesMax: number }): void {
+  limitHistory(limits: { readonly maxRevisions: number; readonly maxBytes: number }): void {
     this.#append(
       OP_HISTORY_LIMITS,
       0,
       EMPTY_BYTES,
-      packNumbers(limits.revisionsMax, limits.bytesMax),
+      packNumbers(limits.maxRevisions, limits.maxBytes),
       EMPTY_BYTES,
       undefined,
       undefined,
@@ -465,8 +465,8 @@ export class CommandBatch {
     shape.lease = lease;
     const rejection = checkCommand(shape, this.#featureLevel);
     if (rejection !== undefined) throw new CommandError({ code: rejection, max: limitForCode(rejection), lease: undefined });
-    if (length > this.#requestBytesMax)
-      throw new CommandError({ code: "requestBytes", max: this.#requestBytesMax, lease: undefined });
+    if (length > this.#maxRequestBytes)
+      throw new CommandError({ code: "requestBytes", max: this.#maxRequestBytes, lease: undefined });
     this.#reserve(length);
     const buffer = this.#buffer;
     const view = this.#view;

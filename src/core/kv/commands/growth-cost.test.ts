@@ -20,7 +20,7 @@ const text = (value: string): Uint8Array => new TextEncoder().encode(value);
 function newMachine(): KvMachine {
   return new KvMachine({
     table: createTable({ hashSeed: { low: 1, high: 2 } }),
-    history: { revisionsMax: 100_000, bytesMax: 64 * MIB },
+    history: { maxRevisions: 100_000, maxBytes: 64 * MIB },
   });
 }
 

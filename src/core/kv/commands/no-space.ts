@@ -88,9 +88,9 @@ export function rejectGrowth(
   const view = new DataView(record.buffer, record.byteOffset, record.byteLength);
   // A stub can be larger than the command that it replaces, so reserve one per command. `count`
   // comes from the sender, so cap it at what the record can hold.
-  const stubsMax = Math.min(count, Math.floor(record.byteLength / COMMAND_HEADER_BYTES));
+  const maxStubs = Math.min(count, Math.floor(record.byteLength / COMMAND_HEADER_BYTES));
   const callers = readBatchCallers(record.subarray(BATCH_PREFIX_BYTES - BATCH_HEADER_BYTES));
-  const out = new Uint8Array(record.byteLength + stubsMax * STUB_BYTES + (callers?.length ?? 0));
+  const out = new Uint8Array(record.byteLength + maxStubs * STUB_BYTES + (callers?.length ?? 0));
   const outView = new DataView(out.buffer);
   out.set(record.subarray(0, BATCH_PREFIX_BYTES));
   let readOffset = BATCH_PREFIX_BYTES;

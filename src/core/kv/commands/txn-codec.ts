@@ -88,14 +88,14 @@ const NO_COMPARES: readonly TxnCompare[] = [];
 const scratch = new ByteWriter(1_024);
 
 /**
- * Encodes a transaction. Throws CommandError if it could never be applied. `opsMax` limits
- * comparisons and operations like `limits.txnOpsMax`. The returned view is valid until the next
+ * Encodes a transaction. Throws CommandError if it could never be applied. `maxOps` limits
+ * comparisons and operations like `limits.maxTxnOps`. The returned view is valid until the next
  * call.
  */
-export function packTxn(txn: TxnCommand, opsMax: number = TXN_OPS_MAX): Uint8Array {
-  const rejection = checkTxn(txn, opsMax);
+export function packTxn(txn: TxnCommand, maxOps: number = TXN_OPS_MAX): Uint8Array {
+  const rejection = checkTxn(txn, maxOps);
   if (rejection !== undefined)
-    throw new CommandError({ code: rejection, max: rejection === "txnOps" ? opsMax : limitForCode(rejection), lease: undefined });
+    throw new CommandError({ code: rejection, max: rejection === "txnOps" ? maxOps : limitForCode(rejection), lease: undefined });
   scratch.length = 0;
   writeTxn(scratch, txn);
   return scratch.written();

@@ -35,13 +35,13 @@ import {
 } from "./txn-command.ts";
 
 /**
- * Returns the reason for rejecting a transaction, or undefined if it is valid. `opsMax` limits the
+ * Returns the reason for rejecting a transaction, or undefined if it is valid. `maxOps` limits the
  * number of comparisons and the number of operations in each branch. A nested transaction gets the
  * remainder of its parent's limit.
  */
-export function checkTxn(txn: TxnCommand, opsMax: number): RejectionCode | undefined {
+export function checkTxn(txn: TxnCommand, maxOps: number): RejectionCode | undefined {
   const counts: TxnCounts = { total: 0, puts: 0, deletions: 0 };
-  const rejection = checkBranches(txn, opsMax, 1, counts);
+  const rejection = checkBranches(txn, maxOps, 1, counts);
   if (rejection !== undefined) return rejection;
   // Fast path: most transactions have too few writes to touch a key twice.
   if (counts.puts === 0 || (counts.puts === 1 && counts.deletions === 0)) return undefined;
@@ -77,17 +77,17 @@ interface TxnCounts {
   deletions: number;
 }
 
-function checkBranches(txn: TxnCommand, opsMax: number, depth: number, counts: TxnCounts): RejectionCode | undefined {
+function checkBranches(txn: TxnCommand, maxOps: number, depth: number, counts: TxnCounts): RejectionCode | undefined {
   const { compare, success, failure } = txn;
   if (depth > TXN_DEPTH_MAX) return "txnDepth";
   const ownOps = Math.max(compare.length, success.length, failure.length);
   counts.total += compare.length + success.length + failure.length;
-  if (ownOps > opsMax || counts.total > TXN_OPS_CEILING) return "txnOps";
+  if (ownOps > maxOps || counts.total > TXN_OPS_CEILING) return "txnOps";
   for (const comparison of compare) {
     const rejection = checkCompare(comparison);
     if (rejection !== undefined) return rejection;
   }
-  return checkOps(success, opsMax - ownOps, depth, counts) ?? checkOps(failure, opsMax - ownOps, depth, counts);
+  return checkOps(success, maxOps - ownOps, depth, counts) ?? checkOps(failure, maxOps - ownOps, depth, counts);
 }
 
 function checkCompare(compare: TxnCompare): RejectionCode | undefined {

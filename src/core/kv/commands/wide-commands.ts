@@ -1,6 +1,6 @@
 /**
  * A command is wide if its result can be long even without its values, typically because it returns a
- * range of keys. Wide commands end their batch, and a node limits how many are in flight (node/consensus/wide-writes.ts).
+ * range of keys. Wide commands end their batch, and a node limits how many are in flight (node/consensus/write-backpressure.ts).
  */
 import {
   NARROW_RESULT_BYTES,
@@ -23,14 +23,14 @@ const KV_BYTES = KV_HEADER_BYTES + VALUE_INLINE_BYTES;
  */
 export class WideWindow {
   size: number;
-  readonly #sizeMin: number;
+  readonly #minSize: number;
 
-  constructor(sizeMin: number) {
-    this.size = this.#sizeMin = sizeMin;
+  constructor(minSize: number) {
+    this.size = this.#minSize = minSize;
   }
 
   onResult(bytes: number): void {
-    this.size = Math.max(this.#sizeMin, Math.min(this.size + 1, Math.floor(WIDE_WINDOW_BYTES / bytes), WIDE_WINDOW_WRITES_MAX));
+    this.size = Math.max(this.#minSize, Math.min(this.size + 1, Math.floor(WIDE_WINDOW_BYTES / bytes), WIDE_WINDOW_WRITES_MAX));
   }
 }
 

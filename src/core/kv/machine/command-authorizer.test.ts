@@ -96,9 +96,9 @@ test("a large lease's keys are not reauthorized for each token or denial", () =>
   assert.ok(renew(ANN).steps > keys);
   assert.ok(renew(createCaller({ user: "ann", revision: machine.authStore.revision })).steps < 10);
   apply(machine, (batch) => batch.put(bytes("z"), bytes(""), { lease: LEASE }));
-  for (const stepsMax of [keys + 10, 10]) {
+  for (const maxSteps of [keys + 10, 10]) {
     const { steps, rejection } = renew(ANN, 100);
-    assert.deepEqual([steps < stepsMax, rejection], [true, "writeDenied"]);
+    assert.deepEqual([steps < maxSteps, rejection], [true, "writeDenied"]);
   }
   assert.equal(renew(createCaller({ user: "root" })).rejection, undefined);
   apply(machine, (batch) => batch.put(bytes("z"), bytes("")));
@@ -160,7 +160,7 @@ test("the lease ids of keys depend on a secret, which a snapshot preserves", () 
 
 test("a user's limit of leases covers grants, puts and transactions, and survives a snapshot", () => {
   const first = machineWithUsers();
-  change(first, { kind: "enable", secret: SECRET }, { kind: "setLimits", of: { user: "ann" }, values: { leasesMax: 2 } });
+  change(first, { kind: "enable", secret: SECRET }, { kind: "setLimits", of: { user: "ann" }, values: { maxLeases: 2 } });
   const grant: Build = (batch) => batch.grantLease(LEASE, 60_000);
   const put = {
     kind: "put",
@@ -175,12 +175,12 @@ test("a user's limit of leases covers grants, puts and transactions, and survive
     batch.txn(packTxn({ compare: [], success: ["a/y", "a/z"].map((key) => ({ ...put, key: bytes(key) })), failure: [] }));
   assert.equal(run(first, ANN, [putWithTtl("a/1")]).rejection, undefined);
   apply(first, putWithTtl("of the application"));
-  assert.equal(run(first, ANN, [txn]).rejection, "userLeasesMax");
+  assert.equal(run(first, ANN, [txn]).rejection, "maxUserLeases");
   assert.equal(run(first, ANN, [putWithTtl("a/2")]).rejection, undefined);
   const copy = restoredCopy(first);
   assert.equal(stateHash(copy), stateHash(first));
   for (const machine of [first, copy]) {
-    for (const build of [grant, putWithTtl("a/3")]) assert.equal(run(machine, ANN, [build]).rejection, "userLeasesMax");
+    for (const build of [grant, putWithTtl("a/3")]) assert.equal(run(machine, ANN, [build]).rejection, "maxUserLeases");
     assert.equal(run(machine, createCaller({ user: "root" }), [grant]).rejection, undefined);
     apply(machine, () => {}, 50);
     assert.equal(run(machine, ANN, [txn]).rejection, undefined);
@@ -196,7 +196,7 @@ test("one user cannot take all sessions", () => {
     ANN,
     Array.from({ length: USER_SESSIONS_MAX - 1 }, () => open),
   );
-  assert.deepEqual([run(machine, ANN, [open]).rejection, run(machine, ANN, [open]).rejection], [undefined, "userSessionsMax"]);
+  assert.deepEqual([run(machine, ANN, [open]).rejection, run(machine, ANN, [open]).rejection], [undefined, "maxUserSessions"]);
   assert.equal(run(machine, createCaller({ user: "oidc:eve", roles: [] }), [open]).rejection, undefined);
 });
 

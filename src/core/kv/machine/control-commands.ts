@@ -51,7 +51,7 @@ export function freeHistory(context: CommandContext): void {
 }
 
 export function limitHistory(context: CommandContext): void {
-  const limits = { revisionsMax: context.commands.number(0), bytesMax: context.commands.number(1) };
+  const limits = { maxRevisions: context.commands.number(0), maxBytes: context.commands.number(1) };
   if (!areValidHistoryLimits(limits)) return context.reject("malformed");
   context.data.ledger.setLimits(limits);
   context.complete(OP_HISTORY_LIMITS);
@@ -65,9 +65,9 @@ export function openSession(context: CommandContext): void {
   const { commands, data, caller, command } = context;
   const params = { window: commands.number(0), lifeMs: commands.number(1) };
   if (!areValidSessionParams(params)) return context.reject("malformed");
-  const quota = getUserQuota(data.authStore, caller, "sessionsMax");
+  const quota = getUserQuota(data.authStore, caller, "maxSessions");
   if (quota !== undefined && data.sessions.countOf(quota.owner) >= quota.max)
-    return context.reject("userSessionsMax", undefined, quota.max);
+    return context.reject("maxUserSessions", undefined, quota.max);
   const { high, low } = commandIdWords(context.index, command);
   const share = command === CLIENT_SESSION_POSITION ? CLIENT_SESSIONS_SHARE : 1;
   const rejection = data.sessions.open({ high, low, ...params }, context.clockMs, share);
@@ -94,7 +94,7 @@ export function applyLeaseGrant(context: CommandContext): void {
   const { data, commands } = context;
   const { ttlMs } = commands;
   const id = commands.lease!;
-  const quota = getUserQuota(data.authStore, context.caller, "leasesMax");
+  const quota = getUserQuota(data.authStore, context.caller, "maxLeases");
   const rejection = checkNewLease(data, id, quota, 1);
   if (rejection !== undefined) return context.reject(rejection.code, rejection.lease, rejection.max);
   data.leases.add({ id, ttlMs, dueMs: leaseDeadline(context.clockMs, ttlMs), kind: LEASE_GRANTED, owner: quota?.owner });

@@ -134,12 +134,12 @@ export class EntryApplier {
     if (entry.commands !== undefined) context.commands.open(entry.commands, entry.featureLevel);
   }
 
-  /** Processes up to `recordsMax` commands and keys. Returns true when the entry is finished. */
-  step(recordsMax: number): boolean {
+  /** Processes up to `maxRecords` commands and keys. Returns true when the entry is finished. */
+  step(maxRecords: number): boolean {
     const { entry } = this;
     const context = this.#context;
     assert(entry !== undefined, "begin() must be called before step()");
-    let budget = Math.max(1, recordsMax);
+    let budget = Math.max(1, maxRecords);
     while (budget > 0) {
       if (this.#leaseChanges.isRemoving) {
         budget = this.#removeLease(budget);
@@ -324,9 +324,9 @@ export class EntryApplier {
       readableFrom: context.readableFrom,
       writer: context.writer,
       featureLevel: context.featureLevel,
-      keptBytesMax: KEPT_BYTES_MAX - context.keptBytes,
+      maxKeptBytes: KEPT_BYTES_MAX - context.keptBytes,
       results: context.wantsResult ? results.beginTxn() : undefined,
-      resultsEnd: results.bytesMax,
+      resultsEnd: results.maxBytes,
       inlineEnd: results.inlineEnd,
       isNewest: undefined,
     };

@@ -149,7 +149,7 @@ export class KeyWriter {
   #chooseLease(): string {
     const data = this.#data;
     const { index, command, caller, featureLevel } = this.#position;
-    this.#quota = getUserQuota(data.authStore, caller, "leasesMax");
+    this.#quota = getUserQuota(data.authStore, caller, "maxLeases");
     this.#newLeaseCount++;
     // Clients may choose lease IDs, and must not make this write fail by doing so.
     const skipsUsedIds = featureLevel >= LEASE_SECRET_FEATURE_LEVEL || data.authStore.isEnabled;

@@ -32,8 +32,8 @@ export function checkNewLease(
   count: number,
 ): LeaseRejection | undefined {
   if (data.leases.has(id)) return { code: "leaseExists", lease: id, max: undefined };
-  if (data.leases.count + count > LEASES_MAX) return { code: "leasesMax", lease: undefined, max: undefined };
-  return data.exceedsLeaseQuota(quota, count) ? { code: "userLeasesMax", lease: undefined, max: quota!.max } : undefined;
+  if (data.leases.count + count > LEASES_MAX) return { code: "maxLeases", lease: undefined, max: undefined };
+  return data.exceedsLeaseQuota(quota, count) ? { code: "maxUserLeases", lease: undefined, max: quota!.max } : undefined;
 }
 
 /** Expires, revokes and renews the leases of one state machine. */

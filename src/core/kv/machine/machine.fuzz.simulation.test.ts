@@ -147,7 +147,7 @@ class CommandGenerator {
       case 11:
         if (this.#draw(3) === 0) return batch.compact(this.#draw(60));
         if (this.#draw(2) === 0) return batch.freeHistory(this.#draw(60));
-        return batch.limitHistory({ revisionsMax: 1 + this.#draw(30), bytesMax: this.#draw(20_000) });
+        return batch.limitHistory({ maxRevisions: 1 + this.#draw(30), maxBytes: this.#draw(20_000) });
       case 12:
         if (this.#draw(4) > 0) return batch.openSession({ window: 1 + this.#draw(70), lifeMs: 1_000 });
         return batch.closeSession(this.pick(this.#sessions));
@@ -211,7 +211,7 @@ function corrupt(record: Uint8Array, draw: Draw): Uint8Array {
 }
 
 function newMachine(seed: number): KvMachine {
-  const history = { revisionsMax: 1 + ((seed * 7) % 30), bytesMax: 2_000 };
+  const history = { maxRevisions: 1 + ((seed * 7) % 30), maxBytes: 2_000 };
   return new KvMachine({ table: createTable({ hashSeed: { low: seed, high: 2 } }), history });
 }
 

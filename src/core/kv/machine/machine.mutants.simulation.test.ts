@@ -14,7 +14,7 @@ describe("the property rejects a state machine in which", () => {
       const mutant = internals.KV_MUTANTS.find((candidate) => candidate.name === name)!;
       const { createTable: create = internals.createSimpleTable, mutate = () => undefined, actions: directed } = mutant;
       if (directed !== undefined) {
-        const limits = { revisionsMax: 1_000, bytesMax: 1_000_000 };
+        const limits = { maxRevisions: 1_000, maxBytes: 1_000_000 };
         new internals.ModelHarness({ createTable: create, history: limits }).run(directed);
         assert.throws(
           () => new internals.ModelHarness({ createTable: create, mutate, history: limits }).run(directed),

@@ -8,8 +8,8 @@ import { KvMachine } from "./machine.ts";
 
 test("every command can return a small result, even with no session and no result budget", () => {
   const table = createTable({ hashSeed: { low: 1, high: 2 } });
-  const machine = new KvMachine({ table, history: { revisionsMax: 10, bytesMax: 1 << 20 } });
-  machine.setResultBytesMax(0);
+  const machine = new KvMachine({ table, history: { maxRevisions: 10, maxBytes: 1 << 20 } });
+  machine.setMaxResultBytes(0);
   const batch = new CommandBatch();
   const rewrite = (bytes: number): void => batch.put(Uint8Array.of(1), new Uint8Array(bytes), { prevKv: true });
   for (let key = 0; key < 256; key++) batch.put(Uint8Array.of(2, key), new Uint8Array(10));

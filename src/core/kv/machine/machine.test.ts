@@ -11,7 +11,7 @@ import { ResultReader, ResultWriter } from "../results/result.ts";
 import { bytesOf, intervalOf, textOf } from "../test/model.ts";
 import { createSimpleTable } from "../test/simple-table.ts";
 
-function create(history?: { revisionsMax: number; bytesMax: number }): KvMachine {
+function create(history?: { maxRevisions: number; maxBytes: number }): KvMachine {
   return new KvMachine({ table: createSimpleTable(), history });
 }
 
@@ -137,7 +137,7 @@ test("a put's lease ID is the put's position in the log", () => {
 });
 
 test("a compacted revision can be read only by the holder of a pin", () => {
-  const machine = create({ revisionsMax: 2, bytesMax: 1_000_000 });
+  const machine = create({ maxRevisions: 2, maxBytes: 1_000_000 });
   apply(machine, put("a", "1"));
   const pin = machine.pin();
   assert.equal(pin?.revision, 2);
@@ -158,7 +158,7 @@ test("a compacted revision can be read only by the holder of a pin", () => {
 });
 
 test("history retains the last entry's changes, however large", () => {
-  const machine = create({ revisionsMax: 1, bytesMax: 0 });
+  const machine = create({ maxRevisions: 1, maxBytes: 0 });
   apply(machine, put("a"));
   apply(machine, (batch) => {
     for (let i = 0; i < 10; i++) put("a")(batch);
@@ -185,19 +185,19 @@ test("a range above the size limit is rejected, and a page stops at its limit", 
     for (let i = 0; i < 9; i++) put(`k${i}`, "x".repeat(60))(batch);
   });
   for (const sortBy of ["key", "value"] as const) {
-    assert.deepEqual(range(machine, { sortBy }, { responseBytesMax: 300 }), { rejected: "tooLarge", revision: 10 });
-    const page = range(machine, { sortBy }, { bytesMax: 300 });
+    assert.deepEqual(range(machine, { sortBy }, { maxResponseBytes: 300 }), { rejected: "tooLarge", revision: 10 });
+    const page = range(machine, { sortBy }, { maxBytes: 300 });
     assert("kvs" in page);
     assert.deepEqual([page.returned, page.more], [3, true]);
   }
-  const limited = range(machine, { limit: 2 }, { responseBytesMax: 300 });
+  const limited = range(machine, { limit: 2 }, { maxResponseBytes: 300 });
   assert("kvs" in limited && limited.more && limited.count === 9);
-  const firstPage = range(machine, {}, { bytesMax: 1 });
+  const firstPage = range(machine, {}, { maxBytes: 1 });
   assert("kvs" in firstPage && firstPage.returned === 1, "a page is never empty while keys remain");
 });
 
 test("a canceled range releases its pin", () => {
-  const machine = create({ revisionsMax: 1, bytesMax: 1_000_000 });
+  const machine = create({ maxRevisions: 1, maxBytes: 1_000_000 });
   apply(machine, put("a"));
   const reader = machine.range({
     interval: intervalOf("", undefined),

@@ -200,8 +200,8 @@ export class KvMachine {
   ownedResourceCounts({ of, values }: UsageLimit): { readonly leases?: number; readonly sessions?: number } {
     const owner = "user" in of ? sessionOwnerOf(of) : NO_OWNER;
     return {
-      ...(values.leasesMax === undefined ? {} : { leases: this.data.leases.countOf(owner) }),
-      ...(values.sessionsMax === undefined ? {} : { sessions: this.data.sessions.countOf(owner) }),
+      ...(values.maxLeases === undefined ? {} : { leases: this.data.leases.countOf(owner) }),
+      ...(values.maxSessions === undefined ? {} : { sessions: this.data.sessions.countOf(owner) }),
     };
   }
 
@@ -267,10 +267,10 @@ export class KvMachine {
     this.#applier.begin(entry, wantResults);
   }
 
-  /** Processes up to `recordsMax` commands and keys. Returns true when the entry is finished. */
-  step(recordsMax: number): boolean {
+  /** Processes up to `maxRecords` commands and keys. Returns true when the entry is finished. */
+  step(maxRecords: number): boolean {
     const { entry } = this.#applier;
-    const finished = this.#applier.step(recordsMax);
+    const finished = this.#applier.step(maxRecords);
     const { revision, clockMs } = this.#context;
     if (this.#publishedRevision !== revision) this.data.times.record(this.#publishedRevision + 1, clockMs);
     if (finished) {
@@ -291,19 +291,19 @@ export class KvMachine {
    * Lowers the limit on one entry's results below RESULT_BYTES_MAX. This affects only the
    * responses, never the state.
    */
-  setResultBytesMax(bytesMax: number): void {
-    this.#context.results.setEntryBytesMax(bytesMax);
+  setMaxResultBytes(maxBytes: number): void {
+    this.#context.results.setMaxEntryBytes(maxBytes);
   }
 
   /**
    * Returns the results of the entry that was just finished, if they were wanted. It can be called
-   * once. Omitted values are added if they have at most `valueBytesMax` bytes together.
+   * once. Omitted values are added if they have at most `maxValueBytes` bytes together.
    */
-  results(valueBytesMax: number = RESULT_BYTES_MAX): Uint8Array<ArrayBuffer> {
+  results(maxValueBytes: number = RESULT_BYTES_MAX): Uint8Array<ArrayBuffer> {
     const writer = this.#context.results;
     const results = writer.take();
     if (!writer.omitsValues) return results;
-    const complete = withAllValues(results, valueBytesMax, ({ key, modRevision }) => {
+    const complete = withAllValues(results, maxValueBytes, ({ key, modRevision }) => {
       const ref = recordAt(this.table, key, modRevision, this.#context.revision);
       return ref === 0 ? undefined : this.table.value(ref);
     });
@@ -320,17 +320,17 @@ export class KvMachine {
    * Serves packed point reads, returning each key's record at the corresponding revision in
    * `modRevisions`. Compacted records are found only while they are still in memory.
    */
-  readVersions(reads: Uint8Array, modRevisions: readonly number[], bytesMax: number): Uint8Array<ArrayBuffer> {
-    const lookup = { reads, count: modRevisions.length, revision: this.#context.revision, bytesMax, modRevisions };
+  readVersions(reads: Uint8Array, modRevisions: readonly number[], maxBytes: number): Uint8Array<ArrayBuffer> {
+    const lookup = { reads, count: modRevisions.length, revision: this.#context.revision, maxBytes, modRevisions };
     return lookUpPoints(this.table, lookup, this.#readResultWriter);
   }
 
   /**
    * Serves encoded point reads at the current revision. Malformed reads are reported as "absent".
-   * Once the response exceeds `bytesMax`, further values are omitted.
+   * Once the response exceeds `maxBytes`, further values are omitted.
    */
-  read(reads: Uint8Array, count: number, bytesMax: number = RESULT_BYTES_MAX): Uint8Array<ArrayBuffer> {
-    return lookUpPoints(this.table, { reads, count, revision: this.#context.revision, bytesMax }, this.#readResultWriter);
+  read(reads: Uint8Array, count: number, maxBytes: number = RESULT_BYTES_MAX): Uint8Array<ArrayBuffer> {
+    return lookUpPoints(this.table, { reads, count, revision: this.#context.revision, maxBytes }, this.#readResultWriter);
   }
 
   /** Serves encoded point reads at a past revision, or returns why that revision cannot be read. */
@@ -338,10 +338,10 @@ export class KvMachine {
     reads: Uint8Array,
     count: number,
     revision: number,
-    bytesMax: number = RESULT_BYTES_MAX,
+    maxBytes: number = RESULT_BYTES_MAX,
   ): Uint8Array<ArrayBuffer> | ReadRejection {
     return (
-      this.#checkRevision(revision) ?? lookUpPoints(this.table, { reads, count, revision, bytesMax }, this.#readResultWriter)
+      this.#checkRevision(revision) ?? lookUpPoints(this.table, { reads, count, revision, maxBytes }, this.#readResultWriter)
     );
   }
 
@@ -359,7 +359,7 @@ export class KvMachine {
    * Starts an encoded read-only transaction (isReadOnly), or returns a rejection if it is not one.
    * The caller must finish or cancel it.
    */
-  readTxn(packed: Uint8Array, responseBytesMax?: number): ReadOnlyTxn | RejectionCode {
+  readTxn(packed: Uint8Array, maxResponseBytes?: number): ReadOnlyTxn | RejectionCode {
     const txn = readTxn(packed);
     if (typeof txn === "string") return txn;
     const rejection = checkTxn(txn, TXN_OPS_CEILING) ?? (isReadOnly(txn) ? undefined : "unsupported");
@@ -372,23 +372,23 @@ export class KvMachine {
     // reaches them.
     const pin = pins.tryAcquire(Math.min(revision, oldestReadRevision(txn, readableFrom)));
     return new ReadOnlyTxn(
-      { data, pins, revision, readableFrom, writer: undefined, keptBytesMax: 0, isNewest },
+      { data, pins, revision, readableFrom, writer: undefined, maxKeptBytes: 0, isNewest },
       txn,
       pin,
-      responseBytesMax,
+      maxResponseBytes,
     );
   }
 
   /**
    * Returns a lease, optionally with its keys, or undefined if no live lease has this ID.
-   * `bytesMax` limits the size of the keys. Must be called between entries.
+   * `maxBytes` limits the size of the keys. Must be called between entries.
    */
-  lease(id: string, withKeys: boolean, bytesMax: number = RESULT_BYTES_MAX): LeaseReader | undefined {
+  lease(id: string, withKeys: boolean, maxBytes: number = RESULT_BYTES_MAX): LeaseReader | undefined {
     assert(!this.applying, "leases must be read between entries");
     const { leases } = this.data;
     if (!leases.isLive(id, this.#context.clockMs)) return undefined;
     const pin = this.#pins.acquire(this.#context.revision);
-    return new LeaseReader({ table: this.table, leases, id, withKeys, revision: this.#context.revision, pin, bytesMax });
+    return new LeaseReader({ table: this.table, leases, id, withKeys, revision: this.#context.revision, pin, maxBytes });
   }
 
   /** Pins a revision for a reader of the table, which must release it. */
@@ -437,7 +437,7 @@ export class KvMachine {
    * (HistoryLedger.forcedFreeRevision).
    */
   forcedFreeRevision(limits: HistoryLimits): number {
-    if (this.retainedBytes <= limits.bytesMax) return Math.max(0, this.compactRevision - limits.revisionsMax);
+    if (this.retainedBytes <= limits.maxBytes) return Math.max(0, this.compactRevision - limits.maxRevisions);
     return this.data.ledger.forcedFreeRevision(limits);
   }
 
@@ -480,11 +480,11 @@ export class KvMachine {
    * Frees history that is no longer part of the state. Returns true when nothing more can be freed
    * for now.
    */
-  maintain(recordsMax: number): boolean {
+  maintain(maxRecords: number): boolean {
     const freeThrough = Math.min(this.compactRevision, this.#pins.lowestRevision, this.#oldestNeededRevision());
     this.#freedRevision = Math.max(this.#freedRevision, freeThrough);
     this.data.ledger.forget(this.#freedRevision);
-    return this.table.compact(this.#freedRevision, Math.max(1, recordsMax));
+    return this.table.compact(this.#freedRevision, Math.max(1, maxRecords));
   }
 
   #publish(): void {

@@ -26,9 +26,9 @@ export class ReadOnlyTxn {
     context: Omit<TxnContext, "results" | "resultsEnd">,
     txn: TxnCommand,
     pin: Pin | undefined,
-    responseBytesMax: number = RESULT_BYTES_MAX,
+    maxResponseBytes: number = RESULT_BYTES_MAX,
   ) {
-    this.#results = new ResultWriter(responseBytesMax);
+    this.#results = new ResultWriter(maxResponseBytes);
     this.#pin = pin;
     if (pin === undefined) {
       this.#rejection = { rejected: "pins", revision: context.revision };
@@ -37,14 +37,14 @@ export class ReadOnlyTxn {
       return;
     }
     const results = this.#results.beginTxn();
-    this.#executor = new TxnExecutor({ ...context, results, resultsEnd: responseBytesMax }, txn);
+    this.#executor = new TxnExecutor({ ...context, results, resultsEnd: maxResponseBytes }, txn);
   }
 
-  /** Processes up to `recordsMax` comparisons, operations and keys. Returns true when the result is ready. */
-  step(recordsMax: number): boolean {
+  /** Processes up to `maxRecords` comparisons, operations and keys. Returns true when the result is ready. */
+  step(maxRecords: number): boolean {
     const executor = this.#executor;
     if (this.#isDone || executor === undefined) return true;
-    executor.step(Math.max(1, recordsMax));
+    executor.step(Math.max(1, maxRecords));
     if (!executor.isDone) return false;
     this.#isDone = true;
     this.#pin?.release();

@@ -319,7 +319,7 @@ test("a session caches the same responses on a member whose result budget is exh
   pair.run((batch) => batch.put(bytesOf("small"), new Uint8Array(2_000)));
   const deleteAll = (batch: CommandBatch): void =>
     batch.deleteRange({ start: bytesOf("k"), end: bytesOf("l") }, { prevKv: true });
-  pair.responder.setResultBytesMax(0);
+  pair.responder.setMaxResultBytes(0);
   const results = pair.apply(
     sequencedBatch(id, 1, (batch) => {
       deleteAll(batch);
@@ -366,7 +366,7 @@ test("a large result is remembered even if it exceeds its caller's limit, which 
   const pair = withLongKeys({ a: 65_536 });
   const id = pair.open();
   const attempt = (): ResultReader => pair.once(id, 1, (batch) => deletePrefix(batch, "a"));
-  pair.responder.setResultBytesMax(0);
+  pair.responder.setMaxResultBytes(0);
   const first = attempt();
   assert.deepEqual([first.truncated, first.deleted, first.prevKvs()], [true, 4, []]);
   assert.equal(rejectionCode(attempt()), "resultNotCached");

@@ -35,7 +35,7 @@ export class SessionDeduplicator {
   #batch: BatchSession | undefined = undefined;
   #isBatchValidated = false;
   /** Results up to this size are always cached. The entry's larger ones are cached while its budget lasts. */
-  #smallBytesMax = 0;
+  #maxSmallBytes = 0;
   #budgetBytes = 0;
   readonly #table: SessionTable;
   readonly #results: ResultWriter;
@@ -51,7 +51,7 @@ export class SessionDeduplicator {
    */
   beginEntry(batch: BatchSession | undefined, clockMs: number, hasWaiter: boolean, featureLevel: number): void {
     const cachesLarge = featureLevel >= LARGE_RESULTS_FEATURE_LEVEL;
-    this.#smallBytesMax = cachesLarge ? RESULT_BYTES_GUARANTEED : LEVEL_1_CACHED_RESULT_BYTES_MAX;
+    this.#maxSmallBytes = cachesLarge ? RESULT_BYTES_GUARANTEED : LEVEL_1_CACHED_RESULT_BYTES_MAX;
     this.#budgetBytes = cachesLarge ? CACHED_RESULT_BYTES_MAX : 0;
     this.#batch = batch;
     this.#isBatchValidated = false;
@@ -74,7 +74,7 @@ export class SessionDeduplicator {
     if (verdict === SESSION_APPLY) {
       this.isInProgress = true;
       this.#isPlain = isPlain;
-      results.beginResult(this.#hasWaiter, isPlain, this.#cachedBytesMax());
+      results.beginResult(this.#hasWaiter, isPlain, this.#maxCachedBytes());
       return true;
     }
     if (verdict === SESSION_NONE) return true;
@@ -97,10 +97,10 @@ export class SessionDeduplicator {
     const result = results.currentResult();
     const flags = result[6]!;
     const bytes = result.length - RESULT_HEADER_BYTES;
-    const isCached = bytes <= this.#cachedBytesMax() && (flags & FLAG_RESULT_TRUNCATED) === 0;
+    const isCached = bytes <= this.#maxCachedBytes() && (flags & FLAG_RESULT_TRUNCATED) === 0;
     // The size of a result that is not cached differs between members, so it must not affect the budget.
     if (!isCached) this.#budgetBytes = 0;
-    else if (bytes > this.#smallBytesMax) this.#budgetBytes -= bytes;
+    else if (bytes > this.#maxSmallBytes) this.#budgetBytes -= bytes;
     if (!isCached) table.cacheResult(op, result[4]!, (flags & OUTCOME_FLAGS) | FLAG_BODY_DROPPED, revision);
     else if (bytes === 0) table.cacheResult(op, result[4]!, flags, revision);
     else table.cacheResult(op, result[4]!, flags, revision, result.slice(RESULT_HEADER_BYTES));
@@ -108,8 +108,8 @@ export class SessionDeduplicator {
   }
 
   /** Not a getter, because V8 reads a private one through a runtime call, and this runs for every command. */
-  #cachedBytesMax(): number {
-    return Math.max(this.#smallBytesMax, this.#budgetBytes);
+  #maxCachedBytes(): number {
+    return Math.max(this.#maxSmallBytes, this.#budgetBytes);
   }
 
   #check(command: CommandReader, position: number): number {

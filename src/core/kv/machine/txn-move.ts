@@ -24,7 +24,7 @@ export interface MovePlan {
 }
 
 /** Returns the keys to move, or the reason for rejecting the transaction. */
-export function planMove(data: MvccStore, move: TxnMove, copiedBytesMax: number): MovePlan | RejectionCode {
+export function planMove(data: MvccStore, move: TxnMove, maxCopiedBytes: number): MovePlan | RejectionCode {
   const { table } = data;
   const cursor = table.cursor(move.source, "ascending");
   const keys: MovedKey[] = [];
@@ -37,7 +37,7 @@ export function planMove(data: MvccStore, move: TxnMove, copiedBytesMax: number)
     if (from.length < move.strip || toBytes > KEY_BYTES_MAX) return "moveKeyBytes";
     const valueBytes = move.value?.length ?? table.valueBytes(ref);
     copiedBytes += from.length + toBytes + valueBytes;
-    if (copiedBytes > copiedBytesMax) return "keptBytes";
+    if (copiedBytes > maxCopiedBytes) return "keptBytes";
     const to = new Uint8Array(toBytes);
     to.set(move.to);
     for (let at = move.strip; at < from.length; at++) to[move.to.length + at - move.strip] = from[at]!;

@@ -18,7 +18,7 @@ import { appendTxn, txn as anyTxn } from "../test/txn-arbitraries.ts";
 import { KIND_TXN, packTxn, readTxn } from "../commands/txn-codec.ts";
 import type { TxnCommand, TxnCompare, TxnCommandOp } from "../commands/txn-command.ts";
 
-function create(history?: { revisionsMax: number; bytesMax: number }): KvMachine {
+function create(history?: { maxRevisions: number; maxBytes: number }): KvMachine {
   return new KvMachine({ table: createSimpleTable(), history });
 }
 
@@ -98,9 +98,9 @@ function formatResults(reader: ResultReader): string[] {
   return walk(results.operations);
 }
 
-function rejectionCode(parts: Partial<TxnCommand>, opsMax?: number): RejectionCode | undefined {
+function rejectionCode(parts: Partial<TxnCommand>, maxOps?: number): RejectionCode | undefined {
   try {
-    packTxn(createTxn(parts), opsMax);
+    packTxn(createTxn(parts), maxOps);
     return undefined;
   } catch (error) {
     assert(error instanceof CommandError);
@@ -221,7 +221,7 @@ test("nested comparisons see the state before the transaction, and only those on
 });
 
 test("everything on the path is checked before anything is written", () => {
-  const machine = create({ revisionsMax: 2, bytesMax: 1_000_000 });
+  const machine = create({ maxRevisions: 2, maxBytes: 1_000_000 });
   for (let i = 0; i < 6; i++) run(machine, { success: [put("a", String(i))] });
   assert.equal(machine.readableFrom, 6);
   const cases: [TxnCommandOp, RejectionCode, number][] = [
@@ -458,7 +458,7 @@ test("responses beyond the result size limit are omitted and flagged, but the tr
   const long = "a".repeat(8_000);
   for (const op of [range("", undefined), get(long), del(long, true), deleteRange("", "z", true)]) {
     const machine = create();
-    machine.setResultBytesMax(400);
+    machine.setMaxResultBytes(400);
     run(machine, { success: [put(long, "x")] });
     const result = run(machine, { success: [put("zz", "1"), op, get("zz")] });
     assert.deepEqual([result.truncated, result.succeeded, result.revision], [true, true, 3]);
@@ -512,7 +512,7 @@ describe("a read-only transaction", () => {
   });
 
   test("releases its pin when canceled", () => {
-    const machine = create({ revisionsMax: 1, bytesMax: 1_000_000 });
+    const machine = create({ maxRevisions: 1, maxBytes: 1_000_000 });
     run(machine, { success: [put("a")] });
     const txnReader = machine.readTxn(packTxn(createTxn({ success: [range("", undefined)] })).slice());
     assert(typeof txnReader !== "string");
@@ -604,7 +604,7 @@ describe("compaction", () => {
       prevKv: false,
       only: undefined,
       initial: false,
-      onGap: "throw",
+      ifCompacted: "throw",
     });
     assert.equal(revision, 2);
     getHub(machine).credit(1, 10_000);
@@ -614,13 +614,13 @@ describe("compaction", () => {
   });
 
   test("applies new limits immediately", () => {
-    const machine = create({ revisionsMax: 1_000, bytesMax: 1_000_000 });
+    const machine = create({ maxRevisions: 1_000, maxBytes: 1_000_000 });
     for (let i = 0; i < 9; i++) run(machine, { success: [put("a", String(i))] });
     assert.equal(machine.readableFrom, 1);
-    apply(machine, (batch) => batch.limitHistory({ revisionsMax: 3, bytesMax: 1_000_000 }));
+    apply(machine, (batch) => batch.limitHistory({ maxRevisions: 3, maxBytes: 1_000_000 }));
     assert.equal(machine.readableFrom, 8);
-    assert.deepEqual(machine.history, { revisionsMax: 3, bytesMax: 1_000_000 });
-    const { rejection } = apply(machine, (batch) => batch.limitHistory({ revisionsMax: 0, bytesMax: 1 }));
+    assert.deepEqual(machine.history, { maxRevisions: 3, maxBytes: 1_000_000 });
+    const { rejection } = apply(machine, (batch) => batch.limitHistory({ maxRevisions: 0, maxBytes: 1 }));
     assert.equal(rejection?.code, "malformed");
   });
 });

@@ -50,7 +50,7 @@ export interface TxnContext {
   /** The level of the log entry. Undefined for a read-only transaction. */
   readonly featureLevel?: number;
   /** Limit on the total size of the values that the puts keep. */
-  readonly keptBytesMax: number;
+  readonly maxKeptBytes: number;
   /**
    * The buffer for the results, and the length that it may grow to. `results` is undefined if no
    * caller is waiting.
@@ -70,7 +70,7 @@ export interface TxnContext {
 export interface TxnRejection {
   readonly code: RejectionCode;
   /**
-   * For "compacted" the first readable revision, for "future" the current one, for "userLeasesMax"
+   * For "compacted" the first readable revision, for "future" the current one, for "maxUserLeases"
    * the user's limit, for "aborted" the tag. It is undefined for all other codes, which have a fixed limit.
    */
   readonly max: number | undefined;
@@ -314,7 +314,7 @@ export class TxnExecutor implements PreviousSink {
   }
 
   #checkMove(op: TxnMove): void {
-    const plan = planMove(this.#context.data, op, this.#context.keptBytesMax - this.#plannedKeptBytes);
+    const plan = planMove(this.#context.data, op, this.#context.maxKeptBytes - this.#plannedKeptBytes);
     if (typeof plan === "string") return this.#reject(plan);
     this.#movedKeys += plan.keys.length;
     if (this.#movedKeys > TXN_KEYS_MAX) return this.#reject("txnKeys");
@@ -373,7 +373,7 @@ export class TxnExecutor implements PreviousSink {
     // Charge a kept value in full for now. The "measure" phase corrects this if necessary.
     this.#bytes += RECORD_OVERHEAD_BYTES + writer.key.length + writer.value.length + writer.keptBytes;
     this.#plannedKeptBytes += writer.keptBytes;
-    if (this.#plannedKeptBytes > this.#context.keptBytesMax) return this.#reject("keptBytes");
+    if (this.#plannedKeptBytes > this.#context.maxKeptBytes) return this.#reject("keptBytes");
     const rejection = writer.checkLease();
     if (rejection !== undefined) return this.#reject(rejection.code, rejection.lease, rejection.max);
     const id = writer.lease;
@@ -479,9 +479,9 @@ export class TxnExecutor implements PreviousSink {
     const revision = request.revision ?? this.revision;
     const newest = revision === this.revision && (context.isNewest === undefined || context.isNewest());
     const view = { table, revision, newest, pin: context.pins.acquire(revision) };
-    const responseBytesMax = Math.max(0, context.resultsEnd - results.length);
-    const inlineBytesMax = context.inlineEnd === undefined ? undefined : context.inlineEnd - results.length;
-    this.#rangeReader = new RangeReader(view, table, request, { responseBytesMax, inlineBytesMax });
+    const maxResponseBytes = Math.max(0, context.resultsEnd - results.length);
+    const maxInlineBytes = context.inlineEnd === undefined ? undefined : context.inlineEnd - results.length;
+    this.#rangeReader = new RangeReader(view, table, request, { maxResponseBytes, maxInlineBytes });
   }
 
   #readRange(reader: RangeReader, budget: number): number {

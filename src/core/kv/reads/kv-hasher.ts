@@ -30,13 +30,13 @@ export class KvHasher {
     this.#cursor = view.table.cursor({ start: new Uint8Array(0), end: undefined }, "ascending", view.revision);
   }
 
-  /** Hashes up to `recordsMax` keys or half a megabyte. Returns true when the hash is complete. */
-  step(recordsMax: number): boolean {
+  /** Hashes up to `maxRecords` keys or half a megabyte. Returns true when the hash is complete. */
+  step(maxRecords: number): boolean {
     const table = this.#table;
     const writer = this.#writer;
     const { revision } = this;
     let byteBudget = 1 << 19;
-    for (let budget = Math.max(1, recordsMax); budget > 0 && byteBudget > 0; budget--) {
+    for (let budget = Math.max(1, maxRecords); budget > 0 && byteBudget > 0; budget--) {
       const newest = this.#cursor.next();
       if (newest === 0) {
         this.#digest();

@@ -30,7 +30,7 @@ export class LeaseReader {
   readonly #pin: Pin;
   readonly #ttlMs: number;
   readonly #dueMs: number;
-  readonly #bytesMax: number;
+  readonly #maxBytes: number;
   readonly #writer: ByteWriter = new ByteWriter();
   #keyCount = 0;
   #tooLarge = false;
@@ -45,22 +45,22 @@ export class LeaseReader {
     readonly revision: number;
     /** Pins the revision. */
     readonly pin: Pin;
-    readonly bytesMax?: number;
+    readonly maxBytes?: number;
   }) {
     const { table, leases, id, withKeys, pin } = options;
     this.#table = table;
     this.#pin = pin;
     this.#ttlMs = leases.ttlOf(id)!;
     this.#dueMs = leases.dueOf(id)!;
-    this.#bytesMax = options.bytesMax ?? RESULT_BYTES_MAX;
+    this.#maxBytes = options.maxBytes ?? RESULT_BYTES_MAX;
     const refs: readonly RecordRef[] = [];
     this.#keys = new LeaseKeys(table, withKeys ? leases.refs(id) : { count: 0, refs });
     this.#keys.collect();
   }
 
-  /** Processes up to `recordsMax` records and comparisons. Returns true when the result is ready. */
-  step(recordsMax: number): boolean {
-    let budget = this.#done ? 0 : this.#keys.prepare(Math.max(1, recordsMax));
+  /** Processes up to `maxRecords` records and comparisons. Returns true when the result is ready. */
+  step(maxRecords: number): boolean {
+    let budget = this.#done ? 0 : this.#keys.prepare(Math.max(1, maxRecords));
     while (budget-- > 0 && !this.#done) {
       const ref = this.#keys.next();
       if (ref === 0) {
@@ -68,7 +68,7 @@ export class LeaseReader {
         break;
       }
       const key = this.#table.key(ref);
-      if (this.#writer.length + key.length + 4 > this.#bytesMax) {
+      if (this.#writer.length + key.length + 4 > this.#maxBytes) {
         this.#tooLarge = true;
         this.cancel();
         break;
@@ -113,8 +113,8 @@ export class LeaseLister {
   }
 
   /** Makes up to this many comparisons. Returns true when the result is ready. */
-  step(comparisonsMax: number): boolean {
-    return this.#sort.step(comparisonsMax);
+  step(maxComparisons: number): boolean {
+    return this.#sort.step(maxComparisons);
   }
 
   result(): LeaseIds {

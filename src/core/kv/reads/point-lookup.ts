@@ -10,14 +10,14 @@ export interface PointLookup {
   readonly count: number;
   readonly revision: number;
   /** Once the response exceeds this size, further values are omitted. */
-  readonly bytesMax: number;
+  readonly maxBytes: number;
   /** If set, each read wants the record that its key got at exactly this revision. */
   readonly modRevisions?: readonly number[];
 }
 
 /** Encodes the response with `writer`. Malformed reads are reported as absent. */
 export function lookUpPoints(table: Table, lookup: PointLookup, writer: ByteWriter): Uint8Array<ArrayBuffer> {
-  const { count, revision, bytesMax, modRevisions } = lookup;
+  const { count, revision, maxBytes, modRevisions } = lookup;
   writer.f64(revision);
   const reader = new PointReadDecoder(lookup.reads);
   for (let remaining = Math.min(count, POINT_READS_MAX); remaining > 0; remaining--) {
@@ -31,7 +31,7 @@ export function lookUpPoints(table: Table, lookup: PointLookup, writer: ByteWrit
           : recordAt(table, key!, modRevisions[count - remaining]!, revision);
     if (ref === 0 || table.version(ref) === 0) {
       writer.u8(READ_ABSENT);
-    } else if (writer.length >= bytesMax) {
+    } else if (writer.length >= maxBytes) {
       writer.u8(READ_OMITTED);
     } else {
       writer.u8(READ_FOUND);

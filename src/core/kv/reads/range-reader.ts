@@ -3,7 +3,7 @@
  * each key-value pair is encoded as it is visited. For any other order, the records are collected,
  * sorted and then encoded.
  *
- * A range with `bytesMax` is a page: it stops after that many bytes and reports that there is more.
+ * A range with `maxBytes` is a page: it stops after that many bytes and reports that there is more.
  * A page counts the keys in the interval only if that is free or `isCounted` is set, so paginating
  * through a large interval visits each key once. An unpaginated range is rejected if it exceeds
  * RESULT_BYTES_MAX.
@@ -21,15 +21,15 @@ import type { RecordRef, Table, TableCursor } from "../table/table.ts";
 /** Options that affect how a range is read and returned, but not which key-value pairs match. */
 export interface RangeReaderOptions {
   /** Makes the range a page that stops after this many bytes, but holds at least one key-value pair. */
-  readonly bytesMax?: number | undefined;
+  readonly maxBytes?: number | undefined;
   /** For a page, counts the keys in the whole interval even if that requires a full scan. */
   readonly isCounted?: boolean | undefined;
   /** For a page that is not in key order, the number of leading key-value pairs to skip. */
   readonly skip?: number | undefined;
   /** For an unpaginated range, the result size limit. Defaults to, and is capped at, RESULT_BYTES_MAX. */
-  readonly responseBytesMax?: number | undefined;
+  readonly maxResponseBytes?: number | undefined;
   /** For the result of a write: long values that would extend past this many bytes are omitted. */
-  readonly inlineBytesMax?: number | undefined;
+  readonly maxInlineBytes?: number | undefined;
   /** Whether the caller has pinned the revision, which keeps it readable even after compaction. */
   readonly pinned?: boolean | undefined;
 }
@@ -49,12 +49,12 @@ type RangePhase = "scan" | "sort" | "pack" | "done";
 /** Created by KvMachine.range(). Call step() until it returns true and then result(), or cancel(). */
 export class RangeReader {
   omitsValues = false;
-  readonly #inlineBytesMax: number | undefined;
+  readonly #maxInlineBytes: number | undefined;
   readonly #request: RangeRequest;
   readonly #table: Table;
   readonly #revision: number;
   readonly #pin: Pin | undefined;
-  readonly #bytesMax: number;
+  readonly #maxBytes: number;
   readonly #isPage: boolean;
   readonly #cursor: TableCursor;
   /** Whether keys are counted during the scan, because the table has no count for this revision. */
@@ -73,9 +73,9 @@ export class RangeReader {
 
   constructor(view: ReadView | ReadRejection, table: Table, request: RangeRequest, options: RangeReaderOptions) {
     this.#request = request;
-    this.#bytesMax = Math.min(options.bytesMax ?? options.responseBytesMax ?? RESULT_BYTES_MAX, RESULT_BYTES_MAX);
-    this.#inlineBytesMax = request.keysOnly ? undefined : options.inlineBytesMax;
-    this.#isPage = options.bytesMax !== undefined;
+    this.#maxBytes = Math.min(options.maxBytes ?? options.maxResponseBytes ?? RESULT_BYTES_MAX, RESULT_BYTES_MAX);
+    this.#maxInlineBytes = request.keysOnly ? undefined : options.maxInlineBytes;
+    this.#isPage = options.maxBytes !== undefined;
     this.#table = table;
     this.#revision = view.revision;
     this.#cursor = table.cursor(request.interval, request.sortBy === "key" ? request.order : "ascending", view.revision);
@@ -89,8 +89,8 @@ export class RangeReader {
       return;
     }
     // Keep one extra record to detect whether there are more.
-    const recordsMax = request.limit === 0 ? Number.POSITIVE_INFINITY : request.limit + 1;
-    if (request.sortBy !== "key" && !request.countOnly) this.#sorted = new SortedRecords(table, request, recordsMax);
+    const maxRecords = request.limit === 0 ? Number.POSITIVE_INFINITY : request.limit + 1;
+    if (request.sortBy !== "key" && !request.countOnly) this.#sorted = new SortedRecords(table, request, maxRecords);
     this.#pin = view.pin;
     this.#countsDuringScan = !view.newest && (!this.#isPage || options.isCounted === true);
     this.#packIndex = options.skip ?? 0;
@@ -99,10 +99,10 @@ export class RangeReader {
     if (view.newest && request.countOnly) this.#finish();
   }
 
-  /** Processes up to `recordsMax` records. Returns true when the result is ready. */
-  step(recordsMax: number): boolean {
+  /** Processes up to `maxRecords` records. Returns true when the result is ready. */
+  step(maxRecords: number): boolean {
     const request = this.#request;
-    let budget = Math.max(1, recordsMax);
+    let budget = Math.max(1, maxRecords);
     if (this.#phase === "scan") budget = this.#scan(budget);
     if (this.#phase === "sort" && this.#sorted!.step(budget)) {
       this.#phase = "pack";
@@ -183,13 +183,13 @@ export class RangeReader {
    * full, sets `#more` (for a page) or `#rejection` instead.
    */
   #add(ref: RecordRef): number {
-    if (this.#writer.length >= this.#bytesMax && this.#returned > 0) {
+    if (this.#writer.length >= this.#maxBytes && this.#returned > 0) {
       if (this.#isPage) this.#more = true;
       else this.#rejection = { rejected: "tooLarge", revision: this.#revision };
       return 0;
     }
     const start = this.#writer.length;
-    if (this.#inlineBytesMax !== undefined && isOmitted(this.#writer, this.#table, ref, this.#inlineBytesMax)) {
+    if (this.#maxInlineBytes !== undefined && isOmitted(this.#writer, this.#table, ref, this.#maxInlineBytes)) {
       writeResultKv(this.#writer, this.#table, ref, true);
       this.omitsValues = true;
     } else writeKv(this.#writer, this.#table, ref, this.#request.keysOnly);

@@ -55,15 +55,15 @@ export class SortedRecords {
     return this.#cost;
   }
 
-  /** Makes up to `comparisonsMax` comparisons. Returns true when all records are in order. */
-  step(comparisonsMax: number): boolean {
+  /** Makes up to `maxComparisons` comparisons. Returns true when all records are in order. */
+  step(maxComparisons: number): boolean {
     this.#sort ??= new IncrementalSort(this.#refs.length, (left, right) => {
       this.#cost = 0;
       const comparison = this.#compare(left, right);
       this.#sort!.extraCost = this.#cost;
       return comparison;
     });
-    return this.#sort.step(comparisonsMax);
+    return this.#sort.step(maxComparisons);
   }
 
   at(index: number): RecordRef {

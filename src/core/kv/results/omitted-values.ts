@@ -66,10 +66,10 @@ export function withValues(result: Uint8Array, omitted: readonly OmittedValue[],
   return writer.written();
 }
 
-/** Completes all results of a batch. Returns undefined if their omitted values exceed `bytesMax`. */
+/** Completes all results of a batch. Returns undefined if their omitted values exceed `maxBytes`. */
 export function withAllValues(
   results: Uint8Array,
-  bytesMax: number,
+  maxBytes: number,
   getValue: (kv: UnpackedKv) => Uint8Array | undefined,
 ): Uint8Array<ArrayBuffer> | undefined {
   const writer = new ByteWriter(results.length);
@@ -80,7 +80,7 @@ export function withAllValues(
     for (const { kv } of omitted) {
       const value = getValue(kv);
       if (value === undefined) break;
-      if ((bytes += value.length) > bytesMax) return undefined;
+      if ((bytes += value.length) > maxBytes) return undefined;
       values.push(value);
     }
     if (values.length < omitted.length) writer.raw(withoutKvs(result));

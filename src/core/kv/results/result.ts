@@ -85,18 +85,18 @@ export class ResultWriter {
    * Size limit for an entry's results, beyond which large parts are omitted. See beginResult() for
    * an exception.
    */
-  bytesMax: number;
-  #entryBytesMax: number;
+  maxBytes: number;
+  #maxEntryBytes: number;
 
-  constructor(bytesMax: number = RESULT_BYTES_MAX) {
-    this.bytesMax = bytesMax;
-    this.#entryBytesMax = bytesMax;
+  constructor(maxBytes: number = RESULT_BYTES_MAX) {
+    this.maxBytes = maxBytes;
+    this.#maxEntryBytes = maxBytes;
   }
 
   /** Sets the size limit for an entry's results. Must be called between entries. */
-  setEntryBytesMax(bytesMax: number): void {
-    this.#entryBytesMax = bytesMax;
-    this.bytesMax = bytesMax;
+  setMaxEntryBytes(maxBytes: number): void {
+    this.#maxEntryBytes = maxBytes;
+    this.maxBytes = maxBytes;
   }
 
   /**
@@ -104,14 +104,14 @@ export class ResultWriter {
    *
    * Whether a session caches a result depends on its size. All members must make the same decision,
    * yet other members may not have encoded the preceding results, so there is always space for the
-   * `cachedBytesMax` bytes that it would cache. If `hasWaiter` is false, the result is only cached and
+   * `maxCachedBytes` bytes that it would cache. If `hasWaiter` is false, the result is only cached and
    * gets no more space than that. `isPlain` means that the result has no part that could be large.
    */
-  beginResult(hasWaiter: boolean, isPlain: boolean, cachedBytesMax = 0): void {
+  beginResult(hasWaiter: boolean, isPlain: boolean, maxCachedBytes = 0): void {
     this.#start = this.#writer.length;
     if (isPlain) return;
-    const cachedEnd = this.#start + RESULT_HEADER_BYTES + cachedBytesMax;
-    this.bytesMax = hasWaiter ? Math.max(this.#waiterEnd(this.#start), cachedEnd) : cachedEnd;
+    const cachedEnd = this.#start + RESULT_HEADER_BYTES + maxCachedBytes;
+    this.maxBytes = hasWaiter ? Math.max(this.#waiterEnd(this.#start), cachedEnd) : cachedEnd;
   }
 
   /** Returns whether the caller's limit has space for a replayed result with a body of this size. */
@@ -122,7 +122,7 @@ export class ResultWriter {
 
   /** The offset that the caller's limit allows for the end of a result that begins at `start`. */
   #waiterEnd(start: number): number {
-    return Math.max(this.#earlierBytes + this.#entryBytesMax, start + RESULT_HEADER_BYTES + RESULT_BYTES_GUARANTEED);
+    return Math.max(this.#earlierBytes + this.#maxEntryBytes, start + RESULT_HEADER_BYTES + RESULT_BYTES_GUARANTEED);
   }
 
   /** Exempts an entry's last command from the size of the earlier results. A wide command always comes last. */
@@ -156,12 +156,12 @@ export class ResultWriter {
     const writer = this.#writer;
     const start = this.#start;
     if (!hasWaiter) writer.length = start;
-    else if (Math.min(writer.length, this.bytesMax) > this.#waiterEnd(start) && this.currentResult()[5] !== OP_LEASE_RENEW) {
+    else if (Math.min(writer.length, this.maxBytes) > this.#waiterEnd(start) && this.currentResult()[5] !== OP_LEASE_RENEW) {
       const outcome = withoutKvs(this.currentResult());
       writer.length = start;
       writer.raw(outcome);
     }
-    this.bytesMax = this.#entryBytesMax;
+    this.maxBytes = this.#maxEntryBytes;
   }
 
   /**
@@ -252,7 +252,7 @@ export class ResultWriter {
 
   addPrevious(table: Table, previous: RecordRef): void {
     const omitsValue = this.#mayOmit && isOmitted(this.#writer, table, previous, this.inlineEnd!);
-    if (this.#truncated || this.#writer.length + (omitsValue ? 0 : table.valueBytes(previous)) > this.bytesMax) {
+    if (this.#truncated || this.#writer.length + (omitsValue ? 0 : table.valueBytes(previous)) > this.maxBytes) {
       this.#truncated = true;
       return;
     }
@@ -329,7 +329,7 @@ export class ResultWriter {
     this.#earlierBytes = 0;
     this.omitsValues = false;
     this.#writer.length = 0;
-    this.bytesMax = this.#entryBytesMax;
+    this.maxBytes = this.#maxEntryBytes;
   }
 
   #open(op: number, rejection: number): void {

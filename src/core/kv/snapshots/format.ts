@@ -3,7 +3,7 @@
  * to a lagging member. Numbers are little-endian.
  *
  *   header   u32 magic | u32 version | f64 revision | f64 compactRevision | f64 clockMs
- *            | f64 revisionsMax | f64 bytesMax | f64 leases | f64 sessions
+ *            | f64 maxRevisions | f64 maxBytes | f64 leases | f64 sessions
  *   lease    u8 1 | u8 kind | u32 id, high word | u32 id, low word | f64 ttlMs | f64 dueMs
  *            kind 0: granted to a client, 1: created by a put
  *   session  u8 6 | u8 0 | u16 0 | u32 id, high word | u32 id, low word | u32 window

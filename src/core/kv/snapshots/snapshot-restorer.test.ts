@@ -10,7 +10,7 @@ import { createSimpleTable } from "../test/simple-table.ts";
 
 /** Creates a state machine with base records, every kind of event, and leases. */
 function createFilled(): KvMachine {
-  const machine = new KvMachine({ table: createSimpleTable(), history: { revisionsMax: 6, bytesMax: 1_000_000 } });
+  const machine = new KvMachine({ table: createSimpleTable(), history: { maxRevisions: 6, maxBytes: 1_000_000 } });
   for (let i = 0; i < 5; i++) {
     apply(
       machine,
@@ -26,10 +26,10 @@ function createFilled(): KvMachine {
   return machine;
 }
 
-function snapshotStream(machine: KvMachine, bytesMax = 1_000): Uint8Array {
+function snapshotStream(machine: KvMachine, maxBytes = 1_000): Uint8Array {
   const parts: number[] = [];
   const serializer = readSnapshot(machine);
-  for (let slice = serializer.read(bytesMax); slice !== undefined; slice = serializer.read(bytesMax)) parts.push(...slice);
+  for (let slice = serializer.read(maxBytes); slice !== undefined; slice = serializer.read(maxBytes)) parts.push(...slice);
   return Uint8Array.from(parts);
 }
 

@@ -229,15 +229,15 @@ export class SnapshotRestorer {
     const revision = view.getFloat64(at + 8, true);
     const compactRevision = view.getFloat64(at + 16, true);
     const clockMs = view.getFloat64(at + 24, true);
-    const revisionsMax = view.getFloat64(at + 32, true);
-    const bytesMax = view.getFloat64(at + 40, true);
+    const maxRevisions = view.getFloat64(at + 32, true);
+    const maxBytes = view.getFloat64(at + 40, true);
     const leases = view.getFloat64(at + 48, true);
     const sessions = view.getFloat64(at + 56, true);
     if (!Number.isSafeInteger(revision) || revision < 1) return "malformed";
     if (!isCount(compactRevision) || compactRevision > revision) return "malformed";
     if (!(clockMs >= 0 && clockMs <= Number.MAX_SAFE_INTEGER)) return "malformed";
-    if (!Number.isSafeInteger(revisionsMax) || revisionsMax < 1) return "malformed";
-    if (!isCount(bytesMax)) return "malformed";
+    if (!Number.isSafeInteger(maxRevisions) || maxRevisions < 1) return "malformed";
+    if (!isCount(maxBytes)) return "malformed";
     if (!isCount(leases) || leases > LEASES_MAX) return "malformed";
     if (!isCount(sessions) || sessions > SESSIONS_MAX) return "malformed";
     this.#revision = revision;
@@ -247,7 +247,7 @@ export class SnapshotRestorer {
     this.#sessionsRemaining = sessions;
     // An empty store is at revision 1, so the first change is revision 2.
     this.#lastRevision = Math.max(1, compactRevision);
-    this.#data = new MvccStore(this.#table, { revisionsMax, bytesMax }, compactRevision);
+    this.#data = new MvccStore(this.#table, { maxRevisions, maxBytes }, compactRevision);
     this.#data.leases.beginRestore();
     return undefined;
   }

@@ -59,13 +59,13 @@ export class SnapshotSerializer {
   }
 
   /**
-   * Returns the next slice in a dedicated ArrayBuffer. It has at most `bytesMax` bytes and may be
+   * Returns the next slice in a dedicated ArrayBuffer. It has at most `maxBytes` bytes and may be
    * empty. After the last slice, returns undefined, and the pin has been released.
    *
-   * No new record is started after `targetBytes` bytes. Setting it below `bytesMax` means that
+   * No new record is started after `targetBytes` bytes. Setting it below `maxBytes` means that
    * records are rarely split across slices.
    */
-  read(bytesMax: number, targetBytes: number = bytesMax): Uint8Array<ArrayBuffer> | undefined {
+  read(maxBytes: number, targetBytes: number = maxBytes): Uint8Array<ArrayBuffer> | undefined {
     const writer = this.#writer;
     if (this.#sent === writer.length) {
       if (this.#phase === "done" || this.#isPreambleDone) return undefined;
@@ -73,7 +73,7 @@ export class SnapshotSerializer {
       writer.length = 0;
       this.#fill(targetBytes);
     }
-    const slice = writer.written(this.#sent).slice(0, bytesMax);
+    const slice = writer.written(this.#sent).slice(0, maxBytes);
     this.#sent += slice.length;
     return slice;
   }
@@ -107,12 +107,12 @@ export class SnapshotSerializer {
     return (this.#recordsCrc ^ Math.imul(this.#leasesSum, 0x9e37_79b1)) >>> 0;
   }
 
-  #fill(bytesMax: number): void {
+  #fill(maxBytes: number): void {
     const writer = this.#writer;
     let digested = 0;
     for (
       let budget = SNAPSHOT_SLICE_RECORDS_MAX;
-      budget > 0 && writer.length < bytesMax && this.#phase !== "done" && !this.#isPreambleDone;
+      budget > 0 && writer.length < maxBytes && this.#phase !== "done" && !this.#isPreambleDone;
       budget--
     ) {
       switch (this.#phase) {
@@ -156,8 +156,8 @@ export class SnapshotSerializer {
     writer.f64(source.revision);
     writer.f64(source.compactRevision);
     writer.f64(source.clockMs);
-    writer.f64(source.limits.revisionsMax);
-    writer.f64(source.limits.bytesMax);
+    writer.f64(source.limits.maxRevisions);
+    writer.f64(source.limits.maxBytes);
     writer.f64(source.leases.count);
     writer.f64(source.sessions.sessions.length);
     this.#recordsCrc = crc32(writer.written());

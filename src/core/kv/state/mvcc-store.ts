@@ -64,19 +64,19 @@ export class MvccStore {
    * Returns the reason for rejecting a put, or undefined. The limits are part of the replicated
    * state, so every member rejects the same puts.
    */
-  checkPutCapacity(key: Uint8Array, valueBytes: number): "keysMax" | "dataBytesMax" | undefined {
+  checkPutCapacity(key: Uint8Array, valueBytes: number): "maxKeys" | "maxDataBytes" | undefined {
     const bytes = RECORD_OVERHEAD_BYTES + key.length + valueBytes;
     if (this.table.keys < KEYS_MAX && this.#liveByteCount + bytes <= DATA_BYTES_MAX) return undefined;
     const previous = this.live(key);
-    if (previous === 0) return this.table.keys >= KEYS_MAX ? "keysMax" : "dataBytesMax";
+    if (previous === 0) return this.table.keys >= KEYS_MAX ? "maxKeys" : "maxDataBytes";
     const addedBytes = valueBytes - this.table.valueBytes(previous);
-    return addedBytes > 0 && this.#liveByteCount + addedBytes > DATA_BYTES_MAX ? "dataBytesMax" : undefined;
+    return addedBytes > 0 && this.#liveByteCount + addedBytes > DATA_BYTES_MAX ? "maxDataBytes" : undefined;
   }
 
   /** Returns the limit that this many more keys and logical bytes would exceed, or undefined. */
-  checkCapacity(keys: number, bytes: number): "keysMax" | "dataBytesMax" | undefined {
-    if (this.table.keys + keys > KEYS_MAX && keys > 0) return "keysMax";
-    return this.#liveByteCount + bytes > DATA_BYTES_MAX && bytes > 0 ? "dataBytesMax" : undefined;
+  checkCapacity(keys: number, bytes: number): "maxKeys" | "maxDataBytes" | undefined {
+    if (this.table.keys + keys > KEYS_MAX && keys > 0) return "maxKeys";
+    return this.#liveByteCount + bytes > DATA_BYTES_MAX && bytes > 0 ? "maxDataBytes" : undefined;
   }
 
   /** Returns how much a put would add to the key count and to the total size of keys and values. */

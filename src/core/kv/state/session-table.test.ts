@@ -120,7 +120,7 @@ test("the numbers of sessions and slots are limited", () => {
   const table = new SessionTable();
   for (let low = 1; low <= SESSIONS_MAX; low++)
     assert.equal(table.open({ high: 0, low, window: 1, lifeMs: LIFE_MS }, 0), undefined);
-  assert.equal(table.open({ high: 1, low: 1, window: 1, lifeMs: LIFE_MS }, 0), "sessionsMax");
+  assert.equal(table.open({ high: 1, low: 1, window: 1, lifeMs: LIFE_MS }, 0), "maxSessions");
   table.close(0, 5);
   assert.equal(table.open({ high: 1, low: 1, window: 1, lifeMs: LIFE_MS }, 0), undefined);
 
@@ -128,7 +128,7 @@ test("the numbers of sessions and slots are limited", () => {
   for (let low = 1; low <= SESSION_SLOTS_MAX / SESSION_WINDOW_MAX; low++)
     wide.open({ high: 0, low, window: SESSION_WINDOW_MAX, lifeMs: LIFE_MS }, 0);
   assert.equal(wide.slots, SESSION_SLOTS_MAX);
-  assert.equal(wide.open({ high: 1, low: 1, window: 1, lifeMs: LIFE_MS }, 0), "sessionSlotsMax");
+  assert.equal(wide.open({ high: 1, low: 1, window: 1, lifeMs: LIFE_MS }, 0), "maxSessionSlots");
 });
 
 test("the oldest responses across all sessions are evicted first and marked as dropped", () => {

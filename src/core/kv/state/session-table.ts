@@ -133,9 +133,9 @@ export class SessionTable {
     }: { readonly high: number; readonly low: number; readonly window: number; readonly lifeMs: number },
     clockMs: number,
     share = 1,
-  ): "sessionsMax" | "sessionSlotsMax" | undefined {
-    if (this.#sessions.size >= SESSIONS_MAX * share) return "sessionsMax";
-    if (this.#slotsUsed + window > SESSION_SLOTS_MAX * share) return "sessionSlotsMax";
+  ): "maxSessions" | "maxSessionSlots" | undefined {
+    if (this.#sessions.size >= SESSIONS_MAX * share) return "maxSessions";
+    if (this.#slotsUsed + window > SESSION_SLOTS_MAX * share) return "maxSessionSlots";
     this.#add({ high, low, window, lifeMs, dueMs: leaseDeadline(clockMs, lifeMs), acked: 0 });
     return undefined;
   }

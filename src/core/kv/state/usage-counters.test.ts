@@ -37,7 +37,7 @@ const change: fc.Arbitrary<AuthChange> = fc.oneof(
     arbitrary: fc.record({
       kind: fc.constant("setLimits"),
       of: fc.oneof(fc.record({ user }), fc.record({ prefix: key.map((text) => text.slice(0, 2)) })),
-      values: fc.record({ keysMax: fc.nat(5), bytesMax: fc.nat(20), watchesMax: fc.nat(1) }, { requiredKeys: [] }),
+      values: fc.record({ maxKeys: fc.nat(5), maxBytes: fc.nat(20), maxWatches: fc.nat(1) }, { requiredKeys: [] }),
     }),
   },
   fc.record({ kind: fc.constantFrom("grantRole", "revokeRole"), user, role: fc.constantFrom(...ROLES, "root") }),
@@ -177,7 +177,7 @@ function expectedRejection(machine: KvMachine, build: Build, name: string | unde
     const [before, after] = [recount(machine, machine, limit), recount(unlimited, machine, limit)];
     if ("user" in of && of.user !== name) continue;
     for (const resource of ["keys", "bytes"] as const) {
-      const max = values[`${resource}Max`] ?? Infinity;
+      const max = (resource === "keys" ? values.maxKeys : values.maxBytes) ?? Infinity;
       if (after[resource] > Math.max(before[resource], max))
         return { code: `${resource}Limit`, max, lease: undefined, used: before[resource], of };
     }
@@ -206,7 +206,7 @@ test("usage matches a full recount, and exactly the writes that would exceed a l
       }
       for (const limit of machine.authStore.limits.all()) {
         const usage = machine.usageOf(limit);
-        const isCounted = (limit.values.keysMax ?? limit.values.bytesMax) !== undefined;
+        const isCounted = (limit.values.maxKeys ?? limit.values.maxBytes) !== undefined;
         assert.deepEqual(
           usage && { keys: usage.keys, bytes: usage.bytes },
           isCounted ? recount(machine, machine, limit) : undefined,
@@ -221,7 +221,7 @@ test("usage matches a full recount, and exactly the writes that would exceed a l
 test("a transaction can replace the keys of a full prefix, and a key deleted twice is credited once", () => {
   const machine = newMachine();
   run(machine, txnCommand([put("a1", bytes("")), put("a2", bytes(""))]));
-  run(machine, authCommand({ kind: "setLimits", of: { prefix: "a" }, values: { keysMax: 2 } }));
+  run(machine, authCommand({ kind: "setLimits", of: { prefix: "a" }, values: { maxKeys: 2 } }));
   const remove = (prefix: string): TxnCommandOp => ({ kind: "delete", where: prefixInterval(prefix), prevKv: false });
   const puts = [put("a3", bytes("")), put("a4", bytes(""))];
   assert.equal(run(machine, txnCommand([...puts, remove("a1"), remove("a1")]))?.code, "keysLimit");
@@ -234,7 +234,7 @@ test("a user with many ranges is not charged for the keys between them", () => {
   run(machine, authCommand({ kind: "addRole", role: "many", grants }));
   run(machine, authCommand({ kind: "addUser", user: "u", hash: undefined, roles: ["many"] }));
   run(machine, txnCommand([put("k1", bytes("")), put("k1 between", bytes(""))]));
-  run(machine, authCommand({ kind: "setLimits", of: { user: "u" }, values: { keysMax: 2 } }));
+  run(machine, authCommand({ kind: "setLimits", of: { user: "u" }, values: { maxKeys: 2 } }));
   const codes = ["k2 between", "k2", "k3"].map((name) => run(machine, txnCommand([put(name, bytes(""))]), "u")?.code);
   assert.deepEqual(codes, [undefined, undefined, "keysLimit"]);
 });
@@ -245,7 +245,7 @@ test("existing keys under a new limit are counted in slices before the next comm
     for (let at = 0; at < 5_000; at++) batch.put(bytes(`a${at}`), bytes(""));
   });
   begin(machine, (batch) => {
-    batch.changeAuth({ kind: "setLimits", of: { prefix: "a" }, values: { keysMax: 5_000 } });
+    batch.changeAuth({ kind: "setLimits", of: { prefix: "a" }, values: { maxKeys: 5_000 } });
     batch.put(bytes("another"), bytes(""));
   });
   let steps = 0;
@@ -259,8 +259,8 @@ test("existing keys under a new limit are counted in slices before the next comm
 
 test("the number of limits is capped, and removing one frees its slot", () => {
   const machine = newMachine();
-  const set = (prefix: string, keysMax?: number): string | undefined =>
-    run(machine, authCommand({ kind: "setLimits", of: { prefix }, values: { keysMax } }))?.code;
+  const set = (prefix: string, maxKeys?: number): string | undefined =>
+    run(machine, authCommand({ kind: "setLimits", of: { prefix }, values: { maxKeys } }))?.code;
   for (let at = 0; at < USAGE_LIMITS_MAX; at++) assert.equal(set(`p${at}/`, 1), undefined);
   assert.deepEqual([set("more", 1), set("p7/", 2), set("p7/"), set("more", 1)], ["limitsFull", undefined, undefined, undefined]);
   assert.deepEqual([set("", 1), set("x".repeat(257), 1), set("more", -1)], ["malformed", "malformed", "malformed"]);

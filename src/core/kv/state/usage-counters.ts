@@ -187,10 +187,10 @@ export function limitAppliesTo({ limit: { of } }: UsageCounter, user: string | u
  * its limit.
  */
 export function findLimitExcess({ limit, keys, bytes }: UsageCounter, growth: Readonly<StorageUsage>): LimitExcess | undefined {
-  const { keysMax = Infinity, bytesMax = Infinity } = limit.values;
-  if (growth.keys > 0 && keys + growth.keys > keysMax) return { code: "keysLimit", used: keys, max: keysMax, of: limit.of };
-  if (growth.bytes > 0 && bytes + growth.bytes > bytesMax)
-    return { code: "bytesLimit", used: bytes, max: bytesMax, of: limit.of };
+  const { maxKeys = Infinity, maxBytes = Infinity } = limit.values;
+  if (growth.keys > 0 && keys + growth.keys > maxKeys) return { code: "keysLimit", used: keys, max: maxKeys, of: limit.of };
+  if (growth.bytes > 0 && bytes + growth.bytes > maxBytes)
+    return { code: "bytesLimit", used: bytes, max: maxBytes, of: limit.of };
   return undefined;
 }
 
@@ -200,7 +200,7 @@ export function addUsage(usage: StorageUsage, keys: number, bytes: number): void
 }
 
 function limitsStorage({ values }: UsageLimit): boolean {
-  return values.keysMax !== undefined || values.bytesMax !== undefined;
+  return values.maxKeys !== undefined || values.maxBytes !== undefined;
 }
 
 function intervalsOf({ spans }: UsageCounter): KeyInterval[] {

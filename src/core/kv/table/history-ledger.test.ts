@@ -35,21 +35,21 @@ class ReferenceLedger {
     return this.last > this.compacted ? this.last : 0;
   }
 
-  freedAnyway({ revisionsMax, bytesMax }: { readonly revisionsMax: number; readonly bytesMax: number }): number {
-    const lowest = Math.max(0, this.compacted - revisionsMax);
+  freedAnyway({ maxRevisions, maxBytes }: { readonly maxRevisions: number; readonly maxBytes: number }): number {
+    const lowest = Math.max(0, this.compacted - maxRevisions);
     let retainedBytes = 0;
     let largest = 0;
     for (let revision = this.compacted; revision > lowest; revision--) {
       const bytes = this.bytes.get(revision) ?? 0;
       retainedBytes += bytes;
       largest = Math.max(largest, bytes);
-      if (retainedBytes - largest > bytesMax) return revision - 1;
+      if (retainedBytes - largest > maxBytes) return revision - 1;
     }
     return lowest;
   }
 
-  trim(through: number, { revisionsMax, bytesMax }: { readonly revisionsMax: number; readonly bytesMax: number }): void {
-    while (this.compacted < through && (this.last - this.compacted > revisionsMax || this.total > bytesMax)) this.compacted++;
+  trim(through: number, { maxRevisions, maxBytes }: { readonly maxRevisions: number; readonly maxBytes: number }): void {
+    while (this.compacted < through && (this.last - this.compacted > maxRevisions || this.total > maxBytes)) this.compacted++;
   }
 }
 
@@ -69,8 +69,8 @@ test("the ledger matches one that scans every revision", () => {
       arbitrary: fc.record({
         do: fc.constant("trim" as const),
         back: fc.constantFrom(0, 1, 3),
-        revisionsMax: fc.constantFrom(1, 3, 5_000, 1e9),
-        bytesMax: fc.constantFrom(0, 100, 1e9),
+        maxRevisions: fc.constantFrom(1, 3, 5_000, 1e9),
+        maxBytes: fc.constantFrom(0, 100, 1e9),
       }),
     },
   );
@@ -80,7 +80,7 @@ test("the ledger matches one that scans every revision", () => {
       fc.array(step, { maxLength: 25 }),
       fc.boolean(),
       (from, steps, isFreed) => {
-        const ledger = new HistoryLedger({ revisionsMax: 1e9, bytesMax: 1e9 }, from);
+        const ledger = new HistoryLedger({ maxRevisions: 1e9, maxBytes: 1e9 }, from);
         const reference = new ReferenceLedger(from);
         for (const action of steps) {
           if (action.do === "add") {
@@ -103,13 +103,13 @@ test("the ledger matches one that scans every revision", () => {
           assert.equal(ledger.bytesThrough(reference.last - 2), reference.bytesThrough(reference.last - 2));
           // Once compacted revisions are freed, their sizes are forgotten.
           if (isFreed) ledger.forget(reference.compacted);
-          for (const revisionsMax of isFreed ? [] : [0, 3, 6_000])
-            for (const bytesMax of [0, 150]) {
-              const limits = { revisionsMax, bytesMax };
+          for (const maxRevisions of isFreed ? [] : [0, 3, 6_000])
+            for (const maxBytes of [0, 150]) {
+              const limits = { maxRevisions, maxBytes };
               assert.equal(
                 ledger.forcedFreeRevision(limits),
                 reference.freedAnyway(limits),
-                `retained: ${revisionsMax} revisions, ${bytesMax} bytes`,
+                `retained: ${maxRevisions} revisions, ${maxBytes} bytes`,
               );
             }
           for (const bytes of [0, 1, 150])

@@ -9,8 +9,8 @@ import { assert } from "../../assert.ts";
 import { HISTORY_BUCKET_REVISIONS, type HistoryLimits } from "../../limits.ts";
 
 /** Returns whether these are valid history limits. */
-export function areValidHistoryLimits({ revisionsMax, bytesMax }: HistoryLimits): boolean {
-  return Number.isSafeInteger(revisionsMax) && revisionsMax >= 1 && Number.isSafeInteger(bytesMax) && bytesMax >= 0;
+export function areValidHistoryLimits({ maxRevisions, maxBytes }: HistoryLimits): boolean {
+  return Number.isSafeInteger(maxRevisions) && maxRevisions >= 1 && Number.isSafeInteger(maxBytes) && maxBytes >= 0;
 }
 
 /** The sizes of HISTORY_BUCKET_REVISIONS revisions, indexed by revision modulo that number. */
@@ -119,8 +119,8 @@ export class HistoryLedger {
    * Two revisions are exempt from the size limit: the first one retained, and the largest one after
    * it. A reader can therefore finish the revision that it is on, and also gets the next large one.
    */
-  forcedFreeRevision({ revisionsMax, bytesMax }: HistoryLimits): number {
-    const lowest = Math.max(0, this.#compacted - revisionsMax);
+  forcedFreeRevision({ maxRevisions, maxBytes }: HistoryLimits): number {
+    const lowest = Math.max(0, this.#compacted - maxRevisions);
     let revision = this.#compacted;
     let bytes = 0;
     let largest = 0;
@@ -129,7 +129,7 @@ export class HistoryLedger {
       const isFullBucket = nextBucketStart(revision) - 1 === revision && revision - HISTORY_BUCKET_REVISIONS >= lowest;
       if (isFullBucket) {
         const { total, largest: bucketLargest } = bucket ?? NO_BYTES;
-        if (bytes + total - Math.max(largest, bucketLargest) <= bytesMax) {
+        if (bytes + total - Math.max(largest, bucketLargest) <= maxBytes) {
           bytes += total;
           largest = Math.max(largest, bucketLargest);
           revision -= HISTORY_BUCKET_REVISIONS;
@@ -137,7 +137,7 @@ export class HistoryLedger {
         }
       }
       const size = bucket?.bytes[revision % HISTORY_BUCKET_REVISIONS] ?? 0;
-      if (bytes + size - Math.max(largest, size) > bytesMax) return revision - 1;
+      if (bytes + size - Math.max(largest, size) > maxBytes) return revision - 1;
       bytes += size;
       largest = Math.max(largest, size);
       revision--;
@@ -176,11 +176,11 @@ export class HistoryLedger {
    * the last entry's changes stay watchable however large they are.
    */
   trim(through: number): void {
-    const { revisionsMax, bytesMax } = this.#limits;
-    const cutoff = Math.min(through, this.#last - revisionsMax);
+    const { maxRevisions, maxBytes } = this.#limits;
+    const cutoff = Math.min(through, this.#last - maxRevisions);
     if (cutoff > this.#compacted) this.compact(cutoff);
-    if (this.#bytes <= bytesMax || this.#compacted >= through) return;
-    this.compact(Math.min(through, this.revisionToFree(this.#bytes - bytesMax)));
+    if (this.#bytes <= maxBytes || this.#compacted >= through) return;
+    this.compact(Math.min(through, this.revisionToFree(this.#bytes - maxBytes)));
   }
 
   /** Advances the compact revision to this one, which must exist. */

@@ -26,10 +26,10 @@ export class IncrementalSort {
     this.#right = Math.min(1, length);
   }
 
-  /** Makes up to `comparisonsMax` comparisons. Returns true when everything is sorted. */
-  step(comparisonsMax: number): boolean {
+  /** Makes up to `maxComparisons` comparisons. Returns true when everything is sorted. */
+  step(maxComparisons: number): boolean {
     const length = this.order.length;
-    let budget = comparisonsMax;
+    let budget = maxComparisons;
     while (this.#width < length) {
       const middle = Math.min(this.#start + this.#width, length);
       const end = Math.min(this.#start + this.#width * 2, length);

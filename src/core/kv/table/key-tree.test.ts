@@ -9,7 +9,7 @@ import { NODE_SLOTS, NONE } from "./tree-nodes.ts";
 class NumberTree {
   readonly slabs: SlabAllocator = new SlabAllocator({
     control: new Uint32Array(CONTROL_WORDS),
-    slabsMax: SLABS_MAX,
+    maxSlabs: SLABS_MAX,
     onGrowth: () => {},
   });
   readonly order: KeyTree = new KeyTree(this.slabs);

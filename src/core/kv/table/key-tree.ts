@@ -315,15 +315,15 @@ export class KeyTree {
     this.#setPrefix(nodes, node, slot);
   }
 
-  /** Returns the length of the two keys' common prefix, up to `lengthMax`. */
-  #commonPrefixLength(left: number, right: number, lengthMax: number): number {
+  /** Returns the length of the two keys' common prefix, up to `maxLength`. */
+  #commonPrefixLength(left: number, right: number, maxLength: number): number {
     const leftBytes = this.#slabs.bytes[left >>> SLAB_UNITS_LOG2]!;
     const rightBytes = this.#slabs.bytes[right >>> SLAB_UNITS_LOG2]!;
     const leftAt = (left & SLAB_UNITS_MASK) << 1;
     const rightAt = (right & SLAB_UNITS_MASK) << 1;
     const leftLength = this.#slabs.words[left >>> SLAB_UNITS_LOG2]![leftAt + KEY_BYTES]!;
     const rightLength = this.#slabs.words[right >>> SLAB_UNITS_LOG2]![rightAt + KEY_BYTES]!;
-    const end = Math.min(lengthMax, leftLength, rightLength);
+    const end = Math.min(maxLength, leftLength, rightLength);
     let i = 0;
     while (i < end && leftBytes[leftAt * 4 + KEY_HEADER_BYTES + i] === rightBytes[rightAt * 4 + KEY_HEADER_BYTES + i]) i++;
     return i;

@@ -138,8 +138,8 @@ describe("mutants: the property rejects", () => {
   test("a table that compacts one event too many", () => {
     assertRejected(
       class extends SimpleTable {
-        override compact(revision: number, recordsMax: number): boolean {
-          return super.compact(revision, recordsMax + 1);
+        override compact(revision: number, maxRecords: number): boolean {
+          return super.compact(revision, maxRecords + 1);
         }
       },
     );
@@ -232,7 +232,7 @@ describe("the packed table", () => {
   });
 
   test("reports address space exhaustion before a put", () => {
-    const table = createTable({ hashSeed: seed, slabsMax: 6 });
+    const table = createTable({ hashSeed: seed, maxSlabs: 6 });
     let revision = 1;
     while (table.fits(300_000))
       table.put({ key: testKey(revision), value: filledBytes(300_000, 1), revision: ++revision, lease: undefined });

@@ -79,7 +79,7 @@ export interface TableOptions {
    * A reduced memory limit, for tests. Defaults to 32,768 slabs. A slab is 1 MiB, or more if it
    * holds one large value.
    */
-  readonly slabsMax?: number;
+  readonly maxSlabs?: number;
 }
 
 /** Creates an empty table with no published revision. */
@@ -112,7 +112,7 @@ export class PackedTable implements Table {
       for (const listener of this.#listeners) listener(growth);
     };
     const control = this.#control.words;
-    this.#slabs = new SlabAllocator({ control, slabsMax: options.slabsMax ?? SLABS_MAX, onGrowth });
+    this.#slabs = new SlabAllocator({ control, maxSlabs: options.maxSlabs ?? SLABS_MAX, onGrowth });
     this.#index = new KeyIndex({ control, slabs: this.#slabs, onGrowth });
     this.#tree = new KeyTree(this.#slabs);
   }
@@ -312,20 +312,20 @@ export class PackedTable implements Table {
    * Frees history. Only published revisions may be freed, since readers could not otherwise see the
    * change.
    */
-  compact(revision: number, recordsMax: number): boolean {
+  compact(revision: number, maxRecords: number): boolean {
     let finished = true;
     for (let processed = 0; this.#events.first < this.#events.end; processed++) {
       const event = this.#events.at(this.#events.first);
       const eventRevision = this.revision(event);
       if (eventRevision > revision) break;
-      if (processed >= recordsMax) {
+      if (processed >= maxRecords) {
         finished = false;
         break;
       }
       assert(eventRevision <= this.#control.published, "only published revisions may be compacted");
       if (this.#unlinkedCount + UNLINKED_PER_EVENT > TABLE_UNLINKED_MAX) this.#reclaim();
       if (processed % COMPACTION_PREFETCH_EVENTS === 0)
-        this.#prefetch(Math.min(COMPACTION_PREFETCH_EVENTS, recordsMax - processed));
+        this.#prefetch(Math.min(COMPACTION_PREFETCH_EVENTS, maxRecords - processed));
       this.#compactEvent(event);
     }
     this.#reclaim();

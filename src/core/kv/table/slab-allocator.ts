@@ -69,7 +69,7 @@ export class SlabAllocator {
   memoryBytes = 0;
 
   readonly #control: Uint32Array;
-  readonly #slabsMax: number;
+  readonly #maxSlabs: number;
   readonly #onGrowth: (growth: SharedTableGrowth) => void;
   #epoch = 0;
 
@@ -92,18 +92,18 @@ export class SlabAllocator {
 
   constructor(options: {
     readonly control: Uint32Array;
-    readonly slabsMax: number;
+    readonly maxSlabs: number;
     readonly onGrowth: (growth: SharedTableGrowth) => void;
   }) {
-    assert(options.slabsMax <= SLABS_MAX, "slab numbers must fit in 15 bits");
+    assert(options.maxSlabs <= SLABS_MAX, "slab numbers must fit in 15 bits");
     this.#control = options.control;
-    this.#slabsMax = options.slabsMax;
+    this.#maxSlabs = options.maxSlabs;
     this.#onGrowth = options.onGrowth;
   }
 
   /** The number of slabs that can still be added. */
   get slabsAvailable(): number {
-    return this.#slabsMax - this.words.length + this.#freeSlabNumbers.length + this.#pool.length;
+    return this.#maxSlabs - this.words.length + this.#freeSlabNumbers.length + this.#pool.length;
   }
 
   /** Returns all buffers, as the notifications that a new reader needs. */
@@ -199,7 +199,7 @@ export class SlabAllocator {
       this.#pooledBytes -= length;
       return slab;
     }
-    if (this.#freeSlabNumbers.length === 0 && this.words.length === this.#slabsMax) this.#dropOldest();
+    if (this.#freeSlabNumbers.length === 0 && this.words.length === this.#maxSlabs) this.#dropOldest();
     return this.#add(bytes);
   }
 
@@ -220,7 +220,7 @@ export class SlabAllocator {
 
   #add(bytes: number): number {
     const slab = this.#freeSlabNumbers.pop() ?? this.words.length;
-    assert(slab < this.#slabsMax, "the table's address space must not be exhausted");
+    assert(slab < this.#maxSlabs, "the table's address space must not be exhausted");
     const buffer = new SharedArrayBuffer(bytes);
     this.words[slab] = new Uint32Array(buffer);
     this.bytes[slab] = new Uint8Array(buffer);

@@ -108,10 +108,10 @@ export interface Table {
 
   /**
    * Frees everything that is invisible at `revision` and later: records superseded at or before it,
-   * tombstones at or before it, and their events. Processes at most `recordsMax` records and
+   * tombstones at or before it, and their events. Processes at most `maxRecords` records and
    * returns true when done. If a lower revision is pinned, the caller must pass that one instead.
    */
-  compact(revision: number, recordsMax: number): boolean;
+  compact(revision: number, maxRecords: number): boolean;
 
   /** Makes everything up to this revision visible to readers in other threads. */
   publish(revision: number): void;

@@ -29,7 +29,7 @@ export interface ModelHarnessOptions {
   readonly createTable: () => Table;
   /** Patches a state machine to create a mutant. */
   readonly mutate?: (machine: KvMachine) => void;
-  readonly history: { readonly revisionsMax: number; readonly bytesMax: number };
+  readonly history: { readonly maxRevisions: number; readonly maxBytes: number };
   /** The limits above which watches receive a revision in parts. */
   readonly parts?: PartLimits;
 }
@@ -62,7 +62,7 @@ export type Action =
       readonly start: string;
       readonly end: string | undefined;
       readonly order: RangeRequest["order"];
-      readonly bytesMax: number;
+      readonly maxBytes: number;
       readonly commands: readonly ModelCommand[];
     }
   | { readonly do: "readTxn"; readonly txn: ModelTxn; readonly slice: number; readonly interleavesWrites: boolean }
@@ -75,7 +75,7 @@ export type Action =
       readonly prevKv: boolean;
       readonly only: "puts" | "deletes" | undefined;
       readonly initial: boolean;
-      readonly onGap: "throw" | "reset";
+      readonly ifCompacted: "throw" | "reset";
     }
   | { readonly do: "credit"; readonly watch: number; readonly bytes: number }
   | { readonly do: "progress" | "unwatch"; readonly watch: number }
@@ -410,7 +410,7 @@ export class ModelHarness {
     let { start, end } = action;
     for (;;) {
       const request = { ...fullRange(revision), interval: intervalOf(start, end), order: action.order };
-      const reader = this.machine.range(request, { bytesMax: action.bytesMax, pinned: true });
+      const reader = this.machine.range(request, { maxBytes: action.maxBytes, pinned: true });
       while (!reader.step(2));
       const result = reader.result();
       assert(!("rejected" in result), "a pinned revision can be read");
@@ -430,10 +430,10 @@ export class ModelHarness {
   }
 
   #watch(action: Action & { readonly do: "watch" }): void {
-    const { start, end, back, prevKv, only, initial, onGap } = action;
+    const { start, end, back, prevKv, only, initial, ifCompacted } = action;
     const id = ++this.#watchIds;
     const fromRevision = back === undefined ? undefined : Math.max(1, this.model.revision - back);
-    const request: WatchRequest = { id, interval: intervalOf(start, end), fromRevision, prevKv, only, initial, onGap };
+    const request: WatchRequest = { id, interval: intervalOf(start, end), fromRevision, prevKv, only, initial, ifCompacted };
     const { revision } = getHub(this.machine).add(request);
     const received = initial ? this.model.revision : (fromRevision ?? this.model.revision + 1) - 1;
     assert.equal(revision, received, "the revision after which a watch begins");
@@ -509,13 +509,13 @@ export class ModelHarness {
       case "ended":
         assert.equal(output.compactRevision, this.machine.compactRevision);
         assert(watch.received < this.model.compactRevision, "a watch is canceled only if its history was compacted");
-        assert.equal(watch.request.onGap, "throw");
+        assert.equal(watch.request.ifCompacted, "throw");
         watch.ended = true;
         break;
       case "reset": {
         watch.part = undefined;
         assert(revision >= watch.received, "a reset does not go back to an earlier revision");
-        if (output.reason === "compacted") assert.equal(watch.request.onGap, "reset");
+        if (output.reason === "compacted") assert.equal(watch.request.ifCompacted, "reset");
         else assert(watch.request.initial);
         const before = watch.reset?.revision === revision ? watch.reset.kvs : [];
         const kvs = [...before, ...unpack(output.bytes, output.count)];
@@ -534,13 +534,13 @@ export class ModelHarness {
    */
   #onEvents(watch: WatchState, output: WatchOutput): void {
     const { revision, count, bytes, more } = output;
-    const { events: eventsMax, bytes: bytesMax, totalBytes } = getHub(this.machine).partLimits;
+    const { events: maxEvents, bytes: maxBytes, totalBytes } = getHub(this.machine).partLimits;
     if (watch.part !== undefined) assert.equal(revision, watch.part.revision, "a revision is completed before another begins");
     const events = [...(watch.part?.events ?? []), ...unpackEvents(output)];
     const expected = this.#eventsAt(watch, revision);
-    assert(count <= eventsMax && (count === 1 || bytes.length < bytesMax + EVENT_BYTES_MAX), "a part is bounded");
+    assert(count <= maxEvents && (count === 1 || bytes.length < maxBytes + EVENT_BYTES_MAX), "a part is bounded");
     if (more) {
-      assert(count === eventsMax || bytes.length >= bytesMax || totalBytes < bytesMax, "a part ends early only if it is full");
+      assert(count === maxEvents || bytes.length >= maxBytes || totalBytes < maxBytes, "a part ends early only if it is full");
       assert(events.length < expected.length, "more events follow a part that announces more");
       assert.deepEqual(events, expected.slice(0, events.length), "the events of a part");
       watch.part = { revision, events };
@@ -771,8 +771,8 @@ const plainCommand: fc.Arbitrary<PlainCommand> = fc.oneof(
     weight: 1,
     arbitrary: fc.record({
       op: fc.constant("limitHistory" as const),
-      revisionsMax: fc.constantFrom(2, 10, 1_000),
-      bytesMax: fc.constantFrom(500, 1_000_000),
+      maxRevisions: fc.constantFrom(2, 10, 1_000),
+      maxBytes: fc.constantFrom(500, 1_000_000),
     }),
   },
   { weight: 2, arbitrary: fc.record({ op: fc.constant("deleteKey" as const), key, prevKv: fc.boolean() }) },
@@ -856,11 +856,11 @@ export const action: fc.Arbitrary<Action> = fc.oneof(
     weight: 1,
     arbitrary: fc
       .tuple(interval, order, fc.integer({ min: 1, max: 200 }), commands)
-      .map(([range, direction, bytesMax, interleaved]) => ({
+      .map(([range, direction, maxBytes, interleaved]) => ({
         do: "scan" as const,
         ...range,
         order: direction,
-        bytesMax,
+        maxBytes,
         commands: interleaved,
       })),
   },
@@ -887,7 +887,7 @@ export const action: fc.Arbitrary<Action> = fc.oneof(
           prevKv: fc.boolean(),
           only: fc.constantFrom(undefined, undefined, "puts" as const, "deletes" as const),
           initial: fc.boolean(),
-          onGap: fc.constantFrom("throw" as const, "reset" as const),
+          ifCompacted: fc.constantFrom("throw" as const, "reset" as const),
         }),
       )
       .map(([range, rest]) => ({ do: "watch" as const, ...range, ...rest })),
@@ -903,9 +903,9 @@ export const action: fc.Arbitrary<Action> = fc.oneof(
   { weight: 1, arbitrary: fc.record({ do: fc.constant("install" as const), commands }) },
 );
 
-export const history: fc.Arbitrary<{ revisionsMax: number; bytesMax: number }> = fc.record({
-  revisionsMax: fc.constantFrom(1, 4, 12, 1_000),
-  bytesMax: fc.constantFrom(200, 1_000, 1_000_000),
+export const history: fc.Arbitrary<{ maxRevisions: number; maxBytes: number }> = fc.record({
+  maxRevisions: fc.constantFrom(1, 4, 12, 1_000),
+  maxBytes: fc.constantFrom(200, 1_000, 1_000_000),
 });
 
 export const actions: fc.Arbitrary<Action[]> = fc.array(action, { minLength: 1, maxLength: 60, size: "max" });

@@ -36,7 +36,7 @@ export type ModelCommand =
     }
   | { readonly op: "txn"; readonly txn: ModelTxn }
   | { readonly op: "compact"; readonly revision: number }
-  | { readonly op: "limitHistory"; readonly revisionsMax: number; readonly bytesMax: number }
+  | { readonly op: "limitHistory"; readonly maxRevisions: number; readonly maxBytes: number }
   | { readonly op: "deleteKey"; readonly key: string; readonly prevKv?: boolean }
   | { readonly op: "deleteRange"; readonly start: string; readonly end: string | undefined; readonly prevKv?: boolean }
   | {
@@ -98,9 +98,9 @@ export class Model {
   readonly #bytes: number[] = [0, 0];
   leases: ModelLease[] = [];
   readonly sessions: ModelSessions = new ModelSessions();
-  #limits: { readonly revisionsMax: number; readonly bytesMax: number };
+  #limits: { readonly maxRevisions: number; readonly maxBytes: number };
 
-  constructor(limits: { readonly revisionsMax: number; readonly bytesMax: number }) {
+  constructor(limits: { readonly maxRevisions: number; readonly maxBytes: number }) {
     this.#limits = limits;
   }
 
@@ -130,7 +130,7 @@ export class Model {
     const historyBytes = (): number => this.#bytes.slice(this.compactRevision + 1).reduce((sum, bytes) => sum + bytes, 0);
     while (
       this.compactRevision < Math.min(before, this.revision - 1) &&
-      (this.revision - this.compactRevision > this.#limits.revisionsMax || historyBytes() > this.#limits.bytesMax)
+      (this.revision - this.compactRevision > this.#limits.maxRevisions || historyBytes() > this.#limits.maxBytes)
     ) {
       this.compactRevision++;
     }

@@ -85,8 +85,8 @@ function sessionTable(machine: KvMachine): object {
 }
 
 class OverCompactingTable extends SimpleTable {
-  override compact(revision: number, recordsMax: number): boolean {
-    return super.compact(Math.min(revision + 1, this.published), recordsMax);
+  override compact(revision: number, maxRecords: number): boolean {
+    return super.compact(Math.min(revision + 1, this.published), maxRecords);
   }
 }
 
@@ -148,7 +148,7 @@ interface WatcherPosition {
   eventOffset: number;
 }
 
-const ALL_KEYS = { start: "", end: undefined, prevKv: false, only: undefined, initial: false, onGap: "throw" } as const;
+const ALL_KEYS = { start: "", end: undefined, prevKv: false, only: undefined, initial: false, ifCompacted: "throw" } as const;
 const WATCHED_KEYS: readonly Action[] = [
   applyAll(["a", "b", "ab", "c"].map((key) => ({ op: "put", key, value: "1" }))),
   { do: "watch", ...ALL_KEYS, back: undefined },
@@ -232,7 +232,7 @@ export const SPLIT_REVISION_MUTANTS: readonly KvMutant[] = [
     },
     actions: [
       WATCHED_KEYS[0]!,
-      { do: "watch", ...ALL_KEYS, onGap: "reset", back: undefined },
+      { do: "watch", ...ALL_KEYS, ifCompacted: "reset", back: undefined },
       { do: "credit", watch: 0, bytes: 1 },
       ...HALF_SENT,
       { do: "pump", records: 100 },
@@ -354,7 +354,7 @@ export const KV_MUTANTS: readonly KvMutant[] = [
   {
     name: "a watcher whose history is gone continues without an error",
     mutate: (machine) =>
-      replace(getHub(machine), "onGap", () => (watcher) => {
+      replace(getHub(machine), "ifCompacted", () => (watcher) => {
         (watcher as { hasGap: boolean }).hasGap = false;
         (watcher as { nextRevision: number }).nextRevision = machine.freedRevision + 1;
         method(getHub(machine), "assign")(watcher);

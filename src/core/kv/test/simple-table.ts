@@ -203,11 +203,11 @@ export class SimpleTable implements Table {
     return position < 0 ? this.endEvent : this.firstEvent + position;
   }
 
-  compact(revision: number, recordsMax: number): boolean {
+  compact(revision: number, maxRecords: number): boolean {
     for (let count = 0; ; count++) {
       const event = this.eventLog[0];
       if (event === undefined || event.revision > revision) return true;
-      if (count >= recordsMax) return false;
+      if (count >= maxRecords) return false;
       assert(event.revision <= this.published, "only published revisions are compacted");
       this.eventLog.shift();
       this.firstEvent++;

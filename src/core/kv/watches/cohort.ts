@@ -222,8 +222,8 @@ export class WatchCohort {
   }
 
   #isFull({ count, packedBytes }: RevisionPart): boolean {
-    const { bytes, events, totalBytes, bytesMin } = this.#limits;
-    return count >= events || packedBytes >= (this.#partsBytes > totalBytes ? bytesMin : bytes);
+    const { bytes, events, totalBytes, minBytes } = this.#limits;
+    return count >= events || packedBytes >= (this.#partsBytes > totalBytes ? minBytes : bytes);
   }
 
   /** Adds the current event to the member's part. */

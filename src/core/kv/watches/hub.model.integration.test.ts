@@ -42,7 +42,7 @@ const action: fc.Arbitrary<Action> = fc.oneof(
           prevKv: fc.boolean(),
           only: fc.constantFrom(undefined, undefined, "puts" as const, "deletes" as const),
           initial: fc.constantFrom(false, false, true),
-          onGap: fc.constantFrom("throw" as const, "reset" as const),
+          ifCompacted: fc.constantFrom("throw" as const, "reset" as const),
         }),
       )
       .map(([range, rest]) => ({ do: "watch" as const, ...range, ...rest })),
@@ -59,14 +59,14 @@ const action: fc.Arbitrary<Action> = fc.oneof(
   { weight: 1, arbitrary: commands.map((list) => ({ do: "install" as const, commands: list })) },
 );
 const actions = fc.array(action, { minLength: 1, maxLength: 100, size: "max" });
-const history = fc.record({ revisionsMax: fc.constantFrom(2, 6, 15, 1_000), bytesMax: fc.constant(1_000_000) });
+const history = fc.record({ maxRevisions: fc.constantFrom(2, 6, 15, 1_000), maxBytes: fc.constant(1_000_000) });
 /** Small limits, so that transactions and deletions of only a few keys are sent in parts. */
 const parts = fc.constantFrom(
-  { events: 1, bytes: 1_000, totalBytes: 10_000, bytesMin: 100 },
-  { events: 2, bytes: 1_000, totalBytes: 10_000, bytesMin: 100 },
-  { events: 100, bytes: 150, totalBytes: 10_000, bytesMin: 100 },
-  { events: 100, bytes: 150, totalBytes: 100, bytesMin: 60 },
-  { events: 100, bytes: 1_000_000, totalBytes: 10_000_000, bytesMin: 100 },
+  { events: 1, bytes: 1_000, totalBytes: 10_000, minBytes: 100 },
+  { events: 2, bytes: 1_000, totalBytes: 10_000, minBytes: 100 },
+  { events: 100, bytes: 150, totalBytes: 10_000, minBytes: 100 },
+  { events: 100, bytes: 150, totalBytes: 100, minBytes: 60 },
+  { events: 100, bytes: 1_000_000, totalBytes: 10_000_000, minBytes: 100 },
 );
 
 test("each watcher receives exactly its events or is notified of a gap, however many start and fall behind", () => {
@@ -91,8 +91,8 @@ describe("the property rejects a hub in which", () => {
       if (directed !== undefined) {
         const options = {
           createTable,
-          history: { revisionsMax: 1_000, bytesMax: 1_000_000 },
-          parts: { events: 1, bytes: 1_000, totalBytes: 10_000, bytesMin: 100 },
+          history: { maxRevisions: 1_000, maxBytes: 1_000_000 },
+          parts: { events: 1, bytes: 1_000, totalBytes: 10_000, minBytes: 100 },
         };
         new internals.ModelHarness(options).run(directed);
         assert.throws(

@@ -45,7 +45,7 @@ class Fixture {
   readonly table: CountingTable = new CountingTable();
   readonly machine: KvMachine = new KvMachine({
     table: this.table,
-    history: { revisionsMax: 1_000_000, bytesMax: 1_000_000_000 },
+    history: { maxRevisions: 1_000_000, maxBytes: 1_000_000_000 },
   });
 
   put(keys: readonly string[], value: Uint8Array = bytesOf("value")): void {
@@ -53,7 +53,7 @@ class Fixture {
   }
 
   watch(id: number, request: Partial<WatchRequest>, creditBytes = 1_000_000): void {
-    const defaults = { fromRevision: undefined, prevKv: false, only: undefined, initial: false, onGap: "throw" } as const;
+    const defaults = { fromRevision: undefined, prevKv: false, only: undefined, initial: false, ifCompacted: "throw" } as const;
     getHub(this.machine).add({ id, interval: intervalOf("", undefined), ...defaults, ...request });
     if (creditBytes > 0) getHub(this.machine).credit(id, creditBytes);
   }

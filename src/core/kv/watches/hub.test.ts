@@ -14,8 +14,8 @@ import { decodeWatchEvent } from "./event.ts";
 import { RESET_BYTES_MAX, REVISION_PART_EVENTS, type WatchOutput, type WatchRequest } from "./hub.ts";
 import { REVISION_PART_RESUME_MS, WATCH_MESSAGE_OVERHEAD_BYTES } from "../../limits.ts";
 
-function create(revisionsMax = 100): KvMachine {
-  return new KvMachine({ table: createSimpleTable(), history: { revisionsMax, bytesMax: 1_000_000_000 } });
+function create(maxRevisions = 100): KvMachine {
+  return new KvMachine({ table: createSimpleTable(), history: { maxRevisions, maxBytes: 1_000_000_000 } });
 }
 
 function put(machine: KvMachine, key: string, value: string | Uint8Array = "", options = {}): void {
@@ -30,7 +30,7 @@ function watch(machine: KvMachine, id: number, request: Partial<WatchRequest> = 
     prevKv: false,
     only: undefined,
     initial: false,
-    onGap: "throw",
+    ifCompacted: "throw",
     ...request,
   });
   if (creditBytes > 0) getHub(machine).credit(id, creditBytes);
@@ -79,7 +79,7 @@ test("all events of a revision are in one output, even if found across many slic
 });
 
 function createLarge(): KvMachine {
-  const history = { revisionsMax: 1_000_000, bytesMax: 1_000_000_000 };
+  const history = { maxRevisions: 1_000_000, maxBytes: 1_000_000_000 };
   return new KvMachine({ table: createTable({ hashSeed: { low: 1, high: 2 } }), history });
 }
 
@@ -150,7 +150,7 @@ test("a watcher that matches few events of a large revision receives them in one
 
 test("a revision that exceeds the history limit is retained for a reader of its parts, but only temporarily", () => {
   for (const isSlow of [false, true]) {
-    const machine = new KvMachine({ table: createSimpleTable(), history: { revisionsMax: 1_000, bytesMax: 5_000 } });
+    const machine = new KvMachine({ table: createSimpleTable(), history: { maxRevisions: 1_000, maxBytes: 5_000 } });
     getHub(machine).partLimits.events = 10;
     apply(machine, (batch) => {
       for (let i = 0; i < 100; i++) batch.put(bytesOf(`k${i}`), new Uint8Array(100));
@@ -186,7 +186,7 @@ test("a revision that exceeds the history limit is retained for a reader of its 
 });
 
 test("active watchers receive large revisions in full, even if compacted before any watcher has read them", () => {
-  const machine = new KvMachine({ table: createSimpleTable(), history: { revisionsMax: 1_000, bytesMax: 5_000 } });
+  const machine = new KvMachine({ table: createSimpleTable(), history: { maxRevisions: 1_000, maxBytes: 5_000 } });
   const hub = getHub(machine);
   hub.partLimits.events = 10;
   const keys = 100;
@@ -236,7 +236,7 @@ test("active watchers receive large revisions in full, even if compacted before 
 });
 
 test("a watcher can start at a compacted revision while another reads it in parts, and for a while afterward", () => {
-  const machine = new KvMachine({ table: createSimpleTable(), history: { revisionsMax: 1_000, bytesMax: 5_000 } });
+  const machine = new KvMachine({ table: createSimpleTable(), history: { maxRevisions: 1_000, maxBytes: 5_000 } });
   const hub = getHub(machine);
   hub.partLimits.events = 10;
   apply(machine, (batch) => {
@@ -353,11 +353,11 @@ test("the tests reject a hub that lets watchers join mid-revision", async () => 
   const internals = await loadKvInternals();
   const machine = new internals.KvMachine({
     table: createSimpleTable(),
-    history: { revisionsMax: 100, bytesMax: 1_000_000_000 },
+    history: { maxRevisions: 100, maxBytes: 1_000_000_000 },
   });
   setHub(machine, internals.getHub(machine));
   joinMidRevision(machine);
-  const mutant = new internals.KvMachine({ table: createSimpleTable(), history: { revisionsMax: 100, bytesMax: 1_000_000_000 } });
+  const mutant = new internals.KvMachine({ table: createSimpleTable(), history: { maxRevisions: 100, maxBytes: 1_000_000_000 } });
   setHub(mutant, internals.getHub(mutant));
   internals.allowMidRevisionJoin(mutant);
   assert.throws(() => joinMidRevision(mutant), assert.AssertionError);
@@ -421,7 +421,7 @@ test("a watch from before the compact revision ends with COMPACTED or starts wit
   for (let i = 0; i < 5; i++) put(machine, "a", String(i));
   assert.equal(machine.compactRevision, 4);
   assert.equal(watch(machine, 1, { fromRevision: 4 }, 0), 3);
-  watch(machine, 2, { fromRevision: 4, onGap: "reset" });
+  watch(machine, 2, { fromRevision: 4, ifCompacted: "reset" });
   watch(machine, 3, { fromRevision: 5 });
   const outputs = drain(machine);
   assert.deepEqual(
@@ -527,7 +527,7 @@ test("after a snapshot, watches continue from its history or end with COMPACTED"
   const leader = create(3);
   const follower = create(3);
   watch(follower, 1);
-  watch(follower, 2, { onGap: "reset" });
+  watch(follower, 2, { ifCompacted: "reset" });
   watch(follower, 3, { fromRevision: 9 });
   for (let i = 0; i < 8; i++) put(leader, "a", String(i));
   assert.equal(leader.compactRevision, 6);

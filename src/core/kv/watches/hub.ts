@@ -233,11 +233,11 @@ export class WatchHub {
   }
 
   /**
-   * Collects the outputs that can be sent, examining about `recordsMax` events. `now` is recorded
+   * Collects the outputs that can be sent, examining about `maxRecords` events. `now` is recorded
    * as their send time.
    */
-  pump(recordsMax: number, now = 0): readonly WatchOutput[] {
-    const budget = Math.max(1, recordsMax);
+  pump(maxRecords: number, now = 0): readonly WatchOutput[] {
+    const budget = Math.max(1, maxRecords);
     this.#now = now;
     this.#resets.releaseStalePins();
     for (const cohort of [this.#synced, ...this.#cohorts]) this.#handleFreedHistory(cohort);
@@ -297,7 +297,7 @@ export class WatchHub {
     if (watcher.hasGap) this.#midRevision.delete(watcher);
     if (watcher.hasGap || watcher.reset !== undefined) {
       // Ending a watch needs no credit.
-      if (this.#canSend(watcher) || (watcher.hasGap && watcher.request.onGap === "throw")) this.#waiting.add(watcher);
+      if (this.#canSend(watcher) || (watcher.hasGap && watcher.request.ifCompacted === "throw")) this.#waiting.add(watcher);
     } else if (watcher.nextRevision >= this.#synced.boundary) {
       this.#joinSynced(watcher);
     } else if (this.#canSend(watcher)) {
@@ -421,7 +421,7 @@ export class WatchHub {
       if (budget <= 0 || count-- === 0) break;
       this.#waiting.delete(watcher);
       if (watcher.hasGap) {
-        this.#onGap(watcher);
+        this.#ifCompacted(watcher);
         budget--;
       } else {
         budget -= this.#serveReset(watcher, Math.min(budget, WATCH_RESET_SLICE_RECORDS));
@@ -456,7 +456,7 @@ export class WatchHub {
       return 1;
     }
     const hasCapacity = this.#outstandingBytes < WATCHES_OUTSTANDING_BYTES_MAX;
-    const part = this.#resets.step(watcher, { records: budget, bytesMax: hasCapacity ? RESET_BYTES_MAX : RESET_BYTES_MIN });
+    const part = this.#resets.step(watcher, { records: budget, maxBytes: hasCapacity ? RESET_BYTES_MAX : RESET_BYTES_MIN });
     if (part === undefined) {
       this.#waiting.add(watcher);
       return budget;
@@ -468,9 +468,9 @@ export class WatchHub {
     return budget;
   }
 
-  #onGap(watcher: Watcher): void {
+  #ifCompacted(watcher: Watcher): void {
     watcher.hasGap = false;
-    if (watcher.request.onGap === "reset") {
+    if (watcher.request.ifCompacted === "reset") {
       this.#resets.begin(watcher, "compacted");
       this.#assign(watcher);
       return;

@@ -66,18 +66,18 @@ export class WatchResets {
   }
 
   /**
-   * Reads up to `records` more records. A new part ends after `bytesMax` bytes. Returns the part
+   * Reads up to `records` more records. A new part ends after `maxBytes` bytes. Returns the part
    * once it is complete, otherwise undefined. If `more` is false, the reset is finished. The caller
    * must check canRead() first.
    */
-  step(watcher: Watcher, options: { readonly records: number; readonly bytesMax: number }): ResetPart | undefined {
+  step(watcher: Watcher, options: { readonly records: number; readonly maxBytes: number }): ResetPart | undefined {
     const machine = this.#machine;
     const { revision } = watcher.pin!;
     if (watcher.reader === undefined) {
       const { start, end } = watcher.request.interval;
       const interval = { start: watcher.resetFrom ?? start, end };
       const rangeOptions = { limit: 0, order: "ascending", sortBy: "key", keysOnly: false, countOnly: false, revision } as const;
-      watcher.reader = machine.range({ interval, ...rangeOptions }, { bytesMax: options.bytesMax, pinned: true });
+      watcher.reader = machine.range({ interval, ...rangeOptions }, { maxBytes: options.maxBytes, pinned: true });
       this.#activeReads++;
     }
     if (!watcher.reader.step(options.records)) return undefined;
@@ -137,10 +137,10 @@ export class WatchResets {
  * are in the middle of a revision.
  */
 export function watchForcedFreeRevision(machine: KvMachine): number {
-  const { revisionsMax, bytesMax } = machine.history;
+  const { maxRevisions, maxBytes } = machine.history;
   return machine.forcedFreeRevision({
-    revisionsMax: Math.min(revisionsMax, RETAINED_HISTORY_LIMITS.revisionsMax),
-    bytesMax: Math.min(bytesMax, RETAINED_HISTORY_LIMITS.bytesMax),
+    maxRevisions: Math.min(maxRevisions, RETAINED_HISTORY_LIMITS.maxRevisions),
+    maxBytes: Math.min(maxBytes, RETAINED_HISTORY_LIMITS.maxBytes),
   });
 }
 

@@ -21,7 +21,7 @@ export interface WatchRequest {
   readonly only: "puts" | "deletes" | undefined;
   /** Whether the watch starts with a reset that contains the current key-value pairs. */
   readonly initial: boolean;
-  readonly onGap: "throw" | "reset";
+  readonly ifCompacted: "throw" | "reset";
 }
 
 /** Why a reset was sent. "restored" means that the cluster was bootstrapped from a backup. */

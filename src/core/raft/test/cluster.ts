@@ -323,7 +323,7 @@ export class TestMember {
     for (let i = first; i >= 0 && i < this.disk.entries.length && i <= read.through - this.disk.firstIndex; i++) {
       const entry = this.disk.entries[i] as Entry;
       bytes += entry.record.byteLength;
-      if (entries.length > 0 && bytes > read.bytesMax) break;
+      if (entries.length > 0 && bytes > read.maxBytes) break;
       entries.push(entry);
     }
     this.beginIteration();
@@ -443,8 +443,8 @@ export class TestCluster {
    * Completes disk I/O and delivers snapshots and messages until the cluster is quiescent. Messages
    * for which `isDropped` returns true are dropped.
    */
-  settle(isDropped: (message: Message) => boolean = () => false, stepsMax = 20_000): void {
-    for (let steps = 0; steps < stepsMax; steps++) {
+  settle(isDropped: (message: Message) => boolean = () => false, maxSteps = 20_000): void {
+    for (let steps = 0; steps < maxSteps; steps++) {
       let madeProgress = false;
       for (const member of this.members.values()) {
         if (!member.isUp) continue;

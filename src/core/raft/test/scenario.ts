@@ -96,7 +96,7 @@ class ScenarioRunner {
         return;
       }
       case "one-entry-an-append":
-        this.#cluster = new TestCluster({ letters: "", limits: { appendBytesMax: 1 } });
+        this.#cluster = new TestCluster({ letters: "", limits: { maxAppendBytes: 1 } });
         this.#invariants = this.#observe();
         return;
       case "time": {

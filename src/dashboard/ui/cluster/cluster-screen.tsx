@@ -134,7 +134,7 @@ function Summary({ cluster: { members, leader, memberId, findings }, isStale }: 
       </Tile>
       {report && (
         <Tile name="Keys" value={formatCount(report.keys)}>
-          {formatBytes(report.dataBytes)} of {formatBytes(report.dataBytesMax)}, with history
+          {formatBytes(report.dataBytes)} of {formatBytes(report.maxDataBytes)}, with history
         </Tile>
       )}
       {report && <BackupTile report={report} />}

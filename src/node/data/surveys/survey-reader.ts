@@ -41,14 +41,14 @@ export class SurveyReader {
     this.#view = options.machine.openView(options.query.revision || options.machine.revision);
   }
 
-  step(recordsMax: number): boolean {
+  step(maxRecords: number): boolean {
     if ("rejected" in this.#view) return true;
     this.#steps ??= this.#run(this.#view);
     const { appliedIndex } = this.#options.machine;
     this.#quietSlices = appliedIndex === this.#appliedIndex ? this.#quietSlices + 1 : 0;
     this.#appliedIndex = appliedIndex;
     const isQuiet = this.#quietSlices > SURVEY_QUIET_SLICES;
-    for (let budget = isQuiet ? recordsMax : Math.min(recordsMax, SURVEY_SLICE_RECORDS); budget > 0;) {
+    for (let budget = isQuiet ? maxRecords : Math.min(maxRecords, SURVEY_SLICE_RECORDS); budget > 0;) {
       const next = this.#steps.next();
       if (next.done === true) {
         this.#page = next.value;

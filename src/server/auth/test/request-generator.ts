@@ -173,7 +173,7 @@ export class RequestGenerator {
     const rare = this.#random.pick<(batch: CommandBatch) => void>([
       (batch) => this.#withAccess("admin", batch).compact(1),
       (batch) => this.#withAccess("admin", batch).freeHistory(1),
-      (batch) => this.#withAccess("admin", batch).limitHistory({ revisionsMax: 1, bytesMax: 1 }),
+      (batch) => this.#withAccess("admin", batch).limitHistory({ maxRevisions: 1, maxBytes: 1 }),
       (batch) => this.#withAccess("admin", batch).changeAuth({ kind: "grantRole", user: "ann", role: "root" }),
       (batch) => this.#withAccess("admin", batch).txn(Uint8Array.of(1, 2, 3)),
       (batch) => this.#withAccess("user", batch).changeAuth({ kind: "logIn", digest: "" }),

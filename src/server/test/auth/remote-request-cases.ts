@@ -138,7 +138,7 @@ const COMMANDS: Cases<keyof typeof command & `OP_${string}`> = {
     ],
     ["any user", write((batch) => batch.changeAuth({ kind: "logIn", digest: "0".repeat(43) })), onlyMembers],
   ],
-  OP_HISTORY_LIMITS: [["any user", write((batch) => batch.limitHistory({ revisionsMax: 1, bytesMax: 1 })), onlyMembers]],
+  OP_HISTORY_LIMITS: [["any user", write((batch) => batch.limitHistory({ maxRevisions: 1, maxBytes: 1 })), onlyMembers]],
   OP_FREE_HISTORY: [["any user", write((batch) => batch.freeHistory(2)), onlyMembers]],
   OP_NO_SPACE: [["any user", noSpace(), onlyMembers]],
 };
@@ -159,7 +159,7 @@ const REQUESTS: Cases<Exclude<RequestKind, "write">> = {
     ["root", { read_txn: packedTxn({ failure: [rangeOp(ALL_KEYS)] }) }],
   ],
   range: [
-    ["read", { range: { txn: packedTxn({ success: [rangeOp(PREFIX)] }), bytes_max: 65_536, pin: true } }, reveals],
+    ["read", { range: { txn: packedTxn({ success: [rangeOp(PREFIX)] }), max_bytes: 65_536, pin: true } }, reveals],
     ["root", { range: { txn: packedTxn({ success: [rangeOp(ALL_KEYS)] }) } }, reveals],
   ],
   watch: [

@@ -11,7 +11,7 @@ import (
 	"go.etcd.io/etcd/client/v3/concurrency"
 )
 
-// logins tests a server with auth enabled. serve.auth-clients.interop.test.ts defines its users.
+// logins tests a server with auth enabled. auth-clients.interop.test.ts defines its users.
 func logins(endpoint string) {
 	connect := func(user, password string) (*clientv3.Client, error) {
 		return clientv3.New(clientv3.Config{Endpoints: []string{endpoint}, DialTimeout: 20 * time.Second, Username: user, Password: password})

@@ -263,7 +263,7 @@ public final class JetcdClient {
     return Client.builder().endpoints("http://" + address).user(bytes(user)).password(bytes(password)).build();
   }
 
-  /** Tests a server with auth enabled. serve.auth-clients.interop.test.ts defines its users. */
+  /** Tests a server with auth enabled. auth-clients.interop.test.ts defines its users. */
   private static void logins(String address) throws Exception {
     refused("UNAUTHENTICATED", logIn(address, "app", "wrong").getKVClient().get(bytes("app/k")));
     Client root = logIn(address, "root", "password of root");

@@ -335,7 +335,7 @@ def gateway(host, port):
 
 
 def logins(host, port):
-    """Tests a server with auth enabled. serve.auth-clients.interop.test.ts defines its users."""
+    """Tests a server with auth enabled. auth-clients.interop.test.ts defines its users."""
 
     def log_in(user, password):
         client = etcd3.client(host=host, port=port, timeout=WAIT_SECONDS, user=user, password=password)

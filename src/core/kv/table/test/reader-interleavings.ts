@@ -188,14 +188,14 @@ const SCENARIOS: Record<string, (writer: Writer) => void> = {
 export const SCENARIO_NAMES: readonly string[] = Object.keys(SCENARIOS);
 
 /** Throws on the first wrong read. Returns the number of executions. */
-export function simulate(scenario: string, racesMax: number): number {
+export function simulate(scenario: string, maxRaces: number): number {
   const writer = new Writer();
   const { memory, states, growths } = writer;
   const stateAt = (time: number): number => states.findLastIndex((state) => state.time <= time);
   let executions = 0;
   const explore = (reader: SharedTableReader, start: number, mayRetry: boolean): void => {
     for (const [position, key] of writer.readKeys.entries())
-      memory.explore(start, racesMax, () => {
+      memory.explore(start, maxRaces, () => {
         executions++;
         const hit = reader.get(encodeKey(key));
         if (hit === "retry") return assert.ok(mayRetry, "an undisturbed read must succeed");

@@ -80,16 +80,16 @@ export class RecordedMemory {
   }
 
   /**
-   * Calls `read` for each execution that starts at `time`, and in which at most `racesMax` loads
+   * Calls `read` for each execution that starts at `time`, and in which at most `maxRaces` loads
    * see a later store.
    */
-  explore(time: number, racesMax: number, read: () => void): void {
+  explore(time: number, maxRaces: number, read: () => void): void {
     this.#mode = "exploring";
     const choices = this.#choices;
     do {
       this.time = time;
       this.#latestSeen = time;
-      this.#racesLeft = racesMax;
+      this.#racesLeft = maxRaces;
       this.#nextChoice = 0;
       read();
       while (choices.length > 0 && ++choices.at(-1)!.taken === choices.at(-1)!.count) choices.pop();

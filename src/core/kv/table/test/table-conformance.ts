@@ -18,7 +18,7 @@ type Step =
       readonly sameRevision: boolean;
     }
   | { readonly kind: "delete"; readonly key: number; readonly cause: DeletionCause; readonly sameRevision: boolean }
-  | { readonly kind: "compact"; readonly back: number; readonly recordsMax: number }
+  | { readonly kind: "compact"; readonly back: number; readonly maxRecords: number }
   | {
       readonly kind: "cursor";
       readonly interval: readonly [number, number];
@@ -65,7 +65,7 @@ export function checkTableConformance(options: TableConformanceOptions): void {
       weight: 5,
       arbitrary: fc.record({ kind: fc.constant("delete" as const), key: keyIndex, cause, sameRevision: fc.boolean() }),
     },
-    { weight: 3, arbitrary: fc.record({ kind: fc.constant("compact" as const), back, recordsMax: fc.nat(20) }) },
+    { weight: 3, arbitrary: fc.record({ kind: fc.constant("compact" as const), back, maxRecords: fc.nat(20) }) },
     {
       weight: 1,
       arbitrary: fc.record({
@@ -123,7 +123,7 @@ function run(options: TableConformanceOptions, base: readonly number[], steps: r
         break;
       }
       case "compact": {
-        const results = tables.map((table) => table.compact(revision - step.back, step.recordsMax));
+        const results = tables.map((table) => table.compact(revision - step.back, step.maxRecords));
         assert.equal(results[0], results[1], "whether compaction is finished");
         break;
       }

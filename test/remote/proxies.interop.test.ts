@@ -1,0 +1,162 @@
+/** connect() behind real proxies: with the configurations of docs/proxies.md, and with nginx's defaults. */
+import assert from "node:assert/strict";
+import { writeFileSync } from "node:fs";
+import path from "node:path";
+import { test, type TestContext } from "node:test";
+import { TOKEN_LENGTH_MAX } from "../../src/wire/limits.ts";
+import { CliProcess } from "../../src/cli/test/processes.ts";
+import { freePorts } from "../../src/host/node-free-ports.ts";
+import type { Client, ConnectOptions } from "../../src/index.ts";
+import { startServed } from "../../src/server/test/wire.ts";
+import { createBatchReader, connectForTest } from "../../src/remote/test/clients.ts";
+import { readText } from "../support/paths.ts";
+import { temporaryDirectory } from "../support/temporary-directory.ts";
+
+const PROXIES_DOC = readText("docs/proxies.md");
+const LONG_TIMEOUTS = { timeoutMs: 60_000, connectTimeoutMs: 20_000, pingTimeoutMs: 60_000, waitForServerMs: 60_000 };
+
+interface Proxy {
+  readonly program: string | undefined;
+  /** The language of its code block in the documentation. */
+  readonly language: string;
+  argumentsFor(file: string): readonly string[];
+  wrapConfig?(configuration: string, directory: string): string;
+}
+
+const NGINX: Proxy = {
+  program: process.env["PROXY_NGINX"],
+  language: "nginx",
+  argumentsFor: (file) => ["-e", "stderr", "-c", file],
+  wrapConfig: (configuration, directory) => {
+    const paths = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"].map((name) => `${name}_temp_path ${directory}/${name};`);
+    return `daemon off; master_process off; pid ${directory}/pid; events {} http { access_log off; ${paths.join(" ")} ${configuration} }`;
+  },
+};
+const PROXIES: Readonly<Record<string, Proxy>> = {
+  nginx: NGINX,
+  HAProxy: { program: process.env["PROXY_HAPROXY"], language: "haproxy", argumentsFor: (file) => ["-db", "-f", file] },
+  Envoy: {
+    program: process.env["PROXY_ENVOY"],
+    language: "yaml",
+    argumentsFor: (file) => ["--disable-hot-restart", "--concurrency", "1", "-c", file],
+  },
+};
+
+function startProxy(context: TestContext, proxy: Proxy, configuration: string): void {
+  const directory = temporaryDirectory();
+  const file = path.join(directory, `proxy.${proxy.language}`);
+  writeFileSync(file, proxy.wrapConfig?.(configuration, directory) ?? configuration);
+  const program = new CliProcess(context, proxy.argumentsFor(file), { command: [proxy.program!] });
+  void program.exited.then((status) => status === "SIGKILL" || context.diagnostic(program.stderr));
+}
+
+/** Returns a client, and a function that returns how many connections it has lost. */
+async function connectThroughProxy(
+  context: TestContext,
+  port: number,
+  options: Partial<ConnectOptions> = {},
+): Promise<[Client, () => number]> {
+  let disconnects = 0;
+  const log = ({ message }: { message: string }): void => void (disconnects += Number(message === "connection lost"));
+  return [
+    await connectForTest(context, { endpoints: [`127.0.0.1:${port}`], ...LONG_TIMEOUTS, log, ...options }),
+    () => disconnects,
+  ];
+}
+
+for (const [name, proxy] of Object.entries(PROXIES)) {
+  const skip = proxy.program === undefined && `${name} is not installed`;
+  test(
+    `the documented configuration of ${name} carries large calls and tokens, and survives a member`,
+    { skip },
+    async (context) => {
+      const [port, ...peerPorts] = (await freePorts(4)) as [number, ...number[]];
+      const bootstrap = Object.fromEntries(peerPorts.map((peerPort, i) => [`n${i + 1}`, `127.0.0.1:${peerPort}`]));
+      const members = await Promise.all(
+        Object.entries(bootstrap).map(([member, listen]) =>
+          startServed(
+            context,
+            { advertise: [`http://127.0.0.1:${port}`] },
+            { name: member, bootstrap, peer: { listen }, timeoutMs: 60_000 },
+          ),
+        ),
+      );
+      const ports = [port, ...members.map(({ address }) => address.split(":")[1])];
+      const configuration = new RegExp(`\`\`\`${proxy.language}\n([^\`]*)`)
+        .exec(PROXIES_DOC)![1]!
+        .replaceAll(
+          /1?0\.0\.0\.(\d)(:|, port_value: )2379/g,
+          (_, host: string, separator: string) => `127.0.0.1${separator}${ports[Number(host)]}`,
+        );
+      startProxy(context, proxy, configuration);
+
+      const auth = { token: "t".repeat(TOKEN_LENGTH_MAX) };
+      const [client, disconnects] = await connectThroughProxy(context, port, { auth });
+      const [etcdClient] = await connectThroughProxy(context, port, { auth, protocol: "etcd" });
+      for (const caller of [client, etcdClient]) for (let i = 0; i < 3; i++) await caller.put("large", "x".repeat(1_200_000));
+      assert.equal(disconnects(), 0);
+
+      const { revision } = await client.put("n", "0");
+      const watches = [client, etcdClient].map((caller) => createBatchReader(caller.watch("n", { fromRevision: revision + 1 })));
+      const lock = await client.lock("report", { ttlMs: 60_000 });
+      const { memberId } = await client.maintenance.status();
+      const victim = members.find(({ engine }) => engine.memberId === memberId)!;
+      await victim.server.close({ timeoutMs: 0 });
+      await victim.engine.close();
+      assert.equal(await client.increment("n"), 1);
+      for (const next of watches) assert.equal((await next()).kind, "events");
+      assert.equal(lock.signal.aborted, false);
+      await Promise.all([client.close(), etcdClient.close()]);
+    },
+  );
+}
+
+async function startDefaultNginx(context: TestContext): Promise<number> {
+  const [port] = (await freePorts(1)) as [number];
+  const { address } = await startServed(context, { advertise: [`http://127.0.0.1:${port}`] });
+  startProxy(context, NGINX, `server { listen 127.0.0.1:${port} http2; location / { grpc_pass grpc://${address}; } }`);
+  return port;
+}
+
+const WITH_NGINX = { skip: NGINX.program === undefined && "nginx is not installed" };
+
+test("behind nginx's defaults, an oversized write fails alone", WITH_NGINX, async (context) => {
+  const [client, disconnects] = await connectThroughProxy(context, await startDefaultNginx(context));
+  const before = client.increment("n");
+  const large = client.put("large", "x".repeat(1_200_000));
+  const after = client.increment("n");
+  await assert.rejects(large, { code: "REJECTED", message: /client_max_body_size 0/ });
+  assert.deepEqual([await before, await after, await client.get("large")], [1, 2, undefined]);
+  assert.equal(disconnects(), 2);
+  await assert.rejects(client.getMany(Array.from({ length: 120 }, () => "k".repeat(10_000))), { code: "REJECTED" });
+  await client.close();
+});
+
+test(
+  "behind nginx's defaults, writes that exceed its limit only together are applied once and in order",
+  WITH_NGINX,
+  async (context) => {
+    const [client, disconnects] = await connectThroughProxy(context, await startDefaultNginx(context));
+    const writes = Array.from({ length: 40 }, (_, i) => client.put("k", "x".repeat(i % 10 === 9 ? 950_000 : 50_000)));
+    const revisions = (await Promise.all(writes)).map(({ revision }) => revision);
+    assert.deepEqual(
+      revisions,
+      Array.from(revisions.keys(), (i) => revisions[0]! + i),
+    );
+    assert.ok(disconnects() > 3);
+    await client.close();
+  },
+);
+
+test("with etcd's protocol, no write fails when nginx retires a connection after 1,000 requests", WITH_NGINX, async (context) => {
+  const [client, disconnects] = await connectThroughProxy(context, await startDefaultNginx(context), { protocol: "etcd" });
+  const write = async (key: string): Promise<void> => {
+    for (let version = 1; version <= 150; version++) {
+      await client.put(key, "v");
+      assert.equal((await client.get(key))?.version, version);
+    }
+  };
+  await Promise.all(Array.from({ length: 8 }, (_, i) => write(`k${i}`)));
+  assert.ok(disconnects() >= 2);
+  await client.close();
+});

@@ -1,0 +1,98 @@
+/**
+ * Runs etcd's own end-to-end tests against this server: the user, role and snapshot tests by default, or
+ * those matching D_ENGINE_ETCD_TESTS. The known failures listed in docs/compatibility.md are
+ * skipped. The tests use the real etcdctl and etcdutl, and launch an `etcd` executable, which here is a wrapper
+ * script for this server. ETCD_AUTH_TESTS is the path of a copy of their Go module, compiled by
+ * scripts/install-peers.sh. D_ENGINE_ETCD_SHARD=I/N selects every Nth matching test, starting with the Ith.
+ */
+import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
+import { mkdirSync, symlinkSync, writeFileSync } from "node:fs";
+import path from "node:path";
+import { test } from "node:test";
+import { CliProcess } from "../../src/cli/test/processes.ts";
+import { CLI, readText } from "../support/paths.ts";
+import { temporaryDirectory } from "../support/temporary-directory.ts";
+
+const { ETCD_AUTH_TESTS: MODULE, NEWEST_ETCDCTL, NEWEST_ETCDUTL, D_ENGINE_ETCD_TESTS: PATTERN } = process.env;
+const [SHARD = 1, SHARDS = 1] = process.env["D_ENGINE_ETCD_SHARD"]?.split("/").map(Number) ?? [];
+/** The tests ask for the version, to choose the names of flags. The variables select etcd's defaults. Cheap hashes save time. */
+const SCRIPT = `#!/bin/sh
+if [ "$1" = --version ]; then echo "etcd Version: 3.7.0"; exit; fi
+export D_ENGINE_LOG_FORMAT=json D_ENGINE_AUTO_COMPACTION_RETENTION=0
+exec "${process.execPath}" "${CLI}" serve --bcrypt-cost 4 "$@"
+`;
+
+const TIMEOUT_MINUTES = PATTERN === undefined ? 9 : 19;
+/** The tests to run in each of the two packages. */
+const TEST_PATTERNS = {
+  common: PATTERN ?? "Auth|^TestUser|Role",
+  e2e: PATTERN ?? "Auth|^TestCtlV3Snapshot|^TestIssue6361$",
+};
+
+/** Returns the tests in the documented table of failures, as patterns for -test.skip. */
+function knownFailures(): readonly string[] {
+  const page = readText("docs/compatibility.md");
+  const cells = page.match(/^\| `Test[^|]*/gm) ?? [];
+  assert.notEqual(cells.length, 0);
+  return cells
+    .flatMap((cell) => cell.match(/Test[\w/*]+/g) ?? [])
+    .map((name) => name.replaceAll("*", ".*").replaceAll(/[^/]+/g, "^$&$$"));
+}
+
+for (const [packageName, pattern] of Object.entries(TEST_PATTERNS)) {
+  const skip =
+    [MODULE, NEWEST_ETCDCTL, NEWEST_ETCDUTL].includes(undefined) &&
+    "ETCD_AUTH_TESTS, NEWEST_ETCDCTL or NEWEST_ETCDUTL is not set";
+  void test(`etcd's own tests pass: ${packageName}`, { skip, timeout: TIMEOUT_MINUTES * 60_000 }, async (context) => {
+    const binDirectory = temporaryDirectory();
+    writeFileSync(path.join(binDirectory, "etcd"), SCRIPT, { mode: 0o755 });
+    symlinkSync(NEWEST_ETCDCTL!, path.join(binDirectory, "etcdctl"));
+    symlinkSync(NEWEST_ETCDUTL!, path.join(binDirectory, "etcdutl"));
+    // Some tests leave a data directory where they run, and all look for ../fixtures.
+    const cwd = path.join(binDirectory, packageName);
+    mkdirSync(cwd);
+    symlinkSync(path.join(MODULE!, "fixtures"), path.join(binDirectory, "fixtures"));
+    const program = path.join(MODULE!, packageName, "auth-tests");
+    const [topLevel, ...subtests] = pattern.split("/");
+    const listed = execFileSync(program, [`-test.list=${topLevel}`, `-bin-dir=${binDirectory}`], { cwd, encoding: "utf8" });
+    const selected = (listed.match(/^Test\w+$/gm) ?? []).filter((_, i) => i % SHARDS === SHARD - 1);
+    const known = knownFailures();
+    const flags = [
+      "-test.v",
+      `-test.timeout=${TIMEOUT_MINUTES - 1}m`,
+      `-test.run=${[`^(${selected.join("|")})$`, ...subtests].join("/")}`,
+      `-test.skip=${known.join("|")}`,
+      `-bin-dir=${binDirectory}`,
+    ];
+    const tests = new CliProcess(context, flags, { command: [program], cwd });
+    const code = await tests.exited;
+    const testsWithResult = (result: string): string[] => tests.stdout.match(new RegExp(`(?<=^--- ${result}: )\\S+`, "gm")) ?? [];
+    // Go reports a test as passed even if all of its subtests were skipped.
+    const hasSubtest = (name: string, result: string): boolean => tests.stdout.includes(`--- ${result}: ${name}/`);
+    const vacuous = testsWithResult("PASS").filter((name) => hasSubtest(name, "SKIP") && !hasSubtest(name, "PASS"));
+    const [passed, failed] = [testsWithResult("PASS").filter((name) => !vacuous.includes(name)), testsWithResult("FAIL")];
+    const partial = passed.filter((name) => known.some((each) => each.startsWith(`^${name}$/`)));
+    const counts = {
+      passed: passed.length - partial.length,
+      "passed without their known failing subtests": partial.length,
+      "known failures, not run": selected.filter((name) => known.some((each) => new RegExp(each).test(name))).length,
+      "skipped by the suite": testsWithResult("SKIP").length + vacuous.length,
+      failed: failed.length,
+    };
+    context.diagnostic(JSON.stringify({ counts: { tests: selected.length, ...counts } }));
+    const errors = tests.stdout.match(/Error Trace:[^]*?Test:.*/g) ?? [];
+    assert.deepEqual(
+      [code, failed],
+      [0, []],
+      `exit status ${code}, failed: ${failed.join(", ")}\n${errors.join("\n")}\n${tests.stdout.slice(-20_000)}`,
+    );
+    assert.equal(
+      Object.values(counts).reduce((sum, count) => sum + count),
+      selected.length,
+      "a test has no result",
+    );
+    // A pattern may match tests of only one package.
+    if (PATTERN === undefined) assert.notEqual(passed.length, 0);
+  });
+}

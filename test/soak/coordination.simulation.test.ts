@@ -1,0 +1,72 @@
+/** The mutants for the distribution, semaphore and lock modes in the simulated day of recipes.simulation.test.ts. */
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { buildSimulator, type Edit } from "../simulation/mutants/mutant-bundle.ts";
+import type { SoakGuarantee } from "../../src/recipes/test/soak-checker.ts";
+import type { simulate } from "../../src/recipes/test/soak-simulation.ts";
+
+const MUTANTS: readonly (Edit & { readonly name: string; readonly violates: SoakGuarantee })[] = [
+  {
+    name: "an item is released before it has stopped",
+    violates: "item owner",
+    file: "recipes/distributions/owned-item.ts",
+    find: "stop(reason: string): void {",
+    replace: "stop(reason: string): void { if (!this.isStopping) void this.#release().catch(() => {});",
+  },
+  {
+    name: "the remainder of the items goes to nobody",
+    violates: "item unowned",
+    file: "recipes/distributions/assignment.ts",
+    find: "...takers.slice(0, spare)",
+    replace: "...takers.slice(0, spare - spare)",
+  },
+  {
+    name: "a replica that lost its lease does not join again",
+    violates: "item balance",
+    file: "recipes/distributions/item-distributor.ts",
+    find: "isTransient ? OUTAGE_RETRY_DELAY_MS :",
+    replace: "isTransient ? 1e9 * OUTAGE_RETRY_DELAY_MS :",
+  },
+  {
+    name: "a semaphore admits one holder too many",
+    violates: "permits",
+    file: "recipes/locks/queue.ts",
+    find: "if (older.length < permits)",
+    replace: "if (older.length < (permits === 1 ? 1 : permits + 1))",
+  },
+  {
+    name: "an exclusive lock ignores shared holders",
+    violates: "exclusion",
+    file: "recipes/locks/queue.ts",
+    find: "!isShared || !parseLockValue(kv.value).isShared",
+    replace: "isShared !== undefined && !parseLockValue(kv.value).isShared",
+  },
+  {
+    name: "a lock over several names waits only for the first",
+    violates: "exclusion",
+    file: "recipes/locks/acquisition.ts",
+    find: "for (const name of this.#request.names) {",
+    replace: "for (const name of this.#request.names.slice(0, 1)) {",
+  },
+  {
+    name: "a lock over several names is never released",
+    violates: "lock progress",
+    file: "recipes/locks/candidate.ts",
+    find: "const success = names.map((name) => ({ delete:",
+    replace: "if (names.length > 1) return new Promise(() => {});\n    const success = names.map((name) => ({ delete:",
+  },
+];
+
+const SEEDS_MAX = 4;
+
+for (const { name, violates, ...edit } of MUTANTS) {
+  test(`the soak simulation detects that ${name}`, async (context) => {
+    const built = await buildSimulator<typeof simulate>([edit], "src/recipes/test/soak-simulation.ts");
+    context.after(() => built.close());
+    for (let seed = 1; seed <= SEEDS_MAX; seed++) {
+      const { violations } = await built.simulate({ seed, hours: 0.1, stopOn: violates });
+      if (violations.some(({ guarantee }) => guarantee === violates)) return context.diagnostic(`detected by seed ${seed}`);
+    }
+    assert.fail(`not detected within ${SEEDS_MAX} seeds`);
+  });
+}

@@ -1,0 +1,39 @@
+/** The mutants for the rate limiter's part of the simulated day, which recipes.simulation.test.ts runs. */
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { buildSimulator, type Edit } from "../simulation/mutants/mutant-bundle.ts";
+import type { SoakGuarantee } from "../../src/recipes/test/soak-checker.ts";
+import type { simulate } from "../../src/recipes/test/soak-simulation.ts";
+
+const MUTANTS: readonly (Edit & { readonly name: string; readonly violates: SoakGuarantee })[] = [
+  {
+    name: "a rate limit is off by one",
+    violates: "rate limit",
+    file: "recipes/rate-limits/window-limiter.ts",
+    find: "max - cost + 1",
+    replace: "max - cost + 2",
+  },
+  {
+    name: "a window ends early",
+    violates: "rate limit",
+    file: "recipes/rate-limits/window-limiter.ts",
+    find: "ttlMs: windowMs",
+    replace: "ttlMs: windowMs / 2",
+  },
+  {
+    name: "a window never ends",
+    violates: "rate limit progress",
+    file: "recipes/rate-limits/window-limiter.ts",
+    find: ", ttlMs: windowMs",
+    replace: "",
+  },
+];
+
+for (const { name, violates, ...edit } of MUTANTS) {
+  test(`the soak simulation detects that ${name}`, async (context) => {
+    const built = await buildSimulator<typeof simulate>([edit], "src/recipes/test/soak-simulation.ts");
+    context.after(() => built.close());
+    const { violations } = await built.simulate({ seed: 1, hours: 1, stopOn: violates });
+    assert.ok(violations.some(({ guarantee }) => guarantee === violates));
+  });
+}

@@ -1,0 +1,81 @@
+/**
+ * Runs every recipe on five replicas under faults, for six minutes of virtual time by default.
+ * D_ENGINE_SOAK_HOURS=24 simulates a full day, and D_ENGINE_SOAK_SEED selects different faults.
+ */
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { buildSimulator, type Edit } from "../simulation/mutants/mutant-bundle.ts";
+import type { SoakGuarantee } from "../../src/recipes/test/soak-checker.ts";
+import { SOAK_FAULTS, simulate } from "../../src/recipes/test/soak-simulation.ts";
+
+const hours = Number(process.env["D_ENGINE_SOAK_HOURS"] ?? 0.1);
+const seed = Number(process.env["D_ENGINE_SOAK_SEED"] ?? 2);
+
+test("five replicas uphold the guarantees of locks, schedules, presence and views under faults", async (context) => {
+  const { violations, counts } = await simulate({ seed, hours });
+  context.diagnostic(`seed ${seed}, ${hours} hours: ${JSON.stringify(counts)}`);
+  assert.deepEqual(violations.slice(0, 5), []);
+  for (const counter of [
+    ...SOAK_FAULTS,
+    "occurrences started",
+    "jobs completed",
+    "view revisions compared",
+    "items started",
+    "locks held together",
+    "permits held together",
+  ])
+    assert.ok(counter in counts, counter);
+});
+
+const MUTANTS: readonly (Edit & { readonly name: string; readonly violates: SoakGuarantee })[] = [
+  {
+    name: "a signal aborts too late",
+    violates: "signal",
+    file: "protocol/leases/lease-deadline.ts",
+    find: "sentAt.now + ttlMs - leaseMarginMs(ttlMs)",
+    replace: "sentAt.now + 2 * ttlMs",
+  },
+  {
+    name: "a token repeats",
+    violates: "token",
+    file: "recipes/locks/held-lock.ts",
+    find: "this.token = candidate.token;",
+    replace: "this.token = candidate.token - (candidate.token % 8);",
+  },
+  {
+    name: "an occurrence is claimed twice",
+    violates: "duplicate occurrence",
+    file: "recipes/jobs/schedule-record.ts",
+    find: "return record;",
+    replace: "return { claimed: claimed - 1, confirmed: confirmed - 1 };",
+  },
+  {
+    name: "a missed occurrence is not reported",
+    violates: "unreported occurrence",
+    file: "recipes/jobs/schedule-runner.ts",
+    find: 'this.#skipAll({ after: claimed, until: last - 1 }, "missed");',
+    replace: "",
+  },
+  {
+    name: "a presence keeps its lost lease",
+    violates: "presence",
+    file: "recipes/jobs/presence.ts",
+    find: "this.#lease = await this.#scope.client.lease({ ...this.#leaseOptions, id: this.#scope.host.newLeaseId?.() });",
+    replace: "",
+  },
+];
+
+/** Some mutants show only if a fault hits a short window, which not every seed does. */
+const MUTANT_SEEDS_MAX = 4;
+
+for (const { name, violates, ...edit } of MUTANTS) {
+  test(`the soak simulation detects that ${name}`, async (context) => {
+    const built = await buildSimulator<typeof simulate>([edit], "src/recipes/test/soak-simulation.ts");
+    context.after(() => built.close());
+    for (let next = seed; next < seed + MUTANT_SEEDS_MAX; next++) {
+      const { violations } = await built.simulate({ seed: next, hours: 2, stopOn: violates });
+      if (violations.some(({ guarantee }) => guarantee === violates)) return context.diagnostic(`detected by seed ${next}`);
+    }
+    assert.fail(`not detected within ${MUTANT_SEEDS_MAX} seeds`);
+  });
+}
