@@ -167,7 +167,7 @@ export type {
   Singleton,
   SingletonOptions,
   SkippedRun,
-} from "./client/job.ts";
+} from "./client/task.ts";
 export type {
   AddOptions,
   AddResult,
@@ -216,7 +216,7 @@ export type {
   ChildrenResult,
   ForceReleaseOptions,
   Inspection,
-  JobRun,
+  TaskRun,
   LeaseSummary,
   ListingOptions,
   LockHolder,

@@ -3,7 +3,7 @@ import { Inject, Logger, type DynamicModule, type FactoryProvider, type ModuleMe
 import { DiscoveryModule, DiscoveryService, MetadataScanner } from "@nestjs/core";
 import { invalidArgument, messageOf } from "../errors.ts";
 import type { Client } from "../client/client.ts";
-import type { ScheduleOptions, SingletonOptions } from "../client/job.ts";
+import type { ScheduleOptions, SingletonOptions } from "../client/task.ts";
 import type { Queue, QueueOptions, WorkOptions } from "../client/queue.ts";
 import { checkOptions, checkTimeout } from "../client/validation.ts";
 import { QUEUE_CLOSE_TIMEOUT_MS } from "../recipes/limits.ts";

@@ -18,7 +18,7 @@ import type {
   ScheduleOptions,
   Singleton,
   SingletonOptions,
-} from "./job.ts";
+} from "./task.ts";
 import type { Election, LockContext, Lock, LockOptions, Semaphore, SemaphoreOptions } from "./lock.ts";
 import type { Collection, CollectionOptions } from "./collection.ts";
 import type { DistributeOptions, Distribution, Distributor, ItemHandler } from "./distribution.ts";

@@ -167,7 +167,7 @@ export interface LockInfo {
   /** The number of waiters. */
   readonly waiting: number;
   /** Set for a singleton whose function has thrown in the last five minutes. */
-  readonly lastFailure: JobRun | undefined;
+  readonly lastFailure: TaskRun | undefined;
   /** How often that singleton has failed since it last went five minutes without failing. */
   readonly failures: number;
 }
@@ -182,7 +182,7 @@ export interface LeaseSummary {
   readonly keys: readonly Key[];
 }
 
-export interface JobRun {
+export interface TaskRun {
   readonly scheduledAt: Date;
   readonly startedAt: Date;
   /** Undefined while it runs, and if it was skipped or its replica never reported back. */
@@ -209,15 +209,15 @@ export interface ScheduleInfo {
   readonly replicas: number;
   readonly isRunning: boolean;
   /** The last ten, newest first, followed by `lastFailure` if it is older. */
-  readonly runs: readonly JobRun[];
+  readonly runs: readonly TaskRun[];
   /** The last run that failed or was lost, however long ago. */
-  readonly lastFailure: JobRun | undefined;
+  readonly lastFailure: TaskRun | undefined;
   /** When the last successful run finished. */
   readonly lastSuccessAt: Date | undefined;
   /** The number of runs that have failed or were lost since then. */
   readonly consecutiveFailures: number;
   /** The number of runs by outcome since the schedule was created. */
-  readonly totals: Readonly<Record<Exclude<JobRun["outcome"], "running">, number>>;
+  readonly totals: Readonly<Record<Exclude<TaskRun["outcome"], "running">, number>>;
 }
 
 export interface QueueInfo extends QueueCounts {

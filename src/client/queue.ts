@@ -1,6 +1,6 @@
 /** Public types for durable job queues. docs/queues.md is the guide. */
 import type { DocumentSchema } from "./collection.ts";
-import type { Schedule, ScheduleOptions } from "./job.ts";
+import type { Schedule, ScheduleOptions } from "./task.ts";
 import type { CallOptions } from "./kv.ts";
 import type { HoldOptions } from "./lock.ts";
 import type { Comparison, Op, TxnOp } from "./transaction.ts";

@@ -69,13 +69,13 @@ export const TRACK_RECORD: readonly Bug[] = [
   {
     bug: "A restore repeated a scheduled run.",
     foundBy: BLACK_BOX,
-    file: "src/recipes/jobs/schedule.restore.integration.test.ts",
+    file: "src/recipes/tasks/schedule.restore.integration.test.ts",
     test: "runs that occurred after a backup are not repeated",
   },
   {
     bug: "Changing a cron expression ran the job immediately.",
     foundBy: BLACK_BOX,
-    file: "src/recipes/jobs/schedule.test.ts",
+    file: "src/recipes/tasks/schedule.test.ts",
     test: "a changed expression or time zone takes effect from its deployment",
   },
   {

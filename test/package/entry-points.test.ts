@@ -95,7 +95,7 @@ const ENTRY_POINTS: Readonly<Record<string, EntryPoint>> = {
       "JobInfo",
       "JobPage",
       "JobPolicy",
-      "JobRun",
+      "TaskRun",
       "JobState",
       "Key",
       "KeyHistoryOptions",

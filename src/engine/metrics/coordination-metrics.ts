@@ -2,7 +2,7 @@
  * Metrics of locks, jobs and queues. Most describe the whole cluster and come from the local state, so every member
  * reports them, whichever process runs the jobs and even without a quorum. The rest count this engine's own calls.
  */
-import type { JobRun, LockInfo, LockKind, ScheduleInfo } from "../../client/inspection.ts";
+import type { TaskRun, LockInfo, LockKind, ScheduleInfo } from "../../client/inspection.ts";
 import { surveyLocks } from "../../recipes/inspection/locks.ts";
 import { readQueues } from "../../recipes/inspection/queues.ts";
 import { readRunLogs, type NamedRunLog } from "../../recipes/inspection/run-logs.ts";
@@ -77,7 +77,7 @@ async function jobMetrics(surveyor: Surveyor, all: readonly NamedRunLog[]): Prom
   const endOf = (
     run: { readonly startedAt: Date | number; readonly durationMs?: number | undefined } | undefined,
   ): number | undefined => run && (Number(run.startedAt) + (run.durationMs ?? 0)) / 1e3;
-  const hasDuration = ({ durationMs }: JobRun): boolean => durationMs !== undefined;
+  const hasDuration = ({ durationMs }: TaskRun): boolean => durationMs !== undefined;
   const runs = schedules.flatMap(({ name, totals }) =>
     Object.entries(totals).map(([outcome, value]) => ({ labels: { name: escapeLabel(name), kind: "schedule", outcome }, value })),
   );

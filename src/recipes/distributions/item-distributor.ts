@@ -6,7 +6,7 @@ import type { DistributeOptions, Distributor, ItemHandler } from "../../client/d
 import type { CallOptions } from "../../client/kv.ts";
 import type { LeaseOptions } from "../../client/lease.ts";
 import { Cancellation } from "../cancellation.ts";
-import { waitWithin } from "../jobs/job.ts";
+import { waitWithin } from "../tasks/exclusive-task.ts";
 import { JOB_BACKOFF_MS_MAX, JOB_RESTART_DELAY_MS, OUTAGE_RETRY_DELAY_MS } from "../limits.ts";
 import { checkCallback, toLockRequest } from "../locks/lock-request.ts";
 import { closedError, invokeCallback, isOutage, warnAboutError } from "../recipe-errors.ts";

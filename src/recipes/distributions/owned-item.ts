@@ -6,7 +6,7 @@ import type { CallOptions } from "../../client/kv.ts";
 import type { Lease } from "../../client/lease.ts";
 import type { Op, Txn, TxnResult } from "../../client/transaction.ts";
 import { Cancellation } from "../cancellation.ts";
-import { JobTenure, type TenureHolder } from "../jobs/job-tenure.ts";
+import { RunGroup, type TenureHolder } from "../tasks/run-group.ts";
 import { JOB_BACKOFF_MS_MAX, OUTAGE_RETRY_DELAY_MS } from "../limits.ts";
 import { isOutage } from "../recipe-errors.ts";
 import type { Scope } from "../scope.ts";
@@ -34,7 +34,7 @@ export class OwnedItem implements TenureHolder {
   readonly cancellation: Cancellation = new Cancellation();
   readonly #host: ItemHost;
   readonly #key: string;
-  readonly #tenure: JobTenure<OwnedItem>;
+  readonly #tenure: RunGroup<OwnedItem>;
 
   constructor(host: ItemHost, item: string, key: string, token: number) {
     this.#host = host;
@@ -42,7 +42,7 @@ export class OwnedItem implements TenureHolder {
     this.#key = key;
     this.token = token;
     const report = (error: unknown): void => host.report(error, error === host.lost.reason ? undefined : item);
-    this.#tenure = new JobTenure({ holder: this, clock: host.scope.host.clock, report });
+    this.#tenure = new RunGroup({ holder: this, clock: host.scope.host.clock, report });
     this.cancellation.onCancel(this.cancellation.cancelWith(host.lost));
     this.cancellation.onCancel(this.#tenure.cancellation.cancelWith(host.ended));
   }

@@ -1,10 +1,10 @@
 /** Finds and reads the run logs of jobs. */
-import type { JobRun } from "../../client/inspection.ts";
+import type { TaskRun } from "../../client/inspection.ts";
 import type { KeyValue } from "../../client/kv.ts";
 import { EngineError } from "../../errors.ts";
 import { dateOf } from "../../host/clock.ts";
-import { RUN_LOG_NAME, runLogKey } from "../jobs/job-keys.ts";
-import { parseRunLog, type LoggedRun, type RunLogState } from "../jobs/run-log-state.ts";
+import { RUN_LOG_NAME, runLogKey } from "../tasks/task-keys.ts";
+import { parseRunLog, type LoggedRun, type RunLogState } from "../tasks/run-log-state.ts";
 import { INSPECT_CONCURRENT_READS } from "../limits.ts";
 import { mapInBatches, type Listing, type Surveyor } from "./surveyor.ts";
 
@@ -38,7 +38,7 @@ export function skipIfDenied(error: unknown): undefined {
   if (!EngineError.is(error, "PERMISSION_DENIED")) throw error;
 }
 
-export function toJobRun({ scheduledAt, startedAt, durationMs, outcome, error, owner, isManual }: LoggedRun): JobRun {
+export function toJobRun({ scheduledAt, startedAt, durationMs, outcome, error, owner, isManual }: LoggedRun): TaskRun {
   return {
     scheduledAt: dateOf(scheduledAt),
     startedAt: dateOf(startedAt),

@@ -1,7 +1,7 @@
 /** Implements Queue. docs/decisions/067-build-queues-from-moving-pointers.md explains the design. */
 import { EngineError } from "../../errors.ts";
 import type { Client } from "../../client/client.ts";
-import type { Schedule, ScheduleOptions } from "../../client/job.ts";
+import type { Schedule, ScheduleOptions } from "../../client/task.ts";
 import type { CallOptions } from "../../client/kv.ts";
 import type {
   AddOptions,

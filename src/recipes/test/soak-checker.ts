@@ -1,5 +1,5 @@
 /** Records what the replicas of a simulated day do, and every guarantee that they violate. */
-import type { SkippedRun } from "../../client/job.ts";
+import type { SkippedRun } from "../../client/task.ts";
 import type { LockContext } from "../../client/lock.ts";
 
 type QueueGuarantee = "job lost" | "job owner" | "job completed twice" | "job concurrency" | "job rate";

@@ -1,5 +1,5 @@
 /** Schedules and their recent runs. */
-import type { JobRun, ScheduleInfo } from "../../../client/inspection.ts";
+import type { TaskRun, ScheduleInfo } from "../../../client/inspection.ts";
 import { ActionButton, SearchBox } from "../components/controls.tsx";
 import { Badge, Card, Empty, Facts, Footnote, Header, Loaded, RelativeTime, Table, type Tone } from "../components/layout.tsx";
 import { textToKey } from "../formats/bytes.ts";
@@ -12,7 +12,7 @@ import { coversPrefix, useSession } from "../state/session.ts";
 
 type Props = { schedule: Json<ScheduleInfo> };
 
-const RUN_TONES: Record<JobRun["outcome"], Tone> = {
+const RUN_TONES: Record<TaskRun["outcome"], Tone> = {
   running: "info",
   succeeded: "good",
   failed: "bad",

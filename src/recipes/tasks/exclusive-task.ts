@@ -6,7 +6,7 @@
 import { EngineError } from "../../errors.ts";
 import { nextBackoff } from "../../host/backoff.ts";
 import { checkLeaseTiming, checkFlag, checkOptions, checkSignal } from "../../client/validation.ts";
-import type { JobOptions, Singleton } from "../../client/job.ts";
+import type { TaskOptions, Singleton } from "../../client/task.ts";
 import type { CallOptions } from "../../client/kv.ts";
 import { Cancellation } from "../cancellation.ts";
 import { invokeCallback, closedError, warnAboutError } from "../recipe-errors.ts";
@@ -15,8 +15,8 @@ import type { Candidate } from "../locks/candidate.ts";
 import { checkCallback, HOLD_OPTIONS, toLockRequest, type LockRequest } from "../locks/lock-request.ts";
 import { toWaitOptions } from "../locks/locks.ts";
 import type { Scope } from "../scope.ts";
-import { JobBalancer, type BalancedJob } from "./job-balancer.ts";
-import { JobTenure } from "./job-tenure.ts";
+import { TaskBalancer, type BalancedJob } from "./task-balancer.ts";
+import { RunGroup } from "./run-group.ts";
 import { JOB_BACKOFF_MS_MAX } from "../limits.ts";
 
 export const JOB_OPTIONS: readonly string[] = [...HOLD_OPTIONS, "onError", "rebalance", "signal"];
@@ -27,10 +27,10 @@ export interface JobStrategy {
   /** Each kind is balanced on its own, so that schedules never cause a singleton to restart. */
   readonly kind: "singleton" | "schedule";
   readonly rebalancesByDefault: boolean;
-  isMovable(tenure: JobTenure): boolean;
+  isMovable(tenure: RunGroup): boolean;
   /** Delay after the first failure. */
   readonly restartDelayMs: number;
-  runTenure(tenure: JobTenure): Promise<"again" | "failed" | "stop">;
+  runTenure(tenure: RunGroup): Promise<"again" | "failed" | "stop">;
 }
 
 export class Job implements Singleton {
@@ -38,12 +38,12 @@ export class Job implements Singleton {
   readonly #scope: Scope;
   readonly #request: LockRequest;
   readonly #strategy: JobStrategy;
-  readonly #onError: JobOptions["onError"];
+  readonly #onError: TaskOptions["onError"];
   readonly #closing = new Cancellation();
   readonly #done: Promise<void>;
-  readonly #balancer: JobBalancer;
+  readonly #balancer: TaskBalancer;
   readonly #balanced: BalancedJob;
-  #tenure: JobTenure | undefined;
+  #tenure: RunGroup | undefined;
   /** Whether the current tenure ends so that another replica can take the job. */
   #isMoving = false;
   /** The backoff after the last of consecutive failures, or 0. */
@@ -53,7 +53,7 @@ export class Job implements Singleton {
   #onAbandonedRunsSettled: (() => void) | undefined;
 
   /** Starts immediately. Throws INVALID_ARGUMENT, CLOSED or OVERLOADED. */
-  constructor(scope: Scope, name: string, options: JobOptions, strategy: JobStrategy) {
+  constructor(scope: Scope, name: string, options: TaskOptions, strategy: JobStrategy) {
     const { onError, signal, rebalance = strategy.rebalancesByDefault } = options;
     checkFlag(rebalance, "rebalance");
     this.#request = { ...toLockRequest(name, options), kind: strategy.kind };
@@ -65,7 +65,7 @@ export class Job implements Singleton {
     this.#strategy = strategy;
     this.#onError = onError;
     scope.register(this);
-    this.#balancer = JobBalancer.of(scope.host, strategy.kind);
+    this.#balancer = TaskBalancer.of(scope.host, strategy.kind);
     this.#balanced = {
       scope,
       name,
@@ -140,7 +140,7 @@ export class Job implements Singleton {
       this.#balancer.onAccepted(this.#balanced);
       holder.watchKey();
       const startedAt = clock.now();
-      this.#tenure = new JobTenure({
+      this.#tenure = new RunGroup({
         holder,
         clock,
         limit: { maxHoldMs: this.#request.maxHoldMs, onExceeded: (run) => this.#abandon(holder, run) },

@@ -45,9 +45,9 @@ interface Entry {
   pinnedAt: number | undefined;
 }
 
-const balancersByHost = new WeakMap<RecipeHost, Map<string, JobBalancer>>();
+const balancersByHost = new WeakMap<RecipeHost, Map<string, TaskBalancer>>();
 
-export class JobBalancer {
+export class TaskBalancer {
   readonly #host: RecipeHost;
   readonly #entries = new Map<BalancedJob, Entry>();
   /** The jobs that this replica holds and is not yielding, oldest first. */
@@ -58,9 +58,9 @@ export class JobBalancer {
   #timer: Timer | undefined;
 
   /** Namespaces share their client's balancers. */
-  static of(host: RecipeHost, kind: "singleton" | "schedule"): JobBalancer {
-    const balancers = balancersByHost.get(host) ?? new Map<string, JobBalancer>();
-    const balancer = balancers.get(kind) ?? new JobBalancer(host);
+  static of(host: RecipeHost, kind: "singleton" | "schedule"): TaskBalancer {
+    const balancers = balancersByHost.get(host) ?? new Map<string, TaskBalancer>();
+    const balancer = balancers.get(kind) ?? new TaskBalancer(host);
     balancersByHost.set(host, balancers.set(kind, balancer));
     return balancer;
   }

@@ -8,7 +8,7 @@ import { EngineError, invalidArgument } from "../../errors.ts";
 import { decodeText } from "../../host/text.ts";
 import { toBytes } from "../../client/calls/arguments.ts";
 import { checkOptions } from "../../client/validation.ts";
-import type { Presence, RegisterOptions } from "../../client/job.ts";
+import type { Presence, RegisterOptions } from "../../client/task.ts";
 import type { CallOptions, Key, Revision, Value } from "../../client/kv.ts";
 import type { Lease, LeaseOptions } from "../../client/lease.ts";
 import type { WatchBatch } from "../../client/watch.ts";

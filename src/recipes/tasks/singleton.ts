@@ -1,12 +1,12 @@
 /** A job whose function runs once per lock acquisition. */
 import { checkChoice, checkNumber, checkOptions } from "../../client/validation.ts";
-import type { Singleton, SingletonOptions } from "../../client/job.ts";
+import type { Singleton, SingletonOptions } from "../../client/task.ts";
 import type { LockContext } from "../../client/lock.ts";
 import { checkCallback } from "../locks/lock-request.ts";
 import type { Scope } from "../scope.ts";
-import { Job, JOB_OPTIONS } from "./job.ts";
+import { Job, JOB_OPTIONS } from "./exclusive-task.ts";
 import { JOB_RESTART_DELAY_MS } from "../limits.ts";
-import type { JobTenure, RunResult } from "./job-tenure.ts";
+import type { RunGroup, RunResult } from "./run-group.ts";
 import { RunLog } from "./run-log.ts";
 import { traceRuns } from "./run-span.ts";
 
@@ -45,7 +45,7 @@ export function startSingleton(
 }
 
 /** Only failures are logged, so a healthy singleton has no log. */
-function logFailure({ client, host }: Scope, { holder }: JobTenure, result: RunResult): void {
+function logFailure({ client, host }: Scope, { holder }: RunGroup, result: RunResult): void {
   if (host.isEtcd === true) return;
   const log = new RunLog(holder, host.clock);
   client.get(log.key).then(

@@ -9,7 +9,7 @@ import type { LockContext, HoldOptions } from "./lock.ts";
  * `maxHoldMs` limits each run of the function. A run that exceeds it loses the lock, and its replica requeues
  * without waiting for it.
  */
-export interface JobOptions extends HoldOptions {
+export interface TaskOptions extends HoldOptions {
   /**
    * Receives errors thrown by the function, LOST if the lock is lost during a run, and any error other than an
    * outage that keeps the job from starting. By default, these are emitted as process warnings. Those are named
@@ -27,7 +27,7 @@ export interface JobOptions extends HoldOptions {
   readonly signal?: AbortSignal | undefined;
 }
 
-export interface SingletonOptions extends JobOptions {
+export interface SingletonOptions extends TaskOptions {
   /**
    * What happens when the function returns. With "restart" (the default), it runs again on some
    * replica. With "stop", this replica closes its job and the others continue.
@@ -74,7 +74,7 @@ export interface SkippedRun {
 }
 
 /** Exactly one of `cron` and `everyMs` must be given. */
-export interface ScheduleOptions extends JobOptions {
+export interface ScheduleOptions extends TaskOptions {
   /**
    * A cron expression with five fields, or six with leading seconds. The syntax is that of the croner package, and a
    * field can be a start with a step, such as `5/15`.

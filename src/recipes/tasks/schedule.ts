@@ -1,10 +1,10 @@
 /** A job whose function runs on a schedule. See the Recipes and Schedule interfaces. */
 import { dateOf, type Clock } from "../../host/clock.ts";
 import { checkChoice, checkNumber, checkOptions } from "../../client/validation.ts";
-import type { Schedule, ScheduleOptions } from "../../client/job.ts";
+import type { Schedule, ScheduleOptions } from "../../client/task.ts";
 import { checkCallback } from "../locks/lock-request.ts";
 import type { RecipeHost, Scope } from "../scope.ts";
-import { Job, JOB_OPTIONS } from "./job.ts";
+import { Job, JOB_OPTIONS } from "./exclusive-task.ts";
 import { JOB_RESTART_DELAY_MS, SCHEDULE_CONCURRENT_RUNS_MAX, SCHEDULE_MOVE_LEAD_MS, SCHEDULE_SKIP_GRACE_MS } from "../limits.ts";
 import { ScheduleRunner, type SchedulePlan } from "./schedule-runner.ts";
 import { parseTimetable, type NextOccurrence } from "./timetable.ts";

@@ -24,7 +24,7 @@ interface RunLimit {
   onExceeded(run: Promise<unknown>): void;
 }
 
-export interface JobTenureOptions<Holder> {
+export interface RunGroupOptions<Holder> {
   readonly holder: Holder;
   readonly clock: Clock;
   /** Time limit for each run. */
@@ -33,7 +33,7 @@ export interface JobTenureOptions<Holder> {
   readonly report: (error: unknown) => void;
 }
 
-export class JobTenure<Holder extends TenureHolder = Candidate> {
+export class RunGroup<Holder extends TenureHolder = Candidate> {
   readonly holder: Holder;
   readonly report: (error: unknown) => void;
   /** Canceled when the lock is lost or the job closes. A closing job still holds the lock and can write. */
@@ -44,7 +44,7 @@ export class JobTenure<Holder extends TenureHolder = Candidate> {
   readonly #maxHoldMs: number;
   readonly #limit: RunLimit | undefined;
 
-  constructor({ holder, clock, limit, report }: JobTenureOptions<Holder>) {
+  constructor({ holder, clock, limit, report }: RunGroupOptions<Holder>) {
     this.#limit = limit;
     this.holder = holder;
     this.report = report;

@@ -12,7 +12,7 @@ import type { CronDate, CronPattern } from "croner";
 import { invalidArgument, messageOf } from "../../errors.ts";
 import { dateOf } from "../../host/clock.ts";
 import { checkNumber, describeValue } from "../../client/validation.ts";
-import type { ScheduleOptions } from "../../client/job.ts";
+import type { ScheduleOptions } from "../../client/task.ts";
 import { requireNonEmptyString } from "../locks/lock-request.ts";
 import loadCroner from "./load-croner.cts";
 import {

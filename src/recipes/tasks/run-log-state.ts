@@ -1,6 +1,6 @@
 /** The value of a job's run log (docs/formats.md), and the changes to it. Times are milliseconds since the Unix epoch. */
 import { isCount } from "../../core/count.ts";
-import type { JobRun, ScheduleInfo } from "../../client/inspection.ts";
+import type { TaskRun, ScheduleInfo } from "../../client/inspection.ts";
 import { decodeJson } from "../../host/text.ts";
 import { JOB_LOG_BYTES_MAX, JOB_LOGGED_CRON_LENGTH_MAX, JOB_LOGGED_RUNS } from "../limits.ts";
 import type { Timetable } from "./timetable.ts";
@@ -9,7 +9,7 @@ export interface LoggedRun {
   readonly scheduledAt: number;
   readonly startedAt: number;
   readonly durationMs?: number | undefined;
-  readonly outcome: JobRun["outcome"];
+  readonly outcome: TaskRun["outcome"];
   readonly error?: string | undefined;
   readonly owner: string;
   readonly isManual?: true | undefined;

@@ -8,9 +8,9 @@ import type { KeyValue } from "../../client/kv.ts";
 import { isOutage } from "../recipe-errors.ts";
 import { OUTAGE_RETRY_DELAY_MS } from "../limits.ts";
 import type { RecipeHost } from "../scope.ts";
-import type { JobTenure } from "./job-tenure.ts";
+import type { RunGroup } from "./run-group.ts";
 import type { Timetable } from "./timetable.ts";
-import { pausedKey } from "./job-keys.ts";
+import { pausedKey } from "./task-keys.ts";
 import { RunLog } from "./run-log.ts";
 
 /** Both are timestamps, and confirmed <= claimed. */
@@ -45,7 +45,7 @@ export class ScheduleRecord {
   /** Loaded by open(). Its changes are stored with each write. */
   readonly runLog: RunLog;
   #isLogLoaded = false;
-  readonly #tenure: JobTenure;
+  readonly #tenure: RunGroup;
   readonly #host: RecipeHost;
   readonly #origin: ScheduleOrigin;
   readonly #key: string;
@@ -53,7 +53,7 @@ export class ScheduleRecord {
   /** 0 until the key is known to exist. */
   #modRevision = 0;
 
-  constructor(tenure: JobTenure, host: RecipeHost, origin: ScheduleOrigin) {
+  constructor(tenure: RunGroup, host: RecipeHost, origin: ScheduleOrigin) {
     this.#tenure = tenure;
     this.#host = host;
     this.#origin = origin;

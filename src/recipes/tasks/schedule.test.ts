@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";
 import { HEALTHY_LINK } from "../../testing/simulated/sim-network.ts";
-import type { Schedule, ScheduleContext, ScheduleOptions, SkippedRun } from "../../client/job.ts";
+import type { Schedule, ScheduleContext, ScheduleOptions, SkippedRun } from "../../client/task.ts";
 import { Replicas } from "../test/replicas.ts";
 
 interface Fixture {

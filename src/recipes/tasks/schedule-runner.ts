@@ -5,11 +5,11 @@
  */
 import { EngineError } from "../../errors.ts";
 import { dateOf, type Clock } from "../../host/clock.ts";
-import type { ScheduleContext, ScheduleOptions, SkippedRun } from "../../client/job.ts";
+import type { ScheduleContext, ScheduleOptions, SkippedRun } from "../../client/task.ts";
 import { Cancellation } from "../cancellation.ts";
 import { closedError, invokeCallback } from "../recipe-errors.ts";
 import type { Scope } from "../scope.ts";
-import type { JobTenure } from "./job-tenure.ts";
+import type { RunGroup } from "./run-group.ts";
 import { ScheduleRecord, type ScheduleOrigin } from "./schedule-record.ts";
 import { lastOccurrenceIn, parseTimetableOrEmpty, type NextOccurrence, type Timetable } from "./timetable.ts";
 import { pollWallClock } from "./wall-clock-poller.ts";
@@ -19,7 +19,7 @@ import {
   SCHEDULE_SKIP_REPORTS_MAX,
   SCHEDULE_CLOCK_SKEW_MS_MAX,
 } from "../limits.ts";
-import { runRequestKey } from "./job-keys.ts";
+import { runRequestKey } from "./task-keys.ts";
 
 export interface SchedulePlan extends ScheduleOrigin {
   readonly nextOccurrence: NextOccurrence;
@@ -32,7 +32,7 @@ export interface SchedulePlan extends ScheduleOrigin {
 }
 
 export class ScheduleRunner {
-  readonly #tenure: JobTenure;
+  readonly #tenure: RunGroup;
   readonly #scope: Scope;
   readonly #clock: Clock;
   readonly #plan: SchedulePlan;
@@ -40,7 +40,7 @@ export class ScheduleRunner {
   /** Wall-clock time at which the latest run started. */
   #lastRunStartedAt = 0;
 
-  constructor(tenure: JobTenure, scope: Scope, plan: SchedulePlan) {
+  constructor(tenure: RunGroup, scope: Scope, plan: SchedulePlan) {
     const { host } = scope;
     this.#scope = scope;
     this.#tenure = tenure;

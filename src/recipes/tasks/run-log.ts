@@ -3,15 +3,15 @@
  * a run is written with the schedule's own record, so a run costs at most one more write, when it ends. The log never
  * delays or fails a run.
  */
-import type { SkippedRun } from "../../client/job.ts";
+import type { SkippedRun } from "../../client/task.ts";
 import type { PutOp } from "../../client/transaction.ts";
 import { messageOf } from "../../errors.ts";
 import type { Clock } from "../../host/clock.ts";
 import { JOB_LOGGED_ERROR_LENGTH_MAX, LOCK_OWNER_BYTES_MAX, OUTAGE_RETRY_DELAY_MS, SINGLETON_RUN_LOG_TTL_MS } from "../limits.ts";
 import type { Candidate } from "../locks/candidate.ts";
 import { isOutage } from "../recipe-errors.ts";
-import { runLogKey } from "./job-keys.ts";
-import type { RunResult } from "./job-tenure.ts";
+import { runLogKey } from "./task-keys.ts";
+import type { RunResult } from "./run-group.ts";
 import { createRunLogState, parseRunLog, withLostRuns, withRun, type LoggedRun, type RunLogState } from "./run-log-state.ts";
 import type { Timetable } from "./timetable.ts";
 

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { Client } from "../../client/client.ts";
-import type { SingletonOptions } from "../../client/job.ts";
+import type { SingletonOptions } from "../../client/task.ts";
 import { countQueueKeys, whenAborted } from "../../client/test/wait-helpers.ts";
 import { JOB_WATCHES_MAX } from "../limits.ts";
 import { fillStore } from "../test/full-store.ts";
