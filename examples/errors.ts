@@ -18,7 +18,7 @@ try {
   await Engine.open({ dataDir: "./data", exclusive: true });
 } catch (error) {
   if (!EngineError.is(error, "IN_USE")) throw error;
-  console.log("in use:", error.details.what);
+  console.log("in use:", error.details.resource);
 }
 
 try {

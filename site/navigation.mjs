@@ -14,7 +14,7 @@ const SECTIONS = [
       "guides/keys",
       "guides/watches",
       "guides/locks",
-      "guides/jobs",
+      "guides/tasks",
       "queues",
       ["guides/distribution", "Distributing work"],
       "guides/rate-limiting",

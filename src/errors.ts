@@ -29,7 +29,7 @@ export interface ErrorDetails {
   };
   /** For both codes, `user` or `prefix` is set if the call hit a per-user or per-prefix limit. */
   NO_SPACE: {
-    readonly of: "quota" | "disk" | "keys";
+    readonly resource: "quota" | "disk" | "keys";
     readonly used: number;
     readonly max: number;
     readonly user?: string;
@@ -40,27 +40,31 @@ export interface ErrorDetails {
   COMPACTED: { readonly compactRevision: number };
   FUTURE_REVISION: { readonly currentRevision: number };
   NOT_FOUND: {
-    readonly what: "key" | "lease" | "member" | "user" | "role" | "permission" | "job" | "backup";
+    readonly resource: "key" | "lease" | "member" | "user" | "role" | "permission" | "job" | "schedule" | "backup";
     readonly id: string;
   };
-  ALREADY_EXISTS: { readonly what: "key" | "lease" | "member" | "user" | "role"; readonly id: string };
+  ALREADY_EXISTS: { readonly resource: "key" | "lease" | "member" | "user" | "role"; readonly id: string };
   /**
    * The cluster cannot do this in its current state, for example because it would lose quorum or a
    * learner has not caught up.
    */
   REJECTED: { readonly reason: string; readonly tag?: number };
-  LOST: { readonly what: "lease" | "lock" | "leadership" | "permit" | "item"; readonly name: string; readonly token?: number };
+  LOST: {
+    readonly resource: "lease" | "lock" | "leadership" | "permit" | "item";
+    readonly name: string;
+    readonly token?: number;
+  };
   /** A lock was requested by a function that holds it and is waiting for that request. */
   DEADLOCK: { readonly name: string };
   UNAUTHENTICATED: { readonly reason: string };
   PERMISSION_DENIED: { readonly access: "read" | "write" | "admin"; readonly target?: string };
   /** The data directory or port is in use by another process. */
-  IN_USE: { readonly what: "dataDir" | "port"; readonly at: string; readonly pid?: number };
+  IN_USE: { readonly resource: "dataDir" | "port"; readonly location: string; readonly pid?: number };
   /**
    * The data belongs to another cluster or member or has a newer format, or two versions cannot
    * interoperate.
    */
-  INCOMPATIBLE: { readonly what: string; readonly found: string; readonly supported: string };
+  INCOMPATIBLE: { readonly resource: string; readonly found: string; readonly supported: string };
   UNSUPPORTED: { readonly feature: string; readonly server: string };
   /** A value is not a counter, or does not match the schema of its collection. */
   INVALID_VALUE: { readonly key: string; readonly issues: readonly ValueIssue[] };
@@ -155,20 +159,17 @@ export function asEngineError(error: unknown): EngineError {
 }
 
 /** Creates the error for a write that was rejected, without effect, for lack of space. */
-export function noSpaceError(of: "quota" | "disk" | "keys", used: number, max: number): EngineError<"NO_SPACE"> {
-  const unit = of === "keys" ? "keys" : "bytes of data and history";
+export function noSpaceError(resource: "quota" | "disk" | "keys", used: number, max: number): EngineError<"NO_SPACE"> {
+  const unit = resource === "keys" ? "keys" : "bytes of data and history";
+  const option = resource === "keys" ? "limits.maxKeys" : "limits.maxDataBytes or --quota-backend-bytes";
   const message =
-    of === "disk"
+    resource === "disk"
       ? `disk full on this node or on too many members (data files use ${used} bytes)`
-      : `quota exceeded (${used} ${unit}, limit ${max})`;
+      : `quota exceeded (${used} ${unit}, limit ${max}; raise it with ${option})`;
   return new EngineError(
     "NO_SPACE",
     `${message}: writes that grow the data are rejected; deletions, compaction and lease operations still work`,
-    {
-      of,
-      used,
-      max,
-    },
+    { resource, used, max },
   );
 }
 

@@ -8,10 +8,10 @@ import type { Shop } from "./shop.ts";
 export const TTL_MS = 3_000;
 
 export function startJobs({ client, shows, deliveries }: Shop): void {
-  deliveries.work({ concurrency: 4, globalConcurrency: 8, ttlMs: TTL_MS }, (_job, { txn }) => {
+  deliveries.work({ concurrency: 4, globalConcurrency: 8, ttlMs: TTL_MS }, (_job, { stage }) => {
     // A real shop would send an email here, and a crash could send it twice. The count is exact,
     // because it commits with the job's completion.
-    txn({ success: [{ increment: "totals/delivered" }] });
+    stage({ success: [{ increment: "totals/delivered" }] });
   });
 
   // The operator adds each show. One replica then keeps its poster up to date.

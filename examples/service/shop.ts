@@ -41,7 +41,7 @@ export function sell({ client, shows, deliveries, payments }: Shop, order: { sho
     await lock.txn({
       success: [
         await shows.putOp(order.show, { seats: seats - 1 }),
-        deliveries.addOp(order, { id, attempts: 5 }),
+        deliveries.addOp(order, { id, maxAttempts: 5 }),
         { put: `bought/${id}`, value: "", ttlMs: 86_400_000 },
         { increment: "totals/sold" },
       ],

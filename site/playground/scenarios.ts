@@ -97,9 +97,9 @@ cluster.onStart(async ({ engine, log, sleep }) => {
   const ids = ["1", "2", "3", "4", "5", "6"];
   await queue.addBulk(ids.map((id) => ({ id, data: {} })));
 
-  queue.work({ ttlMs: 10_000 }, async ({ id }, { txn }) => {
+  queue.work({ ttlMs: 10_000 }, async ({ id }, { stage }) => {
     log("started invoice", id);
-    txn({ success: [{ increment: "billed" }] });
+    stage({ success: [{ increment: "billed" }] });
     await sleep(1_500);
     if (id === "3" && !hasCrashed) {
       hasCrashed = true;

@@ -82,7 +82,7 @@ export class ObjectCodec {
     const version = bytes[4]!;
     if (version > VERSION) {
       const message = `backup object ${name} has format version ${version}; restore it with a later version of d-engine`;
-      throw new EngineError("INCOMPATIBLE", message, { what: "backup", found: String(version), supported: String(VERSION) });
+      throw new EngineError("INCOMPATIBLE", message, { resource: "backup", found: String(version), supported: String(VERSION) });
     }
     const body = this.#header.equals(bytes.subarray(0, HEADER_BYTES))
       ? this.#verify(name, bytes.subarray(HEADER_BYTES))

@@ -7,7 +7,12 @@ const TENANTS = ["acme", "bluebird", "copperleaf", "driftwood", "evergreen", "fo
 const PRODUCTS = ["kettle", "lamp", "mug", "notebook", "pillow", "rug", "teapot", "vase"];
 const OPERATORS = ["ann", "ravi", "deploy-bot"];
 /** Keeps the store small, however long the demo runs. */
-const QUEUE_OPTIONS = { maxBacklog: 1_000, keepCompleted: { count: 200 }, keepFailed: { count: 20 }, defaults: { attempts: 2 } };
+const QUEUE_OPTIONS = {
+  maxBacklog: 1_000,
+  keepCompleted: { maxCount: 200 },
+  keepFailed: { maxCount: 20 },
+  defaults: { maxAttempts: 2 },
+};
 
 const between = (min: number, max: number): number => Math.round(min + Math.random() * (max - min));
 const pick = (items: readonly string[]): string => items[Math.floor(Math.random() * items.length)]!;
@@ -36,7 +41,7 @@ export async function seedDemo(engine: Engine): Promise<void> {
       .as(name)
       .put("config/checkout", JSON.stringify({ currency: "EUR", guestCheckout: true, payments, maxItems: 50 }));
   }
-  await engine.queue("emails", QUEUE_OPTIONS).add({ template: "receipt", to: "orders@closed.example" }, { attempts: 1 });
+  await engine.queue("emails", QUEUE_OPTIONS).add({ template: "receipt", to: "orders@closed.example" }, { maxAttempts: 1 });
   await engine
     .queue("reminders", QUEUE_OPTIONS)
     .addBulk(TENANTS.map((tenant) => ({ data: { tenant }, delayMs: between(1, 24) * 3_600_000 })));

@@ -177,7 +177,7 @@ export interface Recipes {
    * as "jobs/outbox" that is not a prefix of your data.
    *
    * The signal aborts when the lock is lost, when the job closes or moves, and once `fn` has settled. Declaring a
-   * job again under the same name replaces the earlier one. See docs/guides/jobs.md.
+   * job again under the same name replaces the earlier one. See docs/guides/tasks.md.
    */
   singleton(name: string, fn: (context: LockContext) => unknown): Singleton;
   singleton(name: string, options: SingletonOptions | undefined, fn: (context: LockContext) => unknown): Singleton;

@@ -9,7 +9,7 @@ export interface DistributeOptions extends Omit<HoldOptions, "maxHoldMs"> {
    * items of a departed replica wait for its replacement, and an additional replica stands by. 0
    * rebalances immediately. Defaults to `ttlMs`, which covers a restart after a crash.
    */
-  readonly graceMs?: number | undefined;
+  readonly rebalanceDelayMs?: number | undefined;
   /**
    * Delay before a function that has settled runs again on the same replica; defaults to 1,000. It
    * doubles with each consecutive failure, up to one minute.

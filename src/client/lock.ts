@@ -107,7 +107,7 @@ export interface Election {
    * Yields the current result of leader(), then each change. A slow consumer sees only the latest.
    * Iteration ends without an error when the signal aborts or the client closes.
    */
-  observe(options?: { readonly signal?: AbortSignal | undefined }): AsyncIterable<KeyValue | undefined>;
+  watchLeader(options?: { readonly signal?: AbortSignal | undefined }): AsyncIterable<KeyValue | undefined>;
 }
 
 /** Leadership won in an election: a lock whose value others can observe. */

@@ -22,7 +22,7 @@ export interface JobPolicy {
   /** Lower numbers run first. An integer from -8,000,000 to 8,000,000; defaults to 0. */
   readonly priority?: number | undefined;
   /** How many times the handler may throw or time out before the job fails. Defaults to 3. */
-  readonly attempts?: number | undefined;
+  readonly maxAttempts?: number | undefined;
   /** The delay before each retry of a failed attempt. By default it starts at about a second, and doubles up to an hour. */
   readonly backoff?: Backoff | undefined;
   /** After this long, the attempt's signal aborts with TIMEOUT and the attempt fails. Unlimited by default. */
@@ -43,8 +43,8 @@ export interface AddOptions extends JobPolicy {
 
 /** A finished job is removed when it exceeds either limit. Both may be Infinity. */
 export interface Retention {
-  readonly count?: number | undefined;
-  readonly ageMs?: number | undefined;
+  readonly maxCount?: number | undefined;
+  readonly maxAgeMs?: number | undefined;
 }
 
 /** These options are not stored in the cluster, so use the same values on all replicas. */
@@ -78,8 +78,7 @@ export interface JobError {
   readonly message: string;
   /** Kept only for the latest error. */
   readonly stack?: string | undefined;
-  /** Milliseconds since the Unix epoch. */
-  readonly at: number;
+  readonly failedAt: Date;
 }
 
 /** What a handler receives. */
@@ -87,11 +86,10 @@ export interface QueueJob<Data = unknown> {
   readonly id: string;
   readonly data: Data;
   readonly priority: number;
-  /** Milliseconds since the Unix epoch. */
-  readonly addedAt: number;
-  /** The number of this attempt, from 1 to `attempts`. A run that was interrupted does not count. */
+  readonly addedAt: Date;
+  /** The number of this attempt, from 1 to `maxAttempts`. A run that was interrupted does not count. */
   readonly attempt: number;
-  readonly attempts: number;
+  readonly maxAttempts: number;
 }
 
 /** Safe to destructure. */
@@ -112,9 +110,9 @@ export interface QueueJobContext {
    * transaction is rejected, the attempt fails.
    *
    * @example
-   * txn({ success: [{ increment: "stats/sent" }, receipts.addOp({ order })] });
+   * stage({ success: [{ increment: "stats/sent" }, receipts.addOp({ order })] });
    */
-  txn(txn: { readonly compare?: readonly Comparison[]; readonly success?: readonly Op[] }): void;
+  stage(writes: { readonly compare?: readonly Comparison[]; readonly success?: readonly Op[] }): void;
   /** If this attempt fails, the job fails without using its remaining attempts. */
   disableRetries(): void;
 }
@@ -169,17 +167,17 @@ export interface QueueWorker extends AsyncDisposable {
   close(options?: { readonly timeoutMs?: number | undefined }): Promise<void>;
 }
 
-/** A stored job. Times are milliseconds since the Unix epoch. */
+/** A stored job. */
 export interface JobInfo<Result = unknown> {
   readonly id: string;
   readonly state: JobState;
   /** The stored payload, not validated. A payload larger than 1 KiB is discarded when the job completes. */
   readonly data: unknown;
   readonly priority: number | undefined;
-  readonly addedAt: number | undefined;
+  readonly addedAt: Date | undefined;
   /** Set while the job is delayed. */
-  readonly dueAt: number | undefined;
-  readonly finishedAt: number | undefined;
+  readonly dueAt: Date | undefined;
+  readonly finishedAt: Date | undefined;
   /** The number of attempts that have ended. */
   readonly attemptsMade: number;
   /** How many times a worker died while running the job. */
@@ -213,7 +211,7 @@ export interface JobPage<Result = unknown> {
  *
  * @example
  * const mail = client.queue("mail", { schema: z.object({ to: z.email() }) });
- * await mail.add({ to: "ann@example.com" }, { attempts: 5 });
+ * await mail.add({ to: "ann@example.com" }, { maxAttempts: 5 });
  * mail.work({ concurrency: 10 }, (job, { signal }) => send(job.data, signal));
  */
 export interface Queue<In = unknown, Out = In, Result = unknown> {

@@ -61,7 +61,7 @@ export interface SkippedRun {
    * After 3,000 consecutive skips, one final report covers all occurrences from `scheduledAt`
    * through this one.
    */
-  readonly through?: Date;
+  readonly lastScheduledAt?: Date;
   /**
    * Why the occurrence was skipped:
    *
@@ -91,17 +91,17 @@ export interface ScheduleOptions extends TaskOptions {
    * Misfire policy after an outage: run only the "latest" occurrence (the default), or "all" of
    * them in order. "skip" is "latest" with a `misfireGraceMs` of one second.
    */
-  readonly missed?: "latest" | "skip" | "all" | undefined;
+  readonly ifMissed?: "latest" | "skip" | "all" | undefined;
   /**
    * An occurrence that cannot start within this time is skipped as "missed". Defaults to no limit,
-   * or to 1,000 with `missed: "skip"`.
+   * or to 1,000 with `ifMissed: "skip"`.
    */
   readonly misfireGraceMs?: number | undefined;
   /**
    * Policy for an occurrence that falls due during a run. Defaults to "skip"; "allow" permits up to
    * 100 concurrent runs.
    */
-  readonly overlap?: "skip" | "allow" | undefined;
+  readonly ifOverlapping?: "skip" | "allow" | undefined;
   /** Called for each skipped occurrence, on the replica that owns the schedule at the time. */
   readonly onSkipped?: ((skipped: SkippedRun) => unknown) | undefined;
 }

@@ -77,7 +77,7 @@ test("opening a directory in use by an exclusive engine is rejected, and the err
   const engine = await Engine.open({ dataDir, exclusive: true });
   await assert.rejects(
     Engine.open({ dataDir }),
-    (error) => EngineError.is(error, "IN_USE") && error.details.what === "dataDir" && error.details.pid === process.pid,
+    (error) => EngineError.is(error, "IN_USE") && error.details.resource === "dataDir" && error.details.pid === process.pid,
   );
   assert.equal((await engine.put("a", "1")).revision, 2);
   await engine.close();

@@ -80,7 +80,7 @@ export abstract class NodeClient {
   #fallsBehind({ details }: EngineError<"NO_SPACE">): boolean {
     const { memberId, role, members, spaceAlarms, hasCaughtUp } = this.#status.node;
     if (hasCaughtUp !== true) return true;
-    if (details.of !== "disk" || role === "leader") return false;
+    if (details.resource !== "disk" || role === "leader") return false;
     const voters = members.members.filter((member) => member.role === "voter");
     const withSpace = voters.filter(({ id }) => id !== memberId && !spaceAlarms.includes(id));
     return withSpace.length > voters.length / 2 && withSpace.some(({ id }) => id === members.leader);

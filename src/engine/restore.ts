@@ -168,8 +168,8 @@ async function writeMember(directory: string, { signal, ...member }: MemberSeed)
     // The directory was empty when it was checked, so these files were written concurrently.
     if (identity !== undefined || log !== undefined)
       throw new EngineError("IN_USE", `${directory} was initialized concurrently by another process or call`, {
-        what: "dataDir",
-        at: directory,
+        resource: "dataDir",
+        location: directory,
       });
     return await writeRestoredMember({ ...member, storage, random: createNodeRandom(), pause: () => yieldUnlessAborted(signal) });
   } finally {

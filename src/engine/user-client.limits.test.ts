@@ -44,10 +44,10 @@ test("a prefix limit applies to everyone and a user limit to that user, and all 
   await assert.rejects(cluster.engine("n2").as("u").increment("t/a", 100), {
     code: "NO_SPACE",
     mayHaveApplied: false,
-    details: { of: "quota", used: 15, max: 15, user: "u" },
+    details: { resource: "quota", used: 15, max: 15, user: "u" },
   });
   await engine.as("v").put("t/b", "more than u may");
-  const full = { code: "NO_SPACE", details: { of: "keys", used: 3, max: 3, prefix: "t/" } };
+  const full = { code: "NO_SPACE", details: { resource: "keys", used: 3, max: 3, prefix: "t/" } };
   await assert.rejects(engine.put("t/c", ""), full);
   await assert.rejects((await cluster.connect()).put("t/c", ""), full);
   await engine.as("u").put("t/old", "less");
@@ -79,7 +79,7 @@ test("only administrators can set limits or see those of others", async (t) => {
   assert.deepEqual(await visibleLimits(engine.as("unprivileged")), []);
   assert.equal((await visibleLimits(engine.as("root"))).length, 3);
   assert.doesNotMatch(await engine.metrics(), /secret/);
-  await assert.rejects(engine.auth.setLimits({ user: "nobody" }, {}), { details: { what: "user", id: "nobody" } });
+  await assert.rejects(engine.auth.setLimits({ user: "nobody" }, {}), { details: { resource: "user", id: "nobody" } });
   for (const [subject, limits] of [
     [{ user: "u" }, { maxKeys: -1 }],
     [{ user: "u" }, { maxOperationsPerSecond: 0 }],

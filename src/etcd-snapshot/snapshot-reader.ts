@@ -128,7 +128,7 @@ class SnapshotLoader {
 
   #unsupported(found: string, supported: string): EngineError {
     const message = `the snapshot has ${found} at byte ${this.#offset}, but d-engine supports ${supported}; remove it in etcd, compact, and save a new snapshot`;
-    return new EngineError("INCOMPATIBLE", message, { what: "snapshot", found, supported });
+    return new EngineError("INCOMPATIBLE", message, { resource: "snapshot", found, supported });
   }
 
   #warn(text: string): void {

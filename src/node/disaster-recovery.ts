@@ -53,7 +53,7 @@ export async function readSurvivingMember(
   if (identity === undefined || log === undefined)
     throw invalidArgument("from", "the directory contains no member that has been active in a cluster");
   if (identity.state === "user") {
-    const what = { what: "state machine", found: "a custom state machine (d-engine/raft)", supported: "key-value data" };
+    const what = { resource: "state machine", found: "a custom state machine (d-engine/raft)", supported: "key-value data" };
     throw new EngineError(
       "INCOMPATIBLE",
       "only key-value data can be recovered, but the directory contains a custom state machine",

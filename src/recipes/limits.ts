@@ -170,11 +170,11 @@ export const SCHEDULE_SKIP_REPORTS_MAX = 3_000;
  */
 export const SCHEDULE_CLOCK_SKEW_MS_MAX = 60_000;
 /**
- * Maximum number of concurrent runs with overlap: "allow". Further occurrences are skipped, so hung
+ * Maximum number of concurrent runs with ifOverlapping: "allow". Further occurrences are skipped, so hung
  * runs cannot pile up.
  */
 export const SCHEDULE_CONCURRENT_RUNS_MAX = 100;
-/** Default misfire grace period with missed: "skip". It leaves time to claim an occurrence that is on time. */
+/** Default misfire grace period with ifMissed: "skip". It leaves time to claim an occurrence that is on time. */
 export const SCHEDULE_SKIP_GRACE_MS = 1_000;
 /**
  * Smallest allowed everyMs. Each occurrence takes two replicated writes, one to claim it and one to
@@ -213,9 +213,9 @@ export const QUEUE_LONG_BACKLOG: { readonly jobs: number; readonly storeFraction
 /** The quota that is assumed for a member that does not report one: the default with 4 GiB of memory. */
 export const QUEUE_QUOTA_BYTES_ASSUMED: number = 2 ** 30;
 /** Completed jobs are kept long enough for their results to be read and for retried adds to be deduplicated. */
-export const QUEUE_KEEP_COMPLETED = { count: 1_000, ageMs: 86_400_000 };
+export const QUEUE_KEEP_COMPLETED = { maxCount: 1_000, maxAgeMs: 86_400_000 };
 /** Failed jobs are kept long enough for an operator to notice them. */
-export const QUEUE_KEEP_FAILED = { count: 10_000, ageMs: 604_800_000 };
+export const QUEUE_KEEP_FAILED = { maxCount: 10_000, maxAgeMs: 604_800_000 };
 /** Priorities are stored as six hex digits. */
 export const QUEUE_PRIORITY_MAX = 8_000_000;
 /** Maximum delay, backoff and rate limit window: about ten years. */

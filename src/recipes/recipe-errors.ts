@@ -15,7 +15,7 @@ export function isOutage(error: unknown): boolean {
 }
 
 export function isLeaseMissing(error: unknown): boolean {
-  return EngineError.is(error, "NOT_FOUND") && error.details.what === "lease";
+  return EngineError.is(error, "NOT_FOUND") && error.details.resource === "lease";
 }
 
 export function closedError(resource: string): EngineError {

@@ -170,7 +170,7 @@ function toListenError(error: unknown, options: ResolvedServeOptions): unknown {
   const code = (error as NodeJS.ErrnoException | undefined)?.code;
   if (code !== "EADDRINUSE") return error;
   const at = options.listen.map(formatListenAddress).join(", ");
-  return new EngineError("IN_USE", `address already in use: ${at}`, { what: "port", at }, { cause: error });
+  return new EngineError("IN_USE", `address already in use: ${at}`, { resource: "port", location: at }, { cause: error });
 }
 
 interface RunningServerParts {

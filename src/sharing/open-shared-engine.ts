@@ -129,7 +129,7 @@ async function openOrAttach(
   }
   const at = String(options.dataDir);
   const holder = denials > 0 ? "of another user, or with other privileges" : `that has not responded for ${waitMs} ms`;
-  throw new EngineError("IN_USE", `${at} is in use by a process ${holder}`, { what: "dataDir", at });
+  throw new EngineError("IN_USE", `${at} is in use by a process ${holder}`, { resource: "dataDir", location: at });
 }
 
 /** The node usually fails for the same cause, and reports it properly. If not, it should run. */

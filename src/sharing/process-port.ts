@@ -43,7 +43,7 @@ export interface ProcessPortOptions {
 
 /** Another version has taken over, or the data has changed. Retrying would only turn that into timeouts. */
 function isPermanent(error: unknown): error is EngineError {
-  return EngineError.is(error, "INCOMPATIBLE") && ["process protocol", "attached data"].includes(error.details.what);
+  return EngineError.is(error, "INCOMPATIBLE") && ["process protocol", "attached data"].includes(error.details.resource);
 }
 
 export class ProcessPort implements NodePort {

@@ -66,7 +66,7 @@ async function kill(child: ChildProcess): Promise<void> {
 test("a second engine in the same process gets the directory only after the first releases it", async () => {
   const directory = newDirectory();
   const lock = await lockDataDirectory(directory, random);
-  assert.deepEqual((await expectInUse(directory)).details, { what: "dataDir", at: directory, pid: process.pid });
+  assert.deepEqual((await expectInUse(directory)).details, { resource: "dataDir", location: directory, pid: process.pid });
   lock.release();
   lock.release();
   (await lockDataDirectory(directory, random)).release();

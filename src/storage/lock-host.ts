@@ -38,5 +38,5 @@ export function checkLockHost(directory: string, file: string): void {
     host = `unknown (${code})`;
   }
   const message = `${directory} is in use by host ${host}, and only processes of one host can share it; if that host is down for good, delete ${file}`;
-  throw new EngineError("IN_USE", message, { what: "dataDir", at: directory });
+  throw new EngineError("IN_USE", message, { resource: "dataDir", location: directory });
 }

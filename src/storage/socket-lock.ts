@@ -192,6 +192,6 @@ export function removeLockFile(path: string): void {
 
 export function inUseError(directory: string, pid: number | undefined): EngineError<"IN_USE"> {
   const holder = pid === undefined ? "another process" : pid === process.pid ? "this process" : `process ${pid}`;
-  const details = { what: "dataDir", at: directory, ...(pid === undefined ? {} : { pid }) } as const;
+  const details = { resource: "dataDir", location: directory, ...(pid === undefined ? {} : { pid }) } as const;
   return new EngineError("IN_USE", `${directory} is in use by ${holder}`, details);
 }

@@ -13,7 +13,7 @@ export function diskError(error: FileError, usedBytes: number): EngineError {
     return new EngineError(
       "NO_SPACE",
       `no space left on device: ${error.operation} ${error.path}`,
-      { of: "disk", used: usedBytes, max: usedBytes },
+      { resource: "disk", used: usedBytes, max: usedBytes },
       { mayHaveApplied: true, cause: error },
     );
   }
@@ -67,7 +67,7 @@ export function newerFeatureLevelError(
 ): EngineError<"INCOMPATIBLE"> {
   const message = `${data} requires feature level ${found}, but d-engine ${VERSION} supports only up to ${FEATURE_LEVEL}. It was written by ${writtenBy}; use that version or later`;
   return new EngineError("INCOMPATIBLE", message, {
-    what: "feature level",
+    resource: "feature level",
     found: String(found),
     supported: String(FEATURE_LEVEL),
   });
@@ -78,7 +78,7 @@ export function newerFormatError(
   format: { readonly found: number; readonly supported: number },
 ): EngineError<"INCOMPATIBLE"> {
   return new EngineError("INCOMPATIBLE", `${path} has format version ${format.found}, which this release cannot read`, {
-    what: `format of ${path}`,
+    resource: `format of ${path}`,
     found: String(format.found),
     supported: String(format.supported),
   });

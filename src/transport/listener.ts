@@ -132,7 +132,7 @@ export class Listener {
         );
       }
       if (code !== "EADDRINUSE") throw invalidArgument("peer.listen", `cannot listen on ${address}: ${code ?? message}`);
-      throw new EngineError("IN_USE", `${address} is in use`, { what: "port", at: address }, { cause: error });
+      throw new EngineError("IN_USE", `${address} is in use`, { resource: "port", location: address }, { cause: error });
     }
   }
 

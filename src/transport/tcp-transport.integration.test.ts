@@ -691,7 +691,7 @@ test("a port in use fails with IN_USE, and an invalid or non-local address with 
   const at = a.address.address;
   await assert.rejects(new TestMember(2).open({ listen: at }), (error) => {
     assert.ok(EngineError.is(error, "IN_USE"));
-    assert.deepEqual(error.details, { what: "port", at });
+    assert.deepEqual(error.details, { resource: "port", location: at });
     return true;
   });
   await assert.rejects(new TestMember(2).open({ listen: "192.0.2.1:2380" }), {

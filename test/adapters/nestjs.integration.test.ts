@@ -77,13 +77,13 @@ class Jobs {
   }
 
   @QueueProcessor("mail", { concurrency: 2 })
-  async send({ data }: QueueJob<string>, { txn }: QueueJobContext): Promise<string> {
+  async send({ data }: QueueJob<string>, { stage }: QueueJobContext): Promise<string> {
     if (data === "bad") throw new Error("no mailbox");
     if (data === "slow") {
       this.isSlowJobRunning = true;
       await waitUntil(() => this.isDestroyed);
     }
-    txn({ success: [{ increment: "sent" }] });
+    stage({ success: [{ increment: "sent" }] });
     return data;
   }
 
@@ -146,7 +146,7 @@ test(
       assert.equal((await request(`${url}/mail`, { method: "POST" })).text, "hello");
       await waitUntil(async () => (await request(`${url}/readyz`)).text.includes('"d-engine":{"status":"up"'));
     }
-    await assert.rejects(mail.result((await mail.add("bad", { attempts: 1 })).id), { code: "REJECTED" });
+    await assert.rejects(mail.result((await mail.add("bad", { maxAttempts: 1 })).id), { code: "REJECTED" });
     await waitUntil(() => errors.includes("Jobs.send: no mailbox"));
     assert.ok(!(firstJobs.isRelay && secondJobs.isRelay));
     assert.equal((await mail.counts()).workers, 2);

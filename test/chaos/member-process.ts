@@ -47,7 +47,7 @@ async function open(): Promise<Engine> {
 
 async function change({ kind, name }: ChangeCommand): Promise<true> {
   const member = (await engine.members()).members.find((candidate) => candidate.name === name);
-  if (member === undefined) throw new EngineError("NOT_FOUND", `member ${name} not found`, { what: "member", id: name });
+  if (member === undefined) throw new EngineError("NOT_FOUND", `member ${name} not found`, { resource: "member", id: name });
   await engine.cluster[kind](member.id);
   return true;
 }

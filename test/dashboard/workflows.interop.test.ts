@@ -191,7 +191,7 @@ test("locks, schedules and queues can be controlled, and their data is never mar
   const queue = client.namespace("team/").queue("mail");
   let runs = 0;
   queue.work(() => (++runs === 1 ? Promise.reject(new Error(markup)) : "sent"));
-  const { id } = await queue.add(markup, { attempts: 1 });
+  const { id } = await queue.add(markup, { maxAttempts: 1 });
   await dashboard.go("queues?name=mail&namespace=team/&state=failed");
   await dashboard.sees(markup, dashboard.row(id));
   await dashboard.click("Pause");

@@ -48,7 +48,7 @@ test(
           acknowledged.add(`k${i}`);
         } catch (error) {
           assert.ok(EngineError.is(error, "NO_SPACE"), String(error));
-          assert.equal(error.details.of, "disk");
+          assert.equal(error.details.resource, "disk");
           rejection = error;
         }
       }

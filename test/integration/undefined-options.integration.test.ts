@@ -216,13 +216,13 @@ test("an engine and its calls ignore undefined options", async () => {
   const backoff: Undefined<Backoff> = { delayMs: undefined, factor: undefined, maxDelayMs: undefined, jitter: undefined };
   const policy: Undefined<JobPolicy> = {
     priority: undefined,
-    attempts: undefined,
+    maxAttempts: undefined,
     backoff: undefined,
     attemptTimeoutMs: undefined,
     maxStalls: undefined,
   };
   const add: Undefined<AddOptions> = { ...policy, id: undefined, delayMs: undefined };
-  const keepFailed: Undefined<Retention> = { count: undefined, ageMs: undefined };
+  const keepFailed: Undefined<Retention> = { maxCount: undefined, maxAgeMs: undefined };
   const queueOptions: Undefined<QueueOptions> = {
     schema: undefined,
     defaults: undefined,
@@ -296,9 +296,9 @@ test("locks, jobs and presence ignore undefined options", async () => {
   const schedule: Undefined<ScheduleOptions> = {
     ...job,
     ...timing,
-    missed: undefined,
+    ifMissed: undefined,
     misfireGraceMs: undefined,
-    overlap: undefined,
+    ifOverlapping: undefined,
     onSkipped: undefined,
   };
   await engine.withLock("lock", lock, (held) => held.release(call));
@@ -309,7 +309,7 @@ test("locks, jobs and presence ignore undefined options", async () => {
     ttlMs: undefined,
     owner: undefined,
     maxAppLagMs: undefined,
-    graceMs: undefined,
+    rebalanceDelayMs: undefined,
     restartDelayMs: undefined,
     onError: undefined,
     signal: undefined,

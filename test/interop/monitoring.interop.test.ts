@@ -112,7 +112,7 @@ const SCENARIOS: Readonly<Record<string, (fixture: Fixture, context: TestContext
     const work = (): void => assert.ok(!isBroken);
     fixture.client.schedule("nightly", { everyMs: 1_000, onError: ignore }, work);
     const queue = fixture.client.queue("exports");
-    const { id } = await queue.add(1, { attempts: 1 });
+    const { id } = await queue.add(1, { maxAttempts: 1 });
     await expectAlerts(fixture, "JobFailing", "QueueHasNoWorkers");
     queue.work({ onError: ignore }, work);
     await expectAlerts(fixture, "QueueHasFailedJobs");

@@ -34,7 +34,7 @@ const RECIPES: Readonly<Record<string, readonly ["prefix" | "key", (client: Clie
       await using leadership = await election.campaign(LONG_TTL);
       await leadership.proclaim("b");
       await election.leader();
-      for await (const _ of election.observe()) break;
+      for await (const _ of election.watchLeader()) break;
     },
   ],
   singleton: ["prefix", (client, name) => runJob((run, onError) => client.singleton(name, { ...LONG_TTL, onError }, run))],

@@ -72,7 +72,7 @@ export class FileBucket implements Bucket {
       const errno = codeOf(cause) ?? messageOf(cause);
       const message = `failed to ${operation} ${path}: ${errno}`;
       if (errno === "ENOSPC" || errno === "EDQUOT")
-        throw new EngineError("NO_SPACE", message, { of: "disk", used: 0, max: 0 }, { cause });
+        throw new EngineError("NO_SPACE", message, { resource: "disk", used: 0, max: 0 }, { cause });
       throw new EngineError("DISK_FAILED", message, { operation, path, errno }, { cause });
     }
   }

@@ -224,7 +224,7 @@ export class S3Bucket implements Bucket {
       });
     }
     if (status === 404)
-      return new EngineError("NOT_FOUND", `${message}; create the bucket first`, { what: "backup", id: this.url });
+      return new EngineError("NOT_FOUND", `${message}; create the bucket first`, { resource: "backup", id: this.url });
     return new EngineError("REJECTED", status < 400 ? `${message}; check the region and the endpoint` : message, { reason });
   }
 

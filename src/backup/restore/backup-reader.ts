@@ -30,7 +30,7 @@ export interface DownloadedPart extends ObjectContents {
 }
 
 export function backupNotFoundError(id: string, message: string): EngineError<"NOT_FOUND"> {
-  return new EngineError("NOT_FOUND", message, { what: "backup", id });
+  return new EngineError("NOT_FOUND", message, { resource: "backup", id });
 }
 
 export class BackupReader {

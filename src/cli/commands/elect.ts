@@ -42,7 +42,7 @@ async function observe({ client, signal }: CommandClient, name: string, json: bo
   const election = client.election(name);
   // An observer waits out any outage, but the command must fail if there is no quorum to begin with.
   await election.leader({ signal });
-  for await (const kv of election.observe({ signal })) {
+  for await (const kv of election.watchLeader({ signal })) {
     if (kv === undefined) continue;
     const leader = { key: jsonBytes(kv.keyBytes), value: jsonBytes(kv.value) };
     await io.print(json ? `${JSON.stringify(leader)}\n` : `${formatBytes(kv.keyBytes)}\n${formatBytes(kv.value)}\n`);

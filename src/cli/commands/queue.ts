@@ -23,9 +23,8 @@ function notFound(what: string, line: CommandLine): ExitError {
   return new ExitError(EXIT.negative, `${what} ${JSON.stringify(line.positional("id"))} not found`);
 }
 
-function formatTime(ms: number | undefined): string {
-  const date = new Date(ms ?? Number.NaN);
-  return Number.isNaN(date.getTime()) ? "" : date.toISOString();
+function formatTime(time: Date | undefined): string {
+  return time?.toISOString() ?? "";
 }
 
 const list = queueCommand(
@@ -84,7 +83,7 @@ function describeJob(job: JobInfo): string {
     ["stalls", job.stalls],
     ["data", JSON.stringify(job.data) ?? ""],
     ["result", JSON.stringify(job.result) ?? ""],
-    ...job.errors.map(({ at, message }) => ["error", `${formatTime(at)} ${message}`]),
+    ...job.errors.map(({ failedAt, message }) => ["error", `${formatTime(failedAt)} ${message}`]),
   ];
   return formatRows(rows.filter(([, value]) => value !== ""));
 }
@@ -118,7 +117,7 @@ const add = queueCommand(
       id: line.text("id"),
       delayMs,
       priority: Number(line.text("priority") ?? 0),
-      attempts: line.number("attempts"),
+      maxAttempts: line.number("attempts"),
     };
     const json = await queueOf(client, line).add(parsePayload(line.positional("json")), options);
     return { json, text: `${escapeControlChars(json.id)}${json.added ? "" : " (already exists)"}\n` };

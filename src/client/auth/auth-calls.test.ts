@@ -40,7 +40,7 @@ test("a permission on the same keys replaces the earlier one, and can be revoked
   await auth.addRole({ name: "r", permissions: [{ access: "read", target: { prefix: "a" } }] });
   await auth.grantPermission("r", { access: "write", target: { start: "a", end: "b" } });
   assert.deepEqual((await auth.roles())[0]!.permissions, [{ access: "write", target: { prefix: "a" } }]);
-  await assert.rejects(auth.revokePermission("r", "a"), { code: "NOT_FOUND", details: { what: "permission", id: "r" } });
+  await assert.rejects(auth.revokePermission("r", "a"), { code: "NOT_FOUND", details: { resource: "permission", id: "r" } });
   await auth.revokePermission("r", { prefix: "a" });
   assert.deepEqual((await auth.roles())[0]!.permissions, []);
 });
@@ -48,9 +48,9 @@ test("a permission on the same keys replaces the earlier one, and can be revoked
 test("a rejected change names the user or role and has no effect", async (t) => {
   const { auth } = await open(t);
   await auth.addUser({ name: "u" });
-  await assert.rejects(auth.addUser({ name: "u" }), { code: "ALREADY_EXISTS", details: { what: "user", id: "u" } });
-  await assert.rejects(auth.addUser({ name: "v", roles: ["r"] }), { code: "NOT_FOUND", details: { what: "role", id: "r" } });
-  await assert.rejects(auth.grantRole("v", "root"), { code: "NOT_FOUND", details: { what: "user", id: "v" } });
+  await assert.rejects(auth.addUser({ name: "u" }), { code: "ALREADY_EXISTS", details: { resource: "user", id: "u" } });
+  await assert.rejects(auth.addUser({ name: "v", roles: ["r"] }), { code: "NOT_FOUND", details: { resource: "role", id: "r" } });
+  await assert.rejects(auth.grantRole("v", "root"), { code: "NOT_FOUND", details: { resource: "user", id: "v" } });
   await assert.rejects(auth.revokeRole("u", "root"), { code: "REJECTED" });
   assert.equal((await auth.status()).revision, 2);
 });

@@ -171,6 +171,6 @@ export function toTargetInterval(target: Target): KeyInterval {
 export function withKeyName<E>(error: E, key: Key): E | EngineError {
   const id = typeof key === "string" ? key : Buffer.from(key).toString("hex");
   if (EngineError.is(error, "INVALID_VALUE")) return invalidValue(id, error.details.issues);
-  if (!EngineError.is(error, "NOT_FOUND") || error.details.what !== "key") return error;
-  return new EngineError("NOT_FOUND", `key ${id} not found, so its value or lease cannot be kept`, { what: "key", id });
+  if (!EngineError.is(error, "NOT_FOUND") || error.details.resource !== "key") return error;
+  return new EngineError("NOT_FOUND", `key ${id} not found, so its value or lease cannot be kept`, { resource: "key", id });
 }

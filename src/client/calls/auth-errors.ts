@@ -41,12 +41,12 @@ const ERRORS: Readonly<Record<AuthRejectionCode, (name?: string) => EngineError>
   readDenied: (target) => permissionDeniedError("read", target),
   writeDenied: (target) => permissionDeniedError("write", target),
   adminDenied: () => permissionDeniedError("admin", undefined),
-  userNotFound: (id = "") => new EngineError("NOT_FOUND", `user "${id}" not found`, { what: "user", id }),
-  roleNotFound: (id = "") => new EngineError("NOT_FOUND", `role "${id}" not found`, { what: "role", id }),
+  userNotFound: (id = "") => new EngineError("NOT_FOUND", `user "${id}" not found`, { resource: "user", id }),
+  roleNotFound: (id = "") => new EngineError("NOT_FOUND", `role "${id}" not found`, { resource: "role", id }),
   permissionNotFound: (id = "") =>
-    new EngineError("NOT_FOUND", `role "${id}" has no permission on exactly this key or range`, { what: "permission", id }),
-  userExists: (id = "") => new EngineError("ALREADY_EXISTS", `user "${id}" already exists`, { what: "user", id }),
-  roleExists: (id = "") => new EngineError("ALREADY_EXISTS", `role "${id}" already exists`, { what: "role", id }),
+    new EngineError("NOT_FOUND", `role "${id}" has no permission on exactly this key or range`, { resource: "permission", id }),
+  userExists: (id = "") => new EngineError("ALREADY_EXISTS", `user "${id}" already exists`, { resource: "user", id }),
+  roleExists: (id = "") => new EngineError("ALREADY_EXISTS", `role "${id}" already exists`, { resource: "role", id }),
   authDisabled: () => rejectedError(AUTH_REASONS.authDisabled),
   roleNotGranted: () => rejectedError(AUTH_REASONS.roleNotGranted),
   rootMissing: () => rejectedError(AUTH_REASONS.rootMissing),
@@ -106,9 +106,9 @@ export function withUserOrRoleName(error: EngineError, change: AuthChange): Engi
   const subject = change.kind === "setLimits" ? change.of : change;
   const user = "user" in subject ? subject.user : "";
   const role = "role" in change ? change.role : "roles" in change ? change.roles.join('" or "') : "";
-  const { what } = error.details;
-  if (what === "user") return authError(exists ? "userExists" : "userNotFound", user);
-  return authError(what === "permission" ? "permissionNotFound" : exists ? "roleExists" : "roleNotFound", role);
+  const { resource } = error.details;
+  if (resource === "user") return authError(exists ? "userExists" : "userNotFound", user);
+  return authError(resource === "permission" ? "permissionNotFound" : exists ? "roleExists" : "roleNotFound", role);
 }
 
 /** Formats a key or interval for display, truncating long keys. */

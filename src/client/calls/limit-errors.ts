@@ -22,7 +22,12 @@ export function limitError({
     return new EngineError("OVERLOADED", `${label} exceeded its rate limit of ${max} operations per second`, details);
   }
   const message = `write would exceed the quota of ${label}: ${used} of ${max} ${code === "keysLimit" ? "keys" : "bytes"} used`;
-  return new EngineError("NO_SPACE", message, { of: code === "keysLimit" ? "keys" : "quota", used, max, ...subjectDetails });
+  return new EngineError("NO_SPACE", message, {
+    resource: code === "keysLimit" ? "keys" : "quota",
+    used,
+    max,
+    ...subjectDetails,
+  });
 }
 
 export function watchLimitError(subject: LimitSubject, max: number): EngineError {

@@ -54,9 +54,9 @@ export function rejectionError(rejection: Rejection): EngineError {
     case "leaseId":
       return invalidArgument("lease", "must be a non-zero lease ID of 1 to 16 lowercase hex digits");
     case "leaseNotFound":
-      return new EngineError("NOT_FOUND", `lease ${lease} not found`, { what: "lease", id: lease ?? "" });
+      return new EngineError("NOT_FOUND", `lease ${lease} not found`, { resource: "lease", id: lease ?? "" });
     case "leaseExists":
-      return new EngineError("ALREADY_EXISTS", `lease ${lease} already exists`, { what: "lease", id: lease ?? "" });
+      return new EngineError("ALREADY_EXISTS", `lease ${lease} already exists`, { resource: "lease", id: lease ?? "" });
     case "maxLeases":
       return new EngineError("OVERLOADED", `too many leases (limit ${max})`, {
         limit: "maxLeases",
@@ -68,10 +68,14 @@ export function rejectionError(rejection: Rejection): EngineError {
     case "maxUserSessions":
       return userQuotaError("sessions", max);
     case "maxKeys":
-      return new EngineError("NO_SPACE", `key limit of ${max} reached: delete some keys first`, { of: "keys", used: max, max });
+      return new EngineError("NO_SPACE", `key limit of ${max} reached: delete some keys first`, {
+        resource: "keys",
+        used: max,
+        max,
+      });
     case "maxDataBytes":
       return new EngineError("NO_SPACE", `write would exceed the storage quota of ${max} bytes: delete some keys first`, {
-        of: "quota",
+        resource: "quota",
         used: max,
         max,
       });
@@ -86,7 +90,7 @@ export function rejectionError(rejection: Rejection): EngineError {
         },
       );
     case "keyNotFound":
-      return new EngineError("NOT_FOUND", "key not found, so its value or lease cannot be kept", { what: "key", id: "" });
+      return new EngineError("NOT_FOUND", "key not found, so its value or lease cannot be kept", { resource: "key", id: "" });
     case "notCounter":
       return invalidValue("", [{ message: "a counter must be a decimal integer of at most 16 digits" }]);
     case "counterRange":
@@ -112,7 +116,7 @@ export function rejectionError(rejection: Rejection): EngineError {
         "ALREADY_EXISTS",
         "cannot move keys: a destination key exists, or two keys have the same destination",
         {
-          what: "key",
+          resource: "key",
           id: "",
         },
       );

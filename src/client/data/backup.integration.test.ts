@@ -342,7 +342,7 @@ test("a backup from a later version is rejected with INCOMPATIBLE", async () => 
   const bytes = Buffer.from(small.streamBytes);
   bytes.writeUInt32LE(2, 4);
   bytes.writeUInt32LE(backupHeaderChecksum(bytes, bytes.subarray(16, 16 + bytes.readUInt32LE(8))), 12);
-  await assert.rejects(restore(bytes), { code: "INCOMPATIBLE", details: { what: "backup", found: "2", supported: "1" } });
+  await assert.rejects(restore(bytes), { code: "INCOMPATIBLE", details: { resource: "backup", found: "2", supported: "1" } });
 });
 
 async function* texts(): AsyncGenerator<Uint8Array> {

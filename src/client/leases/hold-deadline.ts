@@ -69,7 +69,7 @@ export class HoldDeadline {
   }
 
   lostError(reason: string): EngineError<"LOST"> {
-    const { what, name } = this.#details;
-    return new EngineError("LOST", `${what} ${name} was lost: ${reason}`, this.#details);
+    const { resource, name } = this.#details;
+    return new EngineError("LOST", `${resource} ${name} was lost: ${reason}`, this.#details);
   }
 }

@@ -144,7 +144,7 @@ export class LocalLeases implements Leases {
       (batch) => batch.renewLeases([id]),
       (result) => result.renewedTtlMs(0),
     );
-    if (ttlMs === 0) throw new EngineError("NOT_FOUND", `lease ${id} not found`, { what: "lease", id });
+    if (ttlMs === 0) throw new EngineError("NOT_FOUND", `lease ${id} not found`, { resource: "lease", id });
     return ttlMs;
   }
 

@@ -31,7 +31,7 @@ export class LocalLease implements Lease {
     this.id = id;
     this.ttlMs = ttlMs;
     this.#deps = deps;
-    this.#deadline = new HoldDeadline({ slot, clock, details: { what: "lease", name: id } });
+    this.#deadline = new HoldDeadline({ slot, clock, details: { resource: "lease", name: id } });
   }
 
   get signal(): AbortSignal {

@@ -73,7 +73,9 @@ export const coordinationSuite: readonly ClientCase[] = [
     name: "a distribution divides its items between two replicas, and hands them over when one closes",
     run: async (client) => {
       const join = (owner: string): ReturnType<typeof client.distribute> =>
-        client.distribute("items", ["a", "b", "c"], { ...LONG, owner, graceMs: 0 }, (_, { signal }) => whenAborted(signal));
+        client.distribute("items", ["a", "b", "c"], { ...LONG, owner, rebalanceDelayMs: 0 }, (_, { signal }) =>
+          whenAborted(signal),
+        );
       await using first = join("first");
       await using second = join("second");
       await second.add("d");

@@ -129,7 +129,7 @@ export const jobSuite: readonly ClientCase[] = [
       const work = (): void => {};
       for (const options of [null, { ifReturned: "no" }, { onError: 1 }, { restartDelayMs: -1 }, { timeoutMs: 1 }])
         assert.throws(() => client.singleton("unfit", options as never, work), invalid);
-      for (const when of [undefined, null, {}, "nightly", { everyMs: 1_000, missed: "some" }, { everyMs: 1_000, onSkipped: 1 }])
+      for (const when of [undefined, null, {}, "nightly", { everyMs: 1_000, ifMissed: "some" }, { everyMs: 1_000, onSkipped: 1 }])
         assert.throws(() => client.schedule("unfit", when as never, work), invalid);
       assert.throws(() => client.singleton("unfit", undefined as never), invalid);
       await assert.rejects(client.register("", "value"), invalid);

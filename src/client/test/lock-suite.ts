@@ -27,7 +27,7 @@ export const lockSuite: readonly ClientCase[] = [
       await released;
       await lock.release();
       assert.equal(lock.remainingMs(), 0);
-      assert.throws(lock.throwIfLost, { code: "LOST", details: { what: "lock", name: "scheme", token: lock.token } });
+      assert.throws(lock.throwIfLost, { code: "LOST", details: { resource: "lock", name: "scheme", token: lock.token } });
       assert.equal(await client.leases.get(kv.lease!), undefined);
       await using reacquired = await client.tryLock("scheme");
       assert.ok(reacquired!.token > lock.token);
@@ -170,7 +170,7 @@ export const lockSuite: readonly ClientCase[] = [
     run: async (client) => {
       const election = client.election("vote");
       const stop = new AbortController();
-      const observer = election.observe({ signal: stop.signal })[Symbol.asyncIterator]();
+      const observer = election.watchLeader({ signal: stop.signal })[Symbol.asyncIterator]();
       const next = async (): Promise<string | undefined> => {
         const result = await observer.next();
         return result.done === true ? "done" : result.value?.text();
@@ -189,7 +189,7 @@ export const lockSuite: readonly ClientCase[] = [
       assert.equal((await election.leader())?.createRevision, second.token);
       await assert.rejects(first.proclaim("late"), {
         code: "LOST",
-        details: { what: "leadership", name: "vote", token: first.token },
+        details: { resource: "leadership", name: "vote", token: first.token },
       });
       await second.resign();
       assert.equal(await next(), undefined);

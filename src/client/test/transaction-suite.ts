@@ -246,7 +246,7 @@ export const transactionSuite: readonly ClientCase[] = [
       const bare = await client.get("keep/a");
       assert.deepEqual([bare?.text(), bare?.lease, bare?.version], ["2", undefined, 3]);
       await assert.rejects(client.put("keep/none", "x", { ignoreLease: true }), (error) => {
-        return EngineError.is(error, "NOT_FOUND") && error.details.what === "key" && error.details.id === "keep/none";
+        return EngineError.is(error, "NOT_FOUND") && error.details.resource === "key" && error.details.id === "keep/none";
       });
       await assert.rejects(client.put("keep/a", "x", { ignoreLease: true, ttlMs: 5 }), hasErrorCode("INVALID_ARGUMENT"));
       await assert.rejects(

@@ -213,7 +213,7 @@ class ClusterDiscovery {
       clusterId === ""
         ? "the data directory was created for a `bootstrap` list, and its cluster has not formed yet: start it without `discovery` first"
         : `the data directory belongs to cluster ${clusterId}, but ${ledger.url} belongs to cluster ${newest!.clusterId}: empty the directory to join that cluster, or set abandonCluster: "${newest!.clusterId}" to replace it`;
-    throw new EngineError("INCOMPATIBLE", message, { what: "cluster", found: clusterId, supported: newest?.clusterId ?? "" });
+    throw new EngineError("INCOMPATIBLE", message, { resource: "cluster", found: clusterId, supported: newest?.clusterId ?? "" });
   }
 
   async #claim(ledger: Ledger, number: number, clusterId: string, revision: number): Promise<void> {

@@ -134,7 +134,7 @@ export class Ledger {
     const { version } = fields;
     if (!isCount(version)) throw this.#corruptError(name);
     if (version === FORMAT_VERSION) return fields;
-    const details = { what: "ledger format", found: String(version), supported: String(FORMAT_VERSION) };
+    const details = { resource: "ledger format", found: String(version), supported: String(FORMAT_VERSION) };
     throw new EngineError("INCOMPATIBLE", `${this.url}/${name} was written by a newer version of d-engine`, details);
   }
 

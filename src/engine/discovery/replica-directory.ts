@@ -170,7 +170,7 @@ export class ReplicaDirectory {
 
   #changedError(): EngineError {
     const { path } = this.#disk;
-    return new EngineError("IN_USE", `another process has changed ${path}`, { what: "dataDir", at: path });
+    return new EngineError("IN_USE", `another process has changed ${path}`, { resource: "dataDir", location: path });
   }
 }
 

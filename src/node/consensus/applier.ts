@@ -63,7 +63,7 @@ export function readCommands(entry: Entry): EntryCommands {
   if (header === undefined) {
     // Skipping the entry would make this member diverge from those that understand it.
     throw new EngineError("INCOMPATIBLE", `entry ${entry.index} has an unsupported batch version: upgrade this member`, {
-      what: "batch version",
+      resource: "batch version",
       found: String(payload[0]),
       supported: String(BATCH_VERSION),
     });

@@ -136,7 +136,7 @@ export class ClusterFormation implements NodeComponent {
         : `The backup was restored for a cluster that has already started. Use an empty directory, and set ifWiped: "replace"`;
     this.#context.fail(
       new EngineError("INCOMPATIBLE", `a majority of members rejected this member: ${reason}. ${advice}`, {
-        what: "incarnation",
+        resource: "incarnation",
         found: incarnation,
         supported: "the incarnation that the cluster has recorded",
       }),

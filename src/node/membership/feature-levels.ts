@@ -83,7 +83,7 @@ export class FeatureLevels implements PolledComponent {
     const isRecent = (id: MemberId): boolean =>
       (this.#rejectedAt.get(id) ?? Number.NEGATIVE_INFINITY) >= now - LEVEL_REJECTION_VALID_MS;
     if (tallyVotes(raft.configuration, isRecent) !== "won") return;
-    const details = { what: "feature level", found: "a higher level", supported: String(FEATURE_LEVEL) };
+    const details = { resource: "feature level", found: "a higher level", supported: String(FEATURE_LEVEL) };
     fail(
       new EngineError(
         "INCOMPATIBLE",

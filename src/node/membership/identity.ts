@@ -24,7 +24,7 @@ export function decodeIdentity(bytes: Uint8Array): Identity {
       "INCOMPATIBLE",
       `the data directory has format version ${value.version}, but this version of d-engine reads ${IDENTITY_VERSION}`,
       {
-        what: "identity format",
+        resource: "identity format",
         found: String(value.version),
         supported: String(IDENTITY_VERSION),
       },
@@ -99,7 +99,7 @@ export function checkIdentity(
       "INCOMPATIBLE",
       `the data directory contains the log of ${found}: open it with that API, or choose another directory`,
       {
-        what: "state machine",
+        resource: "state machine",
         found,
         supported: kinds[options.state ?? "data"],
       },
@@ -109,7 +109,7 @@ export function checkIdentity(
     throw new EngineError(
       "INCOMPATIBLE",
       `the data directory belongs to member ${identity.name}, not ${options.name}: open it under its own name, or give ${options.name} a separate directory`,
-      { what: "member name", found: identity.name, supported: options.name },
+      { resource: "member name", found: identity.name, supported: options.name },
     );
   }
   const { bootstrap: configured } = options;
@@ -130,7 +130,7 @@ export function checkIdentity(
         ? "the data directory was created to bootstrap a multi-member cluster that has not formed yet: to start without the other members, empty the directory"
         : "the data directory belongs to a different cluster: its stored bootstrap list differs from `bootstrap`; open it with its own list or none, or choose another directory";
   throw new EngineError("INCOMPATIBLE", message, {
-    what: "bootstrap list",
+    resource: "bootstrap list",
     found: stored === undefined ? "none" : formatBootstrapList(stored),
     supported: formatBootstrapList(configured),
   });

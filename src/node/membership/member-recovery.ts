@@ -99,12 +99,12 @@ function checkDiscovered({ clusterId, phase, generation }: Identity, log: Recove
     if (!isSealed && (generation === undefined || phase === "active")) return;
     const found = isSealed ? "a sealed cluster, which never serves again" : "a cluster that has not started yet";
     const message = `the data directory contains ${found}: open it with \`discovery\`, which finds the current cluster`;
-    throw new EngineError("INCOMPATIBLE", message, { what: "cluster", found, supported: "a running cluster" });
+    throw new EngineError("INCOMPATIBLE", message, { resource: "cluster", found, supported: "a running cluster" });
   }
   if (clusterId !== "" && clusterId !== (discovered.clusterId ?? clusterId))
     throw new EngineError("IN_USE", `another process has prepared the data directory for cluster ${clusterId}`, {
-      what: "dataDir",
-      at: options.directory ?? "",
+      resource: "dataDir",
+      location: options.directory ?? "",
     });
 }
 

@@ -82,7 +82,7 @@ export async function loadBackup(
 function streamFaultError({ reason }: SnapshotFault, offset: number): EngineError {
   if (reason !== "version") return corruptBackupError(offset, "a valid snapshot stream", reason);
   return new EngineError("INCOMPATIBLE", "the backup was created by a newer version of d-engine", {
-    what: "snapshot stream",
+    resource: "snapshot stream",
     found: "a newer version",
     supported: String(SNAPSHOT_VERSION),
   });

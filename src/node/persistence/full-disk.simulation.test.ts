@@ -35,10 +35,10 @@ test("a single node on a full disk rejects only growth, and needs no restart onc
   await cluster.clock.advance(2_000);
   cluster.disk("n1", "full");
   const error = await fillDisk(engine);
-  assert.equal(error.details.of, "disk");
+  assert.equal(error.details.resource, "disk");
   assert.equal(error.mayHaveApplied, false);
   assert.ok(error.details.used > 0);
-  assert.ok(engine.state.kind === "full" && engine.state.error.details.of === "disk");
+  assert.ok(engine.state.kind === "full" && engine.state.error.details.resource === "disk");
   assert.ok(engine.health().live && engine.health().ready && engine.isLeader());
   for (let i = 0; i < 5; i++) await engine.delete(`k${i}`);
   assert.equal((await engine.get("kept"))?.text(), "1");
@@ -182,7 +182,7 @@ test("deletes and votes continue when all members' disks are full", async () => 
   await cluster.clock.advance(3_000);
   for (const { name } of cluster.engines) cluster.disk(name, "full");
   const writers = cluster.engines.map((engine) => fillDisk(engine));
-  for (const error of await Promise.all(writers)) assert.equal(error.details.of, "disk");
+  for (const error of await Promise.all(writers)) assert.equal(error.details.resource, "disk");
   await until(cluster, "all members report a full disk or no quorum", () =>
     cluster.engines.every((member) => member.state.kind === "full" || member.state.kind === "noQuorum"),
   );
@@ -211,7 +211,7 @@ test("if a majority's disks are full but the leader's is not, growth is rejected
   await cluster.clock.advance(3_000);
   for (const { name } of followers) cluster.disk(name, "full");
   const error = await fillDisk(leader);
-  assert.ok(error.details.of === "disk" && !error.mayHaveApplied && error.details.used > 0);
+  assert.ok(error.details.resource === "disk" && !error.mayHaveApplied && error.details.used > 0);
   // Every member's callers get the error, even if that member's own disk has space.
   for (const engine of cluster.engines) {
     await until(cluster, `${engine.name} reports a full disk`, () => engine.state.kind === "full");

@@ -41,13 +41,13 @@ for (const via of ["the leader", "a follower"] as const) {
     const engine = via === "the leader" ? leader : cluster.engines.find((member) => member !== leader)!;
     await engine.put("kept", "1", { ttlMs: 3_600_000 });
     const { accepted, rejection } = await fill(engine, "k/");
-    assert.equal(rejection.details.of, "quota");
+    assert.equal(rejection.details.resource, "quota");
     assert.equal(rejection.details.max, 2 * MIB);
     assert.ok(rejection.details.used <= 2 * MIB && rejection.details.used > 1.9 * MIB, `${rejection.details.used} bytes`);
     assert.equal(rejection.mayHaveApplied, false);
     assert.equal(await engine.get(`k/${accepted}`), undefined, "nothing was changed");
     await until(cluster, () => engine.state.kind === "full");
-    assert.ok(engine.state.kind === "full" && engine.state.error.details.of === "quota");
+    assert.ok(engine.state.kind === "full" && engine.state.error.details.resource === "quota");
     const { ready, live, reasons } = engine.health();
     assert.ok(live && ready && reasons[0]!.startsWith("full: "), reasons.join());
     assert.equal(leader.isLeader(), true);
@@ -189,7 +189,9 @@ test("new keys are rejected above maxKeys, and accepted again once there are few
   const rejected = results.filter((result) => result.status === "rejected");
   assert.ok(rejected.length >= 20 && rejected.length <= 21, `${rejected.length} rejected`);
   const first = rejected[0] as PromiseRejectedResult;
-  assert.ok(EngineError.is(first.reason, "NO_SPACE") && first.reason.details.of === "keys" && first.reason.details.max === 100);
+  assert.ok(
+    EngineError.is(first.reason, "NO_SPACE") && first.reason.details.resource === "keys" && first.reason.details.max === 100,
+  );
   await leader.delete({ prefix: "k1" });
   await until(cluster, () => leader.state.kind === "ready");
   await leader.put("new", "1");

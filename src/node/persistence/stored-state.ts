@@ -169,7 +169,7 @@ class StoreLoader {
     const fault = this.restorer.write(bytes);
     if (fault === undefined) return;
     if (fault.reason === "version") {
-      const what = { what: `format of ${this.#store.file}`, found: "a newer version", supported: "this version's format" };
+      const what = { resource: `format of ${this.#store.file}`, found: "a newer version", supported: "this version's format" };
       throw new EngineError("INCOMPATIBLE", "the store was written by a newer version of d-engine", what);
     }
     throw corruptStoreError(this.#store, `${fault.reason} at byte ${fault.offset} of the stream`);

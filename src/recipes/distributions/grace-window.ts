@@ -4,13 +4,13 @@
  * replica leaves before or after the new one joins.
  */
 export class GraceWindow {
-  readonly #graceMs: number;
+  readonly #rebalanceDelayMs: number;
   /** When each earlier count was last current. */
   readonly #endedAt = new Map<number, number>();
   #count: number | undefined;
 
-  constructor(graceMs: number) {
-    this.#graceMs = graceMs;
+  constructor(rebalanceDelayMs: number) {
+    this.#rebalanceDelayMs = rebalanceDelayMs;
   }
 
   /** Records the current replica count. Returns the number of shares to use, and how long until that number may change. */
@@ -18,11 +18,11 @@ export class GraceWindow {
     // What happened before the first observation is unknown, so assume that nothing had changed.
     if (count !== this.#count) this.#endedAt.set(this.#count ?? shares, now);
     this.#count = count;
-    for (const [earlier, endedAt] of this.#endedAt) if (endedAt + this.#graceMs <= now) this.#endedAt.delete(earlier);
+    for (const [earlier, endedAt] of this.#endedAt) if (endedAt + this.#rebalanceDelayMs <= now) this.#endedAt.delete(earlier);
     const counts = [count, ...this.#endedAt.keys()];
     return {
       shares: Math.min(Math.max(shares, Math.min(...counts)), Math.max(...counts)),
-      waitMs: Math.min(...this.#endedAt.values()) + this.#graceMs - now,
+      waitMs: Math.min(...this.#endedAt.values()) + this.#rebalanceDelayMs - now,
     };
   }
 }

@@ -101,7 +101,7 @@ test("items can be added and removed from anywhere, and only a changed list over
     await sim.advance(1_000);
     return [...fleet.running.keys()].toSorted().join();
   };
-  assert.equal(await runningAfter(fleet.join(n1, "a", ["t1", "t2", "t3"], { graceMs: 0 }).remove("t1")), "t2,t3");
+  assert.equal(await runningAfter(fleet.join(n1, "a", ["t1", "t2", "t3"], { rebalanceDelayMs: 0 }).remove("t1")), "t2,t3");
   assert.equal(await runningAfter(n3.distribution("d").add(["t4", "t5", "t2"])), "t2,t3,t4,t5");
   assert.equal(await runningAfter(fleet.join(n2, "b", ["t3", "t2", "t1"]).status()), "t2,t3,t4,t5");
   assert.equal(await runningAfter(fleet.join(n3, "c", ["t1", "t2", "t6"]).status()), "t2,t4,t5,t6");
@@ -140,7 +140,7 @@ test("in a full store, replicas keep their items, and claim the others once ther
   const cluster = await openCluster(context, { nodes: 1, engine: { limits: { maxDataBytes: 1 << 20 } } });
   const engine = cluster.engine("n1");
   const errors: unknown[] = [];
-  const options = { graceMs: 2_000, onError: (error: unknown) => errors.push(error) };
+  const options = { rebalanceDelayMs: 2_000, onError: (error: unknown) => errors.push(error) };
   const [stays, leaves] = [1, 2].map((replica) =>
     engine.distribute("d", ITEMS, { ...options, owner: String(replica).repeat(4_000) }, (_, { signal }) => whenAborted(signal)),
   );
@@ -218,7 +218,7 @@ test("invalid names, items and options are rejected, as are too many items", asy
   assert.throws(() => engine.distribute("a/b", [], () => {}), invalid);
   assert.throws(() => engine.distribute("d", "abc" as never, () => {}), invalid);
   assert.throws(() => engine.distribute("d", [1] as never, () => {}), invalid);
-  assert.throws(() => engine.distribute("d", [], { graceMs: -1 }, () => {}), invalid);
+  assert.throws(() => engine.distribute("d", [], { rebalanceDelayMs: -1 }, () => {}), invalid);
   const items = engine.distribution("d");
   await assert.rejects(items.add(""), invalid);
   await items.add("one");

@@ -19,7 +19,7 @@ const KNOWN_OPTIONS: ReadonlySet<string> = new Set([
   "ttlMs",
   "owner",
   "maxAppLagMs",
-  "graceMs",
+  "rebalanceDelayMs",
   "restartDelayMs",
   "onError",
   "signal",
@@ -45,8 +45,8 @@ export class ItemDistributor extends ItemSet implements Distributor {
     checkOptions(options, KNOWN_OPTIONS, "options");
     const { ttlMs, maxAppLagMs, value } = toLockRequest(name, options);
     checkLeaseTiming({ ttlMs, maxAppLagMs }, scope.host.minKeepAliveTtlMs);
-    const { graceMs = ttlMs, restartDelayMs = JOB_RESTART_DELAY_MS, onError, signal } = options;
-    checkNumber(graceMs, "graceMs", { min: 0, integer: false });
+    const { rebalanceDelayMs = ttlMs, restartDelayMs = JOB_RESTART_DELAY_MS, onError, signal } = options;
+    checkNumber(rebalanceDelayMs, "rebalanceDelayMs", { min: 0, integer: false });
     checkNumber(restartDelayMs, "restartDelayMs", { min: 0, integer: false });
     if (onError !== undefined) checkCallback(onError, "onError");
     checkSignal(signal);
@@ -58,7 +58,7 @@ export class ItemDistributor extends ItemSet implements Distributor {
     this.#settings = {
       name,
       owner: value as string,
-      graceMs,
+      rebalanceDelayMs,
       restartDelayMs,
       work,
       report: (error, item) => this.#report(error, item),

@@ -73,7 +73,9 @@ export class OwnedItem implements TenureHolder {
 
   markLost(reason = "its owner key was deleted or overwritten"): void {
     const { item: name, token } = this;
-    this.cancellation.cancel(() => new EngineError("LOST", `item ${name} was lost: ${reason}`, { what: "item", name, token }));
+    this.cancellation.cancel(
+      () => new EngineError("LOST", `item ${name} was lost: ${reason}`, { resource: "item", name, token }),
+    );
   }
 
   isLost(): boolean {

@@ -24,7 +24,7 @@ import { OwnedItem, type ItemHost } from "./owned-item.ts";
 export interface ReplicaSettings extends Pick<ItemHost, "restartDelayMs" | "work" | "report"> {
   readonly name: string;
   readonly owner: string;
-  readonly graceMs: number;
+  readonly rebalanceDelayMs: number;
   onItemStarted(): void;
 }
 
@@ -63,7 +63,7 @@ export class ReplicaSession implements ItemHost {
     this.report = settings.report;
     this.#keys = new DistributionKeys(settings.name);
     this.#wakeup = new Wakeup(scope.host.clock);
-    this.#window = new GraceWindow(settings.graceMs);
+    this.#window = new GraceWindow(settings.rebalanceDelayMs);
     this.#startedAt = scope.host.clock.now();
     lease.signal.addEventListener("abort", () => this.checkLease());
     this.ended.cancelWith(this.lost);
@@ -110,7 +110,9 @@ export class ReplicaSession implements ItemHost {
 
   #markLost(reason: string): void {
     const { name } = this.#settings;
-    this.lost.cancel(() => new EngineError("LOST", `this replica lost its items of ${name}: ${reason}`, { what: "lease", name }));
+    this.lost.cancel(
+      () => new EngineError("LOST", `this replica lost its items of ${name}: ${reason}`, { resource: "lease", name }),
+    );
     this.lease.abandon();
   }
 
@@ -165,7 +167,7 @@ export class ReplicaSession implements ItemHost {
     const decision = this.#window.observe(replicas.length, shares, now);
     // During the first replica's grace period, additional replicas are part of the same startup rather than restarts, so they
     // need not stand by.
-    const isStartup = replicas[0]?.lease === this.lease.id && now - this.#startedAt < this.#settings.graceMs;
+    const isStartup = replicas[0]?.lease === this.lease.id && now - this.#startedAt < this.#settings.rebalanceDelayMs;
     return shares === 0 || (isStartup && replicas.length > shares) ? { ...decision, shares: replicas.length } : decision;
   }
 

@@ -124,7 +124,7 @@ test("a paused schedule drops its occurrences but runs on request, and a run who
   const { inspect } = sim.engines[2];
   let runs = 0;
   let durationMs = 0;
-  sim.engines[0].schedule("job", { everyMs: 1_000, missed: "all", onError: ignore }, () => (runs++, sim.sleep(durationMs)));
+  sim.engines[0].schedule("job", { everyMs: 1_000, ifMissed: "all", onError: ignore }, () => (runs++, sim.sleep(durationMs)));
   await sim.advance(2_000);
   await assert.rejects(sim.wait(inspect.pauseSchedule("typo")), { code: "NOT_FOUND" });
   await sim.wait(inspect.pauseSchedule("job"));

@@ -89,5 +89,5 @@ async function requireSchedule({ scope }: Surveyor, name: string, options: CallO
   requireNonEmptyString(name, "name");
   checkOptions(options, ACTION_OPTIONS, "options");
   if (parseRunLog((await scope.client.get(runLogKey(name), options))?.value)?.kind !== "schedule")
-    throw new EngineError("NOT_FOUND", `schedule ${name} not found`, { what: "job", id: name });
+    throw new EngineError("NOT_FOUND", `schedule ${name} not found`, { resource: "schedule", id: name });
 }

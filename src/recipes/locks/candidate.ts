@@ -224,7 +224,7 @@ export class Candidate {
   }
 
   #lostError(reason: string): EngineError {
-    const { what, name } = this.request;
-    return new EngineError("LOST", `${describeRequest(this.request)} was lost: ${reason}`, { what, name, token: this.token });
+    const { resource, name } = this.request;
+    return new EngineError("LOST", `${describeRequest(this.request)} was lost: ${reason}`, { resource, name, token: this.token });
   }
 }

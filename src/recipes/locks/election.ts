@@ -41,7 +41,7 @@ export class NamedElection implements Election {
     const value = options.value === undefined ? request.value : new Uint8Array(toBytes(options.value, "value"));
     const waitOptions = toWaitOptions(options, Number.POSITIVE_INFINITY);
     return new HeldLeadership(
-      (await acquire(this.#scope, { ...request, what: "leadership", kind: "election", value }, waitOptions))!,
+      (await acquire(this.#scope, { ...request, resource: "leadership", kind: "election", value }, waitOptions))!,
     );
   }
 
@@ -50,7 +50,7 @@ export class NamedElection implements Election {
     return (await readHolder(this.#scope.client, this.#name, options)).holder;
   }
 
-  observe(options: { readonly signal?: AbortSignal | undefined } = {}): AsyncIterableIterator<KeyValue | undefined> {
+  watchLeader(options: { readonly signal?: AbortSignal | undefined } = {}): AsyncIterableIterator<KeyValue | undefined> {
     const cancellation = new Cancellation();
     const leaders = this.#leaders(cancellation, checkSubscribeOptions(options));
     return {

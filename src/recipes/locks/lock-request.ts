@@ -11,7 +11,7 @@ import type { LockKind } from "../../client/inspection.ts";
 export const HOLD_OPTIONS: readonly string[] = ["ttlMs", "owner", "maxAppLagMs", "maxHoldMs"];
 
 export interface LockRequest {
-  readonly what: "lock" | "leadership" | "permit";
+  readonly resource: "lock" | "leadership" | "permit";
   /** What operators see it as. */
   readonly kind: LockKind;
   /** The name shown to the holder and in error messages. */
@@ -39,7 +39,7 @@ export function toLockRequest(name: string, options: HoldOptions): LockRequest {
   checkNumber(maxAppLagMs, "maxAppLagMs", { min: 1, integer: false });
   checkNumber(maxHoldMs, "maxHoldMs", { min: 1, max: Number.POSITIVE_INFINITY, integer: false });
   return {
-    what: "lock",
+    resource: "lock",
     kind: "lock",
     name,
     names: [name],
@@ -68,8 +68,8 @@ function toMultiLockRequest(list: readonly string[], options: HoldOptions): Lock
   return { ...toLockRequest(names.join(", "), options), names };
 }
 
-export function describeRequest({ what, name }: LockRequest): string {
-  return what === "permit" ? `a permit of semaphore ${name}` : `${what} ${name}`;
+export function describeRequest({ resource, name }: LockRequest): string {
+  return resource === "permit" ? `a permit of semaphore ${name}` : `${resource} ${name}`;
 }
 
 /** Requires a non-empty string. */

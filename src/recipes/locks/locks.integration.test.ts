@@ -168,7 +168,7 @@ test("a closing client cancels its waiters and observers, and releases each lock
     hasErrorCode("LOST"),
   );
   const waiting = assert.rejects(a.lock("busy"), hasErrorCode("CLOSED"));
-  const observer = a.election("none").observe()[Symbol.asyncIterator]();
+  const observer = a.election("none").watchLeader()[Symbol.asyncIterator]();
   const observed = observer.next().then(() => observer.next());
   await sim.advance(100);
   const inFlight = assert.rejects(a.lock("begun"), hasErrorCode("CLOSED"));

@@ -111,7 +111,7 @@ class LockResource implements ScopedResource {
     this.#request = request;
     this.acquisition = new Acquisition(scope, request, waitOptions);
     scope.register(this);
-    if (request.what !== "permit") return;
+    if (request.resource !== "permit") return;
     this.#sampleUsage = () => {
       const held = Number(this.acquisition.holder !== undefined);
       return { kind: "semaphore", name: request.name, values: { held, waiting: 1 - held } };

@@ -114,10 +114,10 @@ async function cancelIfBlocked(client: Primitives, acquisition: Acquisition, hol
 }
 
 /** `queue` is the one of the request's names that is blocked. A semaphore's is internal. */
-function deadlockError({ what, name }: LockRequest, queue: string): EngineError {
+function deadlockError({ resource, name }: LockRequest, queue: string): EngineError {
   const message =
-    what === "permit"
+    resource === "permit"
       ? `a permit of semaphore ${name} was requested by a function that already holds its only permit; pass the held permit down instead`
       : `lock ${queue} was requested by a function that already holds it; locks are not reentrant, so pass the held lock down instead`;
-  return new EngineError("DEADLOCK", message, { name: what === "permit" ? name : queue });
+  return new EngineError("DEADLOCK", message, { name: resource === "permit" ? name : queue });
 }

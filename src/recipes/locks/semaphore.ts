@@ -52,5 +52,5 @@ function toPermitRequest({ name, permits }: Target, options: PermitOptions): Loc
   checkOptions(options, ACQUIRE_OPTIONS, "options");
   const request = toLockRequest(name, options);
   const value = formatPermitValue(request.value as string, permits);
-  return { ...request, what: "permit", kind: "semaphore", names: [SEMAPHORES_PREFIX + name], permits, value };
+  return { ...request, resource: "permit", kind: "semaphore", names: [SEMAPHORES_PREFIX + name], permits, value };
 }

@@ -85,9 +85,16 @@ export class Attempt {
       throw invalidValue(queue.keys.data + id, validation ? issuesOf(validation) : [{ message: "not a job record" }]);
     }
     this.#throwIfLost();
-    const { addedAt, attempts = QUEUE_ATTEMPTS_DEFAULT, attemptTimeoutMs: timeoutMs } = record;
+    const { addedAt, maxAttempts = QUEUE_ATTEMPTS_DEFAULT, attemptTimeoutMs: timeoutMs } = record;
     const data = validation === undefined ? record.data : validation.value;
-    const job = { id, data, priority: priorityOf(record.rank), addedAt, attempt: state.attemptsMade + 1, attempts };
+    const job = {
+      id,
+      data,
+      priority: priorityOf(record.rank),
+      addedAt: new Date(addedAt),
+      attempt: state.attemptsMade + 1,
+      maxAttempts,
+    };
     const span = startProcessSpan(queue, job, record.traceparent);
     const call = async (): Promise<unknown> => await handler(job, this.#createContext());
     if (timeoutMs === undefined) return await (span === undefined ? handler(job, this.#createContext()) : inSpan(span, call));
@@ -114,13 +121,13 @@ export class Attempt {
       token: this.job.token,
       throwIfLost: () => this.#throwIfLost(),
       disableRetries: () => void (this.#mayRetry = false),
-      txn: (txn) => {
+      stage: (writes) => {
         cancellation.throwIfCancelled();
-        if (this.#hasEnded) throw invalidArgument("txn", "must be called before the handler returns");
-        checkOptions(txn, KNOWN_TXN, "txn");
+        if (this.#hasEnded) throw invalidArgument("stage", "must be called before the handler returns");
+        checkOptions(writes, KNOWN_TXN, "writes");
         this.#staged ??= { compare: [], success: [] };
-        this.#staged.compare.push(...(txn.compare ?? []));
-        this.#staged.success.push(...(txn.success ?? []));
+        this.#staged.compare.push(...(writes.compare ?? []));
+        this.#staged.success.push(...(writes.success ?? []));
       },
     };
   }

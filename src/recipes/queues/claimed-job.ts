@@ -95,7 +95,7 @@ export class ClaimedJob {
     const attemptsMade = this.state.attemptsMade + 1;
     const state = { ...this.state, attemptsMade, errors: withError(this.state, error, now) };
     const delayMs = retryDelayMs(record ?? { rank: "", addedAt: 0 }, attemptsMade, scope.host.random);
-    const isFinal = !mayRetry || attemptsMade >= (record?.attempts ?? QUEUE_ATTEMPTS_DEFAULT);
+    const isFinal = !mayRetry || attemptsMade >= (record?.maxAttempts ?? QUEUE_ATTEMPTS_DEFAULT);
     const ops = isFinal ? this.#finish("failed", state) : this.#requeue(state, delayMs === 0 ? undefined : now + delayMs);
     // If the store is full, the attempt cannot be counted and the job is retried. The delay prevents a busy loop.
     const uncounted = (): Op[] => [keys.release(this.#slot, now + Math.max(delayMs, OUTAGE_RETRY_DELAY_MS))];

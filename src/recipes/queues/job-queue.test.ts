@@ -34,7 +34,7 @@ test("jobs run by priority, in FIFO order within one, and not before their delay
       seen.push(data);
       return cluster.clock.now().getTime();
     });
-    const lateMs = Number(await queue.result(id)) - dueAt!;
+    const lateMs = Number(await queue.result(id)) - dueAt!.getTime();
     assert.ok(lateMs >= 0 && lateMs < 100, `${lateMs} ms late`);
     assert.deepEqual(seen, ["high", "b", "c".repeat(2_000), "d", "low", "delayed"]);
     assert.deepEqual(
@@ -47,12 +47,12 @@ test("jobs run by priority, in FIFO order within one, and not before their delay
 test("more delayed jobs than a worker keeps in memory all run when they are due", async (context) => {
   const cluster = await openCluster(context);
   const queue = cluster.engine("n1").queue<number>("q");
-  queue.work({ concurrency: 50 }, ({ data, addedAt }) => assert.ok(cluster.clock.now().getTime() >= addedAt + data));
+  queue.work({ concurrency: 50 }, ({ data, addedAt }) => assert.ok(cluster.clock.now().getTime() >= addedAt.getTime() + data));
   await untilCount(cluster, queue, "workers", 1);
   await queue.addBulk(
     numberedJobs(300)
       .map(({ data }) => 1_600 - 100 * (data % 6))
-      .map((data) => ({ data, delayMs: data, attempts: 1 })),
+      .map((data) => ({ data, delayMs: data, maxAttempts: 1 })),
   );
   await untilCount(cluster, queue, "completed", 300);
 });
@@ -90,7 +90,7 @@ test("an ID deduplicates a job until the job is removed", async (context) => {
 
 test("a failing job is retried with exponential backoff and jitter, fails with its errors, and can be retried", async (context) => {
   const cluster = await openCluster(context);
-  const queue = cluster.engine("n1").queue("q", { defaults: { attempts: 4, backoff: { delayMs: 400, jitter: 0.5 } } });
+  const queue = cluster.engine("n1").queue("q", { defaults: { maxAttempts: 4, backoff: { delayMs: 400, jitter: 0.5 } } });
   const starts: number[] = [];
   const worker = queue.work(({ attempt }) => {
     if (starts.push(cluster.clock.now().getTime()) <= 4) throw new Error(`error ${attempt}`);
@@ -115,8 +115,8 @@ test("an attempt that times out is aborted, and its late writes are discarded", 
   const engine = cluster.engine("n1");
   const queue = engine.queue("q");
   const reasons: string[] = [];
-  queue.work(async ({ attempt }, { signal, txn, disableRetries }) => {
-    txn({ success: [{ increment: "n" }] });
+  queue.work(async ({ attempt }, { signal, stage, disableRetries }) => {
+    stage({ success: [{ increment: "n" }] });
     if (attempt === 2) disableRetries();
     await untilAborted(signal);
     reasons.push((signal.reason as Error).name);
@@ -136,8 +136,8 @@ test("a job is added atomically with the caller's write, and completes atomicall
   assert.equal((await engine.txn({ success: [op] })).results[0]!.succeeded, false);
   await assert.rejects(engine.txn({ success: [{ put: "order", value: "2" }, queue.addOp("third")] }), { code: "OVERLOADED" });
   assert.equal((await engine.get("order"))?.text(), "1");
-  queue.work(({ attempt }, { txn }) => {
-    txn({ compare: [{ key: "order", exists: attempt !== 2 }], success: [{ increment: "n" }] });
+  queue.work(({ attempt }, { stage }) => {
+    stage({ compare: [{ key: "order", exists: attempt !== 2 }], success: [{ increment: "n" }] });
     if (attempt === 1) throw new Error("first attempt");
   });
   await queue.result((await queue.add("last", { priority: 1 }).catch(() => op)).id);
@@ -195,9 +195,12 @@ test("finished jobs are removed by count and by age, and leave no keys", async (
     engine: { limits: { maxTxnOps: 16 }, allowConsistencyOverride: false },
   });
   const engine = cluster.engine("n1");
-  const queue = engine.queue<number | string>("q", { keepCompleted: { count: 5, ageMs: 3_000 }, keepFailed: { ageMs: 4_000 } });
-  await queue.addBulk([{ data: "x".repeat(2_000), attempts: 1 }, { data: "y".repeat(2_000) }, ...numberedJobs(30)]);
-  queue.work({ concurrency: 20 }, ({ attempts }) => assert.notEqual(attempts, 1));
+  const queue = engine.queue<number | string>("q", {
+    keepCompleted: { maxCount: 5, maxAgeMs: 3_000 },
+    keepFailed: { maxAgeMs: 4_000 },
+  });
+  await queue.addBulk([{ data: "x".repeat(2_000), maxAttempts: 1 }, { data: "y".repeat(2_000) }, ...numberedJobs(30)]);
+  queue.work({ concurrency: 20 }, ({ maxAttempts }) => assert.notEqual(maxAttempts, 1));
   await untilCount(cluster, queue, "failed", 1);
   await cluster.clock.advance(1_000);
   assert.deepEqual((await queue.list("completed")).jobs.length, 5);
@@ -225,7 +228,7 @@ test("by default, a backlog is rejected before it takes the space that locks nee
   await assert.rejects(remote.txn({ success: [remote.queue("new").addOp("x".repeat(500))] }), isFull);
   assert.ok(await remote.tryLock("locks/a"));
   await remote.put("other", "x".repeat(100_000));
-  remote.queue("runaway", { keepCompleted: { count: 0 } }).work({ concurrency: 100 }, () => {});
+  remote.queue("runaway", { keepCompleted: { maxCount: 0 } }).work({ concurrency: 100 }, () => {});
   await until(cluster, () =>
     remote
       .queue("new")
@@ -306,10 +309,10 @@ test("permissions on a queue's prefix suffice, and other queues stay closed", as
   });
   queue.work(
     { rateLimit: { max: 10, windowMs: 100 } },
-    ({ data }, { txn }) => data === "escape" && txn({ success: [{ put: "other", value: "" }] }),
+    ({ data }, { stage }) => data === "escape" && stage({ success: [{ put: "other", value: "" }] }),
   );
   await queue.result(orphan.id);
-  await assert.rejects(queue.result((await queue.add("escape", { attempts: 1 })).id), /permission/i);
+  await assert.rejects(queue.result((await queue.add("escape", { maxAttempts: 1 })).id), /permission/i);
   await assert.rejects(ann.queue("mail2").add(null), { code: "PERMISSION_DENIED" });
   await assert.rejects(ann.txn({ success: [{ move: { prefix }, limit: 1, strip: 0, to: "other" }] }), {
     code: "PERMISSION_DENIED",
@@ -321,8 +324,8 @@ test("a full backlog fails the attempt or the occurrence that adds to it", async
   const queue = cluster.engine("n1").queue("q");
   const full = cluster.engine("n1").queue("full", { maxBacklog: 1 });
   await full.add(null);
-  queue.work((_job, { txn }) => txn({ success: [full.addOp(null)] }));
-  const { id } = await queue.add(null, { attempts: 1 });
+  queue.work((_job, { stage }) => stage({ success: [full.addOp(null)] }));
+  const { id } = await queue.add(null, { maxAttempts: 1 });
   await assert.rejects(queue.result(id, { timeoutMs: 1_000 }), /failed: the backlog of queue full is full/);
   const errors: unknown[] = [];
   full.schedule("tick", { everyMs: 100, onError: (error) => void errors.push(error) }, null);
@@ -358,7 +361,7 @@ test("add(name, data, options) is rejected instead of storing the name as the pa
   const queue = (await openCluster(context, { nodes: 1 })).engine("n1").queue("q");
   const add = queue.add.bind(queue) as (...args: unknown[]) => Promise<unknown>;
   const expected = { code: "INVALID_ARGUMENT", message: /add\(\) takes \(data, options\)/ };
-  await assert.rejects(add("welcome", { id: "ann" }, { attempts: 5 }), expected);
+  await assert.rejects(add("welcome", { id: "ann" }, { maxAttempts: 5 }), expected);
   await assert.rejects(add("welcome", { to: "ann" }), expected);
   assert.deepEqual(await queue.add("text", { id: "a" }), { id: "a", added: true });
 });

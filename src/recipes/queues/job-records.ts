@@ -19,11 +19,13 @@ export interface JobRecord extends Omit<JobPolicy, "priority"> {
   readonly data?: unknown;
 }
 
+type StoredJobError = Omit<JobError, "failedAt"> & { readonly failedAt: number };
+
 /** Absent until the job's first run ends. */
 export interface StateRecord {
   readonly attemptsMade: number;
   readonly stalls: number;
-  readonly errors: readonly JobError[];
+  readonly errors: readonly StoredJobError[];
   /** When the next attempt is due. */
   readonly dueAt?: number | undefined;
   readonly finished?: FinishedState | undefined;
@@ -64,13 +66,13 @@ export function parseState(kv: KeyValue | undefined): StateRecord {
   }
 }
 
-export function withError({ errors }: StateRecord, error: unknown, at: number): readonly JobError[] {
-  const earlier = errors.slice(1 - QUEUE_ERRORS.maxCount).map((entry) => ({ message: entry.message, at: entry.at }));
+export function withError({ errors }: StateRecord, error: unknown, failedAt: number): readonly StoredJobError[] {
+  const earlier = errors.slice(1 - QUEUE_ERRORS.maxCount).map((entry) => ({ message: entry.message, failedAt: entry.failedAt }));
   try {
     const stack = error instanceof Error ? error.stack?.slice(0, QUEUE_ERRORS.maxStackLength) : undefined;
-    return [...earlier, { message: messageOf(error).slice(0, QUEUE_ERRORS.maxMessageLength), stack, at }];
+    return [...earlier, { message: messageOf(error).slice(0, QUEUE_ERRORS.maxMessageLength), stack, failedAt }];
   } catch {
-    return [...earlier, { message: "the thrown value cannot be converted to a string", at }];
+    return [...earlier, { message: "the thrown value cannot be converted to a string", failedAt }];
   }
 }
 

@@ -121,7 +121,7 @@ export class JobStore {
       waiting.cancel(() => closedError("wait"));
       scope.unregister(resource);
     });
-    if (state === undefined) throw new EngineError("NOT_FOUND", `job ${id} of queue ${name} not found`, { what: "job", id });
+    if (state === undefined) throw new EngineError("NOT_FOUND", `job ${id} of queue ${name} not found`, { resource: "job", id });
     if (state.finished === "completed") return state.result;
     throw new EngineError("REJECTED", `job ${id} of queue ${name} failed: ${state.errors.at(-1)?.message}`, {
       reason: "jobFailed",
@@ -177,6 +177,12 @@ export class JobStore {
   }
 }
 
+/** Returns undefined unless the stored value is a valid time. */
+function toDate(ms: unknown): Date | undefined {
+  const date = new Date(typeof ms === "number" ? ms : Number.NaN);
+  return Number.isNaN(date.getTime()) ? undefined : date;
+}
+
 function toJobInfo(id: string, state: JobState, record: JobRecord | undefined, stored: StateRecord): JobInfo {
   const { attemptsMade, stalls, errors, finishedAt, result } = stored;
   const dueAt = state === "delayed" ? (stored.dueAt ?? record?.dueAt) : undefined;
@@ -186,12 +192,12 @@ function toJobInfo(id: string, state: JobState, record: JobRecord | undefined, s
     state,
     data: record?.data,
     priority,
-    addedAt: record?.addedAt,
-    dueAt,
-    finishedAt,
+    addedAt: toDate(record?.addedAt),
+    dueAt: toDate(dueAt),
+    finishedAt: toDate(finishedAt),
     attemptsMade,
     stalls,
-    errors,
+    errors: errors.map((error) => ({ ...error, failedAt: toDate(error.failedAt) ?? new Date(0) })),
     result,
   };
 }

@@ -129,7 +129,7 @@ export class Producer {
       rank: createRank(options.priority ?? defaults.priority ?? 0, sequence.order + delayMs * ORDERS_PER_MS),
       addedAt,
       dueAt: delayMs === 0 ? undefined : addedAt + delayMs,
-      attempts: options.attempts ?? defaults.attempts,
+      maxAttempts: options.maxAttempts ?? defaults.maxAttempts,
       backoff: options.backoff ?? defaults.backoff,
       attemptTimeoutMs: options.attemptTimeoutMs ?? defaults.attemptTimeoutMs,
       maxStalls: options.maxStalls ?? defaults.maxStalls,

@@ -19,7 +19,7 @@ import { checkCallback } from "../locks/lock-request.ts";
 import type { RecipeHost, Scope } from "../scope.ts";
 import { QueueKeys, type FinishedState } from "./queue-keys.ts";
 
-const POLICY_OPTIONS = ["priority", "attempts", "backoff", "attemptTimeoutMs", "maxStalls"];
+const POLICY_OPTIONS = ["priority", "maxAttempts", "backoff", "attemptTimeoutMs", "maxStalls"];
 const KNOWN_POLICY: ReadonlySet<string> = new Set(POLICY_OPTIONS);
 const KNOWN_ADD: ReadonlySet<string> = new Set([...POLICY_OPTIONS, "id", "delayMs"]);
 const KNOWN_BACKOFF: ReadonlySet<string> = new Set(["delayMs", "factor", "maxDelayMs", "jitter"]);
@@ -35,7 +35,7 @@ export interface QueueContext {
   readonly defaults: JobPolicy;
   readonly maxBacklog: number;
   readonly maxStoreBytes: number;
-  readonly retention: Readonly<Record<FinishedState, { readonly count: number; readonly ageMs: number }>>;
+  readonly retention: Readonly<Record<FinishedState, { readonly maxCount: number; readonly maxAgeMs: number }>>;
 }
 
 export function createQueueContext(scope: Scope, name: string, options: QueueOptions): QueueContext {
@@ -60,11 +60,11 @@ export function createQueueContext(scope: Scope, name: string, options: QueueOpt
 type Limits = QueueContext["retention"][FinishedState];
 
 function toRetention(retention: Retention | undefined, defaults: Limits, argument: string): Limits {
-  checkOptions(retention, new Set(["count", "ageMs"]), argument);
-  const { count = defaults.count, ageMs = defaults.ageMs } = retention ?? {};
-  checkNumber(count, `${argument}.count`, UNLIMITED);
-  checkNumber(ageMs, `${argument}.ageMs`, UNLIMITED);
-  return { count, ageMs };
+  checkOptions(retention, new Set(["maxCount", "maxAgeMs"]), argument);
+  const { maxCount = defaults.maxCount, maxAgeMs = defaults.maxAgeMs } = retention ?? {};
+  checkNumber(maxCount, `${argument}.maxCount`, UNLIMITED);
+  checkNumber(maxAgeMs, `${argument}.maxAgeMs`, UNLIMITED);
+  return { maxCount, maxAgeMs };
 }
 
 export function checkName(name: string, argument: string, maxLength: number = QUEUE_NAME_LENGTH_MAX): void {
@@ -77,9 +77,9 @@ export function checkPolicyOptions(policy: JobPolicy, argument: string): void {
   checkPolicy(policy);
 }
 
-export function checkPolicy({ priority, attempts, backoff, attemptTimeoutMs, maxStalls }: JobPolicy): void {
+export function checkPolicy({ priority, maxAttempts, backoff, attemptTimeoutMs, maxStalls }: JobPolicy): void {
   if (priority !== undefined) checkNumber(priority, "priority", { min: -QUEUE_PRIORITY_MAX, max: QUEUE_PRIORITY_MAX });
-  checkNumber(attempts, "attempts", { min: 1 });
+  checkNumber(maxAttempts, "maxAttempts", { min: 1 });
   checkNumber(attemptTimeoutMs, "attemptTimeoutMs", { min: 1, max: QUEUE_DELAY_MS_MAX });
   checkNumber(maxStalls, "maxStalls", { min: 0 });
   if (backoff === undefined) return;

@@ -41,13 +41,13 @@ export class RetentionSweeper {
     const { queue, clock } = this.#session;
     const { client, host } = queue.scope;
     const prefix = queue.keys[state];
-    const { count, ageMs } = queue.retention[state];
+    const { maxCount, maxAgeMs } = queue.retention[state];
     const expiryOf = (kv: KeyValue | undefined): number =>
-      kv === undefined ? Number.POSITIVE_INFINITY : splitTime(kv.key, prefix).time + ageMs;
+      kv === undefined ? Number.POSITIVE_INFINITY : splitTime(kv.key, prefix).time + maxAgeMs;
     const freshness = { minRevision: this.#session.view.revision };
     const head = await client.range({ prefix }, { ...freshness, limit: 1 });
     const now = clock.wallNow();
-    const excess = Math.ceil(head.count - count);
+    const excess = Math.ceil(head.count - maxCount);
     if (excess <= 0 && expiryOf(head.kvs[0]) > now) return expiryOf(head.kvs[0]);
     const limit = expiryOf(head.kvs[0]) > now ? Math.min(excess + 1, QUEUE_PAGE_JOBS) : QUEUE_PAGE_JOBS;
     const { kvs, revision } = await client.range({ prefix }, { ...freshness, limit });

@@ -109,7 +109,7 @@ export class WorkerSession implements ClaimContext {
   /** Gives up the lease, so that all of this session's jobs are requeued. */
   abandon(reason: string): void {
     const message = `worker of queue ${this.queue.name} gave up its jobs: ${reason}`;
-    this.lost.cancel(() => new EngineError("LOST", message, { what: "lease", name: this.id }));
+    this.lost.cancel(() => new EngineError("LOST", message, { resource: "lease", name: this.id }));
   }
 
   #onRunningChanged(by: number): void {

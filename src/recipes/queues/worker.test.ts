@@ -49,9 +49,9 @@ test("a partitioned worker's job is aborted before it is requeued once, with a h
   const queue = engine.queue("q");
   const events: string[] = [];
   const tokens: number[] = [];
-  (await cluster.connect()).queue("q").work({ ttlMs: 2_000 }, async (_job, { signal, token, txn }) => {
+  (await cluster.connect()).queue("q").work({ ttlMs: 2_000 }, async (_job, { signal, token, stage }) => {
     tokens.push(token);
-    txn({ success: [{ increment: "n" }] });
+    stage({ success: [{ increment: "n" }] });
     await untilAborted(signal);
     events.push("aborted");
   });
@@ -59,10 +59,10 @@ test("a partitioned worker's job is aborted before it is requeued once, with a h
   await until(cluster, () => tokens.length === 1);
   await assert.rejects(queue.remove(id), { code: "REJECTED" });
   const rescuers = [1, 2, 3].map(() =>
-    queue.work(({ attempt }, { token, txn }) => {
+    queue.work(({ attempt }, { token, stage }) => {
       tokens.push(token);
       events.push(`attempt ${attempt}`);
-      txn({ success: [{ increment: "n" }] });
+      stage({ success: [{ increment: "n" }] });
     }),
   );
   cluster.partition(["n1"], ["c1"]);

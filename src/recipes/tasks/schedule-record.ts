@@ -140,6 +140,6 @@ function parseRecord({ key, value }: KeyValue): StoredRecord {
   const record = (decodeJson(value) ?? {}) as StoredRecord;
   const { claimed, confirmed } = record;
   if (Number.isSafeInteger(claimed) && Number.isSafeInteger(confirmed) && confirmed <= claimed) return record;
-  const details = { what: key, found: "an unrelated value", supported: "a schedule record" };
+  const details = { resource: key, found: "an unrelated value", supported: "a schedule record" };
   throw new EngineError("INCOMPATIBLE", `key ${key} is not a schedule record; delete it or rename the job`, details);
 }

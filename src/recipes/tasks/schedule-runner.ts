@@ -165,7 +165,7 @@ export class ScheduleRunner {
     });
   }
 
-  #skip(occurrence: number, reason: SkippedRun["reason"], extra: Pick<SkippedRun, "through"> = {}): void {
+  #skip(occurrence: number, reason: SkippedRun["reason"], extra: Pick<SkippedRun, "lastScheduledAt"> = {}): void {
     const { onSkipped } = this.#plan;
     this.#record.runLog.skip(occurrence, reason);
     if (onSkipped !== undefined)
@@ -186,7 +186,8 @@ export class ScheduleRunner {
       count++, occurrence = nextOccurrence(occurrence)
     )
       this.#skip(occurrence, reason);
-    if (occurrence <= until) this.#skip(occurrence, reason, { through: dateOf(lastOccurrenceIn(nextOccurrence, after, until)) });
+    if (occurrence <= until)
+      this.#skip(occurrence, reason, { lastScheduledAt: dateOf(lastOccurrenceIn(nextOccurrence, after, until)) });
   }
 
   /** Resolves with the wall-clock time, which precedes `occurrence` only if the tenure has ended. */

@@ -7,7 +7,7 @@ import { Engine } from "../../index.ts";
 import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
 
 test("runs that occurred after a backup are not repeated when it is restored", { timeout: 120_000 }, async (context) => {
-  const options = { everyMs: 200, missed: "all", onError: assert.ifError } as const;
+  const options = { everyMs: 200, ifMissed: "all", onError: assert.ifError } as const;
   const runs: number[] = [];
   const work = ({ scheduledAt }: { readonly scheduledAt: Date }): number => runs.push(scheduledAt.getTime());
   const original = await Engine.open({ dataDir: "memory:" });

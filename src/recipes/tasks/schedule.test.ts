@@ -57,12 +57,12 @@ test("a failover at 03:00 does not drop the nightly job", async (context) => {
 });
 
 test("the latest, none or all of the missed occurrences run, and onSkipped reports the rest", async (context) => {
-  for (const [missed, expected] of [
+  for (const [ifMissed, expected] of [
     [undefined, "missed missed n1"],
     ["skip", "missed missed missed"],
     ["all", "n1 n1 n1"],
   ] as const) {
-    const { sim, events } = await startSchedule(context, { ...NIGHTLY, missed }, (replicas) => replicas.sleep(1_000));
+    const { sim, events } = await startSchedule(context, { ...NIGHTLY, ifMissed }, (replicas) => replicas.sleep(1_000));
     sim.setWallClocks("2025-03-03T12:00Z");
     await sim.advance(5_000);
     assert.deepEqual(
@@ -81,11 +81,11 @@ test("each of thousands of missed occurrences is reported once", async (context)
 });
 
 test("an occurrence during a run is skipped unless overlap is allowed", async (context) => {
-  for (const [overlap, expected] of [
+  for (const [ifOverlapping, expected] of [
     [undefined, "n1 overlap n1"],
     ["allow", "n1 n1 n1"],
   ] as const) {
-    const { sim, events } = await startSchedule(context, { everyMs: 2_000, overlap }, (replicas) => replicas.sleep(3_000));
+    const { sim, events } = await startSchedule(context, { everyMs: 2_000, ifOverlapping }, (replicas) => replicas.sleep(3_000));
     await sim.advance(6_000);
     assert.equal(events.map((line) => line.split(" ")[1]).join(" "), expected);
   }
@@ -136,7 +136,7 @@ test("a changed expression or time zone takes effect from its deployment, and an
   for (const [options, expected] of [
     [{ cron: "0 4 * * *" }, "03-03T04:00:00"],
     [{ ...NIGHTLY, timeZone: "America/New_York" }, "03-03T08:00:00"],
-    [{ everyMs: 86_400_000, missed: "all" }, "03-03T00:00:00"],
+    [{ everyMs: 86_400_000, ifMissed: "all" }, "03-03T00:00:00"],
     [{ cron: " 0  3 * * *", timeZone: "UTC" }, "03-02T03:00:00 03-03T03:00:00"],
   ] as const) {
     const { sim, jobs } = await startSchedule(context, NIGHTLY);
@@ -159,8 +159,8 @@ test("a changed expression or time zone takes effect from its deployment, and an
 test("an occurrence runs late only within misfireGraceMs", async (context) => {
   for (const [options, expected] of [
     [{ misfireGraceMs: 8 * HOUR_MS }, "missed missed missed"],
-    [{ misfireGraceMs: 10 * HOUR_MS, missed: "skip" }, "missed missed n1"],
-    [{ misfireGraceMs: 34 * HOUR_MS, missed: "all" }, "missed n1 n1"],
+    [{ misfireGraceMs: 10 * HOUR_MS, ifMissed: "skip" }, "missed missed n1"],
+    [{ misfireGraceMs: 34 * HOUR_MS, ifMissed: "all" }, "missed n1 n1"],
   ] as const) {
     const { sim, events } = await startSchedule(context, { ...NIGHTLY, ...options });
     sim.setWallClocks("2025-03-03T12:00Z");
@@ -185,7 +185,11 @@ test("catching up after a year takes two writes and reports the remaining misfir
   await sim.advance(2_000);
   assert.deepEqual(runs, [new Date("2026-03-01T00:00:00Z")]);
   assert.equal(skipped.length, 3_001);
-  const span = { scheduledAt: new Date("2025-03-01T08:20:10Z"), through: new Date("2026-02-28T23:59:50Z"), reason: "missed" };
+  const span = {
+    scheduledAt: new Date("2025-03-01T08:20:10Z"),
+    lastScheduledAt: new Date("2026-02-28T23:59:50Z"),
+    reason: "missed",
+  };
   assert.deepEqual(skipped.at(-1), span);
   assert.equal((await sim.wait(sim.engines[0].get("job/last-run")))?.version, 3);
 });

@@ -15,9 +15,9 @@ const KNOWN_OPTIONS: ReadonlySet<string> = new Set([
   "cron",
   "everyMs",
   "timeZone",
-  "missed",
+  "ifMissed",
   "misfireGraceMs",
-  "overlap",
+  "ifOverlapping",
   "onSkipped",
 ]);
 
@@ -56,14 +56,14 @@ function isImminent(nextOccurrence: NextOccurrence, now: number): boolean {
 
 function createPlan(options: ScheduleOptions, work: SchedulePlan["work"], host: RecipeHost): SchedulePlan {
   checkOptions(options, KNOWN_OPTIONS, "options");
-  const { missed = "latest", overlap = "skip", onSkipped } = options;
-  checkChoice(missed, "missed", ["latest", "skip", "all"]);
-  const { misfireGraceMs = missed === "skip" ? SCHEDULE_SKIP_GRACE_MS : Number.POSITIVE_INFINITY } = options;
+  const { ifMissed = "latest", ifOverlapping = "skip", onSkipped } = options;
+  checkChoice(ifMissed, "ifMissed", ["latest", "skip", "all"]);
+  const { misfireGraceMs = ifMissed === "skip" ? SCHEDULE_SKIP_GRACE_MS : Number.POSITIVE_INFINITY } = options;
   checkNumber(misfireGraceMs, "misfireGraceMs", { min: 1, max: Number.POSITIVE_INFINITY, integer: false });
-  checkChoice(overlap, "overlap", ["skip", "allow"]);
+  checkChoice(ifOverlapping, "ifOverlapping", ["skip", "allow"]);
   if (onSkipped !== undefined) checkCallback(onSkipped, "onSkipped");
   checkCallback(work, "fn");
-  const maxRuns = overlap === "allow" ? SCHEDULE_CONCURRENT_RUNS_MAX : 1;
+  const maxRuns = ifOverlapping === "allow" ? SCHEDULE_CONCURRENT_RUNS_MAX : 1;
   const nextOccurrence = parseTimetable(options);
   const { cron, everyMs, timeZone = "UTC" } = options;
   return {
@@ -71,7 +71,7 @@ function createPlan(options: ScheduleOptions, work: SchedulePlan["work"], host: 
     timetable: cron === undefined ? { everyMs } : { cron: cron.trim().replaceAll(/\s+/g, " "), timeZone },
     since: Math.floor(host.clock.wallNow()),
     clusterId: host.clusterId(),
-    runsAllMissed: missed === "all",
+    runsAllMissed: ifMissed === "all",
     misfireGraceMs,
     maxRuns,
     onSkipped,

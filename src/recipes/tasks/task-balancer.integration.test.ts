@@ -149,7 +149,7 @@ test("schedules in namespaces spread between runs, without aborting or missing o
   const hosts = new Map<string, number>();
   const problems: unknown[] = [];
   const report = (problem: unknown): number => problems.push(problem);
-  const options = { everyMs: 1_000, ttlMs: TTL_MS, missed: "skip", onSkipped: report, onError: report } as const;
+  const options = { everyMs: 1_000, ttlMs: TTL_MS, ifMissed: "skip", onSkipped: report, onError: report } as const;
   for (const [host, engine] of sim.engines.entries()) {
     for (const name of namesOf(6))
       engine.namespace(`${name}/`).schedule("report", options, async ({ signal }) => {

@@ -35,7 +35,7 @@ function hasLostLease({ throwIfLost }: LockContext): boolean {
     throwIfLost();
     return false;
   } catch (error) {
-    return !EngineError.is(error, "LOST") || error.details.what !== "item";
+    return !EngineError.is(error, "LOST") || error.details.resource !== "item";
   }
 }
 
@@ -64,7 +64,7 @@ export class SoakCoordination {
       this.#holders.delete(holder);
     };
 
-    engine.distribute("soak", ITEMS, { owner, onError, graceMs: 5_000 }, (item, context) => {
+    engine.distribute("soak", ITEMS, { owner, onError, rebalanceDelayMs: 5_000 }, (item, context) => {
       const { signal, token } = context;
       checker.count("items started");
       checker.check(this.#holdersOf(item).length === 0, "item owner", `${item} started on ${owner} while it had an owner`);

@@ -13,7 +13,7 @@ const RATE_WINDOW_MS_MIN = 0.97 * RATE_LIMIT.windowMs;
 const COMPLETIONS = "completions/";
 /** A clock step can delay a job beyond one quiet period, and a backlog beyond the next. */
 const QUIET_PERIODS_MAX = 3;
-const NEVER_GIVE_UP = { attempts: 1_000, maxStalls: 1_000, backoff: { delayMs: 500, factor: 1 } };
+const NEVER_GIVE_UP = { maxAttempts: 1_000, maxStalls: 1_000, backoff: { delayMs: 500, factor: 1 } };
 
 interface Replica {
   readonly engine: Client;
@@ -45,7 +45,7 @@ export class SoakQueue {
 
   start(replica: Replica, isAwake: () => boolean): void {
     const { engine, process, random, owner } = replica;
-    const queue = engine.queue<number>("soak", { defaults: NEVER_GIVE_UP, keepCompleted: { count: 20 } });
+    const queue = engine.queue<number>("soak", { defaults: NEVER_GIVE_UP, keepCompleted: { maxCount: 20 } });
     const sleep = (ms: number): Promise<void> => new Promise((resolve) => void process.applicationClock.setTimer(ms, resolve));
     const onError = (error: unknown, job: unknown): void => this.#checker.check(job !== undefined, "error", String(error));
     queue.work(
@@ -55,7 +55,7 @@ export class SoakQueue {
         const run = { id, isOwner: () => isAwake() && !signal.aborted };
         this.#onStarted(run, context);
         this.#claims.push({ token, addedAt: data, startedAt: process.machine.scheduler.now });
-        context.txn({ success: [{ increment: COMPLETIONS + id }] });
+        context.stage({ success: [{ increment: COMPLETIONS + id }] });
         // Deliberately ignores the signal.
         await sleep(random.below(random.chance(0.06) ? 30_000 : 400));
         this.#runs.delete(run);

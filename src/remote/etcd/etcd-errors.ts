@@ -66,13 +66,13 @@ function translateRejection(
   if (mentions("lease already exists")) return rejectionError({ code: "leaseExists", max: 0, lease });
   if (mentions("key not found")) return rejectionError({ code: "keyNotFound", max: 0, lease });
   if (mentions("future revision")) return rejectionError({ code: "future", max: etcd.connection.revision, lease });
-  if (mentions("member not found")) return new EngineError("NOT_FOUND", message, { what: "member", id: "" });
+  if (mentions("member not found")) return new EngineError("NOT_FOUND", message, { resource: "member", id: "" });
   if (mentions("permission denied")) return new EngineError("PERMISSION_DENIED", message, { access });
   if (mentions("too many requests"))
     return new EngineError("OVERLOADED", message, { limit: "etcd", max: 0, retryAfterMs: RETRY_AFTER_QUEUE_MS });
   // etcd applies the write that exceeds its quota, and then returns this error.
   if (mentions("space exceeded"))
-    return new EngineError("NO_SPACE", message, { of: "quota", used: 0, max: 0 }, { mayHaveApplied: true });
+    return new EngineError("NO_SPACE", message, { resource: "quota", used: 0, max: 0 }, { mayHaveApplied: true });
   if (code === GrpcStatus.INVALID_ARGUMENT || mentions("grpc: received message larger"))
     return invalidArgument("request", message);
   if (code === GrpcStatus.UNIMPLEMENTED) return new EngineError("UNSUPPORTED", message, { feature: "call", server: "etcd" });

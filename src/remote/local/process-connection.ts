@@ -247,6 +247,6 @@ function incompatibleError({ pid, version, protocol }: ProcessWelcome): EngineEr
   return new EngineError(
     "INCOMPATIBLE",
     `process ${pid} runs the node with d-engine ${version}, which cannot share a data directory with ${VERSION}; stop it first`,
-    { what: "process protocol", found: String(protocol), supported: String(PROCESS_PROTOCOL) },
+    { resource: "process protocol", found: String(protocol), supported: String(PROCESS_PROTOCOL) },
   );
 }

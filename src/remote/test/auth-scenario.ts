@@ -16,8 +16,11 @@ export async function runAuthScenario({ auth }: Client, endpoints: readonly stri
   await auth.addRole({ name: "app", permissions });
   await auth.grantPermission("app", { access: "read", target: "k" });
   await auth.revokePermission("app", { start: "x" });
-  await assert.rejects(auth.revokePermission("app", "none"), { code: "NOT_FOUND", details: { what: "permission", id: "app" } });
-  await assert.rejects(auth.addRole({ name: "app" }), { code: "ALREADY_EXISTS", details: { what: "role", id: "app" } });
+  await assert.rejects(auth.revokePermission("app", "none"), {
+    code: "NOT_FOUND",
+    details: { resource: "permission", id: "app" },
+  });
+  await assert.rejects(auth.addRole({ name: "app" }), { code: "ALREADY_EXISTS", details: { resource: "role", id: "app" } });
   await assert.rejects(auth.addUser({ name: "half", roles: ["none"] }), { code: "NOT_FOUND", mayHaveApplied: false });
   await assert.rejects(auth.addUser({ name: "long", password: "x".repeat(73) }), { code: "INVALID_ARGUMENT" });
   await assert.rejects(auth.deleteUser("root"), { code: "REJECTED" });
@@ -49,6 +52,6 @@ export async function runAuthScenario({ auth }: Client, endpoints: readonly stri
   await auth.revokeRole("app", "app");
   await auth.deleteRole("app");
   await auth.deleteUser("app");
-  await assert.rejects(auth.deleteUser("app"), { code: "NOT_FOUND", details: { what: "user", id: "app" } });
+  await assert.rejects(auth.deleteUser("app"), { code: "NOT_FOUND", details: { resource: "user", id: "app" } });
   await auth.disable();
 }

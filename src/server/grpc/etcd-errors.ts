@@ -167,12 +167,12 @@ function engineErrorToRpc(error: AnyEngineError): RpcError {
     case "FUTURE_REVISION":
       return etcdError("futureRevision");
     case "NOT_FOUND":
-      if (error.details.what === "job" || error.details.what === "backup")
+      if (error.details.resource === "job" || error.details.resource === "schedule" || error.details.resource === "backup")
         return new RpcError(GrpcStatus.NOT_FOUND, `etcdserver: ${error.message}`);
-      return etcdError(error.details.what === "permission" ? "permissionNotGranted" : `${error.details.what}NotFound`);
+      return etcdError(error.details.resource === "permission" ? "permissionNotGranted" : `${error.details.resource}NotFound`);
     case "ALREADY_EXISTS":
-      if (error.details.what === "key") return new RpcError(GrpcStatus.ALREADY_EXISTS, `etcdserver: ${error.message}`);
-      return etcdError(`${error.details.what}Exists`);
+      if (error.details.resource === "key") return new RpcError(GrpcStatus.ALREADY_EXISTS, `etcdserver: ${error.message}`);
+      return etcdError(`${error.details.resource}Exists`);
     case "REJECTED": {
       const name = AUTH_REJECTIONS.get(error.details.reason);
       return name === undefined ? new RpcError(GrpcStatus.FAILED_PRECONDITION, `etcdserver: ${error.message}`) : etcdError(name);

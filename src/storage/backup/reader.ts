@@ -101,7 +101,7 @@ async function readHeader(source: ByteSource): Promise<BackupDescription> {
       "INCOMPATIBLE",
       `unsupported backup format version ${version}; this release reads version ${BACKUP_VERSION}`,
       {
-        what: "backup",
+        resource: "backup",
         found: String(version),
         supported: String(BACKUP_VERSION),
       },

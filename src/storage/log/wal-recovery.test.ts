@@ -115,7 +115,7 @@ describe("a log with an unknown feature level", () => {
     const error = await openError(fileSystem);
     assert.ok(EngineError.is(error, "INCOMPATIBLE"), error.message);
     assert.deepEqual(error.details, {
-      what: "feature level",
+      resource: "feature level",
       found: String(FEATURE_LEVEL + 1),
       supported: String(FEATURE_LEVEL),
     });

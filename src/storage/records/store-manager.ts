@@ -213,7 +213,7 @@ export class StoreManager {
     if (name.startsWith("module-")) {
       if (openStore === undefined) {
         const details = {
-          what: "record store",
+          resource: "record store",
           found: `a custom store in ${path}`,
           supported: "the store that the engine was opened with",
         };

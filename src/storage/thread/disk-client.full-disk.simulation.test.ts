@@ -87,7 +87,7 @@ test("the first ENOSPC does not fail the storage: writes continue in the spare u
 test("an exhausted reserve fails the storage with NO_SPACE, and with more space it reopens with every acknowledged entry", async () => {
   const { fileSystem, storage, entries } = await logWithSpare(0);
   const error = await fill(storage, entries, 200);
-  assert.ok(EngineError.is(error, "NO_SPACE") && error.details.of === "disk" && error.mayHaveApplied, String(error));
+  assert.ok(EngineError.is(error, "NO_SPACE") && error.details.resource === "disk" && error.mayHaveApplied, String(error));
   assert.equal((await storage.failed).code, "NO_SPACE");
   await assert.rejects(storage.append({ vote: undefined, entries: [entry(entries.length + 1, 1)] }), { code: "NO_SPACE" });
   await storage.close();

@@ -132,7 +132,7 @@ function Jobs({ queue }: { queue: QueueInfo }) {
                           <pre class="wrap muted">
                             {errors
                               .toReversed()
-                              .map(({ at, message, stack }) => `${formatTime(at)}  ${stack ?? message}`)
+                              .map(({ failedAt, message, stack }) => `${formatTime(failedAt)}  ${stack ?? message}`)
                               .join("\n")}
                           </pre>
                         </details>
