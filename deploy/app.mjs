@@ -30,7 +30,7 @@ try {
   // With discovery, this waits for the cluster, and the log says why.
   const log = (record) => record.level === "debug" || console.log(JSON.stringify(record));
   engine = await Engine.open({ log, signal: stopping.signal });
-  engine.schedule("jobs/report", "* * * * *", () => console.log(`${engine.name} runs this minute's report`));
+  engine.schedule("tasks/report", "* * * * *", () => console.log(`${engine.name} runs this minute's report`));
   await stopped;
 } catch (error) {
   if (error.code !== "ABORTED") throw error;

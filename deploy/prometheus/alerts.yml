@@ -117,15 +117,15 @@ groups:
           summary: "The backup of {{ $labels.job }} lacks the writes of the last {{ $value | humanizeDuration }}."
           description: "Check that the leader can write to the bucket, and that --backup-interval is below ten minutes."
 
-  - name: d-engine-jobs
+  - name: d-engine-tasks-and-queues
     rules:
-      - alert: DEngineJobFailing
-        expr: max by (job, kind) (d_engine_jobs_failing{job=~".*d-engine.*"}) > 0
+      - alert: DEngineTaskFailing
+        expr: max by (job, kind) (d_engine_tasks_failing{job=~".*d-engine.*"}) > 0
         for: 1m
         labels: { severity: warning }
         annotations:
           summary: "The last run of a {{ $labels.kind }} in {{ $labels.job }} failed."
-          description: "The metric d_engine_job_consecutive_failures has its name. `d-engine schedules` shows a schedule's error."
+          description: "The metric d_engine_task_consecutive_failures has its name. `d-engine schedules` shows a schedule's error."
 
       - alert: DEngineQueueHasFailedJobs
         expr: max by (job, prefix, queue) (d_engine_queue_jobs{job=~".*d-engine.*", state="failed"}) > 0

@@ -53,10 +53,10 @@ cluster.heal();
   },
   {
     id: "cron",
-    title: "Fail over a cron job",
-    summary: "The leader crashes just before the job is due.",
+    title: "Fail over a cron task",
+    summary: "The leader crashes just before the task is due.",
     steps: [
-      "Every node declares a job that is due every 10 seconds. Only one node runs it.",
+      "Every node declares a task that is due every 10 seconds. Only one node runs it.",
       "At 17 s the leader crashes. Watch the votes, and the new term in the logs.",
       "Another node runs the second occurrence late. None is skipped, and none runs twice.",
     ],
@@ -67,7 +67,7 @@ cluster.onStart(({ engine, log }) => {
     ttlMs: 7_000,
     onSkipped: ({ reason }) => log("skipped:", reason),
   };
-  engine.schedule("jobs/report", options, (run) => {
+  engine.schedule("tasks/report", options, (run) => {
     const due = (run.scheduledAt - startedAt) / 1_000;
     const lateMs = Date.now() - run.scheduledAt;
     log("ran the report for second %d, %d ms late", due, lateMs);

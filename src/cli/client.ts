@@ -86,7 +86,7 @@ function toConnectOptions(line: CommandLine, io: ProcessIo): ConnectOptions & { 
     waitForServerMs: timeoutMs,
     connectTimeoutMs: Math.max(CONNECT_TIMEOUT_RANGE_MS.min, Math.min(timeoutMs, CONNECT_TIMEOUT_RANGE_MS.max)),
     // --endpoints selects the members, for example to inspect one with an eventual read.
-    discovery: false,
+    discoverMembers: false,
     // A CLI command never blocks its event loop, so lease renewals need no separate thread.
     thread: "inline",
   };

@@ -111,10 +111,10 @@ export interface Recipes {
    * with COMPACTED if history starts later. With a backup in `from`, it rejects as Engine.restore would.
    *
    * @example
-   * const plan = await client.revert({ prefix: "config/" }, { to: "10 minutes ago" });
+   * const plan = await client.planRevert({ prefix: "config/" }, { to: "10 minutes ago" });
    * const { applied, conflicts } = await plan.apply();
    */
-  revert(range: KeyRange, options: RevertOptions): Promise<RevertPlan>;
+  planRevert(range: KeyRange, options: RevertOptions): Promise<RevertPlan>;
   /**
    * Streams a range from one revision as JSON lines, each ending in a newline.
    *
@@ -143,7 +143,7 @@ export interface Recipes {
    * prefix of your data. Up to 32 names can be locked together, in any order, without deadlock.
    *
    * During an outage, a waiter that loses its position requeues, and a timeout can be up to a second late. Each
-   * holder and waiter uses one lease and one watch. A client can have 100,000 locks, jobs and similar objects.
+   * holder and waiter uses one lease and one watch. A client can have 100,000 locks, tasks and similar objects.
    */
   lock(name: string | readonly string[], options?: LockOptions): Promise<Lock>;
   /** Resolves with undefined if the request would have to wait. `timeoutMs` defaults to the client's. */
@@ -174,10 +174,10 @@ export interface Recipes {
    * Runs `fn` under the lock `name` on one of the replicas that make this call. `fn` must stop when
    * its signal aborts. Throws INVALID_ARGUMENT or CLOSED; later errors go to `onError`. Several
    * singletons are spread over the replicas. Keys are written under `name/`, so choose a name such
-   * as "jobs/outbox" that is not a prefix of your data.
+   * as "tasks/outbox" that is not a prefix of your data.
    *
-   * The signal aborts when the lock is lost, when the job closes or moves, and once `fn` has settled. Declaring a
-   * job again under the same name replaces the earlier one. See docs/guides/tasks.md.
+   * The signal aborts when the lock is lost, when the task closes or moves, and once `fn` has settled. Declaring a
+   * task again under the same name replaces the earlier one. See docs/guides/tasks.md.
    */
   singleton(name: string, fn: (context: LockContext) => unknown): Singleton;
   singleton(name: string, options: SingletonOptions | undefined, fn: (context: LockContext) => unknown): Singleton;

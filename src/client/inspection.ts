@@ -25,7 +25,7 @@ export interface Inspection {
   search(range: KeyRange, text: string, options?: SearchOptions): Promise<SearchResult>;
 
   /**
-   * Lists locks, elections, semaphores and the locks of jobs, by name. Includes those of etcd's clients. The cost
+   * Lists locks, elections, semaphores and the locks of tasks, by name. Includes those of etcd's clients. The cost
    * depends on the number of leases, not of keys.
    */
   locks(options?: ListingOptions): Promise<{ readonly locks: readonly LockInfo[]; readonly more: boolean }>;

@@ -3,7 +3,7 @@ import type { CallOptions, KeyValue, ReadOptions, Value } from "./kv.ts";
 import type { HeldResource } from "./lease.ts";
 import type { Op, Txn, TxnResult } from "./transaction.ts";
 
-/** Options for holding a lock, leadership or job. */
+/** Options for holding a lock, leadership or task. */
 export interface HoldOptions {
   /** Maximum time that the next waiter is delayed if the holder dies. Defaults to 10,000. */
   readonly ttlMs?: number | undefined;

@@ -1,8 +1,8 @@
 /** The calls behind `client.inspect` that the public primitives cannot express. Not part of the public API. */
-import type { SurveyQuery, SurveyResult } from "../core/surveys.ts";
+import type { ListingQuery, ListingResult } from "../core/listings.ts";
 import type { CallOptions, LeaseId } from "./kv.ts";
 
-export interface SurveyOptions extends CallOptions {
+export interface ListingReadOptions extends CallOptions {
   /** "eventual" accepts any local state. Defaults to a linearizable read. */
   readonly consistency?: "eventual" | undefined;
 }
@@ -15,7 +15,7 @@ export interface LeasedKey {
 }
 
 export interface OperatorCalls {
-  survey<Query extends SurveyQuery>(query: Query, options: SurveyOptions): Promise<SurveyResult<Query["kind"]>>;
+  list<Query extends ListingQuery>(query: Query, options: ListingReadOptions): Promise<ListingResult<Query["kind"]>>;
   /** Stops all renewals of the key's lease. Resolves with false, and does nothing, if the key has been deleted since. */
   drainLease(key: LeasedKey, options: CallOptions): Promise<boolean>;
 }

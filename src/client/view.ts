@@ -23,13 +23,13 @@ export interface BaseView<Element, Change> extends AsyncDisposable, Iterable<Ele
    * Resolves once the view has reached this revision. Pass the revision of your own write to get
    * read-your-writes. Rejects with TIMEOUT, ABORTED or CLOSED.
    */
-  at(revision: Revision, options?: CallOptions): Promise<void>;
+  waitForRevision(revision: Revision, options?: CallOptions): Promise<void>;
   /**
    * Yields each subsequent change after the view has applied it. A consumer more than 10,000 events
    * behind gets a reset instead. Iteration ends when the view is closed or the signal aborts, and
    * throws if the view's watch fails.
    */
-  changes(options?: { readonly signal?: AbortSignal | undefined }): AsyncIterable<Change>;
+  watchChanges(options?: { readonly signal?: AbortSignal | undefined }): AsyncIterable<Change>;
   close(): Promise<void>;
 }
 

@@ -625,12 +625,12 @@ export const RESERVED_PREFIXES_MAX = 65_536;
 /** Longer prefixes are not indexed, so that the index stays below 32 MiB and creating a key inspects only its start. */
 export const RESERVED_PREFIX_BYTES_MAX = 512;
 
-/** Maximum number of items in the result of a survey. */
-export const SURVEY_ITEMS_MAX = 10_000;
+/** Maximum number of items in the result of a listing. */
+export const LISTING_ITEMS_MAX = 10_000;
 /**
  * Maximum length of a search text or delimiter. One value is searched without yielding, and the Boyer-Moore tables of
  * indexOf() cover only this many characters, beyond which its worst case is no longer linear.
  */
 export const SEARCH_TEXT_BYTES_MAX = 250;
-/** Maximum size of an encoded survey query: two bounds and a text, with every byte escaped. */
-export const SURVEY_QUERY_BYTES_MAX: number = 512 * 1024;
+/** Maximum size of an encoded listing query: two bounds and a text, with every byte escaped. */
+export const LISTING_QUERY_BYTES_MAX: number = 512 * 1024;

@@ -1,6 +1,6 @@
-/** How recipes name their keys, as far as the node must know in order to find them (node/data/surveys). */
+/** How recipes name their keys, as far as the node must know in order to find them (node/data/listings). */
 
-/** Recipes keep their state under this segment, which may follow a namespace or the name of a job. */
+/** Recipes keep their state under this segment, which may follow a namespace or the name of a task. */
 export const RESERVED_SEGMENT = "__d-engine/";
 
 /**

@@ -27,7 +27,7 @@ export interface EngineInternals {
   readonly heldLeases: HeldLeases;
   /** Authorizes users' calls on this thread. */
   readonly authCache: AuthCache;
-  /** Owns the engine's locks, jobs and similar resources. */
+  /** Owns the engine's locks, tasks and similar resources. */
   readonly scope: Scope;
   /** The addresses at which this member serves clients. */
   readonly addresses: ClientAddresses;

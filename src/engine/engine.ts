@@ -66,7 +66,7 @@ export interface Engine extends Client {
    * Shuts down gracefully. Idempotent, never rejects, and settles within `closeTimeoutMs` plus the time to stop two
    * threads.
    *
-   * First the signals of locks and jobs abort. Their functions have half of `closeTimeoutMs` to settle and can still
+   * First the signals of locks and tasks abort. Their functions have half of `closeTimeoutMs` to settle and can still
    * call the engine; the lease of one that takes longer is left to expire. Then the engine transfers leadership,
    * ends watches, and rejects pending calls with CLOSED, so await or handle those.
    *

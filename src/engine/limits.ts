@@ -118,11 +118,11 @@ export const FINISH_UPGRADE_AFTER_MS_DEFAULT = 86_400_000;
 /** Largest size at which the WAL rolls over to a new segment. */
 export const WAL_SEGMENT_BYTES_DEFAULT: number = 64 << 20;
 /**
- * Default for history.ms: automatic compaction retains revisions newer than this, subject to the
+ * Default for history.maxAgeMs: automatic compaction retains revisions newer than this, subject to the
  * hard limits on count and size.
  */
 export const HISTORY_MS_DEFAULT = 3_600_000;
-/** Default for history.minRevisions: the number of revisions retained even though they are older than history.ms. */
+/** Default for history.minRevisions: the number of revisions retained even though they are older than history.maxAgeMs. */
 export const HISTORY_REVISIONS_MIN_DEFAULT = 10_000;
 /** Default for history.maxRevisions: the hard limit on retained revisions, however recent they are. */
 export const HISTORY_REVISIONS_MAX_DEFAULT = 1_000_000;
@@ -188,8 +188,8 @@ export const DISCOVERY_PRUNE_NAMES_MAX = 50_000;
 /** Concurrent conditional writes in the probe of a bucket. */
 export const DISCOVERY_PROBE_WRITES = 3;
 
-/** Locks, and run logs of jobs, that one scrape reads. Further ones are not counted. */
+/** Locks, and run logs of tasks, that one scrape reads. Further ones are not counted. */
 export const METRICS_LOCKS_MAX = 10_000;
-export const METRICS_JOBS_MAX = 1_000;
-/** Jobs that have series of their own, which bounds the cardinality of the `name` label. */
-export const METRICS_NAMED_JOBS_MAX = 100;
+export const METRICS_TASKS_MAX = 1_000;
+/** Tasks that have series of their own, which bounds the cardinality of the `name` label. */
+export const METRICS_NAMED_TASKS_MAX = 100;

@@ -109,7 +109,7 @@ class SnapshotLoader {
 
   async load(): Promise<LoadedEtcdSnapshot> {
     try {
-      await this.#survey();
+      await this.#indexFile();
       const fileDigest = this.#options.skipHashCheck ? undefined : await this.#verifyFileDigest();
       return { ...(await this.#build()), fileDigest, bytes: this.#file.size, warnings: this.#warnings };
     } catch (error) {
@@ -159,7 +159,7 @@ class SnapshotLoader {
     return digest.toString("hex");
   }
 
-  async #survey(): Promise<void> {
+  async #indexFile(): Promise<void> {
     const buckets = [EXTRA_BUCKET, ...DIGESTED_BUCKETS, "meta"];
     for (const leaf of this.#database.findBuckets(buckets)) if (this.#isStepDone(leaf.bytes.length)) await this.#options.pause();
     if (!this.#database.has("meta")) throw corruptBackupError(32, "an etcd database", "one without a meta bucket");
@@ -169,18 +169,18 @@ class SnapshotLoader {
       for (const leaf of this.#database.leaves(bucket)) {
         if (leaf.count > 0) {
           extents.push({ offset: leaf.offset, length: leaf.valueEnd(leaf.count - 1) });
-          this.#surveyLeaf(bucket, leaf);
+          this.#indexLeaf(bucket, leaf);
         }
         if (this.#isStepDone(leaf.bytes.length)) await this.#options.pause();
       }
     }
   }
 
-  #surveyLeaf(bucket: string, leaf: BboltLeaf): void {
+  #indexLeaf(bucket: string, leaf: BboltLeaf): void {
     let hashedFrom = leaf.keyStart(0);
     for (let index = 0; index < leaf.count; index++) {
       this.#offset = leaf.offsetOf(index);
-      if (this.#surveyEntry(bucket, leaf, index)) continue;
+      if (this.#indexEntry(bucket, leaf, index)) continue;
       this.#hash.update(leaf.bytes.subarray(hashedFrom, leaf.keyStart(index)));
       hashedFrom = leaf.valueEnd(index);
     }
@@ -188,7 +188,7 @@ class SnapshotLoader {
   }
 
   /** Returns whether the digest covers the entry. */
-  #surveyEntry(bucket: string, leaf: BboltLeaf, index: number): boolean {
+  #indexEntry(bucket: string, leaf: BboltLeaf, index: number): boolean {
     if (bucket === "key") {
       this.#lastRevision = Math.max(1, this.#readRevision(leaf, leaf.keyStart(index), leaf.valueStart(index)));
       // A revision bump is an entry without a value.

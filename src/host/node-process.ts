@@ -1,4 +1,4 @@
-/** The two facilities that locks and jobs need from the application's process. */
+/** The two facilities that locks and tasks need from the application's process. */
 import { hostname } from "node:os";
 
 let name: string | undefined;

@@ -89,7 +89,7 @@ function formatTraceparent({ traceId, spanId, traceFlags }: OpenTelemetry.SpanCo
   return `00-${traceId}-${spanId}-0${traceFlags & SAMPLED}`;
 }
 
-/** A job may throw anything. */
+/** A handler may throw anything. */
 function describeFailure(error: unknown): { readonly type: string; readonly message: string } {
   try {
     const type = EngineError.is(error) ? error.code : error instanceof Error ? error.name : "_OTHER";

@@ -541,28 +541,28 @@ export const USER_SNAPSHOT_CHUNK_TIMEOUT_MS = 60_000;
 export const CALL_EXPIRY_INTERVAL_MS = 20;
 
 /**
- * Records that a survey visits in one iteration. A write takes several iterations and waits for a slice in each, so a
+ * Records that a listing visits in one iteration. A write takes several iterations and waits for a slice in each, so a
  * slice is kept to some tens of microseconds.
  */
-export const SURVEY_SLICE_RECORDS = 128;
-/** After this many slices without a write, a survey takes slices as long as those of a range, to save iterations. */
-export const SURVEY_QUIET_SLICES = 256;
+export const LISTING_SLICE_RECORDS = 128;
+/** After this many slices without a write, a listing takes slices as long as those of a range, to save iterations. */
+export const LISTING_QUIET_SLICES = 256;
 /** Up to this length, a loop finds a match sooner than a call into native code does. */
-export const SURVEY_LOOP_SEARCH_BYTES_MAX = 128;
+export const LISTING_LOOP_SEARCH_BYTES_MAX = 128;
 /** Searching this many bytes costs about as much as visiting a record. */
-export const SURVEY_BYTES_PER_RECORD = 256;
-/** A survey's result ends at the first item beyond this size, which keeps encoding it to a few milliseconds. */
-export const SURVEY_RESULT_BYTES_MAX: number = 1024 * 1024;
+export const LISTING_BYTES_PER_RECORD = 256;
+/** A listing's result ends at the first item beyond this size, which keeps encoding it to a few milliseconds. */
+export const LISTING_RESULT_BYTES_MAX: number = 1024 * 1024;
 /** Characters on either side of a match in an excerpt. */
-export const SURVEY_EXCERPT_MARGIN = 40;
-/** Keys of one lease that a survey examines. They are read in one slice, because the set may change in between. */
-export const SURVEY_LEASE_KEYS_MAX = 10_000;
+export const LISTING_EXCERPT_MARGIN = 40;
+/** Keys of one lease that a listing examines. They are read in one slice, because the set may change in between. */
+export const LISTING_LEASE_KEYS_MAX = 10_000;
 /** Keys that are listed for each lease. */
-export const SURVEY_LEASE_KEYS_LISTED = 5;
+export const LISTING_LEASE_KEYS_LISTED = 5;
 /** Candidates that are listed for each lock. Further ones are only counted. */
-export const SURVEY_LOCK_CANDIDATES_MAX = 1_000;
+export const LISTING_LOCK_CANDIDATES_MAX = 1_000;
 /** Bytes of a candidate's value that are listed: its mode and its owner. */
-export const SURVEY_LOCK_VALUE_BYTES_MAX = 288;
+export const LISTING_LOCK_VALUE_BYTES_MAX = 288;
 
 // Diagnostics
 

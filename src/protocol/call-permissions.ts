@@ -27,7 +27,7 @@ const PERMISSIONS_BY_CALL: { readonly [K in CallKind]: (call: Call<K>) => readon
   watch: ({ interval }) => [{ kind: "read", where: interval }],
   revisions: ({ keys }) => permissionsForKeys(keys),
   // The node leaves out the keys that the caller may not read.
-  survey: requiresUser,
+  listing: requiresUser,
   revisionAt: requiresUser,
   lease: requiresUser,
   members: requiresUser,

@@ -31,7 +31,7 @@ const CALLS: { readonly [K in CallKind]: CallRule<Call<K>> } = {
   read: { expectsResponse: true, bytes: ({ reads }) => reads },
   query: { expectsResponse: true, bytes: ({ queries }) => queries },
   readTxn: UNARY,
-  survey: UNARY,
+  listing: UNARY,
   range: { expectsResponse: true, isLongLived: ({ pin }) => pin },
   watch: { expectsResponse: true, isLongLived: () => true },
   watchCredit: ONE_WAY,
@@ -74,7 +74,7 @@ const RESPONSE_BYTES: {
   read: ({ results }) => results,
   queryResults: ({ results }) => results,
   range: ({ kvs }) => kvs,
-  survey: ({ result }) => result,
+  listing: ({ result }) => result,
   lease: ({ info }) => info?.keys,
   watchUpdate: ({ bytes }) => bytes,
   backup: ({ bytes }) => bytes,
@@ -108,7 +108,7 @@ export function getUnreadBytes(response: FromNode): number {
   if (response.kind === "written") return response.results.length;
   if (response.kind === "read") return response.results.length;
   if (response.kind === "range") return response.kvs.length;
-  if (response.kind === "survey") return response.result.length;
+  if (response.kind === "listing") return response.result.length;
   if (response.kind === "lease") return response.info?.keys.length ?? 0;
   // A lease ID is eight bytes.
   return response.kind === "leases" ? 8 * response.count : 0;

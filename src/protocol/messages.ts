@@ -121,9 +121,9 @@ export type ToNode =
       readonly quota?: UserQuota | undefined;
       readonly timeoutMs: number;
     }
-  /** Lists or searches the keys that `caller` may read. `query` is an encoded SurveyQuery (core/surveys.ts). */
+  /** Lists or searches the keys that `caller` may read. `query` is an encoded ListingQuery (core/listings.ts). */
   | {
-      readonly kind: "survey";
+      readonly kind: "listing";
       readonly call: CallId;
       readonly query: Uint8Array;
       /** Defaults to the application. */
@@ -459,8 +459,8 @@ export type FromNode =
       readonly fields: Readonly<Record<string, string | number | boolean>>;
     }
   | { readonly kind: "written"; readonly call: CallId; readonly results: Uint8Array }
-  /** `result` is an encoded SurveyResult. */
-  | { readonly kind: "survey"; readonly call: CallId; readonly result: Uint8Array }
+  /** `result` is an encoded ListingResult. */
+  | { readonly kind: "listing"; readonly call: CallId; readonly result: Uint8Array }
   | { readonly kind: "queryResults"; readonly call: CallId; readonly results: Uint8Array }
   /** `omitted` holds the packed reads that were not served and must be resubmitted. */
   | { readonly kind: "read"; readonly call: CallId; readonly results: Uint8Array; readonly omitted?: Uint8Array }

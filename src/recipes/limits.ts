@@ -4,7 +4,7 @@ import { DAY_MS } from "../host/time-units.ts";
 // Views and collections
 
 /**
- * Maximum number of events buffered for one consumer of changes(). Beyond it they are dropped and
+ * Maximum number of events buffered for one consumer of watchChanges(). Beyond it they are dropped and
  * the consumer gets a reset, so a slow consumer never blocks the view.
  */
 export const VIEW_BUFFERED_EVENTS_MAX = 10_000;
@@ -24,7 +24,7 @@ export const VIEW_STALENESS_CHECK_MS = 1_000;
  */
 export const VIEW_PROGRESS_INTERVAL_MS = 20;
 /**
- * Maximum combined number of changes() consumers and pending at() calls per view. Further ones are
+ * Maximum combined number of watchChanges() consumers and pending waitForRevision() calls per view. Further ones are
  * rejected with OVERLOADED.
  */
 export const VIEW_READERS_MAX = 100_000;

@@ -57,7 +57,7 @@ function createRecipes(scope: Scope, namespace: string): Recipes {
           namespace + prefix,
         ),
       ),
-    revert: async (range, options) => {
+    planRevert: async (range, options) => {
       // A relative time counts from the call, however long loading takes.
       const nowMs = scope.host.clock.wallNow();
       return (await import("./undo/revert.ts")).planRevert(scope, range, options, { nowMs, namespace });

@@ -183,8 +183,8 @@ function toRequestBody(call: ToNode): Request {
       return { read: { keys: call.reads, revision: call.revision, mod_revisions: call.modRevisions } };
     case "readTxn":
       return { read_txn: call.txn };
-    case "survey":
-      return { survey: call.query };
+    case "listing":
+      return { listing: call.query };
     case "range":
       return { range: toRangeBody(call) };
     case "watch":

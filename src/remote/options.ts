@@ -25,7 +25,7 @@ export interface RemoteClient extends Client {
   /**
    * Lets the process exit while the client is idle. Calls in flight still keep it alive. Watches and leases keep
    * working while something else does, and leases expire after the exit. A pending lock(), campaign() or
-   * watch.ready() is a call in flight, but a job that waits for its lock is not. The timers of a running job and of
+   * watch.ready() is a call in flight, but a task that waits for its lock is not. The timers of a running task and of
    * `maxHoldMs` keep the process alive.
    *
    * @example
@@ -67,7 +67,7 @@ export interface ConnectOptions {
    */
   readonly endpoints: readonly string[];
   /** If false, the client connects only to `endpoints`, and not to the addresses that members advertise. Default: true. */
-  readonly discovery?: boolean | undefined;
+  readonly discoverMembers?: boolean | undefined;
   /** Enables TLS for addresses without a scheme. With TLS, no member is ever dialed in plaintext. */
   readonly tls?: ConnectTlsOptions | true | undefined;
   /** Ignored if the server has auth disabled. A token may start with "Bearer ", and has at most 15,360 characters. */
@@ -102,7 +102,7 @@ export interface ConnectOptions {
 export interface ConnectSettings {
   /** Each has a scheme, which determines whether it uses TLS. */
   readonly endpoints: readonly string[];
-  readonly discovery: boolean;
+  readonly discoverMembers: boolean;
   readonly tls: ConnectTlsOptions;
   readonly auth: ConnectAuthOptions | undefined;
   readonly protocol: "auto" | "etcd";
@@ -120,7 +120,7 @@ export interface ConnectSettings {
 const TIMEOUT_OPTIONS = ["connectTimeoutMs", "waitForServerMs", "timeoutMs", "pingTimeoutMs"];
 const KNOWN_OPTIONS: ReadonlySet<string> = new Set([
   "endpoints",
-  "discovery",
+  "discoverMembers",
   "tls",
   "auth",
   "protocol",
@@ -146,7 +146,7 @@ export function resolveConnectOptions(input: ConnectOptions | string): ConnectSe
     timeoutMs = CALL_TIMEOUT_MS_DEFAULT,
     pingTimeoutMs = REMOTE_PING_TIMEOUT_MS_DEFAULT,
     waitForServerMs = 0,
-    discovery = true,
+    discoverMembers = true,
     signal,
   } = options;
   if (!Array.isArray(endpoints) || endpoints.length === 0 || endpoints.length > CONNECT_ENDPOINTS_MAX)
@@ -154,7 +154,7 @@ export function resolveConnectOptions(input: ConnectOptions | string): ConnectSe
       "endpoints",
       `must be an array of 1 to ${CONNECT_ENDPOINTS_MAX} addresses, got ${describeValue(endpoints)}`,
     );
-  checkFlag(discovery, "discovery");
+  checkFlag(discoverMembers, "discoverMembers");
   checkChoice(protocol, "protocol", ["auto", "etcd"]);
   checkChoice(consistency, "consistency", ["linearizable", "lease", "eventual"]);
   checkChoice(thread, "thread", ["worker", "inline"]);
@@ -167,7 +167,7 @@ export function resolveConnectOptions(input: ConnectOptions | string): ConnectSe
     throw invalidArgument("log", `must be a function, got ${describeValue(log)}`);
   return {
     endpoints: Array.from(endpoints, (endpoint) => withScheme(endpoint, tls !== undefined)),
-    discovery,
+    discoverMembers,
     tls: tls === undefined || tls === true ? {} : checkTls(tls),
     auth: auth === undefined ? undefined : checkAuth(auth),
     protocol,

@@ -38,7 +38,7 @@ import type { Tracing } from "../host/tracing.ts";
 /** A remote client's injected environment. */
 export interface RemoteHost {
   readonly clock: Clock;
-  /** The clock of locks and jobs, whose timers keep the process alive as those of an engine do. Default: `clock`. */
+  /** The clock of locks and tasks, whose timers keep the process alive as those of an engine do. Default: `clock`. */
   readonly recipeClock?: Clock;
   readonly random: Random;
   readonly dial: Dial;

@@ -163,7 +163,7 @@ async function openForBuildStep({ log: onLog, thread, workerUrl }: EngineOptions
     ...resolved,
     settings: { ...resolved.settings, sharing: { recipes: { runsJobs: false } } },
   });
-  const message = "build step: using an empty in-memory store that joins no cluster and runs no jobs";
+  const message = "build step: using an empty in-memory store that joins no cluster and runs no tasks or jobs";
   log(engine, { level: "warn", message, fields: {} });
   return engine.unref();
 }

@@ -1,5 +1,5 @@
 /**
- * Releases the locks and jobs of processes that have exited. The lease IDs of an engine's recipes are a
+ * Releases the locks and tasks of processes that have exited. The lease IDs of an engine's recipes are a
  * counter, encrypted so that no user can predict and occupy them. One file records the secret and the
  * process. Taking a lock therefore costs no extra I/O, and the record outlives a crash of all processes.
  *
@@ -67,7 +67,7 @@ export class ProcessLeaseIds {
 
   #writeRecord(secret: string): void {
     const warn = (reason: string): void =>
-      this.#log({ level: "warn", message: "if this process dies, its locks and jobs keep their TTL", fields: { reason } });
+      this.#log({ level: "warn", message: "if this process dies, its locks and tasks keep their TTL", fields: { reason } });
     const identity = ownProcessIdentity();
     if (identity.scope === "") return warn(`/proc cannot be read${RUNTIME === "Deno" ? " without --allow-all" : ""}`);
     try {
@@ -133,7 +133,7 @@ export class LeaseReaper {
   /** Returns whether to try again. */
   #onFailure(error: unknown): boolean {
     if (this.#isClosed || EngineError.is(error, "CLOSED")) return false;
-    const message = "failed to release the locks and jobs of dead processes";
+    const message = "failed to release the locks and tasks of dead processes";
     const times = this.#logLimiter.record(message, this.#clock.now());
     if (times > 0) this.#log({ level: "warn", message, fields: { reason: messageOf(error), times } });
     return EngineError.is(error);
@@ -157,7 +157,7 @@ export class LeaseReaper {
       if (held.length > 0)
         this.#log({
           level: "info",
-          message: "released the locks and jobs of a dead process",
+          message: "released the locks and tasks of a dead process",
           fields: { pid, leases: held.length },
         });
     }

@@ -43,7 +43,7 @@ const PACKED_FIELDS: ReadonlyMap<string, readonly string[]> = new Map([
   ["written", ["results"]],
   ["read", ["results", "omitted"]],
   ["range", ["kvs"]],
-  ["survey", ["result"]],
+  ["listing", ["result"]],
   ["watchUpdate", ["bytes"]],
   ["backup", ["bytes"]],
 ]);

@@ -14,7 +14,7 @@ const SCREENS: readonly (readonly [name: string, route: string, text: string | R
   ["locks", "locks", "2 of 2 permits"],
   ["leases", "leases", "services/shop/shop-n1"],
   ["schedules", "schedules", "0 3 * * *"],
-  ["runs", "schedules?name=jobs/exchange-rates", "responded with status 503"],
+  ["runs", "schedules?name=tasks/exchange-rates", "responded with status 503"],
   ["queues", "queues", "thumbnails"],
   ["jobs", "queues?name=emails&state=failed", "SMTP 550"],
   ["cluster", "cluster", "3 of 3 members up"],

@@ -13,7 +13,7 @@ const skip = executablePath === "" && "Chromium is not installed";
 
 /** What a user types, the page that must be among the first three results, and the answer on it. */
 const QUESTIONS: readonly (readonly [string, string, RegExp])[] = [
-  ["How do I run a cron job on one replica?", "/guides/tasks/", /\.schedule\(/],
+  ["How do I run a cron task on one replica?", "/guides/tasks/", /\.schedule\(/],
   ["How much memory do I need?", "/operations/capacity/", /four times the quota/],
   ["How do I add a node?", "/operations/membership/", /join: \[/],
   ["What if quorum is lost?", "/operations/recovery/", /--from-survivor/],
@@ -34,7 +34,7 @@ const QUESTIONS: readonly (readonly [string, string, RegExp])[] = [
   ["retry failed job with backoff", "/reference/jobpolicy/", /attempts[^]*backoff/],
   ["rate limit express", "/guides/express/", /keyGenerator/],
   // The pages that answer these two lack some of the words.
-  ["run a cron job only once across replicas", "/guides/tasks/", /\.schedule\(/],
+  ["run a cron task only once across replicas", "/guides/tasks/", /\.schedule\(/],
   ["migrate existing etcd cluster without downtime", "/migration/", /short downtime/],
 ];
 

@@ -27,7 +27,7 @@ test("a backup under write load restores to the state of its revision", { timeou
   const file = path.join(directory, "backup");
   const source = await Engine.open({
     dataDir: path.join(directory, "source"),
-    history: { ms: 0, minRevisions: 0, maxRevisions: 2_000 },
+    history: { maxAgeMs: 0, minRevisions: 0, maxRevisions: 2_000 },
   });
   const writes: AckedWrite[] = [];
   let stopped = false;

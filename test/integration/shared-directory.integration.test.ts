@@ -79,7 +79,7 @@ test("a standby does not use a thread whose file has been replaced", TIMEOUT, as
   await until(() => threads[0]!.threadId === -1);
 });
 
-test("the locks and jobs of a killed process are released at once, but not its explicit leases", TIMEOUT, async (t) => {
+test("the locks and tasks of a killed process are released at once, but not its explicit leases", TIMEOUT, async (t) => {
   const dataDir = newDirectory();
   const engine = await open(t, dataDir);
   const own = await engine.lock("own", { ttlMs });

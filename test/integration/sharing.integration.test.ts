@@ -363,7 +363,7 @@ test("closing an engine ends a takeover that is waiting for its bucket", TIMEOUT
   await until(() => !existsSync(path.join(dataDir, "processes")));
 });
 
-test("a build step gets an engine that touches no directory, joins no cluster and runs no jobs", TIMEOUT, async (t) => {
+test("a build step gets an engine that touches no directory, joins no cluster and runs no tasks or jobs", TIMEOUT, async (t) => {
   const dataDir = path.join(newDirectory(), "data");
   const engine = await open(t, dataDir, { buildStep: true, peer: { listen: "127.0.0.1:1" }, join: ["127.0.0.1:2"] });
   const work = (): void => assert.fail("a job ran");

@@ -129,7 +129,7 @@ const limits: Undefined<NonNullable<EngineOptions["limits"]>> = {
   maxTxnOps: undefined,
 };
 const history: Undefined<HistoryOptions> = {
-  ms: undefined,
+  maxAgeMs: undefined,
   minRevisions: undefined,
   maxRevisions: undefined,
   maxBytes: undefined,
@@ -266,7 +266,7 @@ test("an engine and its calls ignore undefined options", async () => {
   const mounted: Undefined<DashboardOptions> = { authorize: undefined, allowedHosts: undefined };
   dashboard(engine, mounted);
   const revert: Undefined<RevertOptions> = { ...call, from: undefined, timeline: undefined };
-  await engine.revert({ all: true }, { ...revert, to: "now" });
+  await engine.planRevert({ all: true }, { ...revert, to: "now" });
   const stream = engine.watch("b", watch);
   await stream.ready();
   await stream.close();
@@ -445,7 +445,13 @@ test("the other entry points ignore undefined options", async () => {
 
 test("connect() ignores undefined options", async () => {
   const times = { connectTimeoutMs: undefined, timeoutMs: undefined, pingTimeoutMs: undefined, waitForServerMs: undefined };
-  const choices = { signal: undefined, discovery: undefined, protocol: undefined, consistency: undefined, thread: undefined };
+  const choices = {
+    signal: undefined,
+    discoverMembers: undefined,
+    protocol: undefined,
+    consistency: undefined,
+    thread: undefined,
+  };
   const options: Undefined<ConnectOptions> = { ...times, ...choices, tls: undefined, auth: undefined, log: undefined };
   const tls: Undefined<ConnectTlsOptions> = {
     ca: undefined,

@@ -62,7 +62,7 @@ export async function startMonitoredCluster(context: TestContext, libfaketime: s
     }),
   });
   const endpoint = `https://${servers.addresses[0]}`;
-  const client = await connect({ endpoints: [endpoint], tls: { ca: ca.cert }, discovery: false, timeoutMs: 30_000 });
+  const client = await connect({ endpoints: [endpoint], tls: { ca: ca.cert }, discoverMembers: false, timeoutMs: 30_000 });
   context.after(() => client.close());
   const cli = (...args: readonly string[]): Promise<CliResult> =>
     run([...args, "--endpoints", endpoint, "--cacert", file("ca.pem")]);

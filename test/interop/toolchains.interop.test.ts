@@ -120,7 +120,7 @@ const UNDER_FAKE_TIMERS = `
     const cluster = await createTestCluster({ seed: 1, nodes: time === "real" ? 1 : 3, time });
     const engine = await cluster.leader();
     const flags = await engine.view({ prefix: "flags/" });
-    await flags.at((await engine.put("flags/a", "on", { ttlMs: 500 })).revision);
+    await flags.waitForRevision((await engine.put("flags/a", "on", { ttlMs: 500 })).revision);
     assert.equal(await engine.withLock("l", () => flags.size), 1);
     while (flags.size > 0) await cluster.clock.advance(200);
     await cluster.close();

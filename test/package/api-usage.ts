@@ -61,7 +61,7 @@ export async function opening(): Promise<void> {
     allowConsistencyOverride: false,
     timeoutMs: Number.POSITIVE_INFINITY,
     closeTimeoutMs: 1_000,
-    history: { ms: 60_000, minRevisions: 10, maxRevisions: 1_000, maxBytes: 1 << 20 },
+    history: { maxAgeMs: 60_000, minRevisions: 10, maxRevisions: 1_000, maxBytes: 1 << 20 },
     limits: { maxTxnOps: 256, maxRequestBytes: 1 << 20, maxPendingCalls: 1_000, maxWatchers: 10 },
     log: ({ level, message, fields }: LogRecord) => void [level, message, fields],
   };

@@ -215,7 +215,7 @@ test("without discovery, a client dials only its endpoints", async (context) => 
   const advertise = [`http://${await hungEndpoint(context, dialed)}`];
   const { address, server, engine } = await startServed(context, { advertise }, INLINE);
   await until(async () => (await engine.members()).members[0]!.clientAddresses.length > 0);
-  const client = await connectForTest(context, { endpoints: [address], discovery: false, ...LONG_TIMEOUTS });
+  const client = await connectForTest(context, { endpoints: [address], discoverMembers: false, ...LONG_TIMEOUTS });
   await server.close();
   await until(async () => /ECONNREFUSED/.test(String(await client.get("k", { timeoutMs: 50 }).catch((error: unknown) => error))));
   assert.equal(dialed.length, 0);

@@ -43,7 +43,7 @@ test("a watch and a view survive a period on a member that has not caught up", {
     const { revision } = await a.put("flags/a", "on");
     server = await serve(a, { listen: first! });
     assert.equal((await event).revision, revision);
-    await view.at(revision);
+    await view.waitForRevision(revision);
     assert.equal(view.get("flags/a")?.text(), "on");
     await Promise.all([client.close(), server.close({ timeoutMs: 0 }), laggingServer.close({ timeoutMs: 0 })]);
   } finally {

@@ -67,9 +67,9 @@ test(
     const scrape = async (): Promise<string> => (await fetch(`http://${address}/metrics`)).text();
     const metrics = await scrape();
     for (const line of [
-      'd_engine_jobs_failing{kind="schedule"} 1',
-      'd_engine_job_runs_total{name="jobs/report",kind="schedule",outcome="failed"} 1',
-      'd_engine_job_consecutive_failures{name="jobs/report",kind="schedule"} 1',
+      'd_engine_tasks_failing{kind="schedule"} 1',
+      'd_engine_task_runs_total{name="jobs/report",kind="schedule",outcome="failed"} 1',
+      'd_engine_task_consecutive_failures{name="jobs/report",kind="schedule"} 1',
       'd_engine_lock_holders{kind="semaphore"} 2',
       'd_engine_lock_waiters{kind="lock"} 1',
       'd_engine_lock_wait_seconds_count{kind="semaphore"} 2',

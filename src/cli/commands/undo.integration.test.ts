@@ -92,10 +92,10 @@ test("revert reads a namespace from a continuous backup, also in a cluster that 
   context.after(() => engine.close());
   const client = engine.namespace("a/").namespace("b/");
   for await (const version of client.history({ all: true })) assert.fail(`revision ${version.revision} was compacted`);
-  await assert.rejects(client.revert({ all: true }, { to: time }), { code: "COMPACTED" });
-  await assert.rejects(client.revert({ all: true }, { to: time, from: { url: from.url } }), /no key was given/);
-  assert.deepEqual((await client.revert({ all: true }, { to: "now", from })).changes, []);
-  const plan = await client.revert({ all: true }, { to: time, from });
+  await assert.rejects(client.planRevert({ all: true }, { to: time }), { code: "COMPACTED" });
+  await assert.rejects(client.planRevert({ all: true }, { to: time, from: { url: from.url } }), /no key was given/);
+  assert.deepEqual((await client.planRevert({ all: true }, { to: "now", from })).changes, []);
+  const plan = await client.planRevert({ all: true }, { to: time, from });
   assert.deepEqual([plan.toRevision, plan.toTime, plan.skipped], [revision, time, [{ key: "leased", reason: "leased" }]]);
   assert.deepEqual(await plan.apply(), { applied: 2, conflicts: [] });
   const { kvs } = await engine.range({ all: true });

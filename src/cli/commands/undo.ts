@@ -77,7 +77,7 @@ const revert: CliCommand = {
       if (line.text(name) !== undefined) throw usageError(`--${name} requires the URL of a continuous backup in --from`);
     return withKeys(line, io, async ({ client, signal }) => {
       const preview = (from: RevertOptions["from"]): Promise<RevertPlan> =>
-        client.revert(range, { to: /^\d+$/.test(to) ? Number(to) : to, from, timeline: line.text("timeline"), signal });
+        client.planRevert(range, { to: /^\d+$/.test(to) ? Number(to) : to, from, timeline: line.text("timeline"), signal });
       const plan = await (
         source === undefined || backup !== undefined ? preview(backup) : withSnapshot(source, line, signal, preview)
       ).catch((error: unknown) => {

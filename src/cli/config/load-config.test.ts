@@ -191,7 +191,7 @@ test("a server starts with etcd's sample configuration file", () => {
     insecure: true,
     ...PEER_DEFAULTS,
   });
-  assert.deepEqual(settings.engine.history, { ms: 3_600_000 });
+  assert.deepEqual(settings.engine.history, { maxAgeMs: 3_600_000 });
   assert.deepEqual(settings.serve.listen, ["http://localhost:2379"]);
   assert.equal(settings.serve.tls, undefined);
   assert.equal(settings.logLevel, "debug");
@@ -336,9 +336,9 @@ const EFFECTS: Readonly<
   "auto-compaction-mode": [
     ["--auto-compaction-mode", "revision", "--auto-compaction-retention", "500"],
     ({ engine }) => engine.history,
-    { ms: Number.POSITIVE_INFINITY, minRevisions: 500, maxRevisions: 500 },
+    { maxAgeMs: Number.POSITIVE_INFINITY, minRevisions: 500, maxRevisions: 500 },
   ],
-  "auto-compaction-retention": [["--auto-compaction-retention", "30m"], ({ engine }) => engine.history, { ms: 1_800_000 }],
+  "auto-compaction-retention": [["--auto-compaction-retention", "30m"], ({ engine }) => engine.history, { maxAgeMs: 1_800_000 }],
   insecure: [["--insecure", "--listen-client-urls", "http://0.0.0.0:1"], ({ notices }) => notices, []],
   "grpc-keepalive-interval": [["--grpc-keepalive-interval", "2h"], ({ serve: { keepaliveMs } }) => keepaliveMs, 7_200_000],
   "grpc-keepalive-timeout": [

@@ -229,7 +229,7 @@ test("pipeline() can write a backup to a restorable file", async () => {
 });
 
 test("a backup is a point-in-time copy despite concurrent writes, deletes and compaction", async () => {
-  const engine = await Engine.open({ dataDir: "memory:", history: { ms: 0, minRevisions: 0, maxRevisions: 10 } });
+  const engine = await Engine.open({ dataDir: "memory:", history: { maxAgeMs: 0, minRevisions: 0, maxRevisions: 10 } });
   await Promise.all(Array.from({ length: 2_000 }, (_, i) => engine.put(`key/${i}`, randomBytes(200))));
   const kvs = await dumpAll(engine);
   const parts: Uint8Array[] = [];

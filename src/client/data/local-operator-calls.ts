@@ -1,12 +1,12 @@
-/** Sends surveys and the command that drains a lease. See the OperatorCalls interface. */
+/** Sends listings and the command that drains a lease. See the OperatorCalls interface. */
 import { EngineError } from "../../errors.ts";
 import { decodeJson, encodeJson } from "../../host/text.ts";
 import { ANY_STALENESS } from "../../protocol/messages.ts";
-import type { SurveyQuery, SurveyResult } from "../../core/surveys.ts";
+import type { ListingQuery, ListingResult } from "../../core/listings.ts";
 import type { SenderContext } from "../calls/client-context.ts";
 import type { CallOptions } from "../kv.ts";
 import { LEASE_DRAIN_FEATURE_LEVEL } from "../../core/feature-levels.ts";
-import type { LeasedKey, OperatorCalls, SurveyOptions } from "../operator-calls.ts";
+import type { LeasedKey, OperatorCalls, ListingReadOptions } from "../operator-calls.ts";
 
 export class LocalOperatorCalls implements OperatorCalls {
   readonly #context: SenderContext;
@@ -15,17 +15,19 @@ export class LocalOperatorCalls implements OperatorCalls {
     this.#context = context;
   }
 
-  async survey<Query extends SurveyQuery>(query: Query, options: SurveyOptions): Promise<SurveyResult<Query["kind"]>> {
+  async list<Query extends ListingQuery>(query: Query, options: ListingReadOptions): Promise<ListingResult<Query["kind"]>> {
     const context = this.#context;
     const { signal, consistency = "linearizable" } = options;
     const timeoutMs = context.timeout(options.timeoutMs, signal);
     const freshness = { consistency, minRevision: 0, maxStalenessMs: options.consistency && ANY_STALENESS } as const;
-    const { call, reply } = context.calls.request<"survey">(timeoutMs, (id) => {
-      return { kind: "survey", call: id, query: encodeJson(query), ...freshness, timeoutMs };
+    const { call, reply } = context.calls.request<"listing">(timeoutMs, (id) => {
+      return { kind: "listing", call: id, query: encodeJson(query), ...freshness, timeoutMs };
     });
-    const result = decodeJson((await context.cancellable(signal, call, reply)).result) as SurveyResult<Query["kind"]> | undefined;
+    const result = decodeJson((await context.cancellable(signal, call, reply)).result) as
+      | ListingResult<Query["kind"]>
+      | undefined;
     if (Array.isArray(result?.items)) return result;
-    throw new EngineError("UNSUPPORTED", "the member returned a malformed survey", { feature: "inspect", server: "member" });
+    throw new EngineError("UNSUPPORTED", "the member returned a malformed listing", { feature: "inspect", server: "member" });
   }
 
   async drainLease({ key, createRevision, lease }: LeasedKey, options: CallOptions): Promise<boolean> {

@@ -9,7 +9,7 @@ import type { WatchBatch } from "../watch.ts";
 import { counterSuite } from "./counter-suite.ts";
 import { dataSuite } from "./data-suite.ts";
 import { hasErrorCode } from "./error-code.ts";
-import { jobSuite } from "./job-suite.ts";
+import { jobSuite } from "./task-suite.ts";
 import { coordinationSuite } from "./coordination-suite.ts";
 import { lockSuite } from "./lock-suite.ts";
 import { maintenanceSuite } from "./maintenance-suite.ts";

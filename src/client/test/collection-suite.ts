@@ -31,7 +31,7 @@ async function useDocuments(client: Client, name: string, schema: DocumentSchema
   const watch = users.watch({ initial: true });
   await watch.ready();
   const view = await users.view();
-  const changes = view.changes();
+  const changes = view.watchChanges();
   const older = await users.update("ann", (ann) => ({ age: ann!.age + 1 }));
   assert.deepEqual([older?.value, older], [{ age: 2 }, await users.get("ann")]);
   assert.deepEqual(await users.update("ann", () => undefined), older);
@@ -56,7 +56,7 @@ async function useDocuments(client: Client, name: string, schema: DocumentSchema
     compare: [{ key: users.key("ann"), modRevision: older!.modRevision }],
     success: [users.deleteOp("ann"), await users.putOp("cy", { age: 4 })],
   });
-  await view.at(revision);
+  await view.waitForRevision(revision);
   assert.deepEqual([[...view], view.size, view.get("bob")], [[await users.get("cy")], 1, undefined]);
   const events = await take(7, watch);
   assert.equal(events.map(({ kind }) => kind).join(" "), "put put put invalid invalid delete put");

@@ -29,7 +29,7 @@ export const namespaceSuite: readonly ClientCase[] = [
     },
   },
   {
-    name: "a namespace has its own locks and jobs, and closing it closes only what it created",
+    name: "a namespace has its own locks and tasks, and closing it closes only what it created",
     run: async (client) => {
       const [first, second] = [client.namespace("space/1/"), client.namespace("space/2/")];
       const [lock, otherLock, innerLock] = await Promise.all([
@@ -54,7 +54,7 @@ export const namespaceSuite: readonly ClientCase[] = [
       await first.close();
       await watched;
       assert.deepEqual([lock.signal.aborted, innerLock.signal.aborted, job.aborted], [true, true, true]);
-      await assert.rejects(view.at(view.revision + 1_000), hasErrorCode("CLOSED"));
+      await assert.rejects(view.waitForRevision(view.revision + 1_000), hasErrorCode("CLOSED"));
       await assert.rejects(first.get("a"), hasErrorCode("CLOSED"));
       assert.equal(await client.count({ prefix: "space/1/" }), 0);
       assert.equal((await otherLock.txn({ success: [{ put: "a", value: "" }] })).succeeded, true);

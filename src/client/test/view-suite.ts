@@ -18,7 +18,7 @@ export const viewSuite: readonly ClientCase[] = [
       assert.deepEqual(texts(keys.map((key) => view.get(Buffer.from(key))!)), texts(view));
       assert.equal(view.has("view/\xff"), false);
       const before = view.range({ all: true });
-      await view.at((await client.txn({ success: [{ delete: "view/a" }, { put: "view/b", value: "b" }] })).revision);
+      await view.waitForRevision((await client.txn({ success: [{ delete: "view/a" }, { put: "view/b", value: "b" }] })).revision);
       assert.deepEqual([view.get("view/a"), view.get("view/b")?.text(), view.size], [undefined, "b", 4]);
       assert.deepEqual(texts(view.range({ start: "view/b", end: keys[2]! })), ["b", "1"]);
       assert.deepEqual(texts(before), ["0", "1", "2", "3"], "an iterator stays at the revision at which it was created");
@@ -27,7 +27,7 @@ export const viewSuite: readonly ClientCase[] = [
       // reject the request.
       await using watch = client.watch("beside-the-view");
       await watch.requestProgress();
-      await view.at(elsewhere.revision);
+      await view.waitForRevision(elsewhere.revision);
       assert.ok(view.revision >= elsewhere.revision);
       await view.close();
     },
@@ -36,7 +36,7 @@ export const viewSuite: readonly ClientCase[] = [
     name: "a view cannot be mutated through the values that it returns",
     run: async (client) => {
       const view = await client.view("frozen/a");
-      const changes = view.changes();
+      const changes = view.watchChanges();
       const { revision } = await client.put("frozen/a", '{"n":1}');
       for await (const change of changes) {
         assert.ok(change.kind === "events" && change.events[0]?.kind === "put");
@@ -59,13 +59,13 @@ export const viewSuite: readonly ClientCase[] = [
       await client.put("ended/a", "1");
       const view = await client.view({ prefix: "ended/" });
       const far = view.revision + 1_000_000;
-      await assert.rejects(view.at(far, { timeoutMs: 5 }), hasErrorCode("TIMEOUT"));
-      await assert.rejects(view.at(far, { signal: AbortSignal.abort() }), hasErrorCode("ABORTED"));
-      await assert.rejects(view.at(undefined as never), hasErrorCode("INVALID_ARGUMENT"));
+      await assert.rejects(view.waitForRevision(far, { timeoutMs: 5 }), hasErrorCode("TIMEOUT"));
+      await assert.rejects(view.waitForRevision(far, { signal: AbortSignal.abort() }), hasErrorCode("ABORTED"));
+      await assert.rejects(view.waitForRevision(undefined as never), hasErrorCode("INVALID_ARGUMENT"));
       await assert.rejects(client.view({ prefix: "" }), hasErrorCode("INVALID_ARGUMENT"));
-      for await (const _ of view.changes({ signal: AbortSignal.abort() })) assert.fail("nothing has changed");
-      const next = view.changes()[Symbol.asyncIterator]().next();
-      await Promise.all([assert.rejects(view.at(far), hasErrorCode("CLOSED")), view.close()]);
+      for await (const _ of view.watchChanges({ signal: AbortSignal.abort() })) assert.fail("nothing has changed");
+      const next = view.watchChanges()[Symbol.asyncIterator]().next();
+      await Promise.all([assert.rejects(view.waitForRevision(far), hasErrorCode("CLOSED")), view.close()]);
       assert.equal((await next).done, true);
       await client.put("ended/a", "2");
       assert.deepEqual(texts(view), ["1"]);

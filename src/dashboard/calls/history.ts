@@ -119,7 +119,7 @@ async function planSmallRevert(
         throw invalidArgument("prefix", "too large to revert in the dashboard; choose a subdirectory, or run d-engine revert");
     }
   }
-  return await client.revert(range, { to, signal });
+  return await client.planRevert(range, { to, signal });
 }
 
 function digestOf({ changes }: RevertPlan): string {

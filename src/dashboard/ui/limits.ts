@@ -5,7 +5,7 @@ export const POLL_MS = 2_000;
 /** The same for the user's permissions, which also reveals a lost connection on screens that do not poll. */
 export const SESSION_POLL_MS = 5_000;
 /** The same for the failing schedules on the cluster screen, which take several reads each. */
-export const JOBS_POLL_MS = 30_000;
+export const TASKS_POLL_MS = 30_000;
 /** A poll that takes longer is abandoned. It exceeds the engine's default timeout, whose error is more specific. */
 export const POLL_TIMEOUT_MS = 15_000;
 /** How long a confirmation stays on screen. */

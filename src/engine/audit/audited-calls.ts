@@ -80,7 +80,7 @@ const REQUEST_NAMES: Readonly<Partial<Record<ToNode["kind"], string>>> = {
   read: "Range",
   range: "Range",
   readTxn: "Txn",
-  survey: "Inspect",
+  listing: "Inspect",
   lease: "LeaseTimeToLive",
   leases: "LeaseLeases",
   members: "MemberList",

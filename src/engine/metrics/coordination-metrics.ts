@@ -1,16 +1,16 @@
 /**
- * Metrics of locks, jobs and queues. Most describe the whole cluster and come from the local state, so every member
- * reports them, whichever process runs the jobs and even without a quorum. The rest count this engine's own calls.
+ * Metrics of locks, tasks and queues. Most describe the whole cluster and come from the local state, so every member
+ * reports them, whichever process runs the tasks and even without a quorum. The rest count this engine's own calls.
  */
 import type { TaskRun, LockInfo, LockKind, ScheduleInfo } from "../../client/inspection.ts";
-import { surveyLocks } from "../../recipes/inspection/locks.ts";
+import { listLocks } from "../../recipes/inspection/locks.ts";
 import { readQueues } from "../../recipes/inspection/queues.ts";
 import { readRunLogs, type NamedRunLog } from "../../recipes/inspection/run-logs.ts";
 import { describeSchedules } from "../../recipes/inspection/schedules.ts";
-import { Surveyor, type Listing } from "../../recipes/inspection/surveyor.ts";
+import { Lister, type ListRequest } from "../../recipes/inspection/lister.ts";
 import { QUEUE_METRICS_QUEUES_MAX } from "../../recipes/limits.ts";
 import type { RecipeHost, Scope } from "../../recipes/scope.ts";
-import { METRICS_JOBS_MAX, METRICS_LOCKS_MAX, METRICS_NAMED_JOBS_MAX } from "../limits.ts";
+import { METRICS_TASKS_MAX, METRICS_LOCKS_MAX, METRICS_NAMED_TASKS_MAX } from "../limits.ts";
 import { localReadOptions } from "./local-read-options.ts";
 import { escapeLabel, histogram, metric, type MetricSample, type MetricType } from "./prometheus-format.ts";
 
@@ -18,13 +18,13 @@ const LOCK_KINDS: readonly LockKind[] = ["lock", "election", "semaphore", "singl
 
 /** Never rejects. Omits the series that cannot be read. */
 export async function coordinationMetrics(scope: Scope): Promise<string> {
-  const surveyor = new Surveyor(scope, "");
-  const listing = (limit: number): Listing => ({ prefix: "", limit, read: localReadOptions(scope.host) });
-  const logs = readRunLogs(surveyor, listing(METRICS_JOBS_MAX)).then((page) => page.logs);
+  const lister = new Lister(scope, "");
+  const listing = (limit: number): ListRequest => ({ prefix: "", limit, read: localReadOptions(scope.host) });
+  const logs = readRunLogs(lister, listing(METRICS_TASKS_MAX)).then((page) => page.logs);
   const parts = await Promise.allSettled([
-    logs.then(async (all) => lockMetrics((await surveyLocks(surveyor, listing(METRICS_LOCKS_MAX), all)).locks, scope.host)),
-    logs.then((all) => jobMetrics(surveyor, all)),
-    queueMetrics(surveyor, listing(QUEUE_METRICS_QUEUES_MAX)),
+    logs.then(async (all) => lockMetrics((await listLocks(lister, listing(METRICS_LOCKS_MAX), all)).locks, scope.host)),
+    logs.then((all) => taskMetrics(lister, all)),
+    queueMetrics(lister, listing(QUEUE_METRICS_QUEUES_MAX)),
   ]);
   return parts.map((part) => (part.status === "fulfilled" ? part.value : "")).join("") + localMetrics(scope.host);
 }
@@ -55,22 +55,22 @@ function lockMetrics(locks: readonly LockInfo[], { clock }: RecipeHost): string 
   ].join("");
 }
 
-async function jobMetrics(surveyor: Surveyor, all: readonly NamedRunLog[]): Promise<string> {
+async function taskMetrics(lister: Lister, all: readonly NamedRunLog[]): Promise<string> {
   const isFailing = ({ log }: NamedRunLog): boolean => log.consecutiveFailures > 0;
-  // If there are too many jobs to name, the failing ones matter most.
-  const named = [...all.filter(isFailing), ...all.filter((job) => !isFailing(job))].slice(0, METRICS_NAMED_JOBS_MAX);
-  const schedules = await describeSchedules(surveyor, named, localReadOptions(surveyor.scope.host));
+  // If there are too many tasks to name, the failing ones matter most.
+  const named = [...all.filter(isFailing), ...all.filter((task) => !isFailing(task))].slice(0, METRICS_NAMED_TASKS_MAX);
+  const schedules = await describeSchedules(lister, named, localReadOptions(lister.scope.host));
   const singletons = named
     .filter(({ log }) => log.kind === "singleton")
     .map(({ name, log }) => ({ name, consecutiveFailures: log.consecutiveFailures, lastFailure: log.lastFailure }));
-  const samplesOf = <Job extends { readonly name: string }>(
+  const samplesOf = <Task extends { readonly name: string }>(
     kind: string,
-    jobs: readonly Job[],
-    read: (job: Job) => number | undefined,
+    tasks: readonly Task[],
+    read: (task: Task) => number | undefined,
   ): MetricSample[] =>
-    jobs.flatMap((job) => {
-      const value = read(job);
-      return value === undefined ? [] : [{ labels: { name: escapeLabel(job.name), kind }, value }];
+    tasks.flatMap((task) => {
+      const value = read(task);
+      return value === undefined ? [] : [{ labels: { name: escapeLabel(task.name), kind }, value }];
     });
   const perSchedule = (name: string, help: string, read: (schedule: ScheduleInfo) => number | undefined): string =>
     metricIfAny("gauge", name, help, samplesOf("schedule", schedules, read));
@@ -82,31 +82,31 @@ async function jobMetrics(surveyor: Surveyor, all: readonly NamedRunLog[]): Prom
     Object.entries(totals).map(([outcome, value]) => ({ labels: { name: escapeLabel(name), kind: "schedule", outcome }, value })),
   );
   const failing = (["schedule", "singleton"] as const).map((kind) => {
-    return { labels: { kind }, value: all.filter((job) => job.log.kind === kind && isFailing(job)).length };
+    return { labels: { kind }, value: all.filter((task) => task.log.kind === kind && isFailing(task)).length };
   });
   return [
     metricIfAny(
       "gauge",
-      "jobs_failing",
+      "tasks_failing",
       "The number of schedules whose last run failed, and of singletons that failed recently.",
       failing,
     ),
-    metricIfAny("counter", "job_runs_total", "Total number of a schedule's runs in the cluster, by outcome.", runs),
-    metricIfAny("gauge", "job_consecutive_failures", "The number of failed or lost runs since the last success.", [
-      ...samplesOf("schedule", schedules, (job) => job.consecutiveFailures),
-      ...samplesOf("singleton", singletons, (job) => job.consecutiveFailures),
+    metricIfAny("counter", "task_runs_total", "Total number of a schedule's runs in the cluster, by outcome.", runs),
+    metricIfAny("gauge", "task_consecutive_failures", "The number of failed or lost runs since the last success.", [
+      ...samplesOf("schedule", schedules, (task) => task.consecutiveFailures),
+      ...samplesOf("singleton", singletons, (task) => task.consecutiveFailures),
     ]),
-    metricIfAny("gauge", "job_last_failure_timestamp_seconds", "When a run last failed or was lost.", [
-      ...samplesOf("schedule", schedules, (job) => endOf(job.lastFailure)),
-      ...samplesOf("singleton", singletons, (job) => endOf(job.lastFailure)),
+    metricIfAny("gauge", "task_last_failure_timestamp_seconds", "When a run last failed or was lost.", [
+      ...samplesOf("schedule", schedules, (task) => endOf(task.lastFailure)),
+      ...samplesOf("singleton", singletons, (task) => endOf(task.lastFailure)),
     ]),
-    perSchedule("job_last_success_timestamp_seconds", "When a run last succeeded.", (job) => toSeconds(job.lastSuccessAt)),
-    perSchedule("job_last_duration_seconds", "The duration of the last finished run.", (job) =>
-      toSeconds(job.runs.find(hasDuration)?.durationMs),
+    perSchedule("task_last_success_timestamp_seconds", "When a run last succeeded.", (task) => toSeconds(task.lastSuccessAt)),
+    perSchedule("task_last_duration_seconds", "The duration of the last finished run.", (task) =>
+      toSeconds(task.runs.find(hasDuration)?.durationMs),
     ),
-    perSchedule("job_next_run_timestamp_seconds", "When the next run is due.", (job) => toSeconds(job.nextAt)),
-    perSchedule("job_replicas", "The number of replicas that can run the schedule.", (job) => job.replicas),
-    perSchedule("job_paused", "1 if the schedule is paused, otherwise 0.", (job) => Number(job.isPaused)),
+    perSchedule("task_next_run_timestamp_seconds", "When the next run is due.", (task) => toSeconds(task.nextAt)),
+    perSchedule("task_replicas", "The number of replicas that can run the schedule.", (task) => task.replicas),
+    perSchedule("task_paused", "1 if the schedule is paused, otherwise 0.", (task) => Number(task.isPaused)),
   ].join("");
 }
 
@@ -114,8 +114,8 @@ function toSeconds(ms: Date | number | undefined): number | undefined {
   return ms === undefined ? undefined : Number(ms) / 1e3;
 }
 
-async function queueMetrics(surveyor: Surveyor, listing: Listing): Promise<string> {
-  const queues = (await readQueues(surveyor, listing)).queues.map((counts) => {
+async function queueMetrics(lister: Lister, listing: ListRequest): Promise<string> {
+  const queues = (await readQueues(lister, listing)).queues.map((counts) => {
     const { name, namespace } = counts;
     return { counts, labels: { queue: escapeLabel(name), ...(namespace === "" ? {} : { prefix: escapeLabel(namespace) }) } };
   });

@@ -120,7 +120,7 @@ export interface HistoryOptions {
    * Retains history newer than this many milliseconds. With Infinity, age is ignored. Defaults to one hour. Age is
    * accurate to a sixtieth of this, and a node that has just opened treats its history as new.
    */
-  readonly ms?: number | undefined;
+  readonly maxAgeMs?: number | undefined;
   /** Retains this many revisions regardless of age, subject to the two maximums. Defaults to 10,000. */
   readonly minRevisions?: number | undefined;
   /** Retains at most this many revisions. Defaults to 1,000,000. */
@@ -178,7 +178,7 @@ export interface EngineOptions {
   readonly exclusive?: boolean | undefined;
   /**
    * Whether a framework's build step is evaluating this code. If so, the engine is empty and in memory,
-   * joins no cluster and runs no jobs. Defaults to true during `next build`, and otherwise to false.
+   * joins no cluster and runs no tasks or jobs. Defaults to true during `next build`, and otherwise to false.
    */
   readonly buildStep?: boolean | undefined;
   /**
@@ -279,7 +279,7 @@ export interface EngineOptions {
   /** Requests that take at least this long are logged, with where the time went. `Infinity` disables that. Default: 300. */
   readonly slowRequestMs?: number | undefined;
   /**
-   * Automatic compaction policy. Revisions newer than `ms` (default: one hour) are retained, as are
+   * Automatic compaction policy. Revisions newer than `maxAgeMs` (default: one hour) are retained, as are
    * the last `minRevisions` (10,000) of the older ones, subject to hard limits of `maxRevisions`
    * revisions (1,000,000) and `maxBytes` logical bytes (half of `limits.maxDataBytes`). "forever"
    * retains everything until it is compacted manually. Use the same value on all members, because
@@ -351,7 +351,7 @@ const KNOWN_OPTIONS: ReadonlySet<string> = new Set([
   "audit",
   "backup",
 ]);
-const KNOWN_HISTORY: ReadonlySet<string> = new Set(["ms", "minRevisions", "maxRevisions", "maxBytes"]);
+const KNOWN_HISTORY: ReadonlySet<string> = new Set(["maxAgeMs", "minRevisions", "maxRevisions", "maxBytes"]);
 const KNOWN_PEER: ReadonlySet<string> = new Set([
   "listen",
   "advertise",
@@ -541,20 +541,20 @@ function resolveHistory(history: HistoryOptions | "forever" | undefined, maxData
   if (history !== undefined && (typeof history !== "object" || history === null))
     throw invalidArgument(
       "history",
-      `must be { ms, minRevisions, maxRevisions, maxBytes } or "forever", got ${describeValue(history)}`,
+      `must be { maxAgeMs, minRevisions, maxRevisions, maxBytes } or "forever", got ${describeValue(history)}`,
     );
   checkOptions(history, KNOWN_HISTORY, "history");
   const {
-    ms = HISTORY_MS_DEFAULT,
+    maxAgeMs = HISTORY_MS_DEFAULT,
     maxRevisions = HISTORY_REVISIONS_MAX_DEFAULT,
     maxBytes = Math.floor(maxDataBytes / 2),
   } = history ?? {};
-  if (ms !== Number.POSITIVE_INFINITY) checkNumber(ms, "history.ms", { min: 0, integer: false });
+  if (maxAgeMs !== Number.POSITIVE_INFINITY) checkNumber(maxAgeMs, "history.maxAgeMs", { min: 0, integer: false });
   checkNumber(maxRevisions, "history.maxRevisions", { min: 1 });
   const { minRevisions = Math.min(HISTORY_REVISIONS_MIN_DEFAULT, maxRevisions) } = history ?? {};
   checkNumber(minRevisions, "history.minRevisions", { min: 0, max: maxRevisions });
   checkNumber(maxBytes, "history.maxBytes", { min: 0 });
-  return { historyMs: ms, minHistoryRevisions: minRevisions, maxHistoryRevisions: maxRevisions, maxHistoryBytes: maxBytes };
+  return { historyMs: maxAgeMs, minHistoryRevisions: minRevisions, maxHistoryRevisions: maxRevisions, maxHistoryBytes: maxBytes };
 }
 
 function resolveWorkerUrl(workerUrl: string | URL | undefined): URL | undefined {

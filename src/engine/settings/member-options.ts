@@ -58,11 +58,13 @@ function parseHistoryOptions(settings: SettingsReader): HistoryOptions | "foreve
     const revisions = Number(retention);
     if (!Number.isSafeInteger(revisions)) throw new SettingError(`auto-compaction-retention ${retention} is too large`);
     return {
-      ms: Number.POSITIVE_INFINITY,
+      maxAgeMs: Number.POSITIVE_INFINITY,
       minRevisions: Math.min(revisions, HISTORY_REVISIONS_MIN_DEFAULT),
       maxRevisions: revisions,
     };
   }
-  const ms = /^\d+$/.test(retention) ? Number(retention) * HOUR_MS : parseDurationMs(retention, "auto-compaction-retention");
-  return { ms };
+  const maxAgeMs = /^\d+$/.test(retention)
+    ? Number(retention) * HOUR_MS
+    : parseDurationMs(retention, "auto-compaction-retention");
+  return { maxAgeMs };
 }

@@ -109,7 +109,7 @@ test("changed limits are proposed immediately, and unlimited history is kept for
 });
 
 test("all members compact the same history by age, even across leader changes", async () => {
-  const cluster = await createTestCluster({ seed: 11, engine: { history: { ms: 20_000, minRevisions: 5 } } });
+  const cluster = await createTestCluster({ seed: 11, engine: { history: { maxAgeMs: 20_000, minRevisions: 5 } } });
   let leader = await cluster.leader();
   const first = await leader.put("k", "0");
   for (let i = 1; i <= 30; i++) {

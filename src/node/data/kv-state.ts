@@ -150,7 +150,7 @@ export class KvState implements ReplicatedState {
         this.#host.post({ kind: "failed", call, error: toWire(this.#createDivergedError(false)) });
       return this.#createDivergedError !== undefined;
     };
-    const addRead = (call: Call<"read"> | Call<"range"> | Call<"readTxn"> | Call<"survey">, now: number): void => {
+    const addRead = (call: Call<"read"> | Call<"range"> | Call<"readTxn"> | Call<"listing">, now: number): void => {
       if (!rejectIfDiverged(call)) this.#host.read(call, now, () => this.#ranges.add(call, now));
     };
     const addLeaseQuery = (call: Call<"lease"> | Call<"leases">, now: number): void => {
@@ -173,7 +173,7 @@ export class KvState implements ReplicatedState {
       read: addRead,
       range: addRead,
       readTxn: addRead,
-      survey: addRead,
+      listing: addRead,
       consumed: ({ reader, bytes }) => this.#ranges.unread.onConsumed(reader, bytes),
       lease: addLeaseQuery,
       leases: addLeaseQuery,

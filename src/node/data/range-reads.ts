@@ -1,5 +1,5 @@
 /**
- * Serves point reads, ranges, read-only transactions and surveys for local callers, after reads.ts has
+ * Serves point reads, ranges, read-only transactions and listings for local callers, after reads.ts has
  * established that they may be served. Point reads complete immediately. The others run round-robin
  * in slices, so that neither one large range nor many concurrent ones prolong an iteration. A
  * thread that is not consuming its responses gets no more until it does.
@@ -24,19 +24,19 @@ import {
   OMITTED_VALUES_READ_BYTES_MAX,
   VALUE_PINS_MAX,
 } from "../limits.ts";
-import { parseSurveyQuery } from "./surveys/survey-query.ts";
-import { SurveyReader } from "./surveys/survey-reader.ts";
+import { parseListingQuery } from "./listings/listing-query.ts";
+import { ListingReader } from "./listings/listing-reader.ts";
 
 type RangeCall = ToNode & { readonly kind: "range" };
 type TxnCall = ToNode & { readonly kind: "readTxn" };
-type SurveyCall = ToNode & { readonly kind: "survey" };
+type ListingCall = ToNode & { readonly kind: "listing" };
 type PointReadCall = ToNode & { readonly kind: "read" };
 
 interface QueuedRead {
-  readonly call: RangeCall | TxnCall | SurveyCall | PointReadCall;
+  readonly call: RangeCall | TxnCall | ListingCall | PointReadCall;
   readonly deadline: number;
   /** Undefined until the first slice, so that a queued range holds no memory. */
-  reader: RangeReader | ReadOnlyTxn | SurveyReader | undefined;
+  reader: RangeReader | ReadOnlyTxn | ListingReader | undefined;
   /** The store's revision when the reader was created, which is the read's linearization point. */
   storeRevision: number;
 }
@@ -162,11 +162,11 @@ export class RangeReads {
   }
 
   /** Returns undefined if the call is invalid, in which case it has already been failed. */
-  #createReader(call: RangeCall | TxnCall | SurveyCall): QueuedRead["reader"] {
-    if (call.kind === "survey") {
-      const query = parseSurveyQuery(call.query);
+  #createReader(call: RangeCall | TxnCall | ListingCall): QueuedRead["reader"] {
+    if (call.kind === "listing") {
+      const query = parseListingQuery(call.query);
       if (query !== undefined)
-        return new SurveyReader({ machine: this.#machine, query, caller: call.caller, clockMs: this.#clockMs });
+        return new ListingReader({ machine: this.#machine, query, caller: call.caller, clockMs: this.#clockMs });
       this.#fail(call.call, invalidArgument("query", "is malformed, or needs a newer version on this member"));
       return undefined;
     }
@@ -188,8 +188,8 @@ export class RangeReads {
   }
 
   #finish(
-    call: RangeCall | TxnCall | SurveyCall,
-    reader: RangeReader | ReadOnlyTxn | SurveyReader,
+    call: RangeCall | TxnCall | ListingCall,
+    reader: RangeReader | ReadOnlyTxn | ListingReader,
     storeRevision: number,
     now: number,
   ): void {
@@ -206,7 +206,7 @@ export class RangeReads {
       return;
     }
     this.unread.onSent(call.call, result instanceof Uint8Array ? result.length : result.kvs.length);
-    if (call.kind === "survey") return this.#post({ kind: "survey", call: call.call, result: result as Uint8Array });
+    if (call.kind === "listing") return this.#post({ kind: "listing", call: call.call, result: result as Uint8Array });
     if (call.kind === "readTxn" || result instanceof Uint8Array) {
       this.#post({ kind: "written", call: call.call, results: result as Uint8Array });
       return;

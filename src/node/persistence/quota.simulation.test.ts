@@ -130,7 +130,7 @@ test("history is compacted early, so a key can be overwritten indefinitely", asy
 });
 
 test("bounded history is compacted early, and history kept forever fills the quota", async () => {
-  for (const history of [{ ms: Number.POSITIVE_INFINITY, maxRevisions: 100_000 }, "forever"] as const) {
+  for (const history of [{ maxAgeMs: Number.POSITIVE_INFINITY, maxRevisions: 100_000 }, "forever"] as const) {
     const cluster = await createTestCluster({ nodes: 1, seed: 3, engine: { history, limits: { maxDataBytes: 2 * MIB } } });
     const engine = cluster.engine("n1");
     let rejected = false;

@@ -66,7 +66,7 @@ export const SHARED_CALLS: { readonly [K in CallKind]?: Shape } = {
   range: { ...READ, request: { interval: INTERVAL, limit: "number" }, maxBytes: "number", pin: "boolean", pinned: "number" },
   watch: { call: "number", interval: INTERVAL, progressMs: "number", creditBytes: "number" },
   watchCredit: { watches: "array", bytes: "array" },
-  survey: { ...READ, query: "bytes" },
+  listing: { ...READ, query: "bytes" },
   watchProgress: { watch: "number" },
   cancel: { call: "number" },
   members: UNARY,

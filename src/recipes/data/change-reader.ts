@@ -1,4 +1,4 @@
-/** Buffers a view's changes for one consumer of changes(), so that a slow consumer never blocks the view. */
+/** Buffers a view's changes for one consumer of watchChanges(), so that a slow consumer never blocks the view. */
 import { invalidArgument } from "../../errors.ts";
 import type { ViewChange } from "../../client/view.ts";
 import { Cancellation } from "../cancellation.ts";
@@ -35,7 +35,7 @@ export class ChangeReader implements AsyncIterable<ViewChange> {
   }
 
   [Symbol.asyncIterator](): AsyncIterator<ViewChange> {
-    if (this.#isIterated) throw invalidArgument("changes", "can be iterated only once");
+    if (this.#isIterated) throw invalidArgument("watchChanges", "can be iterated only once");
     this.#isIterated = true;
     return closingIterator(this.#changes(), () => this.close());
   }

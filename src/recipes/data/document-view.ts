@@ -41,9 +41,9 @@ export class DocumentView<T> extends RangeView implements CollectionView<T> {
     return this.#list().map(copyItem).values();
   }
 
-  changes(options?: Pick<CallOptions, "signal">): AsyncIterable<ItemEvent<T>> {
+  watchChanges(options?: Pick<CallOptions, "signal">): AsyncIterable<ItemEvent<T>> {
     const { cache, codec } = this.#deps;
-    const reader = cache.changes(options);
+    const reader = cache.watchChanges(options);
     return { [Symbol.asyncIterator]: () => closingIterator(codec.events(reader), () => reader.close()) };
   }
 

@@ -20,8 +20,8 @@ export abstract class RangeView {
     return this.#cache.stalenessMs();
   }
 
-  at(revision: Revision, options?: CallOptions): Promise<void> {
-    return this.#cache.at(revision, options);
+  waitForRevision(revision: Revision, options?: CallOptions): Promise<void> {
+    return this.#cache.waitForRevision(revision, options);
   }
 
   close(): Promise<void> {
@@ -61,7 +61,7 @@ export class KeyView extends RangeView implements View {
     return this.#cache.entries.list().values();
   }
 
-  changes(options?: Pick<CallOptions, "signal">): AsyncIterable<ViewChange> {
-    return this.#cache.changes(options);
+  watchChanges(options?: Pick<CallOptions, "signal">): AsyncIterable<ViewChange> {
+    return this.#cache.watchChanges(options);
   }
 }

@@ -1,6 +1,6 @@
 /**
  * A client confined to a prefix. It forwards the primitives to its parent with rewritten keys.
- * Recipes are built on the primitives, so locks, jobs and views stay under the prefix
+ * Recipes are built on the primitives, so locks, tasks and views stay under the prefix
  * automatically.
  */
 import { EngineError } from "../../errors.ts";

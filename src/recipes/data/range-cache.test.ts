@@ -24,9 +24,9 @@ test("a view applies a huge revision atomically, and a reader that falls far beh
   const engine = await Engine.open({ dataDir: "memory:", thread: "inline", timeoutMs: 60_000 });
   context.after(() => engine.close());
   const view = await engine.view({ all: true });
-  const changes = view.changes()[Symbol.asyncIterator]();
+  const changes = view.watchChanges()[Symbol.asyncIterator]();
   const puts = await Promise.all(Array.from({ length: 10_100 }, (_, i) => engine.put(`k${i}`, "")));
-  await view.at(puts.at(-1)!.revision, { timeoutMs: 60_000 });
+  await view.waitForRevision(puts.at(-1)!.revision, { timeoutMs: 60_000 });
   const reset = await changes.next();
   assert.ok(reset.done !== true && reset.value.kind === "reset" && reset.value.kvs.length === 10_100);
   const [step] = await Promise.all([changes.next(), engine.delete({ all: true })]);

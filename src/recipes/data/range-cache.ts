@@ -71,7 +71,7 @@ export class RangeCache {
     return this.#elapsedNow() - this.#confirmedAt;
   }
 
-  async at(revision: Revision, options: CallOptions = {}): Promise<void> {
+  async waitForRevision(revision: Revision, options: CallOptions = {}): Promise<void> {
     if (revision === undefined) throw invalidArgument("revision", "is required");
     checkNumber(revision, "revision", { min: 0 });
     checkCall(options);
@@ -98,7 +98,7 @@ export class RangeCache {
     }
   }
 
-  changes(options: Pick<CallOptions, "signal"> = {}): ChangeReader {
+  watchChanges(options: Pick<CallOptions, "signal"> = {}): ChangeReader {
     const signal = checkSubscribeOptions(options);
     this.#checkReaderLimit();
     const reader = new ChangeReader(() => ({
@@ -190,7 +190,7 @@ export class RangeCache {
       const compare = [{ key: this.#firstKey, version: 0 }];
       const { revision } = await this.#scope.client.txn({ compare }, { signal, timeoutMs });
       onResponse?.();
-      await this.at(revision, { signal, timeoutMs: Math.max(0, timeoutMs - (this.#elapsedNow() - requestedAt)) });
+      await this.waitForRevision(revision, { signal, timeoutMs: Math.max(0, timeoutMs - (this.#elapsedNow() - requestedAt)) });
       this.#confirmedAt = requestedAt;
     } finally {
       this.#scheduleConfirm();

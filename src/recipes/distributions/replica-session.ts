@@ -117,7 +117,7 @@ export class ReplicaSession implements ItemHost {
   }
 
   async #follow(cache: RangeCache): Promise<void> {
-    for await (const change of cache.changes()) {
+    for await (const change of cache.watchChanges()) {
       // A backup can contain owner keys whose tokens have been superseded.
       if (change.kind === "reset" && change.reason === "restored") this.#markLost("the cluster was restored from a backup");
       this.#wakeup.notify();

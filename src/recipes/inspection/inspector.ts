@@ -5,20 +5,20 @@ import { readChildren, search } from "./keys.ts";
 import { forceRelease, readLeases, readLocks } from "./locks.ts";
 import { readQueues } from "./queues.ts";
 import { readSchedules, runSchedule, setPaused } from "./schedules.ts";
-import { parseListing, Surveyor } from "./surveyor.ts";
+import { parseListOptions, Lister } from "./lister.ts";
 
 export function createInspector(scope: Scope, namespace: string): Inspection {
-  const surveyor = new Surveyor(scope, namespace);
+  const lister = new Lister(scope, namespace);
   return {
-    children: (prefix, options) => readChildren(surveyor, prefix, options),
-    search: (range, text, options) => search(surveyor, range, text, options),
-    locks: (options) => readLocks(surveyor, parseListing(options)),
-    leases: (options) => readLeases(surveyor, options),
-    schedules: (options) => readSchedules(surveyor, parseListing(options)),
-    queues: (options) => readQueues(surveyor, parseListing(options)),
-    forceRelease: (name, options) => forceRelease(surveyor, name, options),
-    runSchedule: (name, options) => runSchedule(surveyor, name, options),
-    pauseSchedule: (name, options) => setPaused(surveyor, name, true, options),
-    resumeSchedule: (name, options) => setPaused(surveyor, name, false, options),
+    children: (prefix, options) => readChildren(lister, prefix, options),
+    search: (range, text, options) => search(lister, range, text, options),
+    locks: (options) => readLocks(lister, parseListOptions(options)),
+    leases: (options) => readLeases(lister, options),
+    schedules: (options) => readSchedules(lister, parseListOptions(options)),
+    queues: (options) => readQueues(lister, parseListOptions(options)),
+    forceRelease: (name, options) => forceRelease(lister, name, options),
+    runSchedule: (name, options) => runSchedule(lister, name, options),
+    pauseSchedule: (name, options) => setPaused(lister, name, true, options),
+    resumeSchedule: (name, options) => setPaused(lister, name, false, options),
   };
 }

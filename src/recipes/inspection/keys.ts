@@ -6,61 +6,56 @@ import type { ChildrenOptions, ChildrenResult, PageOptions, SearchOptions, Searc
 import type { Key, KeyRange } from "../../client/kv.ts";
 import { checkChoice, checkFlag, checkNumber, checkOptions } from "../../client/validation.ts";
 import { invalidArgument } from "../../errors.ts";
-import { SEARCH_TEXT_BYTES_MAX, SURVEY_ITEMS_MAX } from "../../core/limits.ts";
+import { SEARCH_TEXT_BYTES_MAX, LISTING_ITEMS_MAX } from "../../core/limits.ts";
 import { checkNonEmptyString } from "../data/key-prefix.ts";
 import { INSPECT_CHILDREN_DEFAULT, INSPECT_MATCHES_DEFAULT } from "../limits.ts";
-import type { Surveyor } from "./surveyor.ts";
+import type { Lister } from "./lister.ts";
 
 const PAGE_OPTIONS = ["signal", "timeoutMs", "revision", "after", "limit"];
 const CHILDREN_OPTIONS: ReadonlySet<string> = new Set([...PAGE_OPTIONS, "sizes", "delimiter"]);
 const SEARCH_OPTIONS: ReadonlySet<string> = new Set([...PAGE_OPTIONS, "in", "ignoreCase"]);
 
-export async function readChildren(surveyor: Surveyor, prefix: Key, options: ChildrenOptions = {}): Promise<ChildrenResult> {
+export async function readChildren(lister: Lister, prefix: Key, options: ChildrenOptions = {}): Promise<ChildrenResult> {
   checkPageOptions(options, CHILDREN_OPTIONS);
   const { sizes = true, limit = INSPECT_CHILDREN_DEFAULT, revision = 0, after, signal, timeoutMs } = options;
   checkFlag(sizes, "sizes");
   const delimiter = encodeNeedle(options.delimiter ?? "/", "delimiter");
-  let span = surveyor.spanOf(prefix);
+  let span = lister.spanOf(prefix);
   const prefixBytes = span[0].length;
   if (after !== undefined) {
-    const last = surveyor.encode(after, "after");
+    const last = lister.encode(after, "after");
     const at = last.indexOf(delimiter, prefixBytes);
     span = startAt(span, at < 0 ? `${last}\0` : prefixSpan(last.slice(0, at + delimiter.length))[1]);
   }
   const query = { kind: "children", prefixBytes, delimiter, sizes, limit, revision } as const;
-  const { items, ...page } = await surveyor.survey(span, query, { signal, timeoutMs });
+  const { items, ...page } = await lister.list(span, query, { signal, timeoutMs });
   const children = items.map(({ key, isDirectory, keys, bytes }) => {
-    return { key: surveyor.decode(key), kind: isDirectory ? "directory" : "key", keys, bytes } as const;
+    return { key: lister.decode(key), kind: isDirectory ? "directory" : "key", keys, bytes } as const;
   });
   return { children, ...page };
 }
 
-export async function search(
-  surveyor: Surveyor,
-  range: KeyRange,
-  text: string,
-  options: SearchOptions = {},
-): Promise<SearchResult> {
+export async function search(lister: Lister, range: KeyRange, text: string, options: SearchOptions = {}): Promise<SearchResult> {
   checkPageOptions(options, SEARCH_OPTIONS);
   const { in: where = "both", ignoreCase = false, limit = INSPECT_MATCHES_DEFAULT, revision = 0, after } = options;
   checkChoice(where, "in", ["keys", "values", "both"]);
   checkFlag(ignoreCase, "ignoreCase");
   const { start, end } = toInterval(range);
-  let span: Span = [surveyor.encode(start, "range"), end === undefined ? surveyor.spanOf("")[1] : surveyor.encode(end, "range")];
-  if (after !== undefined) span = startAt(span, `${surveyor.encode(after, "after")}\0`);
+  let span: Span = [lister.encode(start, "range"), end === undefined ? lister.spanOf("")[1] : lister.encode(end, "range")];
+  if (after !== undefined) span = startAt(span, `${lister.encode(after, "after")}\0`);
   const query = {
     kind: "search",
     text: encodeNeedle(text, "text"),
-    prefixBytes: surveyor.root.length,
+    prefixBytes: lister.root.length,
     inKeys: where !== "values",
     inValues: where !== "keys",
     ignoreCase,
     limit,
     revision,
   } as const;
-  const { items, ...page } = await surveyor.survey(span, query, { signal: options.signal, timeoutMs: options.timeoutMs });
+  const { items, ...page } = await lister.list(span, query, { signal: options.signal, timeoutMs: options.timeoutMs });
   const matches = items.map(({ key, modRevision, bytes, excerpt }) => ({
-    key: surveyor.decode(key),
+    key: lister.decode(key),
     modRevision,
     bytes,
     excerpt,
@@ -70,7 +65,7 @@ export async function search(
 
 function checkPageOptions(options: PageOptions, known: ReadonlySet<string>): void {
   checkOptions(options, known, "options");
-  checkNumber(options.limit, "limit", { min: 1, max: SURVEY_ITEMS_MAX });
+  checkNumber(options.limit, "limit", { min: 1, max: LISTING_ITEMS_MAX });
   checkNumber(options.revision, "revision", { min: 1 });
 }
 

@@ -4,15 +4,15 @@ import type { ForceReleaseOptions, Inspection, LockHolder, LockInfo, LockKind, L
 import type { Revision } from "../../client/kv.ts";
 import { checkNumber, checkOptions } from "../../client/validation.ts";
 import { dateOf } from "../../host/clock.ts";
-import type { SurveyedCandidate, SurveyItems } from "../../core/surveys.ts";
+import type { ListedCandidate, ListingItems } from "../../core/listings.ts";
 import { INSPECT_CANDIDATES_LISTED, INSPECT_CONCURRENT_READS, LOCK_OWNER_BYTES_MAX } from "../limits.ts";
 import { requireNonEmptyString } from "../locks/lock-request.ts";
 import { parseStamp } from "../locks/lock-stamp.ts";
 import { countHolders, parseLockValue } from "../locks/lock-values.ts";
 import { SEMAPHORES_PREFIX } from "../locks/semaphore.ts";
 import { findAcquisitionTime } from "./acquisition-time.ts";
-import { readRunLogs, toJobRun, type NamedRunLog } from "./run-logs.ts";
-import { mapInBatches, parseListing, type Listing, type Surveyor } from "./surveyor.ts";
+import { readRunLogs, toTaskRun, type NamedRunLog } from "./run-logs.ts";
+import { mapInBatches, parseListOptions, type ListRequest, type Lister } from "./lister.ts";
 import { EngineError } from "../../errors.ts";
 
 const LEASES_OPTIONS: ReadonlySet<string> = new Set(["signal", "timeoutMs", "limit"]);
@@ -24,16 +24,16 @@ export interface LockListing {
 }
 
 /** Lists locks without reading history, so that only a holder with a stamp has `since`. */
-export async function surveyLocks(
-  surveyor: Surveyor,
-  { prefix, limit, read }: Listing,
+export async function listLocks(
+  lister: Lister,
+  { prefix, limit, read }: ListRequest,
   logs: readonly NamedRunLog[],
 ): Promise<LockListing & { readonly revision: Revision }> {
-  const page = await surveyor.survey(surveyor.spanOf(prefix), { kind: "locks", isExact: false, limit }, read);
+  const page = await lister.list(lister.spanOf(prefix), { kind: "locks", isExact: false, limit }, read);
   const logsByName = new Map(logs.map((log) => [log.name, log]));
-  const queues = new Map<string, Pick<SurveyItems["locks"], "candidates" | "count">>();
+  const queues = new Map<string, Pick<ListingItems["locks"], "candidates" | "count">>();
   for (const queue of page.items) {
-    const name = surveyor.decodeName(queue.prefix.slice(0, -1));
+    const name = lister.decodeName(queue.prefix.slice(0, -1));
     if (name?.startsWith(prefix) === true) queues.set(name, queue);
   }
   // A singleton that keeps failing has no candidates while its replicas back off.
@@ -43,44 +43,44 @@ export async function surveyLocks(
   return { locks: locks.slice(0, limit), more: page.more || locks.length > limit, revision: page.revision };
 }
 
-export async function readLocks(surveyor: Surveyor, listing: Listing): Promise<LockListing> {
-  const { logs } = await readRunLogs(surveyor, listing).catch((error: unknown) => {
+export async function readLocks(lister: Lister, listing: ListRequest): Promise<LockListing> {
+  const { logs } = await readRunLogs(lister, listing).catch((error: unknown) => {
     if (EngineError.is(error, "UNSUPPORTED")) return { logs: [] };
     throw error;
   });
-  const { locks, more, revision } = await surveyLocks(surveyor, listing, logs);
+  const { locks, more, revision } = await listLocks(lister, listing, logs);
   const addTimes = async (lock: LockInfo): Promise<LockInfo> => ({
     ...lock,
     holders: await mapInBatches(lock.holders, 1, async (holder) => ({
       ...holder,
-      since: holder.since ?? (await findAcquisitionTime(surveyor.scope, { lock, holder, revision }, listing.read)),
+      since: holder.since ?? (await findAcquisitionTime(lister.scope, { lock, holder, revision }, listing.read)),
     })),
   });
   return { locks: await mapInBatches(locks, INSPECT_CONCURRENT_READS, addTimes), more };
 }
 
 /** Returns one lock, or undefined if it has no candidates. */
-export async function readLock(surveyor: Surveyor, name: string, read: Listing["read"]): Promise<LockInfo | undefined> {
-  const queue = await readQueue(surveyor, name, read);
+export async function readLock(lister: Lister, name: string, read: ListRequest["read"]): Promise<LockInfo | undefined> {
+  const queue = await readQueue(lister, name, read);
   return queue && describeLock(name, queue, undefined);
 }
 
-async function readQueue(surveyor: Surveyor, name: string, read: Listing["read"]): Promise<SurveyItems["locks"] | undefined> {
-  return (await surveyor.survey(surveyor.spanOf(`${name}/`), { kind: "locks", isExact: true, limit: 1 }, read)).items[0];
+async function readQueue(lister: Lister, name: string, read: ListRequest["read"]): Promise<ListingItems["locks"] | undefined> {
+  return (await lister.list(lister.spanOf(`${name}/`), { kind: "locks", isExact: true, limit: 1 }, read)).items[0];
 }
 
 function describeLock(
   name: string,
-  { candidates, count }: Pick<SurveyItems["locks"], "candidates" | "count">,
+  { candidates, count }: Pick<ListingItems["locks"], "candidates" | "count">,
   named: NamedRunLog | undefined,
 ): LockInfo {
   const values = candidates.map(({ value }) => parseLockValue(mapKeyToBytes(value)));
   const listedHolders = countHolders(values);
   const permits = values[0]?.permits ?? 1;
-  // Of the candidates that the survey only counted, those of a semaphore hold the remaining permits.
+  // Of the candidates that the listing only counted, those of a semaphore hold the remaining permits.
   const holding =
     listedHolders < candidates.length ? listedHolders : values[0]?.isShared === true ? count : Math.min(count, permits);
-  const toWaiter = ({ suffix, lease, queuedAtMs }: SurveyedCandidate, at: number): LockWaiter => ({
+  const toWaiter = ({ suffix, lease, queuedAtMs }: ListedCandidate, at: number): LockWaiter => ({
     key: `${name}/${suffix}`,
     lease,
     owner: Buffer.from(values[at]!.owner.subarray(0, LOCK_OWNER_BYTES_MAX)).toString(),
@@ -108,38 +108,38 @@ function describeLock(
     holding,
     waiters: candidates.slice(holding, holding + INSPECT_CANDIDATES_LISTED).map((each, at) => toWaiter(each, holding + at)),
     waiting: count - holding,
-    lastFailure: failures?.lastFailure && toJobRun(failures.lastFailure),
+    lastFailure: failures?.lastFailure && toTaskRun(failures.lastFailure),
     failures: failures?.consecutiveFailures ?? 0,
   };
 }
 
 export async function readLeases(
-  surveyor: Surveyor,
+  lister: Lister,
   ...[options]: Parameters<Inspection["leases"]>
 ): ReturnType<Inspection["leases"]> {
-  const { limit, read } = parseListing(options, LEASES_OPTIONS);
-  const { items, more } = await surveyor.survey(surveyor.spanOf(""), { kind: "leases", limit }, read);
-  return { leases: items.map((lease) => ({ ...lease, keys: lease.keys.map((key) => surveyor.decode(key)) })), more };
+  const { limit, read } = parseListOptions(options, LEASES_OPTIONS);
+  const { items, more } = await lister.list(lister.spanOf(""), { kind: "leases", limit }, read);
+  return { leases: items.map((lease) => ({ ...lease, keys: lease.keys.map((key) => lister.decode(key)) })), more };
 }
 
-export async function forceRelease(surveyor: Surveyor, name: string, options: ForceReleaseOptions = {}): Promise<boolean> {
+export async function forceRelease(lister: Lister, name: string, options: ForceReleaseOptions = {}): Promise<boolean> {
   requireNonEmptyString(name, "name");
   checkOptions(options, RELEASE_OPTIONS, "options");
   const { token, ...call } = options;
   checkNumber(token, "token", { min: 1 });
-  if (surveyor.scope.host.isEtcd === true)
+  if (lister.scope.host.isEtcd === true)
     throw new EngineError("UNSUPPORTED", "etcd cannot release a lock safely by force", {
       feature: "forceRelease",
       server: "etcd",
     });
-  const { candidates = [] } = (await readQueue(surveyor, name, call)) ?? {};
+  const { candidates = [] } = (await readQueue(lister, name, call)) ?? {};
   const holders = candidates
     .slice(0, countHolders(candidates.map(({ value }) => parseLockValue(mapKeyToBytes(value)))))
     .filter((holder) => token === undefined || holder.token === token);
   // Revoking the lease or deleting the key would admit the next holder while a partitioned one still relies on the lock.
   const drained = await mapInBatches(holders, INSPECT_CONCURRENT_READS, ({ suffix, lease, token: createRevision }) => {
-    const key = mapKeyToBytes(surveyor.encode(`${name}/${suffix}`, "name"));
-    return surveyor.scope.operatorCalls.drainLease({ key, createRevision, lease }, call);
+    const key = mapKeyToBytes(lister.encode(`${name}/${suffix}`, "name"));
+    return lister.scope.operatorCalls.drainLease({ key, createRevision, lease }, call);
   });
   return drained.includes(true);
 }

@@ -6,24 +6,20 @@ import { countedRanges, readCounts } from "../queues/queue-counts.ts";
 import { QueueKeys, QUEUES_PREFIX } from "../queues/queue-keys.ts";
 import { skipIfDenied } from "./run-logs.ts";
 import { clipSpan } from "../../core/key-spans.ts";
-import { mapInBatches, type Listing, type Surveyor } from "./surveyor.ts";
+import { mapInBatches, type ListRequest, type Lister } from "./lister.ts";
 import type { Primitives } from "../../client/client.ts";
 import type { QueueCounts } from "../../client/queue.ts";
 
 export async function readQueues(
-  surveyor: Surveyor,
-  { prefix, limit, read }: Listing,
+  lister: Lister,
+  { prefix, limit, read }: ListRequest,
 ): Promise<{ readonly queues: readonly QueueInfo[]; readonly more: boolean }> {
-  const span = surveyor.spanOf(prefix);
-  const roots = await surveyor.survey(
-    span,
-    { kind: "reserved", suffix: QUEUES_PREFIX.slice(RESERVED_SEGMENT.length), limit },
-    read,
-  );
+  const span = lister.spanOf(prefix);
+  const roots = await lister.list(span, { kind: "reserved", suffix: QUEUES_PREFIX.slice(RESERVED_SEGMENT.length), limit }, read);
   const found: Pick<QueueInfo, "name" | "namespace" | "prefix">[] = [];
   let { more } = roots;
   for (const item of roots.items) {
-    const root = surveyor.decodeName(item);
+    const root = lister.decodeName(item);
     if (root?.endsWith(QUEUES_PREFIX) !== true) continue;
     more ||= found.length === limit;
     if (found.length === limit) break;
@@ -34,10 +30,10 @@ export async function readQueues(
       sizes: false,
       limit: limit - found.length,
     } as const;
-    const page = await surveyor.survey(clipSpan(surveyor.spanOf(root), span), query, read);
+    const page = await lister.list(clipSpan(lister.spanOf(root), span), query, read);
     more ||= page.more;
     for (const { key, isDirectory } of page.items) {
-      const path = isDirectory ? surveyor.decodeName(key) : undefined;
+      const path = isDirectory ? lister.decodeName(key) : undefined;
       // No queue has a longer name, and counting its jobs could exceed the key size limit and fail the whole listing.
       if (path !== undefined && path.length - root.length - 1 <= QUEUE_NAME_LENGTH_MAX)
         found.push({ name: path.slice(root.length, -1), prefix: path, namespace: root.slice(0, -QUEUES_PREFIX.length) });
@@ -45,7 +41,7 @@ export async function readQueues(
   }
   const queues = await mapInBatches(found, INSPECT_CONCURRENT_READS, async (queue) => {
     const keys = new QueueKeys(queue.name, queue.namespace);
-    const { client } = surveyor.scope;
+    const { client } = lister.scope;
     const counts = await (
       read.consistency === undefined ? readCounts(client, keys, read) : readLocalCounts(client, keys, read)
     ).catch(skipIfDenied);
@@ -55,7 +51,7 @@ export async function readQueues(
 }
 
 /** A transaction is always linearizable, so these counts are read one by one. */
-async function readLocalCounts(client: Primitives, keys: QueueKeys, read: Listing["read"]): Promise<QueueCounts> {
+async function readLocalCounts(client: Primitives, keys: QueueKeys, read: ListRequest["read"]): Promise<QueueCounts> {
   const reads = Object.entries(countedRanges(keys)).map(async ([field, range]) => [field, await client.count(range, read)]);
   const counts = Object.fromEntries(await Promise.all(reads)) as Record<keyof QueueCounts, number>;
   return { ...counts, isPaused: counts.isPaused > 0 };

@@ -1,4 +1,4 @@
-/** Finds and reads the run logs of jobs. */
+/** Finds and reads the run logs of tasks. */
 import type { TaskRun } from "../../client/inspection.ts";
 import type { KeyValue } from "../../client/kv.ts";
 import { EngineError } from "../../errors.ts";
@@ -6,7 +6,7 @@ import { dateOf } from "../../host/clock.ts";
 import { RUN_LOG_NAME, runLogKey } from "../tasks/task-keys.ts";
 import { parseRunLog, type LoggedRun, type RunLogState } from "../tasks/run-log-state.ts";
 import { INSPECT_CONCURRENT_READS } from "../limits.ts";
-import { mapInBatches, type Listing, type Surveyor } from "./surveyor.ts";
+import { mapInBatches, type ListRequest, type Lister } from "./lister.ts";
 
 export interface NamedRunLog {
   readonly name: string;
@@ -14,23 +14,23 @@ export interface NamedRunLog {
 }
 
 export async function readRunLogs(
-  surveyor: Surveyor,
-  { prefix, limit, read }: Listing,
+  lister: Lister,
+  { prefix, limit, read }: ListRequest,
 ): Promise<{ readonly logs: readonly NamedRunLog[]; readonly more: boolean }> {
-  const { items, more } = await surveyor.survey(surveyor.spanOf(prefix), { kind: "reserved", suffix: RUN_LOG_NAME, limit }, read);
+  const { items, more } = await lister.list(lister.spanOf(prefix), { kind: "reserved", suffix: RUN_LOG_NAME, limit }, read);
   const suffix = runLogKey("");
   const names = items.flatMap((item) => {
-    const key = surveyor.decodeName(item);
+    const key = lister.decodeName(item);
     return key?.endsWith(suffix) === true && key.length - suffix.length >= prefix.length ? [key.slice(0, -suffix.length)] : [];
   });
   const logs = await mapInBatches(names, INSPECT_CONCURRENT_READS, async (name) => {
-    const log = parseRunLog((await getIfReadable(surveyor, runLogKey(name), read))?.value);
+    const log = parseRunLog((await getIfReadable(lister, runLogKey(name), read))?.value);
     return log === undefined ? [] : [{ name, log }];
   });
   return { logs: logs.flat(), more };
 }
 
-export function getIfReadable({ scope }: Surveyor, key: string, read: Listing["read"]): Promise<KeyValue | undefined> {
+export function getIfReadable({ scope }: Lister, key: string, read: ListRequest["read"]): Promise<KeyValue | undefined> {
   return scope.client.get(key, read).catch(skipIfDenied);
 }
 
@@ -38,7 +38,7 @@ export function skipIfDenied(error: unknown): undefined {
   if (!EngineError.is(error, "PERMISSION_DENIED")) throw error;
 }
 
-export function toJobRun({ scheduledAt, startedAt, durationMs, outcome, error, owner, isManual }: LoggedRun): TaskRun {
+export function toTaskRun({ scheduledAt, startedAt, durationMs, outcome, error, owner, isManual }: LoggedRun): TaskRun {
   return {
     scheduledAt: dateOf(scheduledAt),
     startedAt: dateOf(startedAt),

@@ -10,31 +10,31 @@ import { parseTimetableOrEmpty } from "../tasks/timetable.ts";
 import { INSPECT_CONCURRENT_READS, SCHEDULE_RUN_REQUEST_TTL_MS } from "../limits.ts";
 import { requireNonEmptyString } from "../locks/lock-request.ts";
 import { readLock } from "./locks.ts";
-import { getIfReadable, readRunLogs, toJobRun, type NamedRunLog } from "./run-logs.ts";
-import { mapInBatches, type Listing, type Surveyor } from "./surveyor.ts";
+import { getIfReadable, readRunLogs, toTaskRun, type NamedRunLog } from "./run-logs.ts";
+import { mapInBatches, type ListRequest, type Lister } from "./lister.ts";
 
 const ACTION_OPTIONS: ReadonlySet<string> = new Set(["signal", "timeoutMs"]);
 
 export async function readSchedules(
-  surveyor: Surveyor,
-  listing: Listing,
+  lister: Lister,
+  listing: ListRequest,
 ): Promise<{ readonly schedules: readonly ScheduleInfo[]; readonly more: boolean }> {
-  const { logs, more } = await readRunLogs(surveyor, listing);
-  return { schedules: await describeSchedules(surveyor, logs, listing.read), more };
+  const { logs, more } = await readRunLogs(lister, listing);
+  return { schedules: await describeSchedules(lister, logs, listing.read), more };
 }
 
 export function describeSchedules(
-  surveyor: Surveyor,
+  lister: Lister,
   logs: readonly NamedRunLog[],
-  read: Listing["read"],
+  read: ListRequest["read"],
 ): Promise<ScheduleInfo[]> {
   const schedules = logs.filter(({ log }) => log.kind === "schedule");
   return mapInBatches(schedules, INSPECT_CONCURRENT_READS, async ({ name, log }) => {
-    const [lock, paused] = await Promise.all([readLock(surveyor, name, read), getIfReadable(surveyor, pausedKey(name), read)]);
+    const [lock, paused] = await Promise.all([readLock(lister, name, read), getIfReadable(lister, pausedKey(name), read)]);
     // The log was read before the lock, so a run that it shows as unfinished may have ended with its tenure since.
     const isStale = log.token !== lock?.holders[0]?.token && log.runs.some(({ outcome }) => outcome === "running");
-    const latest = isStale ? parseRunLog((await getIfReadable(surveyor, runLogKey(name), read))?.value) : undefined;
-    return describeSchedule({ name, log: latest ?? log }, lock, paused !== undefined, surveyor.scope.host.clock.wallNow());
+    const latest = isStale ? parseRunLog((await getIfReadable(lister, runLogKey(name), read))?.value) : undefined;
+    return describeSchedule({ name, log: latest ?? log }, lock, paused !== undefined, lister.scope.host.clock.wallNow());
   });
 }
 
@@ -57,35 +57,35 @@ function describeSchedule(
     owner: holder?.owner,
     replicas: lock === undefined ? 0 : lock.holding + lock.waiting,
     isRunning: log.runs.some(({ outcome }) => outcome === "running"),
-    runs: (lastFailure === undefined || isListed ? log.runs : [...log.runs, lastFailure]).map(toJobRun),
-    lastFailure: lastFailure && toJobRun(lastFailure),
+    runs: (lastFailure === undefined || isListed ? log.runs : [...log.runs, lastFailure]).map(toTaskRun),
+    lastFailure: lastFailure && toTaskRun(lastFailure),
     lastSuccessAt: lastSuccessAt === undefined ? undefined : dateOf(lastSuccessAt),
     consecutiveFailures,
     totals,
   };
 }
 
-export async function runSchedule(surveyor: Surveyor, name: string, options: CallOptions = {}): Promise<void> {
-  if (surveyor.scope.host.isEtcd === true)
+export async function runSchedule(lister: Lister, name: string, options: CallOptions = {}): Promise<void> {
+  if (lister.scope.host.isEtcd === true)
     throw new EngineError("UNSUPPORTED", "a schedule on etcd cannot be run on request", {
       feature: "runSchedule",
       server: "etcd",
     });
-  await requireSchedule(surveyor, name, options);
-  if ((await readLock(surveyor, name, options)) === undefined) {
+  await requireSchedule(lister, name, options);
+  if ((await readLock(lister, name, options)) === undefined) {
     const reason = `no replica is running the schedule ${name}; start one first`;
     throw new EngineError("REJECTED", reason, { reason });
   }
-  await surveyor.scope.client.put(runRequestKey(name), "", { ...options, ttlMs: SCHEDULE_RUN_REQUEST_TTL_MS });
+  await lister.scope.client.put(runRequestKey(name), "", { ...options, ttlMs: SCHEDULE_RUN_REQUEST_TTL_MS });
 }
 
-export async function setPaused(surveyor: Surveyor, name: string, isPaused: boolean, options: CallOptions = {}): Promise<void> {
-  await requireSchedule(surveyor, name, options);
-  const { client } = surveyor.scope;
+export async function setPaused(lister: Lister, name: string, isPaused: boolean, options: CallOptions = {}): Promise<void> {
+  await requireSchedule(lister, name, options);
+  const { client } = lister.scope;
   await (isPaused ? client.put(pausedKey(name), "", options) : client.delete(pausedKey(name), options));
 }
 
-async function requireSchedule({ scope }: Surveyor, name: string, options: CallOptions): Promise<void> {
+async function requireSchedule({ scope }: Lister, name: string, options: CallOptions): Promise<void> {
   requireNonEmptyString(name, "name");
   checkOptions(options, ACTION_OPTIONS, "options");
   if (parseRunLog((await scope.client.get(runLogKey(name), options))?.value)?.kind !== "schedule")

@@ -1,5 +1,6 @@
 /** Runs a handler for one claimed job and records the outcome. */
 import { EngineError, invalidArgument, invalidValue } from "../../errors.ts";
+import { dateOf } from "../../host/clock.ts";
 import { checkOptions } from "../../client/validation.ts";
 import type { Lease } from "../../client/lease.ts";
 import type { QueueHandler, QueueJobContext, WorkerStats } from "../../client/queue.ts";
@@ -91,7 +92,7 @@ export class Attempt {
       id,
       data,
       priority: priorityOf(record.rank),
-      addedAt: new Date(addedAt),
+      addedAt: dateOf(addedAt),
       attempt: state.attemptsMade + 1,
       maxAttempts,
     };

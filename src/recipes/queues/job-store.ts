@@ -1,5 +1,6 @@
 /** Reads and administers stored jobs. See the Queue interface. */
 import { EngineError, invalidArgument } from "../../errors.ts";
+import { dateOf } from "../../host/clock.ts";
 import { checkChoice, checkNumber, checkOptions, checkSignal, checkTimeout, describeValue } from "../../client/validation.ts";
 import type { CallOptions } from "../../client/kv.ts";
 import type { JobInfo, JobPage, JobState, ListJobsOptions } from "../../client/queue.ts";
@@ -179,7 +180,7 @@ export class JobStore {
 
 /** Returns undefined unless the stored value is a valid time. */
 function toDate(ms: unknown): Date | undefined {
-  const date = new Date(typeof ms === "number" ? ms : Number.NaN);
+  const date = dateOf(typeof ms === "number" ? ms : Number.NaN);
   return Number.isNaN(date.getTime()) ? undefined : date;
 }
 
@@ -197,7 +198,7 @@ function toJobInfo(id: string, state: JobState, record: JobRecord | undefined, s
     finishedAt: toDate(finishedAt),
     attemptsMade,
     stalls,
-    errors: errors.map((error) => ({ ...error, failedAt: toDate(error.failedAt) ?? new Date(0) })),
+    errors: errors.map((error) => ({ ...error, failedAt: toDate(error.failedAt) ?? dateOf(0) })),
     result,
   };
 }

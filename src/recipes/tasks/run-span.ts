@@ -12,7 +12,7 @@ export function traceRuns<Context extends LockContext>(
 ): (context: Context) => unknown {
   if (tracing === undefined) return work;
   return (context) => {
-    const attributes = { "d_engine.job.name": name, "d_engine.lock.token": context.token };
+    const attributes = { "d_engine.task.name": name, "d_engine.lock.token": context.token };
     return inSpan(
       tracing.startRemote(`${kind} ${name}`, { kind: "internal", attributes }, undefined),
       async () => await work(context),

@@ -174,7 +174,7 @@ class SoakSimulation {
       const kv = await engine!.get(`seen/replicas/${name}`);
       this.#checker.check(kv?.text() === owner, "presence", `${owner} is absent ${when}`);
       const { kvs } = await engine!.range(SOAK_VIEW_RANGE);
-      const caughtUp = view!.at(Math.max(...kvs.map(({ modRevision }) => modRevision)));
+      const caughtUp = view!.waitForRevision(Math.max(...kvs.map(({ modRevision }) => modRevision)));
       await caughtUp.catch(() => this.#checker.check(false, "view", `the view of ${owner} did not catch up ${when}`));
     }
   }

@@ -25,7 +25,7 @@ for (const [name, parent] of Object.entries({ embedded: engine, remote })) {
     await cluster.clock.advance(5_000);
     await client.delete({ prefix: "a/" });
     await Promise.all(["a/0", "a/1", "a/new", "a/newer", "b"].map((key) => client.put(key, "0")));
-    const plan = await client.revert({ prefix: "a/" }, { to: "2 seconds ago" });
+    const plan = await client.planRevert({ prefix: "a/" }, { to: "2 seconds ago" });
     const count = (kind: string): number => plan.changes.filter((change) => change.kind === kind).length;
     assert.deepEqual([count("create"), count("update"), count("delete")], [149, 1, 2]);
     assert.equal(await client.count({ prefix: "a/" }), 4, "a preview writes nothing");
@@ -34,7 +34,7 @@ for (const [name, parent] of Object.entries({ embedded: engine, remote })) {
     for (const key of late) await client.put(key, "late");
     assert.deepEqual(await plan.apply(), { applied: 149, conflicts: late });
     for (const key of late) assert.equal((await client.get(key))?.text(), "late");
-    await (await client.revert({ prefix: "a/" }, { to: plan.toRevision })).apply();
+    await (await client.planRevert({ prefix: "a/" }, { to: plan.toRevision })).apply();
     assert.deepEqual(await dump(client), before);
     assert.equal((await client.get("b"))?.text(), "0");
 
@@ -55,7 +55,7 @@ test("revert neither resurrects nor releases a lock, and leaves queues alone", a
   await released.close();
   const held = await client.lock("locks/b");
   await client.queue("q").add(1);
-  const { changes, skipped } = await client.revert({ all: true }, { to: revision });
+  const { changes, skipped } = await client.planRevert({ all: true }, { to: revision });
   assert.deepEqual(changes, []);
   assert.deepEqual(
     skipped.map(({ reason }) => reason),
@@ -99,7 +99,7 @@ test("a revert that races with writers loses none of their writes", async () => 
   await Promise.all(keys.map((key) => writer.put(key, "old")));
   const { revision } = await writer.put("mark", "");
   await Promise.all(keys.map((key) => writer.put(key, "bad")));
-  const plan = await client.revert({ prefix: "a/" }, { to: revision });
+  const plan = await client.planRevert({ prefix: "a/" }, { to: revision });
   // Re-created with the value of the preview.
   await writer.delete("a/1");
   await writer.put("a/1", "bad");
@@ -122,7 +122,7 @@ test("a revert adapts to a low request limit, and a value at the limit does not 
   await client.put("a", new Uint8Array(65_536 - 48));
   for (const key of ["b", "c", "d"]) await client.put(key, new Uint8Array(30_000));
   const { revision } = await client.delete({ all: true });
-  const plan = await client.revert({ all: true }, { to: revision - 1 });
+  const plan = await client.planRevert({ all: true }, { to: revision - 1 });
   await assert.rejects(plan.apply(), { code: "INVALID_ARGUMENT", message: /key "a" with 65488 bytes was not written/ });
   assert.equal(await client.count({ all: true }), 3);
 });
@@ -146,7 +146,7 @@ test("history keeps up with a cluster that compacts after every write", async (c
 test("reverting beyond the retained history advises a backup", async () => {
   await engine.maintenance.compact((await engine.put("k", "")).revision);
   for (const to of [2, "1 hour ago"])
-    await assert.rejects(remote.revert({ all: true }, { to }), { code: "COMPACTED", message: /a backup/ });
+    await assert.rejects(remote.planRevert({ all: true }, { to }), { code: "COMPACTED", message: /a backup/ });
 });
 
 test("history from a revision includes the current one, even if nothing older is retained", async () => {

@@ -231,7 +231,7 @@ class EtcdMemberConnection implements MemberConnection {
         return readEtcdLeases(etcd, call);
       case "authInfo":
         return readEtcdAuth(etcd, call);
-      case "survey":
+      case "listing":
         throw unsupportedByEtcd("inspect", "only inspect.children() and inspect.locks() work against it");
       case "revisions":
       case "revisionAt":

@@ -25,7 +25,7 @@ export interface ConnectionManagerOptions extends LivenessOptions {
   readonly dial: Dial;
   readonly addresses: Pick<EndpointList, "all" | "isConfigured" | "setDiscovered" | "getLeaderAddresses">;
   /** If false, only the configured addresses are dialed. */
-  readonly discovery?: boolean;
+  readonly discoverMembers?: boolean;
   log(record: LogRecord): void;
 }
 
@@ -128,8 +128,8 @@ export class ConnectionManager {
   }
 
   #candidateAddresses(): readonly string[] {
-    const { addresses, discovery = true } = this.#options;
-    return this.#preferredAddresses().filter((address) => discovery || addresses.isConfigured(address));
+    const { addresses, discoverMembers = true } = this.#options;
+    return this.#preferredAddresses().filter((address) => discoverMembers || addresses.isConfigured(address));
   }
 
   #preferredAddresses(): readonly string[] {

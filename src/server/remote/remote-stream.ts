@@ -199,7 +199,7 @@ export class RemoteStream implements WatchTransport {
   #relay(request: RemoteRequest): void {
     const call = parseRemoteCall(request, this.#limits);
     // The node enforces its own limit on write bytes.
-    const requestBytes = (request.read?.keys ?? request.range?.txn ?? request.read_txn ?? request.survey)?.length ?? 0;
+    const requestBytes = (request.read?.keys ?? request.range?.txn ?? request.read_txn ?? request.listing)?.length ?? 0;
     // Calls with reserved capacity bypass the budget, which other clients' reads may have
     // exhausted.
     const bytes = reserveForCall(call) === RESERVED_CALLS.none ? RELAYED_CALL_OVERHEAD_BYTES + requestBytes : 0;
@@ -293,7 +293,7 @@ export class RemoteStream implements WatchTransport {
 
   #onResponse(relayed: RelayedCall, response: FromNode): void {
     const { call } = relayed;
-    const isRead = call.kind === "read" || call.kind === "range" || call.kind === "readTxn" || call.kind === "survey";
+    const isRead = call.kind === "read" || call.kind === "range" || call.kind === "readTxn" || call.kind === "listing";
     if (
       isRead &&
       this.#isCongested &&

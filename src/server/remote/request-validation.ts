@@ -14,7 +14,7 @@ import { isReadOnly, type TxnCommand } from "../../core/kv/commands/txn-command.
 import { isWideTxn } from "../../core/kv/commands/wide-commands.ts";
 import { CLIENT_SESSION_POSITION, truncateBounds } from "../../core/kv/limit-checks.ts";
 import { PointReadDecoder } from "../../core/kv/reads/point-reads.ts";
-import { POINT_READS_MAX, REVISION_LOOKUPS_MAX, WALL_MS_MAX, SURVEY_QUERY_BYTES_MAX } from "../../core/limits.ts";
+import { POINT_READS_MAX, REVISION_LOOKUPS_MAX, WALL_MS_MAX, LISTING_QUERY_BYTES_MAX } from "../../core/limits.ts";
 import { limitForCode, type RejectionCode } from "../../core/kv/rejections.ts";
 import { canonicalLease } from "../../core/kv/table/lease-id.ts";
 import { FEATURE_LEVEL } from "../../core/feature-levels.ts";
@@ -70,10 +70,10 @@ export function parseRemoteCall(request: RemoteRequest, limits: MemberLimits): U
     ensure(canonicalLease(lease.id) === lease.id, "lease ID must be 16 hex digits");
     return { kind: "lease", ...readCommon, lease: lease.id, keys: lease.keys };
   }
-  if (request.survey !== undefined) {
+  if (request.listing !== undefined) {
     // The node validates the query.
-    ensure(request.survey.length <= SURVEY_QUERY_BYTES_MAX, `survey exceeds ${SURVEY_QUERY_BYTES_MAX} bytes`);
-    return { kind: "survey", ...readCommon, query: new Uint8Array(request.survey) };
+    ensure(request.listing.length <= LISTING_QUERY_BYTES_MAX, `listing exceeds ${LISTING_QUERY_BYTES_MAX} bytes`);
+    return { kind: "listing", ...readCommon, query: new Uint8Array(request.listing) };
   }
   if (request.leases !== undefined) return { kind: "leases", ...readCommon };
   if (request.members !== undefined) return { kind: "members", ...common };

@@ -402,7 +402,7 @@ export const PROTO_MESSAGES = {
     revisions: [23, "message d_engine.remote.Revisions", "call"],
     revision_at: [24, "uint64", "call"],
     diagnostics: [31, "uint64", "call"],
-    survey: [28, "bytes", "call"],
+    listing: [28, "bytes", "call"],
   },
   "d_engine.remote.Freshness": {
     consistency: [1, "enum d_engine.remote.Freshness.Consistency"],

@@ -16,7 +16,7 @@ import {
   type Tone,
 } from "../components/layout.tsx";
 import { formatBytes, formatCount, formatDuration, formatRate, formatTime, plural, toSentence } from "../formats/units.ts";
-import { CHART_HISTORY_MS, JOBS_POLL_MS, LOG_ROWS_MAX, POLL_MS } from "../limits.ts";
+import { CHART_HISTORY_MS, TASKS_POLL_MS, LOG_ROWS_MAX, POLL_MS } from "../limits.ts";
 import { useCall } from "../state/query.ts";
 import { linkTo, route } from "../state/route.ts";
 import { useSession } from "../state/session.ts";
@@ -186,7 +186,7 @@ function Findings({ cluster, severity }: { cluster: ClusterState; severity: "cri
 }
 
 function FailingSchedules() {
-  const schedules = useCall("schedules", { prefix: "" }, JOBS_POLL_MS).data?.schedules ?? [];
+  const schedules = useCall("schedules", { prefix: "" }, TASKS_POLL_MS).data?.schedules ?? [];
   const [first, ...others] = schedules.filter(({ consecutiveFailures, isPaused }) => consecutiveFailures > 0 && !isPaused);
   if (first === undefined) return null;
   return (

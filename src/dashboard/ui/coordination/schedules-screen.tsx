@@ -53,7 +53,7 @@ export function SchedulesScreen() {
               <Empty
                 icon="calendar"
                 title={name || prefix ? "No matching schedules" : "No schedules"}
-                example={'engine.schedule("jobs/report", "0 3 * * *", sendReport)'}
+                example={'engine.schedule("tasks/report", "0 3 * * *", sendReport)'}
               >
                 A schedule appears here once a replica has declared it.
               </Empty>

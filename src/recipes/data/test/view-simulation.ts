@@ -19,7 +19,7 @@ export async function simulate(seed: number): Promise<number> {
   const seen: { readonly revision: number; readonly content: string }[] = [];
   const views = new Map<string, View>();
   const follow = async (view: View): Promise<void> => {
-    for await (const _ of view.changes()) seen.push({ revision: view.revision, content: serialize(view) });
+    for await (const _ of view.watchChanges()) seen.push({ revision: view.revision, content: serialize(view) });
   };
   const open = async (name: string): Promise<void> => {
     views.set(name, await cluster.engine(name).view(RANGE, LONG_TIMEOUT));
@@ -29,7 +29,7 @@ export async function simulate(seed: number): Promise<number> {
     for (const { name } of cluster.engines) await open(name);
     for (let round = 0; round < ROUNDS; round++) {
       const revision = await writeThroughFault(cluster, round, open);
-      for (const view of views.values()) await view.at(revision, LONG_TIMEOUT);
+      for (const view of views.values()) await view.waitForRevision(revision, LONG_TIMEOUT);
     }
     for (const { revision, content } of seen) {
       const { kvs } = await cluster.engine("n1").range(RANGE, { revision });

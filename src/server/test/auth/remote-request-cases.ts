@@ -170,7 +170,7 @@ const REQUESTS: Cases<Exclude<RequestKind, "write">> = {
     ["read", { lease: { id: SECRET_LEASE, keys: true } }, reveals],
     ["any user", { lease: { id: SECRET_LEASE } }],
   ],
-  survey: [["any user", { survey: bytes('{"kind":"search","text":"-","prefixBytes":0,"start":"","limit":1,"revision":0}') }]],
+  listing: [["any user", { listing: bytes('{"kind":"search","text":"-","prefixBytes":0,"start":"","limit":1,"revision":0}') }]],
   leases: [["root", { leases: true }]],
   members: [["any user", { members: true }]],
   accounts: [

@@ -1,5 +1,5 @@
 /**
- * Runs one survey in slices at a pinned revision. Unlike other reads, a survey is not denied if its caller lacks a
+ * Runs one listing in slices at a pinned revision. Unlike other reads, a listing is not denied if its caller lacks a
  * permission: it sees only the keys that the caller may read.
  */
 import { assert } from "../../../core/assert.ts";
@@ -10,16 +10,16 @@ import type { KvMachine } from "../../../core/kv/machine/machine.ts";
 import type { ReadRejection } from "../../../core/kv/reads/point-reads.ts";
 import type { ReadView } from "../../../core/kv/reads/range-reader.ts";
 import { encodeJson } from "../../../host/text.ts";
-import type { SurveyQuery } from "../../../core/surveys.ts";
-import { SURVEY_QUIET_SLICES, SURVEY_SLICE_RECORDS } from "../../limits.ts";
-import { listLeases, listLocks, listReserved } from "./coordination-surveys.ts";
-import { listChildren, searchKeys } from "./key-surveys.ts";
-import type { SurveyPage } from "./survey-page.ts";
+import type { ListingQuery } from "../../../core/listings.ts";
+import { LISTING_QUIET_SLICES, LISTING_SLICE_RECORDS } from "../../limits.ts";
+import { listLeases, listLocks, listReserved } from "./coordination-listings.ts";
+import { listChildren, searchKeys } from "./key-listings.ts";
+import type { ListingPage } from "./listing-page.ts";
 import { VisibleKeys, type Sliced } from "./visible-keys.ts";
 
-export interface SurveyReaderOptions {
+export interface ListingReaderOptions {
   readonly machine: KvMachine;
-  readonly query: SurveyQuery;
+  readonly query: ListingQuery;
   /** Undefined for the application, which may read everything. */
   readonly caller: Caller | undefined;
   /** Returns this member's reading of the lease clock. */
@@ -27,16 +27,16 @@ export interface SurveyReaderOptions {
 }
 
 /** Call step() until it returns true and then result(), or cancel(). */
-export class SurveyReader {
-  readonly #options: SurveyReaderOptions;
+export class ListingReader {
+  readonly #options: ListingReaderOptions;
   readonly #view: ReadView | ReadRejection;
-  #steps: Sliced<SurveyPage<unknown>> | undefined;
+  #steps: Sliced<ListingPage<unknown>> | undefined;
   #appliedIndex = 0;
   /** The number of slices since an entry was last applied. */
   #quietSlices = 0;
-  #page: SurveyPage<unknown> | undefined;
+  #page: ListingPage<unknown> | undefined;
 
-  constructor(options: SurveyReaderOptions) {
+  constructor(options: ListingReaderOptions) {
     this.#options = options;
     this.#view = options.machine.openView(options.query.revision || options.machine.revision);
   }
@@ -47,8 +47,8 @@ export class SurveyReader {
     const { appliedIndex } = this.#options.machine;
     this.#quietSlices = appliedIndex === this.#appliedIndex ? this.#quietSlices + 1 : 0;
     this.#appliedIndex = appliedIndex;
-    const isQuiet = this.#quietSlices > SURVEY_QUIET_SLICES;
-    for (let budget = isQuiet ? maxRecords : Math.min(maxRecords, SURVEY_SLICE_RECORDS); budget > 0;) {
+    const isQuiet = this.#quietSlices > LISTING_QUIET_SLICES;
+    for (let budget = isQuiet ? maxRecords : Math.min(maxRecords, LISTING_SLICE_RECORDS); budget > 0;) {
       const next = this.#steps.next();
       if (next.done === true) {
         this.#page = next.value;
@@ -60,10 +60,10 @@ export class SurveyReader {
     return false;
   }
 
-  /** Returns the encoded SurveyResult. */
+  /** Returns the encoded ListingResult. */
   result(): Uint8Array | ReadRejection {
     if ("rejected" in this.#view) return this.#view;
-    assert(this.#page !== undefined, "step() must finish the survey before result() is called");
+    assert(this.#page !== undefined, "step() must finish the listing before result() is called");
     return encodeJson({ items: this.#page.items, more: this.#page.more, revision: this.#view.revision });
   }
 
@@ -72,10 +72,10 @@ export class SurveyReader {
   }
 
   /** Starts over if the caller's permissions have changed in the meantime. The call's timeout bounds the loop. */
-  *#run({ table, revision }: ReadView): Sliced<SurveyPage<unknown>> {
+  *#run({ table, revision }: ReadView): Sliced<ListingPage<unknown>> {
     for (;;) {
       const access = this.#readAccess();
-      const page = yield* this.#survey(new VisibleKeys(table, revision, access.spans), access.seesAllLeases);
+      const page = yield* this.#list(new VisibleKeys(table, revision, access.spans), access.seesAllLeases);
       if (JSON.stringify(access) === JSON.stringify(this.#readAccess())) return page;
     }
   }
@@ -91,7 +91,7 @@ export class SurveyReader {
     };
   }
 
-  #survey(keys: VisibleKeys, seesAllLeases: boolean): Sliced<SurveyPage<unknown>> {
+  #list(keys: VisibleKeys, seesAllLeases: boolean): Sliced<ListingPage<unknown>> {
     const { machine, query, clockMs } = this.#options;
     const { leaseTable: leases, reservedPrefixes } = machine;
     const state = { keys, leases, reservedPrefixes, seesAllLeases, clockMs, timeOf: machine.timeOf.bind(machine) };

@@ -1,9 +1,9 @@
 /**
- * The queries and results of the "survey" call, which backs `client.inspect`. Both are JSON on every transport, and
+ * The queries and results of the "listing" call, which backs `client.inspect`. Both are JSON on every transport, and
  * keys in them are strings with one character per byte (mapKey).
  */
 
-interface SurveyBounds {
+interface ListingBounds {
   /** Only keys from here on are considered, up to `end` if it is set. */
   readonly start: string;
   readonly end?: string | undefined;
@@ -12,7 +12,7 @@ interface SurveyBounds {
   readonly revision: number;
 }
 
-export type SurveyQuery = SurveyBounds &
+export type ListingQuery = ListingBounds &
   (
     | { readonly kind: "children"; readonly prefixBytes: number; readonly delimiter: string; readonly sizes: boolean }
     | {
@@ -31,7 +31,7 @@ export type SurveyQuery = SurveyBounds &
     | { readonly kind: "reserved"; readonly suffix: string }
   );
 
-export interface SurveyedCandidate {
+export interface ListedCandidate {
   /** The key, without the lock's prefix. */
   readonly suffix: string;
   readonly lease: string;
@@ -45,7 +45,7 @@ export interface SurveyedCandidate {
   readonly isDraining: boolean;
 }
 
-export interface SurveyItems {
+export interface ListingItems {
   readonly children: { readonly key: string; readonly isDirectory: boolean; keys?: number; bytes?: number };
   readonly search: {
     readonly key: string;
@@ -54,7 +54,7 @@ export interface SurveyItems {
     readonly excerpt?: string | undefined;
   };
   /** `prefix` is the name with a slash. `candidates` has the oldest of `count`. */
-  readonly locks: { readonly prefix: string; readonly candidates: readonly SurveyedCandidate[]; readonly count: number };
+  readonly locks: { readonly prefix: string; readonly candidates: readonly ListedCandidate[]; readonly count: number };
   readonly leases: {
     readonly id: string;
     readonly ttlMs: number;
@@ -65,8 +65,8 @@ export interface SurveyItems {
   readonly reserved: string;
 }
 
-export interface SurveyResult<K extends SurveyQuery["kind"] = SurveyQuery["kind"]> {
-  readonly items: readonly SurveyItems[K][];
+export interface ListingResult<K extends ListingQuery["kind"] = ListingQuery["kind"]> {
+  readonly items: readonly ListingItems[K][];
   readonly more: boolean;
   readonly revision: number;
 }

@@ -1,4 +1,4 @@
-/** The keys that a survey may see: those in its interval that its caller may read, at one revision. */
+/** The keys that a listing may see: those in its interval that its caller may read, at one revision. */
 import { mapKey } from "../../../core/bytes.ts";
 import { AFTER_ALL_KEYS, clipSpan, type Span } from "../../../core/key-spans.ts";
 import { spanToInterval } from "../../../core/kv/auth/grants.ts";

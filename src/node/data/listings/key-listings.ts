@@ -1,8 +1,8 @@
-/** The surveys of ordinary keys: the children of a prefix, and a substring search. */
+/** The listings of ordinary keys: the children of a prefix, and a substring search. */
 import { prefixSpan } from "../../../core/key-spans.ts";
-import type { SurveyItems, SurveyQuery } from "../../../core/surveys.ts";
-import { SURVEY_BYTES_PER_RECORD, SURVEY_EXCERPT_MARGIN, SURVEY_LOOP_SEARCH_BYTES_MAX } from "../../limits.ts";
-import { SurveyPage } from "./survey-page.ts";
+import type { ListingItems, ListingQuery } from "../../../core/listings.ts";
+import { LISTING_BYTES_PER_RECORD, LISTING_EXCERPT_MARGIN, LISTING_LOOP_SEARCH_BYTES_MAX } from "../../limits.ts";
+import { ListingPage } from "./listing-page.ts";
 import { ABSENT, type Sliced, type VisibleKeys } from "./visible-keys.ts";
 
 /** The cost of descending the key tree, in records. */
@@ -12,21 +12,21 @@ const SUM_BATCH_RECORDS = 32;
 
 export function* listChildren(
   keys: VisibleKeys,
-  { prefixBytes, delimiter, sizes, limit }: SurveyQuery & { readonly kind: "children" },
-): Sliced<SurveyPage<SurveyItems["children"]>> {
-  const page = new SurveyPage<SurveyItems["children"]>(limit);
+  { prefixBytes, delimiter, sizes, limit }: ListingQuery & { readonly kind: "children" },
+): Sliced<ListingPage<ListingItems["children"]>> {
+  const page = new ListingPage<ListingItems["children"]>(limit);
   const walk = keys.walk();
   for (let ref = walk.next(); ref !== 0; ref = walk.next()) {
     yield 1;
     if (ref === ABSENT) continue;
     const key = keys.keyOf(ref);
     const at = key.indexOf(delimiter, prefixBytes);
-    const child: SurveyItems["children"] =
+    const child: ListingItems["children"] =
       at < 0
         ? { key, isDirectory: false, keys: 1, bytes: keys.sizeOf(ref) }
         : { key: key.slice(0, at + delimiter.length), isDirectory: true };
     if (!page.add(child, child.key.length)) break;
-    yield key.length / SURVEY_BYTES_PER_RECORD;
+    yield key.length / LISTING_BYTES_PER_RECORD;
     if (!child.isDirectory) continue;
     const [, end] = prefixSpan(child.key);
     if (sizes) Object.assign(child, yield* sumSizes(keys, key, end));
@@ -52,9 +52,9 @@ function* sumSizes(keys: VisibleKeys, start: string, end: string): Sliced<{ read
 
 export function* searchKeys(
   keys: VisibleKeys,
-  { text, prefixBytes, inKeys, inValues, ignoreCase, limit }: SurveyQuery & { readonly kind: "search" },
-): Sliced<SurveyPage<SurveyItems["search"]>> {
-  const page = new SurveyPage<SurveyItems["search"]>(limit);
+  { text, prefixBytes, inKeys, inValues, ignoreCase, limit }: ListingQuery & { readonly kind: "search" },
+): Sliced<ListingPage<ListingItems["search"]>> {
+  const page = new ListingPage<ListingItems["search"]>(limit);
   const find = createFinder(Buffer.from(text, "latin1"), ignoreCase);
   const { table } = keys;
   const walk = keys.walk();
@@ -70,7 +70,7 @@ export function* searchKeys(
       const key = keys.keyOf(ref);
       if (!page.add({ key, modRevision: table.revision(ref), bytes, excerpt }, key.length + (excerpt?.length ?? 0))) break;
     }
-    yield 1 + (inValues ? bytes : table.keyBytes(ref)) / SURVEY_BYTES_PER_RECORD;
+    yield 1 + (inValues ? bytes : table.keyBytes(ref)) / LISTING_BYTES_PER_RECORD;
   }
   return page;
 }
@@ -79,7 +79,7 @@ export function* searchKeys(
 function createFinder(needle: Buffer, ignoreCase: boolean): (bytes: Uint8Array, from: number) => number {
   if (!ignoreCase)
     return (bytes, from) =>
-      bytes.length <= SURVEY_LOOP_SEARCH_BYTES_MAX ? indexOfBytes(bytes, needle, from) : asBuffer(bytes).indexOf(needle, from);
+      bytes.length <= LISTING_LOOP_SEARCH_BYTES_MAX ? indexOfBytes(bytes, needle, from) : asBuffer(bytes).indexOf(needle, from);
   const isAscii = needle.every((byte) => byte < 0x80);
   // Latin-1 is faster to decode, and keeps the offsets exact in binary values.
   const encoding = isAscii ? "latin1" : "utf8";
@@ -102,8 +102,8 @@ function indexOfBytes(haystack: Uint8Array, needle: Uint8Array, from: number): n
 
 function excerptOf(value: Uint8Array, at: number, length: number): string {
   const isContinuation = (offset: number): boolean => ((value[offset] ?? 0) & 0xc0) === 0x80;
-  let start = Math.max(0, at - SURVEY_EXCERPT_MARGIN);
-  let end = Math.min(value.length, at + length + SURVEY_EXCERPT_MARGIN);
+  let start = Math.max(0, at - LISTING_EXCERPT_MARGIN);
+  let end = Math.min(value.length, at + length + LISTING_EXCERPT_MARGIN);
   while (start < at && isContinuation(start)) start++;
   while (end > at + length && isContinuation(end)) end--;
   return (start > 0 ? "..." : "") + asBuffer(value).toString("utf8", start, end) + (end < value.length ? "..." : "");

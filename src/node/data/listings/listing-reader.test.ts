@@ -5,10 +5,10 @@ import { mapKeyToBytes as bytes } from "../../../core/bytes.ts";
 import { createCaller, type Caller } from "../../../core/kv/auth/caller.ts";
 import type { KvMachine } from "../../../core/kv/machine/machine.ts";
 import { apply, newMachine } from "../../../core/kv/test/apply-helpers.ts";
-import type { SurveyQuery, SurveyResult } from "../../../core/surveys.ts";
+import type { ListingQuery, ListingResult } from "../../../core/listings.ts";
 import { decodeJson, encodeJson } from "../../../host/text.ts";
-import { parseSurveyQuery } from "./survey-query.ts";
-import { SurveyReader } from "./survey-reader.ts";
+import { parseListingQuery } from "./listing-query.ts";
+import { ListingReader } from "./listing-reader.ts";
 
 const ANN = createCaller({ user: "ann", alwaysAuthorize: true });
 const ALL = { start: "", limit: 1_000, revision: 0 };
@@ -28,20 +28,20 @@ function grantRead(machine: KvMachine, ranges: readonly (readonly [string, strin
 }
 
 /** Calls `between` after each slice. */
-function survey(
+function listing(
   machine: KvMachine,
-  query: SurveyQuery,
+  query: ListingQuery,
   slice: number,
   caller?: Caller,
   between?: () => void,
-): SurveyResult & { slices: number } {
-  const reader = new SurveyReader({ machine, query, caller, clockMs: () => 0 });
+): ListingResult & { slices: number } {
+  const reader = new ListingReader({ machine, query, caller, clockMs: () => 0 });
   let slices = 1;
   for (; !reader.step(slice); slices++) between?.();
-  return { ...(decodeJson(reader.result() as Uint8Array) as SurveyResult), slices };
+  return { ...(decodeJson(reader.result() as Uint8Array) as ListingResult), slices };
 }
 
-test("surveys match a model of the readable keys at their revision, while keys are written and compacted", () => {
+test("listings match a model of the readable keys at their revision, while keys are written and compacted", () => {
   const key = fc.string({ unit: fc.constantFrom("a", "b", "/", "\0", "\u00FF"), minLength: 1, maxLength: 4 });
   const range = fc.tuple(key, key).filter(([start, end]) => start < end);
   const property = fc.property(
@@ -59,7 +59,7 @@ test("surveys match a model of the readable keys at their revision, while keys a
         putAll(machine, keys);
         grantRead(machine, ranges);
         const writes = [...later];
-        const { items } = survey(machine, query, 1, ANN, () => {
+        const { items } = listing(machine, query, 1, ANN, () => {
           putAll(machine, writes.splice(0, 1), "aaa");
           for (const each of writes.splice(0, 1)) apply(machine, (batch) => batch.deleteKey(bytes(each)));
           apply(machine, (batch) => batch.compact(machine.revision));
@@ -77,14 +77,14 @@ test("surveys match a model of the readable keys at their revision, while keys a
   fc.assert(property, { numRuns: 60 });
 });
 
-test("a survey that is overtaken by a revocation returns nothing that its caller may no longer read", () => {
+test("a listing that is overtaken by a revocation returns nothing that its caller may no longer read", () => {
   const machine = newMachine();
   putAll(machine, ["a1", "a2", "ba"]);
   grantRead(machine, [
     ["a", "b"],
     ["b", "c"],
   ]);
-  const { items } = survey(machine, SEARCH, 1, ANN, () =>
+  const { items } = listing(machine, SEARCH, 1, ANN, () =>
     apply(machine, (batch) => batch.changeAuth({ kind: "deleteRole", role: "r0" })),
   );
   assert.deepEqual(
@@ -101,13 +101,13 @@ test("only sizes and searches visit ordinary keys, and they do so in slices", ()
       Array.from({ length: 1_000 }, (_, at) => `d${page}/${at}`),
     );
   putAll(machine, ["d2/job/__d-engine/runs"]);
-  const slicesOf = (query: SurveyQuery): number => survey(machine, query, 500).slices;
+  const slicesOf = (query: ListingQuery): number => listing(machine, query, 500).slices;
   const reserved = { ...ALL, kind: "reserved", suffix: "runs" } as const;
   assert.deepEqual(
     [{ ...CHILDREN, sizes: false }, { ...ALL, kind: "locks", isExact: false } as const, reserved].map(slicesOf),
     [1, 1, 1],
   );
-  assert.deepEqual(survey(machine, reserved, 500).items, ["d2/job/__d-engine/runs"]);
+  assert.deepEqual(listing(machine, reserved, 500).items, ["d2/job/__d-engine/runs"]);
   assert.ok(slicesOf(CHILDREN) > 10 && slicesOf(SEARCH) > 10);
 });
 
@@ -118,9 +118,9 @@ test("a query with any field replaced is rejected or served, and never throws", 
   for (const query of queries)
     for (const field of [...Object.keys(query), "end"])
       for (const value of [undefined, null, -1, 0.5, 2 ** 53 - 1, "", "leases", "\u0100", {}, [], true]) {
-        const parsed = parseSurveyQuery(encodeJson({ ...query, [field]: value }));
+        const parsed = parseListingQuery(encodeJson({ ...query, [field]: value }));
         if (parsed === undefined) continue;
-        const reader = new SurveyReader({ machine, query: parsed, caller: undefined, clockMs: () => 0 });
+        const reader = new ListingReader({ machine, query: parsed, caller: undefined, clockMs: () => 0 });
         assert.ok(reader.step(500));
         reader.result();
       }

@@ -1,21 +1,21 @@
 /**
- * Answers the surveys for children and locks with ordinary reads, for servers that do not know the call: etcd and
+ * Answers the listings for children and locks with ordinary reads, for servers that do not know the call: etcd and
  * version 0.2. The caller must be able to read the whole range.
  */
 import { mapKey, mapKeyToBytes } from "../../core/bytes.ts";
 import { AFTER_ALL_KEYS, prefixSpan, type Span } from "../../core/key-spans.ts";
 import { isLockPrefix, isNamedAfterLease } from "../../core/recipe-keys.ts";
-import type { SurveyedCandidate, SurveyItems, SurveyQuery, SurveyResult } from "../../core/surveys.ts";
+import type { ListedCandidate, ListingItems, ListingQuery, ListingResult } from "../../core/listings.ts";
 import type { Primitives } from "../../client/client.ts";
 import type { CallOptions, KeyRange } from "../../client/kv.ts";
 import { INSPECT_SCANNED_KEYS_MAX } from "../limits.ts";
 
-/** `client` addresses the whole store. Resolves with undefined for the other kinds of survey. */
-export async function scanSurvey(
+/** `client` addresses the whole store. Resolves with undefined for the other kinds of listing. */
+export async function scanListing(
   client: Primitives,
-  query: SurveyQuery,
+  query: ListingQuery,
   options: CallOptions,
-): Promise<SurveyResult | undefined> {
+): Promise<ListingResult | undefined> {
   if (query.kind === "children") return await scanChildren(client, query, options);
   return query.kind === "locks" ? await scanLocks(client, query, options) : undefined;
 }
@@ -35,10 +35,10 @@ async function scanChildren(
     sizes,
     limit,
     revision: requested,
-  }: SurveyQuery & { readonly kind: "children" },
+  }: ListingQuery & { readonly kind: "children" },
   options: CallOptions,
-): Promise<SurveyResult<"children">> {
-  const items: SurveyItems["children"][] = [];
+): Promise<ListingResult<"children">> {
+  const items: ListingItems["children"][] = [];
   let revision = requested;
   for (let position = start; position < end;) {
     const scan = client.scan(toRange([position, end]), { ...options, revision: revision || undefined });
@@ -66,10 +66,10 @@ async function scanChildren(
 
 async function scanLocks(
   client: Primitives,
-  { start, end = AFTER_ALL_KEYS, isExact, limit }: SurveyQuery & { readonly kind: "locks" },
+  { start, end = AFTER_ALL_KEYS, isExact, limit }: ListingQuery & { readonly kind: "locks" },
   options: CallOptions,
-): Promise<SurveyResult<"locks">> {
-  const queues = new Map<string, SurveyedCandidate[]>();
+): Promise<ListingResult<"locks">> {
+  const queues = new Map<string, ListedCandidate[]>();
   const scan = client.scan(toRange([start, end]), { ...options, limit: INSPECT_SCANNED_KEYS_MAX });
   const { revision } = await scan.ready();
   let scanned = 0;

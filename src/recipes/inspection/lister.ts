@@ -1,41 +1,41 @@
-/** Runs surveys on behalf of one client, and translates between its keys and those of the store. */
+/** Runs listings on behalf of one client, and translates between its keys and those of the store. */
 import { mapKey, mapKeyToBytes } from "../../core/bytes.ts";
 import { AFTER_ALL_KEYS, prefixSpan, type Span } from "../../core/key-spans.ts";
-import { KEY_BYTES_MAX, SURVEY_ITEMS_MAX } from "../../core/limits.ts";
+import { KEY_BYTES_MAX, LISTING_ITEMS_MAX } from "../../core/limits.ts";
 import { toBytes } from "../../client/calls/arguments.ts";
-import type { SurveyOptions } from "../../client/operator-calls.ts";
+import type { ListingReadOptions } from "../../client/operator-calls.ts";
 import type { ListingOptions } from "../../client/inspection.ts";
 import type { Key } from "../../client/kv.ts";
 import { checkNumber, checkOptions, describeValue } from "../../client/validation.ts";
 import { EngineError, invalidArgument } from "../../errors.ts";
 import { decodeText } from "../../host/text.ts";
-import type { SurveyQuery, SurveyResult } from "../../core/surveys.ts";
+import type { ListingQuery, ListingResult } from "../../core/listings.ts";
 import { INSPECT_LISTING_DEFAULT } from "../limits.ts";
 import { closedError } from "../recipe-errors.ts";
 import type { Scope } from "../scope.ts";
-import { scanSurvey } from "./scanned-survey.ts";
+import { scanListing } from "./scanned-listing.ts";
 
 type WithoutBounds<Query> = Query extends unknown ? Omit<Query, "start" | "end" | "revision"> & { revision?: number } : never;
 
 const LISTING_OPTIONS: ReadonlySet<string> = new Set(["signal", "timeoutMs", "prefix", "limit"]);
 
 /** A validated request for a list of names. */
-export interface Listing {
+export interface ListRequest {
   readonly prefix: string;
   readonly limit: number;
   /** The options of each read. */
-  readonly read: SurveyOptions & { readonly maxStalenessMs?: number | undefined };
+  readonly read: ListingReadOptions & { readonly maxStalenessMs?: number | undefined };
 }
 
-export function parseListing(options: ListingOptions = {}, known: ReadonlySet<string> = LISTING_OPTIONS): Listing {
+export function parseListOptions(options: ListingOptions = {}, known: ReadonlySet<string> = LISTING_OPTIONS): ListRequest {
   checkOptions(options, known, "options");
   const { prefix = "", limit = INSPECT_LISTING_DEFAULT, signal, timeoutMs } = options;
   if (typeof prefix !== "string") throw invalidArgument("prefix", `must be a string, got ${describeValue(prefix)}`);
-  checkNumber(limit, "limit", { min: 1, max: SURVEY_ITEMS_MAX });
+  checkNumber(limit, "limit", { min: 1, max: LISTING_ITEMS_MAX });
   return { prefix, limit, read: { signal, timeoutMs } };
 }
 
-export class Surveyor {
+export class Lister {
   readonly scope: Scope;
   /** The client's namespace, with one character per byte. */
   readonly root: string;
@@ -45,7 +45,7 @@ export class Surveyor {
     this.root = mapKey(toBytes(namespace, "prefix"));
   }
 
-  /** Returns a key of this client as a survey spells it. */
+  /** Returns a key of this client as a listing spells it. */
   encode(key: Key, argument: string): string {
     const bytes = toBytes(key, argument);
     if (this.root.length + bytes.length > KEY_BYTES_MAX)
@@ -67,24 +67,24 @@ export class Surveyor {
     return prefixSpan(this.encode(prefix, "prefix"));
   }
 
-  async survey<Query extends WithoutBounds<SurveyQuery>>(
+  async list<Query extends WithoutBounds<ListingQuery>>(
     [start, end]: Span,
     query: Query,
-    options: SurveyOptions,
-  ): Promise<SurveyResult<Query["kind"]>> {
+    options: ListingReadOptions,
+  ): Promise<ListingResult<Query["kind"]>> {
     if (this.scope.isClosed) throw closedError("client");
     // A namespace excludes its bare prefix, which would map to the empty key.
     const first = start === this.root && start !== "" ? `${start}\0` : start;
     const bounds = { start: first, end: end === AFTER_ALL_KEYS ? undefined : end, revision: query.revision ?? 0 };
-    const bounded = { ...query, ...bounds } as SurveyQuery;
-    const result = await this.scope.operatorCalls.survey(bounded, options).catch(async (error: unknown) => {
+    const bounded = { ...query, ...bounds } as ListingQuery;
+    const result = await this.scope.operatorCalls.list(bounded, options).catch(async (error: unknown) => {
       const { signal, timeoutMs } = options;
       const scanned =
-        EngineError.is(error, "UNSUPPORTED") && (await scanSurvey(this.scope.rootClient, bounded, { signal, timeoutMs }));
+        EngineError.is(error, "UNSUPPORTED") && (await scanListing(this.scope.rootClient, bounded, { signal, timeoutMs }));
       if (!scanned) throw error;
       return scanned;
     });
-    return result as SurveyResult<Query["kind"]>;
+    return result as ListingResult<Query["kind"]>;
   }
 }
 

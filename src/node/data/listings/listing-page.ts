@@ -1,10 +1,10 @@
-/** The result of a survey while it is collected. */
-import { SURVEY_RESULT_BYTES_MAX } from "../../limits.ts";
+/** The result of a listing while it is collected. */
+import { LISTING_RESULT_BYTES_MAX } from "../../limits.ts";
 
 /** Approximate size of an item's field names and numbers. */
 export const ITEM_OVERHEAD_BYTES = 80;
 
-export class SurveyPage<Item> {
+export class ListingPage<Item> {
   readonly items: Item[] = [];
   more = false;
   readonly #limit: number;
@@ -16,7 +16,7 @@ export class SurveyPage<Item> {
 
   /** Returns false and sets `more` if the page is full. `bytes` is the size of the item's strings. */
   add(item: Item, bytes: number): boolean {
-    if (this.items.length >= this.#limit || this.#bytes >= SURVEY_RESULT_BYTES_MAX) {
+    if (this.items.length >= this.#limit || this.#bytes >= LISTING_RESULT_BYTES_MAX) {
       this.more = true;
       return false;
     }
@@ -47,6 +47,6 @@ export class SmallestStrings {
     if (sorted[low] === text) return;
     sorted.splice(low, 0, text);
     this.#bytes += text.length;
-    while (sorted.length > this.#limit + 1 || this.#bytes > 2 * SURVEY_RESULT_BYTES_MAX) this.#bytes -= sorted.pop()!.length;
+    while (sorted.length > this.#limit + 1 || this.#bytes > 2 * LISTING_RESULT_BYTES_MAX) this.#bytes -= sorted.pop()!.length;
   }
 }
