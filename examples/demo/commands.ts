@@ -1,6 +1,6 @@
 /** Executes the demo's commands, one per line. */
-import { NodeCommandError } from "../../test/support/process-cluster.ts";
-import type { Responses, DemoCluster, DemoNode, PlainKeyValue } from "./protocol.ts";
+import { RequestError, type DemoCluster, type DemoNode } from "./cluster.ts";
+import type { PlainKeyValue } from "./protocol.ts";
 import { tour } from "./tour.ts";
 
 type Print = (line: string) => void;
@@ -43,8 +43,7 @@ export class Commands {
   #nextNode(): DemoNode {
     const { running } = this.#cluster;
     const node = running[(this.#cursor += 1) % running.length];
-    if (node === undefined)
-      throw new NodeCommandError({ code: "UNAVAILABLE", mayHaveApplied: false, message: "no node is running; start one" });
+    if (node === undefined) throw new RequestError("no node is running; start one");
     return node;
   }
 
@@ -58,7 +57,7 @@ export class Commands {
     try {
       return await this.#execute(command, rest);
     } catch (error) {
-      if (!(error instanceof NodeCommandError)) throw error;
+      if (!(error instanceof RequestError)) throw error;
       this.#print(error.message);
       return true;
     }
@@ -71,20 +70,18 @@ export class Commands {
         break;
       case "put": {
         if (first === undefined || second === undefined) return this.#usage("put KEY VALUE");
-        print(
-          `ok, revision ${(await this.#nextNode().request<Responses["put"]>({ kind: "put", key: first, value: second })).revision}`,
-        );
+        print(`ok, revision ${(await this.#nextNode().request({ kind: "put", key: first, value: second })).revision}`);
         break;
       }
       case "get": {
         if (first === undefined) return this.#usage("get KEY");
-        const kv = await this.#nextNode().request<Responses["get"]>({ kind: "get", key: first });
+        const kv = await this.#nextNode().request({ kind: "get", key: first });
         print(kv === undefined ? "(no such key)" : formatKeyValue(kv));
         break;
       }
       case "del": {
         if (first === undefined) return this.#usage("del KEY");
-        const { deleted, revision } = await this.#nextNode().request<Responses["delete"]>({ kind: "delete", key: first });
+        const { deleted, revision } = await this.#nextNode().request({ kind: "delete", key: first });
         print(deleted === 0 ? "(no such key)" : `deleted, revision ${revision}`);
         break;
       }
@@ -92,7 +89,7 @@ export class Commands {
         if (first === undefined || second === undefined || third === undefined) return this.#usage("cas KEY OLD NEW");
         const expected = second === "-" ? undefined : second;
         print(
-          (await this.#nextNode().request<Responses["compareAndSwap"]>({
+          (await this.#nextNode().request({
             kind: "compareAndSwap",
             key: first,
             expected,
@@ -104,7 +101,7 @@ export class Commands {
         break;
       }
       case "range": {
-        const { kvs, revision } = await this.#nextNode().request<Responses["range"]>({ kind: "range", prefix: first });
+        const { kvs, revision } = await this.#nextNode().request({ kind: "range", prefix: first });
         for (const kv of kvs) print(formatKeyValue(kv));
         print(`${kvs.length} keys, as of revision ${revision}`);
         break;
@@ -112,13 +109,13 @@ export class Commands {
       case "watch": {
         if (first === undefined) return this.#usage("watch PREFIX");
         const node = this.#nextNode();
-        const { revision } = await node.request<Responses["watch"]>({ kind: "watch", prefix: first });
+        const { revision } = await node.request({ kind: "watch", prefix: first });
         this.#watches.set(node.name, (this.#watches.get(node.name) ?? 0) + 1);
         print(`watching from revision ${revision + 1}, on ${node.name}`);
         break;
       }
       case "members": {
-        for (const member of await this.#nextNode().request<Responses["members"]>({ kind: "members" })) {
+        for (const member of await this.#nextNode().request({ kind: "members" })) {
           const node = this.#find(member.name);
           const state = node?.isRunning === true ? `pid ${node.pid}${member.isLeader ? ", leader" : ""}` : "not running";
           print(`${member.name}  ${member.address}  ${state}`);
@@ -139,7 +136,7 @@ export class Commands {
         this.#watches.delete(node.name);
         if (this.#cluster.running.length >= 2) {
           const leader = await this.#cluster.leader();
-          print(`${leader.name} is the leader in term ${(await leader.request<Responses["leader"]>({ kind: "leader" })).term}`);
+          print(`${leader.name} is the leader in term ${(await leader.request({ kind: "leader" })).term}`);
         } else print("quorum lost: writes will block until a second node starts");
         break;
       }

@@ -8,12 +8,9 @@
  *   * Anything else, for example /dev/null: runs the tour.
  */
 import { fstatSync } from "node:fs";
-import { tmpdir } from "node:os";
-import path from "node:path";
 import { createInterface } from "node:readline";
-import { ProcessCluster } from "../../test/support/process-cluster.ts";
+import { DemoCluster, findAddresses } from "./cluster.ts";
 import { Commands, help } from "./commands.ts";
-import type { Responses, DemoCluster, DemoRequest } from "./protocol.ts";
 import { tour } from "./tour.ts";
 
 const FIRST_COMMAND_TIMEOUT_MS = 2000;
@@ -102,12 +99,7 @@ async function runCommands(cluster: DemoCluster, lines: LineReader, firstLine: s
 async function main(): Promise<number> {
   const input = inputKind();
   print("d-engine: three nodes on this machine, each in its own process.");
-  const cluster = await ProcessCluster.create<DemoRequest>({
-    nodes: 3,
-    program: new URL("node.js", import.meta.url),
-    directoryPrefix: path.join(tmpdir(), "d-engine-demo-"),
-    onNotification: (name, text) => print(`  watch on ${name}: ${String(text)}`),
-  });
+  const cluster = new DemoCluster(await findAddresses(["n1", "n2", "n3"]), (name, text) => print(`  watch on ${name}: ${text}`));
   let interrupted = false;
   const interrupt = (): void => {
     interrupted = true;
@@ -117,7 +109,7 @@ async function main(): Promise<number> {
   const lines = input === "none" ? undefined : new LineReader();
   try {
     await cluster.start();
-    const members = await cluster.nodes[0]?.request<Responses["members"]>({ kind: "members" });
+    const members = await cluster.nodes[0]?.request({ kind: "members" });
     for (const { name, address } of members ?? [])
       print(`  ${name}  pid ${cluster.nodes.find((node) => node.name === name)?.pid}, listening on ${address}`);
     const first = input === "commands" ? await lines?.next(FIRST_COMMAND_TIMEOUT_MS) : undefined;
@@ -130,7 +122,7 @@ async function main(): Promise<number> {
         for (const line of help) print(`  ${line}`);
       } else {
         const leader = await cluster.leader();
-        print(`${leader.name} is the leader in term ${(await leader.request<Responses["leader"]>({ kind: "leader" })).term}.`);
+        print(`${leader.name} is the leader in term ${(await leader.request({ kind: "leader" })).term}.`);
       }
       await runCommands(cluster, lines, first);
     }

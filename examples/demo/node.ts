@@ -4,9 +4,8 @@
  *
  *   node node.js OPTIONS        the options of Engine.open, as JSON
  */
-import { serveCommands, tell } from "../../test/support/process-cluster.ts";
 import { Engine, EngineError, type EngineOptions, type KeyValue } from "d-engine";
-import type { Responses, DemoRequest, PlainKeyValue } from "./protocol.ts";
+import type { Responses, DemoRequest, NodeMessage, PlainKeyValue } from "./protocol.ts";
 
 const toPlain = (kv: KeyValue): PlainKeyValue => ({
   key: kv.key,
@@ -15,8 +14,22 @@ const toPlain = (kv: KeyValue): PlainKeyValue => ({
   version: kv.version,
 });
 
-const options = JSON.parse(process.argv[2] ?? "{}") as EngineOptions;
-const engine = await serveCommands(() => Engine.open(options), handleRequest);
+/** A send fails only if the main process is gone. */
+const send = (message: NodeMessage): void => void process.send?.(message, undefined, undefined, () => {});
+
+process.on("disconnect", () => process.exit(0));
+// Ctrl-C signals the whole process group. Leave the handling to the main process.
+process.on("SIGINT", () => {});
+
+const engine = await Engine.open(JSON.parse(process.argv[2] ?? "{}") as EngineOptions);
+process.on("message", ({ id, request }: { readonly id: number; readonly request: DemoRequest }) => {
+  handleRequest(request).then(
+    (result) => send({ kind: "result", id, result }),
+    (error: unknown) =>
+      send({ kind: "error", id, text: EngineError.is(error) ? `${error.code}: ${error.message}` : String(error) }),
+  );
+});
+send({ kind: "open" });
 
 async function printWatch(prefix: string): Promise<{ readonly revision: number }> {
   const watch = engine.watch({ prefix });
@@ -30,11 +43,11 @@ async function printWatch(prefix: string): Promise<{ readonly revision: number }
             event.kind === "put"
               ? `put ${event.kv.key} = ${event.kv.text()}`
               : `delete ${event.key} (${event.cause ?? "request"})`;
-          tell(`${description}, revision ${batch.revision}`);
+          send({ kind: "watchEvent", text: `${description}, revision ${batch.revision}` });
         }
       }
     } catch (error) {
-      if (!EngineError.is(error, "CLOSED")) tell(`watch failed: ${String(error)}`);
+      if (!EngineError.is(error, "CLOSED")) send({ kind: "watchEvent", text: `watch failed: ${String(error)}` });
     }
   })();
   return registered;
@@ -73,8 +86,5 @@ async function handleRequest(request: DemoRequest): Promise<Responses[DemoReques
       const { term } = await engine.waitReady({ timeoutMs: 15_000 });
       return { isLeader: engine.isLeader(), term };
     }
-    case "close":
-      await engine.close();
-      return undefined;
   }
 }

@@ -1,5 +1,4 @@
 /** Requests from the demo's main process to its nodes, and their responses. */
-import type { CommonCommand, Leadership, NodeProcess, ProcessCluster } from "../../test/support/process-cluster.ts";
 
 export interface PlainKeyValue {
   readonly key: string;
@@ -16,7 +15,7 @@ export type DemoRequest =
   | { readonly kind: "compareAndSwap"; readonly key: string; readonly expected: string | undefined; readonly value: string }
   | { readonly kind: "watch"; readonly prefix: string }
   | { readonly kind: "members" }
-  | CommonCommand;
+  | { readonly kind: "leader" };
 
 export interface Responses {
   put: { readonly revision: number };
@@ -26,9 +25,11 @@ export interface Responses {
   compareAndSwap: boolean;
   watch: { readonly revision: number };
   members: readonly { readonly name: string; readonly address: string; readonly isLeader: boolean }[];
-  leader: Leadership;
-  close: undefined;
+  leader: { readonly isLeader: boolean; readonly term: number };
 }
 
-export type DemoNode = NodeProcess<DemoRequest>;
-export type DemoCluster = ProcessCluster<DemoRequest>;
+export type NodeMessage =
+  | { readonly kind: "open" }
+  | { readonly kind: "watchEvent"; readonly text: string }
+  | { readonly kind: "result"; readonly id: number; readonly result: unknown }
+  | { readonly kind: "error"; readonly id: number; readonly text: string };

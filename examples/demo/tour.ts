@@ -2,8 +2,7 @@
  * A scripted tour of a three-node cluster: writes and watches keys, kills the leader, and verifies
  * that no acknowledged write was lost in the failover.
  */
-import { NodeCommandError } from "../../test/support/process-cluster.ts";
-import type { Responses, DemoCluster, DemoNode } from "./protocol.ts";
+import { RequestError, type DemoCluster, type DemoNode } from "./cluster.ts";
 
 type Print = (line: string) => void;
 
@@ -36,13 +35,13 @@ class Writer {
       const node = nodes[i % nodes.length];
       if (node === undefined) return;
       try {
-        await node.request<Responses["put"]>({ kind: "put", key, value: String(i) });
+        await node.request({ kind: "put", key, value: String(i) });
         this.acknowledged.set(key, String(i));
         const now = performance.now();
         this.longestMs = Math.max(this.longestMs, now - last);
         last = now;
       } catch (error) {
-        if (!(error instanceof NodeCommandError)) throw error;
+        if (!(error instanceof RequestError)) throw error;
         this.unknown.add(key);
       }
     }
@@ -59,11 +58,11 @@ class Writer {
 }
 
 async function getTerm(node: DemoNode): Promise<number> {
-  return (await node.request<Responses["leader"]>({ kind: "leader" })).term;
+  return (await node.request({ kind: "leader" })).term;
 }
 
 async function countMissing(node: DemoNode, acknowledged: ReadonlyMap<string, string>): Promise<number> {
-  const { kvs } = await node.request<Responses["range"]>({ kind: "range", prefix: "tour/count/" });
+  const { kvs } = await node.request({ kind: "range", prefix: "tour/count/" });
   const stored = new Map(kvs.map(({ key, value }) => [key, value]));
   let missing = 0;
   for (const [key, value] of acknowledged) if (stored.get(key) !== value) missing += 1;
@@ -78,27 +77,27 @@ export async function tour(cluster: DemoCluster, print: Print): Promise<boolean>
 
   const watcher = cluster.nodes.find((node) => node !== first) ?? first;
   print(`${watcher.name} watches the prefix "config/". Writing through each node:`);
-  await watcher.request<Responses["watch"]>({ kind: "watch", prefix: "config/" });
+  await watcher.request({ kind: "watch", prefix: "config/" });
   for (const [i, node] of cluster.nodes.entries()) {
-    await node.request<Responses["put"]>({
+    await node.request({
       kind: "put",
       key: `config/${["color", "limit", "mode"][i]}`,
       value: ["blue", "100", "safe"][i] ?? "",
     });
   }
-  const won = await watcher.request<Responses["compareAndSwap"]>({
+  const won = await watcher.request({
     kind: "compareAndSwap",
     key: "config/limit",
     expected: "100",
     value: "200",
   });
-  const lost = await watcher.request<Responses["compareAndSwap"]>({
+  const lost = await watcher.request({
     kind: "compareAndSwap",
     key: "config/limit",
     expected: "100",
     value: "300",
   });
-  await first.request<Responses["delete"]>({ kind: "delete", key: "config/mode" });
+  await first.request({ kind: "delete", key: "config/mode" });
   await new Promise((resolve) => setTimeout(resolve, 100));
   print(
     `Two compare-and-swaps of config/limit from 100: the first ${won ? "succeeded" : "failed"}, the second ${lost ? "also succeeded" : "was rejected"}.`,

@@ -1,5 +1,5 @@
 /**
- * Runs nodes in separate processes. The demo, the benchmark and the tests use it to start, query
+ * Runs nodes in separate processes. The benchmark and the tests use it to start, query
  * and kill them.
  *
  * A program opens its node with serveCommands(), and its parent process sees it as a NodeProcess. A
