@@ -13,7 +13,7 @@ export async function runLoadWithBackups(
   const backupLoop = async (): Promise<void> => {
     while (!controller.signal.aborted) {
       try {
-        for await (const chunk of engine.maintenance.backup({ signal: controller.signal })) bytes += chunk.byteLength;
+        for await (const chunk of engine.maintenance.snapshot({ signal: controller.signal })) bytes += chunk.byteLength;
       } catch (error) {
         if (!controller.signal.aborted) throw error;
       }

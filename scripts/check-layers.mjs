@@ -18,20 +18,20 @@ const LAYERS = {
   storage: "errors.ts version.ts thread-files.ts core core/raft host",
   transport: "errors.ts core core/raft host",
   protocol: "errors.ts core core/raft core/kv host storage transport",
-  "etcd-snapshot": "errors.ts core core/kv host storage wire",
-  node: "etcd-snapshot errors.ts version.ts thread-files.ts core core/raft core/kv host storage transport protocol",
   client: "errors.ts version.ts thread-files.ts core core/raft core/kv host storage protocol",
+  recipes: "errors.ts core host client",
+  "snapshot-file": "errors.ts core core/raft core/kv host storage protocol wire",
+  node: "snapshot-file errors.ts version.ts thread-files.ts core core/raft core/kv host storage transport protocol",
   backup: "errors.ts version.ts thread-files.ts core core/raft core/kv host storage protocol node client",
   doctor: "client",
-  recipes: "errors.ts core host client backup",
   engine:
-    "etcd-snapshot errors.ts version.ts thread-files.ts core core/raft core/kv host storage transport protocol node client backup recipes",
+    "snapshot-file errors.ts version.ts thread-files.ts core core/raft core/kv host storage transport protocol node client backup recipes",
   wire: "errors.ts core core/kv host rpc protocol",
   remote: "errors.ts version.ts thread-files.ts index.ts core core/raft core/kv host rpc protocol client backup recipes wire",
   "dashboard/ui": "core host client dashboard",
   dashboard: "errors.ts version.ts thread-files.ts core core/kv host client doctor recipes engine wire",
   server:
-    "dashboard etcd-snapshot errors.ts version.ts thread-files.ts core core/raft core/kv host rpc protocol client engine wire",
+    "dashboard snapshot-file errors.ts version.ts thread-files.ts core core/raft core/kv host rpc protocol client engine wire",
   sharing: "errors.ts version.ts thread-files.ts core core/kv host storage protocol node client recipes engine wire remote",
   "index.ts": "errors.ts core/raft storage client backup engine remote sharing",
   "raft.ts": "storage node engine",
@@ -118,6 +118,14 @@ for (const source of listFiles("src")) {
     const other = exporters.get(name) ?? source;
     if (other !== source) problems.push(`${source}: exports ${name}, as does ${other}; rename one of them`);
     exporters.set(name, source);
+  }
+}
+
+// Users copy the examples, so these import only each other and packages.
+for (const source of listFiles("examples")) {
+  for (const match of readFileSync(path.join(root, source), "utf8").matchAll(IMPORT)) {
+    const target = path.posix.join(path.posix.dirname(source), match[1] ?? match[2]);
+    if (!target.startsWith("examples/")) problems.push(`${source}: an example may not import ${target}; import "d-engine"`);
   }
 }
 

@@ -29,7 +29,7 @@ async function createSnapshot(file: string, keys: number): Promise<void> {
     while (next < keys) await engine.put(keyAt((next++ * 7_919) % keys), value);
   };
   await Promise.all(Array.from({ length: 1_000 }, writer));
-  await pipeline(engine.maintenance.backup(), createWriteStream(file));
+  await pipeline(engine.maintenance.snapshot(), createWriteStream(file));
   await engine.close();
 }
 

@@ -15,7 +15,7 @@ import { FEATURE_LEVEL } from "../core/feature-levels.ts";
 import { isFeatureLevel } from "../core/raft/configuration-codec.ts";
 import { EngineError } from "../errors.ts";
 import { decodeJson, encodeJson } from "../host/text.ts";
-import { newerFeatureLevelError } from "../storage/storage-errors.ts";
+import { newerFeatureLevelError, formatVersionError } from "../storage/storage-errors.ts";
 import { BACKUP_OBJECT_BYTES_MAX } from "./limits.ts";
 
 export interface ObjectMetadata {
@@ -36,7 +36,7 @@ export interface ObjectContents {
 export const NO_KEY_ID = "plain";
 
 const MAGIC = Buffer.from("dbko");
-const VERSION = 1;
+const VERSION = 2;
 const HEADER_BYTES = 8;
 const SALT_BYTES = 32;
 const TAG_BYTES = 16;
@@ -74,16 +74,13 @@ export class ObjectCodec {
     return Buffer.concat([this.#header, salt, cipher.update(body), cipher.final(), cipher.getAuthTag()]);
   }
 
-  /** Throws CORRUPT, or INCOMPATIBLE if a later version wrote the object. */
+  /** Throws CORRUPT, or INCOMPATIBLE if another version wrote the object. */
   decode(name: string, object: Uint8Array): ObjectContents {
     const bytes = Buffer.from(object.buffer, object.byteOffset, object.byteLength);
     if (bytes.byteLength < HEADER_BYTES + DIGEST_BYTES || !MAGIC.equals(bytes.subarray(0, 4)))
       throw corruptObjectError(name, "a backup object", "other data");
     const version = bytes[4]!;
-    if (version > VERSION) {
-      const message = `backup object ${name} has format version ${version}; restore it with a later version of d-engine`;
-      throw new EngineError("INCOMPATIBLE", message, { resource: "backup", found: String(version), supported: String(VERSION) });
-    }
+    if (version !== VERSION) throw formatVersionError(`backup object ${name}`, { found: version, supported: VERSION });
     const body = this.#header.equals(bytes.subarray(0, HEADER_BYTES))
       ? this.#verify(name, bytes.subarray(HEADER_BYTES))
       : undefined;

@@ -1,4 +1,5 @@
 /** The entry points for reading a continuous backup by its URL. Load this file with import(). */
+import type { BackupState } from "../client/backup-access.ts";
 import { ByteWriter, type KeyInterval } from "../core/bytes.ts";
 import type { KvMachine } from "../core/kv/machine/machine.ts";
 import { decodeKv, writeKv, type UnpackedKv } from "../core/kv/table/packed-kv.ts";
@@ -35,22 +36,13 @@ export async function withBackupReader<T>(
   }
 }
 
-/** A past state, in memory. */
-export interface BackupState {
-  readonly revision: number;
-  readonly timeline: string;
-  readonly kv: KvMachine;
-  /** Returns the live keys of an interval, in key order. */
-  range(interval: KeyInterval): Iterable<UnpackedKv>;
-}
-
 /** Replays a backup to a revision or a time. It writes nothing, and rejects as a restore would. */
 export function readBackupAt(from: BackupLocation, options: BackupTarget & BackupReadOptions = {}): Promise<BackupState> {
   return withBackupReader(from, options, async (reader) => {
     const { bucket, codec } = reader.options;
     const plan = planRestore(bucket.url, readTimelines(await reader.list()), codec.keyId, options);
     const { kv } = await replayPlan(reader, plan, options);
-    return { revision: kv.revision, timeline: plan.timeline.id, kv, range: (interval) => liveKeys(kv, interval) };
+    return { revision: kv.revision, timeMs: kv.timeOf(kv.revision), range: (interval) => liveKeys(kv, interval) };
   });
 }
 

@@ -1,4 +1,5 @@
 /** Public types for the location of a continuous backup, which the engine's options, a restore and a revert share. */
+import type { KeyInterval } from "../core/bytes.ts";
 
 /** Has the shape that the AWS SDK's credential providers return. */
 export interface S3Credentials {
@@ -27,4 +28,25 @@ export interface BackupLocation {
    * chain if the package `@aws-sdk/credential-provider-node` is installed.
    */
   readonly credentials?: (() => S3Credentials | Promise<S3Credentials>) | undefined;
+}
+
+/** Replays a continuous backup in memory, by default to its end. Each client supplies this to its recipes. Not public. */
+export type ReadBackupAt = (
+  from: BackupLocation,
+  options: {
+    readonly toRevision?: number | undefined;
+    readonly toTimeMs?: number | undefined;
+    readonly timeline?: string | undefined;
+    readonly signal?: AbortSignal | undefined;
+  },
+) => Promise<BackupState>;
+
+/** A past state, in memory. */
+export interface BackupState {
+  readonly revision: number;
+  readonly timeMs: number | undefined;
+  /** Returns the live keys of an interval, in key order. */
+  range(
+    interval: KeyInterval,
+  ): Iterable<{ readonly key: Uint8Array; readonly value: Uint8Array; readonly lease: string | undefined }>;
 }

@@ -211,14 +211,14 @@ export interface Recipes {
   register(key: Key, value: Value, options?: RegisterOptions): Promise<Presence>;
   /**
    * Returns the durable job queue `name`, whose keys are under `__d-engine/queues/name/`. Sends no
-   * request and does not need to be closed. The name must not contain a slash. Requires feature
-   * level 2, and does not work against etcd.
+   * request and does not need to be closed. The name must not contain a slash. Does not work
+   * against etcd.
    */
   queue<In = unknown, Out = In, Result = unknown>(name: string, options?: QueueOptions<In, Out>): Queue<In, Out, Result>;
   /**
    * Returns the rate limiter `name`, whose keys are under `__d-engine/rate-limits/name/`. Sends no
-   * request and does not need to be closed. The name must not contain a slash. Requires feature
-   * level 2, and does not work against etcd.
+   * request and does not need to be closed. The name must not contain a slash. Does not work
+   * against etcd.
    */
   rateLimiter(name: string, options: RateLimiterOptions): RateLimiter;
 }
@@ -286,7 +286,7 @@ export interface Primitives extends AsyncDisposable {
   /**
    * Returns the revision that was current at `time`: a Date, ISO 8601 text (local time unless it has an
    * offset), or text such as "10 minutes ago". Rejects with COMPACTED if history starts later, and with
-   * UNSUPPORTED against etcd or below feature level 2.
+   * UNSUPPORTED against etcd.
    *
    * @example
    * const before = await client.get("config/port", { revision: await client.revisionAt("1 hour ago") });
@@ -294,8 +294,7 @@ export interface Primitives extends AsyncDisposable {
   revisionAt(time: Date | string, options?: CallOptions): Promise<Revision>;
   /**
    * Returns when a revision was written. Timestamps are the same on all members and never go backwards.
-   * Resolves with undefined if the revision is compacted, does not exist yet, or was written below feature
-   * level 2 or by etcd.
+   * Resolves with undefined if the revision is compacted, does not exist yet, or was written by etcd.
    */
   timeOf(revision: Revision, options?: CallOptions): Promise<Date | undefined>;
   /**

@@ -185,20 +185,20 @@ export interface Maintenance {
    */
   compact(revision: Revision, options?: CallOptions): Promise<void>;
   /**
-   * Streams a checksummed, point-in-time backup in etcd's snapshot format, which Engine.restore and etcdutl
+   * Streams a checksummed, point-in-time snapshot file in etcd's format, which Engine.restore and etcdutl
    * can read. For example: `await
-   * pipeline(engine.maintenance.backup(), createWriteStream(file))`.
+   * pipeline(engine.maintenance.snapshot(), createWriteStream(file))`.
    *
-   * The backup contains everything this node has applied at the time of the call, including every
+   * The snapshot contains everything this node has applied at the time of the call, including every
    * write it has acknowledged. It requires no quorum and does not block writes. To include every
    * write acknowledged by any member, do a linearizable read first.
    *
    * The result can be iterated once. Breaking out of the loop or aborting the signal cancels the
-   * backup. `timeoutMs` covers the whole backup and is unlimited by default. The node buffers a few
+   * snapshot. `timeoutMs` covers the whole snapshot and is unlimited by default. The node buffers a few
    * 128 KiB chunks and about 30 bytes per key, plus any data overwritten in the meantime. Fails with OVERLOADED if four other
-   * backups are running, and with TIMEOUT if nothing is read for five minutes.
+   * snapshots are running, and with TIMEOUT if nothing is read for five minutes.
    */
-  backup(options?: CallOptions): AsyncIterable<Bytes>;
+  snapshot(options?: CallOptions): AsyncIterable<Bytes>;
   /**
    * Returns a hash of all keys with their values, revisions, versions and leases at `revision`,
    * which defaults to the latest one applied by this node. It is computed locally and is the same

@@ -44,7 +44,7 @@ export interface Inspection {
    * signals abort at the next keep-alive. The next waiter enters once a holder has released the lock or its TTL has
    * run out. Resolves without waiting for that, with false if there was no such holder.
    *
-   * Requires write permission on all keys of the holder's lease, and feature level 2.
+   * Requires write permission on all keys of the holder's lease.
    */
   forceRelease(name: string, options?: ForceReleaseOptions): Promise<boolean>;
   /**

@@ -132,15 +132,15 @@ export const TRANSFER_ELECTION_WARNING_MS = 1_000;
  */
 export const NODE_TERMINATE_MS_MAX = 250;
 
-// Backups
+// Snapshots
 
 /**
- * Number of backup chunks to prefetch: enough that the consumer does not wait for the node, while
+ * Number of snapshot chunks to prefetch: enough that the consumer does not wait for the node, while
  * using little memory.
  */
-export const BACKUP_PREFETCH_CHUNKS = 2;
-/** Timeout for one chunk of a backup. The whole backup may take longer, and is unlimited by default. */
-export const BACKUP_CHUNK_TIMEOUT_MS = 30_000;
+export const SNAPSHOT_EXPORT_PREFETCH_CHUNKS = 2;
+/** Timeout for one chunk of a snapshot. The whole snapshot may take longer, and is unlimited by default. */
+export const SNAPSHOT_EXPORT_CHUNK_TIMEOUT_MS = 30_000;
 
 // Leases
 

@@ -42,11 +42,11 @@ export type Comparison = ({ readonly key: Key } | { readonly range: KeyRange }) 
   readonly modRevision?: Match<Revision>;
   readonly value?: Match<Value>;
   readonly lease?: Match<LeaseId>;
-  /** The number of keys in the range. It takes logarithmic time. Requires feature level 2. */
+  /** The number of keys in the range. It takes logarithmic time. */
   readonly count?: Match<number>;
   /**
    * The logical size of all keys and values in the store, excluding history, even in a namespace. The
-   * key or range only determines the required permission. Takes constant time. Requires feature level 2.
+   * key or range only determines the required permission. Takes constant time.
    */
   readonly storeBytes?: Match<number>;
 };
@@ -99,7 +99,7 @@ export interface DeleteOp {
  * Renames the lowest keys of a range, as they were before the transaction. Watches see a deletion
  * and a put for each key, and the new keys have no lease. The range and the prefix `to` must overlap
  * neither each other nor another write. If a destination key exists, the transaction rejects with
- * ALREADY_EXISTS. Requires feature level 2.
+ * ALREADY_EXISTS.
  *
  * A key that is shorter than `strip` or would become too long causes INVALID_ARGUMENT. A move that has a `value`
  * and lengthens its keys by at most 32 bytes is admitted when the store is full, up to twice the quota. Per-user
@@ -130,7 +130,7 @@ export interface MoveResult {
 
 /**
  * If the transaction reaches this operation, it writes nothing and rejects with the error that the
- * function returns. This lets a nested transaction veto the outer one. Requires feature level 2.
+ * function returns. This lets a nested transaction veto the outer one.
  */
 export interface AbortOp {
   readonly abort: () => Error;

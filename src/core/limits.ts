@@ -240,8 +240,6 @@ export const SESSION_LIFE_MS_MAX = 2_592_000_000;
  * Replicated.
  */
 export const CACHED_RESULT_BYTES_MAX: number = 4 << 20;
-/** The limit on each cached result at feature level 1. Replicated. */
-export const LEVEL_1_CACHED_RESULT_BYTES_MAX = 4_096;
 /** The overhead that each cached result is charged against RESULT_CACHE_BYTES_MAX, in addition to its size. Replicated. */
 export const CACHED_RESULT_OVERHEAD_BYTES = 256;
 /**
@@ -499,7 +497,7 @@ export const COMMIT_DELAY_MS = 2;
  */
 export const SUSPENSION_MS = 50;
 /**
- * From feature level 2, a follower promises not to vote for this fraction of its election timeout
+ * A follower promises not to vote for this fraction of its election timeout
  * after it hears from the leader. The promise bounds both the leader lease and the fastest failover.
  * A leader computes it for its followers, so it must be the same on all members.
  */

@@ -46,7 +46,7 @@ export function diagnose(diagnostics: Diagnostics): Finding[] {
 
 function* checkMembers({ leader, members }: Diagnostics): Findings {
   const voters = members.filter(({ role }) => role !== "learner");
-  const hasQuorum = voters.filter(({ errorKind }) => (errorKind ?? "outdated") === "outdated").length > voters.length / 2;
+  const hasQuorum = voters.filter(({ errorKind }) => errorKind === undefined).length > voters.length / 2;
   if (leader === undefined)
     yield {
       check: "leader",
@@ -57,11 +57,8 @@ function* checkMembers({ leader, members }: Diagnostics): Findings {
   for (const { id, name, role, peerAddress, error, errorKind } of members) {
     if (errorKind === undefined) continue;
     const removal = hasQuorum ? ` If it is gone for good, run \`d-engine member remove ${name || id}\`.` : "";
-    const advice =
-      errorKind === "outdated"
-        ? "Upgrade it."
-        : `Check that it is running and that ${peerAddress} is reachable from the other members.${removal}`;
-    const severity = severityOf(!hasQuorum && role !== "learner" && errorKind !== "outdated");
+    const advice = `Check that it is running and that ${peerAddress} is reachable from the other members.${removal}`;
+    const severity = severityOf(!hasQuorum && role !== "learner");
     yield { check: "member", severity, member: name || id, message: `could not be examined: ${error}`, advice };
   }
 }

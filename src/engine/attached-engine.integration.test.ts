@@ -53,7 +53,7 @@ test("an attached engine can write, read, scan and back up the first engine's da
       assert.ok(client.isLeader());
     }
     let bytes = 0;
-    for await (const chunk of attached.maintenance.backup()) bytes += chunk.byteLength;
+    for await (const chunk of attached.maintenance.snapshot()) bytes += chunk.byteLength;
     assert.ok(bytes > 200);
     await attached.close();
     await assert.rejects(attached.get("k7"), { code: "CLOSED" });

@@ -19,7 +19,7 @@ import type { RestoreOptions, RestoreResult } from "./restore-options.ts";
 import { restoreEngine } from "./restore.ts";
 import { renameSync, rmSync } from "../host/node-files.ts";
 
-export { readRestoredMembers } from "../etcd-snapshot/restored-directory.ts";
+export { readRestoredMembers } from "../snapshot-file/restored-directory.ts";
 
 /** Keeps the revision, because etcdutl has applied the operator's bump. Returns undefined if an earlier call did the work. */
 export async function importEtcdDirectory(

@@ -23,8 +23,8 @@ import { checkBootstrap, checkMemberName } from "./options/bootstrap.ts";
 import { removeSharedAbortListener, addSharedAbortListener } from "../client/calls/abort-listeners.ts";
 import { abortedError } from "../client/calls/client-context.ts";
 import { resolveDirectory } from "./options/engine-options.ts";
-import type { LoadedEtcdSnapshot } from "../etcd-snapshot/snapshot-reader.ts";
-import type { BackupInput } from "./backup-source.ts";
+import type { LoadedSnapshotFile } from "../snapshot-file/snapshot-reader.ts";
+import type { SnapshotInput } from "../snapshot-file/snapshot-input.ts";
 import type { Revision } from "../client/kv.ts";
 import type { RestoreOptions, RestoreResult } from "./restore-options.ts";
 import { rmSync } from "../host/node-files.ts";
@@ -49,7 +49,7 @@ export async function restoreEngine(options: RestoreOptions): Promise<RestoreRes
   const { from, name, bootstrap, directory, signal } = checkRestore(options);
   let spoolDirectory = directory;
   while (!existsSync(spoolDirectory) && dirname(spoolDirectory) !== spoolDirectory) spoolDirectory = dirname(spoolDirectory);
-  const backup = await loadBackupAbortable(from, signal, { skipHashCheck: options.skipHashCheck === true, spoolDirectory });
+  const backup = await loadSnapshotAbortable(from, signal, { skipHashCheck: options.skipHashCheck === true, spoolDirectory });
   const bumpRevision = (options.bumpRevision ?? (backup.isFromEtcd ? 0 : RECOVERY_REVISION_BUMP)) + backup.bumpedBy;
   if (!Number.isSafeInteger(backup.description.revision + bumpRevision))
     throw invalidArgument("bumpRevision", `is too large to add to revision ${backup.description.revision}`);
@@ -70,19 +70,19 @@ export async function createMemberDirectory(directory: string, member: MemberSee
 }
 
 /** Reads a whole backup and describes its contents. Rejects as a restore would. */
-export function inspectBackup(
-  from: BackupInput,
+export function inspectSnapshotFile(
+  from: SnapshotInput,
   signal?: AbortSignal,
   skipHashCheck = false,
-): Promise<Omit<LoadedEtcdSnapshot, "kv">> {
-  return loadBackupAbortable(from, signal, { skipHashCheck, spoolDirectory: tmpdir() });
+): Promise<Omit<LoadedSnapshotFile, "kv">> {
+  return loadSnapshotAbortable(from, signal, { skipHashCheck, spoolDirectory: tmpdir() });
 }
 
-async function loadBackupAbortable(
-  from: BackupInput,
+async function loadSnapshotAbortable(
+  from: SnapshotInput,
   signal: AbortSignal | undefined,
   input: { readonly skipHashCheck: boolean; readonly spoolDirectory: string },
-): Promise<LoadedEtcdSnapshot> {
+): Promise<LoadedSnapshotFile> {
   if (signal?.aborted === true) throw abortedError(signal, false);
   let onAbort = (): void => {};
   const stop = new Promise<never>((_, reject) => {
@@ -92,8 +92,8 @@ async function loadBackupAbortable(
   if (signal !== undefined) addSharedAbortListener(signal, onAbort);
   try {
     // Loaded lazily, because a recovery reads no backup.
-    const { loadBackupInput } = await import("./backup-source.ts");
-    return await loadBackupInput(from, { ...input, random: createNodeRandom(), pause: () => yieldUnlessAborted(signal), stop });
+    const { loadSnapshotInput } = await import("../snapshot-file/snapshot-input.ts");
+    return await loadSnapshotInput(from, { ...input, random: createNodeRandom(), pause: () => yieldUnlessAborted(signal), stop });
   } finally {
     if (signal !== undefined) removeSharedAbortListener(signal, onAbort);
   }
@@ -106,7 +106,7 @@ export async function yieldUnlessAborted(signal: AbortSignal | undefined): Promi
 }
 
 export interface CheckedRestore {
-  readonly from: BackupInput;
+  readonly from: SnapshotInput;
   readonly name: string;
   readonly bootstrap: Readonly<Record<string, string>> | undefined;
   readonly directory: string;

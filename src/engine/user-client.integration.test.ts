@@ -68,7 +68,7 @@ test("a user's client is restricted by its roles even while auth is disabled", a
     user.leases.list(),
     user.maintenance.compact(2),
     user.maintenance.hash(),
-    collect(user.maintenance.backup()),
+    collect(user.maintenance.snapshot()),
     user.cluster.finishUpgrade(),
     user.auth.users(),
     user.auth.grantRole("u", "root"),
@@ -182,7 +182,7 @@ test("users, roles and authors survive a restart and a restore", async () => {
   await Promise.all([first.as("u").put("w/a", "1"), first.put("w/a", "2")]);
   const time = await first.timeOf(2);
   assert.ok(Math.abs(Number(time) - Date.now()) < 60_000);
-  await Engine.restore({ from: first.maintenance.backup(), dataDir: join(directory, "second"), bumpRevision: 0 });
+  await Engine.restore({ from: first.maintenance.snapshot(), dataDir: join(directory, "second"), bumpRevision: 0 });
   await first.close();
   for (const name of ["first", "second"]) {
     const engine = await Engine.open({ dataDir: join(directory, name) });

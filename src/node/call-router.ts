@@ -46,7 +46,7 @@ export interface CallRouterOptions {
 /** What a sealed node still serves. None of these calls gives a client any data. */
 const SEALING_CALLS: ReadonlySet<ToNode["kind"]> = new Set([
   "attach",
-  "backup",
+  "snapshot",
   "backupEntries",
   "backupPosition",
   "backupReport",

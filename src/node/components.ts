@@ -21,7 +21,6 @@ import {
   FRAME_SNAPSHOT_BEGIN,
   FRAME_SNAPSHOT_CHUNK,
 } from "./frames/peer-frames.ts";
-import { DIAGNOSTICS_FEATURE_LEVEL } from "../core/feature-levels.ts";
 import { DiagnosticsCalls } from "./diagnostics/diagnostics-calls.ts";
 import { Monitor } from "./diagnostics/monitor.ts";
 import { FRAME_DIAGNOSTICS_REQUEST, FRAME_DIAGNOSTICS_RESPONSE } from "./frames/diagnostics-frames.ts";
@@ -37,7 +36,7 @@ import { FRAME_BACKUP_REPORT } from "./frames/backup-frames.ts";
 import { BackupFeed } from "./persistence/backup-feed.ts";
 import { FullDisk } from "./persistence/full-disk.ts";
 import { Quota } from "./persistence/quota.ts";
-import { Snapshots } from "./persistence/snapshots.ts";
+import { RaftSnapshots } from "./persistence/raft-snapshots.ts";
 import type { StoreProgress } from "./persistence/stored-state.ts";
 
 /** What the components need from the node, besides its context. */
@@ -58,7 +57,7 @@ export interface Components {
   readonly proposals: Proposals;
   readonly reads: Reads;
   readonly output: RaftOutput;
-  readonly snapshots: Snapshots;
+  readonly snapshots: RaftSnapshots;
   readonly fullDisk: FullDisk;
   readonly status: StatusReporter;
   readonly monitor: Monitor;
@@ -81,7 +80,7 @@ export function createComponents(context: NodeContext, host: ComponentHost): Com
   const spaceAlarms = new SpaceAlarms(context);
   const quota = new Quota(context, spaceAlarms);
   const backup = new BackupFeed(context, host.isBetweenEntries);
-  const snapshots = new Snapshots({
+  const snapshots = new RaftSnapshots({
     context,
     backedUpIndex: () => backup.discardableIndex,
     stored: host.stored,
@@ -127,7 +126,6 @@ export function createComponents(context: NodeContext, host: ComponentHost): Com
     monitor,
     status: () => status.status,
     inspect: () => calls.inspect(),
-    isOutdated: (id) => (membership.featureLevelOf(id) ?? DIAGNOSTICS_FEATURE_LEVEL) < DIAGNOSTICS_FEATURE_LEVEL,
     peerProblem: (id) => membership.peerProblems.problemWith(id),
   });
 

@@ -123,7 +123,7 @@ export const WALL_CLOCK_SKEW_MS_MAX = 5_000;
 /** How often a follower reports an unchanged clock, in case the last report was lost or delayed. */
 export const WALL_CLOCK_REPORT_INTERVAL_MS = 10_000;
 /**
- * Backups, scans and corruption checks may retain as much compacted history as the current data size, and at least
+ * Exported snapshots, scans and corruption checks may retain as much compacted history as the current data size, and at least
  * this much if memory permits. The quota does not count it.
  */
 export const PINNED_HISTORY_BYTES_MIN: number = 256 << 20;
@@ -133,37 +133,39 @@ export const PINNED_HISTORY_BYTES_MIN: number = 256 << 20;
  */
 export const PINNED_HISTORY_CHECK_MS = 1_000;
 
-// Backups and hashes
+// Exported snapshots and hashes
 
-/** How long a hash or a backup, whose own timeout is long, waits for a restarted node to catch up. */
+/** How long a hash or an export, whose own timeout is long, waits for a restarted node to catch up. */
 export const MAINTENANCE_CATCH_UP_MS_MAX = 5_000;
-/** Maximum number of concurrent backups per node, each of which pins a revision. Further ones are rejected. */
-export const BACKUPS_MAX = 4;
+/** Maximum number of concurrent exports per node, each of which pins a revision. Further ones are rejected. */
+export const SNAPSHOT_EXPORTS_MAX = 4;
 /**
- * A backup is aborted if its next chunk is not requested within this time, because its pinned
+ * An export is aborted if its next chunk is not requested within this time, because its pinned
  * revision costs memory.
  */
-export const BACKUP_IDLE_MS = 300_000;
+export const SNAPSHOT_EXPORT_IDLE_MS = 300_000;
 /** The uploader reports every second. After this long without a report, no member is running the continuous backup. */
 export const BACKUP_REPORT_STALE_MS = 30_000;
 /** Maximum number of queued and running hashes. Further ones are rejected. */
 export const HASHES_MAX = 64;
 /**
- * Size of the backup chunk read per iteration, a few tenths of a millisecond of work. Each chunk
+ * Size of the chunk read per iteration, a few tenths of a millisecond of work. Each chunk
  * crosses two threads, at a fixed cost equivalent to a few tens of kilobytes.
  */
-export const BACKUP_CHUNK_BYTES: number = 128 << 10;
+export const SNAPSHOT_EXPORT_CHUNK_BYTES: number = 128 << 10;
+/** A chunk ends with a whole record unless it would exceed this size, which bounds the messages that carry it. */
+export const SNAPSHOT_EXPORT_CHUNK_BYTES_MAX: number = 256 << 10;
 /** Records hashed per iteration for an operator's request, so that writes continue meanwhile. */
 export const HASH_SLICE_RECORDS = 1_000;
 /**
- * Under write load, a backup pauses this many milliseconds per millisecond spent on a chunk, which
+ * Under write load, an export pauses this many milliseconds per millisecond spent on a chunk, which
  * limits it to a tenth of the thread's time.
  */
-export const BACKUP_PAUSE_FACTOR = 9;
-/** Maximum pause between two backup chunks under write load. */
-export const BACKUP_PAUSE_MS_MAX = 5;
-/** Backups are throttled if the node applied an entry this recently. */
-export const BACKUP_BUSY_WINDOW_MS = 100;
+export const SNAPSHOT_EXPORT_PAUSE_FACTOR = 9;
+/** Maximum pause between two chunks under write load. */
+export const SNAPSHOT_EXPORT_PAUSE_MS_MAX = 5;
+/** Exports are throttled if the node applied an entry this recently. */
+export const SNAPSHOT_EXPORT_BUSY_WINDOW_MS = 100;
 
 // Reads
 
@@ -451,10 +453,7 @@ export const SNAPSHOT_THROTTLE_BYTES_PER_MS = 32_000;
  * stalled stream accumulates.
  */
 export const SNAPSHOT_BUSY_WINDOW_MS = 100;
-/**
- * Unacknowledged bytes of a snapshot that may always be in flight. Below feature level 2, a receiver
- * buffers no more than this.
- */
+/** Unacknowledged bytes of a snapshot that may always be in flight. */
 export const SNAPSHOT_WINDOW_BYTES_MIN: number = 2 << 20;
 /**
  * The window grows with the transfer rate up to this size, which bounds the memory of both sender

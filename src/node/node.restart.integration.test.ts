@@ -153,7 +153,7 @@ test("a member that restarts without a quorum serves health, members and local s
     assert.match(String(await read), /has not caught up.*maxStalenessMs: Infinity/);
   assert.ok((await engine.count({ all: true }, { consistency: "eventual", maxStalenessMs: Infinity })) <= 2);
   await assert.rejects(engine.maintenance.hash({ timeoutMs: 100 }), { code: "TIMEOUT" });
-  await assert.rejects(engine.maintenance.backup({ timeoutMs: 100 })[Symbol.asyncIterator]().next(), { code: "TIMEOUT" });
+  await assert.rejects(engine.maintenance.snapshot({ timeoutMs: 100 })[Symbol.asyncIterator]().next(), { code: "TIMEOUT" });
   const watch = engine.watch("key", { fromRevision: 1 });
   let isWatching = false;
   const watching = watch.ready().then(() => (isWatching = true));

@@ -37,7 +37,7 @@ const PERMISSIONS_BY_CALL: { readonly [K in CallKind]: (call: Call<K>) => readon
   hash: requiresAdmin,
   // Slow requests name keys and users.
   diagnostics: requiresAdmin,
-  backup: requiresAdmin,
+  snapshot: requiresAdmin,
   moveLeader: requiresAdmin,
   changeMember: requiresAdmin,
   // A user's client never sends the following calls.

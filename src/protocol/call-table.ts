@@ -55,7 +55,7 @@ const CALLS: { readonly [K in CallKind]: CallRule<Call<K>> } = {
   diagnostics: UNARY,
   threadReport: ONE_WAY,
   hash: UNARY,
-  backup: { expectsResponse: true, isLongLived: ({ backup }) => backup === 0 },
+  snapshot: { expectsResponse: true, isLongLived: ({ snapshot }) => snapshot === 0 },
   backupPosition: UNARY,
   backupEntries: UNARY,
   backupReport: ONE_WAY,
@@ -77,7 +77,7 @@ const RESPONSE_BYTES: {
   listing: ({ result }) => result,
   lease: ({ info }) => info?.keys,
   watchUpdate: ({ bytes }) => bytes,
-  backup: ({ bytes }) => bytes,
+  snapshot: ({ bytes }) => bytes,
   backupEntries: ({ bytes }) => bytes,
 };
 

@@ -34,8 +34,8 @@ export interface MemberDiagnostics {
   readonly clientAddresses: readonly string[];
   /** Why there is no report. */
   readonly error: string | undefined;
-  /** The kind of `error`. An "outdated" member is connected, but its version has no diagnostics. */
-  readonly errorKind: "unreachable" | "timeout" | "outdated" | "notStarted" | undefined;
+  /** The kind of `error`. */
+  readonly errorKind: "unreachable" | "timeout" | "notStarted" | undefined;
   readonly report: MemberReport | undefined;
 }
 

@@ -16,7 +16,6 @@ import type { KeyInterval } from "../core/bytes.ts";
 import type { RangeRequest } from "../core/kv/commands/range-request.ts";
 import type { SharedTableGrowth, SharedTableHandle } from "../core/kv/table/shared-reader.ts";
 import type { WireError } from "../errors.ts";
-import type { BackupDescription } from "../storage/backup/format.ts";
 import type { BackupPosition, BackupReport, BackupStatus } from "./backup-messages.ts";
 import type { CertificateStatus, Diagnostics, ThreadDelay } from "./diagnostics-messages.ts";
 import type { LatencyCounts } from "../core/latency-histogram.ts";
@@ -164,7 +163,7 @@ export type ToNode =
   | { readonly kind: "consumed"; readonly reader: CallId; readonly bytes: number }
   /**
    * Cancels whatever the caller started under this ID. A call gets no response, and a write not yet
-   * proposed is dropped. A watch, backup, lease keep-alive or range pin ends.
+   * proposed is dropped. A watch, snapshot, lease keep-alive or range pin ends.
    */
   | { readonly kind: "cancel"; readonly call: CallId }
   | { readonly kind: "members"; readonly call: CallId; readonly timeoutMs: number }
@@ -251,13 +250,13 @@ export type ToNode =
   /** Hashes the key-value data at `revision`, or at the latest locally applied revision if 0. */
   | { readonly kind: "hash"; readonly call: CallId; readonly revision: number; readonly timeoutMs: number }
   /**
-   * Requests the next chunk of a backup. `backup` 0 starts a new one, identified from then on by
+   * Requests the next chunk of a snapshot. `snapshot` 0 starts a new one, identified from then on by
    * this call's ID. Chunks arrive in request order.
    */
   | {
-      readonly kind: "backup";
+      readonly kind: "snapshot";
       readonly call: CallId;
-      readonly backup: CallId;
+      readonly snapshot: CallId;
       readonly timeoutMs: number;
       /** In the first call, requests an etcd database instead of the snapshot stream. It records this cluster ID. */
       readonly etcdClusterId?: string | undefined;
@@ -366,7 +365,7 @@ export interface NodeInspection {
   readonly revision: number;
   /** The oldest readable revision. */
   readonly compactRevision: number;
-  /** Not reported by etcd or by version 0.2. */
+  /** Not reported by etcd. */
   readonly oldestRevisionAgeMs?: number | undefined;
   readonly keys: number;
   /** Logical bytes including history, which is what the quota counts. */
@@ -396,7 +395,7 @@ export interface NodeInspection {
   readonly backupWarning?: string;
   /** As in MemberReport. */
   readonly backupLagMs?: number;
-  /** Neither is reported by etcd or by version 0.2. */
+  /** Neither is reported by etcd. */
   readonly threads?: readonly ThreadDelay[];
   readonly slowRequestCount?: number;
   /** The limits that the call requested. */
@@ -472,7 +471,7 @@ export type FromNode =
       readonly count: number;
       readonly more: boolean;
       readonly revision: number;
-      /** The store's revision when the read began. Absent from the responses of etcd and version 0.2. */
+      /** The store's revision when the read began. Absent from the responses of etcd. */
       readonly storeRevision?: number;
     }
   | { readonly kind: "members"; readonly call: CallId; readonly members: MembersState }
@@ -514,11 +513,9 @@ export type FromNode =
     }
   /** The first chunk carries `description` and no bytes. `last` marks the end. */
   | {
-      readonly kind: "backup";
+      readonly kind: "snapshot";
       readonly call: CallId;
-      readonly description: Omit<BackupDescription, "clusterId"> | undefined;
-      /** Set in the first chunk if an etcd database follows. A member of version 0.2 ignores the request for one. */
-      readonly isEtcdFormat?: boolean | undefined;
+      readonly description: Omit<SnapshotDescription, "clusterId"> | undefined;
       readonly bytes: Uint8Array;
       readonly last: boolean;
       /** With `last`, the hash of the state (SnapshotSerializer.hash). */
@@ -598,3 +595,19 @@ export interface NodePort {
 
 /** The message that a node sends once it is open. */
 export type Opened = FromNode & { readonly kind: "opened" };
+
+/** Identifies the state in a snapshot file, or in a base of the continuous backup. */
+export interface SnapshotDescription {
+  readonly clusterId: string;
+  readonly revision: number;
+  /** The snapshot has no events at or below this revision. */
+  readonly compactRevision: number;
+  /** The index of the last log entry that the snapshot includes. */
+  readonly index: number;
+  /** The lease clock at that entry, in milliseconds. */
+  readonly clockMs: number;
+  /** The feature level required to read the snapshot (core/feature-levels.ts). */
+  readonly featureLevel: number;
+  /** The d-engine version that wrote the snapshot. */
+  readonly writtenBy: string;
+}

@@ -1,5 +1,5 @@
 /** A scope provides the recipes with their client and clock, and closes the resources that they create. */
-import type { readBackupAt } from "../backup/read-backup.ts";
+import type { ReadBackupAt } from "../client/backup-access.ts";
 import { EngineError } from "../errors.ts";
 import type { Clock } from "../host/clock.ts";
 import type { Random } from "../host/random.ts";
@@ -36,7 +36,7 @@ export interface RecipeHost {
   /** Set if the client has metrics. */
   readonly lockTimes?: LockTimes;
   /** Loads the backup reader. The client supplies it, so that the adapters, which use only recipes, do not depend on the engine. */
-  loadBackupReader(): Promise<{ readonly readBackupAt: typeof readBackupAt }>;
+  loadBackupReader(): Promise<{ readonly readBackupAt: ReadBackupAt }>;
   /** Returns the cluster ID, or "" while it is unknown. A restore changes it. */
   clusterId(): string;
   /** Returns the ID for a recipe's lease, if the lease should end with this process. */

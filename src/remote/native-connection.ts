@@ -201,8 +201,8 @@ function toRequestBody(call: ToNode): Request {
       return { diagnostics: call.sinceMs };
     case "hash":
       return { hash: call.revision };
-    case "backup":
-      return { backup: call.backup, etcd_cluster_id: call.etcdClusterId ?? "" };
+    case "snapshot":
+      return { snapshot: call.snapshot, etcd_cluster_id: call.etcdClusterId ?? "" };
     case "moveLeader":
       return { move_leader: call.to ?? "" };
     case "changeMember":

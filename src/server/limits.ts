@@ -384,7 +384,7 @@ export const WEB_SOCKET_PING_INTERVAL_MS = 30_000;
 
 // Remote clients
 
-/** Maximum number of calls per stream: those in flight, plus as many scans and backups that are between pages. */
+/** Maximum number of calls per stream: those in flight, plus as many scans and snapshots that are between pages. */
 export const RELAYED_CALLS_MAX: number = 2 * REMOTE_STREAM_CALLS_MAX;
 /** Memory charged to the budget for each relayed call, excluding its payload. */
 export const RELAYED_CALL_OVERHEAD_BYTES = 1_024;
@@ -449,18 +449,6 @@ export const NATIVE_RETRY_AFTER_MS = 100;
 
 /** Interval at which a gRPC health watch polls the node, and so the longest delay before it reports a change. */
 export const HEALTH_WATCH_POLL_MS = 1_000;
-
-// Key history
-
-/**
- * Number of versions at which a page of the History RPC ends. It bounds pages of small values,
- * which HISTORY_PAGE_BYTES_MAX does not.
- */
-export const HISTORY_PAGE_VERSIONS_MAX = 1_000;
-/** Total value bytes at which a page of the History RPC ends, because a page is buffered in memory. */
-export const HISTORY_PAGE_BYTES_MAX: number = 256 << 10;
-/** Maximum number of concurrent history page reads. Each may scan the entire history. */
-export const HISTORY_READ_CONCURRENCY_MAX = 4;
 
 // Leases
 

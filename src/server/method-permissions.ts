@@ -201,11 +201,6 @@ export const RULES: Rules = {
     // Each request on the stream is authorized by protocol/call-permissions.ts. The grace period lets
     // the client receive responses to in-flight writes, such as the one that enabled auth.
     Calls: { ...anyUser("continuous"), graceMs: REMOTE_STREAM_AUTH_GRACE_MS },
-    History: {
-      mode: "read",
-      isOperation: ({ from_revision: from }) => from === 0,
-      requiredPermissions: ({ key }) => requireRead(toKeyOrInterval({ key, range_end: new Uint8Array(0) })),
-    },
   },
   "grpc.health.v1.Health": { Check: OPEN, Watch: OPEN },
   "grpc.reflection.v1.ServerReflection": { ServerReflectionInfo: anyUser("continuous") },

@@ -8,9 +8,10 @@
  */
 import { zlibCrc32 } from "../host/node-builtins.ts";
 import type { FileSystem } from "../host/file-system.ts";
-import { corruptFileError, newerFormatError } from "./storage-errors.ts";
+import { corruptFileError, formatVersionError } from "./storage-errors.ts";
 
-const VERSION = 1;
+/** The identity file is read before anything is modified, so this is also the version of the whole data directory. */
+const VERSION = 2;
 export const SMALL_FILE_HEADER_BYTES = 16;
 
 export interface SmallFile {
@@ -44,7 +45,7 @@ export function loadSmallFile(fileSystem: FileSystem, directory: string, kind: S
   if (view.getUint32(8, true) !== bytes.byteLength - SMALL_FILE_HEADER_BYTES) throw corruptError("a length mismatch");
   if (view.getUint32(12, true) !== checksum(bytes)) throw corruptError("a checksum mismatch");
   const version = view.getUint32(4, true);
-  if (version !== VERSION) throw newerFormatError(path, { found: version, supported: VERSION });
+  if (version !== VERSION) throw formatVersionError(path, { found: version, supported: VERSION });
   return bytes.slice(SMALL_FILE_HEADER_BYTES);
 }
 

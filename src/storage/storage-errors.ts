@@ -73,11 +73,17 @@ export function newerFeatureLevelError(
   });
 }
 
-export function newerFormatError(
+/** Returns the error for data in another format than this version's. The caller must not have modified the data. */
+export function formatVersionError(
   path: string,
   format: { readonly found: number; readonly supported: number },
 ): EngineError<"INCOMPATIBLE"> {
-  return new EngineError("INCOMPATIBLE", `${path} has format version ${format.found}, which this release cannot read`, {
+  const advice =
+    format.found > format.supported
+      ? "A later version wrote it; use that version or later"
+      : "An earlier development build wrote it, and there is no migration. Start with an empty data directory and backup location; to keep the keys, run `d-engine export` with that build and `d-engine import` with this one";
+  const message = `${path} has format version ${format.found}, but d-engine ${VERSION} reads only version ${format.supported}. ${advice}`;
+  return new EngineError("INCOMPATIBLE", message, {
     resource: `format of ${path}`,
     found: String(format.found),
     supported: String(format.supported),

@@ -422,5 +422,5 @@ function isSameTarget(target: DialTarget, other: DialTarget | undefined): boolea
 export function checkProtocol(local: Hello, remote: Hello): string | undefined {
   if (commonProtocol(local, remote) !== undefined) return undefined;
   const range = ({ minProtocol, maxProtocol }: Hello): string => `${minProtocol} to ${maxProtocol}`;
-  return `no common protocol version: ${local.name} supports ${range(local)}, ${remote.name} supports ${range(remote)}`;
+  return `no common protocol version: ${local.name} supports ${range(local)}, ${remote.name} supports ${range(remote)}; run the same version of d-engine on both`;
 }

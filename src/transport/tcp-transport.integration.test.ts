@@ -476,7 +476,9 @@ test(
     const a = await open(t, 1, {}, { minProtocol: 2, maxProtocol: 3 });
     const b = await open(t, 2, {}, { minProtocol: 1, maxProtocol: 1 });
     a.transport.setPeers([b.address]);
-    await a.waitForReport(/^refused .*: no common protocol version: n2 supports 1 to 1, n1 supports 2 to 3$/);
+    await a.waitForReport(
+      /^refused .*: no common protocol version: n2 supports 1 to 1, n1 supports 2 to 3; run the same version/,
+    );
     const c = await open(t, 3);
     const d = await open(t, 4);
     c.transport.setPeers([{ id: "f".repeat(16), address: d.address.address }]);

@@ -22,7 +22,7 @@ export interface MemberLimits {
   readonly maxTxnOps: number;
   readonly maxResponseBytes: number;
   readonly minKeepAliveTtlMs: number;
-  /** The storage quota. Version 0.2 and etcd do not report it. */
+  /** The storage quota. etcd does not report it. */
   readonly maxDataBytes?: number | undefined;
 }
 
@@ -45,7 +45,7 @@ const PACKED_FIELDS: ReadonlyMap<string, readonly string[]> = new Map([
   ["range", ["kvs"]],
   ["listing", ["result"]],
   ["watchUpdate", ["bytes"]],
-  ["backup", ["bytes"]],
+  ["snapshot", ["bytes"]],
 ]);
 const EMPTY = new Uint8Array(0);
 

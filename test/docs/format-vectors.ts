@@ -33,7 +33,6 @@ import {
   encodeMoveLeader,
   encodeMoveLeaderResponse,
 } from "../../src/node/frames/cluster-frames.ts";
-import { BackupWriter } from "../../src/storage/backup/writer.ts";
 import { saveIdentity } from "../../src/storage/identity-file.ts";
 import {
   GROUP_HEADER_BYTES,
@@ -304,21 +303,6 @@ function snapshotStream(): Uint8Array {
   return concatenate(slices);
 }
 
-/** The stream is split into two slices. */
-function backup(): Uint8Array {
-  const writer = new BackupWriter();
-  const description = {
-    clusterId: MEMBER_B,
-    revision: 5,
-    compactRevision: 3,
-    index: 11,
-    clockMs: 1003,
-    featureLevel: 1,
-    writtenBy: "0.2.0",
-  };
-  return concatenate([writer.begin(description), writer.slice(bytes("str")), writer.slice(bytes("eam")), writer.end()]);
-}
-
 function headGroup(): Uint8Array {
   const group = createJsonGroup(RECORD_HEAD, segmentHead);
   sealGroup({ position: { segment: 2, nonce: 0x0badcafe, offset: 0 }, kind: "head", number: 5, version: 2 }, group);
@@ -407,7 +391,6 @@ export function formatVectors(): ReadonlyMap<string, Uint8Array> {
     ["group", dataGroup()],
     ["stamped group", stampedGroup()],
     ["snapshot stream", snapshotStream()],
-    ["backup", backup()],
     ...userVectors,
     ["identity file", identityFile()],
     ["frame", encodeFrame("urgent", [concatenate(encodeRaftMessage({ kind: "TimeoutNow", ...envelope }))])],

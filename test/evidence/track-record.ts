@@ -165,7 +165,7 @@ export const TRACK_RECORD: readonly Bug[] = [
   {
     bug: "Installing a snapshot could move the state backward.",
     foundBy: "Adversarial testing",
-    file: "src/node/persistence/snapshots.install.test.ts",
+    file: "src/node/persistence/raft-snapshots.install.test.ts",
     test: "installing a snapshot while the log advances never moves the state backward",
   },
   {
@@ -209,7 +209,7 @@ export const TRACK_RECORD: readonly Bug[] = [
   },
   {
     bug: "A backup or a restore kept the whole stream in memory.",
-    file: "src/client/data/backup.integration.test.ts",
+    file: "src/client/data/snapshot-download.integration.test.ts",
     test: "neither a backup nor a restore retains the chunks",
   },
   {

@@ -56,7 +56,7 @@ const steps = {
   },
   async backUp(): Promise<number> {
     let bytes = 0;
-    for await (const chunk of engine.maintenance.backup()) bytes += chunk.length;
+    for await (const chunk of engine.maintenance.snapshot()) bytes += chunk.length;
     return bytes;
   },
   /** Resolves with whether that took a snapshot. */

@@ -194,7 +194,7 @@ test("an engine and its calls ignore undefined options", async () => {
     skipHashCheck: undefined,
     signal: undefined,
   };
-  await Engine.restore({ ...restore, dataDir: path.join(directory, "restored"), from: first.maintenance.backup(call) });
+  await Engine.restore({ ...restore, dataDir: path.join(directory, "restored"), from: first.maintenance.snapshot(call) });
   await first.close();
 
   const recover: Undefined<RecoverOptions> = { dataDir: undefined, signal: undefined };

@@ -256,7 +256,7 @@ test("the extra bucket is trusted after a stay in etcd only if nothing has chang
   await source.put("timed", "1", { ttlMs: 600_500 });
   const file = newPath();
   const parts: Uint8Array[] = [];
-  for await (const part of source.maintenance.backup()) parts.push(part);
+  for await (const part of source.maintenance.snapshot()) parts.push(part);
   writeFileSync(file, Buffer.concat(parts));
   const lease = (await source.get("timed"))!.lease!;
   for (const change of ["get timed", "put new 1", "user add ann:secret", "lease grant 900", `lease revoke ${lease}`]) {

@@ -110,7 +110,7 @@ const SCENARIOS: Readonly<Record<string, () => Promise<void>>> = {
     await Promise.all(Array.from({ length: 2_000 }, (_, i) => engine.put(`key/${i}`, "value")));
     await engine.withLock("lock", () => {});
     await new Promise((resolve) => engine.schedule("job", "* * * * * *", resolve));
-    await Engine.restore({ from: engine.maintenance.backup(), dataDir: "from-snapshot" });
+    await Engine.restore({ from: engine.maintenance.snapshot(), dataDir: "from-snapshot" });
     await engine.close();
     await Engine.restore({ from: backup, dataDir: "from-bucket" });
     for (const dataDir of [undefined, "from-snapshot", "from-bucket"]) {

@@ -151,7 +151,7 @@ process.send("ready");
 /** A later release, which extends the protocol between processes in each way that process-messages.ts allows. */
 const NEXT_RELEASE: readonly BundleEdit[] = [
   NEXT_VERSION,
-  ["protocol: 1,", "protocol: 1, extensions: [1],"],
+  ["protocol: 2,", "protocol: 2, extensions: [1],"],
   ['kind: "welcome",', 'kind: "notice" }, { kind: "welcome",'],
   ["inSessions: readBatchSession(", "priority: 1, inSessions: readBatchSession("],
 ];

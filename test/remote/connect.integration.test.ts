@@ -167,7 +167,7 @@ for (const [source, protocol] of [
       createBatchReader(client.watch("k")),
       createBatchReader(client.watch("k", { ifCompacted: "reset" })),
     ];
-    if (source === "a backup") await Engine.restore({ from: engine.maintenance.backup(), dataDir: second, name: "n1" });
+    if (source === "a backup") await Engine.restore({ from: engine.maintenance.snapshot(), dataDir: second, name: "n1" });
     await client.get("k");
     await stop();
     if (source !== "a backup") cpSync(first, second, { recursive: true });

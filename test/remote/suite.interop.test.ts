@@ -11,7 +11,7 @@ import { skipWithout } from "../../src/server/test/wire.ts";
 const UNSUPPORTED_CASES: Readonly<Record<string, string>> = {
   "status() returns": "maintenance.status",
   "the hash of a revision": "maintenance.hash",
-  "a backup has everything": "maintenance.backup",
+  "a backup has everything": "maintenance.snapshot",
   "a key with a time to live": "ttlMs on a key",
 };
 /** Debian's etcd 3.4.23 lacks more, because its responses to progress requests are unreliable. */

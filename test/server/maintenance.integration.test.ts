@@ -6,9 +6,6 @@ import { readdir } from "node:fs/promises";
 import path from "node:path";
 import { test } from "node:test";
 import { setTimeout } from "node:timers/promises";
-import { pathToFileURL } from "node:url";
-import { buildEdited } from "../simulation/mutants/mutant-bundle.ts";
-import { isStreamFormat } from "../../src/storage/backup/format.ts";
 import type { ProtoMessage } from "../../src/wire/schema/messages.ts";
 import { Engine } from "../../src/index.ts";
 import { bytes, startServed } from "../../src/server/test/wire.ts";
@@ -40,26 +37,6 @@ void test("a snapshot is streamed in chunks that report the remaining bytes, end
     revision: 61,
     keys: 60,
   });
-});
-
-void test("before an upgrade is finalized, a snapshot has the older format and ends with an empty message", async (context) => {
-  const atLevel1 = { file: "node/membership/bootstrap.ts", find: "restored?.featureLevel ?? FEATURE_LEVEL", replace: "1" };
-  const { file, close } = await buildEdited([atLevel1], "src/server/test/wire.ts");
-  context.after(close);
-  const built = (await import(pathToFileURL(file).href)) as { readonly startServed: typeof startServed };
-  const { engine, client } = await built.startServed(context, {}, { thread: "inline" });
-  await engine.put("key", "v".repeat(500_000));
-  const parts: ProtoMessage<"etcdserverpb.SnapshotResponse">[] = [];
-  for await (const part of client.serverStream("etcdserverpb.Maintenance", "Snapshot", {})) parts.push(part);
-  const last = parts.pop()!;
-  assert.deepEqual([last.remaining_bytes, last.blob.length], [0, 0]);
-  assert.ok(parts.every((part) => part.remaining_bytes === 1));
-  assert.ok(isStreamFormat(parts[0]!.blob));
-  const directory = temporaryDirectory();
-  const from = (async function* () {
-    for (const { blob } of parts) yield blob;
-  })();
-  assert.equal((await Engine.restore({ from, dataDir: path.join(directory, "data") })).keys, 1);
 });
 
 /** Returns the total size of the files under a directory. */

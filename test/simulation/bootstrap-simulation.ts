@@ -9,7 +9,7 @@
  * (invariants/single-bootstrap.ts).
  */
 import type { Identity } from "../../src/node/context/node-context.ts";
-import type { LoadedBackup } from "../../src/node/membership/restored-member.ts";
+import type { LoadedSnapshotFile } from "../../src/snapshot-file/snapshot-reader.ts";
 import { EngineError } from "../../src/errors.ts";
 import { type DataModel, CheckFailure } from "./checkers/history.ts";
 import { ObservedCluster } from "./observed-cluster.ts";
@@ -21,7 +21,7 @@ import { LivenessFailure } from "./simulation.ts";
 
 /** A backup and the model of the cluster that it was taken from. */
 export interface BackupWithModel {
-  readonly backup: LoadedBackup;
+  readonly backup: LoadedSnapshotFile;
   readonly model: DataModel;
 }
 
@@ -97,7 +97,7 @@ class BootstrapSimulation {
     this.#random = random;
     this.#crashesCoordinator = crashesCoordinator;
     this.#restored = restored;
-    if (restored !== undefined) this.cluster.onOpened = (node) => this.#checkInitialState(node, restored);
+    if (restored !== undefined) this.cluster.onOpened = (node) => this.#checkLoadedSnapshotFile(node, restored);
     this.#faultEveryMs = random.pick([20, 60, 200]);
     this.#faultsMs = random.between(FAULTS_MS_MIN, FAULTS_MS_MAX);
     this.#stepFaultRate = crashesCoordinator ? 0 : random.pick([0, 0.1, 0.3]);
@@ -322,7 +322,7 @@ class BootstrapSimulation {
    * Checks a member that is open but not bootstrapped yet. It must have the backup's state, with
    * every lease reset to its full TTL.
    */
-  #checkInitialState(node: SimNode, { backup }: BackupWithModel): void {
+  #checkLoadedSnapshotFile(node: SimNode, { backup }: BackupWithModel): void {
     const { raft, machine } = this.cluster.inspect(node) ?? {};
     if (machine === undefined || raft !== undefined) return;
     const { index, clockMs, revision } = backup.description;

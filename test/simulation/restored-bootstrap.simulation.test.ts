@@ -5,7 +5,7 @@
  */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { loadBackupInput } from "../../src/engine/backup-source.ts";
+import { loadSnapshotInput } from "../../src/snapshot-file/snapshot-input.ts";
 import { EngineError } from "../../src/errors.ts";
 import { Nemesis } from "./nemesis.ts";
 import { ELECTIONS } from "./profiles.ts";
@@ -53,7 +53,7 @@ async function takeBackup(seed: number, store: "segments" | "memory"): Promise<B
   const backups: Uint8Array[] = [];
   const backUp = async (node: SimNode): Promise<void> => {
     const chunks: Uint8Array[] = [];
-    for await (const chunk of node.engine!.maintenance.backup()) chunks.push(chunk);
+    for await (const chunk of node.engine!.maintenance.snapshot()) chunks.push(chunk);
     backups.push(Buffer.concat(chunks));
   };
   const nemesis = new Nemesis(cluster, plan);
@@ -72,7 +72,7 @@ async function takeBackup(seed: number, store: "segments" | "memory"): Promise<B
   nemesis.stop();
   if (failure !== undefined) throw failure;
   assert.ok(backups.length > 0, "a backup was taken");
-  const backup = await loadBackupInput(toChunks(writerRandom.pick(backups)), {
+  const backup = await loadSnapshotInput(toChunks(writerRandom.pick(backups)), {
     skipHashCheck: false,
     spoolDirectory: "",
     random: random.split("loading"),

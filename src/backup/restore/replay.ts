@@ -131,6 +131,6 @@ export class Replay {
 }
 
 function untimedError(revision: number): EngineError {
-  const message = `revision ${revision} has no timestamp, because its cluster had not finished an upgrade; restore to a revision instead`;
+  const message = `revision ${revision} has no timestamp; restore to a revision instead`;
   return new EngineError("UNSUPPORTED", message, { feature: "timestamps", server: "backup" });
 }

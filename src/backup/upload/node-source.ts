@@ -90,7 +90,7 @@ export class NodeSource {
 
   async openSnapshot(): Promise<SnapshotReader> {
     const calls = this.#calls;
-    const { call, reply } = calls.backup(0, timeoutMs);
+    const { call, reply } = calls.snapshot(0, timeoutMs);
     const close = (): void => calls.send({ kind: "cancel", call });
     const { description } = await reply.catch((error: unknown) => {
       close();
@@ -98,7 +98,7 @@ export class NodeSource {
     });
     async function* chunks(): AsyncGenerator<Uint8Array, void> {
       for (;;) {
-        const { bytes, last, stateHash } = await calls.backup(call, timeoutMs).reply;
+        const { bytes, last, stateHash } = await calls.snapshot(call, timeoutMs).reply;
         reader.stateHash = stateHash;
         if (last) return;
         yield bytes;

@@ -60,7 +60,7 @@ test("history shows a key's version right after a restore, before any write", as
   const { engine } = await startServed(context, {}, { thread: "inline" });
   await engine.put("k", "saved");
   const dataDir = temporaryDirectory();
-  await Engine.restore({ from: engine.maintenance.backup(), dataDir, name: "n1" });
+  await Engine.restore({ from: engine.maintenance.snapshot(), dataDir, name: "n1" });
   const { address } = await startServed(context, {}, { dataDir, thread: "inline" });
   await createCliClient(address).expectOutput("history k", /value\n2 +- +put +- +saved\n$/);
   await createCliClient(address).expectFailure("history none", EXIT.negative, /^$/);

@@ -48,9 +48,9 @@ export const snapshotStatus: CliCommand = {
   },
   run: async (line, io) => {
     // Loaded lazily, so that other commands start faster.
-    const { inspectBackup } = await import("../../engine/restore.ts");
+    const { inspectSnapshotFile } = await import("../../engine/restore.ts");
     const backup = await withPath(line.positional("file"), (file) =>
-      inspectBackup(file, io.signal, line.flag("skip-hash-check")),
+      inspectSnapshotFile(file, io.signal, line.flag("skip-hash-check")),
     );
     const { bytes, fileDigest: digest, keys } = backup;
     const { clusterId } = backup.description;

@@ -17,7 +17,7 @@ test("a backup file can be inspected and restored, and a server can start from i
   const source = await Engine.open({ dataDir: "memory:", thread: "inline" });
   await source.put("a", "1");
   await source.put("b", "2");
-  await pipeline(source.maintenance.backup(), createWriteStream(file));
+  await pipeline(source.maintenance.snapshot(), createWriteStream(file));
   const { clusterId } = source;
   await source.close();
 

@@ -144,11 +144,11 @@ export abstract class CallSender {
   }
 
   /**
-   * Requests the next chunk of a backup. A `backup` of 0 starts a new one, which that call's ID
+   * Requests the next chunk of a snapshot. A `snapshot` of 0 starts a new one, which that call's ID
    * then identifies.
    */
-  backup(backup: CallId, timeoutMs: number, etcdClusterId?: string): InFlightCall<"backup"> {
-    return this.request(timeoutMs, (call) => ({ kind: "backup", call, backup, timeoutMs, etcdClusterId }));
+  snapshot(snapshot: CallId, timeoutMs: number, etcdClusterId?: string): InFlightCall<"snapshot"> {
+    return this.request(timeoutMs, (call) => ({ kind: "snapshot", call, snapshot, timeoutMs, etcdClusterId }));
   }
 
   /** Requests the auth status and, optionally, the users or roles. */

@@ -3,6 +3,7 @@
  * one batch and all single-key reads another; other calls are sent individually. Each batch gets
  * one response. Every promise settles exactly once, whatever the node does.
  */
+import { FEATURE_LEVEL } from "../../core/feature-levels.ts";
 import { RETRY_AFTER_CALLS_MS } from "../../host/limits.ts";
 import { rejectWithCallerStack } from "../caller-stack.ts";
 import { rejectionError } from "./rejection-errors.ts";
@@ -139,7 +140,8 @@ export class Calls extends CallSender {
     ) {
       this.#sealWrites();
       writes = {
-        batch: new CommandBatch(this.#capacityBytes, this.#options.maxRequestBytes, this.featureLevel),
+        // A remote cluster may be newer than this client.
+        batch: new CommandBatch(this.#capacityBytes, this.#options.maxRequestBytes, Math.min(this.featureLevel, FEATURE_LEVEL)),
         waiters: [],
         hasCaller: [],
         timeoutMs,

@@ -8,7 +8,7 @@ import type { Bytes, CallOptions } from "../kv.ts";
 import type { HashResult, Maintenance, Status } from "../cluster.ts";
 import type { Diagnostics, DiagnosticsOptions } from "../diagnostics.ts";
 import type { StatusTracker } from "./status-tracker.ts";
-import { LocalBackup } from "../data/backup.ts";
+import { SnapshotDownload } from "../data/snapshot-download.ts";
 import { toLimitStatuses } from "../calls/limit-errors.ts";
 
 const KNOWN_HASH: ReadonlySet<string> = new Set([...CALL_OPTIONS, "revision"]);
@@ -94,13 +94,12 @@ export class LocalMaintenance implements Maintenance {
     return this.#context.command({ signal, timeoutMs }, (batch) => batch.compact(revision));
   }
 
-  backup(options: CallOptions = {}): AsyncIterable<Bytes> {
+  snapshot(options: CallOptions = {}): AsyncIterable<Bytes> {
     checkOptions(options, CALL_OPTIONS, "options");
     const { signal, timeoutMs = Number.POSITIVE_INFINITY } = options;
-    return new LocalBackup({
+    return new SnapshotDownload({
       context: this.#context,
       clusterId: this.#status.node.clusterId,
-      isEtcdFormat: true,
       signal,
       timeoutMs: this.#context.timeout(timeoutMs, signal),
     });

@@ -5,7 +5,6 @@ import { ANY_STALENESS } from "../../protocol/messages.ts";
 import type { ListingQuery, ListingResult } from "../../core/listings.ts";
 import type { SenderContext } from "../calls/client-context.ts";
 import type { CallOptions } from "../kv.ts";
-import { LEASE_DRAIN_FEATURE_LEVEL } from "../../core/feature-levels.ts";
 import type { LeasedKey, OperatorCalls, ListingReadOptions } from "../operator-calls.ts";
 
 export class LocalOperatorCalls implements OperatorCalls {
@@ -33,11 +32,9 @@ export class LocalOperatorCalls implements OperatorCalls {
   async drainLease({ key, createRevision, lease }: LeasedKey, options: CallOptions): Promise<boolean> {
     const context = this.#context;
     const { signal } = options;
-    const send = (timeoutMs: number): Promise<void> =>
-      context.command({ signal, timeoutMs }, (batch) => batch.drainLease(lease, key, createRevision));
     const timeoutMs = context.timeout(options.timeoutMs, signal);
     try {
-      await context.withFeatureLevel(LEASE_DRAIN_FEATURE_LEVEL, { signal, timeoutMs }, send);
+      await context.command({ signal, timeoutMs }, (batch) => batch.drainLease(lease, key, createRevision));
       return true;
     } catch (error) {
       if (EngineError.is(error, "NOT_FOUND")) return false;

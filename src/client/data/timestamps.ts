@@ -18,14 +18,7 @@ export async function revisionAt(context: SenderContext, time: Date | string, op
   const timeMs = parseTime(time, "time", context.clock.wallNow());
   const timeoutMs = context.timeout(options.timeoutMs, options.signal);
   const request = context.calls.request<"revisionAt">(timeoutMs, (call) => ({ kind: "revisionAt", call, timeMs, timeoutMs }));
-  try {
-    return (await context.cancellable(options.signal, request.call, request.reply)).revision;
-  } catch (error) {
-    // Version 0.2 only reports that it does not know the call.
-    if (!EngineError.is(error, "UNSUPPORTED") || error.details.feature === "timestamps") throw error;
-    const message = "this member's version has no timestamps: specify a revision instead of a time";
-    throw new EngineError("UNSUPPORTED", message, { ...error.details, feature: "timestamps" }, { cause: error });
-  }
+  return (await context.cancellable(options.signal, request.call, request.reply)).revision;
 }
 
 export async function timeOf(context: SenderContext, revision: Revision, options: CallOptions = {}): Promise<Date | undefined> {
@@ -51,7 +44,7 @@ export async function describeRevisions(
   const request = context.calls.request<"revisions">(timeoutMs, (call) => {
     return { kind: "revisions", call, revisions, keys: batch.finish(), timeoutMs };
   });
-  // etcd and version 0.2 do not know the call.
+  // etcd does not know the call.
   const response = await context.cancellable(signal, request.call, request.reply).catch((error: unknown) => {
     if (!EngineError.is(error, "UNSUPPORTED")) throw error;
   });

@@ -1,15 +1,8 @@
 import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";
-import { BATCH_PREFIX_BYTES } from "../../core/batch.ts";
-import { CommandBatch } from "../../core/kv/commands/command.ts";
-import { packTxn } from "../../core/kv/commands/txn-codec.ts";
-import { KvMachine } from "../../core/kv/machine/machine.ts";
-import { ResultReader } from "../../core/kv/results/result.ts";
-import { createTable } from "../../core/kv/table/packed-table.ts";
 import type { Engine } from "../../engine/engine.ts";
 import { createTestCluster } from "../../testing/test-cluster.ts";
-import { toTxnCommand } from "../calls/txn-arguments.ts";
-import type { MoveOp, Txn } from "../transaction.ts";
+import type { MoveOp } from "../transaction.ts";
 
 const CLAIM = { move: { prefix: "todo/" }, limit: 2, strip: 5, to: "doing/" } satisfies MoveOp;
 
@@ -90,26 +83,4 @@ test("moves cannot grow a store far beyond its quota", async (context) => {
   await assert.rejects(shuffle(), { code: "NO_SPACE" });
   assert.equal(Math.floor((await usedBytes()) / maxDataBytes), 2);
   assert.equal((await engine.delete({ all: true })).deleted, 1);
-});
-
-test("an entry of feature level 1 treats move, abort and count as malformed, as the previous version does", () => {
-  const txns: Txn[] = [
-    { success: [CLAIM] },
-    { failure: [{ abort: () => new Error("unused") }] },
-    { success: [{ txn: { compare: [{ range: { all: true }, count: 0 }] } }] },
-    { compare: [{ key: "a", storeBytes: 0 }] },
-  ];
-  const machine = new KvMachine({ table: createTable({ hashSeed: { low: 1, high: 2 } }) });
-  for (const featureLevel of [1, 2]) {
-    for (const txn of txns) {
-      const batch = new CommandBatch();
-      batch.txn(packTxn(toTxnCommand(txn)));
-      const commands = batch.finish().subarray(BATCH_PREFIX_BYTES);
-      machine.begin({ index: machine.appliedIndex + 1, term: 1, clockMs: 0, featureLevel, commands, count: 1 }, true);
-      assert.ok(machine.step(1_000));
-      const reader = new ResultReader(machine.results()!);
-      reader.next();
-      assert.equal(reader.rejection?.code, featureLevel === 1 ? "malformed" : undefined);
-    }
-  }
 });

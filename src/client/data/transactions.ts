@@ -1,12 +1,6 @@
 /** Transactions. Each becomes either one command in the current tick's batch or one read. */
 import { packTxn } from "../../core/kv/commands/txn-codec.ts";
-import {
-  featureLevelOfTxn,
-  isReadOnly,
-  MOVE_FEATURE_LEVEL,
-  type TxnCommand,
-  type TxnCommandOp,
-} from "../../core/kv/commands/txn-command.ts";
+import { isReadOnly, type TxnCommand, type TxnCommandOp } from "../../core/kv/commands/txn-command.ts";
 import { isWideTxn } from "../../core/kv/commands/wide-commands.ts";
 import type { OpResultReader } from "../../core/kv/results/txn-result.ts";
 import { ResultReader } from "../../core/kv/results/result.ts";
@@ -53,11 +47,7 @@ export class LocalTransactions {
   #run(input: unknown, timeoutMs: number, signal: AbortSignal | undefined): Promise<AnyTxnResult> {
     const aborts: Aborts = [];
     const txn = toTxnCommand(input, aborts);
-    const { featureLevel } = this.#context.calls;
-    const result =
-      featureLevel < MOVE_FEATURE_LEVEL && featureLevel < featureLevelOfTxn(txn)
-        ? this.#context.withFeatureLevel(MOVE_FEATURE_LEVEL, { signal, timeoutMs }, (ms) => this.#trySend(txn, ms, signal))
-        : this.#trySend(txn, timeoutMs, signal);
+    const result = this.#trySend(txn, timeoutMs, signal);
     if (aborts.length === 0) return result;
     return result.catch((error: unknown) => {
       throw (EngineError.is(error, "REJECTED") ? aborts[error.details.tag ?? -1]?.() : undefined) ?? error;

@@ -50,7 +50,7 @@ export const maintenanceSuite: readonly ClientCase[] = [
       const puts = await Promise.all(Array.from({ length: 200 }, (_, i) => client.put(`backup/${i}`, value)));
       await client.get("backup/0", { minRevision: Math.max(...puts.map(({ revision }) => revision)) });
       const parts: Uint8Array[] = [];
-      for await (const part of client.maintenance.backup()) {
+      for await (const part of client.maintenance.snapshot()) {
         parts.push(part);
         await client.put("backup/later", "x");
       }

@@ -22,7 +22,7 @@ export const namespaceSuite: readonly ClientCase[] = [
       await assert.rejects(tenant.leases.revoke(lease.id), hasErrorCode("PERMISSION_DENIED"));
       await assert.rejects(tenant.cluster.moveLeader(), hasErrorCode("PERMISSION_DENIED"));
       await assert.rejects(tenant.maintenance.compact(1), hasErrorCode("PERMISSION_DENIED"));
-      await assert.rejects(tenant.maintenance.backup()[Symbol.asyncIterator]().next(), hasErrorCode("PERMISSION_DENIED"));
+      await assert.rejects(tenant.maintenance.snapshot()[Symbol.asyncIterator]().next(), hasErrorCode("PERMISSION_DENIED"));
       await tenant.txn({ success: [{ txn: { success: [{ delete: { all: true } }] } }] });
       assert.equal((await client.range({ prefix: "tenant" })).kvs.map(({ key }) => key).join(), outside.join());
       await lease.close();

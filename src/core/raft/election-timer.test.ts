@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { createConfiguration, memberIdOf, TestCluster } from "./test/cluster.ts";
+import { memberIdOf, TestCluster } from "./test/cluster.ts";
 
 test("followers that lose their connection to the leader stagger their campaigns after the election timeout", () => {
   const cluster = new TestCluster({ letters: "ABC" });
@@ -30,9 +30,9 @@ test("a broken connection causes no election while the leader's messages still a
   assert.deepEqual([cluster.member("B").raft.leader, cluster.member("B").raft.term], [id, term]);
 });
 
-/** Returns a cluster at feature level 2 whose leader, A, has just sent a heartbeat and crashed. */
+/** Returns a cluster whose leader, A, has just sent a heartbeat and crashed. */
 function crashLeader(beforeCrash?: (cluster: TestCluster) => void): TestCluster {
-  const cluster = new TestCluster({ letters: "ABC", configuration: createConfiguration({ voters: "ABC", featureLevel: 2 }) });
+  const cluster = new TestCluster({ letters: "ABC" });
   cluster.elect("A");
   beforeCrash?.(cluster);
   cluster.member("A").crash();
@@ -76,7 +76,7 @@ test("a follower that alone finds the leader down gets no vote before the electi
 });
 
 test("contact with the leader restores the full election timeout", () => {
-  const cluster = new TestCluster({ letters: "ABC", configuration: createConfiguration({ voters: "ABC", featureLevel: 2 }) });
+  const cluster = new TestCluster({ letters: "ABC" });
   const { id } = cluster.elect("A");
   const b = cluster.member("B");
   b.raft.onRedialFailed(id);

@@ -16,6 +16,7 @@
  * before sending that, a leader gives up its lease for the rest of its term. A member that forms a
  * quorum on its own may campaign immediately, because it has made no promise to any other member.
  */
+import { promiseMs } from "./leader-lease-state.ts";
 import type { MemberId } from "./configuration.ts";
 import type { RequestVote, RequestVoteReply } from "./message.ts";
 import { TERM_MAX } from "../limits.ts";
@@ -80,7 +81,7 @@ export function onLeaderContact(state: RaftState, leader: MemberId): void {
   else election.deadline = now + election.timeoutMs;
   // Appends renew the promise, not only heartbeats. After a membership change, the append that carried it is the only guarantee
   // that the new quorum honors a lease that the old quorum confirmed.
-  election.promisedUntil = Math.max(election.promisedUntil, now + state.ownPromiseMs(timing.electionTimeoutMs));
+  election.promisedUntil = Math.max(election.promisedUntil, now + promiseMs(timing.electionTimeoutMs));
   election.stickyUntil = Math.max(election.promisedUntil, now + timing.electionTimeoutMs);
 }
 

@@ -2,8 +2,7 @@
 import { VOTE_PROMISE_FRACTION, VOTE_PROMISE_MS_MIN } from "../limits.ts";
 
 /** Returns how long a member with this election timeout does not vote after hearing from a leader. */
-export function promiseMs(electionTimeoutMs: number, featureLevel: number): number {
-  if (featureLevel < 2) return electionTimeoutMs;
+export function promiseMs(electionTimeoutMs: number): number {
   return Math.min(electionTimeoutMs, Math.max(VOTE_PROMISE_MS_MIN, VOTE_PROMISE_FRACTION * electionTimeoutMs));
 }
 

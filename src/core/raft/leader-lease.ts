@@ -28,7 +28,7 @@ export function leaseUntil(state: RaftState): number {
   if (!state.configuration.incoming.includes(state.id)) return 0;
   const sentAt = isSoleVoter(state.configuration, state.id) ? state.now : lease.confirmedSentAt;
   const shortestTimeoutMs = Math.min(timing.electionTimeoutMs, lease.minStickinessMs);
-  const until = sentAt + promiseMs(shortestTimeoutMs, state.configuration.featureLevel) - timing.leaseDriftMs;
+  const until = sentAt + promiseMs(shortestTimeoutMs) - timing.leaseDriftMs;
   return until > Math.max(0, sentAt) ? until : 0;
 }
 

@@ -72,7 +72,7 @@ export interface AppendEntriesReply extends Envelope {
 
 /**
  * Asserts leadership and propagates the commit index. `commitIndex` is capped at the follower's
- * matchIndex or, in round 0 from feature level 2, at the last entry sent to it. A heartbeat can
+ * matchIndex or, in round 0, at the last entry sent to it. A heartbeat can
  * overtake appends that are still in flight.
  */
 export interface Heartbeat extends Envelope {
@@ -102,7 +102,7 @@ export interface HeartbeatReply extends Envelope {
 export interface ReadIndex extends Envelope {
   readonly kind: "ReadIndex";
   readonly requestId: number;
-  /** Present if the leader may respond under its lease, without a round. From feature level 2. */
+  /** Present if the leader may respond under its lease, without a round. */
   readonly allowsLease?: true;
 }
 

@@ -96,13 +96,6 @@ const MUTANTS: readonly Mutant[] = [
     scenario: stories.resetKeepsPromise,
   },
   {
-    bug: "a follower shortens its promise while the leader may run an older version",
-    file: "state.js",
-    find: "this.configurations.at(this.commitIndex).featureLevel",
-    replacement: "2",
-    scenario: stories.olderLeaderKeepsLongLease,
-  },
-  {
     bug: "a membership change voids a follower's promise",
     file: "follower.js",
     find: "configurations.set(entry.index, configuration);",

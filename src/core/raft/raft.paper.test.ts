@@ -832,6 +832,3 @@ test("thesis 6.4.1: followers keep their promise across a membership change", ()
 
 test("thesis 6.4.1: followers keep their promise when restarted with a lower election timeout", () =>
   stories.lowerTimeoutKeepsPromise());
-
-test("thesis 6.4.1: followers promise a whole election timeout to a leader that may run an older version", () =>
-  stories.olderLeaderKeepsLongLease());

@@ -16,7 +16,7 @@ test("the properties of figure 3 hold under random faults, and the healed cluste
     voters: fc.constantFrom("ABC", "AB", "A", "ABCDE", "ABCD"),
     seed: fc.nat({ max: 2 ** 31 - 1 }),
     operations: fc.integer({ min: 1, max: 3_000 }),
-    featureLevel: fc.constantFrom(1, 2),
+    suspectsLeader: fc.boolean(),
   });
   const property = fc.property(schedules, (schedule) => {
     const { committed, changes, reads, leases } = runSchedule(schedule);

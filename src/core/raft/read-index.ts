@@ -80,7 +80,7 @@ function forwardReads(state: RaftState, to: MemberId): void {
   const requestId = reads.nextForwardId++;
   reads.forwards.set(requestId, { sentAt, batches: reads.waiting.splice(0, end === -1 ? reads.waiting.length : end) });
   const request = { kind: "ReadIndex", from, to, term, requestId } as const;
-  state.send(allowsLease && state.configuration.featureLevel >= 2 ? { ...request, allowsLease } : request);
+  state.send(allowsLease ? { ...request, allowsLease } : request);
 }
 
 /** Broadcasts a heartbeat. The reads in `batches` complete once a quorum has confirmed it. */

@@ -280,11 +280,11 @@ function sendAppend(state: RaftState, progress: Progress, entries: readonly Entr
  * the commit. The message requests no reply. If it is lost, the next heartbeat carries the same
  * information.
  *
- * From feature level 2 it covers entries that are still in flight, so that a distant follower does
+ * It covers entries that are still in flight, so that a distant follower does
  * not have to wait a round trip for its own acknowledgment.
  */
 function sendCommit(state: RaftState, progress: Progress): void {
-  const sentIndex = state.configuration.featureLevel >= 2 ? progress.nextIndex - 1 : progress.matchIndex;
+  const sentIndex = progress.nextIndex - 1;
   const commitIndex = Math.min(sentIndex, state.commitIndex);
   if (progress.commitIndexSent >= commitIndex) return;
   const awaited = progress.commitAwaited > progress.commitIndexSent && progress.commitAwaited <= commitIndex;

@@ -132,7 +132,7 @@ export class RaftState {
     const { clockMark } = options;
     const reading = clockMark === undefined ? undefined : readingSince(clockMark, this.log.lastTerm, this.machineTime);
     if (reading !== undefined) this.leaseClock.onLeaderReading(reading, now);
-    const promisedMs = Math.max(this.timing.electionTimeoutMs, this.ownPromiseMs(options.previousTimeoutMs ?? 0));
+    const promisedMs = Math.max(this.timing.electionTimeoutMs, promiseMs(options.previousTimeoutMs ?? 0));
     this.election = new ElectionState(now + promisedMs);
     this.reads = new ReadQueue(options.random);
   }
@@ -160,15 +160,6 @@ export class RaftState {
 
   get hasUnsavedVote(): boolean {
     return this.#voteUnsaved;
-  }
-
-  /**
-   * Returns how long this member promises not to vote after hearing from a leader. It uses the
-   * committed feature level, because the leader is certain to have that level in its log and to
-   * base its lease on it.
-   */
-  ownPromiseMs(electionTimeoutMs: number): number {
-    return promiseMs(electionTimeoutMs, this.configurations.at(this.commitIndex).featureLevel);
   }
 
   setVote(term: number, votedFor: MemberId | undefined): void {

@@ -87,7 +87,7 @@ const REQUEST_NAMES: Readonly<Partial<Record<ToNode["kind"], string>>> = {
   inspect: "Status",
   diagnostics: "Diagnostics",
   hash: "HashKV",
-  backup: "Snapshot",
+  snapshot: "Snapshot",
   authInfo: "UserList",
   revisions: "History",
   revisionAt: "History",

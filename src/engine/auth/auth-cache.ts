@@ -32,7 +32,6 @@ import {
   AUTH_CACHE_CATCH_UP_TIMEOUT_MS,
   AUTH_CACHE_WAITING_MAX,
 } from "../limits.ts";
-import { LEASE_SECRET_FEATURE_LEVEL } from "../../core/feature-levels.ts";
 import { randomSecret, type Random } from "../../host/random.ts";
 
 /** Changes that never revoke a permission. */
@@ -138,7 +137,6 @@ export class AuthCache {
    */
   initSecret(): void {
     if (this.#hasProposedSecret || this.authStore.leaseCipher !== undefined) return;
-    if (this.#context.calls.featureLevel < LEASE_SECRET_FEATURE_LEVEL) return;
     this.#hasProposedSecret = true;
     this.#proposeChange(undefined, { kind: "initSecret", secret: randomSecret(this.#random) }).catch(() => {
       this.#hasProposedSecret = false;

@@ -58,7 +58,7 @@ export class UserCalls extends CallSender implements WatchPermissions {
   readonly #auditedCalls = new Map<CallId, AuditedCall>();
   /** Requests waiting on the auth cache. */
   readonly #awaitingAuthorization = new Set<CallId>();
-  /** Keeps writes and backup chunks in order. Settles once all waiting ones have been sent. */
+  /** Keeps writes and snapshot chunks in order. Settles once all waiting ones have been sent. */
   #lastOrdered: Promise<unknown> | undefined;
   readonly #cancelCallbacks = new Set<(error: EngineError) => void>();
   #isClosed = false;
@@ -151,7 +151,7 @@ export class UserCalls extends CallSender implements WatchPermissions {
       return isWrite ? reply : reply.then((response) => this.#authorizeResponse(message, required, response));
     };
     const mustCatchUp = requiresCatchUp(message);
-    const isOrdered = message.kind === "backup" || message.kind === "write";
+    const isOrdered = message.kind === "snapshot" || message.kind === "write";
     const previous = isOrdered ? this.#lastOrdered : undefined;
     if (previous === undefined && !mustCatchUp && this.allows(required)) return { call, reply: send() };
     this.#awaitingAuthorization.add(call);

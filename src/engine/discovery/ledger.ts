@@ -2,6 +2,7 @@
  * The record of a deployment's clusters in a bucket (docs/decisions/090-record-generations-in-a-ledger.md, and
  * docs/formats.md). Claims and seals are created once and never change. Addresses are only hints.
  */
+import { formatVersionError } from "../../storage/storage-errors.ts";
 import type { Bucket } from "../../backup/buckets/bucket.ts";
 import { isCount } from "../../core/count.ts";
 import { MEMBERS_MAX } from "../../core/limits.ts";
@@ -36,7 +37,7 @@ export interface Generation extends GenerationClaim {
 }
 
 const GENERATIONS = "discovery/generations/";
-const FORMAT_VERSION = 1;
+const FORMAT_VERSION = 2;
 
 /** Every method rejects as the bucket does, or with CORRUPT or INCOMPATIBLE for an object that it cannot read. */
 export class Ledger {
@@ -134,8 +135,7 @@ export class Ledger {
     const { version } = fields;
     if (!isCount(version)) throw this.#corruptError(name);
     if (version === FORMAT_VERSION) return fields;
-    const details = { resource: "ledger format", found: String(version), supported: String(FORMAT_VERSION) };
-    throw new EngineError("INCOMPATIBLE", `${this.url}/${name} was written by a newer version of d-engine`, details);
+    throw formatVersionError(`${this.url}/${name}`, { found: version, supported: FORMAT_VERSION });
   }
 
   #corruptError(name: string): EngineError {

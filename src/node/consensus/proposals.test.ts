@@ -30,8 +30,8 @@ function createLeader(maxUncommittedBytes?: number): Raft {
 }
 
 /** Returns a follower of the other member. */
-function createFollower(featureLevel?: number): Raft {
-  const raft = createRaft([LEADER, FOLLOWER], undefined, featureLevel);
+function createFollower(): Raft {
+  const raft = createRaft([LEADER, FOLLOWER]);
   raft.step({
     kind: "Heartbeat",
     from: FOLLOWER,
@@ -46,8 +46,8 @@ function createFollower(featureLevel?: number): Raft {
   return raft;
 }
 
-function createRaft(ids: readonly string[], maxUncommittedBytes?: number, featureLevel?: number): Raft {
-  const base = createInitialBase(ids.map(member), undefined, featureLevel);
+function createRaft(ids: readonly string[], maxUncommittedBytes?: number): Raft {
+  const base = createInitialBase(ids.map(member));
   return new Raft({
     id: LEADER,
     recovered: {
@@ -307,12 +307,4 @@ test("batches are resent once the leader reports them lost, and not while they a
   assert.equal(other.recorded.frames.length, 3);
   for (const ack of other.recorded.frames) proposals.onForwardAck(ack);
   assert.deepEqual(recorded.forwards, [2, 3]);
-});
-
-test("below feature level 2, whose leaders ignore probes, unacknowledged batches are resent periodically", () => {
-  const raft = createFollower(1);
-  const { proposals, recorded } = create();
-  proposals.add(localWrite(1), 0);
-  for (const now of [0, 500]) proposals.poll(raft, now);
-  assert.deepEqual([recorded.forwards, recorded.frames], [[1, 1], []]);
 });

@@ -474,8 +474,7 @@ export class Proposals implements PolledComponent, PendingCalls {
     const { bootId } = this.#options;
     for (const lane of this.#lanes) {
       if (lane.sent.length === 0) continue;
-      if (raft.configuration.featureLevel < 2) this.#resend(lane, leader);
-      else this.#options.send(leader, "bulk", encodeForwardAck({ ...lane, term, bootId }, FRAME_FORWARD_PROBE));
+      this.#options.send(leader, "bulk", encodeForwardAck({ ...lane, term, bootId }, FRAME_FORWARD_PROBE));
     }
   }
 

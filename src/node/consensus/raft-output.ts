@@ -13,7 +13,7 @@ import type { NodeContext } from "../context/node-context.ts";
 import type { PolledComponent } from "../context/node-component.ts";
 import type { Monitor } from "../diagnostics/monitor.ts";
 import type { Reads } from "./reads.ts";
-import type { Snapshots } from "../persistence/snapshots.ts";
+import type { RaftSnapshots } from "../persistence/raft-snapshots.ts";
 import { SLOW_SYNC_WARNING_MS, INLINE_APPEND_TTL_MS_MIN, HELD_ENTRIES_RESERVE_FRACTION } from "../limits.ts";
 
 const URGENT_KINDS: ReadonlySet<Message["kind"]> = new Set<Message["kind"]>([
@@ -36,7 +36,7 @@ interface PersistedWrite {
 export class RaftOutput implements PolledComponent {
   readonly #context: NodeContext;
   readonly #reads: Reads;
-  readonly #snapshots: Snapshots;
+  readonly #snapshots: RaftSnapshots;
   readonly #monitor: Monitor;
   #persistedWrites: PersistedWrite[] = [];
   #writesInFlight = 0;
@@ -53,7 +53,7 @@ export class RaftOutput implements PolledComponent {
   }: {
     readonly context: NodeContext;
     readonly reads: Reads;
-    readonly snapshots: Snapshots;
+    readonly snapshots: RaftSnapshots;
     readonly monitor: Monitor;
   }) {
     this.#context = context;

@@ -161,7 +161,7 @@ export class KvState implements ReplicatedState {
         this.#host.read({ call, timeoutMs, consistency: "linearizable", minRevision: 0 }, now, serve);
     };
     // A diverged member cannot catch up, and operators need its hash.
-    const whenCaughtUp = ({ call, timeoutMs }: Call<"hash"> | Call<"backup">, now: number, serve: () => void): void => {
+    const whenCaughtUp = ({ call, timeoutMs }: Call<"hash"> | Call<"snapshot">, now: number, serve: () => void): void => {
       if (this.#caughtUp || this.#createDivergedError !== undefined) return serve();
       this.#host.read(
         { call, timeoutMs: Math.min(timeoutMs, MAINTENANCE_CATCH_UP_MS_MAX), consistency: "linearizable", minRevision: 0 },
@@ -180,11 +180,10 @@ export class KvState implements ReplicatedState {
       subscribeAuth: ({ call }) => this.#authSubscribers.subscribe(call),
       authInfo: (call, now) => readLinearizably(call, now, () => this.#authSubscribers.list(call)),
       revisions: (call, now) => readLinearizably(call, now, () => this.#host.post(lookUpRevisions(this.kv, call))),
-      revisionAt: (call, now) =>
-        readLinearizably(call, now, () => this.#host.post(findRevisionAt(this.kv, call, this.#host.featureLevel()))),
+      revisionAt: (call, now) => readLinearizably(call, now, () => this.#host.post(findRevisionAt(this.kv, call))),
       hash: (call, now) => whenCaughtUp(call, now, () => this.#maintenance.onHash(call, now)),
-      backup: (call, now) => {
-        if (!rejectIfDiverged(call)) whenCaughtUp(call, now, () => this.#maintenance.onBackup(call, now));
+      snapshot: (call, now) => {
+        if (!rejectIfDiverged(call)) whenCaughtUp(call, now, () => this.#maintenance.onSnapshot(call, now));
       },
       keepAlive: (call) => {
         if (this.#createDivergedError === undefined) this.#keepAlives.add(call);
@@ -452,7 +451,7 @@ export class KvState implements ReplicatedState {
     const hasMoreReads = this.#ranges.step(() => this.#clock.now());
     const hasRenewals = this.#keepAlives.pump(now);
     const hasMoreMaintenance = this.#maintenance.step(now);
-    if (this.#maintenance.backups > 0 || this.#ranges.pinned > 0) this.#pinnedHistory.poll(this.#machine.kv, now);
+    if (this.#maintenance.snapshots > 0 || this.#ranges.pinned > 0) this.#pinnedHistory.poll(this.#machine.kv, now);
     return this.#leases.step() || hasMoreMaintenance || hasRenewals || hasMoreReads || hasMoreEvents;
   }
 

@@ -6,7 +6,7 @@ import { KvMachine } from "../../core/kv/machine/machine.ts";
 import { createTable } from "../../core/kv/table/packed-table.ts";
 import { EngineError } from "../../errors.ts";
 import type { FromNode } from "../../protocol/messages.ts";
-import { BACKUP_IDLE_MS, BACKUPS_MAX } from "../limits.ts";
+import { SNAPSHOT_EXPORT_IDLE_MS, SNAPSHOT_EXPORTS_MAX } from "../limits.ts";
 import { MaintenanceCalls } from "./maintenance-calls.ts";
 import { VERSION } from "../../version.ts";
 
@@ -51,25 +51,24 @@ function run(calls: MaintenanceCalls, now = 0): void {
   while (calls.step(now));
 }
 
-test("a backup chunk is read on demand, and the backup's revision stays readable until then", () => {
+test("a snapshot chunk is read on demand, and the snapshot's revision stays readable until then", () => {
   const { calls, machine, posted } = create();
-  calls.onBackup({ kind: "backup", call: 1, backup: 0, timeoutMs: 10 }, 0);
+  calls.onSnapshot({ kind: "snapshot", call: 1, snapshot: 0, timeoutMs: 10 }, 0);
   run(calls);
   const { revision, compactRevision, appliedIndex: index, clockMs } = machine;
   assert.deepEqual(posted.pop(), {
-    kind: "backup",
+    kind: "snapshot",
     call: 1,
     description: { revision, compactRevision, index, clockMs, featureLevel: 1, writtenBy: VERSION },
-    isEtcdFormat: false,
     bytes: new Uint8Array(0),
     last: false,
   });
   let receivedBytes = 0;
   for (let call = 2; ; call++) {
-    calls.onBackup({ kind: "backup", call, backup: 1, timeoutMs: 10 }, 0);
+    calls.onSnapshot({ kind: "snapshot", call, snapshot: 1, timeoutMs: 10 }, 0);
     run(calls);
-    const chunk = posted.pop() as FromNode & { readonly kind: "backup" };
-    assert.deepEqual([posted.length, chunk.call, chunk.kind], [0, call, "backup"]);
+    const chunk = posted.pop() as FromNode & { readonly kind: "snapshot" };
+    assert.deepEqual([posted.length, chunk.call, chunk.kind], [0, call, "snapshot"]);
     assert.ok(chunk.bytes.byteLength <= 130 << 10);
     receivedBytes += chunk.bytes.byteLength;
     if (chunk.last) break;
@@ -79,41 +78,42 @@ test("a backup chunk is read on demand, and the backup's revision stays readable
   assert.equal(calls.expireAt, Number.POSITIVE_INFINITY);
 });
 
-test("a backup starts only between entries, but continues while an entry is being applied", () => {
+test("a snapshot starts only between entries, but continues while an entry is being applied", () => {
   const { calls, machine, posted } = create();
-  calls.onBackup({ kind: "backup", call: 1, backup: 0, timeoutMs: 10 }, 0);
+  calls.onSnapshot({ kind: "snapshot", call: 1, snapshot: 0, timeoutMs: 10 }, 0);
   run(calls);
   put(machine, 50);
   machine.step(10);
-  calls.onBackup({ kind: "backup", call: 2, backup: 0, timeoutMs: 10 }, 0);
-  calls.onBackup({ kind: "backup", call: 3, backup: 1, timeoutMs: 10 }, 0);
+  calls.onSnapshot({ kind: "snapshot", call: 2, snapshot: 0, timeoutMs: 10 }, 0);
+  calls.onSnapshot({ kind: "snapshot", call: 3, snapshot: 1, timeoutMs: 10 }, 0);
   calls.onHash({ kind: "hash", call: 4, revision: 0, timeoutMs: 10 }, 0);
   run(calls);
   assert.deepEqual(codes(posted.splice(0)), [
-    [1, "backup"],
+    [1, "snapshot"],
     [4, "hash"],
-    [3, "backup"],
+    [3, "snapshot"],
   ]);
   while (!machine.step(10));
   run(calls);
-  assert.deepEqual(codes(posted), [[2, "backup"]]);
+  assert.deepEqual(codes(posted), [[2, "snapshot"]]);
 });
 
-test("concurrent backups are limited, and an unread backup is abandoned", () => {
+test("concurrent snapshots are limited, and an unread snapshot is abandoned", () => {
   const { calls, machine, posted } = create();
-  for (let call = 1; call <= BACKUPS_MAX + 1; call++) calls.onBackup({ kind: "backup", call, backup: 0, timeoutMs: 10 }, 0);
+  for (let call = 1; call <= SNAPSHOT_EXPORTS_MAX + 1; call++)
+    calls.onSnapshot({ kind: "snapshot", call, snapshot: 0, timeoutMs: 10 }, 0);
   run(calls);
-  assert.deepEqual(codes(posted.splice(0)).at(-1), [BACKUPS_MAX + 1, "OVERLOADED"]);
-  for (let call = 2; call <= BACKUPS_MAX; call++) calls.cancel(call);
-  assert.equal(calls.expire(BACKUP_IDLE_MS - 1), BACKUP_IDLE_MS);
-  calls.onBackup({ kind: "backup", call: 20, backup: 1, timeoutMs: 10 }, BACKUP_IDLE_MS - 1);
-  run(calls, BACKUP_IDLE_MS - 1);
-  assert.equal(calls.expire(2 * BACKUP_IDLE_MS - 2), 2 * BACKUP_IDLE_MS - 1);
-  assert.equal(calls.expire(2 * BACKUP_IDLE_MS - 1), Number.POSITIVE_INFINITY);
-  calls.onBackup({ kind: "backup", call: 21, backup: 1, timeoutMs: 10 }, 2 * BACKUP_IDLE_MS);
+  assert.deepEqual(codes(posted.splice(0)).at(-1), [SNAPSHOT_EXPORTS_MAX + 1, "OVERLOADED"]);
+  for (let call = 2; call <= SNAPSHOT_EXPORTS_MAX; call++) calls.cancel(call);
+  assert.equal(calls.expire(SNAPSHOT_EXPORT_IDLE_MS - 1), SNAPSHOT_EXPORT_IDLE_MS);
+  calls.onSnapshot({ kind: "snapshot", call: 20, snapshot: 1, timeoutMs: 10 }, SNAPSHOT_EXPORT_IDLE_MS - 1);
+  run(calls, SNAPSHOT_EXPORT_IDLE_MS - 1);
+  assert.equal(calls.expire(2 * SNAPSHOT_EXPORT_IDLE_MS - 2), 2 * SNAPSHOT_EXPORT_IDLE_MS - 1);
+  assert.equal(calls.expire(2 * SNAPSHOT_EXPORT_IDLE_MS - 1), Number.POSITIVE_INFINITY);
+  calls.onSnapshot({ kind: "snapshot", call: 21, snapshot: 1, timeoutMs: 10 }, 2 * SNAPSHOT_EXPORT_IDLE_MS);
   run(calls);
   assert.deepEqual(codes(posted), [
-    [20, "backup"],
+    [20, "snapshot"],
     [21, "TIMEOUT"],
   ]);
   // History before the current revision is no longer pinned.
@@ -144,7 +144,7 @@ test("a call gets one error if it times out or its node stops, and none if it is
   calls.cancel(2);
   run(calls);
   calls.onHash({ kind: "hash", call: 4, revision: 0, timeoutMs: 10 }, 0);
-  calls.onBackup({ kind: "backup", call: 5, backup: 0, timeoutMs: 10 }, 0);
+  calls.onSnapshot({ kind: "snapshot", call: 5, snapshot: 0, timeoutMs: 10 }, 0);
   calls.failAll(() => new EngineError("CLOSED", "closed", {}));
   run(calls);
   assert.deepEqual(codes(posted), [
@@ -155,15 +155,15 @@ test("a call gets one error if it times out or its node stops, and none if it is
   ]);
 });
 
-test("when a snapshot replaces the state, a hash restarts and a backup continues with the old state", () => {
+test("when a snapshot replaces the state, a hash restarts and a snapshot continues with the old state", () => {
   const { calls, posted } = create();
-  calls.onBackup({ kind: "backup", call: 1, backup: 0, timeoutMs: 10 }, 0);
+  calls.onSnapshot({ kind: "snapshot", call: 1, snapshot: 0, timeoutMs: 10 }, 0);
   calls.onHash({ kind: "hash", call: 2, revision: 0, timeoutMs: 10 }, 0);
   calls.replace(new KvMachine({ table: emptyTable() }));
   run(calls);
   assert.deepEqual(codes(posted), [
     [2, "hash"],
-    [1, "backup"],
+    [1, "snapshot"],
   ]);
   assert.equal((posted[0] as FromNode & { readonly kind: "hash" }).revision, 1);
 });

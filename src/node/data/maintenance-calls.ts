@@ -1,39 +1,39 @@
 /**
- * Serves hashes and backups for operators. Both are read in slices at one pinned revision while
+ * Serves hashes, and exports snapshots for snapshot files and the continuous backup.
+ * Both are read in slices at one pinned revision while
  * writes continue. They reflect what this node has applied and involve no other member, so a node
  * can still be backed up after quorum loss.
  *
- * The caller pulls a backup chunk by chunk, so only the requested chunks are in memory. Between
- * chunks the backup pins its revision, which costs memory, so it is aborted if no chunk is
- * requested within BACKUP_IDLE_MS or if it retains too much history (pinned-history.ts). While
- * entries are being applied, a backup is throttled to a tenth of this thread's time, so that
+ * The caller pulls a snapshot chunk by chunk, so only the requested chunks are in memory. Between
+ * chunks the snapshot pins its revision, which costs memory, so it is aborted if no chunk is
+ * requested within SNAPSHOT_EXPORT_IDLE_MS or if it retains too much history (pinned-history.ts). While
+ * entries are being applied, a snapshot is throttled to a tenth of this thread's time, so that
  * writers barely notice it.
  */
 import { assert } from "../../core/assert.ts";
 import { readSnapshot, type SnapshotSerializer } from "../../core/kv/snapshots/snapshot-serializer.ts";
 import type { KvHasher } from "../../core/kv/reads/kv-hasher.ts";
 import type { KvMachine } from "../../core/kv/machine/machine.ts";
-import { ETCD_SNAPSHOT_FEATURE_LEVEL } from "../../core/feature-levels.ts";
 import { EngineError, toWire } from "../../errors.ts";
-import { EtcdSnapshotWriter } from "../../etcd-snapshot/snapshot-writer.ts";
-import { BACKUP_SLICE_BYTES_MAX } from "../../storage/backup/format.ts";
+import { SnapshotFileWriter } from "../../snapshot-file/snapshot-writer.ts";
 import { VERSION } from "../../version.ts";
 import { RETRY_AFTER_RESOURCE_MS } from "../../host/limits.ts";
 import type { CallId, FromNode, ToNode } from "../../protocol/messages.ts";
 import { readRejectionError } from "./range-reads.ts";
 import {
-  BACKUPS_MAX,
-  BACKUP_IDLE_MS,
+  SNAPSHOT_EXPORTS_MAX,
+  SNAPSHOT_EXPORT_IDLE_MS,
   HASHES_MAX,
-  BACKUP_CHUNK_BYTES,
+  SNAPSHOT_EXPORT_CHUNK_BYTES,
   HASH_SLICE_RECORDS,
-  BACKUP_PAUSE_FACTOR,
-  BACKUP_PAUSE_MS_MAX,
-  BACKUP_BUSY_WINDOW_MS,
+  SNAPSHOT_EXPORT_PAUSE_FACTOR,
+  SNAPSHOT_EXPORT_PAUSE_MS_MAX,
+  SNAPSHOT_EXPORT_BUSY_WINDOW_MS,
+  SNAPSHOT_EXPORT_CHUNK_BYTES_MAX,
 } from "../limits.ts";
 
 type HashCall = ToNode & { readonly kind: "hash" };
-type BackupCall = ToNode & { readonly kind: "backup" };
+type SnapshotCall = ToNode & { readonly kind: "snapshot" };
 
 interface PendingHash {
   readonly call: HashCall;
@@ -41,19 +41,19 @@ interface PendingHash {
   reader: KvHasher | undefined;
 }
 
-interface Backup {
-  readonly reader: SnapshotSerializer | EtcdSnapshotWriter;
+interface Snapshot {
+  readonly reader: SnapshotSerializer | SnapshotFileWriter;
   isFinished: boolean;
   usedAt: number;
 }
 
 interface ChunkRequest {
-  readonly call: BackupCall;
+  readonly call: SnapshotCall;
   readonly deadline: number;
 }
 
-function backupTooSlowError(max: number): EngineError {
-  const message = `backup aborted: it retained more than ${max} bytes of compacted history`;
+function snapshotTooSlowError(max: number): EngineError {
+  const message = `snapshot aborted: it retained more than ${max} bytes of compacted history`;
   return new EngineError("OVERLOADED", message, { limit: "retainedBytes", max, retryAfterMs: 0 });
 }
 
@@ -72,12 +72,12 @@ export class MaintenanceCalls {
   #machine: KvMachine;
   /** Only the first is in progress. */
   readonly #hashes: PendingHash[] = [];
-  readonly #backups = new Map<CallId, Backup>();
+  readonly #snapshots = new Map<CallId, Snapshot>();
   /**
-   * Backups aborted for retaining too much history, with the limit that they exceeded. Each remains
+   * Snapshots aborted for retaining too much history, with the limit that they exceeded. Each remains
    * until its caller cancels it.
    */
-  readonly #abortedBackups = new Map<CallId, number>();
+  readonly #abortedSnapshots = new Map<CallId, number>();
   /** Bounded by the limit on callers' pending calls. */
   #chunkRequests: ChunkRequest[] = [];
   /** Under write load, no chunk is read before this time. */
@@ -97,48 +97,48 @@ export class MaintenanceCalls {
     this.#hashes.push({ call, deadline: now + call.timeoutMs, reader: undefined });
   }
 
-  onBackup(call: BackupCall, now: number): void {
+  onSnapshot(call: SnapshotCall, now: number): void {
     this.#chunkRequests.push({ call, deadline: now + call.timeoutMs });
   }
 
-  /** Number of backups in progress. */
-  get backups(): number {
-    return this.#backups.size;
+  /** Number of snapshots in progress. */
+  get snapshots(): number {
+    return this.#snapshots.size;
   }
 
-  /** Aborts the oldest backup (pinned-history.ts). Returns false if there is none. */
+  /** Aborts the oldest snapshot (pinned-history.ts). Returns false if there is none. */
   abortOldest(max: number): boolean {
-    for (const [id, { isFinished }] of this.#backups) {
+    for (const [id, { isFinished }] of this.#snapshots) {
       if (isFinished) continue;
-      const requests = this.#chunkRequests.filter(({ call }) => call.backup === id);
+      const requests = this.#chunkRequests.filter(({ call }) => call.snapshot === id);
       this.cancel(id);
-      this.#abortedBackups.set(id, max);
-      for (const { call } of requests) this.#fail(call.call, backupTooSlowError(max));
+      this.#abortedSnapshots.set(id, max);
+      for (const { call } of requests) this.#fail(call.call, snapshotTooSlowError(max));
       return true;
     }
     return false;
   }
 
-  /** Cancels a hash, a chunk request, or the backup that this call started along with all its chunks. */
+  /** Cancels a hash, a chunk request, or the snapshot that this call started along with all its chunks. */
   cancel(id: CallId): void {
     const position = this.#hashes.findIndex(({ call }) => call.call === id);
     if (position >= 0) this.#hashes.splice(position, 1)[0]!.reader?.cancel();
     if (this.#chunkRequests.length > 0)
-      this.#chunkRequests = this.#chunkRequests.filter(({ call }) => call.call !== id && call.backup !== id);
-    this.#abortedBackups.delete(id);
-    const backup = this.#backups.get(id);
-    if (backup === undefined) return;
-    this.#backups.delete(id);
-    if (!backup.isFinished) backup.reader.cancel();
+      this.#chunkRequests = this.#chunkRequests.filter(({ call }) => call.call !== id && call.snapshot !== id);
+    this.#abortedSnapshots.delete(id);
+    const snapshot = this.#snapshots.get(id);
+    if (snapshot === undefined) return;
+    this.#snapshots.delete(id);
+    if (!snapshot.isFinished) snapshot.reader.cancel();
   }
 
   /**
-   * Does one iteration's work. Returns whether more can be done immediately. A backup cannot start
+   * Does one iteration's work. Returns whether more can be done immediately. A snapshot cannot start
    * in the middle of an entry, so iterations must continue until the entry is applied.
    */
   step(now: number): boolean {
     const isHashing = this.#stepHash();
-    return this.#stepBackup(now) || isHashing;
+    return this.#stepSnapshot(now) || isHashing;
   }
 
   #stepHash(): boolean {
@@ -162,17 +162,17 @@ export class MaintenanceCalls {
     return this.#hashes.length > 0;
   }
 
-  #stepBackup(now: number): boolean {
+  #stepSnapshot(now: number): boolean {
     if (this.#chunkRequests.length === 0) return false;
     const { appliedIndex } = this.#machine;
-    if (appliedIndex !== this.#appliedIndex) this.#busyUntil = now + BACKUP_BUSY_WINDOW_MS;
+    if (appliedIndex !== this.#appliedIndex) this.#busyUntil = now + SNAPSHOT_EXPORT_BUSY_WINDOW_MS;
     this.#appliedIndex = appliedIndex;
     if (this.#isPaused(now)) return false;
     const { applying } = this.#machine;
-    const position = this.#chunkRequests.findIndex(({ call }) => call.backup !== 0 || !applying);
+    const position = this.#chunkRequests.findIndex(({ call }) => call.snapshot !== 0 || !applying);
     if (position < 0) return false;
     const [{ call }] = this.#chunkRequests.splice(position, 1) as [ChunkRequest];
-    if (call.backup === 0) this.#startBackup(call, now);
+    if (call.snapshot === 0) this.#startSnapshot(call, now);
     else this.#readChunk(call, now);
     return this.#chunkRequests.length > 0 && !this.#isPaused(now);
   }
@@ -186,55 +186,56 @@ export class MaintenanceCalls {
     return this.#chunkRequests.length > 0 ? this.#pausedUntil : Number.POSITIVE_INFINITY;
   }
 
-  #startBackup(call: BackupCall, now: number): void {
-    assert(!this.#machine.applying, "a backup starts between entries");
-    if (this.#backups.size >= BACKUPS_MAX) return this.#reject(call.call, "backups", BACKUPS_MAX);
+  #startSnapshot(call: SnapshotCall, now: number): void {
+    assert(!this.#machine.applying, "a snapshot starts between entries");
+    if (this.#snapshots.size >= SNAPSHOT_EXPORTS_MAX) return this.#reject(call.call, "snapshots", SNAPSHOT_EXPORTS_MAX);
     const { revision, compactRevision, appliedIndex: index, clockMs } = this.#machine;
     const description = { revision, compactRevision, index, clockMs, featureLevel: this.#featureLevel(), writtenBy: VERSION };
     const { etcdClusterId: clusterId } = call;
-    // Until an upgrade is finalized, a backup must be restorable by the version that the cluster may roll back to.
-    const isEtcdFormat = clusterId !== undefined && description.featureLevel >= ETCD_SNAPSHOT_FEATURE_LEVEL;
-    const reader = isEtcdFormat
-      ? new EtcdSnapshotWriter(this.#machine.copy(), { clusterId, ...description })
-      : readSnapshot(this.#machine);
-    this.#backups.set(call.call, { reader, isFinished: false, usedAt: now });
-    this.#post({ kind: "backup", call: call.call, description, isEtcdFormat, bytes: new Uint8Array(0), last: false });
+    const reader =
+      clusterId !== undefined
+        ? new SnapshotFileWriter(this.#machine.copy(), { clusterId, ...description })
+        : readSnapshot(this.#machine);
+    this.#snapshots.set(call.call, { reader, isFinished: false, usedAt: now });
+    this.#post({ kind: "snapshot", call: call.call, description, bytes: new Uint8Array(0), last: false });
   }
 
-  #readChunk(call: BackupCall, now: number): void {
-    const backup = this.#backups.get(call.backup);
-    const maxRetainedBytes = this.#abortedBackups.get(call.backup);
-    if (maxRetainedBytes !== undefined) return this.#fail(call.call, backupTooSlowError(maxRetainedBytes));
-    if (backup === undefined) {
-      const timeoutMs = BACKUP_IDLE_MS;
+  #readChunk(call: SnapshotCall, now: number): void {
+    const snapshot = this.#snapshots.get(call.snapshot);
+    const maxRetainedBytes = this.#abortedSnapshots.get(call.snapshot);
+    if (maxRetainedBytes !== undefined) return this.#fail(call.call, snapshotTooSlowError(maxRetainedBytes));
+    if (snapshot === undefined) {
+      const timeoutMs = SNAPSHOT_EXPORT_IDLE_MS;
       this.#fail(
         call.call,
-        new EngineError("TIMEOUT", `backup aborted: no chunk was requested for ${timeoutMs} ms`, {
+        new EngineError("TIMEOUT", `snapshot aborted: no chunk was requested for ${timeoutMs} ms`, {
           timeoutMs,
           waitedFor: "queue",
         }),
       );
       return;
     }
-    backup.usedAt = now;
+    snapshot.usedAt = now;
     // A slice can be empty if it scanned many records and included none.
     const startedAt = this.#now();
-    const bytes = backup.isFinished ? undefined : backup.reader.read(BACKUP_SLICE_BYTES_MAX, BACKUP_CHUNK_BYTES);
+    const bytes = snapshot.isFinished
+      ? undefined
+      : snapshot.reader.read(SNAPSHOT_EXPORT_CHUNK_BYTES_MAX, SNAPSHOT_EXPORT_CHUNK_BYTES);
     const endedAt = this.#now();
-    this.#pausedUntil = endedAt + Math.min(BACKUP_PAUSE_MS_MAX, (endedAt - startedAt) * BACKUP_PAUSE_FACTOR);
-    if (bytes === undefined) backup.isFinished = true;
+    this.#pausedUntil = endedAt + Math.min(SNAPSHOT_EXPORT_PAUSE_MS_MAX, (endedAt - startedAt) * SNAPSHOT_EXPORT_PAUSE_FACTOR);
+    if (bytes === undefined) snapshot.isFinished = true;
     this.#post({
-      kind: "backup",
+      kind: "snapshot",
       call: call.call,
       description: undefined,
       bytes: bytes ?? new Uint8Array(0),
       last: bytes === undefined,
-      ...(bytes === undefined && "hash" in backup.reader ? { stateHash: backup.reader.hash } : {}),
+      ...(bytes === undefined && "hash" in snapshot.reader ? { stateHash: snapshot.reader.hash } : {}),
     });
   }
 
   /**
-   * Called when a snapshot has replaced the state. Hashes restart, while backups continue on the
+   * Called when a Raft snapshot has replaced the state. Hashes restart, while exports continue on the
    * old state and keep it in memory.
    */
   replace(machine: KvMachine): void {
@@ -250,11 +251,11 @@ export class MaintenanceCalls {
     let earliest = Number.POSITIVE_INFINITY;
     for (const { deadline } of this.#hashes) earliest = Math.min(earliest, deadline);
     for (const { deadline } of this.#chunkRequests) earliest = Math.min(earliest, deadline);
-    for (const { usedAt } of this.#backups.values()) earliest = Math.min(earliest, usedAt + BACKUP_IDLE_MS);
+    for (const { usedAt } of this.#snapshots.values()) earliest = Math.min(earliest, usedAt + SNAPSHOT_EXPORT_IDLE_MS);
     return earliest;
   }
 
-  /** Fails calls that have timed out and aborts idle backups. Returns the next deadline. */
+  /** Fails calls that have timed out and aborts idle snapshots. Returns the next deadline. */
   expire(now: number): number {
     if (now < this.expireAt) return this.expireAt;
     for (const { call, deadline } of [...this.#hashes, ...this.#chunkRequests]) {
@@ -266,7 +267,7 @@ export class MaintenanceCalls {
         new EngineError("TIMEOUT", `the node did not respond within ${timeoutMs} ms`, { timeoutMs, waitedFor: "queue" }),
       );
     }
-    for (const [id, { usedAt }] of [...this.#backups]) if (usedAt + BACKUP_IDLE_MS <= now) this.cancel(id);
+    for (const [id, { usedAt }] of [...this.#snapshots]) if (usedAt + SNAPSHOT_EXPORT_IDLE_MS <= now) this.cancel(id);
     return this.expireAt;
   }
 
@@ -275,7 +276,7 @@ export class MaintenanceCalls {
       this.cancel(call.call);
       this.#fail(call.call, createError(false));
     }
-    for (const id of [...this.#backups.keys()]) this.cancel(id);
+    for (const id of [...this.#snapshots.keys()]) this.cancel(id);
   }
 
   #reject(call: CallId, limit: string, max: number): void {

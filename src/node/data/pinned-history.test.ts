@@ -1,5 +1,5 @@
 /**
- * Tests the limit on compacted history that backups and scans may pin. Beyond it, a backup or scan
+ * Tests the limit on compacted history that snapshots and scans may pin. Beyond it, a snapshot or scan
  * is aborted and its reader gets an error.
  */
 import assert from "node:assert/strict";
@@ -40,31 +40,31 @@ function overwrite(machine: KvMachine, times: number): void {
   while (!machine.maintain(1_000));
 }
 
-test("a backup that pins too much history is aborted with an error, and the history is freed", () => {
+test("a snapshot that pins too much history is aborted with an error, and the history is freed", () => {
   const machine = new KvMachine({ table: createTable({ hashSeed: { low: 1, high: 2 } }) });
   const posted: FromNode[] = [];
   const calls = new MaintenanceCalls({ machine, now: () => 0, post: (message) => posted.push(message), featureLevel: () => 1 });
   const pinned = new PinnedHistoryLimiter([calls], 50 * VALUE_BYTES);
   overwrite(machine, 2);
   for (const call of [1, 2]) {
-    calls.onBackup({ kind: "backup", call, backup: 0, timeoutMs: 10 }, 0);
+    calls.onSnapshot({ kind: "snapshot", call, snapshot: 0, timeoutMs: 10 }, 0);
     while (calls.step(0));
   }
   overwrite(machine, 40);
   pinned.poll(machine, CHECK_INTERVAL_MS);
-  assert.equal(calls.backups, 2, "the backups are within the limit");
+  assert.equal(calls.snapshots, 2, "the snapshots are within the limit");
   overwrite(machine, 20);
   assert.ok(machine.retainedBytes > 50 * VALUE_BYTES);
-  calls.onBackup({ kind: "backup", call: 3, backup: 1, timeoutMs: 10 }, 0);
+  calls.onSnapshot({ kind: "snapshot", call: 3, snapshot: 1, timeoutMs: 10 }, 0);
   pinned.poll(machine, 2 * CHECK_INTERVAL_MS - 1);
-  assert.equal(calls.backups, 2, "the amount is checked only once a second");
+  assert.equal(calls.snapshots, 2, "the amount is checked only once a second");
   pinned.poll(machine, 2 * CHECK_INTERVAL_MS);
-  assert.equal(calls.backups, 1);
+  assert.equal(calls.snapshots, 1);
   pinned.poll(machine, 3 * CHECK_INTERVAL_MS);
-  assert.equal(calls.backups, 0, "the other backup pins just as much");
+  assert.equal(calls.snapshots, 0, "the other snapshot pins just as much");
   while (!machine.maintain(1_000));
   assert.ok(machine.retainedBytes < 3 * VALUE_BYTES);
-  calls.onBackup({ kind: "backup", call: 4, backup: 2, timeoutMs: 10 }, 0);
+  calls.onSnapshot({ kind: "snapshot", call: 4, snapshot: 2, timeoutMs: 10 }, 0);
   while (calls.step(0));
   const failures = posted.filter((message) => message.kind === "failed");
   assert.deepEqual(

@@ -1,7 +1,7 @@
 /**
- * Limits the compacted history that backups and scans keep from being freed. The quota does not
+ * Limits the compacted history that snapshots and scans keep from being freed. The quota does not
  * count it, so a slow or malicious reader could otherwise make it grow for as long as others write.
- * Above the limit, backups and scans are aborted one at a time, oldest first.
+ * Above the limit, snapshots and scans are aborted one at a time, oldest first.
  */
 import { PINNED_HISTORY_BYTES_MIN, PINNED_HISTORY_CHECK_MS } from "../limits.ts";
 

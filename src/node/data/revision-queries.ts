@@ -1,5 +1,4 @@
 /** Serves the calls that translate between revisions and times, and that look up authors. */
-import { TIMESTAMPS_FEATURE_LEVEL } from "../../core/feature-levels.ts";
 import type { KvMachine } from "../../core/kv/machine/machine.ts";
 import { PointReadDecoder } from "../../core/kv/reads/point-reads.ts";
 import { EngineError, toWire } from "../../errors.ts";
@@ -33,17 +32,9 @@ function findAuthors(kv: KvMachine, revisions: readonly number[], keys: Uint8Arr
   return authors;
 }
 
-export function findRevisionAt(kv: KvMachine, { call, timeMs }: Call<"revisionAt">, featureLevel: number): FromNode {
+export function findRevisionAt(kv: KvMachine, { call, timeMs }: Call<"revisionAt">): FromNode {
   const revision = kv.revisionAt(timeMs);
   if (revision !== undefined) return { kind: "revisionAt", call, revision };
-  if (featureLevel < TIMESTAMPS_FEATURE_LEVEL) {
-    const message = "revisions have no timestamps until the cluster's upgrade is finished: specify a revision instead of a time";
-    return {
-      kind: "failed",
-      call,
-      error: toWire(new EngineError("UNSUPPORTED", message, { feature: "timestamps", server: "cluster" })),
-    };
-  }
   const { readableFrom: compactRevision, oldestTimeMs } = kv;
   const start = oldestTimeMs === undefined ? "" : `: timestamped history starts at ${formatTime(oldestTimeMs)}`;
   const error = new EngineError("COMPACTED", `no revision is retained for ${formatTime(timeMs)}${start}`, { compactRevision });

@@ -3,7 +3,7 @@ import type { MemberId } from "../../core/raft/configuration.ts";
 import { EngineError, toWire } from "../../errors.ts";
 import type { Call } from "../../protocol/call-table.ts";
 import type { MemberDiagnostics } from "../../protocol/diagnostics-messages.ts";
-import type { CallId, MembersState, NodeInspection, NodeStatus } from "../../protocol/messages.ts";
+import type { CallId, NodeInspection, NodeStatus } from "../../protocol/messages.ts";
 import { collectAlarms, collectWarnings } from "../../protocol/status-warnings.ts";
 import { VERSION } from "../../version.ts";
 import type { PendingCalls } from "../context/node-component.ts";
@@ -23,8 +23,6 @@ export interface DiagnosticsSources {
   readonly monitor: Monitor;
   status(): NodeStatus;
   inspect(): NodeInspection;
-  /** Returns whether the member's last handshake showed a version that has no diagnostics. */
-  isOutdated(id: MemberId): boolean;
   /** Returns why there is no connection to the member, if that is known. */
   peerProblem(id: MemberId): string | undefined;
 }
@@ -67,7 +65,7 @@ export class DiagnosticsCalls implements PendingCalls {
     const request = encodeDiagnosticsRequest({ bootId, request: call, sinceMs });
     for (const member of status.members.members) {
       if (member.id === identity.memberId) continue;
-      const problem = this.#findProblem(member);
+      const problem = member.name === "" ? (["notStarted", "added, but not started yet"] as const) : undefined;
       const isSent = problem === undefined && send(member.id, "urgent", request);
       const [errorKind, error] =
         problem ??
@@ -94,12 +92,6 @@ export class DiagnosticsCalls implements PendingCalls {
     const collection = { startedAt: clock.now(), startedAtMs: clock.wallNow(), deadline: now + waitMs, commitIndex, members };
     this.#collections.set(call, collection);
     return this.#respondIfComplete(call, collection) ? Number.POSITIVE_INFINITY : collection.deadline;
-  }
-
-  #findProblem({ id, name }: MembersState["members"][number]): readonly [MemberDiagnostics["errorKind"], string] | undefined {
-    if (name === "") return ["notStarted", "added, but not started yet"];
-    const isConnected = this.#sources.peerProblem(id) === undefined;
-    return isConnected && this.#sources.isOutdated(id) ? ["outdated", "runs version 0.2, which has no diagnostics"] : undefined;
   }
 
   onRequest(from: MemberId, frame: Uint8Array): void {

@@ -8,7 +8,6 @@
  * follower reports before it acknowledges the term's first entry, so after a restart of the whole
  * cluster, the mark precedes the first write.
  */
-import { TIMESTAMPS_FEATURE_LEVEL } from "../../core/feature-levels.ts";
 import type { MemberId } from "../../core/raft/configuration.ts";
 import { isWallMs, timeMarkRecord } from "../../core/raft/lease-clock.ts";
 import type { Raft } from "../../core/raft/raft.ts";
@@ -58,7 +57,7 @@ export class TimeMarks implements PolledComponent {
   }
 
   isIdle(raft: Raft): boolean {
-    return raft.leader === undefined || raft.configuration.featureLevel < TIMESTAMPS_FEATURE_LEVEL;
+    return raft.leader === undefined;
   }
 
   poll(raft: Raft, now: number): void {

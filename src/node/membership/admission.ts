@@ -18,7 +18,7 @@ import type { NodeContext } from "../context/node-context.ts";
 import type { PolledComponent } from "../context/node-component.ts";
 import { PEER_REJECTION_VALID_MS, UNKNOWN_PEERS_MAX } from "../limits.ts";
 
-const PROTOCOL_VERSION = 1;
+const PROTOCOL_VERSION = 2;
 
 export class Admission implements PolledComponent {
   readonly #context: NodeContext;

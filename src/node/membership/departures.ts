@@ -2,7 +2,6 @@
  * The leader's handling of members that are about to stop (docs/decisions/092-leave-by-becoming-a-learner.md).
  * Each request is repeated until it is fulfilled, and each call takes at most one step toward that.
  */
-import { SEAL_FEATURE_LEVEL } from "../../core/feature-levels.ts";
 import type { MemberId } from "../../core/raft/configuration.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import type { NodeContext } from "../context/node-context.ts";
@@ -58,7 +57,6 @@ export class Departures {
     if (now < this.#sealAt && raft.configuration.learners.some((id) => isMemberActive(raft, id))) return undefined;
     if (!seals && alive.length > 0) return undefined;
     if (!seals) return `${raft.id} is the only voter`;
-    if (raft.configuration.featureLevel < SEAL_FEATURE_LEVEL) return "a cluster cannot be sealed until its upgrade is finished";
     raft.proposeSeal();
     return undefined;
   }
@@ -71,8 +69,7 @@ export class Departures {
 
   /** All other members become or stay learners. A demoted voter may be promoted again, unless it is leaving. */
   #setVoters(raft: Raft, voters: readonly MemberId[], leaving: MemberId | undefined): void {
-    const { incoming, members, featureLevel } = raft.configuration;
-    const mark = featureLevel < SEAL_FEATURE_LEVEL ? {} : ({ isLeaving: true } as const);
+    const { incoming, members } = raft.configuration;
     const promoted = voters.filter((id) => !incoming.includes(id));
     const isSame = promoted.length === 0 && voters.length === incoming.length;
     if (!isSame && !this.#livenessCheck.isQuorumAlive(raft, voters)) return;
@@ -80,7 +77,7 @@ export class Departures {
       voters,
       learners: members.map(({ id }) => id).filter((id) => !voters.includes(id)),
       members: members.map((member) => {
-        if (member.id === leaving) return { ...member, promotable: false, ...mark };
+        if (member.id === leaving) return { ...member, promotable: false, isLeaving: true };
         return { ...member, promotable: !voters.includes(member.id) && (member.promotable || incoming.includes(member.id)) };
       }),
     });

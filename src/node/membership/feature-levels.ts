@@ -106,11 +106,6 @@ export class FeatureLevels implements PolledComponent {
     return true;
   }
 
-  /** Returns the level in the member's last handshake, or undefined if there was none. */
-  reportedLevel(id: MemberId): number | undefined {
-    return this.#reportedLevels.get(id)?.level;
-  }
-
   /** Returns the highest level that all of these members support, assuming 1 for any not heard from. */
   commonLevel(members: readonly { readonly id: MemberId }[]): number {
     return Math.min(...members.map(({ id }) => this.#getLevel(id)));

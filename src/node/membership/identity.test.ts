@@ -36,6 +36,4 @@ test("a directory from another member, another cluster or a newer format is reje
     () => checkIdentity(createIdentity({ name: "n1", bootstrap: undefined }, random), { name: "n1", bootstrap }),
     incompatible,
   );
-  const newer = new TextEncoder().encode(JSON.stringify({ ...identity, version: 2 }));
-  assert.throws(() => decodeIdentity(newer), incompatible);
 });

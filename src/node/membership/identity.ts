@@ -10,43 +10,18 @@ import { randomId, type Random } from "../../host/random.ts";
 import { newerFeatureLevelError } from "../../storage/storage-errors.ts";
 import { formatBootstrapList, isSingleNodeList, listDigest } from "./bootstrap-list.ts";
 
-const IDENTITY_VERSION = 1;
-
 export function encodeIdentity(identity: Identity): Uint8Array {
-  return encodeJson({ version: IDENTITY_VERSION, ...identity });
+  return encodeJson(identity);
 }
 
-/** Decodes an identity. The file is checksummed, so anything unexpected was written by another version. */
+/** The content is trusted, because storage has verified the file's checksum and version. */
 export function decodeIdentity(bytes: Uint8Array): Identity {
-  const value = decodeJson(bytes) as Identity & { readonly version: number };
-  if (value.version !== IDENTITY_VERSION) {
-    throw new EngineError(
-      "INCOMPATIBLE",
-      `the data directory has format version ${value.version}, but this version of d-engine reads ${IDENTITY_VERSION}`,
-      {
-        resource: "identity format",
-        found: String(value.version),
-        supported: String(IDENTITY_VERSION),
-      },
-    );
-  }
-  const { memberId, name, clusterId, incarnation, bootstrap, phase, initialBase, ...rest } = value;
-  const { state, joinedIndex, advertised, isDiverged, hasAuth, removedFrom, restored, electionTimeoutMs, generation } = rest;
+  const identity = decodeJson(bytes) as Identity;
+  const { bootstrap, initialBase } = identity;
   const level = initialBase?.configuration.featureLevel ?? 1;
   if (level > FEATURE_LEVEL) throw newerFeatureLevelError("the data directory", { found: level });
-  const identity = { memberId, name, clusterId, incarnation, bootstrap, phase, initialBase };
-  return {
-    ...identity,
-    ...(state === undefined ? {} : { state }),
-    ...(joinedIndex === undefined ? {} : { joinedIndex }),
-    ...(isDiverged === undefined ? {} : { isDiverged }),
-    ...(electionTimeoutMs === undefined ? {} : { electionTimeoutMs }),
-    ...(hasAuth === undefined ? {} : { hasAuth }),
-    ...(removedFrom === undefined ? {} : { removedFrom }),
-    ...(advertised === undefined ? {} : { advertised }),
-    ...(restored === undefined ? {} : { restored }),
-    ...(generation === undefined ? {} : { generation }),
-  };
+  // JSON omits undefined fields.
+  return { ...identity, bootstrap, initialBase };
 }
 
 /** Returns a member's initial identity. A multi-member cluster gets its ID later (bootstrap.ts). */

@@ -157,10 +157,6 @@ export class Membership {
     return this.#laggingLearners.names();
   }
 
-  featureLevelOf(id: MemberId): number | undefined {
-    return this.#levels.reportedLevel(id);
-  }
-
   featureLevels(): FeatureLevelState {
     return this.#levels.state();
   }

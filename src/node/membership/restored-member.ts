@@ -1,5 +1,5 @@
 /**
- * Creates a member from a backup. The state is built from the backup, which verifies it, and then
+ * Creates a member from a snapshot file or a continuous backup. Its verified state is
  * written to a new data directory as the snapshot that a new cluster's log starts from. The
  * identity is written first and records the backup, so that after a crash the directory is rejected
  * until its log exists, instead of starting without its data.
@@ -9,15 +9,11 @@
  */
 import { SnapshotStreamWriter } from "../../storage/snapshot-stream.ts";
 import { readBootstrapSnapshot } from "../../core/kv/snapshots/snapshot-serializer.ts";
-import { SnapshotFault, SnapshotRestorer } from "../../core/kv/snapshots/snapshot-restorer.ts";
-import { SNAPSHOT_VERSION } from "../../core/kv/snapshots/format.ts";
 import type { KvMachine } from "../../core/kv/machine/machine.ts";
-import { createTable } from "../../core/kv/table/packed-table.ts";
 import type { SnapshotMeta } from "../../core/raft/message.ts";
-import { EngineError, invalidArgument } from "../../errors.ts";
+import { invalidArgument } from "../../errors.ts";
 import type { Random } from "../../host/random.ts";
-import { corruptBackupError, readBackup, type VerifiedBackup } from "../../storage/backup/reader.ts";
-import type { BackupDescription } from "../../storage/backup/format.ts";
+import type { SnapshotDescription } from "../../protocol/messages.ts";
 import type { Storage } from "../../storage/storage.ts";
 import { isSingleNodeList } from "./bootstrap-list.ts";
 import { createInitialBase } from "./bootstrap.ts";
@@ -29,63 +25,9 @@ export interface InitialState {
   readonly kv: KvMachine;
   /** Identifies the state. All members of a new cluster must start from the same one. */
   readonly digest: string;
-  readonly description: Pick<BackupDescription, "revision" | "index" | "clockMs" | "featureLevel">;
+  readonly description: Pick<SnapshotDescription, "revision" | "index" | "clockMs" | "featureLevel">;
   /** See RestoredBackup. */
   readonly lostCluster?: string | undefined;
-}
-
-/** A complete backup and its contents. */
-export interface LoadedBackup extends InitialState, VerifiedBackup {
-  readonly description: BackupDescription;
-  readonly keys: number;
-}
-
-export interface LoadBackupOptions {
-  readonly random: Random;
-  /** Yields to other work on this thread, once per slice of the backup. Rejects to abort. */
-  pause(): Promise<void>;
-  /** Rejects to abort the read. */
-  readonly stop: Promise<never>;
-}
-
-/** Reads an entire backup and builds its state in memory. Rejects with CORRUPT or INCOMPATIBLE. */
-export async function loadBackup(
-  from: AsyncIterable<Uint8Array>,
-  { random, pause, stop }: LoadBackupOptions,
-): Promise<LoadedBackup> {
-  const table = createTable({ hashSeed: { low: random.uint32(), high: random.uint32() } });
-  const restorer = new SnapshotRestorer({ table });
-  let streamBytes = 0;
-  let lastOffset = 0;
-  const handlers = {
-    begin: (): void => {},
-    slice: (bytes: Uint8Array, offset: number): Promise<void> => {
-      const fault = restorer.write(bytes);
-      // The fault may be in an earlier slice, since records can span slices.
-      if (fault !== undefined) throw streamFaultError(fault, offset + Math.max(0, fault.offset - streamBytes));
-      streamBytes += bytes.byteLength;
-      lastOffset = offset;
-      return pause();
-    },
-  };
-  const read = await readBackup(from, handlers, stop);
-  const { revision, compactRevision, index, clockMs } = read.description;
-  const kv = restorer.finish({ index, term: 1 });
-  if (kv instanceof SnapshotFault) throw streamFaultError(kv, lastOffset);
-  if (kv.revision !== revision || kv.compactRevision !== compactRevision || kv.clockMs !== clockMs)
-    throw corruptBackupError(0, "a description that matches the data", "the description of a different state");
-  if (restorer.featureLevel > read.description.featureLevel)
-    throw corruptBackupError(0, `feature level ${restorer.featureLevel}, which the data requires`, "a lower one");
-  return { ...read, kv, keys: table.keys };
-}
-
-function streamFaultError({ reason }: SnapshotFault, offset: number): EngineError {
-  if (reason !== "version") return corruptBackupError(offset, "a valid snapshot stream", reason);
-  return new EngineError("INCOMPATIBLE", "the backup was created by a newer version of d-engine", {
-    resource: "snapshot stream",
-    found: "a newer version",
-    supported: String(SNAPSHOT_VERSION),
-  });
 }
 
 export interface RestoredMemberOptions {
@@ -96,7 +38,7 @@ export interface RestoredMemberOptions {
   readonly name: string;
   readonly bootstrap: Readonly<Record<string, string>> | undefined;
   readonly bumpRevision: number;
-  /** Yields to other work on this thread, as in LoadBackupOptions. */
+  /** Yields to other work on this thread. Rejects to abort. */
   pause(): Promise<void>;
 }
 

@@ -24,7 +24,7 @@ import { nextBackoff } from "../../host/backoff.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import type { PolledComponent } from "../context/node-component.ts";
 import type { InternalWrite } from "../../protocol/internal-write.ts";
-import type { Snapshots } from "./snapshots.ts";
+import type { RaftSnapshots } from "./raft-snapshots.ts";
 import {
   FULL_DISK_PROBE_INTERVAL_MS,
   FULL_DISK_RECLAIM_MS_MAX,
@@ -35,7 +35,7 @@ import {
 
 export interface FullDiskOptions {
   readonly context: NodeContext;
-  readonly snapshots: Pick<Snapshots, "isReclaiming" | "reclaimDisk">;
+  readonly snapshots: Pick<RaftSnapshots, "isReclaiming" | "reclaimDisk">;
   /** Writes like any caller, through the current leader. */
   write(write: InternalWrite): void;
 }

@@ -133,13 +133,8 @@ test("the node keeps iterating while a snapshot is written, even if a slice is e
 });
 
 /** Returns the MiB sent in each round trip of an endless snapshot, of which at most `maxMib` are acknowledged. */
-async function measureWindows(link: {
-  readonly featureLevel: number;
-  readonly roundTripMs: number;
-  readonly maxMib: number;
-}): Promise<readonly number[]> {
+async function measureWindows(link: { readonly roundTripMs: number; readonly maxMib: number }): Promise<readonly number[]> {
   const slice = new Uint8Array(1 << 20);
-  const configuration = { ...meta.configuration, featureLevel: link.featureLevel };
   const source = { read: () => slice, cancel: () => {} };
   let [sent, acked] = [0, 0];
   const sender = new SnapshotSender(
@@ -147,7 +142,7 @@ async function measureWindows(link: {
       to: "00000000000000bb",
       term: 1,
       transfer: 3,
-      stream: new StateStream({ meta: { ...meta, configuration }, source, pause: () => Promise.resolve() }),
+      stream: new StateStream({ meta, source, pause: () => Promise.resolve() }),
       stallMs: 1_000,
       abortAfterMs: 10_000,
       send: (_lane, [, bytes]) => {
@@ -174,11 +169,10 @@ async function measureWindows(link: {
   return windows;
 }
 
-test("the window grows to 32 MiB on a long link, but not for a receiver of an older version", async () => {
-  assert.deepEqual(await measureWindows({ featureLevel: 2, roundTripMs: 150, maxMib: 100 }), [2, 8, 32, 32, 32]);
-  assert.deepEqual(await measureWindows({ featureLevel: 1, roundTripMs: 150, maxMib: 100 }), [2, 2, 2, 2, 2]);
+test("the window grows to 32 MiB on a long link", async () => {
+  assert.deepEqual(await measureWindows({ roundTripMs: 150, maxMib: 100 }), [2, 8, 32, 32, 32]);
 });
 
 test("a sender repeats nothing while a slow connection is still transmitting", async () => {
-  assert.deepEqual(await measureWindows({ featureLevel: 2, roundTripMs: 2_000, maxMib: 0 }), [2, 0, 0, 0, 0]);
+  assert.deepEqual(await measureWindows({ roundTripMs: 2_000, maxMib: 0 }), [2, 0, 0, 0, 0]);
 });

@@ -98,7 +98,6 @@ export class SnapshotSender {
   }
 
   get #windowBytes(): number {
-    if (this.#options.stream.meta.configuration.featureLevel < 2) return SNAPSHOT_WINDOW_BYTES_MIN;
     return Math.min(SNAPSHOT_WINDOW_BYTES_MAX, SNAPSHOT_WINDOW_BYTES_MIN + SNAPSHOT_WINDOW_GAIN * this.#recentBytes);
   }
 

@@ -158,8 +158,8 @@ test("a thread's in-flight work is canceled when it exits, and never reaches the
     { ...watch, call: id(4), ifCompacted: "throw", progressMs: 0, creditBytes: 1 },
     { ...watch, call: id(5), ifCompacted: "throw", progressMs: 0, creditBytes: 1 },
     { ...watch, call: id(6), ifCompacted: "throw", progressMs: 0, creditBytes: 1 },
-    { kind: "backup", call: id(7), backup: 0, timeoutMs: 1 },
-    { kind: "backup", call: id(8), backup: id(7), timeoutMs: 1 },
+    { kind: "snapshot", call: id(7), snapshot: 0, timeoutMs: 1 },
+    { kind: "snapshot", call: id(8), snapshot: id(7), timeoutMs: 1 },
     {
       kind: "keepAlive",
       call: id(9),
@@ -175,7 +175,7 @@ test("a thread's in-flight work is canceled when it exits, and never reaches the
     { kind: "inspect", call: id(1), inspection: {} as never },
     { kind: "range", call: id(3), kvs: new Uint8Array(0), returned: 0, count: 0, more: false, revision: 1 },
     { ...watched(id(5)), type: "ended" },
-    { kind: "backup", call: id(7), description: undefined, bytes: new Uint8Array(0), last: false },
+    { kind: "snapshot", call: id(7), description: undefined, bytes: new Uint8Array(0), last: false },
   ]);
   attachment!.receive([{ kind: "cancel", call: id(6) }]);
   requests.length = 0;

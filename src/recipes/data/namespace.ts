@@ -68,7 +68,7 @@ const NO_MAINTENANCE: Maintenance = {
   compact: deny,
   hash: deny,
   disarm: deny,
-  backup: () => ({ [Symbol.asyncIterator]: () => ({ next: deny }) }),
+  snapshot: () => ({ [Symbol.asyncIterator]: () => ({ next: deny }) }),
 };
 
 const NO_AUTH: Auth = {

@@ -16,7 +16,7 @@ test("runs that occurred after a backup are not repeated when it is restored", {
   await until(() => runs.length > 0, 60_000);
   await stopped.close();
   const backup: Uint8Array[] = [];
-  for await (const chunk of await original.maintenance.backup()) backup.push(Uint8Array.from(chunk));
+  for await (const chunk of await original.maintenance.snapshot()) backup.push(Uint8Array.from(chunk));
   const beforeBackup = runs.length;
   original.schedule("job", options, work);
   await until(() => runs.length >= beforeBackup + 3, 60_000);

@@ -91,7 +91,7 @@ async function readBackup(
     for (const { key, value, lease } of backup.range(toInterval(prefix?.range(range) ?? range)))
       yield { key: prefix?.strip(key) ?? key, value, lease };
   }
-  const timeMs = backup.kv.timeOf(backup.revision);
+  const { timeMs } = backup;
   return { revision: backup.revision, time: timeMs === undefined ? undefined : dateOf(timeMs), kvs: scan() };
 }
 

@@ -228,7 +228,7 @@ export class ProcessConnection implements MemberConnection {
     const id = this.#toNodeId(call.call);
     if (call.kind === "write") return { ...call, call: id, inSessions: readBatchSession(call.record) !== undefined };
     if (call.kind === "range") return { ...call, call: id, pinned: call.pinned && this.#toNodeId(call.pinned) };
-    if (call.kind === "backup") return { ...call, call: id, backup: call.backup && this.#toNodeId(call.backup) };
+    if (call.kind === "snapshot") return { ...call, call: id, snapshot: call.snapshot && this.#toNodeId(call.snapshot) };
     return { ...call, call: id };
   }
 

@@ -62,7 +62,7 @@ export class RoutedCall implements DeadlineItem {
   get needsLeader(): boolean {
     const { call } = this;
     if ("consistency" in call) return call.consistency !== "eventual";
-    return call.kind !== "inspect" && call.kind !== "diagnostics" && call.kind !== "hash" && call.kind !== "backup";
+    return call.kind !== "inspect" && call.kind !== "diagnostics" && call.kind !== "hash" && call.kind !== "snapshot";
   }
 
   /** Builds the failure response. A member knows only about the last attempt and its remaining time. */

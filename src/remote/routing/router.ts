@@ -59,8 +59,8 @@ export class Router implements ConnectionConsumer {
   readonly #inFlight = new Set<RoutedCall>();
   readonly #deadlines = new DeadlineHeap<RoutedCall>();
   readonly #watches = new Map<CallId, ResumableWatch>();
-  /** Backups in progress, which cannot resume on another member. */
-  readonly #backups = new Set<CallId>();
+  /** Snapshots in progress, which cannot resume on another member. */
+  readonly #snapshots = new Set<CallId>();
   readonly #resetRecovery = new StreamResetRecovery();
   #internalCalls = 0;
   #pendingWriteBytes = 0;
@@ -103,7 +103,7 @@ export class Router implements ConnectionConsumer {
   }
 
   get canSwitch(): boolean {
-    return this.#backups.size === 0 && this.#inFlightChanges === 0;
+    return this.#snapshots.size === 0 && this.#inFlightChanges === 0;
   }
 
   post(message: ToNode): void {
@@ -160,7 +160,7 @@ export class Router implements ConnectionConsumer {
     this.#calls.set(call.call, routed);
     if (call.call >= INTERNAL_CALL_ID_FIRST) this.#internalCalls++;
     this.#pendingWriteBytes += writeBytesOf(routed);
-    if (call.kind === "backup" && call.backup === 0) this.#backups.add(call.call);
+    if (call.kind === "snapshot" && call.snapshot === 0) this.#snapshots.add(call.call);
     this.#deadlines.add(routed);
     this.#armTimer();
     this.#enqueue(routed);
@@ -285,7 +285,7 @@ export class Router implements ConnectionConsumer {
     const routed = this.#calls.get(id);
     if (routed !== undefined) this.#remove(routed);
     this.#watches.delete(id);
-    this.#backups.delete(id);
+    this.#snapshots.delete(id);
     this.#connectionManager.connection?.send({ kind: "cancel", call: id });
     this.#pump();
   }
@@ -346,7 +346,7 @@ export class Router implements ConnectionConsumer {
     }
     const { code, mayHaveApplied } = response.error;
     const hasTime = routed.call.timeoutMs > REMOTE_REQUEST_WAIT_MS_MAX && routed.timeoutAt > this.#options.clock.now();
-    const isTimeout = code === "TIMEOUT" && routed.call.kind !== "backup";
+    const isTimeout = code === "TIMEOUT" && routed.call.kind !== "snapshot";
     if (!isTimeout || !hasTime || !routed.isRetryable) return this.#fail(routed, fromWire(response.error));
     // The member timed out before the caller's deadline, so retry.
     routed.isInDoubt ||= mayHaveApplied;

@@ -76,7 +76,7 @@ test("a restore invalidates every earlier token, also when the same backup is re
   const earlier = [await signExternally(client), await logIn(client, "ann")];
   for (const token of earlier) assert.equal(await readWith(client, token), "ok");
   const chunks: Uint8Array[] = [];
-  for await (const chunk of engine.maintenance.backup()) chunks.push(chunk);
+  for await (const chunk of engine.maintenance.snapshot()) chunks.push(chunk);
   const backup = async function* (): AsyncGenerator<Uint8Array> {
     yield* chunks;
   };

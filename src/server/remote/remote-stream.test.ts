@@ -78,7 +78,7 @@ test("a member rejects member-only commands and truncated requests", async (cont
 test("a stream limits its in-flight calls and leaks nothing when it closes", async (context) => {
   const { engine, stream, next } = await openStream(context);
   const { watches } = internalsOf(engine)!;
-  for (let id = 1; id <= 4; id++) stream.send({ id, backup: 0, timeout_ms: 60_000 });
+  for (let id = 1; id <= 4; id++) stream.send({ id, snapshot: 0, etcd_cluster_id: "0123456789abcdef", timeout_ms: 60_000 });
   stream.send({ id: 5, watch: ALL });
   for (let i = 0; i < 5; i++) assert.match((await next()).kind, /backup|watchCreated/);
   for (let i = 0; i < 2 * REMOTE_STREAM_CALLS_MAX; i++)
@@ -87,7 +87,7 @@ test("a stream limits its in-flight calls and leaks nothing when it closes", asy
   assert.deepEqual([response.kind === "failed" && response.error.code, watches.count], ["OVERLOADED", 1]);
   stream.cancel();
   await until(() => watches.count === 0);
-  for await (const _ of engine.maintenance.backup());
+  for await (const _ of engine.maintenance.snapshot());
 });
 
 test("a member's responses have the documented fields and expose no member secret", async (context) => {
@@ -140,8 +140,8 @@ test("corrupted requests never crash the member", async (context) => {
       { credit: 99 },
       { progress: true },
       { hash: 2 },
-      { backup: 0 },
-      { backup: 3 },
+      { snapshot: 0, etcd_cluster_id: "0123456789abcdef" },
+      { snapshot: 3 },
       { lease: { id: "000000000000000a", keys: true } },
     ],
   ].map((request) => encodeProto("d_engine.remote.Request", { timeout_ms: 100, ...request }));

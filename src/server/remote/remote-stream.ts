@@ -285,10 +285,10 @@ export class RemoteStream implements WatchTransport {
     // Copy the keys, which are transferred to the node thread but may be needed again.
     if (call.kind === "read") return { ...call, reads: call.reads.slice() };
     if (call.kind === "range") return { ...call, pinned: this.#calls.get(call.pinned)?.id ?? 0 };
-    if (call.kind !== "backup" || call.backup === 0) return call;
-    const first = this.#calls.get(call.backup);
-    if (first?.call.kind === "backup" && first.call.backup === 0) return { ...call, backup: first.id };
-    throw new EngineError("UNAVAILABLE", "backup was aborted because its connection closed", { reason: "noEndpoint" });
+    if (call.kind !== "snapshot" || call.snapshot === 0) return call;
+    const first = this.#calls.get(call.snapshot);
+    if (first?.call.kind === "snapshot" && first.call.snapshot === 0) return { ...call, snapshot: first.id };
+    throw new EngineError("UNAVAILABLE", "snapshot was aborted because its connection closed", { reason: "noEndpoint" });
   }
 
   #onResponse(relayed: RelayedCall, response: FromNode): void {

@@ -56,7 +56,7 @@ const AUTH_OPS: ReadonlySet<number> = new Set([command.OP_AUTH, command.OP_SESSI
 
 /** Returns the validated call, which still uses the client's IDs but owns its bytes. */
 export function parseRemoteCall(request: RemoteRequest, limits: MemberLimits): UnaryNodeCall {
-  const { write, read, read_txn: txn, range, lease, hash, backup, move_leader: to, change } = request;
+  const { write, read, read_txn: txn, range, lease, hash, snapshot, move_leader: to, change } = request;
   const common = { call: request.id, timeoutMs: Math.min(request.timeout_ms, REMOTE_REQUEST_WAIT_MS_MAX) };
   if (write !== undefined) return { kind: "write", ...common, ...parseWrite(write, limits) };
   const readCommon = { ...common, ...parseFreshness(request) };
@@ -93,9 +93,9 @@ export function parseRemoteCall(request: RemoteRequest, limits: MemberLimits): U
   if (request.inspect !== undefined) return { kind: "inspect", ...common, limitsFor: "all" };
   if (request.diagnostics !== undefined) return { kind: "diagnostics", ...common, sinceMs: request.diagnostics };
   if (hash !== undefined) return { kind: "hash", ...common, revision: hash };
-  if (backup !== undefined) {
-    ensure(/^(?:[\da-f]{16})?$/.test(request.etcd_cluster_id), "cluster ID must be 16 hex digits");
-    return { kind: "backup", ...common, backup, etcdClusterId: request.etcd_cluster_id || undefined };
+  if (snapshot !== undefined) {
+    ensure(snapshot !== 0 || /^[\da-f]{16}$/.test(request.etcd_cluster_id), "cluster ID must be 16 hex digits");
+    return { kind: "snapshot", ...common, snapshot, etcdClusterId: request.etcd_cluster_id };
   }
   if (to !== undefined) return { kind: "moveLeader", ...common, to: to === "" ? undefined : parseMemberId(to) };
   if (change !== undefined) return { kind: "changeMember", ...common, change: parseMemberChange(change) };

@@ -1,25 +1,17 @@
 /** The service behind connect(). Each stream is served by remote/remote-stream.ts. */
 import { ByteBudget } from "../../host/byte-budget.ts";
 import { etcdError, toWireError } from "../grpc/etcd-errors.ts";
-import { ConcurrencyLimiter } from "../grpc/concurrency-limiter.ts";
 import type { ServiceHandlers } from "../grpc/handlers.ts";
 import { RemoteStream } from "../remote/remote-stream.ts";
 import { WriteWindow } from "../remote/write-window.ts";
 import type { ServiceContext } from "../grpc/service-context.ts";
-import { readKeyHistory } from "./key-history.ts";
-import { HISTORY_READ_CONCURRENCY_MAX } from "../limits.ts";
 
 /** Returns the handlers. `maxMessageBytes` is the server's maximum request size. */
 export function remoteService(context: ServiceContext, maxMessageBytes: number): ServiceHandlers<"d_engine.remote.Remote"> {
   const budget = new ByteBudget(Math.max(context.backend.maxWatchesBytes, 4 * maxMessageBytes));
   const { maxResponseBytes } = context.backend.internals.context.settings;
   const writes = new WriteWindow(2 * maxResponseBytes, Math.max(2 * maxResponseBytes, 4 * maxMessageBytes));
-  const historyLimiter = new ConcurrencyLimiter(HISTORY_READ_CONCURRENCY_MAX);
   return {
-    History: (request, call) =>
-      historyLimiter
-        .run(() => (call.isCancelled ? Promise.reject(etcdError("cancelled")) : readKeyHistory(context.backend, request)))
-        .catch((error: unknown) => Promise.reject(toWireError(error) as Error)),
     Calls: async (call, caller) => {
       let writable: Promise<void> | undefined;
       const onWritable = (): void => {

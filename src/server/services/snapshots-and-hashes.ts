@@ -2,8 +2,7 @@
 import type { ResponseStream } from "../../rpc/index.ts";
 import { varintBytes, writeVarint } from "../../core/varint.ts";
 import { encodeProto } from "../../wire/codec/message-codec.ts";
-import { databaseBytes } from "../../etcd-snapshot/format.ts";
-import { isStreamFormat } from "../../client/data/backup.ts";
+import { databaseBytes } from "../../snapshot-file/format.ts";
 import { toWireError } from "../grpc/etcd-errors.ts";
 import type { ServiceResponse } from "../grpc/handlers.ts";
 import type { ProtoMessage, MessageInit } from "../../wire/schema/messages.ts";
@@ -54,7 +53,6 @@ const SNAPSHOT_BLOB_TAG = 0x1a;
 /**
  * Streams a snapshot. As in etcd, the remaining byte count excludes the digest, which is the last message.
  * Messages carry up to 256 KiB, because splitting them into etcd's 32 KiB makes a save a sixth slower.
- * At feature level 1 the size is unknown, so the count is 1 until an empty last message.
  */
 export async function snapshot(
   { backend }: ServiceContext,
@@ -62,10 +60,10 @@ export async function snapshot(
 ): Promise<void> {
   try {
     let remainingBytes: number | undefined;
-    for await (const blob of backend.client.maintenance.backup()) {
-      remainingBytes ??= isStreamFormat(blob) ? Number.POSITIVE_INFINITY : databaseBytes(blob);
+    for await (const blob of backend.client.maintenance.snapshot()) {
+      remainingBytes ??= databaseBytes(blob);
       remainingBytes = Math.max(0, remainingBytes - blob.byteLength);
-      const fields = { remaining_bytes: Number.isFinite(remainingBytes) ? remainingBytes : 1, version: ETCD_VERSION };
+      const fields = { remaining_bytes: remainingBytes, version: ETCD_VERSION };
       // The blob is sent as the last field, so that it is not copied.
       const blobHeader = new Uint8Array(1 + varintBytes(blob.byteLength));
       blobHeader[0] = SNAPSHOT_BLOB_TAG;
@@ -73,7 +71,6 @@ export async function snapshot(
       call.sendParts(encodeProto("etcdserverpb.SnapshotResponse", fields), blobHeader, blob);
       await call.writable();
     }
-    if (remainingBytes !== 0) call.send({ version: ETCD_VERSION });
   } catch (error) {
     throw toWireError(error);
   }

@@ -21,7 +21,7 @@ import {
   type GroupHeader,
 } from "./log-format.ts";
 import { readSegmentHead, type SegmentHead } from "./log-state.ts";
-import { corruptFileError, isNoSpace, newerFormatError } from "../storage-errors.ts";
+import { corruptFileError, isNoSpace, formatVersionError } from "../storage-errors.ts";
 import { SEGMENT_READ_BUFFER_BYTES } from "../limits.ts";
 
 export interface Segment {
@@ -147,7 +147,7 @@ export class SegmentReader {
     if (stored.byteLength < length) return undefined;
     const bytes = decodeGroup(header, stored, this.#sharedWindow.decoded);
     if (!verifyGroup({ segment: this.number, nonce: header.nonce, offset }, bytes)) return undefined;
-    if (header.version !== this.version) throw newerFormatError(this.path, { found: header.version, supported: this.version });
+    if (header.version !== this.version) throw formatVersionError(this.path, { found: header.version, supported: this.version });
     return { header, bytes, end: offset + roundUpToSector(length) };
   }
 

@@ -22,7 +22,7 @@ import type { Identity } from "../../node/context/node-context.ts";
 import { openInlineNode } from "../../node/threads/inline-port.ts";
 import type { StateMachine } from "../../node/context/state-machine.ts";
 import type { NodeOptions } from "../../node/context/node-options.ts";
-import { writeRestoredMember, type LoadedBackup } from "../../node/membership/restored-member.ts";
+import { writeRestoredMember, type InitialState } from "../../node/membership/restored-member.ts";
 import { loadIdentity } from "../../storage/identity-file.ts";
 import { openStorage } from "../../storage/thread/disk-client.ts";
 import { delayPort } from "./sim-thread-boundary.ts";
@@ -67,7 +67,7 @@ export interface SimClusterOptions<E extends SimNodeClient = Engine> {
   readonly segmentBytes?: number;
   readonly kind?: SimNodeKind<E>;
   /** A member whose disk is empty restores this backup before it opens. */
-  readonly restored?: LoadedBackup;
+  readonly restored?: InitialState;
 }
 
 /** One machine, and what runs on it. */
@@ -285,7 +285,7 @@ export class SimCluster<E extends SimNodeClient = Engine> {
   }
 
   /** Restores into a new directory, as an operator would. */
-  async #restore(node: SimNode<E>, process: SimProcess, backup: LoadedBackup): Promise<void> {
+  async #restore(node: SimNode<E>, process: SimProcess, backup: InitialState): Promise<void> {
     const storage = await openStorage({ port: node.disk.open(process) });
     if (storage.recovered.identity === undefined) {
       await writeRestoredMember({

@@ -395,7 +395,7 @@ export const PROTO_MESSAGES = {
     lease: [16, "message d_engine.remote.Lease", "call"],
     inspect: [17, "bool", "call"],
     hash: [18, "uint64", "call"],
-    backup: [19, "uint64", "call"],
+    snapshot: [19, "uint64", "call"],
     move_leader: [20, "string", "call"],
     change: [21, "message d_engine.remote.Change", "call"],
     accounts: [22, "string", "call"],
@@ -434,18 +434,6 @@ export const PROTO_MESSAGES = {
     promotable: [5, "bool"],
   },
   "d_engine.remote.Response": { revision: [1, "uint64"], fields: [2, "string"], packed: [3, "repeated bytes"] },
-  "d_engine.remote.HistoryRequest": { key: [1, "bytes"], from_revision: [2, "uint64"], to_revision: [3, "uint64"] },
-  "d_engine.remote.HistoryResponse": {
-    versions: [1, "repeated message d_engine.remote.Version"],
-    next_revision: [2, "uint64"],
-    to_revision: [3, "uint64"],
-  },
-  "d_engine.remote.Version": {
-    revision: [1, "uint64"],
-    kind: [2, "enum d_engine.remote.Version.Kind"],
-    value: [3, "bytes"],
-    author: [4, "string"],
-  },
   "grpc.health.v1.HealthCheckRequest": { service: [1, "string"] },
   "grpc.health.v1.HealthCheckResponse": { status: [1, "enum grpc.health.v1.HealthCheckResponse.ServingStatus"] },
   "grpc.reflection.v1.ServerReflectionRequest": {
@@ -536,7 +524,6 @@ export const PROTO_ENUMS = {
   "d_engine.common.NodeStatus": { NODE_STATUS_UNSPECIFIED: 0, NODE_STATUS_PROMOTABLE: 1, NODE_STATUS_READ_ONLY: 2, NODE_STATUS_ACTIVE: 3 },
   "d_engine.remote.Freshness.Consistency": { LINEARIZABLE: 0, LEASE: 1, EVENTUAL: 2 },
   "d_engine.remote.Watch.Only": { ALL: 0, PUTS: 1, DELETES: 2 },
-  "d_engine.remote.Version.Kind": { PUT: 0, DELETE: 1, EXPIRY: 2, REVOCATION: 3 },
   "grpc.health.v1.HealthCheckResponse.ServingStatus": { UNKNOWN: 0, SERVING: 1, NOT_SERVING: 2, SERVICE_UNKNOWN: 3 },
 } as const;
 
@@ -606,10 +593,7 @@ export const SERVICES = {
     FinishUpgrade: ["unary", "d_engine.server.cluster.FinishUpgradeRequest", "d_engine.server.cluster.FinishUpgradeResponse"],
     ChangeMember: ["unary", "d_engine.server.cluster.ChangeMemberRequest", "d_engine.server.cluster.ChangeMemberResponse"],
   },
-  "d_engine.remote.Remote": {
-    Calls: ["bidi", "d_engine.remote.Request", "d_engine.remote.Response"],
-    History: ["unary", "d_engine.remote.HistoryRequest", "d_engine.remote.HistoryResponse"],
-  },
+  "d_engine.remote.Remote": { Calls: ["bidi", "d_engine.remote.Request", "d_engine.remote.Response"] },
   "grpc.health.v1.Health": {
     Check: ["unary", "grpc.health.v1.HealthCheckRequest", "grpc.health.v1.HealthCheckResponse"],
     Watch: ["serverStream", "grpc.health.v1.HealthCheckRequest", "grpc.health.v1.HealthCheckResponse"],

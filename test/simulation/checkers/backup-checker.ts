@@ -39,11 +39,11 @@ export class BackupChecker {
 
   attach({ name, boot, process, engine }: SimNode): void {
     const { calls, clock } = internalsOf(engine!)!.context;
-    const observed: Pick<CallSender, "request" | "send" | "members" | "backup" | "moveLeader"> = {
+    const observed: Pick<CallSender, "request" | "send" | "members" | "snapshot" | "moveLeader"> = {
       request: calls.request.bind(calls),
       members: calls.members.bind(calls),
       moveLeader: calls.moveLeader.bind(calls),
-      backup: calls.backup.bind(calls),
+      snapshot: calls.snapshot.bind(calls),
       send: (message) => {
         const revision = message.kind === "backupReport" ? message.report.status.restorableRevision : undefined;
         if (revision !== undefined) this.reported.add(revision);

@@ -251,7 +251,7 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
     name: "a snapshot has the latest configuration instead of the one at its index",
     edits: [
       {
-        file: "node/persistence/snapshots.ts",
+        file: "node/persistence/raft-snapshots.ts",
         find: "const configuration = raft.configurationAt(appliedIndex);",
         replace: "const configuration = raft.configuration;",
       },
@@ -286,7 +286,7 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
     name: "a store is ahead of the log after a crash",
     edits: [
       {
-        file: "node/persistence/snapshots.ts",
+        file: "node/persistence/raft-snapshots.ts",
         find: "isPersisted: (index) => (this.#context.raft?.persistedIndex ?? 0) >= index,",
         replace: "isPersisted: () => true,",
       },
@@ -507,13 +507,7 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
   },
   {
     name: "a follower learns of a commit only after its own acknowledgment has arrived",
-    edits: [
-      raft(
-        "replication.ts",
-        "state.configuration.featureLevel >= 2 ? progress.nextIndex - 1 : progress.matchIndex",
-        "progress.matchIndex",
-      ),
-    ],
+    edits: [raft("replication.ts", "sentIndex = progress.nextIndex - 1", "sentIndex = progress.matchIndex")],
     profile: DISTANT_MEMBER,
     maxSeeds: 10,
   },
@@ -528,8 +522,8 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
     edits: [
       {
         file: "node/consensus/proposals.ts",
-        find: "if (raft.configuration.featureLevel < 2) this.#resend",
-        replace: "if (raft.configuration.featureLevel > 0) this.#resend",
+        find: "if (lane.sent.length === 0) continue;",
+        replace: "if (lane.sent.length > 0) this.#resend(lane, leader); continue;",
       },
     ],
     profile: THIN_LINKS,
@@ -841,7 +835,7 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
       kv(
         "machine/key-commands.ts",
         "undefined : commands.value();",
-        "undefined : context.featureLevel >= 2 ? Uint8Array.of(...commands.value(), 0x32) : commands.value();",
+        "undefined : commands.featureLevel >= 2 ? Uint8Array.of(...commands.value(), 0x32) : commands.value();",
       ),
       {
         file: "node/consensus/applier.ts",

@@ -37,7 +37,7 @@ export function commandPermissions(reader: command.CommandReader): readonly Requ
         wantsPrevious,
       );
     case command.OP_TXN: {
-      const txn = readTxn(reader.value(), reader.featureLevel);
+      const txn = readTxn(reader.value());
       return typeof txn === "string" ? REQUIRES_ADMIN : txnPermissions(txn);
     }
     case command.OP_LEASE_DRAIN:

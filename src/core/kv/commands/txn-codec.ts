@@ -23,7 +23,6 @@
  * may be applied.
  */
 import { ByteWriter, type KeyInterval } from "../../bytes.ts";
-import { FEATURE_LEVEL } from "../../feature-levels.ts";
 import { CommandError, limitForCode, type RejectionCode } from "../rejections.ts";
 import { TXN_DEPTH_MAX, TXN_OPS_CEILING, TXN_OPS_MAX } from "../../limits.ts";
 import {
@@ -40,8 +39,6 @@ import type { RangeRequest } from "./range-request.ts";
 import { checkTxn } from "./txn-validation.ts";
 import {
   isOneKey,
-  isAggregate,
-  MOVE_FEATURE_LEVEL,
   type CompareResult,
   type CompareTarget,
   type TxnCommand,
@@ -237,9 +234,8 @@ function encodeUpperBound(revision: number | undefined): number {
  * Decodes a transaction that spans all of `bytes` and aliases them. Returns the reason if they are
  * not a valid transaction. Never throws.
  */
-export function readTxn(bytes: Uint8Array, featureLevel: number = FEATURE_LEVEL): TxnCommand | RejectionCode {
+export function readTxn(bytes: Uint8Array): TxnCommand | RejectionCode {
   const reader = new TxnReader();
-  reader.featureLevel = featureLevel;
   return reader.read(bytes, new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength), 0, bytes.length);
 }
 
@@ -248,8 +244,6 @@ export function readTxn(bytes: Uint8Array, featureLevel: number = FEATURE_LEVEL)
  * leave the reason in `#rejection`.
  */
 export class TxnReader {
-  /** Features above this level are treated as malformed, just as a member running an older version would treat them. */
-  featureLevel: number = FEATURE_LEVEL;
   #rejection: RejectionCode = "malformed";
   #bytes: Uint8Array = EMPTY_BYTES;
   #view: DataView = EMPTY_VIEW;
@@ -318,7 +312,6 @@ export class TxnReader {
     const valueBytes = view.getUint32(at + 12, true);
     const keyAt = at + COMPARE_HEADER_BYTES;
     if (target === undefined || result === undefined || view.getUint8(at + 3) !== 0) return undefined;
-    if (isAggregate(target) && this.featureLevel < MOVE_FEATURE_LEVEL) return undefined;
     if (keyBytes + endBytes + valueBytes > end - keyAt || (target !== "value" && valueBytes > 0)) return undefined;
     const where = this.#where(flags, keyAt, keyBytes, endBytes);
     if (where === undefined) return undefined;
@@ -377,9 +370,9 @@ export class TxnReader {
       case KIND_RANGE:
         return this.#range(at, bodyAt, end, flags);
       case KIND_MOVE:
-        return this.featureLevel < MOVE_FEATURE_LEVEL ? undefined : this.#move(bodyAt, end, flags);
+        return this.#move(bodyAt, end, flags);
       case KIND_ABORT:
-        if (this.featureLevel < MOVE_FEATURE_LEVEL || flags !== 0 || end - bodyAt !== 4) return undefined;
+        if (flags !== 0 || end - bodyAt !== 4) return undefined;
         return { kind: "abort", tag: this.#view.getUint32(bodyAt, true) };
       case KIND_TXN: {
         if (flags !== 0) return undefined;

@@ -7,9 +7,6 @@
 import type { RangeRequest } from "./range-request.ts";
 import { prefixEnd, type KeyInterval } from "../../bytes.ts";
 
-/** The feature level that adds the "move" and "abort" operations and the "count" and "storeBytes" comparisons. */
-export const MOVE_FEATURE_LEVEL = 2;
-
 /** The field of a key that a comparison tests, the number of live keys, or the logical size of all live keys in the store. */
 export type CompareTarget = "version" | "createRevision" | "modRevision" | "value" | "lease" | "count" | "storeBytes";
 export type CompareResult = "equal" | "not" | "less" | "greater";
@@ -150,17 +147,4 @@ export function destinationOf({ to }: TxnMove): KeyInterval {
 export function hasOp({ success, failure }: TxnCommand, predicate: (op: TxnCommandOp) => boolean): boolean {
   const matches = (op: TxnCommandOp): boolean => predicate(op) || (op.kind === "txn" && hasOp(op.txn, predicate));
   return success.some(matches) || failure.some(matches);
-}
-
-/** Returns whether the target requires MOVE_FEATURE_LEVEL. */
-export function isAggregate(target: CompareTarget): boolean {
-  return target === "count" || target === "storeBytes";
-}
-
-/** Returns the lowest feature level at which members understand the transaction. */
-export function featureLevelOfTxn(txn: TxnCommand): number {
-  const aggregates = ({ compare }: TxnCommand): boolean => compare.some(({ target }) => isAggregate(target));
-  const isNew = (op: TxnCommandOp): boolean =>
-    op.kind === "move" || op.kind === "abort" || (op.kind === "txn" && aggregates(op.txn));
-  return aggregates(txn) || hasOp(txn, isNew) ? MOVE_FEATURE_LEVEL : 1;
 }

@@ -241,16 +241,3 @@ test("a revoked token of an issuer stays invalid after its revocation is evicted
   assert.deepEqual(refusals(...callers), ["badToken", "badToken", undefined, "badToken", undefined]);
   assert.equal(machine.authStore.issuerRevocations.copy().length, ISSUER_REVOCATIONS_MAX + 1);
 });
-
-test("at level 1, where members of version 0.2 apply the same log, only enabling auth changes the IDs of leases", () => {
-  const machine = newMachine();
-  const { record, count } = packBatch((batch) => {
-    batch.changeAuth({ kind: "initSecret", secret: SECRET });
-    batch.grantLease(implicitLeaseId(1, 2), 50);
-    putWithTtl("x")(batch);
-  });
-  machine.begin({ index: 1, term: 1, clockMs: 0, featureLevel: 1, commands: record.subarray(BATCH_PREFIX_BYTES), count }, true);
-  while (!machine.step(1));
-  const reader = new ResultReader(machine.results());
-  for (const code of ["malformed", undefined, "leaseExists"]) assert.equal(reader.next() && reader.rejection?.code, code);
-});

@@ -21,9 +21,8 @@ export class CommandContext implements WritePosition {
   revision = 1;
   /** The lease clock reading. */
   clockMs = 0;
-  /** The current entry's index, and the feature level whose rules apply to it (feature-levels.ts). */
+  /** The current entry's index. */
   index = 0;
-  featureLevel = 1;
   /** The current command's position in its entry, and its caller, which is undefined for the application. */
   command = 0;
   caller: Caller | undefined = undefined;

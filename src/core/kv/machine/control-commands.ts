@@ -19,7 +19,6 @@ import { areValidHistoryLimits } from "../table/history-ledger.ts";
 import { commandIdWords } from "../table/lease-id.ts";
 import type { CommandContext } from "./command-context.ts";
 import { checkNewLease } from "./lease-changes.ts";
-import { LEASE_SECRET_FEATURE_LEVEL } from "../../feature-levels.ts";
 
 /** Called on each auth store change, before any later revision becomes readable. */
 export type AuthChangeListener = (change: AuthChange, caller: Caller | undefined) => void;
@@ -114,8 +113,7 @@ export function applyLeaseDrain(context: CommandContext): void {
 export function applyAuthChange(context: CommandContext, onChanged: AuthChangeListener): void {
   const { data } = context;
   const change = readAuthChange(context.commands.value());
-  if (change === undefined || (change.kind === "initSecret" && context.featureLevel < LEASE_SECRET_FEATURE_LEVEL))
-    return context.reject("malformed");
+  if (change === undefined) return context.reject("malformed");
   const rejection = data.authStore.apply(change);
   if (rejection !== undefined) return context.reject(rejection);
   if (!isTokenChange(change)) data.usageCounters.sync();

@@ -124,13 +124,12 @@ export class EntryApplier {
     this.#expiredKeys = 0;
     this.#callers.open(entry.callers);
     context.index = entry.index;
-    context.featureLevel = entry.featureLevel;
     context.clockMs = Math.max(context.clockMs, entry.clockMs);
     if (entry.wallMs !== undefined) context.data.times.mark(entry.wallMs, context.clockMs, context.revision);
     context.wantsResult = wantsResults;
     context.keptBytes = 0;
     context.results.beginEntry();
-    context.sessions.beginEntry(entry.session, context.clockMs, wantsResults, entry.featureLevel);
+    context.sessions.beginEntry(entry.session, context.clockMs, wantsResults);
     if (entry.commands !== undefined) context.commands.open(entry.commands, entry.featureLevel);
   }
 
@@ -312,7 +311,6 @@ export class EntryApplier {
   #beginTxn(): void {
     const context = this.#context;
     const { data, results } = context;
-    this.#txnReader.featureLevel = context.featureLevel;
     const txn = context.commands.txn(this.#txnReader);
     if (typeof txn === "string") return context.reject(txn);
     const rejection = checkTxn(txn, TXN_OPS_CEILING);
@@ -323,7 +321,6 @@ export class EntryApplier {
       revision: context.revision,
       readableFrom: context.readableFrom,
       writer: context.writer,
-      featureLevel: context.featureLevel,
       maxKeptBytes: KEPT_BYTES_MAX - context.keptBytes,
       results: context.wantsResult ? results.beginTxn() : undefined,
       resultsEnd: results.maxBytes,

@@ -18,7 +18,6 @@ import type { RecordRef, Table, TableCursor } from "../table/table.ts";
 import { encodeCounter, counterSum } from "./counter.ts";
 import { checkNewLease, type LeaseRejection } from "./lease-changes.ts";
 import { TXN_COPY_BYTES_PER_RECORD_LOG2 } from "../../limits.ts";
-import { LEASE_SECRET_FEATURE_LEVEL } from "../../feature-levels.ts";
 import { LEASE_ORDINAL_MAX } from "../table/lease-id.ts";
 
 const EMPTY_BYTES = new Uint8Array(0);
@@ -28,7 +27,6 @@ export interface WritePosition {
   readonly index: number;
   readonly command: number;
   readonly clockMs: number;
-  readonly featureLevel: number;
   readonly caller: Caller | undefined;
 }
 
@@ -148,13 +146,12 @@ export class KeyWriter {
 
   #chooseLease(): string {
     const data = this.#data;
-    const { index, command, caller, featureLevel } = this.#position;
+    const { index, command, caller } = this.#position;
     this.#quota = getUserQuota(data.authStore, caller, "maxLeases");
     this.#newLeaseCount++;
     // Clients may choose lease IDs, and must not make this write fail by doing so.
-    const skipsUsedIds = featureLevel >= LEASE_SECRET_FEATURE_LEVEL || data.authStore.isEnabled;
     do this.#newLeaseId = data.leaseIdOf(index, command, this.#leaseOrdinal++);
-    while (skipsUsedIds && this.#leaseOrdinal <= LEASE_ORDINAL_MAX && data.leases.has(this.#newLeaseId));
+    while (this.#leaseOrdinal <= LEASE_ORDINAL_MAX && data.leases.has(this.#newLeaseId));
     return this.#newLeaseId;
   }
 

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import fc from "fast-check";
 import { BATCH_PREFIX_BYTES, type BatchSession } from "../../batch.ts";
-import { CACHED_RESULT_BYTES_MAX, LEVEL_1_CACHED_RESULT_BYTES_MAX } from "../../limits.ts";
+import { CACHED_RESULT_BYTES_MAX } from "../../limits.ts";
 import type { RejectionCode } from "../rejections.ts";
 import { CommandBatch, OP_DELETE_KEY, OP_PUT } from "../commands/command.ts";
 import { rejectGrowth } from "../commands/no-space.ts";
@@ -26,15 +26,13 @@ class Pair {
   responder: KvMachine = new KvMachine({ table: createSimpleTable() });
   silent: KvMachine = new KvMachine({ table: createSimpleTable() });
 
-  featureLevel = 1;
-
   apply({ record, count, session }: SequencedBatch, clockMs = 0): ResultReader {
     const commands = record.subarray(BATCH_PREFIX_BYTES);
     const entry = {
       index: this.responder.appliedIndex + 1,
       term: 1,
       clockMs,
-      featureLevel: this.featureLevel,
+      featureLevel: 1,
       commands,
       count,
       session,
@@ -283,7 +281,7 @@ test("a batch's session applies to all its commands except session commands", ()
 test("a long value is repeated from history, and only the outcome once that is compacted", () => {
   const pair = new Pair();
   const id = pair.open();
-  const longest = "x".repeat(LEVEL_1_CACHED_RESULT_BYTES_MAX);
+  const longest = "x".repeat(4_096);
   pair.once(id, 1, (batch) => batch.put(bytesOf("a"), bytesOf(longest)));
   assert.equal(textOf(pair.once(id, 2, (batch) => increment(batch, "2")).prevKv()!.value), longest);
   const retried = pair.once(id, 2, (batch) => increment(batch, "2"));
@@ -295,20 +293,6 @@ test("a long value is repeated from history, and only the outcome once that is c
   while (!pair.responder.maintain(1_000));
   const late = pair.once(id, 2, (batch) => increment(batch, "2"));
   assert.deepEqual([late.revision, late.truncated, late.prevKv()], [3, true, undefined]);
-});
-
-test("at feature level 1, only the outcome of a result is remembered if it has too many keys", () => {
-  const pair = new Pair();
-  const id = pair.open();
-  const keys = Array.from({ length: 100 }, (_, at) => bytesOf(`key ${at}`));
-  for (const key of keys) pair.run((batch) => batch.put(key, key));
-  const reading = packTxn({ compare: [], success: keys.map((key) => ({ kind: "get", key })), failure: [] }).slice();
-  const deleteAll = (batch: CommandBatch): void => batch.deleteRange({ start: bytesOf("k"), end: undefined }, { prevKv: true });
-  assert.equal(pair.once(id, 1, (batch) => batch.txn(reading)).truncated, false);
-  assert.equal(pair.once(id, 2, deleteAll).prevKvs().length, 100);
-  const retried = pair.once(id, 1, (batch) => batch.txn(reading));
-  assert.deepEqual([retried.truncated, retried.succeeded], [true, true]);
-  assert.deepEqual(pair.once(id, 2, deleteAll).rejection, { code: "resultNotCached", max: 102, lease: undefined });
 });
 
 test("a session caches the same responses on a member whose result budget is exhausted", () => {
@@ -332,10 +316,9 @@ test("a session caches the same responses on a member whose result budget is exh
   assert.equal(pair.once(id, 2, (batch) => increment(batch, "2")).prevKv()!.value.length, 2_000);
 });
 
-/** Returns a pair at feature level 2, with so many keys under each prefix that deleting them has a result of about this size. */
+/** Returns a pair with so many keys under each prefix that deleting them has a result of about this size. */
 function withLongKeys(resultBytes: Readonly<Record<string, number>>): Pair {
   const pair = new Pair();
-  pair.featureLevel = 2;
   // The simple table takes quadratic time.
   pair.responder = new KvMachine({ table: createTable({ hashSeed: { low: 1, high: 0 } }) });
   pair.silent = new KvMachine({ table: createTable({ hashSeed: { low: 2, high: 0 } }) });

@@ -7,8 +7,7 @@ import { FLAG_RESULT_TRUNCATED, RESULT_HEADER_BYTES, type ResultWriter } from ".
 import type { BatchSession } from "../../batch.ts";
 import { OP_SESSION_CLOSE, OP_SESSION_OPEN, OP_TXN, type CommandReader } from "../commands/command.ts";
 import type { RejectionCode } from "../rejections.ts";
-import { LARGE_RESULTS_FEATURE_LEVEL } from "../../feature-levels.ts";
-import { CACHED_RESULT_BYTES_MAX, LEVEL_1_CACHED_RESULT_BYTES_MAX, RESULT_BYTES_GUARANTEED } from "../../limits.ts";
+import { CACHED_RESULT_BYTES_MAX, RESULT_BYTES_GUARANTEED } from "../../limits.ts";
 import {
   FLAG_BODY_CACHED,
   FLAG_BODY_DROPPED,
@@ -34,8 +33,7 @@ export class SessionDeduplicator {
   #clockMs = 0;
   #batch: BatchSession | undefined = undefined;
   #isBatchValidated = false;
-  /** Results up to this size are always cached. The entry's larger ones are cached while its budget lasts. */
-  #maxSmallBytes = 0;
+  /** Results up to RESULT_BYTES_GUARANTEED are always cached. The entry's larger ones are cached while this budget lasts. */
   #budgetBytes = 0;
   readonly #table: SessionTable;
   readonly #results: ResultWriter;
@@ -49,10 +47,8 @@ export class SessionDeduplicator {
    * Starts an entry. `batch` holds the session and sequence numbers of its commands, and `hasWaiter`
    * is whether a caller is waiting for the results.
    */
-  beginEntry(batch: BatchSession | undefined, clockMs: number, hasWaiter: boolean, featureLevel: number): void {
-    const cachesLarge = featureLevel >= LARGE_RESULTS_FEATURE_LEVEL;
-    this.#maxSmallBytes = cachesLarge ? RESULT_BYTES_GUARANTEED : LEVEL_1_CACHED_RESULT_BYTES_MAX;
-    this.#budgetBytes = cachesLarge ? CACHED_RESULT_BYTES_MAX : 0;
+  beginEntry(batch: BatchSession | undefined, clockMs: number, hasWaiter: boolean): void {
+    this.#budgetBytes = CACHED_RESULT_BYTES_MAX;
     this.#batch = batch;
     this.#isBatchValidated = false;
     this.#clockMs = clockMs;
@@ -100,7 +96,7 @@ export class SessionDeduplicator {
     const isCached = bytes <= this.#maxCachedBytes() && (flags & FLAG_RESULT_TRUNCATED) === 0;
     // The size of a result that is not cached differs between members, so it must not affect the budget.
     if (!isCached) this.#budgetBytes = 0;
-    else if (bytes > this.#maxSmallBytes) this.#budgetBytes -= bytes;
+    else if (bytes > RESULT_BYTES_GUARANTEED) this.#budgetBytes -= bytes;
     if (!isCached) table.cacheResult(op, result[4]!, (flags & OUTCOME_FLAGS) | FLAG_BODY_DROPPED, revision);
     else if (bytes === 0) table.cacheResult(op, result[4]!, flags, revision);
     else table.cacheResult(op, result[4]!, flags, revision, result.slice(RESULT_HEADER_BYTES));
@@ -109,7 +105,7 @@ export class SessionDeduplicator {
 
   /** Not a getter, because V8 reads a private one through a runtime call, and this runs for every command. */
   #maxCachedBytes(): number {
-    return Math.max(this.#maxSmallBytes, this.#budgetBytes);
+    return Math.max(RESULT_BYTES_GUARANTEED, this.#budgetBytes);
   }
 
   #check(command: CommandReader, position: number): number {

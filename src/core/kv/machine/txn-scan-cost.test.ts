@@ -165,15 +165,12 @@ test("reads spend no slices on keys deleted before their revision, and see those
   );
 });
 
-test("earlier tombstones count toward the weight of a range only at feature level 1", () => {
+test("earlier tombstones do not count toward the weight of a range", () => {
   const machine = create(100);
   apply(machine, (batch) => batch.deleteRange(ALL));
   const { data } = machine as unknown as { readonly data: MvccStore };
-  const weights = [1, 2].map((level) => {
-    const weight = new TxnScanCost(data, machine.revision, level);
-    weight.add(range({ sortBy: "value" }));
-    weight.step(1_000);
-    return weight.keys;
-  });
-  assert.deepEqual(weights, [100, 0]);
+  const weight = new TxnScanCost(data, machine.revision);
+  weight.add(range({ sortBy: "value" }));
+  weight.step(1_000);
+  assert.equal(weight.keys, 0);
 });

@@ -7,7 +7,6 @@
  */
 import type { RangeRequest } from "../commands/range-request.ts";
 import { TXN_KEYS_MAX, TXN_SORT_BYTES_PER_KEY_LOG2, TXN_SORT_COMPARISONS_PER_KEY_LOG2 } from "../../limits.ts";
-import { FEATURE_LEVEL, SKIPPED_TOMBSTONES_FEATURE_LEVEL } from "../../feature-levels.ts";
 import { isFiltered } from "../reads/range-reader.ts";
 import type { MvccStore } from "../state/mvcc-store.ts";
 import type { TableCursor } from "../table/table.ts";
@@ -18,15 +17,13 @@ export class TxnScanCost {
   keys = 0;
   readonly #data: MvccStore;
   readonly #revision: number;
-  readonly #countsTombstones: boolean;
   /** Set if the keys of the current range must be scanned individually. */
   #cursor: TableCursor | undefined = undefined;
   #scanRevision = 0;
   #costPerKey = 1;
 
   /** `revision` is the revision at which the transaction starts, which is the latest. */
-  constructor(data: MvccStore, revision: number, featureLevel: number = FEATURE_LEVEL) {
-    this.#countsTombstones = featureLevel < SKIPPED_TOMBSTONES_FEATURE_LEVEL;
+  constructor(data: MvccStore, revision: number) {
     this.#data = data;
     this.#revision = revision;
   }
@@ -38,7 +35,7 @@ export class TxnScanCost {
   /** Adds a range. Its revision must be readable. */
   add(request: RangeRequest): void {
     const { interval, limit, sortBy, countOnly } = request;
-    const { table, ledger } = this.#data;
+    const { table } = this.#data;
     const isPast = request.revision !== undefined && request.revision < this.#revision;
     if (countOnly && !isPast) return;
     const liveCount = table.count(interval);
@@ -49,8 +46,8 @@ export class TxnScanCost {
     const isTooLarge = !isPast && this.keys + this.#costPerKey * liveCount > TXN_KEYS_MAX;
     if (isPast || (sortBy === "value" && !isTooLarge)) {
       this.#scanRevision = request.revision ?? this.#revision;
-      // Compacted tombstones never count, because some members may already have freed them.
-      this.#cursor = table.cursor(interval, "ascending", this.#countsTombstones ? ledger.compactRevision : this.#scanRevision);
+      // Earlier tombstones never count, because some members may already have freed them.
+      this.#cursor = table.cursor(interval, "ascending", this.#scanRevision);
     } else this.keys += this.#costPerKey * (sortBy === "key" && !isFiltered(request) ? resultCount : liveCount);
   }
 

@@ -47,8 +47,6 @@ export interface TxnContext {
   readonly readableFrom: number;
   /** Performs the writes. Undefined for a read-only transaction. */
   readonly writer: KeyWriter | undefined;
-  /** The level of the log entry. Undefined for a read-only transaction. */
-  readonly featureLevel?: number;
   /** Limit on the total size of the values that the puts keep. */
   readonly maxKeptBytes: number;
   /**
@@ -360,7 +358,7 @@ export class TxnExecutor implements PreviousSink {
     if (revision > context.revision) this.#revisionError ??= { code: "future", max: context.revision };
     else if (revision < context.readableFrom) this.#revisionError ??= { code: "compacted", max: context.readableFrom };
     else if (this.#blocksLog) {
-      this.#scanCost ??= new TxnScanCost(context.data, context.revision, context.featureLevel);
+      this.#scanCost ??= new TxnScanCost(context.data, context.revision);
       this.#scanCost.add(request);
     }
   }

@@ -7,7 +7,6 @@
 import { isCount } from "../../count.ts";
 import { ByteWriter, compareBytes } from "../../bytes.ts";
 import { crc32 } from "../../checksum.ts";
-import { ETCD_SNAPSHOT_FEATURE_LEVEL, LEASE_DRAIN_FEATURE_LEVEL } from "../../feature-levels.ts";
 import { COMMAND_BYTES_MAX, KEY_BYTES_MAX, LEASES_MAX, SESSION_WINDOW_MAX, SESSIONS_MAX } from "../../limits.ts";
 import { leaseFromWords } from "../table/lease-id.ts";
 import { LEASE_DRAINING, LEASE_GRANTED, LEASE_IMPLICIT } from "../state/lease-table.ts";
@@ -93,8 +92,6 @@ export class SnapshotRestorer {
   #sessionsRemaining = 0;
   #baseCount = 0;
   #events = 0;
-  #hasSkippedOldest = false;
-  #hasDrainingLease = false;
   #lastKey: Uint8Array = EMPTY_BYTES;
   #lastRevision = 0;
   #bytes: Uint8Array = EMPTY_BYTES;
@@ -307,17 +304,8 @@ export class SnapshotRestorer {
     if (this.#leasesRemaining-- === 0 || this.#baseCount > 0 || this.#events > 0) return "order";
     if (id === undefined || leases.has(id) || !isValidTime(ttlMs) || !isValidTime(dueMs)) return "lease";
     if (kind !== LEASE_GRANTED && kind !== LEASE_IMPLICIT && kind !== LEASE_DRAINING) return "lease";
-    this.#hasDrainingLease ||= kind === LEASE_DRAINING;
     leases.add({ id, ttlMs, dueMs, kind, owner: this.#leaseOwner });
     return undefined;
-  }
-
-  /** The lowest feature level whose members accept the records that have been read. */
-  get featureLevel(): number {
-    return Math.max(
-      this.#hasSkippedOldest ? ETCD_SNAPSHOT_FEATURE_LEVEL : 1,
-      this.#hasDrainingLease ? LEASE_DRAIN_FEATURE_LEVEL : 1,
-    );
   }
 
   /** Whether the header has been read and no record is incomplete. The add methods require this. */
@@ -397,7 +385,6 @@ export class SnapshotRestorer {
     const skipsOldest = this.#events === 0 && this.#compactRevision > 0 && revision === this.#compactRevision + 2;
     if (!skipsOldest && revision !== this.#lastRevision && revision !== this.#lastRevision + 1) return false;
     if (newest !== 0 && this.#table.revision(newest) >= revision) return false;
-    if (skipsOldest) this.#hasSkippedOldest = true;
     this.#lastRevision = revision;
     return true;
   }

@@ -15,8 +15,8 @@ export interface Schedule {
   readonly voters: string;
   readonly seed: number;
   readonly operations: number;
-  /** Default: 1. From level 2, members also keep concluding, rightly or not, that their leader is down. */
-  readonly featureLevel?: number;
+  /** Whether members keep concluding, rightly or not, that their leader is down. */
+  readonly suspectsLeader?: boolean;
 }
 
 export interface ScheduleOutcome {
@@ -81,12 +81,12 @@ class SeededRandom {
 
 /** Runs a schedule and throws if a property is violated. `raft` replaces the shipped implementation. */
 export function runSchedule(schedule: Schedule, raft?: typeof Raft): ScheduleOutcome {
-  const { voters, seed, operations, featureLevel = 1 } = schedule;
+  const { voters, seed, operations, suspectsLeader = false } = schedule;
   const random = new SeededRandom(seed);
   const timeoutRandom = new SeededRandom(seed + 1);
   const cluster = new TestCluster({
     letters: LETTERS,
-    configuration: createConfiguration({ voters, featureLevel }),
+    configuration: createConfiguration({ voters }),
     timing: { ...TIMING, batchDelayMs: seed % 2 === 0 ? 0 : 20 },
     limits: {
       maxEntriesInMemoryBytes: 400,
@@ -127,7 +127,7 @@ export function runSchedule(schedule: Schedule, raft?: typeof Raft): ScheduleOut
     const suspended = random.below(12) === 0 ? random.pick(members) : undefined;
     for (const [i, member] of members.entries()) {
       const { leader } = member.raft;
-      if (featureLevel >= 2 && leader !== undefined && random.below(3) === 0) member.raft.onRedialFailed(leader);
+      if (suspectsLeader && leader !== undefined && random.below(3) === 0) member.raft.onRedialFailed(leader);
       // A suspended machine's monotonic clock stops, and its wall clock jumps.
       if (member === suspended) member.wallOffset += ms;
       // Clock rates differ by less than the drift that leases allow for. One time in ten, the

@@ -184,8 +184,8 @@ export const restartKeepsPromise: ScriptedScenario = (raft) => {
 };
 
 /** Returns a cluster in which A has just acquired a lease. */
-function leasedCluster(raft: typeof Raft | undefined, featureLevel: number, electionTimeoutMs = 1_000): TestCluster {
-  const configuration = createConfiguration({ voters: "ABC", featureLevel });
+function leasedCluster(raft: typeof Raft | undefined, electionTimeoutMs = 1_000): TestCluster {
+  const configuration = createConfiguration({ voters: "ABC" });
   const cluster = new TestCluster({ letters: "ABC", raft, configuration, timing: { electionTimeoutMs, heartbeatMs: 100 } });
   const a = cluster.elect("A");
   cluster.advance(100);
@@ -207,14 +207,11 @@ function assertLeaseOutlasted(cluster: TestCluster): void {
 }
 
 /** Followers keep their promise although the leader appears to be down. */
-export const resetKeepsPromise: ScriptedScenario = (raft) => assertLeaseOutlasted(leasedCluster(raft, 2));
-
-/** Below feature level 2, the leader may run an older version, whose lease lasts almost an election timeout. */
-export const olderLeaderKeepsLongLease: ScriptedScenario = (raft) => assertLeaseOutlasted(leasedCluster(raft, 1));
+export const resetKeepsPromise: ScriptedScenario = (raft) => assertLeaseOutlasted(leasedCluster(raft));
 
 /** Followers keep their promise when the last thing that they receive is a membership change. */
 export const reconfigurationKeepsPromise: ScriptedScenario = (raft) => {
-  const cluster = leasedCluster(raft, 2);
+  const cluster = leasedCluster(raft);
   const a = cluster.member("A");
   const { incoming: voters, members } = a.raft.configuration;
   const change = { voters, learners: [memberIdOf("D")], members: [...members, memberRecord("D")] };
@@ -226,7 +223,7 @@ export const reconfigurationKeepsPromise: ScriptedScenario = (raft) => {
 
 /** Followers keep their promise when they are restarted with a much lower election timeout. */
 export const lowerTimeoutKeepsPromise: ScriptedScenario = (raft) => {
-  const cluster = leasedCluster(raft, 2, 4_000);
+  const cluster = leasedCluster(raft, 4_000);
   for (const letter of "BC") {
     cluster.member(letter).crash();
     cluster.member(letter).restart(200);

@@ -33,7 +33,6 @@ const POWERS_OF_TWO = Array.from({ length: 36 }, (_, power) => 2 ** power);
 const ERROR_LABELS = {
   unreachable: "unreachable",
   timeout: "not responding",
-  outdated: "older version",
   notStarted: "not started",
 };
 const EVENT_TONES = { info: "neutral", warn: "warn", error: "bad" } as const;
@@ -114,7 +113,7 @@ function Tile({ name, value, tone, children }: Children & { name: string; value:
 function Summary({ cluster: { members, leader, memberId, findings }, isStale }: { cluster: ClusterState; isStale: boolean }) {
   const leading = members.find(({ id }) => id === leader);
   const report = leading?.report ?? members.find(({ id }) => id === memberId)?.report;
-  const up = members.filter(({ errorKind = "outdated" }) => errorKind === "outdated").length;
+  const up = members.filter(({ errorKind }) => errorKind === undefined).length;
   const isDegraded = up < members.length || findings.some(({ severity }) => severity === "critical");
   const [status, tone]: [string, Tone] = isStale
     ? ["Unknown", "neutral"]
@@ -234,7 +233,7 @@ function MemberRow({ member: { id, name, role, peerAddress, report, error, error
       </th>
       <td>
         {errorKind ? (
-          <Badge tone={errorKind === "outdated" ? "warn" : "bad"}>{ERROR_LABELS[errorKind]}</Badge>
+          <Badge tone="bad">{ERROR_LABELS[errorKind]}</Badge>
         ) : (
           <Badge tone={role === "leader" ? "good" : "neutral"}>{role}</Badge>
         )}

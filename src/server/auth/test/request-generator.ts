@@ -219,7 +219,7 @@ export class RequestGenerator {
           () => this.#withAccess("admin", { kind: "authInfo", list: this.#random.pick(["users", "roles"]) }),
           () =>
             this.#withAccess("admin", {
-              kind: this.#random.pick(["hash", "backup", "moveLeader", "changeMember", "subscribeAuth"]),
+              kind: this.#random.pick(["hash", "snapshot", "moveLeader", "changeMember", "subscribeAuth"]),
             }),
         ),
     );

@@ -186,7 +186,7 @@ const REQUESTS: Cases<Exclude<RequestKind, "write">> = {
   inspect: [["any user", { inspect: true }]],
   diagnostics: [["root", { diagnostics: 0 }]],
   hash: [["root", { hash: 0 }]],
-  backup: [["root", { backup: 0 }]],
+  snapshot: [["root", { snapshot: 0, etcd_cluster_id: "0123456789abcdef" }]],
   move_leader: [["root", { move_leader: UNKNOWN_MEMBER_ID }, noMember]],
   change: [
     ["root", { change: { what: "remove", id: UNKNOWN_MEMBER_ID } }, { served: /^(OK|REJECTED|NOT_FOUND)/ }],

@@ -184,7 +184,6 @@ export const RPC_CASES: Cases = {
   "ClusterManagementService.FinishUpgrade": [["root", {}]],
   "ClusterManagementService.ChangeMember": [["root", { change: "remove", id: UNKNOWN_MEMBER_ID }, noMember]],
 
-  "Remote.History": [["read", { key }, reveals]],
   "Health.Check": [["nothing", {}]],
   "Health.Watch": [["nothing", {}]],
   "ServerReflection.ServerReflectionInfo": [["any user", { list_services: "*" }]],

@@ -1,50 +1,32 @@
 /**
- * The consumer side of a backup. It prefetches two chunks and encodes them on this thread
- * (storage/backup/writer.ts), so the node's thread only has to read its state. However the consumer
- * stops, the node releases the backup's resources.
+ * The consumer side of a snapshot file. It prefetches two chunks and appends their digest on this thread,
+ * so the node's thread only has to read its state. However the consumer
+ * stops, the node releases the snapshot's resources.
  */
 import { EngineError } from "../../errors.ts";
 import { Interruption } from "../../host/interruption.ts";
 import { createHash } from "../../host/node-builtins.ts";
-import { BackupWriter } from "../../storage/backup/writer.ts";
 import { removeSharedAbortListener, addSharedAbortListener } from "../calls/abort-listeners.ts";
 import { abortedError, type SenderContext } from "../calls/client-context.ts";
 import type { InFlightCall } from "../calls/call-sender.ts";
 import type { Bytes } from "../kv.ts";
-import { BACKUP_PREFETCH_CHUNKS, BACKUP_CHUNK_TIMEOUT_MS } from "../limits.ts";
+import { SNAPSHOT_EXPORT_PREFETCH_CHUNKS, SNAPSHOT_EXPORT_CHUNK_TIMEOUT_MS } from "../limits.ts";
 
-export { isStreamFormat } from "../../storage/backup/format.ts";
-
-export interface LocalBackupOptions {
+export interface SnapshotDownloadOptions {
   readonly context: SenderContext;
   readonly clusterId: string;
-  /** Produces a snapshot in etcd's format. By default, the backup has the stream format (storage/backup/format.ts). */
-  readonly isEtcdFormat?: boolean;
   readonly signal: AbortSignal | undefined;
-  /** Timeout for the whole backup, in milliseconds. */
+  /** Timeout for the whole snapshot, in milliseconds. */
   readonly timeoutMs: number;
 }
 
-/** The node sends a complete etcd database, which lacks only its digest. */
-function createDigestAppender(): { slice(bytes: Uint8Array): Bytes; end(): Bytes } {
-  const hash = createHash("sha256");
-  return {
-    slice: (bytes) => {
-      hash.update(bytes);
-      // A remote chunk is a view of its message.
-      return bytes.byteLength === bytes.buffer.byteLength ? (bytes as Bytes) : new Uint8Array(bytes);
-    },
-    end: () => new Uint8Array(hash.digest()),
-  };
-}
-
 /** Starts immediately and can be iterated once. */
-export class LocalBackup implements AsyncIterable<Bytes> {
-  readonly #options: LocalBackupOptions;
+export class SnapshotDownload implements AsyncIterable<Bytes> {
+  readonly #options: SnapshotDownloadOptions;
   readonly #deadline: number;
-  readonly #firstCall: InFlightCall<"backup">;
+  readonly #firstCall: InFlightCall<"snapshot">;
   /** Requested chunks, in order. */
-  readonly #prefetched: InFlightCall<"backup">[] = [];
+  readonly #prefetched: InFlightCall<"snapshot">[] = [];
   #iterated = false;
   #isClosed = false;
   readonly #onAbort = (): void => {
@@ -55,23 +37,19 @@ export class LocalBackup implements AsyncIterable<Bytes> {
   readonly #interruption = new Interruption();
 
   /** Throws errors detected before the request is sent. */
-  constructor(options: LocalBackupOptions) {
+  constructor(options: SnapshotDownloadOptions) {
     const { context, signal, timeoutMs } = options;
     this.#options = options;
     this.#deadline = context.clock.now() + timeoutMs;
-    this.#firstCall = context.calls.backup(
-      0,
-      this.#chunkTimeoutMs(),
-      options.isEtcdFormat === true ? options.clusterId.padStart(16, "0") : undefined,
-    );
+    this.#firstCall = context.calls.snapshot(0, this.#chunkTimeoutMs(), options.clusterId.padStart(16, "0"));
     this.#firstCall.reply.catch(() => this.#close()); // The iterator reports the error.
     if (signal !== undefined) addSharedAbortListener(signal, this.#onAbort);
   }
 
   [Symbol.asyncIterator](): AsyncIterator<Bytes> {
     if (this.#iterated)
-      throw new EngineError("INVALID_ARGUMENT", "a backup can be iterated only once", {
-        argument: "backup",
+      throw new EngineError("INVALID_ARGUMENT", "a snapshot can be iterated only once", {
+        argument: "snapshot",
         reason: "already iterated",
       });
     this.#iterated = true;
@@ -79,20 +57,21 @@ export class LocalBackup implements AsyncIterable<Bytes> {
   }
 
   async *#chunks(): AsyncGenerator<Bytes, void> {
-    const { clusterId } = this.#options;
     try {
-      const { description, isEtcdFormat } = await this.#awaitResponse(this.#firstCall.reply);
-      for (let i = 0; i < BACKUP_PREFETCH_CHUNKS; i++) this.#requestChunk();
-      const writer = isEtcdFormat === true ? createDigestAppender() : new BackupWriter();
-      if (writer instanceof BackupWriter) yield writer.begin({ clusterId, ...description! });
+      await this.#awaitResponse(this.#firstCall.reply);
+      for (let i = 0; i < SNAPSHOT_EXPORT_PREFETCH_CHUNKS; i++) this.#requestChunk();
+      const hash = createHash("sha256");
       for (;;) {
         const { bytes, last } = await this.#awaitResponse(this.#prefetched[0]!.reply);
         this.#prefetched.shift();
         if (last) break;
         this.#requestChunk();
-        if (bytes.byteLength > 0) yield writer.slice(bytes);
+        if (bytes.byteLength === 0) continue;
+        hash.update(bytes);
+        // A remote chunk is a view of its message.
+        yield bytes.byteLength === bytes.buffer.byteLength ? (bytes as Bytes) : new Uint8Array(bytes);
       }
-      yield writer.end();
+      yield new Uint8Array(hash.digest());
     } finally {
       this.#close();
     }
@@ -100,12 +79,12 @@ export class LocalBackup implements AsyncIterable<Bytes> {
 
   #requestChunk(): void {
     const { calls } = this.#options.context;
-    const request = calls.backup(this.#firstCall.call, this.#chunkTimeoutMs());
+    const request = calls.snapshot(this.#firstCall.call, this.#chunkTimeoutMs());
     request.reply.catch(() => {}); // Reported when this chunk is read.
     this.#prefetched.push(request);
   }
 
-  /** Resolves with the response, unless the backup ends first. */
+  /** Resolves with the response, unless the snapshot ends first. */
   async #awaitResponse<T>(reply: Promise<T>): Promise<T> {
     const { timeoutMs, context } = this.#options;
     try {
@@ -114,11 +93,11 @@ export class LocalBackup implements AsyncIterable<Bytes> {
     } catch (error) {
       if (context.clock.now() < this.#deadline || !EngineError.is(error, "TIMEOUT")) throw error;
     }
-    throw new EngineError("TIMEOUT", `backup timed out after ${timeoutMs} ms`, { timeoutMs, waitedFor: "queue" });
+    throw new EngineError("TIMEOUT", `snapshot timed out after ${timeoutMs} ms`, { timeoutMs, waitedFor: "queue" });
   }
 
   #chunkTimeoutMs(): number {
-    return Math.max(1, Math.min(BACKUP_CHUNK_TIMEOUT_MS, this.#deadline - this.#options.context.clock.now()));
+    return Math.max(1, Math.min(SNAPSHOT_EXPORT_CHUNK_TIMEOUT_MS, this.#deadline - this.#options.context.clock.now()));
   }
 
   #close(): void {
@@ -128,7 +107,7 @@ export class LocalBackup implements AsyncIterable<Bytes> {
     if (signal !== undefined) removeSharedAbortListener(signal, this.#onAbort);
     for (const { call } of this.#prefetched) context.calls.cancel(call);
     context.calls.cancel(this.#firstCall.call);
-    // Release the backup, which the node tracks under the first call's ID.
+    // Release the snapshot, which the node tracks under the first call's ID.
     context.calls.send({ kind: "cancel", call: this.#firstCall.call });
   }
 }

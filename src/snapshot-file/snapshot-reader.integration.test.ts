@@ -2,18 +2,14 @@ import assert from "node:assert/strict";
 import path from "node:path";
 import { Readable } from "node:stream";
 import { test, type TestContext } from "node:test";
-import { LocalBackup } from "../client/data/backup.ts";
-import { readSnapshot } from "../core/kv/snapshots/snapshot-serializer.ts";
 import { PLACEHOLDER_LEASE, PLACEHOLDER_VALUE } from "../core/kv/table/placeholder.ts";
-import { loadBackupInput } from "../engine/backup-source.ts";
-import { internalsOf } from "../engine/engine-internals.ts";
-import { inspectBackup } from "../engine/restore.ts";
+import { loadSnapshotInput } from "./snapshot-input.ts";
+import { inspectSnapshotFile } from "../engine/restore.ts";
 import { createNodeRandom } from "../host/node-random.ts";
 import { Engine, type RestoreOptions } from "../index.ts";
-import { BackupWriter } from "../storage/backup/writer.ts";
 import { encodeProto } from "../wire/codec/message-codec.ts";
 import { BboltWriter, listBucket, type BucketEntry } from "./bbolt-writer.ts";
-import { EtcdSnapshotWriter } from "./snapshot-writer.ts";
+import { SnapshotFileWriter } from "./snapshot-writer.ts";
 import {
   checkBitFlips,
   checkForgeries,
@@ -53,44 +49,38 @@ function readAll(reader: { read(maxBytes: number): Uint8Array | undefined }): Bu
   return Buffer.concat(slices);
 }
 
-test("a snapshot and a backup in the stream format both restore the keys and their timestamps", async (context) => {
+test("a snapshot restores the keys and their timestamps", async (context) => {
   const source = await openFilled();
   context.after(() => source.close());
-  const options = { context: internalsOf(source)!.context, clusterId: source.clusterId, signal: undefined, timeoutMs: 60_000 };
-  for (const from of [source.maintenance.backup(), new LocalBackup(options)]) {
-    const restored = await openRestored(context, from);
-    assert.deepEqual(await restored.timeOf(130), await source.timeOf(130));
-    assert.deepEqual(await restored.maintenance.hash(), await source.maintenance.hash());
-  }
+  const restored = await openRestored(context, source.maintenance.snapshot());
+  assert.deepEqual(await restored.timeOf(130), await source.timeOf(130));
+  assert.deepEqual(await restored.maintenance.hash(), await source.maintenance.hash());
 });
 
-test("a state that version 0.2 rejects never starts a cluster at feature level 1", async () => {
+test("a snapshot of another format version or a higher feature level is INCOMPATIBLE", async () => {
   // Revision 5 is the oldest readable one, and has no events.
   const puts = [2, 6].map((revision) => ({ key: `k${revision}`, revision }));
-  const { kv, description } = await loadBackupInput(createDatabase(puts, 5), {
+  const { kv, description } = await loadSnapshotInput(createDatabase(puts, 5), {
     skipHashCheck: true,
     spoolDirectory: "",
     random: createNodeRandom(),
     pause: () => Promise.resolve(),
     stop: new Promise<never>(() => {}),
   });
-  assert.deepEqual([kv.compactRevision, description.featureLevel >= 2], [4, true]);
-  const claimed = { ...description, clusterId: "0123456789abcdef", featureLevel: 1 };
-  const snapshot = await inspectBackup(Readable.from([readAll(new EtcdSnapshotWriter(kv.copy(), claimed))]), undefined, true);
-  assert.deepEqual([snapshot.description.clusterId, snapshot.description.featureLevel], [claimed.clusterId, 2]);
-  const inspectStream = (featureLevel: number): Promise<unknown> => {
-    const writer = new BackupWriter();
-    const parts = [writer.begin({ ...claimed, featureLevel }), writer.slice(readAll(readSnapshot(kv))), writer.end()];
-    return inspectBackup(Readable.from(parts));
+  const inspect = (fields: object): ReturnType<typeof inspectSnapshotFile> => {
+    const writer = new SnapshotFileWriter(kv.copy(), { ...description, clusterId: "0123456789abcdef", ...fields });
+    return inspectSnapshotFile(Readable.from([readAll(writer)]), undefined, true);
   };
-  await inspectStream(2);
-  await assert.rejects(inspectStream(1), { code: "CORRUPT", message: /feature level/ });
+  assert.equal((await inspect({})).description.compactRevision, 4);
+  await assert.rejects(inspect({ version: undefined }), { code: "INCOMPATIBLE", message: /earlier development build/ });
+  await assert.rejects(inspect({ version: 3 }), { code: "INCOMPATIBLE", message: /later version/ });
+  await assert.rejects(inspect({ featureLevel: 99 }), { code: "INCOMPATIBLE", message: /feature level 99/ });
 });
 
 test("a key whose lease is missing from the snapshot is kept, as in etcd, and can be changed", async (context) => {
   const puts = ["a", "b", "c"].map((key, at) => ({ key, revision: at + 2, lease: "00000000000000ab" }));
   const imported = await openRestored(context, createDatabase(puts, 3), true);
-  for (const engine of [await openRestored(context, imported.maintenance.backup()), imported]) {
+  for (const engine of [await openRestored(context, imported.maintenance.snapshot()), imported]) {
     assert.equal((await engine.get("a"))?.lease, "00000000000000ab");
     await engine.put("a", "changed");
     await engine.delete("b");
@@ -106,7 +96,7 @@ test("a key that looks like a placeholder survives a backup", async (context) =>
   const lease = await source.lease({ id: PLACEHOLDER_LEASE, ttlMs: 600_000, keepAlive: false });
   await source.put("similar", PLACEHOLDER_VALUE, { lease });
   await source.maintenance.compact((await source.put("later", "")).revision);
-  const restored = await openRestored(context, source.maintenance.backup());
+  const restored = await openRestored(context, source.maintenance.snapshot());
   assert.equal((await restored.get("similar"))?.lease, lease.id);
 });
 
@@ -134,7 +124,7 @@ test("a raised compaction revision alone is not mistaken for a revision bump", a
     const bytes = await createSnapshot();
     bytes.writeBigUInt64BE(1_000n, bytes.indexOf(name) + name.length);
     repairFileDigest(bytes);
-    const { description, bumpedBy, warnings } = await inspectBackup(Readable.from([bytes]));
+    const { description, bumpedBy, warnings } = await inspectSnapshotFile(Readable.from([bytes]));
     assert.deepEqual({ name, clusterId: description.clusterId, bumpedBy }, { name, clusterId: "", bumpedBy: 0 });
     assert.match(warnings.join(), /the data has changed/);
   }

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { apply, newMachine } from "../core/kv/test/apply-helpers.ts";
 import { SNAPSHOT_PLAN_STEP_ENTRIES } from "./limits.ts";
-import { EtcdSnapshotWriter } from "./snapshot-writer.ts";
+import { SnapshotFileWriter } from "./snapshot-writer.ts";
 
 test("a slice of the key scan visits fewer keys when their histories are long", (context) => {
   const [keys, versions] = [1_000, 20];
@@ -16,7 +16,7 @@ test("a slice of the key scan visits fewer keys when their histories are long", 
   const view = machine.copy();
   const { revision, compactRevision, clockMs } = machine;
   const description = { clusterId: "", revision, compactRevision, index: 1, clockMs, featureLevel: 2, writtenBy: "" };
-  const writer = new EtcdSnapshotWriter(view, description);
+  const writer = new SnapshotFileWriter(view, description);
   context.after(() => writer.cancel());
   let visited = 0;
   const asOf = view.table.asOf.bind(view.table);

@@ -8,7 +8,7 @@ import path from "node:path";
 import { pipeline } from "node:stream/promises";
 import { test } from "node:test";
 import { Engine } from "d-engine";
-import { inspectBackup } from "../../src/engine/restore.ts";
+import { inspectSnapshotFile } from "../../src/engine/restore.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 
 const WRITERS = 16;
@@ -49,13 +49,13 @@ test("a backup under write load restores to the state of its revision", { timeou
   while (writes.length < 10_000) await source.put("waiting", "");
   await source.delete("waiting");
   const before = writes.length;
-  await pipeline(source.maintenance.backup(), createWriteStream(file));
+  await pipeline(source.maintenance.snapshot(), createWriteStream(file));
   const during = writes.length;
   stopped = true;
   await Promise.all(writers);
   assert.ok(during > before, "writes continue during the backup");
 
-  const { description, keys } = await inspectBackup(createReadStream(file));
+  const { description, keys } = await inspectSnapshotFile(createReadStream(file));
   const { revision } = description;
   const model = new Map<string, AckedWrite>();
   for (const write of writes.toSorted((a, b) => a.revision - b.revision))

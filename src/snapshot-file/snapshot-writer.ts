@@ -14,7 +14,7 @@ import { isPlaceholder } from "../core/kv/table/placeholder.ts";
 import { varint64Bytes, varintBytes, writeVarint, writeVarint64 } from "../core/varint.ts";
 import { createHash } from "../host/node-builtins.ts";
 import { encodeJson } from "../host/text.ts";
-import type { BackupDescription } from "../storage/backup/format.ts";
+import type { SnapshotDescription } from "../protocol/messages.ts";
 import { BboltWriter, listBucket, type BucketEntry, type BucketSource, type SlicedWork } from "./bbolt-writer.ts";
 import {
   ETCD_ACCESS_TYPES,
@@ -25,6 +25,7 @@ import {
   REVISION_SEPARATOR,
   TOMBSTONE_MARK,
   writeUint64BE,
+  SNAPSHOT_FILE_VERSION,
 } from "./format.ts";
 import { ETCD_LEASE_TTL_SECONDS_MAX, EXTRA_CHUNK_BYTES, SNAPSHOT_PLAN_STEP_ENTRIES } from "./limits.ts";
 
@@ -34,13 +35,13 @@ const SORT_STEP_ENTRIES = 8 * SNAPSHOT_PLAN_STEP_ENTRIES;
 const isStepEnd = (index: number): boolean => (index + 1) % SNAPSHOT_PLAN_STEP_ENTRIES === 0;
 
 /** Call read() until it returns undefined, or cancel(). Either releases the view's pin. */
-export class EtcdSnapshotWriter {
+export class SnapshotFileWriter {
   readonly #source: SnapshotView;
   readonly #database = new BboltWriter();
   #steps: SlicedWork | undefined;
   #sent = 0;
 
-  constructor(source: SnapshotView, description: BackupDescription) {
+  constructor(source: SnapshotView, description: SnapshotDescription) {
     this.#source = source;
     this.#steps = writeDatabase(this.#database, source, description);
   }
@@ -71,12 +72,12 @@ export class EtcdSnapshotWriter {
   }
 }
 
-function* writeDatabase(database: BboltWriter, source: SnapshotView, description: BackupDescription): SlicedWork {
+function* writeDatabase(database: BboltWriter, source: SnapshotView, description: SnapshotDescription): SlicedWork {
   const causes = new ByteWriter();
   const refs = yield* collectRecords(source, causes);
   const extra: BucketEntry[] = [];
   addChunks(extra, EXTRA_KEYS.causes, causes.written());
-  extra.push([Buffer.from(EXTRA_KEYS.description), encodeJson(description)]);
+  extra.push([Buffer.from(EXTRA_KEYS.description), encodeJson({ version: SNAPSHOT_FILE_VERSION, ...description })]);
   // Everything but keys, in the internal format. A restore discards the sessions anyway.
   const preamble = new SnapshotSerializer({ ...source, sessions: { sessions: [], results: [] } }).onlyPreamble();
   for (let slice = preamble.read(EXTRA_CHUNK_BYTES); slice !== undefined; slice = preamble.read(EXTRA_CHUNK_BYTES)) {

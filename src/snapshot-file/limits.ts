@@ -25,3 +25,6 @@ export const ETCD_LEASE_TTL_SECONDS_MAX = 9_000_000_000;
 export const SNAPSHOT_WARNINGS_MAX = 20;
 /** Bytes read from etcd's WAL. `etcdutl snapshot restore` writes a few hundred per member. */
 export const ETCD_WAL_READ_BYTES: number = 1 << 20;
+
+/** Bytes of a description that are parsed. A valid one has about 150. */
+export const SNAPSHOT_DESCRIPTION_BYTES_MAX = 65_536;

@@ -17,9 +17,6 @@ import { setImmediate as nextIteration } from "node:timers/promises";
 import { setFlagsFromString } from "node:v8";
 import { runInNewContext } from "node:vm";
 import { Engine, EngineError, type EngineOptions, type KeyValue, type RestoreOptions } from "../../index.ts";
-import { backupHeaderChecksum } from "../../storage/backup/format.ts";
-import { internalsOf } from "../../engine/engine-internals.ts";
-import { LocalBackup } from "./backup.ts";
 import { LocalCluster } from "../../node/test/local-cluster.ts";
 import { repoPath } from "../../../test/support/paths.ts";
 import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
@@ -55,11 +52,10 @@ async function dumpAll(engine: Engine): Promise<readonly unknown[]> {
 
 /**
  * Creates a backup of a few kilobytes containing keys with history, deletions, and both kinds of
- * lease, one without keys. `bytes` has etcd's format, and `streamBytes` the stream format.
+ * lease, one without keys.
  */
 async function createBackup(options: Partial<EngineOptions> = {}): Promise<{
   readonly bytes: Buffer;
-  readonly streamBytes: Buffer;
   readonly kvs: readonly unknown[];
   readonly revision: number;
 }> {
@@ -74,12 +70,8 @@ async function createBackup(options: Partial<EngineOptions> = {}): Promise<{
     await engine.delete("k/2");
     await engine.delete({ prefix: "k/3" });
     const { revision } = await engine.maintenance.status();
-    const bytes = await collect(engine.maintenance.backup());
-    const { context } = internalsOf(engine)!;
-    const streamBytes = await collect(
-      new LocalBackup({ context, clusterId: engine.clusterId, signal: undefined, timeoutMs: 60_000 }),
-    );
-    return { bytes, streamBytes, kvs: await dumpAll(engine), revision };
+    const bytes = await collect(engine.maintenance.snapshot());
+    return { bytes, kvs: await dumpAll(engine), revision };
   } finally {
     await engine.close();
   }
@@ -94,9 +86,7 @@ const restore = (bytes: Uint8Array, options: Partial<RestoreOptions> = {}): Retu
   Engine.restore({ from: chunked(bytes), bumpRevision: 0, dataDir: newDirectory(), ...options });
 
 test("a restored engine has the same data, history and revision, however the backup is chunked", async () => {
-  for (const from of [small.bytes, small.streamBytes].flatMap((bytes) =>
-    [1, 7, 100_000].map((length) => chunked(bytes, length)),
-  )) {
+  for (const from of [1, 7, 100_000].map((length) => chunked(small.bytes, length))) {
     const dataDir = newDirectory();
     const restored = await Engine.restore({ from, bumpRevision: 0, dataDir });
     assert.deepEqual(restored, { revision: small.revision, keys: small.kvs.length });
@@ -126,7 +116,7 @@ test("a backup from one store type can be restored and opened with another", asy
       const engine = await Engine.open({ dataDir, store, thread: "inline" });
       assert.equal(engine.name, "one");
       kvs.push(await dumpAll(engine));
-      bytes = await collect(engine.maintenance.backup());
+      bytes = await collect(engine.maintenance.snapshot());
       await engine.close();
     }
   }
@@ -137,7 +127,7 @@ test("after a restore, each lease starts with its full TTL and then expires", as
   const source = await Engine.open({ dataDir: "memory:", thread: "inline" });
   await source.put("gone", "x", { ttlMs: 400 });
   const lease = await source.lease({ ttlMs: 3_600_000, keepAlive: false });
-  const bytes = await collect(source.maintenance.backup());
+  const bytes = await collect(source.maintenance.snapshot());
   await source.close();
   const dataDir = newDirectory();
   await Engine.restore({ from: chunked(bytes), bumpRevision: 0, dataDir });
@@ -173,7 +163,7 @@ test("each restore bootstraps a new cluster with its own ID", async () => {
 test("by default a restored cluster reuses no revision that the old one issued after the backup", async () => {
   const old = await Engine.open({ dataDir: "memory:", thread: "inline" });
   const before = await old.put("a", "1");
-  const bytes = await collect(old.maintenance.backup());
+  const bytes = await collect(old.maintenance.snapshot());
   const lost = await old.put("a", "2");
   await old.close();
   const dataDir = newDirectory();
@@ -205,7 +195,7 @@ test("a restore with bumpRevision raises the revision and drops the history", as
 
 test("a backup of an empty engine restores to an empty engine", async () => {
   const source = await Engine.open({ dataDir: "memory:", thread: "inline" });
-  const bytes = await collect(source.maintenance.backup());
+  const bytes = await collect(source.maintenance.snapshot());
   await source.close();
   const dataDir = newDirectory();
   assert.deepEqual(await restore(bytes, { dataDir }), { revision: 1, keys: 0 });
@@ -218,7 +208,7 @@ test("pipeline() can write a backup to a restorable file", async () => {
   const file = newDirectory();
   const source = await Engine.open({ dataDir: "memory:" });
   await Promise.all(Array.from({ length: 3_000 }, (_, i) => source.put(`key/${i}`, randomBytes(300))));
-  await pipeline(source.maintenance.backup(), createWriteStream(file));
+  await pipeline(source.maintenance.snapshot(), createWriteStream(file));
   const kvs = await dumpAll(source);
   const dataDir = newDirectory();
   assert.equal((await Engine.restore({ from: createReadStream(file), bumpRevision: 0, dataDir })).keys, 3_000);
@@ -234,7 +224,7 @@ test("a backup is a point-in-time copy despite concurrent writes, deletes and co
   const kvs = await dumpAll(engine);
   const parts: Uint8Array[] = [];
   let round = 0;
-  for await (const part of engine.maintenance.backup()) {
+  for await (const part of engine.maintenance.snapshot()) {
     parts.push(part);
     if (round++ > 20) continue;
     await Promise.all(Array.from({ length: 200 }, (_, i) => engine.put(`key/${i * 10}`, `changed ${round}`)));
@@ -258,7 +248,7 @@ test("neither a backup nor a restore retains the chunks that it has passed on", 
   const chunks: WeakRef<ArrayBuffer>[] = [];
   let retained = Number.NaN;
   async function* observe(): AsyncGenerator<Uint8Array> {
-    for await (const chunk of engine.maintenance.backup()) {
+    for await (const chunk of engine.maintenance.snapshot()) {
       if (chunks.push(new WeakRef(chunk.buffer)) === 25) {
         await nextIteration();
         collectGarbage();
@@ -274,75 +264,45 @@ test("neither a backup nor a restore retains the chunks that it has passed on", 
 test("four backups can run concurrently, and an abandoned or aborted one frees its slot", { timeout: 20_000 }, async () => {
   const engine = await Engine.open({ dataDir: "memory:", thread: "inline" });
   await engine.put("a", randomBytes(100_000));
-  for (let i = 0; i < 6; i++) for await (const _ of engine.maintenance.backup()) break;
+  for (let i = 0; i < 6; i++) for await (const _ of engine.maintenance.snapshot()) break;
   const controller = new AbortController();
   const iterators = Array.from({ length: 4 }, () =>
-    engine.maintenance.backup({ signal: controller.signal })[Symbol.asyncIterator](),
+    engine.maintenance.snapshot({ signal: controller.signal })[Symbol.asyncIterator](),
   );
   for (const iterator of iterators) assert.equal((await iterator.next()).done, false);
-  await assert.rejects(collect(engine.maintenance.backup()), { code: "OVERLOADED" });
+  await assert.rejects(collect(engine.maintenance.snapshot()), { code: "OVERLOADED" });
   controller.abort();
   for (const iterator of iterators) await assert.rejects(async () => iterator.next(), { name: "AbortError" });
   const waiting = new AbortController();
-  const pendingChunk = engine.maintenance.backup({ signal: waiting.signal })[Symbol.asyncIterator]().next();
+  const pendingChunk = engine.maintenance.snapshot({ signal: waiting.signal })[Symbol.asyncIterator]().next();
   waiting.abort();
   await assert.rejects(async () => pendingChunk, { name: "AbortError" });
-  await collect(engine.maintenance.backup());
-  const iterated = engine.maintenance.backup();
+  await collect(engine.maintenance.snapshot());
+  const iterated = engine.maintenance.snapshot();
   await collect(iterated);
   await assert.rejects(collect(iterated), { code: "INVALID_ARGUMENT" });
-  await assert.rejects(collect(engine.maintenance.backup({ timeoutMs: 1e-6 })), { name: "TimeoutError" });
-  const unread = engine.maintenance.backup();
+  await assert.rejects(collect(engine.maintenance.snapshot({ timeoutMs: 1e-6 })), { name: "TimeoutError" });
+  const unread = engine.maintenance.snapshot();
   await engine.close();
   await assert.rejects(collect(unread), { code: "CLOSED" });
-  assert.throws(() => engine.maintenance.backup(), { code: "CLOSED" });
+  assert.throws(() => engine.maintenance.snapshot(), { code: "CLOSED" });
 });
 
 const isCorruptBackup = (error: unknown): boolean => {
   assert.ok(EngineError.is(error, "CORRUPT"), String(error));
-  assert.equal(error.details.path, "backup");
+  assert.equal(error.details.path, "snapshot");
   assert.ok(error.details.offset >= 0 && error.details.offset <= small.bytes.byteLength + 1);
   return true;
 };
 
-// etcd-snapshot/snapshot-reader.simulation.test.ts does the same for etcd's format, whose smallest file is far larger.
-test("a backup in the stream format truncated at any byte is rejected and leaves no directory behind", async () => {
-  const dataDir = newDirectory();
-  for (let length = 0; length < small.streamBytes.byteLength; length++) {
-    await assert.rejects(restore(small.streamBytes.subarray(0, length), { dataDir }), (error) => {
-      assert.equal(EngineError.is(error, "CORRUPT") && error.details.offset, length);
-      return isCorruptBackup(error);
-    });
-    assert.ok(!existsSync(dataDir));
-  }
-});
-
-test("a backup in the stream format with any flipped bit is rejected", async () => {
-  const dataDir = newDirectory();
-  for (let offset = 0; offset < small.streamBytes.byteLength; offset++) {
-    const bytes = Buffer.from(small.streamBytes);
-    bytes[offset]! ^= 1 << (offset % 8);
-    await assert.rejects(restore(bytes, { dataDir }), isCorruptBackup);
-  }
-  assert.ok(!existsSync(dataDir));
-});
-
 test("a backup with trailing bytes is rejected, as is any other file", async () => {
-  for (const bytes of [small.bytes, small.streamBytes]) {
-    await assert.rejects(restore(Buffer.concat([bytes, Buffer.alloc(1)])), isCorruptBackup);
-    await assert.rejects(restore(Buffer.concat([bytes, bytes])), isCorruptBackup);
-  }
+  const { bytes } = small;
+  await assert.rejects(restore(Buffer.concat([bytes, Buffer.alloc(1)])), isCorruptBackup);
+  await assert.rejects(restore(Buffer.concat([bytes, bytes])), isCorruptBackup);
   await assert.rejects(restore(randomBytes(10_000)), isCorruptBackup);
   const database = Buffer.alloc(4_096);
   database.writeUInt32LE(0xed0cdaed, 16);
   await assert.rejects(restore(database), { code: "CORRUPT" });
-});
-
-test("a backup from a later version is rejected with INCOMPATIBLE", async () => {
-  const bytes = Buffer.from(small.streamBytes);
-  bytes.writeUInt32LE(2, 4);
-  bytes.writeUInt32LE(backupHeaderChecksum(bytes, bytes.subarray(16, 16 + bytes.readUInt32LE(8))), 12);
-  await assert.rejects(restore(bytes), { code: "INCOMPATIBLE", details: { resource: "backup", found: "2", supported: "1" } });
 });
 
 async function* texts(): AsyncGenerator<Uint8Array> {

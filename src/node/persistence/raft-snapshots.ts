@@ -34,7 +34,7 @@ import { EngineError } from "../../errors.ts";
 /** Placeholder for a snapshot whose contents are never read. */
 const NO_CONTENT: SnapshotSource = { read: () => Promise.resolve(undefined), cancel: () => {} };
 
-export interface SnapshotsOptions {
+export interface RaftSnapshotsOptions {
   readonly context: NodeContext;
   /** What the store held when it was read on open, if it holds records. */
   readonly stored: StoreProgress | undefined;
@@ -53,7 +53,7 @@ export interface SnapshotsOptions {
   install(restored: StateRestorer, meta: SnapshotMeta): void;
 }
 
-export class Snapshots implements PolledComponent {
+export class RaftSnapshots implements PolledComponent {
   /** Undefined for a custom state machine, whose values are not in this node's memory. */
   readonly lag: CheckpointLag | undefined;
   readonly #context: NodeContext;
@@ -62,7 +62,7 @@ export class Snapshots implements PolledComponent {
   readonly #install: (restored: StateRestorer, meta: SnapshotMeta) => void;
   readonly #hasFullDisk: (id: MemberId) => boolean;
   readonly #backedUpIndex: () => number | undefined;
-  readonly #isTooNew: SnapshotsOptions["isTooNew"];
+  readonly #isTooNew: RaftSnapshotsOptions["isTooNew"];
   /** Members that need a snapshot but are not being offered one yet. */
   readonly #waitingMembers = new Set<MemberId>();
   /** Members that rejected the last snapshot, and when to offer the next. */
@@ -77,7 +77,7 @@ export class Snapshots implements PolledComponent {
   /** The latest time for polling the senders again. */
   #nextSendAt = Number.POSITIVE_INFINITY;
 
-  constructor({ context, stored, isBetweenEntries, install, hasFullDisk, isTooNew, backedUpIndex }: SnapshotsOptions) {
+  constructor({ context, stored, isBetweenEntries, install, hasFullDisk, isTooNew, backedUpIndex }: RaftSnapshotsOptions) {
     this.#backedUpIndex = backedUpIndex;
     this.#isTooNew = isTooNew;
     this.#hasFullDisk = hasFullDisk;

@@ -2,8 +2,11 @@
  * Loads an untrusted snapshot in etcd's format. A first pass validates the trees and computes the digest
  * that decides whether the extra bucket is trusted. The second pass builds the state.
  */
+import { isCount } from "../core/count.ts";
+import { isFeatureLevel } from "../core/raft/configuration-codec.ts";
+import type { SnapshotDescription } from "../protocol/messages.ts";
 import { ByteWriter, mapKey, wordsToHex } from "../core/bytes.ts";
-import { ETCD_SNAPSHOT_FEATURE_LEVEL, FEATURE_LEVEL } from "../core/feature-levels.ts";
+import { FEATURE_LEVEL } from "../core/feature-levels.ts";
 import { asciiJson } from "../core/kv/auth/ascii-json.ts";
 import type { KvMachine } from "../core/kv/machine/machine.ts";
 import { writeAuthRecord } from "../core/kv/snapshots/auth-records.ts";
@@ -19,14 +22,19 @@ import { EngineError } from "../errors.ts";
 import { createHash } from "../host/node-builtins.ts";
 import type { Random } from "../host/random.ts";
 import { decodeJson } from "../host/text.ts";
-import { BACKUP_DESCRIPTION_BYTES_MAX, readBackupDescription, type BackupDescription } from "../storage/backup/format.ts";
-import { corruptBackupError } from "../storage/backup/reader.ts";
-import { newerFeatureLevelError } from "../storage/storage-errors.ts";
+import { newerFeatureLevelError, formatVersionError } from "../storage/storage-errors.ts";
 import { MalformedMessage } from "../wire/codec/malformed-message.ts";
 import { ProtoReader } from "../wire/codec/proto-reader.ts";
 import { NO_ID } from "../wire/schema/messages.ts";
 import { forEachField, roleRecordText, userRecordText } from "./auth-messages.ts";
-import { BboltReader, readBboltMeta, type BboltLeaf, type LeafExtent, type RandomAccessFile } from "./bbolt-reader.ts";
+import {
+  BboltReader,
+  readBboltMeta,
+  type BboltLeaf,
+  type LeafExtent,
+  type RandomAccessFile,
+  corruptSnapshotError,
+} from "./bbolt-reader.ts";
 import {
   DIGESTED_BUCKETS,
   EXTRA_BUCKET,
@@ -35,20 +43,27 @@ import {
   REVISION_KEY_BYTES,
   REVISION_SEPARATOR,
   TOMBSTONE_MARK,
+  SNAPSHOT_FILE_VERSION,
 } from "./format.ts";
-import { BBOLT_PAGE_BYTES_MAX, ETCD_LEASE_TTL_SECONDS_MAX, SNAPSHOT_READ_STEP_BYTES, SNAPSHOT_WARNINGS_MAX } from "./limits.ts";
+import {
+  BBOLT_PAGE_BYTES_MAX,
+  ETCD_LEASE_TTL_SECONDS_MAX,
+  SNAPSHOT_READ_STEP_BYTES,
+  SNAPSHOT_WARNINGS_MAX,
+  SNAPSHOT_DESCRIPTION_BYTES_MAX,
+} from "./limits.ts";
 
-export interface EtcdSnapshotOptions {
+export interface SnapshotFileOptions {
   readonly random: Random;
   readonly skipHashCheck: boolean;
   /** Yields to other work on this thread. Rejects to abort. */
   pause(): Promise<void>;
 }
 
-export interface LoadedEtcdSnapshot {
+export interface LoadedSnapshotFile {
   readonly kv: KvMachine;
   /** `clusterId` is empty unless the extra bucket is trusted. */
-  readonly description: BackupDescription;
+  readonly description: SnapshotDescription;
   readonly keys: number;
   readonly bytes: number;
   /** Identifies the contents regardless of the page layout, which differs between the members that etcdutl restores. */
@@ -62,18 +77,20 @@ export interface LoadedEtcdSnapshot {
   readonly warnings: readonly string[];
 }
 
+type StoredDescription = SnapshotDescription & { readonly version: number };
+
 const EMPTY = new Uint8Array(0);
 /** Far above any real log index, and far below the 48 bits that lease IDs have for it. */
 const INHERITED_INDEX_MAX = 2 ** 40;
 
 /** Rejects with CORRUPT, which has the offset, or with INCOMPATIBLE if valid data exceeds a limit of d-engine. */
-export function loadEtcdSnapshot(file: RandomAccessFile, options: EtcdSnapshotOptions): Promise<LoadedEtcdSnapshot> {
+export function loadSnapshotFile(file: RandomAccessFile, options: SnapshotFileOptions): Promise<LoadedSnapshotFile> {
   return new SnapshotLoader(file, options).load();
 }
 
 class SnapshotLoader {
   readonly #file: RandomAccessFile;
-  readonly #options: EtcdSnapshotOptions;
+  readonly #options: SnapshotFileOptions;
   readonly #database: BboltReader;
   readonly #databaseBytes: number;
   readonly #leaves = new Map<string, LeafExtent[]>();
@@ -89,16 +106,16 @@ class SnapshotLoader {
   #leaseCount = 0;
   #hasEtcdRun = false;
   #storedDigest: string | undefined;
-  #storedDescription: BackupDescription | undefined;
+  #storedDescription: StoredDescription | undefined;
 
-  constructor(file: RandomAccessFile, options: EtcdSnapshotOptions) {
+  constructor(file: RandomAccessFile, options: SnapshotFileOptions) {
     this.#file = file;
     this.#options = options;
     const meta = readBboltMeta(file.read(0, Math.min(file.size, 2 * BBOLT_PAGE_BYTES_MAX)));
     const end = meta.pageBytes * meta.pageCount;
-    if (file.size < end) throw corruptBackupError(file.size, `${meta.pageCount} pages`, "end of file");
+    if (file.size < end) throw corruptSnapshotError(file.size, `${meta.pageCount} pages`, "end of file");
     if (!options.skipHashCheck && file.size !== end + FILE_DIGEST_BYTES)
-      throw corruptBackupError(
+      throw corruptSnapshotError(
         Math.min(file.size, end + FILE_DIGEST_BYTES),
         "a SHA-256 digest at the end",
         `${file.size < end + FILE_DIGEST_BYTES ? "end of file" : "trailing bytes"}; for a copy of member/snap/db, skip the hash check`,
@@ -107,7 +124,7 @@ class SnapshotLoader {
     this.#database = new BboltReader(file, meta);
   }
 
-  async load(): Promise<LoadedEtcdSnapshot> {
+  async load(): Promise<LoadedSnapshotFile> {
     try {
       await this.#indexFile();
       const fileDigest = this.#options.skipHashCheck ? undefined : await this.#verifyFileDigest();
@@ -123,7 +140,7 @@ class SnapshotLoader {
   }
 
   #corrupt(expected: string, found: string): EngineError {
-    return corruptBackupError(this.#offset, expected, found);
+    return corruptSnapshotError(this.#offset, expected, found);
   }
 
   #unsupported(found: string, supported: string): EngineError {
@@ -151,7 +168,7 @@ class SnapshotLoader {
     }
     const digest = hash.digest();
     if (!digest.equals(this.#file.read(end, FILE_DIGEST_BYTES)))
-      throw corruptBackupError(
+      throw corruptSnapshotError(
         end,
         "a matching SHA-256 digest",
         "another; if a tool such as etcdutl hashkv has written to the file, skip the hash check",
@@ -162,7 +179,7 @@ class SnapshotLoader {
   async #indexFile(): Promise<void> {
     const buckets = [EXTRA_BUCKET, ...DIGESTED_BUCKETS, "meta"];
     for (const leaf of this.#database.findBuckets(buckets)) if (this.#isStepDone(leaf.bytes.length)) await this.#options.pause();
-    if (!this.#database.has("meta")) throw corruptBackupError(32, "an etcd database", "one without a meta bucket");
+    if (!this.#database.has("meta")) throw corruptSnapshotError(32, "an etcd database", "one without a meta bucket");
     for (const bucket of buckets) {
       const extents: LeafExtent[] = [];
       this.#leaves.set(bucket, extents);
@@ -205,8 +222,8 @@ class SnapshotLoader {
         this.#compaction[name] = this.#readRevision(leaf, leaf.valueStart(index), leaf.valueEnd(index));
       return false;
     }
-    const value = leaf.value(index).subarray(0, BACKUP_DESCRIPTION_BYTES_MAX);
-    if (name === EXTRA_KEYS.description) this.#storedDescription = readBackupDescription(decodeJson(value));
+    const value = leaf.value(index).subarray(0, SNAPSHOT_DESCRIPTION_BYTES_MAX);
+    if (name === EXTRA_KEYS.description) this.#storedDescription = readDescription(decodeJson(value));
     if (name === EXTRA_KEYS.digest) this.#storedDigest = Buffer.from(value).toString("hex");
     return name !== EXTRA_KEYS.digest;
   }
@@ -235,21 +252,22 @@ class SnapshotLoader {
     return true;
   }
 
-  async #build(): Promise<Omit<LoadedEtcdSnapshot, "fileDigest" | "bytes" | "warnings">> {
+  async #build(): Promise<Omit<LoadedSnapshotFile, "fileDigest" | "bytes" | "warnings">> {
     const contentDigest = this.#hash.digest("hex");
     const revision = Math.max(this.#lastRevision, this.#compactedAt);
     const stored = this.#storedDescription;
     const isTrusted = stored !== undefined && contentDigest === this.#storedDigest && this.#hasRevisionsOf(stored, revision);
+    if (isTrusted && stored.version !== SNAPSHOT_FILE_VERSION)
+      throw formatVersionError("the snapshot", { found: stored.version, supported: SNAPSHOT_FILE_VERSION });
     if (isTrusted && stored.featureLevel > FEATURE_LEVEL)
-      throw newerFeatureLevelError("the backup", { found: stored.featureLevel, writtenBy: stored.writtenBy });
+      throw newerFeatureLevelError("the snapshot", { found: stored.featureLevel, writtenBy: stored.writtenBy });
     const hasExtra = this.#database.has(EXTRA_BUCKET);
     if (hasExtra && !isTrusted)
       this.#warn(
         "the data has changed since d-engine wrote it, so its usage limits, authors, timestamps and exact TTLs are ignored",
       );
-    // The state may have placeholders or lack the events of its oldest revision, which no member at level 1 may be sent.
-    let description: BackupDescription = isTrusted
-      ? { ...stored, featureLevel: Math.max(stored.featureLevel, ETCD_SNAPSHOT_FEATURE_LEVEL) }
+    let description: SnapshotDescription = isTrusted
+      ? stored
       : {
           clusterId: "",
           revision,
@@ -286,7 +304,7 @@ class SnapshotLoader {
   }
 
   /** Returns whether the file's revisions are the described ones, or the result of a revision bump. */
-  #hasRevisionsOf(stored: BackupDescription, revision: number): boolean {
+  #hasRevisionsOf(stored: SnapshotDescription, revision: number): boolean {
     if (revision > stored.revision) {
       // A bump adds an entry at the new revision and schedules a compaction there, which may remove that entry.
       const { scheduledCompactRev, finishedCompactRev } = this.#compaction;
@@ -302,7 +320,7 @@ class SnapshotLoader {
   }
 
   /** Returns undefined if the history after the compact revision cannot be replayed. */
-  async #buildState(description: BackupDescription, isTrusted: boolean, contentDigest: string): Promise<KvMachine | undefined> {
+  async #buildState(description: SnapshotDescription, isTrusted: boolean, contentDigest: string): Promise<KvMachine | undefined> {
     const table = this.#createTable();
     const restorer = new SnapshotRestorer({ table, isStored: true });
     const causes = new ByteWriter();
@@ -408,7 +426,7 @@ class SnapshotLoader {
   }
 
   /** Converts etcd's leases, users and roles to the start of an internal snapshot stream. */
-  async #loadLeasesAndAuth(restorer: SnapshotRestorer, description: BackupDescription, contentDigest: string): Promise<void> {
+  async #loadLeasesAndAuth(restorer: SnapshotRestorer, description: SnapshotDescription, contentDigest: string): Promise<void> {
     const writer = new ByteWriter();
     const flush = (expected: string): void => {
       this.#feed(restorer, writer.written(), expected);
@@ -474,4 +492,25 @@ class SnapshotLoader {
 /** Returns the start of a key as text, which is enough to recognize the known ones. */
 function entryName(leaf: BboltLeaf, index: number): string {
   return mapKey(leaf.key(index).subarray(0, 64));
+}
+
+/** Returns undefined if the value is not a description. */
+function readDescription(value: unknown): StoredDescription | undefined {
+  if (typeof value !== "object" || value === null) return undefined;
+  const {
+    version = 1,
+    clusterId,
+    revision,
+    compactRevision,
+    index,
+    clockMs,
+    featureLevel,
+    writtenBy,
+  } = value as Partial<StoredDescription>;
+  if (typeof clusterId !== "string" || !/^[0-9a-f]{16}$/.test(clusterId)) return undefined;
+  if (!isCount(revision) || revision < 1 || !isCount(compactRevision) || compactRevision > revision) return undefined;
+  if (!isCount(version) || !isCount(index) || index < 1) return undefined;
+  if (typeof clockMs !== "number" || !(clockMs >= 0 && clockMs <= Number.MAX_SAFE_INTEGER)) return undefined;
+  if (!isFeatureLevel(featureLevel) || typeof writtenBy !== "string") return undefined;
+  return { version, clusterId, revision, compactRevision, index, clockMs, featureLevel, writtenBy };
 }

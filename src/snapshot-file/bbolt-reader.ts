@@ -2,8 +2,9 @@
  * Reads an untrusted bbolt database by walking its trees. Each page is visited at most once and
  * entries may not overlap, so the work is linear in the size of the file.
  */
+import { formatVersionError } from "../storage/storage-errors.ts";
+import { EngineError } from "../errors.ts";
 import { compareBytes, mapKey } from "../core/bytes.ts";
-import { corruptBackupError } from "../storage/backup/reader.ts";
 import {
   BBOLT_MAGIC,
   BBOLT_VERSION,
@@ -14,6 +15,8 @@ import {
   PAGE_ELEMENT_BYTES,
   PAGE_HEADER_BYTES,
   PAGE_LEAF,
+  DEVELOPMENT_MAGIC,
+  SNAPSHOT_FILE_VERSION,
 } from "./format.ts";
 import {
   BBOLT_DEPTH_MAX,
@@ -41,21 +44,23 @@ const uint64LE = (view: DataView, at: number): number => view.getUint32(at + 4, 
 
 /** Returns the newer of the valid meta pages. `start` holds the first two pages, or the whole file if it is shorter. */
 export function readBboltMeta(start: Uint8Array): BboltMeta {
-  if (start.length < META_BYTES) throw corruptBackupError(start.length, "a meta page", "end of file");
+  if (start.length < META_BYTES) throw corruptSnapshotError(start.length, "a meta page", "end of file");
   const view = viewOf(start);
-  if (view.getUint32(16, true) !== BBOLT_MAGIC) throw corruptBackupError(16, "the magic number of a snapshot", "other bytes");
+  if (view.getUint32(0, true) === DEVELOPMENT_MAGIC)
+    throw formatVersionError("the snapshot", { found: 1, supported: SNAPSHOT_FILE_VERSION });
+  if (view.getUint32(16, true) !== BBOLT_MAGIC) throw corruptSnapshotError(16, "the magic number of a snapshot", "other bytes");
   const pageBytes = view.getUint32(24, true);
   if (pageBytes < BBOLT_PAGE_BYTES_MIN || pageBytes > BBOLT_PAGE_BYTES_MAX || (pageBytes & (pageBytes - 1)) !== 0)
-    throw corruptBackupError(24, "a valid page size", String(pageBytes));
-  if (start.length < 2 * pageBytes) throw corruptBackupError(start.length, "two meta pages", "end of file");
+    throw corruptSnapshotError(24, "a valid page size", String(pageBytes));
+  if (start.length < 2 * pageBytes) throw corruptSnapshotError(start.length, "two meta pages", "end of file");
   const [at] = [0, pageBytes]
     .filter((page) => view.getUint32(page + 16, true) === BBOLT_MAGIC && view.getUint32(page + 20, true) === BBOLT_VERSION)
     .filter((page) => view.getBigUint64(page + 72, true) === metaChecksum(start, page))
     .toSorted((a, b) => uint64LE(view, b + 64) - uint64LE(view, a + 64));
-  if (at === undefined) throw corruptBackupError(16, "a meta page with a valid version and checksum", "none");
+  if (at === undefined) throw corruptSnapshotError(16, "a meta page with a valid version and checksum", "none");
   const pageCount = uint64LE(view, at + 56);
   if (pageCount < 3 || pageCount * pageBytes > BBOLT_FILE_BYTES_MAX)
-    throw corruptBackupError(at + 56, `3 to ${BBOLT_FILE_BYTES_MAX / pageBytes} pages`, String(pageCount));
+    throw corruptSnapshotError(at + 56, `3 to ${BBOLT_FILE_BYTES_MAX / pageBytes} pages`, String(pageCount));
   return { pageBytes, pageCount, rootPage: uint64LE(view, at + 32) };
 }
 
@@ -72,14 +77,14 @@ export class BboltLeaf {
     this.bytes = bytes;
     this.view = viewOf(bytes);
     if (bytes.length < PAGE_HEADER_BYTES || this.view.getUint16(8, true) !== PAGE_LEAF)
-      throw corruptBackupError(offset, "a leaf or branch page", "another kind");
+      throw corruptSnapshotError(offset, "a leaf or branch page", "another kind");
     this.count = this.view.getUint16(10, true);
     let end = PAGE_HEADER_BYTES + this.count * PAGE_ELEMENT_BYTES;
-    if (end > bytes.length) throw corruptBackupError(offset + 10, "elements that fit their page", String(this.count));
+    if (end > bytes.length) throw corruptSnapshotError(offset + 10, "elements that fit their page", String(this.count));
     for (let index = 0; index < this.count; index++) {
       const start = this.keyStart(index);
       if (start !== end || this.valueStart(index) === start || (end = this.valueEnd(index)) > bytes.length)
-        throw corruptBackupError(
+        throw corruptSnapshotError(
           offset + (index + 1) * PAGE_ELEMENT_BYTES,
           "consecutive entries within their page",
           "another position",
@@ -141,7 +146,7 @@ export class BboltReader {
         const offset = leaf.offset + leaf.valueStart(index);
         const { length } = leaf.value(index);
         if (leaf.view.getUint32((index + 1) * PAGE_ELEMENT_BYTES, true) !== 1 || length < BUCKET_HEADER_BYTES)
-          throw corruptBackupError(offset, "a bucket", "a plain value");
+          throw corruptSnapshotError(offset, "a bucket", "a plain value");
         const name = mapKey(leaf.key(index).subarray(0, 64));
         const page = uint64LE(leaf.view, leaf.valueStart(index));
         const inline = { offset: offset + BUCKET_HEADER_BYTES, length: length - BUCKET_HEADER_BYTES };
@@ -168,17 +173,17 @@ export class BboltReader {
   /** `reference` is the offset at which the page number was found. */
   *#walk(page: number, reference: number, depth: number): Generator<BboltLeaf, void> {
     const { pageBytes, pageCount } = this.#meta;
-    if (page < 2 || page >= pageCount) throw corruptBackupError(reference, `a page from 2 to ${pageCount - 1}`, String(page));
-    if (depth > BBOLT_DEPTH_MAX) throw corruptBackupError(reference, `at most ${BBOLT_DEPTH_MAX} levels of branches`, "more");
+    if (page < 2 || page >= pageCount) throw corruptSnapshotError(reference, `a page from 2 to ${pageCount - 1}`, String(page));
+    if (depth > BBOLT_DEPTH_MAX) throw corruptSnapshotError(reference, `at most ${BBOLT_DEPTH_MAX} levels of branches`, "more");
     const offset = page * pageBytes;
     let bytes = this.#file.read(offset, pageBytes);
     let view = viewOf(bytes);
-    if (uint64LE(view, 0) !== page) throw corruptBackupError(offset, `page ${page}`, `page ${uint64LE(view, 0)}`);
+    if (uint64LE(view, 0) !== page) throw corruptSnapshotError(offset, `page ${page}`, `page ${uint64LE(view, 0)}`);
     const pages = view.getUint32(12, true) + 1;
     if (page + pages > pageCount || pages * pageBytes > BBOLT_NODE_BYTES_MAX)
-      throw corruptBackupError(offset + 12, "overflow pages within the file and the size limit", String(pages - 1));
+      throw corruptSnapshotError(offset + 12, "overflow pages within the file and the size limit", String(pages - 1));
     for (let at = page; at < page + pages; at++) {
-      if (this.#isVisited[at] === 1) throw corruptBackupError(reference, "one reference to each page", `another to page ${at}`);
+      if (this.#isVisited[at] === 1) throw corruptSnapshotError(reference, "one reference to each page", `another to page ${at}`);
       this.#isVisited[at] = 1;
     }
     if (pages > 1) {
@@ -191,7 +196,7 @@ export class BboltReader {
     }
     const count = view.getUint16(10, true);
     if (count === 0 || (count + 1) * PAGE_ELEMENT_BYTES > bytes.length)
-      throw corruptBackupError(offset + 10, "children that fit their branch", String(count));
+      throw corruptSnapshotError(offset + 10, "children that fit their branch", String(count));
     const children = Array.from({ length: count }, (_, index) => uint64LE(view, (index + 1) * PAGE_ELEMENT_BYTES + 8));
     for (const [index, child] of children.entries())
       yield* this.#walk(child, offset + (index + 1) * PAGE_ELEMENT_BYTES + 8, depth + 1);
@@ -205,10 +210,20 @@ function* ordered(leaves: Iterable<BboltLeaf>): Generator<BboltLeaf, void> {
     for (let index = 0; index < leaf.count; index++) {
       const key = leaf.key(index);
       if (compareBytes(key, previous) <= 0)
-        throw corruptBackupError(leaf.offsetOf(index), "keys in ascending order", "a lower key");
+        throw corruptSnapshotError(leaf.offsetOf(index), "keys in ascending order", "a lower key");
       previous = key;
     }
     previous = new Uint8Array(previous);
     yield leaf;
   }
+}
+
+/** Creates the error for corruption at a byte offset of the snapshot. */
+export function corruptSnapshotError(offset: number, expected: string, found: string): EngineError<"CORRUPT"> {
+  return new EngineError("CORRUPT", `snapshot is corrupt at byte ${offset}: expected ${expected}, found ${found}`, {
+    path: "snapshot",
+    offset,
+    expected,
+    found,
+  });
 }
