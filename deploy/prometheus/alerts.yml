@@ -33,7 +33,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The leader of {{ $labels.job }} changed more than five times in 15 minutes."
-          description: "Check `d-engine events`, the network and CPU throttling, or raise --election-timeout."
+          description: "Check `d-engine event list`, the network and CPU throttling, or raise --election-timeout."
 
       - alert: DEngineWritesFailing
         expr: rate(etcd_server_proposals_failed_total{job=~".*d-engine.*"}[2m]) > 0
@@ -49,7 +49,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} keeps logging slow requests."
-          description: "Run `d-engine slow-requests` to see where the time goes."
+          description: "Run `d-engine slow-request list` to see where the time goes."
 
   - name: d-engine-resources
     rules:
@@ -125,7 +125,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The last run of a {{ $labels.kind }} in {{ $labels.job }} failed."
-          description: "The metric d_engine_task_consecutive_failures has its name. `d-engine schedules` shows a schedule's error."
+          description: "The metric d_engine_task_consecutive_failures has its name. `d-engine schedule list` shows a schedule's error."
 
       - alert: DEngineQueueHasFailedJobs
         expr: max by (job, prefix, queue) (d_engine_queue_jobs{job=~".*d-engine.*", state="failed"}) > 0

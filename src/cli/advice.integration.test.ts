@@ -4,7 +4,7 @@
  *
  * Advice that needs a cluster or a failure is tested with the feature that it concerns: --if-wiped in
  * serve.corrections, `recover` and --force-new-cluster in recover.cluster, `auth recover` in
- * auth-recover, `certs ca` in certs, the note of `member add` in serve.member-add, --port of
+ * auth-recover, `cert rotate-ca` in certs, the note of `member add` in serve.member-add, --port of
  * `dev` in main, and the peer port warning in peer-port and production.
  */
 import assert from "node:assert/strict";
@@ -14,7 +14,6 @@ import { test } from "node:test";
 import { Engine } from "../index.ts";
 import { serve } from "../server/index.ts";
 import { startServed } from "../server/test/wire.ts";
-import { parseCommandLine } from "./command-line.ts";
 import { configCheck } from "./commands/config.ts";
 import { loadConfig } from "./config/load-config.ts";
 import { buildNodeConfig } from "./config/node-config.ts";
@@ -45,7 +44,7 @@ async function followAdvice(cases: readonly Case[], execute: (line: string) => P
 /** Returns a directory with the certificates of the member n1 and the client app. */
 async function withCertificates(): Promise<string> {
   const directory = temporaryDirectory();
-  assert.equal((await run(["certs", "create", "n1=127.0.0.1", "app", "--dir", directory])).code, EXIT.ok);
+  assert.equal((await run(["cert", "create", "n1=127.0.0.1", "app", "--dir", directory])).code, EXIT.ok);
   return directory;
 }
 
@@ -85,7 +84,7 @@ test("the advice about settings leads to a valid configuration", async () => {
         `${securePeer} --peer-auto-tls`,
         `+--peer-${cert} --peer-${key}`,
       ],
-      [`${securePeer} --peer-auto-tls`, /d-engine certs create/, `${securePeer} ${peerTls}`],
+      [`${securePeer} --peer-auto-tls`, /d-engine cert create/, `${securePeer} ${peerTls}`],
       [
         `${tls} --${ca} ${securePeer} ${peerTls} --peer-client-${cert} --peer-client-${key}`,
         /Set peer-cert-allowed-cn/,
@@ -156,7 +155,7 @@ test("the advice of client commands leads to success", async (context) => {
       ],
       [
         "limit set prefix k",
-        /specify --bytes, --keys, --watches or --operations/,
+        /specify a limit, such as --max-bytes/,
         ...["bytes", "keys", "watches", "operations"].map((name) => `+--${name} 100000`),
       ],
       ["role grant-permission app read other", /with role list, or create one with role add/, "role add app; role list; +"],
@@ -176,7 +175,9 @@ test("locks finds a lock among many keys without a prefix", async (context) => {
   for (let i = 0; i < 1_000; i++)
     await engine.txn({ success: Array.from({ length: 100 }, (_, j) => ({ put: `a${i * 100 + j}`, value: "" })) });
   await engine.lock("jobs/mail", { ttlMs: 600_000 });
-  const { stdout, stderr } = await run(["locks", "--timeout", "60s"], { environment: { D_ENGINE_ENDPOINTS: address } });
+  const { stdout, stderr } = await run(["lock-holder", "list", "--timeout", "60s"], {
+    environment: { D_ENGINE_ENDPOINTS: address },
+  });
   assert.deepEqual([/\njobs\/mail /.test(stdout), stderr], [true, ""]);
 });
 
@@ -204,9 +205,9 @@ test("the advice about TLS, endpoints and missing arguments leads to success", a
         /specify the servers with --endpoints/,
         `endpoint health ${client} --endpoints ${environment.D_ENGINE_ENDPOINTS}`,
       ],
-      ["certs create app --dir @", /renew it/, "certs renew --all --dir @"],
-      ["certs ca use --dir @", /add one first/, "certs ca add --dir @"],
-      ["certs ca add --dir @", /use or drop one/, "certs ca use --dir @; certs ca drop --dir @"],
+      ["cert create app --dir @", /renew it/, "cert renew --all --dir @"],
+      ["cert rotate-ca use --dir @", /add one first/, "cert rotate-ca add --dir @"],
+      ["cert rotate-ca add --dir @", /use or drop one/, "cert rotate-ca use --dir @; cert rotate-ca drop --dir @"],
     ],
     execute,
   );
@@ -214,7 +215,7 @@ test("the advice about TLS, endpoints and missing arguments leads to success", a
   await engine.close();
   await followAdvice(
     [
-      ["recover", /either --from-survivor or --inspect is required/, "+--inspect @/data"],
+      ["recover", /--from-survivor.* not specified/, "survivor inspect @/data"],
       ["recover --from-survivor @/data", /pass --yes/, "+--yes"],
     ],
     execute,
@@ -227,7 +228,7 @@ test("--allowed-hosts and --allowed-origins admit the requests that their errors
     ["--allowed-origins", { origin: "https://app.example.com" }],
   ] as const) {
     const responseWith = async (flags: readonly string[]): Promise<string> => {
-      const { serve: options } = buildNodeConfig(loadConfig(parseCommandLine(configCheck.spec, flags), {}).config);
+      const { serve: options } = buildNodeConfig(loadConfig(configCheck.parseLine(flags).line, {}).config);
       const { address } = await startServed(context, { http: options.http }, { thread: "inline" });
       const response = await new Promise<IncomingMessage>((resolve) =>
         request(`http://${address}/kv/k`, { method: "PUT", headers }, resolve).end(),

@@ -11,7 +11,7 @@ export function spawnCommand(file: string, args: readonly string[], options: Spa
   try {
     return spawn(file, args, options);
   } catch (error) {
-    throw usageError(`${file}: ${messageOf(error)}`);
+    throw usageError(describeSpawnError(file, error));
   }
 }
 
@@ -27,4 +27,12 @@ export function signalCommand(child: ChildProcess, signal: NodeJS.Signals): void
     spawnSync(taskkill, ["/f", "/t", "/pid", String(child.pid)], { stdio: "ignore", timeout: TASKKILL_TIMEOUT_MS });
   }
   child.kill(signal);
+}
+
+export function describeSpawnError(file: string, error: unknown): string {
+  const { code } = error as NodeJS.ErrnoException;
+  const failure = `cannot run ${JSON.stringify(file)}`;
+  if (code === "ENOENT")
+    return `${failure}: command not found; check PATH, and pass each argument separately, as no shell is used`;
+  return `${failure}: ${code === "EACCES" ? "permission denied; check that it is an executable file" : messageOf(error)}`;
 }

@@ -20,6 +20,7 @@ import { CLI_OUTAGE_MS_MAX, CONNECT_TIMEOUT_RANGE_MS } from "./limits.ts";
 const TRANSIENT_CONNECT_ERROR = /(within|timed out after) \d+ ms|deadline|\blost\b|too many requests/i;
 
 export interface CommandClient {
+  /** Confined to --namespace, if that is given. */
   readonly client: Client;
   /** The value of --timeout. */
   readonly timeoutMs: number;
@@ -60,7 +61,12 @@ export async function withClient<T>(
   let client: Client | undefined;
   try {
     client = await connect({ ...settings, signal, log });
-    return await use({ client, timeoutMs: settings.timeoutMs, signal });
+    const namespace = line.text("namespace");
+    return await use({
+      client: namespace === undefined ? client : client.namespace(namespace),
+      timeoutMs: settings.timeoutMs,
+      signal,
+    });
   } catch (error) {
     if (EngineError.is(error, "ABORTED") && unreachable.signal.aborted) throw unreachable.signal.reason;
     if (client === undefined && EngineError.is(error, "INVALID_ARGUMENT"))

@@ -1,31 +1,22 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { Option } from "commander";
 import { closestMatch } from "../host/closest-match.ts";
-import { formatHelp, parseCommandLine, type CommandSpec } from "./command-line.ts";
+import { parseInteger, choiceOption } from "./command-line.ts";
 import { EXIT, ExitError } from "./exit.ts";
+import { defineCommand, type CliCommand } from "./command.ts";
 
-const SPEC: CommandSpec = {
-  name: "thing do",
-  summary: "Does the thing.",
-  positionals: [{ name: "key" }, { name: "end", optional: true }],
-  options: [
-    { name: "prefix", short: "p", kind: "flag", help: "All" },
-    { name: "limit", short: "l", kind: "number", help: "At most" },
-    { name: "order", kind: "text", choices: ["up", "down"], help: "Which way" },
-    { name: "tag", kind: "list", help: "Any number of times" },
-    { name: "secret", kind: "flag", help: "Unseen", hidden: true },
-  ],
-};
-const RUN: CommandSpec = {
-  name: "run",
-  summary: "Runs.",
-  positionals: [{ name: "name" }, { name: "command", optional: true, rest: "command" }],
-  options: [{ name: "ttl", kind: "number", help: "Seconds" }],
-};
+const SPEC = defineCommand("thing do <key> [end]")
+  .option("-p, --prefix")
+  .option("-l, --limit <n>", "At most", parseInteger)
+  .option("--tag <tag>")
+  .addOption(choiceOption("--order <order>", "Which way", ["up", "down"]))
+  .addOption(new Option("--secret").hideHelp());
+const RUN = defineCommand("run <name> [command...]").option("--ttl <n>", "Seconds", parseInteger);
 
-const assertRejected = (args: readonly string[], message: RegExp, spec: CommandSpec = SPEC): void =>
+const assertRejected = (args: readonly string[], message: RegExp, spec: CliCommand = SPEC): void =>
   assert.throws(
-    () => parseCommandLine(spec, args),
+    () => spec.parseLine(args).line,
     (error: unknown) => {
       assert.ok(error instanceof ExitError && error.code === EXIT.usage, String(error));
       assert.match(error.message, message);
@@ -40,7 +31,7 @@ test("options can appear anywhere, with = or a space, in short or long form, wit
     ["-l5", "a", "b", "-prefix=true"],
     ["-l", "5", "a", "b", "-prefix"],
   ]) {
-    const line = parseCommandLine(SPEC, args);
+    const line = SPEC.parseLine(args).line;
     assert.deepEqual(
       [line.positional("key"), line.positional("end"), line.number("limit"), line.flag("prefix")],
       ["a", "b", 5, true],
@@ -50,47 +41,48 @@ test("options can appear anywhere, with = or a space, in short or long form, wit
 });
 
 test("a flag with the value false is present but not set", () => {
-  const line = parseCommandLine(SPEC, ["a", "--prefix=false"]);
+  const line = SPEC.parseLine(["a", "--prefix=false"]).line;
   assert.deepEqual([line.flag("prefix"), line.has("prefix"), line.has("limit")], [false, true, false]);
-  assert.equal(parseCommandLine(SPEC, ["a", "--prefix=T"]).flag("prefix"), true);
+  assert.equal(SPEC.parseLine(["a", "--prefix=T"]).line.flag("prefix"), true);
   assertRejected(["a", "--prefix=maybe"], /--prefix takes no value/);
 });
 
-test("a repeated list option accumulates, and for other options the last value wins", () => {
-  const line = parseCommandLine(SPEC, ["a", "--tag", "x", "--tag=y", "--order", "up", "--order", "down"]);
-  assert.deepEqual([line.list("tag"), line.text("order")], [["x", "y"], "down"]);
+test("the last value wins, may look like an option, and is forgotten by the next parse", () => {
+  const { line } = SPEC.parseLine(["a", "--prefix=false", "-p", "--tag=y", "--tag", "-prefix=false"]);
+  assert.equal(SPEC.parseLine(["a"]).line.has("prefix"), false);
+  assert.deepEqual([line.text("tag"), line.flag("prefix")], ["-prefix=false", true]);
 });
 
 test("everything after --, a lone - and negative numbers are positional arguments", () => {
-  const line = parseCommandLine(SPEC, ["--", "--prefix", "-l"]);
+  const line = SPEC.parseLine(["--", "--prefix", "-l"]).line;
   assert.deepEqual([line.positional("key"), line.positional("end"), line.flag("prefix")], ["--prefix", "-l", false]);
-  assert.equal(parseCommandLine(SPEC, ["-"]).positional("key"), "-");
-  assert.equal(parseCommandLine(SPEC, ["-5"]).positional("key"), "-5");
+  assert.equal(SPEC.parseLine(["-"]).line.positional("key"), "-");
+  assert.equal(SPEC.parseLine(["-5"]).line.positional("key"), "-5");
 });
 
 test("an enum value can be uppercase", () => {
-  assert.equal(parseCommandLine(SPEC, ["a", "--order", "DOWN"]).text("order"), "down");
+  assert.equal(SPEC.parseLine(["a", "--order", "DOWN"]).line.text("order"), "down");
 });
 
 test("an invalid command line is rejected with a suggestion of a similar option", () => {
-  assertRejected(["a", "--prefx"], /unknown option --prefx; did you mean --prefix\?/);
-  assertRejected(["a", "--secrt"], /unknown option --secrt; put arguments that start with - after --$/);
-  assertRejected(["a", "-x"], /unknown option -x/);
-  assertRejected(["a", "--limit"], /--limit requires a value/);
-  assertRejected(["a", "--limit", "ten"], /--limit requires an integer, not "ten"/);
+  assertRejected(["a", "--prefx=secret"], /unknown option '--prefx' \(Did you mean --prefix\?/);
+  assertRejected(["a", "--secrt"], /unknown option '--secrt'$/);
+  assertRejected(["a", "-x"], /unknown option '-x'/);
+  assertRejected(["a", "--limit"], /--limit.* argument missing/);
+  assertRejected(["a", "--limit", "ten"], /--limit.*'ten'.* must be an integer/);
   assertRejected(["a", "--limit", "99999999999999999999"], /too large/);
-  assertRejected(["a", "--order", "left"], /--order must be one of up, down, not "left"/);
-  assertRejected([], /missing argument KEY/);
-  assertRejected(["a", "b", "c"], /unexpected argument "c"/);
+  assertRejected(["a", "--order", "left"], /--order.*'left'.* up, down/);
+  assertRejected([], /missing required argument 'key'/);
+  assertRejected(["a", "b", "c"], /too many arguments/);
   assertRejected(["a\uFFFD"], /is not valid UTF-8/);
 });
 
 test("a child command keeps its own options, with or without --", () => {
-  const line = parseCommandLine(RUN, ["--ttl", "3", "n", "ls", "-l", "--ttl", "x"]);
+  const line = RUN.parseLine(["--ttl", "3", "n", "ls", "-l", "--ttl", "x"]).line;
   assert.deepEqual([line.number("ttl"), line.positional("name"), line.rest], [3, "n", ["ls", "-l", "--ttl", "x"]]);
-  assert.deepEqual(parseCommandLine(RUN, ["n", "--ttl", "3", "--", "ls", "--", "-l"]).rest, ["ls", "--", "-l"]);
-  assert.deepEqual(parseCommandLine(RUN, ["n"]).rest, []);
-  assertRejected(["--", "ls"], /missing argument NAME/, RUN);
+  assert.deepEqual(RUN.parseLine(["n", "--ttl", "3", "--", "ls", "--", "-l"]).line.rest, ["ls", "--", "-l"]);
+  assert.deepEqual(RUN.parseLine(["n"]).line.rest, []);
+  assertRejected(["--", "ls"], /missing required argument 'name'/, RUN);
 });
 
 test("nearest() returns a similar name, if there is one", () => {
@@ -101,19 +93,4 @@ test("nearest() returns a similar name, if there is one", () => {
   assert.equal(closestMatch("print-va", known), undefined);
   assert.equal(closestMatch("print-valu-olny", known), "print-value-only");
   assert.equal(closestMatch("zzzzzz", known), undefined);
-});
-
-test("help lists every non-hidden option in columns", () => {
-  assert.equal(
-    formatHelp(SPEC),
-    `usage: d-engine thing do KEY [END] [OPTIONS]
-
-Does the thing.
-
-  -p, --prefix         All
-  -l, --limit NUMBER   At most
-      --order up|down  Which way
-      --tag LIST       Any number of times
-`,
-  );
 });

@@ -1,11 +1,10 @@
-/**
- * Defines a CLI command: its command-line spec and the function that runs it. Also defines
- * --output, which selects text or JSON output.
- */
+/** Defines CLI commands on top of commander, and --output, which selects text or JSON output. */
 import { addAbortSignal, type Readable } from "node:stream";
-import type { CommandLine, CommandSpec, OptionSpec } from "./command-line.ts";
+import { Command, type CommanderError, type Option, type ParseOptionsResult } from "commander";
+import { CommandLine, choiceOption } from "./command-line.ts";
 import { EXIT, ExitError, usageError, type ExitCode } from "./exit.ts";
-import { STDIN_BYTES_MAX } from "./limits.ts";
+import { STDIN_BYTES_MAX, HELP_COLUMNS } from "./limits.ts";
+import { parseBooleanFlag } from "../engine/settings/setting.ts";
 
 /** A command's view of its process. Tests inject their own, and need not spawn a process. */
 export interface ProcessIo {
@@ -27,24 +26,127 @@ export interface ProcessIo {
   readonly redrawStderr?: ((text: string) => void) | undefined;
 }
 
-/** A CLI command. */
-export interface CliCommand {
-  readonly spec: CommandSpec;
-  run(line: CommandLine, io: ProcessIo): Promise<ExitCode>;
-  /**
-   * Custom reporting of why the command cannot run. Returns false to fall back to the default error
-   * output.
-   */
-  fail?(message: string, args: readonly string[], io: ProcessIo): Promise<boolean>;
+export type Run = (line: CommandLine, io: ProcessIo) => Promise<ExitCode>;
+
+/** Thrown instead of exiting the process, when a command line is invalid or asks for help. */
+export class ParseError extends ExitError {
+  readonly command: CliCommand;
+  readonly showsHelp: boolean;
+
+  constructor(origin: CliCommand, { code, exitCode, message }: CommanderError) {
+    super(exitCode === 0 ? EXIT.ok : EXIT.usage, message.replace(/^error: /, "").replace("\n(", " ("));
+    this.command = origin;
+    this.showsHelp = code.startsWith("commander.help");
+  }
 }
 
-export const OUTPUT_OPTION: OptionSpec = {
-  name: "output",
-  short: "o",
-  kind: "text",
-  choices: ["text", "json"],
-  help: "Output format. Default: D_ENGINE_OUTPUT, text",
-};
+/**
+ * A command, or a group of them. Parsing is synchronous and separate from running, so that one process can run
+ * several command lines. `Action` is the type of function that implements the command.
+ */
+export class CliCommand<Action = never> extends Command {
+  /** One or two words, such as "put" or "lease grant". */
+  readonly path: string;
+  run!: Run;
+  /** Custom reporting of why the command cannot run. Resolves to false to fall back to the default output. */
+  fail?: (message: string, args: readonly string[], io: ProcessIo) => Promise<boolean>;
+  readonly #toRun: ((action: Action) => Run) | undefined;
+  #childCommand: string[] | undefined;
+
+  /** `usage` is the path and the arguments, as in "lease grant <seconds>". */
+  constructor(usage: string, toRun?: (action: Action) => Run) {
+    const [path = "", ...positionals] = usage.split(/ (?=[<[])/);
+    super(path.split(" ").at(-1));
+    this.path = path;
+    this.#toRun = toRun;
+    for (const positional of positionals) this.argument(positional);
+    const commandUsage = (): string => ["d-engine", path, this.usage()].filter(Boolean).join(" ");
+    this.configureHelp({ helpWidth: HELP_COLUMNS, commandUsage });
+    this.configureOutput({ writeOut() {}, writeErr() {} });
+    this.exitOverride((error) => {
+      throw new ParseError(this, error);
+    });
+  }
+
+  addOptions(options: readonly Option[]): this {
+    for (const option of options) this.addOption(option);
+    return this;
+  }
+
+  /** Adds a paragraph to the description. */
+  notes(...lines: readonly string[]): this {
+    return this.description(`${this.description()}\n\n${lines.join("\n")}`);
+  }
+
+  /** Completes the definition. */
+  runs(action: Action): CliCommand {
+    this.run = this.#toRun!(action);
+    return this.summary(this.description().split(/\.(?:\s|$)/)[0]!);
+  }
+
+  /**
+   * Translates the syntax of Go programs such as etcd: -name for --name, and --flag=false. Also sets aside the
+   * `[command...]` of lock and watch, which has its own options, and may follow an omitted argument after "--".
+   */
+  override parseOptions(args: string[]): ParseOptionsResult {
+    const childPosition = this.registeredArguments.findIndex((argument) => argument.name() === "command");
+    const maxOperands = this.commands.length > 0 ? 0 : childPosition;
+    const own: string[] = [];
+    const rest = [...args];
+    for (let operands = 0; rest[0] !== undefined && rest[0] !== "--";) {
+      const [, name, value] = /^--?([a-z][^=]*)(?:=(.*))?$/is.exec(rest[0]) ?? [];
+      if (name === undefined && operands++ === maxOperands) break;
+      const arg = rest.shift()!;
+      const option = this.options.find((each) => each.name() === name || each.short === arg);
+      // Without the value of an unknown option, which may be a password, and spoils the suggestion.
+      if (option === undefined) own.push(name === undefined || !arg.startsWith("--") ? arg : `--${name}`);
+      else if (option.required) own.push(option.long!, ...(value === undefined ? rest.splice(0, 1) : [value]));
+      else if (option.optional) own.push(`${option.long}=${value ?? "true"}`);
+      else {
+        const isSet = parseBooleanFlag(value ?? "true") ?? this.error(`${option.long} takes no value other than =true or =false`);
+        this.setOptionValue(option.attributeName(), isSet);
+      }
+    }
+    if (childPosition < 0) return super.parseOptions([...own, ...rest]);
+    this.#childCommand = rest.slice(rest[0] === "--" ? 1 : 0);
+    return super.parseOptions(own);
+  }
+
+  /** Returns the selected command, which is this one or a descendant, and its command line. Throws ParseError. */
+  parseLine(args: readonly string[]): { readonly command: CliCommand; readonly line: CommandLine } {
+    // Node.js decodes arguments as UTF-8, replacing invalid bytes, so the CLI would otherwise write a
+    // different key than intended.
+    const invalid = args.find((arg) => arg.includes("\uFFFD"));
+    if (invalid !== undefined)
+      this.error(
+        `argument ${JSON.stringify(invalid)} is not valid UTF-8 or contains U+FFFD; pass binary values on standard input`,
+      );
+    const selected = this.parse(args, { from: "user" }).#selected();
+    const given = { ...this.opts(), ...selected.opts() };
+    const values = new Map(selected.options.map((option) => [option.name(), given[option.attributeName()]]));
+    const misplaced = this.options.find((option) => option.attributeName() in given && !values.has(option.name()));
+    if (misplaced !== undefined) selected.error(`unknown option '${misplaced.long}'`);
+    const single = selected.registeredArguments.filter(({ variadic }) => !variadic);
+    const positionals = new Map(single.map((argument, i) => [argument.name(), selected.args[i]]));
+    const rest = selected.#childCommand ?? selected.args.slice(single.length);
+    return { command: selected, line: new CommandLine(values, positionals, rest) };
+  }
+
+  #selected(): CliCommand {
+    const child = this.commands.find((each) => each.name() === this.args[0]);
+    return child instanceof CliCommand ? child.#selected() : this;
+  }
+}
+
+/** Starts the definition of a command. `shared` are the options that it has in common with others. */
+export function defineCommand(usage: string, shared: readonly Option[] = []): CliCommand<Run> {
+  return new CliCommand(usage, (run: Run) => run).addOptions(shared);
+}
+
+export const OUTPUT_OPTION: Option = choiceOption("-o, --output <format>", "Output format. Default: D_ENGINE_OUTPUT, text", [
+  "text",
+  "json",
+]);
 
 /**
  * Reads --output, falling back to D_ENGINE_OUTPUT. Throws ExitError (usage) if the variable is

@@ -3,18 +3,14 @@ import assert from "node:assert/strict";
 import { PassThrough, Readable } from "node:stream";
 import { text } from "node:stream/consumers";
 import { test } from "node:test";
-import { parseCommandLine } from "./command-line.ts";
-import type { ProcessIo } from "./command.ts";
-import { commands } from "./commands/index.ts";
+import { type ProcessIo, defineCommand } from "./command.ts";
+import { promptCommands } from "./commands/index.ts";
 import { EXIT } from "./exit.ts";
 import { CREDENTIAL_OPTIONS, resolveCliCredentials } from "./credentials.ts";
 import { readPassword } from "./password-input.ts";
 
 const parseLogin = (args: readonly string[], environment: Record<string, string> = {}): unknown =>
-  resolveCliCredentials(
-    parseCommandLine({ name: "x", summary: "", positionals: [], options: CREDENTIAL_OPTIONS }, args),
-    environment,
-  );
+  resolveCliCredentials(defineCommand("x", CREDENTIAL_OPTIONS).parseLine(args).line, environment);
 
 test("flags override variables, ours override etcdctl's, and NAME:PASSWORD is split only without a separate password", () => {
   const inherited = { ETCDCTL_USER: "e:1", D_ENGINE_USER: "d", ETCDCTL_PASSWORD: "2" };
@@ -33,8 +29,8 @@ test("flags override variables, ours override etcdctl's, and NAME:PASSWORD is sp
 });
 
 test("every command that contacts a server accepts credentials", () => {
-  for (const { spec } of commands.filter((command) => command.spec.options.some(({ name }) => name === "endpoints")))
-    for (const option of CREDENTIAL_OPTIONS) assert.ok(spec.options.includes(option), `${spec.name} --${option.name}`);
+  for (const { path, options } of promptCommands.filter((command) => command.options.some(({ long }) => long === "--endpoints")))
+    for (const option of CREDENTIAL_OPTIONS) assert.ok(options.includes(option), `${path} ${option.long}`);
 });
 
 const createWorld = (stdin: Readable, isTty = false, signal = new AbortController().signal): ProcessIo => ({

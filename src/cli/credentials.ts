@@ -1,24 +1,21 @@
 /** Determines a command's credentials from its options, the environment or a prompt. */
-import type { CommandLine, OptionSpec } from "./command-line.ts";
+import { Option } from "commander";
+import type { CommandLine } from "./command-line.ts";
 import type { ProcessIo } from "./command.ts";
 import { usageError } from "./exit.ts";
 import { readPassword } from "./password-input.ts";
 
-export const CREDENTIAL_OPTIONS: readonly OptionSpec[] = [
-  { name: "user", kind: "text", value: "NAME[:PASSWORD]", help: "User to authenticate as. Default: D_ENGINE_USER, ETCDCTL_USER" },
-  {
-    name: "password",
-    kind: "text",
-    value: "PASSWORD",
-    help: "Password for --user. Default: D_ENGINE_PASSWORD, ETCDCTL_PASSWORD, a line of standard input",
-  },
-  {
-    name: "token",
-    kind: "text",
-    value: "TOKEN",
-    help: "Auth token to use instead of a user and password. Default: D_ENGINE_TOKEN, ETCDCTL_AUTH_JWT_TOKEN",
-  },
-  { name: "auth-jwt-token", kind: "text", help: "etcdctl's name for --token", hidden: true },
+export const CREDENTIAL_OPTIONS: readonly Option[] = [
+  new Option("--user <name:password>", "User to authenticate as. Default: D_ENGINE_USER, ETCDCTL_USER"),
+  new Option(
+    "--password <password>",
+    "Password for --user. Default: D_ENGINE_PASSWORD, ETCDCTL_PASSWORD, a line of standard input",
+  ),
+  new Option(
+    "--token <token>",
+    "Auth token to use instead of a user and password. Default: D_ENGINE_TOKEN, ETCDCTL_AUTH_JWT_TOKEN",
+  ),
+  new Option("--auth-jwt-token <auth-jwt-token>", "etcdctl's name for --token").hideHelp(),
 ];
 
 /** A token or a user. The password is undefined only until withPassword() has prompted for it. */
@@ -57,8 +54,8 @@ export function splitUser(text: string): { readonly name: string; readonly passw
  * Prompts for the password if the command has a user but no password. This runs before the command,
  * so the password is always the first line of stdin.
  */
-export async function withPassword(line: CommandLine, options: readonly OptionSpec[], io: ProcessIo): Promise<CommandLine> {
-  const credentials = options.includes(CREDENTIAL_OPTIONS[0]!) ? resolveCliCredentials(line, io.environment) : undefined;
+export async function withPassword(line: CommandLine, io: ProcessIo): Promise<CommandLine> {
+  const credentials = resolveCliCredentials(line, io.environment);
   if (credentials === undefined || "token" in credentials || credentials.password !== undefined) return line;
   return line.with("password", await readPassword(io, `password for ${credentials.name}`));
 }

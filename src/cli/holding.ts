@@ -1,22 +1,21 @@
 /** Holds a lock or a leadership for the commands `lock` and `elect`. */
 import { once } from "node:events";
+import { Option } from "commander";
 import type { Client } from "../client/client.ts";
 import type { Leadership } from "../client/lock.ts";
 import { KEY_LOST_REASON } from "../recipes/locks/candidate.ts";
 import { EngineError, messageOf } from "../errors.ts";
 import { TIMER_MS_MAX } from "../host/clock.ts";
 import { toGrpcError, withClient } from "./client.ts";
-import type { CommandLine, OptionSpec } from "./command-line.ts";
+import { type CommandLine, parseInteger } from "./command-line.ts";
 import type { ProcessIo } from "./command.ts";
 import { EXIT, ExitError, usageError, withAuthHint, type ExitCode } from "./exit.ts";
 import { CLI_LEASE_TTL_SECONDS_DEFAULT, LOST_LOCK_CALL_TIMEOUT_MS } from "./limits.ts";
 
-export const TTL_OPTION: OptionSpec = {
-  name: "ttl",
-  kind: "number",
-  value: "SECONDS",
-  help: "Lease TTL: how long after this process dies another can take over. Default: 10",
-};
+export const TTL_OPTION: Option = new Option(
+  "--ttl <seconds>",
+  "Lease TTL: how long after this process dies another can take over. Default: 10",
+).argParser(parseInteger);
 
 const NOT_RENEWED_REASON = "lease could not be renewed in time";
 

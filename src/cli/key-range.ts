@@ -1,15 +1,16 @@
 /** Converts KEY [END] and the options --prefix, --from-key and --all to an etcd key range. */
+import { Option } from "commander";
 import type { KeyRange, Target } from "../client/kv.ts";
 import { encodeText } from "../host/text.ts";
 import { equalBytes, prefixEnd } from "../core/bytes.ts";
-import type { CommandLine, OptionSpec } from "./command-line.ts";
+import type { CommandLine } from "./command-line.ts";
 
 import { usageError } from "./exit.ts";
 
-export const RANGE_OPTIONS: readonly OptionSpec[] = [
-  { name: "prefix", short: "p", kind: "flag", help: "Match all keys with the prefix KEY" },
-  { name: "from-key", kind: "flag", help: "Match all keys greater than or equal to KEY" },
-  { name: "all", kind: "flag", help: "Match all keys. Omit KEY" },
+export const RANGE_OPTIONS: readonly Option[] = [
+  new Option("-p, --prefix", "Match all keys with the prefix KEY"),
+  new Option("--from-key", "Match all keys greater than or equal to KEY"),
+  new Option("--all", "Match all keys. Omit KEY"),
 ];
 
 const ZERO = Uint8Array.of(0);

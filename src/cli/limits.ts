@@ -3,7 +3,7 @@ import { DAY_MS } from "../host/time-units.ts";
 
 // Certificates
 
-/** Validity of the CA that `d-engine certs` creates: ten years, because replacing it takes a three-step rotation. */
+/** Validity of the CA that `d-engine cert` creates: ten years, because replacing it takes a three-step rotation. */
 export const CA_VALIDITY_MS: number = 3650 * DAY_MS;
 /**
  * A self-signed certificate is renewed at startup once only this fraction of its validity remains,
@@ -14,7 +14,7 @@ export const SELF_SIGNED_RENEWAL_FRACTION = 0.25;
 export const CERTIFICATE_BACKDATE_MS = 300_000;
 /** Maximum validity of a generated certificate: ten years, beyond which a value is probably a typo. */
 export const CERTIFICATE_DAYS_MAX = 3_650;
-/** Default validity of a certificate issued by `d-engine certs`. It is due for renewal in its last third. */
+/** Default validity of a certificate issued by `d-engine cert`. It is due for renewal in its last third. */
 export const CERTIFICATE_VALIDITY_DAYS_DEFAULT = 365;
 /** Largest accepted value of self-signed-cert-validity, which keeps the expiry date in a sensible range. */
 export const SELF_SIGNED_VALIDITY_YEARS_MAX = 100;
@@ -258,3 +258,6 @@ export const DEMO_SLOW_REQUEST_MS = 50;
 
 /** Timeout for terminating a process tree on Windows, which blocks the CLI and normally takes a fraction of a second. */
 export const TASKKILL_TIMEOUT_MS = 10_000;
+
+/** The width of the help. It is fixed, because the notes of commands are wrapped by hand. */
+export const HELP_COLUMNS = 150;

@@ -3,16 +3,15 @@ import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { test } from "node:test";
 import { ETCD_VERSION } from "../server/grpc/versions.ts";
-import { formatHelp, type CommandSpec } from "./command-line.ts";
-import { commands } from "./commands/index.ts";
 import { SETTINGS } from "./config/settings.ts";
 import { EXIT } from "./exit.ts";
 import { VERSION } from "../version.ts";
-import { formatOverview } from "./program.ts";
-import { REQUEST_OPTIONS } from "./remote.ts";
+import { program } from "./program.ts";
 import { assertGolden } from "./test/golden.ts";
 import { run } from "./test/run-cli.ts";
 import { repoPath } from "../../test/support/paths.ts";
+import { leafCommands } from "./commands/completion.ts";
+import type { CliCommand } from "./command.ts";
 
 const block = (text: string): string => `\`\`\`text\n${text.trimEnd()}\n\`\`\`\n`;
 
@@ -44,11 +43,15 @@ function aliasRows(): string {
 }
 
 /** Returns a command's help, with a link in place of the options that all client commands share. */
-function section(spec: CommandSpec): string {
-  if (!REQUEST_OPTIONS.every((option) => spec.options.includes(option))) return block(formatHelp(spec));
-  const options = spec.options.filter((option) => !REQUEST_OPTIONS.includes(option));
-  return `${block(formatHelp({ ...spec, options }))}\nAccepts the [client options](#client-options).\n`;
+function section(command: CliCommand): string {
+  const help = command.helpInformation().replace(/^ {2}-h, --help.*\n/m, "");
+  if (command.path.startsWith("config "))
+    return `${block(help.split("Options:")[0]!)}\nAccepts \`--output\` and the options of [serve](#serve).\n`;
+  const [own = "", shared] = help.split("Client options:");
+  return block(own) + (shared === undefined ? "" : "\nAccepts the [client options](#client-options).\n");
 }
+
+const commands = leafCommands(program);
 
 function page(): string {
   return `# The \`d-engine\` CLI
@@ -76,11 +79,11 @@ data is \`{"base64": "..."}\`.
 Client commands also work with etcd, and [authenticate](auth.md#from-the-cli) if auth is enabled. Global options may precede the command. A command line that starts with a server
 flag runs \`serve\`, for compatibility with the \`etcd\` binary.
 
-${block(formatOverview())}
+${block(program.helpInformation().replace(/Options:[^]*(?=Commands:)/, ""))}
 ## Client options
 
-${block(formatHelp({ name: "COMMAND", summary: "Options of the commands that connect to a server.", positionals: [], options: REQUEST_OPTIONS }))}
-${commands.map(({ spec }) => `## ${spec.name}\n\n${section(spec)}`).join("\n")}
+${block(/(?<=Client options:\n)[^]*(?=Commands:)/.exec(program.helpInformation())![0])}
+${commands.map((command) => `## ${command.path}\n\n${section(command)}`).join("\n")}
 ## etcd's settings
 
 \`serve\` recognizes every flag of etcd 3.4 to 3.7, including its environment variable and configuration file key. Most etcd command lines work
@@ -106,18 +109,14 @@ ${rejectedRows()}`;
 test("docs/cli.md matches the CLI help", () => assertGolden("docs/cli.md", page()));
 
 test("no help line is too long, and every command has a description", () => {
-  for (const { spec } of commands) {
-    assert.match(spec.summary, /\.$/, spec.name);
-    for (const line of formatHelp(spec).split("\n")) assert.ok(line.length <= 170, `${spec.name}: ${line}`);
-    const names = spec.options.map(({ name }) => name);
-    assert.deepEqual(names, [...new Set(names)], `${spec.name}: each option has one line`);
-    const shorts = spec.options.flatMap(({ short }) => short ?? []);
-    assert.deepEqual(shorts, [...new Set(shorts)], spec.name);
+  for (const command of commands) {
+    assert.match(command.description(), /^.+\.(?:\n|$)/, command.path);
+    for (const line of command.helpInformation().split("\n")) assert.ok(line.length <= 170, `${command.path}: ${line}`);
   }
 });
 
 test("help is printed for --help or -h in any position, for help COMMAND, and for a command group", async () => {
-  const put = formatHelp(commands.find(({ spec }) => spec.name === "put")!.spec);
+  const put = commands.find(({ path }) => path === "put")!.helpInformation();
   for (const args of [
     ["put", "--help"],
     ["put", "-h"],
@@ -125,8 +124,9 @@ test("help is printed for --help or -h in any position, for help COMMAND, and fo
     ["help", "put"],
   ])
     assert.deepEqual(await run(args).then(({ code, stdout }) => [code, stdout]), [EXIT.ok, put], args.join(" "));
-  for (const args of [["--help"], ["-h"], ["help"]]) assert.equal((await run(args)).stdout, formatOverview());
-  assert.match((await run(["help", "lease"])).stdout, /usage: d-engine lease grant[\s\S]*usage: d-engine lease revoke/);
+  for (const args of [["--help"], ["-h"], ["help"]]) assert.equal((await run(args)).stdout, program.helpInformation());
+  assert.match((await run(["help", "lease"])).stdout, /grant[^]*revoke/);
+  assert.match((await run(["help", "lease", "grant"])).stdout, /^Usage: d-engine lease grant/);
   const childOption = await run(["lock", "--endpoints", "127.0.0.1:1", "n", "--", "x", "--help"]);
   assert.equal(childOption.code, EXIT.unavailable, "an option after -- belongs to the child command");
 });
@@ -134,14 +134,15 @@ test("help is printed for --help or -h in any position, for help COMMAND, and fo
 test("a missing or unknown command prints nothing to stdout, and the error suggests a similar one", async () => {
   assert.deepEqual(await run([]).then(({ code, stdout }) => [code, stdout]), [EXIT.usage, ""]);
   for (const [args, message] of [
-    [["pot"], /unknown command "pot"; did you mean put\?/],
-    [["help", "pot"], /did you mean put\?/],
-    [["lease"], /lease requires a subcommand; available: lease grant, lease revoke/],
-    [["lease", "--help"], /lease requires a subcommand/],
-    [["lease", "grunt"], /unknown command lease grunt; available: lease grant/],
-    [["put", "a", "b", "--leese", "1"], /unknown option --leese; did you mean --lease\?\nrun d-engine put --help for usage/],
-    [["put", "a", "b", "-w", "json"], /unknown option -w; use --output instead/],
-    [["compaction", "5"], /unknown command "compaction": use compact instead/],
+    [["pot"], /unknown command 'pot' \(Did you mean put\?/],
+    [["help", "pot"], /Commands:/],
+    [["lease"], /grant[^]*revoke/],
+    [["lease", "grunt"], /Did you mean grant\?/],
+    [["put", "a", "b", "--leese", "1"], /'--leese' \(Did you mean --lease\?\)\nrun d-engine put --help for usage/],
+    [["put", "a", "-b"], /put arguments that start with - after --/],
+    [["put", "a", "b", "-w", "json"], /unknown option '-w'; use --output instead/],
+    [["--endpoints", "a:1", "version"], /unknown option '--endpoints'/],
+    [["compaction", "5"], /unknown command 'compaction'.*; use compact instead/],
     [["get"], /missing argument KEY; use --all to match every key/],
   ] as const) {
     const { code, stdout, stderr } = await run(args);

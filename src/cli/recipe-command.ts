@@ -1,12 +1,13 @@
-/** The parts that the commands of queues and other named recipes share: the namespace option and the output format. */
+/** Defines the commands that connect to a server and print one result, as text or JSON. */
+import { Option } from "commander";
 import type { Client } from "../client/client.ts";
 import { EngineError } from "../errors.ts";
 import { withClient } from "./client.ts";
-import type { CommandLine, CommandSpec, OptionSpec } from "./command-line.ts";
-import { printResult, type CliCommand } from "./command.ts";
+import type { CommandLine } from "./command-line.ts";
+import { printResult, CliCommand, type ProcessIo } from "./command.ts";
 import { EXIT, usageError, type ExitCode } from "./exit.ts";
 import { escapeControlChars, formatTable } from "./output.ts";
-import { REQUEST_OPTIONS } from "./remote.ts";
+import { REQUEST_OPTIONS, withRemote, type Remote } from "./remote.ts";
 
 export interface CommandResult {
   readonly json: unknown;
@@ -17,39 +18,52 @@ export interface CommandResult {
   readonly code?: ExitCode;
 }
 
-type Run = (client: Client, line: CommandLine, signal: AbortSignal) => Promise<CommandResult>;
+type ClientAction = (client: Client, line: CommandLine, signal: AbortSignal) => Promise<CommandResult>;
+export type RemoteAction = (remote: Remote, line: CommandLine, io: ProcessIo) => Promise<CommandResult>;
 
 export const TRUNCATED_LISTING = "the list is incomplete; specify a PREFIX to see the rest";
 
-export function namespaceOption(noun: string): OptionSpec {
-  return { name: "namespace", kind: "text", value: "PREFIX", help: `Namespace of the ${noun}` };
+export const NAMESPACE_OPTION: Option = new Option("--namespace <prefix>", "Namespace that the application uses");
+
+/** Starts the definition of a command that makes gRPC calls. `wrap` adds what a family of commands has in common. */
+export function remoteCommand(
+  usage: string,
+  wrap: (action: RemoteAction) => RemoteAction = (action) => action,
+): CliCommand<RemoteAction> {
+  return new CliCommand<RemoteAction>(
+    usage,
+    (action) => (line, io) => withRemote(line, io, async (remote) => report(await wrap(action)(remote, line, io), line, io)),
+  ).addOptions(REQUEST_OPTIONS);
 }
 
-/** Returns a function that defines a command of the recipe `noun`. */
-export function recipeCommands(noun: string): (spec: CommandSpec, run: Run) => CliCommand {
-  return (spec, run) =>
-    clientCommand({ ...spec, options: [...spec.options, namespaceOption(noun)] }, (client, line, signal) => {
-      const namespace = line.text("namespace");
-      return run(namespace === undefined ? client : client.namespace(namespace), line, signal);
-    });
-}
-
-/** Defines a command that connects, and prints the result of `run`. */
-export function clientCommand(spec: CommandSpec, run: Run): CliCommand {
-  return {
-    spec: { ...spec, options: [...spec.options, ...REQUEST_OPTIONS] },
-    run: (line, io) =>
+/** Starts the definition of a command that uses a connect() client. */
+export function clientCommand(usage: string): CliCommand<ClientAction> {
+  return new CliCommand<ClientAction>(
+    usage,
+    (action) => (line, io) =>
       withClient(line, io, async ({ client, signal }) => {
         try {
-          const { json, text, warning, code = EXIT.ok } = await run(client, line, signal);
-          await printResult(line, io, json, text);
-          if (warning !== undefined) io.printStderr(warning);
-          return code;
+          return await report(await action(client, line, signal), line, io);
         } catch (error) {
           throw EngineError.is(error, "INVALID_ARGUMENT") ? usageError(error.message) : error;
         }
       }),
-  };
+  ).addOptions(REQUEST_OPTIONS);
+}
+
+/** Like clientCommand(), with --namespace. */
+export function recipeCommand(usage: string): CliCommand<ClientAction> {
+  return clientCommand(usage).addOption(NAMESPACE_OPTION);
+}
+
+async function report(
+  { json, text, warning, code = EXIT.ok }: CommandResult,
+  line: CommandLine,
+  io: ProcessIo,
+): Promise<ExitCode> {
+  await printResult(line, io, json, text);
+  if (warning !== undefined) io.printStderr(warning);
+  return code;
 }
 
 export function formatRows(rows: readonly (readonly (string | number)[])[]): string {

@@ -1,4 +1,5 @@
 /** The CLI's connection to the servers. It speaks etcd's gRPC API, so the commands also work against etcd. */
+import { Option } from "commander";
 import { LOCAL_STATUS_HEADER } from "../wire/schema/metadata.ts";
 import { messageOf } from "../errors.ts";
 import { OUTPUT_OPTION, type ProcessIo } from "./command.ts";
@@ -7,7 +8,7 @@ import { clientMethod, untypedMethod } from "../wire/codec/client-methods.ts";
 import type { ProtoMessage, MessageInit, MessageName } from "../wire/schema/messages.ts";
 import type { SERVICES } from "../wire/schema/tables.ts";
 import { RpcClient, type Method, type MethodKind } from "../rpc/index.ts";
-import type { CommandLine, OptionSpec } from "./command-line.ts";
+import type { CommandLine } from "./command-line.ts";
 import { parseDurationMs } from "../engine/settings/setting.ts";
 import { usageError } from "./exit.ts";
 import { CREDENTIAL_OPTIONS, resolveCliCredentials, type CliCredentials } from "./credentials.ts";
@@ -15,34 +16,22 @@ import { CliTokenCache } from "./token-cache.ts";
 import { CLI_TIMEOUT_MS_DEFAULT, CLI_TIMEOUT_MS_MAX, CLI_CONNECT_TIMEOUT_MS, CLI_MESSAGE_BYTES_MAX } from "./limits.ts";
 import { readFileSync } from "../host/node-files.ts";
 
-export const DATA_DIR_OPTION: OptionSpec = {
-  name: "data-dir",
-  kind: "text",
-  value: "DIRECTORY",
-  help: "Data directory of an application running on this host, instead of --endpoints",
-};
+export const DATA_DIR_OPTION: Option = new Option(
+  "--data-dir <directory>",
+  "Data directory of an application running on this host, instead of --endpoints",
+);
 
 /** Options shared by all commands that contact a server. */
-export const REMOTE_OPTIONS: readonly OptionSpec[] = [
-  {
-    name: "endpoints",
-    kind: "text",
-    value: "LIST",
-    help: "Server endpoints. Default: D_ENGINE_ENDPOINTS, ETCDCTL_ENDPOINTS, 127.0.0.1:2379",
-  },
+const REMOTE_OPTIONS: readonly Option[] = [
+  new Option("--endpoints <list>", "Server endpoints. Default: D_ENGINE_ENDPOINTS, ETCDCTL_ENDPOINTS, 127.0.0.1:2379"),
   DATA_DIR_OPTION,
-  { name: "timeout", kind: "text", value: "TIME", help: "Timeout for each request, such as 300ms or 1m. Default: 5s" },
-  {
-    name: "cacert",
-    kind: "text",
-    value: "FILE",
-    help: "CA used to verify server certificates. Default: ETCDCTL_CACERT",
-  },
-  { name: "cert", kind: "text", value: "FILE", help: "TLS client certificate. Default: ETCDCTL_CERT" },
-  { name: "key", kind: "text", value: "FILE", help: "Private key for --cert. Default: ETCDCTL_KEY" },
-  { name: "insecure-skip-tls-verify", kind: "flag", help: "Skip verification of the server certificate" },
+  new Option("--timeout <time>", "Timeout for each request, such as 300ms or 1m. Default: 5s"),
+  new Option("--cacert <file>", "CA used to verify server certificates. Default: ETCDCTL_CACERT"),
+  new Option("--cert <file>", "TLS client certificate. Default: ETCDCTL_CERT"),
+  new Option("--key <file>", "Private key for --cert. Default: ETCDCTL_KEY"),
+  new Option("--insecure-skip-tls-verify", "Skip verification of the server certificate"),
   ...CREDENTIAL_OPTIONS,
-];
+].map((option) => option.helpGroup("Client options:"));
 
 const DEFAULT_ENDPOINT = "127.0.0.1:2379";
 
@@ -245,4 +234,4 @@ function readTlsOptions(line: CommandLine, environment: ProcessIo["environment"]
 }
 
 /** Options for a command that queries a server and prints the response. */
-export const REQUEST_OPTIONS: readonly OptionSpec[] = [OUTPUT_OPTION, ...REMOTE_OPTIONS];
+export const REQUEST_OPTIONS: readonly Option[] = [OUTPUT_OPTION, ...REMOTE_OPTIONS];

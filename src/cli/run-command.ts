@@ -1,70 +1,55 @@
-/** Runs a command with its arguments and reports the outcome. */
-import { formatHelp, parseCommandLine } from "./command-line.ts";
-import { isJson, OUTPUT_OPTION, type CliCommand, type ProcessIo } from "./command.ts";
-import { EXIT, toExitError, type ExitCode } from "./exit.ts";
+/** Runs a command line and reports the outcome. */
+import type { CommandLine } from "./command-line.ts";
+import { isJson, OUTPUT_OPTION, ParseError, type CliCommand, type ProcessIo } from "./command.ts";
+import { EXIT, toExitError, type ExitCode, usageError } from "./exit.ts";
 
-/** Read-only commands, for which a lost response cannot hide an applied change. */
-const READ_ONLY_COMMANDS: ReadonlySet<string> = new Set([
-  "get",
-  "watch",
-  "history",
-  "export",
-  "status",
-  "doctor",
-  "slow-requests",
-  "events",
-  "tree",
-  "locks",
-  "semaphores",
-  "search",
-  "schedules",
-  "schedules runs",
-  "distribution list",
-  "distribution get",
-  "lease list",
-  "lease timetolive",
-  "member list",
-  "endpoint status",
-  "endpoint health",
-  "endpoint hashkv",
-  "snapshot save",
-  "compare",
-  "user get",
-  "user list",
-  "role get",
-  "role list",
-  "auth status",
-  "limit list",
-]);
+/** The verbs of read-only commands, for which a lost response cannot hide an applied change. */
+const READ_ONLY_VERB =
+  /^(?:compare|doctor|export|get|hashkv|health|history|list.*|save|search|status|timetolive|top|tree|watch)$/;
 
-/** Runs a command. Never rejects: errors are reported on stderr and in the exit status. */
-export async function runCommand(command: CliCommand, rest: readonly string[], io: ProcessIo): Promise<ExitCode> {
+/** Advice for what etcdctl has under a different name, or what is unnecessary here. */
+const ETCDCTL_HINTS: readonly (readonly [RegExp, string])[] = [
+  [/^unknown command 'compaction'/, "use compact instead"],
+  [/^unknown command 'defrag'/, "space freed by compaction is reclaimed automatically"],
+  [/^unknown command 'alarm'/, "alarms are shown by status, and clear automatically once their cause is resolved"],
+  [/^unknown option '(?:-w|--write-out)\b/, "use --output instead"],
+];
+
+/** Never rejects: errors are reported on stderr and in the exit status. */
+export async function runCommand(
+  root: CliCommand,
+  args: readonly string[],
+  io: ProcessIo,
+  run: (command: CliCommand, line: CommandLine) => Promise<ExitCode> = (command, line) => command.run(line, io),
+): Promise<ExitCode> {
+  let selected = root;
   try {
-    const ownArgs = rest.includes("--") ? rest.slice(0, rest.indexOf("--")) : rest;
-    if (ownArgs.includes("--help") || (ownArgs[0] === "-h" && ownArgs.length === 1)) {
-      await io.print(formatHelp(command.spec));
-      return EXIT.ok;
-    }
-    const line = parseCommandLine(command.spec, rest);
+    const { command, line } = root.parseLine(args);
+    selected = command;
     // Validate the output format up front, so that a command never does its work and then fails to
     // print the result.
-    if (command.spec.options.includes(OUTPUT_OPTION)) isJson(line, io);
-    return await command.run(line, io);
+    if (command.options.includes(OUTPUT_OPTION)) isJson(line, io);
+    return await run(command, line);
   } catch (error) {
-    return reportFailure(error, command, rest, io);
+    if (!(error instanceof ParseError)) return reportFailure(error, selected, args, io);
+    if (!error.showsHelp) return reportFailure(usageError(withHint(error)), error.command, args, io);
+    if (error.code === EXIT.ok) await io.print(error.command.helpInformation());
+    else io.printStderr(error.command.helpInformation().trimEnd());
+    return error.code;
   }
 }
 
-/** Reports an error and resolves with its exit status. `command` is undefined if no command matched. */
-export async function reportFailure(
-  error: unknown,
-  command: CliCommand | undefined,
-  args: readonly string[],
-  io: ProcessIo,
-): Promise<ExitCode> {
-  const { code, message } = toExitError(error, command !== undefined && !READ_ONLY_COMMANDS.has(command.spec.name));
-  if ((await command?.fail?.(message, args, io)) === true) return code;
+function withHint({ message, command }: ParseError): string {
+  const hint = ETCDCTL_HINTS.find(([pattern]) => pattern.test(message))?.[1];
+  if (hint !== undefined) return `${message}; ${hint}`;
+  const mayBeArgument = /^unknown option '.*'$/.test(message) && command.registeredArguments.length > 0;
+  return mayBeArgument ? `${message}; put arguments that start with - after --` : message;
+}
+
+async function reportFailure(error: unknown, command: CliCommand, args: readonly string[], io: ProcessIo): Promise<ExitCode> {
+  const { code, message } = toExitError(error, !READ_ONLY_VERB.test(command.name()));
+  if ((await command.fail?.(message, args, io)) === true) return code;
   io.printStderr(`d-engine: ${message}`);
-  if (code === EXIT.usage && command !== undefined) io.printStderr(`run d-engine ${command.spec.name} --help for usage`);
+  if (code === EXIT.usage) io.printStderr(`run ${`d-engine ${command.path}`.trimEnd()} --help for usage`);
   return code;
 }

@@ -91,7 +91,7 @@ test(
     await dev.waitForOutput(/is already running/);
     for (const [line, expected] of [
       ["nonsense", /unknown command "nonsense"; type help for a list/],
-      ["put", /missing argument KEY/],
+      ["put", /missing required argument 'key'/],
       ["put in", /standard input is in use by the prompt/],
       ["stop n9", /stop requires a node name: one of n1, n2, n3/],
       ["serve", /unknown command "serve"/],

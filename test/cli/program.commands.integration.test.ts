@@ -229,7 +229,7 @@ test("watch prints past and new changes as text and JSON, and can run a command 
     environment: { PATH: process.env["PATH"] ?? "" },
   });
   // Wine's shell has its own exit status for an unknown command.
-  assert.match(absent.stderr, IS_WINE ? /status 9009/ : /ENOENT/);
+  assert.match(absent.stderr, IS_WINE ? /status 9009/ : /cannot run ".*": command not found/);
 });
 
 test("a watch's command receives NUL bytes and large values", async () => {
@@ -290,13 +290,13 @@ test("tree and locks list existing keys and locks", async () => {
   const { id } = await json(["lease", "grant", "60"]);
   await runCli(["put", `locks/x/${String(id).replace(/^0+/, "")}`, "me", "--lease", id as string]);
   await expectOutput(["put", "none/0", "the id of no lease"], /./);
-  const [lock] = await json(["locks", "locks/"]);
+  const [lock] = await json(["lock-holder", "list", "locks/"]);
   assert.deepEqual([lock.name, lock.holders[0].lease, lock.holders[0].owner, lock.waiting], ["locks/x", id, "me", 0]);
   await expectOutput(
-    ["locks", "locks/"],
+    ["lock-holder", "list", "locks/"],
     /^name +kind +mode +holder lease +token +held for +waiting +longest wait +owner\nlocks\/x /,
   );
-  await expectOutput(["locks", "none/"], "", EXIT.negative);
+  await expectOutput(["lock-holder", "list", "none/"], "", EXIT.negative);
   await runCli(["lease", "revoke", id as string]);
 });
 

@@ -52,7 +52,7 @@ test(
     assert.equal(holder.stdout, "held\n");
     const leader = new CliProcess(context, ["elect", "e", "v", "--endpoints", address]);
     await leader.waitForOutput(/^e\/[0-9a-f]+\nv\n/);
-    await expectOutput(["locks"], /^name[\s\S]*\ne +lock +exclusive +[0-9a-f]{16}/);
+    await expectOutput(["lock-holder", "list"], /^name[\s\S]*\ne +lock +exclusive +[0-9a-f]{16}/);
     await expectOutput(["tree", "e/"], /^e\/\n└─ [0-9a-f]+ \(\d+ B\)\n$/);
     leader.child.kill("SIGTERM");
     assert.equal(await leader.exited, EXIT.ok);

@@ -5,10 +5,9 @@ import { readdirSync } from "node:fs";
 import { test } from "node:test";
 import { Script } from "node:vm";
 import { parse } from "yaml";
-import { parseCommandLine } from "../../src/cli/command-line.ts";
-import { commands } from "../../src/cli/commands/index.ts";
 import { repoPath, readText } from "../support/paths.ts";
 import { DOCUMENTS, assertCompiles } from "./documents.ts";
+import { program } from "../../src/cli/program.ts";
 
 /** What an example in a doc comment may use without declaring it. */
 const PRELUDE = `
@@ -54,9 +53,7 @@ function checkShell(script: string): void {
   execFileSync("bash", ["-n"], { input: script, stdio: "pipe" });
   for (const [, line = ""] of script.replaceAll("\\\n", " ").matchAll(/^(?:sudo -u \S+ )?d-engine ([^#|<>&\n]+)/gm)) {
     const words = [...line.matchAll(/"([^"]*)"|'([^']*)'|\S+/g)].map((match) => match[1] ?? match[2] ?? match[0]);
-    const [command] = [2, 1].flatMap((length) => commands.filter(({ spec }) => spec.name === words.slice(0, length).join(" ")));
-    assert.ok(command !== undefined, `unknown command: ${line}`);
-    parseCommandLine(command.spec, words.slice(command.spec.name.split(" ").length));
+    program.parseLine(words);
   }
 }
 

@@ -180,7 +180,7 @@ const SCENARIOS: Readonly<Record<string, (fixture: Fixture, context: TestContext
   "frequent leader changes": async (fixture, context) => {
     repeat(context, () => fixture.client.cluster.moveLeader());
     await expectAlerts(fixture, "FrequentLeaderChanges");
-    assert.match((await fixture.cli("events")).stdout, /Z +n3 +info +n\d is the leader in term/);
+    assert.match((await fixture.cli("event", "list")).stdout, /Z +n3 +info +n\d is the leader in term/);
   },
 
   "slow disks": async (fixture, context) => {
@@ -192,7 +192,7 @@ const SCENARIOS: Readonly<Record<string, (fixture: Fixture, context: TestContext
     // The severity depends on whether a write has queued behind two other syncs.
     await expectFinding(fixture, /\[disk\] n2: the disk is slow: WAL syncs took [4-9]\d\d ms .*\n {2}Put the data/);
     await eventually(async () => {
-      const requests = JSON.parse((await fixture.cli("slow-requests", "-o", "json")).stdout) as SlowRequest[];
+      const requests = JSON.parse((await fixture.cli("slow-request", "list", "-o", "json")).stdout) as SlowRequest[];
       assert.ok(
         requests.some(({ syncMs, durationMs }) => syncMs >= 400 && syncMs > durationMs / 2),
         JSON.stringify(requests),
@@ -227,7 +227,7 @@ const SCENARIOS: Readonly<Record<string, (fixture: Fixture, context: TestContext
     await fixture.servers.stop(1, "SIGKILL");
     await expectAlerts(fixture, "NoLeader");
     await expectFinding(fixture, /^critical \[leader\] cluster: the cluster has no leader/);
-    assert.match((await fixture.cli("events")).stderr, /^no report from n2 \(.*\), n3 \(/);
+    assert.match((await fixture.cli("event", "list")).stderr, /^no report from n2 \(.*\), n3 \(/);
   },
 };
 

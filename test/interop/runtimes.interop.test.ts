@@ -25,10 +25,10 @@ const RUNTIMES = {
 
 if (directory !== undefined) {
   cpSync(new URL("runtimes-process.js", import.meta.url), file("application.mjs"));
-  runNode(directory, CLI, "certs", "create", "foreign=127.0.0.1");
+  runNode(directory, CLI, "cert", "create", "foreign=127.0.0.1");
   cpSync(file("certs/foreign"), file("foreign"), { recursive: true });
   rmSync(file("certs"), { recursive: true });
-  runNode(directory, CLI, "certs", "create", "member=127.0.0.1", "other=127.0.0.1");
+  runNode(directory, CLI, "cert", "create", "member=127.0.0.1", "other=127.0.0.1");
   cpSync(file("foreign"), file("certs/foreign"), { recursive: true });
   const [root, other] = ["certs/root-ca.pem", "certs/other/cert.pem"].map((name) => readFileSync(file(name), "utf8"));
   writeFileSync(

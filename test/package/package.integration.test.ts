@@ -160,6 +160,7 @@ test("the published package contains the library, types and documentation, but n
     "@peculiar/asn1-x509",
     "asn1js",
     "aws4fetch",
+    "commander",
     "croner",
     "cross-spawn",
     "hash-wasm",

@@ -217,7 +217,7 @@ for (const fault of ["a full disk", "a pipe that nobody reads", "a closed pipe"]
       const { program, address } = await startServer(context, [
         "--audit-log",
         to,
-        "--audit-buffer-bytes",
+        "--audit-max-buffer-bytes",
         "65536",
         "--unsafe-no-fsync",
       ]);

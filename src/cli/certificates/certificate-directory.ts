@@ -1,5 +1,5 @@
 /**
- * Manages a cluster's certificate directory for `d-engine certs`:
+ * Manages a cluster's certificate directory for `d-engine cert`:
  *
  *   root-ca.pem      the CA certificate and key; never leaves this directory
  *   NAME/ca.pem        the CAs that NAME's machine trusts

@@ -1,7 +1,7 @@
 /** `auth recover` resets the root password, given write access to a member's data directory. */
 import { randomUUID } from "node:crypto";
 import path from "node:path";
-import { OUTPUT_OPTION, printResult, type CliCommand } from "../command.ts";
+import { OUTPUT_OPTION, printResult, type CliCommand, defineCommand } from "../command.ts";
 import { EXIT, ExitError, usageError } from "../exit.ts";
 import { abortableSleep } from "../abortable-sleep.ts";
 import { parseTimeoutMs } from "../remote.ts";
@@ -10,23 +10,16 @@ import { withTimeoutSignal } from "../timeout-signal.ts";
 import { readNewPassword, PASSWORD_OPTIONS } from "./user.ts";
 import { AUTH_RECOVER_TIMEOUT_MS, AUTH_RECOVER_POLL_MS } from "../limits.ts";
 
-export const authRecover: CliCommand = {
-  spec: {
-    name: "auth recover",
-    summary: "Reset the root password without authenticating. Requires access to one member's data directory.",
-    positionals: [],
-    options: [
-      { name: "data-dir", kind: "text", value: "DIRECTORY", help: "Data directory of a member run by d-engine serve" },
-      ...PASSWORD_OPTIONS,
-      { name: "timeout", kind: "text", value: "TIME", help: "Time to wait for a running member. Default: 20s" },
-      OUTPUT_OPTION,
-    ],
-    notes: [
-      "Run as the owner of the data directory or as the superuser. The root user is created if missing and granted the root role.",
-      "A running member applies the change immediately if the cluster has quorum; a stopped one does so if started within an hour.",
-    ],
-  },
-  run: async (line, io) => {
+export const authRecover: CliCommand = defineCommand("auth recover", [OUTPUT_OPTION])
+  .description("Reset the root password without authenticating. Requires access to one member's data directory.")
+  .notes(
+    "Run as the owner of the data directory or as the superuser. The root user is created if missing and granted the root role.",
+    "A running member applies the change immediately if the cluster has quorum; a stopped one does so if started within an hour.",
+  )
+  .option("--data-dir <directory>", "Data directory of a member run by d-engine serve")
+  .addOptions(PASSWORD_OPTIONS)
+  .option("--timeout <time>", "Time to wait for a running member. Default: 20s")
+  .runs(async (line, io) => {
     const dataDir = line.text("data-dir");
     if (dataDir === undefined) throw usageError("--data-dir is required");
     const directory = path.resolve(dataDir);
@@ -51,8 +44,7 @@ export const authRecover: CliCommand = {
     await waitForResponse(directory, id, withTimeoutSignal(io.signal, timeoutMs));
     await printResult(line, io, { user: "root", applied: true }, "user root: password reset and role root granted\n");
     return EXIT.ok;
-  },
-};
+  });
 
 async function waitForResponse(directory: string, id: string, signal: AbortSignal): Promise<void> {
   while (!signal.aborted) {

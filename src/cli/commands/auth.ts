@@ -1,19 +1,15 @@
 /** `auth enable`, `auth disable` and `auth status` toggle auth and show its state. */
 import { RpcError } from "../../rpc/index.ts";
-import { printResult, type CliCommand } from "../command.ts";
+import type { CliCommand } from "../command.ts";
 import { EXIT, ExitError } from "../exit.ts";
-import { REQUEST_OPTIONS, withRemote } from "../remote.ts";
 import { authChangeCommand } from "./role.ts";
+import { remoteCommand } from "../recipe-command.ts";
 
 const hasMessage = (error: unknown, text: string): boolean => RpcError.is(error) && error.message.endsWith(text);
 
-const authEnable = authChangeCommand(
-  {
-    name: "auth enable",
-    summary: "Enable authentication. The root user must exist, and is granted the root role.",
-    positionals: [],
-  },
-  async (remote) => {
+const authEnable = authChangeCommand("auth enable")
+  .description("Enable authentication. The root user must exist, and is granted the root role.")
+  .runs(async (remote) => {
     try {
       await remote.call("etcdserverpb.Auth", "AuthEnable", {});
     } catch (error) {
@@ -27,39 +23,23 @@ const authEnable = authChangeCommand(
       await remote.call("etcdserverpb.Auth", "AuthEnable", {});
     }
     return { json: { enabled: true }, text: "authentication enabled" };
-  },
-);
+  });
 
-const authDisable = authChangeCommand(
-  {
-    name: "auth disable",
-    summary: "Disable authentication, giving every client full access. Users and roles are kept.",
-    positionals: [],
-  },
-  async (remote) => {
+const authDisable = authChangeCommand("auth disable")
+  .description("Disable authentication, giving every client full access. Users and roles are kept.")
+  .runs(async (remote) => {
     await remote.call("etcdserverpb.Auth", "AuthDisable", {});
     return { json: { enabled: false }, text: "authentication disabled" };
-  },
-);
+  });
 
-const authStatus: CliCommand = {
-  spec: {
-    name: "auth status",
-    summary: "Show whether authentication is enabled. The auth revision increases with each change to users or roles.",
-    positionals: [],
-    options: REQUEST_OPTIONS,
-  },
-  run: (line, io) =>
-    withRemote(line, io, async (remote) => {
-      const { enabled, authRevision: revision } = await remote.call("etcdserverpb.Auth", "AuthStatus", {});
-      await printResult(
-        line,
-        io,
-        { enabled, revision },
-        `authentication is ${enabled ? "enabled" : "disabled"} (auth revision ${revision})\n`,
-      );
-      return EXIT.ok;
-    }),
-};
+const authStatus: CliCommand = remoteCommand("auth status")
+  .description("Show whether authentication is enabled. The auth revision increases with each change to users or roles.")
+  .runs(async (remote) => {
+    const { enabled, authRevision: revision } = await remote.call("etcdserverpb.Auth", "AuthStatus", {});
+    return {
+      json: { enabled, revision },
+      text: `authentication is ${enabled ? "enabled" : "disabled"} (auth revision ${revision})\n`,
+    };
+  });
 
 export const authCommands: readonly CliCommand[] = [authEnable, authDisable, authStatus];

@@ -1,17 +1,12 @@
 /** Offline commands that read a continuous backup. */
 import { BACKUP_LOCATION_OPTIONS, readBackupLocation, withProgressBar } from "../backup-location.ts";
-import { OUTPUT_OPTION, printResult, type CliCommand } from "../command.ts";
+import { OUTPUT_OPTION, printResult, type CliCommand, defineCommand } from "../command.ts";
 import { EXIT, ExitError } from "../exit.ts";
 import { formatSize, formatTable } from "../output.ts";
 
-export const backupList: CliCommand = {
-  spec: {
-    name: "backup list",
-    summary: "List the revisions and times that can be restored from the continuous backup at URL.",
-    positionals: [{ name: "url" }],
-    options: [OUTPUT_OPTION],
-  },
-  run: async (line, io) => {
+export const backupList: CliCommand = defineCommand("backup list <url>", [OUTPUT_OPTION])
+  .description("List the revisions and times that can be restored from the continuous backup at URL.")
+  .runs(async (line, io) => {
     const url = line.positional("url");
     const [{ withBackupReader }, { readTimelines }] = await Promise.all([
       import("../../backup/read-backup.ts"),
@@ -46,20 +41,15 @@ export const backupList: CliCommand = {
     ]);
     await printResult(line, io, { ranges }, formatTable([["TIMELINE", "REVISIONS", "FROM", "TO", "SIZE", "KEY"], ...rows]));
     return EXIT.ok;
-  },
-};
+  });
 
-export const backupVerify: CliCommand = {
-  spec: {
-    name: "backup verify",
-    summary: "Rehearse a restore of the continuous backup at URL in memory, and compare its hashes with those of the cluster.",
-    positionals: [{ name: "url" }],
-    options: [...BACKUP_LOCATION_OPTIONS, OUTPUT_OPTION],
-    notes: [
-      "Each base records the hash of the cluster's state. The printed hash equals that of endpoint hashkv at the printed revision.",
-    ],
-  },
-  run: async (line, io) => {
+export const backupVerify: CliCommand = defineCommand("backup verify <url>", [OUTPUT_OPTION])
+  .description("Rehearse a restore of the continuous backup at URL in memory, and compare its hashes with those of the cluster.")
+  .notes(
+    "Each base records the hash of the cluster's state. The printed hash equals that of endpoint hashkv at the printed revision.",
+  )
+  .addOptions(BACKUP_LOCATION_OPTIONS)
+  .runs(async (line, io) => {
     const location = readBackupLocation(line.positional("url"), line);
     const [{ withBackupReader }, { verifyTimeline }] = await Promise.all([
       import("../../backup/read-backup.ts"),
@@ -77,5 +67,4 @@ export const backupVerify: CliCommand = {
     ];
     await printResult(line, io, result, formatTable(rows));
     return EXIT.ok;
-  },
-};
+  });

@@ -4,26 +4,19 @@ import path from "node:path";
 import { BOOTSTRAP_REQUEST_FILE } from "../../engine/discovery/bootstrap-request.ts";
 import { messageOf } from "../../errors.ts";
 import { abortableSleep } from "../abortable-sleep.ts";
-import { OUTPUT_OPTION, printResult, type CliCommand } from "../command.ts";
+import { OUTPUT_OPTION, printResult, type CliCommand, defineCommand } from "../command.ts";
 import { EXIT, ExitError, usageError } from "../exit.ts";
 import { BOOTSTRAP_POLL_MS, BOOTSTRAP_TIMEOUT_MS } from "../limits.ts";
 import { parseTimeoutMs } from "../remote.ts";
 import { withTimeoutSignal } from "../timeout-signal.ts";
 import { rmSync, writeFileSync } from "../../host/node-files.ts";
 
-export const bootstrap: CliCommand = {
-  spec: {
-    name: "bootstrap",
-    summary: "Start the first cluster on a replica that is waiting for one with DNS discovery.",
-    positionals: [],
-    options: [
-      { name: "data-dir", kind: "text", value: "DIRECTORY", help: "Data directory of the waiting replica" },
-      { name: "timeout", kind: "text", value: "TIME", help: "Time to wait for the replica. Default: 20s" },
-      OUTPUT_OPTION,
-    ],
-    notes: ["Run it once, on one replica. Without a backup, a second run elsewhere can start a second cluster."],
-  },
-  run: async (line, io) => {
+export const bootstrap: CliCommand = defineCommand("bootstrap", [OUTPUT_OPTION])
+  .description("Start the first cluster on a replica that is waiting for one with DNS discovery.")
+  .notes("Run it once, on one replica. Without a backup, a second run elsewhere can start a second cluster.")
+  .option("--data-dir <directory>", "Data directory of the waiting replica")
+  .option("--timeout <time>", "Time to wait for the replica. Default: 20s")
+  .runs(async (line, io) => {
     const dataDir = line.text("data-dir");
     if (dataDir === undefined) throw usageError("--data-dir is required");
     const directory = path.resolve(dataDir);
@@ -56,5 +49,4 @@ export const bootstrap: CliCommand = {
       throw new ExitError(EXIT.mayHaveApplied, "the replica has not started a cluster yet: check its log");
     rmSync(request, { force: true });
     throw new ExitError(EXIT.unavailable, `no replica in ${directory} is waiting for a first cluster: check its log`);
-  },
-};
+  });

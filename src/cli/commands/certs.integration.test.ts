@@ -1,5 +1,5 @@
 /**
- * Tests that certificates from `d-engine certs` secure a real cluster, including during renewal and
+ * Tests that certificates from `d-engine cert` secure a real cluster, including during renewal and
  * CA rotation.
  */
 import assert from "node:assert/strict";
@@ -19,7 +19,7 @@ test(
   async (context) => {
     const directory = temporaryDirectory();
     const certs = (...args: readonly string[]): Promise<CliResult> =>
-      run(["certs", ...args, "--dir", path.join(directory, "certs")]);
+      run(["cert", ...args, "--dir", path.join(directory, "certs")]);
     const created = await certs("create", ...NAMES.map((name) => `${name}=127.0.0.1`), "app");
     assert.equal(created.code, EXIT.ok, created.stderr);
     const cluster = await SecureCluster.start(context, directory);
@@ -49,7 +49,7 @@ test(
     writing.catch(() => {}); // The error is reported below.
     const steps = ["add", "use", "drop"];
     for (const [i, step] of steps.entries()) {
-      const result = await certs("ca", step);
+      const result = await certs("rotate-ca", step);
       assert.equal(result.code, EXIT.ok, result.stderr);
       // Members detect the first step's files automatically. Later steps use a signal.
       if (i > 0) for (const { child } of cluster.servers.programs()) child.kill("SIGHUP");
@@ -94,7 +94,7 @@ test("the log, the status and a metric report a certificate that is about to exp
 
 test("certificates are created, listed and renewed, and keys stay unchanged and readable only by their owner", async () => {
   const directory = path.join(temporaryDirectory(), "certs");
-  const certs = (...args: readonly string[]): Promise<CliResult> => run(["certs", ...args, "--dir", directory]);
+  const certs = (...args: readonly string[]): Promise<CliResult> => run(["cert", ...args, "--dir", directory]);
   const file = (name: string): string => path.join(directory, name);
   assert.equal((await certs("list")).code, EXIT.negative);
   assert.equal(
@@ -130,9 +130,9 @@ test("certificates are created, listed and renewed, and keys stay unchanged and 
     [["create", "../n2"], EXIT.usage, /expected NAME=HOST/],
     [["create", "n2=a b"], EXIT.usage, /invalid host name or address/],
     [["create", "n2", "--days", "0"], EXIT.usage, /--days must be from 1/],
-    [["ca", "use"], EXIT.rejected, /add one first/],
-    [["ca", "drop"], EXIT.rejected, /cannot drop the only CA/],
-    [["ca", "change"], EXIT.usage, /STEP must be one of add, use, drop/],
+    [["rotate-ca", "use"], EXIT.rejected, /add one first/],
+    [["rotate-ca", "drop"], EXIT.rejected, /cannot drop the only CA/],
+    [["rotate-ca", "change"], EXIT.usage, /STEP must be one of add, use, drop/],
   ];
   for (const [args, code, message] of rejected) {
     const result = await certs(...args);
@@ -149,10 +149,10 @@ test("certificates are created, listed and renewed, and keys stay unchanged and 
 test("a CA file whose line endings became CRLF is still used", async () => {
   const directory = temporaryDirectory();
   const read = (file: string): string => readFileSync(path.join(directory, file), "utf8");
-  await run(["certs", "create", "first", "--dir", directory]);
+  await run(["cert", "create", "first", "--dir", directory]);
   const trusted = read("first/ca.pem");
   writeFileSync(path.join(directory, "root-ca.pem"), read("root-ca.pem").replaceAll("\n", "\r\n"));
-  const { code, stderr } = await run(["certs", "create", "second", "--dir", directory]);
+  const { code, stderr } = await run(["cert", "create", "second", "--dir", directory]);
   assert.equal(code, EXIT.ok, stderr);
   assert.equal(read("second/ca.pem").replaceAll("\r", ""), trusted);
 });

@@ -1,4 +1,4 @@
-/** Tests certificates from `d-engine certs` with a real etcdctl. */
+/** Tests certificates from `d-engine cert` with a real etcdctl. */
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
 import path from "node:path";
@@ -11,7 +11,7 @@ const NO_ETCDCTL = spawnSync("etcdctl", ["version"]).status === 0 ? false : "etc
 
 test("etcdctl works with a generated client certificate", { timeout: 120_000, skip: NO_ETCDCTL }, async (context) => {
   const directory = temporaryDirectory();
-  await run(["certs", "create", ...NAMES.map((name) => `${name}=127.0.0.1`), "app", "--dir", path.join(directory, "certs")]);
+  await run(["cert", "create", ...NAMES.map((name) => `${name}=127.0.0.1`), "app", "--dir", path.join(directory, "certs")]);
   const cluster = await SecureCluster.start(context, directory);
   assert.equal(cluster.etcdctl("put", "a", "b"), "OK\n");
   assert.equal(cluster.etcdctl("get", "a", "--print-value-only"), "b\n");

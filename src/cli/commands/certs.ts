@@ -1,6 +1,7 @@
-/** `certs` creates a CA and issues certificates for members and clients. */
-import type { CommandLine } from "../command-line.ts";
-import { isJson, OUTPUT_OPTION, type CliCommand, type ProcessIo } from "../command.ts";
+/** `cert` creates a CA and issues certificates for members and clients. */
+import { Option } from "commander";
+import { type CommandLine, parseInteger } from "../command-line.ts";
+import { isJson, OUTPUT_OPTION, type CliCommand, type ProcessIo, defineCommand } from "../command.ts";
 import { EXIT, ExitError, usageError, type ExitCode } from "../exit.ts";
 import { formatTable } from "../output.ts";
 import type { CertificateDirectory, IssuedCertificate } from "../certificates/certificate-directory.ts";
@@ -12,18 +13,11 @@ const DEFAULT_DIRECTORY = "certs";
 /** Hosts at which local clients reach a member. */
 const LOCAL_HOSTS: readonly string[] = ["localhost", "127.0.0.1", "::1"];
 
-const DIRECTORY_OPTION = {
-  name: "dir",
-  kind: "text",
-  value: "DIR",
-  help: `Certificate directory. Default: ${DEFAULT_DIRECTORY}`,
-} as const;
-const DAYS_OPTION = {
-  name: "days",
-  kind: "number",
-  value: "DAYS",
-  help: `Certificate validity period, in days. Default: ${CERTIFICATE_VALIDITY_DAYS_DEFAULT}`,
-} as const;
+const DIRECTORY_OPTION = new Option("--dir <dir>", `Certificate directory. Default: ${DEFAULT_DIRECTORY}`);
+const DAYS_OPTION = new Option(
+  "--days <days>",
+  `Certificate validity period, in days. Default: ${CERTIFICATE_VALIDITY_DAYS_DEFAULT}`,
+).argParser(parseInteger);
 
 /** Imported lazily, so that only these commands load the X.509 library. */
 async function openDirectory(line: CommandLine): Promise<CertificateDirectory> {
@@ -53,19 +47,14 @@ async function printCertificates(issued: readonly IssuedCertificate[], line: Com
   return issued.length === 0 ? EXIT.negative : EXIT.ok;
 }
 
-const create: CliCommand = {
-  spec: {
-    name: "certs create",
-    summary: "Issue a certificate for each named member and client. A certificate authority (CA) is created if none exists.",
-    positionals: [{ name: "who", optional: true, rest: "positionals" }],
-    options: [DIRECTORY_OPTION, DAYS_OPTION, OUTPUT_OPTION],
-    notes: [
-      "For a member or other server, pass NAME=HOST,... with every host name and address it is reached at. For a client, pass NAME.",
-      "Copy DIR/NAME to NAME's machine. It contains ca.pem, cert.pem and key.pem, for both peer and client connections.",
-      "DIR/root-ca.pem signs certificates. Anyone who has it can create a member, so do not copy it to other machines.",
-    ],
-  },
-  run: async (line, io) => {
+const create: CliCommand = defineCommand("cert create [who...]", [DIRECTORY_OPTION, DAYS_OPTION, OUTPUT_OPTION])
+  .description("Issue a certificate for each named member and client. A certificate authority (CA) is created if none exists.")
+  .notes(
+    "For a member or other server, pass NAME=HOST,... with every host name and address it is reached at. For a client, pass NAME.",
+    "Copy DIR/NAME to NAME's machine. It contains ca.pem, cert.pem and key.pem, for both peer and client connections.",
+    "DIR/root-ca.pem signs certificates. Anyone who has it can create a member, so do not copy it to other machines.",
+  )
+  .runs(async (line, io) => {
     if (line.rest.length === 0)
       throw usageError("specify members and clients, for example: n1=10.0.0.1 n2=10.0.0.2 n3=10.0.0.3 backup");
     const requests = line.rest.map(parseCertificateRequest);
@@ -82,20 +71,13 @@ const create: CliCommand = {
       line,
       io,
     );
-  },
-};
+  });
 
-const renew: CliCommand = {
-  spec: {
-    name: "certs renew",
-    summary: "Renew certificates that are in the last third of their validity period.",
-    positionals: [],
-    options: [{ name: "all", kind: "flag", help: "Renew all certificates" }, DIRECTORY_OPTION, DAYS_OPTION, OUTPUT_OPTION],
-    notes: [
-      "Keys are unchanged, so only cert.pem needs to be copied. Servers reload it within seconds, or immediately on SIGHUP.",
-    ],
-  },
-  run: async (line, io) => {
+const renew: CliCommand = defineCommand("cert renew", [DIRECTORY_OPTION, DAYS_OPTION, OUTPUT_OPTION])
+  .description("Renew certificates that are in the last third of their validity period.")
+  .notes("Keys are unchanged, so only cert.pem needs to be copied. Servers reload it within seconds, or immediately on SIGHUP.")
+  .option("--all", "Renew all certificates")
+  .runs(async (line, io) => {
     const validityMs = parseValidityMs(line);
     const directory = await openDirectory(line);
     const due = directory.list().filter((issued) => line.flag("all") || issued.isRenewalDue);
@@ -108,35 +90,23 @@ const renew: CliCommand = {
       io,
     );
     return EXIT.ok;
-  },
-};
+  });
 
-const list: CliCommand = {
-  spec: {
-    name: "certs list",
-    summary: "List certificates and their expiration dates. Exits with status 1 if there are none.",
-    positionals: [],
-    options: [DIRECTORY_OPTION, OUTPUT_OPTION],
-  },
-  run: async (line, io) => printCertificates((await openDirectory(line)).list(), line, io),
-};
+const list: CliCommand = defineCommand("cert list", [DIRECTORY_OPTION, OUTPUT_OPTION])
+  .description("List certificates and their expiration dates. Exits with status 1 if there are none.")
+  .runs(async (line, io) => printCertificates((await openDirectory(line)).list(), line, io));
 
 /** Instructions printed after each step. */
 const NEXT_STEP_HINTS: Readonly<Record<string, string>> = {
-  add: "ca.pem now trusts both the old and the new CA. Copy it to every member and client, then run: d-engine certs ca use",
-  use: "all certificates were reissued by the new CA. Copy cert.pem to every member and client, then run: d-engine certs ca drop",
+  add: "ca.pem now trusts both the old and the new CA. Copy it to every member and client, then run: d-engine cert rotate-ca use",
+  use: "all certificates were reissued by the new CA. Copy cert.pem to every member and client, then run: d-engine cert rotate-ca drop",
   drop: "ca.pem now trusts only the new CA. Copy it to every member and client",
 };
 
-const rotateCa: CliCommand = {
-  spec: {
-    name: "certs ca",
-    summary: "Rotate the certificate authority without downtime, in three steps: add, use, drop.",
-    positionals: [{ name: "step" }],
-    options: [DIRECTORY_OPTION],
-    notes: ["Each step prints the files to copy to all members and clients before the next step."],
-  },
-  run: async (line, io) => {
+const rotateCa: CliCommand = defineCommand("cert rotate-ca <step>", [DIRECTORY_OPTION])
+  .description("Rotate the certificate authority without downtime, in three steps: add, use, drop.")
+  .notes("Each step prints the files to copy to all members and clients before the next step.")
+  .runs(async (line, io) => {
     const step = line.positional("step");
     const hint = Object.hasOwn(NEXT_STEP_HINTS, step) ? NEXT_STEP_HINTS[step] : undefined;
     if (hint === undefined)
@@ -147,8 +117,7 @@ const rotateCa: CliCommand = {
     else directory.dropCa();
     io.printStderr(hint);
     return EXIT.ok;
-  },
-};
+  });
 
 export const certsCommands: readonly CliCommand[] = [create, renew, list, rotateCa];
 

@@ -1,11 +1,11 @@
 /** `check perf` runs a short write load against a cluster and reports whether it is fast enough. */
 import { encodeText } from "../../host/text.ts";
 import { messageOf } from "../../errors.ts";
-import { OUTPUT_OPTION, printResult, type CliCommand } from "../command.ts";
+import { printResult, type CliCommand, defineCommand } from "../command.ts";
 import { EXIT, usageError } from "../exit.ts";
 import { prefixRangeEnd } from "../key-range.ts";
 import { abortableSleep } from "../abortable-sleep.ts";
-import { REMOTE_OPTIONS, withRemote } from "../remote.ts";
+import { withRemote, REQUEST_OPTIONS } from "../remote.ts";
 import {
   CHECK_PERF_SECONDS_MAX,
   CHECK_PERF_CLIENTS_MAX,
@@ -14,27 +14,16 @@ import {
   CHECK_PERF_SAMPLES_MAX,
   CHECK_PERF_RETRY_MS,
 } from "../limits.ts";
+import { parseInteger } from "../command-line.ts";
 
 const PROGRESS_BAR_WIDTH = 30;
 
-export const checkPerf: CliCommand = {
-  spec: {
-    name: "check perf",
-    summary: "Measure write performance with small values, then delete them. Exits with status 1 if the cluster is too slow.",
-    positionals: [],
-    options: [
-      { name: "seconds", kind: "number", help: "Duration of the test, in seconds. Default: 5" },
-      { name: "clients", kind: "number", help: "Number of concurrent writes. Default: 50" },
-      {
-        name: "prefix",
-        kind: "text",
-        help: "Prefix for the test keys, which are deleted afterward. Default: d-engine/check-perf/",
-      },
-      OUTPUT_OPTION,
-      ...REMOTE_OPTIONS,
-    ],
-  },
-  run: async (line, io) => {
+export const checkPerf: CliCommand = defineCommand("check perf", REQUEST_OPTIONS)
+  .description("Measure write performance with small values, then delete them. Exits with status 1 if the cluster is too slow.")
+  .option("--seconds <n>", "Duration of the test, in seconds. Default: 5", parseInteger)
+  .option("--clients <n>", "Number of concurrent writes. Default: 50", parseInteger)
+  .option("--prefix <prefix>", "Prefix for the test keys, which are deleted afterward. Default: d-engine/check-perf/")
+  .runs(async (line, io) => {
     const seconds = line.number("seconds") ?? 5;
     const clients = line.number("clients") ?? 50;
     if (seconds < 1 || seconds > CHECK_PERF_SECONDS_MAX)
@@ -107,5 +96,4 @@ export const checkPerf: CliCommand = {
       );
       return isSlow ? EXIT.negative : EXIT.ok;
     });
-  },
-};
+  });

@@ -2,7 +2,7 @@
 import { compareBytes, equalBytes, keyAfter, mapKey } from "../../core/bytes.ts";
 import { GrpcStatus, RpcError } from "../../rpc/index.ts";
 import type { ProtoMessage } from "../../wire/schema/messages.ts";
-import { printResult, type CliCommand } from "../command.ts";
+import { printResult, type CliCommand, defineCommand } from "../command.ts";
 import { EXIT, usageError } from "../exit.ts";
 import { COMPARE_CONCURRENT_CALLS, COMPARE_DIFFERENCES_SHOWN, COMPARE_PAGE_BYTES, COMPARE_PAGE_KEYS_MAX } from "../limits.ts";
 import { REQUEST_OPTIONS, splitEndpoints, withRemote, type Remote } from "../remote.ts";
@@ -15,19 +15,14 @@ type Description = number | string;
 const ALL_KEYS = Uint8Array.of(0);
 const KV_FIELDS = ["create_revision", "mod_revision", "version", "lease"] as const;
 
-export const compare: CliCommand = {
-  spec: {
-    name: "compare",
-    summary: "Verify that the cluster at OTHER holds the same keys, leases, users and roles as the one at --endpoints.",
-    positionals: [{ name: "other" }],
-    options: REQUEST_OPTIONS,
-    notes: [
-      "Either cluster may be etcd. Both are accessed with the same certificates and credentials. Stop the writers first.",
-      "Keys are compared with their values, revisions, versions and leases. Passwords and history are not compared.",
-      "Exits with status 1 if the clusters differ.",
-    ],
-  },
-  run: (line, io) =>
+export const compare: CliCommand = defineCommand("compare <other>", REQUEST_OPTIONS)
+  .description("Verify that the cluster at OTHER holds the same keys, leases, users and roles as the one at --endpoints.")
+  .notes(
+    "Either cluster may be etcd. Both are accessed with the same certificates and credentials. Stop the writers first.",
+    "Keys are compared with their values, revisions, versions and leases. Passwords and history are not compared.",
+    "Exits with status 1 if the clusters differ.",
+  )
+  .runs((line, io) =>
     withRemote(line, io, (first) => {
       const use = async (second: Remote): Promise<typeof EXIT.ok | typeof EXIT.negative> => {
         const shown: string[] = [];
@@ -51,7 +46,7 @@ export const compare: CliCommand = {
       };
       return withRemote(line, io, use, splitEndpoints(line.positional("other")));
     }),
-};
+  );
 
 /** d-engine reports a TTL rounded down to whole seconds, and exports it rounded up. */
 const isSame = (left: Description | undefined, right: Description | undefined): boolean =>

@@ -2,9 +2,10 @@
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
 import { test } from "node:test";
-import { commands } from "./index.ts";
 import { EXIT } from "../exit.ts";
 import { run } from "../test/run-cli.ts";
+import { leafCommands } from "./completion.ts";
+import { program } from "../program.ts";
 
 const skipWithoutShell = (shell: string): string | false =>
   spawnSync(shell, ["-c", "true"]).status === 0 ? false : `${shell} is not installed`;
@@ -29,10 +30,10 @@ test("bash completes commands, subcommands and options", { skip: skipWithoutShel
   assert.deepEqual(completions(source, ["pu"]), ["put"]);
   assert.deepEqual(
     completions(source, [""]).toSorted(),
-    [...new Set(commands.map(({ spec }) => spec.name.split(" ")[0]))].toSorted(),
+    [...new Set(leafCommands(program).map(({ path }) => path.split(" ")[0]))].toSorted(),
   );
   assert.deepEqual(completions(source, ["lease", "t"]), ["timetolive"]);
-  assert.deepEqual(completions(source, ["lease", "timetolive", "--k"]), ["--keys", "--key"]);
+  assert.deepEqual(completions(source, ["lease", "timetolive", "--k"]), ["--key", "--keys"]);
   assert.deepEqual(completions(source, ["put", "--le"]), ["--lease"]);
   assert.deepEqual(completions(source, ["get", "a", "--pre"]), ["--prefix"]);
   assert.deepEqual(completions(source, ["serve", "--snapshot"]), [], "an ignored setting is not offered");
@@ -57,8 +58,8 @@ test("fish loads its script and completes", { skip: skipWithoutShell("fish") }, 
 test("each script covers every command, and unsupported shells are rejected", async () => {
   for (const shell of ["bash", "zsh", "fish"]) {
     const source = await script(shell);
-    for (const { spec } of commands)
-      for (const word of spec.name.split(" ")) assert.ok(source.includes(word), `${shell}: ${word}`);
+    for (const { path } of leafCommands(program))
+      for (const word of path.split(" ")) assert.ok(source.includes(word), `${shell}: ${word}`);
   }
   assert.equal((await run(["completion", "tcsh"])).code, EXIT.usage);
 });

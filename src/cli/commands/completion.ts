@@ -1,49 +1,43 @@
 /** `completion` prints a shell completion script for commands and options. */
-import type { CliCommand } from "../command.ts";
-import { EXIT, usageError } from "../exit.ts";
+import { Argument, type Command, type Option } from "commander";
+import { type CliCommand, defineCommand } from "../command.ts";
+import { EXIT } from "../exit.ts";
 
-/** `getCommands` is a function because the list includes this command. It is evaluated when a script is printed. */
-export const createCompletionCommand = (getCommands: () => readonly CliCommand[]): CliCommand => ({
-  spec: {
-    name: "completion",
-    summary: "Print a shell completion script. Load it with: source <(d-engine completion bash).",
-    positionals: [{ name: "shell" }],
-    options: [],
-    notes: ["SHELL is bash, zsh or fish."],
-  },
-  run: async (line, io) => {
-    const commands = getCommands();
-    const shell = line.positional("shell");
-    if (shell === "bash") await io.print(bashScript(commands));
-    else if (shell === "zsh") await io.print(`autoload -U +X bashcompinit && bashcompinit\n${bashScript(commands)}`);
-    else if (shell === "fish") await io.print(fishScript(commands));
-    else throw usageError(`SHELL must be bash, zsh or fish, not ${JSON.stringify(shell)}`);
-    return EXIT.ok;
-  },
-});
+export const createCompletionCommand = (program: Command): CliCommand =>
+  defineCommand("completion")
+    .description("Print a shell completion script. Load it with: source <(d-engine completion bash).")
+    .addArgument(new Argument("<shell>", "Name of the shell").choices(["bash", "zsh", "fish"]))
+    .runs(async (line, io) => {
+      const shell = line.positional("shell");
+      if (shell === "zsh") await io.print("autoload -U +X bashcompinit && bashcompinit\n");
+      await io.print(shell === "fish" ? fishScript(program) : bashScript(program));
+      return EXIT.ok;
+    });
 
-const visibleOptions = ({ spec }: CliCommand): string[] =>
-  spec.options.filter(({ hidden }) => hidden !== true).map(({ name }) => `--${name}`);
+/** Returns the commands that can be run, as opposed to groups. */
+export const leafCommands = (command: Command): CliCommand[] =>
+  command.commands.length === 0 ? [command as CliCommand] : command.commands.flatMap(leafCommands);
 
-function bashScript(commands: readonly CliCommand[]): string {
-  const topLevel = [...new Set(commands.map(({ spec }) => spec.name.split(" ")[0] ?? ""))];
-  const subcommands = new Map<string, string[]>();
-  for (const { spec } of commands) {
-    const [first = "", second] = spec.name.split(" ");
-    if (second !== undefined) subcommands.set(first, [...(subcommands.get(first) ?? []), second]);
-  }
-  const cases = commands.map((command) => `    "${command.spec.name}") words="${visibleOptions(command).join(" ")}" ;;`);
-  const subcommandCases = [...subcommands].map(([first, words]) => `      ${first}) words="${words.join(" ")}" ;;`);
+const visibleOptions = ({ options }: Command): Option[] => options.filter(({ hidden }) => !hidden);
+const namesOf = (commands: readonly Command[]): string[] => commands.map((command) => command.name());
+
+function bashScript(program: Command): string {
+  const groups = program.commands.filter(({ commands }) => commands.length > 0);
+  const cases = leafCommands(program).map((command) => {
+    const flags = visibleOptions(command).map(({ long }) => long);
+    return `    "${command.path}") words="${flags.join(" ")}" ;;`;
+  });
+  const subcommandCases = groups.map((group) => `      ${group.name()}) words="${namesOf(group.commands).join(" ")}" ;;`);
   return `_d_engine() {
   local word="\${COMP_WORDS[COMP_CWORD]}" words="" name="\${COMP_WORDS[1]}"
   if [[ $COMP_CWORD -eq 1 ]]; then
-    words="${topLevel.join(" ")}"
+    words="${namesOf(program.commands).join(" ")}"
   elif [[ $COMP_CWORD -eq 2 && $word != -* ]]; then
     case "$name" in
 ${subcommandCases.join("\n")}
     esac
   else
-    case "$name" in ${[...subcommands.keys()].join("|")}) name="$name \${COMP_WORDS[2]}" ;; esac
+    case "$name" in ${namesOf(groups).join("|")}) name="$name \${COMP_WORDS[2]}" ;; esac
     case "$name" in
 ${cases.join("\n")}
     esac
@@ -54,22 +48,15 @@ complete -F _d_engine d-engine
 `;
 }
 
-function fishScript(commands: readonly CliCommand[]): string {
+function fishScript(program: Command): string {
   const quote = (text: string): string => `'${text.replaceAll("\\", "\\\\").replaceAll("'", "\\'")}'`;
   const lines = ["complete -c d-engine -f"];
-  for (const { spec } of commands) {
-    const [first = "", second] = spec.name.split(" ");
-    const summary = quote(spec.summary.split(". ")[0] ?? "");
-    lines.push(
-      second === undefined
-        ? `complete -c d-engine -n __fish_use_subcommand -a ${first} -d ${summary}`
-        : `complete -c d-engine -n "__fish_use_subcommand" -a ${first}\ncomplete -c d-engine -n "__fish_seen_subcommand_from ${first}" -a ${second} -d ${summary}`,
-    );
-    for (const { name, help, kind, hidden } of spec.options)
-      if (hidden !== true)
-        lines.push(
-          `complete -c d-engine -n "__fish_seen_subcommand_from ${first}" -l ${name}${kind === "flag" ? "" : " -r"} -d ${quote(help)}`,
-        );
+  for (const command of program.commands) {
+    const inside = `complete -c d-engine -n "__fish_seen_subcommand_from ${command.name()}"`;
+    lines.push(`complete -c d-engine -n __fish_use_subcommand -a ${command.name()} -d ${quote(command.summary())}`);
+    for (const verb of command.commands) lines.push(`${inside} -a ${verb.name()} -d ${quote(verb.summary())}`);
+    for (const option of leafCommands(command).flatMap(visibleOptions))
+      lines.push(`${inside} -l ${option.name()}${option.required ? " -r" : ""} -d ${quote(option.description)}`);
   }
   return `${[...new Set(lines)].join("\n")}\n`;
 }

@@ -1,13 +1,13 @@
 /** The `config` commands validate and print the settings of `serve`. */
 import type yaml from "yaml";
-import { isJson, OUTPUT_OPTION, type CliCommand, type ProcessIo } from "../command.ts";
+import { isJson, OUTPUT_OPTION, type CliCommand, type ProcessIo, defineCommand } from "../command.ts";
 import type { CommandLine } from "../command-line.ts";
 import type { Config, ConfigEntry, Setting, SettingValue } from "../../engine/settings/setting.ts";
 import { SETTINGS } from "../config/settings.ts";
 import { EXIT } from "../exit.ts";
 import { serve } from "./serve.ts";
 
-const options = [...serve.spec.options, OUTPUT_OPTION];
+const options = [...serve.options, OUTPUT_OPTION];
 
 /**
  * Reads the settings as `serve` does: throws the error that `serve` would exit with, and prints the
@@ -36,15 +36,11 @@ function formatFileLine(setting: Setting, entry: ConfigEntry, stringify: typeof 
   return `${stringify({ [setting.name]: scalar }, { lineWidth: 0 }).trimEnd()} # ${entry.source}\n`;
 }
 
-export const configPrint: CliCommand = {
-  spec: {
-    name: "config print",
-    summary:
-      "Print the effective settings for serve, except secrets, and the source of each. The output can be saved as a configuration file.",
-    positionals: [],
-    options,
-  },
-  run: async (line, io) => {
+export const configPrint: CliCommand = defineCommand("config print", options)
+  .description(
+    "Print the effective settings for serve, except secrets, and the source of each. The output can be saved as a configuration file.",
+  )
+  .runs(async (line, io) => {
     const config = await loadSettings(line, io);
     const entries = SETTINGS.flatMap((setting): (readonly [Setting, ConfigEntry])[] => {
       const entry = config.get(setting.name);
@@ -59,14 +55,12 @@ export const configPrint: CliCommand = {
       await io.print(entries.map(([setting, entry]) => formatFileLine(setting, entry, stringify)).join(""));
     }
     return EXIT.ok;
-  },
-};
+  });
 
-export const configCheck: CliCommand = {
-  spec: { name: "config check", summary: "Validate the settings for serve.", positionals: [], options },
-  run: async (line, io) => {
+export const configCheck: CliCommand = defineCommand("config check", options)
+  .description("Validate the settings for serve.")
+  .runs(async (line, io) => {
     await loadSettings(line, io);
     await io.print("ok\n");
     return EXIT.ok;
-  },
-};
+  });

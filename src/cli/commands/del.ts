@@ -1,26 +1,15 @@
 /** `del` deletes a key or a range. */
-import { isJson, OUTPUT_OPTION, type CliCommand } from "../command.ts";
+import { isJson, type CliCommand, defineCommand } from "../command.ts";
 import { EXIT } from "../exit.ts";
 import { parseKeyRange, RANGE_OPTIONS } from "../key-range.ts";
 import { kvToJson, formatBytes } from "../output.ts";
-import { REMOTE_OPTIONS, withRemote } from "../remote.ts";
+import { withRemote, REQUEST_OPTIONS } from "../remote.ts";
 
-export const del: CliCommand = {
-  spec: {
-    name: "del",
-    summary: "Delete keys and print the number deleted. Exits with status 1 if no key matched.",
-    positionals: [
-      { name: "key", optional: true },
-      { name: "end", optional: true },
-    ],
-    options: [
-      ...RANGE_OPTIONS,
-      { name: "prev-kv", kind: "flag", help: "Print the deleted key-value pairs" },
-      OUTPUT_OPTION,
-      ...REMOTE_OPTIONS,
-    ],
-  },
-  run: async (line, io) => {
+export const del: CliCommand = defineCommand("del [key] [end]", REQUEST_OPTIONS)
+  .description("Delete keys and print the number deleted. Exits with status 1 if no key matched.")
+  .addOptions(RANGE_OPTIONS)
+  .option("--prev-kv", "Print the deleted key-value pairs")
+  .runs(async (line, io) => {
     const range = parseKeyRange(line);
     return withRemote(line, io, async (remote) => {
       const response = await remote.call("etcdserverpb.KV", "DeleteRange", { ...range, prev_kv: line.flag("prev-kv") });
@@ -33,5 +22,4 @@ export const del: CliCommand = {
       }
       return response.deleted === 0 ? EXIT.negative : EXIT.ok;
     });
-  },
-};
+  });

@@ -4,16 +4,16 @@ import { mkdtempSync } from "node:fs";
 import os from "node:os";
 import path from "node:path";
 import { createInterface } from "node:readline";
-import { parseCommandLine } from "../command-line.ts";
-import type { CliCommand, ProcessIo } from "../command.ts";
+import { parseInteger } from "../command-line.ts";
+import { type CliCommand, type ProcessIo, defineCommand } from "../command.ts";
 import { seedDemo, startDemoReplica } from "../demo-activity.ts";
-import { EXIT, ExitError, toExitError, usageError } from "../exit.ts";
-import { withPassword } from "../credentials.ts";
+import { EXIT, ExitError, toExitError, usageError, type ExitCode } from "../exit.ts";
 import { freePorts, isPortFree } from "../../host/node-free-ports.ts";
 import type { Engine } from "../../index.ts";
 import type { Server } from "../../server/index.ts";
 import { DEMO_SLOW_REQUEST_MS, DEV_NODES_MAX } from "../limits.ts";
 import { rmSync } from "../../host/node-files.ts";
+import { promptCommands } from "./index.ts";
 
 /** The default client port, so that clients need no --endpoints. */
 const DEFAULT_PORT = 2379;
@@ -25,94 +25,86 @@ interface DevNode {
   running: { readonly engine: Engine; readonly server: Server; readonly demo: AbortController } | undefined;
 }
 
-/** `getCommands` is a function because the list includes this command. It is evaluated when the prompt starts. */
-export const createDevCommand = (getCommands: () => readonly CliCommand[]): CliCommand => ({
-  spec: {
-    name: "dev",
-    summary: "Run a cluster in this process, with an interactive prompt. Its data is deleted on exit.",
-    positionals: [],
-    options: [
-      { name: "nodes", kind: "number", help: "Number of members. Default: 3" },
-      {
-        name: "demo",
-        kind: "flag",
-        help: "Fill the dashboard with sample keys, locks, schedules and queues, and keep them busy",
-      },
-      {
-        name: "port",
-        kind: "number",
-        help: `First port to listen on, or 0 for random ports. Default: ${DEFAULT_PORT}, or random ports if one is in use`,
-      },
-    ],
-    notes: [
+type RunProgram = (args: readonly string[], io: ProcessIo) => Promise<ExitCode>;
+
+/** `runProgram` is passed in because the program includes this command. */
+export const createDevCommand = (runProgram: RunProgram): CliCommand =>
+  defineCommand("dev")
+    .description("Run a cluster in this process, with an interactive prompt. Its data is deleted on exit.")
+    .notes(
       "Each member uses two consecutive ports on 127.0.0.1, for clients and peers: 2379 and 2380 for n1, 2381 and 2382 for n2.",
       "The prompt accepts d-engine commands, plus nodes, stop NAME, start NAME and exit. Ctrl-D also exits.",
       "With --demo, the end of piped input does not stop the cluster.",
-    ],
-  },
-  run: async (line, io) => {
-    const count = line.number("nodes") ?? 3;
-    if (count < 1 || count > DEV_NODES_MAX) throw usageError(`--nodes must be between 1 and ${DEV_NODES_MAX}`);
-    const isDemo = line.flag("demo");
-    const ports = await choosePorts(line.number("port"), 2 * count, io);
-    // Loaded lazily, so that other commands start faster.
-    const [{ Engine }, { serve: startServer }] = await Promise.all([import("../../index.ts"), import("../../server/index.ts")]);
-    const directory = mkdtempSync(path.join(os.tmpdir(), "d-engine-dev-"));
-    const names = Array.from({ length: count }, (_, i) => `n${i + 1}`);
-    const bootstrap = Object.fromEntries(names.map((name, i) => [name, `127.0.0.1:${ports[2 * i + 1]}`]));
-    const nodes = names.map((name, i): DevNode => ({ name, client: `127.0.0.1:${ports[2 * i]}`, running: undefined }));
-    const start = async (node: DevNode): Promise<void> => {
-      const engine = await Engine.open({
-        env: false,
-        dataDir: path.join(directory, node.name),
-        name: node.name,
-        slowRequestMs: isDemo ? DEMO_SLOW_REQUEST_MS : undefined,
-        ...(count === 1 ? {} : { bootstrap, peer: { listen: bootstrap[node.name] ?? "" } }),
-      });
+    )
+    .option("--nodes <n>", "Number of members. Default: 3", parseInteger)
+    .option("--demo", "Fill the dashboard with sample keys, locks, schedules and queues, and keep them busy")
+    .option(
+      "--port <n>",
+      `First port to listen on, or 0 for random ports. Default: ${DEFAULT_PORT}, or random ports if one is in use`,
+      parseInteger,
+    )
+    .runs(async (line, io) => {
+      const count = line.number("nodes") ?? 3;
+      if (count < 1 || count > DEV_NODES_MAX) throw usageError(`--nodes must be between 1 and ${DEV_NODES_MAX}`);
+      const isDemo = line.flag("demo");
+      const ports = await choosePorts(line.number("port"), 2 * count, io);
+      // Loaded lazily, so that other commands start faster.
+      const [{ Engine }, { serve: startServer }] = await Promise.all([import("../../index.ts"), import("../../server/index.ts")]);
+      const directory = mkdtempSync(path.join(os.tmpdir(), "d-engine-dev-"));
+      const names = Array.from({ length: count }, (_, i) => `n${i + 1}`);
+      const bootstrap = Object.fromEntries(names.map((name, i) => [name, `127.0.0.1:${ports[2 * i + 1]}`]));
+      const nodes = names.map((name, i): DevNode => ({ name, client: `127.0.0.1:${ports[2 * i]}`, running: undefined }));
+      const start = async (node: DevNode): Promise<void> => {
+        const engine = await Engine.open({
+          env: false,
+          dataDir: path.join(directory, node.name),
+          name: node.name,
+          slowRequestMs: isDemo ? DEMO_SLOW_REQUEST_MS : undefined,
+          ...(count === 1 ? {} : { bootstrap, peer: { listen: bootstrap[node.name] ?? "" } }),
+        });
+        try {
+          node.running = {
+            engine,
+            server: await startServer(engine, { listen: node.client, serverThreads: 1 }),
+            demo: new AbortController(),
+          };
+          if (isDemo) startDemoReplica(engine, node.running.demo.signal);
+        } catch (error) {
+          await engine.close();
+          throw error;
+        }
+      };
+      const stop = async (node: DevNode): Promise<void> => {
+        const { running } = node;
+        node.running = undefined;
+        running?.demo.abort();
+        await running?.server.close({ timeoutMs: 0 });
+        await running?.engine.close();
+      };
       try {
-        node.running = {
-          engine,
-          server: await startServer(engine, { listen: node.client, serverThreads: 1 }),
-          demo: new AbortController(),
-        };
-        if (isDemo) startDemoReplica(engine, node.running.demo.signal);
+        // Wait for all members even if one fails, so that cleanup does not race with those still
+        // starting.
+        const started = await Promise.allSettled(nodes.map(start));
+        for (const result of started) if (result.status === "rejected") throw result.reason;
+        await nodes[0]?.running?.engine.waitReady({ signal: io.signal });
+        if (isDemo) await seedDemo(nodes[0]!.running!.engine);
+        io.printStderr(
+          `${count === 1 ? "one node" : `${count} nodes`}: ${nodes.map(({ name, client }) => `${name} at ${client}`).join(", ")}`,
+        );
+        io.printStderr(`in another terminal: export D_ENGINE_ENDPOINTS=${nodes.map(({ client }) => client).join(",")}`);
+        io.printStderr(`dashboard: http://${nodes[0]!.client}/`);
+        io.printStderr('try: put greeting hello; get greeting; status; stop n1; nodes; exit ("help" lists all)');
+        const hasExited = await runPrompt({ nodes, start, stop, runProgram }, io);
+        if (isDemo && !hasExited && !io.signal.aborted) await once(io.signal, "abort");
+        return EXIT.ok;
       } catch (error) {
-        await engine.close();
+        if (io.signal.aborted) return EXIT.ok;
         throw error;
+      } finally {
+        await Promise.all(nodes.map(stop));
+        rmSync(directory, { recursive: true, force: true });
       }
-    };
-    const stop = async (node: DevNode): Promise<void> => {
-      const { running } = node;
-      node.running = undefined;
-      running?.demo.abort();
-      await running?.server.close({ timeoutMs: 0 });
-      await running?.engine.close();
-    };
-    try {
-      // Wait for all members even if one fails, so that cleanup does not race with those still
-      // starting.
-      const started = await Promise.allSettled(nodes.map(start));
-      for (const result of started) if (result.status === "rejected") throw result.reason;
-      await nodes[0]?.running?.engine.waitReady({ signal: io.signal });
-      if (isDemo) await seedDemo(nodes[0]!.running!.engine);
-      io.printStderr(
-        `${count === 1 ? "one node" : `${count} nodes`}: ${nodes.map(({ name, client }) => `${name} at ${client}`).join(", ")}`,
-      );
-      io.printStderr(`in another terminal: export D_ENGINE_ENDPOINTS=${nodes.map(({ client }) => client).join(",")}`);
-      io.printStderr(`dashboard: http://${nodes[0]!.client}/`);
-      io.printStderr('try: put greeting hello; get greeting; status; stop n1; nodes; exit ("help" lists all)');
-      const hasExited = await runPrompt({ nodes, start, stop, commands: getCommands() }, io);
-      if (isDemo && !hasExited && !io.signal.aborted) await once(io.signal, "abort");
-      return EXIT.ok;
-    } catch (error) {
-      if (io.signal.aborted) return EXIT.ok;
-      throw error;
-    } finally {
-      await Promise.all(nodes.map(stop));
-      rmSync(directory, { recursive: true, force: true });
-    }
-  },
-});
+    });
 
 /** Returns `count` free ports: consecutive from `first`, or else from the default port if possible. */
 async function choosePorts(first: number | undefined, count: number, io: ProcessIo): Promise<readonly number[]> {
@@ -135,7 +127,7 @@ interface DevCluster {
   readonly nodes: readonly DevNode[];
   start(node: DevNode): Promise<void>;
   stop(node: DevNode): Promise<void>;
-  readonly commands: readonly CliCommand[];
+  readonly runProgram: RunProgram;
 }
 
 /** Resolves with whether the user chose to exit, as opposed to piped input having ended. */
@@ -195,14 +187,10 @@ async function runLine(words: readonly string[], cluster: DevCluster, io: Proces
     await (first === "start" ? cluster.start(node) : cluster.stop(node));
     return io.printStderr(`${node.name} ${first === "start" ? "started" : "stopped"}; "nodes" shows the leader`);
   }
-  const available = cluster.commands.filter(
-    ({ spec }) => !["dev", "serve", "start", "completion", "config print", "config check"].includes(spec.name),
-  );
   if (first === "help")
-    return io.print(`${available.map(({ spec }) => `${spec.name}\n`).join("")}nodes\nstop NAME\nstart NAME\nexit\n`);
-  const command =
-    available.find(({ spec }) => spec.name === words.slice(0, 2).join(" ")) ?? available.find(({ spec }) => spec.name === first);
-  if (command === undefined) throw usageError(`unknown command ${JSON.stringify(first)}; type help for a list`);
+    return io.print(`${promptCommands.map((command) => `${command.path}\n`).join("")}nodes\nstop NAME\nstart NAME\nexit\n`);
+  if (!promptCommands.some((command) => command.path.split(" ")[0] === first))
+    throw usageError(`unknown command ${JSON.stringify(first)}; type help for a list`);
   const endpoints = cluster.nodes.filter(({ running }) => running !== undefined).map(({ client }) => client);
   const environment = { ...io.environment, D_ENGINE_ENDPOINTS: endpoints.join(",") };
   const commandIo: ProcessIo = {
@@ -214,6 +202,5 @@ async function runLine(words: readonly string[], cluster: DevCluster, io: Proces
       );
     },
   };
-  const line = parseCommandLine(command.spec, words.slice(command.spec.name.split(" ").length));
-  await command.run(await withPassword(line, command.spec.options, commandIo), commandIo);
+  await cluster.runProgram(words, commandIo);
 }

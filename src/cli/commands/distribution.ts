@@ -4,19 +4,11 @@ import { readRecipeNames } from "../../recipes/recipe-names.ts";
 import type { CliCommand } from "../command.ts";
 import { CLI_DISTRIBUTIONS_MAX } from "../limits.ts";
 import { escapeControlChars } from "../output.ts";
-import { formatRows, recipeCommands } from "../recipe-command.ts";
+import { formatRows, recipeCommand } from "../recipe-command.ts";
 
-const distributionCommand = recipeCommands("distribution");
-const NAME = { name: "name" };
-
-const list = distributionCommand(
-  {
-    name: "distribution list",
-    summary: "Show the number of items and replicas of each distribution.",
-    positionals: [],
-    options: [],
-  },
-  async (client) => {
+const list = recipeCommand("distribution list")
+  .description("Show the number of items and replicas of each distribution.")
+  .runs(async (client) => {
     const json = [];
     for (const name of await readRecipeNames(client, DISTRIBUTIONS_PREFIX, CLI_DISTRIBUTIONS_MAX)) {
       const { replicas, vacancies, unowned } = await client.distribution(name).status();
@@ -25,35 +17,29 @@ const list = distributionCommand(
     }
     const rows = json.map((row) => [row.name, row.items, row.unowned, row.replicas, row.vacancies]);
     return { json, text: formatRows([["NAME", "ITEMS", "UNOWNED", "REPLICAS", "VACANCIES"], ...rows]) };
-  },
-);
+  });
 
-const get = distributionCommand(
-  {
-    name: "distribution get",
-    summary: "Show which replica owns which items of a distribution.",
-    positionals: [NAME],
-    options: [],
-  },
-  async (client, line) => {
+const get = recipeCommand("distribution get <name>")
+  .description("Show which replica owns which items of a distribution.")
+  .runs(async (client, line) => {
     const json = await client.distribution(line.positional("name")).status();
     const rows = json.replicas.map(({ owner, isStandby, items }) => [owner, isStandby ? "standby" : "active", items.join(" ")]);
     if (json.unowned.length > 0) rows.push(["-", "unowned", json.unowned.join(" ")]);
     return { json, text: formatRows([["OWNER", "STATE", "ITEMS"], ...rows]) };
-  },
-);
+  });
 
 function changeCommand(method: "add" | "remove", summary: string, outcome: string): CliCommand {
-  const positionals = [NAME, { name: "item" }];
-  return distributionCommand({ name: `distribution ${method}`, summary, positionals, options: [] }, async (client, line) => {
-    const [name, item] = [line.positional("name"), line.positional("item")];
-    const distribution = client.distribution(name);
-    await distribution[method](item);
-    // Items may be added before the first replica starts, but a mistyped name is more likely.
-    const isUnused = (await distribution.status()).replicas.length === 0;
-    const note = isUnused ? ", but the distribution has no replicas; check its name with d-engine distribution list" : "";
-    return { json: { name, item }, text: `item ${escapeControlChars(item)} ${outcome}${note}\n` };
-  });
+  return recipeCommand(`distribution ${method} <name> <item>`)
+    .description(summary)
+    .runs(async (client, line) => {
+      const [name, item] = [line.positional("name"), line.positional("item")];
+      const distribution = client.distribution(name);
+      await distribution[method](item);
+      // Items may be added before the first replica starts, but a mistyped name is more likely.
+      const isUnused = (await distribution.status()).replicas.length === 0;
+      const note = isUnused ? ", but the distribution has no replicas; check its name with d-engine distribution list" : "";
+      return { json: { name, item }, text: `item ${escapeControlChars(item)} ${outcome}${note}\n` };
+    });
 }
 
 export const distributionCommands: readonly CliCommand[] = [

@@ -32,11 +32,11 @@ test("doctor and slow-requests blame a stalled disk, through the application's d
   assert.doesNotMatch(doctor.stdout, /node thread/, "a sole member syncs on that thread, but the CPU is not to blame");
 
   const list = async (...flags: readonly string[]): Promise<SlowRequest[]> =>
-    JSON.parse((await run(["slow-requests", "-o", "json", ...flags, ...target])).stdout) as SlowRequest[];
+    JSON.parse((await run(["slow-request", "list", "-o", "json", ...flags, ...target])).stdout) as SlowRequest[];
   const slow = (await list()).find(({ key }) => key?.startsWith("orders/"))!;
   assert.ok(slow.syncMs >= 1_000, JSON.stringify(slow));
   const time = (offsetMs: number): string => new Date(slow.atMs + offsetMs).toISOString();
-  const { stdout, code } = await run(["slow-requests", "--since", time(0), "--until", time(0), ...target]);
+  const { stdout, code } = await run(["slow-request", "list", "--since", time(0), "--until", time(0), ...target]);
   assert.match(
     stdout,
     /^time +member +total +queue +sync .*\n\S+Z +\S+( +\d+ ms){5} +ok +1 +0 +- +put orders\/1\\x0a\\x1b\[2J\n$/,
@@ -55,15 +55,15 @@ test("doctor, slow-requests and events require the root role, and reject invalid
     assert.match(result.stdout + result.stderr, text);
     assert.equal(result.code, code, result.stderr);
   };
-  await expectOutput("events", /^time +member +level +message\n[^]*Z +\S+ +info +started\n/);
-  await expectOutput("events --until 2001-01-01", /^$/, EXIT.negative);
-  await expectOutput("events --until 23:59:59 --since 2999-01-01", /must not be later/, EXIT.usage);
-  await expectOutput("events --since teatime", /--since: must be a time such as/, EXIT.usage);
-  await expectOutput("events --since now --until 2001-01-01", /must not be later/, EXIT.usage);
+  await expectOutput("event list", /^time +member +level +message\n[^]*Z +\S+ +info +started\n/);
+  await expectOutput("event list --until 2001-01-01", /^$/, EXIT.negative);
+  await expectOutput("event list --until 23:59:59 --since 2999-01-01", /must not be later/, EXIT.usage);
+  await expectOutput("event list --since teatime", /--since: must be a time such as/, EXIT.usage);
+  await expectOutput("event list --since now --until 2001-01-01", /must not be later/, EXIT.usage);
 
   for (const setup of ["user add root:secret", "user add ann:secret", "user grant-role root root", "auth enable"])
     await expectOutput(setup, /./);
-  for (const command of ["doctor", "slow-requests", "events"])
+  for (const command of ["doctor", "slow-request list", "event list"])
     await expectOutput(`${command} --user ann:secret`, /^d-engine: .*permission denied/, EXIT.rejected);
   await expectOutput("doctor", /specify --user/, EXIT.rejected);
   await expectOutput("doctor --user root:secret --fail-on critical -o json", /^\{"examined":\["\w+"\],"findings":\[/);

@@ -2,7 +2,7 @@
 import type { MemberReport } from "../../client/diagnostics.ts";
 import { diagnose, type Finding } from "../../doctor/diagnose.ts";
 import { formatTime, parseTime } from "../../host/time-text.ts";
-import type { CommandLine, CommandSpec } from "../command-line.ts";
+import { type CommandLine, choiceOption } from "../command-line.ts";
 import type { CliCommand } from "../command.ts";
 import { EXIT, usageError } from "../exit.ts";
 import { escapeControlChars, formatCell } from "../output.ts";
@@ -11,25 +11,19 @@ import { clientCommand, formatRows } from "../recipe-command.ts";
 const ACCESS_NOTE =
   "One endpoint reports on all members. With auth enabled, this requires the root role, and a quorum to authenticate.";
 
-const doctor = clientCommand(
-  {
-    name: "doctor",
-    summary: "Check every member for problems, and say what to do about each.",
-    positionals: [],
-    options: [
-      {
-        name: "fail-on",
-        kind: "text",
-        choices: ["warning", "critical"],
-        help: "Exit with status 1 if a finding has at least this severity. Default: warning",
-      },
-    ],
-    notes: [
-      "Checks the quorum, disks, clocks, event loops, file descriptors, certificates, DNS, voter placement, the backup and the quota.",
-      ACCESS_NOTE,
-    ],
-  },
-  async (client, line, signal) => {
+const doctor = clientCommand("doctor")
+  .description("Check every member for problems, and say what to do about each.")
+  .notes(
+    "Checks the quorum, disks, clocks, event loops, file descriptors, certificates, DNS, voter placement, the backup and the quota.",
+    ACCESS_NOTE,
+  )
+  .addOption(
+    choiceOption("--fail-on <severity>", "Exit with status 1 if a finding has at least this severity. Default: warning", [
+      "warning",
+      "critical",
+    ]),
+  )
+  .runs(async (client, line, signal) => {
     // Findings do not depend on the members' history, so none is transferred.
     const diagnostics = await client.maintenance.diagnostics({ sinceMs: Number.MAX_SAFE_INTEGER, signal });
     const findings = diagnose(diagnostics);
@@ -43,8 +37,7 @@ const doctor = clientCommand(
       text: [...findings.map(formatFinding), summary].join("\n"),
       code: failureCount === 0 ? EXIT.ok : EXIT.negative,
     };
-  },
-);
+  });
 
 function countOf({ length }: readonly unknown[], noun: string): string {
   return `${length} ${noun}${length === 1 ? "" : "s"}`;
@@ -54,7 +47,9 @@ function formatFinding({ severity, check, member = "cluster", message, advice }:
   return escapeControlChars(`${severity} [${check}] ${member}: ${formatCell(message)}\n  ${advice}\n`);
 }
 
-interface Timeline<Item> extends Pick<CommandSpec, "name" | "summary"> {
+interface Timeline<Item> {
+  readonly name: string;
+  readonly summary: string;
   readonly header: readonly string[];
   select(report: MemberReport): readonly Item[];
   toRow(item: Item): readonly (string | number)[];
@@ -62,23 +57,12 @@ interface Timeline<Item> extends Pick<CommandSpec, "name" | "summary"> {
 
 /** Defines a command that merges one list of every member's report in time order. */
 function timelineCommand<Item extends { readonly atMs: number }>(timeline: Timeline<Item>): CliCommand {
-  return clientCommand(
-    {
-      name: timeline.name,
-      summary: timeline.summary,
-      positionals: [],
-      options: [
-        {
-          name: "since",
-          kind: "text",
-          value: "TIME",
-          help: 'Earliest time, such as "10 minutes ago", "14:02" (today) or "2026-03-01 14:02"',
-        },
-        { name: "until", kind: "text", value: "TIME", help: "Latest time" },
-      ],
-      notes: ["Members keep only the most recent ones, until they restart. Exits with status 1 if there are none.", ACCESS_NOTE],
-    },
-    async (client, line, signal) => {
+  return clientCommand(timeline.name)
+    .description(timeline.summary)
+    .notes("Members keep only the most recent ones, until they restart. Exits with status 1 if there are none.", ACCESS_NOTE)
+    .option("--since <time>", 'Earliest time, such as "10 minutes ago", "14:02" (today) or "2026-03-01 14:02"')
+    .option("--until <time>", "Latest time")
+    .runs(async (client, line, signal) => {
       const sinceMs = timeOf(line, "since") ?? 0;
       const untilMs = timeOf(line, "until") ?? Number.POSITIVE_INFINITY;
       if (sinceMs > untilMs) throw usageError("--since must not be later than --until");
@@ -98,8 +82,7 @@ function timelineCommand<Item extends { readonly atMs: number }>(timeline: Timel
         warning: missing.length === 0 ? undefined : escapeControlChars(`no report from ${missing.join(", ")}`),
         code: items.length === 0 ? EXIT.negative : EXIT.ok,
       };
-    },
-  );
+    });
 }
 
 function timeOf(line: CommandLine, option: string): number | undefined {
@@ -111,7 +94,7 @@ function timeOf(line: CommandLine, option: string): number | undefined {
 }
 
 const slowRequests = timelineCommand({
-  name: "slow-requests",
+  name: "slow-request list",
   summary: "List the recent slow requests of all members, with where the time went.",
   header: ["total", "queue", "sync", "replication", "apply", "result", "calls", "suppressed", "user", "request"],
   select: (report) => report.slowRequests,
@@ -126,7 +109,7 @@ const slowRequests = timelineCommand({
 });
 
 const events = timelineCommand({
-  name: "events",
+  name: "event list",
   summary: "List the recent events of all members, such as elections, lost peers and alarms.",
   header: ["level", "message"],
   select: (report) => report.events,

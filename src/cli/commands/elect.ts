@@ -1,25 +1,18 @@
 /** `elect` campaigns in an election or observes its leaders. */
 import { doneIfInterrupted, withClient, type CommandClient } from "../client.ts";
-import { isJson, OUTPUT_OPTION, printResult, type CliCommand, type ProcessIo } from "../command.ts";
+import { isJson, printResult, type CliCommand, type ProcessIo, defineCommand } from "../command.ts";
 import { EXIT, usageError, type ExitCode } from "../exit.ts";
 import { holdUntilAborted, TTL_OPTION, withLockHold } from "../holding.ts";
 import { jsonBytes, formatBytes } from "../output.ts";
-import { REMOTE_OPTIONS } from "../remote.ts";
+import { REQUEST_OPTIONS } from "../remote.ts";
 
-export const elect: CliCommand = {
-  spec: {
-    name: "elect",
-    summary:
-      "Campaign in ELECTION and lead until interrupted. Reports when elected, and publishes VALUE to observers. With --listen, only observe the election.",
-    positionals: [{ name: "election" }, { name: "value", optional: true }],
-    options: [
-      { name: "listen", short: "l", kind: "flag", help: "Print the current leader and each leader change" },
-      TTL_OPTION,
-      OUTPUT_OPTION,
-      ...REMOTE_OPTIONS,
-    ],
-  },
-  run: async (line, io) => {
+export const elect: CliCommand = defineCommand("elect <election> [value]", REQUEST_OPTIONS)
+  .description(
+    "Campaign in ELECTION and lead until interrupted. Reports when elected, and publishes VALUE to observers. With --listen, only observe the election.",
+  )
+  .option("-l, --listen", "Print the current leader and each leader change")
+  .addOption(TTL_OPTION)
+  .runs(async (line, io) => {
     const name = line.positional("election");
     const value = line.optionalPositional("value");
     if (name === "") throw usageError("ELECTION must not be empty");
@@ -35,8 +28,7 @@ export const elect: CliCommand = {
       await printResult(line, io, { key, value, token }, `${key}\n${value}\n`);
       return holdUntilAborted(holding);
     });
-  },
-};
+  });
 
 async function observe({ client, signal }: CommandClient, name: string, json: boolean, io: ProcessIo): Promise<ExitCode> {
   const election = client.election(name);

@@ -1,12 +1,14 @@
 /** The `endpoint` commands query each server individually, for example for its health. */
+import { Option } from "commander";
 import { encodeText } from "../../host/text.ts";
 import { REQUEST_OPTIONS, createRemote, splitEndpoints, type Remote } from "../remote.ts";
 import { isPermissionDeniedError, isInvalidTokenError } from "../../wire/auth-errors.ts";
 import type { ProtoMessage } from "../../wire/schema/messages.ts";
-import type { CommandLine } from "../command-line.ts";
-import { isJson, type CliCommand, type ProcessIo } from "../command.ts";
+import { type CommandLine, parseInteger } from "../command-line.ts";
+import { isJson, type CliCommand, type ProcessIo, printResult, defineCommand } from "../command.ts";
 import { EXIT, ExitError, toExitError, type ExitCode } from "../exit.ts";
-import { formatSize, formatTable } from "../output.ts";
+import { formatSize } from "../output.ts";
+import { formatRows } from "../recipe-command.ts";
 
 interface EndpointResult<T> {
   readonly endpoint: string;
@@ -17,9 +19,20 @@ interface EndpointResult<T> {
   readonly tookMs: number;
 }
 
-/** Returns EXIT.ok if all endpoints responded, and otherwise the status of the first failure. */
-const firstFailureCode = (results: readonly EndpointResult<unknown>[]): ExitCode =>
-  results.find(({ code }) => code !== EXIT.ok)?.code ?? EXIT.ok;
+/** Prints a row for each endpoint. Resolves to the exit status of the first failure, if there is one. */
+async function printResponses<T>(
+  results: readonly EndpointResult<T>[],
+  line: CommandLine,
+  io: ProcessIo,
+  format: { readonly header: readonly string[]; toJson(response: T): object; toRow(response: T): (string | number)[] },
+): Promise<ExitCode> {
+  const json = results.map(({ endpoint, response, error }) => ({ endpoint, error, ...(response && format.toJson(response)) }));
+  const rows = results.flatMap(({ endpoint, response }) => (response ? [[endpoint, ...format.toRow(response)]] : []));
+  await printResult(line, io, json, rows.length === 0 ? "" : formatRows([["endpoint", ...format.header], ...rows]));
+  const failures = results.filter(({ error }) => error !== undefined);
+  if (!isJson(line, io)) for (const { endpoint, error } of failures) io.printStderr(`${endpoint}: ${error}`);
+  return failures[0]?.code ?? EXIT.ok;
+}
 
 /** Calls each endpoint separately or, with --cluster, every member. */
 export async function callEachEndpoint<T>(
@@ -60,72 +73,46 @@ export async function callEachEndpoint<T>(
   );
 }
 
-const CLUSTER_OPTION = {
-  name: "cluster",
-  kind: "flag",
-  help: "Query all cluster members, not only those in --endpoints",
-} as const;
-export const endpointStatus: CliCommand = {
-  spec: {
-    name: "endpoint status",
-    summary: "Show the status of each endpoint.",
-    positionals: [],
-    options: [CLUSTER_OPTION, ...REQUEST_OPTIONS],
-  },
-  run: async (line, io) => {
+const CLUSTER_OPTION = new Option("--cluster", "Query all cluster members, not only those in --endpoints");
+export const endpointStatus: CliCommand = defineCommand("endpoint status", REQUEST_OPTIONS)
+  .description("Show the status of each endpoint.")
+  .addOption(CLUSTER_OPTION)
+  .runs(async (line, io) => {
     const results = await callEachEndpoint(line, io, (remote) => remote.call("etcdserverpb.Maintenance", "Status", {}));
-    if (isJson(line, io)) await io.print(`${JSON.stringify(results.map(statusJson))}\n`);
-    else {
-      const rows = results.flatMap(({ endpoint, response }) => {
-        if (response === undefined) return [];
-        const id = response.header?.member_id ?? "";
-        return [
-          [
-            endpoint,
-            id,
-            response.version,
-            formatSize(response.dbSize),
-            response.leader === id ? "leader" : response.isLearner ? "learner" : "follower",
-            String(response.raftTerm),
-            String(response.raftIndex),
-            String(response.raftAppliedIndex),
-            response.errors.join(", "),
-          ],
-        ];
-      });
-      if (rows.length > 0)
-        await io.print(
-          formatTable([["endpoint", "id", "version", "data", "role", "term", "index", "applied", "errors"], ...rows]),
-        );
-      for (const { endpoint, response, error } of results) {
-        for (const warning of response?.warnings ?? []) io.printStderr(`${endpoint}: ${warning}`);
-        if (error !== undefined) io.printStderr(`${endpoint}: ${error}`);
-      }
-    }
-    return firstFailureCode(results);
-  },
-};
+    const header = ["id", "version", "data", "role", "term", "index", "applied", "errors"];
+    for (const { endpoint, response } of isJson(line, io) ? [] : results)
+      for (const warning of response?.warnings ?? []) io.printStderr(`${endpoint}: ${warning}`);
+    return printResponses(results, line, io, { header, toJson: statusJson, toRow: statusRow });
+  });
 
-export function statusJson({
-  endpoint,
-  response,
-  error,
-}: {
-  readonly endpoint: string;
-  readonly response?: ProtoMessage<"etcdserverpb.StatusResponse">;
-  readonly error?: string;
-}): unknown {
-  if (response === undefined) return { endpoint, error };
-  const id = response.header?.member_id ?? "";
+type Status = ProtoMessage<"etcdserverpb.StatusResponse">;
+
+const roleOf = ({ leader, header, isLearner }: Status): string =>
+  leader === header?.member_id ? "leader" : isLearner ? "learner" : "follower";
+
+function statusRow(status: Status): (string | number)[] {
+  const { header, version, dbSize, raftTerm, raftIndex, raftAppliedIndex, errors } = status;
+  return [
+    header?.member_id ?? "",
+    version,
+    formatSize(dbSize),
+    roleOf(status),
+    raftTerm,
+    raftIndex,
+    raftAppliedIndex,
+    errors.join(", "),
+  ];
+}
+
+export function statusJson(response: Status): object {
   return {
-    endpoint,
-    memberId: id,
+    memberId: response.header?.member_id,
     clusterId: response.header?.cluster_id,
     version: response.version,
     dataBytes: response.dbSizeInUse,
     diskBytes: response.diskBytes || response.dbSize,
     maxDataBytes: response.dbSizeQuota,
-    role: response.leader === id ? "leader" : response.isLearner ? "learner" : "follower",
+    role: roleOf(response),
     leader: response.leader,
     term: response.raftTerm,
     index: response.raftIndex,
@@ -153,14 +140,10 @@ async function checkQuorum(remote: Remote): Promise<void> {
   }
 }
 
-export const endpointHealth: CliCommand = {
-  spec: {
-    name: "endpoint health",
-    summary: "Check each endpoint with a linearizable read. Exits with status 1 if any check fails.",
-    positionals: [],
-    options: [CLUSTER_OPTION, ...REQUEST_OPTIONS],
-  },
-  run: async (line, io) => {
+export const endpointHealth: CliCommand = defineCommand("endpoint health", REQUEST_OPTIONS)
+  .description("Check each endpoint with a linearizable read. Exits with status 1 if any check fails.")
+  .addOption(CLUSTER_OPTION)
+  .runs(async (line, io) => {
     const results = await callEachEndpoint(line, io, checkQuorum);
     if (isJson(line, io))
       await io.print(
@@ -174,39 +157,22 @@ export const endpointHealth: CliCommand = {
             : `${endpoint} is unhealthy: ${error}\n`,
         );
     return results.some(({ error }) => error !== undefined) ? EXIT.negative : EXIT.ok;
-  },
-};
+  });
 
-export const endpointHashKv: CliCommand = {
-  spec: {
-    name: "endpoint hashkv",
-    summary: "Print a hash of each endpoint's data. Different hashes at the same revision mean that a member has diverged.",
-    positionals: [],
-    options: [
-      {
-        name: "rev",
-        kind: "number",
-        value: "REVISION",
-        help: "Revision at which to hash the data. Default: the latest on each endpoint",
-      },
-      CLUSTER_OPTION,
-      ...REQUEST_OPTIONS,
-    ],
-  },
-  run: async (line, io) => {
+export const endpointHashKv: CliCommand = defineCommand("endpoint hashkv", REQUEST_OPTIONS)
+  .description("Print a hash of each endpoint's data. Different hashes at the same revision mean that a member has diverged.")
+  .option("--rev <revision>", "Revision at which to hash the data. Default: the latest on each endpoint", parseInteger)
+  .addOption(CLUSTER_OPTION)
+  .runs(async (line, io) => {
     const revision = line.number("rev") ?? 0;
     const results = await callEachEndpoint(line, io, (remote) => remote.call("etcdserverpb.Maintenance", "HashKV", { revision }));
-    if (isJson(line, io))
-      await io.print(
-        `${JSON.stringify(results.map(({ endpoint, response, error }) => (response === undefined ? { endpoint, error } : { endpoint, hash: response.hash, revision: response.hash_revision, compactRevision: response.compact_revision })))}\n`,
-      );
-    else {
-      const rows = results.flatMap(({ endpoint, response }) =>
-        response === undefined ? [] : [[endpoint, String(response.hash), String(response.hash_revision)]],
-      );
-      if (rows.length > 0) await io.print(formatTable([["endpoint", "hash", "revision"], ...rows]));
-      for (const { endpoint, error } of results) if (error !== undefined) io.printStderr(`${endpoint}: ${error}`);
-    }
-    return firstFailureCode(results);
-  },
-};
+    return printResponses(results, line, io, {
+      header: ["hash", "revision"],
+      toJson: ({ hash, hash_revision, compact_revision }) => ({
+        hash,
+        revision: hash_revision,
+        compactRevision: compact_revision,
+      }),
+      toRow: ({ hash, hash_revision }) => [hash, hash_revision],
+    });
+  });

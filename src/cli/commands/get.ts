@@ -2,44 +2,34 @@
 import type { ProtoMessage, MessageInit } from "../../wire/schema/messages.ts";
 import type { KeyMeta, KeyRange } from "../../client/kv.ts";
 import { withClient } from "../client.ts";
-import type { CommandLine } from "../command-line.ts";
-import { isJson, OUTPUT_OPTION, type CliCommand, type ProcessIo } from "../command.ts";
+import { type CommandLine, parseInteger, choiceOption } from "../command-line.ts";
+import { isJson, type CliCommand, type ProcessIo, defineCommand } from "../command.ts";
 import { EXIT, usageError, type ExitCode } from "../exit.ts";
 import { parseKeyRange, RANGE_OPTIONS, clientTargetOf } from "../key-range.ts";
 import { kvToJson, formatBytes } from "../output.ts";
-import { REMOTE_OPTIONS, withRemote } from "../remote.ts";
+import { withRemote, REQUEST_OPTIONS } from "../remote.ts";
 
 const SORT_TARGETS = ["key", "version", "create", "modify", "value"];
 
-export const get: CliCommand = {
-  spec: {
-    name: "get",
-    summary: "Get a key or a range of keys. Exits with status 1 if no key matches.",
-    positionals: [
-      { name: "key", optional: true },
-      { name: "end", optional: true },
-    ],
-    options: [
-      ...RANGE_OPTIONS,
-      { name: "limit", kind: "number", help: "Maximum number of results. Truncation is reported on standard error" },
-      { name: "sort-by", kind: "text", choices: SORT_TARGETS, help: "Field to sort by. Default: key" },
-      { name: "order", kind: "text", choices: ["ascend", "descend"], help: "Sort order. Default: ascend" },
-      { name: "keys-only", kind: "flag", help: "Print only the keys" },
-      { name: "count-only", kind: "flag", help: "Print only the number of keys" },
-      { name: "print-value-only", kind: "flag", help: "Print only the values, one per line" },
-      { name: "raw", kind: "flag", help: "Write the raw bytes of the value, with no trailing newline. Requires a single KEY" },
-      { name: "rev", kind: "number", value: "REVISION", help: "Revision to read at" },
-      {
-        name: "consistency",
-        kind: "text",
-        choices: ["l", "s", "linearizable", "eventual"],
-        help: "Read consistency: l and linearizable require a quorum; s and eventual do not. Default: linearizable",
-      },
-      OUTPUT_OPTION,
-      ...REMOTE_OPTIONS,
-    ],
-  },
-  run: async (line, io) => {
+export const get: CliCommand = defineCommand("get [key] [end]", REQUEST_OPTIONS)
+  .description("Get a key or a range of keys. Exits with status 1 if no key matches.")
+  .addOptions(RANGE_OPTIONS)
+  .option("--limit <n>", "Maximum number of results. Truncation is reported on standard error", parseInteger)
+  .addOption(choiceOption("--sort-by <field>", "Field to sort by. Default: key", SORT_TARGETS))
+  .addOption(choiceOption("--order <order>", "Sort order. Default: ascend", ["ascend", "descend"]))
+  .option("--keys-only", "Print only the keys")
+  .option("--count-only", "Print only the number of keys")
+  .option("--print-value-only", "Print only the values, one per line")
+  .option("--raw", "Write the raw bytes of the value, with no trailing newline. Requires a single KEY")
+  .option("--rev <revision>", "Revision to read at", parseInteger)
+  .addOption(
+    choiceOption(
+      "--consistency <consistency>",
+      "Read consistency: l and linearizable require a quorum; s and eventual do not. Default: linearizable",
+      ["l", "s", "linearizable", "eventual"],
+    ),
+  )
+  .runs(async (line, io) => {
     const request = buildRangeRequest(line);
     const json = isJson(line, io);
     const isSingleKey =
@@ -57,8 +47,7 @@ export const get: CliCommand = {
       else await printText(response, line, io);
       return response.count === 0 && !line.flag("count-only") ? EXIT.negative : EXIT.ok;
     });
-  },
-};
+  });
 
 function printScan(
   range: KeyRange,

@@ -1,36 +1,30 @@
 /** `history` shows the versions of keys, with their timestamps and authors. */
 import type { KeyVersion } from "../../client/undo.ts";
 import { withClient } from "../client.ts";
-import { printResult, type CliCommand } from "../command.ts";
+import { printResult, type CliCommand, defineCommand } from "../command.ts";
 import { EXIT, usageError } from "../exit.ts";
 import { jsonBytes, jsonKey, formatBytes, formatTable, formatCell } from "../output.ts";
-import { namespaceOption } from "../recipe-command.ts";
+import { NAMESPACE_OPTION } from "../recipe-command.ts";
 import { REQUEST_OPTIONS } from "../remote.ts";
 import { HISTORY_LIMIT_DEFAULT } from "../limits.ts";
+import { parseInteger, choiceOption } from "../command-line.ts";
 
-export const history: CliCommand = {
-  spec: {
-    name: "history",
-    summary: "Show the retained versions of KEY, with the time and author of each. Exits with status 1 if there are none.",
-    positionals: [{ name: "key" }],
-    options: [
-      { name: "prefix", short: "p", kind: "flag", help: "Match all keys with the prefix KEY" },
-      { name: "limit", kind: "number", help: `Maximum number of versions, or 0 for all. Default: ${HISTORY_LIMIT_DEFAULT}` },
-      {
-        name: "order",
-        kind: "text",
-        choices: ["descend", "ascend"],
-        help: "Sort order: newest first (descend) or oldest first (ascend). Default: descend",
-      },
-      namespaceOption("keys"),
-      ...REQUEST_OPTIONS,
-    ],
-    notes: [
-      "The kind is put, delete, expiry (TTL elapsed) or revocation (lease revoked). The author is - if no user made the change: auth",
-      "was disabled, or the embedding application made it. Times and authors of old revisions are discarded. etcd has neither.",
-    ],
-  },
-  run: (line, io) => {
+export const history: CliCommand = defineCommand("history <key>", REQUEST_OPTIONS)
+  .description("Show the retained versions of KEY, with the time and author of each. Exits with status 1 if there are none.")
+  .notes(
+    "The kind is put, delete, expiry (TTL elapsed) or revocation (lease revoked). The author is - if no user made the change: auth",
+    "was disabled, or the embedding application made it. Times and authors of old revisions are discarded. etcd has neither.",
+  )
+  .option("-p, --prefix", "Match all keys with the prefix KEY")
+  .option("--limit <n>", `Maximum number of versions, or 0 for all. Default: ${HISTORY_LIMIT_DEFAULT}`, parseInteger)
+  .addOption(
+    choiceOption("--order <order>", "Sort order: newest first (descend) or oldest first (ascend). Default: descend", [
+      "descend",
+      "ascend",
+    ]),
+  )
+  .addOption(NAMESPACE_OPTION)
+  .runs((line, io) => {
     const name = line.positional("key");
     const isPrefix = line.flag("prefix");
     const isOldestFirst = line.text("order") === "ascend";
@@ -38,10 +32,7 @@ export const history: CliCommand = {
     if (name === "") throw usageError("KEY must not be empty");
     if (limit < 0) throw usageError("--limit cannot be negative");
     return withClient(line, io, async ({ client, signal }) => {
-      const namespace = line.text("namespace");
-      const all = (namespace === undefined ? client : client.namespace(namespace)).history(isPrefix ? { prefix: name } : name, {
-        signal,
-      });
+      const all = client.history(isPrefix ? { prefix: name } : name, { signal });
       const { versions, more } = await selectVersions(all, limit || Number.POSITIVE_INFINITY, isOldestFirst);
       const json = versions.map(({ revision, time, key, kind, value, author }) => {
         return { revision, time, key: isPrefix ? jsonKey(key) : undefined, kind, value: value && jsonBytes(value), author };
@@ -60,8 +51,7 @@ export const history: CliCommand = {
       if (versions.length === 0 && !isPrefix && name.endsWith("/")) io.printStderr("use --prefix to show the keys under KEY");
       return versions.length === 0 ? EXIT.negative : EXIT.ok;
     });
-  },
-};
+  });
 
 /** Keeps at most twice `limit` versions in memory. Those from before the start of history arrive in key order. */
 async function selectVersions(

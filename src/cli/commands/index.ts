@@ -1,4 +1,4 @@
-/** All commands, in help order. */
+/** The commands that the prompt of `dev` also accepts, in help order. */
 import type { CliCommand } from "../command.ts";
 import { authCommands } from "./auth.ts";
 import { authRecover } from "./auth-recover.ts";
@@ -11,10 +11,7 @@ import { endpointHashKv, endpointHealth, endpointStatus } from "./endpoint.ts";
 import { memberCommands } from "./member.ts";
 import { moveLeader } from "./move-leader.ts";
 import { status } from "./status.ts";
-import { createCompletionCommand } from "./completion.ts";
-import { configCheck, configPrint } from "./config.ts";
 import { del } from "./del.ts";
-import { createDevCommand } from "./dev.ts";
 import { distributionCommands } from "./distribution.ts";
 import { doctorCommands } from "./doctor.ts";
 import { elect } from "./elect.ts";
@@ -30,9 +27,8 @@ import { tree } from "./tree.ts";
 import { put } from "./put.ts";
 import { queueCommands } from "./queue.ts";
 import { rateLimitCommands } from "./rate-limit.ts";
-import { recover } from "./recover.ts";
+import { recover, survivorInspect } from "./recover.ts";
 import { roleCommands } from "./role.ts";
-import { serve } from "./serve.ts";
 import { backupList, backupVerify } from "./backup.ts";
 import { snapshotSave } from "./snapshot-save.ts";
 import { snapshotRestore, snapshotStatus } from "./snapshot-file.ts";
@@ -43,8 +39,7 @@ import { userCommands } from "./user.ts";
 import { version } from "./version.ts";
 import { watch } from "./watch.ts";
 
-export const commands: readonly CliCommand[] = [
-  serve,
+export const promptCommands: readonly CliCommand[] = [
   put,
   get,
   del,
@@ -81,6 +76,7 @@ export const commands: readonly CliCommand[] = [
   compare,
   backupList,
   backupVerify,
+  survivorInspect,
   recover,
   compact,
   ...userCommands,
@@ -90,9 +86,5 @@ export const commands: readonly CliCommand[] = [
   ...limitCommands,
   ...certsCommands,
   checkPerf,
-  createDevCommand(() => commands),
-  configPrint,
-  configCheck,
   version,
-  createCompletionCommand(() => commands),
 ];

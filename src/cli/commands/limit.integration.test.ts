@@ -13,8 +13,8 @@ test("limit sets, lists and removes limits, and status shows them to authorized 
   const { address } = await startServerWithUsers(context, { prefix: "app/" });
   const [app, root] = [createCliClient(address, "app:right"), createCliClient(address, "root:right")];
   await root.expectOutput("limit list", "");
-  await root.expectOutput("limit set prefix app/ --keys 1 --bytes 2048", "limits set for prefix app/\n");
-  await root.expectOutput("limit set user app --watches 5 --operations 1000", /user app/);
+  await root.expectOutput("limit set prefix app/ --max-keys 1 --max-bytes 2048", "limits set for prefix app/\n");
+  await root.expectOutput("limit set user app --max-watches 5 --max-operations-per-second 1000", /user app/);
   await app.expectOutput("put app/a v", "revision 2\n");
   await app.expectFailure("put app/b v", EXIT.rejected, /quota of prefix "app\/": 1 of 1 keys used/);
   const appLimits = "0 of 5 watches, 1000 operations per second (2 admitted, 0 rejected)";
@@ -28,9 +28,9 @@ test("limit sets, lists and removes limits, and status shows them to authorized 
   assert.doesNotMatch((await app.exec("status")).stdout, /prefix/);
 
   await app.expectFailure("limit delete prefix app/", EXIT.rejected, /root/);
-  await root.expectFailure("limit set user nobody --keys 1", EXIT.negative, /user nobody not found/);
-  await root.expectFailure("limit set role app --keys 1", EXIT.usage, /user or prefix/);
-  await root.expectFailure("limit set user app", EXIT.usage, /--bytes/);
+  await root.expectFailure("limit set user nobody --max-keys 1", EXIT.negative, /user nobody not found/);
+  await root.expectFailure("limit set role app --max-keys 1", EXIT.usage, /user or prefix/);
+  await root.expectFailure("limit set user app", EXIT.usage, /--max-bytes/);
   await root.expectOutput("limit delete prefix app/", "limits removed for prefix app/\n");
   await app.expectOutput("put app/b v", "revision 3\n");
 });

@@ -1,4 +1,5 @@
 /** Commands for user and prefix limits. etcd has no RPCs for them, so they use the connect() protocol. */
+import { Option } from "commander";
 import { unpackRemoteResponse, type RemoteResponse } from "../../wire/remote-protocol.ts";
 import type { MessageInit } from "../../wire/schema/messages.ts";
 import type { LimitTarget, LimitStatus, UsageLimits } from "../../client/auth.ts";
@@ -13,35 +14,29 @@ import { FEATURE_LEVEL } from "../../core/feature-levels.ts";
 import { fromWire } from "../../errors.ts";
 import { GrpcStatus, RpcError } from "../../rpc/index.ts";
 import { USER_LEASES_MAX, USER_SESSIONS_MAX, USER_SCANS_MAX } from "../../core/limits.ts";
-import type { CommandLine, OptionSpec, PositionalSpec } from "../command-line.ts";
-import { printResult, type CliCommand, type ProcessIo } from "../command.ts";
+import { type CommandLine, parseInteger } from "../command-line.ts";
+import type { CliCommand, ProcessIo } from "../command.ts";
 import { EXIT, ExitError, usageError } from "../exit.ts";
 import { jsonBytes, formatBytes, escapeControlChars, formatSize, formatTable } from "../output.ts";
-import { REQUEST_OPTIONS, withRemote, type Remote } from "../remote.ts";
+import type { Remote } from "../remote.ts";
 import { withTimeoutSignal } from "../timeout-signal.ts";
 import { authChangeCommand, requireName } from "./role.ts";
 import { LIMIT_RESPONSE_GRACE_MS } from "../limits.ts";
+import { remoteCommand } from "../recipe-command.ts";
 
-const SUBJECT_POSITIONALS: readonly PositionalSpec[] = [{ name: "kind" }, { name: "name" }];
 /** In the order of LIMIT_NAMES. */
-const LIMIT_OPTIONS: readonly OptionSpec[] = [
-  { name: "bytes", kind: "number", value: "N", help: "Maximum total size of keys and values, in bytes" },
-  { name: "keys", kind: "number", value: "N", help: "Maximum number of keys" },
-  { name: "watches", kind: "number", value: "N", help: "Maximum number of watches per member" },
-  { name: "operations", kind: "number", value: "N", help: "Maximum number of operations per second per member" },
-  { name: "leases", kind: "number", value: "N", help: `Maximum number of leases. Users only. Default: ${USER_LEASES_MAX}` },
-  {
-    name: "sessions",
-    kind: "number",
-    value: "N",
-    help: `Maximum number of connect() sessions. Users only. Default: ${USER_SESSIONS_MAX}`,
-  },
-  {
-    name: "scans",
-    kind: "number",
-    value: "N",
-    help: `Maximum number of open scans per member. Users only. Default: ${USER_SCANS_MAX}`,
-  },
+const LIMIT_OPTIONS: readonly Option[] = [
+  new Option("--max-bytes <n>", "Maximum total size of keys and values, in bytes").argParser(parseInteger),
+  new Option("--max-keys <n>", "Maximum number of keys").argParser(parseInteger),
+  new Option("--max-watches <n>", "Maximum number of watches per member").argParser(parseInteger),
+  new Option("--max-operations-per-second <n>", "Maximum number of operations per second per member").argParser(parseInteger),
+  new Option("--max-leases <n>", `Maximum number of leases. Users only. Default: ${USER_LEASES_MAX}`).argParser(parseInteger),
+  new Option("--max-sessions <n>", `Maximum number of connect() sessions. Users only. Default: ${USER_SESSIONS_MAX}`).argParser(
+    parseInteger,
+  ),
+  new Option("--max-scans <n>", `Maximum number of open scans per member. Users only. Default: ${USER_SCANS_MAX}`).argParser(
+    parseInteger,
+  ),
 ];
 
 /** Sends one request on a dedicated stream and resolves to the response. */
@@ -68,11 +63,6 @@ async function sendRequest<K extends RemoteResponse["kind"]>(
     isWrite ? EXIT.mayHaveApplied : EXIT.unavailable,
     `no response from the server${isWrite ? " (the change may have been applied)" : ""}`,
   );
-}
-
-/** Resolves to the limits visible to the user, as currently known to the serving member. */
-async function readLimits(remote: Remote, io: ProcessIo): Promise<readonly LimitStatus[]> {
-  return toLimitStatuses((await inspectMember(remote, io)).limits);
 }
 
 export async function inspectMember(
@@ -127,58 +117,38 @@ export function limitsJson(statuses: readonly LimitStatus[]): unknown {
   }));
 }
 
-const limitSet = authChangeCommand(
-  {
-    name: "limit set",
-    summary: "Replace all limits on a user or prefix. KIND is user or prefix.",
-    positionals: SUBJECT_POSITIONALS,
-    options: LIMIT_OPTIONS,
-    notes: [
-      "An omitted limit reverts to its default, or to unlimited. A user's usage includes all keys that the user may write.",
-    ],
-  },
-  async (remote, line, io) => {
+const limitSet = authChangeCommand("limit set <kind> <name>")
+  .description("Replace all limits on a user or prefix. KIND is user or prefix.")
+  .notes("An omitted limit reverts to its default, or to unlimited. A user's usage includes all keys that the user may write.")
+  .addOptions(LIMIT_OPTIONS)
+  .runs(async (remote, line, io) => {
     const subject = parseSubject(line);
-    const choices = "user" in subject ? "--watches, --operations, --leases, --sessions or --scans" : "--watches or --operations";
-    if (!LIMIT_OPTIONS.some(({ name }) => line.has(name))) throw usageError(`specify --bytes, --keys, ${choices}`);
-    const userOnlyOption = ["leases", "sessions", "scans"].find((name) => line.has(name));
+    if (!LIMIT_OPTIONS.some((option) => line.has(option.name())))
+      throw usageError("specify a limit, such as --max-bytes or --max-keys");
+    const userOnlyOption = ["max-leases", "max-sessions", "max-scans"].find((name) => line.has(name));
     if (userOnlyOption !== undefined && !("user" in subject))
       throw usageError(`--${userOnlyOption} applies only to users, not to prefixes`);
-    const limits: UsageLimits = Object.fromEntries(LIMIT_NAMES.map((name, i) => [name, line.number(LIMIT_OPTIONS[i]!.name)]));
+    const limits: UsageLimits = Object.fromEntries(LIMIT_NAMES.map((name, i) => [name, line.number(LIMIT_OPTIONS[i]!.name())]));
     await setLimits(remote, io, subject, limits);
-    return { json: { of: subject, limits }, text: `limits set for ${describeSubject(subject)}` };
-  },
-);
+    return { json: { target: subject, limits }, text: `limits set for ${describeSubject(subject)}` };
+  });
 
-const limitDelete = authChangeCommand(
-  {
-    name: "limit delete",
-    summary: "Remove all limits on a user or prefix. KIND is user or prefix.",
-    positionals: SUBJECT_POSITIONALS,
-  },
-  async (remote, line, io) => {
+const limitDelete = authChangeCommand("limit delete <kind> <name>")
+  .description("Remove all limits on a user or prefix. KIND is user or prefix.")
+  .runs(async (remote, line, io) => {
     const subject = parseSubject(line);
     await setLimits(remote, io, subject, {});
-    return { json: { of: subject }, text: `limits removed for ${describeSubject(subject)}` };
-  },
-);
+    return { json: { target: subject }, text: `limits removed for ${describeSubject(subject)}` };
+  });
 
-const limitList: CliCommand = {
-  spec: {
-    name: "limit list",
-    summary: "List the limits and usage of users and prefixes. Users without the root role see only their own.",
-    positionals: [],
-    options: REQUEST_OPTIONS,
-    notes: ["Watch and operation counts are those of the responding member."],
-  },
-  run: (line, io) =>
-    withRemote(line, io, async (remote) => {
-      // A linearizable call, so that the member has applied all earlier limit changes.
-      await remote.call("etcdserverpb.Auth", "AuthStatus", {});
-      const limits = await readLimits(remote, io);
-      await printResult(line, io, limitsJson(limits), formatTable(limitRows(limits)));
-      return EXIT.ok;
-    }),
-};
+const limitList: CliCommand = remoteCommand("limit list")
+  .description("List the limits and usage of users and prefixes. Users without the root role see only their own.")
+  .notes("Watch and operation counts are those of the responding member.")
+  .runs(async (remote, _line, io) => {
+    // A linearizable call, so that the member has applied all earlier limit changes.
+    await remote.call("etcdserverpb.Auth", "AuthStatus", {});
+    const limits = toLimitStatuses((await inspectMember(remote, io)).limits);
+    return { json: limitsJson(limits), text: formatTable(limitRows(limits)) };
+  });
 
 export const limitCommands: readonly CliCommand[] = [limitSet, limitDelete, limitList];

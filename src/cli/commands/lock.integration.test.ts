@@ -30,7 +30,7 @@ test(
     ]);
     assert.equal(await program.exited, 7);
     assert.match(program.stdout, /^jobs\/n\/[0-9a-f]+ \d+\n$/);
-    assert.equal((await runAt(address, "locks")).code, EXIT.negative, "the lock was released");
+    assert.equal((await runAt(address, "lock-holder", "list")).code, EXIT.negative, "the lock was released");
     assert.equal((await runAt(address, "lease", "list")).stdout, "");
     const absent = new CliProcess(context, ["lock", "--endpoints", address, "n", "no-such-command"]);
     assert.equal(await absent.exited, EXIT.usage);
@@ -46,10 +46,10 @@ test(
     const first = new CliProcess(context, ["lock", "--endpoints", address, "n"]);
     await first.waitForOutput(/^n\/[0-9a-f]+\n/);
     const second = new CliProcess(context, ["lock", "--endpoints", address, "n", "--output", "json"]);
-    while (!(await runAt(address, "locks", "-o", "json")).stdout.includes('"waiting":1'));
+    while (!(await runAt(address, "lock-holder", "list", "-o", "json")).stdout.includes('"waiting":1'));
     assert.equal(second.stdout, "");
     const third = new CliProcess(context, ["lock", "--endpoints", address, "n"]);
-    while (!(await runAt(address, "locks", "-o", "json")).stdout.includes('"waiting":2'));
+    while (!(await runAt(address, "lock-holder", "list", "-o", "json")).stdout.includes('"waiting":2'));
     third.child.kill("SIGINT");
     assert.equal(await third.exited, EXIT.negative, "the process stopped waiting");
     first.child.kill("SIGTERM");
@@ -58,7 +58,7 @@ test(
     assert.deepEqual(Object.keys(JSON.parse(second.stdout) as object), ["key", "token"]);
     second.child.kill("SIGTERM");
     assert.equal(await second.exited, EXIT.ok);
-    assert.equal((await runAt(address, "locks")).code, EXIT.negative);
+    assert.equal((await runAt(address, "lock-holder", "list")).code, EXIT.negative);
   },
 );
 
@@ -106,7 +106,7 @@ test("a lock survives a server restart within its TTL", { timeout: 60_000 }, asy
   const holder = new CliProcess(context, ["lock", "--ttl", "20", "--endpoints", address, "n"]);
   await holder.waitForOutput(/^n\//);
   const waiter = new CliProcess(context, ["lock", "--ttl", "20", "--endpoints", address, "n"]);
-  while (!(await runAt(address, "locks", "-o", "json")).stdout.includes('"waiting":1'));
+  while (!(await runAt(address, "lock-holder", "list", "-o", "json")).stdout.includes('"waiting":1'));
   server.child.kill("SIGKILL");
   await server.exited;
   await startServer(context, ["--listen-client-urls", `http://${address}`], directory);
@@ -127,7 +127,7 @@ test(
     const listener = new CliProcess(context, ["elect", "--endpoints", address, "--listen", "e", "-o", "json"]);
     await listener.waitForOutput(/"value":"one"/);
     const second = new CliProcess(context, ["elect", "--endpoints", address, "e", "two"]);
-    while (!(await runAt(address, "locks", "-o", "json")).stdout.includes('"waiting":1'));
+    while (!(await runAt(address, "lock-holder", "list", "-o", "json")).stdout.includes('"waiting":1'));
     first.child.kill("SIGTERM");
     assert.equal(await first.exited, EXIT.ok);
     await second.waitForOutput(/\ntwo\n/);

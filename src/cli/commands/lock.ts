@@ -1,29 +1,26 @@
 /** `lock` holds a lock, optionally while running a command. */
 import { constants } from "node:os";
-import { printResult, OUTPUT_OPTION, type CliCommand, type ProcessIo } from "../command.ts";
-import { EXIT, ExitError, usageError, type ExitCode } from "../exit.ts";
+import { printResult, type CliCommand, type ProcessIo, defineCommand } from "../command.ts";
+import { EXIT, usageError, type ExitCode } from "../exit.ts";
 import { holdUntilAborted, TTL_OPTION, withLockHold, type LockHold } from "../holding.ts";
-import { REMOTE_OPTIONS } from "../remote.ts";
+import { REQUEST_OPTIONS } from "../remote.ts";
 import { LOCK_MARGIN_MS_MAX } from "../limits.ts";
-import { signalCommand, spawnCommand } from "../child-command.ts";
+import { signalCommand, spawnCommand, describeSpawnError } from "../child-command.ts";
 
 /** The client considers a lock lost when this fraction of its TTL remains. */
 const MARGIN_SHARE = 0.1;
 
-export const lock: CliCommand = {
-  spec: {
-    name: "lock",
-    summary:
-      "Acquire a lock and run COMMAND while holding it. Exits with the status of COMMAND. Without COMMAND, hold the lock until interrupted.",
-    positionals: [{ name: "name" }, { name: "command", optional: true, rest: "command" }],
-    options: [TTL_OPTION, OUTPUT_OPTION, ...REMOTE_OPTIONS],
-    notes: [
-      "COMMAND runs with D_ENGINE_LOCK_KEY and D_ENGINE_LOCK_TOKEN set. If the lock is lost, COMMAND receives SIGTERM a tenth of --ttl",
-      "before another client can acquire the lock, and SIGKILL as soon as one can. d-engine then exits with status 4.",
-      "On Windows, COMMAND and its descendants are terminated instead of receiving SIGTERM.",
-    ],
-  },
-  run: async (line, io) => {
+export const lock: CliCommand = defineCommand("lock <name> [command...]", REQUEST_OPTIONS)
+  .description(
+    "Acquire a lock and run COMMAND while holding it. Exits with the status of COMMAND. Without COMMAND, hold the lock until interrupted.",
+  )
+  .notes(
+    "COMMAND runs with D_ENGINE_LOCK_KEY and D_ENGINE_LOCK_TOKEN set. If the lock is lost, COMMAND receives SIGTERM a tenth of --ttl",
+    "before another client can acquire the lock, and SIGKILL as soon as one can. d-engine then exits with status 4.",
+    "On Windows, COMMAND and its descendants are terminated instead of receiving SIGTERM.",
+  )
+  .addOption(TTL_OPTION)
+  .runs(async (line, io) => {
     const name = line.positional("name");
     if (name === "") throw usageError("NAME must not be empty");
     return withLockHold(line, io, { name, value: "" }, async (holding) => {
@@ -32,8 +29,7 @@ export const lock: CliCommand = {
       await printResult(line, io, { key, token }, `${key}\n`);
       return holdUntilAborted(holding);
     });
-  },
-};
+  });
 
 /** Runs the command while the lock is held, and resolves to its exit status. */
 async function runWhileLocked(
@@ -64,7 +60,7 @@ async function runWhileLocked(
   heldLock.signal.addEventListener("abort", scheduleKill);
   try {
     return await new Promise((resolve, reject) => {
-      child.once("error", (error) => reject(new ExitError(EXIT.usage, `${file}: ${error.message}`)));
+      child.once("error", (error) => reject(usageError(describeSpawnError(file, error))));
       child.once("exit", (code, cause) => resolve(code ?? 128 + (cause === null ? 0 : constants.signals[cause])));
     });
   } finally {

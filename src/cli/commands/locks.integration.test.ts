@@ -35,14 +35,14 @@ test(
     await until(() => tenants.owned.length === 2);
 
     await expectOutput(
-      "locks",
+      "lock-holder list",
       /^name.*\nlocks\/x +lock +shared +\w+ +\d+ +\d+ s +1 +\d+ s +ann\nlocks\/x +lock +shared +\w+ +\d+ +\d+ s +1 +\d+ s +bob\n$/,
     );
     await expectOutput(
-      "semaphores --namespace app/",
+      "semaphore list --namespace app/",
       /^name.*\nexports +2 +\w+ +\d+ +\d+ s +1 +\d+ s +ann\nexports +2 +\w+ +\d+ +\d+ s +1 +\d+ s +bob\n$/,
     );
-    await expectOutput("semaphores", /^$/, EXIT.negative);
+    await expectOutput("semaphore list", /^$/, EXIT.negative);
     await expectOutput("distribution add tenants c --namespace app/", /^item c added\n$/);
     await expectOutput("distribution remove tenants a --namespace app/", /^item a removed\n$/);
     await until(() => tenants.owned.join() === "b,c");
@@ -51,18 +51,18 @@ test(
     await expectOutput("distribution add tenant c", /^item c added, but the distribution has no replicas/);
     await expectOutput("distribution get a/b", /must not contain a slash/, EXIT.usage);
 
-    await expectOutput("locks release locks/x --fencing-token 1", /has no such holder/, EXIT.negative);
-    await expectOutput("locks release locks/x", /^releasing lock locks\/x\n$/);
-    await expectOutput("locks locks/", /\(releasing\)/);
+    await expectOutput("lock-holder release locks/x --fencing-token 1", /has no such holder/, EXIT.negative);
+    await expectOutput("lock-holder release locks/x", /^releasing lock locks\/x\n$/);
+    await expectOutput("lock-holder list locks/", /\(releasing\)/);
     engine.schedule("jobs/report", { cron: "0 0 1 1 *", onError: () => {} }, () => assert.fail("no printer"));
     await until(async () => (await engine.inspect.schedules()).schedules.length === 1);
-    await expectOutput("schedules run jobs/report", /^schedule jobs\/report triggered\n$/);
+    await expectOutput("schedule run jobs/report", /^schedule jobs\/report triggered\n$/);
     await until(async () => (await engine.inspect.schedules()).schedules[0]!.consecutiveFailures === 1);
-    await expectOutput("schedules pause jobs/report", /paused/);
-    await expectOutput("schedules", /\njobs\/report +0 0 1 1 \* UTC +paused +1 +failed, \d+ s ago +\d+ s ago: no printer\n$/);
-    await expectOutput("schedules runs jobs/report", /Z \(manual\) +failed +[\d.]+ s +\S+ +no printer\n$/);
-    await expectOutput("schedules resume jobs/report -o json", /^\{"name":"jobs\/report","status":"resumed"\}\n$/);
-    await expectOutput("schedules pause typo", /schedule "typo" not found/, EXIT.negative);
+    await expectOutput("schedule pause jobs/report", /paused/);
+    await expectOutput("schedule list", /\njobs\/report +0 0 1 1 \* UTC +paused +1 +failed, \d+ s ago +\d+ s ago: no printer\n$/);
+    await expectOutput("schedule list-runs jobs/report", /Z \(manual\) +failed +[\d.]+ s +\S+ +no printer\n$/);
+    await expectOutput("schedule resume jobs/report -o json", /^\{"name":"jobs\/report","status":"resumed"\}\n$/);
+    await expectOutput("schedule pause typo", /schedule "typo" not found/, EXIT.negative);
 
     const scrape = async (): Promise<string> => (await fetch(`http://${address}/metrics`)).text();
     const metrics = await scrape();

@@ -1,24 +1,19 @@
-/** `locks` and `semaphores` list holders and waiters, and release a lock by force. */
+/** The `lock-holder` and `semaphore` commands list holders and waiters, and release a lock by force. */
 import type { LockHolder, LockInfo } from "../../client/inspection.ts";
 import { SEMAPHORES_PREFIX } from "../../recipes/locks/semaphore.ts";
 import type { CliCommand } from "../command.ts";
 import { EXIT, ExitError } from "../exit.ts";
 import { CLI_LISTING_MAX } from "../limits.ts";
 import { formatAgeOf, formatCell } from "../output.ts";
-import { formatRows, recipeCommands, TRUNCATED_LISTING, type CommandResult } from "../recipe-command.ts";
+import { formatRows, TRUNCATED_LISTING, type CommandResult, recipeCommand } from "../recipe-command.ts";
+import { parseInteger } from "../command-line.ts";
 
-const PREFIX = { name: "prefix", optional: true };
 const HOLDER_COLUMNS = ["holder lease", "token", "held for", "waiting", "longest wait", "owner"];
 
-const locks = recipeCommands("locks")(
-  {
-    name: "locks",
-    summary: "List the locks, elections and jobs whose name starts with PREFIX, with their holders and waiters.",
-    positionals: [PREFIX],
-    options: [],
-    notes: ["A shared lock has one row per holder. JSON output also lists each waiter."],
-  },
-  async (client, line, signal) => {
+const locks = recipeCommand("lock-holder list [prefix]")
+  .description("List the locks, elections and tasks whose name starts with PREFIX, with their holders and waiters.")
+  .notes("A shared lock has one row per holder. JSON output also lists each waiter.")
+  .runs(async (client, line, signal) => {
     const page = await client.inspect.locks({ prefix: line.optionalPositional("prefix"), limit: CLI_LISTING_MAX, signal });
     const listed = page.locks.filter(({ kind }) => kind !== "semaphore");
     const result = describeLocks(listed, page.more, ["kind", "mode"], ({ kind }, holder) => [kind, holder?.mode ?? ""]);
@@ -26,22 +21,15 @@ const locks = recipeCommands("locks")(
       return lastFailure === undefined ? "" : formatRows([[formatCell(`${name} is failing (${count}x): ${lastFailure.error}`)]]);
     });
     return { ...result, text: result.text + failures.join("") };
-  },
-);
+  });
 
-const semaphores = recipeCommands("semaphore")(
-  {
-    name: "semaphores",
-    summary: "List the semaphores whose name starts with PREFIX, with one row per held permit, and their waiters.",
-    positionals: [PREFIX],
-    options: [],
-  },
-  async (client, line, signal) => {
+const semaphores = recipeCommand("semaphore list [prefix]")
+  .description("List the semaphores whose name starts with PREFIX, with one row per held permit, and their waiters.")
+  .runs(async (client, line, signal) => {
     const prefix = SEMAPHORES_PREFIX + (line.optionalPositional("prefix") ?? "");
     const page = await client.inspect.locks({ prefix, limit: CLI_LISTING_MAX, signal });
     return describeLocks(page.locks, page.more, ["permits"], ({ permits = 1 }) => [String(permits)]);
-  },
-);
+  });
 
 function describeLocks(
   listed: readonly LockInfo[],
@@ -70,29 +58,24 @@ function describeLocks(
 }
 
 function releaseCommand(noun: "lock" | "semaphore", summary: string): CliCommand {
-  return recipeCommands(noun)(
-    {
-      name: `${noun}s release`,
-      summary,
-      positionals: [{ name: "name" }],
-      options: [{ name: "fencing-token", kind: "number", value: "N", help: "Release only the holder with this fencing token" }],
-      notes: [
-        "The holder's lease can no longer be renewed. The next waiter enters once the holder has stopped or its TTL has run out.",
-      ],
-    },
-    async (client, line, signal) => {
+  return recipeCommand(`${noun === "lock" ? "lock-holder" : noun} release <name>`)
+    .description(summary)
+    .notes(
+      "The holder's lease can no longer be renewed. The next waiter enters once the holder has stopped or its TTL has run out.",
+    )
+    .option("--fencing-token <n>", "Release only the holder with this fencing token", parseInteger)
+    .runs(async (client, line, signal) => {
       const name = line.positional("name");
       const path = noun === "semaphore" ? SEMAPHORES_PREFIX + name : name;
       if (!(await client.inspect.forceRelease(path, { token: line.number("fencing-token"), signal })))
         throw new ExitError(EXIT.negative, `${noun} ${JSON.stringify(name)} has no such holder`);
       return { json: { name, isReleasing: true }, text: formatRows([[`releasing ${noun} ${formatCell(name)}`]]) };
-    },
-  );
+    });
 }
 
 export const lockListCommands: readonly CliCommand[] = [
   locks,
-  releaseCommand("lock", "Take a lock, an election or a job away from its holder."),
+  releaseCommand("lock", "Take a lock, an election or a task away from its holder."),
   semaphores,
   releaseCommand("semaphore", "Take the permits of a semaphore away from their holders."),
 ];

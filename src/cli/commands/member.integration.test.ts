@@ -35,8 +35,7 @@ test("the CLI changes membership, reports the result and explains rejections", {
   await expectOutput(["member", "promote", "nobody"], /no member has the ID or name "nobody"; the members are a, b/, EXIT.usage);
   // These names are also valid hex IDs.
   await expectOutput(["member", "promote", "b"], / b +voter/);
-  await expectOutput(["move-leader", "b"], /none of the reachable endpoints is the leader.*member lead/, EXIT.rejected);
-  await expectOutput(["member", "lead", b.memberId], / b +voter/);
+  await expectOutput(["move-leader", b.memberId], /leadership transferred/);
   await expectOutput(["status"], /leader +b /);
   await expectOutput(["move-leader", "b"], new RegExp(b.memberId));
   await expectOutput(["member", "demote", b.memberId], / b +learner/);

@@ -1,10 +1,10 @@
 /** The `member` commands show and change cluster membership. */
 import { isPermissionDeniedError } from "../../wire/auth-errors.ts";
 import { GrpcStatus, RpcError } from "../../rpc/index.ts";
-import { REQUEST_OPTIONS, createRemote, type Remote } from "../remote.ts";
+import { REQUEST_OPTIONS, type Remote, withRemote } from "../remote.ts";
 import { NO_ID, type ProtoMessage } from "../../wire/schema/messages.ts";
 import type { CommandLine } from "../command-line.ts";
-import { isJson, type CliCommand, type ProcessIo } from "../command.ts";
+import { isJson, CliCommand, type ProcessIo, defineCommand } from "../command.ts";
 import { EXIT, usageError } from "../exit.ts";
 import { formatTable } from "../output.ts";
 import { abortableSleep } from "../abortable-sleep.ts";
@@ -14,7 +14,6 @@ type Member = ProtoMessage<"etcdserverpb.Member">;
 /** Alarm action and alarm type values in etcd's API. */
 const ALARM_DEACTIVATE = 2;
 const ALARM_CORRUPT = 2;
-export const MEMBER_NOTE = "Specify a member by name or ID.";
 
 /**
  * Resolves a member ID or name. An argument that could be either is treated as a name if a member
@@ -107,25 +106,15 @@ async function watchMembers(remote: Remote, line: CommandLine, io: ProcessIo): P
   }
 }
 
-const memberCommand = (
-  spec: Pick<CliCommand["spec"], "name" | "summary" | "positionals"> & Partial<Pick<CliCommand["spec"], "options" | "notes">>,
-  change: (remote: Remote, line: CommandLine) => Promise<{ readonly members: readonly Member[] }>,
-): CliCommand => ({
-  spec: {
-    ...spec,
-    notes: [...(spec.notes ?? []), ...(spec.positionals[0]?.name === "member" ? [MEMBER_NOTE] : [])],
-    options: [...(spec.options ?? []), ...REQUEST_OPTIONS],
-  },
-  run: async (line, io) => {
-    const remote = createRemote(line, io);
-    try {
-      await printMembers((await change(remote, line)).members, line, io);
-      return EXIT.ok;
-    } finally {
-      await remote.close();
-    }
-  },
-});
+type MemberChange = (remote: Remote, line: CommandLine) => Promise<{ readonly members: readonly Member[] }>;
+
+function memberCommand(usage: string): CliCommand<MemberChange> {
+  return new CliCommand<MemberChange>(usage, (change) => async (line, io) => {
+    const { members } = await withRemote(line, io, (remote) => change(remote, line));
+    await printMembers(members, line, io);
+    return EXIT.ok;
+  }).addOptions(REQUEST_OPTIONS);
+}
 
 /** Makes a membership change that etcd's API does not offer. */
 async function changeMember(
@@ -158,91 +147,53 @@ async function removeMember(remote: Remote, id: string): Promise<{ readonly memb
 }
 
 export const memberCommands: readonly CliCommand[] = [
-  {
-    spec: {
-      name: "member list",
-      summary: "List the members, marking those that the server cannot reach.",
-      positionals: [],
-      options: [
-        { name: "watch", kind: "flag", help: "Print the list again after each change, until interrupted" },
-        ...REQUEST_OPTIONS,
-      ],
-    },
-    run: async (line, io) => {
-      const remote = createRemote(line, io);
-      try {
-        if (line.flag("watch")) await watchMembers(remote, line, io);
-        else await listMembers(remote, line, io);
-        return EXIT.ok;
-      } finally {
-        await remote.close();
-      }
-    },
-  },
-  memberCommand(
-    {
-      name: "member add",
-      summary: "Add a member to the cluster. URL is its peer URL.",
-      positionals: [{ name: "url" }],
-      options: [{ name: "learner", kind: "flag", help: "Add the member as a non-voting learner" }],
-      notes: [
-        "Then start it: d-engine serve --listen-peer-urls URL --join URL-OF-ANOTHER. The first node to join from URL becomes the member.",
-      ],
-    },
-    (remote, line) =>
+  defineCommand("member list", REQUEST_OPTIONS)
+    .description("List the members, marking those that the server cannot reach.")
+    .option("--watch", "Print the list again after each change, until interrupted")
+    .runs(async (line, io) => {
+      await withRemote(line, io, (remote) => (line.flag("watch") ? watchMembers : listMembers)(remote, line, io));
+      return EXIT.ok;
+    }),
+  memberCommand("member add <url>")
+    .description("Add a member to the cluster. URL is its peer URL.")
+    .notes(
+      "Then start it: d-engine serve --listen-peer-urls URL --join URL-OF-ANOTHER. The first node to join from URL becomes the member.",
+    )
+    .option("--learner", "Add the member as a non-voting learner")
+    .runs((remote, line) =>
       remote.call("etcdserverpb.Cluster", "MemberAdd", { peerURLs: [line.positional("url")], isLearner: line.flag("learner") }),
-  ),
-  memberCommand(
-    { name: "member remove", summary: "Remove a member from the cluster.", positionals: [{ name: "member" }] },
-    async (remote, line) => removeMember(remote, await resolveMemberId(remote, line.positional("member"))),
-  ),
-  memberCommand(
-    { name: "member demote", summary: "Demote a voter to a learner.", positionals: [{ name: "member" }] },
-    (remote, line) => changeMember(remote, "demote", line.positional("member")),
-  ),
-  memberCommand(
-    {
-      name: "member replace",
-      summary: "Remove a member and promote the learner BY in its place.",
-      positionals: [{ name: "member" }, { name: "by" }],
-    },
-    (remote, line) => changeMember(remote, "replace", line.positional("member"), line.positional("by")),
-  ),
-  memberCommand(
-    { name: "member lead", summary: "Transfer leadership to a voter.", positionals: [{ name: "member" }] },
-    (remote, line) => changeMember(remote, "moveLeader", line.positional("member")),
-  ),
-  memberCommand(
-    { name: "member promote", summary: "Promote a learner to a voter.", positionals: [{ name: "member" }] },
-    async (remote, line) =>
-      remote.call("etcdserverpb.Cluster", "MemberPromote", { ID: await resolveMemberId(remote, line.positional("member")) }),
-  ),
-  memberCommand(
-    {
-      name: "member repair",
-      summary: "Resynchronize a diverged member (CORRUPT alarm) from the leader and wait for completion.",
-      positionals: [{ name: "member" }],
-      notes: ["The repair continues after --timeout elapses. Run the command again to keep waiting."],
-    },
-    async (remote, line) => {
+    ),
+  memberCommand("member remove <name-or-id>")
+    .description("Remove a member from the cluster.")
+    .runs(async (remote, line) => removeMember(remote, await resolveMemberId(remote, line.positional("name-or-id")))),
+  memberCommand("member demote <name-or-id>")
+    .description("Demote a voter to a learner.")
+    .runs((remote, line) => changeMember(remote, "demote", line.positional("name-or-id"))),
+  memberCommand("member replace <name-or-id> <by>")
+    .description("Remove a member and promote the learner BY in its place.")
+    .runs((remote, line) => changeMember(remote, "replace", line.positional("name-or-id"), line.positional("by"))),
+  memberCommand("member promote <name-or-id>")
+    .description("Promote a learner to a voter.")
+    .runs(async (remote, line) =>
+      remote.call("etcdserverpb.Cluster", "MemberPromote", { ID: await resolveMemberId(remote, line.positional("name-or-id")) }),
+    ),
+  memberCommand("member repair <name-or-id>")
+    .description("Resynchronize a diverged member (CORRUPT alarm) from the leader and wait for completion.")
+    .notes("The repair continues after --timeout elapses. Run the command again to keep waiting.")
+    .runs(async (remote, line) => {
       await remote.call("etcdserverpb.Maintenance", "Alarm", {
         action: ALARM_DEACTIVATE,
-        memberID: await resolveMemberId(remote, line.positional("member")),
+        memberID: await resolveMemberId(remote, line.positional("name-or-id")),
         alarm: ALARM_CORRUPT,
       });
       return remote.call("etcdserverpb.Cluster", "MemberList", {});
-    },
-  ),
-  memberCommand(
-    {
-      name: "member update",
-      summary: "Update the peer URL of a member.",
-      positionals: [{ name: "member" }, { name: "url" }],
-    },
-    async (remote, line) =>
+    }),
+  memberCommand("member update <name-or-id> <url>")
+    .description("Update the peer URL of a member.")
+    .runs(async (remote, line) =>
       remote.call("etcdserverpb.Cluster", "MemberUpdate", {
-        ID: await resolveMemberId(remote, line.positional("member")),
+        ID: await resolveMemberId(remote, line.positional("name-or-id")),
         peerURLs: [line.positional("url")],
       }),
-  ),
+    ),
 ];

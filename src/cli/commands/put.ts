@@ -1,25 +1,17 @@
 /** `put` writes a key. */
 import { encodeText } from "../../host/text.ts";
-import { OUTPUT_OPTION, readStdin, printResult, type CliCommand } from "../command.ts";
-import { EXIT, usageError } from "../exit.ts";
+import { readStdin, type CliCommand } from "../command.ts";
+import { usageError } from "../exit.ts";
 import { kvToJson, formatBytes } from "../output.ts";
-import { REMOTE_OPTIONS, withRemote } from "../remote.ts";
+import { remoteCommand } from "../recipe-command.ts";
 
-export const put: CliCommand = {
-  spec: {
-    name: "put",
-    summary: "Set the value of a key. If VALUE is omitted or -, it is read from standard input.",
-    positionals: [{ name: "key" }, { name: "value", optional: true }],
-    options: [
-      { name: "lease", kind: "text", value: "ID", help: "Attach the key to this lease, so that it is deleted with the lease" },
-      { name: "prev-kv", kind: "flag", help: "Also print the previous key-value pair" },
-      { name: "ignore-value", kind: "flag", help: "Keep the key's current value" },
-      { name: "ignore-lease", kind: "flag", help: "Keep the key's current lease" },
-      OUTPUT_OPTION,
-      ...REMOTE_OPTIONS,
-    ],
-  },
-  run: async (line, io) => {
+export const put: CliCommand = remoteCommand("put <key> [value]")
+  .description("Set the value of a key. If VALUE is omitted or -, it is read from standard input.")
+  .option("--lease <id>", "Attach the key to this lease, so that it is deleted with the lease")
+  .option("--prev-kv", "Also print the previous key-value pair")
+  .option("--ignore-value", "Keep the key's current value")
+  .option("--ignore-lease", "Keep the key's current lease")
+  .runs(async (remote, line, io) => {
     const key = encodeText(line.positional("key"));
     const argument = line.optionalPositional("value");
     const ignoresValue = line.flag("ignore-value");
@@ -30,29 +22,24 @@ export const put: CliCommand = {
         ? await readStdin(io)
         : encodeText(argument);
     const lease = line.text("lease");
-    return withRemote(line, io, async (remote) => {
-      const response = await remote.call("etcdserverpb.KV", "Put", {
-        key,
-        value,
-        lease: lease === undefined ? undefined : parseLeaseId(lease),
-        prev_kv: line.flag("prev-kv"),
-        ignore_value: ignoresValue,
-        ignore_lease: line.flag("ignore-lease"),
-      });
-      const previous = response.prev_kv;
-      const revision = response.header?.revision;
-      await printResult(
-        line,
-        io,
-        { revision, ...(previous === undefined ? {} : { prevKv: kvToJson(previous, true) }) },
+    const response = await remote.call("etcdserverpb.KV", "Put", {
+      key,
+      value,
+      lease: lease === undefined ? undefined : parseLeaseId(lease),
+      prev_kv: line.flag("prev-kv"),
+      ignore_value: ignoresValue,
+      ignore_lease: line.flag("ignore-lease"),
+    });
+    const previous = response.prev_kv;
+    const revision = response.header?.revision;
+    return {
+      json: { revision, ...(previous === undefined ? {} : { prevKv: kvToJson(previous, true) }) },
+      text:
         previous === undefined
           ? `revision ${revision}\n`
           : `revision ${revision}\n${formatBytes(previous.key)}\n${formatBytes(previous.value)}\n`,
-      );
-      return EXIT.ok;
-    });
-  },
-};
+    };
+  });
 
 /** Accepts 1 to 16 hex digits, as etcdctl prints them. */
 export function parseLeaseId(text: string): string {

@@ -21,7 +21,7 @@ test("the CLI and the metrics show a queue, and the CLI administers it", { timeo
     assert.match(result.stdout + result.stderr, text);
     assert.equal(result.code, code);
   };
-  await expectOutput(["queue", "add", "mail", '{"to":"ann"}', "--id", "a", "--attempts", "1"], /^a\n$/);
+  await expectOutput(["queue", "add", "mail", '{"to":"ann"}', "--id", "a", "--max-attempts", "1"], /^a\n$/);
   await expectOutput(["queue", "add", "mail", "1", "--id", "a"], /already exists/);
   await expectOutput(["queue", "add", "mail", "{"], /not valid JSON/, EXIT.usage);
   await expectOutput(["queue", "add", 'mail"2', "2", "--delay", "1h", "--priority=-1"], /^\w+-1-\w+\n$/);
@@ -35,8 +35,8 @@ test("the CLI and the metrics show a queue, and the CLI administers it", { timeo
   await expectOutput(["queue", "pause", "mial"], /queue mial paused, but it has no jobs or workers/);
   await expectOutput(["queue", "resume", "mial"], /queue mial resumed/);
   await expectOutput(["queue", "list"], /mail"2 +0 +1 +0 +0 +0 +0 +no\nmail +0 +0 +0 +0 +1 +0 +yes\ninner \(in app\/\) +1 /);
-  await expectOutput(["queue", "jobs", "mail", "failed"], /\na +\S+Z +1 +no mailbox\n$/);
-  await expectOutput(["queue", "jobs", "mail", "lost"], /must be one of/, EXIT.usage);
+  await expectOutput(["queue", "list-jobs", "mail", "failed"], /\na +\S+Z +1 +no mailbox\n$/);
+  await expectOutput(["queue", "list-jobs", "mail", "lost"], /must be one of/, EXIT.usage);
   await expectOutput(["queue", "get", "mail", "a"], /state +failed.*data +\{"to":"ann"\}.*no mailbox/s);
   await expectOutput(["status"], /history +from revision 1, about \d+ s old/);
 
@@ -95,7 +95,7 @@ test("locks does not list the workers of a queue, but lists its schedules", { ti
     queue.schedule("workers", { everyMs: 100 }, null);
     await until(async () => (await queue.counts()).completed > 0);
   }
-  const { stdout } = await run(["locks", "-o", "json", "--endpoints", address, "--timeout", "30s"]);
+  const { stdout } = await run(["lock-holder", "list", "-o", "json", "--endpoints", address, "--timeout", "30s"]);
   assert.deepEqual(
     (JSON.parse(stdout) as { name: string }[]).map(({ name }) => name),
     ["__d-engine/queues/mail/schedules/workers", "app/__d-engine/queues/mail/schedules/workers"],

@@ -3,17 +3,13 @@ import type { Client } from "../../client/client.ts";
 import type { JobInfo, JobState, Queue } from "../../client/queue.ts";
 import { messageOf } from "../../errors.ts";
 import { JOB_STATES } from "../../recipes/queues/job-store.ts";
-import type { CommandLine } from "../command-line.ts";
+import { type CommandLine, parseInteger } from "../command-line.ts";
 import type { CliCommand } from "../command.ts";
 import { parseDurationMs } from "../../engine/settings/setting.ts";
 import { EXIT, ExitError, usageError } from "../exit.ts";
 import { CLI_LISTING_MAX } from "../limits.ts";
 import { escapeControlChars } from "../output.ts";
-import { formatRows, recipeCommands } from "../recipe-command.ts";
-
-const queueCommand = recipeCommands("queue");
-const QUEUE = { name: "queue" };
-const ID = { name: "id" };
+import { formatRows, recipeCommand } from "../recipe-command.ts";
 
 function queueOf(client: Client, line: CommandLine): Queue {
   return client.queue(line.positional("queue"));
@@ -27,14 +23,9 @@ function formatTime(time: Date | undefined): string {
   return time?.toISOString() ?? "";
 }
 
-const list = queueCommand(
-  {
-    name: "queue list",
-    summary: "Show the number of jobs in each state, for QUEUE or for all queues.",
-    positionals: [{ ...QUEUE, optional: true }],
-    options: [],
-  },
-  async (client, line, signal) => {
+const list = recipeCommand("queue list [queue]")
+  .description("Show the number of jobs in each state, for QUEUE or for all queues.")
+  .runs(async (client, line, signal) => {
     const only = line.optionalPositional("queue");
     const page = only === undefined ? await client.inspect.queues({ limit: CLI_LISTING_MAX, signal }) : undefined;
     const json = page?.queues ?? [{ name: only!, namespace: "", ...(await client.queue(only!).counts()) }];
@@ -49,27 +40,19 @@ const list = queueCommand(
       text: formatRows([["QUEUE", ...JOB_STATES.map((state) => state.toUpperCase()), "WORKERS", "PAUSED"], ...rows]),
       warning: page?.more === true ? "the list is incomplete; specify QUEUE or --namespace" : undefined,
     };
-  },
-);
+  });
 
-const jobs = queueCommand(
-  {
-    name: "queue jobs",
-    summary: "List the jobs of QUEUE in STATE, which is waiting, delayed, active, completed or failed.",
-    positionals: [QUEUE, { name: "state" }],
-    options: [
-      { name: "limit", kind: "number", value: "N", help: "Maximum number of jobs, up to 1000. Default: 100" },
-      { name: "cursor", kind: "text", value: "CURSOR", help: "Continue an earlier listing" },
-    ],
-  },
-  async (client, line) => {
+const jobs = recipeCommand("queue list-jobs <queue> <state>")
+  .description("List the jobs of QUEUE in STATE, which is waiting, delayed, active, completed or failed.")
+  .option("--limit <n>", "Maximum number of jobs, up to 1000. Default: 100", parseInteger)
+  .option("--cursor <cursor>", "Continue an earlier listing")
+  .runs(async (client, line) => {
     const options = { limit: line.number("limit"), cursor: line.text("cursor") };
     const page = await queueOf(client, line).list(line.positional("state") as JobState, options);
     const rows = page.jobs.map((job) => [job.id, formatTime(job.addedAt), job.attemptsMade, job.errors.at(-1)?.message ?? ""]);
     const more = page.cursor === undefined ? "" : `more: --cursor ${escapeControlChars(page.cursor)}\n`;
     return { json: page, text: formatRows([["ID", "ADDED", "ATTEMPTS", "LAST ERROR"], ...rows]) + more };
-  },
-);
+  });
 
 function describeJob(job: JobInfo): string {
   const rows = [
@@ -88,41 +71,33 @@ function describeJob(job: JobInfo): string {
   return formatRows(rows.filter(([, value]) => value !== ""));
 }
 
-const get = queueCommand(
-  { name: "queue get", summary: "Show a job with its payload, result and errors.", positionals: [QUEUE, ID], options: [] },
-  async (client, line) => {
+const get = recipeCommand("queue get <queue> <id>")
+  .description("Show a job with its payload, result and errors.")
+  .runs(async (client, line) => {
     const job = await queueOf(client, line).get(line.positional("id"));
     if (job === undefined) throw notFound("job", line);
     return { json: job, text: describeJob(job) };
-  },
-);
+  });
 
-const add = queueCommand(
-  {
-    name: "queue add",
-    summary: "Add a job whose payload is JSON, and print its ID.",
-    positionals: [QUEUE, { name: "json" }],
-    options: [
-      { name: "id", kind: "text", value: "ID", help: "Job ID. Nothing is added if a job with this ID exists" },
-      { name: "delay", kind: "text", value: "TIME", help: "Delay before the job can run, such as 30s" },
-      { name: "priority", kind: "text", value: "N", help: "Lower numbers run first. Default: 0" },
-      { name: "attempts", kind: "number", value: "N", help: "Maximum number of attempts. Default: 3" },
-    ],
-    notes: ["The payload is validated only when a worker runs it."],
-  },
-  async (client, line) => {
+const add = recipeCommand("queue add <queue> <json>")
+  .description("Add a job whose payload is JSON, and print its ID.")
+  .notes("The payload is validated only when a worker runs it.")
+  .option("--id <id>", "Job ID. Nothing is added if a job with this ID exists")
+  .option("--delay <time>", "Delay before the job can run, such as 30s")
+  .option("--priority <n>", "Lower numbers run first. Default: 0")
+  .option("--max-attempts <n>", "Maximum number of attempts. Default: 3", parseInteger)
+  .runs(async (client, line) => {
     const delay = line.text("delay");
     const delayMs = delay === undefined ? 0 : parseDurationMs(delay, "--delay");
     const options = {
       id: line.text("id"),
       delayMs,
       priority: Number(line.text("priority") ?? 0),
-      maxAttempts: line.number("attempts"),
+      maxAttempts: line.number("max-attempts"),
     };
     const json = await queueOf(client, line).add(parsePayload(line.positional("json")), options);
     return { json, text: `${escapeControlChars(json.id)}${json.added ? "" : " (already exists)"}\n` };
-  },
-);
+  });
 
 function parsePayload(text: string): unknown {
   try {
@@ -132,22 +107,17 @@ function parsePayload(text: string): unknown {
   }
 }
 
-const retry = queueCommand(
-  {
-    name: "queue retry",
-    summary: "Requeue a failed job, or all of them.",
-    positionals: [QUEUE, { ...ID, optional: true }],
-    options: [{ name: "all", kind: "flag", help: "Retry all failed jobs" }],
-  },
-  async (client, line) => {
+const retry = recipeCommand("queue retry <queue> [id]")
+  .description("Requeue a failed job, or all of them.")
+  .option("--all", "Retry all failed jobs")
+  .runs(async (client, line) => {
     const queue = queueOf(client, line);
     const id = line.optionalPositional("id");
     if ((id === undefined) !== line.flag("all")) throw usageError("specify either ID or --all");
     if (id !== undefined && !(await queue.retry(id))) throw notFound("failed job", line);
     const retried = id === undefined ? await retryAll(queue) : 1;
     return { json: { retried }, text: `retried ${retried} ${retried === 1 ? "job" : "jobs"}\n` };
-  },
-);
+  });
 
 /**
  * Retries at most as many jobs as had failed at the start. Retried jobs may fail again, so the loop might otherwise never end.
@@ -164,27 +134,28 @@ async function retryAll(queue: Queue): Promise<number> {
   return retried;
 }
 
-const remove = queueCommand(
-  { name: "queue remove", summary: "Remove a job that is not active.", positionals: [QUEUE, ID], options: [] },
-  async (client, line) => {
+const remove = recipeCommand("queue remove <queue> <id>")
+  .description("Remove a job that is not active.")
+  .runs(async (client, line) => {
     if (!(await queueOf(client, line).remove(line.positional("id")))) throw notFound("job", line);
     return { json: { removed: 1 }, text: "removed 1 job\n" };
-  },
-);
+  });
 
 function pauseCommand(action: "pause" | "resume", summary: string): CliCommand {
-  return queueCommand({ name: `queue ${action}`, summary, positionals: [QUEUE], options: [] }, async (client, line) => {
-    const queue = queueOf(client, line);
-    await queue[action]();
-    // A queue may be paused before its first use, but a mistyped name is more likely.
-    const counts = await queue.counts();
-    const isUnused = counts.workers === 0 && JOB_STATES.every((state) => counts[state] === 0);
-    const note = isUnused ? ", but it has no jobs or workers; check its name with d-engine queue list" : "";
-    return {
-      json: { name: queue.name, isPaused: action === "pause" },
-      text: `queue ${escapeControlChars(queue.name)} ${action}d${note}\n`,
-    };
-  });
+  return recipeCommand(`queue ${action} <queue>`)
+    .description(summary)
+    .runs(async (client, line) => {
+      const queue = queueOf(client, line);
+      await queue[action]();
+      // A queue may be paused before its first use, but a mistyped name is more likely.
+      const counts = await queue.counts();
+      const isUnused = counts.workers === 0 && JOB_STATES.every((state) => counts[state] === 0);
+      const note = isUnused ? ", but it has no jobs or workers; check its name with d-engine queue list" : "";
+      return {
+        json: { name: queue.name, isPaused: action === "pause" },
+        text: `queue ${escapeControlChars(queue.name)} ${action}d${note}\n`,
+      };
+    });
 }
 
 export const queueCommands: readonly CliCommand[] = [

@@ -3,14 +3,11 @@ import type { Client } from "../../client/client.ts";
 import type { RateLimiter, RateLimitWindow } from "../../client/rate-limit.ts";
 import { decodeWindow, limiterPrefix, RATE_LIMITS_PREFIX } from "../../recipes/rate-limits/window-codec.ts";
 import { readRecipeNames } from "../../recipes/recipe-names.ts";
-import type { CommandLine } from "../command-line.ts";
+import { type CommandLine, parseInteger } from "../command-line.ts";
 import type { CliCommand } from "../command.ts";
 import { EXIT, ExitError, usageError } from "../exit.ts";
 import { CLI_RATE_LIMIT_KEYS_DEFAULT, CLI_RATE_LIMITERS_MAX } from "../limits.ts";
-import { formatRows, recipeCommands } from "../recipe-command.ts";
-
-const limiterCommand = recipeCommands("rate limiter");
-const LIMITER = { name: "limiter" };
+import { formatRows, recipeCommand } from "../recipe-command.ts";
 
 /** The limit itself is not stored, and these commands do not depend on it. */
 function limiterOf(client: Client, line: CommandLine): RateLimiter {
@@ -26,67 +23,48 @@ function formatWindows(windows: readonly (RateLimitWindow & { readonly key: stri
   return formatRows([["KEY", "USED", "RESETS IN"], ...rows]);
 }
 
-const list = limiterCommand(
-  {
-    name: "rate-limit list",
-    summary: "Show how many keys of each rate limiter have an open window.",
-    positionals: [],
-    options: [],
-  },
-  async (client) => {
+const list = recipeCommand("rate-limit list")
+  .description("Show how many keys of each rate limiter have an open window.")
+  .runs(async (client) => {
     const names = await readRecipeNames(client, RATE_LIMITS_PREFIX, CLI_RATE_LIMITERS_MAX);
     const json = await Promise.all(
       names.map(async (name) => ({ name, keys: await client.count({ prefix: limiterPrefix(name) }) })),
     );
     return { json, text: formatRows([["LIMITER", "KEYS"], ...json.map((limiter) => [limiter.name, limiter.keys])]) };
-  },
-);
+  });
 
-const top = limiterCommand(
-  {
-    name: "rate-limit top",
-    summary: "List the keys of LIMITER that have consumed the most in their current window.",
-    positionals: [LIMITER],
-    options: [
-      { name: "limit", kind: "number", value: "N", help: `Maximum number of keys. Default: ${CLI_RATE_LIMIT_KEYS_DEFAULT}` },
-    ],
-    notes: ["A long key is shown as # and its hash, which the other commands accept."],
-  },
-  async (client, line) => {
+const top = recipeCommand("rate-limit top <limiter>")
+  .description("List the keys of LIMITER that have consumed the most in their current window.")
+  .notes("A long key is shown as # and its hash, which the other commands accept.")
+  .option("--limit <n>", `Maximum number of keys. Default: ${CLI_RATE_LIMIT_KEYS_DEFAULT}`, parseInteger)
+  .runs(async (client, line) => {
     const prefix = limiterPrefix(limiterOf(client, line).name);
     const windows = [];
     for await (const kv of client.scan({ prefix }))
       windows.push({ key: kv.key.slice(prefix.length), ...decodeWindow(kv, Date.now()) });
     const json = windows.sort((a, b) => b.used - a.used).slice(0, line.number("limit") ?? CLI_RATE_LIMIT_KEYS_DEFAULT);
     return { json, text: formatWindows(json) };
-  },
-);
+  });
 
-const get = limiterCommand(
-  { name: "rate-limit get", summary: "Show the current window of a key.", positionals: [LIMITER, { name: "key" }], options: [] },
-  async (client, line) => {
+const get = recipeCommand("rate-limit get <limiter> <key>")
+  .description("Show the current window of a key.")
+  .runs(async (client, line) => {
     const key = line.positional("key");
     const window = await limiterOf(client, line).get(key);
     if (window === undefined) throw noWindow(key);
     return { json: { key, ...window }, text: formatWindows([{ key, ...window }]) };
-  },
-);
+  });
 
-const reset = limiterCommand(
-  {
-    name: "rate-limit reset",
-    summary: "Restore the full allowance of a key, or of all keys.",
-    positionals: [LIMITER, { name: "key", optional: true }],
-    options: [{ name: "all", kind: "flag", help: "Reset all keys of the limiter" }],
-  },
-  async (client, line) => {
+const reset = recipeCommand("rate-limit reset <limiter> [key]")
+  .description("Restore the full allowance of a key, or of all keys.")
+  .option("--all", "Reset all keys of the limiter")
+  .runs(async (client, line) => {
     const limiter = limiterOf(client, line);
     const key = line.optionalPositional("key");
     if ((key === undefined) !== line.flag("all")) throw usageError("specify either KEY or --all");
     if (key !== undefined && !(await limiter.reset(key))) throw noWindow(key);
     const count = key === undefined ? await limiter.resetAll() : 1;
     return { json: { reset: count }, text: `reset ${count} ${count === 1 ? "key" : "keys"}\n` };
-  },
-);
+  });
 
 export const rateLimitCommands: readonly CliCommand[] = [list, top, get, reset];

@@ -70,16 +70,16 @@ test(
     const oldDisk = path.join(directory, "old");
     renameSync(dataDirOf(1), oldDisk);
 
-    const inUse = await run(["recover", "--inspect", dataDirOf(2)]);
+    const inUse = await run(["survivor", "inspect", dataDirOf(2)]);
     assert.equal(inUse.code, EXIT.rejected);
     assert.match(inUse.stderr, /is in use by process \d+/);
     isDone = true;
     await stop(members[2]!, "SIGTERM");
     await Promise.all(writers);
 
-    const inspected = await run(["recover", "--inspect", dataDirOf(2), oldDisk]);
+    const inspected = await run(["survivor", "inspect", dataDirOf(2), oldDisk]);
     assert.match(inspected.stdout, /is the best to recover from\.\nThese members form a quorum: start them/, inspected.stderr);
-    const alone = await run(["recover", "--inspect", dataDirOf(2), "--output", "json"]);
+    const alone = await run(["survivor", "inspect", dataDirOf(2), "--output", "json"]);
     const { survivors, missing } = JSON.parse(alone.stdout) as {
       readonly survivors: readonly { readonly clusterId: string; readonly revision: number }[];
       readonly missing: readonly { readonly name: string }[];

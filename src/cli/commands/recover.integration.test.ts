@@ -32,13 +32,13 @@ test("a new cluster is created only if the operator confirms at the terminal", a
 test("an incomplete command line changes nothing", async () => {
   const directory = temporaryDirectory();
   for (const [args, message] of [
-    [[directory], /either --from-survivor or --inspect is required/],
-    [["--inspect"], /missing argument DIRECTORY/],
-    [["--from-survivor", directory, directory, "--yes"], /unexpected argument/],
-    [["--inspect", directory], /contains no member that has been active in a cluster/],
-    [["--inspect", path.join(directory, "none")], /directory .* does not exist/],
+    [["recover", directory], /--from-survivor.* not specified/],
+    [["survivor", "inspect"], /missing required argument 'directory'/],
+    [["recover", "--from-survivor", directory, directory, "--yes"], /too many arguments/],
+    [["survivor", "inspect", directory], /contains no member that has been active in a cluster/],
+    [["survivor", "inspect", path.join(directory, "none")], /directory .* does not exist/],
   ] as const) {
-    const { code, stderr } = await run(["recover", ...args]);
+    const { code, stderr } = await run(args);
     assert.equal(code, EXIT.usage);
     assert.match(stderr, message);
   }

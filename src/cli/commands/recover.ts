@@ -1,65 +1,41 @@
 /** `recover` starts a new cluster from one member's disk, for disaster recovery after quorum loss. */
 import { createInterface } from "node:readline";
 import type { RecoveryCandidate, RecoveryComparison } from "../../engine/recover.ts";
-import { OUTPUT_OPTION, printResult, type CliCommand, type ProcessIo } from "../command.ts";
+import { OUTPUT_OPTION, printResult, type CliCommand, type ProcessIo, defineCommand } from "../command.ts";
 import { EXIT, usageError } from "../exit.ts";
 import { formatTable } from "../output.ts";
 
-export const recover: CliCommand = {
-  spec: {
-    name: "recover",
-    summary: "Create a single-member cluster from a surviving member's data after permanent quorum loss.",
-    positionals: [{ name: "directory", optional: true, rest: "positionals" }],
-    options: [
-      {
-        name: "inspect",
-        kind: "flag",
-        help: "Report the contents of the data directories DIRECTORY... and the best one to recover from",
-      },
-      {
-        name: "from-survivor",
-        kind: "text",
-        value: "DIRECTORY",
-        help: "Create the new cluster from this data directory, after confirmation",
-      },
-      {
-        name: "data-dir",
-        kind: "text",
-        value: "DIRECTORY",
-        help: "Data directory for the new member. Default: in place, with the old files kept in before-ID",
-      },
-      { name: "yes", kind: "flag", help: "Skip the confirmation prompt" },
-      OUTPUT_OPTION,
-    ],
-    notes: [
-      "First inspect the disk of every surviving member, including learners: d-engine recover --inspect DIRECTORY...",
-      "Then create the new cluster from the best one, start it, and add members with --join.",
-      "The new cluster has a different ID, so the lost members can never rejoin it. Its revision is bumped by 1000000000.",
-    ],
-  },
-  run: async (line, io) => {
-    const from = line.text("from-survivor");
-    const { signal } = io;
-    // Loaded lazily, so that other commands start faster.
-    const { compareRecoveryCandidates, inspectRecoveryCandidate, recoverWithConfirmation } =
-      await import("../../engine/recover.ts");
-    if (line.flag("inspect")) {
-      const directories = [...(from === undefined ? [] : [from]), ...line.rest];
-      if (directories.length === 0) throw usageError("missing argument DIRECTORY");
-      const survivors: RecoveryCandidate[] = [];
-      // Sequentially, because each inspection needs as much memory as a member.
-      for (const directory of directories) survivors.push(await inspectRecoveryCandidate(directory, signal));
-      const comparison = compareRecoveryCandidates(survivors);
-      await printResult(line, io, reportToJson(survivors, comparison), formatReport(survivors, comparison));
-      return EXIT.ok;
-    }
-    if (from === undefined) throw usageError("either --from-survivor or --inspect is required");
-    if (line.rest.length > 0) throw usageError(`unexpected argument ${JSON.stringify(line.rest[0])}`);
+// The engine is loaded lazily, so that other commands start faster.
+export const survivorInspect: CliCommand = defineCommand("survivor inspect <directory...>", [OUTPUT_OPTION])
+  .description("Report the contents of surviving members' data directories, and the best one to recover from.")
+  .runs(async (line, io) => {
+    const { compareRecoveryCandidates, inspectRecoveryCandidate } = await import("../../engine/recover.ts");
+    const survivors: RecoveryCandidate[] = [];
+    // Sequentially, because each inspection needs as much memory as a member.
+    for (const directory of line.rest) survivors.push(await inspectRecoveryCandidate(directory, io.signal));
+    const comparison = compareRecoveryCandidates(survivors);
+    await printResult(line, io, reportToJson(survivors, comparison), formatReport(survivors, comparison));
+    return EXIT.ok;
+  });
+
+export const recover: CliCommand = defineCommand("recover", [OUTPUT_OPTION])
+  .description("Create a single-member cluster from a surviving member's data after permanent quorum loss.")
+  .notes(
+    "First inspect the disk of every surviving member, including learners: d-engine survivor inspect DIRECTORY...",
+    "Then create the new cluster from the best one, start it, and add members with --join.",
+    "The new cluster has a different ID, so the lost members can never rejoin it. Its revision is bumped by 1000000000.",
+  )
+  .requiredOption("--from-survivor <directory>", "Create the new cluster from this data directory, after confirmation")
+  .option("--data-dir <directory>", "Data directory for the new member. Default: in place, with the old files kept in before-ID")
+  .option("-y, --yes", "Skip the confirmation prompt")
+  .runs(async (line, io) => {
+    const { compareRecoveryCandidates, recoverWithConfirmation } = await import("../../engine/recover.ts");
+    const from = line.text("from-survivor")!;
     const needsConfirmation = !line.flag("yes");
     if (needsConfirmation && !io.isTerminal.stdin)
       throw usageError("cannot prompt for confirmation without a terminal: pass --yes if quorum is permanently lost");
     const dataDir = line.text("data-dir");
-    const recovered = await recoverWithConfirmation({ from, signal, dataDir }, async (survivor) => {
+    const recovered = await recoverWithConfirmation({ from, signal: io.signal, dataDir }, async (survivor) => {
       io.printStderr(formatReport([survivor], compareRecoveryCandidates([survivor])).trimEnd());
       return !needsConfirmation || promptForConfirmation(io);
     });
@@ -71,8 +47,7 @@ export const recover: CliCommand = {
     const summary = `created single-member cluster ${clusterId} with ${keys} keys at revision ${revision} in ${dataDir ?? from}`;
     await printResult(line, io, recovered, `${summary}\nthe old member's data is preserved in ${oldDataDir}\n`);
     return EXIT.ok;
-  },
-};
+  });
 
 /** Only "yes" confirms. End of input or a signal counts as no. */
 async function promptForConfirmation({ stdin, signal, printStderr }: ProcessIo): Promise<boolean> {

@@ -1,37 +1,31 @@
 /** The part of `snapshot restore` that restores a continuous backup. */
+import { Option } from "commander";
 import type { BucketRestoreOptions } from "../../index.ts";
 import { parsePastTime } from "../../host/time-text.ts";
 import { BACKUP_LOCATION_OPTIONS, readBackupLocation, withProgressBar } from "../backup-location.ts";
-import { printResult, type CliCommand } from "../command.ts";
+import { printResult, type ProcessIo } from "../command.ts";
 import { EXIT, usageError, type ExitCode } from "../exit.ts";
 import { formatSize, formatTable } from "../output.ts";
+import { parseInteger, type CommandLine } from "../command-line.ts";
 
-type Invocation = Parameters<CliCommand["run"]>;
-
-export const RESTORE_URL_OPTIONS: CliCommand["spec"]["options"] = [
-  { name: "to-revision", kind: "number", value: "REVISION", help: "With a URL, the revision to restore. Default: the newest" },
-  {
-    name: "to-time",
-    kind: "text",
-    value: "TIME",
-    help: 'With a URL, the time to restore: ISO 8601, or text such as "10 minutes ago"',
-  },
-  { name: "dry-run", kind: "flag", help: "With a URL, replay the backup and print the plan, but write nothing" },
+export const RESTORE_URL_OPTIONS: readonly Option[] = [
+  new Option("--to-revision <revision>", "With a URL, the revision to restore. Default: the newest").argParser(parseInteger),
+  new Option("--to-time <time>", 'With a URL, the time to restore: ISO 8601, or text such as "10 minutes ago"'),
+  new Option("--dry-run", "With a URL, replay the backup and print the plan, but write nothing"),
   ...BACKUP_LOCATION_OPTIONS,
 ];
 
 /** Throws if a restore from a file was given an option that it would ignore. */
-export function rejectUrlOptions(line: Invocation[0]): void {
-  for (const { name, kind } of RESTORE_URL_OPTIONS) {
-    const isSet = kind === "flag" ? line.flag(name) : (kind === "number" ? line.number(name) : line.text(name)) !== undefined;
-    if (isSet) throw usageError(`--${name} requires the URL of a continuous backup, not a file`);
-  }
+export function rejectUrlOptions(line: CommandLine): void {
+  const given = RESTORE_URL_OPTIONS.find((option) => (option.required ? line.has(option.name()) : line.flag(option.name())));
+  if (given !== undefined) throw usageError(`${given.long} requires the URL of a continuous backup, not a file`);
 }
 
 export async function restoreUrl(
   url: string,
   member: Pick<BucketRestoreOptions, "name" | "bootstrap"> & { readonly dataDir: string },
-  ...[line, io]: Invocation
+  line: CommandLine,
+  io: ProcessIo,
 ): Promise<ExitCode> {
   const [time, toRevision, dryRun] = [line.text("to-time"), line.number("to-revision"), line.flag("dry-run")];
   if (time !== undefined && toRevision !== undefined) throw usageError("--to-time cannot be combined with --to-revision");

@@ -1,25 +1,22 @@
 /** The `role` commands show and change roles and their permissions. */
 import { equalBytes } from "../../core/bytes.ts";
 import { RpcError } from "../../rpc/index.ts";
-import type { CommandLine, CommandSpec, PositionalSpec } from "../command-line.ts";
-import { printResult, type CliCommand, type ProcessIo } from "../command.ts";
+import type { CommandLine } from "../command-line.ts";
+import type { CliCommand } from "../command.ts";
 import { EXIT, ExitError, usageError } from "../exit.ts";
 import { parseKeyRange, prefixRangeEnd, RANGE_OPTIONS, type KeyRangeFields } from "../key-range.ts";
 import { jsonBytes, formatBytes } from "../output.ts";
-import { REQUEST_OPTIONS, withRemote, type Remote } from "../remote.ts";
+import type { Remote } from "../remote.ts";
+import { remoteCommand, type RemoteAction } from "../recipe-command.ts";
 
 /** The index in this list is etcd's wire value. */
 const PERMISSION_TYPES = ["read", "write", "readwrite"];
 const ZERO = Uint8Array.of(0);
-const RANGE_POSITIONALS: readonly PositionalSpec[] = [
-  { name: "key", optional: true },
-  { name: "end", optional: true },
-];
 
 /** Returns a hint for those etcd error messages that are not helpful on their own. */
 function errorHint(command: string, message: string): string | undefined {
   if (message.endsWith("invalid auth management"))
-    return command === "role grant-permission"
+    return command.startsWith("role grant-permission")
       ? "END must be greater than KEY"
       : "user root and its role root cannot be removed while authentication is enabled";
   if (message.endsWith("permission is not granted to the role"))
@@ -30,22 +27,15 @@ function errorHint(command: string, message: string): string | undefined {
 }
 
 /** Creates a command that changes users or roles and prints a one-line confirmation. */
-export const authChangeCommand = (
-  spec: Omit<CommandSpec, "options"> & Partial<Pick<CommandSpec, "options">>,
-  change: (remote: Remote, line: CommandLine, io: ProcessIo) => Promise<{ readonly json: unknown; readonly text: string }>,
-): CliCommand => ({
-  spec: { ...spec, options: [...(spec.options ?? []), ...REQUEST_OPTIONS] },
-  run: (line, io) =>
-    withRemote(line, io, async (remote) => {
-      const { json, text } = await change(remote, line, io).catch((error: unknown) => {
-        if (!RpcError.is(error)) throw error;
-        const hint = errorHint(spec.name, error.message);
-        throw hint === undefined ? error : new ExitError(EXIT.rejected, `${error.message} (${hint})`, { cause: error });
-      });
-      await printResult(line, io, json, `${text}\n`);
-      return EXIT.ok;
-    }),
-});
+export const authChangeCommand = (usage: string): CliCommand<RemoteAction> =>
+  remoteCommand(usage, (change) => async (remote, line, io) => {
+    const { json, text } = await change(remote, line, io).catch((error: unknown) => {
+      if (!RpcError.is(error)) throw error;
+      const hint = errorHint(usage, error.message);
+      throw hint === undefined ? error : new ExitError(EXIT.rejected, `${error.message} (${hint})`, { cause: error });
+    });
+    return { json, text: `${text}\n` };
+  });
 
 /** Returns the user or role name argument. Throws ExitError (usage) if it is empty. */
 export function requireName(line: CommandLine, positional: string): string {
@@ -98,62 +88,41 @@ export async function readRole(
   };
 }
 
-const roleAdd = authChangeCommand(
-  { name: "role add", summary: "Add a role with no permissions.", positionals: [{ name: "role" }] },
-  async (remote, line) => {
+const roleAdd = authChangeCommand("role add <role>")
+  .description("Add a role with no permissions.")
+  .runs(async (remote, line) => {
     const role = requireName(line, "role");
     await remote.call("etcdserverpb.Auth", "RoleAdd", { name: role });
     return { json: { role }, text: `role ${role} created` };
-  },
-);
+  });
 
-const roleDelete = authChangeCommand(
-  {
-    name: "role delete",
-    summary: "Delete a role and revoke it from all users. Exits with status 1 if the role does not exist.",
-    positionals: [{ name: "role" }],
-  },
-  async (remote, line) => {
+const roleDelete = authChangeCommand("role delete <role>")
+  .description("Delete a role and revoke it from all users. Exits with status 1 if the role does not exist.")
+  .runs(async (remote, line) => {
     const role = requireName(line, "role");
     await exitIfNotFound(remote.call("etcdserverpb.Auth", "RoleDelete", { role }), `role ${role}`);
     return { json: { role }, text: `role ${role} deleted` };
-  },
-);
+  });
 
-const roleGet: CliCommand = {
-  spec: {
-    name: "role get",
-    summary: "Show the permissions of a role. Exits with status 1 if the role does not exist.",
-    positionals: [{ name: "role" }],
-    options: REQUEST_OPTIONS,
-  },
-  run: (line, io) =>
-    withRemote(line, io, async (remote) => {
-      const { json, permissions } = await readRole(remote, requireName(line, "role"));
-      await printResult(line, io, json, joinLines(permissions));
-      return EXIT.ok;
-    }),
-};
+const roleGet: CliCommand = remoteCommand("role get <role>")
+  .description("Show the permissions of a role. Exits with status 1 if the role does not exist.")
+  .runs(async (remote, line) => {
+    const { json, permissions } = await readRole(remote, requireName(line, "role"));
+    return { json, text: joinLines(permissions) };
+  });
 
-const roleList: CliCommand = {
-  spec: { name: "role list", summary: "List all roles.", positionals: [], options: REQUEST_OPTIONS },
-  run: (line, io) =>
-    withRemote(line, io, async (remote) => {
-      const { roles } = await remote.call("etcdserverpb.Auth", "RoleList", {});
-      await printResult(line, io, roles, joinLines(roles));
-      return EXIT.ok;
-    }),
-};
+const roleList: CliCommand = remoteCommand("role list")
+  .description("List all roles.")
+  .runs(async (remote) => {
+    const { roles } = await remote.call("etcdserverpb.Auth", "RoleList", {});
+    return { json: roles, text: joinLines(roles) };
+  });
 
-const roleGrantPermission = authChangeCommand(
-  {
-    name: "role grant-permission",
-    summary: "Grant a role access to KEY or to the range [KEY, END). ACCESS is read, write or readwrite.",
-    positionals: [{ name: "role" }, { name: "access" }, ...RANGE_POSITIONALS],
-    options: RANGE_OPTIONS,
-    notes: ["If the role already has a permission for exactly this range, ACCESS replaces it."],
-  },
-  async (remote, line) => {
+const roleGrantPermission = authChangeCommand("role grant-permission <role> <access> [key] [end]")
+  .description("Grant a role access to KEY or to the range [KEY, END). ACCESS is read, write or readwrite.")
+  .notes("If the role already has a permission for exactly this range, ACCESS replaces it.")
+  .addOptions(RANGE_OPTIONS)
+  .runs(async (remote, line) => {
     const role = requireName(line, "role");
     const access = line.positional("access").toLowerCase();
     if (!PERMISSION_TYPES.includes(access))
@@ -163,24 +132,18 @@ const roleGrantPermission = authChangeCommand(
     await remote.call("etcdserverpb.Auth", "RoleGrantPermission", { name: role, perm });
     const { json: target, text } = describeKeys(range);
     return { json: { role, access, target }, text: `granted ${access} on ${text} to role ${role}` };
-  },
-);
+  });
 
-const roleRevokePermission = authChangeCommand(
-  {
-    name: "role revoke-permission",
-    summary: "Revoke a permission from a role. Specify the keys as they were granted.",
-    positionals: [{ name: "role" }, ...RANGE_POSITIONALS],
-    options: RANGE_OPTIONS,
-  },
-  async (remote, line) => {
+const roleRevokePermission = authChangeCommand("role revoke-permission <role> [key] [end]")
+  .description("Revoke a permission from a role. Specify the keys as they were granted.")
+  .addOptions(RANGE_OPTIONS)
+  .runs(async (remote, line) => {
     const role = requireName(line, "role");
     const range = parseKeyRange(line);
     await remote.call("etcdserverpb.Auth", "RoleRevokePermission", { role, ...range });
     const { json: target, text } = describeKeys(range);
     return { json: { role, target }, text: `revoked permission on ${text} from role ${role}` };
-  },
-);
+  });
 
 export const roleCommands: readonly CliCommand[] = [
   roleAdd,

@@ -4,20 +4,12 @@ import type { CliCommand } from "../command.ts";
 import { EXIT, ExitError } from "../exit.ts";
 import { CLI_LISTING_MAX } from "../limits.ts";
 import { formatAgeOf, formatCell } from "../output.ts";
-import { formatRows, recipeCommands, TRUNCATED_LISTING } from "../recipe-command.ts";
+import { formatRows, TRUNCATED_LISTING, recipeCommand } from "../recipe-command.ts";
 import { EngineError } from "../../errors.ts";
 
-const scheduleCommand = recipeCommands("schedule");
-const NAME = { name: "name" };
-
-const list = scheduleCommand(
-  {
-    name: "schedules",
-    summary: "List the schedules whose name starts with PREFIX, with their next run, last run and last failure.",
-    positionals: [{ name: "prefix", optional: true }],
-    options: [],
-  },
-  async (client, line, signal) => {
+const list = recipeCommand("schedule list [prefix]")
+  .description("List the schedules whose name starts with PREFIX, with their next run, last run and last failure.")
+  .runs(async (client, line, signal) => {
     const { schedules, more } = await client.inspect.schedules({
       prefix: line.optionalPositional("prefix"),
       limit: CLI_LISTING_MAX,
@@ -30,8 +22,7 @@ const list = scheduleCommand(
       warning: more ? TRUNCATED_LISTING : undefined,
       code: schedules.length === 0 ? EXIT.negative : EXIT.ok,
     };
-  },
-);
+  });
 
 function notFound(name: string): ExitError {
   return new ExitError(EXIT.negative, `schedule ${JSON.stringify(name)} not found`);
@@ -58,14 +49,9 @@ function toRow({
   ].map(formatCell);
 }
 
-const runs = scheduleCommand(
-  {
-    name: "schedules runs",
-    summary: "Show the last ten runs of a schedule, and its last failure.",
-    positionals: [NAME],
-    options: [],
-  },
-  async (client, line, signal) => {
+const runs = recipeCommand("schedule list-runs <name>")
+  .description("Show the last ten runs of a schedule, and its last failure.")
+  .runs(async (client, line, signal) => {
     const name = line.positional("name");
     const { schedules } = await client.inspect.schedules({ prefix: name, limit: CLI_LISTING_MAX, signal });
     const schedule = schedules.find((each) => each.name === name);
@@ -78,20 +64,18 @@ const runs = scheduleCommand(
       formatCell(error),
     ]);
     return { json: schedule.runs, text: formatRows([["scheduled", "outcome", "duration", "owner", "error"], ...rows]) };
-  },
-);
+  });
 
 function actionCommand(action: "run" | "pause" | "resume", status: string, summary: string): CliCommand {
-  return scheduleCommand(
-    { name: `schedules ${action}`, summary, positionals: [NAME], options: [] },
-    async (client, line, signal) => {
+  return recipeCommand(`schedule ${action} <name>`)
+    .description(summary)
+    .runs(async (client, line, signal) => {
       const name = line.positional("name");
       await client.inspect[`${action}Schedule`](name, { signal }).catch((error: unknown) => {
         throw EngineError.is(error, "NOT_FOUND") ? notFound(name) : error;
       });
       return { json: { name, status }, text: formatRows([[`schedule ${formatCell(name)} ${status}`]]) };
-    },
-  );
+    });
 }
 
 export const scheduleCommands: readonly CliCommand[] = [

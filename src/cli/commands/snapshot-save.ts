@@ -2,7 +2,7 @@
 import { REQUEST_OPTIONS, createRemote } from "../remote.ts";
 import { closeSync, fsyncSync, writeSync } from "node:fs";
 import path from "node:path";
-import { printResult, type CliCommand } from "../command.ts";
+import { printResult, type CliCommand, defineCommand } from "../command.ts";
 import { EXIT, ExitError } from "../exit.ts";
 import { formatSize } from "../output.ts";
 import { SNAPSHOT_SAVE_PROGRESS_MS } from "../limits.ts";
@@ -10,14 +10,9 @@ import { createNodeFileSystem } from "../../host/node-file-system.ts";
 import { messageOf } from "../../errors.ts";
 import { openSync, renameSync, rmSync } from "../../host/node-files.ts";
 
-export const snapshotSave: CliCommand = {
-  spec: {
-    name: "snapshot save",
-    summary: "Save a backup of all data to FILE. FILE appears only once it is complete and synced to disk.",
-    positionals: [{ name: "file" }],
-    options: REQUEST_OPTIONS,
-  },
-  run: async (line, io) => {
+export const snapshotSave: CliCommand = defineCommand("snapshot save <file>", REQUEST_OPTIONS)
+  .description("Save a backup of all data to FILE. FILE appears only once it is complete and synced to disk.")
+  .runs(async (line, io) => {
     const file = line.positional("file");
     const partial = `${file}.partial`;
     const remote = createRemote(line, io);
@@ -66,5 +61,4 @@ export const snapshotSave: CliCommand = {
     }
     await printResult(line, io, { file, bytes }, `saved ${formatSize(bytes)} to ${file}\n`);
     return EXIT.ok;
-  },
-};
+  });

@@ -1,14 +1,15 @@
 /** `status` shows an operator's summary of the cluster. */
 import { isPermissionDeniedError } from "../../wire/auth-errors.ts";
 import type { ProtoMessage } from "../../wire/schema/messages.ts";
-import { REQUEST_OPTIONS, withRemote, type Remote } from "../remote.ts";
+import type { Remote } from "../remote.ts";
 import { statusJson } from "./endpoint.ts";
-import { isJson, type CliCommand } from "../command.ts";
+import type { CliCommand } from "../command.ts";
 import { EXIT, ExitError } from "../exit.ts";
 import { formatAge, formatSize, formatTable } from "../output.ts";
 import { toLimitStatuses } from "../../client/calls/limit-errors.ts";
 import type { BackupStatus } from "../../client/cluster.ts";
 import { inspectMember, limitRows, limitsJson } from "./limit.ts";
+import { remoteCommand } from "../recipe-command.ts";
 
 /** Shows the feature level and any members that hold back an upgrade. A real etcd has no feature level. */
 function featureLevelRows(levels: ProtoMessage<"etcdserverpb.FeatureLevels"> | undefined): readonly string[][] {
@@ -38,65 +39,57 @@ async function countKeys(remote: Remote): Promise<number | undefined> {
   }
 }
 
-export const status: CliCommand = {
-  spec: {
-    name: "status",
-    summary: "Show the cluster's members, leader, revision and size.",
-    positionals: [],
-    options: REQUEST_OPTIONS,
-  },
-  run: async (line, io) => {
-    return withRemote(line, io, async (remote) => {
-      const response = await remote.call("etcdserverpb.Maintenance", "Status", {});
-      // A node without a cluster has no members or keys, but can report what it is waiting for.
-      if (!/[^0]/.test(response.header?.cluster_id ?? ""))
-        throw new ExitError(EXIT.unavailable, [...response.errors, ...response.warnings].join("; "));
-      const { members } = await remote.call("etcdserverpb.Cluster", "MemberList", {});
-      const revision = response.header?.revision ?? 0;
-      // A member that has not caught up since it started reports no revision, and serves no reads.
-      const unknownText = revision === 0 ? "unknown until this member has caught up" : undefined;
-      const count = unknownText === undefined ? await countKeys(remote) : undefined;
-      // A real etcd has neither feature levels nor limits.
-      const inspection =
-        unknownText !== undefined || response.featureLevels === undefined ? undefined : await inspectMember(remote, io);
-      const limits = toLimitStatuses(inspection?.limits ?? []);
-      const { compactRevision, oldestRevisionAgeMs, backup } = inspection ?? {};
-      const leader = members.find(({ ID }) => ID === response.leader);
-      if (isJson(line, io)) {
-        const { endpoint: __, ...node } = statusJson({ endpoint: "", response }) as Record<string, unknown>;
-        await io.print(
-          `${JSON.stringify({ ...node, compactRevision, oldestRevisionAgeMs, backup, keys: count, members: members.map(({ ID, name }) => ({ id: ID, name })), limits: limits.length === 0 ? undefined : limitsJson(limits) })}\n`,
-        );
-      } else {
-        const quota = response.dbSizeQuota > 0 ? ` of ${formatSize(response.dbSizeQuota)}` : "";
-        await io.print(
-          formatTable([
-            // The first write has revision 2, so revision 1 means that nothing has ever been written.
-            ["cluster", `${response.header?.cluster_id ?? ""}${Number(revision) === 1 ? ", new and empty" : ""}`],
-            ["leader", leader === undefined ? "none" : `${leader.name} (${leader.ID}), term ${response.raftTerm}`],
-            [
-              "members",
-              members
-                .map(({ ID, name, isLearner }) => (name === "" ? `${ID} (not started)` : isLearner ? `${name} (learner)` : name))
-                .toSorted()
-                .join(", "),
-            ],
-            ["revision", unknownText ?? String(revision)],
-            ...(oldestRevisionAgeMs === undefined
-              ? []
-              : [["history", `from revision ${compactRevision}, about ${formatAge(oldestRevisionAgeMs)} old`]]),
-            ["keys", String(count ?? unknownText ?? "unknown (permission denied)")],
-            ["data", unknownText ?? `${formatSize(response.dbSizeInUse)}${quota}`],
-            ["on disk", formatSize(response.diskBytes || response.dbSize)],
-            ["alarms", response.errors.length === 0 ? "none" : response.errors.join(", ")],
-            ...(backup === undefined ? [] : [["backup", formatBackup(backup)]]),
-            ...featureLevelRows(response.featureLevels),
-            ...limitRows(limits).map((row) => ["limit", row.join(": ")]),
-            ...response.warnings.map((warning) => ["warning", warning]),
-          ]),
-        );
-      }
-      return EXIT.ok;
-    });
-  },
-};
+export const status: CliCommand = remoteCommand("status")
+  .description("Show the cluster's members, leader, revision and size.")
+  .runs(async (remote, _line, io) => {
+    const response = await remote.call("etcdserverpb.Maintenance", "Status", {});
+    // A node without a cluster has no members or keys, but can report what it is waiting for.
+    if (!/[^0]/.test(response.header?.cluster_id ?? ""))
+      throw new ExitError(EXIT.unavailable, [...response.errors, ...response.warnings].join("; "));
+    const { members } = await remote.call("etcdserverpb.Cluster", "MemberList", {});
+    const revision = response.header?.revision ?? 0;
+    // A member that has not caught up since it started reports no revision, and serves no reads.
+    const unknownText = revision === 0 ? "unknown until this member has caught up" : undefined;
+    const count = unknownText === undefined ? await countKeys(remote) : undefined;
+    // A real etcd has neither feature levels nor limits.
+    const inspection =
+      unknownText !== undefined || response.featureLevels === undefined ? undefined : await inspectMember(remote, io);
+    const limits = toLimitStatuses(inspection?.limits ?? []);
+    const { compactRevision, oldestRevisionAgeMs, backup } = inspection ?? {};
+    const leader = members.find(({ ID }) => ID === response.leader);
+    const json = {
+      ...statusJson(response),
+      compactRevision,
+      oldestRevisionAgeMs,
+      backup,
+      keys: count,
+      members: members.map(({ ID, name }) => ({ id: ID, name })),
+      limits: limits.length === 0 ? undefined : limitsJson(limits),
+    };
+    const quota = response.dbSizeQuota > 0 ? ` of ${formatSize(response.dbSizeQuota)}` : "";
+    const text = formatTable([
+      // The first write has revision 2, so revision 1 means that nothing has ever been written.
+      ["cluster", `${response.header?.cluster_id ?? ""}${Number(revision) === 1 ? ", new and empty" : ""}`],
+      ["leader", leader === undefined ? "none" : `${leader.name} (${leader.ID}), term ${response.raftTerm}`],
+      [
+        "members",
+        members
+          .map(({ ID, name, isLearner }) => (name === "" ? `${ID} (not started)` : isLearner ? `${name} (learner)` : name))
+          .toSorted()
+          .join(", "),
+      ],
+      ["revision", unknownText ?? String(revision)],
+      ...(oldestRevisionAgeMs === undefined
+        ? []
+        : [["history", `from revision ${compactRevision}, about ${formatAge(oldestRevisionAgeMs)} old`]]),
+      ["keys", String(count ?? unknownText ?? "unknown (permission denied)")],
+      ["data", unknownText ?? `${formatSize(response.dbSizeInUse)}${quota}`],
+      ["on disk", formatSize(response.diskBytes || response.dbSize)],
+      ["alarms", response.errors.length === 0 ? "none" : response.errors.join(", ")],
+      ...(backup === undefined ? [] : [["backup", formatBackup(backup)]]),
+      ...featureLevelRows(response.featureLevels),
+      ...limitRows(limits).map((row) => ["limit", row.join(": ")]),
+      ...response.warnings.map((warning) => ["warning", warning]),
+    ]);
+    return { json, text };
+  });

@@ -4,27 +4,21 @@ import type { Child } from "../../client/inspection.ts";
 import type { Key } from "../../client/kv.ts";
 import { withClient } from "../client.ts";
 import { REQUEST_OPTIONS } from "../remote.ts";
-import { printResult, type CliCommand } from "../command.ts";
+import { printResult, type CliCommand, defineCommand } from "../command.ts";
 import { EXIT, usageError } from "../exit.ts";
 import { escapeControlChars, formatCell, formatSize, jsonKey } from "../output.ts";
 import { TREE_ENTRIES_MAX, TREE_DEPTH_MAX } from "../limits.ts";
+import { parseInteger } from "../command-line.ts";
 
 interface TreeNode extends Child {
   /** Undefined for a key, and for a directory that is not expanded. */
   readonly children?: readonly TreeNode[];
 }
 
-export const tree: CliCommand = {
-  spec: {
-    name: "tree",
-    summary: "Show the keys under PREFIX as a tree, with the size of their names and values. Each / starts a new level.",
-    positionals: [{ name: "prefix", optional: true }],
-    options: [
-      { name: "depth", kind: "number", help: "Number of levels to show. Deeper keys are only counted" },
-      ...REQUEST_OPTIONS,
-    ],
-  },
-  run: async (line, io) => {
+export const tree: CliCommand = defineCommand("tree [prefix]", REQUEST_OPTIONS)
+  .description("Show the keys under PREFIX as a tree, with the size of their names and values. Each / starts a new level.")
+  .option("--depth <n>", "Number of levels to show. Deeper keys are only counted", parseInteger)
+  .runs(async (line, io) => {
     const depth = Math.min(line.number("depth") ?? TREE_DEPTH_MAX, TREE_DEPTH_MAX);
     if (depth < 1) throw usageError("--depth must be at least 1");
     const prefix = line.optionalPositional("prefix") ?? "";
@@ -38,8 +32,7 @@ export const tree: CliCommand = {
     const rows = [...(parent === "" || nodes.length === 0 ? [] : [formatCell(parent)]), ...renderTree(nodes, parent, "")];
     await printResult(line, io, nodes.map(toJson), rows.map((row) => `${escapeControlChars(row)}\n`).join(""));
     return nodes.length === 0 ? EXIT.negative : EXIT.ok;
-  },
-};
+  });
 
 /** Reads directories at one revision. */
 class TreeReader {

@@ -2,29 +2,24 @@
 import { decodeText, encodeText } from "../../host/text.ts";
 import { REQUEST_OPTIONS, withRemote } from "../remote.ts";
 import type { ProtoMessage, MessageInit } from "../../wire/schema/messages.ts";
-import { readStdin, printResult, type CliCommand } from "../command.ts";
+import { readStdin, printResult, type CliCommand, defineCommand } from "../command.ts";
 import { EXIT, usageError } from "../exit.ts";
 import { prefixRangeEnd } from "../key-range.ts";
 import { kvToJson, formatBytes } from "../output.ts";
 import { parseLeaseId } from "./put.ts";
 import { TXN_INPUT_LINES_MAX } from "../limits.ts";
 
-export const txn: CliCommand = {
-  spec: {
-    name: "txn",
-    summary: "Run a transaction read from standard input. Exits with status 1 if a comparison fails.",
-    positionals: [],
-    options: REQUEST_OPTIONS,
-    notes: [
-      "The input has three sections, separated by blank lines: comparisons, operations on success, and operations on failure.",
-      '  value("a") = "1"       also ver(), create(), mod(), lease(), and < > !=',
-      "  put a 2                double quotes allow spaces, \\n, \\t, and byte escapes such as \\xff",
-      "  put a '{\"b\": 1}'       text in single quotes is taken literally",
-      "  get a                  also get a b, for the range from a (inclusive) to b (exclusive), and get --prefix a",
-      "  del a",
-    ],
-  },
-  run: async (line, io) => {
+export const txn: CliCommand = defineCommand("txn", REQUEST_OPTIONS)
+  .description("Run a transaction read from standard input. Exits with status 1 if a comparison fails.")
+  .notes(
+    "The input has three sections, separated by blank lines: comparisons, operations on success, and operations on failure.",
+    '  value("a") = "1"       also ver(), create(), mod(), lease(), and < > !=',
+    "  put a 2                double quotes allow spaces, \\n, \\t, and byte escapes such as \\xff",
+    "  put a '{\"b\": 1}'       text in single quotes is taken literally",
+    "  get a                  also get a b, for the range from a (inclusive) to b (exclusive), and get --prefix a",
+    "  del a",
+  )
+  .runs(async (line, io) => {
     const text = decodeText(await readStdin(io));
     if (text === undefined) throw usageError("standard input is not valid UTF-8; write other bytes as \\xHH in double quotes");
     const request = parseTxn(text);
@@ -38,8 +33,7 @@ export const txn: CliCommand = {
       );
       return response.succeeded ? EXIT.ok : EXIT.negative;
     });
-  },
-};
+  });
 
 /** Throws ExitError (usage) with the line number. */
 export function parseTxn(text: string): MessageInit<"etcdserverpb.TxnRequest"> {

@@ -4,27 +4,28 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
 import { addAbortSignal } from "node:stream";
+import { Option } from "commander";
 import type { Client } from "../../client/client.ts";
 import type { KeyRange } from "../../client/kv.ts";
 import type { RevertOptions, RevertPlan } from "../../client/undo.ts";
 import { EngineError, messageOf } from "../../errors.ts";
 import { BACKUP_LOCATION_OPTIONS, isBackupUrl, readBackupLocation } from "../backup-location.ts";
 import { withClient, type CommandClient } from "../client.ts";
-import type { CommandLine, OptionSpec } from "../command-line.ts";
-import { isJson, printResult, type CliCommand, type ProcessIo } from "../command.ts";
+import { type CommandLine, parseInteger } from "../command-line.ts";
+import { isJson, printResult, type CliCommand, type ProcessIo, defineCommand } from "../command.ts";
 import { EXIT, ExitError, toExitError, usageError, type ExitCode } from "../exit.ts";
 import { REVERT_PREVIEW_ROWS_MAX, REVERT_PREVIEW_VALUE_LENGTH_MAX } from "../limits.ts";
 import { formatBytes, formatCell, formatTable, jsonBytes, jsonKey } from "../output.ts";
-import { namespaceOption } from "../recipe-command.ts";
+import { NAMESPACE_OPTION } from "../recipe-command.ts";
 import { REQUEST_OPTIONS } from "../remote.ts";
 import { withFile } from "./snapshot-file.ts";
 import { open, rm } from "../../host/node-files.ts";
 
-const RANGE_OPTIONS: readonly OptionSpec[] = [
-  { name: "prefix", short: "p", kind: "text", value: "PREFIX", help: "Match all keys with this prefix" },
-  { name: "all", kind: "flag", help: "Match all keys" },
+const RANGE_OPTIONS: readonly Option[] = [
+  new Option("-p, --prefix <prefix>", "Match all keys with this prefix"),
+  new Option("--all", "Match all keys"),
 ];
-const CLIENT_OPTIONS: readonly OptionSpec[] = [namespaceOption("keys"), ...REQUEST_OPTIONS];
+const CLIENT_OPTIONS: readonly Option[] = [NAMESPACE_OPTION, ...REQUEST_OPTIONS];
 const API_MESSAGE_CODES: readonly string[] = ["INVALID_ARGUMENT", "COMPACTED", "FUTURE_REVISION", "UNSUPPORTED"];
 
 function rangeOf(line: CommandLine): KeyRange {
@@ -36,9 +37,8 @@ function rangeOf(line: CommandLine): KeyRange {
 /** Reports errors with the API's messages, which say more than etcd's. */
 function withKeys(line: CommandLine, io: ProcessIo, use: (connected: CommandClient) => Promise<ExitCode>): Promise<ExitCode> {
   return withClient(line, io, async (connected) => {
-    const namespace = line.text("namespace");
     try {
-      return await use(namespace === undefined ? connected : { ...connected, client: connected.client.namespace(namespace) });
+      return await use(connected);
     } catch (error) {
       if (EngineError.is(error) && API_MESSAGE_CODES.includes(error.code)) throw toExitError(error, false);
       throw error;
@@ -46,34 +46,24 @@ function withKeys(line: CommandLine, io: ProcessIo, use: (connected: CommandClie
   });
 }
 
-const revert: CliCommand = {
-  spec: {
-    name: "revert",
-    summary: "Preview and restore the earlier values of a prefix, as new writes. Exits with status 1 if a key changed meanwhile.",
-    positionals: [],
-    options: [
-      ...RANGE_OPTIONS,
-      { name: "to", kind: "text", value: "WHEN", help: 'A revision, an ISO 8601 time, or a time such as "10 minutes ago"' },
-      {
-        name: "from",
-        kind: "text",
-        value: "FILE|URL",
-        help: "Read the earlier state from a snapshot or a continuous backup. With --to now, its last state",
-      },
-      ...BACKUP_LOCATION_OPTIONS,
-      { name: "yes", short: "y", kind: "flag", help: "Apply the changes without asking" },
-      { name: "dry-run", kind: "flag", help: "Only show the preview" },
-      ...CLIENT_OPTIONS,
-    ],
-    notes: ["Leased keys, such as locks, and the keys of queues and schedules are skipped."],
-  },
-  run: (line, io) => {
+const revert: CliCommand = defineCommand("revert", CLIENT_OPTIONS)
+  .description(
+    "Preview and restore the earlier values of a prefix, as new writes. Exits with status 1 if a key changed meanwhile.",
+  )
+  .notes("Leased keys, such as locks, and the keys of queues and schedules are skipped.")
+  .addOptions(RANGE_OPTIONS)
+  .option("--to <when>", 'A revision, an ISO 8601 time, or a time such as "10 minutes ago"')
+  .option("--from <file|url>", "Read the earlier state from a snapshot or a continuous backup. With --to now, its last state")
+  .addOptions(BACKUP_LOCATION_OPTIONS)
+  .option("-y, --yes", "Apply the changes without asking")
+  .option("--dry-run", "Only show the preview")
+  .runs((line, io) => {
     const range = rangeOf(line);
     const to = line.text("to");
     if (to === undefined) throw usageError('specify --to, for example --to "10 minutes ago"');
     const source = line.text("from");
     const backup = source !== undefined && isBackupUrl(source) ? readBackupLocation(source, line) : undefined;
-    for (const { name } of backup === undefined ? BACKUP_LOCATION_OPTIONS : [])
+    for (const name of backup === undefined ? BACKUP_LOCATION_OPTIONS.map((option) => option.name()) : [])
       if (line.text(name) !== undefined) throw usageError(`--${name} requires the URL of a continuous backup in --from`);
     return withKeys(line, io, async ({ client, signal }) => {
       const preview = (from: RevertOptions["from"]): Promise<RevertPlan> =>
@@ -97,8 +87,7 @@ const revert: CliCommand = {
         throw new ExitError(EXIT.negative, "nothing was changed; use --yes to apply without confirmation");
       return conflicts.length > 0 ? EXIT.negative : EXIT.ok;
     });
-  },
-};
+  });
 
 /** Prints one object in pieces, because a large plan exceeds the maximum length of a string. */
 async function printJson(io: ProcessIo, { toRevision, toTime, changes, skipped }: RevertPlan, outcome: object): Promise<void> {
@@ -170,38 +159,23 @@ async function confirm(io: ProcessIo): Promise<boolean> {
   }
 }
 
-const exportKeys: CliCommand = {
-  spec: {
-    name: "export",
-    summary: "Print the keys of a prefix as JSON lines, all from one revision.",
-    positionals: [],
-    options: [
-      ...RANGE_OPTIONS,
-      { name: "rev", kind: "number", value: "REVISION", help: "Revision to export. Default: the current one" },
-      ...CLIENT_OPTIONS,
-    ],
-  },
-  run: (line, io) => {
+const exportKeys: CliCommand = defineCommand("export", CLIENT_OPTIONS)
+  .description("Print the keys of a prefix as JSON lines, all from one revision.")
+  .addOptions(RANGE_OPTIONS)
+  .option("--rev <revision>", "Revision to export. Default: the current one", parseInteger)
+  .runs((line, io) => {
     const range = rangeOf(line);
     return withKeys(line, io, async ({ client, signal }) => {
       for await (const text of client.export(range, { revision: line.number("rev"), signal })) await io.print(text);
       return EXIT.ok;
     });
-  },
-};
+  });
 
-const importKeys: CliCommand = {
-  spec: {
-    name: "import",
-    summary: "Write the JSON lines in FILE or on standard input. Exits with status 1 if a key was kept with another value.",
-    positionals: [{ name: "file", optional: true }],
-    options: [
-      { name: "overwrite", kind: "flag", help: "Replace keys that exist with another value" },
-      { name: "dry-run", kind: "flag", help: "Validate and count without writing" },
-      ...CLIENT_OPTIONS,
-    ],
-  },
-  run: (line, io) =>
+const importKeys: CliCommand = defineCommand("import [file]", CLIENT_OPTIONS)
+  .description("Write the JSON lines in FILE or on standard input. Exits with status 1 if a key was kept with another value.")
+  .option("--overwrite", "Replace keys that exist with another value")
+  .option("--dry-run", "Validate and count without writing")
+  .runs((line, io) =>
     withKeys(line, io, async ({ client, signal }) => {
       const file = line.optionalPositional("file") ?? "-";
       const fail = (error: unknown): never => {
@@ -217,6 +191,6 @@ const importKeys: CliCommand = {
       await printResult(line, io, result, `${counts.join(", ")}\n`);
       return result.conflicts > 0 ? EXIT.negative : EXIT.ok;
     }),
-};
+  );
 
 export const undoCommands: readonly CliCommand[] = [revert, exportKeys, importKeys];

@@ -1,21 +1,11 @@
 /** `upgrade finish` raises the feature level of a cluster. */
-import { REQUEST_OPTIONS, withRemote } from "../remote.ts";
-import { printResult, type CliCommand } from "../command.ts";
-import { EXIT } from "../exit.ts";
+import type { CliCommand } from "../command.ts";
+import { remoteCommand } from "../recipe-command.ts";
 
-export const upgradeFinish: CliCommand = {
-  spec: {
-    name: "upgrade finish",
-    summary: "Enable the new features of the version that all members run. After this, no member can be downgraded.",
-    positionals: [],
-    options: REQUEST_OPTIONS,
-  },
-  run: async (line, io) => {
-    return withRemote(line, io, async (remote) => {
-      const response = await remote.call("d_engine.server.cluster.ClusterManagementService", "FinishUpgrade", {});
-      const { feature_level: featureLevel } = response;
-      await printResult(line, io, { featureLevel }, `cluster is at feature level ${featureLevel}\n`);
-      return EXIT.ok;
-    });
-  },
-};
+export const upgradeFinish: CliCommand = remoteCommand("upgrade finish")
+  .description("Enable the new features of the version that all members run. After this, no member can be downgraded.")
+  .runs(async (remote) => {
+    const response = await remote.call("d_engine.server.cluster.ClusterManagementService", "FinishUpgrade", {});
+    const { feature_level: featureLevel } = response;
+    return { json: { featureLevel }, text: `cluster is at feature level ${featureLevel}\n` };
+  });

@@ -3,39 +3,28 @@ import { decodeText } from "../../host/text.ts";
 import type { WatchEvent } from "../../client/watch.ts";
 import { EngineError, messageOf } from "../../errors.ts";
 import { toGrpcError, doneIfInterrupted, withClient, type CommandClient } from "../client.ts";
-import { isJson, OUTPUT_OPTION, type CliCommand, type ProcessIo } from "../command.ts";
+import { isJson, type CliCommand, type ProcessIo, defineCommand } from "../command.ts";
 import { EXIT, ExitError, usageError, type ExitCode } from "../exit.ts";
 import { parseKeyRange, RANGE_OPTIONS, clientTargetOf } from "../key-range.ts";
 import { jsonBytes, jsonKeyValue, formatBytes } from "../output.ts";
-import { REMOTE_OPTIONS } from "../remote.ts";
+import { REQUEST_OPTIONS } from "../remote.ts";
 import { WATCH_ENV_VALUE_BYTES_MAX } from "../limits.ts";
-import { signalCommand, spawnCommand } from "../child-command.ts";
+import { signalCommand, spawnCommand, describeSpawnError } from "../child-command.ts";
+import { parseInteger } from "../command-line.ts";
 
-export const watch: CliCommand = {
-  spec: {
-    name: "watch",
-    summary: "Watch keys and print each event until interrupted. A command given after -- is run for each event.",
-    positionals: [
-      { name: "key", optional: true },
-      { name: "end", optional: true },
-      { name: "command", optional: true, rest: "command" },
-    ],
-    options: [
-      ...RANGE_OPTIONS,
-      { name: "rev", kind: "number", value: "REVISION", help: "Revision to start watching from. Default: the next change" },
-      { name: "prev-kv", kind: "flag", help: "Also print the previous key-value pair of each event" },
-      { name: "count", kind: "number", help: "Exit after this many events" },
-      OUTPUT_OPTION,
-      ...REMOTE_OPTIONS,
-    ],
-    notes: [
-      "The command receives the event as JSON on standard input. Its environment contains ETCD_WATCH_REVISION, ETCD_WATCH_EVENT_TYPE",
-      "(PUT or DELETE), ETCD_WATCH_KEY and, for values up to 64 KiB, ETCD_WATCH_VALUE. Later events wait until the command exits.",
-      "If the server becomes unavailable, the watch resumes where it left off on another of --endpoints. If there is no other",
-      "endpoint, it waits up to 30 seconds for the same server.",
-    ],
-  },
-  run: async (line, io) => {
+export const watch: CliCommand = defineCommand("watch [key] [end] [command...]", REQUEST_OPTIONS)
+  .description("Watch keys and print each event until interrupted. A command given after -- is run for each event.")
+  .notes(
+    "The command receives the event as JSON on standard input. Its environment contains ETCD_WATCH_REVISION, ETCD_WATCH_EVENT_TYPE",
+    "(PUT or DELETE), ETCD_WATCH_KEY and, for values up to 64 KiB, ETCD_WATCH_VALUE. Later events wait until the command exits.",
+    "If the server becomes unavailable, the watch resumes where it left off on another of --endpoints. If there is no other",
+    "endpoint, it waits up to 30 seconds for the same server.",
+  )
+  .addOptions(RANGE_OPTIONS)
+  .option("--rev <revision>", "Revision to start watching from. Default: the next change", parseInteger)
+  .option("--prev-kv", "Also print the previous key-value pair of each event")
+  .option("--count <n>", "Exit after this many events", parseInteger)
+  .runs(async (line, io) => {
     const target = clientTargetOf(parseKeyRange(line));
     // connect() accepts an empty range, which would never have an event. etcd's Watch rejects it.
     if (typeof target === "object" && "end" in target && Buffer.compare(Buffer.from(target.start), Buffer.from(target.end!)) >= 0)
@@ -73,8 +62,7 @@ export const watch: CliCommand = {
         `${reason}: the watch will ${nextRevision === 0 ? "start" : `resume at revision ${nextRevision}`} once a server responds`,
       );
     return withClient(line, io, follow, { onConnectionLost }).catch((error: unknown) => doneIfInterrupted(error, io));
-  },
-};
+  });
 
 function toWatchExitError(error: unknown): unknown {
   if (EngineError.is(error, "COMPACTED")) {
@@ -125,7 +113,7 @@ async function runCommandForEvent(event: WatchEvent, revision: number, command: 
       if (message !== undefined) io.printStderr(message);
       resolve();
     };
-    child.once("error", (error) => settle(`${file}: ${error.message}`));
+    child.once("error", (error) => settle(describeSpawnError(file, error)));
     child.once("exit", (code, signal) => settle(code === 0 ? undefined : `${file} exited with ${signal ?? `status ${code}`}`));
     // The command does not have to read its stdin.
     child.stdin?.on("error", () => {});

@@ -3,7 +3,6 @@ import assert from "node:assert/strict";
 import { readFileSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { test } from "node:test";
-import { parseCommandLine } from "../command-line.ts";
 import { serve } from "../commands/serve.ts";
 import { parseDurationMs, variableName } from "../../engine/settings/setting.ts";
 import { EXIT, toExitError } from "../exit.ts";
@@ -25,7 +24,7 @@ function writeConfigFile(extension: string, text: string): string {
 
 type Environment = Readonly<Record<string, string>>;
 const load = (args: readonly string[], environment: Environment = {}): ReturnType<typeof loadConfig> =>
-  loadConfig(parseCommandLine(serve.spec, args), environment);
+  loadConfig(serve.parseLine(args).line, environment);
 /** Drops undefined options, which are equivalent to absent ones. */
 const omitUndefined = (options: unknown): unknown =>
   typeof options !== "object" || options === null || Array.isArray(options)
@@ -385,13 +384,13 @@ const EFFECTS: Readonly<
       { outcomes: ["ok"], operations: ["Put"] },
     ],
   ],
-  "audit-buffer-bytes": [
-    ["--audit-log", "a", "--audit-buffer-bytes", "70000"],
+  "audit-max-buffer-bytes": [
+    ["--audit-log", "a", "--audit-max-buffer-bytes", "70000"],
     ({ engine }) => engine.audit?.maxBufferBytes,
     70_000,
   ],
-  "audit-rejections-per-second": [
-    ["--audit-log", "a", "--audit-rejections-per-second", "5"],
+  "audit-max-rejections-per-second": [
+    ["--audit-log", "a", "--audit-max-rejections-per-second", "5"],
     ({ engine }) => engine.audit?.maxRejectionsPerSecond,
     5,
   ],
@@ -598,7 +597,7 @@ for (const setting of SETTINGS.filter((candidate) => !WITH_DNS.has(candidate.nam
 }
 
 test("every flag of etcd 3.4 to 3.7 is recognized, and takes a value if it does in etcd", () => {
-  const options = new Map(serve.spec.options.map((option) => [option.name, option]));
+  const options = new Map(serve.options.map((option) => [option.name(), option]));
   const kinds: Readonly<Record<EtcdFlag["kind"], readonly string[]>> = {
     flag: ["flag"],
     ignored: ["ignored"],

@@ -23,7 +23,7 @@ export function parsePeerOptions(
     );
   if (isSelfSigned && isSecure && !settings.flag("insecure"))
     settings.warn(
-      "peer-auto-tls encrypts peer connections but does not authenticate peers: any machine that can reach listen-peer-urls can overwrite all data. Use `d-engine certs create` to issue certificates for mutual TLS",
+      "peer-auto-tls encrypts peer connections but does not authenticate peers: any machine that can reach listen-peer-urls can overwrite all data. Use `d-engine cert create` to issue certificates for mutual TLS",
     );
   if (peer.joinKey === undefined) warnIfExposed(settings, "listen-peer-urls", listenUrls);
   const migrating = isTlsOptional ? { optional: true } : {};

@@ -11,7 +11,6 @@
 import { MEMBER_SETTINGS } from "../../engine/settings/member-settings.ts";
 import { variableName, type Setting, type SettingKind } from "../../engine/settings/setting.ts";
 import { CONCURRENT_STREAMS_CEILING } from "../../server/limits.ts";
-import type { OptionKind } from "../command-line.ts";
 
 const SERVER_SETTINGS: readonly Setting[] = [
   {
@@ -512,9 +511,3 @@ export const isObsoleteVariable = (variable: string): boolean =>
   /^ETCD_(?:EXPERIMENTAL_\w+|DEBUG|DISCOVERY_PROXY|ENABLE_V2|NEXT_CLUSTER_VERSION_COMPATIBLE|PROXY|SKIP_CLIENT_SAN_VERIFICATION)$/.test(
     variable,
   );
-
-export const optionKind = (kind: SettingKind): OptionKind => (kind === "flag" || kind === "ignored" ? kind : "text");
-
-/** Returns the help text, including the default. */
-export const formatSettingHelp = ({ help, defaultValue }: Setting): string =>
-  defaultValue === undefined ? help : `${help}. Default: ${String(defaultValue)}`;

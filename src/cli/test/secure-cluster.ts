@@ -1,4 +1,4 @@
-/** A cluster for testing `d-engine certs`. */
+/** A cluster for testing `d-engine cert`. */
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
 import path from "node:path";

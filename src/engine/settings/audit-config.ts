@@ -16,8 +16,8 @@ const RULE_FIELDS: ReadonlyMap<string, keyof AuditRule> = new Map([
 export function parseAuditOptions(settings: SettingsReader): AuditOptions | undefined {
   const to = settings.text("audit-log");
   const omit = settings.list("audit-omit")?.map(parseAuditRule);
-  const maxBufferBytes = settings.number("audit-buffer-bytes", { min: AUDIT_BUFFER_BYTES_MIN, max: AUDIT_BUFFER_BYTES_MAX });
-  const maxRejectionsPerSecond = settings.number("audit-rejections-per-second", { min: 1 });
+  const maxBufferBytes = settings.number("audit-max-buffer-bytes", { min: AUDIT_BUFFER_BYTES_MIN, max: AUDIT_BUFFER_BYTES_MAX });
+  const maxRejectionsPerSecond = settings.number("audit-max-rejections-per-second", { min: 1 });
   if (to !== undefined) return { to, omit, maxBufferBytes, maxRejectionsPerSecond };
   // Reject audit settings without audit-log, or an operator could assume that audit logging is on.
   if ((omit ?? maxBufferBytes ?? maxRejectionsPerSecond) !== undefined)

@@ -4,7 +4,6 @@ import { once } from "node:events";
 import { existsSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { test } from "node:test";
-import { parseCommandLine } from "../../cli/command-line.ts";
 import { serve } from "../../cli/commands/serve.ts";
 import { loadConfig } from "../../cli/config/load-config.ts";
 import { buildNodeConfig } from "../../cli/config/node-config.ts";
@@ -56,8 +55,8 @@ test("Engine.open and serve derive the same options from every variable", async 
     D_ENGINE_BACKUP_RETENTION: "48h",
     D_ENGINE_AUDIT_LOG: "stdout",
     D_ENGINE_AUDIT_OMIT: "user=kube",
-    D_ENGINE_AUDIT_BUFFER_BYTES: "1048576",
-    D_ENGINE_AUDIT_REJECTIONS_PER_SECOND: "9",
+    D_ENGINE_AUDIT_MAX_BUFFER_BYTES: "1048576",
+    D_ENGINE_AUDIT_MAX_REJECTIONS_PER_SECOND: "9",
     D_ENGINE_WAIT_FOR_DIR: "15s",
     D_ENGINE_UNSAFE_NO_FSYNC: "1",
   };
@@ -86,7 +85,7 @@ test("Engine.open and serve derive the same options from every variable", async 
   const discovery = { D_ENGINE_DISCOVERY: "s3://bucket/app", D_ENGINE_ABANDON_CLUSTER: "0123456789abcdef", D_ENGINE_ZONE: "a" };
   environments.push({ ...unlisted, ...discovery, D_ENGINE_JOIN_KEY: KEY });
   for (const env of environments) {
-    const served = buildNodeConfig(loadConfig(parseCommandLine(serve.spec, []), env).config).engine;
+    const served = buildNodeConfig(loadConfig(serve.parseLine([]).line, env).config).engine;
     assert.deepEqual(await complete({ env }), withoutUndefined(served));
   }
   const tested = environments.flatMap((env) => Object.keys(env));
@@ -132,7 +131,7 @@ test("empty variables, those of etcd, of the server and of Kubernetes Services s
   };
   const env = { ...links, D_ENGINE_JOIN: "", ETCD_NAME: "etcd", D_ENGINE_LOG_LEVEL: "loud", D_ENGINE_FORCE_NEW_CLUSTER: "false" };
   assert.deepEqual(await complete({ env }), { dataDir: "d-engine-data" });
-  assert.deepEqual(loadConfig(parseCommandLine(serve.spec, []), links).notices, []);
+  assert.deepEqual(loadConfig(serve.parseLine([]).line, links).notices, []);
 
   const records: LogRecord[] = [];
   await complete({ env: { ...links, D_ENGINE_JOIN_KEY: KEY, D_ENGINE_JION: "a:1" }, log: (record) => records.push(record) });

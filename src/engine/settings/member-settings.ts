@@ -248,13 +248,13 @@ export const MEMBER_SETTINGS: readonly Setting[] = [
     help: "Omit audit lines that match a rule, such as user=kube&prefix=/leases/. Rules can also use operation= and outcome=",
   },
   {
-    name: "audit-buffer-bytes",
+    name: "audit-max-buffer-bytes",
     kind: "number",
     value: "BYTES",
     help: `Size of the audit log's write buffer. Lines that do not fit are dropped and counted. Default: ${AUDIT_BUFFER_BYTES_DEFAULT >> 20} MiB`,
   },
   {
-    name: "audit-rejections-per-second",
+    name: "audit-max-rejections-per-second",
     kind: "number",
     value: "COUNT",
     help: `Maximum audit lines per second for denied requests, per server thread. Default: ${AUDIT_REJECTIONS_PER_SECOND_DEFAULT}`,
