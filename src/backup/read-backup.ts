@@ -1,4 +1,6 @@
 /** The entry points for reading a continuous backup by its URL. Load this file with import(). */
+import { asEngineError } from "../errors.ts";
+import { InvariantError } from "../core/assert.ts";
 import type { BackupState } from "../client/backup-access.ts";
 import { ByteWriter, type KeyInterval } from "../core/bytes.ts";
 import type { KvMachine } from "../core/kv/machine/machine.ts";
@@ -30,6 +32,8 @@ export async function withBackupReader<T>(
   try {
     const codec = new ObjectCodec(encryptionKey);
     return await use(new BackupReader({ bucket, codec, clock, random: createNodeRandom(), signal, onProgress }));
+  } catch (error) {
+    throw error instanceof InvariantError ? asEngineError(error) : error;
   } finally {
     signal?.removeEventListener("abort", close);
     close();

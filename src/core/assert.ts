@@ -1,7 +1,7 @@
 /**
  * Thrown when an invariant is violated, which is always a bug and never the result of bad input. The
- * process keeps running: a node stops and reports INTERNAL, and a server fails the affected call or
- * closes its connection.
+ * process keeps running: a node or a client stops and reports INTERNAL, a backup reports the failure and
+ * retries, and a server fails the affected call or closes its connection.
  */
 export class InvariantError extends Error {
   constructor(invariant: string) {

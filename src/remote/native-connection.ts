@@ -2,6 +2,7 @@
  * A member connection that speaks d-engine's own protocol (wire/proto/d_engine_remote.proto),
  * independent of sockets.
  */
+import { assert } from "../core/assert.ts";
 import { REMOTE_REQUEST_WAIT_MS_MAX } from "../wire/limits.ts";
 import { unpackRemoteResponse, WIRE_CONSISTENCIES, WIRE_FILTERS, type MemberLimits } from "../wire/remote-protocol.ts";
 import type { MessageInit, ProtoMessage } from "../wire/schema/messages.ts";
@@ -153,8 +154,10 @@ function toWireTimeoutMs({ timeoutMs }: { readonly timeoutMs: number }): number 
 }
 
 function toRequest(call: ToNode): Request {
-  // A remote client's credit message always refers to a single watch (routing/resumable-watch.ts).
-  if (call.kind === "watchCredit") return { id: call.watches[0], credit: call.bytes[0] };
+  if (call.kind === "watchCredit") {
+    assert(call.watches.length === 1, "the router credits one watch at a time");
+    return { id: call.watches[0], credit: call.bytes[0] };
+  }
   if (call.kind === "watchProgress") return { id: call.watch, progress: true };
   const id = "call" in call ? call.call : 0;
   return {

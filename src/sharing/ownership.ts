@@ -4,6 +4,7 @@
  * protects the data, so that a loser starts no thread, and knows that a socket will appear.
  */
 import { chmodSync, existsSync, lstatSync, mkdirSync, rmdirSync, type Stats } from "node:fs";
+import { assert } from "../core/assert.ts";
 import type { EmbeddedEngine } from "../engine/embedded-engine.ts";
 import { internalsOf } from "../engine/engine-internals.ts";
 import { openResolvedEngine } from "../engine/open-engine.ts";
@@ -144,7 +145,8 @@ export async function openOwner(
       settings: { ...settings, sharing },
       openPort,
     });
-    if (isProvisional) current!.acceptProcesses!();
+    assert(current !== undefined, "the owner's node listens for other processes");
+    if (isProvisional) current.acceptProcesses!();
     const { status } = internalsOf(engine)!;
     reaper = new LeaseReaper(directory, engine, createNodeClock(), ({ level, message, fields }) =>
       status.log(level, message, fields),

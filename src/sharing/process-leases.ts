@@ -6,6 +6,7 @@
  * Every failure here is safe, because the leases then expire after their TTL. It is only logged.
  */
 import { readdirSync } from "node:fs";
+import { assert } from "../core/assert.ts";
 import type { LeaseId } from "../client/kv.ts";
 import type { LogRecord } from "../client/settings.ts";
 import { wordsToHex } from "../core/bytes.ts";
@@ -48,6 +49,7 @@ export class ProcessLeaseIds {
         this.#cipher = this.#addSecret();
         this.#count = 0;
       }
+      assert(this.#count < LEASE_IDS_PER_SECRET, "the reaper recognizes every ID that is issued");
       const { high, low } = this.#cipher.encrypt(0, this.#count++);
       // etcd's clients expect a positive ID, which half of the blocks are.
       if (high > 0 && high < 2 ** 31) return wordsToHex(high, low);
@@ -151,6 +153,7 @@ export class LeaseReaper {
     for (const { secret, pid, state } of due) {
       const held = generatedWith(secret, leases);
       if (state === "unknown" && held.length > 0) continue;
+      assert(state === "exited" || held.length === 0, "leases are revoked only once their process has exited");
       for (let i = 0; i < held.length; i += REVOCATIONS_IN_FLIGHT_MAX)
         await Promise.all(held.slice(i, i + REVOCATIONS_IN_FLIGHT_MAX).map((id) => this.#revoke(id)));
       removeRecord(this.#directory, secret);

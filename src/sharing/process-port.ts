@@ -4,6 +4,7 @@
  * hidden engine and attaches to it like any other.
  */
 import { dirname } from "node:path";
+import { assert, InvariantError } from "../core/assert.ts";
 import type { LogRecord } from "../client/settings.ts";
 import type { CloseOptions, Engine } from "../engine/engine.ts";
 import { asEngineError, EngineError, fromWire, messageOf, toWire } from "../errors.ts";
@@ -41,8 +42,9 @@ export interface ProcessPortOptions {
   log(record: LogRecord): void;
 }
 
-/** Another version has taken over, or the data has changed. Retrying would only turn that into timeouts. */
-function isPermanent(error: unknown): error is EngineError {
+/** Another version has taken over, the data has changed, or an assertion has failed. Retrying would only turn that into timeouts. */
+function isPermanent(error: unknown): boolean {
+  if (error instanceof InvariantError) return true;
   return EngineError.is(error, "INCOMPATIBLE") && ["process protocol", "attached data"].includes(error.details.resource);
 }
 
@@ -152,6 +154,7 @@ export class ProcessPort implements NodePort {
     })
       .then((connection) => {
         try {
+          assert(this.#connection.isEnded, "an engine is attached to one node at a time");
           this.#data.checkDirectory();
           this.#data.checkNode(connection);
         } catch (error) {
@@ -164,7 +167,7 @@ export class ProcessPort implements NodePort {
         return connection;
       })
       .catch((error: unknown) => {
-        if (isPermanent(error)) this.#abandon(error);
+        if (isPermanent(error)) this.#abandon(asEngineError(error));
         throw asEngineError(error);
       })
       .finally(() => (this.#connecting = undefined)));
@@ -198,6 +201,7 @@ export class ProcessPort implements NodePort {
   async #takeOver(successor: Successor): Promise<boolean> {
     const { clock, controller, log } = this.#options;
     try {
+      assert(this.#connection.isEnded, "a process takes over only after losing its node");
       const host = await successor.takeOver(controller.signal, () => this.#data.checkFiles(), this.#standby);
       if (host === undefined) return false;
       // The thread of an earlier node has crashed.

@@ -2,6 +2,7 @@
  * Rebuilds a state from a base and increments. The entries go straight into the state machine, whose only
  * clock is the one in the entries, so leases expire exactly where they did in the cluster.
  */
+import { assert } from "../../core/assert.ts";
 import { FEATURE_LEVEL } from "../../core/feature-levels.ts";
 import type { KvMachine } from "../../core/kv/machine/machine.ts";
 import { SnapshotFault, SnapshotRestorer } from "../../core/kv/snapshots/snapshot-restorer.ts";
@@ -29,7 +30,8 @@ export async function replayPlan(
 ): Promise<ReplayedState> {
   const replay = new Replay(reader, target);
   for await (const part of reader.download(timeline, chain)) await replay.add(part);
-  return { kv: replay.kv!, featureLevel: replay.featureLevel };
+  assert(replay.kv !== undefined, "a plan has a complete base");
+  return { kv: replay.kv, featureLevel: replay.featureLevel };
 }
 
 /** Returns the hash of a whole state, which is the same on every member that has applied the same entries. */
@@ -75,6 +77,7 @@ export class Replay {
   }
 
   async #addBase({ name, upload, isLast, metadata, payload }: DownloadedPart): Promise<void> {
+    assert(this.kv === undefined, "a chain has one base");
     for (let offset = 0; offset < payload.byteLength; offset += BACKUP_REPLAY_SLICE_BYTES) {
       const fault = this.#restorer.write(payload.subarray(offset, offset + BACKUP_REPLAY_SLICE_BYTES));
       if (fault !== undefined) throw corruptObjectError(name, "a valid snapshot stream", fault.reason);
@@ -88,7 +91,8 @@ export class Replay {
   }
 
   async #addEntries({ name, upload, metadata, payload }: DownloadedPart): Promise<void> {
-    const kv = this.kv!;
+    const { kv } = this;
+    assert(kv !== undefined, "increments follow a complete base");
     const { toRevision = Number.POSITIVE_INFINITY, toTimeMs } = this.#target;
     const checkLink = (index: number, fingerprint: string | undefined): void => {
       if (index === kv.appliedIndex && fingerprint !== fingerprintOf(kv.clockMs))
@@ -111,6 +115,7 @@ export class Replay {
         checkLink(index, fingerprintOf(clockMs));
         continue;
       }
+      assert(index === kv.appliedIndex + 1, "a chain has no gaps");
       const machineEntry = { index, term, clockMs, ...readCommands(entry) };
       const timeMs = toTimeMs === undefined ? undefined : kv.timeOfEntry(machineEntry);
       this.#isAtTarget = timeMs !== undefined && timeMs > toTimeMs!;

@@ -7,6 +7,7 @@
  * separately and must agree, so each member may join the newest claim for that cluster once.
  */
 import { createHash } from "node:crypto";
+import { assert } from "../../core/assert.ts";
 import { EngineError, invalidArgument } from "../../errors.ts";
 import { withJitter } from "../../host/backoff.ts";
 import { randomId } from "../../host/random.ts";
@@ -51,6 +52,7 @@ export async function claimRevision(
     const claimed = claims.reduce((highest, claim) => Math.max(highest, claim.revision), 0);
     const revision = claimed > uploaded && !isContested(claimed) ? claimed : Math.max(claimed, uploaded) + request.margin;
     if (!Number.isSafeInteger(revision)) throw invalidArgument("bumpRevision", `is too large to add to revision ${uploaded}`);
+    assert(revision >= uploaded && revision >= claimed, "a restore starts no lower than any revision in the bucket");
     if (request.isDryRun) return revision;
     const name = `${PREFIX}${String(revision).padStart(16, "0")}_${cluster}_${member}_${randomId(reader.options.random)}`;
     await reader.request((bucket) => bucket.create(name, Uint8Array.of(0x0a)));

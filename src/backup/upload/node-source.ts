@@ -1,4 +1,5 @@
 /** Reads what the uploader needs from the local node (node/persistence/backup-feed.ts). */
+import { assert } from "../../core/assert.ts";
 import type { CallSender } from "../../client/calls/call-sender.ts";
 import { CommandReader, OP_AUTH, OP_LEASE_GRANT, OP_LEASE_REVOKE } from "../../core/kv/commands/command.ts";
 import { decodeEntry } from "../../core/raft/entry.ts";
@@ -74,6 +75,7 @@ export class NodeSource {
       const { bytes, count } = await request.reply;
       if (count === 0) throw new LogGap(`the log no longer has entry ${from}`);
       next += count;
+      assert(next <= through + 1, "the node returns only the requested entries");
       yield bytes;
     }
   }
@@ -104,7 +106,8 @@ export class NodeSource {
         yield bytes;
       }
     }
-    const reader: SnapshotReader = { description: description!, chunks: chunks(), stateHash: undefined, close };
+    assert(description !== undefined, "the first chunk describes the snapshot");
+    const reader: SnapshotReader = { description, chunks: chunks(), stateHash: undefined, close };
     return reader;
   }
 }

@@ -10,6 +10,7 @@
  * A deposed leader may keep uploading for a while. That is harmless: it uploads only committed entries,
  * under names that no other member uses, and a restore tolerates overlaps.
  */
+import { assert } from "../../core/assert.ts";
 import type { LogRecord } from "../../client/settings.ts";
 import { equalBytes, wordsToHex } from "../../core/bytes.ts";
 import { messageOf } from "../../errors.ts";
@@ -32,7 +33,16 @@ import {
 } from "../limits.ts";
 import { NO_KEY_ID, type ObjectCodec, type ObjectMetadata } from "../object-codec.ts";
 import type { BackupPolicy } from "../options.ts";
-import { addObject, fingerprintOf, highestBy, Timeline, type Chain, type Upload, type UploadHeader } from "../timeline.ts";
+import {
+  addObject,
+  fingerprintOf,
+  highestBy,
+  Timeline,
+  type Chain,
+  type Upload,
+  type UploadHeader,
+  isComplete,
+} from "../timeline.ts";
 import { Alarm } from "./alarm.ts";
 import { changesAuthOrLeases, LogGap, type NodeSource } from "./node-source.ts";
 
@@ -137,7 +147,7 @@ export class UploadTerm {
     try {
       for (;;) await loop.alarm.wait(await this.#retry(loop, step));
     } catch {
-      // Only TermEnded escapes #retry().
+      // Only TermEnded escapes #retry(). Even a failed assertion is reported in the status, and retried.
     }
   }
 
@@ -207,6 +217,7 @@ export class UploadTerm {
   }
 
   #moveCursor(cursor: BackupCursor): void {
+    assert(cursor.index > (this.#cursor?.index ?? -1), "the cursor only advances");
     this.#cursor = cursor;
     this.#deferred = { through: 0, bytes: 0 };
     if (this.#bases.error === undefined) this.#bases.alarm.ring();
@@ -278,6 +289,7 @@ export class UploadTerm {
   /** Continues a timeline if it is a prefix of this cluster's log, and otherwise starts the next one. */
   async #resume(timeline: Timeline): Promise<void> {
     const { source } = this.#context;
+    assert(this.#cursor === undefined, "the timeline is chosen before the first increment");
     // Without this, a deposed leader would mistake its successor's uploads for another history.
     await source.catchUp();
     const position = await this.#currentPosition();
@@ -304,7 +316,8 @@ export class UploadTerm {
     if (this.#chain === undefined || this.#isChainDamaged) return true;
     const [base] = this.#chain;
     const tip = this.#chain.at(-1)!;
-    if (tip.last < this.#cursor!.index) return true;
+    assert(this.#cursor !== undefined, "the cursor is known once the bucket is listed");
+    if (tip.last < this.#cursor.index) return true;
     // The next base must be stored before the timeline forgets the start of this chain.
     if (this.#chain.length > 0.75 * this.#incrementsKept) return true;
     const isLong = this.#incrementBytes > Math.max(BACKUP_CHAIN_BYTES_MIN, BACKUP_CHAIN_FACTOR * base.bytes);
@@ -333,8 +346,9 @@ export class UploadTerm {
 
   /** Checks the chain's objects in rotation, to notice one that a lifecycle rule or a person has deleted. */
   async #checkNextObject(): Promise<void> {
-    const chain = this.#chain!;
+    const chain = this.#chain;
     const { upload: at, part } = this.#nextCheck;
+    assert(chain !== undefined && at < chain.length, "the next check is within the current chain");
     const upload = chain[at]!;
     const name = this.#timeline.objectNames(upload)[part]!;
     const exists = await this.#context.bucket.has(name);
@@ -356,7 +370,14 @@ export class UploadTerm {
     const horizonMs = Math.min(this.#position.timeMs, clock.wallNow()) - policy.retentionMs;
     const base = this.#timeline.oldestNeededBase(codec.keyId, horizonMs);
     if (base !== undefined && base !== this.#prunedBy) {
-      for (const upload of this.#timeline.supersededBy(base)) await this.#delete(upload);
+      assert(
+        isComplete(base) && base.timeMs <= horizonMs,
+        "only a complete base from before the retention period supersedes uploads",
+      );
+      for (const upload of this.#timeline.supersededBy(base)) {
+        assert(upload !== base && upload.last <= base.last, "pruning keeps the base and everything after it");
+        await this.#delete(upload);
+      }
       if (this.#timeline.forgottenFrom <= base.last) {
         await this.#readTimeline();
         return 0;

@@ -4,6 +4,7 @@
  * node's session, it makes a write wait for its number, because a client cannot see a write's
  * outcome in the log.
  */
+import { assert } from "../../core/assert.ts";
 import { CLIENT_SESSION } from "../../wire/remote-protocol.ts";
 import { writeBatchSession } from "../../core/batch.ts";
 import { CommandBatch } from "../../core/kv/commands/command.ts";
@@ -50,6 +51,7 @@ export class ClientSession {
     if (this.#id === undefined) return "rejected";
     const [oldest] = this.#pending;
     const acked = (oldest?.first ?? this.#nextSequence) - 1;
+    assert(acked < this.#nextSequence, "a session acknowledges only numbers that it has assigned");
     if (this.#nextSequence + commands - 1 > acked + CLIENT_SESSION.window) return "full";
     writeBatchSession(record, { ...this.#id, sequence: this.#nextSequence, acked });
     const sequence = { first: this.#nextSequence, assignedAt: now };

@@ -8,9 +8,10 @@
  * router stops sending, waits for the responses to its in-flight changes, and drops the connection.
  * The next connection reauthenticates.
  */
+import { assert, InvariantError } from "../../core/assert.ts";
 import type { UnaryNodeCall } from "../../protocol/call-table.ts";
 import { REMOTE_REQUEST_WAIT_MS_MAX } from "../../wire/limits.ts";
-import { EngineError, fromWire, toWire } from "../../errors.ts";
+import { EngineError, fromWire, toWire, asEngineError } from "../../errors.ts";
 import type { Timer } from "../../host/clock.ts";
 import type { CallId, FromNode, ToNode } from "../../protocol/messages.ts";
 import type { InternalWrite } from "../../protocol/internal-write.ts";
@@ -74,6 +75,8 @@ export class Router implements ConnectionConsumer {
   #isTokenRejected = false;
   /** The user of the latest connection. A session may be used only by the user who opened it. */
   #user: string | undefined;
+  /** Set once an assertion has failed. All calls then fail with it. */
+  #failure: EngineError | undefined;
   #onIdle: (() => void) | undefined;
 
   /** Starts connecting. */
@@ -107,7 +110,27 @@ export class Router implements ConnectionConsumer {
   }
 
   post(message: ToNode): void {
+    try {
+      this.#route(message);
+    } catch (error) {
+      this.#onError(error);
+    }
+  }
+
+  /** Timers and sockets drive the router, so a failed assertion must stop this client instead of propagating. */
+  #onError(error: unknown): void {
+    if (!(error instanceof InvariantError)) throw error;
+    this.#failure = asEngineError(error);
+    this.#options.log({ level: "error", message: "the client has stopped", fields: { reason: error.message } });
+    this.#session.reset();
+    this.#disconnect();
+    this.#failAll(this.#failure);
+  }
+
+  #route(message: ToNode): void {
     if (message.kind === "watch") {
+      if (this.#failure !== undefined)
+        return this.#listener.onResponse({ kind: "failed", call: message.call, error: toWire(this.#failure) });
       const watch = new ResumableWatch(message);
       this.#watches.set(message.call, watch);
       if (this.#connectionManager.connection !== undefined) watch.open(this.#connectionManager.connection, this.revision);
@@ -115,7 +138,10 @@ export class Router implements ConnectionConsumer {
       for (let i = 0; i < message.watches.length; i++) this.#watches.get(message.watches[i]!)?.credit(message.bytes[i]!);
     } else if (message.kind === "watchProgress") this.#watches.get(message.watch)?.requestProgress();
     else if (message.kind === "cancel") this.#cancel(message.call);
-    else if ("call" in message && "timeoutMs" in message) this.#add(message, this.#listener.onResponse);
+    else if ("call" in message && "timeoutMs" in message) {
+      assert(!this.#calls.has(message.call), "pending calls have distinct IDs");
+      this.#add(message, this.#listener.onResponse);
+    }
   }
 
   /** Sends an idempotent write, such as a lease renewal. */
@@ -145,12 +171,16 @@ export class Router implements ConnectionConsumer {
 
   /** Closes the connection. Pending calls fail with CLOSED. */
   close(): void {
+    this.#disconnect();
+    for (const routed of this.#calls.values()) this.#fail(routed, new EngineError("CLOSED", "the client is closed", {}));
+  }
+
+  #disconnect(): void {
     this.#connectionManager.close();
     this.#isTokenRejected = false;
     this.#timer?.cancel();
     this.#reopenTimer?.cancel();
     for (const routed of this.#inFlight) routed.isInDoubt = true;
-    for (const routed of this.#calls.values()) this.#fail(routed, new EngineError("CLOSED", "the client is closed", {}));
   }
 
   #add(call: UnaryNodeCall, reply: (reply: FromNode) => void): void {
@@ -168,6 +198,7 @@ export class Router implements ConnectionConsumer {
   }
 
   #checkAdmission(routed: RoutedCall): EngineError | undefined {
+    if (this.#failure !== undefined) return this.#failure;
     const { connection, lastError, unavailableMs } = this.#connectionManager;
     if (unavailableMs > routed.call.timeoutMs) {
       if (connection === undefined) return lastError;
@@ -185,6 +216,27 @@ export class Router implements ConnectionConsumer {
 
   /** Sends whatever can be sent now. Changes are sent in submission order. */
   #pump(): void {
+    try {
+      if (this.#failure === undefined) this.#checkAccounting();
+      this.#sendQueued();
+    } catch (error) {
+      this.#onError(error);
+    }
+  }
+
+  #checkAccounting(): void {
+    const { size } = this.#calls;
+    assert(
+      this.#queuedChanges.size + this.#queuedOthers.size + this.#inFlight.size <= size,
+      "only pending calls are queued or in flight",
+    );
+    assert(this.#deadlines.size === size, "every pending call has a deadline");
+    assert(this.#inFlightChanges >= 0 && this.#inFlightChanges <= this.#inFlight.size, "changes in flight are counted once");
+    assert(this.#inFlightBytes <= this.#pendingWriteBytes, "bytes in flight are also pending");
+    assert(size > 0 || (this.#pendingWriteBytes === 0 && this.#internalCalls === 0), "an idle router holds no budget");
+  }
+
+  #sendQueued(): void {
     if (this.#isTokenRejected && this.#inFlightChanges === 0) this.#connectionManager.drop("the member rejected the auth token");
     const { connection, isSwitching } = this.#connectionManager;
     if (this.#calls.size === 0) return this.#onIdle?.();
@@ -219,6 +271,7 @@ export class Router implements ConnectionConsumer {
     if (routed.call.kind !== "write" || routed.sequence !== undefined) return true;
     // A server in an attached process relays writes that are already numbered in its clients' sessions.
     if (routed.call.inSessions === true) return (routed.isRetryable = true);
+    assert(!routed.isInDoubt, "a write that may have been applied never gets new sequence numbers");
     const numbers = this.#session.assignSequence(routed.call);
     if (numbers === "closed") this.#openSession();
     if (typeof numbers === "string") return numbers === "rejected";
@@ -248,6 +301,8 @@ export class Router implements ConnectionConsumer {
   }
 
   #send(routed: RoutedCall, connection: MemberConnection): void {
+    assert(!this.#inFlight.has(routed), "a call has at most one attempt in flight");
+    assert(routed.isRetryable || !routed.isInDoubt, "a call that may have been applied is resent only if that is safe");
     this.#dequeue(routed);
     this.#inFlight.add(routed);
     this.#resetRecovery.onSent(routed);
@@ -270,7 +325,8 @@ export class Router implements ConnectionConsumer {
   #remove(routed: RoutedCall, results?: Uint8Array): void {
     if (routed.sequence !== undefined) this.#session.settle(routed.sequence, results);
     this.#dequeue(routed);
-    if (this.#calls.delete(routed.call.call) && routed.call.call >= INTERNAL_CALL_ID_FIRST) this.#internalCalls--;
+    if (!this.#calls.delete(routed.call.call)) return;
+    if (routed.call.call >= INTERNAL_CALL_ID_FIRST) this.#internalCalls--;
     this.#resetRecovery.forget(routed);
     this.#deadlines.remove(routed);
     this.#pendingWriteBytes -= writeBytesOf(routed);
@@ -396,7 +452,7 @@ export class Router implements ConnectionConsumer {
     this.#listener.onUnreachable(lastError);
   }
 
-  /** Fails all calls and watches, because waiting does not fix rejected credentials. */
+  /** Fails all calls and watches, for an error that waiting does not fix. */
   #failAll(error: EngineError): void {
     const watches = [...this.#watches.keys()];
     this.#watches.clear();
