@@ -5,7 +5,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { RpcClient } from "./grpc/client.ts";
-import { RpcServer } from "./grpc/server.ts";
 import { GrpcStatus } from "./grpc/status.ts";
 import { CERTIFICATE, KEY } from "./test/certificate.ts";
 import { rawMethod } from "./test/methods.ts";
@@ -114,32 +113,7 @@ test("invalid TLS options reject calls instead of leaving them pending", async (
   assert.deepEqual([client.calls, client.connections], [0, 0]);
 });
 
-test("options that are not numbers or would overflow a timer are rejected", async (context) => {
-  for (const options of [
-    { maxCalls: Number.NaN },
-    { requestTimeoutMs: -1 },
-    { maxMessageBytes: Number.NaN },
-    { maxMessageBytes: 2 ** 32 },
-    { maxConnectionMemoryBytes: 1.5 },
-    { maxMemoryBytes: Number.NaN },
-    { maxSendMemoryBytes: -1 },
-    { limits: { frameTimeoutMs: 0 } },
-    { limits: { outputBytesHigh: 0 } },
-    { limits: { controlFramesBurst: 0 } },
-  ]) {
-    assert.throws(() => new RpcServer(options), RangeError, JSON.stringify(options));
-  }
-  const endpoints = ["127.0.0.1:1"];
-  for (const options of [
-    { maxMessageBytes: Number.NaN },
-    { connectTimeoutMs: Number.POSITIVE_INFINITY },
-    { connectTimeoutMs: 0 },
-    { maxConnectionMemoryBytes: Number.NaN },
-    { maxMemoryBytes: Number.NaN },
-    { maxSendMemoryBytes: Number.NaN },
-  ]) {
-    assert.throws(() => new RpcClient({ endpoints, ...options }), RangeError, JSON.stringify(options));
-  }
+test("a timeout of NaN throws, and an infinite or negative one is honored", async (context) => {
   const { port } = await startServer(context);
   const client = startClient(context, port);
   assert.throws(() => client.unary(Echo, EMPTY, { timeoutMs: Number.NaN }), RangeError);

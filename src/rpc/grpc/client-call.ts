@@ -37,7 +37,7 @@ export type AnyClientCall = ClientCall<any, any>;
  * stream.
  */
 export class ClientCall<Request, Response> implements StreamListener, MessageSink, Expiring, AsyncIterable<Response> {
-  deadlineAtMs: number = Number.POSITIVE_INFINITY;
+  deadline: number = Number.POSITIVE_INFINITY;
   heapIndex = -1;
   /** Whether the call is queued for a connection. */
   isWaiting = false;
@@ -162,11 +162,9 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
   /** Opens the stream on a connection that has capacity. */
   start(connection: ClientConnection): void {
     this.#attempts++;
-    const hasDeadline = this.deadlineAtMs !== Number.POSITIVE_INFINITY;
+    const hasDeadline = this.deadline !== Number.POSITIVE_INFINITY;
     const headers = this.options?.headers;
-    const fields = hasDeadline
-      ? ["grpc-timeout", formatTimeout(this.deadlineAtMs - performance.now()), ...(headers ?? [])]
-      : headers;
+    const fields = hasDeadline ? ["grpc-timeout", formatTimeout(this.deadline - performance.now()), ...(headers ?? [])] : headers;
     this.#releaseBufferedCharge();
     this.#memory = connection.memory;
     const stream = connection.http2.openStream(this);
@@ -271,7 +269,7 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
     if (this.#isSettled) return;
     this.#reader?.release();
     // grpc-go resets the stream at the deadline, which can arrive before our own timer fires.
-    if (performance.now() >= this.deadlineAtMs) return this.onDeadline();
+    if (performance.now() >= this.deadline) return this.onDeadline();
     if (reset.unprocessed && !this.#headersReceived && this.#hasOneRequest && this.#attempts < GRPC_CALL_ATTEMPTS_MAX) {
       this.#stream = undefined;
       this.#owner.sendMemory.forceReserve(this.#bufferedBytes);

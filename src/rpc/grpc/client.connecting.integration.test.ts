@@ -306,7 +306,6 @@ test("invalid endpoints are rejected", () => {
   for (const endpoint of ["", "host", "host:0", "host:99999", "ftp://x:1", "a b:1"])
     assert.throws(() => new RpcClient({ endpoints: [endpoint] }), TypeError, endpoint);
   assert.throws(() => new RpcClient({ endpoints: [] }), TypeError);
-  assert.throws(() => new RpcClient({ endpoints: ["a:1"], limits: { streamWindowBytes: 1 } }), RangeError);
 });
 
 test("a stream that never starts can still be used and canceled", async (context) => {

@@ -2,9 +2,8 @@
  * The gRPC client. It picks an endpoint for each call and queues calls that are waiting for a
  * connection. Connections are opened on demand and multiplex many calls.
  */
-import { TIMER_MS_MAX } from "../../host/clock.ts";
+import { sweepIntervalMs } from "../http2/connection-timeouts.ts";
 import type { ConnectionOptions } from "node:tls";
-import { resolveHttp2Limits, sweepIntervalMs, resolveIntegerOption } from "../http2/connection-limits.ts";
 import {
   type Http2Limits,
   GRPC_MESSAGE_BYTES_DEFAULT,
@@ -14,6 +13,7 @@ import {
   GRPC_CONNECT_TIMEOUT_MS_DEFAULT,
   GRPC_QUEUED_CALLS_MAX,
   GRPC_DIAL_STAGGER_MS,
+  HTTP2_LIMITS,
 } from "../limits.ts";
 import { WriteBatcher } from "../http2/write-batcher.ts";
 import { parseEndpoint } from "./address.ts";
@@ -25,7 +25,6 @@ import { Endpoint } from "./endpoint.ts";
 import { ByteBudget } from "../../host/byte-budget.ts";
 import type { Method } from "./method.ts";
 import { RpcError, GrpcStatus } from "./status.ts";
-import { GRPC_PREFIX_LENGTH_MAX } from "./message-framing.ts";
 
 export interface RpcClientOptions {
   /**
@@ -84,41 +83,23 @@ export class RpcClient implements CallOwner {
   #sweepTimer: NodeJS.Timeout | undefined;
   #isClosed = false;
 
-  /** Throws TypeError or RangeError for invalid options. */
+  /** Throws TypeError for an invalid endpoint. The caller validates the limits that come from users. */
   constructor(options: RpcClientOptions) {
     if (options.endpoints.length === 0) throw new TypeError("at least one endpoint is required");
-    this.maxMessageBytes = resolveIntegerOption(
-      "maxMessageBytes",
-      options.maxMessageBytes,
-      GRPC_MESSAGE_BYTES_DEFAULT,
-      0,
-      GRPC_PREFIX_LENGTH_MAX,
-    );
-    this.#limits = resolveHttp2Limits(options.limits);
+    this.maxMessageBytes = options.maxMessageBytes ?? GRPC_MESSAGE_BYTES_DEFAULT;
+    this.#limits = { ...HTTP2_LIMITS, ...options.limits };
     const { keepsAlive = true } = options;
     this.#deadlines = new Deadlines({ keepsAlive });
-    const batcher = new WriteBatcher(
-      resolveIntegerOption("maxSendMemoryBytes", options.maxSendMemoryBytes, GRPC_SEND_MEMORY_BYTES_DEFAULT),
-    );
+    const batcher = new WriteBatcher(options.maxSendMemoryBytes ?? GRPC_SEND_MEMORY_BYTES_DEFAULT);
     this.sendMemory = batcher.sendMemory;
     const settings: ConnectionSettings = {
       limits: this.#limits,
       batcher,
       tls: options.tls,
       keepsAlive,
-      connectTimeoutMs: resolveIntegerOption(
-        "connectTimeoutMs",
-        options.connectTimeoutMs,
-        GRPC_CONNECT_TIMEOUT_MS_DEFAULT,
-        1,
-        TIMER_MS_MAX,
-      ),
-      memory: new ByteBudget(resolveIntegerOption("maxMemoryBytes", options.maxMemoryBytes, GRPC_RECEIVE_MEMORY_BYTES_DEFAULT)),
-      maxConnectionMemoryBytes: resolveIntegerOption(
-        "maxConnectionMemoryBytes",
-        options.maxConnectionMemoryBytes,
-        GRPC_CLIENT_CONNECTION_BYTES_DEFAULT,
-      ),
+      connectTimeoutMs: options.connectTimeoutMs ?? GRPC_CONNECT_TIMEOUT_MS_DEFAULT,
+      memory: new ByteBudget(options.maxMemoryBytes ?? GRPC_RECEIVE_MEMORY_BYTES_DEFAULT),
+      maxConnectionMemoryBytes: options.maxConnectionMemoryBytes ?? GRPC_CLIENT_CONNECTION_BYTES_DEFAULT,
     };
     const addresses = options.endpoints.map((text) => parseEndpoint(text, options.tls !== undefined));
     this.#endpoints = (options.ipAddresses?.map((ip) => ({ ...addresses[0]!, ip })) ?? addresses).map(
@@ -246,7 +227,7 @@ export class RpcClient implements CallOwner {
       return;
     }
     if (timeoutMs !== undefined) {
-      call.deadlineAtMs = performance.now() + timeoutMs;
+      call.deadline = performance.now() + timeoutMs;
       this.#deadlines.add(call);
     }
     if (call.method.kind !== "bidi") {

@@ -15,7 +15,7 @@ test("deadlines expire in order, and removed ones never do", async () => {
   const expired: number[] = [];
   const startMs = performance.now();
   const createEntry = (afterMs: number): Expiring => ({
-    deadlineAtMs: startMs + afterMs,
+    deadline: startMs + afterMs,
     heapIndex: -1,
     onDeadline: () => void expired.push(afterMs),
   });
@@ -38,7 +38,7 @@ test("the deadline heap keeps its invariant under any additions and removals", (
       const deadlines = new Deadlines({ keepsAlive: false });
       const entries: Expiring[] = [];
       for (const { at, remove } of steps) {
-        const added: Expiring = { deadlineAtMs: performance.now() + 1e6 + at, heapIndex: -1, onDeadline() {} };
+        const added: Expiring = { deadline: performance.now() + 1e6 + at, heapIndex: -1, onDeadline() {} };
         deadlines.add(added);
         entries.push(added);
         if (remove % 3 === 0) deadlines.remove(entries.splice(remove % entries.length, 1)[0]!);
@@ -48,7 +48,7 @@ test("the deadline heap keeps its invariant under any additions and removals", (
           byHeapIndex.map((_, i) => i),
         );
         for (const [i, entry] of byHeapIndex.entries())
-          if (i > 0) assert.ok(byHeapIndex[(i - 1) >> 1]!.deadlineAtMs <= entry.deadlineAtMs);
+          if (i > 0) assert.ok(byHeapIndex[(i - 1) >> 1]!.deadline <= entry.deadline);
       }
       deadlines.clear();
       assert.equal(deadlines.size, 0);

@@ -50,7 +50,7 @@ export interface CallSession {
 export class ServerCall
   implements StreamListener, MessageSink, Expiring, DeferredResponseListener, DuplexStream<unknown, unknown>
 {
-  deadlineAtMs: number = Number.POSITIVE_INFINITY;
+  deadline: number = Number.POSITIVE_INFINITY;
   heapIndex = -1;
   readonly #stream: Stream;
   readonly #session: CallSession;

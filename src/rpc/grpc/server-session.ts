@@ -170,7 +170,7 @@ export class ServerSession implements CallSession {
       return this.#reject(stream, GrpcStatus.RESOURCE_EXHAUSTED, "memory limit for open calls exceeded");
     const call = new ServerCall(stream, this, registration, block, { memory, reservedBytes, ticket: limited?.ticket });
     if (timeoutMs !== undefined) {
-      call.deadlineAtMs = performance.now() + timeoutMs;
+      call.deadline = performance.now() + timeoutMs;
       this.deadlines.add(call);
     }
     // A bidirectional call starts its handler here, before the connection knows the listener.

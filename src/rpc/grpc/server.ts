@@ -17,10 +17,10 @@ import {
   GRPC_SERVER_CALLS_DEFAULT,
   GRPC_REQUEST_TIMEOUT_MS_DEFAULT,
   type Http2Limits,
+  HTTP2_LIMITS,
 } from "../limits.ts";
 import type { Http2ConnectionEvents } from "../http2/connection-events.ts";
-import { ConnectionTimeouts } from "../http2/connection-timeouts.ts";
-import { resolveHttp2Limits, sweepIntervalMs, resolveIntegerOption } from "../http2/connection-limits.ts";
+import { ConnectionTimeouts, sweepIntervalMs } from "../http2/connection-timeouts.ts";
 import { Http2ErrorCode } from "../http2/protocol.ts";
 import { WriteBatcher } from "../http2/write-batcher.ts";
 import { FrameHandler } from "../http2/frame-handler.ts";
@@ -33,7 +33,6 @@ import { getCallPeer } from "./peer.ts";
 import { sniffProtocol } from "./protocol-sniffer.ts";
 import type { Handlers, Registration } from "./handler.ts";
 import { ServerSession, type SessionOwner } from "./server-session.ts";
-import { GRPC_PREFIX_LENGTH_MAX } from "./message-framing.ts";
 
 export interface RpcServerOptions {
   /** Per-connection limits. */
@@ -100,37 +99,21 @@ export class RpcServer {
   #isClosing = false;
   readonly #emptyCallbacks: (() => void)[] = [];
 
-  /** Throws RangeError if a limit is out of range. */
+  /** The caller validates the limits that come from users. */
   constructor(options: RpcServerOptions = {}) {
     this.#options = options;
-    this.#limits = resolveHttp2Limits(options.limits);
-    this.#batcher = new WriteBatcher(
-      resolveIntegerOption("maxSendMemoryBytes", options.maxSendMemoryBytes, GRPC_SEND_MEMORY_BYTES_DEFAULT),
-    );
+    this.#limits = { ...HTTP2_LIMITS, ...options.limits };
+    this.#batcher = new WriteBatcher(options.maxSendMemoryBytes ?? GRPC_SEND_MEMORY_BYTES_DEFAULT);
     const { onHandlerFailure } = options;
     this.#owner = {
       registrations: this.#registrations,
       deadlines: new Deadlines({ keepsAlive: false }),
-      maxMessageBytes: resolveIntegerOption(
-        "maxMessageBytes",
-        options.maxMessageBytes,
-        GRPC_MESSAGE_BYTES_DEFAULT,
-        0,
-        GRPC_PREFIX_LENGTH_MAX,
-      ),
-      maxBodyBytes: resolveIntegerOption(
-        "maxBodyBytes",
-        options.maxBodyBytes,
-        options.maxMessageBytes ?? GRPC_MESSAGE_BYTES_DEFAULT,
-      ),
-      maxConnectionMemoryBytes: resolveIntegerOption(
-        "maxConnectionMemoryBytes",
-        options.maxConnectionMemoryBytes,
-        GRPC_SERVER_CONNECTION_BYTES_DEFAULT,
-      ),
-      memory: new ByteBudget(resolveIntegerOption("maxMemoryBytes", options.maxMemoryBytes, GRPC_RECEIVE_MEMORY_BYTES_DEFAULT)),
-      maxCalls: resolveIntegerOption("maxCalls", options.maxCalls, GRPC_SERVER_CALLS_DEFAULT),
-      requestTimeoutMs: resolveIntegerOption("requestTimeoutMs", options.requestTimeoutMs, GRPC_REQUEST_TIMEOUT_MS_DEFAULT),
+      maxMessageBytes: options.maxMessageBytes ?? GRPC_MESSAGE_BYTES_DEFAULT,
+      maxBodyBytes: options.maxBodyBytes ?? options.maxMessageBytes ?? GRPC_MESSAGE_BYTES_DEFAULT,
+      maxConnectionMemoryBytes: options.maxConnectionMemoryBytes ?? GRPC_SERVER_CONNECTION_BYTES_DEFAULT,
+      memory: new ByteBudget(options.maxMemoryBytes ?? GRPC_RECEIVE_MEMORY_BYTES_DEFAULT),
+      maxCalls: options.maxCalls ?? GRPC_SERVER_CALLS_DEFAULT,
+      requestTimeoutMs: options.requestTimeoutMs ?? GRPC_REQUEST_TIMEOUT_MS_DEFAULT,
       onHttpRequest: options.onHttpRequest,
       admission: options.admission,
       running: 0,

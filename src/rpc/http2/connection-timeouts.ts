@@ -5,7 +5,7 @@
  */
 import type { Http2Connection } from "./connection.ts";
 import { Http2ErrorCode } from "./protocol.ts";
-import { HTTP2_DRAIN_PING_TIMEOUT_MS } from "../limits.ts";
+import { HTTP2_DRAIN_PING_TIMEOUT_MS, type Http2Limits } from "../limits.ts";
 
 /** Checks the timeouts of one connection. */
 export class ConnectionTimeouts {
@@ -111,4 +111,25 @@ export class ConnectionTimeouts {
     if (this.#drainingSinceMs === 0) this.#drainingSinceMs = nowMs;
     else if (nowMs - this.#drainingSinceMs >= HTTP2_DRAIN_PING_TIMEOUT_MS) this.#connection.finishDrain();
   }
+}
+
+/**
+ * Returns the interval at which timeouts must be checked. `timeoutMs` is an additional timeout to
+ * take into account.
+ */
+export function sweepIntervalMs(limits: Http2Limits, timeoutMs = 0): number {
+  const { handshakeTimeoutMs, frameTimeoutMs, writeTimeoutMs, windowTimeoutMs, keepaliveTimeMs, keepaliveTimeoutMs } = limits;
+  let shortestMs = 4000;
+  for (const ms of [
+    handshakeTimeoutMs,
+    frameTimeoutMs,
+    writeTimeoutMs,
+    windowTimeoutMs,
+    keepaliveTimeMs,
+    keepaliveTimeoutMs,
+    timeoutMs,
+  ]) {
+    if (ms > 0 && ms < shortestMs) shortestMs = ms;
+  }
+  return Math.max(5, Math.floor(shortestMs / 4));
 }

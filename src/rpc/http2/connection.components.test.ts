@@ -8,24 +8,9 @@ import fc from "fast-check";
 import { TokenBucket } from "./token-bucket.ts";
 import { ClosedStreams } from "./closed-streams.ts";
 import { HTTP2_LIMITS } from "../limits.ts";
-import { resolveHttp2Limits, sweepIntervalMs } from "./connection-limits.ts";
+import { sweepIntervalMs } from "./connection-timeouts.ts";
 import { errorCodeName } from "./protocol.ts";
 import { StreamSendQueue } from "./send-queue.ts";
-
-test("limits have defaults and must be integers in range", () => {
-  assert.equal(resolveHttp2Limits(undefined), HTTP2_LIMITS);
-  assert.equal(resolveHttp2Limits({ maxConcurrentStreams: 5 }).maxConcurrentStreams, 5);
-  for (const bad of [
-    { streamWindowBytes: 65_534 },
-    { streamWindowBytes: 2 ** 31 },
-    { connectionWindowBytes: 1 },
-    { resetsBurst: 1.5 },
-    { resetsBurst: -1 },
-    { resetsBurst: Number.NaN },
-  ]) {
-    assert.throws(() => resolveHttp2Limits(bad), RangeError, JSON.stringify(bad));
-  }
-});
 
 test("timeouts are checked four times within the shortest one, and at least once a second", () => {
   assert.equal(sweepIntervalMs(HTTP2_LIMITS), 1000);
