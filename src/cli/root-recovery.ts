@@ -11,7 +11,7 @@ import { constants } from "node:fs";
 import { stat } from "node:fs/promises";
 import path from "node:path";
 import { isPasswordHash } from "../core/kv/auth/auth-change.ts";
-import { parsedFields, parseAsciiJson } from "../core/kv/auth/ascii-json.ts";
+import { parsedFields, parseAsciiJson } from "../core/ascii-json.ts";
 import { RECOVERY_REQUEST_BYTES_MAX, RECOVERY_REQUEST_AGE_MS_MAX } from "./limits.ts";
 import { open, readFile, rename, rm, unlink, syncFile } from "../host/node-files.ts";
 

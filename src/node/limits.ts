@@ -355,8 +355,6 @@ export const JOIN_REJECTED_RETRY_MS: number = REJECTED_PEER_BACKOFF_MS;
 
 // Peer messages
 
-/** Maximum length of a name or address in a peer's snapshot metadata. Valid ones are much shorter. */
-export const MEMBER_FIELD_LENGTH_MAX = 1_024;
 /** Maximum size of a JSON message from a peer, which is parsed synchronously on the node's thread. */
 export const PEER_JSON_BYTES_MAX: number = 1 << 20;
 /**

@@ -1,11 +1,9 @@
 /** Opens a node's initial state: either the key-value store or a custom state machine. */
-import { RESULT_BYTES_MAX } from "../core/limits.ts";
 import type { RecoveredLog } from "../core/raft/ready.ts";
 import type { Storage } from "../storage/storage.ts";
 import { assert } from "../core/assert.ts";
 import type { Environment } from "./context/environment.ts";
 import { KvState } from "./data/kv-state.ts";
-import { toRetentionPolicy } from "./data/auto-compaction.ts";
 import { UserMachine } from "./user-machine/user-machine.ts";
 import { UserState } from "./user-machine/user-state.ts";
 import { restoreMachine } from "./persistence/node-machine.ts";
@@ -49,22 +47,9 @@ async function openKvState({
   onProgress,
 }: OpenStateOptions): Promise<(host: StateHost) => OpenedState> {
   const { clock, random } = environment;
-  const { maxWatchers, maxResponseBytes = RESULT_BYTES_MAX } = options;
   const machine = await restoreMachine(storage, options, random, onProgress);
   return (host) => {
-    const kv = new KvState({
-      machine,
-      host,
-      clock,
-      random,
-      maxWatchers,
-      maxResponseBytes,
-      indexBytesFree: options.indexBytesFree,
-      minPinnedHistoryBytes: options.minPinnedHistoryBytes,
-      history: toRetentionPolicy(options),
-      maxIterationRecords: options.maxIterationRecords,
-      watchFragmentEvents: options.watchFragmentEvents,
-    });
+    const kv = new KvState({ machine, host, clock, random, options });
     return { state: kv, kv, stored: machine.stored };
   };
 }

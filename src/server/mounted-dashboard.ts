@@ -4,7 +4,7 @@ import type { Socket } from "node:net";
 import type { Client } from "../client/client.ts";
 import { checkOptions, describeValue } from "../client/validation.ts";
 import { ByteWriter } from "../core/bytes.ts";
-import { isListOf } from "../core/kv/auth/ascii-json.ts";
+import { isListOf } from "../core/ascii-json.ts";
 import { ROOT } from "../core/kv/auth/auth-store.ts";
 import { createCaller, isAuthName } from "../core/kv/auth/caller.ts";
 import { USER_ROLES_MAX } from "../core/limits.ts";

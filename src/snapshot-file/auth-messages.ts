@@ -1,6 +1,6 @@
 /** Converts etcd's users and roles to the auth records of the internal snapshot stream. */
 import { mapKey } from "../core/bytes.ts";
-import { asciiJson } from "../core/kv/auth/ascii-json.ts";
+import { asciiJson } from "../core/ascii-json.ts";
 import { isPasswordHash } from "../core/kv/auth/auth-change.ts";
 import type { Grant } from "../core/kv/auth/grants.ts";
 import { MalformedMessage } from "../wire/codec/malformed-message.ts";

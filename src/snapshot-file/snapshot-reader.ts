@@ -7,7 +7,7 @@ import { isFeatureLevel } from "../core/raft/configuration-codec.ts";
 import type { SnapshotDescription } from "../protocol/messages.ts";
 import { ByteWriter, mapKey, wordsToHex } from "../core/bytes.ts";
 import { FEATURE_LEVEL } from "../core/feature-levels.ts";
-import { asciiJson } from "../core/kv/auth/ascii-json.ts";
+import { asciiJson } from "../core/ascii-json.ts";
 import type { KvMachine } from "../core/kv/machine/machine.ts";
 import { writeAuthRecord } from "../core/kv/snapshots/auth-records.ts";
 import { SNAPSHOT_MAGIC, SNAPSHOT_VERSION, TAG_LEASE } from "../core/kv/snapshots/format.ts";

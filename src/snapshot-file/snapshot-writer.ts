@@ -4,7 +4,7 @@
  * first, which takes about 30 bytes per key.
  */
 import { ByteWriter, mapKeyToBytes } from "../core/bytes.ts";
-import { parseAsciiJson } from "../core/kv/auth/ascii-json.ts";
+import { parseAsciiJson } from "../core/ascii-json.ts";
 import { AuthStore } from "../core/kv/auth/auth-store.ts";
 import { SnapshotSerializer } from "../core/kv/snapshots/snapshot-serializer.ts";
 import type { SnapshotView } from "../core/kv/state/snapshot-view.ts";

@@ -18,7 +18,7 @@ export const IDENTITY_BYTES_MAX: number = 64 * 1024;
 // Log appends
 
 /** Appends in flight to the disk thread: one is being synced while the next one is ready. */
-export const APPENDS_IN_FLIGHT_DEFAULT = 2;
+export const APPENDS_IN_FLIGHT_MAX = 2;
 
 // Write-ahead log
 
@@ -30,7 +30,7 @@ export const APPEND_BATCH_BYTES_MAX: number = 1024 * 1024;
  */
 export const APPEND_BUFFER_BYTES_MIN: number = 64 * 1024;
 /** Number of pooled batch buffers: one per append that can be in flight. */
-export const APPEND_BUFFERS_POOLED_MAX: number = APPENDS_IN_FLIGHT_DEFAULT;
+export const APPEND_BUFFERS_POOLED_MAX: number = APPENDS_IN_FLIGHT_MAX;
 /** Larger batch buffers, which only an oversized record needs, are not pooled. */
 export const APPEND_POOLED_BUFFER_BYTES_MAX: number = 4 * APPEND_BATCH_BYTES_MAX;
 /** Larger group buffers are not retained for reuse. The disk thread joins appends into groups of about 4 MiB. */

@@ -1,8 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import fc from "fast-check";
-import type { Configuration, MemberRecord } from "../core/raft/configuration.ts";
-import { encodeConfiguration } from "../core/raft/configuration-codec.ts";
 import { ENTRY_HEADER_BYTES, sealEntry, type Entry, type EntryKind } from "../core/raft/entry.ts";
 import type { AppendEntries, Message } from "../core/raft/message.ts";
 import { decodeRaftMessage, encodeRaftMessage, MESSAGE_TYPE_MAX } from "./message-codec.ts";
@@ -10,41 +8,6 @@ import { decodeRaftMessage, encodeRaftMessage, MESSAGE_TYPE_MAX } from "./messag
 const endpoints = { from: "00000000000000aa", to: "00000000000000bb" };
 const count = fc.oneof(fc.nat(1000), fc.maxSafeNat());
 const envelope = { from: fc.constant(endpoints.from), to: fc.constant(endpoints.to), term: count };
-const id = fc.stringMatching(/^[0-9a-f]{16}$/);
-
-const configurations: fc.Arbitrary<Configuration> = fc
-  .record({
-    ids: fc.uniqueArray(id, { maxLength: 9 }),
-    roles: fc.array(fc.constantFrom("incoming", "outgoing", "both", "learner", "next"), { minLength: 9, maxLength: 9 }),
-    name: fc.string({ maxLength: 20, unit: "grapheme" }),
-    addresses: fc.array(fc.string({ maxLength: 20 }), { maxLength: 3 }),
-    promotable: fc.boolean(),
-    featureLevel: fc.integer({ min: 1, max: 256 }),
-  })
-  .map(({ ids, roles, name, addresses, promotable, featureLevel }) => {
-    const sorted = [...ids].sort();
-    const withRole = (...selected: readonly string[]): string[] => sorted.filter((_, i) => selected.includes(roles[i] as string));
-    const member = (memberId: string): MemberRecord => ({
-      id: memberId,
-      name,
-      peerAddress: "a:1",
-      clientAddresses: addresses,
-      incarnation: "1".repeat(16),
-      promotable,
-    });
-    const incoming = withRole("incoming", "both");
-    // A joint configuration always has new voters. If none were generated, use the old ones.
-    const old = withRole("outgoing", "both", "next");
-    const outgoing = incoming.length > 0 ? old : [];
-    return {
-      incoming: incoming.length > 0 ? incoming : old,
-      outgoing,
-      learners: withRole("learner"),
-      learnersNext: incoming.length > 0 ? withRole("next") : [],
-      members: sorted.map(member),
-      featureLevel,
-    };
-  });
 
 function entry(fields: { index: number; term: number; clockMs: number; kind: EntryKind }, payload: Uint8Array): Entry {
   const record = new Uint8Array(ENTRY_HEADER_BYTES + payload.byteLength);
@@ -111,16 +74,6 @@ const messages: fc.Arbitrary<Message> = fc.oneof(
   fc.record({ kind: fc.constant("ReadIndex" as const), ...envelope, requestId: count, allowsLease: fc.constant(true as const) }),
   fc.record({ kind: fc.constant("ReadIndexReply" as const), ...envelope, requestId: count, index: count }),
   fc.record({ kind: fc.constant("TimeoutNow" as const), ...envelope }),
-  fc.record({
-    kind: fc.constant("InstallSnapshot" as const),
-    ...envelope,
-    snapshot: fc.record({
-      lastIncludedIndex: count,
-      lastIncludedTerm: count,
-      configuration: configurations,
-      clockMs: fc.double({ min: 0, max: Number.MAX_SAFE_INTEGER, noNaN: true }).map((value) => value + 0),
-    }),
-  }),
 );
 
 function body(message: Message): Uint8Array {
@@ -264,44 +217,4 @@ test("an unknown type, version, flag or padding byte is rejected", () => {
   ] as const) {
     assert.equal(decodeRaftMessage(changed(offset, value), endpoints), undefined, `${offset} = ${value}`);
   }
-});
-
-test("an offer with a malformed or impossible configuration is rejected", () => {
-  const member = (memberId: string): MemberRecord => ({
-    id: memberId,
-    name: "n",
-    peerAddress: "",
-    clientAddresses: [],
-    incarnation: "",
-    promotable: false,
-  });
-  const ids = ["a".repeat(16), "b".repeat(16)] as const;
-  const configuration = {
-    incoming: ids,
-    outgoing: [],
-    learners: [],
-    learnersNext: [],
-    members: ids.map(member),
-    featureLevel: 1,
-  };
-  const snapshot = { lastIncludedIndex: 1, lastIncludedTerm: 1, clockMs: 0.5, configuration };
-  const bytes = body({ kind: "InstallSnapshot", ...endpoints, term: 1, snapshot });
-  const fields = bytes.byteLength - encodeConfiguration(configuration).byteLength;
-  assert.notEqual(decodeRaftMessage(bytes, endpoints), undefined);
-  assert.equal(decodeRaftMessage(bytes.subarray(0, fields), endpoints), undefined);
-  // The first change corrupts the version. The others corrupt the first voter's ID, giving the list
-  // an unknown or duplicate member.
-  for (const offset of [fields, fields + 4, fields + 11]) {
-    assert.equal(
-      decodeRaftMessage(
-        bytes.map((byte, i) => (i === offset ? byte ^ 0x81 : byte)),
-        endpoints,
-      ),
-      undefined,
-      `${offset}`,
-    );
-  }
-  const clock = bytes.slice();
-  new DataView(clock.buffer).setFloat64(32, Number.NaN, true);
-  assert.equal(decodeRaftMessage(clock, endpoints), undefined);
 });

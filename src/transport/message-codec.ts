@@ -9,8 +9,8 @@
  * Decoding never throws: it returns a well-formed message or undefined. Semantic validation is left
  * to Raft.
  */
+import { InvariantError } from "../core/assert.ts";
 import type { MemberId } from "../core/raft/configuration.ts";
-import { decodeConfiguration, encodeConfiguration } from "../core/raft/configuration-codec.ts";
 import { decodeEntry, type Entry } from "../core/raft/entry.ts";
 import type { Message } from "../core/raft/message.ts";
 
@@ -85,10 +85,8 @@ export function encodeRaftMessage(message: Message): readonly Uint8Array[] {
     case "TimeoutNow":
       return [encodeFields(message, 0, 0)];
     case "InstallSnapshot":
-      break;
+      throw new InvariantError("InstallSnapshot is never sent: the receiver derives it from the snapshot frames");
   }
-  const { lastIncludedIndex, lastIncludedTerm, clockMs, configuration } = message.snapshot;
-  return [encodeFields(message, 0, 3, lastIncludedIndex, lastIncludedTerm, clockMs), encodeConfiguration(configuration)];
 }
 
 function encodeFields(message: Message, flags: number, fields: number, a = 0, b = 0, c = 0, d = 0): Uint8Array {
@@ -183,19 +181,6 @@ export function decodeRaftMessage(body: Uint8Array, route: MessageRoute): Messag
     }
     case TYPES.TimeoutNow:
       return hasShape(body, 0, 0) ? { kind: "TimeoutNow", from, to, term } : undefined;
-    case TYPES.InstallSnapshot: {
-      if (body.byteLength < HEADER_BYTES + 24 || flags !== 0) return undefined;
-      const lastIncludedIndex = readCount(view, 16);
-      const lastIncludedTerm = readCount(view, 24);
-      // A snapshot's lease clock may have fractional milliseconds.
-      const clockMs = view.getFloat64(32, true);
-      if (lastIncludedIndex < 0 || lastIncludedTerm < 0 || !(clockMs >= 0 && clockMs <= Number.MAX_SAFE_INTEGER))
-        return undefined;
-      const configuration = decodeConfiguration(body.subarray(HEADER_BYTES + 24));
-      if (configuration === undefined) return undefined;
-      const snapshot = { lastIncludedIndex, lastIncludedTerm, configuration, clockMs: clockMs + 0 };
-      return { kind: "InstallSnapshot", from, to, term, snapshot };
-    }
     default:
       return undefined;
   }

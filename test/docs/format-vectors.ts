@@ -343,7 +343,6 @@ export const messages = (): readonly Message[] => [
   { kind: "ReadIndex", ...envelope, requestId: 5 },
   { kind: "ReadIndexReply", ...envelope, requestId: 5, index: 8 },
   { kind: "TimeoutNow", ...envelope },
-  { kind: "InstallSnapshot", ...envelope, snapshot: snapshotMeta },
 ];
 
 /** All examples, keyed by their names in docs/formats.md. */

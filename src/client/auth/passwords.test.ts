@@ -6,7 +6,7 @@ import path from "node:path";
 import { test } from "node:test";
 import { pathToFileURL } from "node:url";
 import { passwordThreadFile } from "../../thread-files.ts";
-import { verifyPassword, hashPassword, PasswordPool } from "./passwords.ts";
+import { hashPassword, PasswordPool } from "./passwords.ts";
 import { compiledUrl } from "../../../test/support/paths.ts";
 import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
 import { NO_PROCFS } from "../../../test/support/platform.ts";
@@ -21,20 +21,22 @@ const GO_HASHES: readonly (readonly [string, string])[] = [
   ],
 ];
 
+const verifier = new PasswordPool();
+
 test("a hash has its own salt and matches only its password", async () => {
   const [first, second] = await Promise.all([hashPassword("secret", 4), hashPassword("secret", 4)]);
   assert.match(first, /^\$2a\$04\$.{53}$/);
   assert.notEqual(first, second);
-  assert.equal(await verifyPassword("secret", first), true);
-  for (const wrong of ["Secret", "secre", "secret\0", ""]) assert.equal(await verifyPassword(wrong, first), false);
-  assert.equal(await verifyPassword("secret", first.slice(1)), false);
+  assert.equal(await verifier.verify("secret", first), true);
+  for (const wrong of ["Secret", "secre", "secret\0", ""]) assert.equal(await verifier.verify(wrong, first), false);
+  assert.equal(await verifier.verify("secret", first.slice(1)), false);
 });
 
 test("hashes from etcd's library verify, down to the last byte of the longest password", async () => {
   for (const [password, hash] of GO_HASHES) {
-    for (const version of ["$2a", "$2b", "$2y"]) assert.equal(await verifyPassword(password, version + hash.slice(3)), true);
-    assert.equal(await verifyPassword(`${password.slice(0, -1)}?`, hash), false);
-    assert.equal(await verifyPassword(`${password}?`, hash), false);
+    for (const version of ["$2a", "$2b", "$2y"]) assert.equal(await verifier.verify(password, version + hash.slice(3)), true);
+    assert.equal(await verifier.verify(`${password.slice(0, -1)}?`, hash), false);
+    assert.equal(await verifier.verify(`${password}?`, hash), false);
   }
 });
 

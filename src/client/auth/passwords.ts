@@ -165,8 +165,3 @@ let applicationPool: PasswordPool | undefined;
 export function hashPassword(password: string, cost?: number): Promise<string> {
   return (applicationPool ??= new PasswordPool()).hash(password, cost);
 }
-
-/** Verifies a password on the same pool. See `PasswordPool.verify`. */
-export function verifyPassword(password: string, hash: string): Promise<boolean> {
-  return (applicationPool ??= new PasswordPool()).verify(password, hash);
-}

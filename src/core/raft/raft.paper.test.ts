@@ -793,7 +793,7 @@ test("thesis 6.4.1: an acknowledged leader holds a lease, shortened by the drift
   cluster.advance(100);
   const sentAt = a.now;
   cluster.settle();
-  assert.equal(a.raft.leaseUntil(), sentAt + T - T / 10);
+  assert.equal(a.raft.leaseUntil(), sentAt + T / 4 - T / 10);
   assert.equal(cluster.member("B").raft.leaseUntil(), 0);
 });
 

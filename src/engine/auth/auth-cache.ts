@@ -12,7 +12,7 @@
  */
 import type { AuthChange } from "../../core/kv/auth/auth-change.ts";
 import { AuthStore } from "../../core/kv/auth/auth-store.ts";
-import { parseAsciiJson } from "../../core/kv/auth/ascii-json.ts";
+import { parseAsciiJson } from "../../core/ascii-json.ts";
 import type { Caller } from "../../core/kv/auth/caller.ts";
 import { requiresAuthorization, authorize, REQUIRES_ADMIN, type RequiredPermission } from "../../core/kv/auth/authorizer.ts";
 import { EngineError } from "../../errors.ts";

@@ -4,7 +4,7 @@
  * it has all earlier permission changes.
  */
 import type { AuthChange } from "../../core/kv/auth/auth-change.ts";
-import { asciiJson } from "../../core/kv/auth/ascii-json.ts";
+import { asciiJson } from "../../core/ascii-json.ts";
 import type { Caller } from "../../core/kv/auth/caller.ts";
 import { SHARED_AUTH_VERSION, type AuthStaleness, type AuthUpdate, type CallId } from "../../protocol/messages.ts";
 import type { Call } from "../../protocol/call-table.ts";

@@ -3,8 +3,9 @@
  * serves local callers' watches, ranges and point reads, and publishes what their threads read from
  * shared memory. Of Raft it sees only the progress.
  */
+import type { NodeOptions } from "../context/node-options.ts";
 import { assert } from "../../core/assert.ts";
-import { SUSPENSION_MS } from "../../core/limits.ts";
+import { SUSPENSION_MS, RESULT_BYTES_MAX } from "../../core/limits.ts";
 import { readSnapshot } from "../../core/kv/snapshots/snapshot-serializer.ts";
 import { CommandBatch } from "../../core/kv/commands/command.ts";
 import { classifyGrowth, rejectGrowth, type SpaceRejection } from "../../core/kv/commands/no-space.ts";
@@ -30,7 +31,7 @@ import {
 } from "../../protocol/messages.ts";
 import type { Call, UnaryNodeCall } from "../../protocol/call-table.ts";
 import { PinnedHistoryLimiter } from "./pinned-history.ts";
-import { AutoCompactor, type RetentionPolicy } from "./auto-compaction.ts";
+import { AutoCompactor, toRetentionPolicy } from "./auto-compaction.ts";
 import { KeepAliveManager } from "../../protocol/leases/lease-keep-alive.ts";
 import { LeaseQueries } from "./lease-queries.ts";
 import { MaintenanceCalls } from "./maintenance-calls.ts";
@@ -65,15 +66,7 @@ export interface KvStateOptions {
   readonly host: StateHost;
   readonly clock: Clock;
   readonly random: Random;
-  readonly maxWatchers: number;
-  /** Maximum size of one entry's results. */
-  readonly maxResponseBytes: number;
-  readonly indexBytesFree?: number | undefined;
-  readonly minPinnedHistoryBytes?: number | undefined;
-  readonly history: RetentionPolicy;
-  /** See NodeOptions for both. */
-  readonly maxIterationRecords?: number | undefined;
-  readonly watchFragmentEvents?: number | undefined;
+  readonly options: NodeOptions;
 }
 
 export class KvState implements ReplicatedState {
@@ -106,13 +99,12 @@ export class KvState implements ReplicatedState {
   /** The table whose growth is reported to callers' threads. */
   #sharedTable: NodeMachine["table"] | undefined;
 
-  constructor(options: KvStateOptions) {
-    const { machine, host, clock, random, maxWatchers, maxResponseBytes, history, maxIterationRecords, watchFragmentEvents } =
-      options;
+  constructor({ machine, host, clock, random, options }: KvStateOptions) {
+    const { maxWatchers, maxResponseBytes = RESULT_BYTES_MAX, maxIterationRecords, watchFragmentEvents } = options;
     this.#machine = machine;
     this.#maxResponseBytes = maxResponseBytes;
     this.#indexBytesFree = options.indexBytesFree ?? Number.POSITIVE_INFINITY;
-    this.#compactor = new AutoCompactor(history, machine.kv);
+    this.#compactor = new AutoCompactor(toRetentionPolicy(options), machine.kv);
     this.#host = host;
     this.#clock = clock;
     this.#random = random;

@@ -1,12 +1,13 @@
 /** The frame in which a leader reports the progress of the continuous backup. Its payload is JSON. */
+import { encodeJsonFrame } from "./json-frame.ts";
 import { isCount } from "../../core/count.ts";
-import { decodeJson, encodeJson } from "../../host/text.ts";
+import { decodeJson } from "../../host/text.ts";
 import type { BackupReport } from "../../protocol/backup-messages.ts";
 
 export const FRAME_BACKUP_REPORT = 49;
 
 export function encodeBackupReport(report: BackupReport): readonly Uint8Array[] {
-  return [Uint8Array.of(FRAME_BACKUP_REPORT), encodeJson(report)];
+  return encodeJsonFrame(FRAME_BACKUP_REPORT, report);
 }
 
 /** Returns undefined for malformed input. */

@@ -1,6 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import fc from "fast-check";
+import { encodeJsonFrame } from "./json-frame.ts";
 import {
   decodeAnnounce,
   decodeFullDisk,
@@ -67,17 +68,12 @@ test("hostile bytes decode to undefined without throwing", () => {
   const whole = join(encodeAnnounce(["http://a:1", "http://b:2"]));
   for (let length = 0; length < whole.byteLength; length++) assert.equal(decodeAnnounce(whole.subarray(0, length)), undefined);
   assert.equal(decodeAnnounce(new Uint8Array([...whole, 0])), undefined);
-  assert.equal(decodeAnnounce(Uint8Array.of(34, 17)), undefined, "more than 16 addresses are rejected");
-  assert.equal(decodeAnnounce(Uint8Array.of(34, 1, 1, 0, 0xff)), undefined, "an address that is not UTF-8 is rejected");
-  assert.equal(decodeAnnounce(Uint8Array.of(34, 1, 0, 0)), undefined, "an empty address is rejected");
-  const move = join(encodeMoveLeader({ bootId: 1, term: 2, request: 3, to: "00000000000000aa" }));
-  for (let at = 0; at < 24; at++) {
-    const mutated = move.slice();
-    mutated[at] = 0xff;
-    decodeMoveLeader(mutated);
-  }
-  assert.equal(decodeMoveLeader(move.subarray(0, 31)), undefined);
-  const response = join(encodeMoveLeaderResponse({ bootId: 1, term: 2, request: 3, outcome: "started" }));
-  response[1] = MOVE_OUTCOMES.length;
-  assert.equal(decodeMoveLeaderResponse(response), undefined);
+  const frame = (fields: object): Uint8Array => join(encodeJsonFrame(0, fields));
+  for (const addresses of [Array<string>(17).fill("http://a:1"), [""], [7], "http://a:1"])
+    assert.equal(decodeAnnounce(frame({ addresses })), undefined);
+  const call = { bootId: 1, term: 2, request: 3 };
+  assert.equal(decodeMoveLeader(frame({ ...call, to: "n1" })), undefined);
+  assert.equal(decodeMoveLeader(frame({ ...call, term: -1 })), undefined);
+  assert.equal(decodeMoveLeaderResponse(frame({ ...call, outcome: "other" })), undefined);
+  assert.equal(decodeFullDisk(frame({ shortage: "other", usedBytes: 1 })), undefined);
 });

@@ -1,5 +1,6 @@
 /** Frames with which a member collects its peers' reports. Each is the type followed by JSON. Decoders never throw. */
-import { decodeJson, encodeJson } from "../../host/text.ts";
+import { encodeJsonFrame } from "./json-frame.ts";
+import { decodeJson } from "../../host/text.ts";
 import type { MemberDiagnostics, MemberReport } from "../../protocol/diagnostics-messages.ts";
 import { DIAGNOSTICS_REPORT_BYTES_MAX } from "../limits.ts";
 
@@ -36,11 +37,11 @@ const REPORT_LISTS = [
 ] as const;
 
 export function encodeDiagnosticsRequest(request: DiagnosticsRequestFrame): readonly Uint8Array[] {
-  return [Uint8Array.of(FRAME_DIAGNOSTICS_REQUEST), encodeJson(request)];
+  return encodeJsonFrame(FRAME_DIAGNOSTICS_REQUEST, request);
 }
 
 export function encodeDiagnosticsResponse(response: DiagnosticsResponseFrame): readonly Uint8Array[] {
-  return [Uint8Array.of(FRAME_DIAGNOSTICS_RESPONSE), encodeJson(response)];
+  return encodeJsonFrame(FRAME_DIAGNOSTICS_RESPONSE, response);
 }
 
 export function decodeDiagnosticsRequest(frame: Uint8Array): DiagnosticsRequestFrame | undefined {

@@ -3,7 +3,7 @@
  * members' data, and for comparing their clocks. They are rare, so the payload is JSON. Decoders never
  * throw and return undefined for malformed input.
  */
-import { decodeJson, encodeJson } from "../../host/text.ts";
+import { decodeJsonFrame, encodeJsonFrame } from "./json-frame.ts";
 import { isCount } from "../../core/count.ts";
 import { isFeatureLevel, isMemberId, isMemberName } from "../../core/raft/configuration-codec.ts";
 import { isWallMs } from "../../core/raft/lease-clock.ts";
@@ -48,15 +48,12 @@ export interface DataHashFrame {
   readonly hash: number | undefined;
 }
 
-/** Only hashes computed with the same algorithm are compared. */
-const HASH_VERSION = 1;
-
 export function encodeChangeMember({ bootId, request, change }: ChangeMemberFrame): readonly Uint8Array[] {
-  return encode(FRAME_CHANGE_MEMBER, { bootId, request, ...change });
+  return encodeJsonFrame(FRAME_CHANGE_MEMBER, { bootId, request, ...change });
 }
 
 export function decodeChangeMember(frame: Uint8Array): ChangeMemberFrame | undefined {
-  const { bootId, request, what, id, by, peerAddress, promotable, featureLevel } = decode(frame);
+  const { bootId, request, what, id, by, peerAddress, promotable, featureLevel } = decodeJsonFrame(frame);
   if (!isCount(bootId) || !isCount(request)) return undefined;
   if (what === "finishUpgrade")
     return isFeatureLevel(featureLevel) ? { bootId, request, change: { what, featureLevel } } : undefined;
@@ -72,42 +69,42 @@ export function decodeChangeMember(frame: Uint8Array): ChangeMemberFrame | undef
 }
 
 export function encodeChangeRejected({ bootId, request, reason }: ChangeRejectedFrame): readonly Uint8Array[] {
-  return encode(FRAME_CHANGE_REJECTED, { bootId, request, reason: reason.slice(0, CHANGE_REJECTION_LENGTH_MAX) });
+  return encodeJsonFrame(FRAME_CHANGE_REJECTED, { bootId, request, reason: reason.slice(0, CHANGE_REJECTION_LENGTH_MAX) });
 }
 
 export function decodeChangeRejected(frame: Uint8Array): ChangeRejectedFrame | undefined {
-  const { bootId, request, reason } = decode(frame);
+  const { bootId, request, reason } = decodeJsonFrame(frame);
   const isValid =
     isCount(bootId) && isCount(request) && typeof reason === "string" && reason.length <= CHANGE_REJECTION_LENGTH_MAX;
   return isValid ? { bootId, request, reason } : undefined;
 }
 
 export function encodeRepaired({ bootId, request }: RepairedFrame): readonly Uint8Array[] {
-  return encode(FRAME_REPAIRED, { bootId, request });
+  return encodeJsonFrame(FRAME_REPAIRED, { bootId, request });
 }
 
 export function decodeRepaired(frame: Uint8Array): RepairedFrame | undefined {
-  const { bootId, request } = decode(frame);
+  const { bootId, request } = decodeJsonFrame(frame);
   return isCount(bootId) && isCount(request) ? { bootId, request } : undefined;
 }
 
 export function encodeDataHash(report: DataHashFrame): readonly Uint8Array[] {
-  return encode(FRAME_DATA_HASH, { version: HASH_VERSION, ...report });
+  return encodeJsonFrame(FRAME_DATA_HASH, report);
 }
 
 export function decodeDataHash(frame: Uint8Array): DataHashFrame | undefined {
-  const { version, term, round, revision, hash } = decode(frame);
-  if (version !== HASH_VERSION || !isCount(term) || !isCount(round) || !isCount(revision)) return undefined;
+  const { term, round, revision, hash } = decodeJsonFrame(frame);
+  if (!isCount(term) || !isCount(round) || !isCount(revision)) return undefined;
   return hash === undefined || isCount(hash) ? { term, round, revision, hash } : undefined;
 }
 
 /** Requests the leader's full state as of entry `index` or later. */
 export function encodeSnapshotRequest(index: number): readonly Uint8Array[] {
-  return encode(FRAME_SNAPSHOT_REQUEST, { index });
+  return encodeJsonFrame(FRAME_SNAPSHOT_REQUEST, { index });
 }
 
 export function decodeSnapshotRequest(frame: Uint8Array): number | undefined {
-  const { index } = decode(frame);
+  const { index } = decodeJsonFrame(frame);
   return isCount(index) ? index : undefined;
 }
 
@@ -118,28 +115,20 @@ export interface WallClockFrame {
 }
 
 export function encodeWallClock({ term, wallMs }: WallClockFrame): readonly Uint8Array[] {
-  return encode(FRAME_WALL_CLOCK, { term, wallMs });
+  return encodeJsonFrame(FRAME_WALL_CLOCK, { term, wallMs });
 }
 
 export function decodeWallClock(frame: Uint8Array): WallClockFrame | undefined {
-  const { term, wallMs } = decode(frame);
+  const { term, wallMs } = decodeJsonFrame(frame);
   return isCount(term) && isWallMs(wallMs) ? { term, wallMs } : undefined;
 }
 
 /** Reports the sender's availability zone to the leader. */
 export function encodeZone(zone: string): readonly Uint8Array[] {
-  return encode(FRAME_ZONE, { zone });
+  return encodeJsonFrame(FRAME_ZONE, { zone });
 }
 
 export function decodeZone(frame: Uint8Array): string | undefined {
-  const { zone } = decode(frame);
+  const { zone } = decodeJsonFrame(frame);
   return isMemberName(zone) ? zone : undefined;
-}
-
-function encode(type: number, content: object): readonly Uint8Array[] {
-  return [Uint8Array.of(type), encodeJson(content)];
-}
-
-function decode(frame: Uint8Array): Readonly<Record<string, unknown>> {
-  return { ...decodeJson(frame.subarray(1)) };
 }

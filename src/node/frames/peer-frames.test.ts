@@ -114,3 +114,8 @@ test("malformed snapshot metadata is rejected", () => {
     assert.equal(parseSnapshotMeta(invalid), undefined);
   }
 });
+
+test("a snapshot of a sealed cluster arrives sealed", () => {
+  const begin = { term: 1, transfer: 2, meta: { ...meta, configuration: { ...meta.configuration, isSealed: true as const } } };
+  assert.deepEqual(decodeSnapshotBegin(join(encodeSnapshotBegin(begin))), begin);
+});

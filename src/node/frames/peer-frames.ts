@@ -3,12 +3,12 @@
  * a frame is its type, and types 1 to 31 are Raft messages (transport/message-codec.ts). Decoders
  * never throw and return undefined for malformed input.
  */
+import { parsedFields } from "../../core/ascii-json.ts";
 import { decodeJson, encodeJson } from "../../host/text.ts";
 import { isCount } from "../../core/count.ts";
-import { CLIENT_ADDRESSES_MAX, MEMBERS_MAX } from "../../core/limits.ts";
-import { isFeatureLevel } from "../../core/raft/configuration-codec.ts";
+import { parseConfiguration } from "../../core/raft/configuration-codec.ts";
 import type { SnapshotMeta } from "../../core/raft/message.ts";
-import { MEMBER_FIELD_LENGTH_MAX, PEER_JSON_BYTES_MAX } from "../limits.ts";
+import { PEER_JSON_BYTES_MAX } from "../limits.ts";
 
 export const FRAME_FORWARD = 32;
 export const FRAME_FORWARD_ACK = 33;
@@ -127,7 +127,7 @@ export function decodeSnapshotBegin(frame: Uint8Array): SnapshotBeginFrame | und
   const view = new DataView(frame.buffer, frame.byteOffset, frame.byteLength);
   const term = view.getFloat64(8, true);
   const transfer = view.getFloat64(16, true);
-  const meta = decodeMeta(frame.subarray(24));
+  const meta = frame.byteLength > PEER_JSON_BYTES_MAX ? undefined : parseSnapshotMeta(decodeJson(frame.subarray(24)));
   return meta !== undefined && isCount(term) && isCount(transfer) ? { term, transfer, meta } : undefined;
 }
 
@@ -163,57 +163,11 @@ export function decodeSnapshotAck(frame: Uint8Array): SnapshotAckFrame | undefin
   return outcome !== undefined && isCount(transfer) && isCount(received) ? { transfer, received, outcome } : undefined;
 }
 
-function decodeBoundedJson(bytes: Uint8Array): object | undefined {
-  return bytes.byteLength > PEER_JSON_BYTES_MAX ? undefined : decodeJson(bytes);
-}
-
-function decodeMeta(bytes: Uint8Array): SnapshotMeta | undefined {
-  return parseSnapshotMeta(decodeBoundedJson(bytes));
-}
-
 /** Validates snapshot metadata received from a peer. */
 export function parseSnapshotMeta(value: unknown): SnapshotMeta | undefined {
-  if (typeof value !== "object" || value === null) return undefined;
-  const meta = value as Record<string, unknown>;
-  const { lastIncludedIndex, lastIncludedTerm, clockMs, configuration } = meta;
-  if (!isCount(lastIncludedIndex)) return undefined;
-  if (!isCount(lastIncludedTerm)) return undefined;
+  const { lastIncludedIndex, lastIncludedTerm, clockMs, configuration: json } = parsedFields(value);
+  const configuration = parseConfiguration(json);
+  if (configuration === undefined || !isCount(lastIncludedIndex) || !isCount(lastIncludedTerm)) return undefined;
   if (typeof clockMs !== "number" || !(clockMs >= 0 && clockMs <= Number.MAX_SAFE_INTEGER)) return undefined;
-  if (typeof configuration !== "object" || configuration === null) return undefined;
-  const { incoming, outgoing, learners, learnersNext, members, featureLevel } = configuration as Record<string, unknown>;
-  const isIdList = (list: unknown): list is string[] =>
-    Array.isArray(list) && list.length <= MEMBERS_MAX && list.every((id) => typeof id === "string" && /^[0-9a-f]{16}$/.test(id));
-  if (!isFeatureLevel(featureLevel)) return undefined;
-  if (!isIdList(incoming) || !isIdList(outgoing) || !isIdList(learners) || !isIdList(learnersNext)) return undefined;
-  if (!Array.isArray(members) || members.length > MEMBERS_MAX) return undefined;
-  const isShortText = (field: unknown): field is string => typeof field === "string" && field.length <= MEMBER_FIELD_LENGTH_MAX;
-  for (const member of members as readonly unknown[]) {
-    if (typeof member !== "object" || member === null) return undefined;
-    const record = member as Record<string, unknown>;
-    const { id, name, peerAddress, clientAddresses, incarnation, promotable, isAdded } = record;
-    if (isAdded !== undefined && isAdded !== true) return undefined;
-    if (
-      !isIdList([id]) ||
-      !isShortText(name) ||
-      !isShortText(peerAddress) ||
-      !isShortText(incarnation) ||
-      typeof promotable !== "boolean"
-    )
-      return undefined;
-    if (!Array.isArray(clientAddresses) || clientAddresses.length > CLIENT_ADDRESSES_MAX || !clientAddresses.every(isShortText))
-      return undefined;
-  }
-  return {
-    lastIncludedIndex,
-    lastIncludedTerm,
-    clockMs,
-    configuration: {
-      incoming,
-      outgoing,
-      learners,
-      learnersNext,
-      members: members as SnapshotMeta["configuration"]["members"],
-      featureLevel,
-    },
-  };
+  return { lastIncludedIndex, lastIncludedTerm, clockMs, configuration };
 }

@@ -29,7 +29,7 @@ import { ByteWriter, equalBytes } from "../../core/bytes.ts";
 import type { Table, TableCursor } from "../../core/kv/table/table.ts";
 import type { SnapshotMeta } from "../../core/raft/message.ts";
 import { EngineError, asEngineError } from "../../errors.ts";
-import { NUMBER_KEY_LENGTH, numberKey, writeNumberKey } from "../../storage/records/record-index.ts";
+import { NUMBER_KEY_BYTES, numberKey, writeNumberKey } from "../../storage/records/record-index.ts";
 import { PAGE_TAG } from "../../storage/snapshot-stream.ts";
 import { PartWriter } from "../../storage/records/store-format.ts";
 import type { StateStore, Storage } from "../../storage/storage.ts";
@@ -479,7 +479,7 @@ class Batch {
       this.#skipped.add(ref);
       return;
     }
-    const offset = this.parts.beginDelete(NUMBER_KEY_LENGTH);
+    const offset = this.parts.beginDelete(NUMBER_KEY_BYTES);
     writeNumberKey(this.parts.view, offset, { tag: RECORD_TAG, high: revision, low: this.subRevisions.get(ref) });
     this.#deleted.push(ref);
   }
@@ -489,10 +489,10 @@ class Batch {
     const cause = table.deletionCause(ref);
     const keyBytes = table.keyBytes(ref);
     const bytes = cause === undefined ? 1 + KV_HEADER_BYTES + keyBytes + table.valueBytes(ref) : DELETE_HEADER_BYTES + keyBytes;
-    const offset = this.parts.beginPut(NUMBER_KEY_LENGTH, bytes);
+    const offset = this.parts.beginPut(NUMBER_KEY_BYTES, bytes);
     writeNumberKey(this.parts.view, offset, { tag: RECORD_TAG, high: table.revision(ref), low: subRevision });
     const { bytes: part, view } = this.parts;
-    const valueOffset = offset + NUMBER_KEY_LENGTH;
+    const valueOffset = offset + NUMBER_KEY_BYTES;
     if (cause === undefined) {
       part[valueOffset] = TAG_PUT;
       packKv(view, valueOffset + 1, table, ref);

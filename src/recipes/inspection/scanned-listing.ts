@@ -1,6 +1,6 @@
 /**
- * Answers the listings for children and locks with ordinary reads, for servers that do not know the call: etcd and
- * version 0.2. The caller must be able to read the whole range.
+ * Answers the listings for children and locks with ordinary reads, for etcd, which does not know the call.
+ * The caller must be able to read the whole range.
  */
 import { mapKey, mapKeyToBytes } from "../../core/bytes.ts";
 import { AFTER_ALL_KEYS, prefixSpan, type Span } from "../../core/key-spans.ts";

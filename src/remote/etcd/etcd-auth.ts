@@ -7,7 +7,7 @@
 import { authError, withUserOrRoleName, type AuthRejectionCode } from "../../client/calls/auth-errors.ts";
 import { mapKeyToBytes, mapKey } from "../../core/bytes.ts";
 import type { AuthChange } from "../../core/kv/auth/auth-change.ts";
-import { parseAsciiJson } from "../../core/kv/auth/ascii-json.ts";
+import { parseAsciiJson } from "../../core/ascii-json.ts";
 import type { Access, Grant } from "../../core/kv/auth/grants.ts";
 import { ResultWriter } from "../../core/kv/results/result.ts";
 import { EngineError, messageOf } from "../../errors.ts";

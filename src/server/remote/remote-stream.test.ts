@@ -80,7 +80,7 @@ test("a stream limits its in-flight calls and leaks nothing when it closes", asy
   const { watches } = internalsOf(engine)!;
   for (let id = 1; id <= 4; id++) stream.send({ id, snapshot: 0, etcd_cluster_id: "0123456789abcdef", timeout_ms: 60_000 });
   stream.send({ id: 5, watch: ALL });
-  for (let i = 0; i < 5; i++) assert.match((await next()).kind, /backup|watchCreated/);
+  for (let i = 0; i < 5; i++) assert.match((await next()).kind, /snapshot|watchCreated/);
   for (let i = 0; i < 2 * REMOTE_STREAM_CALLS_MAX; i++)
     stream.send({ id: 6 + i, read: READ, freshness: { min_revision: 99 }, timeout_ms: 60_000 });
   const response = await next();

@@ -1,8 +1,7 @@
 /** An in-memory record store, for tests. Its records are lost on close. */
-import { mapKey } from "../../core/bytes.ts";
+import { mapKey, compareBytes } from "../../core/bytes.ts";
 import { invalidArgument } from "../../errors.ts";
 import { checkBatch, checkKey } from "./record-validation.ts";
-import { compareKeys } from "./record-index.ts";
 import type { RecordBatch, RecordRange, RecordStore } from "./record-store.ts";
 import { MEMORY_STORE_PAGE_RECORDS } from "../limits.ts";
 
@@ -26,9 +25,9 @@ class MemoryRecordStore implements RecordStore {
     this.#checkOpen();
     const { start, end, reverse } = range;
     const matches = [...this.#records.values()].filter(
-      ([key]) => compareKeys(key, start) >= 0 && (end === undefined || compareKeys(key, end) < 0),
+      ([key]) => compareBytes(key, start) >= 0 && (end === undefined || compareBytes(key, end) < 0),
     );
-    matches.sort(([a], [b]) => compareKeys(a, b));
+    matches.sort(([a], [b]) => compareBytes(a, b));
     if (reverse === true) matches.reverse();
     return (async function* () {
       for (let i = 0; i < matches.length; i += MEMORY_STORE_PAGE_RECORDS) {

@@ -2,14 +2,14 @@
  * The records of an incomplete batch, which are applied to the index once it completes. Uses about
  * thirty bytes per record.
  */
-import { NUMBER_KEY_LENGTH, type IndexEntry, type RecordIndex } from "./record-index.ts";
+import { NUMBER_KEY_BYTES, type IndexEntry, type RecordIndex } from "./record-index.ts";
 import { PENDING_BATCH_RECORDS_MIN, PENDING_BATCH_RETAINED_RECORDS } from "../limits.ts";
 
-const RETAINED_KEY_BYTES: number = PENDING_BATCH_RETAINED_RECORDS * (1 + NUMBER_KEY_LENGTH);
+const RETAINED_KEY_BYTES: number = PENDING_BATCH_RETAINED_RECORDS * (1 + NUMBER_KEY_BYTES);
 
 export class PendingBatch {
   /** Each key is prefixed with a length byte. */
-  #keys: Uint8Array = new Uint8Array(PENDING_BATCH_RECORDS_MIN * (1 + NUMBER_KEY_LENGTH));
+  #keys: Uint8Array = new Uint8Array(PENDING_BATCH_RECORDS_MIN * (1 + NUMBER_KEY_BYTES));
   #keysUsed = 0;
   /** Record positions, as in the index. -1 marks a deletion. */
   #positions = new Float64Array(PENDING_BATCH_RECORDS_MIN);
@@ -20,7 +20,7 @@ export class PendingBatch {
 
   /** Copies the key at `keyOffset` in `part`. `bytes` is the size of the whole record. */
   put(part: Uint8Array, keyOffset: number, keyBytes: number, position: number, bytes: number): void {
-    if (keyBytes !== NUMBER_KEY_LENGTH) this.otherKeys++;
+    if (keyBytes !== NUMBER_KEY_BYTES) this.otherKeys++;
     this.#add(part, keyOffset, keyBytes, position, bytes);
   }
 

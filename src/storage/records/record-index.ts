@@ -8,11 +8,11 @@
  *
  * A frozen index is a point-in-time view, implemented by copy-on-write of the chunks.
  */
-import { mapKey } from "../../core/bytes.ts";
+import { mapKey, compareBytes } from "../../core/bytes.ts";
 import { assert } from "../../core/assert.ts";
 import { RECORD_INDEX_CHUNK_ENTRIES } from "../limits.ts";
 
-const NUMBER_KEY_BYTES = 13;
+export const NUMBER_KEY_BYTES = 13;
 
 /**
  * A position is `slot * OFFSET_SPAN + offset`, where the slot identifies a segment and the offset
@@ -156,8 +156,6 @@ export function numberKey(tag: number, high: number, low: number): Uint8Array<Ar
   return key;
 }
 
-export const NUMBER_KEY_LENGTH: number = NUMBER_KEY_BYTES;
-
 /** Writes a number key into a buffer. */
 export function writeNumberKey(
   view: DataView,
@@ -300,7 +298,7 @@ export class RecordIndex {
   }): FrozenIndex {
     this.#epoch++;
     this.#frozenCount++;
-    this.#othersSorted ??= [...this.#others.values()].sort((a, b) => compareKeys(a.key, b.key));
+    this.#othersSorted ??= [...this.#others.values()].sort((a, b) => compareBytes(a.key, b.key));
     const numbers: { tag: number; chunks: readonly { readonly chunk: Chunk; readonly count: number }[] }[] = [];
     for (const [tag, keys] of this.#numbers.entries()) {
       if (keys === undefined || keys.count === 0) continue;
@@ -390,13 +388,13 @@ export class FrozenIndex {
       const other = this.#others[this.#otherIndex];
       if (number === undefined && other === undefined) return undefined;
       const order =
-        number === undefined ? 1 : other === undefined ? -1 : compareKeys(number.key, other.key) * (isReverse ? -1 : 1);
+        number === undefined ? 1 : other === undefined ? -1 : compareBytes(number.key, other.key) * (isReverse ? -1 : 1);
       const entry = order < 0 ? number! : other!;
       if (order < 0) this.#step();
       else this.#otherIndex += isReverse ? -1 : 1;
       const { start, end } = this.#range;
-      const isBelow = compareKeys(entry.key, start) < 0;
-      const isBeyond = end !== undefined && compareKeys(entry.key, end) >= 0;
+      const isBelow = compareBytes(entry.key, start) < 0;
+      const isBeyond = end !== undefined && compareBytes(entry.key, end) >= 0;
       if (isReverse ? isBelow : isBeyond) return undefined;
       if (!isBelow && !isBeyond) return entry;
     }
@@ -445,20 +443,10 @@ export class FrozenIndex {
       assert(current.count > 0, "no chunk is empty");
       const edge = isReverse ? 0 : current.count - 1;
       const key = numberKey(keys.tag, current.chunk.high[edge]!, current.chunk.low[edge]!);
-      const isBefore = isReverse ? end !== undefined && compareKeys(key, end) >= 0 : compareKeys(key, start) < 0;
+      const isBefore = isReverse ? end !== undefined && compareBytes(key, end) >= 0 : compareBytes(key, start) < 0;
       if (!isBefore) return;
       this.#slot = isReverse ? 0 : current.count - 1;
       this.#step();
     }
   }
-}
-
-/** Compares keys lexicographically as unsigned bytes. A prefix sorts before its extensions. */
-export function compareKeys(a: Uint8Array, b: Uint8Array): number {
-  const shared = Math.min(a.length, b.length);
-  for (let i = 0; i < shared; i++) {
-    const difference = a[i]! - b[i]!;
-    if (difference !== 0) return difference;
-  }
-  return a.length - b.length;
 }

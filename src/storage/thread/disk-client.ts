@@ -12,7 +12,7 @@ import { EngineError, fromWire, invalidArgument } from "../../errors.ts";
 import { assert } from "../../core/assert.ts";
 import { AppendBatcher, logWriteBytes, type AppendBatch } from "../log/append-batcher.ts";
 import {
-  APPENDS_IN_FLIGHT_DEFAULT,
+  APPENDS_IN_FLIGHT_MAX,
   IDENTITY_BYTES_MAX,
   SNAPSHOT_SLICE_BYTES,
   LOG_WRITE_BYTES_MAX,
@@ -36,11 +36,6 @@ export interface OpenStorageOptions {
   readonly isCorrupt?: boolean | undefined;
   /** Bytes of trailing log entries to load into memory on open. Default 64 MiB. */
   readonly maxTailBytes?: number | undefined;
-  /**
-   * Maximum number of appends in flight. The disk merges those that are queued. Default 2, so that
-   * the disk never idles waiting for the next one.
-   */
-  readonly maxAppendsInFlight?: number;
   /**
    * Limit on the bytes batched while appends are in flight. Beyond it, append() rejects with
    * OVERLOADED. Default 256 MiB.
@@ -77,7 +72,6 @@ class DiskClient implements Storage {
   readonly failed: Promise<EngineError>;
   readonly #port: DiskPort;
   readonly #onProgress: ((progress: DiskProgress) => void) | undefined;
-  readonly #maxAppendsInFlight: number;
   readonly #maxBatchedBytes: number;
   readonly #batcher = new AppendBatcher();
   readonly #pending = new Map<number, PendingDiskRequest>();
@@ -123,7 +117,6 @@ class DiskClient implements Storage {
   constructor(options: OpenStorageOptions) {
     this.#port = options.port;
     this.#onProgress = options.onProgress;
-    this.#maxAppendsInFlight = options.maxAppendsInFlight ?? APPENDS_IN_FLIGHT_DEFAULT;
     this.#maxBatchedBytes = options.maxBatchedBytes ?? LOG_UNSYNCED_BYTES_MAX;
     this.#inlineAppender =
       options.inlineHost &&
@@ -287,7 +280,7 @@ class DiskClient implements Storage {
     if (write.vote === undefined && write.entries.length === 0) return this.#whenDurable();
     this.#recordWrite(write);
     const done = new Promise<void>((resolve, reject) => this.#batcher.add(write, { resolve, reject }));
-    if (this.#appendsInFlight.size < this.#maxAppendsInFlight) this.#postAppend();
+    if (this.#appendsInFlight.size < APPENDS_IN_FLIGHT_MAX) this.#postAppend();
     if (wantsGrant) this.#inlineAppender!.requestGrant();
     return done;
   }
@@ -490,7 +483,7 @@ class DiskClient implements Storage {
     if (batch !== undefined) {
       this.#appendsInFlight.delete(reply.id);
       this.#batcher.recycle(batch);
-      if (this.#appendsInFlight.size < this.#maxAppendsInFlight) this.#postAppend();
+      if (this.#appendsInFlight.size < APPENDS_IN_FLIGHT_MAX) this.#postAppend();
       const error = reply.error === undefined ? undefined : fromWire(reply.error);
       for (const waiter of batch.waiters) {
         if (error === undefined) waiter.resolve();

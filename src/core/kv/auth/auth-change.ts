@@ -2,7 +2,7 @@
 import { mapKeyToBytes } from "../../bytes.ts";
 import { isCount } from "../../count.ts";
 import { ROLE_GRANTS_MAX, USER_ROLES_MAX, TOKEN_DIGEST_LENGTH_MAX } from "../../limits.ts";
-import { asciiJson, parsedFields, isListOf, parseAsciiJson } from "./ascii-json.ts";
+import { asciiJson, parsedFields, isListOf, parseAsciiJson } from "../../ascii-json.ts";
 import { isAuthName, isIssuerToken, isTokenId, type IssuerToken } from "./caller.ts";
 import { isKeyBound, isGrant, type Grant } from "./grants.ts";
 import type { LimitSubject } from "../rejections.ts";

@@ -15,7 +15,7 @@ import {
 import type { RejectionCode } from "../rejections.ts";
 import { wordsToHex } from "../../bytes.ts";
 import { isPasswordHash, isSecret, type AuthChange } from "./auth-change.ts";
-import { asciiJson, parsedFields, isListOf } from "./ascii-json.ts";
+import { asciiJson, parsedFields, isListOf } from "../../ascii-json.ts";
 import { isAuthName, isTokenId } from "./caller.ts";
 import { UsageLimitTable } from "./usage-limits.ts";
 import { compareGrants, isGrant, type Grant } from "./grants.ts";

@@ -8,7 +8,7 @@
  */
 import { isCount } from "../../count.ts";
 import { ISSUER_REVOCATIONS_MAX, USER_REVOCATIONS_MAX } from "../../limits.ts";
-import { asciiJson, isListOf, parsedFields } from "./ascii-json.ts";
+import { asciiJson, isListOf, parsedFields } from "../../ascii-json.ts";
 import { isAuthName, isIssuerToken, type IssuerToken } from "./caller.ts";
 
 type Cutoff = readonly [issuedAt: number, expiresAt: number];

@@ -4,7 +4,7 @@
  * their memory budget, every member deterministically evicts the oldest.
  */
 import { isCount } from "../../count.ts";
-import { asciiJson, parsedFields, isListOf } from "./ascii-json.ts";
+import { asciiJson, parsedFields, isListOf } from "../../ascii-json.ts";
 import { isAuthName } from "./caller.ts";
 import { AUTHORS_BYTES_MAX } from "../../limits.ts";
 

@@ -7,7 +7,7 @@ import { mapKeyToBytes, prefixEnd, type KeyInterval } from "../../bytes.ts";
 import { isCount } from "../../count.ts";
 import { USAGE_LIMITS_MAX, USAGE_LIMIT_PREFIX_BYTES_MAX } from "../../limits.ts";
 import type { LimitSubject, RejectionCode } from "../rejections.ts";
-import { asciiJson, parsedFields } from "./ascii-json.ts";
+import { asciiJson, parsedFields } from "../../ascii-json.ts";
 import { isAuthName } from "./caller.ts";
 import { isKeyBound } from "./grants.ts";
 

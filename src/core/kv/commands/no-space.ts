@@ -26,7 +26,7 @@ import { hasOp, type TxnCommandOp } from "./txn-command.ts";
 import { MOVE_EXEMPT_GROWTH_BYTES } from "../../limits.ts";
 import { EVENT_BYTES, RECORD_OVERHEAD_BYTES } from "../table/logical-bytes.ts";
 import { ByteWriter, mapKeyToBytes } from "../../bytes.ts";
-import { asciiJson, parseAsciiJson } from "../auth/ascii-json.ts";
+import { asciiJson, parseAsciiJson } from "../../ascii-json.ts";
 import { readLimitSubject } from "../auth/usage-limits.ts";
 
 /** The exhausted resource: the quota on logical bytes, the key count, or disk space. */

@@ -41,7 +41,7 @@ import { leaseFromWords, leaseHigh, leaseLow } from "../table/lease-id.ts";
 import { decodeKv, isOmitted, writeResultKv, writeUnpackedKv, type UnpackedKv } from "../table/packed-kv.ts";
 import type { RecordRef, Table } from "../table/table.ts";
 import { OpResultReader } from "./txn-result.ts";
-import { asciiJson, parseAsciiJson } from "../auth/ascii-json.ts";
+import { asciiJson, parseAsciiJson } from "../../ascii-json.ts";
 import { readLimitSubject } from "../auth/usage-limits.ts";
 
 export { decodeKv, type UnpackedKv } from "../table/packed-kv.ts";

@@ -4,7 +4,7 @@
  */
 import { mapKeyToBytes, type ByteWriter } from "../../bytes.ts";
 import { isCount } from "../../count.ts";
-import { asciiJson, parsedFields, parseAsciiJson } from "../auth/ascii-json.ts";
+import { asciiJson, parsedFields, parseAsciiJson } from "../../ascii-json.ts";
 import { isSessionOwner } from "../auth/caller.ts";
 import type { SnapshotView } from "../state/snapshot-view.ts";
 import type { MvccStore } from "../state/mvcc-store.ts";

@@ -12,7 +12,7 @@
  * the same numbers.
  */
 import { AuthStore, RESTORE_REVISION_STEP } from "../auth/auth-store.ts";
-import { parseAsciiJson } from "../auth/ascii-json.ts";
+import { parseAsciiJson } from "../../ascii-json.ts";
 import { leaseDeadline } from "../state/lease-table.ts";
 import type { SnapshotView } from "../state/snapshot-view.ts";
 

@@ -8,7 +8,7 @@
  */
 import { isCount } from "../../count.ts";
 import { TIME_PAGE_RUNS, TIME_PAGES_MAX, TIMESTAMP_AHEAD_MS_MAX, WALL_MS_MAX } from "../../limits.ts";
-import { isListOf, parsedFields } from "../auth/ascii-json.ts";
+import { isListOf, parsedFields } from "../../ascii-json.ts";
 
 /** The timestamp of `revision` and of those after it, up to the next run. */
 interface Run {

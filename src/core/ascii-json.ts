@@ -1,8 +1,8 @@
 /**
- * Encodes and decodes ASCII-only JSON. Users, roles and callers are rare or small, so they need no
+ * Encodes and decodes ASCII-only JSON. Configurations, users, roles and callers are rare or small, so they need no
  * packed format. With ASCII, each character is one byte and the core needs no text encoder.
  */
-import { mapKey } from "../../bytes.ts";
+import { mapKey } from "./bytes.ts";
 
 export function asciiJson(value: unknown): string {
   return JSON.stringify(value).replaceAll(/[\u0080-\uFFFF]/g, (unit) => `\\u${unit.charCodeAt(0).toString(16).padStart(4, "0")}`);
