@@ -34,7 +34,7 @@ export function inspect(
     maxDataBytes: options.maxDataBytes,
     diskBytes: storage.diskBytes,
     isFull: quota.rejection !== undefined,
-    watchLeader: status.watchLeader,
+    leaderChanges: status.leaderChanges,
     proposalsPending: proposals.pending,
     proposalsFailed: proposals.failedCount,
     watches: state.watches ?? 0,

@@ -67,7 +67,7 @@ export class StatusReporter {
   #removed = false;
   #isReplacing = false;
   #lastLeader: MemberId | undefined;
-  #watchLeader = 0;
+  #leaderChanges = 0;
 
   constructor(context: NodeContext, sources: StatusSources) {
     this.#context = context;
@@ -90,8 +90,8 @@ export class StatusReporter {
   }
 
   /** Number of new leaders seen. */
-  get watchLeader(): number {
-    return this.#watchLeader;
+  get leaderChanges(): number {
+    return this.#leaderChanges;
   }
 
   get members(): MembersState {
@@ -162,7 +162,7 @@ export class StatusReporter {
     };
     if (leader !== undefined && leader !== this.#lastLeader) {
       this.#lastLeader = leader;
-      this.#watchLeader++;
+      this.#leaderChanges++;
     }
     const { identity, options, transport } = this.#context;
     if (raft !== undefined && raft.commitIndex >= configurationIndex && this.#reportedConfigurationIndex !== configurationIndex) {

@@ -375,7 +375,7 @@ export interface NodeInspection {
   readonly diskBytes: number;
   readonly isFull: boolean;
   /** Number of new leaders seen since the node was opened. */
-  readonly watchLeader: number;
+  readonly leaderChanges: number;
   /** Local callers' batches: the number in flight, and the number abandoned since the node was opened. */
   readonly proposalsPending: number;
   readonly proposalsFailed: number;

@@ -67,7 +67,7 @@ function nodeMetrics(node: NodeInspection | undefined): string[] {
   const diskHistogram = (name: string, help: string, kind: "sync" | "commit"): string =>
     metric("histogram", name, help, node?.diskTimes === undefined ? [] : histogram(name, node.diskTimes[kind], {}));
   return [
-    counter("etcd_server_leader_changes_seen_total", "Total number of leader changes seen.", node?.watchLeader),
+    counter("etcd_server_leader_changes_seen_total", "Total number of leader changes seen.", node?.leaderChanges),
     gauge("etcd_server_proposals_pending", pendingHelp, node?.proposalsPending),
     counter(
       "etcd_server_proposals_failed_total",
