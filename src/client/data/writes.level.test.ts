@@ -1,7 +1,8 @@
 import assert from "node:assert/strict";
 import { after, test } from "node:test";
 import { pathToFileURL } from "node:url";
-import type { createTestCluster } from "../../testing/test-cluster.ts";
+import { internalsOf } from "../../engine/engine-internals.ts";
+import { createTestCluster } from "../../testing/test-cluster.ts";
 import { buildEdited, type Edit } from "../../../test/simulation/mutants/mutant-bundle.ts";
 import { NEXT_EDITS, NEXT_LEVEL } from "../../../test/simulation/mutants/next-version.ts";
 
@@ -43,4 +44,12 @@ test("a call that requires a higher feature level does not reach the log until t
   const increment = (await cluster.restart(name)).increment("n");
   cluster.heal();
   assert.equal(await increment, 2);
+});
+
+test("a client keeps writing when its cluster reports a level that it does not know", async (context) => {
+  const cluster = await createTestCluster({ seed: 1 });
+  context.after(() => cluster.close());
+  const engine = await cluster.leader();
+  internalsOf(engine)!.context.calls.featureLevel = NEXT_LEVEL;
+  assert.equal(await engine.increment("n"), 1);
 });

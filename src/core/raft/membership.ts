@@ -40,7 +40,8 @@ export function changeConfiguration(current: Configuration, change: Configuratio
   if (new Set(ids).size !== ids.length) return "duplicate member ID";
   const recordsById = new Map<MemberId, MemberRecord>();
   for (const member of change.members) {
-    if (!isMemberRecord(member)) return `the record of member ${String(member.id)} is too long or malformed`;
+    const { id } = member;
+    if (!isMemberRecord(member)) return `the record of member ${String(id)} is too long or malformed`;
     if (recordsById.has(member.id)) return `duplicate record for member ${member.id}`;
     recordsById.set(member.id, member);
   }
