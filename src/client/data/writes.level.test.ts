@@ -2,7 +2,8 @@ import assert from "node:assert/strict";
 import { after, test } from "node:test";
 import { pathToFileURL } from "node:url";
 import { internalsOf } from "../../engine/engine-internals.ts";
-import { createTestCluster } from "../../testing/test-cluster.ts";
+import { Engine } from "../../index.ts";
+import type { createTestCluster } from "../../testing/test-cluster.ts";
 import { buildEdited, type Edit } from "../../../test/simulation/mutants/mutant-bundle.ts";
 import { NEXT_EDITS, NEXT_LEVEL } from "../../../test/simulation/mutants/next-version.ts";
 
@@ -47,9 +48,8 @@ test("a call that requires a higher feature level does not reach the log until t
 });
 
 test("a client keeps writing when its cluster reports a level that it does not know", async (context) => {
-  const cluster = await createTestCluster({ seed: 1 });
-  context.after(() => cluster.close());
-  const engine = await cluster.leader();
+  const engine = await Engine.open({ dataDir: "memory:", thread: "inline" });
+  context.after(() => engine.close());
   internalsOf(engine)!.context.calls.featureLevel = NEXT_LEVEL;
   assert.equal(await engine.increment("n"), 1);
 });

@@ -48,6 +48,9 @@ export interface DataHashFrame {
   readonly hash: number | undefined;
 }
 
+/** Only hashes computed with the same algorithm are compared. */
+const HASH_VERSION = 1;
+
 export function encodeChangeMember({ bootId, request, change }: ChangeMemberFrame): readonly Uint8Array[] {
   return encodeJsonFrame(FRAME_CHANGE_MEMBER, { bootId, request, ...change });
 }
@@ -89,12 +92,12 @@ export function decodeRepaired(frame: Uint8Array): RepairedFrame | undefined {
 }
 
 export function encodeDataHash(report: DataHashFrame): readonly Uint8Array[] {
-  return encodeJsonFrame(FRAME_DATA_HASH, report);
+  return encodeJsonFrame(FRAME_DATA_HASH, { version: HASH_VERSION, ...report });
 }
 
 export function decodeDataHash(frame: Uint8Array): DataHashFrame | undefined {
-  const { term, round, revision, hash } = decodeJsonFrame(frame);
-  if (!isCount(term) || !isCount(round) || !isCount(revision)) return undefined;
+  const { version, term, round, revision, hash } = decodeJsonFrame(frame);
+  if (version !== HASH_VERSION || !isCount(term) || !isCount(round) || !isCount(revision)) return undefined;
   return hash === undefined || isCount(hash) ? { term, round, revision, hash } : undefined;
 }
 
