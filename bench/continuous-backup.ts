@@ -111,7 +111,7 @@ export async function measureDisaster({ directoryPrefix, quick, print, goals }: 
     if (restored.keys !== keys) throw new Error(`restored ${restored.keys} of ${keys} keys`);
     print(`  the restore took ${round(Date.now() - restoringAtMs)} ms`);
     // A write gets its timestamp before it is acknowledged, so this overestimates the loss.
-    const lostMs = destroyedAtMs - restored.source.time!.getTime();
+    const lostMs = destroyedAtMs - restored.source.writtenAt!.getTime();
     const loss = { unit: "s", required: 5, comparison: "atMost" } as const;
     goals.push(
       summarize(`${describe(keys)}: writes lost with all disks`, [lostMs / 1e3], loss),

@@ -53,6 +53,8 @@ const checks = {
   layers: () => run([process.execPath, path.join(root, "scripts/check-layers.mjs")]),
   format: () => run([...tool("oxfmt/bin/oxfmt"), "--check"]),
   "dead code": () => run([...tool("knip/bin/knip.js")]),
+  api: async () =>
+    (await build()) ? (await import("./api-report.mjs")).checkApiReport(root) : { passed: false, output: "The build failed." },
   package: checkPackage,
 };
 

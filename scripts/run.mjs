@@ -15,7 +15,8 @@ const usage = `usage: node scripts/run.mjs COMMAND [ARGUMENTS]
   site [OPTIONS]        builds the documentation site and serves it: --port N
   site:build            builds the documentation site into site/dist
   test TIER [WORD...]   the tests of a tier: quick, integration, simulation, interop, a comma-separated list, or all
-  check [NAME...]       static checks: types, lint, layers, format, dead code, package
+  check [NAME...]       static checks: types, lint, layers, format, dead code, api, package
+  api                   regenerates the report of the public API
   sim [ARGUMENTS]       the simulator: --seeds N, --from S, --seed S
   chaos [ARGUMENTS]     clusters of processes with faults: --minutes N, --seed S
   evidence [ARGUMENTS]  the correctness campaign, which writes docs/evidence.md: --only PARTS, --minutes N
@@ -45,7 +46,7 @@ const cliCommands = { start: ["serve"], dev: ["dev"] };
 async function main(command, args) {
   const tiers = Object.keys(TIERS).filter((tier) => args[0]?.split(",").includes(tier) || args[0] === "all");
   if (
-    !["build", "test", "check", "nodes", "platforms", "site", "site:build", ...Object.keys(programs)].includes(command) ||
+    !["build", "test", "check", "api", "nodes", "platforms", "site", "site:build", ...Object.keys(programs)].includes(command) ||
     (command === "test" && tiers.length === 0)
   ) {
     process.stderr.write(usage);
@@ -57,7 +58,8 @@ async function main(command, args) {
   // Test results mean little after a failed build, but a previously compiled program may still be
   // useful.
   if (!built && command !== "start" && command !== "demo") return 1;
-  if (command === "build") return 0;
+  if (command === "api") (await import("./api-report.mjs")).writeApiReport(root);
+  if (command === "build" || command === "api") return 0;
   if (command === "test") return (await import("./test.mjs")).test(tiers, args.slice(1));
   if (command.startsWith("site")) return (await import("./site.mjs")).site(command === "site" ? args : undefined);
   if (command === "platforms") return (await import("./platforms.mjs")).testOnPlatforms(args);

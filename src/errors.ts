@@ -177,6 +177,12 @@ export function invalidArgument(argument: string, reason: string): EngineError<"
   return new EngineError("INVALID_ARGUMENT", `${argument}: ${reason}`, { argument, reason });
 }
 
+export function rejectUnknownOptions(options: object, known: ReadonlySet<string>, argument: string): void {
+  for (const name of Object.keys(options)) {
+    if (!known.has(name)) throw invalidArgument(argument, `unknown option ${name}; valid options are ${[...known].join(", ")}`);
+  }
+}
+
 /** `key` is empty if unknown. The message lists the first three issues. */
 export function invalidValue(key: string, issues: readonly ValueIssue[]): EngineError<"INVALID_VALUE"> {
   const descriptions = issues

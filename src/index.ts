@@ -1,5 +1,6 @@
 /** d-engine: an embeddable, distributed coordination engine. */
 import type { Engine as EngineInterface } from "./engine/engine.ts";
+import { createFactory } from "./engine/factory.ts";
 import { recoverLazily, restoreLazily } from "./engine/lazy-recovery.ts";
 import { openSharedEngine } from "./sharing/open-shared-engine.ts";
 import type { OpenOptions } from "./engine/options/open-options.ts";
@@ -48,8 +49,13 @@ export const Engine: {
    * empty, and with IN_USE, CORRUPT, INCOMPATIBLE, NO_SPACE, DISK_FAILED or ABORTED.
    */
   recover(options: RecoverOptions): Promise<RecoverResult>;
-} = { open: (options) => withEnvironment(options, openSharedEngine), restore: restoreLazily, recover: recoverLazily };
+} = /* @__PURE__ */ createFactory("Engine", {
+  open: (options) => withEnvironment(options, openSharedEngine),
+  restore: restoreLazily,
+  recover: recoverLazily,
+});
 
+export type { Page, PageOptions } from "./client/common-types.ts";
 export { connect } from "./remote/connect.ts";
 export type { ConnectAuthOptions, ConnectOptions, ConnectTlsOptions, RemoteClient } from "./remote/options.ts";
 
@@ -177,7 +183,6 @@ export type {
   JobPage,
   JobPolicy,
   JobState,
-  ListJobsOptions,
   Queue,
   QueueCounts,
   QueueHandler,
@@ -211,11 +216,13 @@ export type {
   ItemOwner,
 } from "./client/distribution.ts";
 export type {
+  Admin,
   Child,
   ChildrenOptions,
   ChildrenResult,
   ForceReleaseOptions,
   Inspection,
+  InspectionPage,
   TaskRun,
   LeaseSummary,
   ListingOptions,
@@ -223,7 +230,6 @@ export type {
   LockInfo,
   LockKind,
   LockWaiter,
-  PageOptions,
   QueueInfo,
   ScheduleInfo,
   SearchMatch,
@@ -238,6 +244,7 @@ export type {
   DocumentSchema,
   Item,
   ItemEvent,
+  ItemPage,
   ItemWatch,
 } from "./client/collection.ts";
 export { EngineError } from "./errors.ts";

@@ -110,7 +110,7 @@ cluster.onStart(async ({ engine, log, sleep }) => {
   });
 
   for (const id of ids)
-    await queue.result(id, { timeoutMs: 600_000 });
+    await queue.waitForResult(id, { timeoutMs: 600_000 });
   const billed = await engine.get("billed");
   log("all done, billed =", billed.text());
 });

@@ -55,7 +55,8 @@ import type {
   DeleteResult,
 } from "./kv.ts";
 import type { Op, Txn, TxnResult } from "./transaction.ts";
-import type { Inspection } from "./inspection.ts";
+import type { Admin, Inspection } from "./inspection.ts";
+import type { Page, PageOptions } from "./common-types.ts";
 
 /** The API that an embedded `Engine` and a `RemoteClient` have in common. Safe to share and to use concurrently. */
 export interface Client extends Primitives, Recipes {}
@@ -67,6 +68,8 @@ export interface Client extends Primitives, Recipes {}
 export interface Recipes {
   /** Lists and searches keys, and shows locks, leases, schedules and queues, for dashboards and operators. */
   readonly inspect: Inspection;
+  /** Lets an operator take a lock from its holder, and run, pause or resume a schedule. */
+  readonly admin: Admin;
 
   /**
    * Atomic read-modify-write: reads the key, calls `change` and writes the result. If the key was
@@ -127,7 +130,7 @@ export interface Recipes {
    * Rejects with INVALID_ARGUMENT at the first malformed line.
    *
    * @example
-   * await client.import(createReadStream("config.jsonl"), { overwrite: true });
+   * await client.import(createReadStream("config.jsonl"), { ifExists: "overwrite" });
    */
   import(
     lines: AsyncIterable<string | Uint8Array> | Iterable<string | Uint8Array>,
@@ -233,8 +236,8 @@ export interface Primitives extends AsyncDisposable {
    * Returns one page, held entirely in memory. Rejects with OVERLOADED beyond 64 MiB plus one key-value, or less if
    * the process has under 2 GiB of memory.
    */
-  range(range: KeyRange, options: RangeOptions & { readonly keysOnly: true }): Promise<RangeResult<KeyMeta>>;
-  range(range: KeyRange, options?: RangeOptions): Promise<RangeResult>;
+  range(range: KeyRange, options: RangeOptions & PageOptions & { readonly keysOnly: true }): Promise<RangeResult<KeyMeta> & Page>;
+  range(range: KeyRange, options?: RangeOptions & PageOptions): Promise<RangeResult & Page>;
   /** Returns the number of keys in the range. */
   count(range: KeyRange, options?: ReadOptions): Promise<number>;
   /** Streams the whole range in bounded memory. */
@@ -304,7 +307,7 @@ export interface Primitives extends AsyncDisposable {
    * starts slightly after the oldest revision. `timeoutMs` applies to each request.
    *
    * @example
-   * for await (const { time, kind, key } of client.history({ prefix: "config/" })) console.log(time, kind, key);
+   * for await (const { writtenAt, kind, key } of client.history({ prefix: "config/" })) console.log(writtenAt, kind, key);
    */
   history(target: Target, options?: KeyHistoryOptions): AsyncIterable<KeyVersion>;
 

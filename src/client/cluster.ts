@@ -1,14 +1,14 @@
 /** Types for cluster status, membership changes and maintenance. */
-import type { BackupStatus } from "../protocol/backup-messages.ts";
-export type { BackupStatus };
+import type { BackupStatus, CertificateStatus } from "../protocol/diagnostics.ts";
+export type { BackupStatus, CertificateStatus };
 import type { Bytes, Revision, ClusterId, CallOptions } from "./kv.ts";
 import type { MemberId } from "../core/raft/configuration.ts";
-import type { CertificateStatus, FeatureLevelState } from "../protocol/messages.ts";
+import type { FeatureLevelState } from "../protocol/messages.ts";
 import type { Diagnostics, DiagnosticsOptions } from "./diagnostics.ts";
 import type { LimitStatus } from "./auth.ts";
 import type { AnyEngineError, EngineError } from "../errors.ts";
 
-export type { CertificateStatus, FeatureLevelState } from "../protocol/messages.ts";
+export type { FeatureLevelState } from "../protocol/messages.ts";
 
 export interface Member {
   readonly id: MemberId;
@@ -172,7 +172,7 @@ export interface Maintenance {
   /**
    * Returns the state and the last hour of every member: activity, events and slow requests. The responding member asks the
    * others directly, so it needs no quorum, and waits for them for less than a second. A member that does not respond has an
-   * `error` instead of a `report`. When polling, pass `sinceMs` to leave out what you already have.
+   * `error` instead of a `report`. When polling, pass `startAt` to leave out what you already have.
    *
    * With auth enabled, it requires the "root" role. Rejects with UNSUPPORTED against etcd, and with OVERLOADED if 32 other
    * calls are waiting for reports.

@@ -1,9 +1,10 @@
 /** Typed documents under a prefix, validated against a schema on both write and read. */
 import type { ValueIssue } from "../errors.ts";
-import type { CallOptions, PutOptions, PutResult, ReadOptions, Revision } from "./kv.ts";
+import type { CallOptions, PutOptions, PutResult, ReadOptions, Revision, Scan } from "./kv.ts";
 import type { DeleteOp, PutOp } from "./transaction.ts";
 import type { BaseView } from "./view.ts";
 import type { Watch, WatchOptions } from "./watch.ts";
+import type { Page, PageOptions } from "./common-types.ts";
 
 /** The subset of Standard Schema v1 (standardschema.dev) that collections use. */
 export interface DocumentSchema<In = unknown, Out = In> {
@@ -41,6 +42,12 @@ export interface Item<T> {
   readonly createRevision: Revision;
   readonly modRevision: Revision;
   readonly version: number;
+}
+
+export interface ItemPage<T> extends Page {
+  readonly items: readonly Item<T>[];
+  /** Pass it with the cursor to read the next page from the same revision. */
+  readonly revision: Revision;
 }
 
 export type ItemEvent<T> = { readonly revision: Revision } & (
@@ -93,8 +100,10 @@ export interface Collection<In, Out = In> {
   ): Promise<Item<Out> | undefined>;
   /** Returns whether the document existed. */
   delete(id: string, options?: CallOptions): Promise<boolean>;
-  /** Yields the documents in order starting at `startId`, from one revision and in bounded memory. */
-  list(options?: ReadOptions & { readonly startId?: string | undefined }): AsyncIterable<Item<Out>>;
+  /** Returns one page of documents, in the order of their IDs. `limit` defaults to 100. */
+  list(options?: ReadOptions & PageOptions): Promise<ItemPage<Out>>;
+  /** Yields all documents in that order, from one revision and in bounded memory. */
+  scan(options?: ReadOptions): Scan<Item<Out>>;
   /** With `initial`, starts with an event for each existing document. */
   watch(options?: Omit<WatchOptions, "prevKv">): ItemWatch<Out>;
   view(options?: CallOptions): Promise<CollectionView<Out>>;

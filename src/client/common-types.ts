@@ -17,3 +17,20 @@ export interface CallOptions {
    */
   readonly timeoutMs?: number | undefined;
 }
+
+/** Options of every call that returns a page. */
+export interface PageOptions extends CallOptions {
+  /** Maximum number of entries in the page. Each call documents its default. */
+  readonly limit?: number | undefined;
+  /** The `cursor` of the previous page of the same call. A malformed one is rejected with INVALID_ARGUMENT. */
+  readonly cursor?: string | undefined;
+}
+
+/** An entry that exists from the first page to the last is returned exactly once. */
+export interface Page {
+  /**
+   * Undefined on the last page, and only there: an earlier page can be short or even empty. It is opaque and does not
+   * expire. It is not encrypted, so it can reveal a key that the caller may read, including its namespace.
+   */
+  readonly cursor: string | undefined;
+}

@@ -9,9 +9,9 @@ export type {
   MemberSample,
   SlowRequest,
   ThreadDelay,
-} from "../protocol/diagnostics-messages.ts";
+} from "../protocol/diagnostics.ts";
 
 export interface DiagnosticsOptions extends CallOptions {
-  /** Returns only the samples, events and slow requests whose `atMs` is greater. Milliseconds since the Unix epoch. */
-  readonly sinceMs?: number | undefined;
+  /** Returns only the samples, events and slow requests that were recorded at or after this time. */
+  readonly startAt?: Date | undefined;
 }

@@ -1,12 +1,13 @@
-/** Read-mostly views of a cluster for operators: its keys, locks, leases, schedules and queues. */
+/** What operators can see and control: a cluster's keys, locks, leases, schedules and queues. */
 import type { CallOptions, Key, KeyRange, LeaseId, Revision } from "./kv.ts";
 import type { QueueCounts } from "./queue.ts";
+import type { Page, PageOptions } from "./common-types.ts";
 
 /**
- * Results contain only what the caller may read, and are bounded: `more` is true if a limit cut one short. The
- * node does the work in time slices, and stops when `signal` aborts. Against etcd, children() and locks() scan the
- * keys in the client instead, and pausing a schedule works. The other calls reject with UNSUPPORTED. In a
- * namespace, names are relative to it.
+ * Read-only. Each call returns one page of what the caller may read, with at most 10,000 entries and about 1 MiB. `limit`
+ * defaults to 1,000 children, 100 matches or 500 other entries. The node does the work in time slices, and stops when
+ * `signal` aborts. Against etcd, children() and locks() scan the keys in the client instead, and the other calls reject
+ * with UNSUPPORTED. In a namespace, names are relative to it.
  */
 export interface Inspection {
   /**
@@ -28,19 +29,22 @@ export interface Inspection {
    * Lists locks, elections, semaphores and the locks of tasks, by name. Includes those of etcd's clients. The cost
    * depends on the number of leases, not of keys.
    */
-  locks(options?: ListingOptions): Promise<{ readonly locks: readonly LockInfo[]; readonly more: boolean }>;
+  locks(options?: ListingOptions): Promise<InspectionPage & { readonly locks: readonly LockInfo[] }>;
   /**
-   * Lists leases, in no particular order. An administrator sees all of them. A namespace, or any other user, sees
+   * Lists leases by ID. An administrator sees all of them. A namespace, or any other user, sees
    * those with a key that it may read.
    */
-  leases(options?: Omit<ListingOptions, "prefix">): Promise<{ readonly leases: readonly LeaseSummary[]; readonly more: boolean }>;
+  leases(options?: PageOptions): Promise<Page & { readonly leases: readonly LeaseSummary[] }>;
   /** Lists schedules by name, including those that no replica runs any more. */
-  schedules(options?: ListingOptions): Promise<{ readonly schedules: readonly ScheduleInfo[]; readonly more: boolean }>;
+  schedules(options?: ListingOptions): Promise<InspectionPage & { readonly schedules: readonly ScheduleInfo[] }>;
   /** Lists the queues that have any keys, in all namespaces. `prefix` applies to the queue's key prefix. */
-  queues(options?: ListingOptions): Promise<{ readonly queues: readonly QueueInfo[]; readonly more: boolean }>;
+  queues(options?: ListingOptions): Promise<InspectionPage & { readonly queues: readonly QueueInfo[] }>;
+}
 
+/** Against etcd, only pausing and resuming work. In a namespace, names are relative to it. */
+export interface Admin {
   /**
-   * Takes the lock `name`, as listed by locks(), away from its holders. Their leases can no longer be renewed, so their
+   * Takes the lock `name`, as listed by inspect.locks(), away from its holders. Their leases can no longer be renewed, so their
    * signals abort at the next keep-alive. The next waiter enters once a holder has released the lock or its TTL has
    * run out. Resolves without waiting for that, with false if there was no such holder.
    *
@@ -58,16 +62,20 @@ export interface Inspection {
   resumeSchedule(name: string, options?: CallOptions): Promise<void>;
 }
 
-export interface PageOptions extends CallOptions {
-  /** Defaults to the current revision. Pass the first page's revision to read the others consistently. */
-  readonly revision?: Revision | undefined;
-  /** The last key of the previous page. */
-  readonly after?: Key | undefined;
-  /** From 1 to 10,000. Defaults to 1,000 children or 100 matches. A page also ends at about 1 MiB. */
-  readonly limit?: number | undefined;
+export interface InspectionPage extends Page {
+  /**
+   * Whether entries may be missing from all pages, because more than 65,536 tasks and namespaces have recipe state, or
+   * because a scan of etcd reached its limit.
+   */
+  readonly isIncomplete: boolean;
 }
 
-export interface ChildrenOptions extends PageOptions {
+interface KeyPageOptions extends PageOptions {
+  /** Defaults to the current revision. Pass the first page's revision to read the others consistently. */
+  readonly revision?: Revision | undefined;
+}
+
+export interface ChildrenOptions extends KeyPageOptions {
   /**
    * Whether to count the keys and bytes of directories, which visits every key in them. Without sizes, the cost
    * depends only on the number of children. Defaults to true.
@@ -88,13 +96,12 @@ export interface Child {
   readonly bytes: number | undefined;
 }
 
-export interface ChildrenResult {
+export interface ChildrenResult extends Page {
   readonly children: readonly Child[];
-  readonly more: boolean;
   readonly revision: Revision;
 }
 
-export interface SearchOptions extends PageOptions {
+export interface SearchOptions extends KeyPageOptions {
   /** Defaults to "both". */
   readonly in?: "keys" | "values" | "both" | undefined;
   /** Defaults to false. */
@@ -111,17 +118,14 @@ export interface SearchMatch {
   readonly excerpt: string | undefined;
 }
 
-export interface SearchResult {
+export interface SearchResult extends Page {
   readonly matches: readonly SearchMatch[];
-  readonly more: boolean;
   readonly revision: Revision;
 }
 
-export interface ListingOptions extends CallOptions {
+export interface ListingOptions extends PageOptions {
   /** Lists only the names that start with this. */
   readonly prefix?: string | undefined;
-  /** From 1 to 10,000. Defaults to 500. */
-  readonly limit?: number | undefined;
 }
 
 export interface ForceReleaseOptions extends CallOptions {
@@ -138,13 +142,13 @@ export interface LockWaiter {
   readonly owner: string;
   readonly mode: "exclusive" | "shared";
   /** When it joined the queue. Undefined if that revision has been compacted. */
-  readonly since: Date | undefined;
+  readonly queuedAt: Date | undefined;
 }
 
 export interface LockHolder extends LockWaiter {
   readonly token: number;
   /** When it acquired the lock. For etcd's clients, undefined once that revision has been compacted. */
-  readonly since: Date | undefined;
+  readonly acquiredAt: Date | undefined;
   /** Whether it has been told to release the lock by forceRelease(). */
   readonly isReleasing: boolean;
 }

@@ -88,7 +88,7 @@ export interface RangeOptions extends ReadOptions {
    * limit.
    */
   readonly limit?: number | undefined;
-  /** Defaults to "key". */
+  /** Defaults to "key", the only order that a `cursor` can continue. */
   readonly sortBy?: "key" | "version" | "createRevision" | "modRevision" | "value" | undefined;
   /** Defaults to "ascending". */
   readonly order?: "ascending" | "descending" | undefined;
@@ -107,7 +107,7 @@ export interface RangeOptions extends ReadOptions {
 export interface RangeResult<T extends KeyMeta = KeyValue> {
   readonly kvs: readonly T[];
   readonly more: boolean;
-  /** Total number of keys in the range, regardless of `limit` and the revision filters. */
+  /** Total number of keys in the range after the `cursor`, regardless of `limit` and the revision filters. */
   readonly count: number;
   /** The revision at which the range was read. A watch from the next revision misses nothing. */
   readonly revision: Revision;
@@ -120,9 +120,9 @@ export interface RangeResult<T extends KeyMeta = KeyValue> {
  * A scan pins its revision. If it is left unread for a minute, or its node installs a snapshot after a long
  * partition, it may fail with COMPACTED and must be restarted.
  */
-export interface Scan<T extends KeyMeta = KeyValue> extends AsyncIterable<T>, AsyncDisposable {
+export interface Scan<T = KeyValue> extends AsyncIterable<T>, AsyncDisposable {
   /** Resolves with the revision once it is known. */
-  ready(): Promise<{ readonly revision: Revision }>;
+  ready(options?: CallOptions): Promise<{ readonly revision: Revision }>;
   close(): Promise<void>;
 }
 

@@ -105,7 +105,7 @@ export interface Election {
   leader(options?: ReadOptions): Promise<KeyValue | undefined>;
   /**
    * Yields the current result of leader(), then each change. A slow consumer sees only the latest.
-   * Iteration ends without an error when the signal aborts or the client closes.
+   * Iteration ends when the client closes, and throws ABORTED when the signal aborts.
    */
   watchLeader(options?: { readonly signal?: AbortSignal | undefined }): AsyncIterable<KeyValue | undefined>;
 }

@@ -3,7 +3,6 @@ import type { Caller } from "../core/kv/auth/caller.ts";
 import type { Random } from "../host/random.ts";
 import { AuthCalls } from "./auth/auth-calls.ts";
 import type { SenderContext } from "./calls/client-context.ts";
-import { checkSubscribeOptions } from "./validation.ts";
 import type { Primitives } from "./client.ts";
 import { ClusterCalls } from "./cluster/cluster-calls.ts";
 import { LocalMaintenance } from "./cluster/maintenance.ts";
@@ -62,7 +61,7 @@ export function createOperations(parts: OperationParts): Operations {
     cluster: new ClusterCalls(context, () => status.members.value, random),
     // Every user may list the members.
     members: (options) => status.readMembers(options),
-    watchMembers: (options = {}) => status.members.subscribe(checkSubscribeOptions(options)),
+    watchMembers: (options = {}) => status.members.watch(options),
   };
   return operations;
 }

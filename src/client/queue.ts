@@ -4,6 +4,7 @@ import type { Schedule, ScheduleOptions } from "./task.ts";
 import type { CallOptions } from "./kv.ts";
 import type { HoldOptions } from "./lock.ts";
 import type { Comparison, Op, TxnOp } from "./transaction.ts";
+import type { Page, PageOptions } from "./common-types.ts";
 
 /** The delay before retry number n is `delayMs * factor ** (n - 1)`, at most `maxDelayMs`, minus jitter. */
 export interface Backoff {
@@ -193,17 +194,8 @@ export interface QueueCounts extends Readonly<Record<JobState, number>> {
   readonly isPaused: boolean;
 }
 
-export interface ListJobsOptions extends CallOptions {
-  /** From 1 to 1,000; defaults to 100. */
-  readonly limit?: number | undefined;
-  /** The `cursor` of the previous page. */
-  readonly cursor?: string | undefined;
-}
-
-export interface JobPage<Result = unknown> {
+export interface JobPage<Result = unknown> extends Page {
   readonly jobs: readonly JobInfo<Result>[];
-  /** Undefined on the last page. */
-  readonly cursor: string | undefined;
 }
 
 /**
@@ -221,11 +213,11 @@ export interface Queue<In = unknown, Out = In, Result = unknown> {
   /**
    * Resolves once the job is durable. Rejects with INVALID_VALUE if the payload is invalid, and with
    * OVERLOADED if the backlog is full. After an error with `mayHaveApplied`, a retry is idempotent
-   * only if the job has an `id`.
+   * only if the job has an `id`. `signal` and `timeoutMs` apply to this call, not to the job.
    */
-  add(data: In, options?: AddOptions): Promise<AddResult>;
+  add(data: In, options?: AddOptions & CallOptions): Promise<AddResult>;
   /** Validates all jobs, then adds them in order. It is not atomic: after an error, some may have been added. */
-  addBulk(jobs: readonly (AddOptions & { readonly data: In })[]): Promise<readonly AddResult[]>;
+  addBulk(jobs: readonly (AddOptions & { readonly data: In })[], options?: CallOptions): Promise<readonly AddResult[]>;
   /**
    * Returns an operation that adds the job as part of a transaction of the same client. The
    * operation's result has `succeeded: false` if the ID exists. If the backlog is full, the whole
@@ -243,10 +235,13 @@ export interface Queue<In = unknown, Out = In, Result = unknown> {
    * Resolves with the job's result. Rejects with REJECTED if the job fails, and with NOT_FOUND if it
    * does not exist or is removed. Waits indefinitely unless `timeoutMs` is set.
    */
-  result(id: string, options?: CallOptions): Promise<Result>;
+  waitForResult(id: string, options?: CallOptions): Promise<Result>;
   counts(options?: CallOptions): Promise<QueueCounts>;
-  /** Returns one page: unfinished jobs in the order in which they run, and finished ones oldest first. */
-  list(state: JobState, options?: ListJobsOptions): Promise<JobPage<Result>>;
+  /**
+   * Returns one page: unfinished jobs in the order in which they run, and finished ones oldest first. `limit` is at most
+   * 1,000, and defaults to 100.
+   */
+  list(state: JobState, options?: PageOptions): Promise<JobPage<Result>>;
   /** Requeues a failed job with all of its attempts. Resolves with false if there is no failed job with this ID. */
   retry(id: string, options?: CallOptions): Promise<boolean>;
   /** Resolves with false if the job does not exist. Rejects with REJECTED if it is active. */

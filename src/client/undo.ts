@@ -11,7 +11,7 @@ export interface KeyVersion {
   /** Undefined for a deletion. */
   readonly value: Bytes | undefined;
   /** Undefined if the revision has no timestamp. */
-  readonly time: Date | undefined;
+  readonly writtenAt: Date | undefined;
   /** Undefined if no user made the change, or the author is no longer known. */
   readonly author: string | undefined;
 }
@@ -65,7 +65,7 @@ export interface RevertPlan {
   /** The revision whose data will be restored. */
   readonly toRevision: Revision;
   /** When that revision was written, if it has a timestamp. */
-  readonly toTime: Date | undefined;
+  readonly writtenAt: Date | undefined;
   /** In key order. */
   readonly changes: readonly RevertChange[];
   /** Keys that differ but are left alone, because they are or were leased, or hold the state of a queue or another recipe. */
@@ -85,8 +85,8 @@ export interface ExportOptions extends CallOptions {
 
 /** `timeoutMs` applies to each request. */
 export interface ImportOptions extends CallOptions {
-  /** Replaces keys that exist with another value. Default: false. */
-  readonly overwrite?: boolean | undefined;
+  /** What to do with a key that has another value. Defaults to "keep". */
+  readonly ifExists?: "keep" | "overwrite" | undefined;
   /** Validates and counts without writing. Default: false. */
   readonly dryRun?: boolean | undefined;
 }
@@ -96,7 +96,7 @@ export interface ImportResult {
   readonly created: number;
   readonly updated: number;
   readonly unchanged: number;
-  /** Keys that were kept because they have another value and `overwrite` is off, or changed during the import. */
+  /** Keys that were kept because they have another value and `ifExists` is "keep", or changed during the import. */
   readonly conflicts: number;
   /** Leased keys and the state of recipes, which are never imported or overwritten. */
   readonly skipped: number;

@@ -1,9 +1,13 @@
 /** Validation helpers for the options and arguments of the public API. */
 import { types } from "node:util";
 import { TTL_MS_MAX } from "../core/limits.ts";
-import { invalidArgument } from "../errors.ts";
+import { invalidArgument, rejectUnknownOptions } from "../errors.ts";
 import type { Key, Target } from "./kv.ts";
 import { APP_LAG_MS_MIN } from "./limits.ts";
+
+const CALLBACK_ADVICE =
+  "A method that runs a function takes it last, as in withLock(name, options, fn). " +
+  "The others take no callback: use await, or for await on a stream";
 
 export function isKey(target: Target): target is Key {
   return typeof target === "string" || types.isUint8Array(target);
@@ -12,11 +16,10 @@ export function isKey(target: Target): target is Key {
 /** Rejects unknown options, so that a typo is not silently ignored. */
 export function checkOptions(options: object | undefined, known: ReadonlySet<string>, argument: string): void {
   if (options === undefined) return;
+  if (typeof options === "function") throw invalidArgument(argument, `must be an object, got a function. ${CALLBACK_ADVICE}`);
   if (typeof options !== "object" || options === null)
     throw invalidArgument(argument, `must be an object, got ${describeValue(options)}`);
-  for (const name of Object.keys(options)) {
-    if (!known.has(name)) throw invalidArgument(argument, `unknown option ${name}; valid options are ${[...known].join(", ")}`);
-  }
+  rejectUnknownOptions(options, known, argument);
 }
 
 export function checkNumber(
@@ -77,6 +80,7 @@ export function checkChoice(value: string | undefined, argument: string, choices
 export function describeValue(value: unknown): string {
   if (value === null || value === undefined) return String(value);
   if (typeof value === "object") return describeObject(value);
+  if (typeof value === "function") return "a function";
   if (typeof value === "string") return JSON.stringify(value.length > 40 ? `${value.slice(0, 40)}...` : value);
   return `${typeof value} ${String(value)}`;
 }

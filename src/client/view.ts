@@ -26,8 +26,8 @@ export interface BaseView<Element, Change> extends AsyncDisposable, Iterable<Ele
   waitForRevision(revision: Revision, options?: CallOptions): Promise<void>;
   /**
    * Yields each subsequent change after the view has applied it. A consumer more than 10,000 events
-   * behind gets a reset instead. Iteration ends when the view is closed or the signal aborts, and
-   * throws if the view's watch fails.
+   * behind gets a reset instead. Iteration ends when the view is closed, and throws if the
+   * signal aborts or the view's watch fails.
    */
   watchChanges(options?: { readonly signal?: AbortSignal | undefined }): AsyncIterable<Change>;
   close(): Promise<void>;

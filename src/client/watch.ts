@@ -1,5 +1,5 @@
 /** Watch options and the batches that a watch yields. */
-import type { Bytes, Revision, KeyValue } from "./kv.ts";
+import type { Bytes, CallOptions, Revision, KeyValue } from "./kv.ts";
 
 export interface WatchOptions {
   /**
@@ -82,9 +82,9 @@ export type WatchBatch =
  * COMPACTED. It can be iterated once, and breaking out of the loop closes it.
  */
 export interface Watch extends AsyncIterable<WatchBatch>, AsyncDisposable {
-  /** Resolves once the watch is registered. Every event after `revision` will be delivered. */
-  ready(): Promise<{ readonly revision: Revision }>;
-  /** Requests a "progress" batch immediately. */
-  requestProgress(): Promise<void>;
+  /** Resolves once the watch is registered. Every event after `revision` will be delivered. No default timeout. */
+  ready(options?: CallOptions): Promise<{ readonly revision: Revision }>;
+  /** Requests a "progress" batch immediately, without waiting for it. */
+  requestProgress(options?: CallOptions): Promise<void>;
   close(): Promise<void>;
 }

@@ -630,5 +630,5 @@ export const LISTING_ITEMS_MAX = 10_000;
  * indexOf() cover only this many characters, beyond which its worst case is no longer linear.
  */
 export const SEARCH_TEXT_BYTES_MAX = 250;
-/** Maximum size of an encoded listing query: two bounds and a text, with every byte escaped. */
-export const LISTING_QUERY_BYTES_MAX: number = 512 * 1024;
+/** Maximum size of an encoded listing query: two bounds, a position and a text, with every byte escaped. */
+export const LISTING_QUERY_BYTES_MAX: number = 768 * 1024;

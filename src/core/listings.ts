@@ -7,6 +7,8 @@ interface ListingBounds {
   /** Only keys from here on are considered, up to `end` if it is set. */
   readonly start: string;
   readonly end?: string | undefined;
+  /** The `next` of the previous page. It only skips items, and never widens the bounds. */
+  readonly from?: string | undefined;
   readonly limit: number;
   /** 0 for the current one. */
   readonly revision: number;
@@ -67,6 +69,12 @@ export interface ListingItems {
 
 export interface ListingResult<K extends ListingQuery["kind"] = ListingQuery["kind"]> {
   readonly items: readonly ListingItems[K][];
-  readonly more: boolean;
+  /**
+   * The position of the next page, if there is one. An item's position is its key, its lease ID, the prefix of its lock,
+   * or what precedes its reserved segment. A task's lock and run log therefore have the same position.
+   */
+  readonly next?: string | undefined;
+  /** Whether some items may be on no page. */
+  readonly isIncomplete: boolean;
   readonly revision: number;
 }

@@ -14,12 +14,13 @@ import { DASHBOARD_BULK_CALLS_MAX, DASHBOARD_CALL_TIMEOUT_MS, DASHBOARD_CALLS_MA
 import { CALL_CONTENT_TYPE, type DashboardCalls, type DashboardReads, type DashboardWrites } from "./protocol.ts";
 import { SECURITY_HEADERS, serveStaticFile, type DashboardExchange } from "./static-files.ts";
 import { describeSession, type Viewer } from "./viewer.ts";
+import { dateOf } from "../host/clock.ts";
 
 const READS: DashboardHandlers<keyof DashboardReads> = {
   session: (_params, { engine, viewer }) => describeSession(engine, viewer),
   members: (_params, { client, signal }) => client.members({ signal }),
   async diagnostics(params, { client, signal }) {
-    const diagnostics = await client.maintenance.diagnostics({ sinceMs: params.number("sinceMs"), signal });
+    const diagnostics = await client.maintenance.diagnostics({ startAt: dateOf(params.number("sinceMs") + 1), signal });
     return { ...diagnostics, findings: diagnose(diagnostics) };
   },
   ...KEY_READS,

@@ -78,12 +78,12 @@ export interface DashboardReads {
   members: [NoParams, Members];
   diagnostics: [{ sinceMs: number }, Diagnostics & { findings: readonly Finding[] }];
   children: [
-    PrefixAt & { sizes: boolean; after?: ByteString | undefined },
-    { children: Keyed<Child>[]; more: boolean; revision: number },
+    PrefixAt & { sizes: boolean; cursor?: string | undefined },
+    { children: Keyed<Child>[]; cursor: string | undefined; revision: number },
   ];
   search: [
-    PrefixAt & { text: string; in: string; after?: ByteString | undefined },
-    { matches: Keyed<SearchMatch>[]; more: boolean },
+    PrefixAt & { text: string; in: string; cursor?: string | undefined },
+    { matches: Keyed<SearchMatch>[]; cursor: string | undefined },
   ];
   get: [{ key: ByteString; revision?: number | undefined }, { stored: StoredValue | undefined }];
   history: [{ key: ByteString }, { versions: KeyChange[]; more: boolean }];
@@ -95,7 +95,7 @@ export interface DashboardReads {
   previewImport: [{ lines: Base64; overwrite: boolean }, ImportResult];
   previewRevert: [{ prefix: ByteString; revision: number }, RevertPreview];
   locks: [{ prefix: string }, Inspected<"locks">];
-  leases: [NoParams, { leases: (Omit<LeaseSummary, "keys"> & { keys: ByteString[] })[]; more: boolean }];
+  leases: [NoParams, { leases: (Omit<LeaseSummary, "keys"> & { keys: ByteString[] })[]; cursor: string | undefined }];
   schedules: [{ prefix: string }, Inspected<"schedules">];
   queues: [NoParams, Inspected<"queues">];
   jobs: [

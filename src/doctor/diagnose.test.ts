@@ -15,7 +15,7 @@ async function start(context: TestContext, options: TestClusterOptions = {}) {
 
 /** Leaves out all history, as a caller that polls does. */
 async function findingsOf(engine: Engine): Promise<readonly string[]> {
-  const findings = diagnose(await engine.maintenance.diagnostics({ sinceMs: 2 ** 50 }));
+  const findings = diagnose(await engine.maintenance.diagnostics({ startAt: new Date(2 ** 50) }));
   return findings.map(({ severity, check, member }) => [severity, check, member].join(" ").trim());
 }
 

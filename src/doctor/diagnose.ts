@@ -28,7 +28,7 @@ export interface Finding {
 type Reporter = MemberDiagnostics & { readonly report: MemberReport };
 type Findings = Iterable<Finding>;
 
-/** Returns the findings, critical ones first. It reads no samples, events or slow requests, so `sinceMs` does not affect it. */
+/** Returns the findings, critical ones first. It reads no samples, events or slow requests, so `startAt` does not affect it. */
 export function diagnose(diagnostics: Diagnostics): Finding[] {
   const reporters = diagnostics.members.filter((member): member is Reporter => member.report !== undefined);
   const isSoleMember = diagnostics.members.length === 1;
@@ -107,12 +107,12 @@ function* checkOpenFiles({ openFiles = 0, maxOpenFiles }: MemberReport): Finding
   };
 }
 
-function* checkCertificates({ certificates, nowMs }: MemberReport): Findings {
-  for (const { use, expiresAtMs, warning } of certificates) {
+function* checkCertificates({ certificates, reportedAt }: MemberReport): Findings {
+  for (const { use, expiresAt, warning } of certificates) {
     if (warning === undefined) continue;
     yield {
       check: "certificate",
-      severity: severityOf(expiresAtMs - nowMs < limits.DOCTOR_CERTIFICATE_CRITICAL_MS),
+      severity: severityOf(expiresAt.getTime() - reportedAt.getTime() < limits.DOCTOR_CERTIFICATE_CRITICAL_MS),
       message: `${use === "members" ? "peer" : "client-facing"} TLS: ${warning}`,
       advice: "Replace the certificate files with valid ones. The member reloads them without a restart.",
     };

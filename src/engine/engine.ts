@@ -25,8 +25,8 @@ export interface Engine extends Client {
   /** The node's current state. Disk failures appear here. */
   readonly state: EngineState;
   /**
-   * Yields the current state, then each change, until the signal aborts or the engine closes. A slow consumer sees
-   * only the latest.
+   * Yields the current state, then each change, until the engine closes. A slow consumer sees only the latest.
+   * Like every stream, it throws ABORTED when the signal aborts.
    */
   watchState(options?: { readonly signal?: AbortSignal | undefined }): AsyncIterable<EngineState>;
   /**

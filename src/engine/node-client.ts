@@ -4,7 +4,7 @@
  */
 import type { MemberId } from "../core/raft/configuration.ts";
 import type { NodePort } from "../protocol/messages.ts";
-import { checkSubscribeOptions, checkOptions } from "../client/validation.ts";
+import { checkOptions } from "../client/validation.ts";
 import type { EngineState, LeaderInfo } from "../client/cluster.ts";
 import type { StatusTracker } from "../client/cluster/status-tracker.ts";
 import type { CallOptions, ClusterId } from "../client/kv.ts";
@@ -40,7 +40,7 @@ export abstract class NodeClient {
   }
 
   watchState(options: { readonly signal?: AbortSignal | undefined } = {}): AsyncIterable<EngineState> {
-    return this.#status.state.subscribe(checkSubscribeOptions(options));
+    return this.#status.state.watch(options);
   }
 
   leader(): LeaderInfo | undefined {
@@ -48,7 +48,7 @@ export abstract class NodeClient {
   }
 
   watchLeader(options: { readonly signal?: AbortSignal | undefined } = {}): AsyncIterable<LeaderInfo | undefined> {
-    return this.#status.leader.subscribe(checkSubscribeOptions(options));
+    return this.#status.leader.watch(options);
   }
 
   isLeader(): boolean {

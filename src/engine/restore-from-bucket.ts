@@ -45,7 +45,7 @@ export async function restoreFromBucket(options: BucketRestoreOptions): Promise<
     const source = {
       timeline: plan.timeline.id,
       revision: kv.revision,
-      time: timeMs === undefined ? undefined : dateOf(timeMs),
+      writtenAt: timeMs === undefined ? undefined : dateOf(timeMs),
       baseRevision: plan.chain[0].revision,
       increments: plan.chain.length - 1,
       bytes: plan.chain.reduce((sum, { bytes }) => sum + bytes, 0),

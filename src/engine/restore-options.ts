@@ -65,7 +65,7 @@ export interface BucketRestoreResult extends Pick<RestoreResult, "revision" | "k
   readonly source: {
     readonly timeline: string;
     readonly revision: Revision;
-    readonly time: Date | undefined;
+    readonly writtenAt: Date | undefined;
     readonly baseRevision: Revision;
     readonly increments: number;
     readonly bytes: number;

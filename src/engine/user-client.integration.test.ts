@@ -195,7 +195,7 @@ test("users, roles and authors survive a restart and a restore", async () => {
         infos.map(({ author }) => author),
         ["u", undefined, undefined],
       );
-      assert.deepEqual(infos[0]!.time, time);
+      assert.deepEqual(infos[0]!.writtenAt, time);
     } finally {
       await engine.close();
     }

@@ -1,19 +1,5 @@
 /** What a node and its continuous backup (src/backup) exchange. */
-
-/** The state of the cluster's continuous backup, as its leader last reported it. */
-export interface BackupStatus {
-  /** The URL, without its parameters. */
-  readonly url: string;
-  readonly isEncrypted: boolean;
-  /** The history in the bucket that this cluster extends, as `d-engine backup list` shows it. */
-  readonly timeline: string;
-  /** The newest revision that can be restored. Undefined until the first base is stored. */
-  readonly restorableRevision: number | undefined;
-  /** When the backup last advanced, in milliseconds since the Unix epoch. It does not advance in an idle cluster. */
-  readonly lastSuccessAtMs: number | undefined;
-  /** Why the backup is failing, or undefined if it is not. */
-  readonly error: string | undefined;
-}
+import type { BackupStatus } from "./diagnostics-messages.ts";
 
 /** The last entry that a leader has applied. */
 export interface BackupPosition {

@@ -8,6 +8,8 @@ import { DAY_MS } from "../host/time-units.ts";
  * the consumer gets a reset, so a slow consumer never blocks the view.
  */
 export const VIEW_BUFFERED_EVENTS_MAX = 10_000;
+/** Default page size of a collection. Each document is validated, so it is about what one screen shows. */
+export const COLLECTION_PAGE_ITEMS_DEFAULT = 100;
 /**
  * Maximum nesting depth of a transaction that a namespace rewrites. It is deeper than any client
  * accepts, and only guards against cyclic transactions.

@@ -44,7 +44,7 @@ function createRecipes(scope: Scope, namespace: string): Recipes {
   const updates = new Updates(scope);
   const declareJob = <T extends Singleton>(job: T): T => scope.declare(JSON.stringify([namespace + job.name]), job);
   return {
-    inspect: createLazyInspection(scope, namespace),
+    ...createLazyInspection(scope, namespace),
     update: (key, change, options) => updates.update(key, change, options),
     view: async (target, options) => new KeyView(await RangeCache.open(scope, target, options)),
     collection: (name, options) => new DocumentCollection(client, scope, name, options),

@@ -11,7 +11,7 @@ import { EngineError } from "../errors.ts";
 import type { TimeDriver } from "./simulated/time-driver.ts";
 
 /** Parts of an engine whose methods are wrapped like the engine's own. */
-const SERVICES: ReadonlySet<string | symbol> = new Set(["leases", "maintenance", "cluster", "auth", "inspect"]);
+const SERVICES: ReadonlySet<string | symbol> = new Set(["leases", "maintenance", "cluster", "auth", "inspect", "admin"]);
 /** Lease and collection methods that return synchronously, even after a crash. */
 const SYNC_METHODS: ReadonlySet<string | symbol> = new Set(["remainingMs", "throwIfLost", "abandon", "key", "deleteOp", "addOp"]);
 /** View methods that also return synchronously after a crash, because a view keeps its last state. */
@@ -41,7 +41,7 @@ const RESULTS_AFTER_CRASH: ReadonlyMap<string | symbol, unknown> = new Map<strin
 ]);
 /** Methods that return a stream. After a crash, reading from the stream rejects. */
 const STREAMS: ReadonlySet<string | symbol> = new Set([
-  ...["scan", "watch", "watchMembers", "watchState", "watchLeader", "observe", "changes", "history", "export"],
+  ...["scan", "watch", "watchMembers", "watchState", "watchLeader", "watchChanges", "history", "export"],
   Symbol.asyncIterator,
 ]);
 
@@ -90,7 +90,7 @@ export function createDrivenEngine<C extends Client>(target: C, driver: TimeDriv
             if (HANDLES.has(name)) throw crashError();
             if (name === "ref" || name === "unref") return proxy;
             if (name === "close" || name === Symbol.asyncDispose) return Promise.resolve();
-            return STREAMS.has(name) || (name === "list" && "putOp" in object) ? crashedStream : Promise.reject(crashError());
+            return STREAMS.has(name) ? crashedStream : Promise.reject(crashError());
           }
           return wrapResult(Reflect.apply(value, object, parameters));
         };
@@ -102,7 +102,7 @@ export function createDrivenEngine<C extends Client>(target: C, driver: TimeDriv
     crash: () => {
       hasCrashed = true;
       for (const reject of [...rejects]) reject(crashError());
-      // Job functions run in the test's own process, so only their signals can stop them.
+      // Tasks and handlers run in the test's own process, so only their signals can stop them.
       const scope = internalsOf(target as Client as Engine)?.scope;
       scope?.abort();
       scope?.close().catch(() => {});

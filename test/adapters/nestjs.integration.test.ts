@@ -105,7 +105,7 @@ class MailController {
 
   @Post("mail")
   async add(): Promise<unknown> {
-    return this.mail.result((await this.mail.add("hello")).id);
+    return this.mail.waitForResult((await this.mail.add("hello")).id);
   }
 
   @Get("readyz")
@@ -146,7 +146,7 @@ test(
       assert.equal((await request(`${url}/mail`, { method: "POST" })).text, "hello");
       await waitUntil(async () => (await request(`${url}/readyz`)).text.includes('"d-engine":{"status":"up"'));
     }
-    await assert.rejects(mail.result((await mail.add("bad", { maxAttempts: 1 })).id), { code: "REJECTED" });
+    await assert.rejects(mail.waitForResult((await mail.add("bad", { maxAttempts: 1 })).id), { code: "REJECTED" });
     await waitUntil(() => errors.includes("Jobs.send: no mailbox"));
     assert.ok(!(firstJobs.isRelay && secondJobs.isRelay));
     assert.equal((await mail.counts()).workers, 2);

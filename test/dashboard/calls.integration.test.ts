@@ -316,7 +316,7 @@ test("a lock is listed even if the data under its name exceeds the maximum respo
   }
   const { holders } = (await call(url, "locks", { prefix: "" })).locks[0]!;
   assert.equal(holders.length, 2);
-  assert.notEqual(holders[0]!.since, undefined);
+  assert.notEqual(holders[0]!.acquiredAt, undefined);
 });
 
 test("writes apply only what was previewed, and never make a leased key permanent", async (context) => {

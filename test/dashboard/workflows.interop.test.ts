@@ -200,7 +200,7 @@ test("locks, schedules and queues can be controlled, and their data is never mar
   await dashboard.sees("No failed jobs");
   assert.equal(runs, 1);
   await dashboard.click("Resume");
-  assert.equal(await queue.result(id), "sent");
+  assert.equal(await queue.waitForResult(id), "sent");
 
   await dashboard.go("changes?prefix=page/");
   await dashboard.sees("Waiting for changes");

@@ -29,7 +29,6 @@ import {
   type AddOptions,
   type Backoff,
   type JobPolicy,
-  type ListJobsOptions,
   type QueueOptions,
   type Retention,
   type WorkOptions,
@@ -240,27 +239,27 @@ test("an engine and its calls ignore undefined options", async () => {
     onError: undefined,
     signal: undefined,
   };
-  const page: Undefined<ListJobsOptions> = { ...call, limit: undefined, cursor: undefined };
+  const page: Undefined<PageOptions> = { ...call, limit: undefined, cursor: undefined };
   const queue = engine.queue("q", { ...queueOptions, keepFailed, defaults: { ...policy, backoff } });
   const worker = queue.work(work, () => 1);
-  assert.equal(await queue.result((await queue.add(0, add)).id, call), 1);
+  assert.equal(await queue.waitForResult((await queue.add(0, add)).id, call), 1);
   assert.equal((await queue.list("completed", page)).jobs.length, 1);
   await worker.close({ timeoutMs: undefined });
   const limit: Undefined<RateLimiterOptions> = { maxKeys: undefined };
   const consume: Undefined<ConsumeOptions> = { ...call, cost: undefined, max: undefined, windowMs: undefined };
   assert.ok((await engine.rateLimiter("r", { ...limit, max: 1, windowMs: 1_000 }).consume("a", consume)).allowed);
   const exportOptions: Undefined<ExportOptions> = { ...call, revision: undefined };
-  const importOptions: Undefined<ImportOptions> = { ...call, overwrite: undefined, dryRun: undefined };
+  const importOptions: Undefined<ImportOptions> = { ...call, ifExists: undefined, dryRun: undefined };
   assert.equal((await engine.import(engine.export({ all: true }, exportOptions), importOptions)).created, 0);
-  const diagnostics: Undefined<DiagnosticsOptions> = { ...call, sinceMs: undefined };
+  const diagnostics: Undefined<DiagnosticsOptions> = { ...call, startAt: undefined };
   assert.equal((await engine.maintenance.diagnostics(diagnostics)).members.length, 1);
-  const keyPage: Undefined<PageOptions> = { ...call, revision: undefined, after: undefined, limit: undefined };
+  const keyPage = { ...page, revision: undefined };
   const children: Undefined<ChildrenOptions> = { ...keyPage, sizes: undefined, delimiter: undefined };
   const search: Undefined<SearchOptions> = { ...keyPage, in: undefined, ignoreCase: undefined };
-  const listing: Undefined<ListingOptions> = { ...call, prefix: undefined, limit: undefined };
+  const listing: Undefined<ListingOptions> = { ...page, prefix: undefined };
   const forceRelease: Undefined<ForceReleaseOptions> = { ...call, token: undefined };
   await Promise.all([engine.inspect.children("", children), engine.inspect.search({ all: true }, "a", search)]);
-  await Promise.all([engine.inspect.locks(listing), engine.inspect.forceRelease("none", forceRelease)]);
+  await Promise.all([engine.inspect.locks(listing), engine.admin.forceRelease("none", forceRelease)]);
   const keyHistory: Undefined<KeyHistoryOptions> = { ...call, fromRevision: undefined };
   for await (const { key } of engine.history("b", keyHistory)) assert.equal(key, "b");
   const mounted: Undefined<DashboardOptions> = { authorize: undefined, allowedHosts: undefined };

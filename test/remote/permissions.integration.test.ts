@@ -49,7 +49,7 @@ const RECIPES: Readonly<Record<string, readonly ["prefix" | "key", (client: Clie
       await documents.put("a", 1);
       await documents.update("a", () => 2);
       await (await documents.view()).close();
-      for await (const _ of documents.list()) await documents.delete("a");
+      for await (const _ of documents.scan()) await documents.delete("a");
     },
   ],
   view: ["prefix", async (client, name) => (await client.view({ prefix: `${name}/` })).close()],

@@ -32,7 +32,7 @@ export interface NodeSummary {
   readonly memberId: string;
   readonly state: string;
   /** Number of leader changes seen since the node opened, including loss of the leader. */
-  readonly watchLeader: number;
+  readonly leaderChanges: number;
 }
 
 /** The result of an operation in a recorded history. */

@@ -17,9 +17,9 @@ const options = JSON.parse(process.argv[2] ?? "{}") as EngineOptions;
 const engine = await serveCommands(() => Engine.open(options), execute);
 
 /** Number of leader changes that this node has seen since it opened. */
-let watchLeader = 0;
+let leaderChanges = 0;
 void (async () => {
-  for await (const _ of engine.watchLeader()) watchLeader += 1;
+  for await (const _ of engine.watchLeader()) leaderChanges += 1;
 })().catch(() => {});
 
 /** Runs several clients in this process, each with one write in flight. */
@@ -120,7 +120,7 @@ async function execute(command: NodeProcessCommand): Promise<unknown> {
         term: leader?.term,
         memberId: engine.memberId,
         state: engine.state.kind,
-        watchLeader,
+        leaderChanges,
       };
     }
     case "leader": {

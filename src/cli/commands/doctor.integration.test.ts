@@ -35,7 +35,7 @@ test("doctor and slow-requests blame a stalled disk, through the application's d
     JSON.parse((await run(["slow-request", "list", "-o", "json", ...flags, ...target])).stdout) as SlowRequest[];
   const slow = (await list()).find(({ key }) => key?.startsWith("orders/"))!;
   assert.ok(slow.syncMs >= 1_000, JSON.stringify(slow));
-  const time = (offsetMs: number): string => new Date(slow.atMs + offsetMs).toISOString();
+  const time = (offsetMs: number): string => new Date(new Date(slow.recordedAt).getTime() + offsetMs).toISOString();
   const { stdout, code } = await run(["slow-request", "list", "--since", time(0), "--until", time(0), ...target]);
   assert.match(
     stdout,

@@ -25,7 +25,7 @@ const doctor = clientCommand("doctor")
   )
   .runs(async (client, line, signal) => {
     // Findings do not depend on the members' history, so none is transferred.
-    const diagnostics = await client.maintenance.diagnostics({ sinceMs: Number.MAX_SAFE_INTEGER, signal });
+    const diagnostics = await client.maintenance.diagnostics({ startAt: new Date("9999"), signal });
     const findings = diagnose(diagnostics);
     const examined = diagnostics.members.flatMap(({ name, report }) => (report === undefined ? [] : name));
     const criticalCount = findings.filter(({ severity }) => severity === "critical").length;
@@ -56,7 +56,7 @@ interface Timeline<Item> {
 }
 
 /** Defines a command that merges one list of every member's report in time order. */
-function timelineCommand<Item extends { readonly atMs: number }>(timeline: Timeline<Item>): CliCommand {
+function timelineCommand<Item extends { readonly recordedAt: Date }>(timeline: Timeline<Item>): CliCommand {
   return clientCommand(timeline.name)
     .description(timeline.summary)
     .notes("Members keep only the most recent ones, until they restart. Exits with status 1 if there are none.", ACCESS_NOTE)
@@ -66,15 +66,14 @@ function timelineCommand<Item extends { readonly atMs: number }>(timeline: Timel
       const sinceMs = timeOf(line, "since") ?? 0;
       const untilMs = timeOf(line, "until") ?? Number.POSITIVE_INFINITY;
       if (sinceMs > untilMs) throw usageError("--since must not be later than --until");
-      // The API's bound is exclusive.
-      const { members } = await client.maintenance.diagnostics({ sinceMs: Math.max(0, sinceMs - 1), signal });
+      const { members } = await client.maintenance.diagnostics({ startAt: new Date(sinceMs), signal });
       const items = members
         .flatMap(({ name, report }) =>
           report === undefined ? [] : timeline.select(report).map((item) => ({ member: name, ...item })),
         )
-        .filter(({ atMs }) => atMs <= untilMs)
-        .toSorted((a, b) => a.atMs - b.atMs);
-      const rows = items.map((item) => [formatTime(item.atMs), item.member, ...timeline.toRow(item)]);
+        .filter(({ recordedAt }) => recordedAt.getTime() <= untilMs)
+        .toSorted((a, b) => a.recordedAt.getTime() - b.recordedAt.getTime());
+      const rows = items.map((item) => [formatTime(item.recordedAt.getTime()), item.member, ...timeline.toRow(item)]);
       const missing = members.flatMap(({ id, name, error }) => (error === undefined ? [] : `${name || id} (${error})`));
       return {
         json: items,

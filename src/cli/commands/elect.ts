@@ -39,6 +39,5 @@ async function observe({ client, signal }: CommandClient, name: string, json: bo
     const leader = { key: jsonBytes(kv.keyBytes), value: jsonBytes(kv.value) };
     await io.print(json ? `${JSON.stringify(leader)}\n` : `${formatBytes(kv.keyBytes)}\n${formatBytes(kv.value)}\n`);
   }
-  signal.throwIfAborted();
   return EXIT.ok;
 }

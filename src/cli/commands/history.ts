@@ -34,10 +34,10 @@ export const history: CliCommand = defineCommand("history <key>", REQUEST_OPTION
     return withClient(line, io, async ({ client, signal }) => {
       const all = client.history(isPrefix ? { prefix: name } : name, { signal });
       const { versions, more } = await selectVersions(all, limit || Number.POSITIVE_INFINITY, isOldestFirst);
-      const json = versions.map(({ revision, time, key, kind, value, author }) => {
+      const json = versions.map(({ revision, writtenAt: time, key, kind, value, author }) => {
         return { revision, time, key: isPrefix ? jsonKey(key) : undefined, kind, value: value && jsonBytes(value), author };
       });
-      const rows = versions.map(({ revision, time, key, kind, value, author }) => [
+      const rows = versions.map(({ revision, writtenAt: time, key, kind, value, author }) => [
         String(revision),
         time?.toISOString() ?? "-",
         kind,

@@ -1,5 +1,5 @@
 /** The `lock-holder` and `semaphore` commands list holders and waiters, and release a lock by force. */
-import type { LockHolder, LockInfo } from "../../client/inspection.ts";
+import type { InspectionPage, LockHolder, LockInfo } from "../../client/inspection.ts";
 import { SEMAPHORES_PREFIX } from "../../recipes/locks/semaphore.ts";
 import type { CliCommand } from "../command.ts";
 import { EXIT, ExitError } from "../exit.ts";
@@ -16,7 +16,7 @@ const locks = recipeCommand("lock-holder list [prefix]")
   .runs(async (client, line, signal) => {
     const page = await client.inspect.locks({ prefix: line.optionalPositional("prefix"), limit: CLI_LISTING_MAX, signal });
     const listed = page.locks.filter(({ kind }) => kind !== "semaphore");
-    const result = describeLocks(listed, page.more, ["kind", "mode"], ({ kind }, holder) => [kind, holder?.mode ?? ""]);
+    const result = describeLocks(listed, page, ["kind", "mode"], ({ kind }, holder) => [kind, holder?.mode ?? ""]);
     const failures = listed.map(({ name, failures: count, lastFailure }) => {
       return lastFailure === undefined ? "" : formatRows([[formatCell(`${name} is failing (${count}x): ${lastFailure.error}`)]]);
     });
@@ -28,12 +28,12 @@ const semaphores = recipeCommand("semaphore list [prefix]")
   .runs(async (client, line, signal) => {
     const prefix = SEMAPHORES_PREFIX + (line.optionalPositional("prefix") ?? "");
     const page = await client.inspect.locks({ prefix, limit: CLI_LISTING_MAX, signal });
-    return describeLocks(page.locks, page.more, ["permits"], ({ permits = 1 }) => [String(permits)]);
+    return describeLocks(page.locks, page, ["permits"], ({ permits = 1 }) => [String(permits)]);
   });
 
 function describeLocks(
   listed: readonly LockInfo[],
-  more: boolean,
+  { cursor, isIncomplete }: InspectionPage,
   columns: readonly string[],
   cellsOf: (lock: LockInfo, holder: LockHolder | undefined) => readonly string[],
 ): CommandResult {
@@ -43,16 +43,16 @@ function describeLocks(
       ...cellsOf(lock, holder),
       holder?.lease ?? "-",
       holder?.token ?? "-",
-      formatAgeOf(holder?.since) + (holder?.isReleasing === true ? " (releasing)" : ""),
+      formatAgeOf(holder?.acquiredAt) + (holder?.isReleasing === true ? " (releasing)" : ""),
       lock.waiting,
-      formatAgeOf(lock.waiters[0]?.since),
+      formatAgeOf(lock.waiters[0]?.queuedAt),
       formatCell(holder?.owner ?? ""),
     ]),
   );
   return {
     json: listed,
     text: rows.length === 0 ? "" : formatRows([["name", ...columns, ...HOLDER_COLUMNS], ...rows]),
-    warning: more ? TRUNCATED_LISTING : undefined,
+    warning: cursor !== undefined || isIncomplete ? TRUNCATED_LISTING : undefined,
     code: rows.length === 0 ? EXIT.negative : EXIT.ok,
   };
 }
@@ -67,7 +67,7 @@ function releaseCommand(noun: "lock" | "semaphore", summary: string): CliCommand
     .runs(async (client, line, signal) => {
       const name = line.positional("name");
       const path = noun === "semaphore" ? SEMAPHORES_PREFIX + name : name;
-      if (!(await client.inspect.forceRelease(path, { token: line.number("fencing-token"), signal })))
+      if (!(await client.admin.forceRelease(path, { token: line.number("fencing-token"), signal })))
         throw new ExitError(EXIT.negative, `${noun} ${JSON.stringify(name)} has no such holder`);
       return { json: { name, isReleasing: true }, text: formatRows([[`releasing ${noun} ${formatCell(name)}`]]) };
     });

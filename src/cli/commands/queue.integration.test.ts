@@ -29,7 +29,7 @@ test("the CLI and the metrics show a queue, and the CLI administers it", { timeo
   assert.equal((await engine.namespace("app/").queue("inner").counts()).waiting, 1);
   const queue = engine.queue("mail");
   const worker = queue.work(() => assert.fail("no mailbox"));
-  await assert.rejects(queue.result("a"));
+  await assert.rejects(queue.waitForResult("a"));
   await worker.close();
   await expectOutput(["queue", "pause", "mail"], /queue mail paused\n/);
   await expectOutput(["queue", "pause", "mial"], /queue mial paused, but it has no jobs or workers/);
@@ -71,7 +71,7 @@ test("a handler that blocks the event loop for longer than the TTL keeps its job
     throwIfLost();
   });
   const { id } = await queue.add(null);
-  await queue.result(id);
+  await queue.waitForResult(id);
   assert.deepEqual([runs, (await queue.get(id))?.stalls], [1, 0]);
 });
 
@@ -82,7 +82,7 @@ test("large payloads and full batches pass through connect()", { timeout: 120_00
   const jobs = await queue.addBulk(payloads.map((data) => ({ data })));
   queue.work({ concurrency: 200 }, ({ data }) => data.length);
   assert.deepEqual(
-    await Promise.all(jobs.map(({ id }) => queue.result(id))),
+    await Promise.all(jobs.map(({ id }) => queue.waitForResult(id))),
     payloads.map(({ length }) => length),
   );
 });

@@ -38,7 +38,10 @@ const list = recipeCommand("queue list [queue]")
     return {
       json,
       text: formatRows([["QUEUE", ...JOB_STATES.map((state) => state.toUpperCase()), "WORKERS", "PAUSED"], ...rows]),
-      warning: page?.more === true ? "the list is incomplete; specify QUEUE or --namespace" : undefined,
+      warning:
+        page?.cursor !== undefined || page?.isIncomplete === true
+          ? "the list is incomplete; specify QUEUE or --namespace"
+          : undefined,
     };
   });
 
@@ -124,12 +127,13 @@ const retry = recipeCommand("queue retry <queue> [id]")
  */
 async function retryAll(queue: Queue): Promise<number> {
   let retried = 0;
-  let cursor: string | undefined = "";
-  for (let remaining = (await queue.counts()).failed; remaining > 0 && cursor !== undefined;) {
+  let cursor: string | undefined;
+  for (let remaining = (await queue.counts()).failed; remaining > 0;) {
     const page = await queue.list("failed", { cursor });
     retried += (await Promise.all(page.jobs.slice(0, remaining).map(({ id }) => queue.retry(id)))).filter(Boolean).length;
     remaining -= page.jobs.length;
     cursor = page.cursor;
+    if (cursor === undefined) break;
   }
   return retried;
 }

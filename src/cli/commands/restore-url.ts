@@ -45,7 +45,7 @@ export async function restoreUrl(
   const { source, keys, revision } = restored;
   const plan = formatTable([
     ["timeline", source.timeline],
-    ["revision", `${source.revision}${source.time === undefined ? "" : `, written at ${source.time.toISOString()}`}`],
+    ["revision", `${source.revision}${source.writtenAt === undefined ? "" : `, written at ${source.writtenAt.toISOString()}`}`],
     ["objects", `the base at revision ${source.baseRevision} and ${source.increments} increments, ${formatSize(source.bytes)}`],
   ]);
   const outcome = `${dryRun ? "would restore" : "restored"} ${keys} keys at revision ${revision} to ${member.dataDir}\n`;

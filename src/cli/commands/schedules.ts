@@ -10,7 +10,7 @@ import { EngineError } from "../../errors.ts";
 const list = recipeCommand("schedule list [prefix]")
   .description("List the schedules whose name starts with PREFIX, with their next run, last run and last failure.")
   .runs(async (client, line, signal) => {
-    const { schedules, more } = await client.inspect.schedules({
+    const { schedules, cursor, isIncomplete } = await client.inspect.schedules({
       prefix: line.optionalPositional("prefix"),
       limit: CLI_LISTING_MAX,
       signal,
@@ -19,7 +19,7 @@ const list = recipeCommand("schedule list [prefix]")
     return {
       json: schedules,
       text: schedules.length === 0 ? "" : formatRows([header, ...schedules.map(toRow)]),
-      warning: more ? TRUNCATED_LISTING : undefined,
+      warning: cursor !== undefined || isIncomplete ? TRUNCATED_LISTING : undefined,
       code: schedules.length === 0 ? EXIT.negative : EXIT.ok,
     };
   });
@@ -71,7 +71,7 @@ function actionCommand(action: "run" | "pause" | "resume", status: string, summa
     .description(summary)
     .runs(async (client, line, signal) => {
       const name = line.positional("name");
-      await client.inspect[`${action}Schedule`](name, { signal }).catch((error: unknown) => {
+      await client.admin[`${action}Schedule`](name, { signal }).catch((error: unknown) => {
         throw EngineError.is(error, "NOT_FOUND") ? notFound(name) : error;
       });
       return { json: { name, status }, text: formatRows([[`schedule ${formatCell(name)} ${status}`]]) };

@@ -12,19 +12,19 @@ export const search: CliCommand = recipeCommand("search <text> [prefix]")
   .addOption(choiceOption("--in <part>", "Where to look. Default: both", ["keys", "values", "both"]))
   .option("-i, --ignore-case", "Ignore the case of letters")
   .option("--limit <n>", "Maximum number of matches, up to 10000. Default: 100", parseInteger)
-  .option("--after <key>", "Continue after this key")
+  .option("--cursor <cursor>", "Continue an earlier search")
   .runs(async (client, line, signal) => {
-    const { matches, more, revision } = await client.inspect.search(prefixOf(line), line.positional("text"), {
+    const { matches, cursor, revision } = await client.inspect.search(prefixOf(line), line.positional("text"), {
       in: line.text("in") as SearchOptions["in"],
       ignoreCase: line.flag("ignore-case"),
       limit: line.number("limit"),
-      after: line.text("after"),
+      cursor: line.text("cursor"),
       signal,
     });
     return {
-      json: { matches: matches.map((match) => ({ ...match, key: jsonKey(match.key) })), more, revision },
+      json: { matches: matches.map((match) => ({ ...match, key: jsonKey(match.key) })), cursor, revision },
       text: formatRows(matches.map(({ key, excerpt = "" }) => [formatCell(key), formatCell(excerpt)])),
-      warning: more ? "there are more matches; raise --limit, or continue with --after" : undefined,
+      warning: cursor && `there are more matches; raise --limit, or continue with --cursor ${cursor}`,
       code: matches.length === 0 ? EXIT.negative : EXIT.ok,
     };
   });

@@ -7,6 +7,7 @@ import type { CliCommand } from "../command.ts";
 import { EXIT, ExitError } from "../exit.ts";
 import { formatAge, formatSize, formatTable } from "../output.ts";
 import { toLimitStatuses } from "../../client/calls/limit-errors.ts";
+import { withDates } from "../../protocol/diagnostics-messages.ts";
 import type { BackupStatus } from "../../client/cluster.ts";
 import { inspectMember, limitRows, limitsJson } from "./limit.ts";
 import { remoteCommand } from "../recipe-command.ts";
@@ -23,9 +24,9 @@ function featureLevelRows(levels: ProtoMessage<"etcdserverpb.FeatureLevels"> | u
   ];
 }
 
-function formatBackup({ url, restorableRevision, lastSuccessAtMs }: BackupStatus): string {
+function formatBackup({ url, restorableRevision, lastSuccessAt }: BackupStatus): string {
   if (restorableRevision === undefined) return `${url}, nothing restorable yet`;
-  return `${url}, restorable through revision ${restorableRevision}, last success ${new Date(lastSuccessAtMs ?? 0).toISOString()}`;
+  return `${url}, restorable through revision ${restorableRevision}, last success ${new Date(lastSuccessAt ?? 0).toISOString()}`;
 }
 
 /** Resolves to undefined if the user may not read all keys. */
@@ -55,7 +56,8 @@ export const status: CliCommand = remoteCommand("status")
     const inspection =
       unknownText !== undefined || response.featureLevels === undefined ? undefined : await inspectMember(remote, io);
     const limits = toLimitStatuses(inspection?.limits ?? []);
-    const { compactRevision, oldestRevisionAgeMs, backup } = inspection ?? {};
+    const { compactRevision, oldestRevisionAgeMs } = inspection ?? {};
+    const backup = inspection?.backup && withDates<BackupStatus>(inspection.backup);
     const leader = members.find(({ ID }) => ID === response.leader);
     const json = {
       ...statusJson(response),

@@ -50,13 +50,15 @@ class TreeReader {
   /** Lists a level completely before it descends, so that the limit cuts off details rather than large directories. */
   async read(prefix: Key, depth: number): Promise<TreeNode[]> {
     const nodes: TreeNode[] = [];
-    for (let more = true; more && !(this.isTruncated ||= this.#remaining <= 0);) {
-      const options = { after: nodes.at(-1)?.key, revision: this.#revision, signal: this.#signal };
+    let cursor: string | undefined;
+    while (!(this.isTruncated ||= this.#remaining <= 0)) {
+      const options = { cursor, revision: this.#revision, signal: this.#signal };
       const page = await this.#client.inspect.children(prefix, options);
       this.#revision = page.revision;
       this.#remaining -= page.children.length;
       nodes.push(...page.children);
-      ({ more } = page);
+      ({ cursor } = page);
+      if (cursor === undefined) break;
     }
     for (const [at, node] of nodes.entries())
       if (node.kind === "directory" && depth > 1 && !this.isTruncated)

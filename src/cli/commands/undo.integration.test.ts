@@ -96,7 +96,7 @@ test("revert reads a namespace from a continuous backup, also in a cluster that 
   await assert.rejects(client.planRevert({ all: true }, { to: time, from: { url: from.url } }), /no key was given/);
   assert.deepEqual((await client.planRevert({ all: true }, { to: "now", from })).changes, []);
   const plan = await client.planRevert({ all: true }, { to: time, from });
-  assert.deepEqual([plan.toRevision, plan.toTime, plan.skipped], [revision, time, [{ key: "leased", reason: "leased" }]]);
+  assert.deepEqual([plan.toRevision, plan.writtenAt, plan.skipped], [revision, time, [{ key: "leased", reason: "leased" }]]);
   assert.deepEqual(await plan.apply(), { applied: 2, conflicts: [] });
   const { kvs } = await engine.range({ all: true });
   assert.deepEqual(

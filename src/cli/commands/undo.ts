@@ -90,8 +90,8 @@ const revert: CliCommand = defineCommand("revert", CLIENT_OPTIONS)
   });
 
 /** Prints one object in pieces, because a large plan exceeds the maximum length of a string. */
-async function printJson(io: ProcessIo, { toRevision, toTime, changes, skipped }: RevertPlan, outcome: object): Promise<void> {
-  await io.print(`${JSON.stringify({ toRevision, toTime, ...outcome }).slice(0, -1)},"changes":[`);
+async function printJson(io: ProcessIo, { toRevision, writtenAt, changes, skipped }: RevertPlan, outcome: object): Promise<void> {
+  await io.print(`${JSON.stringify({ toRevision, writtenAt, ...outcome }).slice(0, -1)},"changes":[`);
   for (const [at, { key, kind, current, value }] of changes.entries()) {
     const change = { key: jsonKey(key), kind, current: current && jsonBytes(current), value: value && jsonBytes(value) };
     await io.print(`${at > 0 ? "," : ""}${JSON.stringify(change)}`);
@@ -126,7 +126,7 @@ async function withSnapshot<T>(
   }
 }
 
-function formatPreview({ toRevision, toTime, changes, skipped }: RevertPlan): string {
+function formatPreview({ toRevision, writtenAt, changes, skipped }: RevertPlan): string {
   const formatValue = (value: Uint8Array | undefined): string => {
     const text = value === undefined ? "-" : formatBytes(value);
     return formatCell(
@@ -140,7 +140,7 @@ function formatPreview({ toRevision, toTime, changes, skipped }: RevertPlan): st
     ...skipped.slice(0, REVERT_PREVIEW_ROWS_MAX).map(({ key, reason }) => [`skip (${reason})`, formatCell(key)]),
   ];
   const table = rows.length === 0 ? "" : formatTable([["action", "key", "current", "restored"], ...rows]);
-  const written = toTime === undefined ? "" : `, written at ${toTime.toISOString()}`;
+  const written = writtenAt === undefined ? "" : `, written at ${writtenAt.toISOString()}`;
   const omitted = changes.length + skipped.length - rows.length;
   const count = (kind: string): number => changes.filter((change) => change.kind === kind).length;
   const summary = `${count("create")} to create, ${count("update")} to update, ${count("delete")} to delete, ${skipped.length} skipped`;
@@ -182,7 +182,7 @@ const importKeys: CliCommand = defineCommand("import [file]", CLIENT_OPTIONS)
         throw usageError(`failed to read ${file}: ${messageOf(error)}`);
       };
       const input = addAbortSignal(signal, file === "-" ? io.stdin : (await open(file).catch(fail)).createReadStream());
-      const options = { overwrite: line.flag("overwrite"), dryRun: line.flag("dry-run"), signal };
+      const options = { ifExists: line.flag("overwrite") ? "overwrite" : "keep", dryRun: line.flag("dry-run"), signal } as const;
       const result = await client.import(input, options).catch((error: unknown) => {
         if (EngineError.is(error)) throw error;
         return fail(error);

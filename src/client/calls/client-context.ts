@@ -7,13 +7,13 @@ import { ANY_STALENESS, type Consistency } from "../../protocol/messages.ts";
 import type { CommandBatch } from "../../core/kv/commands/command.ts";
 import type { ResultReader } from "../../core/kv/results/result.ts";
 import { EngineError, invalidArgument, withOverallTimeout } from "../../errors.ts";
-import type { Clock } from "../../host/clock.ts";
+import type { Clock, Timer } from "../../host/clock.ts";
 import { removeSharedAbortListener, addSharedAbortListener } from "./abort-listeners.ts";
 import { rejectWithCallerStack } from "../caller-stack.ts";
 import { checkChoice, checkNumber, checkOptions, checkSignal, checkTimeout } from "../validation.ts";
 import { packingError, rejectionError } from "./rejection-errors.ts";
 import type { Calls } from "./calls.ts";
-import type { ReadOptions } from "../kv.ts";
+import type { CallOptions, ReadOptions } from "../kv.ts";
 import type { CallSender } from "./call-sender.ts";
 import type { ClientSettings } from "../settings.ts";
 
@@ -167,6 +167,27 @@ export class ClientContext<Sender extends CallSender = Calls> {
       );
       addSharedAbortListener(signal, onAbort);
     });
+  }
+
+  /** Waits for a stream to open, by default indefinitely. Giving up leaves the stream open. */
+  async waitForStream<T>(options: CallOptions, opened: () => Promise<T>): Promise<T> {
+    checkOptions(options, CALL_OPTIONS, "options");
+    const { signal, timeoutMs = Number.POSITIVE_INFINITY } = options;
+    this.timeout(timeoutMs, signal);
+    let timer: Timer | undefined;
+    try {
+      return await this.abortable<T>(signal, false, (resolve, reject) => {
+        opened().then(resolve, reject);
+        if (timeoutMs === Number.POSITIVE_INFINITY) return;
+        timer = this.clock.setTimer(timeoutMs, () =>
+          reject(
+            new EngineError("TIMEOUT", `stream was not ready within ${timeoutMs} ms`, { timeoutMs, waitedFor: "connection" }),
+          ),
+        );
+      });
+    } finally {
+      timer?.cancel();
+    }
   }
 
   /** Like abortable(), for a call with its own ID. Also asks the node to cancel it. */

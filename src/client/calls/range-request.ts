@@ -1,8 +1,27 @@
 /** Converts range options into a request for the node. */
 import type { RangeRequest } from "../../core/kv/commands/range-request.ts";
-import type { KeyInterval } from "../../core/bytes.ts";
+import { compareBytes, keyAfter, type KeyInterval } from "../../core/bytes.ts";
 import { checkChoice, checkFlag, checkNumber } from "../validation.ts";
 import type { RangeOptions } from "../kv.ts";
+import { invalidArgument } from "../../errors.ts";
+import type { PageOptions } from "../common-types.ts";
+import { decodeCursor, invalidCursor } from "../cursor.ts";
+
+/** Returns the part of the interval that follows one of its keys in this order. */
+export function intervalAfter({ start, end }: KeyInterval, key: Uint8Array, order: RangeOptions["order"]): KeyInterval {
+  return order === "descending" ? { start, end: key } : { start: keyAfter(key), end };
+}
+
+export function applyCursor(interval: KeyInterval, options: RangeOptions & PageOptions): KeyInterval {
+  const { cursor, order = "ascending", sortBy = "key" } = options;
+  if (cursor === undefined) return interval;
+  if (sortBy !== "key") throw invalidArgument("cursor", "can continue only in key order; omit sortBy, or raise the limit");
+  const key = decodeCursor(order, cursor);
+  // A key outside the interval would widen it, possibly beyond a namespace.
+  if (compareBytes(key, interval.start) < 0 || (interval.end !== undefined && compareBytes(key, interval.end) >= 0))
+    throw invalidCursor(cursor);
+  return intervalAfter(interval, key, order);
+}
 
 /** Throws INVALID_ARGUMENT. The caller must already have validated `revision`. */
 export function createRangeRequest(interval: KeyInterval, options: RangeOptions, countOnly: boolean): RangeRequest {

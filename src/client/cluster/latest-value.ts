@@ -3,6 +3,8 @@
  * possibly skipping intermediate values.
  */
 import { removeSharedAbortListener, addSharedAbortListener } from "../calls/abort-listeners.ts";
+import { abortedError } from "../calls/client-context.ts";
+import { checkSubscribeOptions } from "../validation.ts";
 
 export class LatestValue<T> {
   #value: T;
@@ -38,6 +40,18 @@ export class LatestValue<T> {
     const waiters = [...this.#waiters];
     this.#waiters.clear();
     for (const wake of waiters) wake();
+  }
+
+  /** The public form of subscribe(). Like every stream of the API, it throws ABORTED when its signal aborts. */
+  watch(options: { readonly signal?: AbortSignal | undefined }): AsyncIterableIterator<T> {
+    const signal = checkSubscribeOptions(options);
+    const values = this.subscribe(signal);
+    const next = async (): Promise<IteratorResult<T>> => {
+      const result = await values.next();
+      if (signal?.aborted === true) throw abortedError(signal, false);
+      return result;
+    };
+    return signal === undefined ? values : { ...values, next };
   }
 
   /** Finishes without an error on close() or when the signal aborts. */

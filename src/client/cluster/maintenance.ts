@@ -1,18 +1,20 @@
 /** Implements maintenance operations on an embedded engine's data and node. */
+import { types } from "node:util";
+import { withDates } from "../../protocol/diagnostics-messages.ts";
 import { collectAlarms, collectWarnings, CORRUPT_ALARM, NO_SPACE_ALARM } from "../../protocol/status-warnings.ts";
 import { EngineError, invalidArgument } from "../../errors.ts";
 import { VERSION } from "../../version.ts";
 import { checkNumber, checkOptions, describeValue } from "../validation.ts";
 import { CALL_OPTIONS, type SenderContext } from "../calls/client-context.ts";
 import type { Bytes, CallOptions } from "../kv.ts";
-import type { HashResult, Maintenance, Status } from "../cluster.ts";
+import type { BackupStatus, HashResult, Maintenance, Status } from "../cluster.ts";
 import type { Diagnostics, DiagnosticsOptions } from "../diagnostics.ts";
 import type { StatusTracker } from "./status-tracker.ts";
 import { SnapshotDownload } from "../data/snapshot-download.ts";
 import { toLimitStatuses } from "../calls/limit-errors.ts";
 
 const KNOWN_HASH: ReadonlySet<string> = new Set([...CALL_OPTIONS, "revision"]);
-const KNOWN_DIAGNOSTICS: ReadonlySet<string> = new Set([...CALL_OPTIONS, "sinceMs"]);
+const KNOWN_DIAGNOSTICS: ReadonlySet<string> = new Set([...CALL_OPTIONS, "startAt"]);
 const ALARM_REMEDIES: Readonly<Record<string, string>> = {
   [NO_SPACE_ALARM]: "delete keys, compact history or free disk space, and the alarm clears automatically",
   [CORRUPT_ALARM]: "repair the member (cluster.repair), and the alarm clears automatically",
@@ -64,17 +66,19 @@ export class LocalMaintenance implements Maintenance {
       peerProblems,
       warnings: collectWarnings(this.#status.node, inspection),
       featureLevels: inspection.featureLevels,
-      ...(inspection.backup === undefined ? {} : { backup: inspection.backup }),
-      certificates: inspection.certificates,
+      ...(inspection.backup === undefined ? {} : { backup: withDates<BackupStatus>(inspection.backup) }),
+      certificates: withDates<Status["certificates"]>(inspection.certificates),
       limits: toLimitStatuses(inspection.limits),
     };
   }
 
   async diagnostics(options: DiagnosticsOptions = {}): Promise<Diagnostics> {
     checkOptions(options, KNOWN_DIAGNOSTICS, "options");
-    checkNumber(options.sinceMs, "sinceMs", { min: 0, integer: false });
-    const { signal } = options;
-    const sinceMs = Math.floor(options.sinceMs ?? 0);
+    const { signal, startAt } = options;
+    if (startAt !== undefined && (!types.isDate(startAt) || Number.isNaN(startAt.getTime())))
+      throw invalidArgument("startAt", `must be a valid Date, got ${describeValue(startAt)}`);
+    // The bound in the request is exclusive.
+    const sinceMs = Math.max(0, (startAt?.getTime() ?? 0) - 1);
     const timeoutMs = this.#context.timeout(options.timeoutMs, signal);
     const request = this.#context.calls.request<"diagnostics">(timeoutMs, (call) => ({
       kind: "diagnostics",
@@ -82,7 +86,7 @@ export class LocalMaintenance implements Maintenance {
       sinceMs,
       timeoutMs,
     }));
-    return (await this.#context.cancellable(signal, request.call, request.reply)).diagnostics;
+    return withDates<Diagnostics>((await this.#context.cancellable(signal, request.call, request.reply)).diagnostics);
   }
 
   // oxlint-disable-next-line require-await -- async turns a thrown error into a rejection

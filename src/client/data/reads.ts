@@ -3,7 +3,7 @@
  * consistency level allows, and otherwise by the node. Ranges, counts and scans always go to the
  * node.
  */
-import { keyAfter, type KeyInterval } from "../../core/bytes.ts";
+import type { KeyInterval } from "../../core/bytes.ts";
 import { SUSPENSION_MS } from "../../core/limits.ts";
 import { decodeKv, type UnpackedKv } from "../../core/kv/results/result.ts";
 import type { SharedHit, SharedTableReader } from "../../core/kv/table/shared-reader.ts";
@@ -27,12 +27,14 @@ import type { RangeReply, ReadWaiter } from "../calls/call-sender.ts";
 import type { Key, KeyMeta, KeyRange, KeyValue, RangeOptions, RangeResult, ReadOptions, Scan } from "../kv.ts";
 import { createKeyMeta, createKeyValue, createKeyValueWithKey } from "../decoded-kv.ts";
 import { LocalScan } from "./scan.ts";
-import { createRangeRequest } from "../calls/range-request.ts";
+import { applyCursor, createRangeRequest, intervalAfter } from "../calls/range-request.ts";
+import type { Page, PageOptions } from "../common-types.ts";
+import { encodeCursor } from "../cursor.ts";
 
 const FILTERS = ["minModRevision", "maxModRevision", "minCreateRevision", "maxCreateRevision"];
 const KNOWN_READ: ReadonlySet<string> = new Set(READ_OPTIONS);
 const KNOWN_SCAN: ReadonlySet<string> = new Set([...READ_OPTIONS, "limit", "order", "keysOnly", ...FILTERS]);
-const KNOWN_RANGE: ReadonlySet<string> = new Set([...KNOWN_SCAN, "sortBy"]);
+const KNOWN_RANGE: ReadonlySet<string> = new Set([...KNOWN_SCAN, "sortBy", "cursor"]);
 
 /** One engine's read calls. */
 export class LocalReads {
@@ -192,9 +194,9 @@ export class LocalReads {
     return kvs.map((kv) => (kv === undefined ? undefined : createKeyValue(kv)));
   }
 
-  async range(range: KeyRange, options: RangeOptions = {}): Promise<RangeResult> {
+  async range(range: KeyRange, options: RangeOptions & PageOptions = {}): Promise<RangeResult & Page> {
     checkOptions(options, KNOWN_RANGE, "options");
-    const interval = toInterval(range);
+    const interval = applyCursor(toInterval(range), options);
     const reply = await this.#range(interval, options, false);
     const createKv = options.keysOnly === true ? createKeyMeta : createKeyValue;
     const kvs: KeyMeta[] = [];
@@ -204,7 +206,9 @@ export class LocalReads {
       offset = kv.next;
       kvs.push(createKv(kv));
     }
-    return { kvs: kvs as KeyValue[], more: reply.more, count: reply.count, revision: reply.revision };
+    const last = reply.more ? kvs.at(-1) : undefined;
+    const cursor = last && encodeCursor(options.order ?? "ascending", last.keyBytes);
+    return { kvs: kvs as KeyValue[], more: reply.more, count: reply.count, revision: reply.revision, cursor };
   }
 
   async count(range: KeyRange, options: ReadOptions = {}): Promise<number> {
@@ -224,20 +228,15 @@ export class LocalReads {
     checkOptions(options, KNOWN_SCAN, "options");
     const { consistency, minRevision, maxStalenessMs, timeoutMs } = this.#context.checkRead(options, KNOWN_SCAN);
     const interval = toInterval(range);
-    const descending = options.order === "descending";
     return new LocalScan<KeyValue>({
+      context: this.#context,
       limit: options.limit ?? 0,
       signal: options.signal,
       createKv: (kv) => (options.keysOnly === true ? createKeyMeta(kv) : createKeyValue(kv)) as KeyValue,
       unpin: (call) => this.#context.calls.send({ kind: "cancel", call }),
       page: (cursor, limit) => {
         try {
-          const remaining =
-            cursor === undefined
-              ? interval
-              : descending
-                ? { start: interval.start, end: cursor.after }
-                : { start: keyAfter(cursor.after), end: interval.end };
+          const remaining = cursor === undefined ? interval : intervalAfter(interval, cursor.after, options.order);
           const { call, reply } = this.#context.calls.range({
             request: {
               ...createRangeRequest(remaining, options, false),

@@ -1,10 +1,10 @@
 /** Reads a range page by page at one revision, holding at most one page in memory. */
-import { abortedError } from "../calls/client-context.ts";
+import { abortedError, type SenderContext } from "../calls/client-context.ts";
 import { decodeKv, type UnpackedKv } from "../../core/kv/results/result.ts";
 import { asEngineError, EngineError } from "../../errors.ts";
 import { rejectWithCallerStack } from "../caller-stack.ts";
 import { cloneError } from "../calls/calls.ts";
-import type { KeyMeta, Revision, Scan } from "../kv.ts";
+import type { CallOptions, KeyMeta, Revision, Scan } from "../kv.ts";
 import type { RangeReply } from "../calls/call-sender.ts";
 
 export interface ScanSource<T> {
@@ -16,6 +16,7 @@ export interface ScanSource<T> {
   createKv(kv: UnpackedKv): T;
   /** Releases the revision pinned by the first page. */
   unpin(call: number): void;
+  readonly context: SenderContext;
   readonly limit: number;
   readonly signal: AbortSignal | undefined;
 }
@@ -39,8 +40,8 @@ export class LocalScan<T extends KeyMeta> implements Scan<T> {
     );
   }
 
-  async ready(): Promise<{ readonly revision: Revision }> {
-    const { revision } = await this.#firstPage();
+  async ready(options: CallOptions = {}): Promise<{ readonly revision: Revision }> {
+    const { revision } = await this.#source.context.waitForStream(options, () => this.#firstPage());
     return { revision };
   }
 

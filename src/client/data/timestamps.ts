@@ -9,7 +9,7 @@ import { checkNumber, checkOptions } from "../validation.ts";
 
 /** What is known about a revision besides its changes. */
 export interface RevisionInfo {
-  readonly time: Date | undefined;
+  readonly writtenAt: Date | undefined;
   readonly author: string | undefined;
 }
 
@@ -25,7 +25,7 @@ export async function timeOf(context: SenderContext, revision: Revision, options
   checkOptions(options, CALL_OPTIONS, "options");
   checkNumber(revision ?? null, "revision", { min: 1 });
   const [info] = await describeRevisions(context, [revision], [], options);
-  return info!.time;
+  return info!.writtenAt;
 }
 
 /**
@@ -49,7 +49,7 @@ export async function describeRevisions(
     if (!EngineError.is(error, "UNSUPPORTED")) throw error;
   });
   return revisions.map((_, at) => ({
-    time: response?.times[at] ? dateOf(response.times[at]) : undefined,
+    writtenAt: response?.times[at] ? dateOf(response.times[at]) : undefined,
     author: response?.authors[at] || undefined,
   }));
 }

@@ -36,10 +36,10 @@ async function useDocuments(client: Client, name: string, schema: DocumentSchema
   assert.deepEqual([older?.value, older], [{ age: 2 }, await users.get("ann")]);
   assert.deepEqual(await users.update("ann", () => undefined), older);
   await users.put("bob", { age: 3 });
-  assert.deepEqual(await take(9, users.list()), [older, await users.get("bob")]);
+  assert.deepEqual(await take(9, users.scan()), [older, await users.get("bob")]);
   const locked = client.collection(`locked-${name}`, { schema });
-  await client.withLock(locked.key("ann"), async () => assert.deepEqual(await take(9, locked.list()), []));
-  assert.deepEqual(await take(9, users.list({ startId: "b" })), [await users.get("bob")]);
+  await client.withLock(locked.key("ann"), async () => assert.deepEqual(await take(9, locked.scan()), []));
+  assert.deepEqual((await users.list({ cursor: (await users.list({ limit: 1 })).cursor })).items, [await users.get("bob")]);
 
   const bad = { age: "old" } as never;
   for (const method of ["put", "create", "putOp"] as const) await assert.rejects(users[method]("cy", bad), isAgeError);
@@ -49,7 +49,7 @@ async function useDocuments(client: Client, name: string, schema: DocumentSchema
   );
   await client.put(users.key("bob"), JSON.stringify(bad));
   await assert.rejects(users.get("bob"), isAgeError);
-  await assert.rejects(take(9, users.list()), isAgeError);
+  await assert.rejects(take(9, users.scan()), isAgeError);
   await client.put(users.key("bob"), "no JSON");
 
   const { revision } = await client.txn({

@@ -195,7 +195,7 @@ export const lockSuite: readonly ClientCase[] = [
       assert.equal(await next(), undefined);
       const last = next();
       stop.abort();
-      assert.equal(await last, "done");
+      await assert.rejects(last, { code: "ABORTED" });
     },
   },
   {

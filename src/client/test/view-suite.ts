@@ -63,7 +63,6 @@ export const viewSuite: readonly ClientCase[] = [
       await assert.rejects(view.waitForRevision(far, { signal: AbortSignal.abort() }), hasErrorCode("ABORTED"));
       await assert.rejects(view.waitForRevision(undefined as never), hasErrorCode("INVALID_ARGUMENT"));
       await assert.rejects(client.view({ prefix: "" }), hasErrorCode("INVALID_ARGUMENT"));
-      for await (const _ of view.watchChanges({ signal: AbortSignal.abort() })) assert.fail("nothing has changed");
       const next = view.watchChanges()[Symbol.asyncIterator]().next();
       await Promise.all([assert.rejects(view.waitForRevision(far), hasErrorCode("CLOSED")), view.close()]);
       assert.equal((await next).done, true);

@@ -3,7 +3,9 @@ import { EngineError } from "../../errors.ts";
 import { removeSharedAbortListener, addSharedAbortListener } from "../calls/abort-listeners.ts";
 import { rejectWithCallerStack } from "../caller-stack.ts";
 import { cloneError } from "../calls/calls.ts";
-import type { KeyValue, Revision } from "../kv.ts";
+import { CALL_OPTIONS, type SenderContext } from "../calls/client-context.ts";
+import { checkOptions } from "../validation.ts";
+import type { CallOptions, KeyValue, Revision } from "../kv.ts";
 import type { Watch, WatchBatch } from "../watch.ts";
 import { createKeyValue } from "../decoded-kv.ts";
 import type { WatchFeed, WatchReader } from "./feed.ts";
@@ -15,6 +17,7 @@ type Waiter = (result: IteratorResult<WatchBatch> | PromiseLike<never>) => void;
 
 export class LocalWatch implements Watch, WatchReader {
   readonly isBatching = false;
+  readonly #context: SenderContext;
   readonly #signal: AbortSignal | undefined;
   /** Undefined if the signal was aborted before the watch opened. */
   #subscriber: FeedSubscription | undefined;
@@ -30,7 +33,8 @@ export class LocalWatch implements Watch, WatchReader {
   #endReason: EngineError | "closed" | undefined;
   #iterated = false;
 
-  constructor(signal: AbortSignal | undefined) {
+  constructor(context: SenderContext, signal: AbortSignal | undefined) {
+    this.#context = context;
     this.#signal = signal;
     if (signal === undefined) return;
     if (signal.aborted) this.#onAbort();
@@ -48,7 +52,8 @@ export class LocalWatch implements Watch, WatchReader {
     this.#finish(new EngineError("ABORTED", "watch was aborted", { reason }, { cause: reason }));
   };
 
-  ready(): Promise<{ readonly revision: Revision }> {
+  ready(options?: CallOptions): Promise<{ readonly revision: Revision }> {
+    if (options !== undefined) return this.#context.waitForStream(options, () => this.ready());
     if (this.#registeredRevision !== undefined) return Promise.resolve({ revision: this.#registeredRevision });
     if (this.#endReason !== undefined) return Promise.reject(this.#endError());
     return new Promise((resolve) =>
@@ -56,7 +61,9 @@ export class LocalWatch implements Watch, WatchReader {
     );
   }
 
-  async requestProgress(): Promise<void> {
+  async requestProgress(options: CallOptions = {}): Promise<void> {
+    checkOptions(options, CALL_OPTIONS, "options");
+    this.#context.timeout(options.timeoutMs, options.signal);
     if (this.#endReason !== undefined) throw this.#endError();
     this.#subscriber?.requestProgress();
   }

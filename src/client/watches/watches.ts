@@ -112,7 +112,7 @@ export class LocalWatches implements FeedOwner, WatchRegistry {
     checkSignal(signal);
     if (initial && fromRevision !== undefined) throw invalidArgument("initial", "cannot be combined with fromRevision");
     const interval = toTargetInterval(target);
-    const watch = new LocalWatch(signal);
+    const watch = new LocalWatch(this.#context, signal);
     if (signal?.aborted !== true)
       watch.open(
         new FeedSubscription(

@@ -10,8 +10,8 @@ export const COORDINATION_READS: DashboardHandlers<"locks" | "leases" | "schedul
   locks: (params, { client, signal }) => client.inspect.locks({ prefix: params.text("prefix"), limit, signal }),
 
   async leases(_params, { client, signal }) {
-    const { leases, more } = await client.inspect.leases({ limit, signal });
-    return { leases: leases.map((lease) => ({ ...lease, keys: lease.keys.map(toByteString) })), more };
+    const { leases, cursor } = await client.inspect.leases({ limit, signal });
+    return { leases: leases.map((lease) => ({ ...lease, keys: lease.keys.map(toByteString) })), cursor };
   },
 
   schedules: (params, { client, signal }) => client.inspect.schedules({ prefix: params.text("prefix"), limit, signal }),
@@ -29,14 +29,14 @@ export const COORDINATION_WRITES: DashboardHandlers<
   "forceRelease" | "runSchedule" | "pauseSchedule" | "pauseQueue" | "retryJob"
 > = {
   async forceRelease(params, { client, signal }) {
-    if (!(await client.inspect.forceRelease(params.text("name"), { token: params.number("token"), signal })))
+    if (!(await client.admin.forceRelease(params.text("name"), { token: params.number("token"), signal })))
       throw staleViewError("that holder has already released the lock");
   },
 
-  runSchedule: (params, { client, signal }) => client.inspect.runSchedule(params.text("name"), { signal }),
+  runSchedule: (params, { client, signal }) => client.admin.runSchedule(params.text("name"), { signal }),
 
   pauseSchedule: (params, { client, signal }) =>
-    client.inspect[params.flag("isPaused") ? "pauseSchedule" : "resumeSchedule"](params.text("name"), { signal }),
+    client.admin[params.flag("isPaused") ? "pauseSchedule" : "resumeSchedule"](params.text("name"), { signal }),
 
   pauseQueue: (params, { client, signal }) => queueOf(params, client)[params.flag("isPaused") ? "pause" : "resume"]({ signal }),
 

@@ -10,9 +10,9 @@ import { DASHBOARD_CALL_TIMEOUT_MS, DASHBOARD_CHUNK_BYTES, DASHBOARD_PAGE_ROWS, 
 import { encodeBase64, spanToKeyRange, staleViewError, toByteString } from "./handler.ts";
 import type { CallParams, DashboardHandlers, HandlerContext } from "./handler.ts";
 
-const toPageOptions = (params: CallParams<"revision" | "after">, signal: AbortSignal): SearchOptions => ({
+const toPageOptions = (params: CallParams<"revision" | "cursor">, signal: AbortSignal): SearchOptions => ({
   revision: params.optional("number", "revision"),
-  after: params.optional("key", "after"),
+  cursor: params.optional("text", "cursor"),
   limit: DASHBOARD_PAGE_ROWS,
   signal,
 });
@@ -26,13 +26,13 @@ export const KEY_READS: DashboardHandlers<"children" | "search" | "get" | "summa
   },
 
   async search(params, { client, signal }) {
-    const { matches, more } = await client.inspect.search(params.prefix("prefix"), params.text("text"), {
+    const { matches, cursor } = await client.inspect.search(params.prefix("prefix"), params.text("text"), {
       ...toPageOptions(params, signal),
       in: params.text("in") as SearchOptions["in"],
       ignoreCase: true,
       timeoutMs: DASHBOARD_CALL_TIMEOUT_MS,
     });
-    return { matches: matches.map((match) => ({ ...match, key: toByteString(match.key) })), more };
+    return { matches: matches.map((match) => ({ ...match, key: toByteString(match.key) })), cursor };
   },
 
   async get(params, { client, signal }) {
@@ -68,7 +68,7 @@ export const KEY_READS: DashboardHandlers<"children" | "search" | "get" | "summa
   },
 
   previewImport: (params, { client, signal }) =>
-    client.import([params.base64("lines")], { overwrite: params.flag("overwrite"), dryRun: true, signal }),
+    client.import([params.base64("lines")], { ifExists: params.flag("overwrite") ? "overwrite" : "keep", dryRun: true, signal }),
 };
 
 export const KEY_WRITES: DashboardHandlers<"put" | "delete" | "restore" | "deletePrefix" | "import"> = {
@@ -109,7 +109,7 @@ export const KEY_WRITES: DashboardHandlers<"put" | "delete" | "restore" | "delet
   },
 
   import: (params, { client, signal }) =>
-    client.import([params.base64("lines")], { overwrite: params.flag("overwrite"), signal }),
+    client.import([params.base64("lines")], { ifExists: params.flag("overwrite") ? "overwrite" : "keep", signal }),
 };
 
 async function writeIfUnchanged(

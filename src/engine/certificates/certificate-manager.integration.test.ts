@@ -93,7 +93,7 @@ test(
           { use: "members", warning: undefined },
         ],
       );
-      for (const { expiresAtMs } of certificates) assert.ok(expiresAtMs > expireAtMs + 60_000);
+      for (const { expiresAt } of certificates) assert.ok(expiresAt.getTime() > expireAtMs + 60_000);
     }
     const renewals = logged.filter(({ message }) => message === "reloaded certificates");
     assert.deepEqual(

@@ -22,7 +22,7 @@ export async function coordinationMetrics(scope: Scope): Promise<string> {
   const listing = (limit: number): ListRequest => ({ prefix: "", limit, read: localReadOptions(scope.host) });
   const logs = readRunLogs(lister, listing(METRICS_TASKS_MAX)).then((page) => page.logs);
   const parts = await Promise.allSettled([
-    logs.then(async (all) => lockMetrics((await listLocks(lister, listing(METRICS_LOCKS_MAX), all)).locks, scope.host)),
+    logs.then(async (all) => lockMetrics((await listLocks(lister, listing(METRICS_LOCKS_MAX), { logs: all })).locks, scope.host)),
     logs.then((all) => taskMetrics(lister, all)),
     queueMetrics(lister, listing(QUEUE_METRICS_QUEUES_MAX)),
   ]);
@@ -43,15 +43,17 @@ function lockMetrics(locks: readonly LockInfo[], { clock }: RecipeHost): string 
     return metricIfAny("gauge", name, help, samples);
   };
   const longest =
-    (field: "holders" | "waiters") =>
+    (timesOf: (lock: LockInfo) => readonly (Date | undefined)[]) =>
     (seconds: number, lock: LockInfo): number =>
-      Math.max(seconds, ...lock[field].map(({ since }) => Math.floor(now - (since?.getTime() ?? now)) / 1e3));
+      Math.max(seconds, ...timesOf(lock).map((since) => Math.floor(now - (since?.getTime() ?? now)) / 1e3));
+  const longestHold = longest(({ holders }) => holders.map(({ acquiredAt }) => acquiredAt));
+  const longestWait = longest(({ waiters }) => waiters.map(({ queuedAt }) => queuedAt));
   return [
     byKind("locks_held", "The number of locks that have a holder.", (total, { holding }) => total + Math.min(1, holding)),
     byKind("lock_holders", "The number of holders of all locks.", (total, { holding }) => total + holding),
     byKind("lock_waiters", "The number of waiters for all locks.", (total, { waiting }) => total + waiting),
-    byKind("lock_longest_hold_seconds", "The longest time for which a current holder has held its lock.", longest("holders")),
-    byKind("lock_longest_wait_seconds", "The longest time for which a current waiter has waited.", longest("waiters")),
+    byKind("lock_longest_hold_seconds", "The longest time for which a current holder has held its lock.", longestHold),
+    byKind("lock_longest_wait_seconds", "The longest time for which a current waiter has waited.", longestWait),
   ].join("");
 }
 

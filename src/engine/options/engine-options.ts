@@ -585,7 +585,7 @@ export function resolveDirectory(dataDir: string | URL): string | undefined {
 }
 
 /**
- * Throws INVALID_ARGUMENT if the path cannot be a directory. The disk thread detects all
+ * Throws INVALID_ARGUMENT if the path cannot be a data directory. The disk thread detects all
  * other problems.
  */
 function checkDirectory(path: string): string {
@@ -593,7 +593,7 @@ function checkDirectory(path: string): string {
   // Windows reports a path under a file as missing, so look for the nearest ancestor that exists.
   for (let ancestor = path; ; ancestor = dirname(ancestor)) {
     try {
-      if (statSync(ancestor).isDirectory()) return path;
+      if (statSync(ancestor).isDirectory()) break;
     } catch (error) {
       const { code } = error as NodeJS.ErrnoException;
       if (code !== "ENOTDIR" && (code !== "ENOENT" || process.platform !== "win32")) return path;
@@ -604,6 +604,9 @@ function checkDirectory(path: string): string {
       ancestor === path ? "is a file, not a directory" : "cannot be a directory because one of its parents is a file";
     throw invalidArgument("dataDir", `${path} ${problem}`);
   }
+  if (!existsSync(resolve(path, "package.json"))) return path;
+  const advice = `give the engine a directory of its own, such as ${resolve(path, "data")}`;
+  throw invalidArgument("dataDir", `${path} is a project's directory, because it has a package.json; ${advice}`);
 }
 
 function resolveUnreachableMs(

@@ -14,7 +14,7 @@ export interface Command {
    * since bootstrap during which the cluster had a leader. This is the only time source that a
    * state machine may use, and only differences are meaningful.
    */
-  readonly proposedAtMs: number;
+  readonly clockMs: number;
   /** The command's payload. The machine may retain these bytes. */
   readonly bytes: Uint8Array;
 }

@@ -116,7 +116,7 @@ export class DiagnosticsCalls implements PendingCalls {
     const elapsedMs = now - collection.startedAt;
     const report = {
       ...response.report,
-      clockOffsetMs: Math.round(response.report.nowMs - collection.startedAtMs - elapsedMs / 2),
+      clockOffsetMs: Math.round(response.report.reportedAtMs - collection.startedAtMs - elapsedMs / 2),
       clockUncertaintyMs: Math.ceil(elapsedMs / 2) + 1,
       roundTripMs: roundMs(Math.min(this.#context.transport?.roundTripMs(from) || elapsedMs, elapsedMs)),
       lagEntries: Math.max(0, collection.commitIndex - response.report.appliedIndex),
@@ -163,12 +163,12 @@ export class DiagnosticsCalls implements PendingCalls {
     const inspection = this.#sources.inspect();
     const { term, commitIndex, appliedIndex, revision, keys, dataBytes, maxDataBytes, diskBytes, certificates, backup } =
       inspection;
-    const isNew = ({ atMs }: { readonly atMs: number }): boolean => atMs > sinceMs;
+    const isNew = ({ recordedAtMs }: { readonly recordedAtMs: number }): boolean => recordedAtMs > sinceMs;
     return {
       version: VERSION,
       ...(environment.describeProcess?.() ?? { host: "", machineId: "", openFiles: undefined, maxOpenFiles: undefined }),
       startedAtMs: monitor.startedAtMs,
-      nowMs: Math.round(environment.clock.wallNow()),
+      reportedAtMs: Math.round(environment.clock.wallNow()),
       term,
       commitIndex,
       appliedIndex,

@@ -19,8 +19,8 @@ async function start(context: TestContext, engine: TestClusterOptions["engine"] 
   return { cluster, logs, leader, follower, other };
 }
 
-async function reportOf(engine: Engine, sinceMs?: number) {
-  const { members } = await engine.maintenance.diagnostics({ sinceMs });
+async function reportOf(engine: Engine, startAt?: Date) {
+  const { members } = await engine.maintenance.diagnostics({ startAt });
   return members.find(({ id }) => id === engine.memberId)!.report!;
 }
 
@@ -40,12 +40,12 @@ async function assertBlames(
 test("any member, and a remote client, reports on all members", async (context) => {
   const { cluster, leader, follower } = await start(context);
   await cluster.clock.advance(10_000);
-  const sinceMs = cluster.clock.now().getTime();
+  const startAt = new Date(cluster.clock.now().getTime() + 1);
   await Promise.all(Array.from({ length: 30 }, (_, i) => follower.put(`k${i}`, "v")));
   await follower.getMany(["k1", "k2"]);
   await cluster.clock.advance(10_000);
   for (const client of [leader, follower, await cluster.connect()]) {
-    const { members, leader: leaderId } = await client.maintenance.diagnostics({ sinceMs });
+    const { members, leader: leaderId } = await client.maintenance.diagnostics({ startAt });
     assert.equal(leaderId, leader.memberId);
     assert.deepEqual(
       members.map(({ name, role, error, report }) => [name, role, error, report?.keys, report?.lagEntries, report?.events]),
@@ -53,7 +53,7 @@ test("any member, and a remote client, reports on all members", async (context) 
     );
     const { samples } = members.find(({ name }) => name === follower.name)!.report!;
     assert.deepEqual(
-      samples.map(({ atMs, writes, reads, p99Ms }) => [atMs % 5_000, writes, reads, p99Ms !== undefined]),
+      samples.map(({ recordedAt, writes, reads, p99Ms }) => [Number(recordedAt) % 5_000, writes, reads, p99Ms !== undefined]),
       [
         [0, 30, 2, true],
         [0, 0, 0, false],
@@ -88,10 +88,10 @@ test("diagnostics need no quorum, and say within a second why a member has no re
 test("a member keeps one hour of samples without gaps", async (context) => {
   const { cluster, leader } = await start(context, { heartbeatMs: 5_000, electionTimeoutMs: 50_000 }, 1);
   await cluster.clock.advance(2 * 3_600_000);
-  const { samples, nowMs } = await reportOf(leader);
+  const { samples, reportedAt } = await reportOf(leader);
   assert.equal(samples.length, SAMPLES_MAX);
-  assert.ok(samples.every(({ atMs }, i) => atMs === samples[0]!.atMs + i * 5_000));
-  assert.ok(nowMs - samples.at(-1)!.atMs < 5_000);
+  assert.ok(samples.every(({ recordedAt }, i) => Number(recordedAt) === Number(samples[0]!.recordedAt) + i * 5_000));
+  assert.ok(Number(reportedAt) - Number(samples.at(-1)!.recordedAt) < 5_000);
 });
 
 for (const nodes of [1, 3])

@@ -72,7 +72,7 @@ export class EventLog {
   }
 
   #add(level: MemberEvent["level"], message: string): void {
-    const event = { atMs: Math.round(this.#clock.wallNow()), level, message: message.slice(0, EVENT_LENGTH_MAX) };
+    const event = { recordedAtMs: Math.round(this.#clock.wallNow()), level, message: message.slice(0, EVENT_LENGTH_MAX) };
     if (this.recent.push(event) > EVENTS_MAX) this.recent.shift();
   }
 }

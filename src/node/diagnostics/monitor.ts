@@ -171,7 +171,7 @@ export class Monitor implements PolledComponent {
 
   #logSlowRequest(trace: Trace, now: number, error: string | undefined): void {
     this.slowRequests.add(now - trace.issuedAt, now, () => ({
-      atMs: Math.round(this.#clock.wallNow()),
+      recordedAtMs: Math.round(this.#clock.wallNow()),
       ...describeBatch(trace.call, this.#context.state.kv !== undefined),
       count: countCalls(trace.call),
       ...this.#splitIntoPhases(trace, now, error === undefined),

@@ -37,13 +37,13 @@ export class Sampler {
     const wallNow = this.#clock.wallNow();
     const endsAtMs = nextBoundary(wallNow);
     // The wall clock was set back.
-    if (endsAtMs < this.#endsAtMs) this.#samples = this.#samples.filter(({ atMs }) => atMs < endsAtMs);
+    if (endsAtMs < this.#endsAtMs) this.#samples = this.#samples.filter(({ recordedAtMs }) => recordedAtMs < endsAtMs);
     for (
-      let atMs = Math.max(this.#endsAtMs, endsAtMs - SAMPLES_MAX * SAMPLE_INTERVAL_MS);
-      atMs < endsAtMs;
-      atMs += SAMPLE_INTERVAL_MS
+      let recordedAtMs = Math.max(this.#endsAtMs, endsAtMs - SAMPLES_MAX * SAMPLE_INTERVAL_MS);
+      recordedAtMs < endsAtMs;
+      recordedAtMs += SAMPLE_INTERVAL_MS
     )
-      this.#close(atMs);
+      this.#close(recordedAtMs);
     if (this.#samples.length > SAMPLES_MAX) this.#samples.splice(0, this.#samples.length - SAMPLES_MAX);
     this.#endsAtMs = endsAtMs;
     this.#endsAt = now + endsAtMs - wallNow;
@@ -55,7 +55,7 @@ export class Sampler {
   }
 
   since(sinceMs: number): readonly MemberSample[] {
-    return this.#samples.filter(({ atMs }) => atMs > sinceMs);
+    return this.#samples.filter(({ recordedAtMs }) => recordedAtMs > sinceMs);
   }
 
   threads(): readonly ThreadDelay[] {
@@ -71,11 +71,11 @@ export class Sampler {
     return { count: all.count, p99Ms: all.quantile(0.99) };
   }
 
-  #close(atMs: number): void {
+  #close(recordedAtMs: number): void {
     const { writes, syncs } = this;
     const delays = [...this.#delays[0]!].flatMap(([thread, delayMs]) => (thread === DISK_THREAD ? [] : delayMs));
     this.#samples.push({
-      atMs,
+      recordedAtMs,
       intervalMs: SAMPLE_INTERVAL_MS,
       writes: writes.count,
       reads: this.reads,
@@ -86,7 +86,7 @@ export class Sampler {
       dataBytes: this.#state.usedBytes,
       keys: this.#state.keys,
     });
-    const minute = Math.floor(atMs / 60_000);
+    const minute = Math.floor(recordedAtMs / 60_000);
     for (const other of this.#syncsByMinute.keys())
       if (other <= minute - RECENT_SYNC_MINUTES || other > minute) this.#syncsByMinute.delete(other);
     if (syncs.count > 0) {

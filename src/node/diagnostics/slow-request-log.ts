@@ -38,7 +38,7 @@ export class SlowRequestLog {
     this.#slowestInWindowMs = Math.max(this.#slowestInWindowMs, durationMs);
     const request = describe();
     if (this.recent.push({ ...request, suppressed: this.#unrecorded }) > SLOW_REQUESTS_MAX) this.recent.shift();
-    const entries = Object.entries({ ...request, atMs: undefined, suppressed: this.#unlogged || undefined });
+    const entries = Object.entries({ ...request, recordedAtMs: undefined, suppressed: this.#unlogged || undefined });
     const fields = Object.fromEntries(entries.filter(([, value]) => value !== undefined)) as Record<string, string | number>;
     this.#unrecorded = this.#unlogged = 0;
     this.#post({ kind: "log", level: "warn", message: SLOW_REQUEST_MESSAGE, fields });

@@ -54,7 +54,7 @@ export function decodeDiagnosticsRequest(frame: Uint8Array): DiagnosticsRequestF
 export function decodeDiagnosticsResponse(frame: Uint8Array): DiagnosticsResponseFrame | undefined {
   const { bootId, request, role, report } = decodeBody<DiagnosticsResponseFrame>(frame);
   if (typeof bootId !== "number" || typeof request !== "number" || typeof role !== "string") return undefined;
-  if (typeof report?.nowMs !== "number" || typeof report.appliedIndex !== "number") return undefined;
+  if (typeof report?.reportedAtMs !== "number" || typeof report.appliedIndex !== "number") return undefined;
   return REPORT_LISTS.every((list) => Array.isArray(report[list])) ? { bootId, request, role, report } : undefined;
 }
 

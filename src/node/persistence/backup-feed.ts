@@ -7,13 +7,14 @@ import type { MemberId } from "../../core/raft/configuration.ts";
 import type { Entry } from "../../core/raft/entry.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import { toWire, type EngineError } from "../../errors.ts";
-import type { BackupPosition, BackupReport, BackupStatus } from "../../protocol/backup-messages.ts";
+import type { BackupPosition, BackupReport } from "../../protocol/backup-messages.ts";
 import type { Call } from "../../protocol/call-table.ts";
 import type { CallId } from "../../protocol/messages.ts";
 import type { PolledComponent } from "../context/node-component.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import { decodeBackupReport, encodeBackupReport } from "../frames/backup-frames.ts";
 import { BACKUP_REPORT_STALE_MS } from "../limits.ts";
+import type { BackupStatus } from "../../protocol/diagnostics-messages.ts";
 
 export class BackupFeed implements PolledComponent {
   readonly #context: NodeContext;

@@ -123,7 +123,7 @@ export class UserState implements ReplicatedState {
 
   step(maxRecords: number): boolean {
     assert(this.#entry !== undefined, "an entry was begun");
-    const { index, term, clockMs: proposedAtMs } = this.#entry;
+    const { index, term, clockMs } = this.#entry;
     const maxCommands = Math.max(1, Math.min(maxRecords, APPLY_COMMANDS_MAX));
     const commands: Command[] = [];
     while (this.#remainingCommands > 0 && commands.length < maxCommands) {
@@ -131,7 +131,7 @@ export class UserState implements ReplicatedState {
       const bytes = this.#commands.next();
       // Skip the rest of a malformed batch, as every member does.
       if (bytes === undefined) this.#remainingCommands = 0;
-      else commands.push({ index, term, proposedAtMs, bytes });
+      else commands.push({ index, term, clockMs, bytes });
     }
     if (commands.length > 0) {
       const results = this.#machine.apply(commands, index);

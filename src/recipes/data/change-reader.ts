@@ -7,7 +7,7 @@ import { closedError } from "../recipe-errors.ts";
 import { VIEW_BUFFERED_EVENTS_MAX } from "../limits.ts";
 
 export class ChangeReader implements AsyncIterable<ViewChange> {
-  /** Ends the iteration, which throws the reason unless it is CLOSED or ABORTED. */
+  /** Ends the iteration, which throws the reason unless it is CLOSED. */
   readonly cancellation: Cancellation = new Cancellation();
   readonly #createReset: () => ViewChange;
   #buffer: ViewChange[] = [];
@@ -55,8 +55,7 @@ export class ChangeReader implements AsyncIterable<ViewChange> {
         yield this.#createReset();
       } else await new Promise<void>((resolve) => (this.#wake = resolve));
     }
-    const code = this.cancellation.reason?.code;
-    if (code !== "CLOSED" && code !== "ABORTED") this.cancellation.throwIfCancelled();
+    if (this.cancellation.reason?.code !== "CLOSED") this.cancellation.throwIfCancelled();
   }
 }
 

@@ -1,8 +1,8 @@
 /** Implements Collection. Each method is one client call, preceded or followed by validation. */
 import { invalidArgument } from "../../errors.ts";
-import { checkOptions, describeValue } from "../../client/validation.ts";
+import { checkNumber, checkOptions } from "../../client/validation.ts";
 import type { Client } from "../../client/client.ts";
-import type { Collection, CollectionOptions, CollectionView, Item, ItemWatch } from "../../client/collection.ts";
+import type { Collection, CollectionOptions, CollectionView, Item, ItemPage, ItemWatch } from "../../client/collection.ts";
 import type { CallOptions, KeyValue, PutOptions, PutResult, ReadOptions, Scan } from "../../client/kv.ts";
 import type { DeleteOp, PutOp } from "../../client/transaction.ts";
 import type { WatchOptions } from "../../client/watch.ts";
@@ -13,12 +13,15 @@ import { DocumentView } from "./document-view.ts";
 import { DocumentCodec } from "./document-codec.ts";
 import { RangeCache } from "./range-cache.ts";
 import { checkNonEmptyString, KeyPrefix } from "./key-prefix.ts";
-import { versionAfterPut } from "./updates.ts";
+import { checkChange, versionAfterPut } from "./updates.ts";
+import { READ_OPTIONS } from "../../client/calls/client-context.ts";
+import type { PageOptions } from "../../client/common-types.ts";
+import { COLLECTION_PAGE_ITEMS_DEFAULT } from "../limits.ts";
 
 const KNOWN_OPTIONS: ReadonlySet<string> = new Set(["schema", "codec", "prefix"]);
 const KNOWN_OP: ReadonlySet<string> = new Set(["lease", "ttlMs", "ignoreLease", "prevKv"]);
-const FRESHNESS_OPTIONS = ["consistency", "revision", "minRevision", "maxStalenessMs"];
-const KNOWN_LIST: ReadonlySet<string> = new Set(["signal", "timeoutMs", "startId", ...FRESHNESS_OPTIONS]);
+const KNOWN_SCAN: ReadonlySet<string> = new Set(READ_OPTIONS);
+const KNOWN_LIST: ReadonlySet<string> = new Set([...READ_OPTIONS, "limit", "cursor"]);
 
 /** See the Collection interface for method documentation. */
 export class DocumentCollection<In, Out> implements Collection<In, Out> {
@@ -61,7 +64,7 @@ export class DocumentCollection<In, Out> implements Collection<In, Out> {
   }
 
   async update(...[id, change, options]: Parameters<Collection<In, Out>["update"]>): Promise<Item<Out> | undefined> {
-    if (typeof change !== "function") throw invalidArgument("change", `must be a function, got ${describeValue(change)}`);
+    checkChange(change);
     const key = this.key(id);
     let previous: KeyValue | undefined;
     let value!: Out;
@@ -84,15 +87,24 @@ export class DocumentCollection<In, Out> implements Collection<In, Out> {
     return (await this.#client.delete(this.key(id), options)).deleted > 0;
   }
 
-  list(options: ReadOptions & { readonly startId?: string | undefined } = {}): AsyncIterable<Item<Out>> {
+  async list(options: ReadOptions & PageOptions = {}): Promise<ItemPage<Out>> {
     checkOptions(options, KNOWN_LIST, "options");
-    const { startId = "", ...readOptions } = options;
-    const scan = this.#client.scan(this.#prefix.range({ start: startId }), readOptions);
-    return { [Symbol.asyncIterator]: () => closingIterator(this.#items(scan), () => scan.close()) };
+    const { limit = COLLECTION_PAGE_ITEMS_DEFAULT } = options;
+    checkNumber(limit, "limit", { min: 1 });
+    const { kvs, cursor, revision } = await this.#client.range(this.#prefix.range({ all: true }), { ...options, limit });
+    const items: Item<Out>[] = [];
+    for await (const item of this.#items(kvs)) items.push(item);
+    return { items, cursor, revision };
   }
 
-  async *#items(scan: Scan): AsyncGenerator<Item<Out>, void> {
-    for await (const kv of scan) {
+  scan(options?: ReadOptions): Scan<Item<Out>> {
+    checkOptions(options, KNOWN_SCAN, "options");
+    const scan = this.#client.scan(this.#prefix.range({ all: true }), options);
+    return decodedStream(scan, () => this.#items(scan));
+  }
+
+  async *#items(kvs: AsyncIterable<KeyValue> | Iterable<KeyValue>): AsyncGenerator<Item<Out>, void> {
+    for await (const kv of kvs) {
       // A lock named after a document stores its keys among the documents.
       if (isLockKey(kv) && "issues" in (await this.#codec.read(kv))) continue;
       yield await this.#codec.item(kv);
@@ -101,13 +113,7 @@ export class DocumentCollection<In, Out> implements Collection<In, Out> {
 
   watch(options?: WatchOptions): ItemWatch<Out> {
     const watch = this.#client.watch(this.#prefix.range({ all: true }), options);
-    const close = (): Promise<void> => watch.close();
-    return {
-      ready: () => watch.ready(),
-      close,
-      [Symbol.asyncDispose]: close,
-      [Symbol.asyncIterator]: () => closingIterator(this.#codec.events(watch), close),
-    };
+    return decodedStream(watch, () => this.#codec.events(watch));
   }
 
   async view(options?: CallOptions): Promise<CollectionView<Out>> {
@@ -128,4 +134,15 @@ export class DocumentCollection<In, Out> implements Collection<In, Out> {
   deleteOp(id: string): DeleteOp {
     return { delete: this.key(id) };
   }
+}
+
+/** Returns a stream with the lifecycle of `source`, which is a scan or a watch. */
+function decodedStream<T>(source: Scan<unknown>, decode: () => AsyncGenerator<T, void>): Scan<T> {
+  const close = (): Promise<void> => source.close();
+  return {
+    ready: (options) => source.ready(options),
+    close,
+    [Symbol.asyncDispose]: close,
+    [Symbol.asyncIterator]: () => closingIterator(decode(), close),
+  };
 }

@@ -85,7 +85,7 @@ export class KeyPrefix {
     return { ...result, prevKvs: result.prevKvs.map((kv) => this.kv(kv)) };
   }
 
-  rangeResult(result: RangeResult): RangeResult {
+  rangeResult<Result extends RangeResult>(result: Result): Result {
     return { ...result, kvs: result.kvs.map((kv) => this.kv(kv)) };
   }
 

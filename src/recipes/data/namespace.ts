@@ -37,6 +37,7 @@ import type { Scope } from "../scope.ts";
 import { closingIterator } from "./closing-iterator.ts";
 import { KeyPrefix } from "./key-prefix.ts";
 import type { Auth } from "../../client/auth.ts";
+import type { Page, PageOptions } from "../../client/common-types.ts";
 
 // oxlint-disable-next-line typescript/no-unsafe-declaration-merging -- the constructor calls addRecipes()
 export interface Namespace extends Recipes {}
@@ -129,7 +130,7 @@ export class Namespace implements Client {
     return (await this.#parent.getMany(prefixed, options)).map((kv) => this.#prefix.kv(kv));
   }
 
-  async range(range: KeyRange, options?: RangeOptions): Promise<RangeResult> {
+  async range(range: KeyRange, options?: RangeOptions & PageOptions): Promise<RangeResult & Page> {
     return this.#prefix.rangeResult(await this.#parent.range(this.#prefix.range(range), options));
   }
 
@@ -168,7 +169,7 @@ export class Namespace implements Client {
   watch(target: Target, options?: WatchOptions): Watch {
     const watch = this.#parent.watch(this.#prefix.target(target), options);
     const stream = this.#wrapStream(watch, options?.signal, (batch) => this.#prefix.batch(batch));
-    return { ...stream, requestProgress: () => watch.requestProgress() };
+    return { ...stream, requestProgress: (call) => watch.requestProgress(call) };
   }
 
   async revisionAt(time: Date | string, options?: CallOptions): Promise<Revision> {
@@ -196,15 +197,15 @@ export class Namespace implements Client {
 
   watchMembers(options: Pick<CallOptions, "signal"> = {}): AsyncIterable<Members> {
     const cancellation = this.#createStreamCancellation(checkSubscribeOptions(options));
-    const members = this.#parent.watchMembers({ signal: cancellation.signal });
+    const members = this.#parent.watchMembers()[Symbol.asyncIterator]();
+    cancellation.onCancel(() => void members.return?.());
     const close = (): void => cancellation.cancel(() => closedError("stream"));
-    return {
-      [Symbol.asyncIterator]: () =>
-        closingIterator(
-          mapStream(members[Symbol.asyncIterator](), (membership) => membership, close),
-          close,
-        ),
+    const finish = (): void => {
+      close();
+      if (cancellation.reason?.code === "ABORTED") cancellation.throwIfCancelled();
     };
+    const stream = mapStream(members, (membership) => membership, finish);
+    return { [Symbol.asyncIterator]: () => closingIterator(stream, close) };
   }
 
   async close(): Promise<void> {
@@ -242,7 +243,7 @@ export class Namespace implements Client {
       if (isNamespaceClosed) throw closedError("namespace");
     };
     return {
-      ready: () => source.ready(),
+      ready: (options) => source.ready(options),
       close,
       [Symbol.asyncDispose]: close,
       [Symbol.asyncIterator]: () => closingIterator(mapStream(source[Symbol.asyncIterator](), strip, finish), close),

@@ -45,7 +45,7 @@ export class Updates {
   }
 
   async update(key: Key, change: Change, options: PutOptions = {}): Promise<PutResult | undefined> {
-    if (typeof change !== "function") throw invalidArgument("change", `must be a function, got ${describeValue(change)}`);
+    checkChange(change);
     const checked = checkUpdate(options);
     if (this.#pendingCount >= PENDING_UPDATES_MAX) {
       const details = { limit: "updates", max: PENDING_UPDATES_MAX, retryAfterMs: RETRY_AFTER_QUEUE_MS };
@@ -199,4 +199,10 @@ type VersionInfo = Pick<KeyValue, "createRevision" | "modRevision" | "version">;
 /** Returns a key's MVCC metadata after a put at `modRevision`. */
 export function versionAfterPut(previous: VersionInfo | undefined, modRevision: number): VersionInfo {
   return { createRevision: previous?.createRevision ?? modRevision, modRevision, version: (previous?.version ?? 0) + 1 };
+}
+
+export function checkChange(change: unknown): void {
+  if (typeof change === "function") return;
+  const usage = "call update(key, (current) => next, options), or use put() to store a value";
+  throw invalidArgument("change", `must be a function, got ${describeValue(change)}; ${usage}`);
 }

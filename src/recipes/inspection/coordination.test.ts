@@ -24,14 +24,14 @@ test("a holder's time is when it acquired the lock, not when it queued, and surv
   await sim.advance(5_000);
   const [contended] = (await sim.wait(c.inspect.locks())).locks;
   assert.deepEqual([contended!.holders[0]!.owner, contended!.waiters[0]!.owner, contended!.waiting], ["a", "b", 1]);
-  assert.ok(Math.abs(contended!.waiters[0]!.since!.getTime() - queuedAt) < 200);
+  assert.ok(Math.abs(contended!.waiters[0]!.queuedAt!.getTime() - queuedAt) < 200);
   const releasedAt = await wallNow();
   await sim.wait(first.release());
   const { token } = await sim.wait(second);
   for (const isCompacted of [false, true]) {
     const [holder] = (await sim.wait(c.inspect.locks())).locks[0]!.holders;
     assert.equal(holder!.token, token);
-    assert.ok(Math.abs(holder!.since!.getTime() - releasedAt) < 200, `compacted: ${isCompacted}`);
+    assert.ok(Math.abs(holder!.acquiredAt!.getTime() - releasedAt) < 200, `compacted: ${isCompacted}`);
     await sim.advance(3_000);
     await sim.wait(c.maintenance.compact((await sim.wait(c.put("now", ""))).revision));
   }
@@ -64,7 +64,7 @@ test("locks(), leases() and queues() list each kind, and only what the caller ma
   );
   const broken = locks.find(({ name }) => name === "broken")!;
   assert.deepEqual([broken.kind, broken.lastFailure?.error, broken.failures > 1], ["singleton", "no database", true]);
-  assert.equal((await sim.wait(b.inspect.locks({ limit: 2 }))).more, true);
+  assert.ok((await sim.wait(b.inspect.locks({ limit: 2 }))).cursor);
   const { queues } = await sim.wait(b.inspect.queues());
   assert.deepEqual(
     queues.map(({ namespace, name, waiting }) => `${namespace}${name} ${waiting}`),
@@ -111,7 +111,7 @@ test("a schedule's last failure stays visible after many successes, and once no 
   assert.deepEqual([replicas, nextAt, totals], [0, undefined, { succeeded: runs - 1, failed: 1, lost: 0, skipped: 0 }]);
   assert.deepEqual([listed.length, listed.at(-1), lastFailure!.error], [11, lastFailure, "disk full"]);
   assert.ok(Math.abs(lastFailure!.durationMs! - 300) < 10);
-  await assert.rejects(sim.wait(sim.engines[1].inspect.runSchedule("jobs/report")), { code: "REJECTED" });
+  await assert.rejects(sim.wait(sim.engines[1].admin.runSchedule("jobs/report")), { code: "REJECTED" });
   sim.engines[0].namespace("app/").queue("q").schedule("nightly", { cron: "0 3 * * *" }, null);
   await sim.advance(500);
   assert.equal((await sim.wait(sim.engines[1].inspect.schedules({ prefix: "app/" }))).schedules[0]!.cron, "0 3 * * *");
@@ -121,22 +121,22 @@ test("a schedule's last failure stays visible after many successes, and once no 
 
 test("a paused schedule drops its occurrences but runs on request, and a run whose replica dies is lost", async (context) => {
   const sim = await openInspectedReplicas(context);
-  const { inspect } = sim.engines[2];
+  const { admin } = sim.engines[2];
   let runs = 0;
   let durationMs = 0;
   sim.engines[0].schedule("job", { everyMs: 1_000, ifMissed: "all", onError: ignore }, () => (runs++, sim.sleep(durationMs)));
   await sim.advance(2_000);
-  await assert.rejects(sim.wait(inspect.pauseSchedule("typo")), { code: "NOT_FOUND" });
-  await sim.wait(inspect.pauseSchedule("job"));
+  await assert.rejects(sim.wait(admin.pauseSchedule("typo")), { code: "NOT_FOUND" });
+  await sim.wait(admin.pauseSchedule("job"));
   await sim.advance(100);
   runs = 0;
   await sim.advance(5_000);
-  await sim.wait(inspect.runSchedule("job"));
+  await sim.wait(admin.runSchedule("job"));
   await sim.advance(2_000);
   const paused = await scheduleOf(sim);
   assert.deepEqual([runs, paused.isPaused, paused.nextAt], [1, true, undefined]);
   assert.deepEqual([paused.runs[0]!.isManual, paused.runs[0]!.outcome], [true, "succeeded"]);
-  await sim.wait(inspect.resumeSchedule("job"));
+  await sim.wait(admin.resumeSchedule("job"));
   await sim.advance(1_000);
   assert.equal(runs, 2, "the dropped occurrences are not caught up");
   durationMs = 600_000;

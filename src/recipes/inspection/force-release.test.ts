@@ -19,11 +19,11 @@ test("a forced release waits out the TTL of a holder that ignores it, and spares
   const { revision } = await sim.wait(engine.put("l/ab", "\0shared\0", { lease }));
   const others = await sim.wait(Promise.all([engine.lock("l", { mode: "shared" }), engine.lock("l/nested")]));
   const reader = await createReader(sim, { all: true });
-  await assert.rejects(sim.wait(reader.inspect.forceRelease("l")), { code: "PERMISSION_DENIED" });
-  assert.equal(await sim.wait(operator.inspect.forceRelease("l", { token: 1 })), false);
-  assert.equal(await sim.wait(operator.namespace("other/").inspect.forceRelease("l")), false);
+  await assert.rejects(sim.wait(reader.admin.forceRelease("l")), { code: "PERMISSION_DENIED" });
+  assert.equal(await sim.wait(operator.admin.forceRelease("l", { token: 1 })), false);
+  assert.equal(await sim.wait(operator.namespace("other/").admin.forceRelease("l")), false);
   await sim.wait(engine.leases.renew(lease.id));
-  assert.equal(await sim.wait(operator.inspect.forceRelease("l", { token: revision })), true);
+  assert.equal(await sim.wait(operator.admin.forceRelease("l", { token: revision })), true);
   await assert.rejects(sim.wait(engine.leases.renew(lease.id)), { code: "NOT_FOUND" });
   const releasing = async (): Promise<boolean[]> =>
     (await sim.wait(operator.inspect.locks())).locks[0]!.holders.map(({ isReleasing }) => isReleasing);
@@ -38,7 +38,7 @@ test("a lease stays drained across a restart of all members", async (context) =>
   const sim = await openInspectedReplicas(context);
   const lease = await sim.wait(sim.engines[0].lease({ ttlMs: 600_000, keepAlive: false, id: "00000000000000ab" }));
   await sim.wait(sim.engines[0].put("l/ab", "", { lease }));
-  await sim.wait(sim.engines[0].inspect.forceRelease("l"));
+  await sim.wait(sim.engines[0].admin.forceRelease("l"));
   await sim.wait(sim.engines[0].namespace("app/").queue("mail").add(1));
   await sim.wait(Promise.all(sim.engines.map((engine) => engine.close())));
   for (const node of sim.nodes) sim.kill(node);

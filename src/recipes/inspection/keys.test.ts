@@ -15,13 +15,16 @@ async function fill(sim: Replicas, data: Readonly<Record<string, string>> = DATA
 }
 
 async function list(sim: Replicas, client: Client, prefix: Key, options?: ChildrenOptions): Promise<string[]> {
-  const { children, more } = await sim.wait(client.inspect.children(prefix, options));
-  return [...children.map(({ key, kind, keys, bytes }) => `${String(key)} ${kind} ${keys} ${bytes}`), ...(more ? ["more"] : [])];
+  const { children, cursor } = await sim.wait(client.inspect.children(prefix, options));
+  return [
+    ...children.map(({ key, kind, keys, bytes }) => `${String(key)} ${kind} ${keys} ${bytes}`),
+    ...(cursor ? ["more"] : []),
+  ];
 }
 
 async function find(sim: Replicas, client: Client, text: string, options?: SearchOptions): Promise<string[]> {
-  const { matches, more } = await sim.wait(client.inspect.search({ all: true }, text, options));
-  return [...matches.map(({ key, excerpt }) => `${String(key)} ${excerpt}`), ...(more ? ["more"] : [])];
+  const { matches, cursor } = await sim.wait(client.inspect.search({ all: true }, text, options));
+  return [...matches.map(({ key, excerpt }) => `${String(key)} ${excerpt}`), ...(cursor ? ["more"] : [])];
 }
 
 test("children() lists keys and directories with their sizes, page by page and at an earlier revision", async (context) => {
@@ -31,7 +34,8 @@ test("children() lists keys and directories with their sizes, page by page and a
   for (const client of [sim.engines[0], remote]) {
     assert.deepEqual(await list(sim, client, ""), ["app/ directory 5 55", "top key 1 6"]);
     assert.deepEqual(await list(sim, client, "app/", { limit: 2 }), ["app/ key 1 4", "app/a/ directory 2 28", "more"]);
-    const rest = await list(sim, client, "app/", { after: "app/a/", sizes: false });
+    const { cursor } = await sim.wait(client.inspect.children("app/", { limit: 2 }));
+    const rest = await list(sim, client, "app/", { cursor, sizes: false });
     assert.deepEqual(rest, ["app/b/ directory undefined undefined", "app/c key 1 6"]);
     assert.deepEqual(await list(sim, client, "", { delimiter: "pp" }), ["app directory 5 55", "top key 1 6"]);
   }
@@ -51,7 +55,7 @@ test("search() finds text in keys and values, with an excerpt", async (context) 
   const [engine] = sim.engines;
   assert.deepEqual(await find(sim, engine, "one"), ["app/a/1 one", "app/b/1 secret one"]);
   assert.deepEqual(await find(sim, engine, "app", { in: "values" }), ["top app"]);
-  assert.deepEqual(await find(sim, engine, "app", { in: "keys", after: "app/", limit: 1 }), ["app/a/1 undefined", "more"]);
+  assert.deepEqual(await find(sim, engine, "app", { in: "keys", limit: 2 }), ["app/ undefined", "app/a/1 undefined", "more"]);
   assert.deepEqual(await find(sim, engine, "zwei"), []);
   for (const text of ["zWEI", "äPFEL"])
     assert.deepEqual(await find(sim, engine, text, { ignoreCase: true }), ["app/a/2 Zwei Äpfel"]);

@@ -1,48 +1,43 @@
 /** Implements inspect.children() and inspect.search(). */
 import { mapKey } from "../../core/bytes.ts";
-import { prefixSpan, type Span } from "../../core/key-spans.ts";
+import type { Span } from "../../core/key-spans.ts";
 import { toBytes, toInterval } from "../../client/calls/arguments.ts";
-import type { ChildrenOptions, ChildrenResult, PageOptions, SearchOptions, SearchResult } from "../../client/inspection.ts";
+import type { ChildrenOptions, ChildrenResult, SearchOptions, SearchResult } from "../../client/inspection.ts";
 import type { Key, KeyRange } from "../../client/kv.ts";
 import { checkChoice, checkFlag, checkNumber, checkOptions } from "../../client/validation.ts";
 import { invalidArgument } from "../../errors.ts";
 import { SEARCH_TEXT_BYTES_MAX, LISTING_ITEMS_MAX } from "../../core/limits.ts";
 import { checkNonEmptyString } from "../data/key-prefix.ts";
 import { INSPECT_CHILDREN_DEFAULT, INSPECT_MATCHES_DEFAULT } from "../limits.ts";
-import type { Lister } from "./lister.ts";
+import { cursorOf, positionOf, type Lister } from "./lister.ts";
 
-const PAGE_OPTIONS = ["signal", "timeoutMs", "revision", "after", "limit"];
+const PAGE_OPTIONS = ["signal", "timeoutMs", "revision", "cursor", "limit"];
 const CHILDREN_OPTIONS: ReadonlySet<string> = new Set([...PAGE_OPTIONS, "sizes", "delimiter"]);
 const SEARCH_OPTIONS: ReadonlySet<string> = new Set([...PAGE_OPTIONS, "in", "ignoreCase"]);
 
 export async function readChildren(lister: Lister, prefix: Key, options: ChildrenOptions = {}): Promise<ChildrenResult> {
   checkPageOptions(options, CHILDREN_OPTIONS);
-  const { sizes = true, limit = INSPECT_CHILDREN_DEFAULT, revision = 0, after, signal, timeoutMs } = options;
+  const { sizes = true, limit = INSPECT_CHILDREN_DEFAULT, revision = 0, signal, timeoutMs } = options;
   checkFlag(sizes, "sizes");
   const delimiter = encodeNeedle(options.delimiter ?? "/", "delimiter");
-  let span = lister.spanOf(prefix);
+  const span = lister.spanOf(prefix);
   const prefixBytes = span[0].length;
-  if (after !== undefined) {
-    const last = lister.encode(after, "after");
-    const at = last.indexOf(delimiter, prefixBytes);
-    span = startAt(span, at < 0 ? `${last}\0` : prefixSpan(last.slice(0, at + delimiter.length))[1]);
-  }
-  const query = { kind: "children", prefixBytes, delimiter, sizes, limit, revision } as const;
-  const { items, ...page } = await lister.list(span, query, { signal, timeoutMs });
-  const children = items.map(({ key, isDirectory, keys, bytes }) => {
+  const from = positionOf("children", options.cursor);
+  const query = { kind: "children", prefixBytes, delimiter, sizes, from, limit, revision } as const;
+  const page = await lister.list(span, query, { signal, timeoutMs });
+  const children = page.items.map(({ key, isDirectory, keys, bytes }) => {
     return { key: lister.decode(key), kind: isDirectory ? "directory" : "key", keys, bytes } as const;
   });
-  return { children, ...page };
+  return { children, cursor: cursorOf("children", page.next), revision: page.revision };
 }
 
 export async function search(lister: Lister, range: KeyRange, text: string, options: SearchOptions = {}): Promise<SearchResult> {
   checkPageOptions(options, SEARCH_OPTIONS);
-  const { in: where = "both", ignoreCase = false, limit = INSPECT_MATCHES_DEFAULT, revision = 0, after } = options;
+  const { in: where = "both", ignoreCase = false, limit = INSPECT_MATCHES_DEFAULT, revision = 0 } = options;
   checkChoice(where, "in", ["keys", "values", "both"]);
   checkFlag(ignoreCase, "ignoreCase");
   const { start, end } = toInterval(range);
-  let span: Span = [lister.encode(start, "range"), end === undefined ? lister.spanOf("")[1] : lister.encode(end, "range")];
-  if (after !== undefined) span = startAt(span, `${lister.encode(after, "after")}\0`);
+  const span: Span = [lister.encode(start, "range"), end === undefined ? lister.spanOf("")[1] : lister.encode(end, "range")];
   const query = {
     kind: "search",
     text: encodeNeedle(text, "text"),
@@ -50,28 +45,24 @@ export async function search(lister: Lister, range: KeyRange, text: string, opti
     inKeys: where !== "values",
     inValues: where !== "keys",
     ignoreCase,
+    from: positionOf("search", options.cursor),
     limit,
     revision,
   } as const;
-  const { items, ...page } = await lister.list(span, query, { signal: options.signal, timeoutMs: options.timeoutMs });
-  const matches = items.map(({ key, modRevision, bytes, excerpt }) => ({
+  const page = await lister.list(span, query, { signal: options.signal, timeoutMs: options.timeoutMs });
+  const matches = page.items.map(({ key, modRevision, bytes, excerpt }) => ({
     key: lister.decode(key),
     modRevision,
     bytes,
     excerpt,
   }));
-  return { matches, ...page };
+  return { matches, cursor: cursorOf("search", page.next), revision: page.revision };
 }
 
-function checkPageOptions(options: PageOptions, known: ReadonlySet<string>): void {
+function checkPageOptions(options: ChildrenOptions | SearchOptions, known: ReadonlySet<string>): void {
   checkOptions(options, known, "options");
   checkNumber(options.limit, "limit", { min: 1, max: LISTING_ITEMS_MAX });
   checkNumber(options.revision, "revision", { min: 1 });
-}
-
-/** Moves the start of a span forward. A span that is exhausted becomes an empty one. */
-function startAt([start, end]: Span, position: string): Span {
-  return position >= end ? ["\0", "\0"] : [position > start ? position : start, end];
 }
 
 function encodeNeedle(text: string, argument: string): string {

@@ -5,6 +5,7 @@ import { KEY_BYTES_MAX, LISTING_ITEMS_MAX } from "../../core/limits.ts";
 import { toBytes } from "../../client/calls/arguments.ts";
 import type { ListingReadOptions } from "../../client/operator-calls.ts";
 import type { ListingOptions } from "../../client/inspection.ts";
+import { decodeCursor, encodeCursor } from "../../client/cursor.ts";
 import type { Key } from "../../client/kv.ts";
 import { checkNumber, checkOptions, describeValue } from "../../client/validation.ts";
 import { EngineError, invalidArgument } from "../../errors.ts";
@@ -17,22 +18,35 @@ import { scanListing } from "./scanned-listing.ts";
 
 type WithoutBounds<Query> = Query extends unknown ? Omit<Query, "start" | "end" | "revision"> & { revision?: number } : never;
 
-const LISTING_OPTIONS: ReadonlySet<string> = new Set(["signal", "timeoutMs", "prefix", "limit"]);
+const LISTING_OPTIONS: ReadonlySet<string> = new Set(["signal", "timeoutMs", "prefix", "limit", "cursor"]);
 
 /** A validated request for a list of names. */
 export interface ListRequest {
   readonly prefix: string;
   readonly limit: number;
+  readonly from?: string | undefined;
   /** The options of each read. */
   readonly read: ListingReadOptions & { readonly maxStalenessMs?: number | undefined };
 }
 
-export function parseListOptions(options: ListingOptions = {}, known: ReadonlySet<string> = LISTING_OPTIONS): ListRequest {
+export function parseListOptions(
+  kind: string,
+  options: ListingOptions = {},
+  known: ReadonlySet<string> = LISTING_OPTIONS,
+): ListRequest {
   checkOptions(options, known, "options");
   const { prefix = "", limit = INSPECT_LISTING_DEFAULT, signal, timeoutMs } = options;
   if (typeof prefix !== "string") throw invalidArgument("prefix", `must be a string, got ${describeValue(prefix)}`);
   checkNumber(limit, "limit", { min: 1, max: LISTING_ITEMS_MAX });
-  return { prefix, limit, read: { signal, timeoutMs } };
+  return { prefix, limit, from: positionOf(kind, options.cursor), read: { signal, timeoutMs } };
+}
+
+export function positionOf(kind: string, cursor: string | undefined): string | undefined {
+  return cursor === undefined ? undefined : mapKey(decodeCursor(kind, cursor));
+}
+
+export function cursorOf(kind: string, position: string | undefined): string | undefined {
+  return position === undefined ? undefined : encodeCursor(kind, mapKeyToBytes(position));
 }
 
 export class Lister {

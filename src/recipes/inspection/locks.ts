@@ -1,4 +1,4 @@
-/** Implements inspect.locks(), inspect.leases() and inspect.forceRelease(). */
+/** Implements inspect.locks(), inspect.leases() and admin.forceRelease(). */
 import { mapKeyToBytes } from "../../core/bytes.ts";
 import type { ForceReleaseOptions, Inspection, LockHolder, LockInfo, LockKind, LockWaiter } from "../../client/inspection.ts";
 import type { Revision } from "../../client/kv.ts";
@@ -11,25 +11,22 @@ import { parseStamp } from "../locks/lock-stamp.ts";
 import { countHolders, parseLockValue } from "../locks/lock-values.ts";
 import { SEMAPHORES_PREFIX } from "../locks/semaphore.ts";
 import { findAcquisitionTime } from "./acquisition-time.ts";
-import { readRunLogs, toTaskRun, type NamedRunLog } from "./run-logs.ts";
-import { mapInBatches, parseListOptions, type ListRequest, type Lister } from "./lister.ts";
+import { readRunLogs, toTaskRun, type NamedRunLog, type RunLogPage } from "./run-logs.ts";
+import { cursorOf, mapInBatches, parseListOptions, type ListRequest, type Lister } from "./lister.ts";
 import { EngineError } from "../../errors.ts";
 
-const LEASES_OPTIONS: ReadonlySet<string> = new Set(["signal", "timeoutMs", "limit"]);
+const LEASES_OPTIONS: ReadonlySet<string> = new Set(["signal", "timeoutMs", "limit", "cursor"]);
 const RELEASE_OPTIONS: ReadonlySet<string> = new Set(["signal", "timeoutMs", "token"]);
 
-export interface LockListing {
-  readonly locks: readonly LockInfo[];
-  readonly more: boolean;
-}
+type LockPage = Awaited<ReturnType<Inspection["locks"]>>;
 
-/** Lists locks without reading history, so that only a holder with a stamp has `since`. */
+/** Lists locks without reading history, so that only a holder with a stamp has `acquiredAt`. */
 export async function listLocks(
   lister: Lister,
-  { prefix, limit, read }: ListRequest,
-  logs: readonly NamedRunLog[],
-): Promise<LockListing & { readonly revision: Revision }> {
-  const page = await lister.list(lister.spanOf(prefix), { kind: "locks", isExact: false, limit }, read);
+  { prefix, from, limit, read }: ListRequest,
+  { logs, next: nextLog }: RunLogPage,
+): Promise<LockPage & { readonly revision: Revision }> {
+  const page = await lister.list(lister.spanOf(prefix), { kind: "locks", isExact: false, from, limit }, read);
   const logsByName = new Map(logs.map((log) => [log.name, log]));
   const queues = new Map<string, Pick<ListingItems["locks"], "candidates" | "count">>();
   for (const queue of page.items) {
@@ -38,25 +35,31 @@ export async function listLocks(
   }
   // A singleton that keeps failing has no candidates while its replicas back off.
   for (const { name, log } of logs)
-    if (log.kind === "singleton" && !page.more && !queues.has(name)) queues.set(name, { candidates: [], count: 0 });
-  const locks = [...queues.keys()].toSorted().map((name) => describeLock(name, queues.get(name)!, logsByName.get(name)));
-  return { locks: locks.slice(0, limit), more: page.more || locks.length > limit, revision: page.revision };
+    if (log.kind === "singleton" && !queues.has(name)) queues.set(name, { candidates: [], count: 0 });
+  const entries = Array.from(queues, ([name, queue]) => ({ name, queue, position: lister.encode(`${name}/`, "name") }));
+  entries.sort((a, b) => (a.position < b.position ? -1 : 1));
+  // The page ends where the first of its two sources does.
+  const [next] = [page.next, nextLog, entries[limit]?.position].filter((position) => position !== undefined).toSorted();
+  const locks = entries
+    .filter(({ position }) => next === undefined || position < next)
+    .map(({ name, queue }) => describeLock(name, queue, logsByName.get(name)));
+  return { locks, cursor: cursorOf("locks", next), isIncomplete: page.isIncomplete, revision: page.revision };
 }
 
-export async function readLocks(lister: Lister, listing: ListRequest): Promise<LockListing> {
-  const { logs } = await readRunLogs(lister, listing).catch((error: unknown) => {
+export async function readLocks(lister: Lister, listing: ListRequest): Promise<LockPage> {
+  const logs = await readRunLogs(lister, listing).catch((error: unknown) => {
     if (EngineError.is(error, "UNSUPPORTED")) return { logs: [] };
     throw error;
   });
-  const { locks, more, revision } = await listLocks(lister, listing, logs);
+  const { locks, revision, ...page } = await listLocks(lister, listing, logs);
   const addTimes = async (lock: LockInfo): Promise<LockInfo> => ({
     ...lock,
     holders: await mapInBatches(lock.holders, 1, async (holder) => ({
       ...holder,
-      since: holder.since ?? (await findAcquisitionTime(lister.scope, { lock, holder, revision }, listing.read)),
+      acquiredAt: holder.acquiredAt ?? (await findAcquisitionTime(lister.scope, { lock, holder, revision }, listing.read)),
     })),
   });
-  return { locks: await mapInBatches(locks, INSPECT_CONCURRENT_READS, addTimes), more };
+  return { locks: await mapInBatches(locks, INSPECT_CONCURRENT_READS, addTimes), ...page };
 }
 
 /** Returns one lock, or undefined if it has no candidates. */
@@ -85,14 +88,14 @@ function describeLock(
     lease,
     owner: Buffer.from(values[at]!.owner.subarray(0, LOCK_OWNER_BYTES_MAX)).toString(),
     mode: values[at]!.isShared ? "shared" : "exclusive",
-    since: queuedAtMs === undefined ? undefined : dateOf(queuedAtMs),
+    queuedAt: queuedAtMs === undefined ? undefined : dateOf(queuedAtMs),
   });
   const holders = candidates.slice(0, Math.min(holding, INSPECT_CANDIDATES_LISTED)).map((candidate, at): LockHolder => {
     const stamp = parseStamp(candidate.stamp);
     return {
       ...toWaiter(candidate, at),
       token: candidate.token,
-      since: stamp && dateOf(stamp.at),
+      acquiredAt: stamp && dateOf(stamp.at),
       isReleasing: candidate.isDraining,
     };
   });
@@ -117,9 +120,10 @@ export async function readLeases(
   lister: Lister,
   ...[options]: Parameters<Inspection["leases"]>
 ): ReturnType<Inspection["leases"]> {
-  const { limit, read } = parseListOptions(options, LEASES_OPTIONS);
-  const { items, more } = await lister.list(lister.spanOf(""), { kind: "leases", limit }, read);
-  return { leases: items.map((lease) => ({ ...lease, keys: lease.keys.map((key) => lister.decode(key)) })), more };
+  const { from, limit, read } = parseListOptions("leases", options, LEASES_OPTIONS);
+  const { items, next } = await lister.list(lister.spanOf(""), { kind: "leases", from, limit }, read);
+  const leases = items.map((lease) => ({ ...lease, keys: lease.keys.map((key) => lister.decode(key)) }));
+  return { leases, cursor: cursorOf("leases", next) };
 }
 
 export async function forceRelease(lister: Lister, name: string, options: ForceReleaseOptions = {}): Promise<boolean> {

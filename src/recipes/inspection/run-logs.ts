@@ -13,11 +13,15 @@ export interface NamedRunLog {
   readonly log: RunLogState;
 }
 
-export async function readRunLogs(
-  lister: Lister,
-  { prefix, limit, read }: ListRequest,
-): Promise<{ readonly logs: readonly NamedRunLog[]; readonly more: boolean }> {
-  const { items, more } = await lister.list(lister.spanOf(prefix), { kind: "reserved", suffix: RUN_LOG_NAME, limit }, read);
+export interface RunLogPage {
+  readonly logs: readonly NamedRunLog[];
+  readonly next?: string | undefined;
+  readonly isIncomplete?: boolean;
+}
+
+export async function readRunLogs(lister: Lister, { prefix, from, limit, read }: ListRequest): Promise<RunLogPage> {
+  const query = { kind: "reserved", suffix: RUN_LOG_NAME, from, limit } as const;
+  const { items, next, isIncomplete } = await lister.list(lister.spanOf(prefix), query, read);
   const suffix = runLogKey("");
   const names = items.flatMap((item) => {
     const key = lister.decodeName(item);
@@ -27,7 +31,7 @@ export async function readRunLogs(
     const log = parseRunLog((await getIfReadable(lister, runLogKey(name), read))?.value);
     return log === undefined ? [] : [{ name, log }];
   });
-  return { logs: logs.flat(), more };
+  return { logs: logs.flat(), next, isIncomplete };
 }
 
 export function getIfReadable({ scope }: Lister, key: string, read: ListRequest["read"]): Promise<KeyValue | undefined> {

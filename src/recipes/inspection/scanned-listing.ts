@@ -33,6 +33,7 @@ async function scanChildren(
     prefixBytes,
     delimiter,
     sizes,
+    from = "",
     limit,
     revision: requested,
   }: ListingQuery & { readonly kind: "children" },
@@ -40,7 +41,7 @@ async function scanChildren(
 ): Promise<ListingResult<"children">> {
   const items: ListingItems["children"][] = [];
   let revision = requested;
-  for (let position = start; position < end;) {
+  for (let position = from > start ? from : start; position < end;) {
     const scan = client.scan(toRange([position, end]), { ...options, revision: revision || undefined });
     revision ||= (await scan.ready()).revision;
     position = end;
@@ -49,7 +50,7 @@ async function scanChildren(
       const at = key.indexOf(delimiter, prefixBytes);
       const name = at < 0 ? key : key.slice(0, at + delimiter.length);
       if (items.at(-1)?.key !== name) {
-        if (items.length === limit) return { items, more: true, revision };
+        if (items.length === limit) return { items, next: name, isIncomplete: false, revision };
         items.push({ key: name, isDirectory: at >= 0 });
       }
       if (at >= 0 && !sizes) {
@@ -61,12 +62,12 @@ async function scanChildren(
       child.bytes = (child.bytes ?? 0) + keyBytes.length + value.length;
     }
   }
-  return { items, more: false, revision };
+  return { items, isIncomplete: false, revision };
 }
 
 async function scanLocks(
   client: Primitives,
-  { start, end = AFTER_ALL_KEYS, isExact, limit }: ListingQuery & { readonly kind: "locks" },
+  { start, end = AFTER_ALL_KEYS, isExact, from = "", limit }: ListingQuery & { readonly kind: "locks" },
   options: CallOptions,
 ): Promise<ListingResult<"locks">> {
   const queues = new Map<string, ListedCandidate[]>();
@@ -78,12 +79,23 @@ async function scanLocks(
     const key = mapKey(keyBytes);
     const prefix = key.slice(0, key.lastIndexOf("/") + 1);
     const suffix = key.slice(prefix.length);
-    if (prefix === "" || !isNamedAfterLease(suffix, lease) || (isExact ? prefix !== start : !isLockPrefix(prefix))) continue;
+    if (
+      prefix === "" ||
+      prefix < from ||
+      !isNamedAfterLease(suffix, lease) ||
+      (isExact ? prefix !== start : !isLockPrefix(prefix))
+    )
+      continue;
     if (!queues.has(prefix)) queues.set(prefix, []);
     queues.get(prefix)!.push({ suffix, lease: lease!, token, value: mapKey(value), isDraining: false });
   }
   const items = Array.from(queues, ([prefix, candidates]) => {
     return { prefix, candidates: candidates.toSorted((a, b) => a.token - b.token), count: candidates.length };
-  });
-  return { items: items.slice(0, limit), more: items.length > limit || scanned === INSPECT_SCANNED_KEYS_MAX, revision };
+  }).toSorted((a, b) => (a.prefix < b.prefix ? -1 : 1));
+  return {
+    items: items.slice(0, limit),
+    next: items[limit]?.prefix,
+    isIncomplete: scanned === INSPECT_SCANNED_KEYS_MAX,
+    revision,
+  };
 }

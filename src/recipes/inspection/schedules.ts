@@ -1,5 +1,5 @@
 /** Implements inspect.schedules() and the calls that run, pause and resume a schedule. */
-import type { LockInfo, ScheduleInfo } from "../../client/inspection.ts";
+import type { Inspection, LockInfo, ScheduleInfo } from "../../client/inspection.ts";
 import type { CallOptions } from "../../client/kv.ts";
 import { checkOptions } from "../../client/validation.ts";
 import { EngineError } from "../../errors.ts";
@@ -11,16 +11,13 @@ import { INSPECT_CONCURRENT_READS, SCHEDULE_RUN_REQUEST_TTL_MS } from "../limits
 import { requireNonEmptyString } from "../locks/lock-request.ts";
 import { readLock } from "./locks.ts";
 import { getIfReadable, readRunLogs, toTaskRun, type NamedRunLog } from "./run-logs.ts";
-import { mapInBatches, type ListRequest, type Lister } from "./lister.ts";
+import { cursorOf, mapInBatches, type ListRequest, type Lister } from "./lister.ts";
 
 const ACTION_OPTIONS: ReadonlySet<string> = new Set(["signal", "timeoutMs"]);
 
-export async function readSchedules(
-  lister: Lister,
-  listing: ListRequest,
-): Promise<{ readonly schedules: readonly ScheduleInfo[]; readonly more: boolean }> {
-  const { logs, more } = await readRunLogs(lister, listing);
-  return { schedules: await describeSchedules(lister, logs, listing.read), more };
+export async function readSchedules(lister: Lister, listing: ListRequest): ReturnType<Inspection["schedules"]> {
+  const { logs, next, isIncomplete = false } = await readRunLogs(lister, listing);
+  return { schedules: await describeSchedules(lister, logs, listing.read), cursor: cursorOf("schedules", next), isIncomplete };
 }
 
 export function describeSchedules(

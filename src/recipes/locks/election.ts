@@ -80,7 +80,7 @@ export class NamedElection implements Election {
         lastYielded = holder?.modRevision;
         await this.#awaitChange(cancellation, holder, revision);
       } catch (error) {
-        if (cancellation.isCancelled()) return;
+        if (cancellation.isCancelled()) break;
         if (!isOutage(error) && !EngineError.is(error, "COMPACTED")) {
           await resource.close();
           throw error;
@@ -88,6 +88,7 @@ export class NamedElection implements Election {
         await cancellation.sleep(host.clock, OUTAGE_RETRY_DELAY_MS);
       }
     }
+    if (cancellation.reason?.code === "ABORTED") cancellation.throwIfCancelled();
   }
 
   #awaitChange(cancellation: Cancellation, holder: KeyValue | undefined, revision: Revision): Promise<void> {

@@ -79,5 +79,7 @@ export function requireNonEmptyString(text: unknown, argument: string): void {
 }
 
 export function checkCallback(callback: unknown, argument: string): void {
-  if (typeof callback !== "function") throw invalidArgument(argument, `must be a function, got ${describeValue(callback)}`);
+  if (typeof callback === "function") return;
+  const advice = argument.startsWith("on") ? "" : "; pass it last, after any options";
+  throw invalidArgument(argument, `must be a function, got ${describeValue(callback)}${advice}`);
 }

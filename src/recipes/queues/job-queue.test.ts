@@ -34,7 +34,7 @@ test("jobs run by priority, in FIFO order within one, and not before their delay
       seen.push(data);
       return cluster.clock.now().getTime();
     });
-    const lateMs = Number(await queue.result(id)) - dueAt!.getTime();
+    const lateMs = Number(await queue.waitForResult(id)) - dueAt!.getTime();
     assert.ok(lateMs >= 0 && lateMs < 100, `${lateMs} ms late`);
     assert.deepEqual(seen, ["high", "b", "c".repeat(2_000), "d", "low", "delayed"]);
     assert.deepEqual(
@@ -69,10 +69,10 @@ test("an ID deduplicates a job until the job is removed", async (context) => {
     [true, false, true],
   );
   queue.work(({ data }) => data);
-  assert.equal(await queue.result("a"), 1);
+  assert.equal(await queue.waitForResult("a"), 1);
   assert.equal((await queue.add(4, { id: "a" })).added, false);
-  const waiting = assert.rejects(queue.result("b"), { code: "NOT_FOUND" });
-  await assert.rejects(queue.result("b", { timeoutMs: 100 }), { code: "TIMEOUT" });
+  const waiting = assert.rejects(queue.waitForResult("b"), { code: "NOT_FOUND" });
+  await assert.rejects(queue.waitForResult("b", { timeoutMs: 100 }), { code: "TIMEOUT" });
   assert.deepEqual([await queue.remove("a"), await queue.remove("b"), await queue.remove("a")], [true, true, false]);
   await waiting;
   assert.deepEqual(await queue.counts(), {
@@ -85,7 +85,7 @@ test("an ID deduplicates a job until the job is removed", async (context) => {
     isPaused: false,
   });
   await queue.add(5, { id: "a" });
-  assert.equal(await queue.result("a"), 5);
+  assert.equal(await queue.waitForResult("a"), 5);
 });
 
 test("a failing job is retried with exponential backoff and jitter, fails with its errors, and can be retried", async (context) => {
@@ -97,7 +97,7 @@ test("a failing job is retried with exponential backoff and jitter, fails with i
     return attempt;
   });
   const { id } = await queue.add(null);
-  await assert.rejects(queue.result(id), { code: "REJECTED", message: /failed: error 4/ });
+  await assert.rejects(queue.waitForResult(id), { code: "REJECTED", message: /failed: error 4/ });
   const fractions = [400, 800, 1_600].map((delayMs, at) => (starts[at + 1]! - starts[at]!) / delayMs);
   assert.ok(fractions.every((fraction) => fraction >= 0.5 && fraction < 1.1) && Math.min(...fractions) < 0.95, String(fractions));
   const [failed] = (await queue.list("failed")).jobs;
@@ -105,7 +105,7 @@ test("a failing job is retried with exponential backoff and jitter, fails with i
     failed!.errors.map(({ message }) => message),
     ["error 1", "error 2", "error 3", "error 4"],
   );
-  assert.deepEqual([await queue.retry(id), await queue.result(id), await queue.retry(id)], [true, 1, false]);
+  assert.deepEqual([await queue.retry(id), await queue.waitForResult(id), await queue.retry(id)], [true, 1, false]);
   await worker.close();
   assert.deepEqual([worker.stats.retried, worker.stats.failed, worker.stats.completed], [3, 1, 1]);
 });
@@ -123,7 +123,7 @@ test("an attempt that times out is aborted, and its late writes are discarded", 
     if (attempt === 1) await new Promise(() => {});
   });
   const { id } = await queue.add(null, { attemptTimeoutMs: 100, backoff: { delayMs: 0 } });
-  await assert.rejects(queue.result(id), /did not finish within 100 ms/);
+  await assert.rejects(queue.waitForResult(id), /did not finish within 100 ms/);
   assert.deepEqual([reasons, await engine.get("n")], [["TimeoutError", "TimeoutError"], undefined]);
 });
 
@@ -140,7 +140,7 @@ test("a job is added atomically with the caller's write, and completes atomicall
     stage({ compare: [{ key: "order", exists: attempt !== 2 }], success: [{ increment: "n" }] });
     if (attempt === 1) throw new Error("first attempt");
   });
-  await queue.result((await queue.add("last", { priority: 1 }).catch(() => op)).id);
+  await queue.waitForResult((await queue.add("last", { priority: 1 }).catch(() => op)).id);
   const { errors } = (await queue.get(op.id))!;
   assert.match(errors[1]!.message, /comparison passed to txn\(\) did not hold/);
   const [counter, state] = await engine.getMany(["n", `${queue.prefix}state/${op.id}`]);
@@ -156,7 +156,7 @@ test("a paused queue accepts jobs but runs none until it is resumed", async (con
   await cluster.clock.advance(2_000);
   assert.deepEqual([(await queue.get(id))?.state, (await queue.counts()).isPaused], ["waiting", true]);
   await queue.resume();
-  assert.equal(await queue.result(id), "done");
+  assert.equal(await queue.waitForResult(id), "done");
 });
 
 test("a schedule adds one job per occurrence, however many replicas run it", async (context) => {
@@ -183,9 +183,9 @@ test("an invalid payload is rejected on add, and one that is stored fails only i
   ]);
   await engine.put(`${queue.prefix}data/garbage`, Uint8Array.of(0xff));
   queue.work({ concurrency: 3 }, ({ data }) => data * 2);
-  assert.equal(await queue.result("good"), 4);
-  await assert.rejects(queue.result("old"), /not a number/);
-  await assert.rejects(queue.result("garbage"), /not a job record/);
+  assert.equal(await queue.waitForResult("good"), 4);
+  await assert.rejects(queue.waitForResult("old"), /not a number/);
+  await assert.rejects(queue.waitForResult("garbage"), /not a job record/);
   assert.equal((await queue.get("old"))?.attemptsMade, 1);
 });
 
@@ -311,8 +311,8 @@ test("permissions on a queue's prefix suffice, and other queues stay closed", as
     { rateLimit: { max: 10, windowMs: 100 } },
     ({ data }, { stage }) => data === "escape" && stage({ success: [{ put: "other", value: "" }] }),
   );
-  await queue.result(orphan.id);
-  await assert.rejects(queue.result((await queue.add("escape", { maxAttempts: 1 })).id), /permission/i);
+  await queue.waitForResult(orphan.id);
+  await assert.rejects(queue.waitForResult((await queue.add("escape", { maxAttempts: 1 })).id), /permission/i);
   await assert.rejects(ann.queue("mail2").add(null), { code: "PERMISSION_DENIED" });
   await assert.rejects(ann.txn({ success: [{ move: { prefix }, limit: 1, strip: 0, to: "other" }] }), {
     code: "PERMISSION_DENIED",
@@ -326,7 +326,7 @@ test("a full backlog fails the attempt or the occurrence that adds to it", async
   await full.add(null);
   queue.work((_job, { stage }) => stage({ success: [full.addOp(null)] }));
   const { id } = await queue.add(null, { maxAttempts: 1 });
-  await assert.rejects(queue.result(id, { timeoutMs: 1_000 }), /failed: the backlog of queue full is full/);
+  await assert.rejects(queue.waitForResult(id, { timeoutMs: 1_000 }), /failed: the backlog of queue full is full/);
   const errors: unknown[] = [];
   full.schedule("tick", { everyMs: 100, onError: (error) => void errors.push(error) }, null);
   await cluster.clock.advance(300);
@@ -345,7 +345,7 @@ test("a value that is not text among a queue's keys does not stop its workers", 
   for (const key of ["run/workers/x", "run/active/x", "completed/000000000000x"])
     await engine.put(queue.prefix + key, Uint8Array.of(0xff));
   queue.work(() => "done");
-  assert.equal(await queue.result((await queue.add(null)).id, { timeoutMs: 1_000 }), "done");
+  assert.equal(await queue.waitForResult((await queue.add(null)).id, { timeoutMs: 1_000 }), "done");
   await cluster.clock.advance(500);
   const { active, completed } = await queue.counts();
   assert.deepEqual([active, completed], [0, 1]);

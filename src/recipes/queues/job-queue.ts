@@ -10,7 +10,6 @@ import type {
   JobPage,
   JobPolicy,
   JobState,
-  ListJobsOptions,
   Queue,
   QueueCounts,
   QueueHandler,
@@ -31,6 +30,7 @@ import { checkName, checkPolicyOptions, createQueueContext, type QueueContext } 
 import { Worker } from "./worker.ts";
 import { inSpan } from "../../host/tracing.ts";
 import { startSendSpan } from "./queue-spans.ts";
+import type { PageOptions } from "../../client/common-types.ts";
 
 export class JobQueue implements Queue {
   readonly name: string;
@@ -47,12 +47,12 @@ export class JobQueue implements Queue {
     this.prefix = this.#queue.keys.prefix;
   }
 
-  add(data: unknown, options: AddOptions = {}, thirdArgument?: unknown): Promise<AddResult> {
+  add(data: unknown, options: AddOptions & CallOptions = {}, thirdArgument?: unknown): Promise<AddResult> {
     return inSpan(startSendSpan(this.#queue), () => this.#producer.add(data, options, thirdArgument));
   }
 
-  addBulk(jobs: readonly (AddOptions & { readonly data: unknown })[]): Promise<readonly AddResult[]> {
-    return inSpan(startSendSpan(this.#queue), () => this.#producer.addBulk(jobs));
+  addBulk(jobs: readonly (AddOptions & { readonly data: unknown })[], options: CallOptions = {}): Promise<readonly AddResult[]> {
+    return inSpan(startSendSpan(this.#queue), () => this.#producer.addBulk(jobs, options));
   }
 
   addOp(data: unknown, options: AddOptions = {}): TxnOp & { readonly id: string } {
@@ -90,9 +90,9 @@ export class JobQueue implements Queue {
     return await this.#store.get(id, options);
   }
 
-  async result(id: string, options: CallOptions = {}): Promise<unknown> {
+  async waitForResult(id: string, options: CallOptions = {}): Promise<unknown> {
     this.#checkSupported();
-    return await this.#store.result(id, options);
+    return await this.#store.waitForResult(id, options);
   }
 
   async counts(options?: CallOptions): Promise<QueueCounts> {
@@ -100,7 +100,7 @@ export class JobQueue implements Queue {
     return await readCounts(this.#queue.scope.client, this.#queue.keys, options);
   }
 
-  async list(state: JobState, options: ListJobsOptions = {}): Promise<JobPage> {
+  async list(state: JobState, options: PageOptions = {}): Promise<JobPage> {
     this.#checkSupported();
     return await this.#store.list(state, options);
   }

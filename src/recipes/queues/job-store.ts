@@ -1,9 +1,9 @@
 /** Reads and administers stored jobs. See the Queue interface. */
-import { EngineError, invalidArgument } from "../../errors.ts";
+import { EngineError } from "../../errors.ts";
 import { dateOf } from "../../host/clock.ts";
-import { checkChoice, checkNumber, checkOptions, checkSignal, checkTimeout, describeValue } from "../../client/validation.ts";
+import { checkChoice, checkNumber, checkOptions, checkSignal, checkTimeout } from "../../client/validation.ts";
 import type { CallOptions } from "../../client/kv.ts";
-import type { JobInfo, JobPage, JobState, ListJobsOptions } from "../../client/queue.ts";
+import type { JobInfo, JobPage, JobState } from "../../client/queue.ts";
 import type { Comparison, Op } from "../../client/transaction.ts";
 import { Cancellation } from "../cancellation.ts";
 import { OUTAGE_RETRY_DELAY_MS, QUEUE_LIST_JOBS_DEFAULT, QUEUE_PAGE_JOBS } from "../limits.ts";
@@ -11,6 +11,7 @@ import { closedError, isOutage } from "../recipe-errors.ts";
 import { parseJob, parseState, type JobRecord, type StateRecord } from "./job-records.ts";
 import { createRank, idOfSlot, priorityOf, READY_VALUE, splitTime } from "./queue-keys.ts";
 import { checkName, type QueueContext } from "./queue-options.ts";
+import type { PageOptions } from "../../client/common-types.ts";
 
 export const JOB_STATES: readonly JobState[] = ["waiting", "delayed", "active", "completed", "failed"];
 
@@ -45,16 +46,15 @@ export class JobStore {
     return toJobInfo(id, ready ? "waiting" : active ? "active" : "delayed", job.record, job.state);
   }
 
-  async list(state: JobState, options: ListJobsOptions): Promise<JobPage> {
+  async list(state: JobState, options: PageOptions): Promise<JobPage> {
     const { keys, scope } = this.#queue;
     checkChoice(state ?? "", "state", JOB_STATES);
     checkOptions(options, new Set(["limit", "cursor", "signal", "timeoutMs"]), "options");
-    const { limit = QUEUE_LIST_JOBS_DEFAULT, cursor = "", ...call } = options;
+    const { limit = QUEUE_LIST_JOBS_DEFAULT, cursor, ...call } = options;
     checkNumber(limit, "limit", { min: 1, max: QUEUE_PAGE_JOBS });
-    if (typeof cursor !== "string") throw invalidArgument("cursor", `must be a string, got ${describeValue(cursor)}`);
     const prefix = keys[state === "waiting" ? "ready" : state === "delayed" ? "backlog" : state];
-    const range = { start: `${prefix}${cursor}\0`, end: state === "delayed" ? keys.ready : `${prefix.slice(0, -1)}0` };
-    const { kvs, more, revision } = await scope.client.range(range, { ...call, limit, keysOnly: true });
+    const range = { start: `${prefix}\0`, end: state === "delayed" ? keys.ready : `${prefix.slice(0, -1)}0` };
+    const { kvs, cursor: next, revision } = await scope.client.range(range, { ...call, limit, cursor, keysOnly: true });
     const read = { ...call, revision, minRevision: revision };
     const jobs = kvs.map(async ({ key }) => {
       const rest = state === "waiting" || state === "active" ? key.slice(prefix.length) : splitTime(key, prefix).rest;
@@ -62,7 +62,7 @@ export class JobStore {
       const [data, stored] = await scope.client.getMany([keys.data + id, keys.state + id], read);
       return toJobInfo(id, state, parseJob(data), parseState(stored));
     });
-    return { jobs: await Promise.all(jobs), cursor: more ? kvs.at(-1)!.key.slice(prefix.length) : undefined };
+    return { jobs: await Promise.all(jobs), cursor: next };
   }
 
   async retry(id: string, options: CallOptions | undefined): Promise<boolean> {
@@ -100,7 +100,7 @@ export class JobStore {
     }
   }
 
-  async result(id: string, options: CallOptions): Promise<unknown> {
+  async waitForResult(id: string, options: CallOptions): Promise<unknown> {
     const { scope, name } = this.#queue;
     checkName(id, "id");
     checkOptions(options, new Set(["signal", "timeoutMs"]), "options");

@@ -1,7 +1,9 @@
 /** Validates new jobs and adds them. */
-import { EngineError, invalidArgument, invalidValue, messageOf } from "../../errors.ts";
+import { EngineError, invalidArgument, invalidValue, messageOf, withOverallTimeout } from "../../errors.ts";
 import { randomId } from "../../host/random.ts";
-import { describeValue } from "../../client/validation.ts";
+import { CALL_OPTIONS } from "../../client/calls/client-context.ts";
+import type { CallOptions } from "../../client/kv.ts";
+import { checkOptions, checkTimeout, describeValue } from "../../client/validation.ts";
 import type { SchemaResult } from "../../client/collection.ts";
 import type { AddOptions, AddResult } from "../../client/queue.ts";
 import type { Comparison, Op, TxnOp } from "../../client/transaction.ts";
@@ -10,7 +12,7 @@ import type { RecipeHost } from "../scope.ts";
 import { backlogGuards } from "./backlog-limits.ts";
 import { issuesOf, type JobRecord } from "./job-records.ts";
 import { createRank, DELAYED_VALUE, READY_VALUE } from "./queue-keys.ts";
-import { checkAddOptions, checkNotNamed, type QueueContext } from "./queue-options.ts";
+import { checkAddOptions, checkNotNamed, KNOWN_ADD, type QueueContext } from "./queue-options.ts";
 import { JobBatcher } from "./job-batcher.ts";
 
 /** Resolution of the timestamp that orders jobs. The sub-millisecond part serves as a counter. */
@@ -49,20 +51,28 @@ export class Producer {
     sequences.set(host, this.#sequence);
   }
 
-  async add(data: unknown, options: AddOptions, thirdArgument?: unknown): Promise<AddResult> {
+  async add(data: unknown, options: AddOptions & CallOptions, thirdArgument?: unknown): Promise<AddResult> {
     if (typeof data === "string") checkNotNamed(options, thirdArgument);
-    const job = this.#prepare(data, options);
+    const job = this.#prepare(data, options, KNOWN_ADD);
     if (job.validation !== undefined) await job.validation;
-    return await this.#send(job);
+    return await this.#send(job, options);
   }
 
-  async addBulk(inputs: readonly (AddOptions & { readonly data: unknown })[]): Promise<readonly AddResult[]> {
+  async addBulk(
+    inputs: readonly (AddOptions & { readonly data: unknown })[],
+    options: CallOptions,
+  ): Promise<readonly AddResult[]> {
+    checkOptions(options, CALL_OPTIONS, "options");
+    const { signal, timeoutMs } = options;
+    checkTimeout(timeoutMs);
+    const { clock } = this.#queue.scope.host;
+    const startedAt = clock.now();
     if (!Array.isArray(inputs)) throw invalidArgument("jobs", `must be an array, got ${describeValue(inputs)}`);
     const jobs = Array.from(inputs as readonly (typeof inputs)[number][], (input) => {
       if (typeof input !== "object" || input === null || !("data" in input))
         throw invalidArgument("jobs", `each must be { data, ...options }, got ${describeValue(input)}`);
-      const { data, ...options } = input;
-      return this.#prepare(data, options);
+      const { data, ...jobOptions } = input;
+      return this.#prepare(data, jobOptions);
     });
     for (const { validation } of jobs) if (validation !== undefined) await validation;
     const results: AddResult[] = [];
@@ -70,13 +80,15 @@ export class Producer {
       let bytes = 0;
       const page = jobs.slice(results.length, results.length + QUEUE_PAGE_JOBS);
       const fitting = page.filter((job) => (bytes += job.bytes) <= QUEUE_JOB_BYTES_MAX);
-      const outcomes = await Promise.allSettled(fitting.map((job) => this.#send(job)));
+      const call = { signal, timeoutMs: timeoutMs && Math.max(0, Math.ceil(startedAt + timeoutMs - clock.now())) };
+      const outcomes = await Promise.allSettled(fitting.map((job) => this.#send(job, call)));
       for (const outcome of outcomes) if (outcome.status === "fulfilled") results.push(outcome.value);
       const errors = outcomes.flatMap((outcome) => (outcome.status === "rejected" ? [outcome.reason as EngineError] : []));
       if (errors.length === 0) continue;
       const { code, message, details } = errors[0]!;
       const mayHaveApplied = results.length > 0 || errors.some((error) => error.mayHaveApplied);
-      throw new EngineError(code, message, details, { mayHaveApplied, cause: errors[0] });
+      const failure = new EngineError(code, message, details, { mayHaveApplied, cause: errors[0] });
+      throw timeoutMs === undefined ? failure : withOverallTimeout(failure, timeoutMs);
     }
     return results;
   }
@@ -93,14 +105,15 @@ export class Producer {
     this.#prepare(data, { id });
   }
 
-  async #send(job: NewJob): Promise<AddResult> {
+  async #send(job: NewJob, { signal, timeoutMs }: CallOptions): Promise<AddResult> {
     const { id, bytes, puts } = job;
-    if (bytes <= QUEUE_SMALL_JOB_BYTES_MAX) {
+    // A merged transaction has the default timeout, and no signal.
+    if (bytes <= QUEUE_SMALL_JOB_BYTES_MAX && signal === undefined && timeoutMs === undefined) {
       const write = { compare: job.mayExist ? this.#isAbsent(id) : [], success: puts, bytes, isNewJob: true };
       if (await this.#batcher.submit(write)) return { id, added: true };
     }
     this.#batcher.flush();
-    return { id, added: (await this.#queue.scope.client.txn(this.#toOp(job).txn)).succeeded };
+    return { id, added: (await this.#queue.scope.client.txn(this.#toOp(job).txn, { signal, timeoutMs })).succeeded };
   }
 
   #isAbsent(id: string): Comparison[] {
@@ -115,8 +128,8 @@ export class Producer {
     return { txn: { compare: this.#isAbsent(id), success: [...backlogGuards(this.#queue, bytes), ...puts] } };
   }
 
-  #prepare(data: unknown, options: AddOptions): NewJob {
-    checkAddOptions(options);
+  #prepare(data: unknown, options: AddOptions, known?: ReadonlySet<string>): NewJob {
+    checkAddOptions(options, known);
     const { keys, defaults, scope } = this.#queue;
     const sequence = this.#sequence;
     // The random suffix keeps anyone who may choose IDs from taking this one first.

@@ -21,7 +21,8 @@ import { QueueKeys, type FinishedState } from "./queue-keys.ts";
 
 const POLICY_OPTIONS = ["priority", "maxAttempts", "backoff", "attemptTimeoutMs", "maxStalls"];
 const KNOWN_POLICY: ReadonlySet<string> = new Set(POLICY_OPTIONS);
-const KNOWN_ADD: ReadonlySet<string> = new Set([...POLICY_OPTIONS, "id", "delayMs"]);
+const KNOWN_JOB: ReadonlySet<string> = new Set([...POLICY_OPTIONS, "id", "delayMs"]);
+export const KNOWN_ADD: ReadonlySet<string> = new Set([...KNOWN_JOB, "signal", "timeoutMs"]);
 const KNOWN_BACKOFF: ReadonlySet<string> = new Set(["delayMs", "factor", "maxDelayMs", "jitter"]);
 const DURATION = { min: 0, max: QUEUE_DELAY_MS_MAX, integer: false };
 const UNLIMITED = { min: 0, max: Number.POSITIVE_INFINITY, integer: false };
@@ -90,8 +91,8 @@ export function checkPolicy({ priority, maxAttempts, backoff, attemptTimeoutMs, 
   checkNumber(backoff.jitter, "backoff.jitter", { min: 0, max: 1, integer: false });
 }
 
-export function checkAddOptions(options: AddOptions): void {
-  checkOptions(options, KNOWN_ADD, "options");
+export function checkAddOptions(options: AddOptions, known: ReadonlySet<string> = KNOWN_JOB): void {
+  checkOptions(options, known, "options");
   checkPolicy(options);
   if (options.id !== undefined) checkName(options.id, "id");
   checkNumber(options.delayMs, "delayMs", DURATION);

@@ -35,7 +35,7 @@ test("idle workers send nothing, one job causes one claim, and 32 busy workers w
   await cluster.clock.advance(3_000);
   // While a lease exists, the leader logs its clock every so often.
   assert.ok((await leader.maintenance.status()).commitIndex - commitIndex < 32);
-  for (let job = 0; job < 5; job++) await queue.result((await queue.add(job)).id);
+  for (let job = 0; job < 5; job++) await queue.waitForResult((await queue.add(job)).id);
   assert.equal(total("claims"), 5);
   await queue.addBulk(numberedJobs(195));
   await untilCount(cluster, queue, "completed", 200);
@@ -66,7 +66,7 @@ test("a partitioned worker's job is aborted before it is requeued once, with a h
     }),
   );
   cluster.partition(["n1"], ["c1"]);
-  await queue.result(id);
+  await queue.waitForResult(id);
   cluster.heal();
   await cluster.clock.advance(2_000);
   assert.deepEqual(events, ["aborted", "attempt 1"]);
@@ -88,7 +88,7 @@ test("a job that keeps crashing its worker ends up failed", async (context) => {
     await cluster.crash("n1");
   }
   assert.equal(runs, 3);
-  await assert.rejects(cluster.engine("n1").queue("q").result(id), /its worker died/);
+  await assert.rejects(cluster.engine("n1").queue("q").waitForResult(id), /its worker died/);
 });
 
 test("jobs whose claim was applied but whose response was lost are run by the same worker, once", async (context) => {
@@ -119,7 +119,7 @@ test("a hung worker delays a job only briefly", async (context) => {
   queue.work(() => "alive");
   await untilCount(cluster, queue, "workers", 2);
   cluster.link("n1", "c1", "cut");
-  assert.equal(await queue.result((await queue.add(null)).id, { timeoutMs: 300 }), "alive");
+  assert.equal(await queue.waitForResult((await queue.add(null)).id, { timeoutMs: 300 }), "alive");
   cluster.heal();
 });
 

@@ -1,7 +1,7 @@
 /** Exports and imports keys as JSON lines. Text is a JSON string, and any other bytes are { base64 }, as in the CLI's output. */
 import type { KeyRange, KeyValue } from "../../client/kv.ts";
 import type { ExportOptions, ImportOptions, ImportResult, SourceKeyValue } from "../../client/undo.ts";
-import { checkFlag, checkOptions } from "../../client/validation.ts";
+import { checkChoice, checkFlag, checkOptions } from "../../client/validation.ts";
 import { ByteWriter, equalBytes, mapKey } from "../../core/bytes.ts";
 import { KEY_BYTES_MAX } from "../../core/limits.ts";
 import { invalidArgument } from "../../errors.ts";
@@ -11,7 +11,7 @@ import type { Scope } from "../scope.ts";
 import { findSkipReason, writeGuarded, type GuardedWrite } from "./guarded-writes.ts";
 
 const KNOWN_EXPORT: ReadonlySet<string> = new Set(["signal", "timeoutMs", "revision"]);
-const KNOWN_IMPORT: ReadonlySet<string> = new Set(["signal", "timeoutMs", "overwrite", "dryRun"]);
+const KNOWN_IMPORT: ReadonlySet<string> = new Set(["signal", "timeoutMs", "ifExists", "dryRun"]);
 const [NEWLINE, SPACE, QUOTE, BACKSLASH] = [10, 32, 34, 92];
 const ELEMENT_STARTS = encodeText("[{,");
 const LONE_SURROGATE = /\p{Surrogate}/u;
@@ -29,8 +29,8 @@ export function formatExportLine({ keyBytes, value, lease }: KeyValue): string {
 
 export async function importLines(scope: Scope, chunks: Chunks, options: ImportOptions = {}): Promise<ImportResult> {
   checkOptions(options, KNOWN_IMPORT, "options");
-  const { overwrite, dryRun, ...call } = options;
-  checkFlag(overwrite, "overwrite");
+  const { ifExists, dryRun, ...call } = options;
+  checkChoice(ifExists, "ifExists", ["keep", "overwrite"]);
   checkFlag(dryRun, "dryRun");
   if (!(Symbol.asyncIterator in Object(chunks) || Symbol.iterator in Object(chunks)))
     throw invalidArgument("lines", "must be a string, or a stream or an iterable of strings or bytes");
@@ -42,7 +42,7 @@ export async function importLines(scope: Scope, chunks: Chunks, options: ImportO
       const now = existing[at];
       if (findSkipReason(kv.key, kv, now) !== undefined) result.skipped++;
       else if (now !== undefined && equalBytes(now.value, kv.value)) result.unchanged++;
-      else if (now !== undefined && overwrite !== true) result.conflicts++;
+      else if (now !== undefined && ifExists !== "overwrite") result.conflicts++;
       else writes.push({ key: kv.key, value: kv.value, modRevision: now?.modRevision ?? 0 });
     }
     const conflicts = dryRun === true ? [] : await writeGuarded(scope, writes, call);

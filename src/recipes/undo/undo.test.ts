@@ -43,7 +43,7 @@ for (const [name, parent] of Object.entries({ embedded: engine, remote })) {
       versions.map(({ key, kind }) => `${String(key)} ${kind}`),
       ["a/77 put", "a/77 delete", "a/77 put", "a/77 put"],
     );
-    assert.ok(Number(versions[1]!.time) - Number(versions[0]!.time) >= 5_000);
+    assert.ok(Number(versions[1]!.writtenAt) - Number(versions[0]!.writtenAt) >= 5_000);
     assert.equal((await collect(client.history({ prefix: "a/" }))).length, 151 + 151 + 4 + 3 + 149 + 3);
   });
 }
@@ -73,7 +73,7 @@ test("an import restores the bytes of an export, however it is chunked, and over
   await target.put("a/empty", "other");
   assert.deepEqual(await target.import(bytes, { dryRun: true }), { ...none, created: 2, conflicts: 1 });
   assert.deepEqual(await target.import(bytes), { ...none, created: 2, conflicts: 1 });
-  assert.deepEqual(await target.import([...lines, ...lines], { overwrite: true }), { ...none, updated: 1, unchanged: 5 });
+  assert.deepEqual(await target.import([...lines, ...lines], { ifExists: "overwrite" }), { ...none, updated: 1, unchanged: 5 });
   assert.deepEqual(await dump(target), lines);
   assert.deepEqual([...(await target.get(BINARY))!.value], [...BINARY]);
   assert.deepEqual(await target.import('{"key":"l","value":"","lease":"01"}'), { ...none, skipped: 1 });

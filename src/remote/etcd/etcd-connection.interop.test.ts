@@ -111,7 +111,7 @@ describe("connect() to a real etcd", { concurrency: 4, skip: skipWithout() }, ()
         () => client.rateLimiter("r", { max: 1, windowMs: 60_000 }).consume("a"),
         () => client.queue("q").add(1),
         ...(["counts", "pause", "resume"] as const).map((method) => () => client.queue("q")[method]()),
-        ...(["get", "result", "retry", "remove"] as const).map((method) => () => client.queue("q")[method]("id")),
+        ...(["get", "waitForResult", "retry", "remove"] as const).map((method) => () => client.queue("q")[method]("id")),
         () => client.namespace("app/").queue("q").list("waiting"),
         () => new Promise((_, onError) => void client.queue("q").work({ onError }, () => {})),
         () => client.lease({ ttlMs: 2_500 }),

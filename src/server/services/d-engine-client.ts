@@ -307,11 +307,15 @@ async function watchMembership(
     unregisterStop();
     stop.abort();
   });
-  for await (const { members, index } of context.backend.client.watchMembers({ signal: stop.signal })) {
-    const idsWithRole = (role: "voter" | "learner"): number[] =>
-      members.filter((member) => member.role === role).map(({ id }) => shortId(id));
-    const isWritable = call.send({ members: idsWithRole("voter"), learners: idsWithRole("learner"), committed_index: index });
-    if (!isWritable) await call.writable();
+  try {
+    for await (const { members, index } of context.backend.client.watchMembers({ signal: stop.signal })) {
+      const idsWithRole = (role: "voter" | "learner"): number[] =>
+        members.filter((member) => member.role === role).map(({ id }) => shortId(id));
+      const isWritable = call.send({ members: idsWithRole("voter"), learners: idsWithRole("learner"), committed_index: index });
+      if (!isWritable) await call.writable();
+    }
+  } catch (error) {
+    if (!stop.signal.aborted) throw error;
   }
   if (!call.isCancelled) throw new RpcError(GrpcStatus.UNAVAILABLE, "server is shutting down");
 }

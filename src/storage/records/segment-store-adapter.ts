@@ -1,5 +1,5 @@
 /** Adapts the default store to the RecordStore interface. File I/O runs in the caller's thread. */
-import { invalidArgument } from "../../errors.ts";
+import { invalidArgument, rejectUnknownOptions } from "../../errors.ts";
 import { createNodeFileSystem } from "../../host/node-file-system.ts";
 import { createNodeRandom } from "../../host/node-random.ts";
 import type { FileSystem } from "../../host/file-system.ts";
@@ -13,6 +13,8 @@ import { openSegmentStore } from "./segment-store-recovery.ts";
 import { BatchReader, packBatch } from "./store-format.ts";
 import { listStoreSegments } from "./segment-store-file.ts";
 
+const KNOWN_OPTIONS: ReadonlySet<string> = new Set(["segmentBytes", "fileSystem", "random"]);
+
 export interface SegmentRecordStoreOptions {
   /** Size at which the next batch starts a new segment. Default 32 MiB, minimum 4 KiB. */
   readonly segmentBytes?: number | undefined;
@@ -23,6 +25,7 @@ export interface SegmentRecordStoreOptions {
 
 /** Opens or creates the store in a directory. Rejects with CORRUPT, INCOMPATIBLE or a FileError. */
 export async function openSegmentRecordStore(path: string, options: SegmentRecordStoreOptions = {}): Promise<RecordStore> {
+  rejectUnknownOptions(options, KNOWN_OPTIONS, "options");
   const fileSystem = options.fileSystem ?? createNodeFileSystem({ sync: true });
   const segmentBytes = Math.max(STORE_SEGMENT_BYTES_MIN, options.segmentBytes ?? STORE_SEGMENT_BYTES);
   const storeOptions = { fileSystem, directory: path, segmentBytes, random: options.random ?? createNodeRandom() };

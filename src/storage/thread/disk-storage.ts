@@ -7,6 +7,21 @@ import type { ModuleRef } from "../records/record-store.ts";
 import type { Storage } from "../storage.ts";
 import { createNodeFileSystem } from "../../host/node-file-system.ts";
 import { createNodeClock } from "../../host/node-clock.ts";
+import { rejectUnknownOptions } from "../../errors.ts";
+
+const KNOWN_OPTIONS: ReadonlySet<string> = new Set([
+  "directory",
+  "unsafeNoFsync",
+  "waitForDirMs",
+  "thread",
+  "workerUrl",
+  "segmentBytes",
+  "store",
+  "fileSystem",
+  "maxTailBytes",
+  "isCorrupt",
+  "onProgress",
+]);
 
 export interface DiskStorageOptions {
   readonly directory: string;
@@ -42,6 +57,7 @@ export interface DiskStorageOptions {
  * nothing open or locked.
  */
 export async function openDiskStorage(options: DiskStorageOptions): Promise<Storage> {
+  rejectUnknownOptions(options, KNOWN_OPTIONS, "options");
   const port = options.thread === "worker" ? await openDiskThread(options) : await openInlineDisk(options);
   return openStorageOn(port, options);
 }

@@ -1,6 +1,5 @@
 /** The cluster's health, members, load and recent events. */
 import type { ComponentChildren } from "preact";
-import type { MemberDiagnostics, MemberReport } from "../../../client/diagnostics.ts";
 import {
   Badge,
   Card,
@@ -22,7 +21,7 @@ import { linkTo, route } from "../state/route.ts";
 import { useSession } from "../state/session.ts";
 import { Chart } from "./chart.tsx";
 import { listEntries, useCluster, type ClusterState } from "./diagnostics.ts";
-import { toSeries } from "./series.ts";
+import { timeOf, toSeries, type MemberReport } from "./series.ts";
 
 const WINDOWS_MS = new Map([
   ["5m", 300_000],
@@ -208,7 +207,7 @@ function Charts({ cluster, windowMs }: { cluster: ClusterState; windowMs: number
   const time = { timesMs, windowMs };
   // Members start at slightly different times, so the first interval does not count.
   const startMs = timesMs.filter((atMs) => atMs >= timesMs.at(-1)! - windowMs)[1] ?? Infinity;
-  const incomplete = cluster.members.filter(({ id }) => (cluster.history.get(id)?.samples[0]?.atMs ?? Infinity) > startMs);
+  const incomplete = cluster.members.filter(({ id }) => timeOf(cluster.history.get(id)?.samples[0]) > startMs);
   return (
     <div class="charts">
       <Chart {...time} title="Throughput" series={{ Writes: writes, Reads: reads }} format={formatRate} />
@@ -224,8 +223,12 @@ function Charts({ cluster, windowMs }: { cluster: ClusterState; windowMs: number
   );
 }
 
-function MemberRow({ member: { id, name, role, peerAddress, report, error, errorKind } }: { member: MemberDiagnostics }) {
-  const certificate = report?.certificates.toSorted((a, b) => a.expiresAtMs - b.expiresAtMs)[0];
+function MemberRow({
+  member: { id, name, role, peerAddress, report, error, errorKind },
+}: {
+  member: ClusterState["members"][number];
+}) {
+  const certificate = report?.certificates.toSorted((a, b) => Date.parse(a.expiresAt) - Date.parse(b.expiresAt))[0];
   return (
     <tr>
       <th scope="row" class="nowrap" title={`Member ${id}`}>
@@ -259,7 +262,7 @@ function MemberRow({ member: { id, name, role, peerAddress, report, error, error
           </td>
           <td class="number">{formatBytes(report.diskBytes)}</td>
           <td class="number">
-            <RelativeTime time={report.startedAtMs - report.clockOffsetMs} isElapsed />
+            <RelativeTime time={Date.parse(report.startedAt) - report.clockOffsetMs} isElapsed />
           </td>
           <td>{report.version}</td>
           <td>
@@ -267,7 +270,7 @@ function MemberRow({ member: { id, name, role, peerAddress, report, error, error
               <span class="muted">No certificate</span>
             ) : (
               <Badge tone={certificate.warning ? "warn" : "neutral"}>
-                <RelativeTime time={certificate.expiresAtMs} />
+                <RelativeTime time={certificate.expiresAt} />
               </Badge>
             )}
           </td>
@@ -288,9 +291,9 @@ function Events({ cluster }: { cluster: ClusterState }) {
       ) : (
         <div class="short">
           <Table label="Recent events" columns={["Time", "Member", "Level", "Event"]}>
-            {events.map(({ atMs, member, level, message }) => (
+            {events.map(({ recordedAt, member, level, message }) => (
               <tr>
-                <td class="nowrap muted">{formatTime(atMs)}</td>
+                <td class="nowrap muted">{formatTime(recordedAt)}</td>
                 <td class="nowrap">{member}</td>
                 <td>
                   <Badge tone={EVENT_TONES[level]}>{level}</Badge>

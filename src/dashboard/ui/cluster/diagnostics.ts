@@ -1,9 +1,8 @@
 /** Polls the cluster's diagnostics, and transfers only what is new. */
-import type { MemberReport } from "../../../client/diagnostics.ts";
 import { POLL_MS } from "../limits.ts";
 import { call, type Result } from "../state/api.ts";
 import { useQuery } from "../state/query.ts";
-import { mergeReports } from "./series.ts";
+import { mergeReports, timeOf, type MemberReport } from "./series.ts";
 
 export interface ClusterState extends Result<"diagnostics"> {
   /** Each member's accumulated reports by ID, which are kept while it is unreachable. */
@@ -12,7 +11,7 @@ export interface ClusterState extends Result<"diagnostics"> {
 
 async function loadCluster(signal: AbortSignal, previous: ClusterState | undefined): Promise<ClusterState> {
   const reporting = previous?.members.filter(({ report }) => report !== undefined).map(({ id }) => id) ?? [];
-  const newest = reporting.map((id) => previous!.history.get(id)!.samples.at(-1)?.atMs ?? 0);
+  const newest = reporting.map((id) => timeOf(previous!.history.get(id)!.samples.at(-1), 0));
   const sinceMs = newest.length === 0 ? 0 : Math.min(...newest);
   let next = await call("diagnostics", { sinceMs }, signal);
   // A member that was unreachable has older events to report.
@@ -28,7 +27,7 @@ async function loadCluster(signal: AbortSignal, previous: ClusterState | undefin
 export const useCluster = () => useQuery("cluster", loadCluster, POLL_MS);
 
 /** Returns the entries of all members, newest first. */
-export function listEntries<T extends { atMs: number }>(
+export function listEntries<T extends { recordedAt: string }>(
   { members, history }: ClusterState,
   select: (report: MemberReport) => readonly T[],
 ) {
@@ -36,5 +35,5 @@ export function listEntries<T extends { atMs: number }>(
     .flatMap(({ id, name }) =>
       (history.has(id) ? select(history.get(id)!) : []).map((entry) => ({ ...entry, member: name })).toReversed(),
     )
-    .toSorted((a, b) => b.atMs - a.atMs);
+    .toSorted((a, b) => timeOf(b) - timeOf(a));
 }

@@ -1,16 +1,26 @@
 /** Accumulates the members' reports, and combines their samples into series for the whole cluster. */
-import type { MemberReport, MemberSample } from "../../../client/diagnostics.ts";
+import type { MemberReport as Report } from "../../../client/diagnostics.ts";
 import { CHART_HISTORY_MS, LOG_ROWS_MAX } from "../limits.ts";
+import type { Json } from "../state/api.ts";
+
+export type MemberReport = Json<Report>;
+type MemberSample = MemberReport["samples"][number];
+
+/** Returns when an entry was recorded, or `fallback` if there is none. */
+export const timeOf = (entry: { recordedAt: string } | undefined, fallback = Infinity) =>
+  entry === undefined ? fallback : Date.parse(entry.recordedAt);
 
 /** Appends what is new in `next`. Consecutive polls overlap, and a member that restarts forgets its past. */
 export function mergeReports(previous: MemberReport | undefined, next: MemberReport): MemberReport {
-  const merge = <T extends { atMs: number }>(old: readonly T[] = [], added: readonly T[]) => [
-    ...old.filter(({ atMs }) => atMs < (added[0]?.atMs ?? Infinity)),
+  const merge = <T extends { recordedAt: string }>(old: readonly T[] = [], added: readonly T[]) => [
+    ...old.filter((entry) => timeOf(entry) < timeOf(added[0])),
     ...added,
   ];
   return {
     ...next,
-    samples: merge(previous?.samples, next.samples).filter(({ atMs }) => atMs > next.nowMs - CHART_HISTORY_MS),
+    samples: merge(previous?.samples, next.samples).filter(
+      (entry) => timeOf(entry) > Date.parse(next.reportedAt) - CHART_HISTORY_MS,
+    ),
     events: merge(previous?.events, next.events).slice(-LOG_ROWS_MAX),
     slowRequests: merge(previous?.slowRequests, next.slowRequests).slice(-LOG_ROWS_MAX),
   };
@@ -20,11 +30,11 @@ export function mergeReports(previous: MemberReport | undefined, next: MemberRep
 export function toSeries(reports: readonly MemberReport[]) {
   const intervals = new Map<number, MemberSample[]>();
   for (const sample of reports.flatMap(({ samples }) => samples))
-    intervals.set(sample.atMs, [...(intervals.get(sample.atMs) ?? []), sample]);
+    intervals.set(timeOf(sample), [...(intervals.get(timeOf(sample)) ?? []), sample]);
   const timesMs = [...intervals.keys()].toSorted((a, b) => a - b);
   const rate = (field: "writes" | "reads") =>
     timesMs.map((atMs) => intervals.get(atMs)!.reduce((sum, sample) => sum + (1_000 * sample[field]) / sample.intervalMs, 0));
-  const highest = (field: keyof MemberSample) =>
+  const highest = (field: "p50Ms" | "p99Ms" | "dataBytes") =>
     timesMs.map((atMs) => {
       const values = intervals.get(atMs)!.flatMap((sample) => sample[field] ?? []);
       return values.length === 0 ? null : Math.max(...values);

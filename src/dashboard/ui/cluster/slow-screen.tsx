@@ -34,7 +34,9 @@ export function SlowScreen() {
 function SlowRequests({ cluster }: { cluster: ClusterState }) {
   const { q = "" } = route.use().params;
   const requests = listEntries(cluster, (report) => report.slowRequests)
-    .filter(({ atMs, member, operation, key, user }) => [formatTime(atMs), member, operation, key, user].join(" ").includes(q))
+    .filter(({ recordedAt, member, operation, key, user }) =>
+      [formatTime(recordedAt), member, operation, key, user].join(" ").includes(q),
+    )
     .slice(0, LOG_ROWS_MAX);
   if (requests.length === 0 && q !== "")
     return (
@@ -56,7 +58,7 @@ function SlowRequests({ cluster }: { cluster: ClusterState }) {
     >
       {requests.map((request) => (
         <tr>
-          <td class="nowrap muted">{formatTime(request.atMs)}</td>
+          <td class="nowrap muted">{formatTime(request.recordedAt)}</td>
           <td class="nowrap">{request.member}</td>
           <td class="clipped" title={request.key}>
             <Badge>{request.operation}</Badge> {request.error && <Badge tone="bad">{request.error}</Badge>}{" "}

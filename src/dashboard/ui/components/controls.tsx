@@ -101,7 +101,7 @@ export function SearchBox({ param, label }: { param: string; label: string }) {
   const input = useRef<HTMLInputElement>(null);
   const value = route.use().params[param] ?? "";
   useLayoutEffect(() => void (input.current!.value = value), [value]);
-  const apply = () => navigate(linkWith({ [param]: input.current!.value, after: undefined }));
+  const apply = () => navigate(linkWith({ [param]: input.current!.value, cursor: undefined }));
   return (
     <Form class="search" onSubmit={apply}>
       <Icon name="search" />
@@ -118,17 +118,17 @@ export function SearchBox({ param, label }: { param: string; label: string }) {
 
 /** Pages forward with the route's `after` parameter, so the browser's Back button returns to the previous page. */
 export function Pager({ next }: { next: string | undefined }) {
-  const { after } = route.use().params;
-  if (after === undefined && next === undefined) return null;
+  const { cursor } = route.use().params;
+  if (cursor === undefined && next === undefined) return null;
   return (
     <p class="footnote row end">
-      {after !== undefined && (
-        <a class="button" href={linkWith({ after: undefined })}>
+      {cursor !== undefined && (
+        <a class="button" href={linkWith({ cursor: undefined })}>
           First page
         </a>
       )}
       {next !== undefined && (
-        <a class="button" href={linkWith({ after: next })}>
+        <a class="button" href={linkWith({ cursor: next })}>
           Next page
         </a>
       )}

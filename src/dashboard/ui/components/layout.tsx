@@ -145,7 +145,7 @@ export function Tabs({
   return (
     <nav class="tabs" aria-label={label}>
       {options.map((option) => (
-        <a href={linkWith({ [param]: option, after: undefined })} aria-current={option === current}>
+        <a href={linkWith({ [param]: option, cursor: undefined })} aria-current={option === current}>
           {option}
         </a>
       ))}

@@ -11,7 +11,7 @@ export function LeasesScreen() {
       <Header title="Leases" about="When a lease expires, its keys are deleted" />
       <Card>
         <Loaded query={useCall("leases", {}, POLL_MS)}>
-          {({ leases, more }) =>
+          {({ leases, cursor }) =>
             leases.length === 0 ? (
               <Empty icon="hourglass" title="No leases" example={'await engine.put("sessions/42", "ann", { ttlMs: 60_000 })'}>
                 Locks, workers and keys with a TTL each have a lease.
@@ -47,7 +47,7 @@ export function LeasesScreen() {
                       </tr>
                     ))}
                 </Table>
-                {more && (
+                {cursor && (
                   <Footnote>
                     There are more leases. <code>d-engine lease list</code> shows all of them.
                   </Footnote>

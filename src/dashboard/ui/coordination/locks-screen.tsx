@@ -21,7 +21,7 @@ export function LocksScreen() {
       </Header>
       <Card>
         <Loaded query={useCall("locks", { prefix }, POLL_MS)}>
-          {({ locks, more }) =>
+          {({ locks, cursor, isIncomplete }) =>
             locks.length === 0 ? (
               <Empty
                 icon="lock"
@@ -37,7 +37,7 @@ export function LocksScreen() {
                     <LockRows key={lock.name} lock={lock} />
                   ))}
                 </Table>
-                {more && <Footnote>There are more locks. Filter by prefix to see them.</Footnote>}
+                {(cursor || isIncomplete) && <Footnote>There are more locks. Filter by prefix to see them.</Footnote>}
               </>
             )
           }
@@ -78,7 +78,7 @@ function LockRows({ lock }: { lock: Json<LockInfo> }) {
             {holder ? ownerOf(holder) : <span class="muted">Restarting</span>}
           </td>
           <td class="number" data-label="Held for">
-            <RelativeTime time={holder?.since} isElapsed />
+            <RelativeTime time={holder?.acquiredAt} isElapsed />
           </td>
           <td class="number" data-label="Token">
             {holder?.token}
@@ -92,7 +92,7 @@ function LockRows({ lock }: { lock: Json<LockInfo> }) {
                   <summary>{plural(lock.waiting, "waiter")}</summary>
                   {lock.waiters.map((waiter) => (
                     <small>
-                      {ownerOf(waiter)}, for <RelativeTime time={waiter.since} isElapsed />
+                      {ownerOf(waiter)}, for <RelativeTime time={waiter.queuedAt} isElapsed />
                     </small>
                   ))}
                 </details>

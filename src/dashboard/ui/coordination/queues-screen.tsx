@@ -31,7 +31,7 @@ export function QueuesScreen() {
       {name && query.data && !selected && <Notice tone="warn">The queue {name} was not found.</Notice>}
       <Card>
         <Loaded query={query}>
-          {({ queues, more }) =>
+          {({ queues, cursor, isIncomplete }) =>
             queues.length === 0 ? (
               <Empty icon="queue" title="No queues" example={'await engine.queue("mail").add({ to: "ann@example.com" })'}>
                 A queue appears here once it has a job or a worker.
@@ -46,7 +46,7 @@ export function QueuesScreen() {
                     <QueueRow key={queue.prefix} queue={queue} />
                   ))}
                 </Table>
-                {more && !selected && (
+                {(cursor || isIncomplete) && !selected && (
                   <Footnote>
                     There are more queues. <code>d-engine queue list</code> shows them.
                   </Footnote>
@@ -107,7 +107,7 @@ function Jobs({ queue }: { queue: QueueInfo }) {
   const canRetry = useCanWrite(queue) && state === "failed";
   return (
     <Card title="Jobs" actions={<Tabs label="State" param="state" options={STATES} current={state} />}>
-      <Loaded query={useCall("jobs", { name, namespace, state, cursor: params.after }, POLL_MS)}>
+      <Loaded query={useCall("jobs", { name, namespace, state, cursor: params.cursor }, POLL_MS)}>
         {({ jobs, cursor }) => (
           <>
             {jobs.length === 0 ? (

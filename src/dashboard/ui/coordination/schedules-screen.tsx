@@ -46,7 +46,7 @@ export function SchedulesScreen() {
         actions={selected && <Actions schedule={selected} />}
       >
         <Loaded query={query}>
-          {({ schedules, more }) =>
+          {({ schedules, cursor, isIncomplete }) =>
             selected ? (
               <Runs schedule={selected} />
             ) : schedules.length === 0 ? (
@@ -64,7 +64,7 @@ export function SchedulesScreen() {
                     <ScheduleRow key={schedule.name} schedule={schedule} />
                   ))}
                 </Table>
-                {more && <Footnote>There are more schedules. Filter by prefix to see them.</Footnote>}
+                {(cursor || isIncomplete) && <Footnote>There are more schedules. Filter by prefix to see them.</Footnote>}
               </>
             )
           }

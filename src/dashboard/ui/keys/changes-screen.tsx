@@ -29,7 +29,7 @@ export function ChangesScreen() {
     if (revision === feed?.revision) return feed;
     const rows = changes.map((change) => (
       <tr key={`${change.revision} ${change.key}`}>
-        <td class="nowrap muted">{formatTime(change.time)}</td>
+        <td class="nowrap muted">{formatTime(change.writtenAt)}</td>
         <td class="number">{change.revision}</td>
         <td>
           <ChangeBadge kind={change.kind} />

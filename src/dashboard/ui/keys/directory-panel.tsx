@@ -67,10 +67,10 @@ export function DirectoryPanel({
   );
 }
 
-function Usage({ prefix, listing: { children, more } }: { prefix: ByteString; listing: Listing }) {
+function Usage({ prefix, listing: { children, cursor } }: { prefix: ByteString; listing: Listing }) {
   const isCounted = children.every(({ bytes }) => bytes !== undefined);
   const total = (field: "keys" | "bytes") => children.reduce((sum, child) => sum + (child[field] ?? 0), 0);
-  const showTotal = (text: string) => (isCounted ? `${more ? "over " : ""}${text}` : "Counting…");
+  const showTotal = (text: string) => (isCounted ? `${cursor ? "over " : ""}${text}` : "Counting…");
   const largest = children.toSorted((a, b) => (b.bytes ?? 0) - (a.bytes ?? 0)).slice(0, LARGEST_ENTRIES_SHOWN);
   return (
     <>
@@ -93,7 +93,7 @@ function Usage({ prefix, listing: { children, more } }: { prefix: ByteString; li
           </tr>
         ))}
       </Table>
-      {more && (
+      {cursor && (
         <Footnote>
           These figures cover the first {formatCount(children.length)} entries. Choose “Show more” in the tree to add the next.
         </Footnote>

@@ -114,13 +114,13 @@ function History({ name, canWrite }: { name: ByteString; canWrite: boolean }) {
           <>
             <div class="history">
               <nav aria-label="Versions">
-                {versions.map(({ revision, kind, time, author }) => (
+                {versions.map(({ revision, kind, writtenAt, author }) => (
                   <a href={linkWith({ version: String(revision) })} aria-current={revision === shown.revision}>
                     <span class="row between">
                       <strong>Revision {revision}</strong> <ChangeBadge kind={kind} />
                     </span>
                     <small>
-                      {formatTime(time)}
+                      {formatTime(writtenAt)}
                       {author && ` by ${author}`}
                     </small>
                   </a>

@@ -49,9 +49,9 @@ export function KeyTree({ listings, expanded, selected, onExpand }: TreeProps) {
       });
       if (directory && expanded.includes(directory)) addRows(directory, level + 1);
     }
-    const name = error ? "Failed to load. Try again" : data === undefined ? "Loading…" : data.more && "Show more";
+    const name = error ? "Failed to load. Try again" : data === undefined ? "Loading…" : data.cursor && "Show more";
     if (name)
-      rows.push({ id: `more ${prefix}`, name, level, activate: () => void listings.load(prefix, error ? [] : data?.children) });
+      rows.push({ id: `more ${prefix}`, name, level, activate: () => void listings.load(prefix, error ? undefined : data) });
   };
   addRows("", 1);
 

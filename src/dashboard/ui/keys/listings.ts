@@ -30,10 +30,10 @@ export class Listings extends Store<ReadonlyMap<ByteString, Query<Listing>>> {
   }
 
   /** Loads the first page, or the one after `earlier`. */
-  async load(prefix: ByteString, earlier: readonly Entry[] = []): Promise<void> {
+  async load(prefix: ByteString, earlier?: Listing): Promise<void> {
     if (!this.#requests.has(prefix)) this.#requests.set(prefix, new AbortController());
     const { signal } = this.#requests.get(prefix)!;
-    const params = { prefix, revision: this.#revision, after: earlier.at(-1)?.key };
+    const params = { prefix, revision: this.#revision, cursor: earlier?.cursor };
     const update = (query: Query<Listing>) => signal.aborted || this.set(new Map(this.value).set(prefix, query));
     const withSizes = (listing: Listing, from: Listing | undefined) => {
       const sized = new Map(from?.children.filter(({ kind }) => kind === "directory").map((child) => [child.key, child]));
@@ -42,7 +42,7 @@ export class Listings extends Store<ReadonlyMap<ByteString, Query<Listing>>> {
     try {
       const page = await call("children", { ...params, sizes: false }, signal);
       // Sizes that are already on screen stay until the new ones arrive.
-      update(withSizes({ ...page, children: [...earlier, ...page.children] }, this.value.get(prefix)?.data));
+      update(withSizes({ ...page, children: [...(earlier?.children ?? []), ...page.children] }, this.value.get(prefix)?.data));
       if (page.children.every(({ kind }) => kind === "key")) return;
       const request = this.#sizes.then(() => call("children", { ...params, revision: page.revision, sizes: true }, signal));
       this.#sizes = Promise.allSettled([request]);

@@ -2,15 +2,15 @@
 import type { ByteString } from "../../protocol.ts";
 import { Pager } from "../components/controls.tsx";
 import { Card, Empty, Loaded, Table, Tabs } from "../components/layout.tsx";
-import { parseKey, showKey } from "../formats/bytes.ts";
+import { showKey } from "../formats/bytes.ts";
 import { formatBytes } from "../formats/units.ts";
 import { useCall } from "../state/query.ts";
 import { linkWith, route } from "../state/route.ts";
 import { linkToKey } from "./links.tsx";
 
 export function SearchPanel({ text, prefix, revision }: { text: string; prefix: ByteString; revision: number | undefined }) {
-  const { in: where = "both", after } = route.use().params;
-  const query = useCall("search", { prefix, revision, text, in: where, after: after && parseKey(after) });
+  const { in: where = "both", cursor } = route.use().params;
+  const query = useCall("search", { prefix, revision, text, in: where, cursor });
   const mark = (haystack: string) => {
     const at = haystack.toLowerCase().indexOf(text.toLowerCase());
     return at < 0
@@ -21,11 +21,11 @@ export function SearchPanel({ text, prefix, revision }: { text: string; prefix: 
     <>
       <Tabs label="Search in" param="in" options={["both", "keys", "values"]} current={where} />
       {prefix !== "" && (
-        <a class="button" href={linkWith({ prefix: undefined, after: undefined })}>
+        <a class="button" href={linkWith({ prefix: undefined, cursor: undefined })}>
           Search all keys
         </a>
       )}
-      <a class="button" href={linkWith({ q: undefined, in: undefined, after: undefined })}>
+      <a class="button" href={linkWith({ q: undefined, in: undefined, cursor: undefined })}>
         {(query.data ?? query.error) ? "Close" : "Cancel"}
       </a>
     </>
@@ -33,7 +33,7 @@ export function SearchPanel({ text, prefix, revision }: { text: string; prefix: 
   return (
     <Card title={`Results for “${text}”${prefix && ` in ${showKey(prefix)}`}`} actions={actions}>
       <Loaded query={query}>
-        {({ matches, more }) =>
+        {({ matches, cursor: next }) =>
           matches.length === 0 ? (
             <Empty icon="search" title="No matches">
               The search ignores case, and does not support patterns.
@@ -58,7 +58,7 @@ export function SearchPanel({ text, prefix, revision }: { text: string; prefix: 
                   </tr>
                 ))}
               </Table>
-              <Pager next={more ? showKey(matches.at(-1)!.key) : undefined} />
+              <Pager next={next} />
             </>
           )
         }

@@ -2,7 +2,7 @@
 import { mapKey } from "../../../core/bytes.ts";
 import { prefixSpan } from "../../../core/key-spans.ts";
 import type { LeaseTable } from "../../../core/kv/state/lease-table.ts";
-import { isLockPrefix, isNamedAfterLease, STAMP_SUFFIX } from "../../../core/recipe-keys.ts";
+import { isLockPrefix, isNamedAfterLease, RESERVED_SEGMENT, STAMP_SUFFIX } from "../../../core/recipe-keys.ts";
 import type { ReservedPrefixes } from "../../../core/kv/state/reserved-prefixes.ts";
 import type { RecordRef } from "../../../core/kv/table/table.ts";
 import type { ListedCandidate, ListingItems, ListingQuery } from "../../../core/listings.ts";
@@ -32,21 +32,21 @@ const SLOT_COST = 1 / 4;
 /** Finds the names through the keys of granted leases, then reads each queue at the listing's revision. */
 export function* listLocks(
   state: CoordinationState,
-  { start, limit, isExact }: ListingQuery & { readonly kind: "locks" },
+  query: ListingQuery & { readonly kind: "locks" },
 ): Sliced<ListingPage<ListingItems["locks"]>> {
-  const page = new ListingPage<ListingItems["locks"]>(limit);
-  const prefixes = isExact ? [start] : yield* findLockPrefixes(state, limit);
-  for (const prefix of prefixes) {
+  const page = new ListingPage<ListingItems["locks"]>(query.limit);
+  const prefixes = query.isExact ? undefined : yield* findLockPrefixes(state, query);
+  for (const prefix of prefixes?.sorted ?? [query.start]) {
     const lock = yield* readQueue(state, prefix);
     const bytes = lock.candidates.reduce((sum, { value }) => sum + value.length + 2 * ITEM_OVERHEAD_BYTES, prefix.length);
-    if (lock.count > 0 && !page.add(lock, bytes)) break;
+    if (lock.count > 0 && !page.add(prefix, lock, bytes)) break;
   }
-  page.more ||= prefixes.length > limit;
+  page.next ??= prefixes?.next;
   return page;
 }
 
-function* findLockPrefixes({ keys, leases }: CoordinationState, limit: number): Sliced<readonly string[]> {
-  const prefixes = new SmallestStrings(limit);
+function* findLockPrefixes({ keys, leases }: CoordinationState, query: ListingQuery): Sliced<SmallestStrings> {
+  const prefixes = new SmallestStrings(query);
   for (let slot = 0; slot < leases.slotCount; slot++) {
     const id = leases.isImplicitAt(slot) ? undefined : leases.idAt(slot);
     const refs = id === undefined ? [] : firstRefs(leases, id, LISTING_LEASE_KEYS_MAX);
@@ -58,7 +58,7 @@ function* findLockPrefixes({ keys, leases }: CoordinationState, limit: number): 
     }
     yield SLOT_COST + 2 * refs.length;
   }
-  return prefixes.sorted;
+  return prefixes;
 }
 
 function* readQueue({ keys, leases, timeOf }: CoordinationState, prefix: string): Sliced<ListingItems["locks"]> {
@@ -100,26 +100,35 @@ function* readQueue({ keys, leases, timeOf }: CoordinationState, prefix: string)
   return { prefix, candidates, count };
 }
 
-export function* listLeases(state: CoordinationState, { limit }: ListingQuery): Sliced<ListingPage<ListingItems["leases"]>> {
-  const { keys, leases, seesAllLeases } = state;
-  const page = new ListingPage<ListingItems["leases"]>(limit);
-  for (let slot = 0; slot < leases.slotCount; slot++) {
-    yield SLOT_COST;
-    const id = leases.idAt(slot);
-    if (id === undefined) continue;
-    const refs = firstRefs(leases, id, seesAllLeases ? LISTING_LEASE_KEYS_LISTED : LISTING_LEASE_KEYS_MAX);
-    const visible = refs.map((ref) => keys.keyOf(ref)).filter((key) => keys.has(key));
-    const remainingMs = Math.floor(leases.dueOf(id)! - state.clockMs());
-    if (remainingMs > 0 && (seesAllLeases || visible.length > 0)) {
-      const keyCount = seesAllLeases ? leases.refs(id).count : visible.length;
-      const listed = visible.slice(0, LISTING_LEASE_KEYS_LISTED).toSorted();
-      const ttlMs = leases.ttlOf(id)!;
-      const lease = { id, ttlMs, remainingMs: Math.min(ttlMs, remainingMs), keyCount, keys: listed };
-      if (!page.add(lease, listed.join("").length)) break;
-    }
-    yield 2 * refs.length;
+/** Lists by ID, because slots differ between members, and the next page may come from another one. */
+export function* listLeases(state: CoordinationState, query: ListingQuery): Sliced<ListingPage<ListingItems["leases"]>> {
+  const ids = new SmallestStrings(query);
+  for (let slot = 0; slot < state.leases.slotCount; slot++) {
+    yield 1;
+    const id = state.leases.idAt(slot);
+    if (id !== undefined && ids.accepts(id) && (state.seesAllLeases || (yield* readLease(state, id)) !== undefined)) ids.add(id);
   }
+  const page = new ListingPage<ListingItems["leases"]>(query.limit);
+  for (const id of ids.sorted) {
+    const lease = yield* readLease(state, id);
+    if (lease !== undefined && !page.add(id, lease, lease.keys.join("").length)) break;
+  }
+  page.next ??= ids.next;
   return page;
+}
+
+/** Returns undefined if the lease has ended, or the caller may not see it. */
+function* readLease(state: CoordinationState, id: string): Sliced<ListingItems["leases"] | undefined> {
+  const { keys, leases, seesAllLeases } = state;
+  const ttlMs = leases.ttlOf(id);
+  if (ttlMs === undefined) return undefined;
+  const refs = firstRefs(leases, id, seesAllLeases ? LISTING_LEASE_KEYS_LISTED : LISTING_LEASE_KEYS_MAX);
+  const visible = refs.map((ref) => keys.keyOf(ref)).filter((key) => keys.has(key));
+  const remainingMs = Math.min(ttlMs, Math.floor(leases.dueOf(id)! - state.clockMs()));
+  const keyCount = seesAllLeases ? leases.refs(id).count : visible.length;
+  yield 1 + 2 * refs.length;
+  if (remainingMs <= 0 || (!seesAllLeases && keyCount === 0)) return undefined;
+  return { id, ttlMs, remainingMs, keyCount, keys: visible.slice(0, LISTING_LEASE_KEYS_LISTED).toSorted() };
 }
 
 function firstRefs(leases: LeaseTable, id: string, limit: number): RecordRef[] {
@@ -130,18 +139,19 @@ function firstRefs(leases: LeaseTable, id: string, limit: number): RecordRef[] {
 
 export function* listReserved(
   { keys, reservedPrefixes }: CoordinationState,
-  { suffix, limit }: ListingQuery & { readonly kind: "reserved" },
+  query: ListingQuery & { readonly kind: "reserved" },
 ): Sliced<ListingPage<string>> {
-  const found = new SmallestStrings(limit);
+  const { suffix, limit } = query;
+  const found = new SmallestStrings(query);
   for (const prefix of reservedPrefixes.values()) {
     const walk = keys.walk(...prefixSpan(prefix + suffix));
     let ref = walk.next();
     for (; ref === ABSENT; ref = walk.next()) yield 1;
-    if (ref !== 0) found.add(prefix + suffix);
+    if (ref !== 0) found.add(prefix.slice(0, -RESERVED_SEGMENT.length));
     yield SEEK_COST;
   }
   const page = new ListingPage<string>(limit);
-  for (const prefix of found.sorted) if (!page.add(prefix, prefix.length)) break;
-  page.more ||= reservedPrefixes.isIncomplete;
+  for (const owner of found.sorted) if (!page.add(owner, owner + RESERVED_SEGMENT + suffix, owner.length)) break;
+  page.isIncomplete = reservedPrefixes.isIncomplete;
   return page;
 }

@@ -12,10 +12,10 @@ const SUM_BATCH_RECORDS = 32;
 
 export function* listChildren(
   keys: VisibleKeys,
-  { prefixBytes, delimiter, sizes, limit }: ListingQuery & { readonly kind: "children" },
+  { prefixBytes, delimiter, sizes, from, limit }: ListingQuery & { readonly kind: "children" },
 ): Sliced<ListingPage<ListingItems["children"]>> {
   const page = new ListingPage<ListingItems["children"]>(limit);
-  const walk = keys.walk();
+  const walk = keys.walk(from);
   for (let ref = walk.next(); ref !== 0; ref = walk.next()) {
     yield 1;
     if (ref === ABSENT) continue;
@@ -25,7 +25,7 @@ export function* listChildren(
       at < 0
         ? { key, isDirectory: false, keys: 1, bytes: keys.sizeOf(ref) }
         : { key: key.slice(0, at + delimiter.length), isDirectory: true };
-    if (!page.add(child, child.key.length)) break;
+    if (!page.add(child.key, child, child.key.length)) break;
     yield key.length / LISTING_BYTES_PER_RECORD;
     if (!child.isDirectory) continue;
     const [, end] = prefixSpan(child.key);
@@ -52,12 +52,12 @@ function* sumSizes(keys: VisibleKeys, start: string, end: string): Sliced<{ read
 
 export function* searchKeys(
   keys: VisibleKeys,
-  { text, prefixBytes, inKeys, inValues, ignoreCase, limit }: ListingQuery & { readonly kind: "search" },
+  { text, prefixBytes, inKeys, inValues, ignoreCase, from, limit }: ListingQuery & { readonly kind: "search" },
 ): Sliced<ListingPage<ListingItems["search"]>> {
   const page = new ListingPage<ListingItems["search"]>(limit);
   const find = createFinder(Buffer.from(text, "latin1"), ignoreCase);
   const { table } = keys;
-  const walk = keys.walk();
+  const walk = keys.walk(from);
   for (let ref = walk.next(); ref !== 0; ref = walk.next()) {
     if (ref === ABSENT) {
       yield 1;
@@ -68,7 +68,7 @@ export function* searchKeys(
     if (at >= 0 || (inKeys && find(table.key(ref), prefixBytes) >= 0)) {
       const excerpt = at < 0 ? undefined : excerptOf(table.value(ref), at, text.length);
       const key = keys.keyOf(ref);
-      if (!page.add({ key, modRevision: table.revision(ref), bytes, excerpt }, key.length + (excerpt?.length ?? 0))) break;
+      if (!page.add(key, { key, modRevision: table.revision(ref), bytes, excerpt }, key.length + (excerpt?.length ?? 0))) break;
     }
     yield 1 + (inValues ? bytes : table.keyBytes(ref)) / LISTING_BYTES_PER_RECORD;
   }

@@ -1,12 +1,14 @@
 /** The result of a listing while it is collected. */
 import { LISTING_RESULT_BYTES_MAX } from "../../limits.ts";
+import type { ListingQuery } from "../../../core/listings.ts";
 
 /** Approximate size of an item's field names and numbers. */
 export const ITEM_OVERHEAD_BYTES = 80;
 
 export class ListingPage<Item> {
   readonly items: Item[] = [];
-  more = false;
+  next: string | undefined;
+  isIncomplete = false;
   readonly #limit: number;
   #bytes = 0;
 
@@ -14,10 +16,10 @@ export class ListingPage<Item> {
     this.#limit = limit;
   }
 
-  /** Returns false and sets `more` if the page is full. `bytes` is the size of the item's strings. */
-  add(item: Item, bytes: number): boolean {
+  /** Returns false and sets `next` if the page is full. `bytes` is the size of the item's strings. */
+  add(position: string, item: Item, bytes: number): boolean {
     if (this.items.length >= this.#limit || this.#bytes >= LISTING_RESULT_BYTES_MAX) {
-      this.more = true;
+      this.next = position;
       return false;
     }
     this.items.push(item);
@@ -26,17 +28,29 @@ export class ListingPage<Item> {
   }
 }
 
-/** Keeps the smallest of the distinct strings that it is given, one more than a page can hold. */
+/** Keeps the smallest of the distinct strings from a query's position on, one more than a page can hold. */
 export class SmallestStrings {
   readonly sorted: string[] = [];
+  readonly #from: string;
   readonly #limit: number;
   #bytes = 0;
 
-  constructor(limit: number) {
+  constructor({ from = "", limit }: ListingQuery) {
+    this.#from = from;
     this.#limit = limit;
   }
 
+  /** The position after the last string, if some may have been dropped. */
+  get next(): string | undefined {
+    return this.sorted.length > this.#limit ? `${this.sorted.at(-1)}\0` : undefined;
+  }
+
+  accepts(text: string): boolean {
+    return text >= this.#from && (this.sorted.length <= this.#limit || text < this.sorted.at(-1)!);
+  }
+
   add(text: string): void {
+    if (!this.accepts(text)) return;
     const { sorted } = this;
     let low = 0;
     for (let high = sorted.length; low < high;) {

@@ -10,7 +10,7 @@ export function parseListingQuery(bytes: Uint8Array): ListingQuery | undefined {
   const query = decodeJson(bytes) as ListingQuery | undefined;
   if (query === undefined || !isKeyBound(query.start) || (query.end !== undefined && !isKeyBound(query.end))) return undefined;
   if (!isCount(query.revision) || !isCount(query.limit) || query.limit < 1 || query.limit > LISTING_ITEMS_MAX) return undefined;
-  return hasValidFields(query) ? query : undefined;
+  return (query.from === undefined || isKeyBound(query.from)) && hasValidFields(query) ? query : undefined;
 }
 
 function hasValidFields(query: ListingQuery): boolean {

@@ -64,7 +64,8 @@ export class ListingReader {
   result(): Uint8Array | ReadRejection {
     if ("rejected" in this.#view) return this.#view;
     assert(this.#page !== undefined, "step() must finish the listing before result() is called");
-    return encodeJson({ items: this.#page.items, more: this.#page.more, revision: this.#view.revision });
+    const { items, next, isIncomplete } = this.#page;
+    return encodeJson({ items, next, isIncomplete, revision: this.#view.revision });
   }
 
   cancel(): void {

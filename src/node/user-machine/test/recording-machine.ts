@@ -37,13 +37,13 @@ export class RecordingMachine implements StateMachine {
   }
 
   apply(commands: readonly Command[]): readonly Uint8Array[] {
-    const results = commands.map(({ bytes, index, term, proposedAtMs }) => {
+    const results = commands.map(({ bytes, index, term, clockMs }) => {
       const text = decoder.decode(bytes);
       if (text === "throw") throw new Error("told to throw");
       if (text.startsWith("spin ")) spin(Number(text.slice(5)));
       this.texts.push(text);
       bytes.fill(0); // A state machine may mutate its commands. Other members must not see that.
-      const result: RecordingResult = { count: this.texts.length, index, term, atMs: proposedAtMs };
+      const result: RecordingResult = { count: this.texts.length, index, term, atMs: clockMs };
       return encoder.encode(JSON.stringify(result));
     });
     const last = this.texts.at(-1);

@@ -21,7 +21,7 @@ export async function forceReleaseAndCheck(
   await sim.advance(delayMs);
   if (isPartitioned) sim.isolate(first.name);
   const startedAt = sim.now;
-  assert.equal(await sim.wait(operator.inspect.forceRelease(name, { token: lock.token })), true);
+  assert.equal(await sim.wait(operator.admin.forceRelease(name, { token: lock.token })), true);
   const { nextLock, wasAborted } = await sim.wait(next);
   const waitedMs = sim.now - startedAt;
   assert.ok(wasAborted, "the next holder entered before the signal of the first had aborted");

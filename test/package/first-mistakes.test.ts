@@ -1,0 +1,29 @@
+import assert from "node:assert/strict";
+import { readdirSync, writeFileSync } from "node:fs";
+import path from "node:path";
+import { test } from "node:test";
+import { Engine } from "d-engine";
+import { RaftNode } from "d-engine/raft";
+import { openDiskStorage, openSegmentRecordStore } from "d-engine/storage";
+import { temporaryDirectory } from "../support/temporary-directory.ts";
+
+test("new Engine() and new RaftNode() point to open()", () => {
+  assert.throws(() => Reflect.construct(Engine as never, []), /use await Engine\.open\(/);
+  assert.throws(() => Reflect.construct(RaftNode as never, []), /use await RaftNode\.open\(/);
+});
+
+test("a project's own directory is rejected as dataDir, and left untouched", async () => {
+  const dataDir = temporaryDirectory();
+  writeFileSync(path.join(dataDir, "package.json"), "{}");
+  await assert.rejects(Engine.open({ dataDir }), {
+    code: "INVALID_ARGUMENT",
+    message: /a directory of its own, such as .*data$/,
+  });
+  assert.deepEqual(readdirSync(dataDir), ["package.json"]);
+});
+
+test("the storage functions reject a misspelled option", async () => {
+  const options = { segmentSize: 1, directory: temporaryDirectory(), unsafeNoFsync: true, thread: "inline" } as const;
+  await assert.rejects(openDiskStorage(options), /unknown option segmentSize/);
+  await assert.rejects(openSegmentRecordStore(options.directory, options as never), /unknown option segmentSize/);
+});
