@@ -114,7 +114,7 @@ const keepCommonJs = {
 const common = { cwd: path.join(root, "build"), platform: "node", tsconfig: false };
 const output = { dir: path.join(root, "dist"), comments: false, minify: false };
 // Chunks stay next to the worker bundles, which they locate by relative URL.
-const shared = { ...output, minifyInternalExports: false };
+const shared = { ...output, minifyInternalExports: false, postFooter: licenses };
 const codeSplitting = {
   groups: Object.entries(CHUNKS).map(([name, sources], index, all) => ({
     name,

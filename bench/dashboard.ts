@@ -68,7 +68,7 @@ export async function measureDashboard({ directoryPrefix, quick, print, goals }:
       }),
     );
   }
-  await servers[1]!.close({ timeoutMs: 0 });
+  await servers[1]!.close({ graceMs: 0 });
   await engines[1].close();
 
   const [engine] = engines;
@@ -96,6 +96,6 @@ export async function measureDashboard({ directoryPrefix, quick, print, goals }:
     );
   }
   await Promise.all(browsers.map((browser) => browser.close()));
-  await servers[0]!.close({ timeoutMs: 0 });
+  await servers[0]!.close({ graceMs: 0 });
   await engine.close();
 }

@@ -17,6 +17,7 @@ const SECTIONS = [
       "guides/tasks",
       "queues",
       ["guides/distribution", "Distributing work"],
+      ["guides/background-work", "Closing and errors"],
       "guides/rate-limiting",
       "guides/counters",
       ["guides/feature-flags", "Feature flags"],

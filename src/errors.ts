@@ -14,7 +14,7 @@ export interface ErrorDetails {
   };
   TIMEOUT: {
     readonly timeoutMs: number;
-    readonly waitedFor: "leader" | "quorum" | "queue" | "lock" | "job" | "connection";
+    readonly waitedFor: "leader" | "quorum" | "queue" | "lock" | "job" | "function" | "connection";
     readonly holder?: string;
   };
   ABORTED: { readonly reason: unknown };
@@ -50,12 +50,10 @@ export interface ErrorDetails {
    */
   REJECTED: { readonly reason: string; readonly tag?: number };
   LOST: {
-    readonly resource: "lease" | "lock" | "leadership" | "permit" | "item";
+    readonly resource: "lease" | "lock" | "leadership" | "permit" | "item" | "job";
     readonly name: string;
     readonly token?: number;
   };
-  /** A lock was requested by a function that holds it and is waiting for that request. */
-  DEADLOCK: { readonly name: string };
   UNAUTHENTICATED: { readonly reason: string };
   PERMISSION_DENIED: { readonly access: "read" | "write" | "admin"; readonly target?: string };
   /** The data directory or port is in use by another process. */

@@ -88,7 +88,9 @@ export type {
   Permission,
   UsageLimits,
 } from "./client/auth.ts";
-export type { CloseOptions } from "./engine/engine.ts";
+export type { BackgroundOptions, BackgroundWork, CloseOptions, ErrorContext } from "./client/background-work.ts";
+export type { StoredError } from "./client/stored-error.ts";
+export type { EngineCloseOptions } from "./engine/engine.ts";
 export type { EngineState, LeaderInfo } from "./client/cluster.ts";
 export type {
   BucketRestoreOptions,

@@ -2,6 +2,12 @@
 import type { FastifyInstance, FastifyPluginAsync } from "fastify";
 import { invalidArgument } from "../errors.ts";
 import type { Client } from "../client/client.ts";
+import { checkWorkSettings, type WorkSettings } from "./work-settings.ts";
+import { workControlOf } from "../recipes/supervision/work-control.ts";
+import { Cancellation } from "../host/cancellation.ts";
+import { createNodeClock } from "../host/node-clock.ts";
+import { closedError } from "../recipes/recipe-errors.ts";
+import { PRE_CLOSE_TIMEOUT_SHARE } from "./limits.ts";
 import { checkClientHealth } from "./client-health.ts";
 
 declare module "fastify" {
@@ -11,20 +17,23 @@ declare module "fastify" {
   }
 }
 
-export interface DEnginePluginOptions {
+export interface DEnginePluginOptions extends WorkSettings {
   /** Opens the client, with Engine.open() or connect(). The plugin closes it. */
   readonly open: () => Client | Promise<Client>;
   /** Adds a GET route at this path that responds with `{ ready, reasons }`, and with status 503 unless the client is ready. */
   readonly healthPath?: string | undefined;
 }
 
-async function register(app: FastifyInstance, { open, healthPath }: DEnginePluginOptions): Promise<void> {
+async function register(app: FastifyInstance, options: DEnginePluginOptions): Promise<void> {
+  const { open, healthPath, graceMs } = options;
+  checkWorkSettings(options);
   if (typeof open !== "function") throw invalidArgument("open", "must be a function, such as () => Engine.open(options)");
   // The close hook is added before opening completes, so that the client is closed even if it opens after Fastify's
   // `pluginTimeout`.
   const opening = Promise.resolve(open());
-  app.addHook("onClose", async () => (await opening.catch(() => {}))?.close());
+  app.addHook("onClose", async () => (await opening.catch(() => {}))?.close({ graceMs }));
   const client = await opening;
+  superviseWork(app, client, options);
   app.decorate("engine", client);
   if (healthPath === undefined) return;
   // Exempt probes from rate limiting, which could deny them and would itself fail during an outage.
@@ -34,9 +43,27 @@ async function register(app: FastifyInstance, { open, healthPath }: DEnginePlugi
   });
 }
 
+function superviseWork(app: FastifyInstance, client: Client, { backgroundWork = true, graceMs }: WorkSettings): void {
+  const control = workControlOf(client);
+  const release = control.holdWork();
+  app.addHook("onReady", (done) => {
+    // This settles after the last onReady hook. Whoever started the application gets its error.
+    if (backgroundWork) app.ready().then(release, () => {});
+    done();
+  });
+  app.addHook("preClose", async () => {
+    // Fastify fails a hook that outlasts pluginTimeout. Closing the client waits for the rest.
+    const waitMs = PRE_CLOSE_TIMEOUT_SHARE * (app.initialConfig.pluginTimeout || Number.POSITIVE_INFINITY);
+    const timeout = new Cancellation();
+    const undo = timeout.cancelAfter(createNodeClock(), waitMs, () => closedError("hook"));
+    await Promise.race([control.closeWork({ graceMs }), timeout.wait()]).finally(undo);
+  });
+}
+
 /**
  * Opens a client as `app.engine`. It is closed after the requests in flight have finished, and after
- * the `onClose` hooks of plugins that are registered later.
+ * the `onClose` hooks of plugins that are registered later. Its background work starts once the application is ready,
+ * and is closed before any of those hooks runs.
  *
  * @example
  * await app.register(dEnginePlugin, { open: () => Engine.open({ dataDir: "./data" }), healthPath: "/readyz" });

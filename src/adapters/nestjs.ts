@@ -1,15 +1,19 @@
-/** d-engine/nestjs: a module that provides a client, and runs decorated methods as jobs. */
+/** d-engine/nestjs: a module that provides a client, and runs decorated methods as background work. */
 import { Inject, Logger, type DynamicModule, type FactoryProvider, type ModuleMetadata } from "@nestjs/common";
-import { DiscoveryModule, DiscoveryService, MetadataScanner } from "@nestjs/core";
-import { invalidArgument, messageOf } from "../errors.ts";
+import { ContextIdFactory, DiscoveryModule, DiscoveryService, ModuleRef } from "@nestjs/core";
+import { invalidArgument } from "../errors.ts";
 import type { Client } from "../client/client.ts";
 import type { ScheduleOptions, SingletonOptions } from "../client/task.ts";
 import type { Queue, QueueOptions, WorkOptions } from "../client/queue.ts";
-import { checkOptions, checkTimeout } from "../client/validation.ts";
-import { QUEUE_CLOSE_TIMEOUT_MS } from "../recipes/limits.ts";
+import type { BackgroundOptions } from "../client/background-work.ts";
+import { checkOptions } from "../client/validation.ts";
+import { createNodeClock } from "../host/node-clock.ts";
+import { FailureLog } from "../recipes/supervision/failure-log.ts";
+import { workControlOf } from "../recipes/supervision/work-control.ts";
+import { checkWorkSettings, type WorkSettings } from "./work-settings.ts";
 import { checkClientHealth } from "./client-health.ts";
 
-export interface DEngineModuleOptions {
+export interface DEngineModuleOptions extends WorkSettings {
   /** Opens the client, with Engine.open() or connect(). It receives the providers in `inject`. The module closes the client. */
   readonly open: (...injected: never[]) => Client | Promise<Client>;
   readonly inject?: FactoryProvider["inject"] | undefined;
@@ -17,12 +21,12 @@ export interface DEngineModuleOptions {
   readonly imports?: ModuleMetadata["imports"] | undefined;
   /** The options of each queue, by name. Only these queues can be injected and processed. */
   readonly queues?: Readonly<Record<string, QueueOptions>> | undefined;
-  /** How long a shutdown waits for running jobs. Defaults to 30,000. */
-  readonly drainTimeoutMs?: number | undefined;
 }
 
-const MODULE_OPTIONS: ReadonlySet<string> = new Set(["open", "inject", "imports", "queues", "drainTimeoutMs"]);
-const JOBS_METADATA = "d-engine:jobs";
+const MODULE_OPTIONS: ReadonlySet<string> = new Set(["open", "inject", "imports", "queues", "backgroundWork", "graceMs"]);
+const WORK_METADATA = "d-engine:work";
+/** The injection token of the client together with its shutdown hook. */
+const OPENED = "d-engine:opened";
 
 /** The injection token of the client. */
 export const D_ENGINE = "d-engine:client";
@@ -42,43 +46,50 @@ export function InjectQueue(name: string): PropertyDecorator & ParameterDecorato
   return Inject(getQueueToken(name));
 }
 
-interface JobSetup {
+interface WorkSetup {
   readonly client: Client;
   readonly queue: (name: string) => Queue;
   /** The decorated method, bound to its instance. */
   readonly run: (...args: readonly unknown[]) => unknown;
-  readonly onError: (error: unknown) => void;
+  /** CLASS.METHOD */
+  readonly label: string;
+  readonly onError: BackgroundOptions["onError"];
 }
 
-interface RunningJob {
-  close(options: { readonly timeoutMs: number }): Promise<void>;
+type StartWork = (setup: WorkSetup) => unknown;
+type ProviderWrapper = ReturnType<DiscoveryService["getProviders"]>[number];
+type Instance = Record<string | symbol, WorkSetup["run"]>;
+
+/** The metadata is stored on the prototype, where it survives a decorator that replaces the method. */
+function workDecorator(start: StartWork): MethodDecorator {
+  return (target, method) => {
+    if (typeof target === "function") throw invalidArgument(`${target.name}.${String(method)}`, "must not be static");
+    const methods = new Map<string | symbol, StartWork[]>(Reflect.getOwnMetadata(WORK_METADATA, target) as never);
+    Reflect.defineMetadata(WORK_METADATA, methods.set(method, [...(methods.get(method) ?? []), start]), target);
+  };
 }
 
-type StartJob = (setup: JobSetup) => RunningJob;
-
-/** The metadata is stored on the function, because decorators that wrap a method copy its metadata from there. */
-function jobsOf(method: object): readonly StartJob[] {
-  return (Reflect.getMetadata(JOBS_METADATA, method) ?? []) as readonly StartJob[];
-}
-
-function jobDecorator(start: StartJob): MethodDecorator {
-  return (_target, _name, { value }) => Reflect.defineMetadata(JOBS_METADATA, [...jobsOf(value!), start], value!);
+/** A subclass inherits a method's decorators, unless it has its own for that method. */
+function decoratedMethods(prototype: object | null): Map<string | symbol, StartWork[]> {
+  if (prototype === null) return new Map();
+  const own = (Reflect.getOwnMetadata(WORK_METADATA, prototype) ?? []) as ReturnType<typeof decoratedMethods>;
+  return new Map([...decoratedMethods(Object.getPrototypeOf(prototype) as object | null), ...own]);
 }
 
 /** Runs the method at most once per occurrence, on one replica. It receives a ScheduleContext. See Client.schedule(). */
 export function ClusterCron(name: string, when: string | ScheduleOptions): MethodDecorator {
   const options = typeof when === "string" ? { cron: when } : when;
-  return jobDecorator(({ client, run, onError }) => client.schedule(name, { onError, ...options }, run));
+  return workDecorator(({ client, run, onError }) => client.schedule(name, { onError, ...options }, run));
 }
 
 /** Keeps the method running on one replica. It receives a LockContext, and must return when its signal aborts. */
 export function ClusterSingleton(name: string, options?: SingletonOptions): MethodDecorator {
-  return jobDecorator(({ client, run, onError }) => client.singleton(name, { onError, ...options }, run));
+  return workDecorator(({ client, run, onError }) => client.singleton(name, { onError, ...options }, run));
 }
 
 /** Makes the method a worker of one of the module's `queues`. It receives the job and its context. See Queue.work(). */
 export function QueueProcessor(name: string, options?: WorkOptions): MethodDecorator {
-  return jobDecorator(({ queue, run, onError }) => queue(name).work({ onError, ...options }, run));
+  return workDecorator(({ queue, run, label, onError }) => queue(name).work({ id: label, onError, ...options }, run));
 }
 
 /** An injectable health indicator. Its result has the format of @nestjs/terminus, but that package need not be installed. */
@@ -96,67 +107,78 @@ export class DEngineHealth {
   }
 }
 
-/** Nest runs the shutdown hooks of a global module last, so the application's hooks can still use the client. */
-class JobHost {
-  readonly #client: Client;
+interface Opened {
+  readonly client: Client;
+  readonly releaseWork: () => void;
+  /** Nest runs the shutdown hooks of a global module last, so the application's hooks can still use the client. */
+  onApplicationShutdown(): Promise<void>;
+}
+
+/** Starts background work after all other bootstrap hooks, and closes it before all other destroy hooks. */
+class WorkHost {
+  readonly #opened: Opened;
   readonly #discovery: DiscoveryService;
   readonly #options: DEngineModuleOptions;
   readonly #logger = new Logger("DEngine");
-  readonly #jobs: RunningJob[] = [];
 
-  constructor(client: Client, discovery: DiscoveryService, options: DEngineModuleOptions) {
-    this.#client = client;
+  constructor(opened: Opened, discovery: DiscoveryService, options: DEngineModuleOptions) {
+    this.#opened = opened;
     this.#discovery = discovery;
     this.#options = options;
+    // Nest has no hook for the end of startup. It starts modules by descending distance from the root, and stops them in reverse.
+    for (const { token, host } of discovery.getProviders()) if (token === WorkHost) host!.distance = -1;
   }
 
   onApplicationBootstrap(): void {
-    const scanner = new MetadataScanner();
     // An alias provider shares its instance with another provider, so visit each instance only once.
     const seen = new Set<unknown>();
     for (const wrapper of [...this.#discovery.getProviders(), ...this.#discovery.getControllers()]) {
-      const instance = wrapper.instance as Record<string, JobSetup["run"]> | undefined;
+      const instance = wrapper.instance as Instance | undefined;
       if (typeof instance !== "object" || instance === null || seen.has(instance)) continue;
       seen.add(instance);
-      const prototype = Object.getPrototypeOf(instance) as Record<string, object>;
-      for (const method of scanner.getAllMethodNames(prototype)) {
-        for (const start of jobsOf(prototype[method]!)) {
-          const label = `${instance.constructor.name}.${method}`;
-          if (!wrapper.isDependencyTreeStatic() || wrapper.isTransient)
-            throw invalidArgument(label, "is a job, so its class and that class's dependencies must have the default scope");
-          this.#start(start, label, (...args) => instance[method]!(...args));
-        }
+      for (const [method, starts] of decoratedMethods(Object.getPrototypeOf(instance) as object | null)) {
+        const run: WorkSetup["run"] = async (...args) => (await resolveInstance(wrapper, args[0]))[method]!(...args);
+        for (const start of starts) this.#start(start, `${instance.constructor.name}.${String(method)}`, run);
       }
     }
+    if (this.#options.backgroundWork !== false) this.#opened.releaseWork();
   }
 
-  #start(start: StartJob, label: string, run: JobSetup["run"]): void {
+  #start(start: StartWork, label: string, run: WorkSetup["run"]): void {
+    const { client } = this.#opened;
     const { queues = {} } = this.#options;
     const queue = (name: string): Queue => {
-      if (Object.hasOwn(queues, name)) return this.#client.queue(name, queues[name]);
+      if (Object.hasOwn(queues, name)) return client.queue(name, queues[name]);
       throw invalidArgument(label, `processes the unknown queue "${name}"; add it to the queues of DEngineModule.forRoot()`);
     };
-    const onError = (error: unknown): void =>
-      this.#logger.error(`${label}: ${messageOf(error)}`, error instanceof Error ? error.stack : undefined);
-    this.#jobs.push(start({ client: this.#client, queue, run, onError }));
+    const log = new FailureLog(createNodeClock(), ({ message, fields }) =>
+      this.#logger.error(`${label}: ${message}`, fields["stack"]),
+    );
+    start({ client, queue, run, label, onError: (error, context) => log.write(error, context) });
   }
 
-  async onModuleDestroy(): Promise<void> {
-    const { drainTimeoutMs: timeoutMs = QUEUE_CLOSE_TIMEOUT_MS } = this.#options;
-    const warn = (error: unknown): void => this.#logger.warn(`a job did not stop: ${messageOf(error)}`);
-    await Promise.all(this.#jobs.splice(0).map((job) => job.close({ timeoutMs }).catch(warn)));
-  }
-
-  onApplicationShutdown(): Promise<void> {
-    return this.#client.close();
+  onModuleDestroy(): Promise<void> {
+    return workControlOf(this.#opened.client).closeWork({ graceMs: this.#options.graceMs });
   }
 }
+
+/** A request-scoped or transient provider gets a new instance for each run, with the method's first argument as its REQUEST. */
+async function resolveInstance(wrapper: ProviderWrapper, request: unknown): Promise<Instance> {
+  if (wrapper.isDependencyTreeStatic() && !wrapper.isTransient) return wrapper.instance as Instance;
+  const moduleRef = wrapper.host!.getProviderByKey<ModuleRef>(ModuleRef).instance;
+  const contextId = ContextIdFactory.create();
+  moduleRef.registerRequestByContextId(request, contextId);
+  return await moduleRef.resolve<Instance>(wrapper.token, contextId);
+}
+
+// oxlint-disable-next-line typescript/no-extraneous-class -- Nest identifies a module by its class
+class DEngineWorkModule {}
 
 // oxlint-disable-next-line typescript/no-extraneous-class -- Nest identifies a module by its class
 export class DEngineModule {
   /**
-   * Returns a global module that provides the client, the `queues` and DEngineHealth. Decorated
-   * methods start when the application has bootstrapped, and stop when it closes.
+   * Returns a global module that provides the client, the `queues` and DEngineHealth. Background work, decorated
+   * or not, starts after the last `onApplicationBootstrap` hook, and is closed before the first `onModuleDestroy` hook.
    *
    * @example
    * DEngineModule.forRoot({ open: () => Engine.open({ dataDir: "./data" }), queues: { mail: {} } })
@@ -165,10 +187,15 @@ export class DEngineModule {
     checkOptions(options, MODULE_OPTIONS, "options");
     if (typeof options?.open !== "function")
       throw invalidArgument("open", "must be a function, such as () => Engine.open(options)");
-    checkTimeout(options.drainTimeoutMs);
-    const { open, inject = [], imports = [], queues = {} } = options;
+    checkWorkSettings(options);
+    const { open, inject = [], imports = [], queues = {}, graceMs } = options;
+    const openClient = async (...injected: never[]): Promise<Opened> => {
+      const client = await open(...injected);
+      return { client, releaseWork: workControlOf(client).holdWork(), onApplicationShutdown: () => client.close({ graceMs }) };
+    };
     const exported: FactoryProvider[] = [
-      { provide: D_ENGINE, inject, useFactory: open as FactoryProvider["useFactory"] },
+      { provide: OPENED, inject, useFactory: openClient as FactoryProvider["useFactory"] },
+      { provide: D_ENGINE, inject: [OPENED], useFactory: ({ client }: Opened) => client },
       { provide: DEngineHealth, inject: [D_ENGINE], useFactory: (client: Client) => new DEngineHealth(client) },
       ...Object.entries(queues).map(([name, queueOptions]) => ({
         provide: getQueueToken(name),
@@ -177,15 +204,15 @@ export class DEngineModule {
       })),
     ];
     const host = {
-      provide: JobHost,
-      inject: [D_ENGINE, DiscoveryService],
-      useFactory: (client: Client, discovery: DiscoveryService) => new JobHost(client, discovery, options),
+      provide: WorkHost,
+      inject: [OPENED, DiscoveryService],
+      useFactory: (opened: Opened, discovery: DiscoveryService) => new WorkHost(opened, discovery, options),
     };
     return {
       module: DEngineModule,
       global: true,
-      imports: [DiscoveryModule, ...imports],
-      providers: [...exported, host],
+      imports: [{ module: DEngineWorkModule, imports: [DiscoveryModule], providers: [host] }, ...imports],
+      providers: exported,
       exports: exported.map(({ provide }) => provide),
     };
   }

@@ -188,7 +188,7 @@ test("the advice about TLS, endpoints and missing arguments leads to success", a
   context.after(() => engine.close());
   const tls = { ca, cert, key, requireClientCert: true };
   const server = await serve(engine, { listen: "127.0.0.1:0", advertise: [], serverThreads: 1, tls });
-  context.after(() => server.close({ timeoutMs: 0 }));
+  context.after(() => server.close({ graceMs: 0 }));
   await engine.put("perf/a", "1");
   const environment = { D_ENGINE_ENDPOINTS: `https://${server.addresses[0]}` };
   const execute = (line: string): Promise<CliResult> => run(line.replaceAll("@", directory).split(" "), { environment });
@@ -211,7 +211,7 @@ test("the advice about TLS, endpoints and missing arguments leads to success", a
     ],
     execute,
   );
-  await server.close({ timeoutMs: 0 });
+  await server.close({ graceMs: 0 });
   await engine.close();
   await followAdvice(
     [

@@ -61,7 +61,7 @@ test("a holder exits when its key is deleted, and a waiter when it has had no se
   await engine.lock("b", { ttlMs: 600_000 });
   const waiter = startCommand(context, createCliClient(address), "lock b --ttl 1 --timeout 1m");
   await until(async () => !waiter.isRunning() || (await engine.count({ prefix: "b/" })) === 2);
-  await server.close({ timeoutMs: 0 });
+  await server.close({ graceMs: 0 });
   const { code, stderr } = await waiter.exited;
   assert.deepEqual([code, stderr], [EXIT.rejected, "d-engine: b was lost: lease could not be renewed in time\n"]);
 });

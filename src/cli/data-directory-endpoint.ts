@@ -35,7 +35,7 @@ export async function withDataDirectoryEndpoint<T>(
     try {
       return await run(line.with("endpoints", endpoint));
     } finally {
-      await server.close({ timeoutMs: 0 });
+      await server.close({ graceMs: 0 });
     }
   } finally {
     await engine.close();

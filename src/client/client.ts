@@ -8,6 +8,7 @@
  * property that selects data must not be `undefined`.
  */
 import type { Auth } from "./auth.ts";
+import type { CloseOptions } from "./background-work.ts";
 import type { Members, Cluster, Maintenance } from "./cluster.ts";
 import type { LeaseOptions, Lease, Leases } from "./lease.ts";
 import type {
@@ -153,8 +154,8 @@ export interface Recipes {
   tryLock(name: string | readonly string[], options?: LockOptions): Promise<Lock | undefined>;
   /**
    * Runs `fn` while holding the lock and releases it once `fn` settles. Rejects with the error from
-   * `fn`, if any, or else with LOST if the lock was lost in the meantime. If `fn` awaits a
-   * conflicting request for the same name, that request rejects with DEADLOCK.
+   * `fn`, if any, or else with LOST if the lock was lost in the meantime. The lock is not
+   * reentrant: a nested request for the same name times out.
    *
    * @example
    * await client.withLock(["locks/accounts/a", "locks/accounts/b"], ({ txn }) => transfer(txn));
@@ -334,8 +335,9 @@ export interface Primitives extends AsyncDisposable {
   watchMembers(options?: { readonly signal?: AbortSignal | undefined }): AsyncIterable<Members>;
 
   /**
-   * Always settles within `closeTimeoutMs`. Pending calls reject with CLOSED and indicate whether
-   * they may have been applied. Idempotent.
+   * Closes the client's background work with these options, and then its locks, whose signals abort. Functions can use the
+   * client until they settle, or until a second after the grace period; their leases are then left to expire. Pending calls
+   * reject with CLOSED and indicate whether they may have been applied. Idempotent.
    */
-  close(): Promise<void>;
+  close(options?: CloseOptions): Promise<void>;
 }

@@ -1,9 +1,10 @@
 /** Public types for spreading items over replicas. See docs/guides/distribution.md. */
+import type { BackgroundOptions, BackgroundWork } from "./background-work.ts";
 import type { CallOptions } from "./kv.ts";
 import type { HoldOptions, LockContext } from "./lock.ts";
 
 /** `ttlMs` and `maxAppLagMs` apply to one lease, under which this replica owns all of its items. */
-export interface DistributeOptions extends Omit<HoldOptions, "maxHoldMs"> {
+export interface DistributeOptions extends Omit<HoldOptions, "maxHoldMs">, BackgroundOptions {
   /**
    * How long the number of replicas must stay changed before items are rebalanced. Until then, the
    * items of a departed replica wait for its replacement, and an additional replica stands by. 0
@@ -15,14 +16,6 @@ export interface DistributeOptions extends Omit<HoldOptions, "maxHoldMs"> {
    * doubles with each consecutive failure, up to one minute.
    */
   readonly restartDelayMs?: number | undefined;
-  /**
-   * Receives the function's errors, with their item. Also receives LOST if running items are lost,
-   * and any error other than an outage that keeps this replica from joining. By default, these are
-   * emitted as process warnings.
-   */
-  readonly onError?: ((error: unknown, item: string | undefined) => unknown) | undefined;
-  /** Closes the distributor when aborted. */
-  readonly signal?: AbortSignal | undefined;
 }
 
 /**
@@ -40,7 +33,7 @@ export interface ItemOwner {
 }
 
 export interface DistributionStatus {
-  /** Oldest first. A standby replica is waiting for a vacancy or for the end of the grace period. */
+  /** Oldest first. A standby replica is waiting for a vacancy or for the end of `rebalanceDelayMs`. */
   readonly replicas: readonly { readonly owner: string; readonly isStandby: boolean; readonly items: readonly string[] }[];
   /** The number of departed replicas whose items are waiting for a replacement. */
   readonly vacancies: number;
@@ -65,14 +58,8 @@ export interface Distribution {
   status(options?: CallOptions): Promise<DistributionStatus>;
 }
 
-/** One replica's handle on a distribution in which it takes part. */
-export interface Distributor extends Distribution, AsyncDisposable {
+/** One replica's handle on a distribution in which it takes part. An item is released only once its function has settled. */
+export interface Distributor extends Distribution, BackgroundWork {
   /** The items that this replica owns, including those that it is stopping. */
   readonly owned: readonly string[];
-  /**
-   * Aborts the signals, and releases each item once its function has settled. An item's function must
-   * therefore not await this call. Rejects only on `timeoutMs` or `signal`, which end the wait but not the
-   * shutdown.
-   */
-  close(options?: CallOptions): Promise<void>;
 }

@@ -1,5 +1,6 @@
 /** What operators can see and control: a cluster's keys, locks, leases, schedules and queues. */
 import type { CallOptions, Key, KeyRange, LeaseId, Revision } from "./kv.ts";
+import type { StoredError } from "./stored-error.ts";
 import type { QueueCounts } from "./queue.ts";
 import type { Page, PageOptions } from "./common-types.ts";
 
@@ -193,8 +194,8 @@ export interface TaskRun {
   readonly durationMs: number | undefined;
   /** "lost" means that its replica died, lost the lock or was closed before the function finished. */
   readonly outcome: "running" | "succeeded" | "failed" | "lost" | "skipped";
-  /** The first 500 characters of the error's message, or why the occurrence was skipped. */
-  readonly error: string | undefined;
+  /** What the function threw, or why the run was lost or skipped. */
+  readonly error: StoredError | undefined;
   readonly owner: string;
   /** Whether runSchedule() started it. */
   readonly isManual: boolean;

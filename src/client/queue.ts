@@ -1,4 +1,6 @@
 /** Public types for durable job queues. docs/queues.md is the guide. */
+import type { BackgroundOptions, BackgroundWork } from "./background-work.ts";
+import type { StoredError } from "./stored-error.ts";
 import type { DocumentSchema } from "./collection.ts";
 import type { Schedule, ScheduleOptions } from "./task.ts";
 import type { CallOptions } from "./kv.ts";
@@ -75,8 +77,7 @@ export interface AddResult {
 
 export type JobState = "waiting" | "delayed" | "active" | "completed" | "failed";
 
-export interface JobError {
-  readonly message: string;
+export interface JobError extends StoredError {
   /** Kept only for the latest error. */
   readonly stack?: string | undefined;
   readonly failedAt: Date;
@@ -96,7 +97,7 @@ export interface QueueJob<Data = unknown> {
 /** Safe to destructure. */
 export interface QueueJobContext {
   /**
-   * Aborts when this attempt no longer owns the job: with LOST if the worker lost its lease, with
+   * Aborts when this attempt no longer owns the job: with LOST if the worker lost it, with
    * TIMEOUT after `attemptTimeoutMs`, and with CLOSED if a closing worker stops waiting. From then on,
    * the handler's result and writes are discarded.
    */
@@ -125,20 +126,18 @@ export type QueueHandler<Data = unknown, Result = unknown> = (
 ) => Result | PromiseLike<Result>;
 
 /** `ttlMs` is how long the jobs of a dead worker wait before they are requeued. */
-export interface WorkOptions extends Pick<HoldOptions, "ttlMs" | "maxAppLagMs"> {
+export interface WorkOptions extends Pick<HoldOptions, "ttlMs" | "maxAppLagMs">, BackgroundOptions {
+  /**
+   * Tells apart the workers of one queue in one client. A worker replaces those with the same `id` that were started in an
+   * earlier tick, as a hot reload requires.
+   */
+  readonly id?: string | undefined;
   /** Maximum number of jobs that this worker runs at once. Defaults to 1. */
   readonly concurrency?: number | undefined;
   /** Maximum number of active jobs across all workers. Use the same value on every worker. Unlimited by default. */
   readonly globalConcurrency?: number | undefined;
   /** Allows at most `max` claims in any `windowMs` window, across all workers. Use the same value on every worker. */
   readonly rateLimit?: { readonly max: number; readonly windowMs: number } | undefined;
-  /**
-   * Called for each failed attempt, with its job, and for the worker's own errors other than
-   * outages. By default, the latter are emitted as process warnings.
-   */
-  readonly onError?: ((error: unknown, job: { readonly id: string } | undefined) => unknown) | undefined;
-  /** Closes the worker. */
-  readonly signal?: AbortSignal | undefined;
 }
 
 /** Totals since the worker started. */
@@ -154,18 +153,11 @@ export interface WorkerStats {
   readonly wastedClaims: number;
 }
 
-export interface QueueWorker extends AsyncDisposable {
-  /** "starting" while the worker has no lease, including during an outage. */
-  readonly state: "starting" | "running" | "closing" | "closed";
+/** A job that outlasts the grace period of close() is requeued without using an attempt. */
+export interface QueueWorker extends BackgroundWork {
   /** The number of jobs that the worker is running. */
   readonly active: number;
   readonly stats: WorkerStats;
-  /**
-   * Stops claiming jobs and waits for the running ones. After `timeoutMs` (default 30,000), it aborts
-   * their signals and requeues them without counting an attempt. Closing the client does the same
-   * after a quarter of its `closeTimeoutMs`.
-   */
-  close(options?: { readonly timeoutMs?: number | undefined }): Promise<void>;
 }
 
 /** A stored job. */

@@ -1,7 +1,8 @@
 /**
- * Types for jobs that run on one replica at a time, and for presence keys that signal a replica's
+ * Types for tasks that run on one replica at a time, and for presence keys that signal a replica's
  * liveness.
  */
+import type { BackgroundOptions, BackgroundWork } from "./background-work.ts";
 import type { CallOptions, Value } from "./kv.ts";
 import type { LockContext, HoldOptions } from "./lock.ts";
 
@@ -9,28 +10,19 @@ import type { LockContext, HoldOptions } from "./lock.ts";
  * `maxHoldMs` limits each run of the function. A run that exceeds it loses the lock, and its replica requeues
  * without waiting for it.
  */
-export interface TaskOptions extends HoldOptions {
+export interface TaskOptions extends HoldOptions, BackgroundOptions {
   /**
-   * Receives errors thrown by the function, LOST if the lock is lost during a run, and any error other than an
-   * outage that keeps the job from starting. By default, these are emitted as process warnings. Those are named
-   * `DEngineWarning`. Errors of `onSkipped` are included, but a function that merely propagates the abort of its
-   * signal has not failed.
-   */
-  readonly onError?: ((error: unknown) => unknown) | undefined;
-  /**
-   * Whether the job may move to another replica to even out the load. Moving a singleton restarts it, and
+   * Whether the task may move to another replica to even out the load. Moving a singleton restarts it, and
    * happens only on a replica that runs more than its share of singletons. A schedule moves between runs.
    * Defaults to true, or to false with `ifReturned: "stop"`.
    */
   readonly rebalance?: boolean | undefined;
-  /** Closes the job when aborted. */
-  readonly signal?: AbortSignal | undefined;
 }
 
 export interface SingletonOptions extends TaskOptions {
   /**
    * What happens when the function returns. With "restart" (the default), it runs again on some
-   * replica. With "stop", this replica closes its job and the others continue.
+   * replica. With "stop", this replica closes its task and the others continue.
    */
   readonly ifReturned?: "restart" | "stop" | undefined;
   /**
@@ -40,19 +32,8 @@ export interface SingletonOptions extends TaskOptions {
   readonly restartDelayMs?: number | undefined;
 }
 
-/** One replica's handle on a job. */
-export interface Singleton extends AsyncDisposable {
-  readonly name: string;
-  /** "stopping" means that the signal has aborted but the function has not settled yet. */
-  readonly state: "waiting" | "running" | "stopping" | "closed";
-  /**
-   * Aborts the function's signal, waits for the function to settle, and lets another replica take over. The function
-   * itself must therefore not await this. Rejects only on `timeoutMs` or `signal`, which end the wait; the job still
-   * moves to another replica only after the function settles. Until then, its `txn` remains usable. There is no
-   * default timeout.
-   */
-  close(options?: CallOptions): Promise<void>;
-}
+/** "running" while the function runs on this replica. The lock passes on only once it has settled, even after close(). */
+export type Singleton = BackgroundWork;
 
 /** An occurrence that the schedule will not run. */
 export interface SkippedRun {
@@ -67,8 +48,8 @@ export interface SkippedRun {
    *
    *   - "missed": no replica could start it in time.
    *   - "overlap": an earlier run was still in progress.
-   *   - "unconfirmed": a replica failed right after claiming it, or the cluster was restored from
-   *     an earlier backup. It may already have been started or reported.
+   *   - "unconfirmed": a replica failed right after claiming it, the schedule's keys were deleted, or the
+   *     cluster was restored from an earlier backup. It may already have been started or reported.
    */
   readonly reason: "missed" | "overlap" | "unconfirmed";
 }
@@ -111,25 +92,24 @@ export interface ScheduleContext extends LockContext {
   readonly scheduledAt: Date;
 }
 
-export interface Schedule extends Singleton {
+export interface Schedule extends BackgroundWork {
   /** The next occurrence by the local clock, whichever replica will run it. Undefined after close(). */
   readonly nextAt: Date | undefined;
 }
 
 /** `signal` and `timeoutMs` apply only to the initial put. */
-export interface RegisterOptions extends CallOptions, Pick<HoldOptions, "maxAppLagMs"> {
+export interface RegisterOptions extends CallOptions, Pick<HoldOptions, "maxAppLagMs">, Pick<BackgroundOptions, "onError"> {
   /** Maximum time that the key outlives the process. Defaults to 10,000. */
   readonly ttlMs?: number | undefined;
 }
 
-/** An ephemeral key that this process keeps alive. */
-export interface Presence extends AsyncDisposable {
+/**
+ * An ephemeral key that this process keeps alive. It is "waiting" while the lease is lost or another process owns the key.
+ * close() deletes the key unless another process owns it.
+ */
+export interface Presence extends BackgroundWork {
   /** The key as a string. Throws INVALID_ARGUMENT if it is not valid UTF-8. */
   readonly key: string;
-  /** "absent" while the lease is lost or another process owns the key. */
-  readonly state: "present" | "absent" | "closed";
   /** Changes the value. While the key is absent, the value is saved for when it is restored. */
   update(value: Value, options?: CallOptions): Promise<void>;
-  /** Deletes the key unless another process owns it. Like Lease.close(), never rejects. */
-  close(): Promise<void>;
 }

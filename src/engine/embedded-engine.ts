@@ -10,7 +10,7 @@ import { createNodeRandom } from "../host/node-random.ts";
 import type { Random } from "../host/random.ts";
 import type { FromNode, NodePort, Opened } from "../protocol/messages.ts";
 import { createAuditLog } from "./audit/audit-writer.ts";
-import type { CloseOptions, Engine } from "./engine.ts";
+import type { EngineCloseOptions, Engine } from "./engine.ts";
 import type { EngineSettings } from "./options/engine-options.ts";
 import { ClientAddresses } from "./client-addresses.ts";
 import { exposeInternals, internalsOf } from "./engine-internals.ts";
@@ -23,6 +23,7 @@ import { openNodeClient } from "./node-opening.ts";
 import type { Client, Recipes } from "../client/client.ts";
 import { addRecipes } from "../recipes/recipes.ts";
 import type { RecipeHost, Scope } from "../recipes/scope.ts";
+import { checkCloseOptions, CLOSE_OPTIONS } from "../recipes/supervision/shutdown.ts";
 import { createCaller } from "../core/kv/auth/caller.ts";
 import { checkUserOrRoleName } from "../client/auth/auth-calls.ts";
 import { auditedWaiter } from "./audit/audited-calls.ts";
@@ -32,6 +33,7 @@ import { createUserClient } from "./user-client.ts";
 import { CALL_IDS_PER_THREAD } from "../protocol/call-ids.ts";
 import { UsageMeters } from "./auth/usage-meters.ts";
 import { type Operations, createOperations } from "../client/operations.ts";
+import { checkFlag } from "../client/validation.ts";
 import { ClientCore } from "../client/client-core.ts";
 import type { CertificateManager } from "./certificates/certificate-manager.ts";
 import { watchCertificates } from "./certificates/certificate-watcher.ts";
@@ -42,6 +44,8 @@ import { LockTimes } from "../recipes/lock-times.ts";
 import { lazyCoordinationMetrics } from "./metrics/lazy-metrics.ts";
 import { traceOperations } from "../client/traced-operations.ts";
 import { findTracing } from "../host/node-tracing.ts";
+
+const ENGINE_CLOSE_OPTIONS: ReadonlySet<string> = new Set([...CLOSE_OPTIONS, "leave"]);
 
 /** Waits for the node to open. Rejects like Engine.open. */
 export function openEmbeddedEngine(
@@ -61,6 +65,12 @@ export interface Departure {
   stop(): void;
 }
 
+interface CloseHooks {
+  onClosing?(): void;
+  /** close() waits for it. Must not reject. */
+  onClosed(): Promise<void> | void;
+}
+
 // oxlint-disable-next-line typescript/no-unsafe-declaration-merging -- the constructor defines these methods
 export interface EmbeddedEngine extends Operations, Recipes {}
 
@@ -71,6 +81,9 @@ export class EmbeddedEngine extends NodeClient implements Engine {
   readonly #certificates: CertificateManager;
   readonly #scope: Scope;
   readonly #sharing: EngineSettings["sharing"];
+  readonly #closeHooks: CloseHooks[] = [];
+  /** The number of close() calls that it takes to close the engine. */
+  #references = 1;
   #closing: Promise<void> | undefined;
   #backup: RunningBackup | undefined;
   #departure: Departure | undefined;
@@ -78,6 +91,16 @@ export class EmbeddedEngine extends NodeClient implements Engine {
   /** The engine then leaves its cluster when it closes, unless it is told otherwise. */
   static setDeparture(engine: EmbeddedEngine, departure: Departure): void {
     engine.#departure = departure;
+  }
+
+  /** Hooks run in the order in which they were added. */
+  static addCloseHooks(engine: EmbeddedEngine, hooks: CloseHooks): void {
+    engine.#closeHooks.push(hooks);
+  }
+
+  /** The engine then takes one more close(). */
+  static retain(engine: EmbeddedEngine): void {
+    engine.#references++;
   }
 
   /** See Uploader.flush(). */
@@ -109,7 +132,7 @@ export class EmbeddedEngine extends NodeClient implements Engine {
         threadReporter.stop();
         this.#backup?.stop();
         this.#departure?.stop();
-        this.#scope.close().catch(() => {}); // Never rejects.
+        void this.#scope.close({ graceMs: 0 });
       },
       finishClosing: (remainingMs) => this.#authCache.audit?.close(Math.min(AUDIT_FLUSH_MS_MAX, remainingMs)),
     });
@@ -138,7 +161,8 @@ export class EmbeddedEngine extends NodeClient implements Engine {
       clock,
       random,
       timeoutMs: settings.timeoutMs,
-      closeTimeoutMs: settings.closeTimeoutMs,
+      log: settings.log && (({ level, message, fields }) => status.log(level, message, fields)),
+      keepsAlive: (lease) => heldLeases.has(lease),
       maxTxnOps: settings.maxTxnOps,
       minKeepAliveTtlMs: settings.minKeepAliveTtlMs,
       maxDataBytes: settings.maxDataBytes,
@@ -216,36 +240,38 @@ export class EmbeddedEngine extends NodeClient implements Engine {
     );
   }
 
-  close(options?: CloseOptions): Promise<void> {
-    this.#closing ??= this.#close(options);
-    return this.#closing;
+  async close(options?: EngineCloseOptions): Promise<void> {
+    options = checkCloseOptions(options, ENGINE_CLOSE_OPTIONS);
+    checkFlag(options.leave, "leave");
+    if (--this.#references > 0) return;
+    const recipesClosed = this.#scope.close(options);
+    await (this.#closing ??= this.#close(recipesClosed, options));
   }
 
-  async #close(options: CloseOptions | undefined): Promise<void> {
-    const { clock } = this.#core.context;
-    let startedAt = clock.now();
-    const recipesClosed = this.#scope.close();
+  async #close(recipesClosed: Promise<void>, options: EngineCloseOptions): Promise<void> {
+    for (const hooks of this.#closeHooks) hooks.onClosing?.();
     // If there is nothing to wait for, skip the await so that calls are rejected from this tick on.
     if (!this.#scope.isEmpty) await recipesClosed;
     // If another process goes on running the member, the backup and the membership are its concern.
-    if (this.#sharing?.handOver?.(options) === true) return await this.#core.lifecycle.close(clock.now() - startedAt);
-    const leave = options?.leave ?? this.#departure !== undefined;
-    if (leave && this.#departure !== undefined) {
-      const leftAt = clock.now();
-      await this.#departure.leave();
-      startedAt += clock.now() - leftAt;
-    }
-    if (this.#backup !== undefined) await this.#flushBackup(this.#backup, startedAt);
+    await (this.#sharing?.handOver?.(options) === true ? this.#core.lifecycle.close() : this.#closeMember(options));
+    for (const hooks of this.#closeHooks) await hooks.onClosed();
+  }
+
+  async #closeMember({ leave = this.#departure !== undefined }: EngineCloseOptions): Promise<void> {
+    const { clock } = this.#core.context;
+    if (leave && this.#departure !== undefined) await this.#departure.leave();
+    const startedAt = clock.now();
+    if (this.#backup !== undefined) await this.#flushBackup(this.#backup);
     const elapsedMs = clock.now() - startedAt;
     if (leave && this.#departure === undefined && !this.#core.lifecycle.isClosing) await this.#leave();
     await this.#core.lifecycle.close(elapsedMs);
   }
 
   /** Uploads the last writes, within the first half of closeTimeoutMs. */
-  async #flushBackup(backup: RunningBackup, startedAt: number): Promise<void> {
+  async #flushBackup(backup: RunningBackup): Promise<void> {
     const { clock, settings } = this.#core.context;
     await new Promise<void>((resolve) => {
-      const timer = clock.setTimer(startedAt + settings.closeTimeoutMs / 2 - clock.now(), () => {
+      const timer = clock.setTimer(settings.closeTimeoutMs / 2, () => {
         this.#core.status.log("warn", "closing before the backup has the latest writes", {});
         resolve();
       });

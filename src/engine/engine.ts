@@ -1,10 +1,11 @@
 /** The public interface of the embedded engine: a running node that is also a client of its cluster. */
 import type { CallOptions, ClusterId } from "../client/kv.ts";
 import type { MemberId } from "../core/raft/configuration.ts";
+import type { CloseOptions } from "../client/background-work.ts";
 import type { Client } from "../client/client.ts";
 import type { LeaderInfo, EngineState } from "../client/cluster.ts";
 
-export interface CloseOptions {
+export interface EngineCloseOptions extends CloseOptions {
   /** Leaves the cluster permanently, for scaling down. Defaults to true only with `discovery`. */
   readonly leave?: boolean | undefined;
 }
@@ -63,12 +64,10 @@ export interface Engine extends Client {
    */
   as(user: string): Client;
   /**
-   * Shuts down gracefully. Idempotent, never rejects, and settles within `closeTimeoutMs` plus the time to stop two
-   * threads.
+   * Shuts down gracefully. Idempotent, and rejects only with INVALID_ARGUMENT.
    *
-   * First the signals of locks and tasks abort. Their functions have half of `closeTimeoutMs` to settle and can still
-   * call the engine; the lease of one that takes longer is left to expire. Then the engine transfers leadership,
-   * ends watches, and rejects pending calls with CLOSED, so await or handle those.
+   * First it closes background work and locks, as `Client.close` describes. Then, within `closeTimeoutMs` plus the time to
+   * stop two threads, it transfers leadership, ends watches, and rejects pending calls with CLOSED, so await or handle those.
    *
    * With `leave`, the member first leaves the cluster permanently, which may take an additional `closeTimeoutMs`. If
    * the others would lose quorum, it stays a member and logs why. It can rejoin with the same directory only with
@@ -76,7 +75,7 @@ export interface Engine extends Client {
    *
    * With `discovery`, `leave` defaults to true, the directory can be reused, and the last replica seals the backup.
    */
-  close(options?: CloseOptions): Promise<void>;
+  close(options?: EngineCloseOptions): Promise<void>;
   /** Undoes unref(). */
   ref(): this;
   /** Lets the process exit while the engine is open. */

@@ -9,7 +9,7 @@ import type { EngineState, LeaderInfo } from "../client/cluster.ts";
 import type { StatusTracker } from "../client/cluster/status-tracker.ts";
 import type { CallOptions, ClusterId } from "../client/kv.ts";
 import { type ClientContext, CALL_OPTIONS, abortedError } from "../client/calls/client-context.ts";
-import { addSharedAbortListener, removeSharedAbortListener } from "../client/calls/abort-listeners.ts";
+import { addSharedAbortListener, removeSharedAbortListener } from "../host/abort-listeners.ts";
 import { EngineError } from "../errors.ts";
 import { withPeerProblems } from "../protocol/peer-problems.ts";
 

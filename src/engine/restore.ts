@@ -20,7 +20,7 @@ import { openDiskStorage } from "../storage/thread/disk-storage.ts";
 import { MEMBER_NAME_LENGTH_MAX } from "../core/limits.ts";
 import { checkNumber, checkOptions, checkSignal } from "../client/validation.ts";
 import { checkBootstrap, checkMemberName } from "./options/bootstrap.ts";
-import { removeSharedAbortListener, addSharedAbortListener } from "../client/calls/abort-listeners.ts";
+import { removeSharedAbortListener, addSharedAbortListener } from "../host/abort-listeners.ts";
 import { abortedError } from "../client/calls/client-context.ts";
 import { resolveDirectory } from "./options/engine-options.ts";
 import type { LoadedSnapshotFile } from "../snapshot-file/snapshot-reader.ts";

@@ -7,7 +7,9 @@ import type { Caller } from "../core/kv/auth/caller.ts";
 import { createUserContext } from "./auth/user-calls.ts";
 import type { Client, Primitives } from "../client/client.ts";
 import { LocalReads } from "../client/data/reads.ts";
-import { Cancellation } from "../recipes/cancellation.ts";
+import type { CloseOptions } from "../client/background-work.ts";
+import { checkCloseOptions } from "../recipes/supervision/shutdown.ts";
+import { Cancellation } from "../host/cancellation.ts";
 import { LeasePool } from "../recipes/lease-pool.ts";
 import { closedError } from "../recipes/recipe-errors.ts";
 import { addRecipes } from "../recipes/recipes.ts";
@@ -29,8 +31,8 @@ export function createUserClient(engine: Engine, caller: Caller): Client {
     tracing,
   );
   const cancellation = new Cancellation();
-  const close = async (): Promise<void> => {
-    const recipesClosed = scope.close();
+  const close = async (options?: CloseOptions): Promise<void> => {
+    const recipesClosed = scope.close(checkCloseOptions(options));
     if (!scope.isEmpty) await recipesClosed;
     calls.close();
     cancellation.cancel(() => closedError("user client"));

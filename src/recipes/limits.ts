@@ -44,12 +44,23 @@ export const UNKNOWN_FIELD_PROBES_MAX = 256;
  */
 export const PENDING_UPDATES_MAX = 100_000;
 
-// Locks and jobs
+// Background work
 
-/** Default delay between runs of a singleton, and the initial backoff of any job after a failure. */
-export const JOB_RESTART_DELAY_MS = 1_000;
-/** Maximum backoff of a job after repeated failures. Holding the lock for this long resets the failure count. */
-export const JOB_BACKOFF_MS_MAX = 60_000;
+/** Default delay between the runs of a singleton or an item, and the initial backoff after any failure. */
+export const RESTART_DELAY_MS = 1_000;
+/** Maximum backoff after repeated failures. Running for this long resets it. */
+export const RESTART_DELAY_MS_MAX = 60_000;
+/** Default of `graceMs`. It leaves time to close the node within the ten seconds that `docker stop` allows. */
+export const GRACE_MS_DEFAULT = 5_000;
+/** How long close() waits after the grace period, for functions to react to their signals and for their work to be released. */
+export const ABORT_WAIT_MS = 1_000;
+/** An outage is reported at this interval, which no failover or rolling restart reaches. */
+export const OUTAGE_REPORT_MS = 60_000;
+/** Limits on a stored error with all that are nested in it, which keep it near a kilobyte. Names and codes are labels. */
+export const STORED_ERROR = { maxDepth: 6, maxErrors: 8, maxCharacters: 1_000, maxLabelLength: 64, maxStackLength: 2_000 };
+
+// Locks and tasks
+
 /**
  * Timeout for looking up the holder after a waiter has timed out. It is short because the lookup
  * only improves the error message.
@@ -79,13 +90,6 @@ export const LEASE_POOL_REUSE_MS = 1_000;
 export const LEASE_POOL_IDLE_MAX = 1_024;
 /** Maximum number of names in one lock. Each is a comparison in its holder's transactions, and a watch. */
 export const LOCK_NAMES_MAX = 32;
-/**
- * Delays between a waiter's successive checks for whether it is nested in a holder of the same lock. Most
- * waits end before the first check. The later checks cover a holder that starts awaiting the request later.
- */
-export const LOCK_NESTING_CHECKS_MS: readonly number[] = [50, 200, 750, 4_000, 8_000];
-/** Depth of the async stack that is searched for enclosing holders. */
-export const LOCK_NESTING_FRAMES_MAX = 200;
 /** Maximum permits of a semaphore. An acquisition reads up to this many keys. */
 export const SEMAPHORE_PERMITS_MAX = 10_000;
 /** Number of keys fetched per read of a lock's queue. It also limits how many waiters a release wakes. */
@@ -231,8 +235,8 @@ export const QUEUE_ATTEMPTS_DEFAULT = 3;
 export const QUEUE_STALLS_MAX_DEFAULT = 3;
 /** The jitter keeps jobs that failed together from being retried together. */
 export const QUEUE_BACKOFF_DEFAULT = { delayMs: 1_000, factor: 2, maxDelayMs: 3_600_000, jitter: 0.25 };
-/** Limits on the errors stored with a job, which keep its state below 5 KB of ASCII text. */
-export const QUEUE_ERRORS = { maxCount: 5, maxMessageLength: 500, maxStackLength: 2_000 };
+/** The number of errors that are stored with a job. Its state is rewritten after each attempt. */
+export const QUEUE_ERRORS_MAX = 5;
 /** Upper limit of `concurrency` and `rateLimit.max`. Each rate-limited claim holds a lease for the length of the window. */
 export const QUEUE_CONCURRENCY_MAX = 100_000;
 /** Maximum number of jobs per claim. With a rate limit, each takes one of a transaction's operations. */
@@ -254,10 +258,6 @@ export const QUEUE_TAKEOVER_MS = 100;
 export const QUEUE_TAKEOVER_LATENCIES = 4;
 /** Minimum interval between removals of finished jobs, so that they are removed in batches. */
 export const QUEUE_RETENTION_INTERVAL_MS = 250;
-/** Default time for which a closing worker waits for its jobs. It equals Kubernetes' termination grace period. */
-export const QUEUE_CLOSE_TIMEOUT_MS = 30_000;
-/** How long a closing worker waits for handlers after aborting their signals. */
-export const QUEUE_ABORT_GRACE_MS = 1_000;
 /** Maximum number of queues in the metrics, which bounds the cost and the cardinality of a scrape. */
 export const QUEUE_METRICS_QUEUES_MAX = 100;
 
@@ -278,13 +278,11 @@ export const IMPORT_LINE_ELEMENTS_MAX = 1_000;
 export const LOCK_STAMP_DELAY_MS = 2_000;
 /** Runs in a job's log. The whole log is rewritten for each run, so it is kept to about a kilobyte. */
 export const JOB_LOGGED_RUNS = 10;
-/** Characters of an error's message that the log keeps. */
-export const JOB_LOGGED_ERROR_LENGTH_MAX = 500;
 /** A larger value is not parsed as a log. It allows for the longest errors and owners with every character escaped. */
-export const JOB_LOG_BYTES_MAX: number = 64 << 10;
+export const JOB_LOG_BYTES_MAX: number = 256 << 10;
 /** A longer cron expression in a log is ignored. One that lists every value of every field has about half this length. */
 export const JOB_LOGGED_CRON_LENGTH_MAX = 1_024;
-/** How long a singleton's last failure stays visible. Several times JOB_BACKOFF_MS_MAX, so that repeated failures add up. */
+/** How long a singleton's last failure stays visible. Several times RESTART_DELAY_MS_MAX, so that repeated failures add up. */
 export const SINGLETON_RUN_LOG_TTL_MS = 300_000;
 /** How long a request to run a schedule waits for a replica, so that it does not take effect much later. */
 export const SCHEDULE_RUN_REQUEST_TTL_MS = 60_000;

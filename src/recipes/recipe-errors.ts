@@ -1,7 +1,5 @@
-/** Classifies transient errors, and reports other errors when there is no caller to reject. */
-import { inspect } from "node:util";
+/** Classifies the errors that recipes retry, and contains those of callbacks. */
 import { EngineError } from "../errors.ts";
-import { emitProcessWarning } from "../host/node-process.ts";
 
 /**
  * Returns whether the error was caused by an outage, including a lease that expired during one.
@@ -20,21 +18,6 @@ export function isLeaseMissing(error: unknown): boolean {
 
 export function closedError(resource: string): EngineError {
   return new EngineError("CLOSED", `${resource} is closed`, {});
-}
-
-/** Emits a process warning named "DEngineWarning" with the error as its `cause`. */
-export function warnAboutError(message: string, error: unknown): void {
-  const warning = new Error(`${message}: ${describeThrown(error)}`, { cause: error });
-  warning.name = "DEngineWarning";
-  emitProcessWarning(warning);
-}
-
-function describeThrown(error: unknown): string {
-  try {
-    return inspect(error);
-  } catch {
-    return "the thrown value cannot be inspected";
-  }
 }
 
 /** Invokes a user callback, passing any exception or rejection to `onError`. */

@@ -5,7 +5,7 @@
 import { invalidArgument } from "../errors.ts";
 import type { Client, Primitives, Recipes } from "../client/client.ts";
 import type { DistributeOptions, ItemHandler } from "../client/distribution.ts";
-import type { Singleton, SingletonOptions } from "../client/task.ts";
+import type { SingletonOptions } from "../client/task.ts";
 import type { LockContext, Lock, LockOptions } from "../client/lock.ts";
 import { withOptions, type CallbackLast } from "./callback-last.ts";
 import { DocumentCollection } from "./data/document-collection.ts";
@@ -16,7 +16,7 @@ import { Updates } from "./data/updates.ts";
 import { ItemDistributor } from "./distributions/item-distributor.ts";
 import { ItemSet } from "./distributions/item-set.ts";
 import { registerKey } from "./tasks/presence.ts";
-import { ScheduledJob } from "./tasks/schedule.ts";
+import { ScheduledTask } from "./tasks/schedule.ts";
 import { startSingleton } from "./tasks/singleton.ts";
 import { NamedElection } from "./locks/election.ts";
 import { acquireLock, parseLockOptions, tryLock, withLock } from "./locks/locks.ts";
@@ -24,25 +24,27 @@ import { NamedSemaphore } from "./locks/semaphore.ts";
 import { JobQueue } from "./queues/job-queue.ts";
 import { WindowLimiter } from "./rate-limits/window-limiter.ts";
 import { Scope, type RecipeHost, type ScopeOptions } from "./scope.ts";
+import { WORK_CONTROL } from "./supervision/work-control.ts";
 import { defineMethods } from "../client/define-methods.ts";
 import { createLazyInspection } from "./inspection/lazy-inspection.ts";
 
 /**
  * Adds the methods of Recipes to `client`, which must close the returned scope before shutting down
  * its own calls. The client's class declares the methods by merging with an interface of the same
- * name. `namespace` is the whole prefix that `client` adds to keys.
+ * name.
  */
-export function addRecipes(client: Primitives, host: RecipeHost, options: ScopeOptions, namespace = ""): Scope {
+export function addRecipes(client: Primitives, host: RecipeHost, options: ScopeOptions): Scope {
   const scope = new Scope(client, host, options);
-  defineMethods(client, createRecipes(scope, namespace));
+  defineMethods(client, createRecipes(scope));
+  Object.defineProperty(client, WORK_CONTROL, { value: scope, configurable: true });
   return scope;
 }
 
-function createRecipes(scope: Scope, namespace: string): Recipes {
+function createRecipes(scope: Scope): Recipes {
+  const { namespace } = scope;
   // The recipes are installed before any of them can be called.
   const client = scope.client as Client;
   const updates = new Updates(scope);
-  const declareJob = <T extends Singleton>(job: T): T => scope.declare(JSON.stringify([namespace + job.name]), job);
   return {
     ...createLazyInspection(scope, namespace),
     update: (key, change, options) => updates.update(key, change, options),
@@ -50,12 +52,12 @@ function createRecipes(scope: Scope, namespace: string): Recipes {
     collection: (name, options) => new DocumentCollection(client, scope, name, options),
     namespace: (prefix) =>
       new Namespace(client, prefix, (inner) =>
-        addRecipes(
-          inner,
-          scope.host,
-          { operatorCalls: scope.operatorCalls, parent: scope, leasePool: scope.leasePool },
-          namespace + prefix,
-        ),
+        addRecipes(inner, scope.host, {
+          operatorCalls: scope.operatorCalls,
+          parent: scope,
+          leasePool: scope.leasePool,
+          namespace: namespace + prefix,
+        }),
       ),
     planRevert: async (range, options) => {
       // A relative time counts from the call, however long loading takes.
@@ -73,17 +75,13 @@ function createRecipes(scope: Scope, namespace: string): Recipes {
     semaphore: (name, options) => new NamedSemaphore(scope, name, options),
     election: (name) => new NamedElection(scope, name),
     singleton: (name: string, ...rest: CallbackLast<SingletonOptions, (context: LockContext) => unknown>) =>
-      declareJob(startSingleton(scope, name, ...withOptions(rest))),
+      startSingleton(scope, name, ...withOptions(rest)),
     schedule: (name, when, work, ...extraArgs: readonly unknown[]) => {
       if (extraArgs.length > 0) throw invalidArgument("options", "must be passed before the function, as in { cron, timeZone }");
-      return declareJob(new ScheduledJob(scope, name, when, work));
+      return new ScheduledTask(scope, name, when, work);
     },
-    distribute: (name: string, items: readonly string[], ...rest: CallbackLast<DistributeOptions, ItemHandler>) => {
-      const [options, work] = withOptions(rest);
-      const distributor = new ItemDistributor(scope, name, items, options, work);
-      // Different owners are different replicas.
-      return scope.declare(JSON.stringify([namespace, name, options.owner]), distributor);
-    },
+    distribute: (name: string, items: readonly string[], ...rest: CallbackLast<DistributeOptions, ItemHandler>) =>
+      new ItemDistributor(scope, name, items, ...withOptions(rest)),
     distribution: (name) => new ItemSet(scope, name),
     queue: (name, options) => new JobQueue(scope, name, options) as never,
     rateLimiter: (name, options) => new WindowLimiter(scope, name, options),

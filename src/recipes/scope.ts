@@ -11,6 +11,12 @@ import { LeasePool } from "./lease-pool.ts";
 import { CLIENT_RESOURCES_MAX } from "./limits.ts";
 import type { OperatorCalls } from "../client/operator-calls.ts";
 import type { LockTimes } from "./lock-times.ts";
+import type { CloseOptions } from "../client/background-work.ts";
+import type { LogRecord } from "../client/settings.ts";
+import { closedError } from "./recipe-errors.ts";
+import { declare, type Declarations, type Declared } from "./supervision/declarations.ts";
+import { Shutdown } from "./supervision/shutdown.ts";
+import type { WorkControl } from "./supervision/work-control.ts";
 import type { Tracing } from "../host/tracing.ts";
 
 /** A recipe's dependencies other than its client. A namespace shares its parent's. */
@@ -19,8 +25,8 @@ export interface RecipeHost {
   readonly random: Random;
   /** The client's default call timeout. */
   readonly timeoutMs: number;
-  /** Timeout for the client's close(), half of which goes to the recipes. */
-  readonly closeTimeoutMs: number;
+  /** Undefined if the client has no `log` option. Never throws. */
+  readonly log: ((record: LogRecord) => void) | undefined;
   /** The limits of the member. */
   readonly maxTxnOps: number;
   readonly minKeepAliveTtlMs: number;
@@ -39,34 +45,31 @@ export interface RecipeHost {
   loadBackupReader(): Promise<{ readonly readBackupAt: ReadBackupAt }>;
   /** Returns the cluster ID, or "" while it is unknown. A restore changes it. */
   clusterId(): string;
+  /** Returns whether this client keeps the lease alive. */
+  keepsAlive(lease: LeaseId): boolean;
   /** Returns the ID for a recipe's lease, if the lease should end with this process. */
   readonly newLeaseId?: () => LeaseId | undefined;
   /** Shared by the clients whose declarations replace each other. By default, each client has its own. */
-  readonly declaredJobs?: DeclaredJobs;
-  /** If false, jobs and queue workers close as soon as they are declared. */
-  readonly runsJobs?: boolean;
+  readonly declarations?: Declarations | undefined;
   /** Keeps the process alive until the promise settles, even after unref(). */
   keepAliveFor?(pending: Promise<unknown>): void;
 }
 
 /** A resource that closes with the client that created it. */
 export interface ScopedResource {
-  close(): Promise<void>;
-  /** Aborts the work that close() would wait for. */
-  abort?(): void;
+  close(options: CloseOptions): Promise<void>;
 }
-
-/** The latest declaration of each job, by name. */
-export type DeclaredJobs = Map<string, Pick<ScopedResource, "close">>;
 
 export interface ScopeOptions {
   readonly operatorCalls: OperatorCalls;
   readonly parent?: Scope;
   readonly leasePool?: LeasePool;
+  /** The whole prefix that the client adds to keys. */
+  readonly namespace?: string;
 }
 
 /** One per client. */
-export class Scope {
+export class Scope implements WorkControl {
   readonly client: Primitives;
   readonly host: RecipeHost;
   readonly leasePool: LeasePool;
@@ -74,32 +77,36 @@ export class Scope {
   readonly operatorCalls: OperatorCalls;
   /** The client that addresses the whole store with the same identity: `client`, unless that is a namespace. */
   readonly rootClient: Primitives;
+  readonly namespace: string;
   readonly #parent: Scope | undefined;
   readonly #resources = new Set<ScopedResource>();
-  readonly #declaredJobs: DeclaredJobs;
-  #declaredNames: Map<object, string> | undefined;
+  readonly #declarations: Declarations;
+  /** The background work of this scope and of those below it, each with the function that withdraws its declaration. */
+  readonly #work = new Map<ScopedResource, () => void>();
+  #heldUntil: Promise<void> | undefined;
+  #shutdown: Shutdown | undefined;
   #isClosed = false;
-  #closing: Promise<void> | undefined;
 
   /**
    * A namespace passes `parent`, which owns this scope only while it is non-empty. A namespace can
    * therefore be created per request and need not be closed. It also passes its parent's
    * `leasePool`, which a client with another identity must not share.
    */
-  constructor(client: Primitives, host: RecipeHost, { operatorCalls, parent, leasePool }: ScopeOptions) {
+  constructor(client: Primitives, host: RecipeHost, { operatorCalls, parent, leasePool, namespace = "" }: ScopeOptions) {
+    this.namespace = namespace;
     this.operatorCalls = operatorCalls;
     this.leasePool = leasePool ?? new LeasePool(client, host.clock);
     this.#parent = parent;
     this.rootClient = parent?.operatorCalls === operatorCalls ? parent.rootClient : client;
-    // A client with another identity must not replace its parent's jobs.
+    // A client with another identity must not replace its parent's background work.
     const inherited =
-      parent === undefined ? host.declaredJobs : parent.leasePool === leasePool ? parent.#declaredJobs : undefined;
-    this.#declaredJobs = inherited ?? new Map();
+      parent === undefined ? host.declarations : parent.leasePool === leasePool ? parent.#declarations : undefined;
+    this.#declarations = inherited ?? new Map();
     this.client = client;
     this.host = host;
   }
 
-  /** True from the moment close() is called. */
+  /** True once close() has stopped waiting for background work. */
   get isClosed(): boolean {
     return this.#isClosed || this.#parent?.isClosed === true;
   }
@@ -115,7 +122,7 @@ export class Scope {
       const details = { limit: "resources", max: CLIENT_RESOURCES_MAX, retryAfterMs: RETRY_AFTER_RESOURCE_MS };
       throw new EngineError(
         "OVERLOADED",
-        `too many open locks, jobs and views on this client (limit ${CLIENT_RESOURCES_MAX})`,
+        `too many open locks, tasks and views on this client (limit ${CLIENT_RESOURCES_MAX})`,
         details,
       );
     }
@@ -123,23 +130,24 @@ export class Scope {
     this.#resources.add(resource);
   }
 
-  /**
-   * Records a registered job, and closes the one that was declared under this name before, as
-   * happens on a hot reload. The job's lock keeps the two from overlapping.
-   */
-  declare<T extends ScopedResource>(name: string, job: T): T {
-    void this.#declaredJobs.get(name)?.close();
-    this.#declaredJobs.set(name, job);
-    (this.#declaredNames ??= new Map()).set(job, name);
-    if (this.host.runsJobs === false) void job.close();
-    return job;
+  /** Registers background work, and replaces what was declared with this identity before. Throws CLOSED or OVERLOADED. */
+  declare(work: ScopedResource & Declared, identity: readonly unknown[], allowsSiblings: boolean): void {
+    const scopes = this.#withAncestors();
+    if (scopes.some((scope) => scope.#shutdown !== undefined)) throw closedError("client");
+    this.register(work);
+    const withdraw = declare(this.#declarations, JSON.stringify(identity), work, allowsSiblings);
+    for (const scope of scopes) scope.#work.set(work, withdraw);
+  }
+
+  #withAncestors(): Scope[] {
+    return [this, ...(this.#parent === undefined ? [] : this.#parent.#withAncestors())];
   }
 
   unregister(resource: ScopedResource): void {
-    const name = this.#declaredNames?.get(resource);
-    if (name !== undefined) {
-      this.#declaredNames!.delete(resource);
-      if (this.#declaredJobs.get(name) === resource) this.#declaredJobs.delete(name);
+    const withdraw = this.#work.get(resource);
+    if (withdraw !== undefined) {
+      withdraw();
+      for (const scope of this.#withAncestors()) scope.#work.delete(resource);
     }
     // A lock unregisters as soon as it starts closing, but a closing client must still wait for its
     // release.
@@ -148,34 +156,51 @@ export class Scope {
     if (this.isEmpty) this.#parent?.unregister(this);
   }
 
-  abort(): void {
-    for (const resource of this.#resources) resource.abort?.();
+  /** Set while new background work must wait. */
+  get heldUntil(): Promise<void> | undefined {
+    return this.#heldUntil ?? this.#parent?.heldUntil;
+  }
+
+  holdWork(): () => void {
+    let release!: () => void;
+    const held = (this.#heldUntil = new Promise<void>((resolve) => (release = resolve)));
+    return () => {
+      if (this.#heldUntil === held) this.#heldUntil = undefined;
+      release();
+    };
+  }
+
+  async closeWork(options: CloseOptions): Promise<void> {
+    this.holdWork();
+    await Promise.all([...this.#work.keys()].map((work) => work.close(options)));
   }
 
   /**
-   * Closes all owned resources concurrently. The client calls this while its own calls still work,
-   * so that locks can be released. Resolves within half of `closeTimeoutMs`.
+   * Closes background work first, because its functions may need locks and views to finish, and then everything else. The
+   * client calls this while its own calls still work. Resolves at most ABORT_WAIT_MS after the grace period.
    */
-  close(): Promise<void> {
-    if (!this.#isClosed) {
-      this.#isClosed = true;
-      if (this.leasePool.client === this.client) void this.leasePool.drain();
-      if (!this.isEmpty) this.#closing = this.#closeResources();
+  close(options: CloseOptions): Promise<void> {
+    const isFirst = this.#shutdown === undefined;
+    const shutdown = (this.#shutdown ??= new Shutdown(this.host.clock));
+    shutdown.begin(options, () => closedError("client"));
+    if (isFirst) {
+      const inherited = { graceMs: Number.POSITIVE_INFINITY, signal: shutdown.aborting.signal };
+      const closeResources = (): void => this.#closeResources(shutdown, inherited);
+      if (this.#work.size === 0) closeResources();
+      else void this.closeWork(inherited).then(closeResources);
+      shutdown.aborting.onCancel(closeResources);
     }
-    return this.#closing ?? Promise.resolve();
+    return shutdown.ended.wait();
   }
 
-  async #closeResources(): Promise<void> {
-    const closed = Promise.allSettled([...this.#resources].map(async (resource) => resource.close()));
-    await new Promise<void>((resolve) => {
-      const timer = this.host.clock.setTimer(this.host.closeTimeoutMs / 2, resolve);
-      const done = (): void => {
-        timer.cancel();
-        resolve();
-      };
-      closed.then(done, done);
+  #closeResources(shutdown: Shutdown, options: CloseOptions): void {
+    if (this.#isClosed) return;
+    this.#isClosed = true;
+    if (this.leasePool.client === this.client) void this.leasePool.drain();
+    void Promise.allSettled([...this.#resources].map(async (resource) => resource.close(options))).then(() => shutdown.end());
+    shutdown.ended.onCancel(() => {
+      this.#resources.clear();
+      this.#parent?.unregister(this);
     });
-    this.#resources.clear();
-    this.#parent?.unregister(this);
   }
 }

@@ -1,14 +1,16 @@
 /** Wires a remote client to the real clock, real sockets and a lease renewal thread. */
 import { withUnrefTimers, type Timer } from "../host/clock.ts";
 import { createNodeClock } from "../host/node-clock.ts";
+import { isDevelopment } from "../host/node-process.ts";
 import { createNodeRandom } from "../host/node-random.ts";
 import { parseEndpoint } from "../rpc/grpc/address.ts";
 import { Credentials } from "./grpc/credentials.ts";
 import { createDial } from "./dial.ts";
 import { HostResolver, type Lookup } from "./host-resolver.ts";
 import { startLeaseThread } from "./lease-thread.ts";
-import { resolveConnectOptions, type ConnectOptions, type RemoteClient } from "./options.ts";
+import { resolveConnectOptions, type ConnectOptions, type ConnectSettings, type RemoteClient } from "./options.ts";
 import { openRemoteClient, type RemoteHost } from "./remote-client.ts";
+import { sharedDeclarations, type Declarations } from "../recipes/supervision/declarations.ts";
 import { findTracing } from "../host/node-tracing.ts";
 
 /** Implements connect(). `lookup` replaces the system resolver. */
@@ -32,10 +34,17 @@ export function connectOverNetwork(options: ConnectOptions | string, lookup?: Lo
     recipeClock: clock,
     random: createNodeRandom(),
     tracing: findTracing(),
+    declarations: findDeclarations(settings),
     dial: createDial(settings, credentials, backgroundClock, resolver),
     resolved: Promise.all(settings.endpoints.map((endpoint) => resolver.prefetch(parseEndpoint(endpoint, false).host))),
     startThread: settings.thread === "worker" ? startThread : undefined,
     keepAlive,
     close: () => credentials.close(),
   });
+}
+
+/** A development server connects again on each hot reload. Anywhere else, such as in a test, each client is a replica. */
+function findDeclarations({ endpoints, auth }: ConnectSettings): Declarations | undefined {
+  if (!isDevelopment()) return undefined;
+  return sharedDeclarations(JSON.stringify([endpoints, auth !== undefined && "username" in auth && auth.username]));
 }

@@ -114,6 +114,8 @@ export interface ConnectSettings {
   readonly pingTimeoutMs: number;
   readonly thread: "worker" | "inline";
   /** Never throws. */
+  /** Whether the caller passed `log`. */
+  readonly hasLog: boolean;
   readonly log: (record: LogRecord) => void;
 }
 
@@ -178,6 +180,7 @@ export function resolveConnectOptions(input: ConnectOptions | string): ConnectSe
     timeoutMs: Math.min(timeoutMs, Number.MAX_SAFE_INTEGER),
     pingTimeoutMs,
     thread,
+    hasLog: log !== undefined,
     // A logger that throws or rejects must not stop the client.
     log: (record) => void (async () => log?.(record))().catch(() => {}),
   };

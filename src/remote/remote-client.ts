@@ -4,7 +4,7 @@
  */
 import { CLIENT_SESSION, type MemberLimits } from "../wire/remote-protocol.ts";
 import { validatePassword } from "../client/auth/passwords.ts";
-import { rejectWithCallerStack } from "../client/caller-stack.ts";
+import { rejectWithCallerStack } from "../host/caller-stack.ts";
 import { abortedError } from "../client/calls/client-context.ts";
 import {
   CALL_BATCH_BYTES_MAX,
@@ -14,6 +14,8 @@ import {
   SCAN_PAGE_BYTES,
 } from "../client/limits.ts";
 import type { Primitives } from "../client/client.ts";
+import type { CloseOptions } from "../client/background-work.ts";
+import { checkCloseOptions } from "../recipes/supervision/shutdown.ts";
 import { addRecipes } from "../recipes/recipes.ts";
 import { invalidArgument, type EngineError } from "../errors.ts";
 import type { Clock, Timer } from "../host/clock.ts";
@@ -43,6 +45,7 @@ export interface RemoteHost {
   readonly random: Random;
   readonly dial: Dial;
   readonly tracing?: Tracing | undefined;
+  readonly declarations?: RecipeHost["declarations"];
   /** Resolves when the names of the endpoints have been looked up once. */
   readonly resolved?: Promise<unknown>;
   /** Sets whether the client keeps the process alive. */
@@ -185,11 +188,12 @@ class RemotePort implements NodePort, RouterListener {
       (traceparent, call) => this.#propagate(context.calls, traceparent, call),
     );
     let closing: Promise<void> | undefined;
-    const close = (): Promise<void> => {
+    const close = async (options?: CloseOptions): Promise<void> => {
+      options = checkCloseOptions(options);
       this.#isClosing = true;
       this.#updateKeepAlive();
-      const recipesClosed = scope.close();
-      return (closing ??= scope.isEmpty ? lifecycle.close() : recipesClosed.then(() => lifecycle.close()));
+      const recipesClosed = scope.close(options);
+      await (closing ??= scope.isEmpty ? lifecycle.close() : recipesClosed.then(() => lifecycle.close()));
     };
     const client: Primitives & Pick<RemoteClient, "ref" | "unref"> = {
       ...operations,
@@ -212,7 +216,9 @@ class RemotePort implements NodePort, RouterListener {
       clock,
       random,
       timeoutMs: this.#settings.timeoutMs,
-      closeTimeoutMs: CLOSE_TIMEOUT_MS_DEFAULT,
+      log: this.#settings.hasLog ? this.#settings.log : undefined,
+      declarations: this.#host.declarations,
+      keepsAlive: (lease) => heldLeases.has(lease),
       maxTxnOps: context.settings.maxTxnOps,
       minKeepAliveTtlMs: context.settings.minKeepAliveTtlMs,
       maxDataBytes: context.settings.maxDataBytes,

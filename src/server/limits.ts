@@ -419,8 +419,6 @@ export const WIRE_REQUEST_BYTES_MAX = 2_097_152;
 export const LISTEN_ADDRESSES_MAX = 16;
 /** The largest accepted value of `maxConcurrentStreams`. */
 export const CONCURRENT_STREAMS_CEILING = 1_000_000;
-/** Default time that Server.close() waits for in-flight calls before it terminates them. */
-export const SERVER_CLOSE_TIMEOUT_MS_DEFAULT = 5_000;
 
 // Server threads
 

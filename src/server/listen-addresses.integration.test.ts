@@ -54,7 +54,7 @@ void test("a stale socket from a killed server is replaced, and any other file i
   assert.ok(existsSync(socket));
   const { engine, server } = await startServed(context, { listen: `unix:${socket}` });
   assert.deepEqual(JSON.parse(await get(socket, "/health")), { health: "true", reason: "" });
-  await server.close({ timeoutMs: 0 });
+  await server.close({ graceMs: 0 });
   const file = path.join(directory, "file");
   writeFileSync(file, "precious");
   await assert.rejects(serve(engine, { listen: `unix:${file}` }), { code: "IN_USE" });

@@ -5,7 +5,6 @@
  */
 import type { Certificate } from "../engine/certificates/certificate.ts";
 import type { CertificateHandle } from "../engine/certificates/certificate-manager.ts";
-import { checkNumber, checkOptions } from "../client/validation.ts";
 import type { Engine } from "../engine/engine.ts";
 import { canAttach } from "../engine/attached-engine.ts";
 import { internalsOf } from "../engine/engine-internals.ts";
@@ -26,11 +25,12 @@ import {
   type ResolvedServeOptions,
   type ServeOptions,
 } from "./serve-options.ts";
-import { SERVER_CLOSE_TIMEOUT_MS_DEFAULT } from "./limits.ts";
+import type { CloseOptions } from "../client/background-work.ts";
+import { checkCloseOptions } from "../recipes/supervision/shutdown.ts";
+import { onAbort } from "../host/cancellation.ts";
+import { GRACE_MS_DEFAULT } from "../recipes/limits.ts";
 
 export type { ServeOptions, ServerTlsOptions } from "./serve-options.ts";
-
-const KNOWN_CLOSE_OPTIONS: ReadonlySet<string> = new Set(["timeoutMs"]);
 
 /** A running server. */
 export interface Server extends AsyncDisposable {
@@ -44,10 +44,10 @@ export interface Server extends AsyncDisposable {
    */
   renewCertificates(): void;
   /**
-   * Stops accepting connections, waits up to `timeoutMs` (default 5,000) for in-flight calls, then closes. The
+   * Stops accepting connections, waits up to `graceMs` (default 5,000) for in-flight calls, then closes. The
    * engine stays open. Idempotent. Watches and blocking calls end immediately.
    */
-  close(options?: { readonly timeoutMs?: number | undefined }): Promise<void>;
+  close(options?: CloseOptions): Promise<void>;
 }
 
 /**
@@ -201,18 +201,20 @@ class RunningServer implements Server {
     this.#parts.certificate?.reload();
   }
 
-  async close(options: { readonly timeoutMs?: number | undefined } = {}): Promise<void> {
-    checkOptions(options, KNOWN_CLOSE_OPTIONS, "options");
-    const { timeoutMs = SERVER_CLOSE_TIMEOUT_MS_DEFAULT } = options;
-    checkNumber(timeoutMs, "timeoutMs", { min: 0, max: TIMER_MS_MAX, integer: false });
-    this.#closing ??= this.#close(timeoutMs);
-    await this.#closing;
+  async close(options?: CloseOptions): Promise<void> {
+    const { graceMs, signal } = checkCloseOptions(options);
+    if (this.#closing === undefined) {
+      this.#parts.withdrawAddresses();
+      this.#parts.certificate?.close();
+      this.#closing = this.#drain(graceMs ?? GRACE_MS_DEFAULT);
+    } else if (graceMs !== undefined) void this.#drain(graceMs);
+    await this.#closing.finally(onAbort(signal, () => void this.#drain(0)));
   }
 
-  async #close(graceMs: number): Promise<void> {
-    const { first, threads, certificate, withdrawAddresses } = this.#parts;
-    withdrawAddresses();
-    certificate?.close();
+  /** The call whose grace period ends first closes the connections, which ends the other calls too. */
+  async #drain(graceMs: number): Promise<void> {
+    const { first, threads } = this.#parts;
+    graceMs = Math.min(graceMs, TIMER_MS_MAX);
     await Promise.all([first.close(graceMs), threads?.close(graceMs)]);
   }
 

@@ -1,15 +1,13 @@
 /** Opens an engine on the node that another process runs. Loaded only when there is such a process. */
 import { CALL_BATCH_BYTES_MAX } from "../client/limits.ts";
 import type { LogRecord } from "../client/settings.ts";
-import { openEmbeddedEngine } from "../engine/embedded-engine.ts";
-import type { Engine } from "../engine/engine.ts";
+import { EmbeddedEngine, openEmbeddedEngine } from "../engine/embedded-engine.ts";
 import { internalsOf, type EngineInternals } from "../engine/engine-internals.ts";
 import type { EngineSettings } from "../engine/options/engine-options.ts";
 import { createNodeClock } from "../host/node-clock.ts";
 import { digestOption } from "../protocol/processes/option-digest.ts";
 import { openProcessConnection } from "../remote/local/process-connection.ts";
 import { CLIENT_SESSION } from "../wire/remote-protocol.ts";
-import { replaceClose } from "./local-engines.ts";
 import { compareNodeOptions, type OptionsOfProcess } from "./node-options.ts";
 import { ProcessPort, type Successor } from "./process-port.ts";
 
@@ -38,7 +36,7 @@ export async function attachToOwner({
   signal,
   onDenied,
   successor,
-}: AttachOptions): Promise<Engine | undefined> {
+}: AttachOptions): Promise<EmbeddedEngine | undefined> {
   if (signal?.aborted === true) return undefined;
   const clock = createNodeClock();
   const controller = new AbortController();
@@ -79,7 +77,7 @@ export async function attachToOwner({
   internals.context.calls.limitBatches({ calls: CLIENT_SESSION.window / 4, bytes: CALL_BATCH_BYTES_MAX });
   log({ level: "info", message: "attached to the node", fields: { pid: owner.pid } });
   if (warning !== undefined) log(warning);
-  const close = engine.close.bind(engine);
   // Leaving the cluster has a time limit of its own.
-  return replaceClose(engine, (options) => close(options).then(() => port.closeHost()));
+  EmbeddedEngine.addCloseHooks(engine, { onClosed: () => port.closeHost() });
+  return engine;
 }

@@ -4,16 +4,18 @@
  * package use it too, so its shape may only grow.
  */
 import type { Engine } from "../engine/engine.ts";
-import type { DeclaredJobs } from "../recipes/scope.ts";
+import type { Declarations } from "../recipes/supervision/declarations.ts";
 import type { NodeOptionValues } from "./node-options.ts";
 
 export interface LocalEngine {
   readonly engine: Engine;
   readonly options: NodeOptionValues;
+  /** The engine then takes one more close(). */
+  retain(): void;
 }
 
 export interface LocalEngines {
-  readonly jobs: DeclaredJobs;
+  readonly declarations: Declarations;
   /** Those that are not closing, oldest first. */
   readonly engines: Set<LocalEngine>;
   /** Number of engines that are opening, open or closing. */
@@ -25,12 +27,8 @@ const REGISTRY = Symbol.for("d-engine.localEngines");
 /** `directory` must be a real path. Call `release` once, when the engine has closed or has failed to open. */
 export function acquireLocalEngines(directory: string): { readonly local: LocalEngines; release(): void } {
   const registry = ((globalThis as { [REGISTRY]?: Map<string, LocalEngines> })[REGISTRY] ??= new Map<string, LocalEngines>());
-  const local = registry.get(directory) ?? { jobs: new Map(), engines: new Set(), users: 0 };
+  const local = registry.get(directory) ?? { declarations: new Map(), engines: new Set(), users: 0 };
   registry.set(directory, local);
   local.users++;
   return { local, release: () => void (--local.users === 0 && registry.delete(directory)) };
-}
-
-export function replaceClose(engine: Engine, close: Engine["close"]): Engine {
-  return Object.defineProperty(engine, "close", { value: close, configurable: true, writable: true });
 }

@@ -3,6 +3,7 @@ import { existsSync, realpathSync } from "node:fs";
 import { join } from "node:path";
 import { abortedError } from "../client/calls/client-context.ts";
 import type { LogRecord } from "../client/settings.ts";
+import { EmbeddedEngine } from "../engine/embedded-engine.ts";
 import type { Engine } from "../engine/engine.ts";
 import { internalsOf } from "../engine/engine-internals.ts";
 import { checkEngineOptions, openResolvedEngine } from "../engine/open-engine.ts";
@@ -16,7 +17,7 @@ import { preloadNodeThread } from "../node/threads/thread-port.ts";
 import { NODE_SOCKET, PROCESSES_DIRECTORY } from "../protocol/processes/process-messages.ts";
 import type { DataDirectoryLock } from "../storage/data-directory-lock.ts";
 import { ENGINES_PER_PROCESS_MAX, OWNER_DENIALS_MAX, OWNER_POLL_MS, OWNER_WAIT_MS } from "./limits.ts";
-import { acquireLocalEngines, replaceClose, type LocalEngine, type LocalEngines } from "./local-engines.ts";
+import { acquireLocalEngines, type LocalEngine, type LocalEngines } from "./local-engines.ts";
 import { compareNodeOptions, describeNodeOptions, type NodeOptionValues } from "./node-options.ts";
 import { isOwnDirectory, openOwner, removeIfEmpty, tryBecomeOwner } from "./ownership.ts";
 import { ProcessLeaseIds } from "./process-leases.ts";
@@ -53,20 +54,16 @@ export async function openSharedEngine(options: EngineOptions): Promise<Engine> 
   };
   try {
     if (local.engines.size >= ENGINES_PER_PROCESS_MAX) return reopenNewest(local, options.name, described, release);
-    const sharing = { recipes: { declaredJobs: local.jobs, newLeaseId: () => leaseIds?.next() } };
+    const sharing = { recipes: { declarations: local.declarations, newLeaseId: () => leaseIds?.next() } };
     const settings = { ...resolved.settings, sharing };
     // A symbolic link may point elsewhere by the time of a takeover.
     const node = { ...resolved.node, directory: realPath };
     const engine = await openOrAttach(directory, { ...options, dataDir }, { ...resolved, node, settings }, described);
     leaseIds = new ProcessLeaseIds(directory, createNodeRandom(), (record) => log(engine, record));
-    const entry: LocalEngine = { engine, options: described };
+    const entry: LocalEngine = { engine, options: described, retain: () => EmbeddedEngine.retain(engine) };
     local.engines.add(entry);
-    const close = engine.close.bind(engine);
-    let closing: Promise<void> | undefined;
-    return replaceClose(engine, (closeOptions) => {
-      local.engines.delete(entry);
-      return (closing ??= close(closeOptions).finally(onClosed));
-    });
+    EmbeddedEngine.addCloseHooks(engine, { onClosing: () => void local.engines.delete(entry), onClosed });
+    return engine;
   } catch (error) {
     onClosed();
     throw error;
@@ -78,7 +75,7 @@ async function openOrAttach(
   options: EngineOptions,
   resolved: ResolvedOptions,
   described: NodeOptionValues,
-): Promise<Engine> {
+): Promise<EmbeddedEngine> {
   const clock = createNodeClock();
   // With discovery, the owner itself may wait indefinitely for a cluster.
   const waitMs = resolved.discovery === undefined ? Math.max(OWNER_WAIT_MS, options.waitForDirMs ?? 0) : Number.POSITIVE_INFINITY;
@@ -133,7 +130,7 @@ async function openOrAttach(
 }
 
 /** The node usually fails for the same cause, and reports it properly. If not, it should run. */
-async function openUnshared(resolved: ResolvedOptions, cause: unknown): Promise<Engine> {
+async function openUnshared(resolved: ResolvedOptions, cause: unknown): Promise<EmbeddedEngine> {
   const engine = await openResolvedEngine(resolved);
   log(engine, {
     level: "warn",
@@ -149,21 +146,16 @@ function reopenNewest(local: LocalEngines, name: string | undefined, options: No
   const { engine } = newest;
   compareNodeOptions({ name, options }, { name: engine.name, options: newest.options }, process.pid);
   release();
-  const close = engine.close;
-  return replaceClose(engine, () => {
-    replaceClose(engine, close);
-    return Promise.resolve();
-  });
+  newest.retain();
+  return engine;
 }
 
 /** A build evaluates the application's modules, often in several processes and on a machine with production settings. */
 async function openForBuildStep({ log: onLog, thread, workerUrl }: EngineOptions): Promise<Engine> {
   const resolved = resolveOptions({ dataDir: "memory:", thread, workerUrl, log: onLog });
-  const engine = await openResolvedEngine({
-    ...resolved,
-    settings: { ...resolved.settings, sharing: { recipes: { runsJobs: false } } },
-  });
-  const message = "build step: using an empty in-memory store that joins no cluster and runs no tasks or jobs";
+  const engine = await openResolvedEngine(resolved);
+  internalsOf(engine)!.scope.holdWork();
+  const message = "build step: using an empty in-memory store that joins no cluster and runs no background work";
   log(engine, { level: "warn", message, fields: {} });
   return engine.unref();
 }

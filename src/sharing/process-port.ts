@@ -6,7 +6,7 @@
 import { dirname } from "node:path";
 import { assert, InvariantError } from "../core/assert.ts";
 import type { LogRecord } from "../client/settings.ts";
-import type { CloseOptions, Engine } from "../engine/engine.ts";
+import type { EngineCloseOptions, Engine } from "../engine/engine.ts";
 import { asEngineError, EngineError, fromWire, messageOf, toWire } from "../errors.ts";
 import { withUnrefTimers, type Clock, type Timer } from "../host/clock.ts";
 import { createNodeRandom } from "../host/node-random.ts";
@@ -50,7 +50,7 @@ function isPermanent(error: unknown): boolean {
 
 export class ProcessPort implements NodePort {
   /** Passed on to the node's engine, if that is in this process when this one closes. */
-  closeOptions: CloseOptions | undefined;
+  closeOptions: EngineCloseOptions | undefined;
   readonly #options: ProcessPortOptions;
   readonly #data: AttachedData;
   readonly #router: Router;

@@ -5,8 +5,8 @@ import { types } from "node:util";
 import { join } from "node:path";
 import { loadSnapshotFile, type SnapshotFileOptions, type LoadedSnapshotFile } from "./snapshot-reader.ts";
 import { randomId } from "../host/random.ts";
-import { invalidArgument } from "../errors.ts";
-import { Interruption } from "../host/interruption.ts";
+import { asEngineError, invalidArgument } from "../errors.ts";
+import { Cancellation } from "../host/cancellation.ts";
 import { readBboltMeta, type RandomAccessFile, corruptSnapshotError } from "./bbolt-reader.ts";
 import { FILE_DIGEST_BYTES } from "./format.ts";
 import { SNAPSHOT_READ_STEP_BYTES, SPOOL_MEMORY_BYTES_MAX, BBOLT_PAGE_BYTES_MAX } from "./limits.ts";
@@ -120,11 +120,11 @@ class ByteSource {
   readonly #chunks: AsyncIterator<Uint8Array>;
   #chunk: Uint8Array = new Uint8Array(0);
   #isDone = false;
-  readonly #interruption = new Interruption();
+  readonly #cancellation = new Cancellation();
 
   constructor(from: AsyncIterable<Uint8Array>, stop: Promise<never>) {
     this.#chunks = toIterator(from);
-    stop.catch((error: unknown) => this.#interruption.interrupt(error));
+    stop.catch((error: unknown) => this.#cancellation.cancel(() => asEngineError(error)));
   }
 
   /**
@@ -165,7 +165,7 @@ class ByteSource {
   /** Fetches the next chunk. Returns false at the end. */
   async #fetchChunk(): Promise<boolean> {
     if (this.#isDone) return false;
-    const { done, value } = await this.#interruption.wait(this.#chunks.next());
+    const { done, value } = await this.#cancellation.race(Promise.resolve(this.#chunks.next()));
     if (done === true) {
       this.#isDone = true;
       return false;

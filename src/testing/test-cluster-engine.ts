@@ -3,11 +3,12 @@
  * promises or streams, the time driver advances virtual time. If the machine crashes, they all
  * reject, because an application on that machine would die too.
  */
-import { rejectWithCallerStack } from "../client/caller-stack.ts";
+import { rejectWithCallerStack } from "../host/caller-stack.ts";
 import type { Client } from "../client/client.ts";
 import type { Engine } from "../engine/engine.ts";
 import { internalsOf } from "../engine/engine-internals.ts";
 import { EngineError } from "../errors.ts";
+import { WORK_CONTROL } from "../recipes/supervision/work-control.ts";
 import type { TimeDriver } from "./simulated/time-driver.ts";
 
 /** Parts of an engine whose methods are wrapped like the engine's own. */
@@ -81,7 +82,7 @@ export function createDrivenEngine<C extends Client>(target: C, driver: TimeDriv
     new Proxy(object, {
       get: (_, name) => {
         const value: unknown = Reflect.get(object, name, object);
-        if (SERVICES.has(name)) return wrap(value as object);
+        if (SERVICES.has(name) || name === WORK_CONTROL) return wrap(value as object);
         if (typeof value !== "function") return value;
         if (SYNC_METHODS.has(name) || ("stalenessMs" in object && VIEW_READS.has(name))) return value.bind(object) as unknown;
         return (...parameters: readonly unknown[]): unknown => {
@@ -89,7 +90,7 @@ export function createDrivenEngine<C extends Client>(target: C, driver: TimeDriv
             if (RESULTS_AFTER_CRASH.has(name)) return RESULTS_AFTER_CRASH.get(name);
             if (HANDLES.has(name)) throw crashError();
             if (name === "ref" || name === "unref") return proxy;
-            if (name === "close" || name === Symbol.asyncDispose) return Promise.resolve();
+            if (name === "close" || name === "closeWork" || name === Symbol.asyncDispose) return Promise.resolve();
             return STREAMS.has(name) ? crashedStream : Promise.reject(crashError());
           }
           return wrapResult(Reflect.apply(value, object, parameters));
@@ -103,9 +104,7 @@ export function createDrivenEngine<C extends Client>(target: C, driver: TimeDriv
       hasCrashed = true;
       for (const reject of [...rejects]) reject(crashError());
       // Tasks and handlers run in the test's own process, so only their signals can stop them.
-      const scope = internalsOf(target as Client as Engine)?.scope;
-      scope?.abort();
-      scope?.close().catch(() => {});
+      void internalsOf(target as Client as Engine)?.scope.close({ graceMs: 0 });
     },
   };
 }

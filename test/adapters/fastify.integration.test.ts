@@ -1,5 +1,7 @@
 /** Fastify applications with the plugin and @fastify/rate-limit. */
 import assert from "node:assert/strict";
+import { once } from "node:events";
+import { setTimeout as sleep } from "node:timers/promises";
 import { test, type TestContext } from "node:test";
 import rateLimit from "@fastify/rate-limit";
 import type { Client } from "d-engine";
@@ -57,6 +59,29 @@ test("the Fastify plugin provides the client, reports its health, and closes it 
   await assert.rejects(engine.get("next"), { code: "CLOSED" });
   // The other replica has lost its cluster.
   assert.equal((await request(`${urls[1]}/readyz`)).status, 503);
+});
+
+test("Fastify runs work only between the last onReady hook and the first onClose hook", TEST_TIMEOUT, async (context) => {
+  const { engine } = await openReplicas(context);
+  for (const backgroundWork of [true, false]) {
+    const events: string[] = [];
+    const app = fastify();
+    await app.register(dEnginePlugin, { open: () => engine.namespace("app/"), backgroundWork });
+    app.engine.singleton("relay", async ({ signal }) => {
+      events.push("run");
+      await once(signal, "abort");
+      await sleep(20);
+      events.push("stopped");
+    });
+    await app.register(async (child) => {
+      child.addHook("onReady", async () => void events.push(await sleep(200, "ready")));
+      child.addHook("onClose", async () => void events.push("closed"));
+    });
+    await app.ready();
+    await (backgroundWork ? waitUntil(() => events.length === 2) : sleep(200));
+    await app.close();
+    assert.deepEqual(events, backgroundWork ? ["ready", "run", "stopped", "closed"] : ["ready", "closed"]);
+  }
 });
 
 test("the Fastify plugin fails the start if the client cannot be opened", async () => {

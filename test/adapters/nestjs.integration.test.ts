@@ -1,6 +1,7 @@
 /** NestJS applications with the module, @nestjs/terminus and @nestjs/throttler. */
 import assert from "node:assert/strict";
 import { once } from "node:events";
+import { setTimeout as sleep } from "node:timers/promises";
 import { test, type TestContext } from "node:test";
 import {
   Controller,
@@ -13,7 +14,7 @@ import {
   type INestApplication,
   type ModuleMetadata,
 } from "@nestjs/common";
-import { APP_GUARD, NestFactory } from "@nestjs/core";
+import { APP_GUARD, NestFactory, REQUEST } from "@nestjs/core";
 import { HealthCheckService, TerminusModule } from "@nestjs/terminus";
 import { Throttle, ThrottlerGuard, ThrottlerModule } from "@nestjs/throttler";
 import type { Client, LockContext, Queue, QueueJob, QueueJobContext, ScheduleContext } from "d-engine";
@@ -56,7 +57,7 @@ async function start(context: TestContext, metadata: ModuleMetadata, errors: unk
 class Jobs {
   readonly ticks: number[] = [];
   isRelay = false;
-  isDestroyed = false;
+  hasRelayStopped = false;
   isSlowJobRunning = false;
   readonly #client: Client;
 
@@ -74,6 +75,7 @@ class Jobs {
     this.isRelay = true;
     await once(signal, "abort");
     this.isRelay = false;
+    this.hasRelayStopped = true;
   }
 
   @QueueProcessor("mail", { concurrency: 2 })
@@ -81,14 +83,10 @@ class Jobs {
     if (data === "bad") throw new Error("no mailbox");
     if (data === "slow") {
       this.isSlowJobRunning = true;
-      await waitUntil(() => this.isDestroyed);
+      await waitUntil(() => this.hasRelayStopped);
     }
     stage({ success: [{ increment: "sent" }] });
     return data;
-  }
-
-  onModuleDestroy(): void {
-    this.isDestroyed = true;
   }
 
   async onApplicationShutdown(): Promise<void> {
@@ -147,7 +145,7 @@ test(
       await waitUntil(async () => (await request(`${url}/readyz`)).text.includes('"d-engine":{"status":"up"'));
     }
     await assert.rejects(mail.waitForResult((await mail.add("bad", { maxAttempts: 1 })).id), { code: "REJECTED" });
-    await waitUntil(() => errors.includes("Jobs.send: no mailbox"));
+    await waitUntil(() => errors.some((error) => /^Jobs\.send: job .* of queue mail failed: no mailbox$/.test(String(error))));
     assert.ok(!(firstJobs.isRelay && secondJobs.isRelay));
     assert.equal((await mail.counts()).workers, 2);
 
@@ -167,8 +165,94 @@ test("a NestJS job that could never run fails the start", TEST_TIMEOUT, async (c
   const { engine } = await openReplicas(context);
   const imports = [DEngineModule.forRoot({ open: () => engine.namespace("app/") })];
   await assert.rejects(start(context, { imports, providers: [Jobs] }), /Jobs\.send.*unknown queue "mail"/);
-  for (const scope of [Scope.REQUEST, Scope.TRANSIENT])
-    await assert.rejects(start(context, { imports, providers: [{ provide: Jobs, useClass: Jobs, scope }] }), /default scope/);
+});
+
+/** Replaces the method without copying its metadata, as the decorators of many tracing libraries do. */
+function Wrapped(_target: object, _name: string, descriptor: PropertyDescriptor): void {
+  const method = descriptor.value as (...args: unknown[]) => Promise<unknown>;
+  descriptor.value = async function (this: unknown, ...args: unknown[]) {
+    return ["wrapped", await method.apply(this, args)];
+  };
+}
+
+test("NestJS runs work only between the last bootstrap hook and the first destroy hook", TEST_TIMEOUT, async (context) => {
+  const { engine } = await openReplicas(context);
+  const events: string[] = [];
+  @Injectable()
+  class Tenants {
+    @InjectEngine() readonly client!: Client;
+
+    async onApplicationBootstrap(): Promise<void> {
+      this.client.singleton("relay", async ({ signal }) => {
+        events.push("run");
+        await once(signal, "abort");
+        await sleep(20);
+        events.push("stopped");
+      });
+      await sleep(300);
+      events.push("loaded");
+    }
+
+    @Wrapped
+    @QueueProcessor("mail")
+    send(): string {
+      events.push("run");
+      return "sent";
+    }
+
+    onModuleDestroy(): void {
+      events.push("destroyed");
+    }
+  }
+  const mail = engine.namespace("app/").queue("mail");
+  const { id } = await mail.add(null);
+  const startReplica = (backgroundWork: boolean): Promise<INestApplication> => {
+    const imports = [DEngineModule.forRoot({ open: () => engine.namespace("app/"), queues: { mail: {} }, backgroundWork })];
+    return start(context, { imports, providers: [Tenants] });
+  };
+  const producer = await startReplica(false);
+  await sleep(200);
+  await producer.close();
+  assert.deepEqual(events.splice(0), ["loaded", "destroyed"]);
+
+  const app = await startReplica(true);
+  assert.deepEqual(await mail.waitForResult(id), ["wrapped", "sent"]);
+  await waitUntil(() => events.length === 3);
+  await app.close();
+  assert.deepEqual(events, ["loaded", "run", "run", "stopped", "destroyed"]);
+});
+
+test("a request-scoped or transient NestJS processor gets an instance for each job", TEST_TIMEOUT, async (context) => {
+  const { engine } = await openReplicas(context);
+  class Processor {
+    runs = 0;
+    request?: QueueJob;
+
+    @QueueProcessor("mail")
+    send(): unknown {
+      return [++this.runs, this.request?.id ?? "none"];
+    }
+  }
+  @Injectable({ scope: Scope.TRANSIENT })
+  class Transient extends Processor {}
+  @Injectable()
+  class PerRequest extends Processor {
+    constructor(@Inject(REQUEST) request: QueueJob) {
+      super();
+      this.request = request;
+    }
+  }
+  for (const provider of [Transient, PerRequest]) {
+    const client = engine.namespace(`${provider.name}/`);
+    await start(context, {
+      imports: [DEngineModule.forRoot({ open: () => client, queues: { mail: {} } })],
+      providers: [provider],
+    });
+    for (const id of ["a", "b"]) {
+      await client.queue("mail").add(null, { id });
+      assert.deepEqual(await client.queue("mail").waitForResult(id, { timeoutMs: 30_000 }), [1, provider === Transient ? "none" : id]);
+    }
+  }
 });
 
 @Controller()

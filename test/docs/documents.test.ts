@@ -40,7 +40,6 @@ test("docs/errors.md has exactly one heading per error code", () => {
     ALREADY_EXISTS: true,
     REJECTED: true,
     LOST: true,
-    DEADLOCK: true,
     UNAUTHENTICATED: true,
     PERMISSION_DENIED: true,
     IN_USE: true,

@@ -369,7 +369,9 @@ test("a build step gets an engine that touches no directory, joins no cluster an
   const work = (): void => assert.fail("a job ran");
   await engine.queue("mail").add({});
   const jobs = [engine.singleton("a", work), engine.schedule("b", { everyMs: 1_000 }, work), engine.queue("mail").work(work)];
-  await until(() => jobs.every(({ state }) => state === "closed"));
+  // Each of them would have requested a lease by the time of these responses.
+  for (let call = 0; call < 5; call++) assert.deepEqual(await engine.leases.list(), []);
+  assert.ok(jobs.every(({ state }) => state === "waiting"));
   assert.equal((await engine.queue("mail").counts()).waiting, 1);
   assert.ok(!existsSync(dataDir));
 });

@@ -18,7 +18,7 @@ import {
   type AuditRule,
   type CallOptions,
   type CampaignOptions,
-  type CloseOptions,
+  type EngineCloseOptions,
   type CollectionOptions,
   type DeleteOptions,
   type DiagnosticsOptions,
@@ -231,6 +231,7 @@ test("an engine and its calls ignore undefined options", async () => {
     keepFailed: undefined,
   };
   const work: Undefined<WorkOptions> = {
+    id: undefined,
     concurrency: undefined,
     globalConcurrency: undefined,
     rateLimit: undefined,
@@ -244,7 +245,7 @@ test("an engine and its calls ignore undefined options", async () => {
   const worker = queue.work(work, () => 1);
   assert.equal(await queue.waitForResult((await queue.add(0, add)).id, call), 1);
   assert.equal((await queue.list("completed", page)).jobs.length, 1);
-  await worker.close({ timeoutMs: undefined });
+  await worker.close({ graceMs: undefined });
   const limit: Undefined<RateLimiterOptions> = { maxKeys: undefined };
   const consume: Undefined<ConsumeOptions> = { ...call, cost: undefined, max: undefined, windowMs: undefined };
   assert.ok((await engine.rateLimiter("r", { ...limit, max: 1, windowMs: 1_000 }).consume("a", consume)).allowed);
@@ -278,7 +279,7 @@ test("an engine and its calls ignore undefined options", async () => {
   });
   assert.equal(succeeded, true);
   assert.equal((await engine.delete("b", remove)).deleted, 1);
-  const close: Undefined<CloseOptions> = { leave: undefined };
+  const close: Undefined<EngineCloseOptions> = { leave: undefined, graceMs: undefined, signal: undefined };
   await engine.close(close);
 });
 
@@ -288,7 +289,7 @@ test("locks, jobs and presence ignore undefined options", async () => {
   const permit: Undefined<PermitOptions> = { ...call, ...lockDefaults };
   const lock: Undefined<LockOptions> = { ...permit, mode: undefined };
   const campaign: Undefined<CampaignOptions> = { ...permit, value: undefined };
-  const register: Undefined<RegisterOptions> = { ...call, ttlMs: undefined, maxAppLagMs: undefined };
+  const register: Undefined<RegisterOptions> = { onError: undefined, ...call, ttlMs: undefined, maxAppLagMs: undefined };
   const job = { ...lockDefaults, onError: undefined, rebalance: undefined };
   const singleton: Undefined<SingletonOptions> = { ...job, ifReturned: undefined, restartDelayMs: undefined };
   const timing = { cron: undefined, everyMs: undefined, timeZone: undefined };
@@ -315,7 +316,7 @@ test("locks, jobs and presence ignore undefined options", async () => {
   };
   const items = engine.distribute("items", [], distribute, () => {});
   await items.add("item", call);
-  await items.close(call);
+  await items.close({ graceMs: undefined, signal: undefined });
   await engine.election("election").campaign(campaign);
   assert.notEqual(await engine.election("election").leader(read), undefined);
   await (await engine.register("key", "1", register)).update("2", call);
@@ -350,7 +351,7 @@ test("a server ignores undefined options", async () => {
     endStreamsWithToken: undefined,
   };
   const server = await serve(engine, { ...options, listen: "127.0.0.1:0", auth, http });
-  await server.close({ timeoutMs: undefined });
+  await server.close({ graceMs: undefined });
   await engine.close();
 });
 
@@ -473,7 +474,7 @@ test("the adapters ignore undefined options", async () => {
   const open = () => engine.namespace("app/");
   const store: Undefined<RateLimitStoreOptions> = { name: undefined, maxKeys: undefined, timeoutMs: undefined };
   assert.equal((await createExpressStore(engine, store).increment("a")).totalHits, 1);
-  const plugin: Undefined<DEnginePluginOptions> = { healthPath: undefined };
+  const plugin: Undefined<DEnginePluginOptions> = { healthPath: undefined, graceMs: undefined, backgroundWork: undefined };
   const app = fastify();
   await app.register(dEnginePlugin, { ...plugin, open });
   await app.engine.put("a", "1");
@@ -482,7 +483,8 @@ test("the adapters ignore undefined options", async () => {
     inject: undefined,
     imports: undefined,
     queues: undefined,
-    drainTimeoutMs: undefined,
+    graceMs: undefined,
+    backgroundWork: undefined,
   };
   const nest = await NestFactory.createApplicationContext(DEngineModule.forRoot({ ...module, open }), { logger: false });
   assert.equal((await nest.get<Engine>(D_ENGINE).get("a"))?.text(), "1");

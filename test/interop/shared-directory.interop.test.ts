@@ -34,6 +34,7 @@ import { appendFileSync } from "node:fs";
 import { Engine } from "d-engine";
 export const engine = await Engine.open(JSON.parse(process.env.OPTIONS));
 engine.schedule("jobs/tick", { everyMs: 50 }, () => (appendFileSync(process.env.RUNS, "${edit}"), engine.put("job", "job of edit ${edit}")));
+engine.queue("mail").work(() => ${edit});
 `;
 const route = (edit: number): string => `
 import { engine } from "../../lib/engine.js";
@@ -56,6 +57,14 @@ test("Next.js builds without running jobs or joining a cluster, and reloads a jo
       }`,
     "app/a/route.js": route(1),
     "app/b/route.js": route(1),
+    "app/mail/route.js": `import { engine } from "../../lib/engine.js";
+      export const dynamic = "force-dynamic";
+      export async function GET() {
+        const mail = engine.queue("mail");
+        const added = await mail.addBulk(Array.from({ length: 8 }, (_, data) => ({ data })));
+        const edits = await Promise.all(added.map(({ id }) => mail.waitForResult(id)));
+        return new Response(edits.join("") + " on " + (await mail.counts()).workers);
+      }`,
     "lib/engine.js": engineModule(1),
     "instrumentation.js": `export async function register() {
       if (process.env.NEXT_RUNTIME === "nodejs") await import("./lib/engine.js");
@@ -98,6 +107,8 @@ test("Next.js builds without running jobs or joining a cluster, and reloads a jo
     await waitForResponse(`http://127.0.0.1:${port}/a`, new RegExp(`route of edit ${edit}, job of edit ${edit}`));
     await until(() => readFileSync(runs, "utf8").endsWith(String(edit).repeat(10)), WAIT_MS);
   }
+  assert.match(await (await fetch(`http://127.0.0.1:${port}/mail`)).text(), /^3{8} /);
+  await waitForResponse(`http://127.0.0.1:${port}/mail`, /^3{8} on 1$/);
 });
 
 test("Vite's SSR reload replaces a job and keeps the data", TIMEOUT, async (t) => {

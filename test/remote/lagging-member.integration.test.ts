@@ -36,7 +36,7 @@ test("a watch and a view survive a period on a member that has not caught up", {
     event.catch(() => {}); // Awaited below.
 
     const laggingServer = await serve(b, { listen: second! });
-    await server.close({ timeoutMs: 0 });
+    await server.close({ graceMs: 0 });
     await until(() => member === b.memberId, 60_000);
     // Nothing should happen during this time, so there is no condition to poll for.
     await new Promise((resolve) => setTimeout(resolve, STRANDED_MS));
@@ -45,7 +45,7 @@ test("a watch and a view survive a period on a member that has not caught up", {
     assert.equal((await event).revision, revision);
     await view.waitForRevision(revision);
     assert.equal(view.get("flags/a")?.text(), "on");
-    await Promise.all([client.close(), server.close({ timeoutMs: 0 }), laggingServer.close({ timeoutMs: 0 })]);
+    await Promise.all([client.close(), server.close({ graceMs: 0 }), laggingServer.close({ graceMs: 0 })]);
   } finally {
     await Promise.all([a.close(), b.close()]);
   }

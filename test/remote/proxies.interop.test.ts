@@ -101,7 +101,7 @@ for (const [name, proxy] of Object.entries(PROXIES)) {
       const lock = await client.lock("report", { ttlMs: 60_000 });
       const { memberId } = await client.maintenance.status();
       const victim = members.find(({ engine }) => engine.memberId === memberId)!;
-      await victim.server.close({ timeoutMs: 0 });
+      await victim.server.close({ graceMs: 0 });
       await victim.engine.close();
       assert.equal(await client.increment("n"), 1);
       for (const next of watches) assert.equal((await next()).kind, "events");

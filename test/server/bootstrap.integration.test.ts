@@ -30,7 +30,7 @@ test("every response carries the cluster ID, which is unknown before bootstrap",
     });
     context.after(() => engine.close());
     const server = await serve(engine, { listen: "127.0.0.1:0", serverThreads: 1 });
-    context.after(() => server.close({ timeoutMs: 0 }));
+    context.after(() => server.close({ graceMs: 0 }));
     return { engine, client: new WireClient(context, server.addresses[0]!) };
   };
   const first = await open("n1");

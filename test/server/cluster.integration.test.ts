@@ -28,7 +28,7 @@ async function openMembers(context: TestContext, options: Pick<EngineOptions, "l
   );
   context.after(() => Promise.all(engines.map((engine) => engine.close())));
   const servers = await Promise.all(engines.map((engine) => serve(engine, { listen: "127.0.0.1:0" })));
-  context.after(() => Promise.all(servers.map((server) => server.close({ timeoutMs: 0 }))));
+  context.after(() => Promise.all(servers.map((server) => server.close({ graceMs: 0 }))));
   const addresses = servers.map(({ addresses: [address] }) => address!);
   const clients = addresses.map((address) => new WireClient(context, address));
   await Promise.all(engines.map((engine) => engine.waitReady({ timeoutMs: 20_000 })));

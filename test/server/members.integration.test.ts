@@ -45,7 +45,7 @@ void test(
     const both = { ...cluster.urls(), [queried]: [...cluster.urls()[queried]!, "https://outside:443"] };
     await cluster.waitForUrls(cluster.engines.get(stopped)!, both);
     assert.deepEqual(await listClientUrls(queried, true), both);
-    await second.close({ timeoutMs: 0 });
+    await second.close({ graceMs: 0 });
     await cluster.waitForUrls(cluster.engines.get(stopped)!);
   },
 );
@@ -57,7 +57,7 @@ void test("d-engine's own clients learn the leader as soon as clients can reach 
   const metadata = (): Promise<ProtoMessage<"d_engine.server.cluster.ClusterMembership">> =>
     cluster.client(context, queried).call("d_engine.server.cluster.ClusterManagementService", "GetClusterMetadata", {});
   // Simulate cluster startup, when the leader has not yet published its client URLs.
-  await cluster.servers.get(leader.name)!.close({ timeoutMs: 0 });
+  await cluster.servers.get(leader.name)!.close({ graceMs: 0 });
   internalsOf(leader)!.addresses.add([]);
   const urls = { ...cluster.urls(), [leader.name]: [] };
   await cluster.waitForUrls(cluster.engines.get(queried)!, urls);

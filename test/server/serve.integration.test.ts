@@ -43,7 +43,7 @@ void test("invalid options are rejected before the server listens", async (conte
   }
   await assert.rejects(serve(engine, { listen: address }), (error: unknown) => EngineError.is(error, "IN_USE"));
   const server = await serve(engine, { listen: "127.0.0.1:0" });
-  const invalidCloseOptions = { timeoutMs: 7n as unknown as number };
+  const invalidCloseOptions = { graceMs: 7n as unknown as number };
   await assert.rejects(server.close(invalidCloseOptions), (error: unknown) => EngineError.is(error, "INVALID_ARGUMENT"));
   await server.close();
   await assert.rejects(serve({} as Engine), (error: unknown) => EngineError.is(error, "UNSUPPORTED"));
@@ -57,7 +57,7 @@ void test("with TLS, gRPC and HTTP/1.1 share the port, and clients that lack a r
       listen: "127.0.0.1:0",
       tls: { cert: CERTIFICATE, key: KEY, ca: CERTIFICATE, requireClientCert },
     });
-    context.after(() => server.close({ timeoutMs: 0 }));
+    context.after(() => server.close({ graceMs: 0 }));
     const address = server.addresses[0]!;
     const port = Number(address.split(":")[1]);
     const identity = requireClientCert ? { cert: CERTIFICATE, key: KEY } : {};
@@ -113,7 +113,7 @@ void test("a call that fails with an internal server error is logged, but not ev
   const engine = await Engine.open({ dataDir: "memory:", log: (line) => void (line.level === "error" && lines.push(line)) });
   context.after(() => engine.close());
   const server = await serve(engine, { listen: "127.0.0.1:0" });
-  context.after(() => server.close({ timeoutMs: 0 }));
+  context.after(() => server.close({ graceMs: 0 }));
   const fault = (): never => {
     throw new TypeError("a fault");
   };
@@ -144,7 +144,7 @@ void test("a server can serve both plaintext and TLS, and with TLS accepts any H
     maxVersion: "TLSv1.2",
   } as const;
   const server = await serve(engine, { listen: ["http://127.0.0.1:0", "https://127.0.0.1:0"], tls });
-  context.after(() => server.close({ timeoutMs: 0 }));
+  context.after(() => server.close({ graceMs: 0 }));
   const [plaintext = "", secure = ""] = server.addresses;
   assert.equal((await fetch(`http://${plaintext}/livez`)).status, 200);
   const request = httpsRequest(`https://${secure}/livez`, {
@@ -211,7 +211,7 @@ void test(
     const engine = await Engine.open({ dataDir: "memory:", name: "n1" });
     context.after(() => engine.close());
     const server = await serve(engine, { listen: "127.0.0.1:0", tls: { cert, key } });
-    context.after(() => server.close({ timeoutMs: 0 }));
+    context.after(() => server.close({ graceMs: 0 }));
     const port = Number(server.addresses[0]!.split(":")[1]);
     assert.equal(await fetchLivezStatus(port, {}), 200);
     await writeFile(cert, "-----BEGIN CERTIFICATE-----\nnonsense\n-----END CERTIFICATE-----\n");
@@ -291,7 +291,7 @@ void test("a server listens on several addresses, and closing it ends all pendin
   const waiting = assert.rejects(client.call("v3lockpb.Lock", "Lock", { name: bytes("L") }), { code: 14 });
   await other.call("etcdserverpb.KV", "Range", { key: bytes("a") });
   // The server may wait up to a minute, but must not need to.
-  await server.close({ timeoutMs: 60_000 });
+  await server.close({ graceMs: 60_000 });
   await ended;
   await waiting;
   await server.close();

@@ -42,7 +42,7 @@ for (const [schemes, serverThreads] of [
     const silent = connect(port, "127.0.0.1").on("error", () => {});
     const closed = new Promise((resolve) => silent.resume().on("close", resolve));
     await new Promise((resolve) => silent.write("G", resolve));
-    await server.close({ timeoutMs: 0 });
+    await server.close({ graceMs: 0 });
     await closed;
   });
 }

@@ -24,8 +24,8 @@ const MUTANTS: readonly (Edit & { readonly name: string; readonly violates: Soak
     name: "a replica that lost its lease does not join again",
     violates: "item balance",
     file: "recipes/distributions/item-distributor.ts",
-    find: "isTransient ? OUTAGE_RETRY_DELAY_MS :",
-    replace: "isTransient ? 1e9 * OUTAGE_RETRY_DELAY_MS :",
+    find: "this.#session = undefined;",
+    replace: "this.#session = undefined; await stopping.wait();",
   },
   {
     name: "a semaphore admits one holder too many",

@@ -23,8 +23,8 @@ const MUTANTS: readonly { readonly name: string; readonly violates: SoakGuarante
     edits: [
       {
         file: "recipes/queues/worker-session.ts",
-        find: "this.lost.onCancel(() => this.abortAttempts(this.lost.reason!));",
-        replace: "",
+        find: "this.lost.onCancel(() => {",
+        replace: "new Cancellation().onCancel(() => {",
       },
     ],
   },

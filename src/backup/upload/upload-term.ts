@@ -43,7 +43,7 @@ import {
   type UploadHeader,
   isComplete,
 } from "../timeline.ts";
-import { Alarm } from "./alarm.ts";
+import { Wakeup } from "../../host/wakeup.ts";
 import { changesAuthOrLeases, LogGap, type NodeSource } from "./node-source.ts";
 
 export interface UploadContext {
@@ -62,7 +62,7 @@ export interface UploadContext {
 
 /** One of the three loops. */
 interface Loop {
-  readonly alarm: Alarm;
+  readonly wakeup: Wakeup;
   /** Why its last attempt failed. */
   error: string | undefined;
 }
@@ -111,7 +111,7 @@ export class UploadTerm {
     this.#cursor = report?.cursor;
     this.#timeline = this.#createTimeline(report?.branch ?? 1);
     this.#progress = { restorableRevision: report?.status.restorableRevision, lastSuccessAtMs: report?.status.lastSuccessAtMs };
-    const createLoop = (): Loop => ({ alarm: new Alarm(context.clock), error: undefined });
+    const createLoop = (): Loop => ({ wakeup: new Wakeup(context.clock), error: undefined });
     [this.#increments, this.#bases, this.#pruning] = [createLoop(), createLoop(), createLoop()];
     void this.#run(this.#increments, () => this.#stepIncrements());
     void this.#run(this.#bases, () => this.#stepBases());
@@ -120,7 +120,7 @@ export class UploadTerm {
 
   /** Called periodically with the node's current position. */
   onPosition(position: BackupPosition): void {
-    if (position.revision > this.#position.revision && this.#pruning.error === undefined) this.#pruning.alarm.ring();
+    if (position.revision > this.#position.revision && this.#pruning.error === undefined) this.#pruning.wakeup.notify();
     this.#position = position;
     this.#report();
   }
@@ -129,8 +129,8 @@ export class UploadTerm {
   async flush(): Promise<boolean> {
     const { index } = this.#position;
     this.#flushIndex = index;
-    this.#increments.alarm.ring();
-    this.#bases.alarm.ring();
+    this.#increments.wakeup.notify();
+    this.#bases.wakeup.notify();
     while (!this.#isStopped && (this.#chain?.at(-1)?.last ?? -1) < index) await this.#changed.promise;
     if (!this.#isStopped) this.#log("info", "backup is complete");
     return !this.#isStopped;
@@ -138,14 +138,14 @@ export class UploadTerm {
 
   stop(): void {
     this.#isStopped = true;
-    for (const { alarm } of [this.#increments, this.#bases, this.#pruning]) alarm.ring();
+    for (const { wakeup } of [this.#increments, this.#bases, this.#pruning]) wakeup.notify();
     this.#changed.resolve();
   }
 
   /** Repeats a step, which returns the delay before the next, until the term ends. */
   async #run(loop: Loop, step: () => Promise<number>): Promise<void> {
     try {
-      for (;;) await loop.alarm.wait(await this.#retry(loop, step));
+      for (;;) await loop.wakeup.wait(await this.#retry(loop, step));
     } catch {
       // Only TermEnded escapes #retry(). Even a failed assertion is reported in the status, and retried.
     }
@@ -163,7 +163,7 @@ export class UploadTerm {
         this.#setError(loop, messageOf(error));
       }
       delayMs = nextBackoff(delayMs, BACKUP_RETRY_MS_MIN, BACKUP_RETRY_MS_MAX);
-      await loop.alarm.wait(withJitter(delayMs, this.#context.random));
+      await loop.wakeup.wait(withJitter(delayMs, this.#context.random));
     }
   }
 
@@ -220,7 +220,7 @@ export class UploadTerm {
     assert(cursor.index > (this.#cursor?.index ?? -1), "the cursor only advances");
     this.#cursor = cursor;
     this.#deferred = { through: 0, bytes: 0 };
-    if (this.#bases.error === undefined) this.#bases.alarm.ring();
+    if (this.#bases.error === undefined) this.#bases.wakeup.notify();
     this.#report();
   }
 
@@ -250,8 +250,8 @@ export class UploadTerm {
     this.#rebuildChain();
     this.#onChainChanged(this.#progress.lastSuccessAtMs ?? this.#chain?.at(-1)?.timeMs);
     this.#log("info", "this member now uploads the backup");
-    this.#increments.alarm.ring();
-    this.#pruning.alarm.ring();
+    this.#increments.wakeup.notify();
+    this.#pruning.wakeup.notify();
   }
 
   get #incrementsKept(): number {
@@ -338,7 +338,7 @@ export class UploadTerm {
       this.#rebuildChain();
       this.#onChainChanged(clock.wallNow());
       this.#log("info", "uploaded a backup base", { bytes });
-      this.#pruning.alarm.ring();
+      this.#pruning.wakeup.notify();
     } finally {
       snapshot.close();
     }
@@ -424,7 +424,7 @@ export class UploadTerm {
       }
     } catch (error) {
       if (upload !== undefined) this.#abandoned.push(upload);
-      this.#pruning.alarm.ring();
+      this.#pruning.wakeup.notify();
       throw error;
     }
     return store(true);

@@ -5,7 +5,7 @@
 import type { CallSender } from "../../client/calls/call-sender.ts";
 import { EngineError } from "../../errors.ts";
 import { BACKUP_POLL_MS } from "../limits.ts";
-import { Alarm } from "./alarm.ts";
+import { Wakeup } from "../../host/wakeup.ts";
 import { NodeSource } from "./node-source.ts";
 import { Standby } from "./standby.ts";
 import { UploadTerm, type UploadContext } from "./upload-term.ts";
@@ -16,7 +16,7 @@ export interface UploaderOptions extends Omit<UploadContext, "source"> {
 
 export class Uploader {
   readonly #context: UploadContext;
-  readonly #alarm: Alarm;
+  readonly #wakeup: Wakeup;
   readonly #standby: Standby;
   #term: UploadTerm | undefined;
   #isStopped = false;
@@ -24,7 +24,7 @@ export class Uploader {
   /** Starts immediately, and runs until it is stopped or the node closes. */
   constructor({ calls, ...context }: UploaderOptions) {
     this.#context = { ...context, source: new NodeSource(calls, context.clock) };
-    this.#alarm = new Alarm(context.clock);
+    this.#wakeup = new Wakeup(context.clock);
     this.#standby = new Standby(this.#context);
     void this.#run();
   }
@@ -42,14 +42,14 @@ export class Uploader {
   stop(): void {
     this.#isStopped = true;
     this.#term?.stop();
-    this.#alarm.ring();
+    this.#wakeup.notify();
     this.#context.bucket.close();
   }
 
   async #run(): Promise<void> {
     while (!this.#isStopped) {
       await this.#poll();
-      await this.#alarm.wait(Math.min(BACKUP_POLL_MS, this.#context.policy.intervalMs));
+      await this.#wakeup.wait(Math.min(BACKUP_POLL_MS, this.#context.policy.intervalMs));
     }
   }
 

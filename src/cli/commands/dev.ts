@@ -78,7 +78,7 @@ export const createDevCommand = (runProgram: RunProgram): CliCommand =>
         const { running } = node;
         node.running = undefined;
         running?.demo.abort();
-        await running?.server.close({ timeoutMs: 0 });
+        await running?.server.close({ graceMs: 0 });
         await running?.engine.close();
       };
       try {

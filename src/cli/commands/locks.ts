@@ -1,4 +1,5 @@
 /** The `lock-holder` and `semaphore` commands list holders and waiters, and release a lock by force. */
+import { describeStoredError } from "../../client/stored-error.ts";
 import type { InspectionPage, LockHolder, LockInfo } from "../../client/inspection.ts";
 import { SEMAPHORES_PREFIX } from "../../recipes/locks/semaphore.ts";
 import type { CliCommand } from "../command.ts";
@@ -18,7 +19,9 @@ const locks = recipeCommand("lock-holder list [prefix]")
     const listed = page.locks.filter(({ kind }) => kind !== "semaphore");
     const result = describeLocks(listed, page, ["kind", "mode"], ({ kind }, holder) => [kind, holder?.mode ?? ""]);
     const failures = listed.map(({ name, failures: count, lastFailure }) => {
-      return lastFailure === undefined ? "" : formatRows([[formatCell(`${name} is failing (${count}x): ${lastFailure.error}`)]]);
+      return lastFailure === undefined
+        ? ""
+        : formatRows([[formatCell(`${name} is failing (${count}x): ${describeStoredError(lastFailure.error)}`)]]);
     });
     return { ...result, text: result.text + failures.join("") };
   });

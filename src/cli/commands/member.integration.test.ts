@@ -61,7 +61,7 @@ test("member list marks the members that the server cannot reach, also without a
   const [a, b, c] = await Promise.all([open("a"), open("b"), open("c")]);
   await Promise.all([a, b, c].map((engine) => engine.waitReady({ timeoutMs: 60_000 })));
   const server = await serve(a, { listen: "127.0.0.1:0", serverThreads: 1 });
-  context.after(() => server.close({ timeoutMs: 0 }));
+  context.after(() => server.close({ graceMs: 0 }));
   const list = (...args: string[]): Promise<CliResult> => run(["member", "list", "--endpoints", server.addresses[0]!, ...args]);
   const waitForUnreachable = (expected: string): Promise<void> =>
     until(async () => {

@@ -1,4 +1,5 @@
 /** Commands that inspect and administer job queues. */
+import { describeStoredError } from "../../client/stored-error.ts";
 import type { Client } from "../../client/client.ts";
 import type { JobInfo, JobState, Queue } from "../../client/queue.ts";
 import { messageOf } from "../../errors.ts";
@@ -52,7 +53,12 @@ const jobs = recipeCommand("queue list-jobs <queue> <state>")
   .runs(async (client, line) => {
     const options = { limit: line.number("limit"), cursor: line.text("cursor") };
     const page = await queueOf(client, line).list(line.positional("state") as JobState, options);
-    const rows = page.jobs.map((job) => [job.id, formatTime(job.addedAt), job.attemptsMade, job.errors.at(-1)?.message ?? ""]);
+    const rows = page.jobs.map((job) => [
+      job.id,
+      formatTime(job.addedAt),
+      job.attemptsMade,
+      describeStoredError(job.errors.at(-1)),
+    ]);
     const more = page.cursor === undefined ? "" : `more: --cursor ${escapeControlChars(page.cursor)}\n`;
     return { json: page, text: formatRows([["ID", "ADDED", "ATTEMPTS", "LAST ERROR"], ...rows]) + more };
   });
@@ -69,7 +75,7 @@ function describeJob(job: JobInfo): string {
     ["stalls", job.stalls],
     ["data", JSON.stringify(job.data) ?? ""],
     ["result", JSON.stringify(job.result) ?? ""],
-    ...job.errors.map(({ failedAt, message }) => ["error", `${formatTime(failedAt)} ${message}`]),
+    ...job.errors.map((error) => ["error", `${formatTime(error.failedAt)} ${describeStoredError(error)}`]),
   ];
   return formatRows(rows.filter(([, value]) => value !== ""));
 }

@@ -1,4 +1,5 @@
 /** Commands that show schedules and their runs, and that run, pause and resume them. */
+import { describeStoredError } from "../../client/stored-error.ts";
 import type { ScheduleInfo } from "../../client/inspection.ts";
 import type { CliCommand } from "../command.ts";
 import { EXIT, ExitError } from "../exit.ts";
@@ -45,7 +46,7 @@ function toRow({
     isPaused ? "paused" : (nextAt?.toISOString() ?? "-"),
     String(replicas),
     last === undefined ? "-" : `${last.outcome}, ${formatAgeOf(last.startedAt)} ago`,
-    lastFailure === undefined ? "-" : `${formatAgeOf(lastFailure.startedAt)} ago: ${lastFailure.error}`,
+    lastFailure === undefined ? "-" : `${formatAgeOf(lastFailure.startedAt)} ago: ${describeStoredError(lastFailure.error)}`,
   ].map(formatCell);
 }
 
@@ -56,12 +57,12 @@ const runs = recipeCommand("schedule list-runs <name>")
     const { schedules } = await client.inspect.schedules({ prefix: name, limit: CLI_LISTING_MAX, signal });
     const schedule = schedules.find((each) => each.name === name);
     if (schedule === undefined) throw notFound(name);
-    const rows = schedule.runs.map(({ scheduledAt, isManual, outcome, durationMs, owner, error = "" }) => [
+    const rows = schedule.runs.map(({ scheduledAt, isManual, outcome, durationMs, owner, error }) => [
       scheduledAt.toISOString() + (isManual ? " (manual)" : ""),
       outcome,
       durationMs === undefined ? "-" : `${durationMs / 1_000} s`,
       formatCell(owner),
-      formatCell(error),
+      formatCell(describeStoredError(error)),
     ]);
     return { json: schedule.runs, text: formatRows([["scheduled", "outcome", "duration", "owner", "error"], ...rows]) };
   });

@@ -5,7 +5,7 @@
  */
 import { FEATURE_LEVEL } from "../../core/feature-levels.ts";
 import { RETRY_AFTER_CALLS_MS } from "../../host/limits.ts";
-import { rejectWithCallerStack } from "../caller-stack.ts";
+import { rejectWithCallerStack } from "../../host/caller-stack.ts";
 import { rejectionError } from "./rejection-errors.ts";
 import { RESULT_BYTES_MAX, COMMANDS_MAX, POINT_READS_MAX } from "../../core/limits.ts";
 import { CommandBatch } from "../../core/kv/commands/command.ts";

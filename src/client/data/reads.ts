@@ -19,7 +19,7 @@ import {
   SHARED_WALL_OFFSET,
   type Consistency,
 } from "../../protocol/messages.ts";
-import { rejectWithCallerStack } from "../caller-stack.ts";
+import { rejectWithCallerStack } from "../../host/caller-stack.ts";
 import { checkOptions } from "../validation.ts";
 import { toInterval, toKey, encodeShortKey, shortKeyBuffer } from "../calls/arguments.ts";
 import { READ_OPTIONS, type SenderContext, type CheckedRead } from "../calls/client-context.ts";

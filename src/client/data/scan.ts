@@ -2,7 +2,7 @@
 import { abortedError, type SenderContext } from "../calls/client-context.ts";
 import { decodeKv, type UnpackedKv } from "../../core/kv/results/result.ts";
 import { asEngineError, EngineError } from "../../errors.ts";
-import { rejectWithCallerStack } from "../caller-stack.ts";
+import { rejectWithCallerStack } from "../../host/caller-stack.ts";
 import { cloneError } from "../calls/calls.ts";
 import type { CallOptions, KeyMeta, Revision, Scan } from "../kv.ts";
 import type { RangeReply } from "../calls/call-sender.ts";

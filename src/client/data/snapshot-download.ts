@@ -4,9 +4,9 @@
  * stops, the node releases the snapshot's resources.
  */
 import { EngineError } from "../../errors.ts";
-import { Interruption } from "../../host/interruption.ts";
+import { Cancellation } from "../../host/cancellation.ts";
 import { createHash } from "../../host/node-builtins.ts";
-import { removeSharedAbortListener, addSharedAbortListener } from "../calls/abort-listeners.ts";
+import { removeSharedAbortListener, addSharedAbortListener } from "../../host/abort-listeners.ts";
 import { abortedError, type SenderContext } from "../calls/client-context.ts";
 import type { InFlightCall } from "../calls/call-sender.ts";
 import type { Bytes } from "../kv.ts";
@@ -31,10 +31,10 @@ export class SnapshotDownload implements AsyncIterable<Bytes> {
   #isClosed = false;
   readonly #onAbort = (): void => {
     this.#close();
-    this.#interruption.interrupt(abortedError(this.#options.signal!, false));
+    this.#cancellation.cancel(() => abortedError(this.#options.signal!, false));
   };
-  /** Rejects when the signal aborts, whatever the node does. */
-  readonly #interruption = new Interruption();
+  /** Canceled when the signal aborts, whatever the node does. */
+  readonly #cancellation = new Cancellation();
 
   /** Throws errors detected before the request is sent. */
   constructor(options: SnapshotDownloadOptions) {
@@ -88,7 +88,7 @@ export class SnapshotDownload implements AsyncIterable<Bytes> {
   async #awaitResponse<T>(reply: Promise<T>): Promise<T> {
     const { timeoutMs, context } = this.#options;
     try {
-      const response = await this.#interruption.wait(reply);
+      const response = await this.#cancellation.race(reply);
       if (context.clock.now() < this.#deadline) return response;
     } catch (error) {
       if (context.clock.now() < this.#deadline || !EngineError.is(error, "TIMEOUT")) throw error;

@@ -6,7 +6,7 @@ import type { OpResultReader } from "../../core/kv/results/txn-result.ts";
 import { ResultReader } from "../../core/kv/results/result.ts";
 import { EngineError } from "../../errors.ts";
 import { txnPermissions } from "../../core/kv/commands/command-permissions.ts";
-import { rejectWithCallerStack } from "../caller-stack.ts";
+import { rejectWithCallerStack } from "../../host/caller-stack.ts";
 import { withDeniedKeys } from "../calls/auth-errors.ts";
 import { checkOptions } from "../validation.ts";
 import { CALL_OPTIONS, type SenderContext } from "../calls/client-context.ts";

@@ -30,6 +30,7 @@ export class HeldLeases {
   readonly #context: ClientContext;
   readonly #heartbeat = new AppHeartbeat();
   readonly #keptAlive = new Map<number, LocalLease>();
+  readonly #keptAliveIds = new Set<LeaseId>();
   #heartbeatTimer: Timer | undefined;
   #heartbeatIntervalMs = APP_PULSE_INTERVAL_MS_MAX;
 
@@ -40,6 +41,10 @@ export class HeldLeases {
   /** Number of kept-alive leases. */
   get count(): number {
     return this.#keptAlive.size;
+  }
+
+  has(id: LeaseId): boolean {
+    return this.#keptAliveIds.has(id);
   }
 
   /** Immediately notifies the node of the leases registered by hold(). */
@@ -60,12 +65,14 @@ export class HeldLeases {
       revoke,
       stopKeepAlive: () => {
         if (keepAliveId === undefined || !this.#keptAlive.delete(keepAliveId)) return;
+        this.#keptAliveIds.delete(id);
         calls.send({ kind: "cancel", call: keepAliveId });
         if (this.#keptAlive.size === 0) this.#stopHeartbeat();
       },
     });
     if (keepAliveId === undefined) return handle;
     this.#keptAlive.set(keepAliveId, handle);
+    this.#keptAliveIds.add(id);
     this.#heartbeat.beat(clock.now());
     this.#heartbeatIntervalMs = Math.min(this.#heartbeatIntervalMs, maxAppLagMs / 4);
     this.#startHeartbeat();
@@ -93,7 +100,9 @@ export class HeldLeases {
     const handle = this.#keptAlive.get(keepAliveId);
     this.#keptAlive.delete(keepAliveId);
     if (this.#keptAlive.size === 0) this.#stopHeartbeat();
-    handle?.onLost();
+    if (handle === undefined) return;
+    this.#keptAliveIds.delete(handle.id);
+    handle.onLost();
   }
 
   /** Called when the engine closes, after which its leases are no longer kept alive and calls fail. */
@@ -101,6 +110,7 @@ export class HeldLeases {
     this.#stopHeartbeat();
     const leases = [...this.#keptAlive.values()];
     this.#keptAlive.clear();
+    this.#keptAliveIds.clear();
     for (const handle of leases) handle.onEngineClosed();
   }
 

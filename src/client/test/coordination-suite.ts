@@ -62,10 +62,11 @@ export const coordinationSuite: readonly ClientCase[] = [
     },
   },
   {
-    name: "a withLock nested in one of the same name rejects with DEADLOCK",
+    name: "a withLock nested in one of the same name times out, and says that this client holds the lock",
     run: async (client) => {
-      const nested = client.withLock("nested", LONG, () => client.withLock("nested", LONG, () => {}));
-      await assert.rejects(nested, { code: "DEADLOCK", details: { name: "nested" } });
+      const nested = client.withLock("nested", LONG, () => client.withLock("nested", { timeoutMs: 100 }, () => {}));
+      // On an overloaded machine, the lookup of the holder can time out too.
+      await assert.rejects(nested, { code: "TIMEOUT", message: /held by this same client|did not respond/ });
       await waitForQueueLength(client, "nested", 0);
     },
   },

@@ -11,7 +11,8 @@ export const jobSuite: readonly ClientCase[] = [
     name: "a singleton is transferred only after its function settles, and can write until then",
     run: async (client) => {
       const cleanup = createLatch();
-      const first = client.singleton("one", async ({ signal, txn }) => {
+      const errors: unknown[] = [];
+      const first = client.singleton("one", { onError: (error) => errors.push(error) }, async ({ signal, txn }) => {
         await whenAborted(signal);
         await cleanup.opened;
         await txn({ success: [{ put: "one-checkpoint", value: "saved" }] });
@@ -22,11 +23,11 @@ export const jobSuite: readonly ClientCase[] = [
         checkpoints.push((await client.get("one-checkpoint"))?.text()),
       );
       await waitForQueueLength(client, "one", 2);
-      await assert.rejects(first.close({ timeoutMs: 50 }), hasErrorCode("TIMEOUT"));
-      assert.deepEqual([first.state, second.state], ["stopping", "waiting"]);
+      await first.close({ graceMs: 0 });
+      hasErrorCode("TIMEOUT")(errors[0]);
+      assert.deepEqual([first.state, second.state], ["closing", "waiting"]);
       cleanup.open();
-      await first.close();
-      await until(() => second.state === "closed");
+      await until(() => first.state === "closed" && second.state === "closed");
       assert.deepEqual([first.state, checkpoints], ["closed", ["saved"]]);
       await waitForQueueLength(client, "one", 0);
     },
@@ -92,10 +93,10 @@ export const jobSuite: readonly ClientCase[] = [
     name: "a registered key is restored with its latest value after it or its lease is removed",
     run: async (client) => {
       const presence = await client.register("service/a", "one");
-      assert.deepEqual([presence.key, presence.state], ["service/a", "present"]);
+      assert.deepEqual([presence.key, presence.state], ["service/a", "running"]);
       await Promise.all([presence.update("two"), presence.update("three")]);
       const isRestored = async (): Promise<boolean> =>
-        (await client.get("service/a"))?.text() === "three" && presence.state === "present";
+        (await client.get("service/a"))?.text() === "three" && presence.state === "running";
       await client.leases.revoke((await client.get("service/a"))!.lease!);
       await until(isRestored);
       await client.delete("service/a");
@@ -111,8 +112,9 @@ export const jobSuite: readonly ClientCase[] = [
     run: async (client) => {
       const oldest = await client.register("shared", "oldest");
       await using older = await client.register("shared", "older");
-      const newer = await client.register("shared", "newer");
-      await until(() => older.state === "absent");
+      const newer = await client.lease({ ttlMs: 60_000 });
+      await client.put("shared", "newer", { lease: newer });
+      await until(() => older.state === "waiting");
       await older.update("older, updated");
       await oldest.close();
       const kv = await client.get("shared");

@@ -1,7 +1,7 @@
 /** The application's handle on a watch. It buffers nothing, pulling entries from its feed on demand. */
 import { EngineError } from "../../errors.ts";
-import { removeSharedAbortListener, addSharedAbortListener } from "../calls/abort-listeners.ts";
-import { rejectWithCallerStack } from "../caller-stack.ts";
+import { removeSharedAbortListener, addSharedAbortListener } from "../../host/abort-listeners.ts";
+import { rejectWithCallerStack } from "../../host/caller-stack.ts";
 import { cloneError } from "../calls/calls.ts";
 import { CALL_OPTIONS, type SenderContext } from "../calls/client-context.ts";
 import { checkOptions } from "../validation.ts";

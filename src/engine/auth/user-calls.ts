@@ -11,7 +11,7 @@ import { TIMER_MS_MAX, type Clock } from "../../host/clock.ts";
 import type { CallId, FromNode, ToNode } from "../../protocol/messages.ts";
 import { isLongLivedCall } from "../../protocol/call-table.ts";
 import type { AuditLog } from "../audit/audit-log.ts";
-import { rejectWithCallerStack } from "../../client/caller-stack.ts";
+import { rejectWithCallerStack } from "../../host/caller-stack.ts";
 import { authError } from "../../client/calls/auth-errors.ts";
 import { ClientContext } from "../../client/calls/client-context.ts";
 import {

@@ -4,7 +4,7 @@
  * (docs/decisions/091-seal-with-a-configuration-entry.md).
  */
 import type { Bucket } from "../../backup/buckets/bucket.ts";
-import { Alarm } from "../../backup/upload/alarm.ts";
+import { Wakeup } from "../../host/wakeup.ts";
 import { EngineError, messageOf } from "../../errors.ts";
 import type { Clock } from "../../host/clock.ts";
 import { LogRateLimiter } from "../../host/log-rate-limiter.ts";
@@ -30,7 +30,7 @@ export class Replica implements Departure {
   readonly #context: ReplicaContext;
   readonly #internals: EngineInternals;
   readonly #clock: Clock;
-  readonly #alarm: Alarm;
+  readonly #wakeup: Wakeup;
   #isStopped = false;
   #isLeaving = false;
   /** The configuration whose addresses this member has written to the ledger. */
@@ -43,7 +43,7 @@ export class Replica implements Departure {
     this.#context = context;
     this.#internals = internalsOf(engine)!;
     this.#clock = this.#internals.context.clock;
-    this.#alarm = new Alarm(this.#clock);
+    this.#wakeup = new Wakeup(this.#clock);
     EmbeddedEngine.setDeparture(engine, this);
   }
 
@@ -65,7 +65,7 @@ export class Replica implements Departure {
 
   stop(): void {
     this.#isStopped = true;
-    this.#alarm.ring();
+    this.#wakeup.notify();
     this.onStopped?.();
   }
 
@@ -158,7 +158,7 @@ export class Replica implements Departure {
     // The leader publishes this address later if that fails.
     await this.#warnOnFailure("publish this replica's address", ledger.addAddress(this.engine.clusterId, node.peer!.advertise));
     for (;;) {
-      await this.#alarm.wait(DISCOVERY_CHECK_MS);
+      await this.#wakeup.wait(DISCOVERY_CHECK_MS);
       if (this.#isStopped || this.#isLeaving) return;
       await this.#warnOnFailure("check or update the discovery bucket", this.#check(ledger, number));
       // Deleting can take long, and must not delay the next check.

@@ -268,7 +268,7 @@ export interface EngineOptions {
   readonly allowConsistencyOverride?: boolean | undefined;
   /** Timeout for calls that do not set their own. Defaults to 5,000. */
   readonly timeoutMs?: number | undefined;
-  /** The time limit for close(), from 0 to 3,600,000. Defaults to 10,000. */
+  /** The time limit for closing the node, after the grace period of close(). From 0 to 3,600,000. Defaults to 10,000. */
   readonly closeTimeoutMs?: number | undefined;
   /**
    * How long all members must have run a newer version before the cluster enables its new features.
@@ -288,7 +288,7 @@ export interface EngineOptions {
   readonly history?: HistoryOptions | "forever" | undefined;
   /** The storage quota and other resource limits. See docs/operations/capacity.md. */
   readonly limits?: LimitOptions | undefined;
-  /** Receives log records. Without it, nothing is printed. Errors that it throws are ignored. */
+  /** Receives log records. Without it, only unhandled errors of background work are printed. Errors that it throws are ignored. */
   readonly log?: ((record: LogRecord) => void) | undefined;
   /**
    * Enables the audit log: one JSON line for every change that a client or user makes through this
@@ -311,7 +311,7 @@ export interface EngineSettings extends ClientSettings, CertificateSettings {
   readonly meterMemory?: SharedArrayBuffer | undefined;
   /** How the engine cooperates with others on its data directory (src/sharing). */
   readonly sharing?: {
-    readonly recipes?: Pick<RecipeHost, "declaredJobs" | "newLeaseId" | "runsJobs">;
+    readonly recipes?: Pick<RecipeHost, "declarations" | "newLeaseId">;
     runsNode?(): boolean;
     /** Called when the engine closes. Returns whether another engine goes on running the member. */
     handOver?(options: { readonly leave?: boolean | undefined } | undefined): boolean;

@@ -1,7 +1,7 @@
 /** Buffers a view's changes for one consumer of watchChanges(), so that a slow consumer never blocks the view. */
 import { invalidArgument } from "../../errors.ts";
 import type { ViewChange } from "../../client/view.ts";
-import { Cancellation } from "../cancellation.ts";
+import { Cancellation } from "../../host/cancellation.ts";
 import { closingIterator } from "./closing-iterator.ts";
 import { closedError } from "../recipe-errors.ts";
 import { VIEW_BUFFERED_EVENTS_MAX } from "../limits.ts";

@@ -31,7 +31,9 @@ import type { Op, Txn, TxnResult } from "../../client/transaction.ts";
 import type { KeyHistoryOptions, KeyVersion } from "../../client/undo.ts";
 import { decodeText, encodeText } from "../../host/text.ts";
 import type { Watch, WatchOptions } from "../../client/watch.ts";
-import { Cancellation } from "../cancellation.ts";
+import type { CloseOptions } from "../../client/background-work.ts";
+import { checkCloseOptions } from "../supervision/shutdown.ts";
+import { Cancellation } from "../../host/cancellation.ts";
 import { closedError } from "../recipe-errors.ts";
 import type { Scope } from "../scope.ts";
 import { closingIterator } from "./closing-iterator.ts";
@@ -208,8 +210,8 @@ export class Namespace implements Client {
     return { [Symbol.asyncIterator]: () => closingIterator(stream, close) };
   }
 
-  async close(): Promise<void> {
-    const recipesClosed = this.#scope.close();
+  async close(options?: CloseOptions): Promise<void> {
+    const recipesClosed = this.#scope.close(checkCloseOptions(options));
     if (!this.#scope.isEmpty) await recipesClosed;
     this.#cancellation.cancel(() => closedError("namespace"));
   }

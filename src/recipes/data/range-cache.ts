@@ -14,7 +14,7 @@ import { checkNumber, checkOptions, checkSignal, checkTimeout, checkSubscribeOpt
 import type { CallOptions, KeyValue, Revision, Target } from "../../client/kv.ts";
 import type { ViewChange } from "../../client/view.ts";
 import type { Watch, WatchEvent } from "../../client/watch.ts";
-import { Cancellation } from "../cancellation.ts";
+import { Cancellation } from "../../host/cancellation.ts";
 import { closedError } from "../recipe-errors.ts";
 import type { Scope } from "../scope.ts";
 import { ChangeReader } from "./change-reader.ts";

@@ -12,7 +12,7 @@ import { checkFlag, checkOptions, checkSignal, checkTimeout, describeValue } fro
 import type { Recipes } from "../../client/client.ts";
 import { createKeyValueWithKey } from "../../client/decoded-kv.ts";
 import type { CallOptions, Key, KeyValue, LeaseId, PutOptions, PutResult } from "../../client/kv.ts";
-import { Cancellation } from "../cancellation.ts";
+import { Cancellation } from "../../host/cancellation.ts";
 import type { Scope } from "../scope.ts";
 import { PENDING_UPDATES_MAX } from "../limits.ts";
 

@@ -182,7 +182,7 @@ test("a failing item restarts with a backoff, and does not disturb the others", 
   const sim = await Replicas.open(context);
   const failed: (string | undefined)[] = [];
   let starts = 0;
-  sim.engines[0].distribute("d", ["bad", "good"], { onError: (_, item) => failed.push(item) }, (item, { signal }) => {
+  sim.engines[0].distribute("d", ["bad", "good"], { onError: (_, { item }) => failed.push(item) }, (item, { signal }) => {
     if (item === "bad") throw new Error("again");
     starts++;
     return whenAborted(signal);

@@ -1,18 +1,20 @@
 /** One replica's ownership of one item: runs the function until it is stopped, then deletes the owner key. */
+import { assert } from "../../core/assert.ts";
 import { EngineError } from "../../errors.ts";
-import { nextBackoff } from "../../host/backoff.ts";
 import type { ItemHandler } from "../../client/distribution.ts";
 import type { CallOptions } from "../../client/kv.ts";
 import type { Lease } from "../../client/lease.ts";
 import type { Op, Txn, TxnResult } from "../../client/transaction.ts";
-import { Cancellation } from "../cancellation.ts";
-import { RunGroup, type TenureHolder } from "../tasks/run-group.ts";
-import { JOB_BACKOFF_MS_MAX, OUTAGE_RETRY_DELAY_MS } from "../limits.ts";
+import { Cancellation } from "../../host/cancellation.ts";
+import { RunGroup, type RunHolder } from "../tasks/run-group.ts";
+import { OUTAGE_RETRY_DELAY_MS } from "../limits.ts";
 import { isOutage } from "../recipe-errors.ts";
+import type { Supervisor } from "../supervision/supervisor.ts";
 import type { Scope } from "../scope.ts";
 
 /** What the items of one replica share. */
 export interface ItemHost {
+  readonly supervisor: Supervisor;
   readonly scope: Scope;
   readonly lease: Lease;
   /** Canceled with LOST once the replica cannot rely on its lease. */
@@ -27,14 +29,14 @@ export interface ItemHost {
   checkLease(): void;
 }
 
-export class OwnedItem implements TenureHolder {
+export class OwnedItem implements RunHolder {
   readonly item: string;
   readonly token: number;
   /** Canceled with LOST once the replica cannot rely on the owner key, including on release. */
   readonly cancellation: Cancellation = new Cancellation();
   readonly #host: ItemHost;
   readonly #key: string;
-  readonly #tenure: RunGroup<OwnedItem>;
+  readonly #group: RunGroup<OwnedItem>;
 
   constructor(host: ItemHost, item: string, key: string, token: number) {
     this.#host = host;
@@ -42,33 +44,32 @@ export class OwnedItem implements TenureHolder {
     this.#key = key;
     this.token = token;
     const report = (error: unknown): void => host.report(error, error === host.lost.reason ? undefined : item);
-    this.#tenure = new RunGroup({ holder: this, clock: host.scope.host.clock, report });
+    this.#group = new RunGroup({ holder: this, supervisor: host.supervisor, report });
     this.cancellation.onCancel(this.cancellation.cancelWith(host.lost));
-    this.cancellation.onCancel(this.#tenure.cancellation.cancelWith(host.ended));
+    this.cancellation.onCancel(this.#group.cancellation.cancelWith(host.ended));
   }
 
   get isStopping(): boolean {
-    return this.#tenure.cancellation.isCancelled();
+    return this.#group.cancellation.isCancelled();
   }
 
   /** Resolves once the item has stopped and is released. Rejects if it cannot be released. */
   async run(): Promise<void> {
-    const { scope, work, restartDelayMs } = this.#host;
-    const { clock } = scope.host;
-    for (let backoffMs = 0; !this.#tenure.hasEnded();) {
-      const startedAt = clock.now();
-      const hasReturned = await this.#tenure.run((context) => work(this.item, context));
-      if (hasReturned || clock.now() - startedAt >= JOB_BACKOFF_MS_MAX) backoffMs = 0;
-      backoffMs = Math.max(restartDelayMs, nextBackoff(backoffMs, 1, JOB_BACKOFF_MS_MAX));
-      await this.#tenure.cancellation.sleep(clock, backoffMs);
-    }
+    const { scope, supervisor, work, restartDelayMs } = this.#host;
+    await supervisor.repeat(this.#group.cancellation, async () => {
+      if (this.#group.hasEnded()) return;
+      const hasReturned = await this.#group.run((context) => work(this.item, context));
+      await this.#group.cancellation.sleep(scope.host.clock, Math.max(1, restartDelayMs));
+      return hasReturned ? undefined : { failedAndWaitedMs: restartDelayMs };
+    });
+    assert(this.#group.runs.size === 0, "an item is released only after its function has settled");
     this.markLost("it was released");
     await this.#release();
   }
 
   /** Aborts the signal. The item remains owned until the function settles. */
   stop(reason: string): void {
-    this.#tenure.cancellation.cancel(() => new EngineError("CLOSED", `item ${this.item} ${reason}`, {}));
+    this.#group.cancellation.cancel(() => new EngineError("CLOSED", `item ${this.item} ${reason}`, {}));
   }
 
   markLost(reason = "its owner key was deleted or overwritten"): void {

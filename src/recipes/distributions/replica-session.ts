@@ -4,20 +4,22 @@
  * whose owner key has its lease. An item starts only when the local copy of the keys shows the
  * claim, never on the claim's response, so a claim with an unknown outcome needs no recovery.
  */
+import { assert } from "../../core/assert.ts";
 import { asEngineError, EngineError } from "../../errors.ts";
 import type { ItemHandler } from "../../client/distribution.ts";
 import type { Revision } from "../../client/kv.ts";
 import type { Lease } from "../../client/lease.ts";
 import type { Txn } from "../../client/transaction.ts";
-import { Cancellation } from "../cancellation.ts";
+import { Cancellation } from "../../host/cancellation.ts";
 import { RangeCache } from "../data/range-cache.ts";
-import { JOB_RESTART_DELAY_MS, OUTAGE_RETRY_DELAY_MS } from "../limits.ts";
-import { Wakeup } from "../queues/wakeup.ts";
+import { RESTART_DELAY_MS, OUTAGE_RETRY_DELAY_MS } from "../limits.ts";
+import { Wakeup } from "../../host/wakeup.ts";
 import { closedError, isOutage } from "../recipe-errors.ts";
 import type { Scope } from "../scope.ts";
+import type { Supervisor } from "../supervision/supervisor.ts";
 import { assign } from "./assignment.ts";
 import { DistributionKeys, type DistributionState } from "./distribution-keys.ts";
-import { GraceWindow } from "./grace-window.ts";
+import { RebalanceWindow } from "./rebalance-window.ts";
 import { toBatches } from "./item-set.ts";
 import { OwnedItem, type ItemHost } from "./owned-item.ts";
 
@@ -29,6 +31,7 @@ export interface ReplicaSettings extends Pick<ItemHost, "restartDelayMs" | "work
 }
 
 export class ReplicaSession implements ItemHost {
+  readonly supervisor: Supervisor;
   readonly scope: Scope;
   readonly lease: Lease;
   readonly lost: Cancellation = new Cancellation();
@@ -38,10 +41,12 @@ export class ReplicaSession implements ItemHost {
   readonly report: ItemHost["report"];
   /** The state that was last reconciled. */
   state: DistributionState | undefined;
+  /** Whether the session ended because the whole distribution was deleted. */
+  wasDeleted = false;
   readonly #settings: ReplicaSettings;
   readonly #keys: DistributionKeys;
   readonly #wakeup: Wakeup;
-  readonly #window: GraceWindow;
+  readonly #window: RebalanceWindow;
   readonly #startedAt: number;
   /**
    * A released item stays here until the local copy shows the release, so that it is never started
@@ -54,7 +59,9 @@ export class ReplicaSession implements ItemHost {
   #writtenRevision: Revision = 0;
   #hasReportedNoSpace = false;
 
-  constructor(scope: Scope, lease: Lease, settings: ReplicaSettings) {
+  constructor(supervisor: Supervisor, lease: Lease, settings: ReplicaSettings) {
+    const { scope } = supervisor;
+    this.supervisor = supervisor;
     this.scope = scope;
     this.lease = lease;
     this.#settings = settings;
@@ -63,7 +70,7 @@ export class ReplicaSession implements ItemHost {
     this.report = settings.report;
     this.#keys = new DistributionKeys(settings.name);
     this.#wakeup = new Wakeup(scope.host.clock);
-    this.#window = new GraceWindow(settings.rebalanceDelayMs);
+    this.#window = new RebalanceWindow(settings.rebalanceDelayMs);
     this.#startedAt = scope.host.clock.now();
     lease.signal.addEventListener("abort", () => this.checkLease());
     this.ended.cancelWith(this.lost);
@@ -128,7 +135,7 @@ export class ReplicaSession implements ItemHost {
   /** Resolves with the time after which it must run again even if nothing changes. */
   async #reconcile(cache: RangeCache): Promise<number> {
     const state = (this.state = this.#keys.parse(cache.entries.list()));
-    if (!state.replicas.some(({ lease }) => lease === this.lease.id)) this.#markLost("its key was deleted");
+    if (!state.replicas.some(({ lease }) => lease === this.lease.id)) this.#onKeyDeleted(state);
     this.ended.throwIfCancelled();
     const { quota, claims } = assign(state, this.lease.id);
     // Without a valid number of shares there is no quota, so items stay until it has been rewritten.
@@ -147,8 +154,15 @@ export class ReplicaSession implements ItemHost {
       // Ending the session would stop the running items, and a full store would not let this replica join again.
       if (!this.#hasReportedNoSpace) this.report(error);
       this.#hasReportedNoSpace = true;
-      return JOB_RESTART_DELAY_MS;
+      return RESTART_DELAY_MS;
     }
+  }
+
+  #onKeyDeleted({ items, sharesRevision }: DistributionState): void {
+    this.wasDeleted = items.size === 0 && sharesRevision === 0;
+    if (!this.wasDeleted) return this.#markLost("its key was deleted");
+    this.#markLost("the distribution's keys were deleted; the list is stored again, but items from add() are gone");
+    this.report(this.lost.reason);
   }
 
   #planWrites(state: DistributionState, shares: number, claims: readonly string[]): Txn[] {
@@ -162,10 +176,10 @@ export class ReplicaSession implements ItemHost {
     return [{ compare: [{ key, modRevision: state.sharesRevision }], success: [{ put: key, value: String(shares) }] }];
   }
 
-  #decideShares({ replicas, shares }: DistributionState): ReturnType<GraceWindow["observe"]> {
+  #decideShares({ replicas, shares }: DistributionState): ReturnType<RebalanceWindow["observe"]> {
     const now = this.scope.host.clock.now();
     const decision = this.#window.observe(replicas.length, shares, now);
-    // During the first replica's grace period, additional replicas are part of the same startup rather than restarts, so they
+    // During the first replica's rebalance delay, additional replicas are part of the same startup rather than restarts, so they
     // need not stand by.
     const isStartup = replicas[0]?.lease === this.lease.id && now - this.#startedAt < this.#settings.rebalanceDelayMs;
     return shares === 0 || (isStartup && replicas.length > shares) ? { ...decision, shares: replicas.length } : decision;
@@ -208,6 +222,7 @@ export class ReplicaSession implements ItemHost {
   }
 
   #start(owned: OwnedItem): void {
+    assert(!this.#runs.has(owned.item), "an item runs at most once at a time");
     if (!owned.isStopping) this.#settings.onItemStarted();
     const onDone = (): void => {
       this.#runs.delete(owned.item);

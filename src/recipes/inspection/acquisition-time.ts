@@ -2,7 +2,7 @@
 import type { LockHolder, LockInfo } from "../../client/inspection.ts";
 import type { CallOptions, Revision } from "../../client/kv.ts";
 import { EngineError } from "../../errors.ts";
-import { Cancellation } from "../cancellation.ts";
+import { Cancellation } from "../../host/cancellation.ts";
 import { INSPECT_BLOCKERS_MAX } from "../limits.ts";
 import { candidateSuffix, departedSuffix, isCandidate } from "../locks/lock-keys.ts";
 import { parseLockValue } from "../locks/lock-values.ts";

@@ -2,6 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { ScheduleInfo } from "../../client/inspection.ts";
 import { KEY_BYTES_MAX } from "../../core/limits.ts";
+import { toStoredError } from "../supervision/error-serializer.ts";
 import { runLogKey } from "../tasks/task-keys.ts";
 import { createRunLogState } from "../tasks/run-log-state.ts";
 import * as limits from "../limits.ts";
@@ -63,7 +64,7 @@ test("locks(), leases() and queues() list each kind, and only what the caller ma
     ],
   );
   const broken = locks.find(({ name }) => name === "broken")!;
-  assert.deepEqual([broken.kind, broken.lastFailure?.error, broken.failures > 1], ["singleton", "no database", true]);
+  assert.deepEqual([broken.kind, broken.lastFailure?.error?.message, broken.failures > 1], ["singleton", "no database", true]);
   assert.ok((await sim.wait(b.inspect.locks({ limit: 2 }))).cursor);
   const { queues } = await sim.wait(b.inspect.queues());
   assert.deepEqual(
@@ -109,7 +110,7 @@ test("a schedule's last failure stays visible after many successes, and once no 
   await sim.wait(job.close());
   const { runs: listed, replicas, nextAt, totals, lastFailure } = await scheduleOf(sim);
   assert.deepEqual([replicas, nextAt, totals], [0, undefined, { succeeded: runs - 1, failed: 1, lost: 0, skipped: 0 }]);
-  assert.deepEqual([listed.length, listed.at(-1), lastFailure!.error], [11, lastFailure, "disk full"]);
+  assert.deepEqual([listed.length, listed.at(-1), lastFailure!.error?.message], [11, lastFailure, "disk full"]);
   assert.ok(Math.abs(lastFailure!.durationMs! - 300) < 10);
   await assert.rejects(sim.wait(sim.engines[1].admin.runSchedule("jobs/report")), { code: "REJECTED" });
   sim.engines[0].namespace("app/").queue("q").schedule("nightly", { cron: "0 3 * * *" }, null);
@@ -175,7 +176,10 @@ test("listings ignore oversized queue names, run logs and cron expressions, whic
     [longestName],
   );
 
-  const [owner, error] = ["\0".repeat(limits.LOCK_OWNER_BYTES_MAX), "\0".repeat(limits.JOB_LOGGED_ERROR_LENGTH_MAX)];
+  const text = "\0".repeat(10_000);
+  const nested = { name: text, code: text, message: text };
+  const error = toStoredError({ ...nested, errors: Array.from({ length: 100 }, () => nested) });
+  const owner = text.slice(0, limits.LOCK_OWNER_BYTES_MAX);
   const run = { scheduledAt: 2e12, startedAt: 2e12, durationMs: 1e9, outcome: "failed", owner, error };
   const logs = {
     cron: { timetable: { cron: `${"0,".repeat(limits.JOB_LOGGED_CRON_LENGTH_MAX)}0 * * * *`, timeZone: "UTC" } },

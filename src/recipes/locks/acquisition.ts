@@ -2,11 +2,12 @@
  * One caller's acquisition of a lock. A waiter that loses its position in an outage requeues until
  * it times out. However the wait ends, it never leaves behind a key that is still kept alive.
  */
+import { assert } from "../../core/assert.ts";
 import { EngineError } from "../../errors.ts";
 import { randomLeaseId } from "../../host/random.ts";
 import { decodeText } from "../../host/text.ts";
 import type { KeyValue, Revision } from "../../client/kv.ts";
-import { Cancellation } from "../cancellation.ts";
+import { Cancellation } from "../../host/cancellation.ts";
 import { isLeaseMissing, isOutage } from "../recipe-errors.ts";
 import { OUTAGE_RETRY_DELAY_MS, LOCK_HOLDER_LOOKUP_TIMEOUT_MS, LOCK_OWNER_BYTES_MAX } from "../limits.ts";
 import type { Scope } from "../scope.ts";
@@ -25,6 +26,8 @@ export interface WaitOptions {
   readonly isTry?: boolean;
   /** Use the scope's lease pool. The holder returns its lease with finish(). */
   readonly isPooled?: boolean;
+  /** Called with each error after which the caller requeues. */
+  readonly onRetry?: (error: unknown) => void;
 }
 
 export class Acquisition {
@@ -32,8 +35,8 @@ export class Acquisition {
   readonly cancellation: Cancellation = new Cancellation();
   /** Set once the lock is acquired. */
   holder: Candidate | undefined;
-  /** Called when the caller first has to wait for other candidates. */
-  onFirstWait: (() => void) | undefined;
+  /** Whether the caller has had to wait for other candidates. */
+  hasWaited = false;
   readonly #scope: Scope;
   readonly #request: LockRequest;
   readonly #waitOptions: WaitOptions;
@@ -41,7 +44,6 @@ export class Acquisition {
   #candidate: Candidate | undefined;
   #leaseId = "";
   #awaitedName: string;
-  #hasWaited = false;
   #startedAt = 0;
 
   constructor(scope: Scope, request: LockRequest, waitOptions: WaitOptions) {
@@ -68,11 +70,6 @@ export class Acquisition {
       if (predecessors?.older.length !== 0 || this.cancellation.isCancelled() || candidate.isLost()) return resume();
       return this.#hold(candidate, predecessors.revision);
     }, resume);
-  }
-
-  /** The current entry in the queue, if any. */
-  get candidate(): Candidate | undefined {
-    return this.#candidate;
   }
 
   get #callTimeoutMs(): number {
@@ -119,6 +116,7 @@ export class Acquisition {
         // The lease expired or was revoked while it was idle, which is no reason to back off.
         if (enqueuing !== undefined && isLeaseMissing(error)) continue;
         if (!this.#shouldRetry(error)) throw error;
+        this.#waitOptions.onRetry?.(error);
       }
       await this.dequeue();
       await this.cancellation.sleep(this.#scope.host.clock, OUTAGE_RETRY_DELAY_MS);
@@ -129,7 +127,7 @@ export class Acquisition {
     if (!EngineError.is(error)) return false;
     // If the client fails fast, so does the lock, unless it waits indefinitely.
     const isRejection = !error.mayHaveApplied && (error.code === "UNAVAILABLE" || error.code === "OVERLOADED");
-    if (isRejection && !this.#hasWaited && Number.isFinite(this.#waitOptions.timeoutMs)) return false;
+    if (isRejection && !this.hasWaited && Number.isFinite(this.#waitOptions.timeoutMs)) return false;
     return error.code === "LOST" || isOutage(error);
   }
 
@@ -151,6 +149,7 @@ export class Acquisition {
   }
 
   #hold(candidate: Candidate, revision: Revision): Candidate {
+    assert(this.holder === undefined, "an acquisition holds its lock at most once");
     candidate.hold(revision, this.#startedAt);
     this.#candidate = this.holder = candidate;
     return candidate;
@@ -178,7 +177,7 @@ export class Acquisition {
     try {
       let ahead = initial;
       if (local?.activated !== undefined) {
-        this.#noteWait();
+        this.hasWaited = true;
         await this.cancellation.race(candidate.cancellation.race(local.activated));
         ahead = undefined;
       }
@@ -189,7 +188,7 @@ export class Acquisition {
           await candidate.close();
           return undefined;
         }
-        this.#noteWait();
+        this.hasWaited = true;
         ahead = await this.cancellation.race(waitForPredecessors(client, candidate, name, ahead));
       }
     } finally {
@@ -197,26 +196,26 @@ export class Acquisition {
     }
   }
 
-  #noteWait(): void {
-    if (!this.#hasWaited) this.onFirstWait?.();
-    this.#hasWaited = true;
-  }
-
   /** Adds the holder to a TIMEOUT. If the lookup fails, the error blames the cluster. */
   async #enrichError(error: unknown): Promise<unknown> {
     if (!EngineError.is(error, "TIMEOUT")) return error;
     try {
       const { holder } = await readHolder(this.#scope.client, this.#awaitedName, { timeoutMs: LOCK_HOLDER_LOOKUP_TIMEOUT_MS });
-      if (holder !== undefined && holder.lease !== this.#leaseId) return this.#timeoutError("lock", describeHolder(holder));
-      return this.#hasWaited ? this.#timeoutError("lock") : error;
+      if (holder !== undefined && holder.lease !== this.#leaseId) return this.#timeoutError("lock", holder);
+      return this.hasWaited ? this.#timeoutError("lock") : error;
     } catch {
       return error;
     }
   }
 
-  #timeoutError(waitedFor: "quorum" | "lock", holder?: string): EngineError {
+  #timeoutError(waitedFor: "quorum" | "lock", holderKey?: KeyValue): EngineError {
     const { timeoutMs } = this.#waitOptions;
-    const reason = waitedFor === "quorum" ? "the cluster did not respond in time" : `held by ${holder ?? "another client"}`;
+    const holder = holderKey && describeHolder(holderKey);
+    const heldBy =
+      holderKey?.lease !== undefined && this.#scope.host.keepsAlive(holderKey.lease)
+        ? `this same client (${holder}). Locks are not reentrant: if the caller holds it, pass the held lock down instead`
+        : (holder ?? "another client");
+    const reason = waitedFor === "quorum" ? "the cluster did not respond in time" : `held by ${heldBy}`;
     const details = { timeoutMs, waitedFor, ...(holder === undefined ? {} : { holder }) };
     return new EngineError(
       "TIMEOUT",

@@ -7,7 +7,7 @@ import { LEASE_CLOSE_TIMEOUT_MS } from "../../client/limits.ts";
 import type { Lease } from "../../client/lease.ts";
 import type { Comparison, Op, Txn, TxnResult } from "../../client/transaction.ts";
 import type { WatchBatch } from "../../client/watch.ts";
-import { Cancellation } from "../cancellation.ts";
+import { Cancellation } from "../../host/cancellation.ts";
 import type { ObservedLease } from "../lease-pool.ts";
 import { LOCK_STAMP_DELAY_MS, LOCK_WATCH_DELAY_MS } from "../limits.ts";
 import type { Scope } from "../scope.ts";

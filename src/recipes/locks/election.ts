@@ -5,7 +5,7 @@ import { checkOptions, checkSubscribeOptions } from "../../client/validation.ts"
 import type { KeyValue, ReadOptions, Revision } from "../../client/kv.ts";
 import type { CampaignOptions, Election, Leadership } from "../../client/lock.ts";
 import type { WatchEvent } from "../../client/watch.ts";
-import { Cancellation } from "../cancellation.ts";
+import { Cancellation } from "../../host/cancellation.ts";
 import { closedError, isOutage } from "../recipe-errors.ts";
 import { OUTAGE_RETRY_DELAY_MS } from "../limits.ts";
 import type { Scope } from "../scope.ts";

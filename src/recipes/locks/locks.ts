@@ -9,7 +9,6 @@ import { Acquisition, type WaitOptions } from "./acquisition.ts";
 import type { Candidate } from "./candidate.ts";
 import { HeldLock } from "./held-lock.ts";
 import { checkCallback, HOLD_OPTIONS, toGeneralLockRequest, type LockRequest } from "./lock-request.ts";
-import { callWhileHolding, waitUnlessNested } from "./nested-locks.ts";
 import { LOCK_WAIT_MARGIN_MS } from "../limits.ts";
 import { inSpan } from "../../host/tracing.ts";
 
@@ -59,7 +58,7 @@ export async function withLock<Target, T>(
   try {
     const holder = (await resource.acquire())!;
     holder.throwIfLost();
-    const result = await callWhileHolding(holder, work, new HeldLock(holder));
+    const result = await work(new HeldLock(holder));
     await holder.finish();
     resource.release();
     return result;
@@ -127,10 +126,7 @@ class LockResource implements ScopedResource {
     });
     const acquiring = span === undefined ? this.acquisition.run() : inSpan(span, () => this.acquisition.run());
     this.#scope.host.keepAliveFor?.(acquiring);
-    return new Promise((resolve, reject) => {
-      acquiring.then(resolve, reject);
-      this.acquisition.onFirstWait = () => resolve(waitUnlessNested(this.#scope, this.acquisition, acquiring));
-    });
+    return acquiring;
   }
 
   /**

@@ -4,22 +4,22 @@ import { dateOf } from "../../host/clock.ts";
 import { checkOptions } from "../../client/validation.ts";
 import type { Lease } from "../../client/lease.ts";
 import type { QueueHandler, QueueJobContext, WorkerStats } from "../../client/queue.ts";
-import { Cancellation } from "../cancellation.ts";
+import { Cancellation } from "../../host/cancellation.ts";
 import { QUEUE_ATTEMPTS_DEFAULT } from "../limits.ts";
 import type { ClaimedJob, StagedWrites } from "./claimed-job.ts";
 import { issuesOf } from "./job-records.ts";
 import { priorityOf } from "./queue-keys.ts";
 import type { QueueContext } from "./queue-options.ts";
+import type { Supervisor } from "../supervision/supervisor.ts";
 import { inSpan } from "../../host/tracing.ts";
 import { startProcessSpan } from "./queue-spans.ts";
 
 const KNOWN_TXN: ReadonlySet<string> = new Set(["compare", "success"]);
 
-export interface AttemptHost {
+export interface AttemptHost extends Pick<Supervisor, "report"> {
   readonly queue: QueueContext;
   readonly handler: QueueHandler;
   count(counter: keyof WorkerStats): void;
-  report(error: unknown, job?: { readonly id: string }): void;
 }
 
 export class Attempt {
@@ -71,8 +71,15 @@ export class Attempt {
     }
   }
 
+  /** Aborts the handler and reports the loss, unless the handler has already been aborted. */
+  markLost(reason: EngineError): void {
+    if (this.cancellation.isCancelled()) return;
+    this.cancellation.cancel(() => reason);
+    this.#host.report(reason, { jobId: this.job.id });
+  }
+
   async #fail(error: unknown): Promise<void> {
-    this.#host.report(error, { id: this.job.id });
+    this.#host.report(error, { jobId: this.job.id });
     const counter = await this.job.fail(error, this.#mayRetry);
     if (counter !== undefined) this.#host.count(counter);
   }

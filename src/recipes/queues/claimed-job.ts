@@ -7,7 +7,7 @@
 import { EngineError, invalidArgument } from "../../errors.ts";
 import type { KeyValue } from "../../client/kv.ts";
 import type { Comparison, Op } from "../../client/transaction.ts";
-import type { Cancellation } from "../cancellation.ts";
+import type { Cancellation } from "../../host/cancellation.ts";
 import {
   OUTAGE_RETRY_DELAY_MS,
   QUEUE_ATTEMPTS_DEFAULT,
@@ -16,6 +16,7 @@ import {
   QUEUE_STALLS_MAX_DEFAULT,
 } from "../limits.ts";
 import { isLeaseMissing, isOutage } from "../recipe-errors.ts";
+import { toStoredError } from "../supervision/error-serializer.ts";
 import { parseJob, parseState, retryDelayMs, withError, type JobRecord, type StateRecord } from "./job-records.ts";
 import { isBacklogFull, isCrowded } from "./backlog-limits.ts";
 import { idOfSlot, type FinishedState } from "./queue-keys.ts";
@@ -103,14 +104,15 @@ export class ClaimedJob {
     return isFinal ? "failed" : "retried";
   }
 
-  /** Takes the job from a dead worker. Resolves with false if another worker did so first. */
-  stall(): Promise<boolean> {
+  /** Takes the job from a dead worker. Resolves with the error that it recorded, or undefined if another worker was first. */
+  async stall(): Promise<EngineError | undefined> {
     const stalls = this.state.stalls + 1;
-    const error = `its worker died or lost its lease (${stalls} times so far)`;
-    const state = { ...this.state, stalls, errors: withError(this.state, error, this.#now()) };
+    const message = `its worker died or lost its lease (${stalls} times so far)`;
+    const error = new EngineError("LOST", message, { resource: "job", name: this.id, token: this.token });
+    const state = { ...this.state, stalls, errors: withError(this.state, toStoredError(error), this.#now()) };
     const isFinal = stalls > (this.record?.maxStalls ?? QUEUE_STALLS_MAX_DEFAULT);
     const ops = isFinal ? this.#finish("failed", state) : this.#requeue(state, undefined);
-    return this.#commitOr(ops, () => [this.#context.queue.keys.release(this.#slot, undefined)]);
+    return (await this.#commitOr(ops, () => [this.#context.queue.keys.release(this.#slot, undefined)])) ? error : undefined;
   }
 
   /** Requeues the job without counting its run. */
@@ -169,7 +171,7 @@ export class ClaimedJob {
     } as const;
     const result = await this.#retry(() => this.#context.queue.scope.client.txn(txn));
     if (result.succeeded || result.results[0]?.modRevision !== this.token) return result.succeeded;
-    throw new EngineError("REJECTED", "a comparison passed to txn() did not hold when the job completed", {
+    throw new EngineError("REJECTED", "a comparison passed to stage() did not hold when the job completed", {
       reason: "comparison",
     });
   }

@@ -142,7 +142,7 @@ test("a job is added atomically with the caller's write, and completes atomicall
   });
   await queue.waitForResult((await queue.add("last", { priority: 1 }).catch(() => op)).id);
   const { errors } = (await queue.get(op.id))!;
-  assert.match(errors[1]!.message, /comparison passed to txn\(\) did not hold/);
+  assert.match(errors[1]!.message, /comparison passed to stage\(\) did not hold/);
   const [counter, state] = await engine.getMany(["n", `${queue.prefix}state/${op.id}`]);
   assert.deepEqual([counter!.createRevision, counter!.version], [state!.modRevision, Number(counter!.text())]);
 });

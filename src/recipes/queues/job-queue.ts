@@ -19,7 +19,7 @@ import type {
 } from "../../client/queue.ts";
 import type { TxnOp } from "../../client/transaction.ts";
 import { OUTAGE_RETRY_DELAY_MS, QUEUE_NAME_LENGTH_MAX } from "../limits.ts";
-import { Cancellation } from "../cancellation.ts";
+import { Cancellation } from "../../host/cancellation.ts";
 import { isOutage } from "../recipe-errors.ts";
 import type { Scope } from "../scope.ts";
 import { isBacklogFull } from "./backlog-limits.ts";
@@ -80,9 +80,7 @@ export class JobQueue implements Queue {
 
   work(...args: readonly [QueueHandler] | readonly [WorkOptions | undefined, QueueHandler]): QueueWorker {
     const [options = {}, handler] = args.length === 1 ? [undefined, args[0]] : args;
-    const worker = new Worker(this.#queue, options, handler);
-    if (this.#queue.scope.host.runsJobs === false) void worker.close();
-    return worker;
+    return new Worker(this.#queue, options, handler);
   }
 
   async get(id: string, options?: CallOptions): Promise<JobInfo | undefined> {

@@ -1,11 +1,12 @@
 /** The two JSON records of a job. Whoever may write a queue's keys can store anything, so parsing never throws. */
-import { messageOf, type ValueIssue } from "../../errors.ts";
+import type { ValueIssue } from "../../errors.ts";
 import { withJitter } from "../../host/backoff.ts";
 import type { Random } from "../../host/random.ts";
 import type { KeyValue } from "../../client/kv.ts";
 import type { JobError, JobPolicy } from "../../client/queue.ts";
 import type { SchemaResult } from "../../client/collection.ts";
-import { QUEUE_BACKOFF_DEFAULT, QUEUE_ERRORS } from "../limits.ts";
+import { QUEUE_BACKOFF_DEFAULT, QUEUE_ERRORS_MAX } from "../limits.ts";
+import { parseStoredError, stackOf, toStoredError } from "../supervision/error-serializer.ts";
 import type { FinishedState } from "./queue-keys.ts";
 import { checkPolicy } from "./queue-options.ts";
 
@@ -60,20 +61,22 @@ export function parseState(kv: KeyValue | undefined): StateRecord {
   try {
     const state = kv?.json() as StateRecord | undefined;
     const isValid = Number.isInteger(state?.attemptsMade) && Number.isInteger(state?.stalls) && Array.isArray(state?.errors);
-    return isValid ? { ...state!, errors: state!.errors.filter((error) => typeof error?.message === "string") } : INITIAL_STATE;
+    return isValid ? { ...state!, errors: parseErrors(state!.errors) } : INITIAL_STATE;
   } catch {
     return INITIAL_STATE;
   }
 }
 
 export function withError({ errors }: StateRecord, error: unknown, failedAt: number): readonly StoredJobError[] {
-  const earlier = errors.slice(1 - QUEUE_ERRORS.maxCount).map((entry) => ({ message: entry.message, failedAt: entry.failedAt }));
-  try {
-    const stack = error instanceof Error ? error.stack?.slice(0, QUEUE_ERRORS.maxStackLength) : undefined;
-    return [...earlier, { message: messageOf(error).slice(0, QUEUE_ERRORS.maxMessageLength), stack, failedAt }];
-  } catch {
-    return [...earlier, { message: "the thrown value cannot be converted to a string", failedAt }];
-  }
+  const earlier = errors.slice(1 - QUEUE_ERRORS_MAX).map((entry) => ({ ...entry, stack: undefined }));
+  return [...earlier, { ...toStoredError(error), stack: stackOf(error), failedAt }];
+}
+
+function parseErrors(errors: readonly StoredJobError[]): StoredJobError[] {
+  return errors
+    .slice(-QUEUE_ERRORS_MAX)
+    .filter((error) => typeof error?.message === "string")
+    .map((error) => ({ ...parseStoredError(error), ...(error.stack && { stack: stackOf(error) }), failedAt: error.failedAt }));
 }
 
 /** Returns the delay after this many failed attempts. */

@@ -5,7 +5,8 @@ import { checkChoice, checkNumber, checkOptions, checkSignal, checkTimeout } fro
 import type { CallOptions } from "../../client/kv.ts";
 import type { JobInfo, JobPage, JobState } from "../../client/queue.ts";
 import type { Comparison, Op } from "../../client/transaction.ts";
-import { Cancellation } from "../cancellation.ts";
+import { describeStoredError } from "../../client/stored-error.ts";
+import { Cancellation } from "../../host/cancellation.ts";
 import { OUTAGE_RETRY_DELAY_MS, QUEUE_LIST_JOBS_DEFAULT, QUEUE_PAGE_JOBS } from "../limits.ts";
 import { closedError, isOutage } from "../recipe-errors.ts";
 import { parseJob, parseState, type JobRecord, type StateRecord } from "./job-records.ts";
@@ -124,9 +125,9 @@ export class JobStore {
     });
     if (state === undefined) throw new EngineError("NOT_FOUND", `job ${id} of queue ${name} not found`, { resource: "job", id });
     if (state.finished === "completed") return state.result;
-    throw new EngineError("REJECTED", `job ${id} of queue ${name} failed: ${state.errors.at(-1)?.message}`, {
-      reason: "jobFailed",
-    });
+    const cause = state.errors.at(-1);
+    const message = `job ${id} of queue ${name} failed${cause === undefined ? "" : `: ${describeStoredError(cause)}`}`;
+    throw new EngineError("REJECTED", message, { reason: "jobFailed" }, { cause });
   }
 
   /** Resolves with undefined if the job does not exist. */

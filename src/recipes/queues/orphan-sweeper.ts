@@ -41,7 +41,10 @@ export class OrphanSweeper {
     const requeues = (await client.getMany(keys.slice(0, QUEUE_PAGE_JOBS))).map(async (pointer) => {
       if (pointer === undefined || textOf(pointer) !== owner) return;
       const job = new ClaimedJob(session, pointer);
-      if ((await job.load()) && (await job.stall())) session.worker.count("stalled");
+      const error = (await job.load()) ? await job.stall() : undefined;
+      if (error === undefined) return;
+      session.worker.count("stalled");
+      session.worker.report(error, { jobId: job.id });
     });
     await Promise.all(requeues);
     return 0;

@@ -1,6 +1,6 @@
 /** Validates the options of queues, jobs and workers, and applies defaults. All functions throw INVALID_ARGUMENT. */
 import { invalidArgument } from "../../errors.ts";
-import { checkLeaseTiming, checkNumber, checkOptions, checkSignal, describeValue } from "../../client/validation.ts";
+import { checkLeaseTiming, checkNumber, checkOptions, describeValue } from "../../client/validation.ts";
 import type { DocumentSchema } from "../../client/collection.ts";
 import type { AddOptions, JobPolicy, QueueOptions, Retention, WorkOptions } from "../../client/queue.ts";
 import {
@@ -15,7 +15,6 @@ import {
   QUEUE_PRIORITY_MAX,
   QUEUE_QUOTA_BYTES_ASSUMED,
 } from "../limits.ts";
-import { checkCallback } from "../locks/lock-request.ts";
 import type { RecipeHost, Scope } from "../scope.ts";
 import { QueueKeys, type FinishedState } from "./queue-keys.ts";
 
@@ -110,14 +109,13 @@ export function checkNotNamed(options: AddOptions, thirdArgument: unknown): void
 }
 
 export function checkWorkOptions(options: WorkOptions, host: RecipeHost): void {
-  const known = ["concurrency", "globalConcurrency", "rateLimit", "ttlMs", "maxAppLagMs", "onError", "signal"];
+  const known = ["id", "concurrency", "globalConcurrency", "rateLimit", "ttlMs", "maxAppLagMs", "onError", "signal"];
   checkOptions(options, new Set(known), "options");
-  const { rateLimit, onError, ttlMs = LOCK_TTL_MS_DEFAULT, maxAppLagMs } = options;
+  const { rateLimit, id, ttlMs = LOCK_TTL_MS_DEFAULT, maxAppLagMs } = options;
   checkNumber(options.concurrency, "concurrency", { min: 1, max: QUEUE_CONCURRENCY_MAX });
   checkNumber(options.globalConcurrency, "globalConcurrency", { min: 1 });
   checkLeaseTiming({ ttlMs, maxAppLagMs }, host.minKeepAliveTtlMs);
-  checkSignal(options.signal);
-  if (onError !== undefined) checkCallback(onError, "onError");
+  if (id !== undefined) checkName(id, "id");
   if (rateLimit === undefined) return;
   checkOptions(rateLimit, new Set(["max", "windowMs"]), "rateLimit");
   if (rateLimit.max === undefined || rateLimit.windowMs === undefined)

@@ -6,7 +6,7 @@
 import { EngineError } from "../../errors.ts";
 import type { KeyValue } from "../../client/kv.ts";
 import type { WatchBatch } from "../../client/watch.ts";
-import type { Cancellation } from "../cancellation.ts";
+import type { Cancellation } from "../../host/cancellation.ts";
 import { QUEUE_DUE_TIMES_MAX } from "../limits.ts";
 import { textOf } from "./job-records.ts";
 import { splitTime } from "./queue-keys.ts";
@@ -36,11 +36,13 @@ export class QueueView {
   /** The number of active jobs per owner. */
   readonly owned: Map<string, number> = new Map();
   readonly #queue: QueueContext;
+  readonly #onKeyDeleted: (key: string, revision: number) => void;
   /** The first delayed pointers, in order. */
   #delayed: string[] = [];
   #hasMoreDelayed = false;
 
-  constructor(queue: QueueContext) {
+  constructor(queue: QueueContext, onKeyDeleted: (key: string, revision: number) => void) {
+    this.#onKeyDeleted = onKeyDeleted;
     this.#queue = queue;
   }
 
@@ -102,7 +104,7 @@ export class QueueView {
     if (batch.kind !== "events") return;
     for (const event of batch.events) {
       if (event.kind === "put") this.#onPut(event.kv, event.created);
-      else this.#onDelete(event.key);
+      else this.#onDelete(event.key, batch.revision);
     }
     if (batch.more !== true) this.revision = batch.revision;
   }
@@ -126,7 +128,8 @@ export class QueueView {
     else if (key === keys.paused) this.isPaused = true;
   }
 
-  #onDelete(key: string): void {
+  #onDelete(key: string, revision: number): void {
+    this.#onKeyDeleted(key, revision);
     const { keys } = this.#queue;
     if (key.startsWith(keys.ready)) this.ready--;
     else if (key.startsWith(keys.active)) this.#onFinished(key);

@@ -4,22 +4,22 @@
  * not delete jobs.
  */
 import { EngineError } from "../../errors.ts";
-import { nextBackoff } from "../../host/backoff.ts";
+import { assert } from "../../core/assert.ts";
 import type { Clock } from "../../host/clock.ts";
 import type { KeyValue } from "../../client/kv.ts";
 import type { Lease } from "../../client/lease.ts";
 import type { WorkOptions } from "../../client/queue.ts";
-import { Cancellation } from "../cancellation.ts";
-import { JOB_BACKOFF_MS_MAX, OUTAGE_RETRY_DELAY_MS, QUEUE_TAKEOVER_LATENCIES, QUEUE_TAKEOVER_MS } from "../limits.ts";
-import { isOutage } from "../recipe-errors.ts";
+import { Cancellation } from "../../host/cancellation.ts";
+import { QUEUE_TAKEOVER_LATENCIES, QUEUE_TAKEOVER_MS, SCHEDULE_CLOCK_POLL_MS } from "../limits.ts";
+import type { Supervisor } from "../supervision/supervisor.ts";
 import { Attempt, type AttemptHost } from "./attempt.ts";
 import { ClaimedJob, type ClaimContext } from "./claimed-job.ts";
 import type { QueueContext } from "./queue-options.ts";
 import { QueueView } from "./queue-view.ts";
-import { Wakeup } from "./wakeup.ts";
+import { Wakeup } from "../../host/wakeup.ts";
 import { JobBatcher } from "./job-batcher.ts";
 
-export interface SessionHost extends AttemptHost {
+export interface SessionHost extends AttemptHost, Pick<Supervisor, "repeat"> {
   readonly options: WorkOptions & { readonly concurrency: number };
   /** The number of running handlers, including those of earlier sessions. */
   readonly active: number;
@@ -39,8 +39,8 @@ export class WorkerSession implements ClaimContext {
   readonly stopping: Cancellation = new Cancellation();
   /** The attempts whose outcome has not been recorded yet, in claim order. */
   readonly attempts: Map<Attempt, Promise<void>> = new Map();
-  /** The number of this session's running handlers. */
-  running = 0;
+  /** The attempts whose handlers are running, by the key of their active pointer. */
+  readonly #running = new Map<string, Attempt>();
   claimLatencyMs = 0;
   readonly #wakeups: Wakeup[] = [];
 
@@ -50,12 +50,19 @@ export class WorkerSession implements ClaimContext {
     this.queue = worker.queue;
     this.clock = worker.queue.scope.host.clock;
     this.lease = lease;
-    this.view = new QueueView(worker.queue);
+    this.view = new QueueView(worker.queue, (key, revision) => this.#onKeyDeleted(key, revision));
     this.batcher = new JobBatcher(worker.queue);
     this.lost.cancelOnAbort(lease.signal, (reason) => reason as EngineError);
-    this.lost.onCancel(() => this.abortAttempts(this.lost.reason!));
+    this.lost.onCancel(() => {
+      for (const attempt of this.#running.values()) attempt.markLost(this.lost.reason!);
+      this.abortAttempts(this.lost.reason!);
+    });
     this.stopping.cancelWith(this.lost);
     this.stopping.onCancel(() => this.notify());
+  }
+
+  get running(): number {
+    return this.#running.size;
   }
 
   /** How long each worker waits for the one ahead of it. */
@@ -74,32 +81,35 @@ export class WorkerSession implements ClaimContext {
   async repeat(step: () => number | Promise<number>): Promise<void> {
     const wakeup = new Wakeup(this.clock);
     this.#wakeups.push(wakeup);
-    let backoffMs = 0;
-    while (!this.stopping.isCancelled()) {
-      try {
-        await wakeup.wait(await step());
-        backoffMs = 0;
-      } catch (error) {
-        if (!this.stopping.isCancelled()) this.worker.report(error);
-        backoffMs = isOutage(error) ? OUTAGE_RETRY_DELAY_MS : nextBackoff(backoffMs, OUTAGE_RETRY_DELAY_MS, JOB_BACKOFF_MS_MAX);
-        await this.stopping.sleep(this.clock, backoffMs);
-      }
-    }
+    await this.worker.repeat(this.stopping, async () => {
+      const delayMs = await step();
+      // Deadlines come from the wall clock, whose steps a timer would miss.
+      await wakeup.wait(Number.isFinite(delayMs) ? Math.min(delayMs, SCHEDULE_CLOCK_POLL_MS) : delayMs);
+    });
   }
 
   start(pointer: KeyValue): void {
     const attempt = new Attempt(this.worker, this.lease, new ClaimedJob(this, pointer));
     if (this.lost.isCancelled()) return;
-    this.#onRunningChanged(1);
+    // A claim that was in flight when the worker closed is requeued without running.
+    if (this.stopping.isCancelled()) attempt.cancellation.cancelWith(this.stopping);
+    const { key } = pointer;
+    this.#running.set(key, attempt);
+    this.worker.onActiveChanged(1);
+    const onEnded = (): void => {
+      if (this.#running.get(key) === attempt) this.#running.delete(key);
+      this.worker.onActiveChanged(-1);
+      assert(this.worker.active >= this.#running.size, "every running handler occupies a slot of its worker");
+    };
     const done = (): void => void this.attempts.delete(attempt);
     const onError = (error: unknown): void => {
       done();
       if (this.lost.isCancelled()) return;
-      this.worker.report(error);
+      this.worker.report(error, { jobId: attempt.job.id });
       // The job would otherwise stay active for as long as this worker lives.
       this.abandon(`the outcome of job ${attempt.job.id} could not be recorded`);
     };
-    this.attempts.set(attempt, attempt.run(() => this.#onRunningChanged(-1)).then(done, onError));
+    this.attempts.set(attempt, attempt.run(onEnded).then(done, onError));
   }
 
   abortAttempts(reason: EngineError): void {
@@ -112,8 +122,11 @@ export class WorkerSession implements ClaimContext {
     this.lost.cancel(() => new EngineError("LOST", message, { resource: "lease", name: this.id }));
   }
 
-  #onRunningChanged(by: number): void {
-    this.running += by;
-    this.worker.onActiveChanged(by);
+  #onKeyDeleted(key: string, revision: number): void {
+    const attempt = this.#running.get(key);
+    if (attempt === undefined || revision < attempt.job.token) return;
+    const { id: name, token } = attempt.job;
+    const message = `job ${name} was lost: its keys were deleted, or another worker requeued it`;
+    attempt.markLost(new EngineError("LOST", message, { resource: "job", name, token }));
   }
 }

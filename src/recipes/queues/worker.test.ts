@@ -133,7 +133,7 @@ test("a closing worker finishes its jobs, and requeues those that outlast the ti
       .queue<number>("q")
       .work({ concurrency: 2 }, ({ data }, { signal }) => cluster.clock.sleep(data, { signal }));
     await until(cluster, () => worker.active === 2);
-    await (how === "worker" ? worker.close({ timeoutMs: 1_000 }) : client.close());
+    await (how === "worker" ? worker.close({ graceMs: 1_000 }) : client.close());
     const jobs = await Promise.all([quick!, slow!, unclaimed!].map(async ({ id }) => (await queue.get(id))!));
     assert.deepEqual(
       jobs.map(({ state, attemptsMade, stalls }) => `${state} ${attemptsMade} ${stalls}`),

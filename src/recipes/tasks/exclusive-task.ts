@@ -1,175 +1,105 @@
 /**
- * Runs a singleton or a schedule. Each replica queues for the lock named after the job, does its
- * work, waits until its runs have settled or exceeded maxHoldMs, releases the lock and queues
- * again.
+ * Runs a singleton or a schedule. In each session, a replica queues for the lock named after the task, does its work, waits
+ * until its runs have settled or exceeded maxHoldMs, and releases the lock.
  */
+import { assert } from "../../core/assert.ts";
 import { EngineError } from "../../errors.ts";
-import { nextBackoff } from "../../host/backoff.ts";
-import { checkLeaseTiming, checkFlag, checkOptions, checkSignal } from "../../client/validation.ts";
-import type { TaskOptions, Singleton } from "../../client/task.ts";
-import type { CallOptions } from "../../client/kv.ts";
-import { Cancellation } from "../cancellation.ts";
-import { invokeCallback, closedError, warnAboutError } from "../recipe-errors.ts";
+import { checkLeaseTiming, checkFlag } from "../../client/validation.ts";
+import type { TaskOptions } from "../../client/task.ts";
 import { Acquisition } from "../locks/acquisition.ts";
-import type { Candidate } from "../locks/candidate.ts";
-import { checkCallback, HOLD_OPTIONS, toLockRequest, type LockRequest } from "../locks/lock-request.ts";
-import { toWaitOptions } from "../locks/locks.ts";
+import { HOLD_OPTIONS, toLockRequest, type LockRequest } from "../locks/lock-request.ts";
 import type { Scope } from "../scope.ts";
-import { TaskBalancer, type BalancedJob } from "./task-balancer.ts";
+import { BACKGROUND_OPTIONS, Supervisor, type StepResult } from "../supervision/supervisor.ts";
+import { TaskBalancer, type BalancedTask } from "./task-balancer.ts";
 import { RunGroup } from "./run-group.ts";
-import { JOB_BACKOFF_MS_MAX } from "../limits.ts";
 
-export const JOB_OPTIONS: readonly string[] = [...HOLD_OPTIONS, "onError", "rebalance", "signal"];
-const KNOWN_CLOSE: ReadonlySet<string> = new Set(["signal", "timeoutMs"]);
+export const TASK_OPTIONS: readonly string[] = [...HOLD_OPTIONS, ...BACKGROUND_OPTIONS, "rebalance"];
 
-/** What a kind of job does while it holds the lock. */
-export interface JobStrategy {
+/** What a kind of task does while it holds the lock. */
+export interface TaskStrategy {
   /** Each kind is balanced on its own, so that schedules never cause a singleton to restart. */
   readonly kind: "singleton" | "schedule";
   readonly rebalancesByDefault: boolean;
-  isMovable(tenure: RunGroup): boolean;
-  /** Delay after the first failure. */
-  readonly restartDelayMs: number;
-  runTenure(tenure: RunGroup): Promise<"again" | "failed" | "stop">;
+  isMovable(group: RunGroup): boolean;
+  /** `hasStoodBy` is true if this replica has ever waited for another holder. */
+  runWhileHeld(group: RunGroup, hasStoodBy: boolean): Promise<StepResult>;
 }
 
-export class Job implements Singleton {
-  readonly name: string;
-  readonly #scope: Scope;
+export class ExclusiveTask extends Supervisor {
   readonly #request: LockRequest;
-  readonly #strategy: JobStrategy;
-  readonly #onError: TaskOptions["onError"];
-  readonly #closing = new Cancellation();
-  readonly #done: Promise<void>;
+  readonly #strategy: TaskStrategy;
   readonly #balancer: TaskBalancer;
-  readonly #balanced: BalancedJob;
-  #tenure: RunGroup | undefined;
-  /** Whether the current tenure ends so that another replica can take the job. */
+  readonly #balanced: BalancedTask;
+  #group: RunGroup | undefined;
+  /** Whether the current session ends so that another replica can take the task. */
   #isMoving = false;
-  /** The backoff after the last of consecutive failures, or 0. */
-  #backoffMs = 0;
-  /** Number of unsettled runs that exceeded maxHoldMs, and the wakeup for close(). */
-  #abandonedRuns = 0;
-  #onAbandonedRunsSettled: (() => void) | undefined;
+  #hasStoodBy = false;
+  /** True until the first session, because a task that is held back is not a candidate. */
+  #mustJoinBalancer: boolean;
 
-  /** Starts immediately. Throws INVALID_ARGUMENT, CLOSED or OVERLOADED. */
-  constructor(scope: Scope, name: string, options: TaskOptions, strategy: JobStrategy) {
-    const { onError, signal, rebalance = strategy.rebalancesByDefault } = options;
+  /** Throws INVALID_ARGUMENT, CLOSED or OVERLOADED. */
+  constructor(scope: Scope, name: string, options: TaskOptions, strategy: TaskStrategy) {
+    super(scope, strategy.kind, name, options);
+    const { rebalance = strategy.rebalancesByDefault } = options;
     checkFlag(rebalance, "rebalance");
     this.#request = { ...toLockRequest(name, options), kind: strategy.kind };
     checkLeaseTiming(this.#request, scope.host.minKeepAliveTtlMs);
-    if (onError !== undefined) checkCallback(onError, "onError");
-    checkSignal(signal);
-    this.name = name;
-    this.#scope = scope;
     this.#strategy = strategy;
-    this.#onError = onError;
-    scope.register(this);
+    this.#mustJoinBalancer = rebalance;
     this.#balancer = TaskBalancer.of(scope.host, strategy.kind);
     this.#balanced = {
       scope,
       name,
       ttlMs: this.#request.ttlMs,
-      isMovable: () => this.#tenure !== undefined && !this.#tenure.hasEnded() && strategy.isMovable(this.#tenure),
+      isMovable: () => this.#group !== undefined && !this.#group.hasEnded() && strategy.isMovable(this.#group),
       move: () => {
         this.#isMoving = true;
-        this.#tenure?.cancellation.cancel(() => new EngineError("CLOSED", `job ${name} is moving to another replica`, {}));
+        this.#group?.cancellation.cancel(
+          () => new EngineError("CLOSED", `${this.kind} ${name} is moving to another replica`, {}),
+        );
       },
     };
-    if (rebalance) this.#balancer.add(this.#balanced);
-    this.#closing.onCancel(() => this.#balancer.remove(this.#balanced));
-    this.#closing.onCancel(this.#closing.cancelOnAbort(signal));
-    this.#done = this.#runLoop();
+    this.shutdown.stopping.onCancel(() => this.#balancer.remove(this.#balanced));
+    this.start(["task", scope.namespace + name]);
   }
 
-  get state(): Singleton["state"] {
-    if (this.#tenure !== undefined && this.#tenure.runs.size > 0)
-      return this.#tenure.cancellation.isCancelled() ? "stopping" : "running";
-    if (this.#abandonedRuns > 0) return "stopping";
-    return this.#closing.isCancelled() ? "closed" : "waiting";
+  protected isRunning(): boolean {
+    return this.#group !== undefined && this.#group.runs.size > 0 && !this.#group.cancellation.isCancelled();
   }
 
-  close(options: CallOptions = {}): Promise<void> {
-    return waitWithin(this.#scope, options, `job ${this.name} did not stop`, () => {
-      this.#stop();
-      return this.#done;
-    });
-  }
-
-  [Symbol.asyncDispose](): Promise<void> {
-    return this.close();
-  }
-
-  #stop(): void {
-    this.#closing.cancel(() => closedError(`job ${this.name}`));
-  }
-
-  async #runLoop(): Promise<void> {
-    while (!this.#closing.isCancelled()) {
-      const outcome = await this.#acquireAndRun();
-      if (outcome === "stop") this.#stop();
-      if (outcome !== "failed") {
-        this.#backoffMs = 0;
-        continue;
-      }
-      // We already waited restartDelayMs while holding the lock. Wait out the rest of the backoff
-      // without blocking other replicas.
-      const delayMs = Math.max(1, this.#strategy.restartDelayMs);
-      this.#backoffMs = nextBackoff(this.#backoffMs, delayMs, JOB_BACKOFF_MS_MAX);
-      await this.#closing.sleep(this.#scope.host.clock, Math.max(0, this.#backoffMs - delayMs));
-    }
-    if (this.#abandonedRuns > 0) await new Promise<void>((resolve) => (this.#onAbandonedRunsSettled = resolve));
-    this.#scope.unregister(this);
-  }
-
-  #abandon(holder: Candidate, run: Promise<unknown>): void {
-    holder.onHoldTimeout();
-    this.#abandonedRuns++;
-    void run.then(() => --this.#abandonedRuns === 0 && this.#onAbandonedRunsSettled?.());
-  }
-
-  async #acquireAndRun(): ReturnType<JobStrategy["runTenure"]> {
-    const { clock } = this.#scope.host;
+  protected async runSession(): Promise<StepResult> {
+    assert(this.#group === undefined, "the sessions of a task do not overlap");
+    if (this.#mustJoinBalancer) this.#balancer.add(this.#balanced);
+    this.#mustJoinBalancer = false;
+    const { stopping, aborting } = this.shutdown;
     const unlimited = Number.POSITIVE_INFINITY;
-    const acquisition = new Acquisition(this.#scope, { ...this.#request, maxHoldMs: unlimited }, { timeoutMs: unlimited });
-    const undo = acquisition.cancellation.cancelWith(this.#closing);
+    const waitOptions = { timeoutMs: unlimited, onRetry: (error: unknown) => this.noteOutage(error) };
+    const acquisition = new Acquisition(this.scope, { ...this.#request, maxHoldMs: unlimited }, waitOptions);
+    const undo = acquisition.cancellation.cancelWith(stopping);
     try {
-      const holder = (await acquisition.run())!;
-      // A replica that could not requeue keeps the job. If all of them passed it on, it would have no candidate left.
-      if (this.#balancer.shouldPass(this.#balanced) && (await announceRequeue(acquisition))) return "again";
+      const holder = (await acquisition.run().finally(() => (this.#hasStoodBy ||= acquisition.hasWaited)))!;
+      // A replica that could not requeue keeps the task. If all of them passed it on, it would have no candidate left.
+      if (this.#balancer.shouldPass(this.#balanced) && (await announceRequeue(acquisition))) return;
       this.#balancer.onAccepted(this.#balanced);
       holder.watchKey();
-      const startedAt = clock.now();
-      this.#tenure = new RunGroup({
+      this.#group = new RunGroup({
         holder,
-        clock,
-        limit: { maxHoldMs: this.#request.maxHoldMs, onExceeded: (run) => this.#abandon(holder, run) },
-        report: (error) => this.#report(error),
+        supervisor: this,
+        limit: { maxHoldMs: this.#request.maxHoldMs, onExceeded: () => holder.onHoldTimeout() },
+        abortRuns: this.kind === "schedule" ? aborting : undefined,
+        report: (error) => this.report(error),
       });
-      this.#tenure.cancellation.cancelWith(acquisition.cancellation);
-      const outcome = await this.#strategy.runTenure(this.#tenure);
-      if (clock.now() - startedAt >= JOB_BACKOFF_MS_MAX) this.#backoffMs = 0;
-      return outcome;
-    } catch (error) {
-      if (!this.#closing.isCancelled()) this.#report(error);
-      await this.#closing.sleep(clock, this.#strategy.restartDelayMs);
-      return "failed";
+      this.#group.cancellation.cancelWith(acquisition.cancellation);
+      return await this.#strategy.runWhileHeld(this.#group, this.#hasStoodBy);
     } finally {
-      if (this.#tenure !== undefined) await Promise.all(this.#tenure.runs);
-      this.#tenure = undefined;
+      if (this.#group !== undefined) await Promise.all(this.#group.runs);
+      this.#group = undefined;
       this.#balancer.onReleased(this.#balanced, this.#isMoving);
-      if (this.#isMoving && !this.#closing.isCancelled()) await announceRequeue(acquisition);
+      if (this.#isMoving && !stopping.isCancelled()) await announceRequeue(acquisition);
       this.#isMoving = false;
       undo();
       await acquisition.dequeue();
     }
-  }
-
-  #report(error: unknown): void {
-    const onError = this.#onError;
-    const warn = (thrown: unknown): void => warnAboutError(`job ${this.name} failed`, thrown);
-    if (onError === undefined) warn(error);
-    else invokeCallback(() => onError(error), warn);
   }
 }
 
@@ -183,19 +113,4 @@ function announceRequeue({ holder, cancellation }: Acquisition): Promise<boolean
     () => true,
     (error: unknown) => !EngineError.is(error, "NO_SPACE"),
   );
-}
-
-/** Validates `options`, then starts something and waits for it. The options end only the wait. */
-export async function waitWithin(scope: Scope, options: CallOptions, failure: string, start: () => Promise<void>): Promise<void> {
-  checkOptions(options, KNOWN_CLOSE, "options");
-  const { timeoutMs, signal } = toWaitOptions(options, Number.POSITIVE_INFINITY);
-  const done = start();
-  const waiting = new Cancellation();
-  const undoAbort = waiting.cancelOnAbort(signal);
-  const undoTimer = waiting.cancelAfter(
-    scope.host.clock,
-    timeoutMs,
-    () => new EngineError("TIMEOUT", `${failure} within ${timeoutMs} ms`, { timeoutMs, waitedFor: "lock" }),
-  );
-  await waiting.race(done).finally(undoAbort).finally(undoTimer);
 }

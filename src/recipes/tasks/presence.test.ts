@@ -14,11 +14,11 @@ test("moleculer 918: a key is restored after a pause unless another process owns
   await assert.rejects(sim.wait(own.update(new Uint8Array(2 << 20))), hasErrorCode("INVALID_ARGUMENT"));
   sim.pause(sim.node("n1"));
   assert.deepEqual(await valuesAfter(11_000), [undefined, undefined]);
-  assert.equal(own.state, "absent");
+  assert.equal(own.state, "waiting");
   await sim.wait(b.register("taken", "b"));
   sim.resume(sim.node("n1"));
   assert.deepEqual(await valuesAfter(3_000), ["a", "b"]);
-  assert.deepEqual([own.state, taken.state], ["present", "absent"]);
+  assert.deepEqual([own.state, taken.state], ["running", "waiting"]);
   sim.kill(sim.node("n1"));
   assert.deepEqual(await valuesAfter(11_000), [undefined, "b"]);
 });

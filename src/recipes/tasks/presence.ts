@@ -12,20 +12,23 @@ import type { Presence, RegisterOptions } from "../../client/task.ts";
 import type { CallOptions, Key, Revision, Value } from "../../client/kv.ts";
 import type { Lease, LeaseOptions } from "../../client/lease.ts";
 import type { WatchBatch } from "../../client/watch.ts";
-import { Cancellation } from "../cancellation.ts";
-import { closedError, isLeaseMissing, isOutage, warnAboutError } from "../recipe-errors.ts";
-import { OUTAGE_RETRY_DELAY_MS, LOCK_TTL_MS_DEFAULT } from "../limits.ts";
+import { Cancellation } from "../../host/cancellation.ts";
+import { isLeaseMissing } from "../recipe-errors.ts";
+import { LOCK_TTL_MS_DEFAULT } from "../limits.ts";
 import { toWaitOptions } from "../locks/locks.ts";
+import { checkCallback } from "../locks/lock-request.ts";
+import { Supervisor } from "../supervision/supervisor.ts";
 import type { Scope } from "../scope.ts";
 
 const KNOWN_UPDATE: ReadonlySet<string> = new Set(["signal", "timeoutMs"]);
-const KNOWN_REGISTER: ReadonlySet<string> = new Set([...KNOWN_UPDATE, "ttlMs", "maxAppLagMs"]);
+const KNOWN_REGISTER: ReadonlySet<string> = new Set([...KNOWN_UPDATE, "ttlMs", "maxAppLagMs", "onError"]);
 
 /** See the Recipes interface. */
 export async function registerKey(scope: Scope, key: Key, value: Value, options: RegisterOptions = {}): Promise<Presence> {
   checkOptions(options, KNOWN_REGISTER, "options");
   const { client, host } = scope;
-  const { ttlMs = LOCK_TTL_MS_DEFAULT, maxAppLagMs } = options;
+  const { ttlMs = LOCK_TTL_MS_DEFAULT, maxAppLagMs, onError } = options;
+  if (onError !== undefined) checkCallback(onError, "onError");
   const { timeoutMs, signal } = toWaitOptions(options, host.timeoutMs);
   const entry = { key: new Uint8Array(toBytes(key, "key")), value: new Uint8Array(toBytes(value, "value")) };
   const deadline = host.clock.now() + timeoutMs;
@@ -33,7 +36,7 @@ export async function registerKey(scope: Scope, key: Key, value: Value, options:
   try {
     const remainingMs = Math.max(1, Math.ceil(deadline - host.clock.now()));
     const { revision } = await client.put(entry.key, entry.value, { lease, signal, timeoutMs: remainingMs });
-    return new PresenceKey(scope, { ...entry, lease, leaseOptions: { ttlMs, maxAppLagMs }, revision });
+    return new PresenceKey(scope, { ...entry, lease, leaseOptions: { ttlMs, maxAppLagMs }, revision }, onError);
   } catch (error) {
     await lease.close();
     throw error;
@@ -48,23 +51,24 @@ interface InitialPut {
   readonly revision: Revision;
 }
 
-class PresenceKey implements Presence {
-  readonly #scope: Scope;
+class PresenceKey extends Supervisor implements Presence {
   readonly #key: Uint8Array;
   readonly #leaseOptions: LeaseOptions;
-  readonly #closing = new Cancellation();
+  /** The revision of the initial put, until the first session has started. */
+  #initialRevision: Revision | undefined;
   #value: Uint8Array;
   #lease: Lease;
   #ownsKey = true;
 
-  constructor(scope: Scope, initial: InitialPut) {
-    this.#scope = scope;
+  constructor(scope: Scope, initial: InitialPut, onError: RegisterOptions["onError"]) {
+    const key = Buffer.from(initial.key);
+    super(scope, "presence", key.toString(), { onError });
     this.#key = initial.key;
     this.#value = initial.value;
     this.#lease = initial.lease;
     this.#leaseOptions = initial.leaseOptions;
-    scope.register(this);
-    this.#maintain(initial.revision).catch((error: unknown) => this.#warn(error));
+    this.#initialRevision = initial.revision;
+    this.start(["presence", scope.namespace, key.toString("latin1")]);
   }
 
   get key(): string {
@@ -73,14 +77,13 @@ class PresenceKey implements Presence {
     return text;
   }
 
-  get state(): Presence["state"] {
-    if (this.#closing.isCancelled()) return "closed";
-    return this.#ownsKey && this.#lease.remainingMs() > 0 ? "present" : "absent";
+  protected isRunning(): boolean {
+    return this.#ownsKey && this.#lease.remainingMs() > 0;
   }
 
   async update(value: Value, options: CallOptions = {}): Promise<void> {
     checkOptions(options, KNOWN_UPDATE, "options");
-    this.#closing.throwIfCancelled();
+    this.shutdown.stopping.throwIfCancelled();
     const previous = this.#value;
     const newValue = new Uint8Array(toBytes(value, "value"));
     this.#value = newValue;
@@ -95,46 +98,30 @@ class PresenceKey implements Presence {
     }
   }
 
-  async close(): Promise<void> {
-    this.#closing.cancel(() => closedError("presence key"));
-    await this.#lease.close();
-    this.#scope.unregister(this);
-  }
-
-  [Symbol.asyncDispose](): Promise<void> {
-    return this.close();
-  }
-
-  async #maintain(firstRevision: Revision): Promise<void> {
-    let checkedRevision: Revision | undefined = firstRevision;
-    let hasWarned = false;
-    while (!this.#closing.isCancelled()) {
-      try {
-        await this.#watchOwner(checkedRevision ?? (await this.#restore()));
-        hasWarned = false;
-      } catch (error) {
-        if (isLeaseMissing(error)) await this.#lease.close();
-        if (!isOutage(error) && !hasWarned && !this.#closing.isCancelled()) {
-          hasWarned = true;
-          this.#warn(error);
-        }
-        await this.#closing.sleep(this.#scope.host.clock, OUTAGE_RETRY_DELAY_MS);
-      }
-      checkedRevision = undefined;
+  protected async runSession(): Promise<void> {
+    const revision = this.#initialRevision;
+    this.#initialRevision = undefined;
+    try {
+      await this.#watchOwner(revision ?? (await this.#restore()));
+    } catch (error) {
+      if (isLeaseMissing(error)) await this.#lease.close();
+      throw error;
     }
-    // A grant may have been in flight when close() was called.
-    await this.#lease.close();
+  }
+
+  protected override cleanUp(): Promise<void> {
+    return this.#lease.close();
   }
 
   /** Restores the key if allowed. Resolves with the revision at which it checked. */
   async #restore(): Promise<Revision> {
+    const { signal } = this.shutdown.stopping;
     if (this.#lease.remainingMs() === 0) {
       this.#ownsKey = false;
       await this.#lease.close();
-      this.#lease = await this.#scope.client.lease({ ...this.#leaseOptions, id: this.#scope.host.newLeaseId?.() });
-      this.#closing.throwIfCancelled();
+      this.#lease = await this.scope.client.lease({ ...this.#leaseOptions, id: this.scope.host.newLeaseId?.(), signal });
     }
-    const { isOurs, revision } = await this.#put({});
+    const { isOurs, revision } = await this.#put({ signal });
     this.#ownsKey = isOurs;
     return revision;
   }
@@ -150,7 +137,7 @@ class PresenceKey implements Presence {
       const lease = this.#lease.id;
       const success = [{ put: key, value, lease }] as const;
       const ifFree = { compare: [{ key, exists: false }], success };
-      const result = await this.#scope.client.txn({ compare: [{ key, lease }], success, failure: [{ txn: ifFree }] }, options);
+      const result = await this.scope.client.txn({ compare: [{ key, lease }], success, failure: [{ txn: ifFree }] }, options);
       if (value === this.#value) return { isOurs: result.succeeded || result.results[0].succeeded, revision: result.revision };
     }
   }
@@ -163,13 +150,11 @@ class PresenceKey implements Presence {
       this.#ownsKey = event.kind === "put" && event.kv.lease === this.#lease.id;
       return event.kind === "delete";
     };
-    const watch = this.#scope.client.watch(this.#key, { fromRevision: revision + 1, ifCompacted: "reset", progressMs: 0 });
-    // Only the lease's signal is needed to stop the watch, because close() aborts that signal too.
-    const cancellation = new Cancellation();
-    await cancellation.consumeWatch(watch, needsRestore).finally(cancellation.cancelOnAbort(this.#lease.signal));
-  }
-
-  #warn(error: unknown): void {
-    warnAboutError(`failed to restore registered key ${Buffer.from(this.#key).toString()}`, error);
+    const watch = this.scope.client.watch(this.#key, { fromRevision: revision + 1, ifCompacted: "reset", progressMs: 0 });
+    const ended = new Cancellation();
+    await ended
+      .consumeWatch(watch, needsRestore)
+      .finally(ended.cancelOnAbort(this.#lease.signal))
+      .finally(ended.cancelWith(this.shutdown.stopping));
   }
 }

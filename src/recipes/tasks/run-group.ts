@@ -1,12 +1,12 @@
-/** One replica's tenure as holder of a job's lock, and the runs that it starts. */
+/** The runs that a replica starts under one acquisition of a task's lock, or under its ownership of an item. */
 import type { Clock } from "../../host/clock.ts";
 import type { LockContext } from "../../client/lock.ts";
-import { Cancellation } from "../cancellation.ts";
+import { Cancellation } from "../../host/cancellation.ts";
 import { closedError } from "../recipe-errors.ts";
+import type { Supervisor } from "../supervision/supervisor.ts";
 import type { Candidate } from "../locks/candidate.ts";
 
-/** What a tenure is based on: a job's lock, or the ownership of an item. */
-export type TenureHolder = Pick<Candidate, "token" | "cancellation" | "isLost" | "throwIfLost" | "remainingMs" | "txn">;
+export type RunHolder = Pick<Candidate, "token" | "cancellation" | "isLost" | "throwIfLost" | "remainingMs" | "txn">;
 
 export interface RunResult {
   /** "lost" means that the lock was lost, or that the function threw because its signal had aborted. */
@@ -20,35 +20,40 @@ type OnRunEnd = (result: RunResult) => void;
 
 interface RunLimit {
   readonly maxHoldMs: number;
-  /** Takes ownership of a run that exceeded the limit. The promise resolves if the function ever settles. */
-  onExceeded(run: Promise<unknown>): void;
+  onExceeded(): void;
 }
 
 export interface RunGroupOptions<Holder> {
   readonly holder: Holder;
-  readonly clock: Clock;
+  readonly supervisor: Supervisor;
+  /** If set, runs outlast the group's cancellation until this one, unless the lock is lost. */
+  readonly abortRuns?: Cancellation | undefined;
   /** Time limit for each run. */
   readonly limit?: RunLimit;
   /** Reports an error to the user. Never throws. */
   readonly report: (error: unknown) => void;
 }
 
-export class RunGroup<Holder extends TenureHolder = Candidate> {
+export class RunGroup<Holder extends RunHolder = Candidate> {
   readonly holder: Holder;
   readonly report: (error: unknown) => void;
-  /** Canceled when the lock is lost or the job closes. A closing job still holds the lock and can write. */
+  /** Canceled when the lock is lost or the task closes. A closing task still holds the lock and can write. */
   readonly cancellation: Cancellation = new Cancellation();
   /** Runs that have neither settled nor exceeded their limit. They never reject. */
   readonly runs: Set<Promise<boolean>> = new Set();
+  readonly #supervisor: Supervisor;
+  readonly #abortRuns: Cancellation;
   readonly #clock: Clock;
   readonly #maxHoldMs: number;
   readonly #limit: RunLimit | undefined;
 
-  constructor({ holder, clock, limit, report }: RunGroupOptions<Holder>) {
+  constructor({ holder, supervisor, abortRuns, limit, report }: RunGroupOptions<Holder>) {
+    this.#supervisor = supervisor;
+    this.#abortRuns = abortRuns ?? this.cancellation;
     this.#limit = limit;
     this.holder = holder;
     this.report = report;
-    this.#clock = clock;
+    this.#clock = supervisor.scope.host.clock;
     this.#maxHoldMs = limit?.maxHoldMs ?? Number.POSITIVE_INFINITY;
     this.cancellation.cancelWith(holder.cancellation);
     // Report the loss immediately, since a hung function would otherwise hide it.
@@ -75,11 +80,12 @@ export class RunGroup<Holder extends TenureHolder = Candidate> {
     if (this.#maxHoldMs === Number.POSITIVE_INFINITY) return this.#call(work, onEnd);
     return new Promise((resolve) => {
       const timer = this.#clock.setTimer(this.#maxHoldMs, () => {
-        this.#limit!.onExceeded(call);
+        this.#limit!.onExceeded();
         resolve(false);
       });
-      const call = this.#call(work, onEnd).finally(() => timer.cancel());
-      void call.then(resolve);
+      void this.#call(work, onEnd)
+        .finally(() => timer.cancel())
+        .then(resolve);
     });
   }
 
@@ -87,7 +93,7 @@ export class RunGroup<Holder extends TenureHolder = Candidate> {
     const { holder } = this;
     // Each run gets its own signal, so that listeners do not accumulate across runs.
     const cancellation = new Cancellation();
-    const undoCancellation = cancellation.cancelWith(this.cancellation);
+    for (const source of [this.#abortRuns, holder.cancellation]) cancellation.onCancel(cancellation.cancelWith(source));
     const startedAt = this.#clock.now();
     const deadline = startedAt + this.#maxHoldMs;
     const end = (outcome: RunResult["outcome"], error: unknown): boolean => {
@@ -95,13 +101,14 @@ export class RunGroup<Holder extends TenureHolder = Candidate> {
       return outcome === "succeeded";
     };
     try {
-      await work({
+      const context: LockContext = {
         signal: cancellation.signal,
         token: holder.token,
         remainingMs: () => Math.max(0, Math.min(holder.remainingMs(), deadline - this.#clock.now())),
         throwIfLost: () => holder.throwIfLost(),
         txn: (txn, options) => holder.txn(txn, options),
-      });
+      };
+      await this.#supervisor.call(() => work(context));
       return end(holder.isLost() ? "lost" : "succeeded", holder.cancellation.reason);
     } catch (error) {
       if (isCausedByAbort(cancellation, error)) return end("lost", cancellation.reason);
@@ -109,8 +116,7 @@ export class RunGroup<Holder extends TenureHolder = Candidate> {
       return end("failed", error);
     } finally {
       // Background work left by the function must not outlive the lock.
-      cancellation.cancel(() => closedError("job run"));
-      undoCancellation();
+      cancellation.cancel(() => closedError("run"));
     }
   }
 }

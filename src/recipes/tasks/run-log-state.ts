@@ -1,6 +1,8 @@
-/** The value of a job's run log (docs/formats.md), and the changes to it. Times are milliseconds since the Unix epoch. */
+/** The value of a task's run log (docs/formats.md), and the changes to it. Times are milliseconds since the Unix epoch. */
 import { isCount } from "../../core/count.ts";
 import type { TaskRun, ScheduleInfo } from "../../client/inspection.ts";
+import type { StoredError } from "../../client/stored-error.ts";
+import { parseStoredError } from "../supervision/error-serializer.ts";
 import { decodeJson } from "../../host/text.ts";
 import { JOB_LOG_BYTES_MAX, JOB_LOGGED_CRON_LENGTH_MAX, JOB_LOGGED_RUNS } from "../limits.ts";
 import type { Timetable } from "./timetable.ts";
@@ -10,7 +12,7 @@ export interface LoggedRun {
   readonly startedAt: number;
   readonly durationMs?: number | undefined;
   readonly outcome: TaskRun["outcome"];
-  readonly error?: string | undefined;
+  readonly error?: StoredError | undefined;
   readonly owner: string;
   readonly isManual?: true | undefined;
 }
@@ -49,16 +51,16 @@ export function withRun(log: RunLogState, run: LoggedRun, previous?: LoggedRun):
   return { ...counted, lastFailure: run, consecutiveFailures: log.consecutiveFailures + 1 };
 }
 
-/** Concludes the runs of a tenure that ended without reporting them. */
+/** Concludes the runs of a session that ended without reporting them. */
 export function withLostRuns(log: RunLogState): RunLogState {
-  const error = "its replica stopped or lost the job's lock";
+  const error = { name: "Error", message: "its replica stopped or lost the task's lock" };
   return log.runs.reduceRight(
     (state, run) => (run.outcome === "running" ? withRun(state, { ...run, outcome: "lost", error }, run) : state),
     log,
   );
 }
 
-/** Returns undefined unless the value is a run log. Any user who may run the job can write anything there. */
+/** Returns undefined unless the value is a run log. Any user who may run the task can write anything there. */
 export function parseRunLog(value: Uint8Array | undefined): RunLogState | undefined {
   if (value === undefined || value.length > JOB_LOG_BYTES_MAX) return undefined;
   const log = decodeJson(value) as RunLogState | undefined;
@@ -73,8 +75,8 @@ export function parseRunLog(value: Uint8Array | undefined): RunLogState | undefi
     kind,
     token,
     timetable: parseTimetableFields(log.timetable),
-    runs,
-    lastFailure,
+    runs: runs.map(withParsedError),
+    lastFailure: lastFailure && withParsedError(lastFailure),
     lastSuccessAt,
     consecutiveFailures,
     totals,
@@ -88,10 +90,12 @@ function parseTimetableFields(timetable: Timetable | undefined): Timetable | und
   return isCount(everyMs) ? { everyMs } : undefined;
 }
 
+function withParsedError(run: LoggedRun): LoggedRun {
+  return run.error === undefined ? run : { ...run, error: parseStoredError(run.error) };
+}
+
 function isRun(value: unknown): value is LoggedRun {
-  const { scheduledAt, startedAt, durationMs = 0, outcome, error = "", owner } = (value ?? {}) as LoggedRun;
+  const { scheduledAt, startedAt, durationMs = 0, outcome, owner } = (value ?? {}) as LoggedRun;
   const isOutcome = outcome === "running" || FINAL_OUTCOMES.includes(outcome);
-  return (
-    isOutcome && [scheduledAt, startedAt, durationMs].every(isCount) && typeof error === "string" && typeof owner === "string"
-  );
+  return isOutcome && [scheduledAt, startedAt, durationMs].every(isCount) && typeof owner === "string";
 }

@@ -1,15 +1,15 @@
 /**
- * Keeps a job's recent runs in the store for operators. Only the holder of the job's lock writes the log. The start of
+ * Keeps a task's recent runs in the store for operators. Only the holder of the task's lock writes the log. The start of
  * a run is written with the schedule's own record, so a run costs at most one more write, when it ends. The log never
  * delays or fails a run.
  */
 import type { SkippedRun } from "../../client/task.ts";
 import type { PutOp } from "../../client/transaction.ts";
-import { messageOf } from "../../errors.ts";
 import type { Clock } from "../../host/clock.ts";
-import { JOB_LOGGED_ERROR_LENGTH_MAX, LOCK_OWNER_BYTES_MAX, OUTAGE_RETRY_DELAY_MS, SINGLETON_RUN_LOG_TTL_MS } from "../limits.ts";
+import { LOCK_OWNER_BYTES_MAX, OUTAGE_RETRY_DELAY_MS, SINGLETON_RUN_LOG_TTL_MS } from "../limits.ts";
 import type { Candidate } from "../locks/candidate.ts";
 import { isOutage } from "../recipe-errors.ts";
+import { toStoredError } from "../supervision/error-serializer.ts";
 import { runLogKey } from "./task-keys.ts";
 import type { RunResult } from "./run-group.ts";
 import { createRunLogState, parseRunLog, withLostRuns, withRun, type LoggedRun, type RunLogState } from "./run-log-state.ts";
@@ -18,7 +18,7 @@ import type { Timetable } from "./timetable.ts";
 const SKIP_REASONS: Readonly<Record<SkippedRun["reason"], string>> = {
   missed: "missed: no replica could start it in time",
   overlap: "overlap: the previous run had not finished",
-  unconfirmed: "its replica stopped or lost the job's lock as the run was starting",
+  unconfirmed: "its replica stopped or lost the task's lock as the run was starting",
 };
 
 export class RunLog {
@@ -31,7 +31,7 @@ export class RunLog {
   #stored: RunLogState | undefined;
   #isRetrying = false;
 
-  /** A job without a timetable is a singleton. */
+  /** A task without a timetable is a singleton. */
   constructor(holder: Candidate, clock: Clock, timetable?: Timetable) {
     this.key = runLogKey(holder.request.name);
     this.#holder = holder;
@@ -71,7 +71,7 @@ export class RunLog {
     const run = {
       ...this.#createRun(scheduledAt),
       outcome,
-      error: SKIP_REASONS[reason],
+      error: toStoredError(SKIP_REASONS[reason]),
       isManual: isManual || undefined,
     } as const;
     this.#state = withRun(this.#state, run);
@@ -106,13 +106,5 @@ export class RunLog {
 }
 
 function describeResult({ outcome, error, durationMs }: RunResult): Pick<LoggedRun, "outcome" | "error" | "durationMs"> {
-  return { outcome, durationMs: Math.round(durationMs), error: outcome === "succeeded" ? undefined : describeError(error) };
-}
-
-function describeError(error: unknown): string {
-  try {
-    return String(messageOf(error)).slice(0, JOB_LOGGED_ERROR_LENGTH_MAX);
-  } catch {
-    return "the thrown value has no message";
-  }
+  return { outcome, durationMs: Math.round(durationMs), error: outcome === "succeeded" ? undefined : toStoredError(error) };
 }

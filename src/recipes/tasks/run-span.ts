@@ -3,7 +3,7 @@ import { inSpan } from "../../host/tracing.ts";
 import type { LockContext } from "../../client/lock.ts";
 import type { RecipeHost } from "../scope.ts";
 
-/** Returns a function that calls `work` in a new trace. The span that was active when the job was declared is unrelated to its runs. */
+/** Returns a function that calls `work` in a new trace. The span that was active when the task was declared is unrelated to its runs. */
 export function traceRuns<Context extends LockContext>(
   { tracing }: RecipeHost,
   kind: "singleton" | "schedule",

@@ -2,6 +2,7 @@
  * The key in which a schedule records its last occurrence (docs/formats.md). Every write is
  * conditional on the record that the writer last saw and on lock ownership.
  */
+import { assert } from "../../core/assert.ts";
 import { EngineError } from "../../errors.ts";
 import { decodeJson } from "../../host/text.ts";
 import type { KeyValue } from "../../client/kv.ts";
@@ -28,6 +29,8 @@ export interface ScheduleOrigin {
   readonly since: number;
   /** The cluster ID at that time, or "" if unknown. */
   readonly clusterId: string;
+  /** The `confirmed` mark that this replica last saw, in any session. */
+  lastConfirmed?: number;
 }
 
 interface StoredRecord extends ScheduleMarks {
@@ -45,7 +48,7 @@ export class ScheduleRecord {
   /** Loaded by open(). Its changes are stored with each write. */
   readonly runLog: RunLog;
   #isLogLoaded = false;
-  readonly #tenure: RunGroup;
+  readonly #group: RunGroup;
   readonly #host: RecipeHost;
   readonly #origin: ScheduleOrigin;
   readonly #key: string;
@@ -53,14 +56,14 @@ export class ScheduleRecord {
   /** 0 until the key is known to exist. */
   #modRevision = 0;
 
-  constructor(tenure: RunGroup, host: RecipeHost, origin: ScheduleOrigin) {
-    this.#tenure = tenure;
+  constructor(group: RunGroup, host: RecipeHost, origin: ScheduleOrigin) {
+    this.#group = group;
     this.#host = host;
     this.#origin = origin;
-    this.runLog = new RunLog(tenure.holder, host.clock, origin.timetable);
+    this.runLog = new RunLog(group.holder, host.clock, origin.timetable);
     // The key is under NAME/, so that the permission for the lock covers it. It has no lease, so it is not mistaken for a lock
     // candidate.
-    this.#key = `${tenure.holder.request.name}/last-run`;
+    this.#key = `${group.holder.request.name}/last-run`;
     // A restored backup may predate the record, so after a restore the schedule starts from the current time.
     const isRestored = origin.clusterId !== "" && origin.clusterId !== host.clusterId();
     const since = isRestored ? Math.floor(host.clock.wallNow()) : origin.since;
@@ -72,28 +75,37 @@ export class ScheduleRecord {
   }
 
   /** Creates the record or reads the existing one. */
-  async open(): Promise<void> {
+  async open(hasStoodBy: boolean): Promise<void> {
+    const { lastConfirmed } = this.#origin;
+    if (hasStoodBy || lastConfirmed !== undefined) {
+      // If the record is missing now, it may have been deleted, and past occurrences may already have run.
+      const claimed = Math.floor(this.#host.clock.wallNow());
+      this.#marks = { claimed, confirmed: Math.min(claimed, Math.max(this.#marks.confirmed, lastConfirmed ?? 0)) };
+    }
     await this.write(this.#marks);
     this.runLog.flush();
   }
 
   /**
    * Resolves with false if the record has changed since it was last seen, in which case `marks` is
-   * updated. Retries through outages until the tenure ends.
+   * updated. Retries through outages until the session ends.
    */
   async write(marks: ScheduleMarks): Promise<boolean> {
+    assert(marks.confirmed <= marks.claimed, "an occurrence is claimed before it is confirmed");
     for (;;) {
       try {
-        return await this.#tryWrite(marks);
+        const isWritten = await this.#tryWrite(marks);
+        this.#origin.lastConfirmed = this.#marks.confirmed;
+        return isWritten;
       } catch (error) {
-        if (!isOutage(error) || this.#tenure.hasEnded()) throw error;
-        await this.#tenure.cancellation.sleep(this.#host.clock, OUTAGE_RETRY_DELAY_MS);
+        if (!isOutage(error) || this.#group.hasEnded()) throw error;
+        await this.#group.cancellation.sleep(this.#host.clock, OUTAGE_RETRY_DELAY_MS);
       }
     }
   }
 
   async #tryWrite(marks: ScheduleMarks): Promise<boolean> {
-    const { holder } = this.#tenure;
+    const { holder } = this.#group;
     const key = this.#key;
     const value = JSON.stringify({
       ...marks,
@@ -141,5 +153,5 @@ function parseRecord({ key, value }: KeyValue): StoredRecord {
   const { claimed, confirmed } = record;
   if (Number.isSafeInteger(claimed) && Number.isSafeInteger(confirmed) && confirmed <= claimed) return record;
   const details = { resource: key, found: "an unrelated value", supported: "a schedule record" };
-  throw new EngineError("INCOMPATIBLE", `key ${key} is not a schedule record; delete it or rename the job`, details);
+  throw new EngineError("INCOMPATIBLE", `key ${key} is not a schedule record; delete it or rename the task`, details);
 }

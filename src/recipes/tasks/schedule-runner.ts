@@ -6,19 +6,14 @@
 import { EngineError } from "../../errors.ts";
 import { dateOf, type Clock } from "../../host/clock.ts";
 import type { ScheduleContext, ScheduleOptions, SkippedRun } from "../../client/task.ts";
-import { Cancellation } from "../cancellation.ts";
+import { Cancellation } from "../../host/cancellation.ts";
 import { closedError, invokeCallback } from "../recipe-errors.ts";
 import type { Scope } from "../scope.ts";
 import type { RunGroup } from "./run-group.ts";
 import { ScheduleRecord, type ScheduleOrigin } from "./schedule-record.ts";
 import { lastOccurrenceIn, parseTimetableOrEmpty, type NextOccurrence, type Timetable } from "./timetable.ts";
 import { pollWallClock } from "./wall-clock-poller.ts";
-import {
-  JOB_RESTART_DELAY_MS,
-  SCHEDULE_CLOCK_POLL_MS,
-  SCHEDULE_SKIP_REPORTS_MAX,
-  SCHEDULE_CLOCK_SKEW_MS_MAX,
-} from "../limits.ts";
+import { RESTART_DELAY_MS, SCHEDULE_CLOCK_POLL_MS, SCHEDULE_SKIP_REPORTS_MAX, SCHEDULE_CLOCK_SKEW_MS_MAX } from "../limits.ts";
 import { runRequestKey } from "./task-keys.ts";
 
 export interface SchedulePlan extends ScheduleOrigin {
@@ -32,7 +27,7 @@ export interface SchedulePlan extends ScheduleOrigin {
 }
 
 export class ScheduleRunner {
-  readonly #tenure: RunGroup;
+  readonly #group: RunGroup;
   readonly #scope: Scope;
   readonly #clock: Clock;
   readonly #plan: SchedulePlan;
@@ -40,23 +35,23 @@ export class ScheduleRunner {
   /** Wall-clock time at which the latest run started. */
   #lastRunStartedAt = 0;
 
-  constructor(tenure: RunGroup, scope: Scope, plan: SchedulePlan) {
+  constructor(group: RunGroup, scope: Scope, plan: SchedulePlan) {
     const { host } = scope;
     this.#scope = scope;
-    this.#tenure = tenure;
+    this.#group = group;
     this.#clock = host.clock;
     this.#plan = plan;
-    this.#record = new ScheduleRecord(tenure, host, plan);
+    this.#record = new ScheduleRecord(group, host, plan);
   }
 
-  /** Resolves when this replica's tenure ends. Its runs may still be in progress. */
-  async run(): Promise<void> {
+  /** Resolves when this replica loses or yields the lock. Its runs may still be in progress. */
+  async run(hasStoodBy: boolean): Promise<void> {
     const serving = new Cancellation();
-    serving.cancelWith(this.#tenure.cancellation);
+    serving.cancelWith(this.#group.cancellation);
     try {
-      await this.#record.open();
+      await this.#record.open(hasStoodBy);
       if (this.#scope.host.isEtcd !== true) void this.#serveRunRequests(serving);
-      while (!this.#tenure.hasEnded()) {
+      while (!this.#group.hasEnded()) {
         const {
           marks: { claimed, confirmed },
           otherTimetable,
@@ -67,7 +62,7 @@ export class ScheduleRunner {
         else await this.#runNextOccurrence(claimed);
       }
     } catch (error) {
-      if (!this.#tenure.hasEnded()) throw error;
+      if (!this.#group.hasEnded()) throw error;
     } finally {
       serving.cancel(() => closedError("schedule"));
     }
@@ -75,7 +70,7 @@ export class ScheduleRunner {
 
   /** Starts the runs that operators request. Deleting a request claims it, so it runs at most once. Never rejects. */
   async #serveRunRequests(serving: Cancellation): Promise<void> {
-    const { holder } = this.#tenure;
+    const { holder } = this.#group;
     const key = runRequestKey(holder.request.name);
     while (!serving.isCancelled()) {
       try {
@@ -90,7 +85,7 @@ export class ScheduleRunner {
         this.#record.runLog.flush();
       } catch {
         // Whatever also keeps the schedule from running is reported by its own loop.
-        await serving.sleep(this.#clock, JOB_RESTART_DELAY_MS);
+        await serving.sleep(this.#clock, RESTART_DELAY_MS);
       }
     }
   }
@@ -127,28 +122,28 @@ export class ScheduleRunner {
     // A missed occurrence waits for the preceding run. Only one that falls due during a run is an
     // overlap.
     if (runsAllMissed && first <= this.#lastRunStartedAt && this.#isAtRunLimit())
-      await this.#tenure.cancellation.race(Promise.race(this.#tenure.runs));
-    if (this.#tenure.hasEnded()) return;
+      await this.#group.cancellation.race(Promise.race(this.#group.runs));
+    if (this.#group.hasEnded()) return;
     // A single claim skips all occurrences that can no longer run.
     const until = runsAllMissed ? Math.max(first, now - misfireGraceMs) : now;
     const last = lastOccurrenceIn(nextOccurrence, claimed, until);
     if (!(await this.#record.write({ claimed: last, confirmed: claimed }))) return;
     if (this.#record.isPaused) return void (await this.#record.write({ claimed: last, confirmed: last }));
     this.#skipAll({ after: claimed, until: last - 1 }, "missed");
-    if (this.#clock.wallNow() - last > misfireGraceMs || this.#tenure.holder.isLost()) this.#skip(last, "missed");
+    if (this.#clock.wallNow() - last > misfireGraceMs || this.#group.holder.isLost()) this.#skip(last, "missed");
     else if (this.#isAtRunLimit()) this.#skip(last, "overlap");
-    else if (this.#tenure.hasEnded()) return await this.#releaseClaim(last - 1);
+    else if (this.#group.hasEnded()) return await this.#releaseClaim(last - 1);
     else await this.#start(last);
     await this.#record.write({ claimed: last, confirmed: last });
   }
 
-  /** Leaves an occurrence to the next replica, because the job was closed while the claim was in flight. */
+  /** Leaves an occurrence to the next replica, because the task was closed while the claim was in flight. */
   async #releaseClaim(before: number): Promise<void> {
     await this.#record.write({ claimed: before, confirmed: before });
   }
 
   #isAtRunLimit(): boolean {
-    return this.#tenure.runs.size >= this.#plan.maxRuns;
+    return this.#group.runs.size >= this.#plan.maxRuns;
   }
 
   /** Resolves once the function has been invoked. */
@@ -157,7 +152,7 @@ export class ScheduleRunner {
     this.#lastRunStartedAt = this.#clock.wallNow();
     const onEnd = this.#record.runLog.start(occurrence, isManual);
     return new Promise((resolve, reject) => {
-      const run = this.#tenure.run((context) => {
+      const run = this.#group.run((context) => {
         resolve();
         return work({ ...context, scheduledAt: dateOf(occurrence) });
       }, onEnd);
@@ -169,7 +164,7 @@ export class ScheduleRunner {
     const { onSkipped } = this.#plan;
     this.#record.runLog.skip(occurrence, reason);
     if (onSkipped !== undefined)
-      invokeCallback(() => onSkipped({ scheduledAt: dateOf(occurrence), reason, ...extra }), this.#tenure.report);
+      invokeCallback(() => onSkipped({ scheduledAt: dateOf(occurrence), reason, ...extra }), this.#group.report);
   }
 
   #skipAll(
@@ -190,18 +185,18 @@ export class ScheduleRunner {
       this.#skip(occurrence, reason, { lastScheduledAt: dateOf(lastOccurrenceIn(nextOccurrence, after, until)) });
   }
 
-  /** Resolves with the wall-clock time, which precedes `occurrence` only if the tenure has ended. */
+  /** Resolves with the wall-clock time, which precedes `occurrence` only if the session has ended. */
   async #sleepUntil(occurrence: number): Promise<number> {
     for (let hasReported = false; ;) {
       const now = this.#clock.wallNow();
-      if (now >= occurrence || this.#tenure.hasEnded()) return now;
+      if (now >= occurrence || this.#group.hasEnded()) return now;
       const aheadMs = this.#record.marks.claimed - now;
       if (aheadMs > SCHEDULE_CLOCK_SKEW_MS_MAX && !hasReported) {
         hasReported = true;
         const reason = `the last occurrence is ${aheadMs} ms ahead of the local clock, so a clock is or was wrong`;
-        this.#tenure.report(new EngineError("REJECTED", `schedule is stalled: ${reason}`, { reason }));
+        this.#group.report(new EngineError("REJECTED", `schedule is stalled: ${reason}`, { reason }));
       }
-      const { cancellation } = this.#tenure;
+      const { cancellation } = this.#group;
       const stalledBefore = hasReported ? Number.NEGATIVE_INFINITY : this.#record.marks.claimed - SCHEDULE_CLOCK_SKEW_MS_MAX;
       const dueFrom = occurrence - SCHEDULE_CLOCK_POLL_MS;
       await (now >= dueFrom

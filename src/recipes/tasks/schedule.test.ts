@@ -129,6 +129,9 @@ test("function errors, a clock far behind the last occurrence, and a foreign rec
   assert.match(events.join("\n"), /^.* n1\n.*its own\n.*a clock is or was wrong\n.*not a schedule record/);
   await sim.wait(sim.engines[0].delete("job/last-run"));
   await sim.advance(120_000);
+  assert.match(events.at(-1)!, /03-02T03:00:00 unconfirmed/, "without the record, nobody knows whether it ran");
+  sim.setWallClocks("2025-03-03T03:00Z");
+  await sim.advance(15_000);
   assert.match(events.at(-1)!, /its own/, "the advice to delete the key lets the job run again");
 });
 
@@ -200,7 +203,7 @@ test("runs that hang past maxHoldMs remove no replica from the schedule", async 
   const ranOn = events.flatMap((line) => / (n\d)$/.exec(line)?.[1] ?? []);
   assert.deepEqual(ranOn, ["n1", "n2", "n3", "n1", "n2", "n3", "n1"]);
   assert.equal(events.filter((line) => line.includes("maxHoldMs")).length, 7);
-  assert.equal(jobs[0]!.state, "stopping");
+  assert.equal(jobs[0]!.state, "waiting");
 });
 
 test("a schedule change runs an occurrence common to both schedules and reports the others that were due", async (context) => {

@@ -1,17 +1,17 @@
-/** A job whose function runs on a schedule. See the Recipes and Schedule interfaces. */
+/** A task whose function runs on a schedule. See the Recipes and Schedule interfaces. */
 import { dateOf, type Clock } from "../../host/clock.ts";
 import { checkChoice, checkNumber, checkOptions } from "../../client/validation.ts";
 import type { Schedule, ScheduleOptions } from "../../client/task.ts";
 import { checkCallback } from "../locks/lock-request.ts";
 import type { RecipeHost, Scope } from "../scope.ts";
-import { Job, JOB_OPTIONS } from "./exclusive-task.ts";
-import { JOB_RESTART_DELAY_MS, SCHEDULE_CONCURRENT_RUNS_MAX, SCHEDULE_MOVE_LEAD_MS, SCHEDULE_SKIP_GRACE_MS } from "../limits.ts";
+import { ExclusiveTask, TASK_OPTIONS } from "./exclusive-task.ts";
+import { SCHEDULE_CONCURRENT_RUNS_MAX, SCHEDULE_MOVE_LEAD_MS, SCHEDULE_SKIP_GRACE_MS } from "../limits.ts";
 import { ScheduleRunner, type SchedulePlan } from "./schedule-runner.ts";
 import { parseTimetable, type NextOccurrence } from "./timetable.ts";
 import { traceRuns } from "./run-span.ts";
 
 const KNOWN_OPTIONS: ReadonlySet<string> = new Set([
-  ...JOB_OPTIONS,
+  ...TASK_OPTIONS,
   "cron",
   "everyMs",
   "timeZone",
@@ -21,7 +21,7 @@ const KNOWN_OPTIONS: ReadonlySet<string> = new Set([
   "onSkipped",
 ]);
 
-export class ScheduledJob extends Job implements Schedule {
+export class ScheduledTask extends ExclusiveTask implements Schedule {
   readonly #clock: Clock;
   readonly #nextOccurrence: NextOccurrence;
 
@@ -32,12 +32,8 @@ export class ScheduledJob extends Job implements Schedule {
     super(scope, name, options, {
       kind: "schedule",
       rebalancesByDefault: true,
-      isMovable: (tenure) => tenure.runs.size === 0 && !isImminent(plan.nextOccurrence, clock.wallNow()),
-      restartDelayMs: JOB_RESTART_DELAY_MS,
-      runTenure: async (tenure) => {
-        await new ScheduleRunner(tenure, scope, plan).run();
-        return "again";
-      },
+      isMovable: (group) => group.runs.size === 0 && !isImminent(plan.nextOccurrence, clock.wallNow()),
+      runWhileHeld: (group, hasStoodBy) => new ScheduleRunner(group, scope, plan).run(hasStoodBy),
     });
     this.#clock = clock;
     this.#nextOccurrence = plan.nextOccurrence;
@@ -45,7 +41,7 @@ export class ScheduledJob extends Job implements Schedule {
 
   get nextAt(): Date | undefined {
     const occurrence = this.#nextOccurrence(this.#clock.wallNow());
-    return this.state === "closed" || !Number.isFinite(occurrence) ? undefined : dateOf(occurrence);
+    return this.shutdown.stopping.isCancelled() || !Number.isFinite(occurrence) ? undefined : dateOf(occurrence);
   }
 }
 

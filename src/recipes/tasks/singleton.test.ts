@@ -47,7 +47,7 @@ test("bull 308 and 484: maxHoldMs moves a hung job and notifies its host, which 
   await sim.advance(1_000);
   const next = b.singleton("job", ({ signal }) => whenAborted(signal));
   await sim.advance(4_500);
-  assert.deepEqual([hung.state, next.state], ["stopping", "running"]);
+  assert.deepEqual([hung.state, next.state], ["waiting", "running"]);
   assert.match(errors.join(), /maxHoldMs/);
   const startedAt = sim.now;
   await sim.wait(a.close());

@@ -1,16 +1,16 @@
-/** A job whose function runs once per lock acquisition. */
+/** A task whose function runs once per lock acquisition. */
 import { checkChoice, checkNumber, checkOptions } from "../../client/validation.ts";
 import type { Singleton, SingletonOptions } from "../../client/task.ts";
 import type { LockContext } from "../../client/lock.ts";
 import { checkCallback } from "../locks/lock-request.ts";
 import type { Scope } from "../scope.ts";
-import { Job, JOB_OPTIONS } from "./exclusive-task.ts";
-import { JOB_RESTART_DELAY_MS } from "../limits.ts";
+import { ExclusiveTask, TASK_OPTIONS } from "./exclusive-task.ts";
+import { RESTART_DELAY_MS } from "../limits.ts";
 import type { RunGroup, RunResult } from "./run-group.ts";
 import { RunLog } from "./run-log.ts";
 import { traceRuns } from "./run-span.ts";
 
-const KNOWN_OPTIONS: ReadonlySet<string> = new Set([...JOB_OPTIONS, "ifReturned", "restartDelayMs"]);
+const KNOWN_OPTIONS: ReadonlySet<string> = new Set([...TASK_OPTIONS, "ifReturned", "restartDelayMs"]);
 
 /** See the Recipes interface. */
 export function startSingleton(
@@ -20,28 +20,28 @@ export function startSingleton(
   work: (context: LockContext) => unknown,
 ): Singleton {
   checkOptions(options, KNOWN_OPTIONS, "options");
-  const { ifReturned = "restart", restartDelayMs = JOB_RESTART_DELAY_MS } = options;
+  const { ifReturned = "restart", restartDelayMs = RESTART_DELAY_MS } = options;
   checkChoice(ifReturned, "ifReturned", ["restart", "stop"]);
   checkNumber(restartDelayMs, "restartDelayMs", { min: 0, integer: false });
   checkCallback(work, "fn");
   const run = traceRuns(scope.host, "singleton", name, work);
-  return new Job(scope, name, options, {
+  const task: Singleton = new ExclusiveTask(scope, name, options, {
     kind: "singleton",
     rebalancesByDefault: ifReturned === "restart",
     isMovable: () => true,
-    restartDelayMs,
-    runTenure: async (tenure) => {
-      if (tenure.hasEnded()) return "again";
-      const hasReturned = await tenure.run(run, (result) => {
-        if (result.outcome === "failed") logFailure(scope, tenure, result);
+    runWhileHeld: async (group) => {
+      if (group.hasEnded()) return;
+      const hasReturned = await group.run(run, (result) => {
+        if (result.outcome === "failed") logFailure(scope, group, result);
       });
-      // A function that returns because the job is moving has not finished its work.
-      if (hasReturned && ifReturned === "stop" && !tenure.cancellation.isCancelled()) return "stop";
+      // A function that returns because the task is moving has not finished its work.
+      if (hasReturned && ifReturned === "stop" && !group.cancellation.isCancelled()) return void task.close();
       // Hold the lock during the delay; otherwise the next replica would start immediately.
-      await tenure.cancellation.sleep(scope.host.clock, restartDelayMs);
-      return hasReturned || tenure.hasEnded() ? "again" : "failed";
+      await group.cancellation.sleep(scope.host.clock, restartDelayMs);
+      return hasReturned || group.hasEnded() ? undefined : { failedAndWaitedMs: restartDelayMs };
     },
   });
+  return task;
 }
 
 /** Only failures are logged, so a healthy singleton has no log. */

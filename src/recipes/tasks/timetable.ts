@@ -6,7 +6,7 @@
  *
  *   - A skipped local time runs at the transition.
  *   - A repeated local time runs once, unless the minute field has a wildcard or step, or the hours
- *     before and after it also match. Such a job is periodic and keeps its cadence.
+ *     before and after it also match. Such a task is periodic and keeps its cadence.
  */
 import type { CronDate, CronPattern } from "croner";
 import { invalidArgument, messageOf } from "../../errors.ts";
@@ -102,7 +102,7 @@ function cronOccurrences(expression: string, timeZone: string | undefined): Next
 /** A local time is represented as the instant at which a UTC clock shows the same time. */
 interface LocalTimes {
   readonly nextLocal: NextOccurrence;
-  /** Returns whether the job runs at least hourly around this time. */
+  /** Returns whether the task runs at least hourly around this time. */
   readonly isPeriodicAt: (local: number) => boolean;
 }
 

@@ -3,7 +3,7 @@
  * so it has to be polled. All waiters share one timer, and a poll allocates nothing per waiter.
  */
 import type { Clock, Timer } from "../../host/clock.ts";
-import type { Cancellation } from "../cancellation.ts";
+import type { Cancellation } from "../../host/cancellation.ts";
 import { SCHEDULE_CLOCK_POLL_MS } from "../limits.ts";
 
 interface Poller {

@@ -1,4 +1,6 @@
 /** The queue's part of a simulated day: every replica adds bursts of jobs and runs a worker. */
+import type { ErrorContext } from "../../client/background-work.ts";
+import { isOutage } from "../recipe-errors.ts";
 import { EngineError } from "../../errors.ts";
 import type { SimProcess } from "../../testing/simulated/sim-process.ts";
 import type { SimRandom } from "../../testing/simulated/sim-random.ts";
@@ -47,7 +49,8 @@ export class SoakQueue {
     const { engine, process, random, owner } = replica;
     const queue = engine.queue<number>("soak", { defaults: NEVER_GIVE_UP, keepCompleted: { maxCount: 20 } });
     const sleep = (ms: number): Promise<void> => new Promise((resolve) => void process.applicationClock.setTimer(ms, resolve));
-    const onError = (error: unknown, job: unknown): void => this.#checker.check(job !== undefined, "error", String(error));
+    const onError = (error: unknown, { jobId }: ErrorContext): void =>
+      this.#checker.check(jobId !== undefined || isOutage(error), "error", String(error));
     queue.work(
       { concurrency: 2, globalConcurrency: GLOBAL_CONCURRENCY, rateLimit: RATE_LIMIT, onError },
       async ({ id, data }, context) => {

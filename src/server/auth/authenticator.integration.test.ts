@@ -70,7 +70,7 @@ test("identical authentications share one bcrypt, later ones skip it, and an unk
   await engine.auth.addUser({ name: "bob", password: "bob" });
   await engine.auth.addUser({ name: "keyless" });
   const server = await serve(engine, { listen: "127.0.0.1:0", serverThreads: 1 });
-  t.after(() => server.close({ timeoutMs: 0 }));
+  t.after(() => server.close({ graceMs: 0 }));
   const defaultCostClient = new WireClient(t, server.addresses[0]!);
   const logInConcurrently = (target: WireClient, name: string) =>
     Promise.all(Array.from({ length: 30 }, () => logIn(target, name)));
@@ -110,7 +110,7 @@ test("a certificate's common name or chosen SAN identifies the user unless a tok
   const { cert, key, ca } = MEMBER_TLS as Readonly<Record<"cert" | "key" | "ca", string>>;
   const start = async (auth: AuthOptions): Promise<WireClient> => {
     const server = await serve(engine, { listen: "127.0.0.1:0", serverThreads: 1, tls: { cert, key, ca }, auth });
-    t.after(() => server.close({ timeoutMs: 0 }));
+    t.after(() => server.close({ graceMs: 0 }));
     return new WireClient(t, server.addresses[0]!, { cert, key, ca });
   };
   const [byCn, byDns, byUri, byNone] = await Promise.all(
@@ -130,7 +130,7 @@ describe("time-dependent behavior", { concurrency: true }, () => {
   test("a simple token stays valid while in use, even on a server that never sees it, and expires when idle", async (t) => {
     const { client, engine } = await startWithAuth(t, { tokenTtlMs: 2_000 });
     const server = await serve(engine, { listen: "127.0.0.1:0", serverThreads: 1, auth: { tokenTtlMs: 2_000 } });
-    t.after(() => server.close({ timeoutMs: 0 }));
+    t.after(() => server.close({ graceMs: 0 }));
     const other = new WireClient(t, server.addresses[0]!);
     const [used, idle] = [await logIn(client, "ann"), await logIn(client, "ann")];
     assert.equal(await readWith(other, idle), "ok");

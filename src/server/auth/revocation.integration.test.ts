@@ -19,7 +19,7 @@ for (const [kind, auth] of Object.entries({ simple: { bcryptCost: 4 }, signed: S
     const cluster = await ServedCluster.start(t);
     const start = async (name: string) => {
       const server = await serve(cluster.engines.get(name)!, { listen: "127.0.0.1:0", serverThreads: 1, auth });
-      t.after(() => server.close({ timeoutMs: 0 }));
+      t.after(() => server.close({ graceMs: 0 }));
       return { address: server.addresses[0]!, client: new WireClient(t, server.addresses[0]!) };
     };
     const members = await Promise.all(NAMES.map(start));
@@ -51,7 +51,7 @@ test("a logout revokes a simple token that only other servers still know", TIMEO
   assert.equal((await responses.next()).value?.canceled, false);
   // A server that starts later has not seen the logins.
   const later = await serve(engine, { listen: "127.0.0.1:0", serverThreads: 1 });
-  t.after(() => later.close({ timeoutMs: 0 }));
+  t.after(() => later.close({ graceMs: 0 }));
   assert.equal(await readWith(new WireClient(t, later.addresses[0]!), revoked), BAD_TOKEN);
   assert.deepEqual(await logOut(later.addresses[0]!, revoked), { revoked: true });
   assert.match((await responses.next()).value!.cancel_reason, /invalid auth token/);

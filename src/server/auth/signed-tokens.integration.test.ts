@@ -19,7 +19,7 @@ test("every key type signs tokens that any server with the key accepts", async (
   const { engine } = await startWithAuth(t);
   const start = async (signedTokens: SignedTokenOptions): Promise<WireClient> => {
     const server = await serve(engine, { listen: "127.0.0.1:0", serverThreads: 1, auth: { signedTokens } });
-    t.after(() => server.close({ timeoutMs: 0 }));
+    t.after(() => server.close({ graceMs: 0 }));
     return new WireClient(t, server.addresses[0]!);
   };
   let foreignToken = "a.b.c";
@@ -94,7 +94,7 @@ test("a replaced key file is loaded at the first token of the new key, and old t
   assert.equal(await readWith(client, old), "ok");
   const auth = { signedTokens: { algorithm: "ES256", publicKey: pem(EC.publicKey) } } as const;
   const server = await serve(engine, { listen: "127.0.0.1:0", serverThreads: 1, auth });
-  t.after(() => server.close({ timeoutMs: 0 }));
+  t.after(() => server.close({ graceMs: 0 }));
   const other = new WireClient(t, server.addresses[0]!);
   assert.deepEqual([await readWith(other, await logIn(client, "ann")), await readWith(other, old)], ["ok", BAD_TOKEN]);
 });

@@ -234,7 +234,7 @@ void test("foreign web pages cannot use the server: other hosts, origins and sit
   context.after(() => engine.close());
   const http = { allowedHosts: ["db.example"], allowedOrigins: ["https://console.example"] };
   const server = await serve(engine, { listen: "127.0.0.1:0", http, advertise: ["http://n1.example:2379"] });
-  context.after(() => server.close({ timeoutMs: 0 }));
+  context.after(() => server.close({ graceMs: 0 }));
   const address = server.addresses[0]!;
   const cases: readonly (readonly [number, Readonly<Record<string, string>>])[] = [
     [200, {}],
@@ -269,7 +269,7 @@ void test("an asterisk allows any host and origin, and the rest of HTTP is serve
     listen: "127.0.0.1:0",
     http: { allowedHosts: ["*"], allowedOrigins: ["*"], gateway: false },
   });
-  context.after(() => server.close({ timeoutMs: 0 }));
+  context.after(() => server.close({ graceMs: 0 }));
   const address = server.addresses[0]!;
   assert.equal(await getStatus(address, "/livez", { host: "any.example" }), 200);
   assert.equal(

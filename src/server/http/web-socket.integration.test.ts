@@ -98,7 +98,7 @@ void test("a stopping server notifies WebSocket and HTTP stream clients and clos
   assert.equal((await client.request({ create_request: { key: base64("a") } })).result.created, true);
   const response = await fetch(`http://${address}/v3/watch`, { method: "POST", body: '{"create_request":{"key":"YQ=="}}' });
   const closed = once(client.socket, "close");
-  const stopped = server.close({ timeoutMs: 10_000 });
+  const stopped = server.close({ graceMs: 10_000 });
   assert.equal((await client.next()).error.code, 14);
   assert.equal(((await closed) as [number])[0], 1000);
   // text() would reject if the server aborted the stream.

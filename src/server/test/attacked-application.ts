@@ -52,7 +52,7 @@ async function runRound(seed: number): Promise<void> {
   const shutdownMode = random.pick(["engine first", "server first", "failed disk", "in order"]);
   if (shutdownMode === "failed disk") fileSystem.fail(random.pick(["write", "dataSync"]), "EIO");
   if (shutdownMode === "engine first") await engine.close();
-  if (shutdownMode === "server first") await server.close({ timeoutMs: random.pick([0, 50]) });
+  if (shutdownMode === "server first") await server.close({ graceMs: random.pick([0, 50]) });
   await attackDone;
   if (shutdownMode === "in order") {
     // The attack's calls must end first, because the limit on pending calls could reject this one.
@@ -62,7 +62,7 @@ async function runRound(seed: number): Promise<void> {
     await engine.get("abandoned");
     await waitForWatchCleanup(engine);
   }
-  await server.close({ timeoutMs: 0 });
+  await server.close({ graceMs: 0 });
   await engine.close();
   rmSync(directory, { recursive: true, force: true });
 }

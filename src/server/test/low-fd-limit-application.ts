@@ -59,5 +59,5 @@ process.stdout.write(`${server.addresses[0]}\n`);
 for await (const line of createInterface(process.stdin)) {
   process.stdout.write(`${line === "starve" ? await starve() : await fill()}\n`);
 }
-await server.close({ timeoutMs: 0 });
+await server.close({ graceMs: 0 });
 await engine.close();

@@ -51,7 +51,7 @@ export class ServedCluster {
   }
 
   async stop(name: string): Promise<void> {
-    await this.servers.get(name)?.close({ timeoutMs: 0 });
+    await this.servers.get(name)?.close({ graceMs: 0 });
     await this.engines.get(name)?.close();
     this.servers.delete(name);
     this.engines.delete(name);

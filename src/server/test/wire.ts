@@ -150,7 +150,7 @@ export async function startServed(
   const engine = await Engine.open({ dataDir: "memory:", name: "n1", ...engineOptions });
   context.after(() => engine.close());
   const server = await serve(engine, { listen: "127.0.0.1:0", serverThreads: 1, ...options });
-  context.after(() => server.close({ timeoutMs: 0 }));
+  context.after(() => server.close({ graceMs: 0 }));
   await engine.waitReady();
   const address = server.addresses[0]!;
   return { engine, server, address, client: new WireClient(context, address) };

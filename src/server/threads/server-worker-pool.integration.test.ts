@@ -108,7 +108,7 @@ void test("server threads serve all methods, and their calls are counted togethe
 void test("a server with several threads closes all of them, but not the engine", { skip }, async (context) => {
   const engine = await openEngine(context);
   const server = await serve(engine, { listen: "127.0.0.1:0", serverThreads: 3 });
-  context.after(() => server.close({ timeoutMs: 0 }));
+  context.after(() => server.close({ graceMs: 0 }));
   assert.equal(server.serverThreads, 3);
   const clients = Array.from({ length: 12 }, () => new WireClient(context, server.addresses[0]!));
   await exercise(clients);
@@ -122,13 +122,13 @@ void test("a server with several threads closes all of them, but not the engine"
   });
   await clients.at(-1)!.call("etcdserverpb.KV", "Range", { key: bytes("a") });
   await Promise.all(clients.map((client) => client.call("grpc.health.v1.Health", "Check", {})));
-  await server.close({ timeoutMs: 60_000 });
+  await server.close({ graceMs: 60_000 });
   await Promise.all(ended);
   await assert.rejects(fetch(`http://${server.addresses[0]}/livez`));
   assert.equal((await engine.get("k3"))?.text(), "v");
   // The first server's threads have exited, which frees their slots.
   const next = await serve(engine, { listen: server.addresses[0]!, serverThreads: 2 });
-  await next.close({ timeoutMs: 0 });
+  await next.close({ graceMs: 0 });
 });
 
 void test("server threads present the certificate, including after renewal", { skip }, async (context) => {
@@ -204,7 +204,7 @@ void test("if multiple server threads are unavailable, one is used and `serverTh
   context.after(() => inline.close());
   const server = await serve(inline, { listen: "127.0.0.1:0", serverThreads: 4 });
   assert.equal(server.serverThreads, 1);
-  await server.close({ timeoutMs: 0 });
+  await server.close({ graceMs: 0 });
   for (const serverThreads of [0, 33, 1.5])
     await assert.rejects(serve(inline, { listen: "127.0.0.1:0", serverThreads }), { code: "INVALID_ARGUMENT" });
 });

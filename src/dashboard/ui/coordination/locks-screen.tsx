@@ -1,4 +1,5 @@
 /** Locks, elections and semaphores, with their holders and waiters. */
+import { describeStoredError } from "../../../client/stored-error.ts";
 import type { LockHolder, LockInfo } from "../../../client/inspection.ts";
 import { Dialog, DialogButton, SearchBox } from "../components/controls.tsx";
 import { Badge, Card, Empty, Footnote, Header, Loaded, RelativeTime, Table } from "../components/layout.tsx";
@@ -60,7 +61,7 @@ function LockRows({ lock }: { lock: Json<LockInfo> }) {
                 <code>{lock.displayName}</code>
                 {lock.lastFailure && (
                   <small class="error">
-                    {plural(lock.failures, "failure")}: {lock.lastFailure.error}
+                    {plural(lock.failures, "failure")}: {describeStoredError(lock.lastFailure.error)}
                   </small>
                 )}
               </th>

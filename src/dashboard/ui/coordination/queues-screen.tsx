@@ -1,4 +1,5 @@
 /** Job queues, and the jobs of one of them. */
+import { describeStoredError } from "../../../client/stored-error.ts";
 import type { QueueInfo } from "../../../client/inspection.ts";
 import { ActionButton, Pager } from "../components/controls.tsx";
 import { Badge, Card, Empty, Footnote, Header, Loaded, Notice, RelativeTime, Table, Tabs } from "../components/layout.tsx";
@@ -128,11 +129,11 @@ function Jobs({ queue }: { queue: QueueInfo }) {
                       </small>
                       {errors.length > 0 && (
                         <details>
-                          <summary class="error">{errors.at(-1)!.message}</summary>
+                          <summary class="error">{describeStoredError(errors.at(-1))}</summary>
                           <pre class="wrap muted">
                             {errors
                               .toReversed()
-                              .map(({ failedAt, message, stack }) => `${formatTime(failedAt)}  ${stack ?? message}`)
+                              .map((error) => `${formatTime(error.failedAt)}  ${error.stack ?? describeStoredError(error)}`)
                               .join("\n")}
                           </pre>
                         </details>

@@ -1,4 +1,5 @@
 /** Schedules and their recent runs. */
+import { describeStoredError } from "../../../client/stored-error.ts";
 import type { TaskRun, ScheduleInfo } from "../../../client/inspection.ts";
 import { ActionButton, SearchBox } from "../components/controls.tsx";
 import { Badge, Card, Empty, Facts, Footnote, Header, Loaded, RelativeTime, Table, type Tone } from "../components/layout.tsx";
@@ -118,7 +119,7 @@ function ScheduleRow({ schedule }: Props) {
         <a href={linkTo("schedules", { name })}>
           <code>{name}</code>
         </a>
-        {consecutiveFailures > 0 && <small class="error">{lastFailure?.error}</small>}
+        {consecutiveFailures > 0 && <small class="error">{describeStoredError(lastFailure?.error)}</small>}
       </th>
       <td>
         <Status schedule={schedule} />
@@ -175,7 +176,7 @@ function Runs({ schedule }: Props) {
               </td>
               <td class="number">{formatDuration(run.durationMs)}</td>
               <td class="nowrap">{run.owner}</td>
-              <td class="wide">{run.error}</td>
+              <td class="wide">{describeStoredError(run.error)}</td>
             </tr>
           ))}
         </Table>

@@ -1,6 +1,5 @@
 /** Lets one loop sleep until something changes. Notifications within a tick are coalesced. */
-import type { Clock, Timer } from "../../host/clock.ts";
-import { SCHEDULE_CLOCK_POLL_MS } from "../limits.ts";
+import type { Clock, Timer } from "./clock.ts";
 
 export class Wakeup {
   readonly #clock: Clock;
@@ -12,21 +11,20 @@ export class Wakeup {
     this.#clock = clock;
   }
 
+  /** Ends the current wait, or else the next one. */
   notify(): void {
     if (this.#isPending) return;
     this.#isPending = true;
     if (this.#resolve !== undefined) this.#wakeSoon();
   }
 
-  /**
-   * Resolves at the end of a tick with a notification, or after `ms`. It may resolve earlier, because
-   * deadlines come from the wall clock, whose steps a timer would miss.
-   */
+  /** Resolves at the end of a tick with a notification, or after `ms`, which may be Infinity. Does not keep the process alive. */
   wait(ms: number): Promise<void> {
     return new Promise((resolve) => {
       this.#resolve = resolve;
       if (this.#isPending || ms <= 0) this.#wakeSoon();
-      else if (Number.isFinite(ms)) this.#timer = this.#clock.setTimer(Math.min(ms, SCHEDULE_CLOCK_POLL_MS), () => this.notify());
+      else if (Number.isFinite(ms)) this.#timer = this.#clock.setTimer(ms, () => this.notify());
+      this.#timer?.unref?.();
     });
   }
 

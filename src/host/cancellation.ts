@@ -4,11 +4,9 @@
  * the signal is requested.
  */
 import { EngineError } from "../errors.ts";
-import type { Clock } from "../host/clock.ts";
-import { removeSharedAbortListener, addSharedAbortListener } from "../client/calls/abort-listeners.ts";
-import { rejectWithCallerStack } from "../client/caller-stack.ts";
-import type { Watch, WatchBatch } from "../client/watch.ts";
-import type { Lease } from "../client/lease.ts";
+import type { Clock } from "./clock.ts";
+import { removeSharedAbortListener, addSharedAbortListener } from "./abort-listeners.ts";
+import { rejectWithCallerStack } from "./caller-stack.ts";
 
 /** Reverts a registration. */
 export type Undo = () => void;
@@ -72,10 +70,7 @@ export class Cancellation {
   /** Cancels when the signal aborts. The default reason is ABORTED. */
   cancelOnAbort(signal: AbortSignal | undefined, createReason: (reason: unknown) => EngineError = createAbortError): Undo {
     if (signal === undefined) return NOTHING_TO_UNDO;
-    const onAbort = (): void => this.cancel(() => createReason(signal.reason));
-    if (signal.aborted) onAbort();
-    else addSharedAbortListener(signal, onAbort);
-    return () => removeSharedAbortListener(signal, onAbort);
+    return onAbort(signal, () => this.cancel(() => createReason(signal.reason)));
   }
 
   /** Cancels after `ms`, which may be Infinity. */
@@ -96,6 +91,11 @@ export class Cancellation {
     return await (this.reason === undefined ? promise : rejectWithCallerStack(this.reason));
   }
 
+  /** Resolves on cancellation. */
+  wait(): Promise<void> {
+    return new Promise((resolve) => this.onCancel(resolve));
+  }
+
   /** Resolves after `ms`, or earlier if canceled. */
   sleep(clock: Clock, ms: number): Promise<void> {
     return new Promise((resolve) => {
@@ -111,7 +111,10 @@ export class Cancellation {
   }
 
   /** Consumes the watch until `isDone` accepts a batch or this is canceled, then closes it. */
-  async consumeWatch(watch: Watch, isDone: (batch: WatchBatch) => boolean): Promise<void> {
+  async consumeWatch<Batch>(
+    watch: AsyncIterable<Batch> & { close(): Promise<void> },
+    isDone: (batch: Batch) => boolean,
+  ): Promise<void> {
     const undo = this.onCancel(() => void watch.close().catch(() => {}));
     try {
       for await (const batch of watch) if (isDone(batch)) return;
@@ -122,14 +125,22 @@ export class Cancellation {
 
   /**
    * Returns the lease, and abandons it on cancellation. The lease is not revoked, just as when an engine
-   * closes, because a job may still be running under it.
+   * closes, because a function may still be running under it.
    */
-  abandonOnCancel(lease: Lease): Lease {
+  abandonOnCancel<Lease extends { readonly signal: AbortSignal; abandon(): void }>(lease: Lease): Lease {
     const undo = this.onCancel(() => lease.abandon());
     if (lease.signal.aborted) undo();
     else lease.signal.addEventListener("abort", undo);
     return lease;
   }
+}
+
+/** Calls the listener when the signal aborts, or immediately if it already has. */
+export function onAbort(signal: AbortSignal | undefined, listener: () => void): Undo {
+  if (signal === undefined) return NOTHING_TO_UNDO;
+  if (signal.aborted) listener();
+  else addSharedAbortListener(signal, listener);
+  return () => removeSharedAbortListener(signal, listener);
 }
 
 function createAbortError(reason: unknown): EngineError {

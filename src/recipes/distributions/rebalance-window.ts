@@ -1,9 +1,9 @@
 /**
  * Debounces the number of replicas. The number of shares is clamped between the lowest and the highest
- * replica count seen during the last grace period. A restart therefore leaves it unchanged, whether the old
+ * replica count seen during the last rebalance delay. A restart therefore leaves it unchanged, whether the old
  * replica leaves before or after the new one joins.
  */
-export class GraceWindow {
+export class RebalanceWindow {
   readonly #rebalanceDelayMs: number;
   /** When each earlier count was last current. */
   readonly #endedAt = new Map<number, number>();

@@ -1,0 +1,46 @@
+/**
+ * Lets a declaration of background work replace the earlier ones with the same identity. Hot reloading evaluates a module
+ * again without closing what it started, so the old code would otherwise keep running.
+ */
+
+export interface Declared {
+  onReplaced(): void;
+}
+
+interface Generation {
+  readonly members: Set<Declared>;
+  /** Whether the tick in which it was declared has ended. */
+  isSealed: boolean;
+}
+
+/** Plain data, because several copies of the package share it. */
+export type Declarations = Map<string, Generation>;
+
+/**
+ * With `allowsSiblings`, declarations of one tick do not replace each other, since they cannot be a reload. Returns the
+ * function that withdraws the declaration.
+ */
+export function declare(declarations: Declarations, identity: string, work: Declared, allowsSiblings: boolean): () => void {
+  const previous = declarations.get(identity);
+  const generation =
+    allowsSiblings && previous?.isSealed === false ? previous : { members: new Set<Declared>(), isSealed: false };
+  generation.members.add(work);
+  if (generation !== previous) {
+    declarations.set(identity, generation);
+    queueMicrotask(() => (generation.isSealed = true));
+    for (const replaced of previous?.members ?? []) replaced.onReplaced();
+  }
+  return () => {
+    generation.members.delete(work);
+    if (generation.members.size === 0 && declarations.get(identity) === generation) declarations.delete(identity);
+  };
+}
+
+const REGISTRY = Symbol.for("d-engine.declarations");
+
+/** Returns the declarations that all clients of this thread with this key share, for as long as it runs. */
+export function sharedDeclarations(key: string): Declarations {
+  const registry = ((globalThis as { [REGISTRY]?: Map<string, Declarations> })[REGISTRY] ??= new Map<string, Declarations>());
+  if (!registry.has(key)) registry.set(key, new Map());
+  return registry.get(key)!;
+}

@@ -1,0 +1,50 @@
+/** The phases of close({ graceMs, signal }), which clients and background work share. */
+import type { CloseOptions } from "../../client/background-work.ts";
+import { Cancellation } from "../../host/cancellation.ts";
+import { checkNumber, checkOptions, checkSignal } from "../../client/validation.ts";
+import type { EngineError } from "../../errors.ts";
+import type { Clock } from "../../host/clock.ts";
+import { ABORT_WAIT_MS, GRACE_MS_DEFAULT } from "../limits.ts";
+
+export const CLOSE_OPTIONS: ReadonlySet<string> = new Set(["graceMs", "signal"]);
+
+/** Throws INVALID_ARGUMENT. A string is ignored, so that close() can be the listener of a process signal. */
+export function checkCloseOptions<T extends CloseOptions>(
+  options: T | undefined,
+  known: ReadonlySet<string> = CLOSE_OPTIONS,
+): Partial<T> {
+  if (options === undefined || typeof options === "string") return {};
+  checkOptions(options, known, "options");
+  checkNumber(options.graceMs, "graceMs", { min: 0, max: Number.POSITIVE_INFINITY, integer: false });
+  checkSignal(options.signal);
+  return options;
+}
+
+export class Shutdown {
+  /** No more work starts. */
+  readonly stopping: Cancellation = new Cancellation();
+  /** The grace period is over, and running functions are aborted. */
+  readonly aborting: Cancellation = new Cancellation();
+  /** close() resolves, because everything has stopped or because functions have ignored their signals. */
+  readonly ended: Cancellation = new Cancellation();
+  readonly #clock: Clock;
+
+  constructor(clock: Clock) {
+    this.#clock = clock;
+    this.aborting.onCancel(() => this.ended.onCancel(this.ended.cancelAfter(clock, ABORT_WAIT_MS, () => this.aborting.reason!)));
+  }
+
+  /** Of several calls, the earliest deadline applies. Only the first call has a default. */
+  begin({ graceMs, signal }: CloseOptions, createReason: () => EngineError): void {
+    graceMs ??= this.stopping.isCancelled() ? Number.POSITIVE_INFINITY : GRACE_MS_DEFAULT;
+    this.stopping.cancel(createReason);
+    if (graceMs === 0) return this.aborting.cancel(createReason);
+    this.ended.onCancel(this.aborting.cancelAfter(this.#clock, graceMs, createReason));
+    this.ended.onCancel(this.aborting.cancelOnAbort(signal, createReason));
+  }
+
+  /** Called once everything has stopped. */
+  end(): void {
+    this.ended.cancelWith(this.stopping);
+  }
+}

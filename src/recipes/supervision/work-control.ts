@@ -1,0 +1,21 @@
+/** Lets a framework adapter confine a client's background work to the time in which the application is fully started. */
+import type { CloseOptions } from "../../client/background-work.ts";
+import type { Primitives } from "../../client/client.ts";
+import { invalidArgument } from "../../errors.ts";
+
+export interface WorkControl {
+  /** Keeps work that is declared from now on "waiting" until the returned function is called. */
+  holdWork(): () => void;
+  /** Closes the client's background work, and holds any that is declared later. Everything else stays usable. */
+  closeWork(options: CloseOptions): Promise<void>;
+}
+
+/** A registered symbol, because an adapter can come from another copy of the package than its client. */
+export const WORK_CONTROL: unique symbol = Symbol.for("d-engine.workControl");
+
+/** Throws INVALID_ARGUMENT. */
+export function workControlOf(client: Primitives): WorkControl {
+  const control = (client as { readonly [WORK_CONTROL]?: WorkControl } | undefined)?.[WORK_CONTROL];
+  if (control === undefined) throw invalidArgument("open", "must return a client, as in () => Engine.open(options)");
+  return control;
+}
