@@ -15,6 +15,7 @@ const usage = `usage: node scripts/run.mjs COMMAND [ARGUMENTS]
   site [OPTIONS]        builds the documentation site and serves it: --port N
   site:build            builds the documentation site into site/dist
   test TIER [WORD...]   the tests of a tier: quick, integration, simulation, interop, a comma-separated list, or all
+  coverage [WORD...]    the tests of all tiers, and a list of the code that they do not reach
   check [NAME...]       static checks: types, lint, layers, format, dead code, api, package
   api                   regenerates the report of the public API
   sim [ARGUMENTS]       the simulator: --seeds N, --from S, --seed S
@@ -46,7 +47,9 @@ const cliCommands = { start: ["serve"], dev: ["dev"] };
 async function main(command, args) {
   const tiers = Object.keys(TIERS).filter((tier) => args[0]?.split(",").includes(tier) || args[0] === "all");
   if (
-    !["build", "test", "check", "api", "nodes", "platforms", "site", "site:build", ...Object.keys(programs)].includes(command) ||
+    !["build", "test", "coverage", "check", "api", "nodes", "platforms", "site", "site:build", ...Object.keys(programs)].includes(
+      command,
+    ) ||
     (command === "test" && tiers.length === 0)
   ) {
     process.stderr.write(usage);
@@ -61,6 +64,8 @@ async function main(command, args) {
   if (command === "api") (await import("./api-report.mjs")).writeApiReport(root);
   if (command === "build" || command === "api") return 0;
   if (command === "test") return (await import("./test.mjs")).test(tiers, args.slice(1));
+  if (command === "coverage")
+    return (await import("./coverage.mjs")).withCoverage(async () => (await import("./test.mjs")).test(Object.keys(TIERS), args));
   if (command.startsWith("site")) return (await import("./site.mjs")).site(command === "site" ? args : undefined);
   if (command === "platforms") return (await import("./platforms.mjs")).testOnPlatforms(args);
   if (command === "nodes") return (await import("./nodes.mjs")).testOnOtherNodes(args);
