@@ -1,4 +1,5 @@
 // A node:test reporter that emits one JSON line per event, for scripts/test.mjs.
+import { inspect } from "node:util";
 
 /** Distinguishes events from anything else that a test writes to stdout. */
 export const MARKER = "\u001E";
@@ -7,12 +8,7 @@ export const MARKER = "\u001E";
 const SUMMARY_LINE = /^\w+ [\d.]+$/;
 
 /** Returns the test's own error, without the wrapper that node:test adds. */
-function describe(error) {
-  const inner = error?.code === "ERR_TEST_FAILURE" && error.cause !== undefined ? error.cause : error;
-  const text = String(inner?.stack ?? inner);
-  // fast-check reports the failed assertion as the cause.
-  return inner?.cause === undefined ? text : `${text}\nCaused by: ${String(inner.cause?.stack ?? inner.cause)}`;
-}
+const describe = (error) => inspect(error?.code === "ERR_TEST_FAILURE" ? (error.cause ?? error) : error);
 
 export default async function* report(events) {
   /** The enclosing top-level test. Only top-level tests can be selected by name. */
@@ -33,7 +29,7 @@ export default async function* report(events) {
     else if (type === "test:pass" && skip === true)
       event = { kind: "failed", name, topLevel, error: "The test was skipped without a reason. Set `skip` to a string." };
     else if (type === "test:pass" && skip !== undefined) event = { kind: "skipped", name, reason: String(skip) };
-    else if (type === "test:pass" && details.type !== "suite") event = { kind: "passed", name, ms: details.duration_ms };
+    else if (type === "test:pass" && details.type !== "suite") event = { kind: "passed", name };
     else if (type === "test:fail" && details.error?.failureType !== "subtestsFailed")
       event = { kind: "failed", name, topLevel, error: describe(details.error) };
     if (event !== undefined) yield `${MARKER}${JSON.stringify({ ...event, source })}\n`;

@@ -1,5 +1,5 @@
 // Runs the compiled tests of one or more tiers, in separate processes. The last line on
-// standard output is "N passed, N failed".
+// standard output is "N passed, N failed". Decision 129 explains why `node --test` cannot do this.
 import { spawn, spawnSync } from "node:child_process";
 import { chmodSync, mkdtempSync, rmSync } from "node:fs";
 import { availableParallelism, tmpdir } from "node:os";
@@ -31,20 +31,11 @@ const SILENCE_AFTER_FAILURE_MS = 60_000;
  */
 const PORTS_PER_FILE = 1_200;
 const OUTPUT_CHARACTERS_MAX = 20_000;
-const PROGRESS_LINE_MS = 20_000;
-const SLOWEST_SHOWN = 5;
 
 const secondsSince = (startedMs) => (performance.now() - startedMs) / 1000;
 const quote = (text) => (process.platform === "win32" ? `"${text.replaceAll('"', '""')}"` : `'${text.replaceAll("'", `'\\''`)}'`);
-
-/** Draws the running tier's status line: in place on a terminal, otherwise as a periodic new line. */
-let drawStatus;
-
-function print(text) {
-  if (process.stdout.isTTY) process.stdout.write("\r\u001B[K");
-  process.stdout.write(`${text}\n`);
-  if (process.stdout.isTTY) drawStatus?.();
-}
+const toStdout = (reporter) => [`--test-reporter=${reporter}`, "--test-reporter-destination=stdout"];
+const print = (text) => process.stdout.write(`${text}\n`);
 
 /** Removes a file's temporary directory. A process outside its group, such as a browser, may still be writing there. */
 function removeDirectory(directory) {
@@ -75,7 +66,8 @@ export async function runFile(file, { name, verbose, deadlineMs, environment, sl
   const firstPort = 10_000 + slot * PORTS_PER_FILE;
   const program =
     file.members === undefined ? [file.compiled] : ["scripts/test-group.mjs", ...file.members.map(({ source }) => source)];
-  const child = spawn(process.execPath, [`--test-reporter=${REPORTER}`, ...pattern, ...program], {
+  const reporters = (verbose ? [REPORTER, "spec"] : [REPORTER]).flatMap(toStdout);
+  const child = spawn(process.execPath, [...reporters, ...pattern, ...program], {
     cwd: root,
     detached: process.platform !== "win32",
     stdio: ["ignore", "pipe", "pipe"],
@@ -126,17 +118,16 @@ export async function runFile(file, { name, verbose, deadlineMs, environment, sl
     else if (event.kind === "passed") result.passed += 1;
     else if (event.kind === "failed") fail(event.name, event.error, event);
     else if (event.kind === "skipped" && !event.reason.includes("does not match pattern")) result.skipped.push(event.reason);
-    if (verbose && event.kind === "passed") print(`ok ${event.source ?? file.source}: ${event.name} (${event.ms.toFixed(0)} ms)`);
-    if (verbose && event.kind === "note") print(`   ${event.source ?? file.source}: ${event.text}`);
     // node:test reports an uncaught exception after the end of a test only as a diagnostic.
-    if (event.kind === "note") capture(`${event.text}\n`);
+    else if (event.kind === "note") capture(`${event.text}\n`);
     clearTimeout(silence);
     if (result.failures.length > 0) silence = setTimeout(kill, SILENCE_AFTER_FAILURE_MS);
   };
   child.stderr.on("data", capture);
   createInterface({ input: child.stdout }).on("line", (line) => {
     const at = line.indexOf(`${MARKER}{`);
-    if (at === -1) capture(`${line}\n`);
+    if (at === -1 && verbose) print(`${file.source}: ${line}`);
+    else if (at === -1) capture(`${line}\n`);
     // Skip a line truncated by kill().
     else if (line.endsWith("}")) onEvent(JSON.parse(line.slice(at + 1)));
   });
@@ -171,26 +162,21 @@ export async function runFile(file, { name, verbose, deadlineMs, environment, sl
   return result;
 }
 
-const filesOf = (results) => results.flatMap(({ file }) => file.members ?? file);
-
 function countsOf(results) {
   const sum = (count) => results.reduce((total, result) => total + count(result), 0);
   return `${sum(({ passed }) => passed)} passed, ${sum(({ failures }) => failures.length)} failed`;
 }
 
-/** Runs a tier's concurrent files, then its serial ones, and prints a summary. */
+/** Runs a tier's concurrent files, then its serial ones, and prints the result of each. */
 async function runTier(tier, files, options) {
   const startedMs = performance.now();
   const results = [];
-  const status = () =>
-    `${tier}: ${new Set(filesOf(results)).size}/${files.length} files, ${countsOf(results)}, ${secondsSince(startedMs).toFixed(0)} s`;
-  drawStatus = () => process.stdout.write(process.stdout.isTTY ? `\r\u001B[K${status()}` : `${status()}\n`);
   print(`Running ${files.length} ${tier} test ${files.length === 1 ? "file" : "files"} on Node.js ${process.versions.node}`);
-  const ticker = setInterval(drawStatus, process.stdout.isTTY ? 250 : PROGRESS_LINE_MS);
   const drain = async (queue, slot = 0) => {
     while (queue.length > 0 && performance.now() < options.deadlineMs) {
       const result = await runFile(queue.shift(), { ...options, slot });
       results.push(result);
+      if (!result.isOutOfTime) print(`${result.seconds.toFixed(1).padStart(7)} s  ${result.file.source} (${countsOf([result])})`);
       if (!result.hasCrashed || result.file.members === undefined) continue;
       // The group has failed in any case. Its files run again alone, to show which one is at fault.
       Object.assign(result, { passed: 0, skipped: [] });
@@ -205,18 +191,11 @@ async function runTier(tier, files, options) {
     : Math.min(FILES_IN_FLIGHT_MAX, Math.floor(availableParallelism() * TIERS[tier].filesPerCore));
   await Promise.all(Array.from({ length: inFlight }, (_, slot) => drain(concurrent, slot)));
   await drain(files.filter(({ isSerial }) => isSerial));
-  clearInterval(ticker);
-  drawStatus = undefined;
 
-  const finished = results.filter(({ isOutOfTime }) => !isOutOfTime);
-  const slowest = finished.toSorted((a, b) => b.seconds - a.seconds).slice(0, options.verbose ? undefined : SLOWEST_SHOWN);
-  if (slowest.length > 1)
-    print(
-      `Slowest files:\n${slowest.map(({ seconds, file }) => `${seconds.toFixed(1).padStart(7)} s  ${file.source}`).join("\n")}`,
-    );
   for (const { file, skipped } of results)
     if (skipped.length > 0) print(`Skipped ${skipped.length} in ${file.source}: ${[...new Set(skipped)].join("; ")}`);
-  const unfinished = files.filter((file) => !filesOf(finished).includes(file));
+  const finished = results.filter(({ isOutOfTime }) => !isOutOfTime).flatMap(({ file }) => file.members ?? file);
+  const unfinished = files.filter((file) => !finished.includes(file));
   const count = files.length - unfinished.length;
   if (unfinished.length > 0) print(`Out of time for:\n${unfinished.map(({ source }) => `  ${source}`).join("\n")}`);
   print(`Finished ${count} ${tier} test ${count === 1 ? "file" : "files"} in ${secondsSince(startedMs).toFixed(0)} s`);

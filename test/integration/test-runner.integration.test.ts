@@ -33,22 +33,22 @@ async function shell(context: TestContext, cwd: string, command: string): Promis
 
 test("each file runs in exactly one tier", options, async (context) => {
   const names = ["a", "simulation.b", "c.integration", "d.serial.integration", "e.simulation", "f.interop"];
-  const cwd = createProject(Object.fromEntries(names.map((name) => [name, 'test("t", () => {});'])));
+  const cwd = createProject(Object.fromEntries(names.map((name) => [name, `test("in ${name}", () => {});`])));
   const ran: string[][] = [];
   for (const tier of ["quick", "integration", "simulation", "interop"]) {
     const { output } = await shell(context, cwd, `node run.mjs ${tier} --verbose --no-install`);
-    ran.push([...output.matchAll(/^ok src\/(.*)\.test\.ts/gm)].map(([, name]) => name!).toSorted());
+    ran.push([...output.matchAll(/✔ in (\S+)/g)].map(([, name]) => name!).toSorted());
   }
   assert.deepEqual(ran, [names.slice(0, 2), names.slice(2, 4), [names[4]], [names[5]]]);
 });
 
 test("a failure prints a command that reruns only that test", options, async (context) => {
   const cwd = createProject({
-    "a.simulation": `test("passes", () => {}); test("it's (nested)", (t) => t.test("inner", () => { throw new Error("the reason"); }));`,
+    "a.simulation": `test("passes", () => {}); test("it's (nested)", (t) => t.test("inner", () => { throw new Error("the reason", { cause: "its cause" }); }));`,
   });
   const first = await shell(context, cwd, "npm run test:simulation");
   assert.equal(first.status, 1);
-  assert.match(first.output, /inner\nError: the reason[^]*\n1 passed, 1 failed\n$/);
+  assert.match(first.output, /inner\nError: the reason[^]*its cause[^]*\n1 passed, 1 failed\n$/);
   const rerun = await shell(context, cwd, /Run: (.*)/.exec(first.output)![1]!);
   assert.match(rerun.output, /the reason[^]*\n0 passed, 1 failed\n$/);
   assert.doesNotMatch(rerun.output, /Skipped/);
