@@ -10,8 +10,6 @@ export const CA_VALIDITY_MS: number = 3650 * DAY_MS;
  * so that it is unlikely to expire while the server runs.
  */
 export const SELF_SIGNED_RENEWAL_FRACTION = 0.25;
-/** Certificates are backdated by this much to tolerate clock skew. */
-export const CERTIFICATE_BACKDATE_MS = 300_000;
 /** Maximum validity of a generated certificate: ten years, beyond which a value is probably a typo. */
 export const CERTIFICATE_DAYS_MAX = 3_650;
 /** Default validity of a certificate issued by `d-engine cert`. It is due for renewal in its last third. */

@@ -1,6 +1,7 @@
 /** Starts a node, on its own thread or inline, and returns an engine backed by it. */
 import { EngineError, asEngineError, invalidArgument, messageOf } from "../errors.ts";
 import { createNodeClock } from "../host/node-clock.ts";
+import { RUNTIME } from "../host/node-runtime.ts";
 import { checkLineDestination } from "../host/node-line-output.ts";
 import type { NodePort } from "../protocol/messages.ts";
 import type { OpenStateMachine } from "../node/context/state-machine.ts";
@@ -43,9 +44,10 @@ export async function openResolvedEngine(resolved: ResolvedOptions): Promise<Emb
  * thread. Rejects like Engine.open.
  */
 export async function openNode(
-  { node, thread, workerUrl, openPort }: ResolvedOptions,
+  { node: requested, thread, workerUrl, openPort }: ResolvedOptions,
   openMachine?: OpenStateMachine<void>,
 ): Promise<NodePort> {
+  const node = RUNTIME === "Node.js" ? requested : await withJoinKeyCertificate(requested);
   try {
     // The dynamic imports keep the node's and the storage's code out of a thread that does not run them.
     if (node.replacesLostDisk && node.peer !== undefined) await (await import("./removed-member.ts")).replaceRemovedMember(node);
@@ -60,4 +62,15 @@ export async function openNode(
     if (thread === "inline" || EngineError.is(cause)) throw asEngineError(cause);
     throw invalidArgument("workerUrl", `failed to start worker thread: ${String(cause)}`);
   }
+}
+
+/**
+ * Bun and Deno have no TLS 1.3 pre-shared keys, so their members derive certificates from the join key.
+ * Doing so here keeps the X.509 library out of the worker's bundle.
+ */
+async function withJoinKeyCertificate(node: ResolvedOptions["node"]): Promise<ResolvedOptions["node"]> {
+  const { peer } = node;
+  if (peer?.tls === undefined || !("joinKeys" in peer.tls)) return node;
+  const { createJoinKeyCertificate } = await import("./certificates/join-key-certificate.ts");
+  return { ...node, peer: { ...peer, tls: createJoinKeyCertificate(peer.tls) } };
 }

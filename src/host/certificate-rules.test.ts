@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { X509Certificate } from "node:crypto";
 import { test } from "node:test";
-import { createCertificate, generatePrivateKey } from "../cli/certificates/x509.ts";
+import { createCertificate, generatePrivateKey } from "./node-x509.ts";
 import { certificateRules, checkCertificateRules, type CertificateRules } from "./certificate-rules.ts";
 
 const NONE: CertificateRules = { names: undefined, hosts: undefined, revoked: new Set() };

@@ -1,4 +1,4 @@
-/** Reads the parts of certificates and revocation lists that the runtime does not expose. */
+/** Reads what the runtime does not expose of certificates and revocation lists. Decision 23 says why no library does. */
 
 /** A DER value: its tag and contents. */
 interface DerValue {

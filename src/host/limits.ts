@@ -129,3 +129,6 @@ export const PIPE_HANDSHAKES_MAX = 512;
 /** Attempts to write the file that leads to a pipe, and the delay between them. They outlast a virus scan of that file. */
 export const PIPE_PUBLISH_ATTEMPTS_MAX = 100;
 export const PIPE_PUBLISH_RETRY_MS = 100;
+
+/** Certificates are backdated by this much to tolerate clock skew. */
+export const CERTIFICATE_BACKDATE_MS = 300_000;

@@ -11,10 +11,8 @@ import { EngineError, messageOf } from "../errors.ts";
 import type { SocketPath } from "../host/address.ts";
 import { checkCertificateRules, type CertificateRules } from "../host/certificate-rules.ts";
 import { allowsPurpose } from "../host/der.ts";
-import { RUNTIME } from "../host/node-runtime.ts";
 import { InvariantError } from "../core/assert.ts";
 import { joinKeyClientOptions, joinKeyServerOptions, type JoinKeys } from "./join-key.ts";
-import { createJoinKeyCertificate } from "./join-key-certificate.ts";
 import { describeSocketError } from "./socket-errors.ts";
 
 /** Certificates and keys, as PEM contents rather than paths. */
@@ -39,11 +37,6 @@ export interface TlsConfig {
 
 /** Members authenticate with either certificates or a join key. */
 export type PeerSecurity = TlsConfig | JoinKeys;
-
-/** Bun and Deno have no TLS 1.3 pre-shared keys, so their members derive certificates from the join key. */
-export function adaptToRuntime(config: PeerSecurity): PeerSecurity {
-  return RUNTIME !== "Node.js" && "joinKeys" in config ? createJoinKeyCertificate(config) : config;
-}
 
 /** Returns whether the operator configured a join key, however this runtime uses it. */
 export function usesJoinKey(config: PeerSecurity | DialTls | undefined): boolean {

@@ -22,7 +22,7 @@ import {
 import { Listener } from "./listener.ts";
 import { OutboundConnection, type PeerContext, type InboundDial } from "./outbound-connection.ts";
 import { PeerResolver } from "./peer-resolver.ts";
-import { adaptToRuntime, createDialTls, type DialTls, type PeerSecurity, type TlsConfig } from "./peer-tls.ts";
+import { createDialTls, type DialTls, type PeerSecurity, type TlsConfig } from "./peer-tls.ts";
 import { sendPeerRequest } from "./peer-request.ts";
 import { TrafficMeter } from "./traffic-meter.ts";
 import type { Hello, Lane, PeerAddress, PeerTraffic, Transport, TransportEvents } from "./transport.ts";
@@ -121,7 +121,7 @@ class TcpPeerTransport implements TcpTransport {
     this.#options = options;
     this.#limits = { ...TRANSPORT_LIMITS, ...options.limits };
     this.#resolver = resolver;
-    const tls = options.tls && adaptToRuntime(options.tls);
+    const { tls } = options;
     if (tls !== undefined) this.#tls = createDialTls(tls);
     this.#context = {
       clock: options.clock,

@@ -7,7 +7,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { freePorts } from "../../src/host/node-free-ports.ts";
 import { etcdctl } from "../../src/server/test/etcdctl.ts";
 import { isInstalled } from "../../src/server/test/wire.ts";
-import { createCertificate, generatePrivateKey } from "../../src/cli/certificates/x509.ts";
+import { createCertificate, generatePrivateKey } from "../../src/host/node-x509.ts";
 import { CliProcess } from "../../src/cli/test/processes.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 

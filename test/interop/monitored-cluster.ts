@@ -3,7 +3,7 @@ import { renameSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import type { TestContext } from "node:test";
 import { connect, type Client } from "d-engine/client";
-import { createCertificate, generatePrivateKey } from "../../src/cli/certificates/x509.ts";
+import { createCertificate, generatePrivateKey } from "../../src/host/node-x509.ts";
 import { run, type CliResult } from "../../src/cli/test/run-cli.ts";
 import { DAY_MS } from "../../src/host/time-units.ts";
 import { Servers } from "../../src/server/test/servers.ts";

@@ -15,7 +15,7 @@ import path from "node:path";
 import { allowsPurpose } from "../../host/der.ts";
 import { EXIT, ExitError } from "../exit.ts";
 import { writePem } from "./pem-file.ts";
-import { createCertificate, generatePrivateKey, type CertificateRequest, type KeyPair } from "./x509.ts";
+import { createCertificate, generatePrivateKey, type CertificateRequest, type KeyPair } from "../../host/node-x509.ts";
 import { CA_VALIDITY_MS } from "../limits.ts";
 import { readFileSync } from "../../host/node-files.ts";
 

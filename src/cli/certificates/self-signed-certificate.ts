@@ -10,7 +10,7 @@ import path from "node:path";
 import { isWildcard } from "../../host/address.ts";
 import { machineAddresses } from "../../host/node-listener.ts";
 import { writePem } from "./pem-file.ts";
-import type { KeyPair } from "./x509.ts";
+import type { KeyPair } from "../../host/node-x509.ts";
 import { SELF_SIGNED_RENEWAL_FRACTION } from "../limits.ts";
 import { readFileSync } from "../../host/node-files.ts";
 
@@ -37,7 +37,7 @@ export async function ensureSelfSignedCertificate(
   const files: KeyPair = { cert: path.join(directory, "cert.pem"), key: path.join(directory, "key.pem") };
   if (dataDir !== undefined && isUsable(files)) return files;
   // Loaded lazily, since a server that already has its certificate does not need the library.
-  const { createCertificate, generatePrivateKey } = await import("./x509.ts");
+  const { createCertificate, generatePrivateKey } = await import("../../host/node-x509.ts");
   const key = dataDir !== undefined && existsSync(files.key) ? readFileSync(files.key, "utf8") : generatePrivateKey();
   const cert = createCertificate({ name: "d-engine", kind: "server", hosts: expandHosts(hosts), validityMs }, key);
   if (dataDir === undefined) return { cert, key };

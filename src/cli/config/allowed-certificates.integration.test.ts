@@ -8,7 +8,7 @@ import { get } from "node:https";
 import path from "node:path";
 import { test, type TestContext } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { createCertificate, generatePrivateKey, type KeyPair } from "../certificates/x509.ts";
+import { createCertificate, generatePrivateKey, type KeyPair } from "../../host/node-x509.ts";
 import { freePorts } from "../../host/node-free-ports.ts";
 import { Servers } from "../../server/test/servers.ts";
 import { startServer } from "../test/processes.ts";

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { X509Certificate } from "node:crypto";
 import { test } from "node:test";
-import { createCertificate, generatePrivateKey, type KeyPair } from "../../cli/certificates/x509.ts";
+import { createCertificate, generatePrivateKey, type KeyPair } from "../../host/node-x509.ts";
 import { revocationList } from "../../cli/test/revocation-list.ts";
 import { EngineError } from "../../errors.ts";
 import { crlToPem } from "../../host/node-pem.ts";

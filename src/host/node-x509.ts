@@ -45,7 +45,7 @@ import {
   Validity,
   Version,
 } from "@peculiar/asn1-x509";
-import { CERTIFICATE_BACKDATE_MS } from "../limits.ts";
+import { CERTIFICATE_BACKDATE_MS } from "./limits.ts";
 
 /** The contents of a certificate. */
 export interface CertificateRequest {
@@ -59,6 +59,7 @@ export interface CertificateRequest {
   readonly hosts: readonly string[];
   /** Further subject alternative names, such as a SPIFFE ID. */
   readonly uris?: readonly string[];
+  /** Infinity makes the certificate valid whatever the clocks say. */
   readonly validityMs: number;
 }
 
@@ -103,10 +104,7 @@ export function createCertificate(request: CertificateRequest, key: string, issu
     serialNumber: serialNumber(),
     signature: algorithm,
     issuer: issuer === undefined ? subject : parseSubject(issuer.cert),
-    validity: new Validity({
-      notBefore: new Date(Date.now() - CERTIFICATE_BACKDATE_MS),
-      notAfter: new Date(Date.now() + validityMs),
-    }),
+    validity: createValidity(validityMs),
     subject,
     subjectPublicKeyInfo: publicKey,
     extensions: new Extensions(extensions),
@@ -118,6 +116,13 @@ export function createCertificate(request: CertificateRequest, key: string, issu
     signatureValue: toArrayBuffer(signatureValue),
   });
   return new X509Certificate(Buffer.from(AsnConvert.serialize(certificate))).toString();
+}
+
+function createValidity(validityMs: number): Validity {
+  // RFC 5280, 4.1.2.5 reserves this date for certificates that do not expire.
+  if (validityMs === Number.POSITIVE_INFINITY)
+    return new Validity({ notBefore: new Date(0), notAfter: new Date("9999-12-31T23:59:59Z") });
+  return new Validity({ notBefore: new Date(Date.now() - CERTIFICATE_BACKDATE_MS), notAfter: new Date(Date.now() + validityMs) });
 }
 
 function createName(commonName: string): Name {

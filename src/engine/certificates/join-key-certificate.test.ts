@@ -11,4 +11,5 @@ test("a member's certificate verifies against the CA that another member derives
   const isIssuedBy = (joinKey: string): boolean =>
     leaf.verify(new X509Certificate(createJoinKeyCertificate({ joinKeys: [joinKey] }).ca).publicKey);
   assert.deepEqual([isIssuedBy(OLD), isIssuedBy(NEW), leaf.ca], [true, false, false]);
+  assert.match(`${leaf.validFrom} ${leaf.validTo}`, /1970 GMT .* 9999 GMT/);
 });
