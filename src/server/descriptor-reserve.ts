@@ -6,15 +6,21 @@
  * The kernel assigns each new connection the lowest free descriptor. A number near the limit
  * therefore means that all lower ones are in use, and nothing needs to be counted.
  */
+import { closeSync, openSync } from "node:fs";
 import type { Socket } from "node:net";
 import { maxOpenFiles } from "../host/node-open-files.ts";
 import { RESERVED_DESCRIPTORS_MIN, RESERVED_DESCRIPTORS_MAX, DESCRIPTOR_WARNING_INTERVAL_MS } from "./limits.ts";
+import { getSocketDescriptor } from "./node-internals.ts";
 
-/** Returns a socket's file descriptor, or -1 if it is unavailable. */
-export function getSocketDescriptor(socket: Socket): number {
-  // Node.js has no public API for this.
-  const { _handle: handle } = socket as unknown as { readonly _handle?: { readonly fd?: number } | null };
-  return handle?.fd ?? -1;
+/** Stands in for the descriptor of a socket that does not reveal it, at the cost of two system calls. */
+function lowestFreeDescriptor(): number {
+  try {
+    const descriptor = openSync("/dev/null", "r");
+    closeSync(descriptor);
+    return descriptor;
+  } catch (error) {
+    return (error as NodeJS.ErrnoException).code === "EMFILE" ? Number.POSITIVE_INFINITY : 0;
+  }
 }
 
 /** Closes connections that would take a reserved descriptor. */
@@ -33,7 +39,8 @@ export class DescriptorReserve {
 
   /** Must be called on each accepted connection before anything else. */
   check(socket: Socket): void {
-    if (getSocketDescriptor(socket) < this.#firstReserved) return;
+    if (!Number.isFinite(this.#firstReserved)) return;
+    if ((getSocketDescriptor(socket) ?? lowestFreeDescriptor()) < this.#firstReserved) return;
     socket.destroy();
     const now = performance.now();
     if (now - this.#reportedAt < DESCRIPTOR_WARNING_INTERVAL_MS) return;

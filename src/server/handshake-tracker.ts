@@ -5,30 +5,36 @@
 import type { Socket } from "node:net";
 import type { Server } from "node:tls";
 import { FairShare, type Share } from "../host/fair-share.ts";
-import { getSocketDescriptor } from "./descriptor-reserve.ts";
+import { getSocketDescriptor } from "./node-internals.ts";
+
+/** Returns what a raw socket shares with its TLS socket. A Unix domain socket has no address, but only a descriptor. */
+function connectionKey(socket: Socket): string | number | undefined {
+  const { localAddress, remoteAddress, remotePort } = socket;
+  return remotePort ? `${localAddress} ${remoteAddress} ${remotePort}` : getSocketDescriptor(socket);
+}
 
 export class HandshakeTracker {
-  /** Raw sockets, keyed by the file descriptor that they share with their TLS sockets. */
-  readonly #sockets = new Map<number, { readonly socket: Socket; readonly share: Share }>();
+  /** Raw sockets, keyed by connectionKey(). */
+  readonly #sockets = new Map<unknown, { readonly socket: Socket; readonly share: Share }>();
 
   /** Beyond `maxCount`, a handshake is evicted, so that idle connections cannot take all of the listener's slots. */
   constructor(server: Server, maxCount: number = Number.POSITIVE_INFINITY) {
     const budget = new FairShare(maxCount);
     server.on("connection", (socket: Socket) => {
-      const descriptor = getSocketDescriptor(socket);
-      if (descriptor < 0) return;
+      const key = connectionKey(socket);
+      if (key === undefined) return;
       const share = budget.add(socket.remoteAddress ?? "local", this, () => socket.destroy());
-      this.#sockets.set(descriptor, { socket, share });
+      this.#sockets.set(key, { socket, share });
       socket.once("close", () => {
         share.release();
-        if (this.#sockets.get(descriptor)?.socket === socket) this.#sockets.delete(descriptor);
+        if (this.#sockets.get(key)?.socket === socket) this.#sockets.delete(key);
       });
       share.grow(1);
     });
     server.on("secureConnection", (socket) => {
-      const descriptor = getSocketDescriptor(socket);
-      this.#sockets.get(descriptor)?.share.release();
-      this.#sockets.delete(descriptor);
+      const key = connectionKey(socket);
+      this.#sockets.get(key)?.share.release();
+      this.#sockets.delete(key);
     });
   }
 

@@ -11,7 +11,7 @@ import { getCallPeer } from "../../rpc/index.ts";
 import { BodyBudget } from "../../server/http/body-budget.ts";
 import { ResponseBacklogBudget } from "../../server/http/response-backlog.ts";
 import { HandshakeTracker } from "../../server/handshake-tracker.ts";
-import { allowHalfClose, stopParsing } from "../../server/http/http1-server.ts";
+import { allowHalfClose, stopParsing } from "../../server/node-internals.ts";
 import { readHttp1Request } from "../../server/http/http-call.ts";
 import { checkRequestOrigin } from "../../server/http/origin-guard.ts";
 import { respondError } from "../../server/http/http-errors.ts";

@@ -6,6 +6,7 @@ import type { RequestListener, Server } from "node:http";
 import { nodeHttp } from "../../host/node-http.ts";
 import type { Duplex } from "node:stream";
 import { HTTP1_IDLE_TIMEOUT_MS, HTTP1_HEADER_BYTES_MAX, HTTP1_LINGER_MS } from "../limits.ts";
+import { allowHalfClose } from "../node-internals.ts";
 
 /** Client timeouts, in milliseconds. */
 export interface Http1Timeouts {
@@ -48,15 +49,6 @@ export function createHttp1Server(listener: RequestListener, timeouts: Http1Time
   return server;
 }
 
-/**
- * Lets clients half-close after a request, as `nc -N` does, and still receive the response before
- * the connection closes. The connections must have `allowHalfOpen`.
- */
-export function allowHalfClose(server: Server): void {
-  // This node:http property is missing from the type definitions.
-  Object.assign(server, { httpAllowHalfOpen: true });
-}
-
 /** HTTP statuses for node:http error codes. */
 const STATUS_BY_ERROR_CODE: Readonly<Record<string, number>> = { HPE_HEADER_OVERFLOW: 431, ERR_HTTP_REQUEST_TIMEOUT: 408 };
 
@@ -65,14 +57,4 @@ export function rejectWithStatus(status: number, socket: Duplex): void {
   socket.on("error", () => {});
   setTimeout(() => socket.destroy(), HTTP1_LINGER_MS).unref();
   socket.end(`HTTP/1.1 ${status} ${nodeHttp.STATUS_CODES[status]}\r\nconnection: close\r\ncontent-length: 0\r\n\r\n`);
-}
-
-/**
- * Skips the rest of what was read from a destroyed connection. node:http would still parse it, and one
- * read can hold 2,000 requests. There is no public API for this, so it does nothing if the parser changes.
- */
-export function stopParsing(socket: Duplex): void {
-  const { parser } = socket as { readonly parser?: { onIncoming?: () => number } | null };
-  // To llhttp, 2 means that the connection has switched to another protocol.
-  if (parser?.onIncoming !== undefined) parser.onIncoming = () => 2;
 }
