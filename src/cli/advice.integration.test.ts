@@ -145,7 +145,7 @@ test("the advice of client commands leads to success", async (context) => {
       ["get", /use --all to match every key/, "+--all"],
       ["get  --prefix", /use --all instead/, "get --all"],
       ["put n --x", /start with - after --/, "put n -- --x"],
-      ["stauts", /did you mean status/, "status"],
+      ["stauts", /Did you mean status/, "status"],
       ["get k --nothing", /get --help for usage/, "get --help"],
       ["history k --limit 1", /--limit 0 to show all/, "history k --limit 0"],
       [
@@ -153,11 +153,7 @@ test("the advice of client commands leads to success", async (context) => {
         /before revision 3 has been compacted: start from that revision/,
         "watch k --rev 3 --count 1",
       ],
-      [
-        "limit set prefix k",
-        /specify a limit, such as --max-bytes/,
-        ...["bytes", "keys", "watches", "operations"].map((name) => `+--${name} 100000`),
-      ],
+      ["limit set prefix k", /specify a limit, such as --max-bytes/, ...["bytes", "keys"].map((name) => `+--max-${name} 100000`)],
       ["role grant-permission app read other", /with role list, or create one with role add/, "role add app; role list; +"],
       ["user grant-role ann app", /with user list, or create one with user add/, "user add ann:secret; user list; +"],
       ["role revoke-permission app k", /use --prefix for a prefix/, "role grant-permission app read k --prefix; +--prefix"],

@@ -136,8 +136,6 @@ export const COMPARE_PAGE_KEYS_MAX = 20_000;
 export const COMPARE_CONCURRENT_CALLS = 64;
 /** `compare` prints this many differences, and only counts the rest. */
 export const COMPARE_DIFFERENCES_SHOWN = 20;
-/** Minimum interval between the progress lines that `snapshot save` prints on a terminal. */
-export const SNAPSHOT_SAVE_PROGRESS_MS = 1_000;
 
 // Server
 

@@ -3,7 +3,6 @@ import { Option } from "commander";
 import { LOCAL_STATUS_HEADER } from "../wire/schema/metadata.ts";
 import { messageOf } from "../errors.ts";
 import { OUTPUT_OPTION, type ProcessIo } from "./command.ts";
-import type { ConnectionOptions } from "node:tls";
 import { clientMethod, untypedMethod } from "../wire/codec/client-methods.ts";
 import type { ProtoMessage, MessageInit, MessageName } from "../wire/schema/messages.ts";
 import type { SERVICES } from "../wire/schema/tables.ts";
@@ -57,17 +56,11 @@ export class Remote {
   readonly #signal: AbortSignal;
   readonly #tokens: CliTokenCache;
 
-  constructor(options: {
-    readonly endpoints: readonly string[];
-    readonly timeoutMs: number;
-    /** Default abort signal for calls that do not pass their own. */
-    readonly signal: AbortSignal;
-    readonly tls?: ConnectionOptions | undefined;
-    readonly credentials?: CliCredentials | undefined;
-  }) {
+  /** `signal` aborts the calls that do not pass their own. */
+  constructor(options: Connection, signal: AbortSignal) {
     this.endpoints = options.endpoints;
     this.timeoutMs = options.timeoutMs;
-    this.#signal = options.signal;
+    this.#signal = signal;
     this.#client = new RpcClient({
       endpoints: options.endpoints,
       connectTimeoutMs: CLI_CONNECT_TIMEOUT_MS,
@@ -166,32 +159,26 @@ export function connectionOf(
   };
 }
 
-/** Creates a client from the options above and the environment. Throws ExitError (usage). */
-export function createRemote(
-  line: CommandLine,
-  { environment, signal }: Pick<ProcessIo, "environment" | "signal">,
-  endpoints?: readonly string[],
-): Remote {
-  const connection = connectionOf(line, environment, endpoints);
-  try {
-    return new Remote({ ...connection, signal });
-  } catch (error) {
-    throw usageError(`--endpoints: ${messageOf(error)}`);
-  }
-}
-
-/** Runs `use` with a client from createRemote(), then closes the client. */
+/** Runs `use` with a client for the options above and the environment, then closes it. Throws ExitError (usage). */
 export async function withRemote<T>(
   line: CommandLine,
   io: ProcessIo,
   use: (remote: Remote) => Promise<T>,
   endpoints?: readonly string[],
 ): Promise<T> {
-  const remote = createRemote(line, io, endpoints);
+  const remote = createRemote(connectionOf(line, io.environment, endpoints), io.signal);
   try {
     return await use(remote);
   } finally {
     await remote.close();
+  }
+}
+
+function createRemote(connection: Connection, signal: AbortSignal): Remote {
+  try {
+    return new Remote(connection, signal);
+  } catch (error) {
+    throw usageError(`--endpoints: ${messageOf(error)}`);
   }
 }
 

@@ -2,7 +2,7 @@
 import { randomUUID } from "node:crypto";
 import path from "node:path";
 import { OUTPUT_OPTION, printResult, type CliCommand, defineCommand } from "../command.ts";
-import { EXIT, ExitError, usageError } from "../exit.ts";
+import { EXIT, ExitError } from "../exit.ts";
 import { abortableSleep } from "../abortable-sleep.ts";
 import { parseTimeoutMs } from "../remote.ts";
 import { writeRecoveryRequest, consumeRecoveryResponse, withdrawRecoveryRequest } from "../root-recovery.ts";
@@ -16,13 +16,11 @@ export const authRecover: CliCommand = defineCommand("auth recover", [OUTPUT_OPT
     "Run as the owner of the data directory or as the superuser. The root user is created if missing and granted the root role.",
     "A running member applies the change immediately if the cluster has quorum; a stopped one does so if started within an hour.",
   )
-  .option("--data-dir <directory>", "Data directory of a member run by d-engine serve")
+  .requiredOption("--data-dir <directory>", "Data directory of a member run by d-engine serve")
   .addOptions(PASSWORD_OPTIONS)
   .option("--timeout <time>", "Time to wait for a running member. Default: 20s")
   .runs(async (line, io) => {
-    const dataDir = line.text("data-dir");
-    if (dataDir === undefined) throw usageError("--data-dir is required");
-    const directory = path.resolve(dataDir);
+    const directory = path.resolve(line.text("data-dir")!);
     const timeoutMs = parseTimeoutMs(line, AUTH_RECOVER_TIMEOUT_MS);
     // Loaded lazily, so that other commands start faster.
     const [{ readMemberIdentity }, { checkDirectoryInUse }, { hashPassword }] = await Promise.all([

@@ -1,8 +1,9 @@
 /** Offline commands that read a continuous backup. */
-import { BACKUP_LOCATION_OPTIONS, readBackupLocation, withProgressBar } from "../backup-location.ts";
+import { BACKUP_LOCATION_OPTIONS, readBackupLocation } from "../backup-location.ts";
 import { OUTPUT_OPTION, printResult, type CliCommand, defineCommand } from "../command.ts";
 import { EXIT, ExitError } from "../exit.ts";
 import { formatSize, formatTable } from "../output.ts";
+import { withProgressBar } from "../progress-bar.ts";
 
 export const backupList: CliCommand = defineCommand("backup list <url>", [OUTPUT_OPTION])
   .description("List the revisions and times that can be restored from the continuous backup at URL.")

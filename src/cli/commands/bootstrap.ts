@@ -5,7 +5,7 @@ import { BOOTSTRAP_REQUEST_FILE } from "../../engine/discovery/bootstrap-request
 import { messageOf } from "../../errors.ts";
 import { abortableSleep } from "../abortable-sleep.ts";
 import { OUTPUT_OPTION, printResult, type CliCommand, defineCommand } from "../command.ts";
-import { EXIT, ExitError, usageError } from "../exit.ts";
+import { EXIT, ExitError } from "../exit.ts";
 import { BOOTSTRAP_POLL_MS, BOOTSTRAP_TIMEOUT_MS } from "../limits.ts";
 import { parseTimeoutMs } from "../remote.ts";
 import { withTimeoutSignal } from "../timeout-signal.ts";
@@ -14,12 +14,10 @@ import { rmSync, writeFileSync } from "../../host/node-files.ts";
 export const bootstrap: CliCommand = defineCommand("bootstrap", [OUTPUT_OPTION])
   .description("Start the first cluster on a replica that is waiting for one with DNS discovery.")
   .notes("Run it once, on one replica. Without a backup, a second run elsewhere can start a second cluster.")
-  .option("--data-dir <directory>", "Data directory of the waiting replica")
+  .requiredOption("--data-dir <directory>", "Data directory of the waiting replica")
   .option("--timeout <time>", "Time to wait for the replica. Default: 20s")
   .runs(async (line, io) => {
-    const dataDir = line.text("data-dir");
-    if (dataDir === undefined) throw usageError("--data-dir is required");
-    const directory = path.resolve(dataDir);
+    const directory = path.resolve(line.text("data-dir")!);
     const signal = withTimeoutSignal(io.signal, parseTimeoutMs(line, BOOTSTRAP_TIMEOUT_MS));
     // Loaded lazily, so that other commands start faster.
     const { readMemberIdentity } = await import("../../engine/member-identity.ts");

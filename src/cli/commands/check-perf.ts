@@ -1,11 +1,10 @@
 /** `check perf` runs a short write load against a cluster and reports whether it is fast enough. */
 import { encodeText } from "../../host/text.ts";
 import { messageOf } from "../../errors.ts";
-import { printResult, type CliCommand, defineCommand } from "../command.ts";
+import type { CliCommand } from "../command.ts";
 import { EXIT, usageError } from "../exit.ts";
 import { prefixRangeEnd } from "../key-range.ts";
 import { abortableSleep } from "../abortable-sleep.ts";
-import { withRemote, REQUEST_OPTIONS } from "../remote.ts";
 import {
   CHECK_PERF_SECONDS_MAX,
   CHECK_PERF_CLIENTS_MAX,
@@ -15,15 +14,16 @@ import {
   CHECK_PERF_RETRY_MS,
 } from "../limits.ts";
 import { parseInteger } from "../command-line.ts";
+import { remoteCommand } from "../recipe-command.ts";
 
 const PROGRESS_BAR_WIDTH = 30;
 
-export const checkPerf: CliCommand = defineCommand("check perf", REQUEST_OPTIONS)
+export const checkPerf: CliCommand = remoteCommand("check perf")
   .description("Measure write performance with small values, then delete them. Exits with status 1 if the cluster is too slow.")
   .option("--seconds <n>", "Duration of the test, in seconds. Default: 5", parseInteger)
   .option("--clients <n>", "Number of concurrent writes. Default: 50", parseInteger)
   .option("--prefix <prefix>", "Prefix for the test keys, which are deleted afterward. Default: d-engine/check-perf/")
-  .runs(async (line, io) => {
+  .runs(async (remote, line, io) => {
     const seconds = line.number("seconds") ?? 5;
     const clients = line.number("clients") ?? 50;
     if (seconds < 1 || seconds > CHECK_PERF_SECONDS_MAX)
@@ -32,68 +32,64 @@ export const checkPerf: CliCommand = defineCommand("check perf", REQUEST_OPTIONS
       throw usageError(`--clients must be from 1 to ${CHECK_PERF_CLIENTS_MAX}`);
     const prefix = encodeText(line.text("prefix") ?? "d-engine/check-perf/");
     if (prefix.length === 0) throw usageError("--prefix must not be empty: all keys under it are deleted after the test");
-    return withRemote(line, io, async (remote) => {
-      const range = { key: prefix, range_end: prefixRangeEnd(prefix) };
-      const { count } = await remote.call("etcdserverpb.KV", "Range", { ...range, count_only: true });
-      if (count > 0)
-        throw usageError(`prefix already contains ${count} keys, which the test would delete: choose another with --prefix`);
-      const latenciesMs = new Float64Array(CHECK_PERF_SAMPLES_MAX);
-      let writes = 0;
-      let failures = 0;
-      let firstFailure = "";
-      const startedAt = performance.now();
-      const deadline = startedAt + seconds * 1000;
-      const value = new Uint8Array(CHECK_PERF_VALUE_BYTES).fill(120);
-      const progressTimer = io.isTerminal.stderr
-        ? setInterval(() => {
-            const progress = Math.min(1, (performance.now() - startedAt) / (seconds * 1000));
-            const filled = Math.round(progress * PROGRESS_BAR_WIDTH);
-            process.stderr.write(
-              `\r[${"#".repeat(filled)}${".".repeat(PROGRESS_BAR_WIDTH - filled)}] ${Math.round(progress * 100)} % ${writes} writes`,
-            );
-          }, 200)
-        : undefined;
-      const writer = async (client: number): Promise<void> => {
-        const key = Uint8Array.from([...prefix, ...encodeText(String(client))]);
-        while (performance.now() < deadline && !io.signal.aborted) {
-          const sentAt = performance.now();
-          try {
-            await remote.call("etcdserverpb.KV", "Put", { key, value });
-            if (writes < CHECK_PERF_SAMPLES_MAX) latenciesMs[writes] = performance.now() - sentAt;
-            writes += 1;
-          } catch (error) {
-            if (io.signal.aborted) return;
-            failures += 1;
-            firstFailure ||= messageOf(error);
-            await abortableSleep(CHECK_PERF_RETRY_MS, io.signal);
-          }
+    const range = { key: prefix, range_end: prefixRangeEnd(prefix) };
+    const { count } = await remote.call("etcdserverpb.KV", "Range", { ...range, count_only: true });
+    if (count > 0)
+      throw usageError(`prefix already contains ${count} keys, which the test would delete: choose another with --prefix`);
+    const latenciesMs = new Float64Array(CHECK_PERF_SAMPLES_MAX);
+    let writes = 0;
+    let failures = 0;
+    let firstFailure = "";
+    const startedAt = performance.now();
+    const deadline = startedAt + seconds * 1000;
+    const value = new Uint8Array(CHECK_PERF_VALUE_BYTES).fill(120);
+    const progressTimer = io.isTerminal.stderr
+      ? setInterval(() => {
+          const progress = Math.min(1, (performance.now() - startedAt) / (seconds * 1000));
+          const filled = Math.round(progress * PROGRESS_BAR_WIDTH);
+          process.stderr.write(
+            `\r[${"#".repeat(filled)}${".".repeat(PROGRESS_BAR_WIDTH - filled)}] ${Math.round(progress * 100)} % ${writes} writes`,
+          );
+        }, 200)
+      : undefined;
+    const writer = async (client: number): Promise<void> => {
+      const key = Uint8Array.from([...prefix, ...encodeText(String(client))]);
+      while (performance.now() < deadline && !io.signal.aborted) {
+        const sentAt = performance.now();
+        try {
+          await remote.call("etcdserverpb.KV", "Put", { key, value });
+          if (writes < CHECK_PERF_SAMPLES_MAX) latenciesMs[writes] = performance.now() - sentAt;
+          writes += 1;
+        } catch (error) {
+          if (io.signal.aborted) return;
+          failures += 1;
+          firstFailure ||= messageOf(error);
+          await abortableSleep(CHECK_PERF_RETRY_MS, io.signal);
         }
-      };
-      try {
-        await Promise.all(Array.from({ length: clients }, (_, client) => writer(client)));
-      } finally {
-        clearInterval(progressTimer);
-        if (progressTimer !== undefined) process.stderr.write(`\r${" ".repeat(PROGRESS_BAR_WIDTH + 40)}\r`);
       }
-      const elapsed = (performance.now() - startedAt) / 1000;
-      await remote.call("etcdserverpb.KV", "DeleteRange", range, { signal: null });
-      const sorted = latenciesMs.subarray(0, Math.min(writes, CHECK_PERF_SAMPLES_MAX)).sort();
-      const percentile = (fraction: number): number =>
-        Math.round((sorted[Math.min(sorted.length - 1, Math.floor(sorted.length * fraction))] ?? 0) * 100) / 100;
-      const stats = {
-        writesPerSecond: Math.round(writes / elapsed),
-        p50Ms: percentile(0.5),
-        p99Ms: percentile(0.99),
-        maxMs: percentile(1),
-        failures,
-      };
-      const isSlow = writes === 0 || failures > 0 || stats.p99Ms > CHECK_PERF_P99_MS_MAX;
-      await printResult(
-        line,
-        io,
-        { ...stats, pass: !isSlow },
-        `${isSlow ? "SLOW" : "ok"}: ${stats.writesPerSecond} writes per second with ${clients} clients; p50 ${stats.p50Ms} ms, p99 ${stats.p99Ms} ms, max ${stats.maxMs} ms; ${failures} failed${firstFailure === "" ? "" : ` (${firstFailure})`}\n`,
-      );
-      return isSlow ? EXIT.negative : EXIT.ok;
-    });
+    };
+    try {
+      await Promise.all(Array.from({ length: clients }, (_, client) => writer(client)));
+    } finally {
+      clearInterval(progressTimer);
+      if (progressTimer !== undefined) process.stderr.write(`\r${" ".repeat(PROGRESS_BAR_WIDTH + 40)}\r`);
+    }
+    const elapsed = (performance.now() - startedAt) / 1000;
+    await remote.call("etcdserverpb.KV", "DeleteRange", range, { signal: null });
+    const sorted = latenciesMs.subarray(0, Math.min(writes, CHECK_PERF_SAMPLES_MAX)).sort();
+    const percentile = (fraction: number): number =>
+      Math.round((sorted[Math.min(sorted.length - 1, Math.floor(sorted.length * fraction))] ?? 0) * 100) / 100;
+    const stats = {
+      writesPerSecond: Math.round(writes / elapsed),
+      p50Ms: percentile(0.5),
+      p99Ms: percentile(0.99),
+      maxMs: percentile(1),
+      failures,
+    };
+    const isSlow = writes === 0 || failures > 0 || stats.p99Ms > CHECK_PERF_P99_MS_MAX;
+    return {
+      json: { ...stats, pass: !isSlow },
+      text: `${isSlow ? "SLOW" : "ok"}: ${stats.writesPerSecond} writes per second with ${clients} clients; p50 ${stats.p50Ms} ms, p99 ${stats.p99Ms} ms, max ${stats.maxMs} ms; ${failures} failed${firstFailure === "" ? "" : ` (${firstFailure})`}\n`,
+      code: isSlow ? EXIT.negative : EXIT.ok,
+    };
   });

@@ -1,7 +1,7 @@
 /** The `endpoint` commands query each server individually, for example for its health. */
 import { Option } from "commander";
 import { encodeText } from "../../host/text.ts";
-import { REQUEST_OPTIONS, createRemote, splitEndpoints, type Remote } from "../remote.ts";
+import { REQUEST_OPTIONS, splitEndpoints, type Remote, withRemote } from "../remote.ts";
 import { isPermissionDeniedError, isInvalidTokenError } from "../../wire/auth-errors.ts";
 import type { ProtoMessage } from "../../wire/schema/messages.ts";
 import { type CommandLine, parseInteger } from "../command-line.ts";
@@ -40,37 +40,28 @@ export async function callEachEndpoint<T>(
   io: ProcessIo,
   call: (remote: Remote) => Promise<T>,
 ): Promise<readonly EndpointResult<T>[]> {
-  const seed = createRemote(line, io);
-  let endpoints = seed.endpoints;
-  try {
-    if (line.flag("cluster")) {
-      const { members } = await seed.call("etcdserverpb.Cluster", "MemberList", {});
-      endpoints = members.flatMap(({ clientURLs }) => splitEndpoints(clientURLs.join(",")));
-      const withoutUrls = members
-        .filter(({ clientURLs }) => clientURLs.length === 0)
-        .map(({ ID, name }) => (name === "" ? ID : name));
-      if (withoutUrls.length > 0) io.printStderr(`skipping members that advertise no client URLs: ${withoutUrls.join(", ")}`);
-      if (endpoints.length === 0)
-        throw new ExitError(EXIT.rejected, "no member advertises client URLs: specify the servers with --endpoints");
-    }
-  } finally {
-    await seed.close();
-  }
-  return Promise.all(
-    endpoints.map(async (endpoint) => {
-      const remote = createRemote(line, io, [endpoint]);
-      const startedAt = performance.now();
-      try {
-        const response = await call(remote);
-        return { endpoint, response, code: EXIT.ok, tookMs: performance.now() - startedAt };
-      } catch (error) {
-        const { code, message } = toExitError(error, false);
-        return { endpoint, error: message, code, tookMs: performance.now() - startedAt };
-      } finally {
-        await remote.close();
-      }
-    }),
+  const endpoints = await withRemote(line, io, async (seed) =>
+    line.flag("cluster") ? await memberEndpoints(seed, io) : seed.endpoints,
   );
+  const callOne = async (endpoint: string, remote: Remote): Promise<EndpointResult<T>> => {
+    const startedAt = performance.now();
+    try {
+      return { endpoint, response: await call(remote), code: EXIT.ok, tookMs: performance.now() - startedAt };
+    } catch (error) {
+      const { code, message } = toExitError(error, false);
+      return { endpoint, error: message, code, tookMs: performance.now() - startedAt };
+    }
+  };
+  return Promise.all(endpoints.map((endpoint) => withRemote(line, io, (remote) => callOne(endpoint, remote), [endpoint])));
+}
+
+async function memberEndpoints(seed: Remote, io: ProcessIo): Promise<readonly string[]> {
+  const { members } = await seed.call("etcdserverpb.Cluster", "MemberList", {});
+  const endpoints = members.flatMap(({ clientURLs }) => splitEndpoints(clientURLs.join(",")));
+  const withoutUrls = members.filter(({ clientURLs }) => clientURLs.length === 0).map(({ ID, name }) => name || ID);
+  if (withoutUrls.length > 0) io.printStderr(`skipping members that advertise no client URLs: ${withoutUrls.join(", ")}`);
+  if (endpoints.length > 0) return endpoints;
+  throw new ExitError(EXIT.rejected, "no member advertises client URLs: specify the servers with --endpoints");
 }
 
 const CLUSTER_OPTION = new Option("--cluster", "Query all cluster members, not only those in --endpoints");

@@ -2,11 +2,12 @@
 import { Option } from "commander";
 import type { BucketRestoreOptions } from "../../index.ts";
 import { parsePastTime } from "../../host/time-text.ts";
-import { BACKUP_LOCATION_OPTIONS, readBackupLocation, withProgressBar } from "../backup-location.ts";
+import { BACKUP_LOCATION_OPTIONS, readBackupLocation } from "../backup-location.ts";
 import { printResult, type ProcessIo } from "../command.ts";
 import { EXIT, usageError, type ExitCode } from "../exit.ts";
 import { formatSize, formatTable } from "../output.ts";
 import { parseInteger, type CommandLine } from "../command-line.ts";
+import { withProgressBar } from "../progress-bar.ts";
 
 export const RESTORE_URL_OPTIONS: readonly Option[] = [
   new Option("--to-revision <revision>", "With a URL, the revision to restore. Default: the newest").argParser(parseInteger),

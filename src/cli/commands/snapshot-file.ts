@@ -6,7 +6,7 @@ import { isBackupUrl } from "../backup-location.ts";
 import { rejectUrlOptions, RESTORE_URL_OPTIONS, restoreUrl } from "./restore-url.ts";
 import { OUTPUT_OPTION, printResult, type CliCommand, defineCommand } from "../command.ts";
 import { parseBootstrapMembers } from "../../engine/settings/peer-settings.ts";
-import { EXIT, ExitError, usageError } from "../exit.ts";
+import { EXIT, ExitError } from "../exit.ts";
 import { formatSize, formatTable } from "../output.ts";
 import { createReadStream } from "../../host/node-files.ts";
 import { parseInteger } from "../command-line.ts";
@@ -64,6 +64,16 @@ export const snapshotStatus: CliCommand = defineCommand("snapshot status <file>"
     return EXIT.ok;
   });
 
+const IGNORED_ETCDUTL_FLAGS = [
+  "--wal-dir <directory>", // The WAL is stored in the data directory.
+  "--initial-memory-map-size <bytes>", // No file is mapped into memory.
+  "--timeout <time>", // The file is not locked.
+  "-w, --write-out <format>", // Replaced by --output.
+  "--mark-compacted", // Implied by --bump-revision.
+  "--initial-advertise-peer-urls <urls>", // Implied by --initial-cluster.
+  "--initial-cluster-token <token>", // Every cluster gets a random ID at bootstrap.
+];
+
 export const snapshotRestore: CliCommand = defineCommand("snapshot restore <file>", [SKIP_HASH_CHECK_OPTION, OUTPUT_OPTION])
   .description("Restore the backup in FILE to a new data directory. Running serve on that directory bootstraps a new cluster.")
   .notes(
@@ -72,7 +82,7 @@ export const snapshotRestore: CliCommand = defineCommand("snapshot restore <file
     "To restore a cluster, restore the same file on every member with the same --initial-cluster, then start all members with it.",
     "All leases restart with their full TTL. --bump-revision 0 preserves the history, but fencing tokens may then repeat.",
   )
-  .option("--data-dir <directory>", "Data directory to create. Must be empty or not exist")
+  .requiredOption("--data-dir <directory>", "Data directory to create. Must be empty or not exist")
   .option("--name <name>", "Name of this member. Default: default")
   .option("--initial-cluster <name=url,...>", "All members of the new cluster, including this one. Default: this member only")
   .option(
@@ -80,24 +90,10 @@ export const snapshotRestore: CliCommand = defineCommand("snapshot restore <file
     "Increase the revision by this amount and discard the history. Default: 1000000000, or 0 if etcd wrote FILE",
     parseInteger,
   )
-  .addOption(new Option("--wal-dir <wal-dir>", "Ignored: the WAL is stored in the data directory").hideHelp())
-  .addOption(
-    new Option("--initial-memory-map-size <initial-memory-map-size>", "Ignored: no file is mapped into memory").hideHelp(),
-  )
-  .addOption(new Option("--timeout <timeout>", "Ignored: FILE is not locked").hideHelp())
-  .addOption(new Option("-w, --write-out <write-out>", "Ignored: use --output").hideHelp())
   .addOptions(RESTORE_URL_OPTIONS)
-  .addOption(new Option("--mark-compacted", "Implied by --bump-revision").hideHelp())
-  .addOption(new Option("--initial-advertise-peer-urls <initial-advertise-peer-urls>", "Implied by --initial-cluster").hideHelp())
-  .addOption(
-    new Option(
-      "--initial-cluster-token <initial-cluster-token>",
-      "Ignored: every cluster gets a random ID at bootstrap",
-    ).hideHelp(),
-  )
+  .addOptions(IGNORED_ETCDUTL_FLAGS.map((flags) => new Option(flags).hideHelp()))
   .runs(async (line, io) => {
-    const dataDir = line.text("data-dir");
-    if (dataDir === undefined) throw usageError("--data-dir is required");
+    const dataDir = line.text("data-dir")!;
     const name = line.text("name") ?? "default";
     const bootstrap = parseBootstrapMembers(line.text("initial-cluster"), name);
     if (isBackupUrl(line.positional("file"))) return restoreUrl(line.positional("file"), { dataDir, name, bootstrap }, line, io);

@@ -1,15 +1,15 @@
 /** `txn` parses a transaction from text and runs it. */
 import { decodeText, encodeText } from "../../host/text.ts";
-import { REQUEST_OPTIONS, withRemote } from "../remote.ts";
 import type { ProtoMessage, MessageInit } from "../../wire/schema/messages.ts";
-import { readStdin, printResult, type CliCommand, defineCommand } from "../command.ts";
+import { readStdin, type CliCommand } from "../command.ts";
 import { EXIT, usageError } from "../exit.ts";
 import { prefixRangeEnd } from "../key-range.ts";
 import { kvToJson, formatBytes } from "../output.ts";
 import { parseLeaseId } from "./put.ts";
 import { TXN_INPUT_LINES_MAX } from "../limits.ts";
+import { remoteCommand } from "../recipe-command.ts";
 
-export const txn: CliCommand = defineCommand("txn", REQUEST_OPTIONS)
+export const txn: CliCommand = remoteCommand("txn")
   .description("Run a transaction read from standard input. Exits with status 1 if a comparison fails.")
   .notes(
     "The input has three sections, separated by blank lines: comparisons, operations on success, and operations on failure.",
@@ -19,20 +19,16 @@ export const txn: CliCommand = defineCommand("txn", REQUEST_OPTIONS)
     "  get a                  also get a b, for the range from a (inclusive) to b (exclusive), and get --prefix a",
     "  del a",
   )
-  .runs(async (line, io) => {
+  .runs(async (remote, _line, io) => {
     const text = decodeText(await readStdin(io));
     if (text === undefined) throw usageError("standard input is not valid UTF-8; write other bytes as \\xHH in double quotes");
     const request = parseTxn(text);
-    return withRemote(line, io, async (remote) => {
-      const response = await remote.call("etcdserverpb.KV", "Txn", request);
-      await printResult(
-        line,
-        io,
-        { succeeded: response.succeeded, revision: response.header?.revision, results: response.responses.map(resultJson) },
-        `${response.succeeded ? "SUCCESS" : "FAILURE"}\n${response.responses.map(resultText).join("")}`,
-      );
-      return response.succeeded ? EXIT.ok : EXIT.negative;
-    });
+    const response = await remote.call("etcdserverpb.KV", "Txn", request);
+    return {
+      json: { succeeded: response.succeeded, revision: response.header?.revision, results: response.responses.map(resultJson) },
+      text: `${response.succeeded ? "SUCCESS" : "FAILURE"}\n${response.responses.map(resultText).join("")}`,
+      code: response.succeeded ? EXIT.ok : EXIT.negative,
+    };
   });
 
 /** Throws ExitError (usage) with the line number. */

@@ -4,7 +4,6 @@
  */
 import { existsSync } from "node:fs";
 import path from "node:path";
-import { setTimeout as sleep } from "node:timers/promises";
 import { flushCompileCache } from "../../host/node-compile-cache.ts";
 import type { LogRecord } from "../../client/settings.ts";
 import { checkDirectoryInUse } from "../../engine/directory-in-use.ts";
@@ -28,6 +27,7 @@ import { createServerLog, type ServerLog } from "./server-log.ts";
 import { translateOptionNames, toStartupError } from "../start-error.ts";
 import { measureFsyncMs } from "./fsync-latency.ts";
 import { PORT_RELEASE_WAIT_MS, DATA_DIR_POLL_MS, SLOW_FSYNC_MS, SELF_SIGNED_RENEWAL_CHECK_MS } from "../limits.ts";
+import { abortableSleep } from "../abortable-sleep.ts";
 
 /**
  * Runs the server from argument parsing to shutdown. Rejects only on errors that occur before the
@@ -79,8 +79,7 @@ async function waitForDataDir(
     if (performance.now() >= deadline) throw inUseError;
     if (!hasWaited) log.write("info", `${inUseError.message}: waiting for it to be released`, { waitMs: waitForDirMs });
     // oxlint-disable-next-line no-await-in-loop -- polling is sequential
-    // The next iteration checks the signal.
-    await sleep(DATA_DIR_POLL_MS, undefined, { signal }).catch(() => {});
+    await abortableSleep(DATA_DIR_POLL_MS, signal);
   }
 }
 
