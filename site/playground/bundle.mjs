@@ -32,7 +32,7 @@ export async function bundlePlayground(dir) {
     input: { worker: local("worker/main.ts") },
     resolve: { alias: { "d-engine/testing": local("../../dist/testing.js") } },
     // A test cluster never loads these, or does without them.
-    external: [/^@(?:aws-sdk|opentelemetry)\//, "jose", "ws"],
+    external: [/^@(?:aws-sdk|opentelemetry)\//, /join-key-certificate/, "jose", "ws"],
     plugins: [nodeBuiltins],
     transform: {
       // There is one thread, and shared memory would require headers that a static host does not send.

@@ -1,6 +1,6 @@
 /** The options of serve(), with their validation and defaults. */
 import { resolveAuthOptions, type AuthOptions, type ResolvedAuthOptions } from "./auth/auth-options.ts";
-import { checkChoice, checkFlag, checkOptions, describeValue } from "../client/validation.ts";
+import { checkChoice, checkFlag, checkNumber, checkOptions, describeValue } from "../client/validation.ts";
 import { availableParallelism } from "node:os";
 import { createSecureContext, type TlsOptions as NodeTlsOptions } from "node:tls";
 import { readCertificate, type Certificate, type CertificateSource } from "../engine/certificates/certificate.ts";
@@ -206,6 +206,8 @@ export interface ResolvedServeOptions {
   readonly maxResponsesBytes: number;
 }
 
+type IntegerOption = Exclude<keyof ServeOptions, "listen" | "advertise" | "tls" | "auth" | "insecure" | "http">;
+
 const KNOWN_OPTIONS = new Set([
   "listen",
   "advertise",
@@ -260,6 +262,10 @@ export function resolveServeOptions(options: ServeOptions): ResolvedServeOptions
   checkChoice(metrics, "http.metrics", ["open", "user", "root"]);
   const certificate = tls === undefined ? undefined : resolveTls(tls);
   const memory = computeMemoryLimits(usableMemory());
+  const integer = (name: IntegerOption, fallback: number, max: number, min = 1): number => {
+    checkNumber(options[name], name, { min, max });
+    return options[name] ?? fallback;
+  };
   return {
     listen: addresses,
     advertise,
@@ -268,46 +274,13 @@ export function resolveServeOptions(options: ServeOptions): ResolvedServeOptions
     auth: resolveAuthOptions(options.auth),
     http: http === false ? undefined : { allowedHosts, allowedOrigins, gateway, metrics },
     dashboard: resolveDashboardPolicy(http, addresses),
-    maxRequestBytes: resolvePositiveInteger(
-      options.maxRequestBytes,
-      "maxRequestBytes",
-      WIRE_REQUEST_BYTES_MAX,
-      SERVER_REQUEST_BYTES_CEILING,
-    ),
-    maxConnections: resolvePositiveInteger(
-      options.maxConnections,
-      "maxConnections",
-      SERVER_CONNECTIONS_DEFAULT,
-      SERVER_CONNECTIONS_CEILING,
-    ),
-    maxConcurrentStreams: resolvePositiveInteger(
-      options.maxConcurrentStreams,
-      "maxConcurrentStreams",
-      SERVER_STREAMS_DEFAULT,
-      CONCURRENT_STREAMS_CEILING,
-    ),
-    watchProgressNotifyMs: resolvePositiveInteger(
-      options.watchProgressNotifyMs,
-      "watchProgressNotifyMs",
-      WATCH_PROGRESS_NOTIFY_MS_DEFAULT,
-      TIMER_MS_MAX,
-    ),
-    keepaliveMs:
-      options.keepaliveMs === 0
-        ? 0
-        : resolvePositiveInteger(options.keepaliveMs, "keepaliveMs", HTTP2_LIMITS.keepaliveTimeMs, TIMER_MS_MAX),
-    keepaliveTimeoutMs: resolvePositiveInteger(
-      options.keepaliveTimeoutMs,
-      "keepaliveTimeoutMs",
-      HTTP2_LIMITS.keepaliveTimeoutMs,
-      TIMER_MS_MAX,
-    ),
-    serverThreads: resolvePositiveInteger(
-      options.serverThreads,
-      "serverThreads",
-      Math.min(defaultServerThreads(), memory.maxServerThreads),
-      SERVER_THREADS_MAX,
-    ),
+    maxRequestBytes: integer("maxRequestBytes", WIRE_REQUEST_BYTES_MAX, SERVER_REQUEST_BYTES_CEILING),
+    maxConnections: integer("maxConnections", SERVER_CONNECTIONS_DEFAULT, SERVER_CONNECTIONS_CEILING),
+    maxConcurrentStreams: integer("maxConcurrentStreams", SERVER_STREAMS_DEFAULT, CONCURRENT_STREAMS_CEILING),
+    watchProgressNotifyMs: integer("watchProgressNotifyMs", WATCH_PROGRESS_NOTIFY_MS_DEFAULT, TIMER_MS_MAX),
+    keepaliveMs: integer("keepaliveMs", HTTP2_LIMITS.keepaliveTimeMs, TIMER_MS_MAX, 0),
+    keepaliveTimeoutMs: integer("keepaliveTimeoutMs", HTTP2_LIMITS.keepaliveTimeoutMs, TIMER_MS_MAX),
+    serverThreads: integer("serverThreads", Math.min(defaultServerThreads(), memory.maxServerThreads), SERVER_THREADS_MAX),
     maxRequestsBytes: memory.maxClientRequestsBytes,
     maxResponsesBytes: memory.maxClientResponsesBytes,
   };
@@ -379,11 +352,4 @@ function defaultServerThreads(): number {
   // An OpenTelemetry SDK is registered only on this thread, so the calls of the others would not be traced.
   if (findTracing() !== undefined) return 1;
   return Math.min(SERVER_THREADS_DEFAULT_MAX, Math.max(1, availableParallelism() - 2));
-}
-
-function resolvePositiveInteger(value: number | undefined, argument: string, defaultValue: number, max: number): number {
-  if (value === undefined) return defaultValue;
-  if (!Number.isInteger(value) || value < 1 || value > max)
-    throw invalidArgument(argument, `must be an integer from 1 to ${max}`);
-  return value;
 }

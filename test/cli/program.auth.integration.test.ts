@@ -94,7 +94,10 @@ for (const program of PROGRAMS) {
         EXIT.rejected,
         /authentication failed, invalid user ID or password\n$/,
       );
-      const remote = new Remote({ endpoints: [address], timeoutMs: 5_000, signal: context.signal });
+      const remote = new Remote(
+        { endpoints: [address], timeoutMs: 5_000, tls: undefined, credentials: undefined },
+        context.signal,
+      );
       context.after(() => remote.close());
       const { token } = await remote.call("etcdserverpb.Auth", "Authenticate", { name: "alice", password: "wonder land" });
       await anonymous.expectOutput(`--token ${token} get app/k --raw`, "the value");

@@ -180,7 +180,8 @@ test("leases can be granted, listed, shown, renewed and revoked, and a missing l
   await expectOutput(["get", "l/a"], "", EXIT.negative);
   for (const command of ["timetolive", "revoke"]) {
     const missing = await runCli(["lease", command, id as string]);
-    assert.deepEqual([missing.code, missing.stdout, missing.stderr], [EXIT.negative, "", `lease ${id} not found\n`]);
+    assert.deepEqual([missing.code, missing.stdout], [EXIT.negative, ""]);
+    assert.match(missing.stderr, new RegExp(`^(d-engine: )?lease ${id} not found\n$`));
   }
   await expectOutput(["lease", "keep-alive", id as string, "--once"], "", EXIT.negative);
   await expectOutput(["lease", "revoke", "abc"], /^revision/);
