@@ -91,6 +91,8 @@ export const DEV_NODES_MAX = 7;
 export const HISTORY_LIMIT_DEFAULT = 100;
 /** Maximum number of locks, schedules or queues that a command lists. It is the most that one call returns. */
 export const CLI_LISTING_MAX = 10_000;
+/** Default number of entries in a page. Each distribution or rate limiter takes a round trip. */
+export const CLI_PAGE_ENTRIES_DEFAULT = 100;
 /** Number of keys and directories after which `tree` stops, because each directory takes a round trip. */
 export const TREE_ENTRIES_MAX = 20_000;
 /** Maximum depth of the tree. A key with thousands of slashes would otherwise overflow the stack. */
@@ -230,13 +232,9 @@ export const CONNECT_TIMEOUT_RANGE_MS = { min: 10, max: 5_000 };
 export const LOCK_MARGIN_MS_MAX = 86_400_000;
 
 // Queues
-/** Maximum number of distributions that `distribution list` shows. It reads all keys of each. */
-export const CLI_DISTRIBUTIONS_MAX = 1_000;
 
 // Rate limiters
 
-/** Maximum number of limiters that `rate-limit list` shows. Finding each takes a round trip. */
-export const CLI_RATE_LIMITERS_MAX = 10_000;
 /** Default number of keys that `rate-limit top` shows: about one screen. */
 export const CLI_RATE_LIMIT_KEYS_DEFAULT = 20;
 

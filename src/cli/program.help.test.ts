@@ -63,6 +63,9 @@ function page(): string {
 prefix. On a terminal, control characters are escaped. With \`--output json\`, each result is one line of JSON, in which text is a string and binary
 data is \`{"base64": "..."}\`.
 
+**Pages.** A listing that accepts \`--cursor\` prints up to \`--limit\` entries. If there are more, it prints the next cursor to standard error, and as
+\`cursor\` in JSON.
+
 **Input.** Keys on the command line are UTF-8. Values read from standard input may contain arbitrary bytes. \`get --raw\` writes them unmodified.
 
 | exit status | meaning |

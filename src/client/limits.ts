@@ -248,7 +248,7 @@ export const WATCH_CREDIT_PLAIN_ARRAY_MAX = 16;
  * returns it at once.
  */
 export const WATCH_CREDIT_DELAY_MS = 20;
-/** The retry delay suggested when a thread has reached maxWatchers. */
+/** The retry delay suggested when a thread has reached maxWatches. */
 export const WATCH_LIMIT_RETRY_AFTER_MS = 1_000;
 
 // bcrypt

@@ -19,7 +19,7 @@ export interface ClientSettings {
   readonly maxDataBytes?: number | undefined;
   /** Maximum size of one log entry's results on this node. */
   readonly maxResponseBytes: number;
-  readonly maxWatchers: number;
+  readonly maxWatches: number;
   /** Maximum unread bytes that the node sends to one watch. */
   readonly watchCreditBytes: number;
   /** Approximate number of bytes that a scan holds at a time. */

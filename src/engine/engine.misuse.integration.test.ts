@@ -238,7 +238,7 @@ test("1,000 concurrent next() calls get one batch each, in call order", async ()
 });
 
 test("thousands of open watches and scans close with the engine, even if never read", async (context) => {
-  const engine = await openForTest(context, { limits: { maxWatchers: 3_000 } });
+  const engine = await openForTest(context, { limits: { maxWatches: 3_000 } });
   await Promise.all(Array.from({ length: 100 }, (_, i) => engine.put(`k${i}`, "x")));
   const watches = Array.from({ length: 3_001 }, (_, i) => engine.watch(`k${i % 100}`, { progressMs: 20, initial: i % 2 === 0 }));
   const readyResults = await Promise.allSettled(watches.map((watch) => watch.ready()));
@@ -247,7 +247,7 @@ test("thousands of open watches and scans close with the engine, even if never r
   assert.ok(
     rejected?.status === "rejected" &&
       EngineError.is(rejected.reason, "OVERLOADED") &&
-      rejected.reason.details.limit === "maxWatchers",
+      rejected.reason.details.limit === "maxWatches",
   );
   const scans = Array.from({ length: 1_000 }, () => engine.scan({ all: true }));
   await Promise.all(scans.map((scan) => scan.ready()));
@@ -363,7 +363,7 @@ test("Engine.open rejects options of the wrong type", async () => {
     { bootstrap: null },
     { bootstrap: "n1" },
     { limits: null },
-    { limits: { maxWatchers: "many" } },
+    { limits: { maxWatches: "many" } },
     { log: "console" },
     { thread: "process" },
     { timeoutMs: -1 },
@@ -522,23 +522,23 @@ test("an update whose function never settles is ended by its timeout or signal",
 });
 
 test("a watch rejected by the node does not count toward the watch limit, even if never closed", async () => {
-  const maxWatchers = 50;
+  const maxWatches = 50;
   await withEngine(
     async (engine) => {
       // The total size of watched keys is also limited, so most of these are rejected.
       const open: Watch[] = [];
-      for (let i = 0; i < 2 * maxWatchers; i++) {
+      for (let i = 0; i < 2 * maxWatches; i++) {
         const watch = engine.watch("k".repeat(30_000) + i);
         await watch.ready().then(
           () => open.push(watch),
           (error: unknown) => assert.equal(EngineError.is(error, "OVERLOADED"), true),
         );
       }
-      assert.ok(open.length < maxWatchers);
+      assert.ok(open.length < maxWatches);
       for (const watch of open) await watch.close();
-      for (let i = 0; i < maxWatchers; i++) await engine.watch(`short${i}`).ready();
+      for (let i = 0; i < maxWatches; i++) await engine.watch(`short${i}`).ready();
     },
-    { limits: { maxDataBytes: 60_000_000, maxWatchers } },
+    { limits: { maxDataBytes: 60_000_000, maxWatches } },
   );
 });
 

@@ -141,10 +141,10 @@ export const DEFAULT_DATA_BYTES_CEILING: number = 2 * 1024 ** 3;
 
 // Watches
 
-/** Largest value allowed for limits.maxWatchers; ten times the largest default. */
+/** Largest value allowed for limits.maxWatches; ten times the largest default. */
 export const WATCHERS_CEILING = 10_000_000;
 /**
- * Memory used by an idle watch, including the client's stream. The default of limits.maxWatchers is
+ * Memory used by an idle watch, including the client's stream. The default of limits.maxWatches is
  * derived from it.
  */
 export const IDLE_WATCH_BYTES = 8_192;

@@ -7,11 +7,13 @@ export async function readRecipeNames(
   client: Primitives,
   prefix: string,
   limit: number,
-  options?: ReadOptions,
+  { after, ...options }: ReadOptions & { readonly after?: string | undefined } = {},
 ): Promise<string[]> {
   const names: string[] = [];
   const end = `${prefix.slice(0, -1)}0`;
-  for (let start = prefix; names.length < limit; start = `${prefix}${names.at(-1)}0`) {
+  while (names.length < limit) {
+    const last = names.at(-1) ?? after;
+    const start = last === undefined ? prefix : `${prefix}${last}0`;
     const [first] = (await client.range({ start, end }, { ...options, limit: 1, keysOnly: true })).kvs;
     if (first === undefined) break;
     names.push(first.key.slice(prefix.length).split("/", 1)[0]!);

@@ -311,7 +311,7 @@ function clientSettingsOf({ consistency, timeoutMs, log }: ConnectSettings, limi
     allowConsistencyOverride: true,
     closeTimeoutMs: CLOSE_TIMEOUT_MS_DEFAULT,
     maxPendingCalls: PENDING_CALLS_DEFAULT,
-    maxWatchers: REMOTE_WATCHES_MAX,
+    maxWatches: REMOTE_WATCHES_MAX,
     watchCreditBytes: WATCH_WINDOW_BYTES,
     scanPageBytes: SCAN_PAGE_BYTES,
   };

@@ -291,7 +291,7 @@ test("tree and locks list existing keys and locks", async () => {
   const { id } = await json(["lease", "grant", "60"]);
   await runCli(["put", `locks/x/${String(id).replace(/^0+/, "")}`, "me", "--lease", id as string]);
   await expectOutput(["put", "none/0", "the id of no lease"], /./);
-  const [lock] = await json(["lock-holder", "list", "locks/"]);
+  const [lock] = (await json(["lock-holder", "list", "locks/"])).locks;
   assert.deepEqual([lock.name, lock.holders[0].lease, lock.holders[0].owner, lock.waiting], ["locks/x", id, "me", 0]);
   await expectOutput(
     ["lock-holder", "list", "locks/"],

@@ -25,7 +25,7 @@ import { createThrottlerStorage } from "d-engine/nestjs-throttler";
 import { createRunCoordinator } from "d-engine/node-cron";
 import { RateLimiterDEngine } from "d-engine/rate-limiter-flexible";
 type Work = (...args: unknown[]) => Promise<void>;
-declare const engine: Engine, client: Client, receipts: Queue<unknown>, txn: QueueJobContext["txn"];
+declare const engine: Engine, client: Client, receipts: Queue<unknown>, stage: QueueJobContext["stage"];
 declare const encryptionKey: string, user: string, order: string;
 declare const transfer: Work, exportCatalog: Work, runExport: Work, sync: Work, send: Work, backUp: Work;
 `;

@@ -124,7 +124,7 @@ const limits: Undefined<NonNullable<EngineOptions["limits"]>> = {
   maxKeys: undefined,
   maxRequestBytes: undefined,
   maxPendingCalls: undefined,
-  maxWatchers: undefined,
+  maxWatches: undefined,
   maxTxnOps: undefined,
 };
 const history: Undefined<HistoryOptions> = {

@@ -62,7 +62,7 @@ export async function opening(): Promise<void> {
     timeoutMs: Number.POSITIVE_INFINITY,
     closeTimeoutMs: 1_000,
     history: { maxAgeMs: 60_000, minRevisions: 10, maxRevisions: 1_000, maxBytes: 1 << 20 },
-    limits: { maxTxnOps: 256, maxRequestBytes: 1 << 20, maxPendingCalls: 1_000, maxWatchers: 10 },
+    limits: { maxTxnOps: 256, maxRequestBytes: 1 << 20, maxPendingCalls: 1_000, maxWatches: 10 },
     log: ({ level, message, fields }: LogRecord) => void [level, message, fields],
   };
   await Engine.open(options);

@@ -162,7 +162,7 @@ void test("progress does not overtake the old events of a watch created just aft
 void test("a watch above the limit is rejected, and the others on its stream continue", async (context) => {
   const warnings: string[] = [];
   const log = ({ level, message }: LogRecord): void => void (level === "warn" && warnings.push(message));
-  const { client } = await startServed(context, {}, { limits: { maxWatchers: 2 }, log });
+  const { client } = await startServed(context, {}, { limits: { maxWatches: 2 }, log });
   const { call, responses } = openWatch(client);
   for (const key of ["a", "b", "c", "d"]) call.send({ create_request: { key: bytes(key) } });
   const created = await take(responses, 4);

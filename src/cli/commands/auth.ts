@@ -3,7 +3,7 @@ import { RpcError } from "../../rpc/index.ts";
 import type { CliCommand } from "../command.ts";
 import { EXIT, ExitError } from "../exit.ts";
 import { authChangeCommand } from "./role.ts";
-import { remoteCommand } from "../recipe-command.ts";
+import { remoteCommand } from "../result-command.ts";
 
 const hasMessage = (error: unknown, text: string): boolean => RpcError.is(error) && error.message.endsWith(text);
 

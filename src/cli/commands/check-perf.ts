@@ -14,7 +14,7 @@ import {
   CHECK_PERF_RETRY_MS,
 } from "../limits.ts";
 import { parseInteger } from "../command-line.ts";
-import { remoteCommand } from "../recipe-command.ts";
+import { remoteCommand } from "../result-command.ts";
 
 const PROGRESS_BAR_WIDTH = 30;
 

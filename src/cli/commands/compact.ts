@@ -1,7 +1,7 @@
 /** `compact` removes the history before a revision. */
 import type { CliCommand } from "../command.ts";
 import { usageError } from "../exit.ts";
-import { remoteCommand } from "../recipe-command.ts";
+import { remoteCommand } from "../result-command.ts";
 
 export const compact: CliCommand = remoteCommand("compact <revision>")
   .description("Discard the history before REVISION.")

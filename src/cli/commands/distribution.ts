@@ -1,22 +1,27 @@
 /** Commands that inspect distributions and change their items. */
 import { DISTRIBUTIONS_PREFIX } from "../../recipes/distributions/distribution-keys.ts";
-import { readRecipeNames } from "../../recipes/recipe-names.ts";
 import type { CliCommand } from "../command.ts";
-import { CLI_DISTRIBUTIONS_MAX } from "../limits.ts";
 import { escapeControlChars } from "../output.ts";
-import { formatRows, recipeCommand } from "../recipe-command.ts";
+import { formatRows, recipeCommand } from "../result-command.ts";
+import { PAGE_OPTIONS, readNamePage, pageOf, pageWarning } from "../paging.ts";
 
 const list = recipeCommand("distribution list")
   .description("Show the number of items and replicas of each distribution.")
-  .runs(async (client) => {
-    const json = [];
-    for (const name of await readRecipeNames(client, DISTRIBUTIONS_PREFIX, CLI_DISTRIBUTIONS_MAX)) {
+  .addOptions(PAGE_OPTIONS)
+  .runs(async (client, line, signal) => {
+    const page = await readNamePage(client, DISTRIBUTIONS_PREFIX, pageOf(line, signal));
+    const distributions = [];
+    for (const name of page.names) {
       const { replicas, vacancies, unowned } = await client.distribution(name).status();
       const items = replicas.reduce((sum, replica) => sum + replica.items.length, unowned.length);
-      json.push({ name, items, unowned: unowned.length, replicas: replicas.length, vacancies });
+      distributions.push({ name, items, unowned: unowned.length, replicas: replicas.length, vacancies });
     }
-    const rows = json.map((row) => [row.name, row.items, row.unowned, row.replicas, row.vacancies]);
-    return { json, text: formatRows([["NAME", "ITEMS", "UNOWNED", "REPLICAS", "VACANCIES"], ...rows]) };
+    const rows = distributions.map((row) => [row.name, row.items, row.unowned, row.replicas, row.vacancies]);
+    return {
+      json: { distributions, cursor: page.cursor },
+      warning: pageWarning(page),
+      text: formatRows([["NAME", "ITEMS", "UNOWNED", "REPLICAS", "VACANCIES"], ...rows]),
+    };
   });
 
 const get = recipeCommand("distribution get <name>")

@@ -6,7 +6,7 @@ import { type CommandLine, choiceOption } from "../command-line.ts";
 import type { CliCommand } from "../command.ts";
 import { EXIT, usageError } from "../exit.ts";
 import { escapeControlChars, formatCell } from "../output.ts";
-import { clientCommand, formatRows } from "../recipe-command.ts";
+import { clientCommand, formatRows } from "../result-command.ts";
 
 const ACCESS_NOTE =
   "One endpoint reports on all members. With auth enabled, this requires the root role, and a quorum to authenticate.";

@@ -8,7 +8,7 @@ import { type CommandLine, parseInteger } from "../command-line.ts";
 import { isJson, type CliCommand, type ProcessIo, printResult, defineCommand } from "../command.ts";
 import { EXIT, ExitError, toExitError, type ExitCode } from "../exit.ts";
 import { formatSize } from "../output.ts";
-import { formatRows } from "../recipe-command.ts";
+import { formatRows } from "../result-command.ts";
 
 interface EndpointResult<T> {
   readonly endpoint: string;

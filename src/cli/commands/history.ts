@@ -4,7 +4,7 @@ import { withClient } from "../client.ts";
 import { printResult, type CliCommand, defineCommand } from "../command.ts";
 import { EXIT, usageError } from "../exit.ts";
 import { jsonBytes, jsonKey, formatBytes, formatTable, formatCell } from "../output.ts";
-import { NAMESPACE_OPTION } from "../recipe-command.ts";
+import { NAMESPACE_OPTION } from "../result-command.ts";
 import { REQUEST_OPTIONS } from "../remote.ts";
 import { HISTORY_LIMIT_DEFAULT } from "../limits.ts";
 import { parseInteger, choiceOption } from "../command-line.ts";

@@ -8,7 +8,7 @@ import { jsonBytes, formatBytes } from "../output.ts";
 import { abortableSleep } from "../abortable-sleep.ts";
 import { RpcError, GrpcStatus } from "../../rpc/index.ts";
 import { parseLeaseId } from "./put.ts";
-import { remoteCommand } from "../recipe-command.ts";
+import { remoteCommand } from "../result-command.ts";
 import { joinLines } from "./role.ts";
 
 export const leaseGrant: CliCommand = remoteCommand("lease grant <seconds>")

@@ -22,7 +22,7 @@ import type { Remote } from "../remote.ts";
 import { withTimeoutSignal } from "../timeout-signal.ts";
 import { authChangeCommand, requireName } from "./role.ts";
 import { LIMIT_RESPONSE_GRACE_MS } from "../limits.ts";
-import { remoteCommand } from "../recipe-command.ts";
+import { remoteCommand } from "../result-command.ts";
 
 /** In the order of LIMIT_NAMES. */
 const LIMIT_OPTIONS: readonly Option[] = [

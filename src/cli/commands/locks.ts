@@ -4,18 +4,19 @@ import type { InspectionPage, LockHolder, LockInfo } from "../../client/inspecti
 import { SEMAPHORES_PREFIX } from "../../recipes/locks/semaphore.ts";
 import type { CliCommand } from "../command.ts";
 import { EXIT, ExitError } from "../exit.ts";
-import { CLI_LISTING_MAX } from "../limits.ts";
 import { formatAgeOf, formatCell } from "../output.ts";
-import { formatRows, TRUNCATED_LISTING, type CommandResult, recipeCommand } from "../recipe-command.ts";
+import { formatRows, type CommandResult, recipeCommand } from "../result-command.ts";
 import { parseInteger } from "../command-line.ts";
+import { PAGE_OPTIONS, pageOf, pageWarning } from "../paging.ts";
 
 const HOLDER_COLUMNS = ["holder lease", "token", "held for", "waiting", "longest wait", "owner"];
 
 const locks = recipeCommand("lock-holder list [prefix]")
   .description("List the locks, elections and tasks whose name starts with PREFIX, with their holders and waiters.")
   .notes("A shared lock has one row per holder. JSON output also lists each waiter.")
+  .addOptions(PAGE_OPTIONS)
   .runs(async (client, line, signal) => {
-    const page = await client.inspect.locks({ prefix: line.optionalPositional("prefix"), limit: CLI_LISTING_MAX, signal });
+    const page = await client.inspect.locks({ prefix: line.optionalPositional("prefix"), ...pageOf(line, signal) });
     const listed = page.locks.filter(({ kind }) => kind !== "semaphore");
     const result = describeLocks(listed, page, ["kind", "mode"], ({ kind }, holder) => [kind, holder?.mode ?? ""]);
     const failures = listed.map(({ name, failures: count, lastFailure }) => {
@@ -28,15 +29,16 @@ const locks = recipeCommand("lock-holder list [prefix]")
 
 const semaphores = recipeCommand("semaphore list [prefix]")
   .description("List the semaphores whose name starts with PREFIX, with one row per held permit, and their waiters.")
+  .addOptions(PAGE_OPTIONS)
   .runs(async (client, line, signal) => {
     const prefix = SEMAPHORES_PREFIX + (line.optionalPositional("prefix") ?? "");
-    const page = await client.inspect.locks({ prefix, limit: CLI_LISTING_MAX, signal });
+    const page = await client.inspect.locks({ prefix, ...pageOf(line, signal) });
     return describeLocks(page.locks, page, ["permits"], ({ permits = 1 }) => [String(permits)]);
   });
 
 function describeLocks(
   listed: readonly LockInfo[],
-  { cursor, isIncomplete }: InspectionPage,
+  page: InspectionPage,
   columns: readonly string[],
   cellsOf: (lock: LockInfo, holder: LockHolder | undefined) => readonly string[],
 ): CommandResult {
@@ -53,10 +55,10 @@ function describeLocks(
     ]),
   );
   return {
-    json: listed,
+    json: { ...page, locks: listed },
     text: rows.length === 0 ? "" : formatRows([["name", ...columns, ...HOLDER_COLUMNS], ...rows]),
-    warning: cursor !== undefined || isIncomplete ? TRUNCATED_LISTING : undefined,
-    code: rows.length === 0 ? EXIT.negative : EXIT.ok,
+    warning: pageWarning(page),
+    code: rows.length === 0 && page.cursor === undefined ? EXIT.negative : EXIT.ok,
   };
 }
 

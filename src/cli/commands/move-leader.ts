@@ -4,7 +4,7 @@ import { callEachEndpoint } from "./endpoint.ts";
 import { resolveMemberId } from "./member.ts";
 import type { CliCommand, ProcessIo } from "../command.ts";
 import { EXIT, ExitError } from "../exit.ts";
-import { remoteCommand } from "../recipe-command.ts";
+import { remoteCommand } from "../result-command.ts";
 import { RpcError, GrpcStatus } from "../../rpc/index.ts";
 import type { CommandLine } from "../command-line.ts";
 

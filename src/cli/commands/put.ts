@@ -3,7 +3,7 @@ import { encodeText } from "../../host/text.ts";
 import { readStdin, type CliCommand } from "../command.ts";
 import { usageError } from "../exit.ts";
 import { kvToJson, formatBytes } from "../output.ts";
-import { remoteCommand } from "../recipe-command.ts";
+import { remoteCommand } from "../result-command.ts";
 
 export const put: CliCommand = remoteCommand("put <key> [value]")
   .description("Set the value of a key. If VALUE is omitted or -, it is read from standard input.")

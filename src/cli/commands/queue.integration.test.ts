@@ -97,7 +97,7 @@ test("locks does not list the workers of a queue, but lists its schedules", { ti
   }
   const { stdout } = await run(["lock-holder", "list", "-o", "json", "--endpoints", address, "--timeout", "30s"]);
   assert.deepEqual(
-    (JSON.parse(stdout) as { name: string }[]).map(({ name }) => name),
+    (JSON.parse(stdout) as { locks: { name: string }[] }).locks.map(({ name }) => name),
     ["__d-engine/queues/mail/schedules/workers", "app/__d-engine/queues/mail/schedules/workers"],
   );
 });

@@ -8,9 +8,9 @@ import { type CommandLine, parseInteger } from "../command-line.ts";
 import type { CliCommand } from "../command.ts";
 import { parseDurationMs } from "../../engine/settings/setting.ts";
 import { EXIT, ExitError, usageError } from "../exit.ts";
-import { CLI_LISTING_MAX } from "../limits.ts";
 import { escapeControlChars } from "../output.ts";
-import { formatRows, recipeCommand } from "../recipe-command.ts";
+import { formatRows, recipeCommand } from "../result-command.ts";
+import { PAGE_OPTIONS, pageOf, pageWarning } from "../paging.ts";
 
 function queueOf(client: Client, line: CommandLine): Queue {
   return client.queue(line.positional("queue"));
@@ -26,11 +26,14 @@ function formatTime(time: Date | undefined): string {
 
 const list = recipeCommand("queue list [queue]")
   .description("Show the number of jobs in each state, for QUEUE or for all queues.")
+  .addOptions(PAGE_OPTIONS)
   .runs(async (client, line, signal) => {
     const only = line.optionalPositional("queue");
-    const page = only === undefined ? await client.inspect.queues({ limit: CLI_LISTING_MAX, signal }) : undefined;
-    const json = page?.queues ?? [{ name: only!, namespace: "", ...(await client.queue(only!).counts()) }];
-    const rows = json.map((queue) => [
+    const json =
+      only === undefined
+        ? await client.inspect.queues(pageOf(line, signal))
+        : { queues: [{ name: only, namespace: "", ...(await client.queue(only).counts()) }], cursor: undefined };
+    const rows = json.queues.map((queue) => [
       queue.namespace === "" ? queue.name : `${queue.name} (in ${queue.namespace})`,
       ...JOB_STATES.map((state) => queue[state]),
       queue.workers,
@@ -39,28 +42,22 @@ const list = recipeCommand("queue list [queue]")
     return {
       json,
       text: formatRows([["QUEUE", ...JOB_STATES.map((state) => state.toUpperCase()), "WORKERS", "PAUSED"], ...rows]),
-      warning:
-        page?.cursor !== undefined || page?.isIncomplete === true
-          ? "the list is incomplete; specify QUEUE or --namespace"
-          : undefined,
+      warning: pageWarning(json),
     };
   });
 
 const jobs = recipeCommand("queue list-jobs <queue> <state>")
   .description("List the jobs of QUEUE in STATE, which is waiting, delayed, active, completed or failed.")
-  .option("--limit <n>", "Maximum number of jobs, up to 1000. Default: 100", parseInteger)
-  .option("--cursor <cursor>", "Continue an earlier listing")
-  .runs(async (client, line) => {
-    const options = { limit: line.number("limit"), cursor: line.text("cursor") };
-    const page = await queueOf(client, line).list(line.positional("state") as JobState, options);
+  .addOptions(PAGE_OPTIONS)
+  .runs(async (client, line, signal) => {
+    const page = await queueOf(client, line).list(line.positional("state") as JobState, pageOf(line, signal));
     const rows = page.jobs.map((job) => [
       job.id,
       formatTime(job.addedAt),
       job.attemptsMade,
       describeStoredError(job.errors.at(-1)),
     ]);
-    const more = page.cursor === undefined ? "" : `more: --cursor ${escapeControlChars(page.cursor)}\n`;
-    return { json: page, text: formatRows([["ID", "ADDED", "ATTEMPTS", "LAST ERROR"], ...rows]) + more };
+    return { json: page, text: formatRows([["ID", "ADDED", "ATTEMPTS", "LAST ERROR"], ...rows]), warning: pageWarning(page) };
   });
 
 function describeJob(job: JobInfo): string {

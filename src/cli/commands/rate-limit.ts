@@ -2,12 +2,12 @@
 import type { Client } from "../../client/client.ts";
 import type { RateLimiter, RateLimitWindow } from "../../client/rate-limit.ts";
 import { decodeWindow, limiterPrefix, RATE_LIMITS_PREFIX } from "../../recipes/rate-limits/window-codec.ts";
-import { readRecipeNames } from "../../recipes/recipe-names.ts";
 import { type CommandLine, parseInteger } from "../command-line.ts";
 import type { CliCommand } from "../command.ts";
 import { EXIT, ExitError, usageError } from "../exit.ts";
-import { CLI_RATE_LIMIT_KEYS_DEFAULT, CLI_RATE_LIMITERS_MAX } from "../limits.ts";
-import { formatRows, recipeCommand } from "../recipe-command.ts";
+import { CLI_RATE_LIMIT_KEYS_DEFAULT } from "../limits.ts";
+import { formatRows, recipeCommand } from "../result-command.ts";
+import { PAGE_OPTIONS, readNamePage, pageOf, pageWarning } from "../paging.ts";
 
 /** The limit itself is not stored, and these commands do not depend on it. */
 function limiterOf(client: Client, line: CommandLine): RateLimiter {
@@ -25,12 +25,17 @@ function formatWindows(windows: readonly (RateLimitWindow & { readonly key: stri
 
 const list = recipeCommand("rate-limit list")
   .description("Show how many keys of each rate limiter have an open window.")
-  .runs(async (client) => {
-    const names = await readRecipeNames(client, RATE_LIMITS_PREFIX, CLI_RATE_LIMITERS_MAX);
-    const json = await Promise.all(
-      names.map(async (name) => ({ name, keys: await client.count({ prefix: limiterPrefix(name) }) })),
+  .addOptions(PAGE_OPTIONS)
+  .runs(async (client, line, signal) => {
+    const page = await readNamePage(client, RATE_LIMITS_PREFIX, pageOf(line, signal));
+    const limiters = await Promise.all(
+      page.names.map(async (name) => ({ name, keys: await client.count({ prefix: limiterPrefix(name) }) })),
     );
-    return { json, text: formatRows([["LIMITER", "KEYS"], ...json.map((limiter) => [limiter.name, limiter.keys])]) };
+    return {
+      json: { limiters, cursor: page.cursor },
+      warning: pageWarning(page),
+      text: formatRows([["LIMITER", "KEYS"], ...limiters.map((limiter) => [limiter.name, limiter.keys])]),
+    };
   });
 
 const top = recipeCommand("rate-limit top <limiter>")

@@ -7,7 +7,7 @@ import { EXIT, ExitError, usageError } from "../exit.ts";
 import { parseKeyRange, prefixRangeEnd, RANGE_OPTIONS, type KeyRangeFields } from "../key-range.ts";
 import { jsonBytes, formatBytes } from "../output.ts";
 import type { Remote } from "../remote.ts";
-import { remoteCommand, type RemoteAction } from "../recipe-command.ts";
+import { remoteCommand, type RemoteAction } from "../result-command.ts";
 
 /** The index in this list is etcd's wire value. */
 const PERMISSION_TYPES = ["read", "write", "readwrite"];

@@ -5,23 +5,22 @@ import type { CliCommand } from "../command.ts";
 import { EXIT, ExitError } from "../exit.ts";
 import { CLI_LISTING_MAX } from "../limits.ts";
 import { formatAgeOf, formatCell } from "../output.ts";
-import { formatRows, TRUNCATED_LISTING, recipeCommand } from "../recipe-command.ts";
+import { formatRows, recipeCommand } from "../result-command.ts";
 import { EngineError } from "../../errors.ts";
+import { PAGE_OPTIONS, pageOf, pageWarning } from "../paging.ts";
 
 const list = recipeCommand("schedule list [prefix]")
   .description("List the schedules whose name starts with PREFIX, with their next run, last run and last failure.")
+  .addOptions(PAGE_OPTIONS)
   .runs(async (client, line, signal) => {
-    const { schedules, cursor, isIncomplete } = await client.inspect.schedules({
-      prefix: line.optionalPositional("prefix"),
-      limit: CLI_LISTING_MAX,
-      signal,
-    });
+    const page = await client.inspect.schedules({ prefix: line.optionalPositional("prefix"), ...pageOf(line, signal) });
+    const { schedules } = page;
     const header = ["name", "when", "next run", "replicas", "last run", "last failure"];
     return {
-      json: schedules,
+      json: page,
       text: schedules.length === 0 ? "" : formatRows([header, ...schedules.map(toRow)]),
-      warning: cursor !== undefined || isIncomplete ? TRUNCATED_LISTING : undefined,
-      code: schedules.length === 0 ? EXIT.negative : EXIT.ok,
+      warning: pageWarning(page),
+      code: schedules.length === 0 && page.cursor === undefined ? EXIT.negative : EXIT.ok,
     };
   });
 

@@ -7,7 +7,7 @@ import { formatSize } from "../output.ts";
 import { createNodeFileSystem } from "../../host/node-file-system.ts";
 import { messageOf } from "../../errors.ts";
 import { openSync, renameSync, rmSync } from "../../host/node-files.ts";
-import { remoteCommand } from "../recipe-command.ts";
+import { remoteCommand } from "../result-command.ts";
 import { withProgressBar } from "../progress-bar.ts";
 
 export const snapshotSave: CliCommand = remoteCommand("snapshot save <file>")

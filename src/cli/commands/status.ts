@@ -10,7 +10,7 @@ import { toLimitStatuses } from "../../client/calls/limit-errors.ts";
 import { withDates } from "../../protocol/diagnostics-messages.ts";
 import type { BackupStatus } from "../../client/cluster.ts";
 import { inspectMember, limitRows, limitsJson } from "./limit.ts";
-import { remoteCommand } from "../recipe-command.ts";
+import { remoteCommand } from "../result-command.ts";
 
 /** Shows the feature level and any members that hold back an upgrade. A real etcd has no feature level. */
 function featureLevelRows(levels: ProtoMessage<"etcdserverpb.FeatureLevels"> | undefined): readonly string[][] {

@@ -7,7 +7,7 @@ import { prefixRangeEnd } from "../key-range.ts";
 import { kvToJson, formatBytes } from "../output.ts";
 import { parseLeaseId } from "./put.ts";
 import { TXN_INPUT_LINES_MAX } from "../limits.ts";
-import { remoteCommand } from "../recipe-command.ts";
+import { remoteCommand } from "../result-command.ts";
 
 export const txn: CliCommand = remoteCommand("txn")
   .description("Run a transaction read from standard input. Exits with status 1 if a comparison fails.")

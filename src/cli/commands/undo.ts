@@ -16,7 +16,7 @@ import { isJson, printResult, type CliCommand, type ProcessIo, defineCommand } f
 import { EXIT, ExitError, toExitError, usageError, type ExitCode } from "../exit.ts";
 import { REVERT_PREVIEW_ROWS_MAX, REVERT_PREVIEW_VALUE_LENGTH_MAX } from "../limits.ts";
 import { formatBytes, formatCell, formatTable, jsonBytes, jsonKey } from "../output.ts";
-import { NAMESPACE_OPTION } from "../recipe-command.ts";
+import { NAMESPACE_OPTION } from "../result-command.ts";
 import { REQUEST_OPTIONS } from "../remote.ts";
 import { withFile } from "./snapshot-file.ts";
 import { open, rm } from "../../host/node-files.ts";

@@ -1,6 +1,6 @@
 /** `upgrade finish` raises the feature level of a cluster. */
 import type { CliCommand } from "../command.ts";
-import { remoteCommand } from "../recipe-command.ts";
+import { remoteCommand } from "../result-command.ts";
 
 export const upgradeFinish: CliCommand = remoteCommand("upgrade finish")
   .description("Enable the new features of the version that all members run. After this, no member can be downgraded.")

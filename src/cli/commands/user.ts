@@ -6,7 +6,7 @@ import { usageError } from "../exit.ts";
 import { splitUser } from "../credentials.ts";
 import { readPassword } from "../password-input.ts";
 import { authChangeCommand, joinLines, requireName, exitIfNotFound, readRole } from "./role.ts";
-import { remoteCommand } from "../recipe-command.ts";
+import { remoteCommand } from "../result-command.ts";
 
 export const PASSWORD_OPTIONS: readonly Option[] = [
   new Option("--new-user-password <password>", "New password for the user"),

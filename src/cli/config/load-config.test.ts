@@ -330,7 +330,7 @@ const EFFECTS: Readonly<
     ({ engine, serve: { maxRequestBytes } }) => [engine.limits?.maxRequestBytes, maxRequestBytes],
     [3_000_000, 3_524_288],
   ],
-  "max-watches": [["--max-watches", "50000"], ({ engine }) => engine.limits?.maxWatchers, 50_000],
+  "max-watches": [["--max-watches", "50000"], ({ engine }) => engine.limits?.maxWatches, 50_000],
   "max-txn-ops": [["--max-txn-ops", "7"], ({ engine }) => engine.limits?.maxTxnOps, 7],
   "auto-compaction-mode": [
     ["--auto-compaction-mode", "revision", "--auto-compaction-retention", "500"],

@@ -2,8 +2,9 @@
  * The server's log: human-readable lines on a terminal, and otherwise one JSON object per line.
  * Written to stderr unless log-outputs says otherwise.
  */
+import { createRequire } from "node:module";
+import type { destination } from "pino";
 import { messageOf } from "../../errors.ts";
-import { pino } from "pino";
 import type { ProcessIo } from "../command.ts";
 import type { NodeConfig } from "../config/node-config.ts";
 import { EXIT, ExitError } from "../exit.ts";
@@ -30,37 +31,26 @@ function formatFieldValue(value: string | number | boolean): string {
 /** Throws ExitError (EXIT.rejected) if a file is not writable. */
 export function createServerLog(io: ProcessIo, settings: Pick<NodeConfig, "logLevel" | "logFormat" | "logOutputs">): ServerLog {
   const outputs = settings.logOutputs.map((output) => openOutput(output, io));
-  const writeLine = (line: string): void => {
-    for (const output of outputs) output.write(line);
-  };
-  const reopen = (): void => {
-    for (const output of outputs) output.reopen();
-  };
   const format = settings.logFormat ?? defaultLogFormat(io);
-  if (format === "text") {
-    const minLevel = LEVELS.indexOf(settings.logLevel);
-    return {
-      format,
-      write: (level, message, fields = {}) => {
-        if (LEVELS.indexOf(level) < minLevel) return;
-        const pairs = Object.entries(fields).map(([name, value]) => ` ${name}=${formatFieldValue(value)}`);
-        writeLine(`${new Date().toISOString()} ${level.padEnd(5)} ${message}${pairs.join("")}`);
-      },
-      reopen,
-    };
-  }
-  const logger = pino(
-    {
-      level: settings.logLevel,
-      // The keys are those of etcd's log, so that existing parsers and alerts work.
-      base: { caller: "d-engine" },
-      timestamp: () => `,"ts":"${new Date().toISOString()}"`,
-      formatters: { level: (level) => ({ level }) },
-      messageKey: "msg",
+  return {
+    format,
+    write: (level, message, fields = {}) => {
+      if (LEVELS.indexOf(level) < LEVELS.indexOf(settings.logLevel)) return;
+      const line = formatLine(format, level, message, fields);
+      for (const output of outputs) output.write(line);
     },
-    { write: (line: string) => writeLine(line.replace(/\n$/, "")) },
-  );
-  return { format, write: (level, message, fields = {}) => logger[level](fields, message), reopen };
+    reopen: () => {
+      for (const output of outputs) output.reopen();
+    },
+  };
+}
+
+function formatLine(format: LogFormat, level: LogLevel, message: string, fields: LogFields): string {
+  const ts = new Date().toISOString();
+  // The keys are those of etcd's log, so that existing parsers and alerts work.
+  if (format === "json") return JSON.stringify({ level, ts, caller: "d-engine", ...fields, msg: message });
+  const pairs = Object.entries(fields).map(([name, value]) => ` ${name}=${formatFieldValue(value)}`);
+  return `${ts} ${level.padEnd(5)} ${message}${pairs.join("")}`;
 }
 
 /** The default format: text on a terminal, otherwise JSON. */
@@ -80,6 +70,8 @@ function openOutput(output: string, io: ProcessIo): LogOutput {
   if (STANDARD_ERROR.has(output)) return { write: (line) => io.printStderr(line), reopen: () => {} };
   if (output === "stdout") return { write: (line) => void io.print(`${line}\n`), reopen: () => {} };
   try {
+    // Loaded lazily, because that takes 35 ms and most servers log to stderr.
+    const pino = createRequire(import.meta.url)("pino") as { readonly destination: typeof destination };
     const file = pino.destination({ dest: output, sync: true });
     // A full disk must not crash the server, so report the error on stderr.
     file.on("error", (error: Error) => io.printStderr(`failed to write log to ${output}: ${error.message}`));

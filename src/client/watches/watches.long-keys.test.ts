@@ -3,7 +3,7 @@ import { test } from "node:test";
 import { Engine, EngineError } from "../../index.ts";
 
 test("watches on long keys are rejected above the key memory limit, and accepted again once others close", async () => {
-  const engine = await Engine.open({ dataDir: "memory:", thread: "inline", timeoutMs: 60_000, limits: { maxWatchers: 100 } });
+  const engine = await Engine.open({ dataDir: "memory:", thread: "inline", timeoutMs: 60_000, limits: { maxWatches: 100 } });
   const keyOf = (i: number): string => String(i).padStart(32_000, "k");
   try {
     // 16 such keys and their range ends take almost 1 MiB.

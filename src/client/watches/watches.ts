@@ -87,7 +87,7 @@ export class LocalWatches implements FeedOwner, WatchRegistry {
     this.clock = context.clock;
     this.#revision = options.revision;
     this.#warn = options.warn;
-    this.#limitWarning = new LimitWarning(context.settings.maxWatchers);
+    this.#limitWarning = new LimitWarning(context.settings.maxWatches);
     context.calls.onFlush = () => this.#createCreditMessage();
   }
 
@@ -146,7 +146,7 @@ export class LocalWatches implements FeedOwner, WatchRegistry {
     if (closedError !== undefined) return closedError;
     const { max } = this.#limitWarning;
     if (this.count >= max) {
-      const details = { limit: "maxWatchers", max, retryAfterMs: WATCH_LIMIT_RETRY_AFTER_MS };
+      const details = { limit: "maxWatches", max, retryAfterMs: WATCH_LIMIT_RETRY_AFTER_MS };
       return new EngineError("OVERLOADED", `too many watches on this thread (limit ${max})`, details);
     }
     const count = ++this.count;

@@ -157,7 +157,7 @@ export interface LimitOptions {
    * Maximum number of watches. Defaults to one per 64 KiB of the process's available memory, clamped to between
    * 1,000 and 1,000,000. A warning is logged at 80%. Can be set from 0 to 10,000,000.
    */
-  readonly maxWatchers?: number | undefined;
+  readonly maxWatches?: number | undefined;
   /**
    * Maximum number of comparisons in a transaction, and of operations in each branch. Defaults to
    * 128; at most 10,000.
@@ -368,7 +368,7 @@ const KNOWN_LIMITS: ReadonlySet<string> = new Set([
   "maxKeys",
   "maxRequestBytes",
   "maxPendingCalls",
-  "maxWatchers",
+  "maxWatches",
   "maxTxnOps",
 ]);
 
@@ -405,7 +405,7 @@ export function resolveOptions(input: EngineOptions): ResolvedOptions {
   const { finishUpgradeAfterMs = FINISH_UPGRADE_AFTER_MS_DEFAULT } = options;
   const { maxRequestBytes = REQUEST_BYTES_MAX, maxPendingCalls = PENDING_CALLS_DEFAULT, maxTxnOps = TXN_OPS_MAX } = limits;
   const memory = computeMemoryLimits(usableMemory(), usableDataMemory());
-  const { maxDataBytes = memory.maxDataBytes, maxKeys = KEYS_MAX, maxWatchers = memory.maxWatchers } = limits;
+  const { maxDataBytes = memory.maxDataBytes, maxKeys = KEYS_MAX, maxWatches = memory.maxWatches } = limits;
   checkNumber(maxDataBytes, "limits.maxDataBytes", { min: 1, max: DATA_BYTES_MAX });
   checkNumber(maxKeys, "limits.maxKeys", { min: 1, max: KEYS_MAX });
   checkChoice(thread, "thread", ["worker", "inline"]);
@@ -436,7 +436,7 @@ export function resolveOptions(input: EngineOptions): ResolvedOptions {
   checkNumber(maxRequestBytes, "limits.maxRequestBytes", { min: REQUEST_BYTES_LIMIT_MIN, max: COMMAND_BYTES_MAX });
   checkNumber(maxPendingCalls, "limits.maxPendingCalls", { min: 1, max: PENDING_CALLS_CEILING });
   checkNumber(maxTxnOps, "limits.maxTxnOps", { min: 1, max: TXN_OPS_CEILING });
-  checkNumber(maxWatchers, "limits.maxWatchers", { min: 0, max: WATCHERS_CEILING });
+  checkNumber(maxWatches, "limits.maxWatches", { min: 0, max: WATCHERS_CEILING });
   if (log !== undefined && typeof log !== "function")
     throw invalidArgument("log", `must be a function, got ${describeValue(log)}`);
   if (name !== undefined) checkMemberName(name, "name");
@@ -480,7 +480,7 @@ export function resolveOptions(input: EngineOptions): ResolvedOptions {
       maxStoreLagBytes: memory.maxStoreLagBytes,
       maxPendingBytes: memory.maxPendingBytes,
       maxRequestBytes,
-      maxWatchers,
+      maxWatches,
       maxResponseBytes: memory.maxResponseBytes,
       // Without a directory, the whole log is held in memory.
       minSnapshotLogBytes: directory === undefined ? memory.maxLogMemoryBytes : SNAPSHOT_LOG_BYTES,
@@ -492,7 +492,7 @@ export function resolveOptions(input: EngineOptions): ResolvedOptions {
     settings: {
       consistency,
       allowConsistencyOverride: options.allowConsistencyOverride ?? true,
-      maxWatchers,
+      maxWatches,
       watchCreditBytes: WATCH_WINDOW_BYTES,
       scanPageBytes: SCAN_PAGE_BYTES,
       timeoutMs: timeoutMs === Number.POSITIVE_INFINITY ? Number.MAX_SAFE_INTEGER : timeoutMs,

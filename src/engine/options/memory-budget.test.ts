@@ -17,7 +17,7 @@ test("all memory limits derive from the memory available to the process", () => 
     maxClientWatchesBytes: 9.375 * MIB,
     maxResponseBytes: 9.375 * MIB,
     maxServerThreads: 1,
-    maxWatchers: 4_800,
+    maxWatches: 4_800,
   });
   assert.deepEqual(computeMemoryLimits(64 * 1024 * MIB), {
     maxDataBytes: 2048 * MIB,
@@ -31,7 +31,7 @@ test("all memory limits derive from the memory available to the process", () => 
     maxClientWatchesBytes: 64 * MIB,
     maxResponseBytes: 64 * MIB,
     maxServerThreads: 256,
-    maxWatchers: 1_000_000,
+    maxWatches: 1_000_000,
   });
   assert.deepEqual(computeMemoryLimits(16 * MIB), {
     maxDataBytes: 4 * MIB,
@@ -45,6 +45,6 @@ test("all memory limits derive from the memory available to the process", () => 
     maxClientWatchesBytes: 8 * MIB,
     maxResponseBytes: 8 * MIB,
     maxServerThreads: 1,
-    maxWatchers: 1_000,
+    maxWatches: 1_000,
   });
 });

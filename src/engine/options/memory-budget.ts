@@ -35,7 +35,7 @@ export interface MemoryLimits {
   /** Server threads, cores permitting: one per 256 MiB. */
   readonly maxServerThreads: number;
   /** Watches: 1/8 at 8 KiB each, 1,000 to 1,000,000. */
-  readonly maxWatchers: number;
+  readonly maxWatches: number;
 }
 
 /** `dataMemoryBytes` includes the memory outside the heap. */
@@ -54,6 +54,6 @@ export function computeMemoryLimits(memoryBytes: number, dataMemoryBytes: number
     maxClientWatchesBytes: fraction(32, 8 << 20, 64 << 20),
     maxResponseBytes: fraction(32, 8 << 20, 64 << 20),
     maxServerThreads: Math.max(1, Math.floor(memoryBytes / (256 << 20))),
-    maxWatchers: fraction(8 * IDLE_WATCH_BYTES, 1_000, 1_000_000),
+    maxWatches: fraction(8 * IDLE_WATCH_BYTES, 1_000, 1_000_000),
   };
 }

@@ -141,7 +141,7 @@ test("options, commands and queries are validated before anything is sent", asyn
   await assert.rejects(openRaftNode({ dataDir, stateMachine: { module: "./relative.js" } }), isInvalid("stateMachine.module"));
   await assert.rejects(openRaftNode({ dataDir, stateMachine: { module, options: () => {} } }), isInvalid("stateMachine.options"));
   await assert.rejects(
-    openRaftNode({ dataDir, stateMachine: { module }, limits: { maxWatchers: 1 } } as never),
+    openRaftNode({ dataDir, stateMachine: { module }, limits: { maxWatches: 1 } } as never),
     isInvalid("limits"),
   );
   for (const thread of ["worker", "inline"] as const) {

@@ -111,7 +111,7 @@ test("an option overrides its variable, and groups of options merge field by fie
     ...code,
     heartbeatMs: 50,
     peer: { listen: "10.0.0.1:2380", joinKey: KEY, priority: 2 },
-    limits: { maxKeys: 9, maxWatchers: 30 },
+    limits: { maxKeys: 9, maxWatches: 30 },
     backup: { url: "s3://bucket", encryptionKey: KEY },
   });
 });

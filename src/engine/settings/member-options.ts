@@ -33,7 +33,7 @@ export function parseMemberOptions(
       maxDataBytes: parseQuota(settings),
       maxTxnOps: settings.number("max-txn-ops", { max: TXN_OPS_CEILING }),
       maxRequestBytes: settings.number("max-request-bytes", { max: COMMAND_BYTES_MAX }),
-      maxWatchers: settings.number("max-watches", { max: WATCHERS_CEILING }),
+      maxWatches: settings.number("max-watches", { max: WATCHERS_CEILING }),
     },
   };
 }

@@ -71,7 +71,7 @@ export interface NodeOptions {
   /** Maximum total bytes of queued and in-flight writes. */
   readonly maxPendingBytes: number;
   readonly maxRequestBytes: number;
-  readonly maxWatchers: number;
+  readonly maxWatches: number;
   /** Maximum size of one entry's results. Default: RESULT_BYTES_MAX. */
   readonly maxResponseBytes?: number;
   /**

@@ -100,7 +100,7 @@ export class KvState implements ReplicatedState {
   #sharedTable: NodeMachine["table"] | undefined;
 
   constructor({ machine, host, clock, random, options }: KvStateOptions) {
-    const { maxWatchers, maxResponseBytes = RESULT_BYTES_MAX, maxIterationRecords, watchFragmentEvents } = options;
+    const { maxWatches, maxResponseBytes = RESULT_BYTES_MAX, maxIterationRecords, watchFragmentEvents } = options;
     this.#machine = machine;
     this.#maxResponseBytes = maxResponseBytes;
     this.#indexBytesFree = options.indexBytesFree ?? Number.POSITIVE_INFINITY;
@@ -108,7 +108,7 @@ export class KvState implements ReplicatedState {
     this.#host = host;
     this.#clock = clock;
     this.#random = random;
-    this.#watchLimit = new LimitWarning(maxWatchers);
+    this.#watchLimit = new LimitWarning(maxWatches);
     this.#watches = new NodeWatches(machine.kv, (message) => host.post(message), watchFragmentEvents);
     this.#ranges = new RangeReads(machine.kv, (message) => host.post(message), {
       maxResponseBytes,
@@ -406,7 +406,7 @@ export class KvState implements ReplicatedState {
     const count = this.#watches.count + this.#deferredWatches.length;
     if (this.#watchLimit.shouldWarn(count + 1)) this.#host.log("warn", "approaching the watch limit", { count: count + 1, max });
     if (count >= max)
-      return this.#rejectWatch(call.call, `too many watches on this node (limit ${max})`, { limit: "maxWatchers", max });
+      return this.#rejectWatch(call.call, `too many watches on this node (limit ${max})`, { limit: "maxWatches", max });
     const bytes = boundBytes(call.interval);
     const maxBytes = Math.max(WATCH_KEY_BYTES_MIN, max * WATCH_KEY_BYTES_PER_WATCH);
     if (this.#watches.keyBytes + this.#deferredBytes + bytes > maxBytes) {

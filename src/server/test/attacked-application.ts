@@ -30,7 +30,7 @@ async function runRound(seed: number): Promise<void> {
   const resolved = resolveOptions({
     dataDir: path.join(directory, "data"),
     thread: "inline",
-    limits: { maxPendingCalls: random.pick([2, 10, 100_000]), maxWatchers: random.pick([1, 10, 10_000]) },
+    limits: { maxPendingCalls: random.pick([2, 10, 100_000]), maxWatches: random.pick([1, 10, 10_000]) },
   });
   const options: NodeOptions = resolved.node;
   const environment: Environment = {

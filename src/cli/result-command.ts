@@ -21,8 +21,6 @@ export interface CommandResult {
 type ClientAction = (client: Client, line: CommandLine, signal: AbortSignal) => Promise<CommandResult>;
 export type RemoteAction = (remote: Remote, line: CommandLine, io: ProcessIo) => Promise<CommandResult>;
 
-export const TRUNCATED_LISTING = "the list is incomplete; specify a PREFIX to see the rest";
-
 export const NAMESPACE_OPTION: Option = new Option("--namespace <prefix>", "Namespace that the application uses");
 
 /** Starts the definition of a command that makes gRPC calls. `wrap` adds what a family of commands has in common. */
