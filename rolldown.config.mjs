@@ -72,7 +72,7 @@ const CHUNKS = {
   "engine-limits": ["engine/limits"],
   settings: ["engine/settings/setting", "engine/settings/member-settings"],
   "server-constants": ["server/limits", "server/grpc/versions", "server/grpc/etcd-errors"],
-  engine: ["sharing/open-shared-engine"],
+  engine: ["sharing/open-shared-engine", "engine/factory"],
   "data-directory": ["engine/directory-in-use", "engine/member-identity"],
   "server-core": ["server/serve"],
   "cli-core": ["cli/process-io", "cli/run-command", "cli/commands/serve-command", "cli/config/peer-config", "cli/root-recovery"],

@@ -38,7 +38,7 @@ export function usageError(message: string): ExitError {
 }
 
 /** Returns whether the server rejected the token or password, or denied permission. */
-export function isAuthError(error: unknown): boolean {
+function isAuthError(error: unknown): boolean {
   return isPermissionDeniedError(error) || isInvalidTokenError(error) || isAuthFailedError(error);
 }
 
