@@ -82,8 +82,7 @@ export function createDrivenEngine<C extends Client>(target: C, driver: TimeDriv
     new Proxy(object, {
       get: (_, name) => {
         const value: unknown = Reflect.get(object, name, object);
-        if (SERVICES.has(name) || name === WORK_CONTROL) return wrap(value as object);
-        if (typeof value !== "function") return value;
+        if (typeof value !== "function") return SERVICES.has(name) || name === WORK_CONTROL ? wrap(value as object) : value;
         if (SYNC_METHODS.has(name) || ("stalenessMs" in object && VIEW_READS.has(name))) return value.bind(object) as unknown;
         return (...parameters: readonly unknown[]): unknown => {
           if (hasCrashed) {

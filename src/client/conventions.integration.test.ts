@@ -1,6 +1,7 @@
 /** Tests the conventions that all calls share, across recipes. See docs/reference.md. */
 import assert from "node:assert/strict";
 import { after, test } from "node:test";
+import { scanListing } from "../recipes/inspection/scanned-listing.ts";
 import { createTestCluster } from "../testing/index.ts";
 import type { Client } from "./client.ts";
 import type { CallOptions, Page, PageOptions } from "./common-types.ts";
@@ -65,6 +66,18 @@ test("every paged call returns each entry once, even if its pages come from diff
       assert.deepEqual(pages.flatMap(namesIn), namesIn(whole), `${name} in pages of ${limit}`);
       assert.ok(pages.length < 100 && pages.every((page) => namesIn(page).length <= limit), name);
     }
+  }
+});
+
+test("the scans that list children and locks on etcd continue where they stopped", async () => {
+  const bounds = { start: "mine/locks/", end: "mine/locks0", revision: 0, limit: 100 };
+  for (const query of [
+    { ...bounds, kind: "locks", isExact: false },
+    { ...bounds, kind: "children", prefixBytes: bounds.start.length, delimiter: "/", sizes: true },
+  ] as const) {
+    const first = (await scanListing(engine, { ...query, limit: 2 }, {}))!;
+    const rest = (await scanListing(engine, { ...query, from: first.next }, {}))!;
+    assert.deepEqual([...first.items, ...rest.items], (await scanListing(engine, query, {}))!.items);
   }
 });
 
