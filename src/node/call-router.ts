@@ -9,7 +9,7 @@ import { QuorumOutage } from "./consensus/quorum-outage.ts";
 import { InternalWrites } from "./consensus/internal-writes.ts";
 import type { Proposals } from "./consensus/proposals.ts";
 import type { Reads } from "./consensus/reads.ts";
-import type { CallId, CertificateStatus, NodeInspection, ToNode } from "../protocol/messages.ts";
+import type { CallId, EncodedCertificateStatus, NodeInspection, ToNode } from "../protocol/messages.ts";
 import { getResponseId, type Call, type CallHandlers } from "../protocol/call-table.ts";
 import type { NodeContext } from "./context/node-context.ts";
 import type { NodeComponent } from "./context/node-component.ts";
@@ -64,7 +64,7 @@ export class CallRouter {
   readonly #options: CallRouterOptions;
   readonly #handlers: CallHandlers<NodeCall> & StateHandlers;
   readonly #internalWrites = new InternalWrites();
-  #certificates: readonly CertificateStatus[] = [];
+  #certificates: readonly EncodedCertificateStatus[] = [];
   #peerPortWarning: string | undefined;
   #expireAt = Number.POSITIVE_INFINITY;
 

@@ -1,5 +1,5 @@
 /** Builds a point-in-time inspection of a node. */
-import type { CertificateStatus, FeatureLevelState, LimitInspection, NodeInspection } from "../protocol/messages.ts";
+import type { EncodedCertificateStatus, FeatureLevelState, LimitInspection, NodeInspection } from "../protocol/messages.ts";
 import type { NodeContext } from "./context/node-context.ts";
 import type { StatusReporter } from "./status-reporter.ts";
 import type { Proposals } from "./consensus/proposals.ts";
@@ -14,7 +14,7 @@ export function inspect(
     readonly quota: Quota;
     readonly status: StatusReporter;
     readonly proposals: Proposals;
-    readonly certificates: readonly CertificateStatus[];
+    readonly certificates: readonly EncodedCertificateStatus[];
     readonly peerPortWarning: string | undefined;
     readonly featureLevels: FeatureLevelState;
     readonly laggingLearners: readonly string[];

@@ -1,5 +1,5 @@
 /** What a node and its continuous backup (src/backup) exchange. */
-import type { BackupStatus } from "./diagnostics-messages.ts";
+import type { EncodedBackupStatus } from "./diagnostics-messages.ts";
 
 /** The last entry that a leader has applied. */
 export interface BackupPosition {
@@ -26,11 +26,14 @@ export interface BackupReport {
   readonly keyId: string;
   readonly branch: number;
   readonly cursor: BackupCursor | undefined;
-  readonly status: BackupStatus;
+  readonly status: EncodedBackupStatus;
 }
 
 /** Returns a warning if the backup leaves the machine unencrypted. */
-export function unencryptedBackupWarning({ url, isEncrypted }: Pick<BackupStatus, "url" | "isEncrypted">): string | undefined {
+export function unencryptedBackupWarning({
+  url,
+  isEncrypted,
+}: Pick<EncodedBackupStatus, "url" | "isEncrypted">): string | undefined {
   if (isEncrypted || url.startsWith("file:")) return undefined;
   return `the backup to ${url} is not encrypted, although it contains every value and password hash; set an encryption key`;
 }

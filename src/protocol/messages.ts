@@ -17,13 +17,13 @@ import type { RangeRequest } from "../core/kv/commands/range-request.ts";
 import type { SharedTableGrowth, SharedTableHandle } from "../core/kv/table/shared-reader.ts";
 import type { WireError } from "../errors.ts";
 import type { BackupPosition, BackupReport } from "./backup-messages.ts";
-import type { BackupStatus, CertificateStatus, Diagnostics, ThreadDelay } from "./diagnostics-messages.ts";
+import type { EncodedBackupStatus, EncodedCertificateStatus, EncodedDiagnostics, ThreadDelay } from "./diagnostics-messages.ts";
 import type { LatencyCounts } from "../core/latency-histogram.ts";
 import type { TlsConfig } from "../transport/peer-tls.ts";
 import type { PeerTraffic } from "../transport/transport.ts";
 import type { UsageLimit } from "../core/kv/auth/usage-limits.ts";
 
-export type { CertificateStatus };
+export type { EncodedCertificateStatus };
 
 /** How current a read must be. See docs/concepts/consistency.md. */
 export type Consistency = "linearizable" | "lease" | "eventual";
@@ -174,7 +174,7 @@ export type ToNode =
   /** Reports this process's certificate status, for inclusion in inspections. No response. */
   | {
       readonly kind: "certificates";
-      readonly certificates: readonly CertificateStatus[];
+      readonly certificates: readonly EncodedCertificateStatus[];
       readonly peerPortWarning?: string | undefined;
     }
   /** Transfers leadership. If `to` is undefined, the target is the member with the most up-to-date log. */
@@ -384,16 +384,16 @@ export interface NodeInspection {
   readonly peers: readonly PeerTraffic[];
   /** Undefined if there is no disk. */
   readonly diskTimes: { readonly sync: LatencyCounts; readonly commit: LatencyCounts } | undefined;
-  readonly certificates: readonly CertificateStatus[];
+  readonly certificates: readonly EncodedCertificateStatus[];
   /** Set if auth is enabled but the peer port also admits non-members. */
   readonly peerPortWarning: string | undefined;
   readonly featureLevels: FeatureLevelState;
   /** Names of the learners that are not catching up. Known only to the leader. */
   readonly laggingLearners: readonly string[];
-  readonly backup?: BackupStatus;
+  readonly backup?: EncodedBackupStatus;
   /** Set if this member has the backup settings, but no member has ever reported an upload. */
   readonly backupWarning?: string;
-  /** As in MemberReport. */
+  /** As in EncodedMemberReport. */
   readonly backupLagMs?: number;
   /** Neither is reported by etcd. */
   readonly threads?: readonly ThreadDelay[];
@@ -502,7 +502,7 @@ export type FromNode =
         | undefined;
     }
   | { readonly kind: "inspect"; readonly call: CallId; readonly inspection: NodeInspection }
-  | { readonly kind: "diagnostics"; readonly call: CallId; readonly diagnostics: Diagnostics }
+  | { readonly kind: "diagnostics"; readonly call: CallId; readonly diagnostics: EncodedDiagnostics }
   | {
       readonly kind: "hash";
       readonly call: CallId;

@@ -200,7 +200,7 @@ class RemotePort implements NodePort, RouterListener {
       watch: (target, options) => {
         const watch = operations.watch(target, options);
         const ready = watch.ready.bind(watch);
-        return Object.assign(watch, { ready: () => this.#keepAliveFor(ready()) });
+        return Object.assign(watch, { ready: (...args: Parameters<typeof ready>) => this.#keepAliveFor(ready(...args)) });
       },
       lease: async (options) => {
         if (options?.keepAlive !== false) this.#leaseRenewer.ensureThread();

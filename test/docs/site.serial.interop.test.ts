@@ -31,7 +31,7 @@ const QUESTIONS: readonly (readonly [string, string, RegExp])[] = [
   ["Is data encrypted at rest?", "/operations/tls/", /encrypted volume/],
   ["lock holder crashes", "/guides/locks/", /10 seconds by default/],
   ["replace dead node", "/operations/membership/", /ifWiped: "replace"/],
-  ["retry failed job with backoff", "/reference/jobpolicy/", /attempts[^]*backoff/],
+  ["retry failed job with backoff", "/reference/jobpolicy/", /maxAttempts[^]*backoff/],
   ["rate limit express", "/guides/express/", /keyGenerator/],
   // The pages that answer these two lack some of the words.
   ["run a cron task only once across replicas", "/guides/tasks/", /\.schedule\(/],

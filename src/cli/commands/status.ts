@@ -7,7 +7,7 @@ import type { CliCommand } from "../command.ts";
 import { EXIT, ExitError } from "../exit.ts";
 import { formatAge, formatSize, formatTable } from "../output.ts";
 import { toLimitStatuses } from "../../client/calls/limit-errors.ts";
-import { withDates } from "../../protocol/diagnostics-messages.ts";
+import { withDates } from "../../client/cluster/with-dates.ts";
 import type { BackupStatus } from "../../client/cluster.ts";
 import { inspectMember, limitRows, limitsJson } from "./limit.ts";
 import { remoteCommand } from "../result-command.ts";

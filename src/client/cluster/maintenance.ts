@@ -1,6 +1,6 @@
 /** Implements maintenance operations on an embedded engine's data and node. */
 import { types } from "node:util";
-import { withDates } from "../../protocol/diagnostics-messages.ts";
+import { withDates } from "./with-dates.ts";
 import { collectAlarms, collectWarnings, CORRUPT_ALARM, NO_SPACE_ALARM } from "../../protocol/status-warnings.ts";
 import { EngineError, invalidArgument } from "../../errors.ts";
 import { VERSION } from "../../version.ts";

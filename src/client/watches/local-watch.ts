@@ -53,7 +53,10 @@ export class LocalWatch implements Watch, WatchReader {
   };
 
   ready(options?: CallOptions): Promise<{ readonly revision: Revision }> {
-    if (options !== undefined) return this.#context.waitForStream(options, () => this.ready());
+    return options === undefined ? this.#registered() : this.#context.waitForStream(options, () => this.#registered());
+  }
+
+  #registered(): Promise<{ readonly revision: Revision }> {
     if (this.#registeredRevision !== undefined) return Promise.resolve({ revision: this.#registeredRevision });
     if (this.#endReason !== undefined) return Promise.reject(this.#endError());
     return new Promise((resolve) =>

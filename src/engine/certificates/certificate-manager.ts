@@ -6,7 +6,7 @@
  */
 import { messageOf } from "../../errors.ts";
 import type { Clock, Timer } from "../../host/clock.ts";
-import type { CertificateStatus, ToNode } from "../../protocol/messages.ts";
+import type { EncodedCertificateStatus, ToNode } from "../../protocol/messages.ts";
 import { getPeerPortWarning, type PeerAdmission } from "./peer-port-warning.ts";
 import { WatchedCertificate, type WatchedCertificateOptions } from "./watched-certificate.ts";
 import { CERTIFICATE_POLL_INTERVAL_MS, CERTIFICATE_SETTLE_MS } from "../limits.ts";
@@ -110,7 +110,7 @@ export class CertificateManager {
   /** Reports any changes to the node and the log. */
   #report(): void {
     const wallMs = this.#options.clock.wallNow();
-    const certificates: CertificateStatus[] = [];
+    const certificates: EncodedCertificateStatus[] = [];
     for (const [watched, lastWarning] of this.#watched) {
       const status = watched.status(wallMs);
       certificates.push(status);
@@ -129,7 +129,7 @@ export class CertificateManager {
 
   /** Returns the warning, logging it if it is new. The CAs are compared only when they change. */
   #checkPeerPort(): string | undefined {
-    const joinCaPems = (use: CertificateStatus["use"]): string =>
+    const joinCaPems = (use: EncodedCertificateStatus["use"]): string =>
       [...this.#watched.keys()]
         .map((watched) => (watched.use === use ? watched.caPems : ""))
         .join("\n")

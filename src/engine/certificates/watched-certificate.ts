@@ -8,7 +8,7 @@
  */
 import { statSync } from "node:fs";
 import { invalidArgument, messageOf } from "../../errors.ts";
-import type { CertificateStatus } from "../../protocol/messages.ts";
+import type { EncodedCertificateStatus } from "../../protocol/messages.ts";
 import {
   checkCertificate,
   readCertificatePems,
@@ -22,7 +22,7 @@ import { CERTIFICATE_EXPIRY_WARNING_MS, CERTIFICATE_EXPIRY_WARNING_FRACTION } fr
 import { DAY_MS, HOUR_MS } from "../../host/time-units.ts";
 
 export interface WatchedCertificateOptions {
-  readonly use: CertificateStatus["use"];
+  readonly use: EncodedCertificateStatus["use"];
   readonly source: CertificateSource;
   /** The certificate currently in use, as read from `source`. */
   readonly current: Certificate;
@@ -47,7 +47,7 @@ export class WatchedCertificate {
     this.#current = options.current;
   }
 
-  get use(): CertificateStatus["use"] {
+  get use(): EncodedCertificateStatus["use"] {
     return this.#options.use;
   }
 
@@ -93,7 +93,7 @@ export class WatchedCertificate {
     this.#load(this.#read(), wallMs);
   }
 
-  status(wallMs: number): CertificateStatus {
+  status(wallMs: number): EncodedCertificateStatus {
     const { use } = this.#options;
     return { use, expiresAtMs: this.#current.expiresAtMs, warning: this.#warning(wallMs) };
   }

@@ -3,7 +3,7 @@
  * reports them, whichever process runs the tasks and even without a quorum. The rest count this engine's own calls.
  */
 import type { TaskRun, LockInfo, LockKind, ScheduleInfo } from "../../client/inspection.ts";
-import { listLocks } from "../../recipes/inspection/locks.ts";
+import { readLockPage } from "../../recipes/inspection/locks.ts";
 import { readQueues } from "../../recipes/inspection/queues.ts";
 import { readRunLogs, type NamedRunLog } from "../../recipes/inspection/run-logs.ts";
 import { describeSchedules } from "../../recipes/inspection/schedules.ts";
@@ -22,7 +22,9 @@ export async function coordinationMetrics(scope: Scope): Promise<string> {
   const listing = (limit: number): ListRequest => ({ prefix: "", limit, read: localReadOptions(scope.host) });
   const logs = readRunLogs(lister, listing(METRICS_TASKS_MAX)).then((page) => page.logs);
   const parts = await Promise.allSettled([
-    logs.then(async (all) => lockMetrics((await listLocks(lister, listing(METRICS_LOCKS_MAX), { logs: all })).locks, scope.host)),
+    logs.then(async (all) =>
+      lockMetrics((await readLockPage(lister, listing(METRICS_LOCKS_MAX), { logs: all })).locks, scope.host),
+    ),
     logs.then((all) => taskMetrics(lister, all)),
     queueMetrics(lister, listing(QUEUE_METRICS_QUEUES_MAX)),
   ]);

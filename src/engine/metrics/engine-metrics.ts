@@ -2,7 +2,7 @@
  * Engine metrics, using etcd's names where dashboards expect them. A server adds request and
  * process metrics (server/metrics.ts); an embedding application provides its own process metrics.
  */
-import type { CertificateStatus, NodeInspection } from "../../protocol/messages.ts";
+import type { EncodedCertificateStatus, NodeInspection } from "../../protocol/messages.ts";
 import type { AuditLog } from "../audit/audit-log.ts";
 import type { Calls } from "../../client/calls/calls.ts";
 import type { StatusTracker } from "../../client/cluster/status-tracker.ts";
@@ -136,8 +136,8 @@ function backupMetrics(node: NodeInspection | undefined): string[] {
  * Returns one sample for peer certificates and one for client-facing certificates, of which each
  * server may have its own.
  */
-function certificateMetrics(certificates: readonly CertificateStatus[]): string[] {
-  const byUse = (read: (statuses: readonly CertificateStatus[]) => number): MetricSample[] =>
+function certificateMetrics(certificates: readonly EncodedCertificateStatus[]): string[] {
+  const byUse = (read: (statuses: readonly EncodedCertificateStatus[]) => number): MetricSample[] =>
     [...new Set(certificates.map(({ use }) => use))].map((use) => ({
       labels: { use },
       value: read(certificates.filter((certificate) => certificate.use === use)),

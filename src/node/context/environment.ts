@@ -7,7 +7,7 @@ import type { StateMachine } from "./state-machine.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import type { Clock } from "../../host/clock.ts";
 import type { Random } from "../../host/random.ts";
-import type { MemberReport } from "../../protocol/diagnostics-messages.ts";
+import type { EncodedMemberReport } from "../../protocol/diagnostics-messages.ts";
 import type { DiskProgress } from "../../storage/thread/disk-protocol.ts";
 import type { Storage } from "../../storage/storage.ts";
 import type { Hello, Transport, TransportEvents } from "../../transport/transport.ts";
@@ -32,7 +32,7 @@ export interface Environment {
   /** Returns this machine's IP addresses. Absent in environments that have none. */
   readonly machineAddresses?: () => readonly string[];
   /** Absent in environments that have no process of their own. */
-  describeProcess?(): Pick<MemberReport, "host" | "machineId" | "openFiles" | "maxOpenFiles">;
+  describeProcess?(): Pick<EncodedMemberReport, "host" | "machineId" | "openFiles" | "maxOpenFiles">;
   /** Listens as configured in the node's options. Rejects with IN_USE if the port is taken. */
   createTransport(hello: () => Hello, events: TransportEvents): Promise<Transport>;
   /** Called at the end of each iteration. */

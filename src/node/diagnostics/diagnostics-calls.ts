@@ -2,7 +2,7 @@
 import type { MemberId } from "../../core/raft/configuration.ts";
 import { EngineError, toWire } from "../../errors.ts";
 import type { Call } from "../../protocol/call-table.ts";
-import type { MemberDiagnostics } from "../../protocol/diagnostics-messages.ts";
+import type { EncodedMemberDiagnostics } from "../../protocol/diagnostics-messages.ts";
 import type { CallId, NodeInspection, NodeStatus } from "../../protocol/messages.ts";
 import { collectAlarms, collectWarnings } from "../../protocol/status-warnings.ts";
 import { VERSION } from "../../version.ts";
@@ -34,7 +34,7 @@ interface Collection {
   readonly deadline: number;
   readonly commitIndex: number;
   /** A member counts as timed out until it responds. */
-  readonly members: Map<MemberId, MemberDiagnostics>;
+  readonly members: Map<MemberId, EncodedMemberDiagnostics>;
 }
 
 export class DiagnosticsCalls implements PendingCalls {
@@ -61,7 +61,7 @@ export class DiagnosticsCalls implements PendingCalls {
     const commitIndex = raft?.commitIndex ?? 0;
     // The other half of a short timeout is left for the response to reach the caller.
     const waitMs = Math.min(DIAGNOSTICS_WAIT_MS, timeoutMs / 2);
-    const members = new Map<MemberId, MemberDiagnostics>();
+    const members = new Map<MemberId, EncodedMemberDiagnostics>();
     const request = encodeDiagnosticsRequest({ bootId, request: call, sinceMs });
     for (const member of status.members.members) {
       if (member.id === identity.memberId) continue;

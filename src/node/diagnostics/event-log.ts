@@ -1,6 +1,6 @@
 /** Retains a member's recent events: its log messages, and the changes of its status. */
 import type { Clock } from "../../host/clock.ts";
-import type { MemberEvent } from "../../protocol/diagnostics-messages.ts";
+import type { EncodedMemberEvent } from "../../protocol/diagnostics-messages.ts";
 import { withMemberNames, withMemberNamesInFields } from "../../protocol/member-names.ts";
 import type { FromNode, NodeStatus } from "../../protocol/messages.ts";
 import { EVENT_LENGTH_MAX, EVENTS_MAX } from "../limits.ts";
@@ -16,7 +16,7 @@ const SKIPPED_MESSAGES: ReadonlySet<string> = new Set([
 
 export class EventLog {
   /** Oldest first. */
-  readonly recent: MemberEvent[] = [];
+  readonly recent: EncodedMemberEvent[] = [];
   readonly #clock: Clock;
   #status: NodeStatus | undefined;
   #backupError: string | undefined;
@@ -25,7 +25,7 @@ export class EventLog {
     this.#clock = clock;
   }
 
-  add(level: MemberEvent["level"], message: string): void {
+  add(level: EncodedMemberEvent["level"], message: string): void {
     this.#add(level, withMemberNames(message, this.#status?.members.members ?? []));
   }
 
@@ -71,7 +71,7 @@ export class EventLog {
       if (!after.some((member) => member.id === id)) this.#add("info", `${name || id} was removed`);
   }
 
-  #add(level: MemberEvent["level"], message: string): void {
+  #add(level: EncodedMemberEvent["level"], message: string): void {
     const event = { recordedAtMs: Math.round(this.#clock.wallNow()), level, message: message.slice(0, EVENT_LENGTH_MAX) };
     if (this.recent.push(event) > EVENTS_MAX) this.recent.shift();
   }

@@ -13,7 +13,7 @@ import type { Clock } from "../../host/clock.ts";
 import { EventLoopProbe } from "../../host/event-loop-probe.ts";
 import { threadOfCall } from "../../protocol/call-ids.ts";
 import type { Call } from "../../protocol/call-table.ts";
-import type { SlowRequest, ThreadDelay } from "../../protocol/diagnostics-messages.ts";
+import type { EncodedSlowRequest, ThreadDelay } from "../../protocol/diagnostics-messages.ts";
 import { ATTACHMENTS_MAX } from "../../protocol/limits.ts";
 import type { CallId, FromNode, ToNode } from "../../protocol/messages.ts";
 import type { PolledComponent } from "../context/node-component.ts";
@@ -183,7 +183,7 @@ export class Monitor implements PolledComponent {
     trace: Trace,
     now: number,
     hasSucceeded: boolean,
-  ): Pick<SlowRequest, `${"duration" | "queue" | "sync" | "replication" | "apply"}Ms`> {
+  ): Pick<EncodedSlowRequest, `${"duration" | "queue" | "sync" | "replication" | "apply"}Ms`> {
     const { appliedIndex } = this.#context.state;
     const isWrite = trace.call.kind === "write";
     // A write's response directly follows its entry. A forwarded one that failed has waited for the next entry at least.

@@ -10,7 +10,7 @@ import { PointReadDecoder } from "../../core/kv/reads/point-reads.ts";
 import { ENTRY_HEADER_BYTES } from "../../core/raft/entry.ts";
 import { decodeText } from "../../host/text.ts";
 import type { Call } from "../../protocol/call-table.ts";
-import type { SlowRequest } from "../../protocol/diagnostics-messages.ts";
+import type { EncodedSlowRequest } from "../../protocol/diagnostics-messages.ts";
 import { SLOW_REQUEST_KEY_BYTES_MAX } from "../limits.ts";
 
 export type TracedCall = Call<"write" | "read" | "range" | "readTxn" | "query">;
@@ -36,7 +36,7 @@ export function countCalls(call: TracedCall): number {
 }
 
 /** The commands of a custom state machine are opaque, so they are not parsed unless `isKeyValue`. */
-export function describeBatch(call: TracedCall, isKeyValue: boolean): Pick<SlowRequest, "operation" | "key" | "user"> {
+export function describeBatch(call: TracedCall, isKeyValue: boolean): Pick<EncodedSlowRequest, "operation" | "key" | "user"> {
   if (!isKeyValue || call.kind === "query") return { operation: call.kind, key: undefined, user: undefined };
   if (call.kind === "read") return { operation: "get", key: formatKey(new PointReadDecoder(call.reads).next()), user: undefined };
   if (call.kind === "range") return { operation: "range", key: formatKey(call.request.interval.start), user: undefined };

@@ -3,7 +3,7 @@
  * the intervals in which the node slept are filled in then.
  */
 import type { Clock } from "../../host/clock.ts";
-import type { MemberReport, MemberSample, ThreadDelay } from "../../protocol/diagnostics-messages.ts";
+import type { EncodedMemberReport, EncodedMemberSample, ThreadDelay } from "../../protocol/diagnostics-messages.ts";
 import type { ReplicatedState } from "../context/replicated-state.ts";
 import { RECENT_SYNC_MINUTES, SAMPLE_INTERVAL_MS, SAMPLES_MAX, THREAD_DELAY_SAMPLES } from "../limits.ts";
 import { Percentiles } from "./percentiles.ts";
@@ -16,7 +16,7 @@ export class Sampler {
   readonly syncs: Percentiles = new Percentiles();
   readonly #clock: Clock;
   readonly #state: Pick<ReplicatedState, "keys" | "usedBytes">;
-  #samples: MemberSample[] = [];
+  #samples: EncodedMemberSample[] = [];
   /** The longest delay per thread, in the current interval and in the ones before it, newest first. */
   readonly #delays: Map<string, number>[] = [new Map()];
   /** Keyed by minute since the Unix epoch. */
@@ -54,7 +54,7 @@ export class Sampler {
     if (delayMs > (delays.get(thread) ?? -1)) delays.set(thread, delayMs);
   }
 
-  since(sinceMs: number): readonly MemberSample[] {
+  since(sinceMs: number): readonly EncodedMemberSample[] {
     return this.#samples.filter(({ recordedAtMs }) => recordedAtMs > sinceMs);
   }
 
@@ -65,7 +65,7 @@ export class Sampler {
     }));
   }
 
-  recentSyncs(): MemberReport["recentSyncs"] {
+  recentSyncs(): EncodedMemberReport["recentSyncs"] {
     const all = new Percentiles();
     for (const syncs of [this.syncs, ...this.#syncsByMinute.values()]) all.merge(syncs);
     return { count: all.count, p99Ms: all.quantile(0.99) };

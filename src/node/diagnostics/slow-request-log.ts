@@ -1,5 +1,5 @@
 /** Logs slow requests at a limited rate, and retains the latest. */
-import type { SlowRequest } from "../../protocol/diagnostics-messages.ts";
+import type { EncodedSlowRequest } from "../../protocol/diagnostics-messages.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import { SLOW_REQUEST_WINDOW_MS, SLOW_REQUESTS_MAX, SLOW_REQUESTS_PER_WINDOW } from "../limits.ts";
 
@@ -7,7 +7,7 @@ export const SLOW_REQUEST_MESSAGE = "slow request";
 
 export class SlowRequestLog {
   /** Oldest first. */
-  readonly recent: SlowRequest[] = [];
+  readonly recent: EncodedSlowRequest[] = [];
   /** Number of slow batches, including the suppressed ones. */
   total = 0;
   readonly #post: NodeContext["post"];
@@ -23,7 +23,7 @@ export class SlowRequestLog {
   }
 
   /** `describe` is called only if the request is not suppressed. */
-  add(durationMs: number, now: number, describe: () => Omit<SlowRequest, "suppressed">): void {
+  add(durationMs: number, now: number, describe: () => Omit<EncodedSlowRequest, "suppressed">): void {
     this.total++;
     if (now >= this.#windowEndsAt) {
       this.#windowEndsAt = now + SLOW_REQUEST_WINDOW_MS;

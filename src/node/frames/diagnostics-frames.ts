@@ -1,7 +1,7 @@
 /** Frames with which a member collects its peers' reports. Each is the type followed by JSON. Decoders never throw. */
 import { encodeJsonFrame } from "./json-frame.ts";
 import { decodeJson } from "../../host/text.ts";
-import type { MemberDiagnostics, MemberReport } from "../../protocol/diagnostics-messages.ts";
+import type { EncodedMemberDiagnostics, EncodedMemberReport } from "../../protocol/diagnostics-messages.ts";
 import { DIAGNOSTICS_REPORT_BYTES_MAX } from "../limits.ts";
 
 export const FRAME_DIAGNOSTICS_REQUEST = 51;
@@ -15,12 +15,12 @@ export interface DiagnosticsRequestFrame {
 }
 
 /** A report without the fields that are relative to the member that asked. */
-export type OwnReport = Omit<MemberReport, "clockOffsetMs" | "clockUncertaintyMs" | "roundTripMs" | "lagEntries">;
+export type OwnReport = Omit<EncodedMemberReport, "clockOffsetMs" | "clockUncertaintyMs" | "roundTripMs" | "lagEntries">;
 
 export interface DiagnosticsResponseFrame {
   readonly bootId: number;
   readonly request: number;
-  readonly role: MemberDiagnostics["role"];
+  readonly role: EncodedMemberDiagnostics["role"];
   readonly report: OwnReport;
 }
 

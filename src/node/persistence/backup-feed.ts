@@ -14,7 +14,7 @@ import type { PolledComponent } from "../context/node-component.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import { decodeBackupReport, encodeBackupReport } from "../frames/backup-frames.ts";
 import { BACKUP_REPORT_STALE_MS } from "../limits.ts";
-import type { BackupStatus } from "../../protocol/diagnostics-messages.ts";
+import type { EncodedBackupStatus } from "../../protocol/diagnostics-messages.ts";
 
 export class BackupFeed implements PolledComponent {
   readonly #context: NodeContext;
@@ -45,7 +45,7 @@ export class BackupFeed implements PolledComponent {
   }
 
   /** Returns the last reported status, and a warning if this member expects reports but gets none. */
-  inspect(): { readonly backup?: BackupStatus; readonly backupWarning?: string } {
+  inspect(): { readonly backup?: EncodedBackupStatus; readonly backupWarning?: string } {
     const backup = this.#report?.status;
     if (!this.#isStale) return backup === undefined ? {} : { backup };
     if (!this.#hasUploader) return {};

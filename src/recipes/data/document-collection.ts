@@ -14,12 +14,12 @@ import { DocumentCodec } from "./document-codec.ts";
 import { RangeCache } from "./range-cache.ts";
 import { checkNonEmptyString, KeyPrefix } from "./key-prefix.ts";
 import { checkChange, versionAfterPut } from "./updates.ts";
-import { READ_OPTIONS } from "../../client/calls/client-context.ts";
 import type { PageOptions } from "../../client/common-types.ts";
 import { COLLECTION_PAGE_ITEMS_DEFAULT } from "../limits.ts";
 
 const KNOWN_OPTIONS: ReadonlySet<string> = new Set(["schema", "codec", "prefix"]);
 const KNOWN_OP: ReadonlySet<string> = new Set(["lease", "ttlMs", "ignoreLease", "prevKv"]);
+const READ_OPTIONS = ["signal", "timeoutMs", "consistency", "revision", "minRevision", "maxStalenessMs"];
 const KNOWN_SCAN: ReadonlySet<string> = new Set(READ_OPTIONS);
 const KNOWN_LIST: ReadonlySet<string> = new Set([...READ_OPTIONS, "limit", "cursor"]);
 

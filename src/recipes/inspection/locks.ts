@@ -21,7 +21,7 @@ const RELEASE_OPTIONS: ReadonlySet<string> = new Set(["signal", "timeoutMs", "to
 type LockPage = Awaited<ReturnType<Inspection["locks"]>>;
 
 /** Lists locks without reading history, so that only a holder with a stamp has `acquiredAt`. */
-export async function listLocks(
+export async function readLockPage(
   lister: Lister,
   { prefix, from, limit, read }: ListRequest,
   { logs, next: nextLog }: RunLogPage,
@@ -51,7 +51,7 @@ export async function readLocks(lister: Lister, listing: ListRequest): Promise<L
     if (EngineError.is(error, "UNSUPPORTED")) return { logs: [] };
     throw error;
   });
-  const { locks, revision, ...page } = await listLocks(lister, listing, logs);
+  const { locks, revision, ...page } = await readLockPage(lister, listing, logs);
   const addTimes = async (lock: LockInfo): Promise<LockInfo> => ({
     ...lock,
     holders: await mapInBatches(lock.holders, 1, async (holder) => ({

@@ -1,7 +1,6 @@
 /** Validates new jobs and adds them. */
 import { EngineError, invalidArgument, invalidValue, messageOf, withOverallTimeout } from "../../errors.ts";
 import { randomId } from "../../host/random.ts";
-import { CALL_OPTIONS } from "../../client/calls/client-context.ts";
 import type { CallOptions } from "../../client/kv.ts";
 import { checkOptions, checkTimeout, describeValue } from "../../client/validation.ts";
 import type { SchemaResult } from "../../client/collection.ts";
@@ -62,7 +61,7 @@ export class Producer {
     inputs: readonly (AddOptions & { readonly data: unknown })[],
     options: CallOptions,
   ): Promise<readonly AddResult[]> {
-    checkOptions(options, CALL_OPTIONS, "options");
+    checkOptions(options, new Set(["signal", "timeoutMs"]), "options");
     const { signal, timeoutMs } = options;
     checkTimeout(timeoutMs);
     const { clock } = this.#queue.scope.host;
