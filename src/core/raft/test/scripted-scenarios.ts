@@ -163,7 +163,8 @@ export const restartKeepsPromise: ScriptedScenario = (raft) => {
   new Invariants(cluster);
   const a = cluster.elect("A");
   // C no longer receives anything, and its timer is about to expire. B still confirms A's rounds.
-  for (let i = 0; i < 11; i++) {
+  const c = cluster.member("C");
+  for (let i = 0; i < 11 || c.raft.nextDeadline() - c.now > 100; i++) {
     cluster.advance(100);
     cluster.settle(involving("C"));
   }
@@ -171,12 +172,8 @@ export const restartKeepsPromise: ScriptedScenario = (raft) => {
   const b = cluster.member("B");
   b.crash();
   b.restart();
-  cluster.advance(150);
-  for (let i = 0; i < 4; i++) {
-    timeOutWithin(cluster, "C", 100);
-    cluster.settle(involving("A"));
-  }
-  const c = cluster.member("C");
+  timeOutWithin(cluster, "C", 100);
+  cluster.settle(involving("A"));
   c.propose("x");
   cluster.settle(involving("A"));
   a.beginIteration();
