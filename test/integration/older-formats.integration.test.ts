@@ -1,11 +1,14 @@
 /** Data from an earlier development build is rejected and left as it is (decision 124). */
 import assert from "node:assert/strict";
-import { existsSync, readdirSync, readFileSync, statSync, writeFileSync } from "node:fs";
+import { existsSync, readdirSync, readFileSync, statSync, writeFileSync, mkdirSync } from "node:fs";
 import path from "node:path";
 import { test } from "node:test";
 import { pathToFileURL } from "node:url";
 import { crc32 } from "node:zlib";
 import { Engine } from "d-engine";
+import { TestMember } from "../../src/transport/test/test-member.ts";
+import { decodeJoinResponse } from "../../src/node/frames/join-frames.ts";
+import { freeAddresses } from "../../src/host/node-free-ports.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 
 const REJECTION = { code: "INCOMPATIBLE", message: /earlier development build.*empty data directory.*d-engine export/ };
@@ -46,4 +49,42 @@ test("an older snapshot file or continuous backup is rejected untouched", async 
   await assert.rejects(Engine.restore({ from: backup, dataDir }), REJECTION);
   assert.deepEqual(readFiles(bucket), before);
   assert.ok(!existsSync(dataDir));
+});
+
+test("an older discovery ledger is rejected untouched", async () => {
+  const bucket = temporaryDirectory();
+  const generations = path.join(bucket, "discovery", "generations");
+  mkdirSync(generations, { recursive: true });
+  writeFileSync(path.join(generations, "0000000001_claim"), JSON.stringify({ version: 1 }));
+  const before = readFiles(bucket);
+  const peer = { listen: (await freeAddresses(["a"]))["a"], joinKey: "k".repeat(40) };
+  await assert.rejects(
+    Engine.open({
+      dataDir: temporaryDirectory(),
+      discovery: pathToFileURL(bucket).href,
+      peer,
+      signal: AbortSignal.timeout(30_000),
+    }),
+    REJECTION,
+  );
+  assert.deepEqual(readFiles(bucket), before);
+});
+
+test("an older peer can neither join nor connect", async (context) => {
+  const bootstrap = await freeAddresses(["a"]);
+  const address = bootstrap["a"]!;
+  const engine = await Engine.open({ dataDir: temporaryDirectory(), name: "a", peer: { listen: address }, bootstrap });
+  context.after(() => engine.close());
+  await engine.waitReady();
+  const older = await new TestMember(2, { minProtocol: 1, maxProtocol: 1 }).open();
+  context.after(() => older.transport.close());
+  const record = { id: older.id, name: "b", peerAddress: "127.0.0.1:1", incarnation: older.id, promotable: true };
+  const response = await older.transport.sendRequest!(
+    address,
+    Buffer.from(JSON.stringify({ record, lost: [], featureLevel: 2 })),
+  );
+  assert.match(JSON.stringify(decodeJoinResponse(response)), /rejected.*run its version/);
+  older.transport.setPeers([{ id: engine.memberId, address }]);
+  await older.waitForReport(/no common protocol version.*run the same version/);
+  assert.equal((await engine.members()).members.length, 1);
 });

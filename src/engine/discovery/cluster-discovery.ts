@@ -379,9 +379,9 @@ class ClusterDiscovery {
   }
 }
 
-/** Whatever goes wrong with a bucket, a replica waits. */
+/** Whatever goes wrong with a bucket, a replica waits, unless its format belongs to another version. */
 function remote<T>(request: Promise<T>): Promise<T> {
   return request.catch((error: unknown) => {
-    throw new Wait(messageOf(error));
+    throw EngineError.is(error, "INCOMPATIBLE") ? error : new Wait(messageOf(error));
   });
 }

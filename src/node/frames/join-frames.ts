@@ -9,7 +9,7 @@ import type { MemberId, MemberRecord } from "../../core/raft/configuration.ts";
 import { isCount } from "../../core/count.ts";
 import { areDialable, parseMemberEndpoints } from "../../host/address.ts";
 import type { SnapshotMeta } from "../../core/raft/message.ts";
-import { parseSnapshotMeta } from "./peer-frames.ts";
+import { parseSnapshotMeta, PEER_PROTOCOL } from "./peer-frames.ts";
 import { JOIN_TEXT_LENGTH_MAX } from "../limits.ts";
 
 export interface JoinRequest {
@@ -60,7 +60,7 @@ export type JoinResponse =
   | { readonly kind: "rejected"; readonly reason: string };
 
 export function encodeJoinRequest(request: JoinRequest): Uint8Array {
-  return encodeJson(request);
+  return encodeJson({ ...request, protocol: PEER_PROTOCOL });
 }
 
 export function decodeJoinRequest(bytes: Uint8Array): JoinRequest | undefined {

@@ -10,6 +10,9 @@ import { parseConfiguration } from "../../core/raft/configuration-codec.ts";
 import type { SnapshotMeta } from "../../core/raft/message.ts";
 import { PEER_JSON_BYTES_MAX } from "../limits.ts";
 
+/** The version of the peer protocol. Handshakes and join requests carry it. */
+export const PEER_PROTOCOL = 2;
+
 export const FRAME_FORWARD = 32;
 export const FRAME_FORWARD_ACK = 33;
 export const FRAME_SNAPSHOT_BEGIN = 40;

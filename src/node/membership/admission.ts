@@ -6,6 +6,7 @@
  * directory, so nothing was lost. Also, any process may be listening at the address of a member
  * that is down, such as an old copy of its disk with an outdated view of the others.
  */
+import { PEER_PROTOCOL } from "../frames/peer-frames.ts";
 import { FEATURE_LEVEL } from "../../core/feature-levels.ts";
 import type { MemberId } from "../../core/raft/configuration.ts";
 import { tallyVotes } from "../../core/raft/quorum.ts";
@@ -17,8 +18,6 @@ import type { BootstrapLogger } from "./bootstrap-logger.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import type { PolledComponent } from "../context/node-component.ts";
 import { PEER_REJECTION_VALID_MS, UNKNOWN_PEERS_MAX } from "../limits.ts";
-
-const PROTOCOL_VERSION = 2;
 
 export class Admission implements PolledComponent {
   readonly #context: NodeContext;
@@ -59,8 +58,8 @@ export class Admission implements PolledComponent {
       incarnation,
       name,
       bootId,
-      minProtocol: PROTOCOL_VERSION,
-      maxProtocol: PROTOCOL_VERSION,
+      minProtocol: PEER_PROTOCOL,
+      maxProtocol: PEER_PROTOCOL,
       featureLevel: FEATURE_LEVEL,
       electionTimeoutMs: options.electionTimeoutMs,
     };

@@ -21,6 +21,7 @@
  *   2. C'' replaces C. The request from C' then arrives while C'' is briefly down.
  *   3. The request names C, which is no longer a member, so it has no effect.
  */
+import { PEER_PROTOCOL } from "../frames/peer-frames.ts";
 import { FEATURE_LEVEL } from "../../core/feature-levels.ts";
 import { MEMBERS_MAX } from "../../core/limits.ts";
 import type { Configuration, MemberId, MemberRecord } from "../../core/raft/configuration.ts";
@@ -44,6 +45,7 @@ import {
   encodeJoinRequest,
   type JoinResponse,
   type JoinRequest,
+  decodeFields,
 } from "../frames/join-frames.ts";
 import { JOIN_REQUEST_TTL_MS, JOIN_RETRY_MS, JOIN_REJECTED_RETRY_MS } from "../limits.ts";
 
@@ -73,7 +75,13 @@ export class JoinRequests implements PolledComponent {
   /** Returns undefined if the request is malformed. */
   handleRequest(bytes: Uint8Array, isTrusted: boolean): Uint8Array | undefined {
     const request = decodeJoinRequest(bytes);
-    return request === undefined ? undefined : encodeJoinResponse(this.#decide(request, isTrusted));
+    if (request === undefined) return undefined;
+    // Such a node would become a member that can never connect.
+    if (decodeFields(bytes)["protocol"] !== PEER_PROTOCOL)
+      return encodeJoinResponse(
+        reject(`the cluster uses peer protocol ${PEER_PROTOCOL}; run its version of d-engine on this node`),
+      );
+    return encodeJoinResponse(this.#decide(request, isTrusted));
   }
 
   #decide({ record, state, replaces, lost, featureLevel, clusterId }: JoinRequest, isTrusted: boolean): JoinResponse {
