@@ -46,7 +46,7 @@ const MUTANTS = {
   "a retry that applies twice through connect()": {
     file: "remote/routing/router.ts",
     find: " || routed.sequence !== undefined) return true;",
-    replace: ") return true; if (routed.sequence) this.#session.settle(routed.sequence, undefined);",
+    replace: ") return true; routed.isInDoubt = false; if (routed.sequence) this.#session.settle(routed.sequence, undefined);",
     expectedFailure: /each call is applied once/,
   },
   "a watch that is resumed at the present": {

@@ -151,7 +151,7 @@ for (const [name, profile, file, find, replace] of [
     "if (kv.revision === toRevision) kv.skipRestOfEntry();",
     "continue;",
   ],
-  ["pruning keeps only the newest base", PRUNED_BACKUPS, "backup/timeline.ts", "timeMs <= horizonMs", "true"],
+  ["pruning keeps only the newest base", PRUNED_BACKUPS, "backup/upload/upload-term.ts", "- policy.retentionMs", "+ Infinity"],
 ] as const) {
   test(`the backup checker detects the mutant: ${name}`, async (context) => {
     const mutant = await buildSimulator([{ file, find, replace }]);
