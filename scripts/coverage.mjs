@@ -2,7 +2,7 @@
 //
 // V8's own coverage is written when a process exits and is enabled through its environment. The tests kill most of their
 // processes, and the engine's threads inherit no environment, so each block records its first run in a shared file instead.
-import { mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { SourceMap } from "node:module";
 import path from "node:path";
 import { parseSync, Visitor } from "oxc-parser";
@@ -67,16 +67,14 @@ function instrumentFile(file, blocks) {
   if (copied > 0) writeFileSync(file, `${output}${code.slice(copied)}\nimport { __hit } from "./${probe}";\n`);
 }
 
-/** Instruments build/, and bundles it again. Resolves to whether that succeeded. */
 export function instrument() {
   const blocks = [];
   for (const file of [...filesUnder(COMPILED)])
-    if (file.endsWith(".js") && !EXCLUDED.test(toPosix(path.relative(root, file)))) instrumentFile(file, blocks);
+    if (file.endsWith(".js") && existsSync(`${file}.map`) && !EXCLUDED.test(toPosix(path.relative(root, file)))) instrumentFile(file, blocks);
   writeFileSync(path.join(COMPILED, "probe.mjs"), probeModule(blocks.length));
   mkdirSync(DIRECTORY, { recursive: true });
   writeFileSync(HITS, new Uint8Array(blocks.length));
   writeFileSync(BLOCKS, JSON.stringify(blocks));
-  return build();
 }
 
 /** Writes the outermost unreached blocks to coverage/unreached.txt, and prints the totals. */
@@ -102,7 +100,7 @@ export function report() {
 export async function withCoverage(runTests) {
   // The compiler would keep its instrumented output.
   process.on("exit", () => ["build", "dist"].forEach((name) => rmSync(path.join(root, name), { recursive: true, force: true })));
-  if (!(await instrument())) return 1;
+  if (!(await build(instrument))) return 1;
   const status = await runTests();
   report();
   return status;

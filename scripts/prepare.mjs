@@ -146,18 +146,19 @@ function hasBackdatedSource({ startedMs, endedMs }) {
 
 /**
  * Compiles and bundles, unless nothing has changed. Returns whether the build succeeded. Errors go
- * to stderr.
+ * to stderr. `instrument` may change the compiler's output before it is bundled.
  */
-export async function build() {
+export async function build(instrument) {
   const last = readJson(STAMP_FILE) ?? {};
   if (hasBackdatedSource(last)) removeBuildInfo();
-  else if (last.stamp === buildStamp()) return true;
+  else if (instrument === undefined && last.stamp === buildStamp()) return true;
   const startedMs = Date.now();
   removeStale(last);
   const tsc = (...args) => runCommand(process.execPath, [path.join(root, "node_modules/typescript/bin/tsc"), ...args]);
   // Whatever imports the package by name is compiled last, against the declarations that ship.
   const isBuilt =
     (await step("Compiling", () => tsc("-b", "src", "src/dashboard/ui"))) &&
+    (instrument === undefined || (await step("Instrumenting", instrument))) &&
     (await step("Bundling", () => runCommand(process.execPath, ["scripts/bundle.mjs"]))) &&
     (await step("Compiling tests and examples", () => tsc("-p", "test")));
   mkdirSync(path.dirname(STAMP_FILE), { recursive: true });
