@@ -41,7 +41,7 @@ const LAYERS = {
 };
 
 /** Recipes use the public client API. Of the client's subdirectories, only these helpers are theirs too. */
-const RECIPE_HELPERS = ["host/abort-listeners.ts", "client/calls/arguments.ts"];
+const RECIPE_HELPERS = ["client/calls/arguments.ts"];
 
 const IMPORT = /^\s*(?:import|export)\s[^;'"]*?from\s*["'](\.[^"']+)["']|\bimport\s*\(?\s*["'](\.[^"']+)["']/gm;
 const EXPORT = /^export (?:declare )?(?:abstract )?(?:async )?(?:interface|type|class|const|function\*?) (\w+)/gm;

@@ -50,7 +50,7 @@ export interface ErrorDetails {
    */
   REJECTED: { readonly reason: string; readonly tag?: number };
   LOST: {
-    readonly resource: "lease" | "lock" | "leadership" | "permit" | "item" | "job";
+    readonly resource: "lease" | "lock" | "leadership" | "permit" | "item" | "job" | "key";
     readonly name: string;
     readonly token?: number;
   };

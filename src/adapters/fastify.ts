@@ -3,7 +3,7 @@ import type { FastifyInstance, FastifyPluginAsync } from "fastify";
 import { invalidArgument } from "../errors.ts";
 import type { Client } from "../client/client.ts";
 import { checkWorkSettings, type WorkSettings } from "./work-settings.ts";
-import { workControlOf } from "../recipes/supervision/work-control.ts";
+import { workControlOf } from "../client/work-control.ts";
 import { Cancellation } from "../host/cancellation.ts";
 import { createNodeClock } from "../host/node-clock.ts";
 import { closedError } from "../recipes/recipe-errors.ts";

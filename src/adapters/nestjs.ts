@@ -9,7 +9,7 @@ import type { BackgroundOptions } from "../client/background-work.ts";
 import { checkOptions } from "../client/validation.ts";
 import { createNodeClock } from "../host/node-clock.ts";
 import { FailureLog } from "../recipes/supervision/failure-log.ts";
-import { workControlOf } from "../recipes/supervision/work-control.ts";
+import { workControlOf } from "../client/work-control.ts";
 import { checkWorkSettings, type WorkSettings } from "./work-settings.ts";
 import { checkClientHealth } from "./client-health.ts";
 

@@ -1,6 +1,6 @@
 /** The options for background work that all framework adapters accept. */
 import { checkFlag } from "../client/validation.ts";
-import { checkCloseOptions } from "../recipes/supervision/shutdown.ts";
+import { checkCloseOptions } from "../client/shutdown.ts";
 
 export interface WorkSettings {
   /** If false, this replica can add jobs, but runs no worker, singleton, schedule or distributed item. Defaults to true. */

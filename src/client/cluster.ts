@@ -125,7 +125,7 @@ export interface Status {
   /** The highest committed log index. */
   readonly commitIndex: number;
   /** The highest log index that this node has applied. */
-  readonly lastApplied: number;
+  readonly appliedIndex: number;
   /** The latest revision applied by this node. */
   readonly revision: Revision;
   /** The oldest readable revision. */

@@ -170,6 +170,10 @@ export const CLIENT_LEASE_ID_ATTEMPTS_MAX = 4;
 
 /** Default deadline of a call, long enough for a leader election and a retry. */
 export const CALL_TIMEOUT_MS_DEFAULT = 5_000;
+/** Default of `graceMs`. It leaves time to close the node within the ten seconds that `docker stop` allows. */
+export const GRACE_MS_DEFAULT = 5_000;
+/** How long close() waits after the grace period, for functions to react to their signals and for their work to be released. */
+export const ABORT_WAIT_MS = 1_000;
 /** Default of `closeTimeoutMs`. It is well within the 30 seconds that Kubernetes allows a pod for stopping. */
 export const CLOSE_TIMEOUT_MS_DEFAULT = 10_000;
 /**

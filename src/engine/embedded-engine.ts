@@ -23,7 +23,7 @@ import { openNodeClient } from "./node-opening.ts";
 import type { Client, Recipes } from "../client/client.ts";
 import { addRecipes } from "../recipes/recipes.ts";
 import type { RecipeHost, Scope } from "../recipes/scope.ts";
-import { checkCloseOptions, CLOSE_OPTIONS } from "../recipes/supervision/shutdown.ts";
+import { checkCloseOptions, CLOSE_OPTIONS } from "../client/shutdown.ts";
 import { createCaller } from "../core/kv/auth/caller.ts";
 import { checkUserOrRoleName } from "../client/auth/auth-calls.ts";
 import { auditedWaiter } from "./audit/audited-calls.ts";
@@ -82,8 +82,6 @@ export class EmbeddedEngine extends NodeClient implements Engine {
   readonly #scope: Scope;
   readonly #sharing: EngineSettings["sharing"];
   readonly #closeHooks: CloseHooks[] = [];
-  /** The number of close() calls that it takes to close the engine. */
-  #references = 1;
   #closing: Promise<void> | undefined;
   #backup: RunningBackup | undefined;
   #departure: Departure | undefined;
@@ -100,7 +98,7 @@ export class EmbeddedEngine extends NodeClient implements Engine {
 
   /** The engine then takes one more close(). */
   static retain(engine: EmbeddedEngine): void {
-    engine.#references++;
+    engine.#scope.references++;
   }
 
   /** See Uploader.flush(). */
@@ -243,7 +241,7 @@ export class EmbeddedEngine extends NodeClient implements Engine {
   async close(options?: EngineCloseOptions): Promise<void> {
     options = checkCloseOptions(options, ENGINE_CLOSE_OPTIONS);
     checkFlag(options.leave, "leave");
-    if (--this.#references > 0) return;
+    if (--this.#scope.references > 0) return;
     const recipesClosed = this.#scope.close(options);
     await (this.#closing ??= this.#close(recipesClosed, options));
   }

@@ -8,7 +8,7 @@ import { createUserContext } from "./auth/user-calls.ts";
 import type { Client, Primitives } from "../client/client.ts";
 import { LocalReads } from "../client/data/reads.ts";
 import type { CloseOptions } from "../client/background-work.ts";
-import { checkCloseOptions } from "../recipes/supervision/shutdown.ts";
+import { checkCloseOptions } from "../client/shutdown.ts";
 import { Cancellation } from "../host/cancellation.ts";
 import { LeasePool } from "../recipes/lease-pool.ts";
 import { closedError } from "../recipes/recipe-errors.ts";
@@ -47,6 +47,7 @@ export function createUserClient(engine: Engine, caller: Caller): Client {
   const scope = addRecipes(client, parent.host, {
     operatorCalls: new LocalOperatorCalls(context),
     parent,
+    user: caller.text,
     leasePool: new LeasePool(client, parent.host.clock, 0),
   });
   return client as Client;

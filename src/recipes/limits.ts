@@ -50,10 +50,6 @@ export const PENDING_UPDATES_MAX = 100_000;
 export const RESTART_DELAY_MS = 1_000;
 /** Maximum backoff after repeated failures. Running for this long resets it. */
 export const RESTART_DELAY_MS_MAX = 60_000;
-/** Default of `graceMs`. It leaves time to close the node within the ten seconds that `docker stop` allows. */
-export const GRACE_MS_DEFAULT = 5_000;
-/** How long close() waits after the grace period, for functions to react to their signals and for their work to be released. */
-export const ABORT_WAIT_MS = 1_000;
 /** An outage is reported at this interval, which no failover or rolling restart reaches. */
 export const OUTAGE_REPORT_MS = 60_000;
 /** Limits on a stored error with all that are nested in it, which keep it near a kilobyte. Names and codes are labels. */

@@ -24,3 +24,10 @@ export function closedError(resource: string): EngineError {
 export function invokeCallback(callback: () => unknown, onError: (error: unknown) => void): void {
   new Promise((resolve) => resolve(callback())).catch(onError);
 }
+
+/** Returns whether the error merely propagates the signal's abort, as fetch() and timers do. */
+export function isCausedByAbort(reason: EngineError | undefined, error: unknown): boolean {
+  if (reason === undefined) return false;
+  const thrown = error as Partial<Error> | null | undefined;
+  return error === reason || (thrown?.name === "AbortError" && thrown.cause === reason);
+}

@@ -24,7 +24,7 @@ import { NamedSemaphore } from "./locks/semaphore.ts";
 import { JobQueue } from "./queues/job-queue.ts";
 import { WindowLimiter } from "./rate-limits/window-limiter.ts";
 import { Scope, type RecipeHost, type ScopeOptions } from "./scope.ts";
-import { WORK_CONTROL } from "./supervision/work-control.ts";
+import { WORK_CONTROL } from "../client/work-control.ts";
 import { defineMethods } from "../client/define-methods.ts";
 import { createLazyInspection } from "./inspection/lazy-inspection.ts";
 

@@ -14,9 +14,9 @@ import type { LockTimes } from "./lock-times.ts";
 import type { CloseOptions } from "../client/background-work.ts";
 import type { LogRecord } from "../client/settings.ts";
 import { closedError } from "./recipe-errors.ts";
-import { declare, type Declarations, type Declared } from "./supervision/declarations.ts";
-import { Shutdown } from "./supervision/shutdown.ts";
-import type { WorkControl } from "./supervision/work-control.ts";
+import { declare, type Declarations, type Declared } from "./declarations.ts";
+import { Shutdown } from "../client/shutdown.ts";
+import type { WorkControl } from "../client/work-control.ts";
 import type { Tracing } from "../host/tracing.ts";
 
 /** A recipe's dependencies other than its client. A namespace shares its parent's. */
@@ -66,6 +66,8 @@ export interface ScopeOptions {
   readonly leasePool?: LeasePool;
   /** The whole prefix that the client adds to keys. */
   readonly namespace?: string;
+  /** Set for a client with another identity than its parent, whose background work it must not replace. */
+  readonly user?: string;
 }
 
 /** One per client. */
@@ -78,6 +80,9 @@ export class Scope implements WorkControl {
   /** The client that addresses the whole store with the same identity: `client`, unless that is a namespace. */
   readonly rootClient: Primitives;
   readonly namespace: string;
+  /** The number of callers of Engine.open that share the client. Only the last one closes it or its work. */
+  references = 1;
+  readonly #user: string | undefined;
   readonly #parent: Scope | undefined;
   readonly #resources = new Set<ScopedResource>();
   readonly #declarations: Declarations;
@@ -92,16 +97,14 @@ export class Scope implements WorkControl {
    * therefore be created per request and need not be closed. It also passes its parent's
    * `leasePool`, which a client with another identity must not share.
    */
-  constructor(client: Primitives, host: RecipeHost, { operatorCalls, parent, leasePool, namespace = "" }: ScopeOptions) {
+  constructor(client: Primitives, host: RecipeHost, { operatorCalls, parent, leasePool, namespace = "", user }: ScopeOptions) {
     this.namespace = namespace;
     this.operatorCalls = operatorCalls;
     this.leasePool = leasePool ?? new LeasePool(client, host.clock);
     this.#parent = parent;
     this.rootClient = parent?.operatorCalls === operatorCalls ? parent.rootClient : client;
-    // A client with another identity must not replace its parent's background work.
-    const inherited =
-      parent === undefined ? host.declarations : parent.leasePool === leasePool ? parent.#declarations : undefined;
-    this.#declarations = inherited ?? new Map();
+    this.#user = user ?? (parent && parent.#user);
+    this.#declarations = (parent === undefined ? host.declarations : parent.#declarations) ?? new Map();
     this.client = client;
     this.host = host;
   }
@@ -132,11 +135,9 @@ export class Scope implements WorkControl {
 
   /** Registers background work, and replaces what was declared with this identity before. Throws CLOSED or OVERLOADED. */
   declare(work: ScopedResource & Declared, identity: readonly unknown[], allowsSiblings: boolean): void {
-    const scopes = this.#withAncestors();
-    if (scopes.some((scope) => scope.#shutdown !== undefined)) throw closedError("client");
     this.register(work);
-    const withdraw = declare(this.#declarations, JSON.stringify(identity), work, allowsSiblings);
-    for (const scope of scopes) scope.#work.set(work, withdraw);
+    const withdraw = declare(this.#declarations, JSON.stringify([this.#user, identity]), work, allowsSiblings);
+    for (const scope of this.#withAncestors()) scope.#work.set(work, withdraw);
   }
 
   #withAncestors(): Scope[] {
@@ -171,6 +172,7 @@ export class Scope implements WorkControl {
   }
 
   async closeWork(options: CloseOptions): Promise<void> {
+    if (this.references > 1) return;
     this.holdWork();
     await Promise.all([...this.#work.keys()].map((work) => work.close(options)));
   }

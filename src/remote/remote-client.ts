@@ -15,7 +15,7 @@ import {
 } from "../client/limits.ts";
 import type { Primitives } from "../client/client.ts";
 import type { CloseOptions } from "../client/background-work.ts";
-import { checkCloseOptions } from "../recipes/supervision/shutdown.ts";
+import { checkCloseOptions } from "../client/shutdown.ts";
 import { addRecipes } from "../recipes/recipes.ts";
 import { invalidArgument, type EngineError } from "../errors.ts";
 import type { Clock, Timer } from "../host/clock.ts";

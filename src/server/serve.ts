@@ -26,9 +26,9 @@ import {
   type ServeOptions,
 } from "./serve-options.ts";
 import type { CloseOptions } from "../client/background-work.ts";
-import { checkCloseOptions } from "../recipes/supervision/shutdown.ts";
+import { checkCloseOptions } from "../client/shutdown.ts";
 import { onAbort } from "../host/cancellation.ts";
-import { GRACE_MS_DEFAULT } from "../recipes/limits.ts";
+import { GRACE_MS_DEFAULT } from "../client/limits.ts";
 
 export type { ServeOptions, ServerTlsOptions } from "./serve-options.ts";
 

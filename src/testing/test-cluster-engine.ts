@@ -8,7 +8,7 @@ import type { Client } from "../client/client.ts";
 import type { Engine } from "../engine/engine.ts";
 import { internalsOf } from "../engine/engine-internals.ts";
 import { EngineError } from "../errors.ts";
-import { WORK_CONTROL } from "../recipes/supervision/work-control.ts";
+import { WORK_CONTROL } from "../client/work-control.ts";
 import type { TimeDriver } from "./simulated/time-driver.ts";
 
 /** Parts of an engine whose methods are wrapped like the engine's own. */

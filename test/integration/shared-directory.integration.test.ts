@@ -221,7 +221,7 @@ test("an attached engine reports the node's revision and log indexes", TIMEOUT, 
   assert.match(metrics, /^etcd_server_proposals_applied_total [1-9]/m);
   const status = await attached.maintenance.status();
   assert.equal(status.revision, revision);
-  assert.ok(status.lastApplied > 0 && status.commitIndex >= status.lastApplied);
+  assert.ok(status.appliedIndex > 0 && status.commitIndex >= status.appliedIndex);
 });
 
 test("the CLI reaches a running application through --data-dir, and its locks keep their TTL", TIMEOUT, async (t) => {

@@ -139,7 +139,8 @@ export function toInterval(range: KeyRange): KeyInterval {
     else if (name === "start") hasStart = true;
     else if (name === "end") hasEnd = true;
     else if (name === "all") hasAll = true;
-    else throw invalidArgument("range", `unknown property ${name}`);
+    else
+      throw invalidArgument("range", `unknown property ${name}; options go in the next argument, as in ({ prefix }, { signal })`);
   }
   if (Number(hasPrefix) + Number(hasStart) + Number(hasAll) !== 1) {
     throw invalidArgument("range", "must have exactly one of prefix, start and all; use { all: true } to select all keys");

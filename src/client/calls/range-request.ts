@@ -15,7 +15,8 @@ export function intervalAfter({ start, end }: KeyInterval, key: Uint8Array, orde
 export function applyCursor(interval: KeyInterval, options: RangeOptions & PageOptions): KeyInterval {
   const { cursor, order = "ascending", sortBy = "key" } = options;
   if (cursor === undefined) return interval;
-  if (sortBy !== "key") throw invalidArgument("cursor", "can continue only in key order; omit sortBy, or raise the limit");
+  if (sortBy !== "key")
+    throw invalidArgument("cursor", "can continue only in key order; start again without sortBy, or raise the limit");
   const key = decodeCursor(order, cursor);
   // A key outside the interval would widen it, possibly beyond a namespace.
   if (compareBytes(key, interval.start) < 0 || (interval.end !== undefined && compareBytes(key, interval.end) >= 0))

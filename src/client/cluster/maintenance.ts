@@ -53,7 +53,7 @@ export class LocalMaintenance implements Maintenance {
       leader,
       term,
       commitIndex,
-      lastApplied: appliedIndex,
+      appliedIndex,
       revision,
       compactRevision,
       oldestRevisionAgeMs: inspection.oldestRevisionAgeMs,

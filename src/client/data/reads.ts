@@ -206,8 +206,9 @@ export class LocalReads {
       offset = kv.next;
       kvs.push(createKv(kv));
     }
+    const { sortBy = "key", order = "ascending" } = options;
     const last = reply.more ? kvs.at(-1) : undefined;
-    const cursor = last && encodeCursor(options.order ?? "ascending", last.keyBytes);
+    const cursor = last && encodeCursor(sortBy === "key" ? order : sortBy, last.keyBytes);
     return { kvs: kvs as KeyValue[], more: reply.more, count: reply.count, revision: reply.revision, cursor };
   }
 

@@ -429,7 +429,7 @@ test("status() returns the node's state, sizes and alarms", async () => {
     role,
     leader,
     commitIndex,
-    lastApplied,
+    appliedIndex,
     keys,
     dataBytes,
     maxDataBytes,
@@ -442,7 +442,7 @@ test("status() returns the node's state, sizes and alarms", async () => {
   assert.deepEqual([clusterId, memberId, leader], [engine.clusterId, engine.memberId, engine.memberId]);
   assert.deepEqual([role, keys, maxDataBytes, durable, alarms], ["leader", 2, 1 << 20, true, []]);
   assert.deepEqual([rest.revision, rest.compactRevision], [revision, 1]);
-  assert.ok(commitIndex > 1 && lastApplied === commitIndex && rest.term > 1 && dataBytes > 0);
+  assert.ok(commitIndex > 1 && appliedIndex === commitIndex && rest.term > 1 && dataBytes > 0);
   assert.ok(diskBytes > 0);
   await engine.maintenance.disarm("NOSPACE");
   await assert.rejects(engine.maintenance.disarm("SLOW"), { code: "INVALID_ARGUMENT" });

@@ -15,7 +15,7 @@ export const maintenanceSuite: readonly ClientCase[] = [
       await client.get("status/a", { minRevision: revision });
       const status = await client.maintenance.status();
       assert.ok(
-        status.revision >= revision && status.lastApplied > before.lastApplied && status.commitIndex >= status.lastApplied,
+        status.revision >= revision && status.appliedIndex > before.appliedIndex && status.commitIndex >= status.appliedIndex,
       );
       assert.ok(status.keys >= 1 && status.dataBytes > before.dataBytes && status.maxDataBytes > status.dataBytes);
       assert.ok(status.compactRevision >= 1 && status.compactRevision <= status.revision);

@@ -579,7 +579,7 @@ export function resolveDirectory(dataDir: string | URL): string | undefined {
     }
     return checkDirectory(path);
   }
-  if (typeof dataDir !== "string" || dataDir === "" || dataDir.includes("\0"))
+  if (typeof dataDir !== "string" || dataDir === "" || dataDir === ":memory:" || dataDir.includes("\0"))
     throw invalidArgument("dataDir", 'must be a path, a file: URL or "memory:"');
   return dataDir === "memory:" ? undefined : checkDirectory(resolve(dataDir));
 }

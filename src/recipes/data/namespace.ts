@@ -32,7 +32,7 @@ import type { KeyHistoryOptions, KeyVersion } from "../../client/undo.ts";
 import { decodeText, encodeText } from "../../host/text.ts";
 import type { Watch, WatchOptions } from "../../client/watch.ts";
 import type { CloseOptions } from "../../client/background-work.ts";
-import { checkCloseOptions } from "../supervision/shutdown.ts";
+import { checkCloseOptions } from "../../client/shutdown.ts";
 import { Cancellation } from "../../host/cancellation.ts";
 import { closedError } from "../recipe-errors.ts";
 import type { Scope } from "../scope.ts";

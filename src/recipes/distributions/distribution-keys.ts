@@ -8,6 +8,8 @@ export const DISTRIBUTIONS_PREFIX = "__d-engine/distributions/";
 export interface DistributionState {
   /** In key order. */
   readonly items: ReadonlySet<string>;
+  /** Whether a non-empty list is stored. */
+  readonly hasList: boolean;
   /** The owner key of each item that has one. A removed item keeps it until it has stopped. */
   readonly owners: ReadonlyMap<string, KeyValue>;
   /** Owner keys without a lease, as left by an overwrite or a mirror. They never expire, so replicas delete them. */
@@ -49,6 +51,7 @@ export class DistributionKeys {
     const owners = new Map<string, KeyValue>();
     const orphans: KeyValue[] = [];
     const replicas: KeyValue[] = [];
+    let hasList = false;
     let stored: KeyValue | undefined;
     for (const kv of kvs) {
       const item = itemOf(kv, this.items);
@@ -58,11 +61,12 @@ export class DistributionKeys {
       else if (ownedItem !== undefined) owners.set(ownedItem, kv);
       else if (keyOf(kv).startsWith(this.replicas) && kv.lease !== undefined) replicas.push(kv);
       else if (keyOf(kv) === this.shares) stored = kv;
+      else hasList ||= keyOf(kv).startsWith(this.listed);
     }
     replicas.sort((a, b) => a.createRevision - b.createRevision);
     const shares = Number(stored && decodeText(stored.value));
     const isValid = Number.isSafeInteger(shares) && shares > 0;
-    return { items, owners, orphans, replicas, shares: isValid ? shares : 0, sharesRevision: stored?.modRevision ?? 0 };
+    return { items, hasList, owners, orphans, replicas, shares: isValid ? shares : 0, sharesRevision: stored?.modRevision ?? 0 };
   }
 }
 

@@ -5,14 +5,13 @@ import type { DistributeOptions, DistributionStatus, Distributor, ItemHandler, I
 import type { CallOptions } from "../../client/kv.ts";
 import type { LeaseOptions } from "../../client/lease.ts";
 import { Cancellation } from "../../host/cancellation.ts";
-import { CALL_OPTIONS } from "../../client/calls/client-context.ts";
 import { RESTART_DELAY_MS } from "../limits.ts";
 import { checkCallback, toLockRequest } from "../locks/lock-request.ts";
 import { toWaitOptions } from "../locks/locks.ts";
 import { BACKGROUND_OPTIONS, Supervisor } from "../supervision/supervisor.ts";
 import type { Scope } from "../scope.ts";
 import { usageSourcesOf, type UsageSample } from "../usage.ts";
-import { applyList, ItemSet, toItems } from "./item-set.ts";
+import { applyList, ItemSet, KNOWN_CALL, toItems } from "./item-set.ts";
 import { ReplicaSession, type ReplicaSettings } from "./replica-session.ts";
 
 const KNOWN_OPTIONS: ReadonlySet<string> = new Set([
@@ -88,7 +87,7 @@ export class ItemDistributor extends Supervisor implements Distributor {
   /** The list must not overtake a later add() or remove(). */
   async #awaitList(options: CallOptions): Promise<void> {
     if (this.#isListApplied || this.shutdown.stopping.isCancelled()) return;
-    checkOptions(options, CALL_OPTIONS, "options");
+    checkOptions(options, KNOWN_CALL, "options");
     const { timeoutMs, signal } = toWaitOptions(options, Number.POSITIVE_INFINITY);
     const message = `the items of ${this.name} were not stored within ${timeoutMs} ms`;
     const waiting = new Cancellation();

@@ -10,7 +10,7 @@ import type { Scope } from "../scope.ts";
 import { itemsByReplica } from "./assignment.ts";
 import { DistributionKeys, itemOf } from "./distribution-keys.ts";
 
-const KNOWN_CALL: ReadonlySet<string> = new Set(["signal", "timeoutMs"]);
+export const KNOWN_CALL: ReadonlySet<string> = new Set(["signal", "timeoutMs"]);
 
 export class ItemSet implements Distribution {
   readonly name: string;

@@ -158,10 +158,9 @@ export class ReplicaSession implements ItemHost {
     }
   }
 
-  #onKeyDeleted({ items, sharesRevision }: DistributionState): void {
-    this.wasDeleted = items.size === 0 && sharesRevision === 0;
-    if (!this.wasDeleted) return this.#markLost("its key was deleted");
-    this.#markLost("the distribution's keys were deleted; the list is stored again, but items from add() are gone");
+  #onKeyDeleted({ items, hasList }: DistributionState): void {
+    this.wasDeleted = items.size === 0 && !hasList;
+    this.#markLost(`its key was deleted${this.wasDeleted ? ", and no items remain; only the listed ones are restored" : ""}`);
     this.report(this.lost.reason);
   }
 

@@ -11,6 +11,8 @@ import { issuesOf } from "./job-records.ts";
 import { priorityOf } from "./queue-keys.ts";
 import type { QueueContext } from "./queue-options.ts";
 import type { Supervisor } from "../supervision/supervisor.ts";
+import { withUnrefTimers } from "../../host/clock.ts";
+import { isCausedByAbort } from "../recipe-errors.ts";
 import { inSpan } from "../../host/tracing.ts";
 import { startProcessSpan } from "./queue-spans.ts";
 
@@ -55,6 +57,8 @@ export class Attempt {
     }
     // A handler that was told to stop may return without having done its work.
     const { reason } = this.cancellation;
+    if (reason !== undefined && "error" in outcome && !isCausedByAbort(reason, outcome.error))
+      this.#host.report(outcome.error, { jobId: job.id });
     if (reason?.code === "CLOSED") return void (await job.release());
     if (reason?.code === "TIMEOUT") return await this.#fail(reason);
     if (reason !== undefined) return;
@@ -109,7 +113,7 @@ export class Attempt {
     // The timeout has its own Cancellation, because it is the only reason to stop waiting for the handler.
     const timeout = new Cancellation();
     this.cancellation.cancelWith(timeout);
-    const undo = timeout.cancelAfter(queue.scope.host.clock, timeoutMs, () => {
+    const undo = timeout.cancelAfter(withUnrefTimers(queue.scope.host.clock), timeoutMs, () => {
       return new EngineError("TIMEOUT", `job ${id} did not finish within ${timeoutMs} ms`, { timeoutMs, waitedFor: "job" });
     });
     return await inSpan(span, () => timeout.race(call())).finally(undo);

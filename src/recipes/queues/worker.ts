@@ -1,7 +1,8 @@
 /** Runs one worker session after another until it is closed. See the QueueWorker interface. */
 import type { QueueHandler, QueueWorker, WorkerStats, WorkOptions } from "../../client/queue.ts";
 import { Cancellation } from "../../host/cancellation.ts";
-import { ABORT_WAIT_MS, LOCK_TTL_MS_DEFAULT, QUEUE_METRICS_QUEUES_MAX } from "../limits.ts";
+import { ABORT_WAIT_MS } from "../../client/limits.ts";
+import { LOCK_TTL_MS_DEFAULT, QUEUE_METRICS_QUEUES_MAX } from "../limits.ts";
 import { checkCallback } from "../locks/lock-request.ts";
 import { Supervisor } from "../supervision/supervisor.ts";
 import { Dispatcher } from "./dispatcher.ts";

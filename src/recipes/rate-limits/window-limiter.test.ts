@@ -10,7 +10,7 @@ import { RATE_LIMITS_PREFIX } from "./window-codec.ts";
 const LIMIT = { max: 10, windowMs: 5_000 };
 
 async function logLength(client: Client): Promise<number> {
-  return (await client.maintenance.status()).lastApplied;
+  return (await client.maintenance.status()).appliedIndex;
 }
 
 test("concurrent requests on all replicas and a remote client get exactly the limit in each window", async (context) => {

@@ -4,6 +4,7 @@ import type { BackgroundOptions, BackgroundWork, ErrorContext } from "../../clie
 import type { Client } from "../../client/client.ts";
 import type { LogRecord } from "../../client/settings.ts";
 import type { EngineError } from "../../errors.ts";
+import { isDevelopment } from "../../host/node-process.ts";
 import type { TestCluster } from "../../testing/test-cluster.ts";
 import { numberedJobs, openCluster, until, untilAborted, untilCount } from "../test/queue-fixture.ts";
 
@@ -66,12 +67,13 @@ test("a function can take locks until the grace period of Engine.close ends, eve
     await start(engine.namespace(`${kind}/`), options, async () => {
       events.push("started");
       await cluster.clock.sleep(12_000);
+      await engine.register(kind, "");
       events.push(await engine.withLock("lock", () => "finished"));
     });
   }
   await until(cluster, () => events.length === 4);
   const closed = engine.close({ graceMs: 60_000 });
-  assert.throws(() => engine.singleton("late", () => {}), { code: "CLOSED" });
+  engine.singleton("late", () => events.push("late"));
   // A call without options does not shorten the grace period.
   assert.equal(await secondsOf(cluster, Promise.all([closed, engine.close()])), 12);
   assert.deepEqual([events.slice(4), options.codes], [Array(4).fill("finished"), []]);
@@ -171,13 +173,55 @@ test("declaring a recipe again aborts the old function at once, and gives it no 
 test("workers that start together, or have different IDs, do not replace each other", async (context) => {
   const cluster = await openCluster(context);
   const queue = cluster.engine("n1").queue("q");
-  for (const _ of [1, 2]) queue.work(() => "old");
+  const options = collectCodes();
+  for (const _ of [1, 2]) queue.work(options, () => "old");
   await untilCount(cluster, queue, "workers", 2);
   queue.work({ id: "extra" }, () => "extra");
   await untilCount(cluster, queue, "workers", 3);
   queue.work(() => "new");
+  queue.work({ id: "extra", signal: AbortSignal.abort() }, () => "aborted");
+  assert.deepEqual(options.codes, isDevelopment() ? [] : ["CLOSED", "CLOSED"]);
   const results = await Promise.all((await queue.addBulk(numberedJobs(20))).map(({ id }) => queue.waitForResult(id)));
   assert.deepEqual(new Set(results), new Set(["new", "extra"]));
+});
+
+test("a user's declaration replaces only that user's", async (context) => {
+  const engine = (await openCluster(context)).engine("n1");
+  const clients = [engine, engine.as("ann"), engine.as("bob"), engine.as("ann")];
+  const works = clients.map((client) => client.singleton("s", collectCodes(), () => {}));
+  assert.deepEqual(
+    works.map(({ state }) => state),
+    ["waiting", "closing", "waiting", "waiting"],
+  );
+});
+
+test("an error that a function throws after its signal has aborted is reported", async (context) => {
+  const cluster = await openCluster(context);
+  for (const [kind, start] of Object.entries(RECIPES)) {
+    const options = collectCodes();
+    let hasStarted = false;
+    const work = await start(cluster.engine("n1").namespace(`${kind}/`), options, async (signal) => {
+      hasStarted = true;
+      await untilAborted(signal);
+      throw Object.assign(new Error("rollback failed"), { code: "ROLLBACK" });
+    });
+    await until(cluster, () => hasStarted);
+    await work.close({ graceMs: 0 });
+    assert.deepEqual(options.codes, ["ROLLBACK"], kind);
+  }
+});
+
+test("a distribution that is deleted key by key, and an overwritten presence key, are reported", async (context) => {
+  const cluster = await openCluster(context);
+  const engine = cluster.engine("n1");
+  const options = collectCodes();
+  const distributor = engine.distribute("d", ["i"], options, (_, { signal }) => untilAborted(signal));
+  await until(cluster, () => distributor.owned.length === 1);
+  for (const { key } of (await engine.range({ prefix: distributor.prefix })).kvs) await engine.delete(key);
+  await until(cluster, () => options.codes.length === 1 && distributor.owned.length === 1);
+  await engine.register("presence", "", options);
+  await engine.put("presence", "");
+  await until(cluster, () => options.codes.join() === "LOST,LOST");
 });
 
 test("a lock's timeout says whether this same client holds it", async (context) => {

@@ -7,13 +7,15 @@ import { onAbort, type Cancellation } from "../../host/cancellation.ts";
 import { checkSignal } from "../../client/validation.ts";
 import { assert } from "../../core/assert.ts";
 import { EngineError } from "../../errors.ts";
+import { isDevelopment } from "../../host/node-process.ts";
 import { nextBackoff } from "../../host/backoff.ts";
-import { ABORT_WAIT_MS, OUTAGE_REPORT_MS, OUTAGE_RETRY_DELAY_MS, RESTART_DELAY_MS, RESTART_DELAY_MS_MAX } from "../limits.ts";
+import { ABORT_WAIT_MS } from "../../client/limits.ts";
+import { OUTAGE_REPORT_MS, OUTAGE_RETRY_DELAY_MS, RESTART_DELAY_MS, RESTART_DELAY_MS_MAX } from "../limits.ts";
 import { checkCallback } from "../locks/lock-request.ts";
 import { closedError, invokeCallback, isOutage } from "../recipe-errors.ts";
 import type { Scope } from "../scope.ts";
 import { describeSubject, FailureLog } from "./failure-log.ts";
-import { checkCloseOptions, Shutdown } from "./shutdown.ts";
+import { checkCloseOptions, Shutdown } from "../../client/shutdown.ts";
 
 export const BACKGROUND_OPTIONS: readonly string[] = ["onError", "signal"];
 
@@ -55,7 +57,7 @@ export abstract class Supervisor implements BackgroundWork {
 
   /** Replaces the earlier declarations with this identity. Throws CLOSED or OVERLOADED. */
   protected start(identity: readonly unknown[]): void {
-    this.scope.declare(this, identity, this.kind === "queue");
+    if (this.#signal?.aborted !== true) this.scope.declare(this, identity, this.kind === "queue");
     const { stopping, ended } = this.shutdown;
     stopping.onCancel(onAbort(this.#signal, () => void this.close()));
     ended.onCancel(() => this.#reportUnsettledCalls());
@@ -77,11 +79,16 @@ export abstract class Supervisor implements BackgroundWork {
   }
 
   /** Stale code gets no grace period. */
-  onReplaced(): void {
+  onReplaced(successor: Supervisor): void {
+    // Work that was closed on purpose keeps its grace period.
+    if (this.shutdown.stopping.isCancelled()) return;
     const advice = this.kind === "queue" ? "; to run several workers, give each its own id" : "";
     const message = `${describeSubject(this)} was replaced by a later declaration${advice}`;
-    this.scope.host.log?.({ level: "info", message, fields: {} });
-    this.shutdown.begin({ graceMs: 0 }, () => new EngineError("CLOSED", message, {}));
+    const reason = new EngineError("CLOSED", message, {});
+    const isSecondWorker = this.kind === "queue" && successor.scope.host === this.scope.host && !isDevelopment();
+    // These are more likely mistakes than reloads.
+    if (isSecondWorker || successor.kind !== this.kind) this.report(reason);
+    this.shutdown.begin({ graceMs: 0 }, () => reason);
   }
 
   /** Calls the user's function, which close() then waits for even if its session has given up on it. */

@@ -142,12 +142,19 @@ class PresenceKey extends Supervisor implements Presence {
     }
   }
 
+  #reportOverwrite(): void {
+    const message = `key ${this.name} was overwritten, and will be restored once it is deleted; give each replica its own key`;
+    this.report(new EngineError("LOST", message, { resource: "key", name: this.name }));
+  }
+
   /** Tracks the key's owner until the key is deleted, the lease is lost or the presence is closed. */
   async #watchOwner(revision: Revision): Promise<void> {
     const needsRestore = (batch: WatchBatch): boolean => {
       if (batch.kind !== "events") return batch.kind === "reset";
       const event = batch.events.at(-1)!;
+      const wasOwned = this.#ownsKey;
       this.#ownsKey = event.kind === "put" && event.kv.lease === this.#lease.id;
+      if (wasOwned && !this.#ownsKey && event.kind === "put") this.#reportOverwrite();
       return event.kind === "delete";
     };
     const watch = this.scope.client.watch(this.#key, { fromRevision: revision + 1, ifCompacted: "reset", progressMs: 0 });

@@ -2,7 +2,7 @@
 import type { Clock } from "../../host/clock.ts";
 import type { LockContext } from "../../client/lock.ts";
 import { Cancellation } from "../../host/cancellation.ts";
-import { closedError } from "../recipe-errors.ts";
+import { closedError, isCausedByAbort } from "../recipe-errors.ts";
 import type { Supervisor } from "../supervision/supervisor.ts";
 import type { Candidate } from "../locks/candidate.ts";
 
@@ -83,6 +83,7 @@ export class RunGroup<Holder extends RunHolder = Candidate> {
         this.#limit!.onExceeded();
         resolve(false);
       });
+      timer.unref?.();
       void this.#call(work, onEnd)
         .finally(() => timer.cancel())
         .then(resolve);
@@ -111,7 +112,7 @@ export class RunGroup<Holder extends RunHolder = Candidate> {
       await this.#supervisor.call(() => work(context));
       return end(holder.isLost() ? "lost" : "succeeded", holder.cancellation.reason);
     } catch (error) {
-      if (isCausedByAbort(cancellation, error)) return end("lost", cancellation.reason);
+      if (isCausedByAbort(cancellation.reason, error)) return end("lost", cancellation.reason);
       this.report(error);
       return end("failed", error);
     } finally {
@@ -119,11 +120,4 @@ export class RunGroup<Holder extends RunHolder = Candidate> {
       cancellation.cancel(() => closedError("run"));
     }
   }
-}
-
-/** Returns whether the error merely propagates the signal's abort, as fetch() and timers do. */
-function isCausedByAbort({ reason }: Cancellation, error: unknown): boolean {
-  if (reason === undefined) return false;
-  const thrown = error as Partial<Error> | null | undefined;
-  return error === reason || (thrown?.name === "AbortError" && thrown.cause === reason);
 }

@@ -160,7 +160,7 @@ export async function sizesAndWarnings(context: ServiceContext): Promise<Message
       ...peerProblems.map((problem) => `no connection to ${problem}`),
     ];
     const dbSize = Math.max(1, dataBytes);
-    const indexes = { raftIndex: status.commitIndex, raftAppliedIndex: status.lastApplied };
+    const indexes = { raftIndex: status.commitIndex, raftAppliedIndex: status.appliedIndex };
     return { ...indexes, dbSize, dbSizeInUse: dbSize, dbSizeQuota: maxDataBytes, diskBytes, warnings, featureLevels };
   } catch (error) {
     throw toWireError(error);

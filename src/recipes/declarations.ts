@@ -4,7 +4,7 @@
  */
 
 export interface Declared {
-  onReplaced(): void;
+  onReplaced(successor: this): void;
 }
 
 interface Generation {
@@ -28,7 +28,7 @@ export function declare(declarations: Declarations, identity: string, work: Decl
   if (generation !== previous) {
     declarations.set(identity, generation);
     queueMicrotask(() => (generation.isSealed = true));
-    for (const replaced of previous?.members ?? []) replaced.onReplaced();
+    for (const replaced of previous?.members ?? []) replaced.onReplaced(work);
   }
   return () => {
     generation.members.delete(work);

@@ -1,10 +1,10 @@
 /** The phases of close({ graceMs, signal }), which clients and background work share. */
-import type { CloseOptions } from "../../client/background-work.ts";
-import { Cancellation } from "../../host/cancellation.ts";
-import { checkNumber, checkOptions, checkSignal } from "../../client/validation.ts";
-import type { EngineError } from "../../errors.ts";
-import type { Clock } from "../../host/clock.ts";
-import { ABORT_WAIT_MS, GRACE_MS_DEFAULT } from "../limits.ts";
+import type { CloseOptions } from "./background-work.ts";
+import { Cancellation } from "../host/cancellation.ts";
+import { checkNumber, checkOptions, checkSignal } from "./validation.ts";
+import type { EngineError } from "../errors.ts";
+import type { Clock } from "../host/clock.ts";
+import { ABORT_WAIT_MS, GRACE_MS_DEFAULT } from "./limits.ts";
 
 export const CLOSE_OPTIONS: ReadonlySet<string> = new Set(["graceMs", "signal"]);
 

@@ -1,7 +1,7 @@
 /** Lets a framework adapter confine a client's background work to the time in which the application is fully started. */
-import type { CloseOptions } from "../../client/background-work.ts";
-import type { Primitives } from "../../client/client.ts";
-import { invalidArgument } from "../../errors.ts";
+import type { CloseOptions } from "./background-work.ts";
+import type { Primitives } from "./client.ts";
+import { invalidArgument } from "../errors.ts";
 
 export interface WorkControl {
   /** Keeps work that is declared from now on "waiting" until the returned function is called. */
