@@ -111,9 +111,9 @@ export const CLIENT_RESOURCES_MAX = 100_000;
  * A replica yields its surplus jobs after their TTL plus up to this margin, which covers the expiry
  * of a crashed replica's leases. It is also the retry interval while no job can move.
  */
-export const JOB_REBALANCE_MARGIN_MS = 2_000;
+export const TASK_REBALANCE_MARGIN_MS = 2_000;
 /** Maximum number of singletons, and of schedules, whose queues a client watches to balance them. A watch takes kilobytes. */
-export const JOB_WATCHES_MAX = 128;
+export const TASK_WATCHES_MAX = 128;
 
 // Distributions
 
@@ -273,11 +273,11 @@ export const IMPORT_LINE_ELEMENTS_MAX = 1_000;
 /** How long a lock is held before its holder records when it acquired it. Shorter holds cost no extra write. */
 export const LOCK_STAMP_DELAY_MS = 2_000;
 /** Runs in a job's log. The whole log is rewritten for each run, so it is kept to about a kilobyte. */
-export const JOB_LOGGED_RUNS = 10;
+export const TASK_LOGGED_RUNS = 10;
 /** A larger value is not parsed as a log. It allows for the longest errors and owners with every character escaped. */
-export const JOB_LOG_BYTES_MAX: number = 256 << 10;
+export const TASK_LOG_BYTES_MAX: number = 256 << 10;
 /** A longer cron expression in a log is ignored. One that lists every value of every field has about half this length. */
-export const JOB_LOGGED_CRON_LENGTH_MAX = 1_024;
+export const TASK_LOGGED_CRON_LENGTH_MAX = 1_024;
 /** How long a singleton's last failure stays visible. Several times RESTART_DELAY_MS_MAX, so that repeated failures add up. */
 export const SINGLETON_RUN_LOG_TTL_MS = 300_000;
 /** How long a request to run a schedule waits for a replica, so that it does not take effect much later. */

@@ -97,7 +97,7 @@ test("a node on a full disk keeps history that is only a small part of its files
   const after = await engine.maintenance.status();
   assert.equal(after.compactRevision, before.compactRevision);
   assert.equal(engine.state.kind, "full");
-  assert.ok(after.lastApplied - before.lastApplied <= 2, `${after.lastApplied - before.lastApplied} entries`);
+  assert.ok(after.appliedIndex - before.appliedIndex <= 2, `${after.appliedIndex - before.appliedIndex} entries`);
   await cluster.close();
 });
 

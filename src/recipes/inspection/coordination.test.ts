@@ -182,9 +182,9 @@ test("listings ignore oversized queue names, run logs and cron expressions, whic
   const owner = text.slice(0, limits.LOCK_OWNER_BYTES_MAX);
   const run = { scheduledAt: 2e12, startedAt: 2e12, durationMs: 1e9, outcome: "failed", owner, error };
   const logs = {
-    cron: { timetable: { cron: `${"0,".repeat(limits.JOB_LOGGED_CRON_LENGTH_MAX)}0 * * * *`, timeZone: "UTC" } },
-    largest: { runs: Array.from({ length: limits.JOB_LOGGED_RUNS }, () => run), lastFailure: run },
-    oversized: { lastFailure: { ...run, error: "e".repeat(limits.JOB_LOG_BYTES_MAX) } },
+    cron: { timetable: { cron: `${"0,".repeat(limits.TASK_LOGGED_CRON_LENGTH_MAX)}0 * * * *`, timeZone: "UTC" } },
+    largest: { runs: Array.from({ length: limits.TASK_LOGGED_RUNS }, () => run), lastFailure: run },
+    oversized: { lastFailure: { ...run, error: "e".repeat(limits.TASK_LOG_BYTES_MAX) } },
   };
   for (const [name, log] of Object.entries(logs))
     await sim.wait(engine.put(runLogKey(name), JSON.stringify({ ...createRunLogState("schedule"), ...log })));

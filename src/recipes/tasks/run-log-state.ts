@@ -4,7 +4,7 @@ import type { TaskRun, ScheduleInfo } from "../../client/inspection.ts";
 import type { StoredError } from "../../client/stored-error.ts";
 import { parseStoredError } from "../supervision/error-serializer.ts";
 import { decodeJson } from "../../host/text.ts";
-import { JOB_LOG_BYTES_MAX, JOB_LOGGED_CRON_LENGTH_MAX, JOB_LOGGED_RUNS } from "../limits.ts";
+import { TASK_LOG_BYTES_MAX, TASK_LOGGED_CRON_LENGTH_MAX, TASK_LOGGED_RUNS } from "../limits.ts";
 import type { Timetable } from "./timetable.ts";
 
 export interface LoggedRun {
@@ -42,7 +42,7 @@ export function withRun(log: RunLogState, run: LoggedRun, previous?: LoggedRun):
   // A series of skipped occurrences takes one entry, so that it does not push out the runs.
   const replaced = outcome === "skipped" && log.runs[0]?.outcome === outcome ? log.runs[0] : previous;
   const isListed = replaced !== undefined && log.runs.includes(replaced);
-  const runs = isListed ? log.runs.map((each) => (each === replaced ? run : each)) : [run, ...log.runs].slice(0, JOB_LOGGED_RUNS);
+  const runs = isListed ? log.runs.map((each) => (each === replaced ? run : each)) : [run, ...log.runs].slice(0, TASK_LOGGED_RUNS);
   if (outcome === "running") return { ...log, runs };
   const counted = { ...log, runs, totals: { ...log.totals, [outcome]: log.totals[outcome] + 1 } };
   if (outcome === "skipped") return counted;
@@ -62,13 +62,13 @@ export function withLostRuns(log: RunLogState): RunLogState {
 
 /** Returns undefined unless the value is a run log. Any user who may run the task can write anything there. */
 export function parseRunLog(value: Uint8Array | undefined): RunLogState | undefined {
-  if (value === undefined || value.length > JOB_LOG_BYTES_MAX) return undefined;
+  if (value === undefined || value.length > TASK_LOG_BYTES_MAX) return undefined;
   const log = decodeJson(value) as RunLogState | undefined;
   if (log?.kind !== "schedule" && log?.kind !== "singleton") return undefined;
   const { kind, token, runs, lastFailure, lastSuccessAt, consecutiveFailures } = log;
   const counts = FINAL_OUTCOMES.map((outcome) => [outcome, (log.totals as Partial<RunLogState["totals"]> | null)?.[outcome]]);
   if (![token, consecutiveFailures, lastSuccessAt ?? 0, ...counts.map(([, count]) => count)].every(isCount)) return undefined;
-  if (!Array.isArray(runs) || runs.length > JOB_LOGGED_RUNS || !runs.every(isRun)) return undefined;
+  if (!Array.isArray(runs) || runs.length > TASK_LOGGED_RUNS || !runs.every(isRun)) return undefined;
   if (lastFailure !== undefined && !isRun(lastFailure)) return undefined;
   const totals = Object.fromEntries(counts) as RunLogState["totals"];
   return {
@@ -85,7 +85,7 @@ export function parseRunLog(value: Uint8Array | undefined): RunLogState | undefi
 
 function parseTimetableFields(timetable: Timetable | undefined): Timetable | undefined {
   const { cron, everyMs, timeZone } = timetable ?? {};
-  if (typeof cron === "string" && cron.length <= JOB_LOGGED_CRON_LENGTH_MAX && typeof timeZone === "string")
+  if (typeof cron === "string" && cron.length <= TASK_LOGGED_CRON_LENGTH_MAX && typeof timeZone === "string")
     return { cron, timeZone };
   return isCount(everyMs) ? { everyMs } : undefined;
 }

@@ -3,7 +3,7 @@ import { test } from "node:test";
 import type { Client } from "../../client/client.ts";
 import type { SingletonOptions } from "../../client/task.ts";
 import { countQueueKeys, whenAborted } from "../../client/test/wait-helpers.ts";
-import { JOB_WATCHES_MAX } from "../limits.ts";
+import { TASK_WATCHES_MAX } from "../limits.ts";
 import { fillStore } from "../test/full-store.ts";
 import { openCluster } from "../test/queue-fixture.ts";
 import { Replicas } from "../test/replicas.ts";
@@ -116,7 +116,7 @@ test("in a full store, a replica keeps a job that it would otherwise pass on", a
   const cluster = await openCluster(context, { nodes: 3, engine: { limits: { maxDataBytes: 1 << 20 } } });
   const jobs = new Singletons();
   // The last job is not watched, so no replica can tell that it is that job's only remaining candidate.
-  const names = namesOf(JOB_WATCHES_MAX + 1);
+  const names = namesOf(TASK_WATCHES_MAX + 1);
   const handles = [];
   for (const [host, engine] of cluster.engines.entries()) {
     handles.push(jobs.start(engine, host, names, { owner: "o".repeat(1_000), onError: () => {} }));

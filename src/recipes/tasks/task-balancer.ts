@@ -10,7 +10,7 @@ import { withJitter } from "../../host/backoff.ts";
 import type { Timer } from "../../host/clock.ts";
 import type { WatchBatch } from "../../client/watch.ts";
 import { Cancellation } from "../../host/cancellation.ts";
-import { JOB_REBALANCE_MARGIN_MS, JOB_WATCHES_MAX } from "../limits.ts";
+import { TASK_REBALANCE_MARGIN_MS, TASK_WATCHES_MAX } from "../limits.ts";
 import { candidateSuffix, isCandidate } from "../locks/lock-keys.ts";
 import { closedError } from "../recipe-errors.ts";
 import type { RecipeHost, Scope } from "../scope.ts";
@@ -81,7 +81,7 @@ export class TaskBalancer {
       pinnedAt: undefined,
     };
     this.#entries.set(task, entry);
-    if (this.#entries.size > JOB_WATCHES_MAX) this.#unsampled.add(entry);
+    if (this.#entries.size > TASK_WATCHES_MAX) this.#unsampled.add(entry);
     else this.#sample(entry);
   }
 
@@ -111,7 +111,7 @@ export class TaskBalancer {
     const entry = this.#entries.get(task);
     if (entry === undefined || !this.#isFullFor(entry)) return false;
     const now = this.#host.clock.now();
-    const hasReturned = now - entry.yieldedAt < task.ttlMs + JOB_REBALANCE_MARGIN_MS;
+    const hasReturned = now - entry.yieldedAt < task.ttlMs + TASK_REBALANCE_MARGIN_MS;
     if (!hasReturned) entry.yieldedAt = now;
     return !hasReturned;
   }
@@ -177,7 +177,7 @@ export class TaskBalancer {
   /** The jitter keeps a retry from always coinciding with a schedule's runs. */
   #rebalanceAfter(ms: number): void {
     const { clock, random } = this.#host;
-    this.#timer = clock.setTimer(ms + withJitter(JOB_REBALANCE_MARGIN_MS, random), () => this.#rebalance());
+    this.#timer = clock.setTimer(ms + withJitter(TASK_REBALANCE_MARGIN_MS, random), () => this.#rebalance());
     this.#timer.unref?.();
   }
 
