@@ -7,34 +7,22 @@ import { asEngineError, type EngineError, toWire } from "../errors.ts";
 import type { TlsConfig } from "../transport/peer-tls.ts";
 import { QuorumOutage } from "./consensus/quorum-outage.ts";
 import { InternalWrites } from "./consensus/internal-writes.ts";
-import type { Proposals } from "./consensus/proposals.ts";
 import type { Reads } from "./consensus/reads.ts";
-import type { CallId, EncodedCertificateStatus, NodeInspection, ToNode } from "../protocol/messages.ts";
+import type { ReadCall, CallId, EncodedCertificateStatus, NodeInspection, ToNode } from "../protocol/messages.ts";
 import { getResponseId, type Call, type CallHandlers } from "../protocol/call-table.ts";
 import type { NodeContext } from "./context/node-context.ts";
 import type { NodeComponent } from "./context/node-component.ts";
 import type { InternalWrite } from "../protocol/internal-write.ts";
-import type { NodeCall, ReadCall, StateHandlers } from "./context/replicated-state.ts";
+import type { NodeCall, StateHandlers } from "./context/replicated-state.ts";
 import { nodeStoppedError, divergedError } from "./shutdown.ts";
-import { inspect } from "./inspection.ts";
+import { type InspectionSources, inspect } from "./inspection.ts";
 import type { DiagnosticsCalls } from "./diagnostics/diagnostics-calls.ts";
-import type { Monitor } from "./diagnostics/monitor.ts";
 import type { LeadershipTransfers } from "./leadership/leadership-transfers.ts";
-import type { Membership } from "./membership/membership.ts";
-import type { StatusReporter } from "./status-reporter.ts";
-import type { BackupFeed } from "./persistence/backup-feed.ts";
-import type { Quota } from "./persistence/quota.ts";
 import { CALL_EXPIRY_INTERVAL_MS } from "./limits.ts";
 
-export interface CallRouterOptions {
-  readonly membership: Membership;
-  readonly proposals: Proposals;
+export interface CallRouterOptions extends InspectionSources {
   readonly reads: Reads;
   readonly transfers: LeadershipTransfers;
-  readonly quota: Quota;
-  readonly backup: BackupFeed;
-  readonly status: StatusReporter;
-  readonly monitor: Monitor;
   readonly diagnostics: DiagnosticsCalls;
   /** Every component that may hold pending calls. */
   readonly parts: readonly NodeComponent[];
@@ -178,12 +166,12 @@ export class CallRouter {
       diagnostics: (call, now) => this.#expireBy(diagnostics.add(call, now)),
       threadReport: (call) => monitor.onThreadReport(call),
       inspect: (call) => this.#inspect(call),
-      attach: ({ call }) => post({ kind: "opened", status: status.status, shared: state.shared(), firstCall: call }),
+      attach: ({ call }) => post({ kind: "opened", status: status.status, shared: state.shared?.(), firstCall: call }),
       close: ({ timeoutMs }) => this.#options.close(timeoutMs),
     };
   }
 
-  #write(write: Parameters<Proposals["add"]>[0], now: number): void {
+  #write(write: Omit<Call<"write">, "kind">, now: number): void {
     this.#options.proposals.add(write, now);
     this.#expireBy(now + write.timeoutMs);
   }
@@ -214,12 +202,7 @@ export class CallRouter {
       this.#context.transport?.setTls?.(tls);
     } catch (error) {
       const fields = { reason: asEngineError(error).message };
-      this.#context.post({
-        kind: "log",
-        level: "error",
-        message: "failed to reload peer certificates; keeping the old ones",
-        fields,
-      });
+      this.#context.log("error", "failed to reload peer certificates; keeping the old ones", fields);
     }
   }
 
@@ -228,24 +211,8 @@ export class CallRouter {
   }
 
   inspect(limitsFor?: Call<"inspect">["limitsFor"]): NodeInspection {
-    const { membership, quota, status, proposals, backup, monitor } = this.#options;
-    const inspection = inspect(this.#context, {
-      quota,
-      status,
-      proposals,
-      certificates: this.#certificates,
-      peerPortWarning: this.#peerPortWarning,
-      laggingLearners: membership.laggingLearners(),
-      featureLevels: membership.featureLevels(),
-      limitsFor,
-    });
-    return {
-      ...inspection,
-      ...backup.inspect(),
-      ...backup.lag(),
-      threads: monitor.threads(),
-      slowRequestCount: monitor.slowRequests.total,
-    };
+    const inspection = inspect(this.#context, this.#options, limitsFor);
+    return { ...inspection, certificates: this.#certificates, peerPortWarning: this.#peerPortWarning };
   }
 
   #postFailure(call: CallId, error: EngineError): void {

@@ -74,19 +74,18 @@ export function createComponents(context: NodeContext, host: ComponentHost): Com
   const { membership, now } = host;
   const fail = (call: CallId, error: EngineError): void => calls.fail(call, error);
   const write = (internalWrite: InternalWrite): void => calls.writeInternal(internalWrite);
-  const isHeld = (): boolean => state.holdsCalls;
+  const isHeld = (): boolean => state.holdsCalls === true;
 
   const monitor = new Monitor(context);
   const spaceAlarms = new SpaceAlarms(context);
   const quota = new Quota(context, spaceAlarms);
   const backup = new BackupFeed(context, host.isBetweenEntries);
-  const snapshots = new RaftSnapshots({
-    context,
+  const snapshots = new RaftSnapshots(context, {
     backedUpIndex: () => backup.discardableIndex,
     stored: host.stored,
     isBetweenEntries: host.isBetweenEntries,
     install: host.install,
-    isTooNew: (from, level) => membership.isTooNew(from, level),
+    isTooNew: (from, level) => membership.levels.isTooNew(from, level),
     hasFullDisk: (id) => spaceAlarms.hasFullDisk(id),
   });
   const proposals = new Proposals({
@@ -113,7 +112,7 @@ export function createComponents(context: NodeContext, host: ComponentHost): Com
     onIndexRequested: (call) => monitor.onSubmitted(call, 0),
     onIndexKnown: (call) => monitor.onReadIndex(call),
   });
-  const output = new RaftOutput({ context, reads, snapshots, monitor });
+  const output = new RaftOutput(context, reads, snapshots, monitor);
   monitor.writingSince = () => output.writingSince;
   const transfers = new LeadershipTransfers(context, (call, timeoutMs, done) =>
     calls.read({ call, timeoutMs, consistency: "linearizable", minRevision: 0 }, now(), done),

@@ -6,9 +6,7 @@
  * are. Every entry acknowledged to a client is committed, so all entries are applied. The last ones
  * may include writes that were never acknowledged.
  */
-import { decodeConfiguration } from "../core/raft/configuration-codec.ts";
 import type { Configuration } from "../core/raft/configuration.ts";
-import { entryPayload } from "../core/raft/entry.ts";
 import type { RecoveredLog } from "../core/raft/ready.ts";
 import { EngineError, invalidArgument } from "../errors.ts";
 import type { Random } from "../host/random.ts";
@@ -16,7 +14,7 @@ import type { Storage } from "../storage/storage.ts";
 import { readCommands } from "./consensus/applier.ts";
 import type { Identity } from "./context/node-context.ts";
 import { decodeIdentity } from "./membership/identity.ts";
-import { readClockMark } from "./membership/member-recovery.ts";
+import { lastConfiguration, readClockMark } from "./membership/member-recovery.ts";
 import type { InitialState } from "./membership/restored-member.ts";
 import { createMachine, type NodeMachine } from "./persistence/node-machine.ts";
 import { loadStoredState } from "./persistence/stored-state.ts";
@@ -65,7 +63,7 @@ export async function readSurvivingMember(
   const stored = { index: kv.appliedIndex, revision: kv.revision };
   await applyAll(storage, { machine, through: log.lastIndex, pause });
   const { clusterId } = identity;
-  const configuration = lastConfiguration(log);
+  const configuration = lastConfiguration(log) ?? log.base.configuration;
   return {
     identity,
     configuration,
@@ -108,11 +106,6 @@ async function applyAll(
     while (!kv.maintain(RECOVERY_SLICE_RECORDS)) await pause();
     await pause();
   }
-}
-
-function lastConfiguration({ base, configurationEntries }: RecoveredLog): Configuration {
-  const last = configurationEntries.at(-1);
-  return (last === undefined ? undefined : decodeConfiguration(entryPayload(last))) ?? base.configuration;
 }
 
 /** A term's first entry records the wall-clock time, and the lease clock measures the time since. */

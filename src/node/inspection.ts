@@ -1,27 +1,30 @@
 /** Builds a point-in-time inspection of a node. */
-import type { EncodedCertificateStatus, FeatureLevelState, LimitInspection, NodeInspection } from "../protocol/messages.ts";
+import type { LimitInspection, NodeInspection } from "../protocol/messages.ts";
 import type { NodeContext } from "./context/node-context.ts";
 import type { StatusReporter } from "./status-reporter.ts";
 import type { Proposals } from "./consensus/proposals.ts";
 import type { Quota } from "./persistence/quota.ts";
 import type { Call } from "../protocol/call-table.ts";
 import type { KvMachine } from "../core/kv/machine/machine.ts";
+import type { Membership } from "./membership/membership.ts";
+import type { BackupFeed } from "./persistence/backup-feed.ts";
+import type { Monitor } from "./diagnostics/monitor.ts";
+
+export interface InspectionSources {
+  readonly membership: Membership;
+  readonly quota: Quota;
+  readonly status: StatusReporter;
+  readonly proposals: Proposals;
+  readonly backup: BackupFeed;
+  readonly monitor: Monitor;
+}
 
 /** Needs neither a leader nor a quorum. All numbers are 0 before the cluster is bootstrapped. */
 export function inspect(
   { raft, state, options, storage, transport }: NodeContext,
-  sources: {
-    readonly quota: Quota;
-    readonly status: StatusReporter;
-    readonly proposals: Proposals;
-    readonly certificates: readonly EncodedCertificateStatus[];
-    readonly peerPortWarning: string | undefined;
-    readonly featureLevels: FeatureLevelState;
-    readonly laggingLearners: readonly string[];
-    readonly limitsFor: Call<"inspect">["limitsFor"];
-  },
-): NodeInspection {
-  const { quota, status, proposals, certificates, featureLevels, laggingLearners } = sources;
+  { membership, quota, status, proposals, backup, monitor }: InspectionSources,
+  limitsFor: Call<"inspect">["limitsFor"],
+): Omit<NodeInspection, "certificates" | "peerPortWarning"> {
   return {
     term: raft?.term ?? 0,
     commitIndex: raft?.commitIndex ?? 0,
@@ -40,11 +43,13 @@ export function inspect(
     watches: state.watches ?? 0,
     peers: transport?.traffic?.() ?? [],
     diskTimes: storage.times,
-    certificates,
-    peerPortWarning: sources.peerPortWarning,
-    featureLevels,
-    laggingLearners,
-    limits: state.kv === undefined ? [] : inspectLimits(state.kv, sources.limitsFor),
+    featureLevels: membership.levels.state(),
+    laggingLearners: membership.laggingLearners.names(),
+    limits: state.kv === undefined ? [] : inspectLimits(state.kv, limitsFor),
+    ...backup.inspect(),
+    ...backup.lag(),
+    threads: monitor.threads(),
+    slowRequestCount: monitor.slowRequests.total,
   };
 }
 

@@ -82,13 +82,13 @@ export class Node {
     this.#deliver = parts.deliver;
     this.#timer = new IterationTimer(environment.clock, () => this.#wake());
     this.#context = this.#createContext(options, storage);
-    const { post, wake, fail } = this.#context;
+    const { post, log, wake, fail } = this.#context;
     this.#membership = new Membership(this.#context, {
       identity,
       corruption,
-      onActive: (log) => {
+      onActive: (recovered) => {
         this.#iterationNow = environment.clock.now();
-        this.#startRaft(log);
+        this.#startRaft(recovered);
         this.#wake();
       },
       onDiverged: () => {
@@ -99,9 +99,9 @@ export class Node {
     });
     const { state, stored } = parts.createState({
       post,
+      log,
       wake,
       fail,
-      log: (level, message, fields) => post({ kind: "log", level, message, fields }),
       read: (call, now, serve) => this.#components.calls.read(call, now, serve),
       write: (write) => this.#components.calls.writeInternal(write),
       leaseClock: () => this.#raft?.leaseClock() ?? this.#state.clockMs,
@@ -134,6 +134,7 @@ export class Node {
       readonly storage = storage;
       readonly bootId = node.#environment.random.uint32();
       readonly post: NodeContext["post"] = (message) => node.#post(message);
+      readonly log: NodeContext["log"] = (level, message, fields) => node.#post({ kind: "log", level, message, fields });
       readonly send: NodeContext["send"] = (to, lane, frame) => node.#transport?.send(to, lane, frame) ?? false;
       readonly wake = () => node.#wake();
       readonly defer = defer;
@@ -194,13 +195,7 @@ export class Node {
             log: undefined,
           }
         : await recoverMember(storage, options, environment);
-      const stateFactory = await openState({
-        environment,
-        options,
-        storage,
-        log: log ?? storage.recovered.log,
-        onProgress: (fraction) => reportProgress("loading", fraction),
-      });
+      const stateFactory = await openState(environment, options, storage, (fraction) => reportProgress("loading", fraction));
       const createState = (host: StateHost): OpenedState => (opened = stateFactory(host));
       const node = new Node({
         environment,
@@ -211,8 +206,8 @@ export class Node {
         createState,
         deliver,
       });
-      environment.observe?.(() => ({ raft: node.#raft, machine: opened?.kv?.kv, appliedIndex: node.#state.appliedIndex }));
-      if (storage.recovered.identity === undefined && log !== undefined) node.#membership.logSingleNodeBootstrap();
+      environment.observe?.(() => ({ raft: node.#raft, machine: node.#state.kv, appliedIndex: node.#state.appliedIndex }));
+      if (storage.recovered.identity === undefined && log !== undefined) node.#membership.formation.logSingleNodeBootstrap();
       await node.#start(log);
       return node;
     } catch (error) {
@@ -228,7 +223,7 @@ export class Node {
     this.#iterationNow = this.#environment.clock.now();
     for (const { of, ...fields } of storage.recovered.discarded ?? []) {
       const message = `discarded a torn write at the end of the ${of}; no acknowledged write depends on it`;
-      this.#post({ kind: "log", level: "warn", message, fields });
+      this.#context.log("warn", message, fields);
     }
     if (storage.hasFallbackLock === true) {
       const message =
@@ -269,7 +264,7 @@ export class Node {
     const { status, monitor } = this.#components;
     monitor.start();
     status.refresh();
-    this.#deliver([{ kind: "opened", status: status.status, shared: this.#state.shared() }]);
+    this.#deliver([{ kind: "opened", status: status.status, shared: this.#state.shared?.() }]);
     this.#wake();
   }
 
@@ -298,7 +293,6 @@ export class Node {
       state: this.#state,
       copyLag: snapshots.lag,
       now: () => clock.now(),
-      isSuspended: () => raft.needsSnapshot,
       hasCaughtUp: () => reads.hasCaughtUp,
       maxIterationRecords: options.maxIterationRecords,
       onTerm: (term) => proposals.onTermApplied(term),
@@ -343,7 +337,7 @@ export class Node {
   }
 
   #post(message: FromNode): void {
-    this.#outbox.push(this.#membership.explain(message));
+    this.#outbox.push(this.#membership.peerProblems.explain(message));
     // The state may log while it is created, before the components exist.
     (this.#components as Components | undefined)?.monitor.onMessage(message);
   }
@@ -431,7 +425,7 @@ export class Node {
     if (type === undefined || raft === undefined) return;
     if (type >= FRAME_FORWARD) return this.#components.frameHandlers[type]?.(from, bytes, raft, now);
     const message = decodeRaftMessage(bytes, { from, to: raft.id });
-    if (message === undefined || this.#membership.isTooNew(from, levelOfEntries(message))) return;
+    if (message === undefined || this.#membership.levels.isTooNew(from, levelOfEntries(message))) return;
     if (this.#components.fullDisk.accepts(message)) raft.step(message);
   }
 
@@ -462,16 +456,17 @@ export class Node {
   }
 
   #publish(): void {
-    this.#state.publish(this.#phase === "open" && this.#raft?.configuration.isSealed !== true ? this.#raft : undefined);
+    this.#state.publish?.(this.#phase === "open" && this.#raft?.configuration.isSealed !== true ? this.#raft : undefined);
   }
 
   #armTimer(now: number): void {
     const raft = this.#raft;
-    let deadline = Math.min(this.#state.deadline(), this.#components.calls.expireAt);
+    let deadline = Math.min(this.#state.deadline?.() ?? Number.POSITIVE_INFINITY, this.#components.calls.expireAt);
     if (raft !== undefined) {
       deadline = Math.min(deadline, raft.nextDeadline());
       for (const component of this.#polledComponents)
-        if (!component.isIdle(raft)) deadline = Math.min(deadline, component.deadline(raft, now));
+        if (component.deadline !== undefined && !component.isIdle(raft))
+          deadline = Math.min(deadline, component.deadline(raft, now));
     }
     if (this.#phase === "closing") deadline = Math.min(deadline, this.#shutdown!.deadline);
     this.#dueAt = Math.max(deadline, now);

@@ -1,5 +1,4 @@
 /** Opens a node's initial state: either the key-value store or a custom state machine. */
-import type { RecoveredLog } from "../core/raft/ready.ts";
 import type { Storage } from "../storage/storage.ts";
 import { assert } from "../core/assert.ts";
 import type { Environment } from "./context/environment.ts";
@@ -16,48 +15,31 @@ const BOOTSTRAP_ENTRY = { index: 1, clockMs: 0 };
 
 export interface OpenedState {
   readonly state: ReplicatedState;
-  /** The key-value state, exposed for checks between iterations. */
-  readonly kv: KvState | undefined;
   /** How much of the state a record store held when it was read. */
   readonly stored: StoreProgress | undefined;
 }
 
-export interface OpenStateOptions {
-  readonly environment: Environment;
-  readonly options: NodeOptions;
-  readonly storage: Storage;
-  /** The member's log, or undefined if none has been created yet. */
-  readonly log: RecoveredLog | undefined;
-  /** Reports loading progress, from 0 to 1. */
-  onProgress(progress: number): void;
-}
+type StateFactory = (host: StateHost) => OpenedState;
 
 /**
  * Resolves to a factory for the node's state. Rejects with CORRUPT, INCOMPATIBLE, or the error from
- * opening a custom state machine.
+ * opening a custom state machine. `onProgress` receives values from 0 to 1.
  */
-export function openState(openOptions: OpenStateOptions): Promise<(host: StateHost) => OpenedState> {
-  return openOptions.options.stateMachine === undefined ? openKvState(openOptions) : openUserState(openOptions);
-}
-
-async function openKvState({
-  environment,
-  options,
-  storage,
-  onProgress,
-}: OpenStateOptions): Promise<(host: StateHost) => OpenedState> {
+export async function openState(
+  environment: Environment,
+  options: NodeOptions,
+  storage: Storage,
+  onProgress: (progress: number) => void,
+): Promise<StateFactory> {
+  if (options.stateMachine !== undefined) return await openUserState(environment, options.stateMachine.module, storage);
   const { clock, random } = environment;
   const machine = await restoreMachine(storage, options, random, onProgress);
-  return (host) => {
-    const kv = new KvState({ machine, host, clock, random, options });
-    return { state: kv, kv, stored: machine.stored };
-  };
+  return (host) => ({ state: new KvState({ machine, host, clock, random, options }), stored: machine.stored });
 }
 
-async function openUserState({ environment, options, storage }: OpenStateOptions): Promise<(host: StateHost) => OpenedState> {
+async function openUserState(environment: Environment, module: string, storage: Storage): Promise<StateFactory> {
   const { clock } = environment;
   assert(environment.openStateMachine !== undefined, "the environment must support the configured state machine");
-  const { module } = options.stateMachine!;
   const opened = await environment.openStateMachine();
   const machine = new UserMachine({ machine: opened, name: module === "" ? "(inline function)" : module, clock });
   const { store } = storage;
@@ -71,7 +53,6 @@ async function openUserState({ environment, options, storage }: OpenStateOptions
   }
   return (host) => ({
     state: new UserState({ machine, host, clock, applied, openStore: () => storage.store }),
-    kv: undefined,
     stored: undefined,
   });
 }

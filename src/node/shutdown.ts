@@ -41,6 +41,11 @@ export function divergedError(mayHaveApplied: boolean): EngineError {
   return new EngineError("UNAVAILABLE", message, { reason: "corrupt" }, { mayHaveApplied });
 }
 
+/** Returns the error for a call that timed out while it was waiting for its turn on this node. */
+export function queueTimeoutError(message: string, timeoutMs: number): EngineError {
+  return new EngineError("TIMEOUT", message, { timeoutMs, waitedFor: "queue" });
+}
+
 /**
  * Closes the state, giving a custom state machine a bounded time. Errors are ignored because there
  * is no caller left to report them to.

@@ -12,7 +12,7 @@ import type { Quota } from "./persistence/quota.ts";
 
 /** The inputs to the last status. */
 interface StatusInputs {
-  readonly phase: LifecyclePhase | undefined;
+  readonly phase: LifecyclePhase;
   readonly removed: boolean;
   readonly started: boolean;
   readonly role: Role;
@@ -42,25 +42,7 @@ export class StatusReporter {
   readonly #context: NodeContext;
   readonly #sources: StatusSources;
   #caughtUpRevision: number | undefined;
-  #previous: StatusInputs = {
-    phase: undefined,
-    removed: false,
-    started: false,
-    role: "follower",
-    term: undefined,
-    leader: undefined,
-    hasCommittedInTerm: false,
-    hasCaughtUp: false,
-    servesReads: false,
-    configurationIndex: 0,
-    isCommitted: false,
-    shortage: undefined,
-    isDiverged: false,
-    spaceAlarms: [],
-    corruptMembers: [],
-    peerProblems: [],
-    isAuthEnabled: false,
-  };
+  #previous: StatusInputs | undefined;
   #status: NodeStatus | undefined;
   #reportedConfigurationIndex = -1;
   #members: MembersState = { members: [], leader: undefined, index: 0, featureLevel: 1 };
@@ -103,7 +85,7 @@ export class StatusReporter {
     const { raft, phase } = this.#context;
     const configurationIndex = raft?.configurationIndex ?? 0;
     const hasCommittedInTerm = raft !== undefined && raft.leader !== undefined && raft.termAt(raft.commitIndex) === raft.term;
-    const servesReads = this.#previous.servesReads || this.#sources.reads.hasCaughtUp;
+    const servesReads = this.#previous?.servesReads === true || this.#sources.reads.hasCaughtUp;
     const hasCaughtUp = hasCommittedInTerm && raft.hasCaughtUp && servesReads;
     const leader = raft?.leader;
     const role = raft?.role ?? "follower";
@@ -121,7 +103,7 @@ export class StatusReporter {
     // This runs on every iteration and rarely finds a change, so it allocates nothing until it
     // does.
     if (
-      previous.phase === phase &&
+      previous?.phase === phase &&
       previous.removed === this.#removed &&
       previous.started === (raft !== undefined) &&
       previous.role === role &&
@@ -180,10 +162,10 @@ export class StatusReporter {
     // A restarted member learns the commit index only from a leader. Until then it lists the members of its log.
     if (raft !== undefined && this.#reportedConfigurationIndex < 0) this.#members = toMembersState(raft);
     this.#members = { ...this.#members, leader };
-    assert(raft === undefined || raft.term >= (previous.term ?? 0), "the reported term never decreases");
+    assert(raft === undefined || raft.term >= (previous?.term ?? 0), "the reported term never decreases");
     assert(role !== "leader" || leader === raft?.id, "a leader reports itself as the leader");
     this.#status = {
-      state: this.#state(hasCommittedInTerm),
+      state: this.#state(this.#previous),
       name: identity.name,
       memberId: identity.memberId,
       // Until this member is active, another bootstrap may supersede the one that it holds.
@@ -209,7 +191,7 @@ export class StatusReporter {
     this.#context.post({ kind: "status", status: this.#status });
   }
 
-  #state(hasCommittedInTerm: boolean): NodeState {
+  #state({ hasCommittedInTerm, hasCaughtUp }: StatusInputs): NodeState {
     const { phase, failure, raft } = this.#context;
     if (phase === "closed") return { kind: "closed" };
     if (this.#removed) return { kind: "removed" };
@@ -218,7 +200,6 @@ export class StatusReporter {
     if (this.#context.identity.isDiverged === true) return { kind: "corrupt" };
     if (!hasCommittedInTerm) return { kind: "noQuorum" };
     const { quota } = this.#sources;
-    const { hasCaughtUp } = this.#previous;
     // A full quota counts as ready, so it must not hide that the node is catching up. A full disk may be the reason for that.
     if (quota.rejection !== undefined && (hasCaughtUp || quota.rejection.of === "disk"))
       return { kind: "full", error: toWire(quota.error()) };

@@ -34,6 +34,16 @@ export const ANY_STALENESS: number = Number.MAX_SAFE_INTEGER;
 /** Identifies one call, or one batch of calls that share a response. Never reused while the node is open. */
 export type CallId = number;
 
+/** The fields of every call that waits until the state is recent enough. */
+export interface ReadCall {
+  readonly call: CallId;
+  readonly consistency: Consistency;
+  readonly minRevision: number;
+  /** Only for "eventual". The response reflects every write acknowledged at least this many milliseconds before the call. */
+  readonly maxStalenessMs?: number | undefined;
+  readonly timeoutMs: number;
+}
+
 export type ToNode =
   /**
    * `record` is a command batch with space reserved for its headers, which the node may now write
@@ -58,9 +68,8 @@ export type ToNode =
       /** Here and in reads: when the caller issued the call, on the monotonic clock. Only for diagnostics. */
       readonly issuedAt?: number | undefined;
     }
-  | {
+  | (ReadCall & {
       readonly kind: "read";
-      readonly call: CallId;
       readonly issuedAt?: number | undefined;
       readonly reads: Uint8Array;
       readonly count: number;
@@ -68,34 +77,20 @@ export type ToNode =
       readonly revision: number;
       /** Reads the values that a write's result has omitted: for each key, the version with this modRevision. */
       readonly modRevisions?: readonly number[] | undefined;
-      readonly consistency: Consistency;
-      readonly minRevision: number;
-      /**
-       * Only for "eventual". The response reflects every write acknowledged at least this many
-       * milliseconds before the call.
-       */
-      readonly maxStalenessMs?: number | undefined;
-      readonly timeoutMs: number;
-    }
+    })
   /**
    * A packed read-only transaction. The response is "written", because its results are packed like
    * those of a write transaction.
    */
-  | {
+  | (ReadCall & {
       readonly kind: "readTxn";
-      readonly call: CallId;
       readonly issuedAt?: number | undefined;
       readonly txn: Uint8Array;
       /** Larger responses are rejected. 0 means that only the node's own limit applies. */
       readonly maxBytes: number;
-      readonly consistency: Consistency;
-      readonly minRevision: number;
-      readonly maxStalenessMs?: number | undefined;
-      readonly timeoutMs: number;
-    }
-  | {
+    })
+  | (ReadCall & {
       readonly kind: "range";
-      readonly call: CallId;
       readonly issuedAt?: number | undefined;
       readonly request: RangeRequest;
       /**
@@ -106,9 +101,6 @@ export type ToNode =
       /** Both describe one page of a larger range. See RangeOptions. */
       readonly isCounted?: boolean | undefined;
       readonly skip?: number | undefined;
-      readonly consistency: Consistency;
-      readonly minRevision: number;
-      readonly maxStalenessMs?: number | undefined;
       /**
        * If the response is truncated, keeps the revision readable until this call is canceled. The
        * call ID identifies the pin.
@@ -118,32 +110,21 @@ export type ToNode =
       readonly pinned: CallId;
       /** The requesting user's limit on pins. */
       readonly quota?: UserQuota | undefined;
-      readonly timeoutMs: number;
-    }
+    })
   /** Lists or searches the keys that `caller` may read. `query` is an encoded ListingQuery (core/listings.ts). */
-  | {
+  | (ReadCall & {
       readonly kind: "listing";
-      readonly call: CallId;
       readonly query: Uint8Array;
       /** Defaults to the application. */
       readonly caller?: Caller | undefined;
-      readonly consistency: Consistency;
-      readonly minRevision: number;
-      readonly maxStalenessMs?: number | undefined;
-      readonly timeoutMs: number;
-    }
+    })
   /** Packed queries for a custom state machine (user-machine/opaque-commands.ts). */
-  | {
+  | (ReadCall & {
       readonly kind: "query";
-      readonly call: CallId;
       readonly issuedAt?: number | undefined;
       readonly queries: Uint8Array;
       readonly count: number;
-      readonly consistency: Consistency;
-      readonly maxStalenessMs?: number | undefined;
-      readonly minRevision: number;
-      readonly timeoutMs: number;
-    }
+    })
   | {
       readonly kind: "watch";
       readonly call: CallId;
@@ -185,23 +166,13 @@ export type ToNode =
    */
   | { readonly kind: "changeMember"; readonly call: CallId; readonly change: ClusterChange; readonly timeoutMs: number }
   /** Lists the IDs of all leases. */
-  | {
-      readonly kind: "leases";
-      readonly call: CallId;
-      readonly consistency: Consistency;
-      readonly minRevision: number;
-      readonly timeoutMs: number;
-    }
-  | {
+  | (Omit<ReadCall, "maxStalenessMs"> & { readonly kind: "leases" })
+  | (Omit<ReadCall, "maxStalenessMs"> & {
       readonly kind: "lease";
-      readonly call: CallId;
       /** The lease ID, as 16 lower-case hex digits. */
       readonly lease: string;
       readonly keys: boolean;
-      readonly consistency: Consistency;
-      readonly minRevision: number;
-      readonly timeoutMs: number;
-    }
+    })
   /**
    * Keeps this lease alive until the call is canceled. See leases/lease-deadline.ts for `slot` and
    * leases/application-heartbeat.ts for `pulse`.

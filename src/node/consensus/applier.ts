@@ -24,8 +24,6 @@ export interface ApplierOptions {
   readonly state: ReplicatedState;
   readonly copyLag: CheckpointLag | undefined;
   now(): number;
-  /** Returns whether applying is suspended because a snapshot is to replace diverged state. */
-  isSuspended(): boolean;
   /** See Reads.hasCaughtUp. */
   hasCaughtUp(): boolean;
   /** Maximum number of records applied per iteration. */
@@ -34,7 +32,7 @@ export interface ApplierOptions {
   onTerm(term: number): void;
   /** Returns the local call, if any, that is waiting for a batch's results. */
   callOf(header: BatchHeader): CallId | undefined;
-  getDelivery?(header: BatchHeader): ResultDelivery | undefined;
+  getDelivery(header: BatchHeader): ResultDelivery | undefined;
   onResults(header: BatchHeader, results: Uint8Array): void;
   onConfiguration(): void;
   /** The state has changed. */
@@ -117,10 +115,6 @@ export class Applier implements PolledComponent {
     return this.isBetweenEntries && this.#isCaughtUp && !this.#isStateReplaced && this.#state.appliedIndex >= raft.commitIndex;
   }
 
-  deadline(): number {
-    return Number.POSITIVE_INFINITY;
-  }
-
   poll(raft: Raft, now: number): void {
     this.#isStateReplaced = false;
     const leasedKeysDeletedBefore = this.#state.kv?.leasedKeysDeleted;
@@ -131,7 +125,7 @@ export class Applier implements PolledComponent {
     // iteration.
     if (hasMore || this.#term !== term || raft.hasCaughtUp !== hasCaughtUp) this.#options.wake();
     if (this.#state.kv?.leasedKeysDeleted !== leasedKeysDeletedBefore && raft.role === "leader") this.#expediteCommit(raft);
-    this.#state.onApplied();
+    this.#state.onApplied?.();
     if (!this.#isCaughtUp) this.#checkCaughtUp(now);
     this.#options.onApplied();
   }
@@ -150,13 +144,14 @@ export class Applier implements PolledComponent {
   #checkCaughtUp(now: number): void {
     if (!this.#options.hasCaughtUp() || !this.isBetweenEntries) return;
     this.#isCaughtUp = true;
-    if (this.#state.onCaughtUp(now)) this.#options.wake();
+    if (this.#state.onCaughtUp?.(now) === true) this.#options.wake();
   }
 
   /** Applies for about one iteration's budget. Returns whether more can be applied immediately. */
   #run(): boolean {
     const { raft, now } = this.#options;
-    if (!this.#state.isReady || this.#options.isSuspended()) return false;
+    // Diverged state is left alone while a snapshot is to replace it.
+    if (!this.#state.isReady || raft.needsSnapshot) return false;
     const deadline = now() + APPLY_ITERATION_MS_MAX;
     let remainingRecords = this.#options.maxIterationRecords ?? Number.POSITIVE_INFINITY;
     for (;;) {
@@ -195,18 +190,9 @@ export class Applier implements PolledComponent {
     }
     const { header, commands, count, session, callers, featureLevel, wallMs } = readCommands(entry);
     const call = header === undefined ? undefined : this.#options.callOf(header);
-    const stateEntry = {
-      index: entry.index,
-      term: entry.term,
-      clockMs: entry.clockMs,
-      commands,
-      count,
-      session,
-      callers,
-      featureLevel,
-      wallMs,
-    };
-    this.#state.begin(stateEntry, call, call === undefined ? undefined : this.#options.getDelivery?.(header!));
+    const { index, term } = entry;
+    const stateEntry = { index, term, clockMs: entry.clockMs, commands, count, session, callers, featureLevel, wallMs };
+    this.#state.begin(stateEntry, call, call === undefined ? undefined : this.#options.getDelivery(header!));
     this.#current = { entry, awaitedBatch: call === undefined ? undefined : header };
   }
 

@@ -12,7 +12,6 @@ import { writeBatchSession } from "../../core/batch.ts";
 import { CommandBatch } from "../../core/kv/commands/command.ts";
 import { REJECTION_CODES } from "../../core/kv/rejections.ts";
 import { ResultReader } from "../../core/kv/results/result.ts";
-import type { EngineError } from "../../errors.ts";
 import type { InternalWrite } from "../../protocol/internal-write.ts";
 import { NODE_SESSION_WINDOW, NODE_SESSION_TTL_MS, NODE_SESSION_RETRY_MS, NODE_SESSION_OPEN_TIMEOUT_MS } from "../limits.ts";
 
@@ -62,7 +61,7 @@ export class NodeSession {
       commands: 1,
       timeoutMs: NODE_SESSION_OPEN_TIMEOUT_MS,
       done: (results) => this.#onOpened(now, results),
-      failed: (error) => this.#onFailed(error),
+      failed: () => this.#onFailed(),
     });
   }
 
@@ -132,7 +131,7 @@ export class NodeSession {
     }
   }
 
-  #onFailed(_error: EngineError): void {
+  #onFailed(): void {
     this.#isOpening = false;
     this.#retryAt = this.#options.now() + NODE_SESSION_RETRY_MS;
   }

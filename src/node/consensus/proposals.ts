@@ -40,6 +40,7 @@ import { ForwardedWrites } from "./forwarded-writes.ts";
 import { TwoPriorityQueue } from "./two-priority-queue.ts";
 import { WriteBackpressure } from "./write-backpressure.ts";
 import type { ResultDelivery } from "../context/replicated-state.ts";
+import type { Call } from "../../protocol/call-table.ts";
 
 interface Batch extends ResultDelivery {
   readonly call: CallId;
@@ -181,20 +182,7 @@ export class Proposals implements PolledComponent, PendingCalls {
       : Math.min(this.#resendAt, this.#heldUntil);
   }
 
-  add(
-    call: {
-      readonly call: CallId;
-      readonly record: Uint8Array;
-      readonly commands: number;
-      readonly timeoutMs: number;
-      readonly inSessions?: boolean | undefined;
-      readonly isUrgent?: boolean | undefined;
-      readonly isAuthChange?: boolean | undefined;
-      readonly isWide?: boolean | undefined;
-      readonly isRelayed?: boolean | undefined;
-    },
-    now: number,
-  ): void {
+  add(call: Omit<Call<"write">, "kind">, now: number): void {
     const { maxPendingBytes = PROPOSAL_PENDING_BYTES_DEFAULT } = this.#options;
     const reservedBytes =
       call.isAuthChange === true ? 2 * PROPOSAL_RESERVED_BYTES : call.isUrgent === true ? PROPOSAL_RESERVED_BYTES : 0;

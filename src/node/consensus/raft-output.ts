@@ -45,17 +45,7 @@ export class RaftOutput implements PolledComponent {
   #heldMessages: Message[] = [];
   #lastWarnedSyncMs = 0;
 
-  constructor({
-    context,
-    reads,
-    snapshots,
-    monitor,
-  }: {
-    readonly context: NodeContext;
-    readonly reads: Reads;
-    readonly snapshots: RaftSnapshots;
-    readonly monitor: Monitor;
-  }) {
+  constructor(context: NodeContext, reads: Reads, snapshots: RaftSnapshots, monitor: Monitor) {
     this.#context = context;
     this.#reads = reads;
     this.#snapshots = snapshots;
@@ -80,10 +70,6 @@ export class RaftOutput implements PolledComponent {
     return !raft.hasReady();
   }
 
-  deadline(): number {
-    return Number.POSITIVE_INFINITY;
-  }
-
   poll(raft: Raft, now: number): void {
     const { state, storage } = this.#context;
     raft.limitBatchBytes(storage.reserveBytes * HELD_ENTRIES_RESERVE_FRACTION);
@@ -91,7 +77,7 @@ export class RaftOutput implements PolledComponent {
       const ready = raft.takeReady();
       // Must precede any send. A response on another member may depend on the new commit index, and
       // a local lease read must not lag behind it.
-      state.onRaftAdvanced(raft);
+      state.onRaftAdvanced?.(raft);
       for (const message of ready.messages) this.#send(message);
       // Waking the disk thread is slow, so flush the messages to peers first.
       if (ready.messages.length > 0 && ready.entries.length > 0) this.#context.transport?.flush();
@@ -111,7 +97,7 @@ export class RaftOutput implements PolledComponent {
   #warnLostTail({ member, acknowledgedIndex }: LostTail, raft: Raft): void {
     const name = raft.configuration.members.find(({ id }) => id === member)?.name ?? member;
     const message = "member lost log entries that it had acknowledged; resending them. Check that its disk honors fsync";
-    this.#context.post({ kind: "log", level: "warn", message, fields: { member: name, acknowledgedIndex } });
+    this.#context.log("warn", message, { member: name, acknowledgedIndex });
   }
 
   /**
@@ -126,7 +112,7 @@ export class RaftOutput implements PolledComponent {
     // shared-memory reads are impossible until the node has applied everything committed.
     if (this.#writesInFlight > 0 || this.#persistedWrites.length > 0 || state.appliedIndex < raft.commitIndex) return false;
     assert(this.#heldMessages.length === 0, "messages are held only behind a write in flight");
-    if ((state.nextExpiry() ?? Number.POSITIVE_INFINITY) < raft.leaseClock() + INLINE_APPEND_TTL_MS_MIN) return false;
+    if ((state.nextExpiry?.() ?? Number.POSITIVE_INFINITY) < raft.leaseClock() + INLINE_APPEND_TTL_MS_MIN) return false;
     if (storage.appendInline?.(entries) !== true) return false;
     const { index, term } = entries.at(-1)!;
     raft.onPersisted({ index, term });
@@ -188,7 +174,7 @@ export class RaftOutput implements PolledComponent {
     if (syncMs < SLOW_SYNC_WARNING_MS || syncMs === this.#lastWarnedSyncMs) return;
     this.#lastWarnedSyncMs = syncMs;
     const fields = { syncMs: Math.round(syncMs) };
-    this.#context.post({ kind: "log", level: "warn", message: "slow log sync", fields });
+    this.#context.log("warn", "slow log sync", fields);
     this.#context.wake();
   }
 

@@ -8,19 +8,13 @@
  * node requests one read index at startup, and eventual reads wait until that is applied.
  */
 import { assert } from "../../core/assert.ts";
-import { ANY_STALENESS, type CallId, type Consistency } from "../../protocol/messages.ts";
+import { type ReadCall, ANY_STALENESS, type CallId } from "../../protocol/messages.ts";
 import type { PendingCalls, PolledComponent } from "../context/node-component.ts";
 import { EngineError } from "../../errors.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 
 /** One call, or a batch of calls that share a response. */
-export interface PendingRead {
-  readonly call: CallId;
-  readonly consistency: Consistency;
-  readonly minRevision: number;
-  /** Maximum staleness of the response. Only for "eventual". */
-  readonly maxStalenessMs?: number | undefined;
-  readonly timeoutMs: number;
+export interface PendingRead extends ReadCall {
   /** On the node's clock. */
   readonly deadline: number;
   /** Computes the response from the current state and sends it. */
@@ -28,6 +22,7 @@ export interface PendingRead {
 }
 
 export interface ReadsOptions {
+  readonly retryMs: number;
   /** Returns the applied index and revision. */
   applied(): { readonly index: number; readonly revision: number };
   fail(call: CallId, error: EngineError): void;
@@ -82,12 +77,10 @@ export class Reads implements PolledComponent, PendingCalls {
    * automatically.
    */
   #isHeld = false;
-  readonly #retryMs: number;
   #pendingCount = 0;
 
-  constructor(options: ReadsOptions & { readonly retryMs: number }) {
+  constructor(options: ReadsOptions) {
     this.#options = options;
-    this.#retryMs = options.retryMs;
   }
 
   /** Whether the state is at least as new as any that this member served before it started. */
@@ -165,7 +158,7 @@ export class Reads implements PolledComponent, PendingCalls {
     this.#startupIndex ??= state.index;
     if (state.requestId === STARTUP_REQUEST_ID) {
       this.#isStartupIndexRequested = false;
-      if (state.index === undefined) this.#retryAt = now + this.#retryMs;
+      if (state.index === undefined) this.#retryAt = now + this.#options.retryMs;
     }
     const batch = this.#awaitingIndex.get(state.requestId);
     if (batch === undefined) return;
@@ -173,7 +166,7 @@ export class Reads implements PolledComponent, PendingCalls {
     if (state.index === undefined) {
       // No leader could provide a read index. Retry the reads until their deadlines.
       this.#arrived = this.#arrived.concat(batch.reads);
-      this.#retryAt = now + this.#retryMs;
+      this.#retryAt = now + this.#options.retryMs;
       return;
     }
     if (batch.at > this.#freshness.at) this.#freshness = { at: batch.at, wallAt: batch.wallAt, index: state.index };

@@ -37,9 +37,9 @@ export interface PolledComponent {
   poll(raft: Raft, now: number): void;
   /**
    * Returns the latest time, on the node's clock, for the next poll(). Infinity means that an event
-   * will trigger the next iteration.
+   * will trigger the next iteration, and is the default.
    */
-  deadline(raft: Raft, now: number): number;
+  deadline?(raft: Raft, now: number): number;
 }
 
 /** A component that holds local callers' pending calls. It is consulted for as long as the node is open. */

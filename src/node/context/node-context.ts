@@ -12,7 +12,7 @@ import type { FromNode } from "../../protocol/messages.ts";
 import type { Environment } from "./environment.ts";
 
 import type { NodeOptions } from "./node-options.ts";
-import type { ReplicatedState } from "./replicated-state.ts";
+import type { StateHost, ReplicatedState } from "./replicated-state.ts";
 
 export type LifecyclePhase = "open" | "closing" | "failed" | "closed";
 
@@ -32,6 +32,7 @@ export interface NodeContext {
   readonly transport: Transport | undefined;
   /** Sends a message to the caller, batched with the rest of this iteration's output. */
   readonly post: (message: FromNode) => void;
+  readonly log: StateHost["log"];
   /** Sends a frame to a member. Returns false if the connection is down or its send buffer is full. */
   readonly send: (to: MemberId, lane: Lane, frame: readonly Uint8Array[]) => boolean;
   /** Schedules an iteration. */

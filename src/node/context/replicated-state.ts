@@ -10,7 +10,7 @@ import type { SpaceRejection } from "../../core/kv/commands/no-space.ts";
 import type { SnapshotMeta } from "../../core/raft/message.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import type { EngineError } from "../../errors.ts";
-import type { AuthStaleness, CallId, FromNode, ToNode } from "../../protocol/messages.ts";
+import type { ReadCall, AuthStaleness, CallId, FromNode } from "../../protocol/messages.ts";
 import type { CallHandlers, CallKind } from "../../protocol/call-table.ts";
 import type { PendingCalls } from "./node-component.ts";
 import type { InternalWrite } from "../../protocol/internal-write.ts";
@@ -95,11 +95,7 @@ export interface StateHost {
   saveAuthEnabled(isEnabled: boolean): void;
 }
 
-export type ReadCall = Pick<
-  ToNode & { readonly kind: "read" },
-  "call" | "consistency" | "minRevision" | "maxStalenessMs" | "timeoutMs"
->;
-
+/** A custom state machine has no leases, history or shared memory, and omits the members that concern them. */
 export interface ReplicatedState extends PendingCalls {
   /** False while the state is being restored, during which nothing is applied. */
   readonly isReady: boolean;
@@ -118,12 +114,12 @@ export interface ReplicatedState extends PendingCalls {
   /** Returns whether the calling thread has too many unread results to accept a large one. */
   isCallerBehind?(call: CallId): boolean;
   /** Returns the lease clock reading of the next expiry, which takes an entry carrying that reading. */
-  nextExpiry(): number | undefined;
+  nextExpiry?(): number | undefined;
   /**
    * Does a slice of memory maintenance between entries. Returns true when there is nothing left to
    * do for now.
    */
-  maintain(): boolean;
+  maintain?(): boolean;
   /** The quantities that quotas limit: total logical bytes, the history among them, and the key count. */
   readonly usedBytes: number;
   readonly historyBytes: number;
@@ -139,21 +135,21 @@ export interface ReplicatedState extends PendingCalls {
   growthCost(record: Uint8Array, commands: number): GrowthCost;
   /**
    * Returns a copy of the batch with every growing command replaced by a rejection that all members
-   * understand, or undefined if the state has no such rejections.
+   * understand. Absent if the state has no such rejections.
    */
-  withoutGrowth(record: Uint8Array, commands: number, rejection: SpaceRejection, countsMoves: boolean): Uint8Array | undefined;
+  withoutGrowth?(record: Uint8Array, commands: number, rejection: SpaceRejection, countsMoves: boolean): Uint8Array;
   /**
    * Builds a batch that frees `bytes` of history, or as much as is allowed. Undefined if there is
    * nothing to free.
    */
-  compaction(bytes: number): StateBatch | undefined;
+  compaction?(bytes: number): StateBatch | undefined;
   /**
    * Builds the batch with which a leader enforces history retention by age or count. Undefined if
    * nothing is due at this lease clock reading.
    */
-  autoCompaction(clockMs: number): StateBatch | undefined;
+  autoCompaction?(clockMs: number): StateBatch | undefined;
   /** The lease clock reading at which autoCompaction() will next have something to propose, absent other changes. */
-  readonly autoCompactionAt: number;
+  readonly autoCompactionAt?: number;
   /** Undefined for a state without history. */
   readonly oldestRevisionAgeMs?: number;
   /** The key-value data, if this state has any. Only key-value data can be kept in a record store. */
@@ -171,33 +167,33 @@ export interface ReplicatedState extends PendingCalls {
    * Returns what a caller's thread needs to read without going through the node. Later additions
    * arrive as separate messages.
    */
-  shared(): (FromNode & { readonly kind: "opened" })["shared"];
+  shared?(): (FromNode & { readonly kind: "opened" })["shared"];
   /**
    * Called when Raft's commit index or leader lease changes, before any message that depends on the
    * change is sent.
    */
-  onRaftAdvanced(raft: Raft): void;
-  onApplied(): void;
+  onRaftAdvanced?(raft: Raft): void;
+  onApplied?(): void;
   /**
    * Publishes what callers' threads read without going through the node. If `raft` is undefined,
    * the node serves nothing.
    */
-  publish(raft: Raft | undefined): void;
+  publish?(raft: Raft | undefined): void;
   /**
    * Called once this node has applied everything that was committed when it first heard from a
    * leader since opening. Returns whether anything was waiting for that.
    */
-  onCaughtUp(now: number): boolean;
+  onCaughtUp?(now: number): boolean;
   /**
    * True while something is waiting for onCaughtUp(). Later writes and reads from local callers
    * queue behind it.
    */
-  readonly holdsCalls: boolean;
+  readonly holdsCalls?: boolean;
   readonly handlers: StateHandlers;
   /** Continues work that spans several iterations. Returns whether more can be done immediately. */
   pump(now: number): boolean;
   /** Returns the latest time for the next pump(). */
-  deadline(): number;
+  deadline?(): number;
   /** The latest time for the next expire(), or Infinity if no dedicated call is needed. */
   readonly expireAt: number;
   /**

@@ -6,7 +6,7 @@ import { KvMachine } from "../../core/kv/machine/machine.ts";
 import { createTable } from "../../core/kv/table/packed-table.ts";
 import { EngineError } from "../../errors.ts";
 import { createTestCluster } from "../../testing/test-cluster.ts";
-import { AutoCompactor, type RetentionPolicy } from "./auto-compaction.ts";
+import { isManualOnly, AutoCompactor, type RetentionPolicy } from "./auto-compaction.ts";
 import type { StateBatch } from "../context/replicated-state.ts";
 
 const KEY = new Uint8Array([107]);
@@ -95,14 +95,14 @@ test("changed limits are proposed immediately, and unlimited history is kept for
     maxBytes: Number.MAX_SAFE_INTEGER,
   };
   const compactor = new AutoCompactor(unlimited, machine);
-  assert.equal(compactor.isManualOnly, true);
+  assert.equal(isManualOnly(compactor.policy), true);
   const batch = compactor.nextBatch(machine, 0);
   assert.ok(batch !== undefined);
   apply(machine, 0, batch);
   assert.equal(machine.history.maxRevisions, Number.MAX_SAFE_INTEGER);
   assert.equal(compactor.dueAt(machine), Number.POSITIVE_INFINITY);
   const limited = new AutoCompactor(rules({ maxRevisions: 10 }), machine);
-  assert.equal(limited.isManualOnly, false);
+  assert.equal(isManualOnly(limited.policy), false);
   apply(machine, 0, limited.nextBatch(machine, 0)!);
   assert.equal(machine.readableFrom, machine.revision - 9);
   assert.equal(limited.nextBatch(machine, 0), undefined);

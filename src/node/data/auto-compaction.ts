@@ -37,6 +37,11 @@ export function toRetentionPolicy(options: NodeOptions): RetentionPolicy {
   return { ageMs: historyMs, minRevisions: minHistoryRevisions, maxRevisions: maxHistoryRevisions, maxBytes: maxHistoryBytes };
 }
 
+/** Returns whether history is removed only by manual compaction. */
+export function isManualOnly({ ageMs, maxRevisions, maxBytes }: RetentionPolicy): boolean {
+  return ageMs === Number.POSITIVE_INFINITY && maxRevisions === Number.MAX_SAFE_INTEGER && maxBytes === Number.MAX_SAFE_INTEGER;
+}
+
 interface Sample {
   readonly clockMs: number;
   readonly revision: number;
@@ -44,23 +49,17 @@ interface Sample {
 
 /** One per node. */
 export class AutoCompactor {
-  readonly #policy: RetentionPolicy;
+  readonly policy: RetentionPolicy;
   readonly #sampleIntervalMs: number;
   /** The revision that was current at each clock reading. Both values increase from sample to sample. */
   #samples: Sample[] = [];
 
   constructor(policy: RetentionPolicy, machine: KvMachine) {
-    this.#policy = policy;
+    this.policy = policy;
     // Without compaction by age, the samples serve only oldestRevisionAgeMs().
     const periodMs = Number.isFinite(policy.ageMs) ? policy.ageMs : HOUR_MS;
     this.#sampleIntervalMs = Math.max(HISTORY_SAMPLE_INTERVAL_MS_MIN, periodMs / HISTORY_SAMPLES_PER_PERIOD);
     this.reset(machine);
-  }
-
-  /** Whether history is removed only by manual compaction. */
-  get isManualOnly(): boolean {
-    const { ageMs, maxRevisions, maxBytes } = this.#policy;
-    return ageMs === Number.POSITIVE_INFINITY && maxRevisions === Number.MAX_SAFE_INTEGER && maxBytes === Number.MAX_SAFE_INTEGER;
   }
 
   /** Called when the state has been replaced. */
@@ -78,7 +77,7 @@ export class AutoCompactor {
    * Infinity for never.
    */
   dueAt(machine: KvMachine): number {
-    const { ageMs, minRevisions } = this.#policy;
+    const { ageMs, minRevisions } = this.policy;
     if (this.#limitsDiffer(machine)) return 0;
     const { readableFrom, revision } = machine;
     if (ageMs === Number.POSITIVE_INFINITY || revision - minRevisions <= readableFrom) return Number.POSITIVE_INFINITY;
@@ -107,7 +106,7 @@ export class AutoCompactor {
   /** Returns what a leader should propose at this lease clock reading, if anything. */
   nextBatch(machine: KvMachine, clockMs: number): StateBatch | undefined {
     if (clockMs < this.dueAt(machine)) return undefined;
-    const { ageMs, minRevisions, maxRevisions, maxBytes } = this.#policy;
+    const { ageMs, minRevisions, maxRevisions, maxBytes } = this.policy;
     const batch = new CommandBatch(128);
     if (this.#limitsDiffer(machine)) batch.limitHistory({ maxRevisions, maxBytes });
     if (clockMs >= this.#samples.at(-1)!.clockMs + this.#sampleIntervalMs) this.#addSample(clockMs, machine.revision);
@@ -123,13 +122,13 @@ export class AutoCompactor {
 
   /** Returns whether the state's limits differ from this policy. */
   #limitsDiffer({ history }: KvMachine): boolean {
-    return history.maxRevisions !== this.#policy.maxRevisions || history.maxBytes !== this.#policy.maxBytes;
+    return history.maxRevisions !== this.policy.maxRevisions || history.maxBytes !== this.policy.maxBytes;
   }
 
   #addSample(clockMs: number, revision: number): void {
     this.#samples.push({ clockMs, revision });
     // Only the newest of the sufficiently old samples is needed.
-    while (this.#samples.length > 2 && this.#samples[1]!.clockMs <= clockMs - this.#policy.ageMs) this.#samples.shift();
+    while (this.#samples.length > 2 && this.#samples[1]!.clockMs <= clockMs - this.policy.ageMs) this.#samples.shift();
     if (this.#samples.length > HISTORY_SAMPLES_MAX) this.#samples.shift();
   }
 }

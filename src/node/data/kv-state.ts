@@ -26,12 +26,11 @@ import {
   SHARED_OPEN,
   SHARED_WALL_OFFSET,
   type CallId,
-  type FromNode,
   type ToNode,
 } from "../../protocol/messages.ts";
 import type { Call, UnaryNodeCall } from "../../protocol/call-table.ts";
 import { PinnedHistoryLimiter } from "./pinned-history.ts";
-import { AutoCompactor, toRetentionPolicy } from "./auto-compaction.ts";
+import { isManualOnly, AutoCompactor, toRetentionPolicy } from "./auto-compaction.ts";
 import { KeepAliveManager } from "../../protocol/leases/lease-keep-alive.ts";
 import { LeaseQueries } from "./lease-queries.ts";
 import { MaintenanceCalls } from "./maintenance-calls.ts";
@@ -101,6 +100,7 @@ export class KvState implements ReplicatedState {
 
   constructor({ machine, host, clock, random, options }: KvStateOptions) {
     const { maxWatches, maxResponseBytes = RESULT_BYTES_MAX, maxIterationRecords, watchFragmentEvents } = options;
+    const { post } = host;
     this.#machine = machine;
     this.#maxResponseBytes = maxResponseBytes;
     this.#indexBytesFree = options.indexBytesFree ?? Number.POSITIVE_INFINITY;
@@ -109,13 +109,12 @@ export class KvState implements ReplicatedState {
     this.#clock = clock;
     this.#random = random;
     this.#watchLimit = new LimitWarning(maxWatches);
-    this.#watches = new NodeWatches(machine.kv, (message) => host.post(message), watchFragmentEvents);
-    this.#ranges = new RangeReads(machine.kv, (message) => host.post(message), {
+    this.#watches = new NodeWatches(machine.kv, post, watchFragmentEvents);
+    this.#ranges = new RangeReads(machine.kv, post, {
       maxResponseBytes,
       maxIterationRecords,
       clockMs: () => host.leaseClock(),
     });
-    const post = (message: FromNode): void => host.post(message);
     this.#leases = new LeaseQueries({
       machine: machine.kv,
       now: () => clock.now(),
@@ -291,7 +290,7 @@ export class KvState implements ReplicatedState {
   compaction(bytes: number): StateBatch | undefined {
     const { kv } = this.#machine;
     // With manual compaction only, keep the history unless it has already been compacted up to the current revision.
-    if (this.#compactor.isManualOnly && kv.readableFrom < kv.revision) return undefined;
+    if (isManualOnly(this.#compactor.policy) && kv.readableFrom < kv.revision) return undefined;
     const revision = kv.revisionToFree(bytes);
     if (revision === 0) return undefined;
     const freedBytes = kv.bytesFreedBy(revision);

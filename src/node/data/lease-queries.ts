@@ -13,6 +13,7 @@ import type { CallId, FromNode, ToNode } from "../../protocol/messages.ts";
 import { getUnreadBytes } from "../../protocol/call-table.ts";
 import type { UnreadResponses } from "./unread-responses.ts";
 import { LEASE_QUERY_SLICE_RECORDS, LEASE_LIST_SLICE_COMPARISONS, LEASE_QUERY_ITERATION_MS_MAX } from "../limits.ts";
+import { queueTimeoutError } from "../shutdown.ts";
 
 export type LeaseCall = ToNode & { readonly kind: "lease" | "leases" };
 
@@ -143,10 +144,7 @@ export class LeaseQueries {
   #timeOut({ call, reader }: PendingQuery): void {
     reader?.cancel();
     const { timeoutMs } = call;
-    this.#fail(
-      call.call,
-      new EngineError("TIMEOUT", `lease query timed out after ${timeoutMs} ms`, { timeoutMs, waitedFor: "queue" }),
-    );
+    this.#fail(call.call, queueTimeoutError(`lease query timed out after ${timeoutMs} ms`, timeoutMs));
   }
 
   #fail(call: CallId, error: EngineError): void {

@@ -31,6 +31,7 @@ import {
   SNAPSHOT_EXPORT_BUSY_WINDOW_MS,
   SNAPSHOT_EXPORT_CHUNK_BYTES_MAX,
 } from "../limits.ts";
+import { queueTimeoutError } from "../shutdown.ts";
 
 type HashCall = ToNode & { readonly kind: "hash" };
 type SnapshotCall = ToNode & { readonly kind: "snapshot" };
@@ -66,9 +67,7 @@ export interface MaintenanceCallsOptions {
 }
 
 export class MaintenanceCalls {
-  readonly #featureLevel: () => number;
-  readonly #post: (message: FromNode) => void;
-  readonly #now: () => number;
+  readonly #options: MaintenanceCallsOptions;
   #machine: KvMachine;
   /** Only the first is in progress. */
   readonly #hashes: PendingHash[] = [];
@@ -87,9 +86,7 @@ export class MaintenanceCalls {
 
   constructor(options: MaintenanceCallsOptions) {
     this.#machine = options.machine;
-    this.#now = () => options.now();
-    this.#post = (message) => options.post(message);
-    this.#featureLevel = () => options.featureLevel();
+    this.#options = options;
   }
 
   onHash(call: HashCall, now: number): void {
@@ -158,7 +155,7 @@ export class MaintenanceCalls {
     if (!reader.step(HASH_SLICE_RECORDS)) return true;
     this.#hashes.shift();
     const { hash, revision } = reader;
-    this.#post({ kind: "hash", call: call.call, hash, revision, compactRevision: this.#machine.readableFrom });
+    this.#options.post({ kind: "hash", call: call.call, hash, revision, compactRevision: this.#machine.readableFrom });
     return this.#hashes.length > 0;
   }
 
@@ -190,14 +187,21 @@ export class MaintenanceCalls {
     assert(!this.#machine.applying, "a snapshot starts between entries");
     if (this.#snapshots.size >= SNAPSHOT_EXPORTS_MAX) return this.#reject(call.call, "snapshots", SNAPSHOT_EXPORTS_MAX);
     const { revision, compactRevision, appliedIndex: index, clockMs } = this.#machine;
-    const description = { revision, compactRevision, index, clockMs, featureLevel: this.#featureLevel(), writtenBy: VERSION };
+    const description = {
+      revision,
+      compactRevision,
+      index,
+      clockMs,
+      featureLevel: this.#options.featureLevel(),
+      writtenBy: VERSION,
+    };
     const { etcdClusterId: clusterId } = call;
     const reader =
       clusterId !== undefined
         ? new SnapshotFileWriter(this.#machine.copy(), { clusterId, ...description })
         : readSnapshot(this.#machine);
     this.#snapshots.set(call.call, { reader, isFinished: false, usedAt: now });
-    this.#post({ kind: "snapshot", call: call.call, description, bytes: new Uint8Array(0), last: false });
+    this.#options.post({ kind: "snapshot", call: call.call, description, bytes: new Uint8Array(0), last: false });
   }
 
   #readChunk(call: SnapshotCall, now: number): void {
@@ -206,25 +210,19 @@ export class MaintenanceCalls {
     if (maxRetainedBytes !== undefined) return this.#fail(call.call, snapshotTooSlowError(maxRetainedBytes));
     if (snapshot === undefined) {
       const timeoutMs = SNAPSHOT_EXPORT_IDLE_MS;
-      this.#fail(
-        call.call,
-        new EngineError("TIMEOUT", `snapshot aborted: no chunk was requested for ${timeoutMs} ms`, {
-          timeoutMs,
-          waitedFor: "queue",
-        }),
-      );
+      this.#fail(call.call, queueTimeoutError(`snapshot aborted: no chunk was requested for ${timeoutMs} ms`, timeoutMs));
       return;
     }
     snapshot.usedAt = now;
     // A slice can be empty if it scanned many records and included none.
-    const startedAt = this.#now();
+    const startedAt = this.#options.now();
     const bytes = snapshot.isFinished
       ? undefined
       : snapshot.reader.read(SNAPSHOT_EXPORT_CHUNK_BYTES_MAX, SNAPSHOT_EXPORT_CHUNK_BYTES);
-    const endedAt = this.#now();
+    const endedAt = this.#options.now();
     this.#pausedUntil = endedAt + Math.min(SNAPSHOT_EXPORT_PAUSE_MS_MAX, (endedAt - startedAt) * SNAPSHOT_EXPORT_PAUSE_FACTOR);
     if (bytes === undefined) snapshot.isFinished = true;
-    this.#post({
+    this.#options.post({
       kind: "snapshot",
       call: call.call,
       description: undefined,
@@ -262,10 +260,7 @@ export class MaintenanceCalls {
       if (deadline > now) continue;
       this.cancel(call.call);
       const { timeoutMs } = call;
-      this.#fail(
-        call.call,
-        new EngineError("TIMEOUT", `the node did not respond within ${timeoutMs} ms`, { timeoutMs, waitedFor: "queue" }),
-      );
+      this.#fail(call.call, queueTimeoutError(`the node did not respond within ${timeoutMs} ms`, timeoutMs));
     }
     for (const [id, { usedAt }] of [...this.#snapshots]) if (usedAt + SNAPSHOT_EXPORT_IDLE_MS <= now) this.cancel(id);
     return this.expireAt;
@@ -291,6 +286,6 @@ export class MaintenanceCalls {
   }
 
   #fail(call: CallId, error: EngineError): void {
-    this.#post({ kind: "failed", call, error: toWire(error) });
+    this.#options.post({ kind: "failed", call, error: toWire(error) });
   }
 }

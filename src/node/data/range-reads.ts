@@ -12,7 +12,7 @@ import type { RangeReader } from "../../core/kv/reads/range-reader.ts";
 import type { ReadOnlyTxn } from "../../core/kv/machine/read-only-txn.ts";
 import { EngineError, invalidArgument, toWire } from "../../errors.ts";
 import { RETRY_AFTER_QUEUE_MS } from "../../host/limits.ts";
-import type { CallId, FromNode, ToNode } from "../../protocol/messages.ts";
+import type { CallId, FromNode } from "../../protocol/messages.ts";
 import { ScanPins } from "./scan-pins.ts";
 import { UnreadResponses } from "./unread-responses.ts";
 import {
@@ -26,17 +26,17 @@ import {
 } from "../limits.ts";
 import { parseListingQuery } from "./listings/listing-query.ts";
 import { ListingReader } from "./listings/listing-reader.ts";
+import { queueTimeoutError } from "../shutdown.ts";
+import type { Call } from "../../protocol/call-table.ts";
 
-type RangeCall = ToNode & { readonly kind: "range" };
-type TxnCall = ToNode & { readonly kind: "readTxn" };
-type ListingCall = ToNode & { readonly kind: "listing" };
-type PointReadCall = ToNode & { readonly kind: "read" };
+type SlicedCall = Call<"range" | "readTxn" | "listing">;
+type SlicedReader = RangeReader | ReadOnlyTxn | ListingReader;
 
 interface QueuedRead {
-  readonly call: RangeCall | TxnCall | ListingCall | PointReadCall;
+  readonly call: SlicedCall | Call<"read">;
   readonly deadline: number;
   /** Undefined until the first slice, so that a queued range holds no memory. */
-  reader: RangeReader | ReadOnlyTxn | ListingReader | undefined;
+  reader: SlicedReader | undefined;
   /** The store's revision when the reader was created, which is the read's linearization point. */
   storeRevision: number;
 }
@@ -144,7 +144,7 @@ export class RangeReads {
     return this.#queue.length > blocked.length;
   }
 
-  #servePointReads(call: PointReadCall): void {
+  #servePointReads(call: Call<"read">): void {
     const { reads, count, revision, modRevisions } = call;
     if (modRevisions !== undefined) {
       const results = this.#machine.readVersions(reads, modRevisions, OMITTED_VALUES_READ_BYTES_MAX);
@@ -162,7 +162,7 @@ export class RangeReads {
   }
 
   /** Returns undefined if the call is invalid, in which case it has already been failed. */
-  #createReader(call: RangeCall | TxnCall | ListingCall): QueuedRead["reader"] {
+  #createReader(call: SlicedCall): QueuedRead["reader"] {
     if (call.kind === "listing") {
       const query = parseListingQuery(call.query);
       if (query !== undefined)
@@ -187,12 +187,7 @@ export class RangeReads {
     return undefined;
   }
 
-  #finish(
-    call: RangeCall | TxnCall | ListingCall,
-    reader: RangeReader | ReadOnlyTxn | ListingReader,
-    storeRevision: number,
-    now: number,
-  ): void {
+  #finish(call: SlicedCall, reader: SlicedReader, storeRevision: number, now: number): void {
     const result = reader.result();
     if ("rejected" in result) {
       this.#fail(
@@ -267,10 +262,7 @@ export class RangeReads {
       }
       queued.reader?.cancel();
       const { timeoutMs } = queued.call;
-      this.#fail(
-        queued.call.call,
-        new EngineError("TIMEOUT", `read timed out after ${timeoutMs} ms`, { timeoutMs, waitedFor: "queue" }),
-      );
+      this.#fail(queued.call.call, queueTimeoutError(`read timed out after ${timeoutMs} ms`, timeoutMs));
       return false;
     });
     this.#expireAt = Math.min(nextDeadline, this.#scanPins.expire(now), this.#valuePins.expire(now));

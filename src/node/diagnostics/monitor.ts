@@ -63,7 +63,7 @@ export class Monitor implements PolledComponent {
     this.startedAtMs = Math.round(this.#clock.wallNow());
     this.sampler = new Sampler(this.#clock, context.state);
     this.events = new EventLog(this.#clock);
-    this.slowRequests = new SlowRequestLog(context.post);
+    this.slowRequests = new SlowRequestLog(context.log);
   }
 
   start(): void {
@@ -97,10 +97,6 @@ export class Monitor implements PolledComponent {
 
   poll(raft: Raft, now: number): void {
     this.timeline.onCommitted(raft.commitIndex, Math.max(now, this.#inlineAppend.to));
-  }
-
-  deadline(): number {
-    return Number.POSITIVE_INFINITY;
   }
 
   /** Called with each call that the node admits. */

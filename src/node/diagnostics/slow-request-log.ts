@@ -10,7 +10,7 @@ export class SlowRequestLog {
   readonly recent: EncodedSlowRequest[] = [];
   /** Number of slow batches, including the suppressed ones. */
   total = 0;
-  readonly #post: NodeContext["post"];
+  readonly #log: NodeContext["log"];
   #windowEndsAt = Number.NEGATIVE_INFINITY;
   #loggedInWindow = 0;
   #slowestInWindowMs = 0;
@@ -18,8 +18,8 @@ export class SlowRequestLog {
   #unrecorded = 0;
   #unlogged = 0;
 
-  constructor(post: NodeContext["post"]) {
-    this.#post = post;
+  constructor(log: NodeContext["log"]) {
+    this.#log = log;
   }
 
   /** `describe` is called only if the request is not suppressed. */
@@ -41,7 +41,7 @@ export class SlowRequestLog {
     const entries = Object.entries({ ...request, recordedAtMs: undefined, suppressed: this.#unlogged || undefined });
     const fields = Object.fromEntries(entries.filter(([, value]) => value !== undefined)) as Record<string, string | number>;
     this.#unrecorded = this.#unlogged = 0;
-    this.#post({ kind: "log", level: "warn", message: SLOW_REQUEST_MESSAGE, fields });
+    this.#log("warn", SLOW_REQUEST_MESSAGE, fields);
   }
 
   /** Logs how many requests were suppressed at the end of a burst. */
@@ -49,6 +49,6 @@ export class SlowRequestLog {
     if (this.#unlogged === 0 || now < this.#windowEndsAt) return;
     const fields = { suppressed: this.#unlogged };
     this.#unlogged = 0;
-    this.#post({ kind: "log", level: "warn", message: "more slow requests were not logged", fields });
+    this.#log("warn", "more slow requests were not logged", fields);
   }
 }

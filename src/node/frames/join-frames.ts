@@ -11,6 +11,7 @@ import { areDialable, parseMemberEndpoints } from "../../host/address.ts";
 import type { SnapshotMeta } from "../../core/raft/message.ts";
 import { parseSnapshotMeta, PEER_PROTOCOL } from "./peer-frames.ts";
 import { JOIN_TEXT_LENGTH_MAX } from "../limits.ts";
+import { parsedFields, isListOf } from "../../core/ascii-json.ts";
 
 export interface JoinRequest {
   /** The node's record for the configuration. */
@@ -69,7 +70,7 @@ export function decodeJoinRequest(bytes: Uint8Array): JoinRequest | undefined {
   if (
     member === undefined ||
     !isFeatureLevel(featureLevel) ||
-    !isIncarnationList(lost) ||
+    !isListOf(lost, MEMBERS_MAX, isText) ||
     (clusterId !== undefined && !isMemberId(clusterId)) ||
     (state !== undefined && state !== "user")
   )
@@ -105,8 +106,7 @@ export function decodeMembershipResponse(bytes: Uint8Array): boolean {
 
 /** Decodes the record that a non-member sends about itself, which has no client addresses. */
 export function decodeApplicantRecord(record: unknown): MemberRecord | undefined {
-  if (typeof record !== "object" || record === null) return undefined;
-  const { id, name, peerAddress, incarnation, promotable } = record as Readonly<Record<string, unknown>>;
+  const { id, name, peerAddress, incarnation, promotable } = parsedFields(record);
   if (!isMemberName(name) || !isText(peerAddress) || parseMemberEndpoints(peerAddress) === undefined) return undefined;
   if (!isMemberId(id) || !isMemberId(incarnation) || typeof promotable !== "boolean") return undefined;
   const member: MemberRecord = { id, name, peerAddress, clientAddresses: [], incarnation, promotable };
@@ -119,7 +119,7 @@ export function encodeJoinResponse(response: JoinResponse): Uint8Array {
 
 export function decodeJoinResponse(bytes: Uint8Array): JoinResponse | undefined {
   const { kind, clusterId, id, index, initialBase, address, reason, lost } = decodeFields(bytes);
-  if (kind === "lost") return isIncarnationList(lost) ? { kind, lost } : undefined;
+  if (kind === "lost") return isListOf(lost, MEMBERS_MAX, isText) ? { kind, lost } : undefined;
   if (kind === "wait") return isText(reason) ? { kind, reason } : { kind };
   if (kind === "redirect") return isText(address) ? { kind, address } : undefined;
   if (kind === "rejected") return isText(reason) ? { kind, reason } : undefined;
@@ -127,10 +127,6 @@ export function decodeJoinResponse(bytes: Uint8Array): JoinResponse | undefined 
   if (kind !== "joined" || meta === undefined || !isMemberId(clusterId) || !isMemberId(id) || !Number.isSafeInteger(index))
     return undefined;
   return { kind, clusterId, id, index: index as number, initialBase: meta };
-}
-
-function isIncarnationList(value: unknown): value is readonly string[] {
-  return Array.isArray(value) && value.length <= MEMBERS_MAX && value.every(isText);
 }
 
 /** Returns whether the value is a string of 1 to 1,000 characters. */

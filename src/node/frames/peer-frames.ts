@@ -72,17 +72,19 @@ export interface SnapshotAckFrame {
 
 const OUTCOMES = ["receiving", "installed", "rejected", "installing"] as const;
 
-function createFrame(type: number, bytes: number): { readonly frame: Uint8Array; readonly view: DataView } {
-  const frame = new Uint8Array(bytes);
+/** Every frame starts with its type, seven bytes of flags, and two counts. */
+function createHeader(type: number, first: number, second: number): { readonly frame: Uint8Array; readonly view: DataView } {
+  const frame = new Uint8Array(24);
+  const view = new DataView(frame.buffer);
   frame[0] = type;
-  return { frame, view: new DataView(frame.buffer) };
+  view.setFloat64(8, first, true);
+  view.setFloat64(16, second, true);
+  return { frame, view };
 }
 
 export function encodeForward(forward: ForwardFrame): readonly Uint8Array[] {
-  const { frame, view } = createFrame(FRAME_FORWARD, 24);
+  const { frame } = createHeader(FRAME_FORWARD, forward.term, forward.ordinal);
   frame[1] = forward.isUrgent ? 1 : 0;
-  view.setFloat64(8, forward.term, true);
-  view.setFloat64(16, forward.ordinal, true);
   return [frame, forward.record];
 }
 
@@ -97,12 +99,10 @@ export function decodeForward(frame: Uint8Array): ForwardFrame | undefined {
 
 /** Encodes an acknowledgment or, given FRAME_FORWARD_PROBE, a probe. */
 export function encodeForwardAck(ack: ForwardAckFrame, type: number = FRAME_FORWARD_ACK): readonly Uint8Array[] {
-  const { frame, view } = createFrame(type, 24);
+  const { frame, view } = createHeader(type, ack.term, ack.nextOrdinal);
   frame[1] = ack.isUrgent ? 1 : 0;
   frame[2] = ack.attempt;
   view.setUint32(4, ack.bootId, true);
-  view.setFloat64(8, ack.term, true);
-  view.setFloat64(16, ack.nextOrdinal, true);
   return [frame];
 }
 
@@ -117,9 +117,7 @@ export function decodeForwardAck(frame: Uint8Array): ForwardAckFrame | undefined
 }
 
 export function encodeSnapshotBegin(begin: SnapshotBeginFrame): readonly Uint8Array[] {
-  const { frame, view } = createFrame(FRAME_SNAPSHOT_BEGIN, 24);
-  view.setFloat64(8, begin.term, true);
-  view.setFloat64(16, begin.transfer, true);
+  const { frame } = createHeader(FRAME_SNAPSHOT_BEGIN, begin.term, begin.transfer);
   // A clock mark is meaningful only on the machine that made it.
   const { clockMark: _, ...meta } = begin.meta;
   return [frame, encodeJson(meta)];
@@ -135,9 +133,7 @@ export function decodeSnapshotBegin(frame: Uint8Array): SnapshotBeginFrame | und
 }
 
 export function encodeSnapshotChunk(chunk: SnapshotChunkFrame): readonly Uint8Array[] {
-  const { frame, view } = createFrame(FRAME_SNAPSHOT_CHUNK, 24);
-  view.setFloat64(8, chunk.transfer, true);
-  view.setFloat64(16, chunk.offset, true);
+  const { frame } = createHeader(FRAME_SNAPSHOT_CHUNK, chunk.transfer, chunk.offset);
   return [frame, chunk.bytes];
 }
 
@@ -150,10 +146,8 @@ export function decodeSnapshotChunk(frame: Uint8Array): SnapshotChunkFrame | und
 }
 
 export function encodeSnapshotAck(ack: SnapshotAckFrame): readonly Uint8Array[] {
-  const { frame, view } = createFrame(FRAME_SNAPSHOT_ACK, 24);
+  const { frame, view } = createHeader(FRAME_SNAPSHOT_ACK, ack.transfer, ack.received);
   view.setUint8(1, OUTCOMES.indexOf(ack.outcome));
-  view.setFloat64(8, ack.transfer, true);
-  view.setFloat64(16, ack.received, true);
   return [frame];
 }
 

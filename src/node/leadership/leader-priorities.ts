@@ -77,7 +77,7 @@ export class LeaderPriorities implements PolledComponent {
   }
 
   #maybeTransfer(raft: Raft, now: number): void {
-    const { options, phase, identity, post } = this.#context;
+    const { options, phase, identity, log } = this.#context;
     const { electionTimeoutMs } = options;
     for (const [id, report] of this.#reports)
       if (raft.term !== this.#term || !this.#isValid(report, now)) this.#reports.delete(id);
@@ -95,6 +95,6 @@ export class LeaderPriorities implements PolledComponent {
     this.#nextAttemptAt = now + this.#backoffTimeouts * electionTimeoutMs;
     this.#backoffTimeouts = nextBackoff(this.#backoffTimeouts, PRIORITY_BACKOFF_TIMEOUTS_MIN, PRIORITY_BACKOFF_TIMEOUTS_MAX);
     const fields = { name: identity.name, to: best[0], priority: best[1].priority };
-    post({ kind: "log", level: "info", message: "transferring leadership to a member with a higher priority", fields });
+    log("info", "transferring leadership to a member with a higher priority", fields);
   }
 }

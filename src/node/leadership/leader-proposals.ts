@@ -35,7 +35,7 @@ export class LeaderProposals implements PolledComponent {
    */
   #proposeExpiry(raft: Raft): void {
     const { state } = this.#context;
-    const dueAt = state.nextExpiry();
+    const dueAt = state.nextExpiry?.();
     if (
       dueAt === undefined ||
       dueAt > raft.leaseClock() ||
@@ -53,7 +53,7 @@ export class LeaderProposals implements PolledComponent {
   #proposeCompaction(raft: Raft): void {
     const { state, identity, bootId } = this.#context;
     if (this.#compactionEntry.term === raft.term && state.appliedIndex < this.#compactionEntry.index) return;
-    const batch = state.autoCompaction(raft.leaseClock());
+    const batch = state.autoCompaction?.(raft.leaseClock());
     if (batch === undefined) return;
     // Sequence 0 means that no call is waiting for this batch.
     writeBatchHeader(batch.record, { origin: identity.memberId, bootId, sequence: 0, commands: batch.commands });
@@ -65,7 +65,7 @@ export class LeaderProposals implements PolledComponent {
     const { state, phase } = this.#context;
     // Applying the in-flight entries will trigger another check.
     if (phase !== "open" || raft.lastIndex > state.appliedIndex) return Number.POSITIVE_INFINITY;
-    const dueAt = Math.min(state.nextExpiry() ?? Number.POSITIVE_INFINITY, state.autoCompactionAt);
+    const dueAt = Math.min(state.nextExpiry?.() ?? Number.POSITIVE_INFINITY, state.autoCompactionAt ?? Number.POSITIVE_INFINITY);
     return dueAt < Number.POSITIVE_INFINITY ? now + Math.max(1, dueAt - raft.leaseClock()) : dueAt;
   }
 }

@@ -60,6 +60,7 @@ export class TimeMarks implements PolledComponent {
     return raft.leader === undefined;
   }
 
+  /** Needs no deadline: heartbeats and writes cause iterations, and without writes, no timestamp is needed. */
   poll(raft: Raft, now: number): void {
     const { term, wallNow } = raft;
     const offsetMs = wallNow - now;
@@ -76,11 +77,6 @@ export class TimeMarks implements PolledComponent {
     }
     this.#own = { term, offsetMs };
     this.#dueAt = now + WALL_CLOCK_REPORT_INTERVAL_MS;
-  }
-
-  /** Heartbeats and writes cause iterations, and without writes, no timestamp is needed. */
-  deadline(): number {
-    return Number.POSITIVE_INFINITY;
   }
 
   /** Appends a mark if one is needed. Returns false if Raft accepts no proposal at the moment. */
@@ -120,7 +116,7 @@ export class TimeMarks implements PolledComponent {
     const isSkewed = Math.abs(skewMs) > WALL_CLOCK_SKEW_MS_MAX;
     if (isSkewed && !this.#isSkewed) {
       const message = "this member's clock disagrees with the other voters, so revisions are timestamped by theirs; check NTP";
-      this.#context.post({ kind: "log", level: "warn", message, fields: { skewMs: Math.round(skewMs) } });
+      this.#context.log("warn", message, { skewMs: Math.round(skewMs) });
     }
     this.#isSkewed = isSkewed;
   }

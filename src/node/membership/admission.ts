@@ -34,18 +34,11 @@ export class Admission implements PolledComponent {
   readonly #onDialed: (name: string) => void;
 
   /** `onDialed` is invoked when a member of a cluster dials this node before it has a cluster. */
-  constructor(
-    context: NodeContext,
-    dependencies: {
-      readonly bootstrapLogger: BootstrapLogger;
-      readonly levels: FeatureLevels;
-      readonly onDialed: (name: string) => void;
-    },
-  ) {
+  constructor(context: NodeContext, bootstrapLogger: BootstrapLogger, levels: FeatureLevels, onDialed: (name: string) => void) {
     this.#context = context;
-    this.#onDialed = dependencies.onDialed;
-    this.#bootstrapLogger = dependencies.bootstrapLogger;
-    this.#featureLevels = dependencies.levels;
+    this.#onDialed = onDialed;
+    this.#bootstrapLogger = bootstrapLogger;
+    this.#featureLevels = levels;
   }
 
   hello(): Hello {
@@ -201,10 +194,6 @@ export class Admission implements PolledComponent {
   poll(raft: Raft): void {
     this.#leader = raft.leader;
     this.setPeers();
-  }
-
-  deadline(): number {
-    return Number.POSITIVE_INFINITY;
   }
 
   setPeers(): void {

@@ -129,9 +129,9 @@ export class Autopilot implements PolledComponent {
     });
     const names = unreachable.map((id) => memberName(raft, id)).join(", ");
     if (raft.proposeConfiguration({ voters, learners, members }) !== undefined) return false;
-    const { post, identity } = this.#context;
+    const { log, identity } = this.#context;
     const unreachableMs = Math.round(Math.min(...unreachable.map((id) => this.#unreachableMs.get(id) ?? 0)));
-    post({ kind: "log", level: "warn", message, fields: { name: identity.name, unreachable: names, unreachableMs, ...fields } });
+    log("warn", message, { name: identity.name, unreachable: names, unreachableMs, ...fields });
     return true;
   }
 }

@@ -13,13 +13,11 @@ const ALL_MEMBERS_REASON =
 
 export class BootstrapLogger {
   readonly #context: NodeContext;
-  readonly #log: (level: "info" | "warn", message: string, fields: Readonly<Record<string, string>>) => void;
   readonly #warned = new Set<string>();
   #timer: Timer | undefined;
 
   constructor(context: NodeContext) {
     this.#context = context;
-    this.#log = (level, message, fields) => context.post({ kind: "log", level, message, fields });
   }
 
   /** Starts reporting. `waitsFor` describes what this member is waiting for. */
@@ -41,7 +39,7 @@ export class BootstrapLogger {
 
   #logWaiting(waitsFor: string): void {
     const members = formatBootstrapList(this.#context.identity.bootstrap ?? {});
-    this.#log("info", "waiting for all initial members to bootstrap the cluster", {
+    this.#context.log("info", "waiting for all initial members to bootstrap the cluster", {
       waitsFor,
       members,
       reason: ALL_MEMBERS_REASON,
@@ -54,7 +52,7 @@ export class BootstrapLogger {
     const { name, clusterId: cluster, bootstrap, restored } = this.#context.identity;
     const content = restored === undefined ? "empty" : "restored from a backup";
     const members = bootstrap === undefined ? name : formatBootstrapList(bootstrap);
-    this.#log("info", `bootstrapped a new cluster: ${content}`, { name, cluster, members });
+    this.#context.log("info", `bootstrapped a new cluster: ${content}`, { name, cluster, members });
   }
 
   /** Reports a peer that belongs to, or is waiting for, a different cluster. */
@@ -75,7 +73,13 @@ export class BootstrapLogger {
     if (this.#warned.has(key) || this.#warned.size >= BOOTSTRAP_WARNINGS_MAX) return;
     this.#warned.add(key);
     const members = bootstrap === undefined ? {} : { members: formatBootstrapList(bootstrap) };
-    this.#log("warn", message, { name, ...members, other: peer, peerReason: reason, ...(error === undefined ? {} : { error }) });
+    this.#context.log("warn", message, {
+      name,
+      ...members,
+      other: peer,
+      peerReason: reason,
+      ...(error === undefined ? {} : { error }),
+    });
     this.#context.wake();
   }
 }

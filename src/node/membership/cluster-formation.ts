@@ -77,7 +77,7 @@ export class ClusterFormation implements NodeComponent {
       return this.#options.logger.onBootstrapped();
     const { name, clusterId: cluster } = this.#context.identity;
     const message = "bootstrapped a single-node cluster, because `peer` was set without `bootstrap`";
-    this.#context.post({ kind: "log", level: "warn", message, fields: { name, cluster } });
+    this.#context.log("warn", message, { name, cluster });
   }
 
   #startBootstrap(): void {
@@ -152,7 +152,7 @@ export class ClusterFormation implements NodeComponent {
     this.#options.logger.stop();
     const { name, memberId } = this.#context.identity;
     const message = "this member's disk was lost; rejoining the cluster as a new member";
-    this.#context.post({ kind: "log", level: "warn", message, fields: { name, member: memberId } });
+    this.#context.log("warn", message, { name, member: memberId });
     this.#startJoining();
   }
 
@@ -161,14 +161,14 @@ export class ClusterFormation implements NodeComponent {
     if (this.#context.identity.removedFrom !== undefined) {
       const message =
         "this member was removed from the cluster; rejoining as a new member and keeping the old files in the data directory";
-      this.#context.post({ kind: "log", level: "warn", message, fields: { name: this.#context.identity.name } });
+      this.#context.log("warn", message, { name: this.#context.identity.name });
     }
     const { corruption } = this.#options;
     if (corruption !== undefined) {
       const message =
         "the data directory is corrupt; its files stay in place until a quorum of the other members admits a replacement";
       const fields = { name: this.#context.identity.name, reason: corruption.message };
-      this.#context.post({ kind: "log", level: "error", message, fields });
+      this.#context.log("error", message, fields);
     }
     this.#joiner = new Joiner(this.#context, this.#options.peerProblems, ({ clusterId, id, index, initialBase }) => {
       // The pending write may activate this member in a new cluster. If not, the others reject it
@@ -201,10 +201,10 @@ export class ClusterFormation implements NodeComponent {
   }
 
   async #quarantineFiles(): Promise<void> {
-    const { storage, identity, post } = this.#context;
+    const { storage, identity, log } = this.#context;
     const subdirectory = `corrupt-${identity.memberId}`;
     await storage.archiveCorrupt!(subdirectory, encodeIdentity(identity));
     const message = "moved the corrupt files to a subdirectory of the data directory; recovering from the other members";
-    post({ kind: "log", level: "warn", message, fields: { name: identity.name, subdirectory } });
+    log("warn", message, { name: identity.name, subdirectory });
   }
 }

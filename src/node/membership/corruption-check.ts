@@ -97,8 +97,7 @@ export class CorruptionCheck implements PolledComponent {
   }
 
   #startRound({ term, round, revision }: Omit<DataHashFrame, "hash">): void {
-    this.#hasher?.cancel();
-    this.#hasher = undefined;
+    this.#abandonRound();
     this.#round = { term, round, revision };
     this.#hashes.clear();
     this.#isHashPending = true;
@@ -165,7 +164,7 @@ export class CorruptionCheck implements PolledComponent {
   }
 
   #compareHashes(raft: Raft): void {
-    const { post, identity } = this.#context;
+    const { log, identity } = this.#context;
     const hasMajority = (hash: number): boolean =>
       tallyVotes(raft.configuration, (id) => (this.#hashes.has(id) ? this.#hashes.get(id) === hash : undefined)) === "won";
     const majorityHash = [...new Set(this.#hashes.values())].find(hasMajority);
@@ -176,12 +175,12 @@ export class CorruptionCheck implements PolledComponent {
     const fields = { name: identity.name, revision: this.#round.revision, hash: localHash };
     if (majorityHash !== undefined) {
       if (localHash !== majorityHash && identity.isDiverged !== true)
-        post({ kind: "log", level: "error", message: "this member's data has diverged from the majority's", fields });
+        log("error", "this member's data has diverged from the majority's", fields);
       // A snapshot that is still in flight would be older than the data, which is now correct.
       if (localHash === majorityHash && !this.#options.isReceiving()) raft.needsSnapshot = false;
       this.#options.onChecked(localHash === majorityHash);
     } else if (raft.role === "leader" && raft.configuration.members.every(({ id }) => this.#hashes.has(id)))
-      post({ kind: "log", level: "error", message: "members' data has diverged, and no majority agrees", fields });
+      log("error", "members' data has diverged, and no majority agrees", fields);
   }
 
   #setDiverged(members: readonly MemberId[]): void {

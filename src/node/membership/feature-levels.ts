@@ -101,7 +101,7 @@ export class FeatureLevels implements PolledComponent {
     if (level <= FEATURE_LEVEL) return false;
     const { message: reason } = newerFeatureLevelError(`data from member ${peer}`, { found: level });
     const message = "dropping data with an unsupported feature level";
-    if (!this.#rejectedAt.has(peer)) this.#context.post({ kind: "log", level: "error", message, fields: { reason } });
+    if (!this.#rejectedAt.has(peer)) this.#context.log("error", message, { reason });
     this.#rejectedAt.set(peer, this.#context.environment.clock.now());
     return true;
   }

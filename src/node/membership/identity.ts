@@ -3,7 +3,7 @@
  * twice and a directory is never used under another name.
  */
 import { decodeJson, encodeJson } from "../../host/text.ts";
-import type { Identity, RestoredBackup } from "../context/node-context.ts";
+import type { Identity } from "../context/node-context.ts";
 import { FEATURE_LEVEL } from "../../core/feature-levels.ts";
 import { EngineError } from "../../errors.ts";
 import { randomId, type Random } from "../../host/random.ts";
@@ -26,15 +26,9 @@ export function decodeIdentity(bytes: Uint8Array): Identity {
 
 /** Returns a member's initial identity. A multi-member cluster gets its ID later (bootstrap.ts). */
 export function createIdentity(
-  options: {
-    readonly name: string;
-    readonly bootstrap: Readonly<Record<string, string>> | undefined;
-    readonly state?: "user" | undefined;
-    readonly restored?: RestoredBackup | undefined;
-  },
+  { name, bootstrap, state, restored }: Pick<Identity, "name" | "bootstrap" | "state" | "restored">,
   random: Random,
 ): Identity {
-  const { name, bootstrap, state, restored } = options;
   const ids = {
     memberId: randomId(random),
     incarnation: randomId(random),

@@ -25,7 +25,6 @@ import { PEER_PROTOCOL } from "../frames/peer-frames.ts";
 import { FEATURE_LEVEL } from "../../core/feature-levels.ts";
 import { MEMBERS_MAX } from "../../core/limits.ts";
 import type { Configuration, MemberId, MemberRecord } from "../../core/raft/configuration.ts";
-import { isJoint } from "../../core/raft/membership.ts";
 import type { SnapshotMeta } from "../../core/raft/message.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import { endpointsOverlap } from "../../host/address.ts";
@@ -48,13 +47,12 @@ import {
   decodeFields,
 } from "../frames/join-frames.ts";
 import { JOIN_REQUEST_TTL_MS, JOIN_RETRY_MS, JOIN_REJECTED_RETRY_MS } from "../limits.ts";
+import { isConfigurationSettled } from "./member-changes.ts";
 
 const NO_LEADER =
   "no leader: a majority of voters must be up with their disks intact. If the disks are lost, use `d-engine recover`";
 
-type Applicant = Pick<JoinRequest, "record" | "replaces" | "featureLevel">;
-
-interface PendingJoin extends Pick<JoinRequest, "record" | "replaces" | "lost" | "featureLevel"> {
+interface PendingJoin extends JoinRequest {
   readonly deadline: number;
 }
 
@@ -84,7 +82,8 @@ export class JoinRequests implements PolledComponent {
     return encodeJoinResponse(this.#decide(request, isTrusted));
   }
 
-  #decide({ record, state, replaces, lost, featureLevel, clusterId }: JoinRequest, isTrusted: boolean): JoinResponse {
+  #decide(request: JoinRequest, isTrusted: boolean): JoinResponse {
+    const { record, state, clusterId } = request;
     const { raft, identity, phase, environment, wake } = this.#context;
     if (raft === undefined || phase !== "open") return { kind: "wait" };
     const { members } = raft.configuration;
@@ -110,7 +109,7 @@ export class JoinRequests implements PolledComponent {
         initialBase: createJoinBase(raft),
       };
     }
-    const rejection = this.#validate(raft, { record, replaces, featureLevel });
+    const rejection = this.#validate(raft, request);
     if (rejection !== undefined) return reject(rejection);
     if (raft.role !== "leader") {
       for (const { id, name } of members) if (name === record.name) this.#lostDisks.record(id);
@@ -120,22 +119,16 @@ export class JoinRequests implements PolledComponent {
         : { kind: "redirect", address: leader.peerAddress };
     }
     if (isNamesakeActive(raft, record)) return { kind: "wait", reason: `member ${record.name} is still responding` };
-    if (!listsReplacedDisks(raft.configuration, { record, lost }))
+    if (!listsReplacedDisks(raft.configuration, request))
       return { kind: "lost", lost: incarnationsByName(raft.configuration, record) };
     if (this.#requests.size < MEMBERS_MAX)
-      this.#requests.set(record.id, {
-        record,
-        replaces,
-        lost,
-        featureLevel,
-        deadline: environment.clock.now() + JOIN_REQUEST_TTL_MS,
-      });
+      this.#requests.set(record.id, { ...request, deadline: environment.clock.now() + JOIN_REQUEST_TTL_MS });
     wake();
     return { kind: "wait" };
   }
 
   /** A member that has just joined counts as alive even though it is not responding yet, so that its address stays reserved. */
-  #validate(raft: Raft, applicant: Applicant): string | undefined {
+  #validate(raft: Raft, applicant: JoinRequest): string | undefined {
     const now = this.#context.environment.clock.now();
     for (const [id, deadline] of this.#connectDeadlines) if (now > deadline) this.#connectDeadlines.delete(id);
     return validateApplicant(raft, applicant, (id) => this.#connectDeadlines.has(id) || isMemberActive(raft, id));
@@ -143,10 +136,6 @@ export class JoinRequests implements PolledComponent {
 
   isIdle(): boolean {
     return this.#requests.size === 0;
-  }
-
-  deadline(): number {
-    return Number.POSITIVE_INFINITY;
   }
 
   poll(raft: Raft, now: number): void {
@@ -161,7 +150,7 @@ export class JoinRequests implements PolledComponent {
         isNamesakeActive(raft, record) ||
         !listsReplacedDisks(raft.configuration, request);
       if (isDone || hasConflict) this.#requests.delete(id);
-      else if (raft.ready && raft.commitIndex >= raft.configurationIndex && !isJoint(raft.configuration)) {
+      else if (raft.ready && isConfigurationSettled(raft)) {
         // A lost learner of the same name is replaced now. A voter stays until the new member can
         // take over.
         const lostLearner = members.find((member) => member.name === record.name && learners.includes(member.id));
@@ -193,7 +182,7 @@ export class JoinRequests implements PolledComponent {
  */
 function validateApplicant(
   raft: Raft,
-  { record, replaces, featureLevel }: Applicant,
+  { record, replaces, featureLevel }: JoinRequest,
   isAlive: (id: MemberId) => boolean,
 ): string | undefined {
   const { configuration } = raft;
@@ -218,7 +207,7 @@ function incarnationsByName({ members }: Configuration, { name }: MemberRecord):
 }
 
 /** Returns whether the node listed exactly the disks that it would replace. */
-function listsReplacedDisks(configuration: Configuration, { record, lost }: Pick<JoinRequest, "record" | "lost">): boolean {
+function listsReplacedDisks(configuration: Configuration, { record, lost }: JoinRequest): boolean {
   const disks = incarnationsByName(configuration, record);
   return disks.length === lost.length && disks.every((disk) => lost.includes(disk));
 }
@@ -381,11 +370,11 @@ export class Joiner {
 
   /** Logs why this node has not joined yet, if the reason has changed. */
   #logReason(address: string, reason: string): void {
-    const { identity, post, wake } = this.#context;
+    const { identity, log, wake } = this.#context;
     if (reason === this.#lastReason) return;
     this.#lastReason = reason;
     const fields = { name: identity.name, contacted: address, reason };
-    post({ kind: "log", level: "warn", message: "this node has not joined its cluster yet", fields });
+    log("warn", "this node has not joined its cluster yet", fields);
     wake();
   }
 }

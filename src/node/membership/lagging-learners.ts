@@ -34,7 +34,7 @@ export class LaggingLearners implements PolledComponent {
     this.#previous = this.#latest;
     this.#latest = { term: raft.term, commitIndex: raft.commitIndex, learners: raft.configuration.learners };
     for (const learner of this.names().filter((name) => !alreadyLagging.includes(name)))
-      this.#context.post({ kind: "log", level: "warn", message: "learner is not catching up", fields: { learner } });
+      this.#context.log("warn", "learner is not catching up", { learner });
   }
 
   /** Returns the names of the lagging learners. A member that has not started yet has no name. */

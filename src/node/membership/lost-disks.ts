@@ -19,16 +19,11 @@ export class LostDisks {
 
   /** Records that a process with a different disk has appeared in place of this member. */
   record(id: MemberId): void {
-    const { environment, post, wake, identity } = this.#context;
+    const { environment, log, wake, identity } = this.#context;
     this.#seenAt.set(id, environment.clock.now());
     const reason = this.advice;
     if (reason !== undefined && !this.#isLogged) {
-      post({
-        kind: "log",
-        level: "error",
-        message: "a majority of members have lost their disks",
-        fields: { name: identity.name, reason },
-      });
+      log("error", "a majority of members have lost their disks", { name: identity.name, reason });
       wake();
     }
     this.#isLogged = reason !== undefined;

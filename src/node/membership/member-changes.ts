@@ -126,7 +126,7 @@ export class MemberChanges implements PolledComponent, PendingCalls {
     if (raft.role === "leader") promoteLearners(raft, this.#livenessCheck);
     for (const [call, pending] of this.#pending) {
       if (isConfigurationSettled(raft) && isFulfilled(raft.configuration, pending.change)) {
-        this.#complete(call);
+        this.#settle(call);
       } else if (now >= pending.resendAt && canSubmit(raft, pending.change)) this.#submit(call, pending, raft, now);
     }
   }
@@ -156,18 +156,12 @@ export class MemberChanges implements PolledComponent, PendingCalls {
     if (id !== raft.id) {
       const { send, bootId } = this.#context;
       send(id, "urgent", encodeChangeMember({ bootId, request: call, change }));
-    } else if (this.#repair(raft)) this.#complete(call);
-  }
-
-  #complete(call: CallId): void {
-    const pending = this.#pending.get(call);
-    this.#pending.delete(call);
-    pending?.settle(undefined);
+    } else if (this.#repair(raft)) this.#settle(call);
   }
 
   onRepaired(frame: Uint8Array): void {
     const repaired = decodeRepaired(frame);
-    if (repaired?.bootId === this.#context.bootId) this.#complete(repaired.request);
+    if (repaired?.bootId === this.#context.bootId) this.#settle(repaired.request);
   }
 
   /** Handles a change that another member forwarded for one of its callers. */
@@ -246,13 +240,13 @@ export class MemberChanges implements PolledComponent, PendingCalls {
       }
       const message = `the membership change was not committed within ${timeoutMs} ms${wasSent ? "; it may still commit" : ""}`;
       const details = { timeoutMs, waitedFor: wasSent ? "quorum" : "leader" } as const;
-      this.#fail(call, new EngineError("TIMEOUT", message, details, { mayHaveApplied: wasSent }));
+      this.#settle(call, new EngineError("TIMEOUT", message, details, { mayHaveApplied: wasSent }));
     }
     return nextDeadline;
   }
 
   failAll(createError: (mayHaveApplied: boolean) => EngineError): void {
-    for (const [call, { wasSent }] of this.#pending) this.#fail(call, createError(wasSent));
+    for (const [call, { wasSent }] of this.#pending) this.#settle(call, createError(wasSent));
   }
 
   #reject(call: CallId, reason: string): void {
@@ -260,7 +254,7 @@ export class MemberChanges implements PolledComponent, PendingCalls {
       this.#pending.get(call)?.change.what === "finishUpgrade" ? "cannot finish the upgrade" : "membership change rejected";
     const error = new EngineError("REJECTED", `${summary}: ${reason}`, { reason });
     const internal = call === INTERNAL_CALL ? this.#pending.get(call) : undefined;
-    if (internal === undefined) return this.#fail(call, error);
+    if (internal === undefined) return this.#settle(call, error);
     // The cause may be temporary. For example, another member may vacate the address that this one
     // now has.
     internal.resendAt = this.#context.environment.clock.now() + INTERNAL_CHANGE_RETRY_MS;
@@ -268,7 +262,7 @@ export class MemberChanges implements PolledComponent, PendingCalls {
     internal.rejection = reason;
   }
 
-  #fail(call: CallId, error: EngineError): void {
+  #settle(call: CallId, error?: EngineError): void {
     const pending = this.#pending.get(call);
     this.#pending.delete(call);
     pending?.settle(error);

@@ -79,7 +79,7 @@ function withCorrectedList(identity: Identity, { bootstrap }: NodeOptions): Iden
   return isCorrectable && Object.hasOwn(bootstrap!, identity.name) ? { ...identity, bootstrap } : identity;
 }
 
-function lastConfiguration({ base, configurationEntries }: RecoveredLog): Configuration | undefined {
+export function lastConfiguration({ base, configurationEntries }: RecoveredLog): Configuration | undefined {
   const last = configurationEntries.at(-1);
   return last === undefined ? base.configuration : configurationOf(last);
 }

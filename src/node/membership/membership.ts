@@ -1,14 +1,13 @@
 /**
  * Everything that a node does as a member of a cluster: its identity, bootstrapping or joining,
- * admitting peers, membership changes, feature levels and divergence checks. The node sees only
- * this class, which connects the other files in this directory.
+ * admitting peers, membership changes, feature levels and divergence checks. This class
+ * connects the other files in this directory.
  */
 import { assert } from "../../core/assert.ts";
 import type { MemberId } from "../../core/raft/configuration.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import type { RecoveredLog } from "../../core/raft/ready.ts";
 import type { Transport, TransportEvents } from "../../transport/transport.ts";
-import type { FeatureLevelState, FromNode } from "../../protocol/messages.ts";
 import type { Call } from "../../protocol/call-table.ts";
 import type { Identity, NodeContext } from "../context/node-context.ts";
 import type { FrameHandlers, NodeComponent } from "../context/node-component.ts";
@@ -59,18 +58,18 @@ export class Membership {
   /** Announces this member's client addresses. Runs after applying. */
   readonly addresses: MemberAddresses;
   readonly timeoutRecord: TimeoutRecord;
+  readonly formation: ClusterFormation;
+  readonly peerProblems: PeerProblems;
+  readonly levels: FeatureLevels;
+  readonly laggingLearners: LaggingLearners;
   readonly frameHandlers: FrameHandlers;
   readonly #context: NodeContext;
   readonly #options: MembershipOptions;
   #identity: Identity;
-  readonly #peerProblems: PeerProblems;
-  readonly #levels: FeatureLevels;
-  readonly #formation: ClusterFormation;
   readonly #admission: Admission;
   readonly #corruptionCheck: CorruptionCheck;
   readonly #changes: MemberChanges;
   readonly #joinRequests: JoinRequests;
-  readonly #laggingLearners: LaggingLearners;
   readonly #stray: StrayMember;
 
   constructor(context: NodeContext, options: MembershipOptions) {
@@ -79,13 +78,13 @@ export class Membership {
     this.#identity = options.identity;
     const logger = new BootstrapLogger(context);
     const lostDisks = new LostDisks(context);
-    this.#peerProblems = new PeerProblems(context);
-    this.#levels = new FeatureLevels(context);
-    this.#formation = new ClusterFormation(context, {
+    this.peerProblems = new PeerProblems(context);
+    this.levels = new FeatureLevels(context);
+    this.formation = new ClusterFormation(context, {
       logger,
       lostDisks,
       corruption: options.corruption,
-      peerProblems: this.#peerProblems,
+      peerProblems: this.peerProblems,
       onSaved: (saved) => {
         this.#identity = saved;
       },
@@ -95,37 +94,33 @@ export class Membership {
         this.onConfiguration();
       },
     });
-    this.#admission = new Admission(context, {
-      bootstrapLogger: logger,
-      levels: this.#levels,
-      onDialed: (name) => this.#formation.onDialed(name),
-    });
+    this.#admission = new Admission(context, logger, this.levels, (name) => this.formation.onDialed(name));
     this.#corruptionCheck = new CorruptionCheck(context, {
       onChecked: (isConsistent) => this.#onCorruptionChecked(isConsistent),
       isReceiving: () => options.isReceivingSnapshot(),
     });
     this.#changes = new MemberChanges(context, {
-      levels: this.#levels,
+      levels: this.levels,
       repair: (raft) => this.#corruptionCheck.repair(raft),
       advertisedAddress: (id) => this.#admission.advertisedAddress(id),
     });
     this.#joinRequests = new JoinRequests(context, lostDisks);
-    this.#laggingLearners = new LaggingLearners(context);
+    this.laggingLearners = new LaggingLearners(context);
     this.addresses = new MemberAddresses(context);
     this.timeoutRecord = new TimeoutRecord(context, (identity) => this.#persist(identity));
     const zones = new ZoneBalancer(context);
     this.#stray = new StrayMember(context, (raft, id, peerAddress) => this.#changes.onMoved(raft, id, peerAddress));
     this.parts = [
       this.timeoutRecord,
-      this.#formation,
-      this.#peerProblems,
+      this.formation,
+      this.peerProblems,
       this.#changes,
       this.#joinRequests,
       new Autopilot(context),
       zones,
       this.#stray,
-      this.#laggingLearners,
-      this.#levels,
+      this.laggingLearners,
+      this.levels,
       this.#corruptionCheck,
       this.#admission,
     ];
@@ -143,32 +138,9 @@ export class Membership {
     return this.#identity;
   }
 
-  /** Why peer connections are down, and to which members. */
-  get peerProblems(): Pick<PeerProblems, "messages" | "unreachable" | "problemWith"> {
-    return this.#peerProblems;
-  }
-
   /** Peers whose data diverges from the majority's. Replaced with a new array on every change. */
   get divergedMembers(): readonly MemberId[] {
     return this.#corruptionCheck.divergedMembers;
-  }
-
-  laggingLearners(): readonly string[] {
-    return this.#laggingLearners.names();
-  }
-
-  featureLevels(): FeatureLevelState {
-    return this.#levels.state();
-  }
-
-  /** Returns whether a peer's data at this feature level must be dropped. */
-  isTooNew(peer: MemberId, level: number): boolean {
-    return this.#levels.isTooNew(peer, level);
-  }
-
-  /** Appends the peer connection problems to the error of a call that waited for other members. */
-  explain(message: FromNode): FromNode {
-    return this.#peerProblems.explain(message);
   }
 
   /** Opens the peer listener. `events` receives the input of the node's loop. */
@@ -177,28 +149,23 @@ export class Membership {
       ...events,
       admit: (hello) => this.#admission.admit(hello),
       onUp: (peer, hello) => {
-        this.#peerProblems.onConnected(peer);
+        this.peerProblems.onConnected(peer);
         events.onUp(peer, hello);
       },
-      onProblem: (peer, problem) => this.#peerProblems.onProblem(peer, problem),
+      onProblem: (peer, problem) => this.peerProblems.onProblem(peer, problem),
       onRejected: (peer, reason) => this.#admission.onRejected(peer, reason),
-      onRejectedConnection: (caller) => this.#peerProblems.onRejectedConnection(caller),
+      onRejectedConnection: (caller) => this.peerProblems.onRejectedConnection(caller),
       onRequest: (request, isTrusted) =>
-        this.#formation.handleRequest(request) ??
+        this.formation.handleRequest(request) ??
         this.#stray.handleRequest(request, isTrusted) ??
         this.#joinRequests.handleRequest(request, isTrusted),
     });
   }
 
-  /** Logs that the node has just bootstrapped a single-node cluster. */
-  logSingleNodeBootstrap(): void {
-    this.#formation.logSingleNodeBootstrap();
-  }
-
   /** Dials the peers. A node without a log starts to bootstrap or join instead. */
   start({ hasLog }: { readonly hasLog: boolean }): void {
     this.#admission.setPeers();
-    if (!hasLog) this.#formation.start();
+    if (!hasLog) this.formation.start();
   }
 
   onRaftStarted(raft: Raft): void {
@@ -211,7 +178,7 @@ export class Membership {
   /** Called when an entry or snapshot has changed the configuration. */
   onConfiguration(): void {
     this.#admission.setPeers();
-    this.#peerProblems.refresh();
+    this.peerProblems.refresh();
   }
 
   /** Called when a snapshot has replaced the state, which also repairs diverged data. */
@@ -225,7 +192,7 @@ export class Membership {
   change(call: Call<"changeMember">, now: number): void {
     const { change } = call;
     const isUpgrade = change.what === "finishUpgrade" && change.featureLevel === 0;
-    this.#changes.add(isUpgrade ? { ...call, change: { ...change, featureLevel: this.#levels.state().newest } } : call, now);
+    this.#changes.add(isUpgrade ? { ...call, change: { ...change, featureLevel: this.levels.state().newest } } : call, now);
   }
 
   /** Returns whether the other members no longer recognize this one. */
@@ -252,15 +219,10 @@ export class Membership {
     const { isDiverged, ...identity } = this.#identity;
     if (isConsistent === (isDiverged !== true)) return;
     this.#save(isConsistent ? identity : { ...identity, isDiverged: true });
-    const { state, post } = this.#context;
+    const { state, log } = this.#context;
     state.setTrusted?.(isConsistent, divergedError);
     if (!isConsistent) return this.#options.onDiverged();
-    post({
-      kind: "log",
-      level: "info",
-      message: "this member's data is consistent with the majority's again",
-      fields: { name: identity.name },
-    });
+    log("info", "this member's data is consistent with the majority's again", { name: identity.name });
   }
 
   #save(identity: Identity): void {

@@ -12,7 +12,7 @@ export function announcePeerAddress(
   changes: MemberChanges,
   save: (identity: Identity) => void,
 ): void {
-  const { identity, options, environment, post } = context;
+  const { identity, options, environment, log } = context;
   const { peer } = options;
   if (peer === undefined) return;
   warnIfMoved(context, peer);
@@ -24,18 +24,18 @@ export function announcePeerAddress(
     if (context.phase !== "open") return;
     if (error !== undefined) {
       const fields = { peerAddress, reason: error.message };
-      return post({ kind: "log", level: "warn", message: "the cluster rejected this member's new peer address", fields });
+      return log("warn", "the cluster rejected this member's new peer address", fields);
     }
-    post({ kind: "log", level: "info", message: "updated this member's peer address in the cluster", fields: { peerAddress } });
+    log("info", "updated this member's peer address in the cluster", { peerAddress });
     save({ ...context.identity, advertised: toAdvertised(peer, environment) });
   });
 }
 
 /** Warns if the configured address belonged to this machine last time but no longer does. */
-function warnIfMoved({ identity: { advertised, name }, environment, post }: NodeContext, peer: PeerListener): void {
+function warnIfMoved({ identity: { advertised, name }, environment, log }: NodeContext, peer: PeerListener): void {
   if (peer.advertise !== advertised?.address || !advertised.isLocal || toAdvertised(peer, environment).isLocal) return;
   const message =
     "this member's advertised peer address no longer belongs to this machine: set peer.advertise to the new address, and the member will announce it";
   const localAddresses = environment.machineAddresses?.().join(", ") ?? "";
-  post({ kind: "log", level: "warn", message, fields: { name, peerAddress: peer.advertise, localAddresses } });
+  log("warn", message, { name, peerAddress: peer.advertise, localAddresses });
 }

@@ -55,7 +55,7 @@ export class PeerProblems {
     if (!this.#problems.delete(peer)) return;
     if (this.#logged.delete(peer)) {
       const fields = { peer: this.#describePeer(peer) ?? peer };
-      this.#context.post({ kind: "log", level: "info", message: "reconnected to peer", fields });
+      this.#context.log("info", "reconnected to peer", fields);
     }
     this.refresh();
   }
@@ -65,20 +65,20 @@ export class PeerProblems {
    * for etcd wait for this line.
    */
   onConnected(peer: MemberId): void {
-    const { environment, post } = this.#context;
+    const { environment, log } = this.#context;
     const times = this.#connectionLogLimiter.record(peer, environment.clock.now());
     const fields = { "remote-peer-id": peer, peer: this.#describePeer(peer) ?? peer, times };
-    if (times > 0) post({ kind: "log", level: "info", message: "established TCP streaming connection with remote peer", fields });
+    if (times > 0) log("info", "established TCP streaming connection with remote peer", fields);
     this.onUp(peer);
   }
 
   /** Logs a rejected inbound connection, because the dialing member may not see the reason. */
   onRejectedConnection({ ip, certificate, problem }: RejectedConnection): void {
-    const { environment, post, wake } = this.#context;
+    const { environment, log, wake } = this.#context;
     const times = this.#rejectionLogLimiter.record(`${ip} ${certificate} ${problem}`, environment.clock.now());
     if (times === 0) return;
     const fields = { ip, ...(certificate === undefined ? {} : { certificate }), problem, times };
-    post({ kind: "log", level: "warn", message: "rejected connection on peer endpoint", fields });
+    log("warn", "rejected connection on peer endpoint", fields);
     wake();
   }
 
@@ -114,7 +114,7 @@ export class PeerProblems {
       if (logged.has(problem) || logged.size >= PEER_PROBLEMS_LOGGED_MAX) continue;
       this.#logged.set(peer, logged.add(problem));
       const fields = { peer: this.#describePeer(peer) ?? peer, problem };
-      this.#context.post({ kind: "log", level: "warn", message: "cannot connect to peer", fields });
+      this.#context.log("warn", "cannot connect to peer", fields);
     }
     this.#context.wake();
   }

@@ -67,6 +67,6 @@ export class ZoneBalancer implements PolledComponent {
     });
     if (rejection !== undefined) return;
     const fields = { from: zoneOf(demoted)!, to: zoneOf(promoted)! };
-    this.#context.post({ kind: "log", level: "info", message: "moving a vote to a zone that has fewer voters", fields });
+    this.#context.log("info", "moving a vote to a zone that has fewer voters", fields);
   }
 }

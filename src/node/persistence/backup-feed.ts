@@ -73,10 +73,6 @@ export class BackupFeed implements PolledComponent {
     return this.#waiting.size === 0;
   }
 
-  deadline(): number {
-    return Number.POSITIVE_INFINITY;
-  }
-
   poll(raft: Raft): void {
     if (!this.#isBetweenEntries()) return;
     const position = this.#position(raft);

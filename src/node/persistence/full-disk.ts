@@ -109,7 +109,7 @@ export class FullDisk implements PolledComponent {
 
   #compact(): void {
     assert(!this.#isCompacting, "one compaction is in flight at a time");
-    const batch = this.#context.state.compaction(Number.POSITIVE_INFINITY);
+    const batch = this.#context.state.compaction?.(Number.POSITIVE_INFINITY);
     if (batch === undefined) return;
     const { record, commands } = batch;
     const onSettled = (): void => {

@@ -25,6 +25,8 @@ import {
   QUOTA_COMPACT_TARGET_FRACTION,
   QUOTA_COMPACT_FRACTION_MIN,
 } from "../limits.ts";
+import type { SpaceAlarms } from "../membership/space-alarms.ts";
+import { isManualOnly, toRetentionPolicy } from "../data/auto-compaction.ts";
 
 /** The growth that an in-flight entry in this leader's log will cause. A compaction has negative bytes. */
 interface ProposedGrowth {
@@ -33,21 +35,10 @@ interface ProposedGrowth {
   readonly keys: number;
 }
 
-/**
- * Disk space across the members. `usedBytes` is set while no quorum has space, regardless of the
- * local disk.
- */
-export interface MemberDisks {
-  readonly usedBytes: number | undefined;
-  /** Peers that are out of space. */
-  readonly fullPeers: readonly string[];
-  /** Reported to the other members while true. */
-  isOverQuota: boolean;
-}
-
 export class Quota implements PolledComponent {
   readonly #context: NodeContext;
-  readonly #disks: MemberDisks;
+  readonly #disks: SpaceAlarms;
+  readonly #keepsHistory: boolean;
   /**
    * The quota that last rejected a write, while it is still exceeded. `neededFree` is the bytes or keys
    * that must be free to clear it.
@@ -66,9 +57,10 @@ export class Quota implements PolledComponent {
   /** Log index of the last early compaction. */
   #compactionIndex = 0;
 
-  constructor(context: NodeContext, disks: MemberDisks) {
+  constructor(context: NodeContext, disks: SpaceAlarms) {
     this.#context = context;
     this.#disks = disks;
+    this.#keepsHistory = isManualOnly(toRetentionPolicy(context.options));
   }
 
   /** Why growth is currently rejected, or undefined. */
@@ -122,7 +114,7 @@ export class Quota implements PolledComponent {
    */
   withoutGrowth(record: Uint8Array, commands: number): Uint8Array | undefined {
     const rejection = this.rejection ?? this.#describeExcess("quota");
-    return this.#context.state.withoutGrowth(record, commands, rejection, this.#countsMoves);
+    return this.#context.state.withoutGrowth?.(record, commands, rejection, this.#countsMoves);
   }
 
   /** Records a batch that this leader has proposed. */
@@ -135,10 +127,6 @@ export class Quota implements PolledComponent {
 
   isIdle(raft: Raft): boolean {
     return raft.role !== "leader" && this.#exceeded === undefined && this.#proposed.length === 0;
-  }
-
-  deadline(): number {
-    return Number.POSITIVE_INFINITY;
   }
 
   /** Runs after applying, so that applied entries no longer count as in flight. */
@@ -161,13 +149,6 @@ export class Quota implements PolledComponent {
       this.#compact(raft, neededBytes);
   }
 
-  /** Whether history is unlimited, and so only compacted manually. */
-  get #keepsHistory(): boolean {
-    const { historyMs, maxHistoryRevisions, maxHistoryBytes } = this.#context.options;
-    const unlimited = Number.MAX_SAFE_INTEGER;
-    return historyMs === Number.POSITIVE_INFINITY && maxHistoryRevisions === unlimited && maxHistoryBytes === unlimited;
-  }
-
   /** Whether the moves that are admitted over quota have used up their allowance. */
   get #countsMoves(): boolean {
     const { state, options } = this.#context;
@@ -187,7 +168,7 @@ export class Quota implements PolledComponent {
     if (!raft.ready) return;
     if (state.appliedIndex < this.#compactionIndex || state.historyBytes < maxDataBytes * QUOTA_COMPACT_FRACTION_MIN) return;
     const neededBytes = this.#projectedBytes + extraBytes - maxDataBytes * QUOTA_COMPACT_TARGET_FRACTION;
-    const batch = state.compaction(neededBytes);
+    const batch = state.compaction?.(neededBytes);
     if (batch === undefined) return;
     // Sequence 0 means that no call is waiting for this batch.
     writeBatchHeader(batch.record, { origin: identity.memberId, bootId, sequence: 0, commands: batch.commands });

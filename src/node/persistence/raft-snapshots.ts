@@ -35,7 +35,6 @@ import { EngineError } from "../../errors.ts";
 const NO_CONTENT: SnapshotSource = { read: () => Promise.resolve(undefined), cancel: () => {} };
 
 export interface RaftSnapshotsOptions {
-  readonly context: NodeContext;
   /** What the store held when it was read on open, if it holds records. */
   readonly stored: StoreProgress | undefined;
   /** Returns the index after which the continuous backup needs the log, if it does. */
@@ -57,12 +56,7 @@ export class RaftSnapshots implements PolledComponent {
   /** Undefined for a custom state machine, whose values are not in this node's memory. */
   readonly lag: CheckpointLag | undefined;
   readonly #context: NodeContext;
-  readonly #stored: StoreProgress | undefined;
-  readonly #isBetweenEntries: () => boolean;
-  readonly #install: (restored: StateRestorer, meta: SnapshotMeta) => void;
-  readonly #hasFullDisk: (id: MemberId) => boolean;
-  readonly #backedUpIndex: () => number | undefined;
-  readonly #isTooNew: RaftSnapshotsOptions["isTooNew"];
+  readonly #options: RaftSnapshotsOptions;
   /** Members that need a snapshot but are not being offered one yet. */
   readonly #waitingMembers = new Set<MemberId>();
   /** Members that rejected the last snapshot, and when to offer the next. */
@@ -77,10 +71,8 @@ export class RaftSnapshots implements PolledComponent {
   /** The latest time for polling the senders again. */
   #nextSendAt = Number.POSITIVE_INFINITY;
 
-  constructor({ context, stored, isBetweenEntries, install, hasFullDisk, isTooNew, backedUpIndex }: RaftSnapshotsOptions) {
-    this.#backedUpIndex = backedUpIndex;
-    this.#isTooNew = isTooNew;
-    this.#hasFullDisk = hasFullDisk;
+  constructor(context: NodeContext, snapshotOptions: RaftSnapshotsOptions) {
+    this.#options = snapshotOptions;
     this.#context = context;
     const { storage, options, state } = context;
     this.lag =
@@ -92,9 +84,6 @@ export class RaftSnapshots implements PolledComponent {
             maxAppliedBytes: options.maxStoreLagBytes + 2 * options.maxLogMemoryBytes,
           });
     this.#retention = new LogRetention(storage);
-    this.#stored = stored;
-    this.#isBetweenEntries = isBetweenEntries;
-    this.#install = install;
   }
 
   /** Called once Raft has started. The log starts after `baseIndex`. */
@@ -103,7 +92,7 @@ export class RaftSnapshots implements PolledComponent {
     const { state, storage, options, environment, wake } = this.#context;
     const { kv } = state;
     if (kv !== undefined && usesStore(options)) {
-      this.#writer = this.#createWriter(kv, this.#stored);
+      this.#writer = this.#createWriter(kv, this.#options.stored);
       return;
     }
     const logLimiter = new LogRateLimiter();
@@ -132,13 +121,8 @@ export class RaftSnapshots implements PolledComponent {
       onFailed: (error) => {
         const message = "failed to store a snapshot, so the log keeps growing";
         const times = logLimiter.record(message, environment.clock.now());
-        if (times > 0)
-          this.#context.post({
-            kind: "log",
-            level: "warn",
-            message,
-            fields: { reason: EngineError.is(error) ? error.message : "the state machine failed", times },
-          });
+        const reason = EngineError.is(error) ? error.message : "the state machine failed";
+        if (times > 0) this.#context.log("warn", message, { reason, times });
       },
       pause: this.#pause,
       onDone: wake,
@@ -193,7 +177,7 @@ export class RaftSnapshots implements PolledComponent {
       raft.role === "leader" ? raft.progress().filter((follower) => follower.active && follower.state !== "snapshot") : [];
     const inFlightIndexes = [...this.#senders.values()].map(({ lastIncludedIndex }) => lastIncludedIndex);
     // The backup counts as a follower, so the same limit keeps a slow bucket from filling the disk.
-    const matchIndex = this.#backedUpIndex();
+    const matchIndex = this.#options.backedUpIndex();
     const readers = matchIndex === undefined ? followers : [...followers, { id: "backup", matchIndex }];
     return Math.min(this.#retention.discardable(index, readers, thresholdBytes), ...inFlightIndexes);
   }
@@ -243,7 +227,7 @@ export class RaftSnapshots implements PolledComponent {
           Math.max(now + 1, this.#backoffs.get(id)?.until ?? Number.POSITIVE_INFINITY),
         );
     }
-    if (this.#isBetweenEntries()) this.#maintain();
+    if (this.#options.isBetweenEntries()) this.#maintain();
   }
 
   /** Runs the state's memory maintenance and persists its changes. */
@@ -252,7 +236,7 @@ export class RaftSnapshots implements PolledComponent {
       (this.#snapshotter === undefined) !== (this.#writer === undefined),
       "a node has either a snapshotter or a store writer",
     );
-    if (!this.#context.state.maintain()) this.#context.wake();
+    if (this.#context.state.maintain?.() === false) this.#context.wake();
     this.#abortStaleReceiver();
     this.#snapshotter?.poll();
     if (this.#receiver === undefined) this.#writer?.poll();
@@ -276,15 +260,10 @@ export class RaftSnapshots implements PolledComponent {
 
   /** A transfer pins what is overwritten meanwhile, also while its follower is down. Starting over beats running out of memory. */
   #limitPinnedHistory(): void {
-    const { state, options, post } = this.#context;
+    const { state, options, log } = this.#context;
     const maxBytes = Math.max(options.minPinnedHistoryBytes ?? PINNED_HISTORY_BYTES_MIN, options.maxDataBytes);
     if ((state.kv?.retainedBytes ?? 0) <= maxBytes) return;
-    post({
-      kind: "log",
-      level: "warn",
-      message: "restarting snapshot transfers, which retain too much history",
-      fields: { maxBytes },
-    });
+    log("warn", "restarting snapshot transfers, which retain too much history", { maxBytes });
     for (const sender of this.#senders.values()) sender.stop(false);
   }
 
@@ -303,7 +282,7 @@ export class RaftSnapshots implements PolledComponent {
     }
     const { options, send, defer } = this.#context;
     const isConsistent = this.#context.identity.isDiverged !== true;
-    const meta = isConsistent && this.#isBetweenEntries() ? this.#meta() : undefined;
+    const meta = isConsistent && this.#options.isBetweenEntries() ? this.#meta() : undefined;
     const source = meta === undefined ? undefined : this.#context.state.snapshot();
     if (meta === undefined || source === undefined) {
       raft.onSnapshotSent(to, undefined);
@@ -335,7 +314,7 @@ export class RaftSnapshots implements PolledComponent {
   }
 
   #mustWait(id: MemberId, now: number): boolean {
-    return this.#hasFullDisk(id) || (this.#backoffs.get(id)?.until ?? 0) > now;
+    return this.#options.hasFullDisk(id) || (this.#backoffs.get(id)?.until ?? 0) > now;
   }
 
   /**
@@ -356,7 +335,7 @@ export class RaftSnapshots implements PolledComponent {
   }
   onBegin(from: MemberId, frame: Uint8Array, raft: Raft): void {
     const begin = decodeSnapshotBegin(frame);
-    if (begin === undefined || this.#isTooNew(from, begin.meta.configuration.featureLevel)) return;
+    if (begin === undefined || this.#options.isTooNew(from, begin.meta.configuration.featureLevel)) return;
     const { identity, state, storage, send, defer } = this.#context;
     raft.step({ kind: "InstallSnapshot", from, to: identity.memberId, term: begin.term, snapshot: begin.meta });
     const isExpected =
@@ -369,7 +348,7 @@ export class RaftSnapshots implements PolledComponent {
     if (current?.installing === true || !isExpected || !state.isReady || storage.full) return;
     current?.abort("superseded by another transfer");
     const fields = { from, index: begin.meta.lastIncludedIndex };
-    const log = (message: string): void => this.#context.post({ kind: "log", level: "info", message, fields });
+    const log = (message: string): void => this.#context.log("info", message, fields);
     log("receiving snapshot");
     const sink = this.#createSink(begin.meta);
     const receiver: SnapshotReceiver<StateRestorer> = new SnapshotReceiver({
@@ -387,7 +366,7 @@ export class RaftSnapshots implements PolledComponent {
           if (this.#receiver === receiver) this.#receiver = undefined;
           assert(this.#context.raft !== undefined, "a stopped node installs no snapshot");
           this.#context.raft.onSnapshotInstalled(meta, resetLog);
-          this.#install(restorer, meta);
+          this.#options.install(restorer, meta);
           if (sink instanceof StoreSink) this.#switchToStore(sink);
           log("installed snapshot");
         });

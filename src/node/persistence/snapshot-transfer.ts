@@ -61,10 +61,6 @@ export class SnapshotSender {
     this.#retryAt = now;
   }
 
-  get transfer(): number {
-    return this.#options.transfer;
-  }
-
   /** Index of the snapshot's last entry. The receiver needs the log from there on. */
   get lastIncludedIndex(): number {
     return this.#options.stream.meta.lastIncludedIndex;

@@ -109,10 +109,6 @@ export class StoreWriter {
     return this.#stored;
   }
 
-  get running(): boolean {
-    return this.#runningBatch !== undefined;
-  }
-
   /** Resolves when no batch is in progress. Never rejects. */
   settled(): Promise<void> {
     return this.#runningBatch ?? Promise.resolve();
@@ -296,11 +292,8 @@ export class StoreWriter {
         batch.beginEvents(previous.endEvent, endEvent);
       }
       while (this.#continueIf(batch.writeEvents(compactRevision))) await this.#flush(store, batch, previous === undefined);
-      for (
-        let pageNumber = 0;
-        pageNumber * STORE_PAGE_BYTES < Math.max(preamble.length, previous?.preamble.length ?? 0);
-        pageNumber++
-      ) {
+      const pageBytes = Math.max(preamble.length, previous?.preamble.length ?? 0);
+      for (let pageNumber = 0; pageNumber * STORE_PAGE_BYTES < pageBytes; pageNumber++) {
         batch.writePage(pageNumber, preamble, previous?.preamble);
         if (batch.parts.isFull || pageNumber % STORE_ITERATION_PAGES_MAX === STORE_ITERATION_PAGES_MAX - 1)
           await this.#flush(store, batch, previous === undefined);

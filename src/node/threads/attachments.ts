@@ -105,17 +105,13 @@ export class Attachments {
         transferTo.set(message.bytes.buffer, Math.max(thread, transferTo.get(message.bytes.buffer) ?? 0));
       const isFinal =
         message.kind === "lost" || message.kind === "failed" || (message.kind === "watchUpdate" && message.type === "ended");
-      if (isFinal) this.#onCallEnded(message.call);
+      if (isFinal) this.#attached.get(thread)?.onEnded(message.call);
       else this.#attached.get(thread)?.onResponse(message.call);
       return append(messagesByThread, thread, message);
     }
     append(messagesByThread, 0, message);
     if (message.kind === "log" || message.kind === "openFailed") return;
     for (const [thread, { isOpen }] of this.#attached) if (isOpen) append(messagesByThread, thread, message);
-  }
-
-  #onCallEnded(id: CallId): void {
-    this.#attached.get(threadOfCall(id))?.onEnded(id);
   }
 }
 

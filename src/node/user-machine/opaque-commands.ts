@@ -11,6 +11,7 @@
  */
 import { BATCH_PREFIX_BYTES } from "../../core/batch.ts";
 import { OPAQUE_RESULTS_BYTES_MAX, OPAQUE_BATCH_INITIAL_BYTES } from "../limits.ts";
+import type { ByteWriter } from "../../core/bytes.ts";
 
 const LENGTH_BYTES = 4;
 const RESULT_HEADER_BYTES = 5;
@@ -109,18 +110,12 @@ export class OpaqueResultReader {
   }
 }
 
-/** The buffer that results are packed into. ByteWriter in core/bytes.ts satisfies this interface. */
-export interface OpaqueResultSink {
-  readonly length: number;
-  u8(value: number): void;
-  u32(value: number): void;
-  raw(bytes: Uint8Array): void;
-}
+type ResultSink = Pick<ByteWriter, "length" | "u8" | "u32" | "raw">;
 
 const EMPTY = new Uint8Array(0);
 
 /** Packs one result, omitting its bytes if the batch's results would be too large in total. */
-export function writeOpaqueResult(sink: OpaqueResultSink, outcome: "ok" | "rejected", bytes: Uint8Array): void {
+export function writeOpaqueResult(sink: ResultSink, outcome: "ok" | "rejected", bytes: Uint8Array): void {
   const fits = sink.length + bytes.byteLength <= OPAQUE_RESULTS_BYTES_MAX;
   const payload = fits ? bytes : EMPTY;
   sink.u8(OUTCOMES.indexOf(fits ? outcome : "omitted"));

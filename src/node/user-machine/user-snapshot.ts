@@ -15,10 +15,7 @@ export const USER_SNAPSHOT_VERSION = 1;
 const MAGIC = 0x73737564;
 
 /** The machine's iterator, either synchronous or asynchronous. */
-interface ChunkIterator {
-  next(): IteratorResult<Uint8Array, unknown> | Promise<IteratorResult<Uint8Array, unknown>>;
-  return?(): unknown;
-}
+type ChunkIterator = Iterator<Uint8Array, unknown> | AsyncIterator<Uint8Array, unknown>;
 
 /** Rechunks a machine's snapshot into disk-sized slices, coalescing small chunks and splitting large ones. */
 export class UserSnapshotSource implements SnapshotSource {

@@ -36,8 +36,9 @@ import { OpaqueReader, writeOpaqueResult } from "./opaque-commands.ts";
 import type { Command } from "../context/state-machine.ts";
 import { describeThrown, type UserMachine } from "./user-machine.ts";
 import { UserRestorer } from "./user-snapshot.ts";
+import { queueTimeoutError } from "../shutdown.ts";
+import { encodeText } from "../../host/text.ts";
 
-const encoder = new TextEncoder();
 const EMPTY: Uint8Array = new Uint8Array(0);
 
 export interface UserStateOptions {
@@ -60,6 +61,12 @@ interface Query {
 }
 
 export class UserState implements ReplicatedState {
+  /** A custom state has no revisions. Its version is the log index. */
+  readonly revision = 0;
+  /** The engine does not know the size of a custom machine's state. */
+  readonly usedBytes = 0;
+  readonly historyBytes = 0;
+  readonly keys = 0;
   readonly #machine: UserMachine;
   readonly #host: StateHost;
   readonly #clock: Clock;
@@ -97,11 +104,6 @@ export class UserState implements ReplicatedState {
 
   get appliedIndex(): number {
     return this.#appliedIndex;
-  }
-
-  /** A custom state has no revisions. Its version is the log index. */
-  get revision(): number {
-    return 0;
   }
 
   get clockMs(): number {
@@ -148,26 +150,6 @@ export class UserState implements ReplicatedState {
     return this.#results.take();
   }
 
-  nextExpiry(): undefined {
-    return undefined;
-  }
-
-  maintain(): boolean {
-    return true;
-  }
-  /** The engine does not know the size of a custom machine's state. */
-  get usedBytes(): number {
-    return 0;
-  }
-
-  get historyBytes(): number {
-    return 0;
-  }
-
-  get keys(): number {
-    return 0;
-  }
-
   /** Any command may grow the state, so none is accepted on a full disk. */
   growth(_record: Uint8Array, commands: number): "none" | "all" {
     return commands === 0 ? "none" : "all";
@@ -177,21 +159,6 @@ export class UserState implements ReplicatedState {
     return { bytes: record.byteLength, keys: 0 };
   }
 
-  withoutGrowth(): undefined {
-    return undefined;
-  }
-
-  autoCompaction(): undefined {
-    return undefined;
-  }
-
-  get autoCompactionAt(): number {
-    return Number.POSITIVE_INFINITY;
-  }
-
-  compaction(): undefined {
-    return undefined;
-  }
   snapshot(): SnapshotSource | undefined {
     if (!this.isReady || this.#clock.now() < this.#snapshotNotBefore) return undefined;
     assert(this.#entry === undefined, "a snapshot must be taken between entries");
@@ -254,29 +221,6 @@ export class UserState implements ReplicatedState {
       },
     );
   }
-  shared(): undefined {
-    return undefined;
-  }
-
-  onRaftAdvanced(): void {
-    // A custom machine has nothing in shared memory.
-  }
-
-  onApplied(): void {
-    // A custom machine has nothing in shared memory.
-  }
-
-  publish(): void {
-    // A custom machine has nothing in shared memory.
-  }
-
-  onCaughtUp(): boolean {
-    return false;
-  }
-
-  get holdsCalls(): boolean {
-    return false;
-  }
 
   /** A custom machine's client sends only queries here. */
   readonly handlers: StateHandlers = {
@@ -320,7 +264,7 @@ export class UserState implements ReplicatedState {
     try {
       writeOpaqueResult(results, "ok", this.#machine.read(new Uint8Array(reader.next() ?? EMPTY)));
     } catch (error) {
-      writeOpaqueResult(results, "rejected", encoder.encode(describeThrown(error)));
+      writeOpaqueResult(results, "rejected", encodeText(describeThrown(error)));
     }
   }
 
@@ -332,19 +276,12 @@ export class UserState implements ReplicatedState {
         nextDeadline = Math.min(nextDeadline, deadline);
         return true;
       }
-      const error = new EngineError("TIMEOUT", `state machine query timed out after ${timeoutMs} ms`, {
-        timeoutMs,
-        waitedFor: "queue",
-      });
+      const error = queueTimeoutError(`state machine query timed out after ${timeoutMs} ms`, timeoutMs);
       this.#host.post({ kind: "failed", call, error: toWire(error) });
       return false;
     });
     this.#queriesExpireAt = nextDeadline;
     return nextDeadline;
-  }
-
-  deadline(): number {
-    return Number.POSITIVE_INFINITY;
   }
 
   get expireAt(): number {
