@@ -98,6 +98,7 @@ test("a malformed cursor is rejected, and a forged one stays within the namespac
   }
   const { cursor } = await mine.range({ all: true }, { limit: 1, sortBy: "value" });
   await assert.rejects(mine.range({ all: true }, { cursor, sortBy: "value" }), /only in key order/);
+  await assert.rejects(mine.range({ all: true }, { cursor }), /previous page of the same call/);
 });
 
 test("every stream throws ABORTED when its signal aborts", async () => {
@@ -139,6 +140,14 @@ test("a misplaced callback is rejected with advice", async () => {
     () => engine.get("k", fn),
   ])
     await assert.rejects(async () => await call(), { ...INVALID, message: /it last|call update\(/ }, String(call));
+  const namespace = remote.namespace("n/");
+  for (const [target, method, ...args] of [
+    [engine, "lock", "l"],
+    [engine.semaphore("s", { permits: 1 }), "tryAcquire"],
+    [engine.election("e"), "campaign"],
+    [namespace.collection("c", { schema }), "watch"],
+  ] as const)
+    await assert.rejects(async () => await Reflect.get(target, method)(...args, options, fn), /it last/, method);
 });
 
 test("adding jobs and waiting for a stream honor signal and timeoutMs", async () => {

@@ -1,4 +1,5 @@
 /** Assembles the methods of the Primitives interface from the objects that implement each kind of call. */
+import { optionsOrCallback } from "./validation.ts";
 import type { Caller } from "../core/kv/auth/caller.ts";
 import type { Random } from "../host/random.ts";
 import { AuthCalls } from "./auth/auth-calls.ts";
@@ -48,7 +49,7 @@ export function createOperations(parts: OperationParts): Operations {
     compareAndSwap: writes.compareAndSwap.bind(writes),
     increment: writes.increment.bind(writes),
     txn: transactions.txn.bind(transactions) as Primitives["txn"],
-    watch: (target, options) => watches.watch(target, options, user),
+    watch: (target, ...rest) => watches.watch(target, optionsOrCallback(rest), user),
     revisionAt: (time, options) => revisionAt(context, time, options),
     timeOf: (revision, options) => timeOf(context, revision, options),
     async *history(target, options) {

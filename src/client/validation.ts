@@ -22,6 +22,11 @@ export function checkOptions(options: object | undefined, known: ReadonlySet<str
   rejectUnknownOptions(options, known, argument);
 }
 
+/** For a call that takes no callback. If one follows the options, it replaces them, so that checkOptions() rejects it. */
+export function optionsOrCallback<Options>([options, extra]: readonly [options?: Options, extra?: unknown]): Options | undefined {
+  return typeof extra === "function" ? (extra as Options) : options;
+}
+
 export function checkNumber(
   value: number | undefined,
   argument: string,

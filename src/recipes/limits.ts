@@ -103,13 +103,13 @@ export const LOCK_WAIT_MARGIN_MS = 5_000;
 /** Delay before a lock, election, presence key or schedule retries a step that failed in an outage. */
 export const OUTAGE_RETRY_DELAY_MS = 250;
 /**
- * Maximum number of locks, jobs, views and similar resources that one client has open. Further ones
+ * Maximum number of locks, tasks, views and similar resources that one client has open. Further ones
  * are rejected with OVERLOADED.
  */
 export const CLIENT_RESOURCES_MAX = 100_000;
 /**
- * A replica yields its surplus jobs after their TTL plus up to this margin, which covers the expiry
- * of a crashed replica's leases. It is also the retry interval while no job can move.
+ * A replica yields its surplus tasks after their TTL plus up to this margin, which covers the expiry
+ * of a crashed replica's leases. It is also the retry interval while no task can move.
  */
 export const TASK_REBALANCE_MARGIN_MS = 2_000;
 /** Maximum number of singletons, and of schedules, whose queues a client watches to balance them. A watch takes kilobytes. */
@@ -272,7 +272,7 @@ export const IMPORT_LINE_ELEMENTS_MAX = 1_000;
 
 /** How long a lock is held before its holder records when it acquired it. Shorter holds cost no extra write. */
 export const LOCK_STAMP_DELAY_MS = 2_000;
-/** Runs in a job's log. The whole log is rewritten for each run, so it is kept to about a kilobyte. */
+/** Runs in a task's log. The whole log is rewritten for each run, so it is kept to about a kilobyte. */
 export const TASK_LOGGED_RUNS = 10;
 /** A larger value is not parsed as a log. It allows for the longest errors and owners with every character escaped. */
 export const TASK_LOG_BYTES_MAX: number = 256 << 10;

@@ -2,6 +2,7 @@
  * Adds the recipes to a client: operations built only on the primitives and a clock. Every kind of
  * client gets them from here, so they behave identically.
  */
+import { optionsOrCallback } from "../client/validation.ts";
 import { invalidArgument } from "../errors.ts";
 import type { Client, Primitives, Recipes } from "../client/client.ts";
 import type { DistributeOptions, ItemHandler } from "../client/distribution.ts";
@@ -68,8 +69,8 @@ function createRecipes(scope: Scope): Recipes {
       yield* (await import("./undo/json-lines.ts")).exportLines(scope, range, options);
     },
     import: async (lines, options) => (await import("./undo/json-lines.ts")).importLines(scope, lines, options),
-    lock: (name, options) => acquireLock(scope, parseLockOptions, name, options),
-    tryLock: (name, options) => tryLock(scope, parseLockOptions, name, options),
+    lock: (name, ...rest) => acquireLock(scope, parseLockOptions, name, optionsOrCallback(rest)),
+    tryLock: (name, ...rest) => tryLock(scope, parseLockOptions, name, optionsOrCallback(rest)),
     withLock: <T>(name: string | readonly string[], ...rest: CallbackLast<LockOptions, (lock: Lock) => T>) =>
       withLock(scope, parseLockOptions, name, ...withOptions(rest)),
     semaphore: (name, options) => new NamedSemaphore(scope, name, options),

@@ -197,8 +197,8 @@ class RemotePort implements NodePort, RouterListener {
     };
     const client: Primitives & Pick<RemoteClient, "ref" | "unref"> = {
       ...operations,
-      watch: (target, options) => {
-        const watch = operations.watch(target, options);
+      watch: (target, ...rest) => {
+        const watch = operations.watch(target, ...rest);
         const ready = watch.ready.bind(watch);
         return Object.assign(watch, { ready: (...args: Parameters<typeof ready>) => this.#keepAliveFor(ready(...args)) });
       },

@@ -18,6 +18,8 @@ import {
   type AuditRule,
   type CallOptions,
   type CampaignOptions,
+  type BackgroundOptions,
+  type CloseOptions,
   type EngineCloseOptions,
   type CollectionOptions,
   type DeleteOptions,
@@ -290,7 +292,8 @@ test("locks, jobs and presence ignore undefined options", async () => {
   const lock: Undefined<LockOptions> = { ...permit, mode: undefined };
   const campaign: Undefined<CampaignOptions> = { ...permit, value: undefined };
   const register: Undefined<RegisterOptions> = { onError: undefined, ...call, ttlMs: undefined, maxAppLagMs: undefined };
-  const job = { ...lockDefaults, onError: undefined, rebalance: undefined };
+  const background: Undefined<BackgroundOptions> = { onError: undefined, signal: undefined };
+  const job = { ...lockDefaults, ...background, rebalance: undefined };
   const singleton: Undefined<SingletonOptions> = { ...job, ifReturned: undefined, restartDelayMs: undefined };
   const timing = { cron: undefined, everyMs: undefined, timeZone: undefined };
   const schedule: Undefined<ScheduleOptions> = {
@@ -316,7 +319,8 @@ test("locks, jobs and presence ignore undefined options", async () => {
   };
   const items = engine.distribute("items", [], distribute, () => {});
   await items.add("item", call);
-  await items.close({ graceMs: undefined, signal: undefined });
+  const close: Undefined<CloseOptions> = { graceMs: undefined, signal: undefined };
+  await items.close(close);
   await engine.election("election").campaign(campaign);
   assert.notEqual(await engine.election("election").leader(read), undefined);
   await (await engine.register("key", "1", register)).update("2", call);

@@ -111,8 +111,8 @@ export class DocumentCollection<In, Out> implements Collection<In, Out> {
     }
   }
 
-  watch(options?: WatchOptions): ItemWatch<Out> {
-    const watch = this.#client.watch(this.#prefix.range({ all: true }), options);
+  watch(...rest: [WatchOptions?]): ItemWatch<Out> {
+    const watch = this.#client.watch(this.#prefix.range({ all: true }), ...rest);
     return decodedStream(watch, () => this.#codec.events(watch));
   }
 

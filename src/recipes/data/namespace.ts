@@ -168,8 +168,8 @@ export class Namespace implements Client {
     return this.#prefix.txnResult(prefixed, await this.#parent.txn(prefixed, options)) as TxnResult<S, F>;
   }
 
-  watch(target: Target, options?: WatchOptions): Watch {
-    const watch = this.#parent.watch(this.#prefix.target(target), options);
+  watch(target: Target, options?: WatchOptions, ...extra: []): Watch {
+    const watch = this.#parent.watch(this.#prefix.target(target), options, ...extra);
     const stream = this.#wrapStream(watch, options?.signal, (batch) => this.#prefix.batch(batch));
     return { ...stream, requestProgress: (call) => watch.requestProgress(call) };
   }

@@ -1,7 +1,7 @@
 /** Leader election: a lock whose holder publishes a value. See the Election interface. */
 import { EngineError } from "../../errors.ts";
 import { toBytes } from "../../client/calls/arguments.ts";
-import { checkOptions, checkSubscribeOptions } from "../../client/validation.ts";
+import { checkOptions, checkSubscribeOptions, optionsOrCallback } from "../../client/validation.ts";
 import type { KeyValue, ReadOptions, Revision } from "../../client/kv.ts";
 import type { CampaignOptions, Election, Leadership } from "../../client/lock.ts";
 import type { WatchEvent } from "../../client/watch.ts";
@@ -34,8 +34,8 @@ export class NamedElection implements Election {
     this.#name = name;
   }
 
-  async campaign(options: CampaignOptions = {}): Promise<Leadership> {
-    checkOptions(options, KNOWN_CAMPAIGN, "options");
+  async campaign(options: CampaignOptions = {}, extra?: unknown): Promise<Leadership> {
+    checkOptions(optionsOrCallback([options, extra]), KNOWN_CAMPAIGN, "options");
     const request = toLockRequest(this.#name, options);
     // Copy the value, because it is written again if the candidate requeues.
     const value = options.value === undefined ? request.value : new Uint8Array(toBytes(options.value, "value"));

@@ -1,4 +1,4 @@
-/** Validates the arguments of locks, elections and jobs, and applies defaults. */
+/** Validates the arguments of locks, elections and tasks, and applies defaults. */
 import { invalidArgument } from "../../errors.ts";
 import { processName } from "../../host/node-process.ts";
 import { checkChoice, checkNumber, describeValue } from "../../client/validation.ts";

@@ -1,6 +1,6 @@
 /** A semaphore is a lock queue in which each of the oldest `permits` candidates holds a permit. See the Semaphore interface. */
 import { invalidArgument } from "../../errors.ts";
-import { checkNumber, checkOptions } from "../../client/validation.ts";
+import { checkNumber, checkOptions, optionsOrCallback } from "../../client/validation.ts";
 import type { Lock, PermitOptions, Semaphore, SemaphoreOptions } from "../../client/lock.ts";
 import { withOptions, type CallbackLast } from "../callback-last.ts";
 import { SEMAPHORE_PERMITS_MAX } from "../limits.ts";
@@ -35,12 +35,12 @@ export class NamedSemaphore implements Semaphore {
     this.#target = { name, permits: options.permits };
   }
 
-  acquire(options?: PermitOptions): Promise<Lock> {
-    return acquireLock(this.#scope, toPermitRequest, this.#target, options);
+  acquire(...rest: [PermitOptions?]): Promise<Lock> {
+    return acquireLock(this.#scope, toPermitRequest, this.#target, optionsOrCallback(rest));
   }
 
-  tryAcquire(options?: PermitOptions): Promise<Lock | undefined> {
-    return tryLock(this.#scope, toPermitRequest, this.#target, options);
+  tryAcquire(...rest: [PermitOptions?]): Promise<Lock | undefined> {
+    return tryLock(this.#scope, toPermitRequest, this.#target, optionsOrCallback(rest));
   }
 
   withPermit<T>(...rest: CallbackLast<PermitOptions, (permit: Lock) => T>): Promise<Awaited<T>> {
