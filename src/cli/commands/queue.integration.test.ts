@@ -28,7 +28,7 @@ test("the CLI and the metrics show a queue, and the CLI administers it", { timeo
   await expectOutput(["queue", "add", "inner", "3", "--namespace", "app/"], /\n/);
   assert.equal((await engine.namespace("app/").queue("inner").counts()).waiting, 1);
   const queue = engine.queue("mail");
-  const worker = queue.work(() => assert.fail("no mailbox"));
+  const worker = queue.work(() => Promise.reject(new Error("no mailbox")));
   await assert.rejects(queue.waitForResult("a"));
   await worker.close();
   await expectOutput(["queue", "pause", "mail"], /queue mail paused\n/);

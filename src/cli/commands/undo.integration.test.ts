@@ -111,7 +111,7 @@ test("the mistakes of a restore are reported with the CLI's flags", async () => 
   const target = ["--data-dir", path.join(directory, "new")];
   assert.match(await restore("file:///missing", ...target, "--to-time", "2200-01-01"), /--to-time: \S+ is in the future/);
   assert.match(await restore(directory, ...target), /EISDIR; a continuous backup is specified as/);
-  assert.match(await restore("file:///missing", "--data-dir", ROOT), /^d-engine: --data-dir: .* is not empty/);
+  assert.match(await restore("file:///missing", "--data-dir", path.join(ROOT, "docs")), /^d-engine: --data-dir: .* is not empty/);
 });
 
 test("the commands of the undo guide restore the deleted prefix and copy it", async (context) => {

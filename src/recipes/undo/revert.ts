@@ -29,7 +29,7 @@ interface Past {
 /** Neither field is set for the latest revision, which needs no timestamps and no agreement between clocks. */
 interface Target {
   readonly toRevision?: Revision;
-  readonly writtenAtMs?: number;
+  readonly toTimeMs?: number;
 }
 
 export async function planRevert(
@@ -42,7 +42,7 @@ export async function planRevert(
   const { to, from = scope.client, timeline, signal, timeoutMs } = options ?? {};
   const call = { signal, timeoutMs };
   if (typeof to === "number") checkNumber(to, "to", { min: 1 });
-  const target = typeof to === "number" ? { toRevision: to } : to === "now" ? {} : { writtenAtMs: parseTime(to, "to", nowMs) };
+  const target = typeof to === "number" ? { toRevision: to } : to === "now" ? {} : { toTimeMs: parseTime(to, "to", nowMs) };
   if (typeof from !== "object" || from === null || !("scan" in from || "url" in from))
     throw invalidArgument("from", "must be the location of a backup, such as { url }, or an engine or a client");
   if (timeline !== undefined && (typeof timeline !== "string" || "scan" in from))
@@ -64,14 +64,14 @@ export async function planRevert(
 async function readHistory(
   from: RevertSource,
   range: KeyRange,
-  { toRevision, writtenAtMs }: Target,
+  { toRevision, toTimeMs }: Target,
   call: CallOptions,
 ): Promise<Past> {
   const revision =
     toRevision ??
-    (writtenAtMs === undefined
+    (toTimeMs === undefined
       ? (await from.range(range, { ...call, limit: 1, keysOnly: true })).revision
-      : await from.revisionAt(dateOf(writtenAtMs), call));
+      : await from.revisionAt(dateOf(toTimeMs), call));
   async function* scan(): AsyncGenerator<SourceKeyValue> {
     for await (const { keyBytes: key, value, lease } of from.scan(range, { ...call, revision })) yield { key, value, lease };
   }
