@@ -51,32 +51,25 @@ export function withAuthHint(message: string): string {
 export function toExitError(error: unknown, isWrite: boolean): ExitError {
   if (error instanceof ExitError) return error;
   if (error instanceof SettingError) return usageError(error.message);
+  const exit = (code: ExitCode, message: string): ExitError => new ExitError(code, message, { cause: error });
+  const mayHaveApplied = (message: string): ExitError =>
+    exit(EXIT.mayHaveApplied, `${message} (the change may have been applied)`);
   if (error instanceof RpcError) {
-    if (isAuthError(error)) return new ExitError(EXIT.rejected, withAuthHint(error.message), { cause: error });
+    if (isAuthError(error)) return exit(EXIT.rejected, withAuthHint(error.message));
+    const { code, message, mayHaveRun } = error;
     const isUnavailable =
-      error.code === GrpcStatus.UNAVAILABLE || error.code === GrpcStatus.DEADLINE_EXCEEDED || error.code === GrpcStatus.CANCELLED;
+      code === GrpcStatus.UNAVAILABLE || code === GrpcStatus.DEADLINE_EXCEEDED || code === GrpcStatus.CANCELLED;
     // An error inside the server or on the return path leaves the outcome unknown.
-    const isIndeterminate =
-      error.code === GrpcStatus.INTERNAL || error.code === GrpcStatus.UNKNOWN || error.code === GrpcStatus.DATA_LOSS;
-    if (!isUnavailable && !(isIndeterminate && isWrite && error.mayHaveRun))
-      return new ExitError(EXIT.rejected, error.message, { cause: error });
-    if (error.code === GrpcStatus.CANCELLED && !(isWrite && error.mayHaveRun))
-      return new ExitError(EXIT.unavailable, "interrupted", { cause: error });
-    const code = isWrite && error.mayHaveRun ? EXIT.mayHaveApplied : EXIT.unavailable;
-    const message = withTlsHint(error.message);
-    return new ExitError(code, code === EXIT.mayHaveApplied ? `${message} (the change may have been applied)` : message, {
-      cause: error,
-    });
+    const isIndeterminate = code === GrpcStatus.INTERNAL || code === GrpcStatus.UNKNOWN || code === GrpcStatus.DATA_LOSS;
+    if (isWrite && mayHaveRun && (isUnavailable || isIndeterminate)) return mayHaveApplied(withTlsHint(message));
+    if (!isUnavailable) return exit(EXIT.rejected, message);
+    return exit(EXIT.unavailable, code === GrpcStatus.CANCELLED ? "interrupted" : withTlsHint(message));
   }
-  if (EngineError.is(error)) {
-    if (error.mayHaveApplied)
-      return new ExitError(EXIT.mayHaveApplied, `${error.message} (the change may have been applied)`, { cause: error });
-    const isUnavailable =
-      error.code === "UNAVAILABLE" || error.code === "TIMEOUT" || error.code === "CLOSED" || error.code === "ABORTED";
-    const code = error.code === "INVALID_ARGUMENT" ? EXIT.usage : isUnavailable ? EXIT.unavailable : EXIT.rejected;
-    return new ExitError(code, withFlagName(error), { cause: error });
-  }
-  return new ExitError(EXIT.rejected, messageOf(error), { cause: error });
+  if (!EngineError.is(error)) return exit(EXIT.rejected, messageOf(error));
+  if (error.mayHaveApplied) return mayHaveApplied(error.message);
+  if (error.code === "INVALID_ARGUMENT") return exit(EXIT.usage, withFlagName(error));
+  const isUnavailable = ["UNAVAILABLE", "TIMEOUT", "CLOSED", "ABORTED"].includes(error.code);
+  return exit(isUnavailable ? EXIT.unavailable : EXIT.rejected, error.message);
 }
 
 /** The CLI's names for the API's options, for the commands that pass them on unchecked. */

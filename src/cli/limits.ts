@@ -106,6 +106,11 @@ export const WATCH_ENV_VALUE_BYTES_MAX = 65_536;
 // Timeouts
 
 /**
+ * Timeout for the calls that `lock` and `elect` make after losing the lock. The servers are
+ * probably unreachable by then, so the CLI does not wait for a full --timeout.
+ */
+export const LOST_LOCK_CALL_TIMEOUT_MS = 500;
+/**
  * Extra time for the response to a `limit` command to arrive. The member itself responds within the
  * call's timeout.
  */
@@ -122,6 +127,11 @@ export const CLI_CONNECT_TIMEOUT_MS = 2_000;
 
 // Reconnecting
 
+/**
+ * How long a command that runs until interrupted waits for a server after losing its connection,
+ * which covers a server restart.
+ */
+export const CLI_OUTAGE_MS_MAX = 30_000;
 /** How long `member list --watch` keeps reconnecting after the server is lost, which covers a server restart. */
 export const MEMBER_WATCH_RECONNECT_TIMEOUT_MS = 30_000;
 /** Delay between the reconnection attempts of `member list --watch`. */
@@ -207,22 +217,6 @@ export const METRICS_REQUEST_TIMEOUT_MS = 20_000;
  */
 export const CLI_TOKEN_ATTEMPTS_MAX = 3;
 
-// Reconnecting
-
-/**
- * How long a command that runs until interrupted waits for a server after losing its connection,
- * which covers a server restart.
- */
-export const CLI_OUTAGE_MS_MAX = 30_000;
-
-// Timeouts
-
-/**
- * Timeout for the calls that `lock` and `elect` make after losing the lock. The servers are
- * probably unreachable by then, so the CLI does not wait for a full --timeout.
- */
-export const LOST_LOCK_CALL_TIMEOUT_MS = 500;
-
 // Locks and connections
 
 /** The range of `connectTimeoutMs`, which also limits how long a hung server delays a failover. */
@@ -230,8 +224,6 @@ export const CONNECT_TIMEOUT_RANGE_MS = { min: 10, max: 5_000 };
 
 /** Largest accepted safety margin of `lock`: a day, beyond which a value is probably a typo. */
 export const LOCK_MARGIN_MS_MAX = 86_400_000;
-
-// Queues
 
 // Rate limiters
 

@@ -75,22 +75,18 @@ export class Remote {
     });
   }
 
-  /**
-   * Makes a unary call. Rejects with an RpcError. `timeoutMs: Infinity` disables the timeout, and
-   * `signal: null` makes the call unabortable.
-   */
+  /** Makes a unary call. Rejects with an RpcError. `signal: null` makes the call unabortable. */
   call<Service extends keyof Services, Name extends MethodOf<Service, "unary"> & string>(
     service: Service,
     name: Name,
     request: MessageInit<Row<Service, Name>[1]>,
-    options: { readonly signal?: AbortSignal | null; readonly timeoutMs?: number } = {},
+    { signal = this.#signal }: { readonly signal?: AbortSignal | null } = {},
   ): Promise<ProtoMessage<Row<Service, Name>[2]>> {
-    const { signal = this.#signal, timeoutMs = this.timeoutMs } = options;
     const method = untypedMethod(service, name) as Method<unknown, ProtoMessage<Row<Service, Name>[2]>, "unary">;
     return this.#tokens.use(signal ?? undefined, (headers) =>
       this.#client.unary(method, request, {
         headers: name === "Status" ? [...headers, LOCAL_STATUS_HEADER, "true"] : headers,
-        ...(Number.isFinite(timeoutMs) ? { timeoutMs } : {}),
+        timeoutMs: this.timeoutMs,
         ...(signal === null ? {} : { signal }),
       }),
     );

@@ -1,10 +1,10 @@
-/** Defines the commands that connect to a server and print one result, as text or JSON. */
+/** Defines the commands that print one result, as text or JSON. */
 import { Option } from "commander";
 import type { Client } from "../client/client.ts";
 import { EngineError } from "../errors.ts";
 import { withClient } from "./client.ts";
 import type { CommandLine } from "./command-line.ts";
-import { printResult, CliCommand, type ProcessIo } from "./command.ts";
+import { printResult, CliCommand, type ProcessIo, OUTPUT_OPTION } from "./command.ts";
 import { EXIT, usageError, type ExitCode } from "./exit.ts";
 import { escapeControlChars, formatTable } from "./output.ts";
 import { REQUEST_OPTIONS, withRemote, type Remote } from "./remote.ts";
@@ -18,10 +18,18 @@ export interface CommandResult {
   readonly code?: ExitCode;
 }
 
+type Action = (line: CommandLine, io: ProcessIo) => Promise<CommandResult>;
 type ClientAction = (client: Client, line: CommandLine, signal: AbortSignal) => Promise<CommandResult>;
 export type RemoteAction = (remote: Remote, line: CommandLine, io: ProcessIo) => Promise<CommandResult>;
 
 export const NAMESPACE_OPTION: Option = new Option("--namespace <prefix>", "Namespace that the application uses");
+
+/** Starts the definition of a command that needs no server, or makes its own connections. */
+export function resultCommand(usage: string, shared: readonly Option[] = [OUTPUT_OPTION]): CliCommand<Action> {
+  return new CliCommand<Action>(usage, (action) => async (line, io) => report(await action(line, io), line, io)).addOptions(
+    shared,
+  );
+}
 
 /** Starts the definition of a command that makes gRPC calls. `wrap` adds what a family of commands has in common. */
 export function remoteCommand(

@@ -65,11 +65,6 @@ export function translateOptionNames(text: string): string {
  */
 export function toStartupError(error: unknown): unknown {
   if (!EngineError.is(error)) return error;
-  return new ExitError(
-    error.mayHaveApplied ? EXIT.rejected : toExitError(error, false).code,
-    translateOptionNames(error.message),
-    {
-      cause: error,
-    },
-  );
+  const code = error.mayHaveApplied ? EXIT.rejected : toExitError(error, false).code;
+  return new ExitError(code, translateOptionNames(error.message), { cause: error });
 }

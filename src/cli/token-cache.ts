@@ -3,6 +3,7 @@ import { isAuthDisabledError, isInvalidTokenError } from "../wire/auth-errors.ts
 import { GrpcStatus, RpcError } from "../rpc/index.ts";
 import type { CliCredentials } from "./credentials.ts";
 import { CLI_TOKEN_ATTEMPTS_MAX } from "./limits.ts";
+import { onAbort } from "../host/cancellation.ts";
 
 /** Resolves with a token for the user. Rejects with an RpcError. */
 type Authenticate = (user: { readonly name: string; readonly password: string | undefined }) => Promise<string>;
@@ -54,8 +55,7 @@ export class CliTokenCache {
 function unlessAborted<T>(authentication: Promise<T>, signal: AbortSignal | undefined): Promise<T> {
   return new Promise((resolve, reject) => {
     const abort = (): void => reject(new RpcError(GrpcStatus.CANCELLED, "the call was aborted", { mayHaveRun: false }));
-    if (signal?.aborted === true) abort();
-    signal?.addEventListener("abort", abort);
-    void authentication.then(resolve, reject).finally(() => signal?.removeEventListener("abort", abort));
+    const stopListening = onAbort(signal, abort);
+    void authentication.then(resolve, reject).finally(stopListening);
   });
 }

@@ -5,6 +5,8 @@ import { assert } from "./assert.ts";
 export interface DeadlineItem {
   /** Must not change while the item is in a heap. */
   deadline: number;
+  /** Orders items with the same deadline, which are otherwise in no particular order. */
+  readonly tieBreaker?: number;
   /** -1 while not in a heap. */
   heapIndex: number;
 }
@@ -44,7 +46,7 @@ export class DeadlineHeap<T extends DeadlineItem> {
     while (index > 0) {
       const parent = (index - 1) >>> 1;
       const other = this.#heap[parent]!;
-      if (other.deadline <= item.deadline) break;
+      if (!isBefore(item, other)) break;
       this.#set(other, index);
       index = parent;
     }
@@ -56,9 +58,9 @@ export class DeadlineHeap<T extends DeadlineItem> {
     for (;;) {
       let child = 2 * index + 1;
       if (child >= this.#heap.length) break;
-      if (child + 1 < this.#heap.length && this.#heap[child + 1]!.deadline < this.#heap[child]!.deadline) child++;
+      if (child + 1 < this.#heap.length && isBefore(this.#heap[child + 1]!, this.#heap[child]!)) child++;
       const other = this.#heap[child]!;
-      if (other.deadline >= item.deadline) break;
+      if (!isBefore(other, item)) break;
       this.#set(other, index);
       index = child;
     }
@@ -69,4 +71,8 @@ export class DeadlineHeap<T extends DeadlineItem> {
     this.#heap[index] = item;
     item.heapIndex = index;
   }
+}
+
+function isBefore(a: DeadlineItem, b: DeadlineItem): boolean {
+  return a.deadline === b.deadline ? (a.tieBreaker ?? 0) < (b.tieBreaker ?? 0) : a.deadline < b.deadline;
 }

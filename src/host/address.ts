@@ -1,5 +1,5 @@
 /** Parses and formats "host:port" addresses and Unix socket paths, and detects loopback hosts. */
-import { isIP, isIPv4, isIPv6 } from "./node-builtins.ts";
+import { isIPv4, isIPv6 } from "./node-builtins.ts";
 import { ADDRESS_LENGTH_MAX, SOCKET_PATH_BYTES_MAX, MEMBER_ENDPOINTS_LENGTH_MAX } from "./limits.ts";
 
 export interface Address {
@@ -93,14 +93,8 @@ export function isWildcard(host: string): boolean {
 export function isLoopback(host: string): boolean {
   const name = host.toLowerCase().replace(/^\[(.*)\]$/, "$1");
   if (name === "localhost") return true;
-  switch (isIP(name)) {
-    case 4:
-      return name.startsWith("127.");
-    case 6:
-      return isLoopbackV6(name);
-    default:
-      return false;
-  }
+  if (isIPv4(name)) return name.startsWith("127.");
+  return isIPv6(name) && isLoopbackV6(name);
 }
 
 function isLoopbackV6(host: string): boolean {

@@ -1,7 +1,3 @@
-/**
- * Fraction of a limit that triggers a warning, so that an operator can raise the limit before
- * requests are rejected.
- */
 import { LIMIT_WARNING_FRACTION, LIMIT_WARNING_REARM_FRACTION } from "./limits.ts";
 
 /** Decides when to warn that a limit is being approached. One instance per limit. */

@@ -7,6 +7,7 @@ import { readFileSync } from "node:fs";
 import { hostname, uptime } from "node:os";
 import { TIMER_MS_MAX, type Clock, type Timer } from "./clock.ts";
 import { UPTIME_REFRESH_MS, WALL_CLOCK_SHIFT_MS, UPTIME_NOISE_MS } from "./limits.ts";
+import { bestEffort } from "./best-effort.ts";
 
 /**
  * Creates the real clock. A timer keeps the thread's event loop alive until it fires, is canceled,
@@ -54,12 +55,8 @@ export function kernelBootId(): string {
 }
 
 /** Reads a system file. Returns "" if it is missing or unreadable. */
-function readSystemFile(path: string): string {
-  try {
-    return readFileSync(path, "latin1");
-  } catch {
-    return "";
-  }
+export function readSystemFile(path: string): string {
+  return bestEffort(() => readFileSync(path, "latin1")) ?? "";
 }
 
 /**

@@ -77,11 +77,7 @@ class NodeFileSystem implements FileSystem {
   }
 
   list(directory: string): readonly string[] {
-    try {
-      return this.#withDescriptorRetry(() => readdirSync(directory)).sort();
-    } catch (error) {
-      throw fileError("list", directory, error);
-    }
+    return withFileError("list", directory, () => this.#withDescriptorRetry(() => readdirSync(directory)).sort());
   }
 
   exists(path: string): boolean {
@@ -109,11 +105,7 @@ class NodeFileSystem implements FileSystem {
   }
 
   rename(from: string, to: string): void {
-    try {
-      renameSync(from, to);
-    } catch (error) {
-      throw fileError("rename", from, error);
-    }
+    withFileError("rename", from, () => renameSync(from, to));
   }
 
   remove(path: string): void {
@@ -125,11 +117,7 @@ class NodeFileSystem implements FileSystem {
   }
 
   removeDirectory(path: string): void {
-    try {
-      this.#withDescriptorRetry(() => rmSync(path, { recursive: true, force: true }));
-    } catch (error) {
-      throw fileError("removeDirectory", path, error);
-    }
+    withFileError("removeDirectory", path, () => this.#withDescriptorRetry(() => rmSync(path, { recursive: true, force: true })));
   }
 
   syncDirectory(path: string): void {
@@ -161,11 +149,7 @@ class NodeFileHandle implements FileHandle {
   }
 
   size(): number {
-    try {
-      return fstatSync(this.#descriptor).size;
-    } catch (error) {
-      throw fileError("size", this.path, error);
-    }
+    return withFileError("size", this.path, () => fstatSync(this.#descriptor).size);
   }
 
   read(into: Uint8Array, position: number): number {
@@ -200,11 +184,7 @@ class NodeFileHandle implements FileHandle {
   }
 
   truncate(bytes: number): void {
-    try {
-      ftruncateSync(this.#descriptor, bytes);
-    } catch (error) {
-      throw fileError("truncate", this.path, error);
-    }
+    withFileError("truncate", this.path, () => ftruncateSync(this.#descriptor, bytes));
   }
 
   dataSync(): void {
@@ -219,11 +199,7 @@ class NodeFileHandle implements FileHandle {
   close(): void {
     if (!this.#isOpen) return;
     this.#isOpen = false;
-    try {
-      closeSync(this.#descriptor);
-    } catch (error) {
-      throw fileError("close", this.path, error);
-    }
+    withFileError("close", this.path, () => closeSync(this.#descriptor));
   }
 }
 
@@ -243,4 +219,12 @@ function errnoOf(error: unknown): string {
 
 function fileError(operation: string, path: string, cause: unknown): FileError {
   return new FileError({ operation, path, errno: errnoOf(cause), cause });
+}
+
+function withFileError<T>(operation: string, path: string, run: () => T): T {
+  try {
+    return run();
+  } catch (error) {
+    throw fileError(operation, path, error);
+  }
 }

@@ -10,6 +10,7 @@ import { PIPE_PUBLISH_ATTEMPTS_MAX, PIPE_PUBLISH_RETRY_MS } from "./limits.ts";
 import { connectTcp, createTcpServer, loadCrypto } from "./node-builtins.ts";
 import { authenticatePipe, PipeAuthenticator, privatePipePath } from "./node-private-pipe.ts";
 import { openSocketAddress } from "./node-socket-directory.ts";
+import { bestEffort } from "./best-effort.ts";
 
 const IS_WINDOWS = process.platform === "win32";
 
@@ -27,11 +28,8 @@ export function connectPrivately(file: string, onConnected: () => void): Socket 
 
 /** Keeps clients away from the pipe of a dead listener, whose name another user may have taken. */
 export function retireDeadListener(file: string): void {
-  try {
-    if (IS_WINDOWS) truncateSync(file);
-  } catch {
-    // There was none, or authentication keeps them away.
-  }
+  // If this fails, there was none, or authentication keeps them away.
+  if (IS_WINDOWS) bestEffort(() => truncateSync(file));
 }
 
 /** Does not keep its thread alive. The caller must be the only one to listen at the file, which is replaced. */
@@ -105,13 +103,8 @@ export class PrivateListener {
 
 /** The name depends on the directory, so that a copy of the file does not lead to the original's listener. */
 function pipeOf(file: string, token: string): string {
-  let directory = dirname(file);
-  try {
-    directory = realpathSync.native(directory);
-  } catch {
-    // Some RAM disks lack this call, which also resolves short names and substituted drives.
-    directory = realpathSync(directory);
-  }
+  // Some RAM disks lack the native call, which also resolves short names and substituted drives.
+  const directory = bestEffort(() => realpathSync.native(dirname(file))) ?? realpathSync(dirname(file));
   return privatePipePath(`${token} ${directory.toLowerCase()}`);
 }
 

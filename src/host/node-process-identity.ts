@@ -1,6 +1,8 @@
 /** Identifies a process in such a way that another process can ask the operating system whether it has exited. */
-import { readFileSync, readlinkSync } from "node:fs";
+import { readlinkSync } from "node:fs";
 import { hostname } from "node:os";
+import { bestEffort } from "./best-effort.ts";
+import { kernelBootId, readSystemFile } from "./node-clock.ts";
 
 export interface ProcessIdentity {
   /**
@@ -19,8 +21,8 @@ export function ownProcessIdentity(): ProcessIdentity {
   if (own !== undefined) return own;
   const { pid, platform } = process;
   if (platform !== "linux") return (own = { scope: `${platform} ${hostname()}`, pid, startTime: "" });
-  const bootId = orEmpty(() => readFileSync("/proc/sys/kernel/random/boot_id", "latin1").trim());
-  const [pids, times] = ["pid", "time"].map((kind) => orEmpty(() => readlinkSync(`/proc/self/ns/${kind}`)));
+  const bootId = kernelBootId();
+  const [pids, times] = ["pid", "time"].map((kind) => bestEffort(() => readlinkSync(`/proc/self/ns/${kind}`)) ?? "");
   // A /proc that was mounted for another PID namespace describes other processes under the same numbers.
   const stat = readStat("self");
   const scope = bootId === "" || pids === "" ? "" : `${bootId} ${pids} ${times}`;
@@ -43,17 +45,9 @@ export function checkProcess({ scope, pid, startTime }: ProcessIdentity): "exite
 
 /** See proc_pid_stat(5). */
 function readStat(pid: number | "self"): { pid: number; state: string; threads: number; startTime: string } | undefined {
-  const text = orEmpty(() => readFileSync(`/proc/${pid}/stat`, "latin1"));
+  const text = readSystemFile(`/proc/${pid}/stat`);
   // The command name, which precedes these fields, may contain spaces and parentheses.
   const fields = text.slice(text.lastIndexOf(")") + 2).split(" ");
   if (fields.length < 20) return undefined;
   return { pid: Number.parseInt(text, 10), state: fields[0]!, threads: Number(fields[17]), startTime: fields[19]! };
-}
-
-function orEmpty(read: () => string): string {
-  try {
-    return read();
-  } catch {
-    return "";
-  }
 }

@@ -7,6 +7,7 @@ import { closeSync, constants, existsSync, mkdtempSync, openSync, rmdirSync, sym
 import { tmpdir } from "node:os";
 import { resolve } from "node:path";
 import { SOCKET_PATH_BYTES_MAX } from "./limits.ts";
+import { bestEffort } from "./best-effort.ts";
 
 export interface SocketAddress {
   readonly path: string;
@@ -50,22 +51,13 @@ export function createSocketDirectory(name: string): string {
 }
 
 function hasProcfs(): boolean {
-  try {
-    return process.platform === "linux" && existsSync("/proc/self/fd");
-  } catch {
-    // Deno denies it without --allow-all.
-    return false;
-  }
+  // Deno denies it without --allow-all.
+  return process.platform === "linux" && bestEffort(() => existsSync("/proc/self/fd")) === true;
 }
 
 function createCleanup(...steps: (() => void)[]): () => void {
   return () => {
-    for (const step of steps.splice(0)) {
-      try {
-        step();
-      } catch {
-        // A cleaner of temporary files was faster, or will remove what is left.
-      }
-    }
+    // If a step fails, a cleaner of temporary files was faster, or will remove what is left.
+    for (const step of steps.splice(0)) bestEffort(step);
   };
 }

@@ -1,6 +1,7 @@
 /** A worker thread that loads its code ahead of time, and receives its startup data once it is needed. */
 import { statSync } from "node:fs";
 import type { Transferable, Worker } from "node:worker_threads";
+import { bestEffort } from "./best-effort.ts";
 
 export class StandbyThread {
   readonly #file: URL;
@@ -40,9 +41,5 @@ export class StandbyThread {
 }
 
 function readChangeTime(file: URL): number | undefined {
-  try {
-    return statSync(file).ctimeMs;
-  } catch {
-    return undefined;
-  }
+  return bestEffort(() => statSync(file).ctimeMs);
 }

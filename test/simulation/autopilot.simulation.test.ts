@@ -4,13 +4,13 @@ import { test } from "node:test";
 import type { LogRecord } from "../../src/client/settings.ts";
 import type { NodeOptions } from "../../src/node/context/node-options.ts";
 import { ObservedCluster } from "./observed-cluster.ts";
-import type { SimCluster, SimNode } from "../../src/testing/simulated/sim-cluster.ts";
+import type { SimNode } from "../../src/testing/simulated/sim-cluster.ts";
 
 const TIMING = { electionTimeoutMs: 1_000, heartbeatMs: 100 };
 const AUTOPILOT_DELAYS: Partial<NodeOptions> = { replaceAfterMs: 20_000, removeAfterMs: 60_000 };
 
 class AutopilotFixture {
-  readonly cluster: SimCluster;
+  readonly cluster: ObservedCluster;
   readonly records: LogRecord[] = [];
 
   constructor(options: { readonly nodes: number; readonly joiners?: number; readonly node?: Partial<NodeOptions> }) {

@@ -1,7 +1,7 @@
 /** `auth recover` resets the root password, given write access to a member's data directory. */
 import { randomUUID } from "node:crypto";
 import path from "node:path";
-import { OUTPUT_OPTION, printResult, type CliCommand, defineCommand } from "../command.ts";
+import type { CliCommand } from "../command.ts";
 import { EXIT, ExitError } from "../exit.ts";
 import { abortableSleep } from "../abortable-sleep.ts";
 import { parseTimeoutMs } from "../remote.ts";
@@ -9,8 +9,9 @@ import { writeRecoveryRequest, consumeRecoveryResponse, withdrawRecoveryRequest 
 import { withTimeoutSignal } from "../timeout-signal.ts";
 import { readNewPassword, PASSWORD_OPTIONS } from "./user.ts";
 import { AUTH_RECOVER_TIMEOUT_MS, AUTH_RECOVER_POLL_MS } from "../limits.ts";
+import { resultCommand } from "../result-command.ts";
 
-export const authRecover: CliCommand = defineCommand("auth recover", [OUTPUT_OPTION])
+export const authRecover: CliCommand = resultCommand("auth recover")
   .description("Reset the root password without authenticating. Requires access to one member's data directory.")
   .notes(
     "Run as the owner of the data directory or as the superuser. The root user is created if missing and granted the root role.",
@@ -34,14 +35,12 @@ export const authRecover: CliCommand = defineCommand("auth recover", [OUTPUT_OPT
     if ((await checkDirectoryInUse(directory)) === undefined) {
       await writeRecoveryRequest(directory, { hash });
       const text = "member is stopped: the new root password takes effect if you start it with d-engine serve within an hour\n";
-      await printResult(line, io, { user: "root", applied: false }, text);
-      return EXIT.ok;
+      return { json: { user: "root", applied: false }, text };
     }
     const id = randomUUID();
     await writeRecoveryRequest(directory, { hash, id });
     await waitForResponse(directory, id, withTimeoutSignal(io.signal, timeoutMs));
-    await printResult(line, io, { user: "root", applied: true }, "user root: password reset and role root granted\n");
-    return EXIT.ok;
+    return { json: { user: "root", applied: true }, text: "user root: password reset and role root granted\n" };
   });
 
 async function waitForResponse(directory: string, id: string, signal: AbortSignal): Promise<void> {

@@ -7,39 +7,39 @@ import { remoteCommand } from "../result-command.ts";
 
 const hasMessage = (error: unknown, text: string): boolean => RpcError.is(error) && error.message.endsWith(text);
 
-const authEnable = authChangeCommand("auth enable")
-  .description("Enable authentication. The root user must exist, and is granted the root role.")
-  .runs(async (remote) => {
-    try {
-      await remote.call("etcdserverpb.Auth", "AuthEnable", {});
-    } catch (error) {
-      if (hasMessage(error, "root user does not exist"))
-        throw new ExitError(EXIT.rejected, "user root does not exist: create it with d-engine user add root");
-      if (!hasMessage(error, "root user does not have root role")) throw error;
-      await remote.call("etcdserverpb.Auth", "RoleAdd", { name: "root" }).catch((addError: unknown) => {
-        if (!hasMessage(addError, "role name already exists")) throw addError;
-      });
-      await remote.call("etcdserverpb.Auth", "UserGrantRole", { user: "root", role: "root" });
-      await remote.call("etcdserverpb.Auth", "AuthEnable", {});
-    }
-    return { json: { enabled: true }, text: "authentication enabled" };
-  });
+export const authCommands: readonly CliCommand[] = [
+  authChangeCommand("auth enable")
+    .description("Enable authentication. The root user must exist, and is granted the root role.")
+    .runs(async (remote) => {
+      try {
+        await remote.call("etcdserverpb.Auth", "AuthEnable", {});
+      } catch (error) {
+        if (hasMessage(error, "root user does not exist"))
+          throw new ExitError(EXIT.rejected, "user root does not exist: create it with d-engine user add root");
+        if (!hasMessage(error, "root user does not have root role")) throw error;
+        await remote.call("etcdserverpb.Auth", "RoleAdd", { name: "root" }).catch((addError: unknown) => {
+          if (!hasMessage(addError, "role name already exists")) throw addError;
+        });
+        await remote.call("etcdserverpb.Auth", "UserGrantRole", { user: "root", role: "root" });
+        await remote.call("etcdserverpb.Auth", "AuthEnable", {});
+      }
+      return { json: { enabled: true }, text: "authentication enabled" };
+    }),
 
-const authDisable = authChangeCommand("auth disable")
-  .description("Disable authentication, giving every client full access. Users and roles are kept.")
-  .runs(async (remote) => {
-    await remote.call("etcdserverpb.Auth", "AuthDisable", {});
-    return { json: { enabled: false }, text: "authentication disabled" };
-  });
+  authChangeCommand("auth disable")
+    .description("Disable authentication, giving every client full access. Users and roles are kept.")
+    .runs(async (remote) => {
+      await remote.call("etcdserverpb.Auth", "AuthDisable", {});
+      return { json: { enabled: false }, text: "authentication disabled" };
+    }),
 
-const authStatus: CliCommand = remoteCommand("auth status")
-  .description("Show whether authentication is enabled. The auth revision increases with each change to users or roles.")
-  .runs(async (remote) => {
-    const { enabled, authRevision: revision } = await remote.call("etcdserverpb.Auth", "AuthStatus", {});
-    return {
-      json: { enabled, revision },
-      text: `authentication is ${enabled ? "enabled" : "disabled"} (auth revision ${revision})\n`,
-    };
-  });
-
-export const authCommands: readonly CliCommand[] = [authEnable, authDisable, authStatus];
+  remoteCommand("auth status")
+    .description("Show whether authentication is enabled. The auth revision increases with each change to users or roles.")
+    .runs(async (remote) => {
+      const { enabled, authRevision: revision } = await remote.call("etcdserverpb.Auth", "AuthStatus", {});
+      return {
+        json: { enabled, revision },
+        text: `authentication is ${enabled ? "enabled" : "disabled"} (auth revision ${revision})\n`,
+      };
+    }),
+];

@@ -1,11 +1,12 @@
 /** Offline commands that read a continuous backup. */
 import { BACKUP_LOCATION_OPTIONS, readBackupLocation } from "../backup-location.ts";
-import { OUTPUT_OPTION, printResult, type CliCommand, defineCommand } from "../command.ts";
+import type { CliCommand } from "../command.ts";
 import { EXIT, ExitError } from "../exit.ts";
 import { formatSize, formatTable } from "../output.ts";
 import { withProgressBar } from "../progress-bar.ts";
+import { resultCommand } from "../result-command.ts";
 
-export const backupList: CliCommand = defineCommand("backup list <url>", [OUTPUT_OPTION])
+export const backupList: CliCommand = resultCommand("backup list <url>")
   .description("List the revisions and times that can be restored from the continuous backup at URL.")
   .runs(async (line, io) => {
     const url = line.positional("url");
@@ -40,11 +41,10 @@ export const backupList: CliCommand = defineCommand("backup list <url>", [OUTPUT
       formatSize(range.bytes),
       range.key,
     ]);
-    await printResult(line, io, { ranges }, formatTable([["TIMELINE", "REVISIONS", "FROM", "TO", "SIZE", "KEY"], ...rows]));
-    return EXIT.ok;
+    return { json: { ranges }, text: formatTable([["TIMELINE", "REVISIONS", "FROM", "TO", "SIZE", "KEY"], ...rows]) };
   });
 
-export const backupVerify: CliCommand = defineCommand("backup verify <url>", [OUTPUT_OPTION])
+export const backupVerify: CliCommand = resultCommand("backup verify <url>")
   .description("Rehearse a restore of the continuous backup at URL in memory, and compare its hashes with those of the cluster.")
   .notes(
     "Each base records the hash of the cluster's state. The printed hash equals that of endpoint hashkv at the printed revision.",
@@ -66,6 +66,5 @@ export const backupVerify: CliCommand = defineCommand("backup verify <url>", [OU
       ["hash", `${result.hash} at revision ${result.revision}`],
       ["verified", `${result.objects} objects and ${result.hashesCompared} state hashes`],
     ];
-    await printResult(line, io, result, formatTable(rows));
-    return EXIT.ok;
+    return { json: result, text: formatTable(rows) };
   });

@@ -4,14 +4,15 @@ import path from "node:path";
 import { BOOTSTRAP_REQUEST_FILE } from "../../engine/discovery/bootstrap-request.ts";
 import { messageOf } from "../../errors.ts";
 import { abortableSleep } from "../abortable-sleep.ts";
-import { OUTPUT_OPTION, printResult, type CliCommand, defineCommand } from "../command.ts";
+import type { CliCommand } from "../command.ts";
 import { EXIT, ExitError } from "../exit.ts";
 import { BOOTSTRAP_POLL_MS, BOOTSTRAP_TIMEOUT_MS } from "../limits.ts";
 import { parseTimeoutMs } from "../remote.ts";
 import { withTimeoutSignal } from "../timeout-signal.ts";
 import { rmSync, writeFileSync } from "../../host/node-files.ts";
+import { resultCommand } from "../result-command.ts";
 
-export const bootstrap: CliCommand = defineCommand("bootstrap", [OUTPUT_OPTION])
+export const bootstrap: CliCommand = resultCommand("bootstrap")
   .description("Start the first cluster on a replica that is waiting for one with DNS discovery.")
   .notes("Run it once, on one replica. Without a backup, a second run elsewhere can start a second cluster.")
   .requiredOption("--data-dir <directory>", "Data directory of the waiting replica")
@@ -35,13 +36,7 @@ export const bootstrap: CliCommand = defineCommand("bootstrap", [OUTPUT_OPTION])
       const { phase, clusterId, joinedIndex } = readMemberIdentity(directory) ?? {};
       if (phase !== "active") continue;
       const isNew = joinedIndex === undefined;
-      await printResult(
-        line,
-        io,
-        { clusterId, isNew },
-        `${isNew ? "bootstrapped" : "joined the existing"} cluster ${clusterId}\n`,
-      );
-      return EXIT.ok;
+      return { json: { clusterId, isNew }, text: `${isNew ? "bootstrapped" : "joined the existing"} cluster ${clusterId}\n` };
     }
     if (!existsSync(request))
       throw new ExitError(EXIT.mayHaveApplied, "the replica has not started a cluster yet: check its log");

@@ -1,13 +1,14 @@
 /** `cert` creates a CA and issues certificates for members and clients. */
 import { Option } from "commander";
 import { type CommandLine, parseInteger } from "../command-line.ts";
-import { isJson, OUTPUT_OPTION, type CliCommand, type ProcessIo, defineCommand } from "../command.ts";
-import { EXIT, ExitError, usageError, type ExitCode } from "../exit.ts";
+import { OUTPUT_OPTION, type CliCommand, defineCommand } from "../command.ts";
+import { EXIT, ExitError, usageError } from "../exit.ts";
 import { formatTable } from "../output.ts";
 import type { CertificateDirectory, IssuedCertificate } from "../certificates/certificate-directory.ts";
 import { parseAddress } from "../../host/address.ts";
 import { CERTIFICATE_DAYS_MAX, CERTIFICATE_VALIDITY_DAYS_DEFAULT } from "../limits.ts";
 import { DAY_MS } from "../../host/time-units.ts";
+import { resultCommand, type CommandResult } from "../result-command.ts";
 
 const DEFAULT_DIRECTORY = "certs";
 /** Hosts at which local clients reach a member. */
@@ -31,30 +32,21 @@ function parseValidityMs(line: CommandLine): number {
   return days * DAY_MS;
 }
 
-async function printCertificates(issued: readonly IssuedCertificate[], line: CommandLine, io: ProcessIo): Promise<ExitCode> {
-  if (isJson(line, io)) {
-    const json = issued.map(({ name, kind, hosts, expires }) => ({ name, kind, hosts, expires: expires.toISOString() }));
-    await io.print(`${JSON.stringify(json)}\n`);
-  } else if (issued.length > 0) {
-    const rows = issued.map(({ name, kind, hosts, expires }) => [
-      name,
-      kind,
-      expires.toISOString().slice(0, 10),
-      hosts.join(","),
-    ]);
-    await io.print(formatTable([["name", "kind", "expires", "hosts"], ...rows]));
-  }
-  return issued.length === 0 ? EXIT.negative : EXIT.ok;
+function describeCertificates(issued: readonly IssuedCertificate[]): CommandResult {
+  const json = issued.map(({ name, kind, hosts, expires }) => ({ name, kind, hosts, expires: expires.toISOString() }));
+  if (json.length === 0) return { json, text: "", code: EXIT.negative };
+  const rows = json.map(({ name, kind, hosts, expires }) => [name, kind, expires.slice(0, 10), hosts.join(",")]);
+  return { json, text: formatTable([["name", "kind", "expires", "hosts"], ...rows]) };
 }
 
-const create: CliCommand = defineCommand("cert create [who...]", [DIRECTORY_OPTION, DAYS_OPTION, OUTPUT_OPTION])
+const create: CliCommand = resultCommand("cert create [who...]", [DIRECTORY_OPTION, DAYS_OPTION, OUTPUT_OPTION])
   .description("Issue a certificate for each named member and client. A certificate authority (CA) is created if none exists.")
   .notes(
     "For a member or other server, pass NAME=HOST,... with every host name and address it is reached at. For a client, pass NAME.",
     "Copy DIR/NAME to NAME's machine. It contains ca.pem, cert.pem and key.pem, for both peer and client connections.",
     "DIR/root-ca.pem signs certificates. Anyone who has it can create a member, so do not copy it to other machines.",
   )
-  .runs(async (line, io) => {
+  .runs(async (line) => {
     if (line.rest.length === 0)
       throw usageError("specify members and clients, for example: n1=10.0.0.1 n2=10.0.0.2 n3=10.0.0.3 backup");
     const requests = line.rest.map(parseCertificateRequest);
@@ -66,14 +58,10 @@ const create: CliCommand = defineCommand("cert create [who...]", [DIRECTORY_OPTI
         throw new ExitError(EXIT.rejected, `${name} already has a certificate: renew it, or remove its directory first`);
     }
     for (const request of requests) directory.create(request, validityMs);
-    return printCertificates(
-      directory.list().filter(({ name }) => requests.some((item) => item.name === name)),
-      line,
-      io,
-    );
+    return describeCertificates(directory.list().filter(({ name }) => requests.some((item) => item.name === name)));
   });
 
-const renew: CliCommand = defineCommand("cert renew", [DIRECTORY_OPTION, DAYS_OPTION, OUTPUT_OPTION])
+const renew: CliCommand = resultCommand("cert renew", [DIRECTORY_OPTION, DAYS_OPTION, OUTPUT_OPTION])
   .description("Renew certificates that are in the last third of their validity period.")
   .notes("Keys are unchanged, so only cert.pem needs to be copied. Servers reload it within seconds, or immediately on SIGHUP.")
   .option("--all", "Renew all certificates")
@@ -84,17 +72,12 @@ const renew: CliCommand = defineCommand("cert renew", [DIRECTORY_OPTION, DAYS_OP
     for (const issued of due) directory.renew(issued, validityMs);
     if (due.length === 0) io.printStderr("no certificates are due for renewal");
     const names = due.map(({ name }) => name);
-    await printCertificates(
-      directory.list().filter(({ name }) => names.includes(name)),
-      line,
-      io,
-    );
-    return EXIT.ok;
+    return { ...describeCertificates(directory.list().filter(({ name }) => names.includes(name))), code: EXIT.ok };
   });
 
-const list: CliCommand = defineCommand("cert list", [DIRECTORY_OPTION, OUTPUT_OPTION])
+const list: CliCommand = resultCommand("cert list", [DIRECTORY_OPTION, OUTPUT_OPTION])
   .description("List certificates and their expiration dates. Exits with status 1 if there are none.")
-  .runs(async (line, io) => printCertificates((await openDirectory(line)).list(), line, io));
+  .runs(async (line) => describeCertificates((await openDirectory(line)).list()));
 
 /** Instructions printed after each step. */
 const NEXT_STEP_HINTS: Readonly<Record<string, string>> = {

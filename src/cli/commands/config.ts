@@ -1,11 +1,12 @@
 /** The `config` commands validate and print the settings of `serve`. */
 import type yaml from "yaml";
-import { isJson, OUTPUT_OPTION, type CliCommand, type ProcessIo, defineCommand } from "../command.ts";
+import { OUTPUT_OPTION, type CliCommand, type ProcessIo, defineCommand } from "../command.ts";
 import type { CommandLine } from "../command-line.ts";
 import type { Config, ConfigEntry, Setting, SettingValue } from "../../engine/settings/setting.ts";
 import { SETTINGS } from "../config/settings.ts";
 import { EXIT } from "../exit.ts";
 import { serve } from "./serve.ts";
+import { resultCommand } from "../result-command.ts";
 
 const options = [...serve.options, OUTPUT_OPTION];
 
@@ -36,7 +37,7 @@ function formatFileLine(setting: Setting, entry: ConfigEntry, stringify: typeof 
   return `${stringify({ [setting.name]: scalar }, { lineWidth: 0 }).trimEnd()} # ${entry.source}\n`;
 }
 
-export const configPrint: CliCommand = defineCommand("config print", options)
+export const configPrint: CliCommand = resultCommand("config print", options)
   .description(
     "Print the effective settings for serve, except secrets, and the source of each. The output can be saved as a configuration file.",
   )
@@ -46,15 +47,11 @@ export const configPrint: CliCommand = defineCommand("config print", options)
       const entry = config.get(setting.name);
       return entry === undefined || setting.isSecret === true ? [] : [[setting, entry]];
     });
-    if (isJson(line, io))
-      await io.print(
-        `${JSON.stringify(Object.fromEntries(entries.map(([setting, entry]) => [setting.name, toFileValue(setting, entry)])))}\n`,
-      );
-    else {
-      const { stringify } = await import("yaml");
-      await io.print(entries.map(([setting, entry]) => formatFileLine(setting, entry, stringify)).join(""));
-    }
-    return EXIT.ok;
+    const { stringify } = await import("yaml");
+    return {
+      json: Object.fromEntries(entries.map(([setting, entry]) => [setting.name, toFileValue(setting, entry)])),
+      text: entries.map(([setting, entry]) => formatFileLine(setting, entry, stringify)).join(""),
+    };
   });
 
 export const configCheck: CliCommand = defineCommand("config check", options)

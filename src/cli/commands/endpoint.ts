@@ -8,7 +8,7 @@ import { type CommandLine, parseInteger } from "../command-line.ts";
 import { isJson, type CliCommand, type ProcessIo, printResult, defineCommand } from "../command.ts";
 import { EXIT, ExitError, toExitError, type ExitCode } from "../exit.ts";
 import { formatSize } from "../output.ts";
-import { formatRows } from "../result-command.ts";
+import { formatRows, resultCommand } from "../result-command.ts";
 
 interface EndpointResult<T> {
   readonly endpoint: string;
@@ -131,23 +131,20 @@ async function checkQuorum(remote: Remote): Promise<void> {
   }
 }
 
-export const endpointHealth: CliCommand = defineCommand("endpoint health", REQUEST_OPTIONS)
+export const endpointHealth: CliCommand = resultCommand("endpoint health", REQUEST_OPTIONS)
   .description("Check each endpoint with a linearizable read. Exits with status 1 if any check fails.")
   .addOption(CLUSTER_OPTION)
   .runs(async (line, io) => {
     const results = await callEachEndpoint(line, io, checkQuorum);
-    if (isJson(line, io))
-      await io.print(
-        `${JSON.stringify(results.map(({ endpoint, error, tookMs }) => ({ endpoint, healthy: error === undefined, tookMs: Math.round(tookMs * 10) / 10, ...(error === undefined ? {} : { error }) })))}\n`,
-      );
-    else
-      for (const { endpoint, error, tookMs } of results)
-        await io.print(
-          error === undefined
-            ? `${endpoint} is healthy: responded in ${tookMs.toFixed(1)} ms\n`
-            : `${endpoint} is unhealthy: ${error}\n`,
-        );
-    return results.some(({ error }) => error !== undefined) ? EXIT.negative : EXIT.ok;
+    const lines = results.map(({ endpoint, error, tookMs }) =>
+      error === undefined
+        ? `${endpoint} is healthy: responded in ${tookMs.toFixed(1)} ms\n`
+        : `${endpoint} is unhealthy: ${error}\n`,
+    );
+    const json = results.map(({ endpoint, error, tookMs }) => {
+      return { endpoint, healthy: error === undefined, tookMs: Math.round(tookMs * 10) / 10, error };
+    });
+    return { json, text: lines.join(""), code: json.every(({ healthy }) => healthy) ? EXIT.ok : EXIT.negative };
   });
 
 export const endpointHashKv: CliCommand = defineCommand("endpoint hashkv", REQUEST_OPTIONS)

@@ -17,7 +17,7 @@ import { doctorCommands } from "./doctor.ts";
 import { elect } from "./elect.ts";
 import { get } from "./get.ts";
 import { history } from "./history.ts";
-import { leaseGrant, leaseKeepAlive, leaseList, leaseRevoke, leaseTimeToLive } from "./lease.ts";
+import { leaseCommands } from "./lease.ts";
 import { limitCommands } from "./limit.ts";
 import { lock } from "./lock.ts";
 import { lockListCommands } from "./locks.ts";
@@ -47,11 +47,7 @@ export const promptCommands: readonly CliCommand[] = [
   history,
   ...undoCommands,
   txn,
-  leaseGrant,
-  leaseRevoke,
-  leaseTimeToLive,
-  leaseList,
-  leaseKeepAlive,
+  ...leaseCommands,
   lock,
   elect,
   status,

@@ -26,18 +26,14 @@ import { remoteCommand } from "../result-command.ts";
 
 /** In the order of LIMIT_NAMES. */
 const LIMIT_OPTIONS: readonly Option[] = [
-  new Option("--max-bytes <n>", "Maximum total size of keys and values, in bytes").argParser(parseInteger),
-  new Option("--max-keys <n>", "Maximum number of keys").argParser(parseInteger),
-  new Option("--max-watches <n>", "Maximum number of watches per member").argParser(parseInteger),
-  new Option("--max-operations-per-second <n>", "Maximum number of operations per second per member").argParser(parseInteger),
-  new Option("--max-leases <n>", `Maximum number of leases. Users only. Default: ${USER_LEASES_MAX}`).argParser(parseInteger),
-  new Option("--max-sessions <n>", `Maximum number of connect() sessions. Users only. Default: ${USER_SESSIONS_MAX}`).argParser(
-    parseInteger,
-  ),
-  new Option("--max-scans <n>", `Maximum number of open scans per member. Users only. Default: ${USER_SCANS_MAX}`).argParser(
-    parseInteger,
-  ),
-];
+  new Option("--max-bytes <n>", "Maximum total size of keys and values, in bytes"),
+  new Option("--max-keys <n>", "Maximum number of keys"),
+  new Option("--max-watches <n>", "Maximum number of watches per member"),
+  new Option("--max-operations-per-second <n>", "Maximum number of operations per second per member"),
+  new Option("--max-leases <n>", `Maximum number of leases. Users only. Default: ${USER_LEASES_MAX}`),
+  new Option("--max-sessions <n>", `Maximum number of connect() sessions. Users only. Default: ${USER_SESSIONS_MAX}`),
+  new Option("--max-scans <n>", `Maximum number of open scans per member. Users only. Default: ${USER_SCANS_MAX}`),
+].map((option) => option.argParser(parseInteger));
 
 /** Sends one request on a dedicated stream and resolves to the response. */
 async function sendRequest<K extends RemoteResponse["kind"]>(

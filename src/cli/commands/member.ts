@@ -11,6 +11,7 @@ import { abortableSleep } from "../abortable-sleep.ts";
 import { MEMBER_WATCH_RECONNECT_TIMEOUT_MS, MEMBER_WATCH_RECONNECT_INTERVAL_MS } from "../limits.ts";
 
 type Member = ProtoMessage<"etcdserverpb.Member">;
+type MemberList = { readonly members: readonly Member[] };
 /** Alarm action and alarm type values in etcd's API. */
 const ALARM_DEACTIVATE = 2;
 const ALARM_CORRUPT = 2;
@@ -106,7 +107,9 @@ async function watchMembers(remote: Remote, line: CommandLine, io: ProcessIo): P
   }
 }
 
-type MemberChange = (remote: Remote, line: CommandLine) => Promise<{ readonly members: readonly Member[] }>;
+const selectedId = (remote: Remote, line: CommandLine): Promise<string> => resolveMemberId(remote, line.positional("name-or-id"));
+
+type MemberChange = (remote: Remote, line: CommandLine) => Promise<MemberList>;
 
 function memberCommand(usage: string): CliCommand<MemberChange> {
   return new CliCommand<MemberChange>(usage, (change) => async (line, io) => {
@@ -117,12 +120,7 @@ function memberCommand(usage: string): CliCommand<MemberChange> {
 }
 
 /** Makes a membership change that etcd's API does not offer. */
-async function changeMember(
-  remote: Remote,
-  change: string,
-  id: string,
-  replacement?: string,
-): Promise<{ readonly members: readonly Member[] }> {
+async function changeMember(remote: Remote, change: string, id: string, replacement?: string): Promise<MemberList> {
   await remote.call("d_engine.server.cluster.ClusterManagementService", "ChangeMember", {
     change,
     id: await resolveMemberId(remote, id),
@@ -135,7 +133,7 @@ async function changeMember(
  * Uses etcd's MemberRemove only against a real etcd, because that RPC does not report why a removal was
  * rejected. Lists the members first, since the server may be the member being removed.
  */
-async function removeMember(remote: Remote, id: string): Promise<{ readonly members: readonly Member[] }> {
+async function removeMember(remote: Remote, id: string): Promise<MemberList> {
   const { members } = await remote.call("etcdserverpb.Cluster", "MemberList", { linearizable: true });
   try {
     await remote.call("d_engine.server.cluster.ClusterManagementService", "ChangeMember", { change: "remove", id });
@@ -165,7 +163,7 @@ export const memberCommands: readonly CliCommand[] = [
     ),
   memberCommand("member remove <name-or-id>")
     .description("Remove a member from the cluster.")
-    .runs(async (remote, line) => removeMember(remote, await resolveMemberId(remote, line.positional("name-or-id")))),
+    .runs(async (remote, line) => removeMember(remote, await selectedId(remote, line))),
   memberCommand("member demote <name-or-id>")
     .description("Demote a voter to a learner.")
     .runs((remote, line) => changeMember(remote, "demote", line.positional("name-or-id"))),
@@ -174,16 +172,14 @@ export const memberCommands: readonly CliCommand[] = [
     .runs((remote, line) => changeMember(remote, "replace", line.positional("name-or-id"), line.positional("by"))),
   memberCommand("member promote <name-or-id>")
     .description("Promote a learner to a voter.")
-    .runs(async (remote, line) =>
-      remote.call("etcdserverpb.Cluster", "MemberPromote", { ID: await resolveMemberId(remote, line.positional("name-or-id")) }),
-    ),
+    .runs(async (remote, line) => remote.call("etcdserverpb.Cluster", "MemberPromote", { ID: await selectedId(remote, line) })),
   memberCommand("member repair <name-or-id>")
     .description("Resynchronize a diverged member (CORRUPT alarm) from the leader and wait for completion.")
     .notes("The repair continues after --timeout elapses. Run the command again to keep waiting.")
     .runs(async (remote, line) => {
       await remote.call("etcdserverpb.Maintenance", "Alarm", {
         action: ALARM_DEACTIVATE,
-        memberID: await resolveMemberId(remote, line.positional("name-or-id")),
+        memberID: await selectedId(remote, line),
         alarm: ALARM_CORRUPT,
       });
       return remote.call("etcdserverpb.Cluster", "MemberList", {});
@@ -192,7 +188,7 @@ export const memberCommands: readonly CliCommand[] = [
     .description("Update the peer URL of a member.")
     .runs(async (remote, line) =>
       remote.call("etcdserverpb.Cluster", "MemberUpdate", {
-        ID: await resolveMemberId(remote, line.positional("name-or-id")),
+        ID: await selectedId(remote, line),
         peerURLs: [line.positional("url")],
       }),
     ),

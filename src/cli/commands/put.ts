@@ -32,13 +32,8 @@ export const put: CliCommand = remoteCommand("put <key> [value]")
     });
     const previous = response.prev_kv;
     const revision = response.header?.revision;
-    return {
-      json: { revision, ...(previous === undefined ? {} : { prevKv: kvToJson(previous, true) }) },
-      text:
-        previous === undefined
-          ? `revision ${revision}\n`
-          : `revision ${revision}\n${formatBytes(previous.key)}\n${formatBytes(previous.value)}\n`,
-    };
+    const previousText = previous === undefined ? "" : `${formatBytes(previous.key)}\n${formatBytes(previous.value)}\n`;
+    return { json: { revision, prevKv: previous && kvToJson(previous, true) }, text: `revision ${revision}\n${previousText}` };
   });
 
 /** Accepts 1 to 16 hex digits, as etcdctl prints them. */

@@ -3,11 +3,12 @@ import { Option } from "commander";
 import type { BucketRestoreOptions } from "../../index.ts";
 import { parsePastTime } from "../../host/time-text.ts";
 import { BACKUP_LOCATION_OPTIONS, readBackupLocation } from "../backup-location.ts";
-import { printResult, type ProcessIo } from "../command.ts";
-import { EXIT, usageError, type ExitCode } from "../exit.ts";
+import type { ProcessIo } from "../command.ts";
+import { usageError } from "../exit.ts";
 import { formatSize, formatTable } from "../output.ts";
 import { parseInteger, type CommandLine } from "../command-line.ts";
 import { withProgressBar } from "../progress-bar.ts";
+import type { CommandResult } from "../result-command.ts";
 
 export const RESTORE_URL_OPTIONS: readonly Option[] = [
   new Option("--to-revision <revision>", "With a URL, the revision to restore. Default: the newest").argParser(parseInteger),
@@ -27,7 +28,7 @@ export async function restoreUrl(
   member: Pick<BucketRestoreOptions, "name" | "bootstrap"> & { readonly dataDir: string },
   line: CommandLine,
   io: ProcessIo,
-): Promise<ExitCode> {
+): Promise<CommandResult> {
   const [time, toRevision, dryRun] = [line.text("to-time"), line.number("to-revision"), line.flag("dry-run")];
   if (time !== undefined && toRevision !== undefined) throw usageError("--to-time cannot be combined with --to-revision");
   const toTime = time === undefined ? undefined : new Date(parsePastTime(time, "--to-time", Date.now()));
@@ -50,6 +51,5 @@ export async function restoreUrl(
     ["objects", `the base at revision ${source.baseRevision} and ${source.increments} increments, ${formatSize(source.bytes)}`],
   ]);
   const outcome = `${dryRun ? "would restore" : "restored"} ${keys} keys at revision ${revision} to ${member.dataDir}\n`;
-  await printResult(line, io, { dataDir: member.dataDir, dryRun, ...restored }, plan + outcome);
-  return EXIT.ok;
+  return { json: { dataDir: member.dataDir, dryRun, ...restored }, text: plan + outcome };
 }

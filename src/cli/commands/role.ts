@@ -88,68 +88,61 @@ export async function readRole(
   };
 }
 
-const roleAdd = authChangeCommand("role add <role>")
-  .description("Add a role with no permissions.")
-  .runs(async (remote, line) => {
-    const role = requireName(line, "role");
-    await remote.call("etcdserverpb.Auth", "RoleAdd", { name: role });
-    return { json: { role }, text: `role ${role} created` };
-  });
-
-const roleDelete = authChangeCommand("role delete <role>")
-  .description("Delete a role and revoke it from all users. Exits with status 1 if the role does not exist.")
-  .runs(async (remote, line) => {
-    const role = requireName(line, "role");
-    await exitIfNotFound(remote.call("etcdserverpb.Auth", "RoleDelete", { role }), `role ${role}`);
-    return { json: { role }, text: `role ${role} deleted` };
-  });
-
-const roleGet: CliCommand = remoteCommand("role get <role>")
-  .description("Show the permissions of a role. Exits with status 1 if the role does not exist.")
-  .runs(async (remote, line) => {
-    const { json, permissions } = await readRole(remote, requireName(line, "role"));
-    return { json, text: joinLines(permissions) };
-  });
-
-const roleList: CliCommand = remoteCommand("role list")
-  .description("List all roles.")
-  .runs(async (remote) => {
-    const { roles } = await remote.call("etcdserverpb.Auth", "RoleList", {});
-    return { json: roles, text: joinLines(roles) };
-  });
-
-const roleGrantPermission = authChangeCommand("role grant-permission <role> <access> [key] [end]")
-  .description("Grant a role access to KEY or to the range [KEY, END). ACCESS is read, write or readwrite.")
-  .notes("If the role already has a permission for exactly this range, ACCESS replaces it.")
-  .addOptions(RANGE_OPTIONS)
-  .runs(async (remote, line) => {
-    const role = requireName(line, "role");
-    const access = line.positional("access").toLowerCase();
-    if (!PERMISSION_TYPES.includes(access))
-      throw usageError(`ACCESS must be read, write or readwrite, not ${JSON.stringify(line.positional("access"))}`);
-    const range = parseKeyRange(line);
-    const perm = { permType: PERMISSION_TYPES.indexOf(access), ...range };
-    await remote.call("etcdserverpb.Auth", "RoleGrantPermission", { name: role, perm });
-    const { json: target, text } = describeKeys(range);
-    return { json: { role, access, target }, text: `granted ${access} on ${text} to role ${role}` };
-  });
-
-const roleRevokePermission = authChangeCommand("role revoke-permission <role> [key] [end]")
-  .description("Revoke a permission from a role. Specify the keys as they were granted.")
-  .addOptions(RANGE_OPTIONS)
-  .runs(async (remote, line) => {
-    const role = requireName(line, "role");
-    const range = parseKeyRange(line);
-    await remote.call("etcdserverpb.Auth", "RoleRevokePermission", { role, ...range });
-    const { json: target, text } = describeKeys(range);
-    return { json: { role, target }, text: `revoked permission on ${text} from role ${role}` };
-  });
-
 export const roleCommands: readonly CliCommand[] = [
-  roleAdd,
-  roleDelete,
-  roleGet,
-  roleList,
-  roleGrantPermission,
-  roleRevokePermission,
+  authChangeCommand("role add <role>")
+    .description("Add a role with no permissions.")
+    .runs(async (remote, line) => {
+      const role = requireName(line, "role");
+      await remote.call("etcdserverpb.Auth", "RoleAdd", { name: role });
+      return { json: { role }, text: `role ${role} created` };
+    }),
+
+  authChangeCommand("role delete <role>")
+    .description("Delete a role and revoke it from all users. Exits with status 1 if the role does not exist.")
+    .runs(async (remote, line) => {
+      const role = requireName(line, "role");
+      await exitIfNotFound(remote.call("etcdserverpb.Auth", "RoleDelete", { role }), `role ${role}`);
+      return { json: { role }, text: `role ${role} deleted` };
+    }),
+
+  remoteCommand("role get <role>")
+    .description("Show the permissions of a role. Exits with status 1 if the role does not exist.")
+    .runs(async (remote, line) => {
+      const { json, permissions } = await readRole(remote, requireName(line, "role"));
+      return { json, text: joinLines(permissions) };
+    }),
+
+  remoteCommand("role list")
+    .description("List all roles.")
+    .runs(async (remote) => {
+      const { roles } = await remote.call("etcdserverpb.Auth", "RoleList", {});
+      return { json: roles, text: joinLines(roles) };
+    }),
+
+  authChangeCommand("role grant-permission <role> <access> [key] [end]")
+    .description("Grant a role access to KEY or to the range [KEY, END). ACCESS is read, write or readwrite.")
+    .notes("If the role already has a permission for exactly this range, ACCESS replaces it.")
+    .addOptions(RANGE_OPTIONS)
+    .runs(async (remote, line) => {
+      const role = requireName(line, "role");
+      const access = line.positional("access").toLowerCase();
+      if (!PERMISSION_TYPES.includes(access))
+        throw usageError(`ACCESS must be read, write or readwrite, not ${JSON.stringify(line.positional("access"))}`);
+      const range = parseKeyRange(line);
+      const perm = { permType: PERMISSION_TYPES.indexOf(access), ...range };
+      await remote.call("etcdserverpb.Auth", "RoleGrantPermission", { name: role, perm });
+      const { json: target, text } = describeKeys(range);
+      return { json: { role, access, target }, text: `granted ${access} on ${text} to role ${role}` };
+    }),
+
+  authChangeCommand("role revoke-permission <role> [key] [end]")
+    .description("Revoke a permission from a role. Specify the keys as they were granted.")
+    .addOptions(RANGE_OPTIONS)
+    .runs(async (remote, line) => {
+      const role = requireName(line, "role");
+      const range = parseKeyRange(line);
+      await remote.call("etcdserverpb.Auth", "RoleRevokePermission", { role, ...range });
+      const { json: target, text } = describeKeys(range);
+      return { json: { role, target }, text: `revoked permission on ${text} from role ${role}` };
+    }),
 ];

@@ -4,12 +4,13 @@ import { Option } from "commander";
 import { BACKUP_FILE_READ_BYTES } from "../limits.ts";
 import { isBackupUrl } from "../backup-location.ts";
 import { rejectUrlOptions, RESTORE_URL_OPTIONS, restoreUrl } from "./restore-url.ts";
-import { OUTPUT_OPTION, printResult, type CliCommand, defineCommand } from "../command.ts";
+import { OUTPUT_OPTION, type CliCommand } from "../command.ts";
 import { parseBootstrapMembers } from "../../engine/settings/peer-settings.ts";
 import { EXIT, ExitError } from "../exit.ts";
 import { formatSize, formatTable } from "../output.ts";
 import { createReadStream } from "../../host/node-files.ts";
 import { parseInteger } from "../command-line.ts";
+import { resultCommand } from "../result-command.ts";
 
 const SKIP_HASH_CHECK_OPTION = new Option(
   "--skip-hash-check",
@@ -40,7 +41,7 @@ async function withPath<T>(file: string, use: (file: string) => Promise<T>): Pro
   }
 }
 
-export const snapshotStatus: CliCommand = defineCommand("snapshot status <file>", [SKIP_HASH_CHECK_OPTION, OUTPUT_OPTION])
+export const snapshotStatus: CliCommand = resultCommand("snapshot status <file>", [SKIP_HASH_CHECK_OPTION, OUTPUT_OPTION])
   .description("Verify the backup in FILE and summarize its contents.")
   .runs(async (line, io) => {
     // Loaded lazily, so that other commands start faster.
@@ -60,8 +61,7 @@ export const snapshotStatus: CliCommand = defineCommand("snapshot status <file>"
       ["cluster", clusterId || "etcd"],
       ["verified", verified ? "yes" : "no"],
     ];
-    await printResult(line, io, { revision, keys, bytes, clusterId, digest, verified }, formatTable(rows));
-    return EXIT.ok;
+    return { json: { revision, keys, bytes, clusterId, digest, verified }, text: formatTable(rows) };
   });
 
 const IGNORED_ETCDUTL_FLAGS = [
@@ -74,7 +74,7 @@ const IGNORED_ETCDUTL_FLAGS = [
   "--initial-cluster-token <token>", // Every cluster gets a random ID at bootstrap.
 ];
 
-export const snapshotRestore: CliCommand = defineCommand("snapshot restore <file>", [SKIP_HASH_CHECK_OPTION, OUTPUT_OPTION])
+export const snapshotRestore: CliCommand = resultCommand("snapshot restore <file>", [SKIP_HASH_CHECK_OPTION, OUTPUT_OPTION])
   .description("Restore the backup in FILE to a new data directory. Running serve on that directory bootstraps a new cluster.")
   .notes(
     "FILE is a backup of d-engine or a snapshot of etcd 3.4 to 3.7. All flags of etcdutl snapshot restore are accepted.",
@@ -112,11 +112,8 @@ export const snapshotRestore: CliCommand = defineCommand("snapshot restore <file
     );
     if (line.text("wal-dir") !== undefined) io.printStderr("--wal-dir is ignored: the WAL is stored in the data directory");
     for (const warning of restored.warnings ?? []) io.printStderr(warning);
-    await printResult(
-      line,
-      io,
-      { dataDir, ...restored },
-      `restored ${restored.keys} keys at revision ${restored.revision} to ${dataDir}\n`,
-    );
-    return EXIT.ok;
+    return {
+      json: { dataDir, ...restored },
+      text: `restored ${restored.keys} keys at revision ${restored.revision} to ${dataDir}\n`,
+    };
   });

@@ -35,7 +35,7 @@ export const txn: CliCommand = remoteCommand("txn")
 export function parseTxn(text: string): MessageInit<"etcdserverpb.TxnRequest"> {
   const lines = text.split(/\r?\n/);
   if (lines.length > TXN_INPUT_LINES_MAX) throw usageError(`transaction exceeds ${TXN_INPUT_LINES_MAX} lines`);
-  const sections: { readonly number: number; readonly text: string }[][] = [[]];
+  const sections: Line[][] = [[]];
   for (const [i, rawLine] of lines.entries()) {
     const trimmed = rawLine.trim();
     if (trimmed !== "") sections.at(-1)?.push({ number: i + 1, text: trimmed });
@@ -79,11 +79,7 @@ function parseCompare({ number, text }: Line): MessageInit<"etcdserverpb.Compare
   const count = /^\d+$/.test(valueText) ? Number(valueText) : Number.NaN;
   if (!Number.isSafeInteger(count))
     throw usageError(`line ${number}: ${name}() must be compared with an integer, not ${JSON.stringify(valueText)}`);
-  return target === 0
-    ? { ...base, version: count }
-    : target === 1
-      ? { ...base, create_revision: count }
-      : { ...base, mod_revision: count };
+  return { ...base, [["version", "create_revision", "mod_revision"][target]!]: count };
 }
 
 function parseOperation(line: Line): MessageInit<"etcdserverpb.RequestOp"> {
@@ -125,20 +121,11 @@ function singleToken(line: Line, description: string): Token {
  * (a byte). Single quotes are literal.
  */
 function tokenize({ number, text }: Line): Token[] {
-  const tokens: Token[] = [];
-  let offset = 0;
-  while (offset < text.length) {
-    const blank = /^\s+/.exec(text.slice(offset));
-    if (blank !== null) offset += blank[0].length;
-    if (offset >= text.length) break;
-    const rest = text.slice(offset);
-    const [matched, escaped, literal, plain = ""] = /^(?:"((?:[^"\\]|\\.)*)"|'([^']*)'|([^\s"'][^\s"]*))/.exec(rest) ?? [];
-    if (matched === undefined) throw usageError(`line ${number}: unterminated quoted string`);
-    const bytes = escaped === undefined ? encodeText(literal ?? plain) : unescapeBytes(escaped);
-    tokens.push({ bytes, isQuoted: plain === "" });
-    offset += matched.length;
-  }
-  return tokens;
+  return Array.from(text.matchAll(/"((?:[^"\\]|\\.)*)"|'([^']*)'|([^\s"'][^\s"]*)|\S/g), ([, escaped, literal, plain]) => {
+    const content = escaped ?? literal ?? plain;
+    if (content === undefined) throw usageError(`line ${number}: unterminated quoted string`);
+    return { bytes: escaped === undefined ? encodeText(content) : unescapeBytes(content), isQuoted: plain === undefined };
+  });
 }
 
 function unescapeBytes(text: string): Uint8Array {

@@ -60,27 +60,19 @@ export async function discoverMembers(config: Config, existing: ExistingMember |
   }
   const name = names[selfIndex]!;
   const configuredName = config.get("name");
-  const isRenamed = configuredName !== undefined && configuredName.source !== "default" && configuredName.value !== name;
+  const count = names.length === 1 ? "1 member" : `${names.length} members`;
+  const notices: Notice[] = [{ level: "info", text: `discovered ${count} in ${record}: ${urls.join(", ")}` }];
+  if (configuredName !== undefined && configuredName.source !== "default" && configuredName.value !== name) {
+    const text = `using member name ${name} from DNS instead of the configured name ${String(configuredName.value)}`;
+    notices.push({ level: "warn", text });
+  }
   return {
     config: withOverrides(config, {
       name,
       "initial-cluster": urls.map((url, i) => `${names[i]}=${url}`).join(","),
       "initial-advertise-peer-urls": [urls[selfIndex]!],
     }),
-    notices: [
-      {
-        level: "info",
-        text: `discovered ${names.length === 1 ? "1 member" : `${names.length} members`} in ${record}: ${urls.join(", ")}`,
-      },
-      ...(isRenamed
-        ? [
-            {
-              level: "warn",
-              text: `using member name ${name} from DNS instead of the configured name ${String(configuredName.value)}`,
-            } as const,
-          ]
-        : []),
-    ],
+    notices,
   };
 }
 
@@ -142,9 +134,6 @@ async function findSelfIndex(settings: SettingsReader, targets: readonly SrvTarg
 
 /** Returns an empty list if the name does not resolve yet. */
 async function resolveAddresses({ host, port }: SrvTarget): Promise<readonly string[]> {
-  try {
-    return (await lookup(host, { all: true })).map(({ address }) => `${address} ${port}`);
-  } catch {
-    return [];
-  }
+  const found = await lookup(host, { all: true }).catch(() => []);
+  return found.map(({ address }) => `${address} ${port}`);
 }

@@ -1,5 +1,5 @@
 /** Recognizes a command line that was written for etcd. */
-import { SETTINGS } from "./settings.ts";
+import { findSetting } from "./settings.ts";
 
 /**
  * An etcd command line, such as `etcd --name n1`, has no subcommand. If the first option is a
@@ -8,7 +8,5 @@ import { SETTINGS } from "./settings.ts";
 export function isEtcdCommandLine(args: readonly string[]): boolean {
   const [, name, equals] = /^--?([^=]+)(=?)/.exec(args[0] ?? "") ?? [];
   if (args[0]?.startsWith("--") === true && name === "data-dir" && /^[a-z]/.test(args[equals === "" ? 2 : 1] ?? "")) return false;
-  return (
-    name === "config-file" || SETTINGS.some((setting) => setting.name === name || setting.aliases?.includes(name ?? "") === true)
-  );
+  return name === "config-file" || findSetting(name ?? "") !== undefined;
 }

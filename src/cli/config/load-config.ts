@@ -111,6 +111,8 @@ function defaultDataDir(name: string): string {
   return name === DEFAULT_SOURCE ? "data" : `data-${name.replaceAll(/[/\\]/g, "_")}`;
 }
 
+const didYouMean = (suggestion: string | undefined): string => (suggestion === undefined ? "" : `; did you mean ${suggestion}?`);
+
 function unknownVariables(environment: Readonly<Record<string, string | undefined>>): readonly Notice[] {
   const known = SETTINGS.flatMap(environmentNames);
   return Object.keys(environment).flatMap((name) => {
@@ -118,12 +120,7 @@ function unknownVariables(environment: Readonly<Record<string, string | undefine
     if (!hasKnownPrefix || NON_SETTING_VARIABLES.has(name) || known.includes(name) || isServiceLink(name)) return [];
     const ours = name.replace(/^ETCD_/, "D_ENGINE_");
     const suggestion = known.includes(ours) ? ours : closestMatch(name, known);
-    return [
-      {
-        level: "warn",
-        text: `unrecognized environment variable ${name}${suggestion === undefined ? "" : `; did you mean ${suggestion}?`}`,
-      },
-    ];
+    return [{ level: "warn", text: `unrecognized environment variable ${name}${didYouMean(suggestion)}` }];
   });
 }
 
@@ -163,7 +160,7 @@ function readConfigFile(file: string, config: Map<string, ConfigEntry>): void {
         name,
         SETTINGS.map((item) => item.name),
       );
-      throw usageError(`${file}: unknown setting ${name}${suggestion === undefined ? "" : `; did you mean ${suggestion}?`}`);
+      throw usageError(`${file}: unknown setting ${name}${didYouMean(suggestion)}`);
     }
     // etcd's sample configuration has settings without a value, such as "discovery:".
     if (value === null || value === "") continue;

@@ -6,6 +6,7 @@ import { closeSync, fdatasyncSync, writeSync } from "node:fs";
 import path from "node:path";
 import { createNodeFileSystem } from "../../host/node-file-system.ts";
 import { openSync, rmSync } from "../../host/node-files.ts";
+import { bestEffort } from "../../host/best-effort.ts";
 
 const PROBE_BYTES = 512;
 
@@ -33,14 +34,6 @@ export function measureFsyncMs(directory: string): number | undefined {
   } catch {
     return undefined;
   } finally {
-    removeQuietly(file);
-  }
-}
-
-function removeQuietly(file: string): void {
-  try {
-    rmSync(file, { force: true });
-  } catch {
-    // Nothing to remove if the directory could not be created.
+    bestEffort(() => rmSync(file));
   }
 }

@@ -58,13 +58,8 @@ export async function openMetricsListeners(server: Server, { metrics: urls, serv
   const handshakes: HandshakeTracker[] = [];
   const addresses: string[] = [];
   const close = async (): Promise<void> => {
-    const closing = Promise.all(
-      servers.map((server) => {
-        const closed = new Promise((resolve) => server.close(resolve));
-        server.closeAllConnections();
-        return closed;
-      }),
-    );
+    const closing = Promise.all(servers.map((server) => new Promise((resolve) => server.close(resolve))));
+    for (const server of servers) server.closeAllConnections();
     for (const tracker of handshakes) tracker.destroyAll();
     await closing;
   };
@@ -109,23 +104,19 @@ export async function openMetricsListeners(server: Server, { metrics: urls, serv
     });
     return server;
   };
-  try {
-    for (const text of urls) {
-      const endpoint = parseListenAddress(text, false);
-      if (endpoint === undefined) continue;
-      try {
-        // oxlint-disable-next-line no-await-in-loop -- the few listeners open in configuration order
-        const { servers: opened, port } = await listenAt(() => create(endpoint.isSecure), endpoint);
-        servers.push(...opened);
-        const address = formatListenAddress(endpoint.kind === "tcp" ? { ...endpoint, port } : endpoint);
-        addresses.push(endpoint.kind === "tcp" ? `${endpoint.isSecure ? "https" : "http"}://${address}` : address);
-      } catch (error) {
-        throw listenFailure(error, "listen-metrics-urls", formatListenAddress(endpoint));
-      }
+  for (const text of urls) {
+    const endpoint = parseListenAddress(text, false);
+    if (endpoint === undefined) continue;
+    try {
+      // oxlint-disable-next-line no-await-in-loop -- the few listeners open in configuration order
+      const { servers: opened, port } = await listenAt(() => create(endpoint.isSecure), endpoint);
+      servers.push(...opened);
+      const address = formatListenAddress(endpoint.kind === "tcp" ? { ...endpoint, port } : endpoint);
+      addresses.push(endpoint.kind === "tcp" ? `${endpoint.isSecure ? "https" : "http"}://${address}` : address);
+    } catch (error) {
+      await close();
+      throw listenFailure(error, "listen-metrics-urls", formatListenAddress(endpoint));
     }
-  } catch (error) {
-    await close();
-    throw error;
   }
   return { addresses, close };
 }

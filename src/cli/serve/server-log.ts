@@ -40,7 +40,7 @@ export function createServerLog(io: ProcessIo, settings: Pick<NodeConfig, "logLe
       for (const output of outputs) output.write(line);
     },
     reopen: () => {
-      for (const output of outputs) output.reopen();
+      for (const output of outputs) output.reopen?.();
     },
   };
 }
@@ -60,15 +60,15 @@ function defaultLogFormat(io: ProcessIo): LogFormat {
 
 interface LogOutput {
   write(line: string): void;
-  reopen(): void;
+  reopen?(): void;
 }
 
 /** etcd's aliases for stderr. The systemd journal captures a service's stderr. */
 const STANDARD_ERROR: ReadonlySet<string> = new Set(["default", "stderr", "systemd/journal"]);
 
 function openOutput(output: string, io: ProcessIo): LogOutput {
-  if (STANDARD_ERROR.has(output)) return { write: (line) => io.printStderr(line), reopen: () => {} };
-  if (output === "stdout") return { write: (line) => void io.print(`${line}\n`), reopen: () => {} };
+  if (STANDARD_ERROR.has(output)) return { write: (line) => io.printStderr(line) };
+  if (output === "stdout") return { write: (line) => void io.print(`${line}\n`) };
   try {
     // Loaded lazily, because that takes 35 ms and most servers log to stderr.
     const pino = createRequire(import.meta.url)("pino") as { readonly destination: typeof destination };

@@ -15,22 +15,11 @@ export function notifyReady({ environment }: ProcessIo, log: ServerLog): void {
   const socket = environment["NOTIFY_SOCKET"];
   if (socket === undefined || socket === "") return;
   const { PATH = "" } = environment;
-  process
-    .getBuiltinModule("node:child_process")
-    .execFile(
-      "systemd-notify",
-      ["--ready"],
-      { env: { PATH, NOTIFY_SOCKET: socket }, timeout: SYSTEMD_NOTIFY_TIMEOUT_MS },
-      (error) => {
-        if (error !== null) {
-          const reason = (error as NodeJS.ErrnoException).code === "ENOENT" ? "systemd-notify not found" : error.message.trim();
-          log.write("error", "failed to notify systemd of readiness", { reason });
-        } else if (process.getuid?.() === 0) log.write("info", "notified systemd of readiness");
-        else
-          log.write(
-            "info",
-            "notified systemd of readiness; a server that does not run as root requires NotifyAccess=all in its unit",
-          );
-      },
-    );
+  const options = { env: { PATH, NOTIFY_SOCKET: socket }, timeout: SYSTEMD_NOTIFY_TIMEOUT_MS };
+  process.getBuiltinModule("node:child_process").execFile("systemd-notify", ["--ready"], options, (error) => {
+    const caveat = process.getuid?.() === 0 ? "" : "; a server that does not run as root requires NotifyAccess=all in its unit";
+    if (error === null) return log.write("info", `notified systemd of readiness${caveat}`);
+    const reason = error.code === "ENOENT" ? "systemd-notify not found" : error.message.trim();
+    log.write("error", "failed to notify systemd of readiness", { reason });
+  });
 }

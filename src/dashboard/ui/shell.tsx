@@ -4,7 +4,7 @@ import { ClusterScreen } from "./cluster/cluster-screen.tsx";
 import { SlowScreen } from "./cluster/slow-screen.tsx";
 import { ActionButton, dialog, Dialog, DialogButton } from "./components/controls.tsx";
 import { Icon } from "./components/icon.tsx";
-import { Badge, Header, Notice, type Children } from "./components/layout.tsx";
+import { Badge, Header, Notice, type Children, LinkButton, Button } from "./components/layout.tsx";
 import { LeasesScreen } from "./coordination/leases-screen.tsx";
 import { LocksScreen } from "./coordination/locks-screen.tsx";
 import { QueuesScreen } from "./coordination/queues-screen.tsx";
@@ -105,14 +105,7 @@ export function Shell({ connectionError }: { connectionError: Error | undefined 
 function ErrorBoundary({ children }: Children) {
   const [error, reset] = useErrorBoundary();
   return error ? (
-    <Notice
-      tone="bad"
-      action={
-        <button type="button" onClick={reset}>
-          Try again
-        </button>
-      }
-    >
+    <Notice tone="bad" action={<Button onClick={reset}>Try again</Button>}>
       This screen failed: {String(error)}
     </Notice>
   ) : (
@@ -126,13 +119,7 @@ function ConnectionNotice({ error }: { error: Error | undefined }) {
   if (error === undefined) return null;
   const links = members.flatMap(({ name, clientAddresses }) => {
     const url = clientAddresses.find((address) => /^https?:\/\//.test(address));
-    return name === member || url === undefined ? (
-      []
-    ) : (
-      <a class="button" href={url + location.hash}>
-        Open {name}
-      </a>
-    );
+    return name === member || url === undefined ? [] : <LinkButton href={url + location.hash}>Open {name}</LinkButton>;
   });
   return (
     <Notice tone="bad" action={links}>
@@ -154,9 +141,7 @@ function Overlays() {
         {message && (
           <div class={`notice ${message.isError ? "bad" : "good"}`}>
             <div>{message.text}</div>
-            <button type="button" onClick={() => toast.set(undefined)}>
-              Dismiss
-            </button>
+            <Button onClick={() => toast.set(undefined)}>Dismiss</Button>
           </div>
         )}
       </div>

@@ -16,18 +16,16 @@ import { EngineError } from "../../errors.ts";
 import type { Clock } from "../../host/clock.ts";
 import type { NodePort } from "../../protocol/messages.ts";
 import type { Environment, NodeInternals } from "../../node/context/environment.ts";
-import { encodeBootstrapResponse } from "../../node/frames/bootstrap-frames.ts";
 import { decodeIdentity } from "../../node/membership/identity.ts";
 import type { Identity } from "../../node/context/node-context.ts";
 import { openInlineNode } from "../../node/threads/inline-port.ts";
 import type { StateMachine } from "../../node/context/state-machine.ts";
 import type { NodeOptions } from "../../node/context/node-options.ts";
-import { writeRestoredMember, type InitialState } from "../../node/membership/restored-member.ts";
 import { loadIdentity } from "../../storage/identity-file.ts";
 import { openStorage } from "../../storage/thread/disk-client.ts";
 import { delayPort } from "./sim-thread-boundary.ts";
 import { DISK_DIRECTORY, SimDisk } from "./sim-disk.ts";
-import { SimNetwork, type Impostor } from "./sim-network.ts";
+import { SimNetwork } from "./sim-network.ts";
 import { SimMachine, SimProcess } from "./sim-process.ts";
 import { SimRandom } from "./sim-random.ts";
 import { SimScheduler } from "./sim-scheduler.ts";
@@ -66,8 +64,6 @@ export interface SimClusterOptions<E extends SimNodeClient = Engine> {
   readonly clockDrift?: number;
   readonly segmentBytes?: number;
   readonly kind?: SimNodeKind<E>;
-  /** A member whose disk is empty restores this backup before it opens. */
-  readonly restored?: InitialState;
 }
 
 /** One machine, and what runs on it. */
@@ -102,8 +98,7 @@ export class SimCluster<E extends SimNodeClient = Engine> {
   onOpened: ((node: SimNode<E>, engine: E) => void) | undefined;
   readonly #options: SimClusterOptions<E>;
   readonly #kind: SimNodeKind<E>;
-  readonly #bootstrap: Readonly<Record<string, string>>;
-  readonly #initialMemberCount: number;
+  protected readonly bootstrap: Readonly<Record<string, string>>;
 
   constructor(options: SimClusterOptions<E>) {
     this.#options = options;
@@ -112,8 +107,8 @@ export class SimCluster<E extends SimNodeClient = Engine> {
     this.random = new SimRandom(options.seed);
     this.network = new SimNetwork({ scheduler: this.scheduler, random: this.random.split("network") });
     const names = Array.from({ length: options.nodes }, (_, i) => `n${i + 1}`);
-    this.#initialMemberCount = options.nodes - (options.joiners ?? 0);
-    this.#bootstrap = Object.fromEntries(names.slice(0, this.#initialMemberCount).map((name) => [name, addressOf(name)]));
+    const initialMemberCount = options.nodes - (options.joiners ?? 0);
+    this.bootstrap = Object.fromEntries(names.slice(0, initialMemberCount).map((name) => [name, addressOf(name)]));
     const clocks = this.random.split("clocks");
     const drift = options.clockDrift ?? 0;
     this.nodes = names.map((name) => ({
@@ -139,11 +134,6 @@ export class SimCluster<E extends SimNodeClient = Engine> {
     }));
   }
 
-  /** The initial members, which bootstrap the cluster. */
-  get initialMembers(): readonly SimNode<E>[] {
-    return this.nodes.slice(0, this.#initialMemberCount);
-  }
-
   node(name: string): SimNode<E> {
     const node = this.nodes.find((item) => item.name === name);
     if (node === undefined) throw new RangeError(`unknown node ${name}`);
@@ -164,22 +154,20 @@ export class SimCluster<E extends SimNodeClient = Engine> {
     node.openError = undefined;
     node.boot++;
     this.scheduler.note(`${node.name} starts`);
-    this.scheduler.after(0, () => {
-      process.deliver(() => {
-        this.#open(node, process).then(
-          (engine) => {
-            if (node.process !== process) return;
-            node.engine = engine;
-            if (node.memberId === "") node.memberId = this.identity(node)?.memberId ?? "";
-            this.onOpened?.(node, engine);
-          },
-          (error: Error) => {
-            if (node.process !== process) return;
-            node.openError = error;
-            this.scheduler.note(`${node.name} failed to open: ${EngineError.is(error) ? error.code : error.message}`);
-          },
-        );
-      });
+    process.deliverAfter(0, () => {
+      this.openNode(node, process).then(
+        (engine) => {
+          if (node.process !== process) return;
+          node.engine = engine;
+          if (node.memberId === "") node.memberId = this.identity(node)?.memberId ?? "";
+          this.onOpened?.(node, engine);
+        },
+        (error: Error) => {
+          if (node.process !== process) return;
+          node.openError = error;
+          this.scheduler.note(`${node.name} failed to open: ${EngineError.is(error) ? error.code : error.message}`);
+        },
+      );
     });
   }
 
@@ -200,20 +188,6 @@ export class SimCluster<E extends SimNodeClient = Engine> {
     node.disk.endProcess();
   }
 
-  /**
-   * While the node is down, an impostor at its address rejects every caller, claiming that its
-   * cluster knows the caller with a different data directory. Passing undefined removes the
-   * impostor.
-   */
-  setImpostor(node: SimNode<E>, rejection: string | undefined): void {
-    this.scheduler.note(`an impostor ${rejection === undefined ? "leaves" : "responds at"} the address of ${node.name}`);
-    const createImpostor = (reason: string): Impostor => ({
-      rejection: `incarnation: ${reason}`,
-      response: encodeBootstrapResponse({ kind: "lost", hasLeader: false, reason }),
-    });
-    this.network.setImpostor(addressOf(node.name), rejection === undefined ? undefined : createImpostor(rejection));
-  }
-
   /** Puts a new, empty disk into a machine that is down. */
   wipe(node: SimNode<E>): void {
     if (node.process !== undefined) throw new Error("cannot wipe the disk of a running machine");
@@ -226,17 +200,6 @@ export class SimCluster<E extends SimNodeClient = Engine> {
   identity(node: SimNode<E>): Identity | undefined {
     const bytes = loadIdentity(node.disk.fileSystem.durableCopy(), DISK_DIRECTORY);
     return bytes === undefined ? undefined : decodeIdentity(bytes);
-  }
-
-  /** Returns whether the member is active in a cluster, and would still be after a power loss. */
-  isActive(node: SimNode<E>): boolean {
-    try {
-      return this.identity(node)?.phase === "active";
-    } catch (error) {
-      // A bit flip can also hit the identity, in which case the member does not open.
-      if (EngineError.is(error, "CORRUPT")) return false;
-      throw error;
-    }
   }
 
   pause(node: SimNode<E>): void {
@@ -284,26 +247,9 @@ export class SimCluster<E extends SimNodeClient = Engine> {
     };
   }
 
-  /** Restores into a new directory, as an operator would. */
-  async #restore(node: SimNode<E>, process: SimProcess, backup: InitialState): Promise<void> {
-    const storage = await openStorage({ port: node.disk.open(process) });
-    if (storage.recovered.identity === undefined) {
-      await writeRestoredMember({
-        storage,
-        backup,
-        name: node.name,
-        bootstrap: this.#bootstrap,
-        bumpRevision: 0,
-        random: this.random.split(`restore ${node.name} ${node.boot}`),
-        pause: () => new Promise((resolve) => process.clock.defer(resolve)),
-      });
-    }
-    await storage.close();
-  }
-
-  async #open(node: SimNode<E>, process: SimProcess): Promise<E> {
+  protected async openNode(node: SimNode<E>, process: SimProcess): Promise<E> {
     const listen = addressOf(node.name);
-    const isInitialMember = Object.hasOwn(this.#bootstrap, node.name);
+    const isInitialMember = Object.hasOwn(this.bootstrap, node.name);
     const { node: nodeOptions, settings } = this.#kind.resolve({
       ...this.#options.engine,
       electionTimeoutMs: this.#options.electionTimeoutsMs?.[this.nodes.indexOf(node)] ?? this.#options.engine?.electionTimeoutMs,
@@ -311,11 +257,10 @@ export class SimCluster<E extends SimNodeClient = Engine> {
       name: node.name,
       thread: "inline",
       peer: { listen, insecure: true },
-      ...(isInitialMember ? { bootstrap: this.#bootstrap } : { join: Object.values(this.#bootstrap) }),
+      ...(isInitialMember ? { bootstrap: this.bootstrap } : { join: Object.values(this.bootstrap) }),
       // A node that bootstraps alone has no peer to ask for its old membership.
-      ...(isInitialMember && Object.keys(this.#bootstrap).length === 1 ? { ifWiped: "fail" } : {}),
+      ...(isInitialMember && Object.keys(this.bootstrap).length === 1 ? { ifWiped: "fail" } : {}),
     });
-    if (this.#options.restored !== undefined) await this.#restore(node, process, this.#options.restored);
     const priority = this.#options.priorities?.[this.nodes.indexOf(node)] ?? 0;
     const port = await openInlineNode(this.createEnvironment(node, process), { ...nodeOptions, ...this.#options.node, priority });
     const delays = this.random.split(`boundary ${node.name} ${node.boot}`);
@@ -329,6 +274,6 @@ export class SimCluster<E extends SimNodeClient = Engine> {
   }
 }
 
-function addressOf(name: string): string {
+export function addressOf(name: string): string {
   return `${name}:${PORT}`;
 }

@@ -111,9 +111,8 @@ export class SimDisk {
         now: () => this.#scheduler.now,
       },
     });
-    const channel = new DiskChannel({ disk: this, process, server, scheduler: this.#scheduler, random: this.#random });
-    this.#channel = channel;
-    return channel;
+    this.#channel = new DiskChannel(this, process, server, this.#random);
+    return this.#channel;
   }
 
   /** Simulates power loss. The current request is interrupted, and unsynced data survives at random. */
@@ -143,7 +142,6 @@ class DiskChannel implements DiskPort {
   readonly #disk: SimDisk;
   readonly #process: SimProcess;
   readonly #queue: DiskQueue;
-  readonly #scheduler: SimScheduler;
   readonly #random: SimRandom;
   #replies: DiskReply[] = [];
   #onReply: ((reply: DiskReply) => void) | undefined;
@@ -153,18 +151,11 @@ class DiskChannel implements DiskPort {
   #mayHaveBackground = false;
   #isClosed = false;
 
-  constructor(options: {
-    readonly disk: SimDisk;
-    readonly process: SimProcess;
-    readonly server: DiskServer;
-    readonly scheduler: SimScheduler;
-    readonly random: SimRandom;
-  }) {
-    this.#disk = options.disk;
-    this.#process = options.process;
-    this.#queue = new DiskQueue(options.server, (reply) => this.#replies.push(reply));
-    this.#scheduler = options.scheduler;
-    this.#random = options.random;
+  constructor(disk: SimDisk, process: SimProcess, server: DiskServer, random: SimRandom) {
+    this.#disk = disk;
+    this.#process = process;
+    this.#queue = new DiskQueue(server, (reply) => this.#replies.push(reply));
+    this.#random = random;
   }
 
   post(request: DiskRequest): void {
@@ -202,7 +193,7 @@ class DiskChannel implements DiskPort {
   resume(): void {
     if (!this.#isWaiting) return;
     this.#isWaiting = false;
-    this.#scheduler.after(0, () => this.#process.deliver(() => this.#step()));
+    this.#process.deliverAfter(0, () => this.#step());
   }
 
   #scheduleStep(): void {
@@ -212,7 +203,7 @@ class DiskChannel implements DiskPort {
     this.#isBusy = true;
     const { minMs, maxMs } = this.#disk.speed;
     const delayMs = hasRequests ? this.#random.between(minMs, maxMs) : SIM_DISK_BACKGROUND_MS;
-    this.#scheduler.after(delayMs, () => this.#process.deliver(() => this.#step()));
+    this.#process.deliverAfter(delayMs, () => this.#step());
   }
 
   #step(): void {
@@ -235,10 +226,8 @@ class DiskChannel implements DiskPort {
       this.#replies = [];
       // Leave a window between the work and its response in which the process can be paused or
       // killed.
-      this.#scheduler.after(this.#random.fraction() * 0.05, () => {
-        this.#process.deliver(() => {
-          for (const reply of replies) this.#onReply?.(reply);
-        });
+      this.#process.deliverAfter(this.#random.fraction() * 0.05, () => {
+        for (const reply of replies) this.#onReply?.(reply);
       });
     }
     this.#scheduleStep();

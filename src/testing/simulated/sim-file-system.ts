@@ -128,14 +128,8 @@ export class SimFileSystem implements FileSystem {
 
   list(directory: string): readonly string[] {
     this.#startOperation("read", directory);
-    const names: string[] = [];
-    const prefix = `${directory}/`;
-    for (const path of this.#entries.keys()) {
-      if (path.startsWith(prefix) && !path.includes("/", prefix.length)) names.push(path.slice(prefix.length));
-    }
-    for (const path of this.#directories)
-      if (parentOf(path) === directory && path !== directory) names.push(path.slice(prefix.length));
-    return names.sort();
+    const children = [...this.#entries.keys(), ...this.#directories].filter((path) => parentOf(path) === directory);
+    return children.map((path) => path.slice(directory.length + 1)).sort();
   }
 
   exists(path: string): boolean {
@@ -357,13 +351,7 @@ export class SimFileSystem implements FileSystem {
     const inodeCopy = (inode: Inode): Inode => {
       let cloned = copies.get(inode);
       if (cloned === undefined) {
-        cloned = {
-          durable: inode.durable.slice(),
-          durableBytes: inode.durableBytes,
-          bytes: inode.bytes,
-          pending: new Map(inode.pending),
-          phantom: new Map(inode.phantom),
-        };
+        cloned = { ...inode, durable: inode.durable.slice(), pending: new Map(inode.pending), phantom: new Map(inode.phantom) };
         copies.set(inode, cloned);
       }
       return cloned;

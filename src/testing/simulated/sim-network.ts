@@ -82,14 +82,13 @@ export class SimNetwork {
   readonly #scheduler: SimScheduler;
   readonly #random: SimRandom;
   readonly #endpoints = new Map<string, SimEndpoint>();
-  #faults: LinkFaults | Topology;
+  #faults: LinkFaults | Topology = HEALTHY_LINK;
   readonly #linkFaults = new Map<string, LinkFaults>();
   readonly #impostors = new Map<string, Impostor>();
 
-  constructor(options: { readonly scheduler: SimScheduler; readonly random: SimRandom; readonly faults?: LinkFaults }) {
+  constructor(options: { readonly scheduler: SimScheduler; readonly random: SimRandom }) {
     this.#scheduler = options.scheduler;
     this.#random = options.random;
-    this.#faults = options.faults ?? HEALTHY_LINK;
   }
 
   /** Opens a process's endpoint at `address`. Any earlier endpoint there must be dead or closed. */
@@ -264,20 +263,20 @@ export class SimEndpoint implements Transport {
 
   send(to: string, lane: Lane, frame: readonly Uint8Array[], written?: () => void): boolean {
     const connection = this.#connections.get(to);
-    const copy = concatenate(frame);
+    const copy = new Uint8Array(Buffer.concat(frame));
     const isRejected =
       !this.isOpen ||
       connection === undefined ||
       connection.state !== "up" ||
       connection.pendingBytes[lane] + copy.byteLength > SIM_LANE_BYTES_MAX[lane];
     if (isRejected) {
-      if (written !== undefined) this.#deliverAfter(0, written);
+      if (written !== undefined) this.#process.deliverAfter(0, written);
       return false;
     }
     this.#network.counts.sent++;
     this.#network.observe?.(this.#hello(), to, lane, copy);
     if (written !== undefined) {
-      this.#deliverAfter(this.#random.fraction() * 0.3, () => {
+      this.#process.deliverAfter(this.#random.fraction() * 0.3, () => {
         assertUnchanged(frame, copy);
         written();
       });
@@ -301,17 +300,17 @@ export class SimEndpoint implements Transport {
       const fail = (): void => reject(new EngineError("UNAVAILABLE", "no answer", { reason: "noEndpoint" }));
       const remote = this.#network.endpointAt(address);
       const impostor = remote?.isOpen === true ? undefined : this.#network.impostorAt(address);
-      if (impostor !== undefined) return this.#deliverAfter(this.#delay(), () => resolve(impostor.response));
-      if (remote === undefined) return this.#deliverAfter(this.#delay(), fail);
+      if (impostor !== undefined) return this.#process.deliverAfter(this.#delay(), () => resolve(impostor.response));
+      if (remote === undefined) return this.#process.deliverAfter(this.#delay(), fail);
       // The other process may be paused, or may exit before it responds.
-      this.#deliverAfter(SIM_REQUEST_TIMEOUT_MS, fail);
+      this.#process.deliverAfter(SIM_REQUEST_TIMEOUT_MS, fail);
       const isReachable = (): boolean => remote.isOpen && this.#canReach(remote) && !this.#isBroken(remote);
-      this.#deliverAfter(this.#requestDelay(remote), () => {
+      this.#process.deliverAfter(this.#requestDelay(remote), () => {
         if (!isReachable()) return fail();
         remote.#process.deliver(() => {
           if (!remote.isOpen) return;
           const response = remote.#events.onRequest?.(request, true);
-          this.#deliverAfter(this.#requestDelay(remote), () =>
+          this.#process.deliverAfter(this.#requestDelay(remote), () =>
             response !== undefined && isReachable() ? resolve(response) : fail(),
           );
         });
@@ -435,14 +434,14 @@ export class SimEndpoint implements Transport {
     const impostor = remote?.isOpen === true ? undefined : this.#network.impostorAt(address);
     if (impostor !== undefined) {
       this.#dialAfter(connection, SIM_REDIAL_REJECTED_MS);
-      this.#deliverAfter(this.#delay(), () => this.#events.onRejected(connection.peer.id, impostor.rejection));
+      this.#process.deliverAfter(this.#delay(), () => this.#events.onRejected(connection.peer.id, impostor.rejection));
       return;
     }
     if (remote === undefined || !remote.isOpen || !this.#canReach(remote)) {
       this.#redial(connection);
       // A cut may also refuse connections, so followers sometimes suspect a leader that is running.
       if (remote !== undefined && connection.bootId !== 0)
-        this.#deliverAfter(this.#minRoundTripMs(remote), () => {
+        this.#process.deliverAfter(this.#minRoundTripMs(remote), () => {
           if (!this.#closed) this.#events.onRedialFailed?.(connection.peer.id);
         });
       return;
@@ -454,12 +453,10 @@ export class SimEndpoint implements Transport {
       const remoteHello = remote.#hello();
       if (rejection === undefined) remote.#onAccepted(hello);
       // One round trip for TCP's handshake, and one for ours.
-      this.#scheduler.after(this.#delay() + 2 * this.#minRoundTripMs(remote), () => {
-        this.#process.deliver(() => {
-          if (connection.generation !== generation || !this.isOpen) return;
-          if (!remote.isOpen || !this.#canReach(remote)) this.#redial(connection);
-          else this.#finishHandshake(connection, remote, remoteHello, rejection);
-        });
+      this.#process.deliverAfter(this.#delay() + 2 * this.#minRoundTripMs(remote), () => {
+        if (connection.generation !== generation || !this.isOpen) return;
+        if (!remote.isOpen || !this.#canReach(remote)) this.#redial(connection);
+        else this.#finishHandshake(connection, remote, remoteHello, rejection);
       });
     });
     // Without a response, for example because the other process is paused, the member times out and
@@ -537,7 +534,7 @@ export class SimEndpoint implements Transport {
     const wasUp = connection.state === "up";
     connection.generation++;
     connection.state = "down";
-    if (wasUp && this.isOpen) this.#deliverAfter(0, () => this.#events.onDown(connection.peer.id, reason));
+    if (wasUp && this.isOpen) this.#process.deliverAfter(0, () => this.#events.onDown(connection.peer.id, reason));
   }
 
   #canReach(remote: SimEndpoint): boolean {
@@ -557,22 +554,6 @@ export class SimEndpoint implements Transport {
   #delay(): number {
     return this.#random.between(HEALTHY_LINK.delayMinMs, HEALTHY_LINK.delayMaxMs);
   }
-
-  #deliverAfter(delayMs: number, run: () => void): void {
-    this.#scheduler.after(delayMs, () => this.#process.deliver(run));
-  }
-}
-
-function concatenate(parts: readonly Uint8Array[]): Uint8Array {
-  let bytes = 0;
-  for (const part of parts) bytes += part.byteLength;
-  const result = new Uint8Array(bytes);
-  let offset = 0;
-  for (const part of parts) {
-    result.set(part, offset);
-    offset += part.byteLength;
-  }
-  return result;
 }
 
 function assertUnchanged(parts: readonly Uint8Array[], copy: Uint8Array): void {

@@ -9,7 +9,7 @@
  *              and the wall clock keeps running.
  */
 import type { Clock, Timer } from "../../host/clock.ts";
-import type { SimEvent, SimScheduler } from "./sim-scheduler.ts";
+import type { SimScheduler } from "./sim-scheduler.ts";
 import type { SimRandom } from "./sim-random.ts";
 import { SIM_BACKLOG_EVENTS_MAX, SIM_CATCH_UP_MS_MAX, SIM_TIMER_LATENESS_MS } from "../limits.ts";
 
@@ -131,6 +131,10 @@ export class SimProcess {
     this.#backlog.push({ kind, run });
   }
 
+  deliverAfter(delayMs: number, run: () => void): void {
+    this.machine.scheduler.after(delayMs, () => this.deliver(run));
+  }
+
   pause(): void {
     this.#paused = true;
   }
@@ -244,7 +248,7 @@ class ProcessTimer implements Timer {
   readonly #kind: BacklogKind;
   readonly #deadline: number;
   readonly #run: () => void;
-  #event: SimEvent | undefined;
+  #event: Timer | undefined;
   #cancelled = false;
 
   constructor(process: SimProcess, kind: BacklogKind, delayMs: number, run: () => void) {

@@ -11,31 +11,13 @@
  */
 // Test runners replace the global with a fake, under which no event would ever run.
 import { setImmediate } from "node:timers";
+import type { Timer } from "../../host/clock.ts";
 import { SIM_INSTANT_EVENTS_MAX, SIM_BATCH_EVENTS } from "../limits.ts";
+import { DeadlineHeap, type DeadlineItem } from "../../core/deadline-heap.ts";
 
-/** A queued event. */
-export interface SimEvent {
-  readonly time: number;
-  /** Removes the event from the queue. A no-op if it has already run. */
-  cancel(): void;
-}
-
-class QueuedEvent implements SimEvent {
-  readonly time: number;
-  readonly sequence: number;
+interface QueuedEvent extends DeadlineItem {
   readonly label: number;
-  run: (() => void) | undefined;
-
-  constructor(time: number, sequence: number, label: number, run: () => void) {
-    this.time = time;
-    this.sequence = sequence;
-    this.label = label;
-    this.run = run;
-  }
-
-  cancel(): void {
-    this.run = undefined;
-  }
+  run(): void;
 }
 
 export class SimScheduler {
@@ -52,7 +34,7 @@ export class SimScheduler {
   afterEvent: (() => void) | undefined;
   /** Called with the text of each note, for a human-readable trace. */
   onTrace: ((text: string) => void) | undefined;
-  readonly #heap: QueuedEvent[] = [];
+  readonly #heap = new DeadlineHeap<QueuedEvent>();
   #sequence = 0;
   #instantEvents = 0;
   #running = false;
@@ -61,20 +43,19 @@ export class SimScheduler {
    * Schedules `run` at virtual time `time`, or as soon as possible if that has passed. `label` only
    * distinguishes traces.
    */
-  at(time: number, run: () => void, label = 0): SimEvent {
-    const event = new QueuedEvent(time > this.now ? time : this.now, this.#sequence++, label, run);
-    this.#push(event);
-    return event;
+  at(time: number, run: () => void, label = 0): Timer {
+    const event = { deadline: time > this.now ? time : this.now, tieBreaker: this.#sequence++, heapIndex: -1, label, run };
+    this.#heap.add(event);
+    return { cancel: () => this.#heap.remove(event) };
   }
 
-  after(delayMs: number, run: () => void, label = 0): SimEvent {
+  after(delayMs: number, run: () => void, label = 0): Timer {
     return this.at(this.now + delayMs, run, label);
   }
 
   /** The time of the next event. Undefined if there is none. */
   get nextTime(): number | undefined {
-    this.#dropCancelled();
-    return this.#heap[0]?.time;
+    return this.#heap.first?.deadline;
   }
 
   /** Adds a note to the trace. */
@@ -101,22 +82,23 @@ export class SimScheduler {
             settled = true;
             this.afterEvent?.();
           }
-          const event = stop() ? undefined : this.#pop();
+          const event = stop() ? undefined : this.#heap.first;
           if (event === undefined) {
             isDone = true;
             this.#running = false;
             resolve();
             return;
           }
+          this.#heap.remove(event);
           settled = false;
-          this.#instantEvents = event.time === this.now ? this.#instantEvents + 1 : 0;
+          this.#instantEvents = event.deadline === this.now ? this.#instantEvents + 1 : 0;
           if (this.#instantEvents > SIM_INSTANT_EVENTS_MAX)
             throw new Error(`livelock at ${this.now} ms: events keep being scheduled without time advancing`);
-          this.now = event.time;
+          this.now = event.deadline;
           this.events++;
-          this.#mix(Math.floor(event.time * 1000) | 0);
+          this.#mix(Math.floor(event.deadline * 1000) | 0);
           this.#mix(event.label);
-          (event.run as () => void)();
+          event.run();
         } catch (error) {
           isDone = true;
           this.#running = false;
@@ -144,51 +126,4 @@ export class SimScheduler {
     this.traceHash = Math.imul(this.traceHash ^ (value & 0xffff), 0x01000193);
     this.traceHash = Math.imul(this.traceHash ^ (value >>> 16), 0x01000193) >>> 0;
   }
-
-  #dropCancelled(): void {
-    while (this.#heap[0] !== undefined && this.#heap[0].run === undefined) this.#removeFirst();
-  }
-
-  #pop(): QueuedEvent | undefined {
-    this.#dropCancelled();
-    return this.#heap.length === 0 ? undefined : this.#removeFirst();
-  }
-
-  #push(event: QueuedEvent): void {
-    const heap = this.#heap;
-    let index = heap.length;
-    heap.push(event);
-    while (index > 0) {
-      const parentIndex = (index - 1) >>> 1;
-      const parent = heap[parentIndex] as QueuedEvent;
-      if (!isBefore(event, parent)) break;
-      heap[index] = parent;
-      index = parentIndex;
-    }
-    heap[index] = event;
-  }
-
-  #removeFirst(): QueuedEvent {
-    const heap = this.#heap;
-    const first = heap[0] as QueuedEvent;
-    const last = heap.pop() as QueuedEvent;
-    const size = heap.length;
-    if (size > 0) {
-      let index = 0;
-      for (;;) {
-        let child = 2 * index + 1;
-        if (child >= size) break;
-        if (child + 1 < size && isBefore(heap[child + 1] as QueuedEvent, heap[child] as QueuedEvent)) child++;
-        if (!isBefore(heap[child] as QueuedEvent, last)) break;
-        heap[index] = heap[child] as QueuedEvent;
-        index = child;
-      }
-      heap[index] = last;
-    }
-    return first;
-  }
-}
-
-function isBefore(a: QueuedEvent, b: QueuedEvent): boolean {
-  return a.time < b.time || (a.time === b.time && a.sequence < b.sequence);
 }

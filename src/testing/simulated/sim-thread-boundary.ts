@@ -10,19 +10,16 @@ import { SIM_THREAD_DELAY_MS_MAX } from "../limits.ts";
 
 /** Wraps a port to delay its messages in both directions. All pending messages arrive together. */
 export function delayPort(port: NodePort, process: SimProcess, random: SimRandom): NodePort {
-  const { scheduler } = process.machine;
   const delayedChannel = <T>(deliver: (messages: readonly T[]) => void): ((messages: readonly T[]) => void) => {
     let pending: T[] = [];
     return (messages) => {
       const isFirst = pending.length === 0;
       pending.push(...messages);
       if (!isFirst) return;
-      scheduler.after(random.fraction() * SIM_THREAD_DELAY_MS_MAX, () => {
-        process.deliver(() => {
-          const arrived = pending;
-          pending = [];
-          deliver(arrived);
-        });
+      process.deliverAfter(random.fraction() * SIM_THREAD_DELAY_MS_MAX, () => {
+        const arrived = pending;
+        pending = [];
+        deliver(arrived);
       });
     };
   };
@@ -30,8 +27,7 @@ export function delayPort(port: NodePort, process: SimProcess, random: SimRandom
   return {
     post: toNode,
     onMessages: (receive) => port.onMessages(delayedChannel<FromNode>(receive)),
-    onExit: (listener) =>
-      port.onExit((reason) => scheduler.after(SIM_THREAD_DELAY_MS_MAX, () => process.deliver(() => listener(reason)))),
+    onExit: (listener) => port.onExit((reason) => process.deliverAfter(SIM_THREAD_DELAY_MS_MAX, () => listener(reason))),
     ref: () => port.ref(),
     unref: () => port.unref(),
     terminate: () => port.terminate(),

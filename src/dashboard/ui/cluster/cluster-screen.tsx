@@ -13,6 +13,7 @@ import {
   Tabs,
   type Children,
   type Tone,
+  LinkButton,
 } from "../components/layout.tsx";
 import { formatBytes, formatCount, formatDuration, formatRate, formatTime, plural, toSentence } from "../formats/units.ts";
 import { CHART_HISTORY_MS, TASKS_POLL_MS, LOG_ROWS_MAX, POLL_MS } from "../limits.ts";
@@ -188,14 +189,7 @@ function FailingSchedules() {
   const [first, ...others] = schedules.filter(({ consecutiveFailures, isPaused }) => consecutiveFailures > 0 && !isPaused);
   if (first === undefined) return null;
   return (
-    <Notice
-      tone="warn"
-      action={
-        <a class="button" href={linkTo("schedules")}>
-          Show schedules
-        </a>
-      }
-    >
+    <Notice tone="warn" action={<LinkButton href={linkTo("schedules")}>Show schedules</LinkButton>}>
       The last run of <strong>{first.name}</strong> {others.length > 0 && `and of ${plural(others.length, "other schedule")}`}{" "}
       failed.
     </Notice>

@@ -6,7 +6,7 @@ import { toast, useAction, type Action } from "../state/query.ts";
 import { linkWith, navigate, route } from "../state/route.ts";
 import { Store } from "../state/store.ts";
 import { Icon } from "./icon.tsx";
-import { Notice, type Children } from "./layout.tsx";
+import { Notice, type Children, LinkButton, Button } from "./layout.tsx";
 
 /** The open dialog. It keeps the props that it was opened with, so a poll cannot change what the user confirms. */
 export const dialog = new Store<ComponentChildren>(undefined);
@@ -82,9 +82,7 @@ export function Dialog({ title, confirm, action, isDestructive, children }: Dial
         {children}
         {error && <Notice tone="bad">{toSentence(error)}</Notice>}
         <div class="row end">
-          <button type="button" onClick={() => element.current!.close()}>
-            {confirm ? "Cancel" : "Close"}
-          </button>
+          <Button onClick={() => element.current!.close()}>{confirm ? "Cancel" : "Close"}</Button>
           {confirm && (
             <button class={isDestructive ? "primary danger" : "primary"} disabled={!action} aria-busy={isBusy}>
               {confirm}
@@ -122,16 +120,8 @@ export function Pager({ next }: { next: string | undefined }) {
   if (cursor === undefined && next === undefined) return null;
   return (
     <p class="footnote row end">
-      {cursor !== undefined && (
-        <a class="button" href={linkWith({ cursor: undefined })}>
-          First page
-        </a>
-      )}
-      {next !== undefined && (
-        <a class="button" href={linkWith({ cursor: next })}>
-          Next page
-        </a>
-      )}
+      {cursor !== undefined && <LinkButton href={linkWith({ cursor: undefined })}>First page</LinkButton>}
+      {next !== undefined && <LinkButton href={linkWith({ cursor: next })}>Next page</LinkButton>}
     </p>
   );
 }

@@ -36,6 +36,9 @@ export function Card({ title, actions, children }: Children & { title?: Componen
   );
 }
 
+export const Button = (props: Children & { onClick: () => void }) => <button type="button" {...props} />;
+export const LinkButton = (props: Children & { href: string }) => <a class="button" {...props} />;
+
 export const Badge = ({ tone = "neutral", children }: Children & { tone?: Tone }) => (
   <span class={`badge ${tone}`}>{children}</span>
 );
@@ -69,14 +72,7 @@ export function Loaded<T>({ query: { data, error }, children }: { query: Query<T
   return (
     <>
       {showsError && (
-        <Notice
-          tone="bad"
-          action={
-            <button type="button" onClick={refresh}>
-              Try again
-            </button>
-          }
-        >
+        <Notice tone="bad" action={<Button onClick={refresh}>Try again</Button>}>
           {toSentence(error.message)} {showsData && "Showing the last known state."}
         </Notice>
       )}

@@ -2,7 +2,19 @@
 import { describeStoredError } from "../../../client/stored-error.ts";
 import type { QueueInfo } from "../../../client/inspection.ts";
 import { ActionButton, Pager } from "../components/controls.tsx";
-import { Badge, Card, Empty, Footnote, Header, Loaded, Notice, RelativeTime, Table, Tabs } from "../components/layout.tsx";
+import {
+  Badge,
+  Card,
+  Empty,
+  Footnote,
+  Header,
+  Loaded,
+  Notice,
+  RelativeTime,
+  Table,
+  Tabs,
+  LinkButton,
+} from "../components/layout.tsx";
 import { textToKey } from "../formats/bytes.ts";
 import { formatCount, formatTime } from "../formats/units.ts";
 import { POLL_MS } from "../limits.ts";
@@ -23,11 +35,7 @@ export function QueuesScreen() {
   return (
     <>
       <Header title="Queues" about="Job counts, failures and retries">
-        {selected && (
-          <a class="button" href={linkTo("queues")}>
-            All queues
-          </a>
-        )}
+        {selected && <LinkButton href={linkTo("queues")}>All queues</LinkButton>}
       </Header>
       {name && query.data && !selected && <Notice tone="warn">The queue {name} was not found.</Notice>}
       <Card>

@@ -2,7 +2,19 @@
 import { describeStoredError } from "../../../client/stored-error.ts";
 import type { TaskRun, ScheduleInfo } from "../../../client/inspection.ts";
 import { ActionButton, SearchBox } from "../components/controls.tsx";
-import { Badge, Card, Empty, Facts, Footnote, Header, Loaded, RelativeTime, Table, type Tone } from "../components/layout.tsx";
+import {
+  Badge,
+  Card,
+  Empty,
+  Facts,
+  Footnote,
+  Header,
+  Loaded,
+  RelativeTime,
+  Table,
+  type Tone,
+  LinkButton,
+} from "../components/layout.tsx";
 import { textToKey } from "../formats/bytes.ts";
 import { formatCount, formatDuration, formatTime } from "../formats/units.ts";
 import { POLL_MS } from "../limits.ts";
@@ -29,9 +41,7 @@ export function SchedulesScreen() {
     <>
       <Header title="Schedules" about="Each occurrence runs on one replica">
         {name ? (
-          <a class="button" href={linkTo("schedules")}>
-            All schedules
-          </a>
+          <LinkButton href={linkTo("schedules")}>All schedules</LinkButton>
         ) : (
           <SearchBox param="prefix" label="Filter by prefix" />
         )}

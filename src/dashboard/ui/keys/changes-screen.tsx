@@ -2,7 +2,7 @@
 import { useState } from "preact/hooks";
 import type { VNode } from "preact";
 import { SearchBox } from "../components/controls.tsx";
-import { Card, Empty, Header, Loaded, Table } from "../components/layout.tsx";
+import { Card, Empty, Header, Loaded, Table, Button } from "../components/layout.tsx";
 import { parseKey, showExcerpt } from "../formats/bytes.ts";
 import { formatTime } from "../formats/units.ts";
 import { LOG_ROWS_MAX, POLL_MS } from "../limits.ts";
@@ -57,9 +57,7 @@ export function ChangesScreen() {
     <>
       <Header title="Live changes" about={isPaused ? "Paused" : "Writes and deletions as they happen, newest first"}>
         <SearchBox param="prefix" label="Filter by prefix" />
-        <button type="button" onClick={() => setPaused(!isPaused)}>
-          {isPaused ? "Resume" : "Pause"}
-        </button>
+        <Button onClick={() => setPaused(!isPaused)}>{isPaused ? "Resume" : "Pause"}</Button>
       </Header>
       <Card>
         <Loaded query={useQuery(prefix, load, isPaused ? undefined : POLL_MS)}>

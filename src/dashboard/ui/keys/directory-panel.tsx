@@ -1,7 +1,7 @@
 /** What uses the space in a directory, and the operations on all of its keys. */
 import type { ByteString } from "../../protocol.ts";
 import { DialogButton } from "../components/controls.tsx";
-import { Card, Empty, Facts, Footnote, Loaded, Meter, Table } from "../components/layout.tsx";
+import { Card, Empty, Facts, Footnote, Loaded, Meter, Table, LinkButton } from "../components/layout.tsx";
 import { showKey } from "../formats/bytes.ts";
 import { formatBytes, formatCount } from "../formats/units.ts";
 import { LARGEST_ENTRIES_SHOWN } from "../limits.ts";
@@ -27,11 +27,7 @@ export function DirectoryPanel({
   const hasKeys = (query.data?.children.length ?? 0) > 0;
   const actions = (
     <>
-      {revision === undefined && (
-        <a class="button" href={linkTo("changes", { prefix: showKey(prefix) })}>
-          Watch
-        </a>
-      )}
+      {revision === undefined && <LinkButton href={linkTo("changes", { prefix: showKey(prefix) })}>Watch</LinkButton>}
       {canRead && hasKeys && <DialogButton opens={<ExportDialog prefix={prefix} revision={revision} />}>Export</DialogButton>}
       {canWrite && revision !== undefined && (
         <DialogButton kind="primary" opens={<RevertDialog prefix={prefix} revision={revision} />}>

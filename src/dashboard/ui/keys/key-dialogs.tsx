@@ -4,7 +4,7 @@ import { encodeText } from "../../../host/text.ts";
 import type { Base64, ByteString, StoredValue } from "../../protocol.ts";
 import { Diff } from "../components/code.tsx";
 import { Dialog } from "../components/controls.tsx";
-import { Loaded, Notice } from "../components/layout.tsx";
+import { Loaded, Notice, Button } from "../components/layout.tsx";
 import { fromBase64, parseHex, parseKey, showKey, toBase64, toHex, toPrintable } from "../formats/bytes.ts";
 import { indentJson, isJsonDocument } from "../formats/values.ts";
 import { call, hasCode, type Json, type Result } from "../state/api.ts";
@@ -71,9 +71,7 @@ export function EditDialog({ name, stored }: { name: ByteString; stored?: Json<S
       </label>
       {isJson && (
         <div>
-          <button type="button" onClick={() => setText(indentJson(text))}>
-            Format JSON
-          </button>
+          <Button onClick={() => setText(indentJson(text))}>Format JSON</Button>
         </div>
       )}
       {original.isJson && !isJson && <Notice tone="warn">The value is no longer valid JSON.</Notice>}

@@ -3,7 +3,7 @@ import { useMemo } from "preact/hooks";
 import type { ByteString, KeyChange, StoredValue } from "../../protocol.ts";
 import { Diff, Value } from "../components/code.tsx";
 import { DialogButton, download } from "../components/controls.tsx";
-import { Badge, Card, Empty, Facts, Footnote, Loaded, Tabs } from "../components/layout.tsx";
+import { Badge, Card, Empty, Facts, Footnote, Loaded, Tabs, Button } from "../components/layout.tsx";
 import { fromBase64 } from "../formats/bytes.ts";
 import { formatBytes, formatTime } from "../formats/units.ts";
 import { listFormats } from "../formats/values.ts";
@@ -85,9 +85,7 @@ function Current({ name, stored }: { name: ByteString; stored: Json<StoredValue>
       />
       <div class="toolbar row between">
         <Tabs label="Format" param="as" options={formats} current={format} />
-        <button type="button" onClick={() => download(nameIn(directoryOf(name), name), [bytes])}>
-          Download
-        </button>
+        <Button onClick={() => download(nameIn(directoryOf(name), name), [bytes])}>Download</Button>
       </div>
       <Value value={stored.value} format={format} />
     </>

@@ -2,7 +2,7 @@
 import { useLayoutEffect, useState } from "preact/hooks";
 import { Dialog, DialogButton, SearchBox } from "../components/controls.tsx";
 import { Icon } from "../components/icon.tsx";
-import { Header, Notice } from "../components/layout.tsx";
+import { Header, Notice, LinkButton, Button } from "../components/layout.tsx";
 import { parseKey } from "../formats/bytes.ts";
 import { formatTime } from "../formats/units.ts";
 import { call } from "../state/api.ts";
@@ -31,9 +31,7 @@ export function KeysScreen() {
     <>
       <Header title="Keys" about="Browse and search the store, now or as it was">
         <SearchBox param="q" label="Search keys and values" />
-        <button type="button" onClick={refresh}>
-          Refresh
-        </button>
+        <Button onClick={refresh}>Refresh</Button>
         <DialogButton opens={<TimeTravelDialog />}>
           <Icon name="clock" /> Time travel
         </DialogButton>
@@ -71,14 +69,7 @@ export function KeysScreen() {
 function PastNotice({ revision }: { revision: number }) {
   const time = useCall("timeOf", { revision }).data?.time;
   return (
-    <Notice
-      tone="info"
-      action={
-        <a class="button" href={linkWith({ rev: undefined })}>
-          Back to now
-        </a>
-      }
-    >
+    <Notice tone="info" action={<LinkButton href={linkWith({ rev: undefined })}>Back to now</LinkButton>}>
       You are viewing the keys as of <strong>revision {revision}</strong>
       {time && `, written at ${formatTime(time)}`}.
     </Notice>

@@ -1,7 +1,7 @@
 /** The results of a search. Leaving the panel cancels the search on the server. */
 import type { ByteString } from "../../protocol.ts";
 import { Pager } from "../components/controls.tsx";
-import { Card, Empty, Loaded, Table, Tabs } from "../components/layout.tsx";
+import { Card, Empty, Loaded, Table, Tabs, LinkButton } from "../components/layout.tsx";
 import { showKey } from "../formats/bytes.ts";
 import { formatBytes } from "../formats/units.ts";
 import { useCall } from "../state/query.ts";
@@ -20,14 +20,10 @@ export function SearchPanel({ text, prefix, revision }: { text: string; prefix: 
   const actions = (
     <>
       <Tabs label="Search in" param="in" options={["both", "keys", "values"]} current={where} />
-      {prefix !== "" && (
-        <a class="button" href={linkWith({ prefix: undefined, cursor: undefined })}>
-          Search all keys
-        </a>
-      )}
-      <a class="button" href={linkWith({ q: undefined, in: undefined, cursor: undefined })}>
+      {prefix !== "" && <LinkButton href={linkWith({ prefix: undefined, cursor: undefined })}>Search all keys</LinkButton>}
+      <LinkButton href={linkWith({ q: undefined, in: undefined, cursor: undefined })}>
         {(query.data ?? query.error) ? "Close" : "Cancel"}
-      </a>
+      </LinkButton>
     </>
   );
   return (
