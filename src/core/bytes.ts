@@ -108,6 +108,13 @@ export function copyBytes(from: Uint8Array, to: Uint8Array, at: number): void {
   for (let i = 0; i < length; i++) to[at + i] = from[i]!;
 }
 
+/** Returns a longer copy of a typed array, padded with zeros. */
+export function grown<T extends Uint8Array | Uint32Array | Float64Array>(array: T, length: number): T {
+  const copy = new (array.constructor as new (length: number) => T)(length);
+  copy.set(array);
+  return copy;
+}
+
 const EMPTY: Uint8Array<ArrayBuffer> = new Uint8Array(0);
 const EMPTY_VIEW: DataView = new DataView(EMPTY.buffer);
 

@@ -184,13 +184,6 @@ export const SNAPSHOT_SLICE_BYTES: number = 256 * 1024;
 
 // Disk thread
 
-/** Number of append buffers that both ends of the channel remember. It should equal APPEND_BUFFERS_POOLED_MAX. */
-export const DISK_CHANNEL_BUFFERS: number = APPEND_BUFFERS_POOLED_MAX;
-/**
- * Larger append buffers are not registered with the channel, because that would retain their
- * memory. It should equal APPEND_POOLED_BUFFER_BYTES_MAX.
- */
-export const DISK_CHANNEL_BUFFER_BYTES_MAX: number = APPEND_POOLED_BUFFER_BYTES_MAX;
 /** How often an idle disk checks for background work, which also detects files deleted while the node is running. */
 export const DISK_IDLE_CHECK_MS = 1_000;
 /** Bytes read between progress reports while a directory is opened. Each report wakes the node's thread. */

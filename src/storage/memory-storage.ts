@@ -5,9 +5,8 @@
 import type { Entry } from "../core/raft/entry.ts";
 import type { SnapshotMeta } from "../core/raft/message.ts";
 import { EngineError, invalidArgument } from "../errors.ts";
-import { checkLogWrite, recordTerms } from "./log/write-validation.ts";
+import { checkLogRange, LogBounds } from "./log/log-bounds.ts";
 import type { LogWrite, Recovered, StateStore, Storage, StoreHeader } from "./storage.ts";
-import { TermRuns } from "./log/term-runs.ts";
 
 export function createMemoryStorage(): Storage {
   return new MemoryStorage();
@@ -17,68 +16,52 @@ class MemoryStorage implements Storage {
   readonly recovered: Recovered = { identity: undefined, log: undefined };
   readonly failed: Promise<EngineError> = new Promise(() => {});
   readonly syncMs = 0;
+  readonly diskBytes = 0;
   readonly full = false;
   readonly reserveBytes: number = Number.POSITIVE_INFINITY;
   #entries: Entry[] = [];
-  #terms = new TermRuns([]);
-  #base: SnapshotMeta | undefined;
+  readonly #log = new LogBounds();
   store: MemoryStore | undefined;
-  #firstIndex = 0;
-  #logBytes = 0;
+  logBytes = 0;
   #closed = false;
 
   get firstIndex(): number {
-    return this.#firstIndex;
+    return this.#log.firstIndex;
   }
 
   get lastIndex(): number {
-    return this.#base === undefined ? 0 : this.#firstIndex + this.#entries.length - 1;
-  }
-
-  /** Size in bytes of the entries after the base. */
-  get logBytes(): number {
-    return this.#logBytes;
+    return this.#log.lastIndex;
   }
 
   /** Recomputed on each call, because the node reads it only after advancing the base. */
   get oldLogBytes(): number {
-    return this.#entries.reduce((bytes, { record }) => bytes + record.byteLength, 0) - this.#logBytes;
-  }
-
-  get diskBytes(): number {
-    return 0;
+    return this.#entries.reduce((bytes, { record }) => bytes + record.byteLength, 0) - this.logBytes;
   }
 
   async append(write: LogWrite): Promise<void> {
     this.#checkOpen();
-    const log = this.#base === undefined ? undefined : { base: this.#base, lastIndex: this.lastIndex, terms: this.#terms };
-    const error = checkLogWrite(log, write);
+    const error = this.#log.checkWrite(write);
     if (error !== undefined) throw error;
     const first = write.entries[0];
     if (first === undefined) return;
-    for (let i = first.index - this.#firstIndex; i < this.#entries.length; i++)
-      this.#logBytes -= this.#entries[i]!.record.byteLength;
-    this.#entries.length = first.index - this.#firstIndex;
-    recordTerms(this.#terms, write);
+    for (let i = first.index - this.#log.firstIndex; i < this.#entries.length; i++)
+      this.logBytes -= this.#entries[i]!.record.byteLength;
+    this.#entries.length = first.index - this.#log.firstIndex;
+    this.#log.recordWrite(write);
     for (const entry of write.entries) {
       this.#entries.push(entry);
-      this.#logBytes += entry.record.byteLength;
+      this.logBytes += entry.record.byteLength;
     }
   }
 
   async read(range: { readonly from: number; readonly through: number; readonly maxBytes: number }): Promise<readonly Entry[]> {
     this.#checkOpen();
     const { from, through, maxBytes } = range;
-    if (this.#base === undefined || !(from >= this.#firstIndex && from <= through && through <= this.lastIndex)) {
-      throw invalidArgument(
-        "range",
-        `entries ${from} to ${through} are outside the log (${this.#firstIndex} to ${this.lastIndex})`,
-      );
-    }
+    checkLogRange(this.#log, from, through);
     const entries: Entry[] = [];
     let bytes = 0;
     for (let index = from; index <= through; index++) {
-      const entry = this.#entries[index - this.#firstIndex]!;
+      const entry = this.#entries[index - this.#log.firstIndex]!;
       bytes += entry.record.byteLength;
       if (entries.length > 0 && bytes > maxBytes) break;
       entries.push(entry);
@@ -88,12 +71,11 @@ class MemoryStorage implements Storage {
 
   async discard(through: number): Promise<void> {
     this.#checkOpen();
-    if (this.#base === undefined) return;
-    const limit = Math.min(through, this.#base.lastIncludedIndex);
-    if (limit < this.#firstIndex) return;
-    this.#entries.splice(0, limit + 1 - this.#firstIndex);
-    this.#firstIndex = limit + 1;
-    this.#terms.discardBefore(this.#firstIndex);
+    if (this.#log.base === undefined) return;
+    const limit = Math.min(through, this.#log.base.lastIncludedIndex);
+    if (limit < this.#log.firstIndex) return;
+    this.#entries.splice(0, limit + 1 - this.#log.firstIndex);
+    this.#log.discardBefore(limit + 1);
   }
 
   async createStore(): Promise<StateStore> {
@@ -103,7 +85,7 @@ class MemoryStorage implements Storage {
 
   async bootstrap(meta: SnapshotMeta): Promise<void> {
     this.#checkOpen();
-    if (this.#base !== undefined && (this.lastIndex !== this.#base.lastIncludedIndex || this.store !== undefined))
+    if (this.#log.base !== undefined && (this.lastIndex !== this.#log.base.lastIncludedIndex || this.store !== undefined))
       throw invalidArgument("bootstrap", "log already contains entries or a snapshot");
     this.#resetLog(meta);
   }
@@ -135,11 +117,9 @@ class MemoryStorage implements Storage {
   }
 
   #resetLog(base: SnapshotMeta): void {
-    this.#base = base;
+    this.#log.reset(base);
     this.#entries = [];
-    this.#logBytes = 0;
-    this.#firstIndex = base.lastIncludedIndex + 1;
-    this.#terms = new TermRuns([{ index: base.lastIncludedIndex, term: base.lastIncludedTerm }]);
+    this.logBytes = 0;
   }
 
   #activate(store: MemoryStore, resetLog: boolean): void {
@@ -148,15 +128,10 @@ class MemoryStorage implements Storage {
     const { lastIncludedIndex } = meta;
     if (resetLog) this.#resetLog(meta);
     else {
-      const isInLog =
-        this.#base !== undefined && lastIncludedIndex >= this.#base.lastIncludedIndex && lastIncludedIndex <= this.lastIndex;
-      if (!isInLog || this.#terms.at(lastIncludedIndex) !== meta.lastIncludedTerm) {
-        throw invalidArgument("resetLog", `log does not contain entry ${lastIncludedIndex}, or already has a newer base`);
-      }
-      this.#base = meta;
-      this.#logBytes = 0;
-      for (let i = lastIncludedIndex + 1 - this.#firstIndex; i < this.#entries.length; i++) {
-        this.#logBytes += this.#entries[i]!.record.byteLength;
+      this.#log.setBase(meta);
+      this.logBytes = 0;
+      for (let i = lastIncludedIndex + 1 - this.#log.firstIndex; i < this.#entries.length; i++) {
+        this.logBytes += this.#entries[i]!.record.byteLength;
       }
     }
     this.store = store;

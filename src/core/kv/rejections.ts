@@ -118,35 +118,23 @@ export class CommandError extends Error {
   }
 }
 
+const FIXED_LIMITS: Partial<Record<RejectionCode, number>> = {
+  keyBytes: KEY_BYTES_MAX,
+  moveKeyBytes: KEY_BYTES_MAX,
+  requestBytes: COMMAND_BYTES_MAX,
+  ttlMs: TTL_MS_MAX,
+  maxLeases: LEASES_MAX,
+  maxKeys: KEYS_MAX,
+  maxDataBytes: DATA_BYTES_MAX,
+  txnOps: TXN_OPS_CEILING,
+  txnDepth: TXN_DEPTH_MAX,
+  maxSessions: SESSIONS_MAX,
+  maxSessionSlots: SESSION_SLOTS_MAX,
+  keptBytes: KEPT_BYTES_MAX,
+  txnKeys: TXN_KEYS_MAX,
+};
+
 /** Returns the fixed limit that this rejection code refers to, or 0 if there is none. */
 export function limitForCode(code: RejectionCode): number {
-  switch (code) {
-    case "keyBytes":
-    case "moveKeyBytes":
-      return KEY_BYTES_MAX;
-    case "requestBytes":
-      return COMMAND_BYTES_MAX;
-    case "ttlMs":
-      return TTL_MS_MAX;
-    case "maxLeases":
-      return LEASES_MAX;
-    case "maxKeys":
-      return KEYS_MAX;
-    case "maxDataBytes":
-      return DATA_BYTES_MAX;
-    case "txnOps":
-      return TXN_OPS_CEILING;
-    case "txnDepth":
-      return TXN_DEPTH_MAX;
-    case "maxSessions":
-      return SESSIONS_MAX;
-    case "maxSessionSlots":
-      return SESSION_SLOTS_MAX;
-    case "keptBytes":
-      return KEPT_BYTES_MAX;
-    case "txnKeys":
-      return TXN_KEYS_MAX;
-    default:
-      return 0;
-  }
+  return FIXED_LIMITS[code] ?? 0;
 }

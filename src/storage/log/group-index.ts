@@ -3,6 +3,7 @@
  * entry reads and verifies its whole group. An item takes 16 bytes and a group at least 512, so the
  * index never exceeds 1/32 of the log's size.
  */
+import { grown } from "../../core/bytes.ts";
 import { SECTOR_BYTES } from "./log-format.ts";
 
 export interface GroupLocation {
@@ -31,16 +32,14 @@ export class GroupIndex {
    * entries.
    */
   push(firstIndex: number, location: GroupLocation): void {
-    this.truncate(firstIndex);
-    if (this.#count === this.#firstIndexes.length) this.#grow();
+    while (this.#count > 0 && this.#firstIndexes[this.#count - 1]! >= firstIndex) this.#count--;
+    if (this.#count === this.#firstIndexes.length) {
+      this.#firstIndexes = grown(this.#firstIndexes, this.#count * 2);
+      this.#locations = grown(this.#locations, this.#count * 2);
+    }
     this.#firstIndexes[this.#count] = firstIndex;
     this.#locations[this.#count] = location.segment * SECTORS_PER_SEGMENT + location.offset / SECTOR_BYTES;
     this.#count++;
-  }
-
-  /** Removes the items that start at or after `index`. */
-  truncate(index: number): void {
-    while (this.#count > 0 && this.#firstIndexes[this.#count - 1]! >= index) this.#count--;
   }
 
   /** Updates the locations after the groups from `from` onward were copied to `to`. */
@@ -83,14 +82,5 @@ export class GroupIndex {
   locationOf(item: number): GroupLocation {
     const location = this.#locations[item]!;
     return { segment: Math.floor(location / SECTORS_PER_SEGMENT), offset: (location % SECTORS_PER_SEGMENT) * SECTOR_BYTES };
-  }
-
-  #grow(): void {
-    const firstIndexes = new Float64Array(this.#count * 2);
-    const locations = new Float64Array(this.#count * 2);
-    firstIndexes.set(this.#firstIndexes);
-    locations.set(this.#locations);
-    this.#firstIndexes = firstIndexes;
-    this.#locations = locations;
   }
 }

@@ -22,7 +22,7 @@
  * Segments and spares are sized to the load. The size doubles, up to `segmentBytes`, as the state,
  * the log and its groups grow, and halves at each roll once a smaller size suffices.
  */
-import type { SnapshotMeta } from "../../core/raft/message.ts";
+import type { Vote } from "../../core/raft/ready.ts";
 import { FileError, type FileHandle } from "../../host/file-system.ts";
 import { assert } from "../../core/assert.ts";
 import { GroupIndex } from "./group-index.ts";
@@ -134,14 +134,7 @@ export class SegmentLog {
 
   /** Creates a log that has only a base. */
   static create(options: SegmentLogOptions, base: LogBase, spareBytes: number): SegmentLog {
-    const head: SegmentHead = {
-      segment: 1,
-      previous: 0,
-      lastIndex: base.meta.lastIncludedIndex,
-      lastTerm: base.meta.lastIncludedTerm,
-      vote: { term: 0, votedFor: null },
-      base,
-    };
+    const head = firstHead(1, base, { term: 0, votedFor: undefined });
     const segment = createSegment(options, { head, groupNumber: 1 });
     return new SegmentLog(options, {
       state: new LogState(head),
@@ -309,15 +302,7 @@ export class SegmentLog {
    * so the old segments become obsolete as soon as the new file is renamed.
    */
   reset(base: LogBase): void {
-    const { vote } = this.#state;
-    const head: SegmentHead = {
-      segment: this.#activeSegment.number + 1,
-      previous: 0,
-      lastIndex: base.meta.lastIncludedIndex,
-      lastTerm: base.meta.lastIncludedTerm,
-      vote: { term: vote.term, votedFor: vote.votedFor ?? null },
-      base,
-    };
+    const head = firstHead(this.#activeSegment.number + 1, base, this.#state.vote);
     const old = this.#segments.slice();
     this.#roll(head);
     this.#state = new LogState(head);
@@ -682,7 +667,8 @@ function writeZeros(file: FileHandle, position: number, end: number): number {
   return bytes;
 }
 
-/** Returns the base of a bootstrapped member that has no store yet. */
-export function bootstrapBase(meta: SnapshotMeta): LogBase {
-  return { meta, store: null };
+/** Returns the head of a segment at which the log starts. */
+function firstHead(segment: number, base: LogBase, { term, votedFor }: Vote): SegmentHead {
+  const { lastIncludedIndex: lastIndex, lastIncludedTerm: lastTerm } = base.meta;
+  return { segment, previous: 0, lastIndex, lastTerm, vote: { term, votedFor: votedFor ?? null }, base };
 }

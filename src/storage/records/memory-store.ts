@@ -1,5 +1,5 @@
 /** An in-memory record store, for tests. Its records are lost on close. */
-import { mapKey, compareBytes } from "../../core/bytes.ts";
+import { mapKey, compareBytes, contains } from "../../core/bytes.ts";
 import { invalidArgument } from "../../errors.ts";
 import { checkBatch, checkKey } from "./record-validation.ts";
 import type { RecordBatch, RecordRange, RecordStore } from "./record-store.ts";
@@ -24,9 +24,7 @@ class MemoryRecordStore implements RecordStore {
   entries(range: RecordRange): AsyncIterable<readonly (readonly [key: Uint8Array, value: Uint8Array])[]> {
     this.#checkOpen();
     const { start, end, reverse } = range;
-    const matches = [...this.#records.values()].filter(
-      ([key]) => compareBytes(key, start) >= 0 && (end === undefined || compareBytes(key, end) < 0),
-    );
+    const matches = [...this.#records.values()].filter(([key]) => contains({ start, end }, key));
     matches.sort(([a], [b]) => compareBytes(a, b));
     if (reverse === true) matches.reverse();
     return (async function* () {

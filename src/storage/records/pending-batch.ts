@@ -2,8 +2,10 @@
  * The records of an incomplete batch, which are applied to the index once it completes. Uses about
  * thirty bytes per record.
  */
-import { NUMBER_KEY_BYTES, type IndexEntry, type RecordIndex } from "./record-index.ts";
+import { grown } from "../../core/bytes.ts";
+import { NUMBER_KEY_BYTES, OFFSET_SPAN, type IndexEntry, type RecordIndex } from "./record-index.ts";
 import { PENDING_BATCH_RECORDS_MIN, PENDING_BATCH_RETAINED_RECORDS } from "../limits.ts";
+import type { StoreSegment } from "./segment-store-file.ts";
 
 const RETAINED_KEY_BYTES: number = PENDING_BATCH_RETAINED_RECORDS * (1 + NUMBER_KEY_BYTES);
 
@@ -52,8 +54,9 @@ export class PendingBatch {
     return growth;
   }
 
-  /** Applies the changes to the index and clears the batch. */
-  apply(index: RecordIndex, listener: { onLive(bytes: number): void; onDead(entry: IndexEntry): void }): void {
+  /** Applies the changes to the index and the segments' live counts, and clears the batch. Returns whether a record died. */
+  apply(index: RecordIndex, slots: readonly (StoreSegment | undefined)[]): boolean {
+    let hasDead = false;
     for (let i = 0, keyOffset = 0; i < this.#count; i++) {
       const keyBytes = this.#keys[keyOffset]!;
       const keyStart = keyOffset + 1;
@@ -61,26 +64,20 @@ export class PendingBatch {
       const bytes = this.#recordBytes[i]!;
       const previous =
         position < 0 ? index.delete(this.#keys, keyStart, keyBytes) : index.put(this.#keys, keyStart, keyBytes, position, bytes);
-      if (previous !== undefined) listener.onDead(previous);
-      if (position >= 0) listener.onLive(bytes);
+      if (previous !== undefined) countLive(slots, previous, -1);
+      hasDead ||= previous !== undefined;
+      if (position >= 0) countLive(slots, { position, bytes }, 1);
       keyOffset = keyStart + keyBytes;
     }
     this.clear();
+    return hasDead;
   }
 
   #add(part: Uint8Array, keyOffset: number, keyBytes: number, position: number, bytes: number): void {
-    if (this.#keysUsed + 1 + keyBytes > this.#keys.length) {
-      const grown = new Uint8Array(this.#keys.length * 2 + keyBytes);
-      grown.set(this.#keys.subarray(0, this.#keysUsed));
-      this.#keys = grown;
-    }
+    if (this.#keysUsed + 1 + keyBytes > this.#keys.length) this.#keys = grown(this.#keys, this.#keys.length * 2 + keyBytes);
     if (this.#count === this.#positions.length) {
-      const positions = new Float64Array(this.#count * 2);
-      positions.set(this.#positions);
-      this.#positions = positions;
-      const lengths = new Uint32Array(this.#count * 2);
-      lengths.set(this.#recordBytes);
-      this.#recordBytes = lengths;
+      this.#positions = grown(this.#positions, this.#count * 2);
+      this.#recordBytes = grown(this.#recordBytes, this.#count * 2);
     }
     const keys = this.#keys;
     let writeOffset = this.#keysUsed;
@@ -90,4 +87,11 @@ export class PendingBatch {
     this.#positions[this.#count] = position;
     this.#recordBytes[this.#count++] = bytes;
   }
+}
+
+/** Adds a record to its segment's live counts, or subtracts it. */
+export function countLive(slots: readonly (StoreSegment | undefined)[], { position, bytes }: IndexEntry, sign: 1 | -1): void {
+  const segment = slots[Math.floor(position / OFFSET_SPAN)]!;
+  segment.liveBytes += sign * bytes;
+  segment.liveRecords += sign;
 }

@@ -8,9 +8,10 @@
  *
  * A frozen index is a point-in-time view, implemented by copy-on-write of the chunks.
  */
-import { mapKey, compareBytes } from "../../core/bytes.ts";
+import { mapKey, compareBytes, contains } from "../../core/bytes.ts";
 import { assert } from "../../core/assert.ts";
 import { RECORD_INDEX_CHUNK_ENTRIES } from "../limits.ts";
+import type { RecordRange } from "./record-store.ts";
 
 export const NUMBER_KEY_BYTES = 13;
 
@@ -110,10 +111,8 @@ class NumberKeys {
   }
 }
 
-interface OtherEntry {
+interface KeyedEntry extends IndexEntry {
   readonly key: Uint8Array;
-  readonly position: number;
-  readonly bytes: number;
 }
 
 /**
@@ -182,8 +181,8 @@ export function readNumberKey(
  */
 export class RecordIndex {
   readonly #numbers: (NumberKeys | undefined)[] = [];
-  readonly #others = new Map<string, OtherEntry>();
-  #othersSorted: readonly OtherEntry[] | undefined;
+  readonly #others = new Map<string, KeyedEntry>();
+  #othersSorted: readonly KeyedEntry[] | undefined;
   #count = 0;
   #epoch = 0;
   #frozenCount = 0;
@@ -232,7 +231,7 @@ export class RecordIndex {
     const keys = (this.#numbers[tag] ??= new NumberKeys());
     if (keys.chunks.length === 0) keys.chunks.push(new Chunk(this.#epoch));
     const isBeyond = keys.isBeyond(high, low);
-    let chunkIndex = isBeyond ? keys.chunks.length - 1 : keys.chunkOf(high, low);
+    const chunkIndex = isBeyond ? keys.chunks.length - 1 : keys.chunkOf(high, low);
     let chunk = this.#getMutableChunk(keys, chunkIndex);
     let slot = isBeyond ? chunk.count : chunk.lowerBound(high, low);
     if (slot < chunk.count && chunk.high[slot] === high && chunk.low[slot] === low) {
@@ -252,7 +251,6 @@ export class RecordIndex {
       chunk.count = splitAt;
       keys.chunks.splice(chunkIndex + 1, 0, next);
       if (slot >= splitAt) {
-        chunkIndex++;
         chunk = next;
         slot -= splitAt;
       }
@@ -291,20 +289,12 @@ export class RecordIndex {
   }
 
   /** Returns a point-in-time view of a range, unaffected by later changes until release() is called. */
-  freeze(range: {
-    readonly start: Uint8Array;
-    readonly end?: Uint8Array | undefined;
-    readonly reverse?: boolean | undefined;
-  }): FrozenIndex {
+  freeze(range: RecordRange): FrozenIndex {
     this.#epoch++;
     this.#frozenCount++;
     this.#othersSorted ??= [...this.#others.values()].sort((a, b) => compareBytes(a.key, b.key));
-    const numbers: { tag: number; chunks: readonly { readonly chunk: Chunk; readonly count: number }[] }[] = [];
-    for (const [tag, keys] of this.#numbers.entries()) {
-      if (keys === undefined || keys.count === 0) continue;
-      numbers.push({ tag, chunks: keys.chunks.map((chunk) => ({ chunk, count: chunk.count })) });
-    }
-    return new FrozenIndex(numbers, this.#othersSorted, range, () => this.#frozenCount--);
+    const chunks = this.#numbers.flatMap((keys, tag) => keys?.chunks.map((chunk) => ({ tag, chunk })) ?? []);
+    return { entries: mergeEntries(numberEntries(chunks, range), this.#othersSorted, range), release: () => this.#frozenCount-- };
   }
 
   /** Returns a mutable chunk, copying it first if a frozen index may share it. */
@@ -346,107 +336,42 @@ export class RecordIndex {
 }
 
 /** A point-in-time view of the records in a range. */
-export class FrozenIndex {
-  readonly #numbers: readonly {
-    readonly tag: number;
-    readonly chunks: readonly { readonly chunk: Chunk; readonly count: number }[];
-  }[];
-  readonly #others: readonly OtherEntry[];
-  readonly #range: { readonly start: Uint8Array; readonly end?: Uint8Array | undefined; readonly reverse?: boolean | undefined };
-  readonly #onRelease: () => void;
-  #released = false;
-  /** The position of the next number key, and of the next other key. */
-  #tagIndex: number;
-  #chunkIndex: number;
-  #slot: number;
-  #otherIndex: number;
+export interface FrozenIndex {
+  readonly entries: Iterator<IndexEntry, undefined>;
+  /** Must be called exactly once. */
+  release(): void;
+}
 
-  constructor(
-    numbers: readonly { readonly tag: number; readonly chunks: readonly { readonly chunk: Chunk; readonly count: number }[] }[],
-    others: readonly OtherEntry[],
-    range: { readonly start: Uint8Array; readonly end?: Uint8Array | undefined; readonly reverse?: boolean | undefined },
-    onRelease: () => void,
-  ) {
-    this.#numbers = numbers;
-    this.#others = others;
-    this.#range = range;
-    this.#onRelease = onRelease;
-    const isReverse = range.reverse === true;
-    this.#otherIndex = isReverse ? others.length - 1 : 0;
-    this.#tagIndex = isReverse ? numbers.length - 1 : 0;
-    const chunks = numbers[this.#tagIndex]?.chunks ?? [];
-    this.#chunkIndex = isReverse ? chunks.length - 1 : 0;
-    this.#slot = isReverse ? (chunks[this.#chunkIndex]?.count ?? 0) - 1 : 0;
-    this.#seek();
-  }
-
-  /** Returns the next record, or undefined at the end. */
-  next(): { readonly key: Uint8Array; readonly position: number; readonly bytes: number } | undefined {
-    const isReverse = this.#range.reverse === true;
-    for (;;) {
-      const number = this.#currentNumberEntry();
-      const other = this.#others[this.#otherIndex];
-      if (number === undefined && other === undefined) return undefined;
-      const order =
-        number === undefined ? 1 : other === undefined ? -1 : compareBytes(number.key, other.key) * (isReverse ? -1 : 1);
-      const entry = order < 0 ? number! : other!;
-      if (order < 0) this.#step();
-      else this.#otherIndex += isReverse ? -1 : 1;
-      const { start, end } = this.#range;
-      const isBelow = compareBytes(entry.key, start) < 0;
-      const isBeyond = end !== undefined && compareBytes(entry.key, end) >= 0;
-      if (isReverse ? isBelow : isBeyond) return undefined;
-      if (!isBelow && !isBeyond) return entry;
+/** Yields, in the range's order, all entries of the chunks that overlap it. */
+function* numberEntries(
+  chunks: readonly { readonly tag: number; readonly chunk: Chunk }[],
+  { start, end, reverse = false }: RecordRange,
+): Generator<KeyedEntry, undefined> {
+  for (const { tag, chunk } of reverse ? chunks.toReversed() : chunks) {
+    assert(chunk.count > 0, "no chunk is empty");
+    const keyAt = (slot: number): Uint8Array => numberKey(tag, chunk.high[slot]!, chunk.low[slot]!);
+    const last = chunk.count - 1;
+    if (compareBytes(keyAt(last), start) < 0 || (end !== undefined && compareBytes(keyAt(0), end) >= 0)) continue;
+    for (let i = 0; i <= last; i++) {
+      const slot = reverse ? last - i : i;
+      yield { key: keyAt(slot), position: chunk.position[slot]!, bytes: chunk.bytes[slot]! };
     }
   }
+}
 
-  release(): void {
-    if (this.#released) return;
-    this.#released = true;
-    this.#onRelease();
+/** Yields the entries that are in the range. `numbers` are in its order, and `others` are ascending. */
+function* mergeEntries(
+  numbers: Iterable<KeyedEntry>,
+  others: readonly KeyedEntry[],
+  { start, end, reverse = false }: RecordRange,
+): Generator<KeyedEntry, undefined> {
+  const interval = { start, end };
+  const sign = reverse ? -1 : 1;
+  const matches = (reverse ? others.toReversed() : others).filter(({ key }) => contains(interval, key));
+  let next = 0;
+  for (const entry of numbers) {
+    while (next < matches.length && sign * compareBytes(matches[next]!.key, entry.key) < 0) yield matches[next++]!;
+    if (contains(interval, entry.key)) yield entry;
   }
-
-  #currentNumberEntry(): { readonly key: Uint8Array; readonly position: number; readonly bytes: number } | undefined {
-    const keys = this.#numbers[this.#tagIndex];
-    const current = keys?.chunks[this.#chunkIndex];
-    if (keys === undefined || current === undefined) return undefined;
-    const { chunk } = current;
-    const slot = this.#slot;
-    return {
-      key: numberKey(keys.tag, chunk.high[slot]!, chunk.low[slot]!),
-      position: chunk.position[slot]!,
-      bytes: chunk.bytes[slot]!,
-    };
-  }
-
-  #step(): void {
-    const isReverse = this.#range.reverse === true;
-    this.#slot += isReverse ? -1 : 1;
-    if (this.#slot >= 0 && this.#slot < this.#numbers[this.#tagIndex]!.chunks[this.#chunkIndex]!.count) return;
-    this.#chunkIndex += isReverse ? -1 : 1;
-    if (this.#numbers[this.#tagIndex]!.chunks[this.#chunkIndex] === undefined) {
-      this.#tagIndex += isReverse ? -1 : 1;
-      const chunks = this.#numbers[this.#tagIndex]?.chunks ?? [];
-      this.#chunkIndex = isReverse ? chunks.length - 1 : 0;
-    }
-    this.#slot = isReverse ? (this.#numbers[this.#tagIndex]?.chunks[this.#chunkIndex]?.count ?? 0) - 1 : 0;
-  }
-
-  /** Skips the chunks that are entirely before the range. */
-  #seek(): void {
-    const isReverse = this.#range.reverse === true;
-    const { start, end } = this.#range;
-    for (;;) {
-      const keys = this.#numbers[this.#tagIndex];
-      const current = keys?.chunks[this.#chunkIndex];
-      if (keys === undefined || current === undefined) return;
-      assert(current.count > 0, "no chunk is empty");
-      const edge = isReverse ? 0 : current.count - 1;
-      const key = numberKey(keys.tag, current.chunk.high[edge]!, current.chunk.low[edge]!);
-      const isBefore = isReverse ? end !== undefined && compareBytes(key, end) >= 0 : compareBytes(key, start) < 0;
-      if (!isBefore) return;
-      this.#slot = isReverse ? 0 : current.count - 1;
-      this.#step();
-    }
-  }
+  yield* matches.slice(next);
 }

@@ -111,23 +111,13 @@ const CASES: readonly Case[] = [
       for (let from = 0; from < names.length; from++) {
         const end = names[from + 3];
         const range = { start: names[from]!, ...(end === undefined ? {} : { end }) };
-        assertEqual(
-          (await read(store, range)).map(([key]) => hex(key)).join(),
-          names
-            .slice(from, from + 3 < names.length ? from + 3 : undefined)
-            .map(hex)
-            .join(),
-          "a range",
-        );
+        const expected = names
+          .map(hex)
+          .slice(from, from + 3)
+          .join();
+        assertEqual((await read(store, range)).map(([key]) => hex(key)).join(), expected, "a range");
         const reversed = (await read(store, { ...range, reverse: true })).map(([key]) => hex(key)).toReversed();
-        assertEqual(
-          reversed.join(),
-          names
-            .slice(from, from + 3 < names.length ? from + 3 : undefined)
-            .map(hex)
-            .join(),
-          "a range in reverse",
-        );
+        assertEqual(reversed.join(), expected, "a range in reverse");
       }
     },
   },

@@ -234,7 +234,7 @@ class SegmentScan {
       offset += roundUpToSector(group!.bytes.byteLength);
       options.onProgress(offset);
       if ((part!.flags & PART_LAST) !== 0) {
-        this.#apply(pending, segment);
+        pending.apply(this.index, this.segments);
         this.records = part!.records;
         segment.usedBytes = offset;
       }
@@ -242,19 +242,5 @@ class SegmentScan {
     if (options.validBytes !== undefined && segment.usedBytes !== validBytes) {
       throw corruptFileError({ path, offset: segment.usedBytes, expected: "the end of a batch", found: "an incomplete batch" });
     }
-  }
-
-  #apply(pending: PendingBatch, segment: StoreSegment): void {
-    pending.apply(this.index, {
-      onLive: (bytes) => {
-        segment.liveBytes += bytes;
-        segment.liveRecords++;
-      },
-      onDead: (entry) => {
-        const owner = this.segments[Math.floor(entry.position / OFFSET_SPAN)]!;
-        owner.liveBytes -= entry.bytes;
-        owner.liveRecords--;
-      },
-    });
   }
 }

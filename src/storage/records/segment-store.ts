@@ -10,13 +10,14 @@
  * Batches are written immediately but are durable only after sync(). The store must not be used
  * after a failed file operation, except for a write that ran out of disk space.
  */
+import { grown } from "../../core/bytes.ts";
 import { invalidArgument } from "../../errors.ts";
 import type { FileHandle } from "../../host/file-system.ts";
 import { assert } from "../../core/assert.ts";
 import { GROUP_HEADER_BYTES, LOG_RECORD_HEADER_BYTES, roundUpToSector, sealGroup } from "../log/log-format.ts";
 import { ReadWindow, type SegmentReader, describeBytes } from "../log/segment.ts";
 import { corruptFileError } from "../storage-errors.ts";
-import { PendingBatch } from "./pending-batch.ts";
+import { countLive, PendingBatch } from "./pending-batch.ts";
 import { OFFSET_SPAN, RecordIndex, type FrozenIndex } from "./record-index.ts";
 import {
   STORE_OTHER_KEYS_MAX,
@@ -180,13 +181,7 @@ export class SegmentStore {
     const current = this.#activeSegment;
     current.usedBytes = this.#batchEndOffset;
     this.#batchEndOffset = 0;
-    pending.apply(this.#index, {
-      onLive: (bytes) => {
-        current.liveBytes += bytes;
-        current.liveRecords++;
-      },
-      onDead: (entry) => this.#markDead(entry.position, entry.bytes),
-    });
+    if (pending.apply(this.#index, this.#slots)) this.#mayNeedRewrite = true;
     assert(this.#index.count === records, "the record count after a batch matches its header");
     this.#syncIfDue(current.usedBytes);
   }
@@ -263,22 +258,18 @@ export class SegmentStore {
         current.usedBytes += roundUpToSector(marker.byteLength);
       } else this.sync();
     } finally {
-      this.#closeFiles();
+      this.closeUnclean();
     }
   }
 
-  #closeFiles(): void {
+  /** Closes the files without writing anything. */
+  closeUnclean(): void {
     this.#rewriting?.reader.close();
     this.#rewriting = undefined;
     for (const segment of this.#segments) {
       segment.file?.close();
       segment.file = undefined;
     }
-  }
-
-  /** Closes the files without writing anything. */
-  closeUnclean(): void {
-    this.#closeFiles();
   }
 
   #append(part: Uint8Array, info: { readonly flags: number; readonly records: number; readonly offset: number }): void {
@@ -321,13 +312,6 @@ export class SegmentStore {
     previous.file = undefined;
   }
 
-  #markDead(position: number, bytes: number): void {
-    const segment = this.#slots[Math.floor(position / OFFSET_SPAN)]!;
-    segment.liveBytes -= bytes;
-    segment.liveRecords--;
-    this.#mayNeedRewrite = true;
-  }
-
   /**
    * Returns true if more than half of the bytes in the older segments are dead, or if there are
    * many more segments than the data need.
@@ -367,7 +351,7 @@ export class SegmentStore {
       readRecords(group.bytes, {
         put: (keyOffset, keyBytes, start, end) => {
           if (this.#index.positionOf(group.bytes, keyOffset, keyBytes) !== position + start) return;
-          this.#growMoveBuffer(moveOffset, moveOffset + end - start);
+          this.#growMoveBuffer(moveOffset + end - start);
           this.#moveBuffer.set(group.bytes.subarray(start, end), moveOffset);
           moveOffset += end - start;
         },
@@ -382,11 +366,9 @@ export class SegmentStore {
     if (segment.liveRecords === 0 || rewriting.offset >= segment.usedBytes) this.#removeOldest();
   }
 
-  #growMoveBuffer(used: number, needed: number): void {
+  #growMoveBuffer(needed: number): void {
     if (needed <= this.#moveBuffer.byteLength) return;
-    const grown = new Uint8Array(Math.max(needed, 2 * this.#moveBuffer.byteLength, BATCH_PART_BYTES_MAX));
-    grown.set(this.#moveBuffer.subarray(0, used));
-    this.#moveBuffer = grown;
+    this.#moveBuffer = grown(this.#moveBuffer, Math.max(needed, 2 * this.#moveBuffer.byteLength, BATCH_PART_BYTES_MAX));
   }
 
   /** The part starts with space for a header. */
@@ -407,9 +389,9 @@ export class SegmentStore {
     readRecords(part, {
       put: (keyOffset, keyBytes, from, end) => {
         const previous = this.#index.put(part, keyOffset, keyBytes, position + from, end - from)!;
-        this.#markDead(previous.position, previous.bytes);
-        current.liveBytes += end - from;
-        current.liveRecords++;
+        countLive(this.#slots, previous, -1);
+        countLive(this.#slots, { position: position + from, bytes: end - from }, 1);
+        this.#mayNeedRewrite = true;
       },
       delete: () => {},
     });
@@ -514,7 +496,7 @@ export class StoreCursor {
     if (page.byteLength < limit) page = new Uint8Array(limit);
     let used = PART_HEADER_BYTES;
     while (used < limit) {
-      const next = this.#frozen.next();
+      const next = this.#frozen.entries.next().value;
       if (next === undefined) {
         this.close();
         break;
@@ -522,9 +504,7 @@ export class StoreCursor {
       const record = this.#source.read(next.position, next.bytes);
       if (used + record.byteLength > page.byteLength) {
         // Add headroom, so that the buffer also fits the next page when it is reused.
-        const grown = new Uint8Array(used + record.byteLength + STORE_PAGE_HEADROOM_BYTES);
-        grown.set(page.subarray(0, used));
-        page = grown;
+        page = grown(page, used + record.byteLength + STORE_PAGE_HEADROOM_BYTES);
       }
       page.set(record, used);
       used += record.byteLength;

@@ -137,15 +137,6 @@ export class PartWriter {
   #view: DataView = new DataView(this.#bytes.buffer);
   #used = PART_HEADER_BYTES;
 
-  /** Current size of the part, including the space for the header. */
-  get usedBytes(): number {
-    return this.#used;
-  }
-
-  get isEmpty(): boolean {
-    return this.#used === PART_HEADER_BYTES;
-  }
-
   /** Whether the part should be written before more records are added. */
   get isFull(): boolean {
     return this.#used >= BATCH_PART_BYTES_MAX;
@@ -241,22 +232,16 @@ export function* packBatch(batch: RecordBatch): Generator<{ readonly part: Uint8
 }
 
 /** Collects the records of a batch that packBatch() has packed. */
-export class BatchReader implements PartReader {
+export class BatchReader {
   readonly puts: [Uint8Array, Uint8Array][] = [];
   readonly deletes: Uint8Array[] = [];
-  #part: Uint8Array = new Uint8Array(0);
 
   /** Copies the records of a part. Returns undefined on success, or a description of the problem. */
   add(part: Uint8Array): string | undefined {
-    this.#part = part;
-    return readRecords(part, this);
-  }
-
-  put(keyOffset: number, keyBytes: number, _offset: number, end: number): void {
-    this.puts.push([this.#part.slice(keyOffset, keyOffset + keyBytes), this.#part.slice(keyOffset + keyBytes, end)]);
-  }
-
-  delete(keyOffset: number, keyBytes: number): void {
-    this.deletes.push(this.#part.slice(keyOffset, keyOffset + keyBytes));
+    return readRecords(part, {
+      put: (keyOffset, keyBytes, _offset, end) =>
+        this.puts.push([part.slice(keyOffset, keyOffset + keyBytes), part.slice(keyOffset + keyBytes, end)]),
+      delete: (keyOffset, keyBytes) => this.deletes.push(part.slice(keyOffset, keyOffset + keyBytes)),
+    });
   }
 }

@@ -10,7 +10,7 @@ import { FileError, type FileSystem } from "../../host/file-system.ts";
 import { randomId, type Random } from "../../host/random.ts";
 import { assert } from "../../core/assert.ts";
 import { STORE_NAME } from "../log/log-state.ts";
-import { corruptFileError, isNoSpace, type DiscardedTail } from "../storage-errors.ts";
+import { isNoSpace, type DiscardedTail } from "../storage-errors.ts";
 import type { ModuleRef, OpenRecordStore, RecordStore } from "./record-store.ts";
 import { STORE_SEGMENT_BYTES, STORE_SEGMENT_BYTES_MIN } from "../limits.ts";
 import { SegmentStore, type StoreCursor } from "./segment-store.ts";
@@ -68,8 +68,9 @@ interface OpenStore {
   openCursor(range: { readonly start: Uint8Array; readonly end: Uint8Array }): number;
   read(cursor: number, maxBytes: number, into?: Uint8Array): Uint8Array | undefined | Promise<Uint8Array | undefined>;
   readonly bytes: { readonly used: number; readonly free: number };
-  runBackgroundSlice(onlyUrgent: boolean): boolean;
-  reclaim(): void;
+  /** A custom store lacks these two, because it reclaims space on its own. */
+  runBackgroundSlice?(onlyUrgent: boolean): boolean;
+  reclaim?(): void;
   close(): void | Promise<void>;
   closeUnclean(): void | Promise<void>;
 }
@@ -142,13 +143,13 @@ export class StoreManager {
    * disk is full.
    */
   runBackgroundSlice(onlyUrgent: boolean): boolean {
-    for (const store of this.#openStores.values()) if (store.runBackgroundSlice(onlyUrgent)) return true;
+    for (const store of this.#openStores.values()) if (store.runBackgroundSlice?.(onlyUrgent) === true) return true;
     return false;
   }
 
   /** Makes the stores reclaim as much space as they can on a full disk. */
   reclaim(): void {
-    for (const store of this.#openStores.values()) store.reclaim();
+    for (const store of this.#openStores.values()) store.reclaim?.();
   }
 
   /** Closes all stores. After a failure `clean` is false, and nothing more is written. */
@@ -395,14 +396,6 @@ class CustomStore implements OpenStore {
     return writer.take().slice(); // The copy is transferred to another thread.
   }
 
-  runBackgroundSlice(): boolean {
-    return false;
-  }
-
-  reclaim(): void {
-    // A custom store reclaims space on its own.
-  }
-
   close(): Promise<void> {
     return wrapStoreErrors(this.#path, "close", () => this.#store.close());
   }
@@ -432,7 +425,10 @@ function discardResult(done: void | Promise<void>): undefined | Promise<undefine
 }
 
 /** Loads a module whose default export opens a store. Rejects with INVALID_ARGUMENT. */
-async function loadRecordStore(module: string): Promise<OpenRecordStore> {
+export async function loadRecordStoreOpener({
+  module,
+  options,
+}: ModuleRef & { readonly module: string }): Promise<(path: string) => Promise<RecordStore>> {
   let loaded: { readonly default?: unknown };
   try {
     // The inline comments are for bundlers. See node/user-machine/load-state-machine.ts.
@@ -446,22 +442,6 @@ async function loadRecordStore(module: string): Promise<OpenRecordStore> {
     );
   }
   if (typeof loaded.default !== "function") throw invalidArgument("store", `default export of ${module} is not a function`);
-  return loaded.default as OpenRecordStore;
-}
-
-/**
- * Returns a function that opens the custom store, or undefined if none is configured. Rejects with
- * INVALID_ARGUMENT if the module cannot be loaded.
- */
-export async function loadRecordStoreOpener(
-  store: (ModuleRef & { readonly module: string }) | undefined,
-): Promise<((path: string) => Promise<RecordStore>) | undefined> {
-  if (store === undefined) return undefined;
-  const open = await loadRecordStore(store.module);
-  return (path) => open(path, store.options);
-}
-
-/** Creates the CORRUPT error for a referenced store that has no valid header. */
-export function missingStoreHeaderError(path: string): Error {
-  return corruptFileError({ path, offset: 0, expected: "a store header", found: "none" });
+  const open = loaded.default as OpenRecordStore;
+  return (path) => open(path, options);
 }

@@ -9,7 +9,7 @@ import type { SnapshotMeta } from "../../core/raft/message.ts";
 import type { Random } from "../../host/random.ts";
 import { SimFileSystem, SimulatedCrash } from "../../testing/simulated/sim-file-system.ts";
 import type { DiskPort, DiskReply, DiskRequest } from "../thread/disk-protocol.ts";
-import { createDiskServer, type DiskServer } from "../thread/disk-server.ts";
+import { DiskServer } from "../thread/disk-server.ts";
 import { DiskQueue } from "../thread/disk-queue.ts";
 import { openStorage } from "../thread/disk-client.ts";
 import { SnapshotStreamWriter, readPages } from "../snapshot-stream.ts";
@@ -121,10 +121,9 @@ export async function openSim(
     readonly inlineHost?: InlineAppendHost;
   } = {},
 ): Promise<OpenedSim> {
-  const server = createDiskServer({
-    fileSystem,
-    directory: DIRECTORY,
-    options: { random: seededRandom(options.seed ?? ++openCount), segmentBytes: options.segmentBytes ?? SEGMENT_BYTES },
+  const server = new DiskServer(fileSystem, DIRECTORY, {
+    random: seededRandom(options.seed ?? ++openCount),
+    segmentBytes: options.segmentBytes ?? SEGMENT_BYTES,
   });
   const port = new DirectPort(server, { background: options.background ?? true });
   const crash = port.whenCrashed.then((): never => {

@@ -20,7 +20,7 @@
  * slot before it stores CONSUMED, which the sender loads before it reuses the slot.
  */
 import type { DiskReply, DiskRequest } from "./disk-protocol.ts";
-import { DISK_CHANNEL_BUFFERS, DISK_CHANNEL_BUFFER_BYTES_MAX } from "../limits.ts";
+import { APPEND_BUFFERS_POOLED_MAX, APPEND_POOLED_BUFFER_BYTES_MAX } from "../limits.ts";
 
 /** A storage has up to two appends in flight. If the ring is full, the request is sent as a message. */
 const SLOTS = 8;
@@ -41,7 +41,7 @@ export function createChannelMemory(): SharedArrayBuffer {
   return new SharedArrayBuffer(COUNTERS * 4 + SLOTS * SLOT_FIELDS * 8);
 }
 
-/** The buffers that slots can reference. Both ends see the same messages, so their lists match. */
+/** The pooled append buffers, which slots can reference. Both ends see the same messages, so their lists match. */
 class BufferRegistry {
   readonly buffers: ArrayBufferLike[] = [];
   #nextIndex = 0;
@@ -49,9 +49,9 @@ class BufferRegistry {
   register(message: DiskMessage): void {
     if (message?.kind !== "append") return;
     const { buffer } = message.records;
-    if (!(buffer instanceof SharedArrayBuffer) || buffer.byteLength > DISK_CHANNEL_BUFFER_BYTES_MAX) return;
+    if (!(buffer instanceof SharedArrayBuffer) || buffer.byteLength > APPEND_POOLED_BUFFER_BYTES_MAX) return;
     this.buffers[this.#nextIndex] = buffer;
-    this.#nextIndex = (this.#nextIndex + 1) % DISK_CHANNEL_BUFFERS;
+    this.#nextIndex = (this.#nextIndex + 1) % APPEND_BUFFERS_POOLED_MAX;
   }
 }
 

@@ -21,8 +21,8 @@ import {
 } from "../limits.ts";
 import { LatencyHistogram } from "../../core/latency-histogram.ts";
 import type { DiskGauges, DiskPort, DiskProgress, DiskReply, DiskRequest, DiskValue, RecoveredWire } from "./disk-protocol.ts";
-import { checkLogWrite, recordTerms } from "../log/write-validation.ts";
-import { STORE_HEADER_KEY, missingStoreHeaderError } from "../records/store-manager.ts";
+import { checkLogRange, LogBounds } from "../log/log-bounds.ts";
+import { STORE_HEADER_KEY } from "../records/store-manager.ts";
 import { PartWriter } from "../records/store-format.ts";
 import { isSnapshotMeta } from "../log/log-state.ts";
 import { corruptFileError, type DiscardedTail } from "../storage-errors.ts";
@@ -86,13 +86,10 @@ class DiskClient implements Storage {
   #nextId = 1;
   #terminalError: EngineError | undefined;
   #closing: Promise<void> | undefined;
-  #recovered: Recovered = { identity: undefined, log: undefined };
+  recovered: Recovered = { identity: undefined, log: undefined };
   readonly #discarded: DiscardedTail[] = [];
-  #base: SnapshotMeta | undefined;
-  #store: StoreClient | undefined;
-  #firstIndex = 0;
-  #lastIndex = 0;
-  #terms = new TermRuns([]);
+  readonly #log = new LogBounds();
+  store: StoreClient | undefined;
   /**
    * Number of log resets in flight. Until a reset completes, the disk still reports the old log's
    * first index.
@@ -129,7 +126,7 @@ class DiskClient implements Storage {
     const recovered = (await this.#request({ kind: "open", maxTailBytes, isCorrupt })) as RecoveredWire;
     const { identity, log } = recovered;
     if (log === undefined) {
-      this.#recovered = { identity, log: undefined };
+      this.recovered = { identity, log: undefined };
       return;
     }
     const store = log.store === null ? undefined : await this.#openStore(log.store, log);
@@ -143,12 +140,12 @@ class DiskClient implements Storage {
       configurationEntries: log.configurationEntries.flatMap(decodeEntries).filter(({ index }) => index > base.lastIncludedIndex),
       tail: log.tail.flatMap(decodeEntries),
     };
-    this.#recovered = { identity, log: recoveredLog, discarded: this.#discarded };
-    this.#base = base;
-    this.#store = store;
-    this.#firstIndex = log.firstIndex;
-    this.#lastIndex = log.lastIndex;
-    this.#terms = new TermRuns(log.terms);
+    this.recovered = { identity, log: recoveredLog, discarded: this.#discarded };
+    this.#log.base = base;
+    this.store = store;
+    this.#log.firstIndex = log.firstIndex;
+    this.#log.lastIndex = log.lastIndex;
+    this.#log.terms = new TermRuns(log.terms);
   }
 
   /** Opens the store that the log references, and checks its header against the log. */
@@ -157,7 +154,7 @@ class DiskClient implements Storage {
     log: NonNullable<RecoveredWire["log"]>,
   ): Promise<StoreClient & { readonly header: StoreHeader }> {
     const header = readStoreHeader((await this.#request({ kind: "openStore", store: file })) as Uint8Array | undefined);
-    if (header === undefined) throw missingStoreHeaderError(file);
+    if (header === undefined) throw corruptFileError({ path: file, offset: 0, expected: "a store header", found: "none" });
     const { lastIncludedIndex: index, lastIncludedTerm: term } = header.meta;
     const termInLog = new TermRuns(log.terms).at(index);
     // A store ahead of the log might hold entries that were never committed. A store older than the
@@ -176,16 +173,12 @@ class DiskClient implements Storage {
     return this.#port.hasFallbackLock === true;
   }
 
-  get recovered(): Recovered {
-    return this.#recovered;
-  }
-
   get firstIndex(): number {
-    return this.#firstIndex;
+    return this.#log.firstIndex;
   }
 
   get lastIndex(): number {
-    return this.#lastIndex;
+    return this.#log.lastIndex;
   }
 
   get logBytes(): number {
@@ -225,12 +218,12 @@ class DiskClient implements Storage {
     const write = { vote: undefined, entries };
     if (inline === undefined || this.#terminalError !== undefined || this.#gauges.full || entries.length === 0) return false;
     const bytes = logWriteBytes(write);
-    if (!inline.isEligible(bytes) || this.#checkWrite(write) !== undefined) return false;
+    if (!inline.isEligible(bytes) || this.#log.checkWrite(write) !== undefined) return false;
     if (!inline.write(entries, bytes)) {
       this.#wantsGrant = true;
       return false;
     }
-    this.#recordWrite(write);
+    this.#log.recordWrite(write);
     this.syncMs = inline.lastLatencyMs;
     this.#inlineSyncs.count++;
     this.#inlineSyncs.ms += inline.lastLatencyMs;
@@ -252,23 +245,11 @@ class DiskClient implements Storage {
     this.#port.post(request);
   }
 
-  #checkWrite(write: LogWrite): EngineError | undefined {
-    const log = this.#base === undefined ? undefined : { base: this.#base, lastIndex: this.#lastIndex, terms: this.#terms };
-    return checkLogWrite(log, write);
-  }
-
-  #recordWrite(write: LogWrite): void {
-    const last = write.entries.at(-1);
-    if (last === undefined) return;
-    this.#lastIndex = last.index;
-    recordTerms(this.#terms, write);
-  }
-
   append(write: LogWrite): Promise<void> {
     const wantsGrant = this.#wantsGrant && this.#appendsInFlight.size === 0 && this.#pending.size === 0;
     this.#wantsGrant = false;
     if (this.#terminalError !== undefined) return Promise.reject(this.#terminalError);
-    const error = this.#checkWrite(write);
+    const error = this.#log.checkWrite(write);
     if (error !== undefined) return Promise.reject(error);
     const bytes = logWriteBytes(write);
     if (bytes > LOG_WRITE_BYTES_MAX)
@@ -278,7 +259,7 @@ class DiskClient implements Storage {
       return Promise.reject(new EngineError("OVERLOADED", "too many bytes waiting to be written to disk", details));
     }
     if (write.vote === undefined && write.entries.length === 0) return this.#whenDurable();
-    this.#recordWrite(write);
+    this.#log.recordWrite(write);
     const done = new Promise<void>((resolve, reject) => this.#batcher.add(write, { resolve, reject }));
     if (this.#appendsInFlight.size < APPENDS_IN_FLIGHT_MAX) this.#postAppend();
     if (wantsGrant) this.#inlineAppender!.requestGrant();
@@ -288,13 +269,7 @@ class DiskClient implements Storage {
   async read(range: { readonly from: number; readonly through: number; readonly maxBytes: number }): Promise<readonly Entry[]> {
     const { from, through, maxBytes } = range;
     if (this.#terminalError !== undefined) throw this.#terminalError;
-    const isRange = Number.isSafeInteger(from) && Number.isSafeInteger(through) && from >= this.#firstIndex && from <= through;
-    if (this.#base === undefined || !isRange || through > this.#lastIndex) {
-      throw invalidArgument(
-        "range",
-        `entries ${from} to ${through} are outside the log (${this.#firstIndex} to ${this.#lastIndex})`,
-      );
-    }
+    checkLogRange(this.#log, from, through);
     await this.#whenDurable();
     const entries: Entry[] = [];
     let remainingBytes = maxBytes;
@@ -312,12 +287,8 @@ class DiskClient implements Storage {
   }
 
   async discard(through: number): Promise<void> {
-    if (this.#base === undefined || through < this.#firstIndex) return;
+    if (this.#log.base === undefined || through < this.#log.firstIndex) return;
     await this.#request({ kind: "discard", through });
-  }
-
-  get store(): StateStore | undefined {
-    return this.#store;
   }
 
   async createStore(): Promise<StateStore> {
@@ -328,21 +299,17 @@ class DiskClient implements Storage {
     return new StoreClient(file, {
       request: (body) => this.#request(body),
       activate: (store, resetLog) => this.#activateStore(store, resetLog),
-      isActive: (store) => this.#store === store,
+      isActive: (store) => this.store === store,
       remove: (store) => this.#removeStore(store.file),
     });
   }
 
   async #activateStore(store: StoreClient, resetLog: boolean): Promise<void> {
     const { meta } = store.header!;
-    const { lastIncludedIndex: index, lastIncludedTerm: term } = meta;
     await this.#request({ kind: "syncStore", store: store.file });
-    const isInLog = this.#base !== undefined && index >= this.#base.lastIncludedIndex && index <= this.#lastIndex;
-    if (!resetLog && !(isInLog && this.#terms.at(index) === term))
-      throw invalidArgument("resetLog", `log does not contain entry ${index}, or already has a newer base`);
-    await this.#writeBase({ meta, store: store.file, resetLog });
-    const previous = this.#store;
-    this.#store = store;
+    await this.#writeBase(meta, store.file, { resetLog });
+    const previous = this.store;
+    this.store = store;
     if (previous !== undefined && previous !== store) void this.#removeStore(previous.file);
   }
 
@@ -352,20 +319,20 @@ class DiskClient implements Storage {
   }
 
   async bootstrap(meta: SnapshotMeta): Promise<void> {
-    const base = this.#base;
-    const store = this.#store;
-    if (base !== undefined && this.#lastIndex !== base.lastIncludedIndex)
+    const base = this.#log.base;
+    const store = this.store;
+    if (base !== undefined && this.#log.lastIndex !== base.lastIncludedIndex)
       throw invalidArgument("bootstrap", "log already contains entries");
     if (base !== undefined && store !== undefined) {
       const { lastIncludedIndex: index, lastIncludedTerm: term } = base;
       if (index !== meta.lastIncludedIndex || term !== meta.lastIncludedTerm)
         throw invalidArgument("bootstrap", `log already has a state at entry ${index} and must start from it`);
-      await this.#writeBase({ meta, store: store.file, resetLog: true });
+      await this.#writeBase(meta, store.file, { resetLog: true });
       store.header = { ...store.header!, meta };
       return;
     }
     const done = this.#request({ kind: "bootstrap", meta });
-    this.#resetLog(meta);
+    this.#log.reset(meta);
     await done;
   }
 
@@ -411,32 +378,18 @@ class DiskClient implements Storage {
   }
 
   /** Writes the log record that says where recovery starts. */
-  async #writeBase({
-    meta,
-    store,
-    resetLog,
-  }: {
-    readonly meta: SnapshotMeta;
-    readonly store: string;
-    readonly resetLog: boolean;
-  }): Promise<void> {
+  async #writeBase(meta: SnapshotMeta, store: string, { resetLog }: { readonly resetLog: boolean }): Promise<void> {
+    if (!resetLog) this.#log.setBase(meta);
     // The disk handles log requests in order, so earlier appends precede this record and later ones
     // follow the new base.
     while (!this.#batcher.isEmpty) this.#postAppend();
     const written = this.#request({ kind: "activateStore", meta, store, resetLog });
     if (resetLog) {
       this.#resetsInFlight++;
-      this.#resetLog(meta);
-    } else this.#base = meta;
+      this.#log.reset(meta);
+    }
     await written;
     if (resetLog) this.#resetsInFlight--;
-  }
-
-  #resetLog(base: SnapshotMeta): void {
-    this.#base = base;
-    this.#firstIndex = base.lastIncludedIndex + 1;
-    this.#lastIndex = base.lastIncludedIndex;
-    this.#terms = new TermRuns([{ index: base.lastIncludedIndex, term: base.lastIncludedTerm }]);
   }
 
   #postAppend(): void {
@@ -474,10 +427,8 @@ class DiskClient implements Storage {
       }
       this.times.commit.observeTotals(commits, commitMs);
       if (full !== reply.gauges.full) this.#onFullChange();
-      if (this.#resetsInFlight === 0 && reply.gauges.firstIndex > this.#firstIndex) {
-        this.#firstIndex = reply.gauges.firstIndex;
-        this.#terms.discardBefore(this.#firstIndex);
-      }
+      if (this.#resetsInFlight === 0 && reply.gauges.firstIndex > this.#log.firstIndex)
+        this.#log.discardBefore(reply.gauges.firstIndex);
     }
     const batch = this.#appendsInFlight.get(reply.id);
     if (batch !== undefined) {

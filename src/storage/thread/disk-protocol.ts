@@ -140,7 +140,4 @@ export interface DiskPort {
    * or has failed.
    */
   close(): Promise<void>;
-  /** ref(), the default, lets an idle disk keep the process alive. unref() undoes that. */
-  ref?(): void;
-  unref?(): void;
 }

@@ -18,9 +18,10 @@ import type {
   RecoveredWire,
 } from "./disk-protocol.ts";
 import { identityFileBytes, loadIdentity, saveIdentity } from "../identity-file.ts";
-import { bootstrapBase, SegmentLog } from "../log/segment-log.ts";
+import { SegmentLog } from "../log/segment-log.ts";
 import { SEGMENT_BYTES, SEGMENT_BYTES_MIN, WAL_SLICE_BYTES, RECOVERY_PROGRESS_BYTES } from "../limits.ts";
 import type { SegmentLogOptions } from "../log/segment-creation.ts";
+import { checkLogRange } from "../log/log-bounds.ts";
 import { recoverLog } from "../log/wal-recovery.ts";
 import { saveShutdownRecord } from "../log/shutdown-record.ts";
 import { archiveCorruptMember } from "../member-replacement.ts";
@@ -40,14 +41,6 @@ export interface DiskServerOptions {
   readonly openStore?: ((path: string) => Promise<RecordStore>) | undefined;
   /** Called while the directory is being opened, at most once per slice of the log. */
   onProgress?(progress: DiskProgress): void;
-}
-
-export function createDiskServer(setup: {
-  readonly fileSystem: FileSystem;
-  readonly directory: string;
-  readonly options: DiskServerOptions;
-}): DiskServer {
-  return new DiskServer(setup.fileSystem, setup.directory, setup.options);
 }
 
 export class DiskServer {
@@ -174,7 +167,7 @@ export class DiskServer {
       case "tail":
         return this.#requireLog().grantInlineAppend(request);
       case "bootstrap": {
-        const base = bootstrapBase(request.meta);
+        const base = { meta: request.meta, store: null };
         if (this.#log === undefined) this.#log = SegmentLog.create(this.#logOptions, base, this.#spareBytes);
         else if (this.#log.isFresh) this.#log.reset(base);
         else throw invalidArgument("bootstrap", "log already contains a vote, entries or a snapshot");
@@ -217,12 +210,7 @@ export class DiskServer {
 
   #read({ from, through, maxBytes }: DiskRequest & { readonly kind: "read" }): Uint8Array {
     const log = this.#requireLog();
-    if (!(from >= log.state.firstIndex && from <= through && through <= log.state.lastIndex)) {
-      throw invalidArgument(
-        "range",
-        `entries ${from} to ${through} are outside the log (${log.state.firstIndex} to ${log.state.lastIndex})`,
-      );
-    }
+    checkLogRange(log.state, from, through);
     return log.read({ from, through, maxBytes });
   }
 
@@ -314,27 +302,16 @@ export class DiskServer {
     const log = this.#log;
     const stateBytes = this.#identityBytes + this.#stores.diskBytes;
     const times = { syncs: log?.syncs ?? 0, syncMs: log?.syncTotalMs ?? 0, commits: this.#commits, commitMs: this.#commitMs };
-    if (log === undefined)
-      return {
-        firstIndex: 0,
-        logBytes: 0,
-        oldLogBytes: 0,
-        diskBytes: stateBytes,
-        syncMs: 0,
-        times,
-        full: false,
-        reserveBytes: 0,
-      };
-    const logBytes = log.bytesAfterBase;
+    const logBytes = log?.bytesAfterBase ?? 0;
     return {
-      firstIndex: log.state.firstIndex,
+      firstIndex: log?.state.firstIndex ?? 0,
       logBytes,
-      oldLogBytes: log.usedBytes - logBytes,
-      diskBytes: log.diskBytes + stateBytes,
-      syncMs: log.syncMs,
+      oldLogBytes: (log?.usedBytes ?? 0) - logBytes,
+      diskBytes: (log?.diskBytes ?? 0) + stateBytes,
+      syncMs: log?.syncMs ?? 0,
       times,
-      full: log.full,
-      reserveBytes: log.reserveBytes,
+      full: this.full,
+      reserveBytes: log?.reserveBytes ?? 0,
     };
   }
 

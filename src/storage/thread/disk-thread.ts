@@ -132,14 +132,6 @@ class ThreadPort implements DiskPort {
     return this.#closing;
   }
 
-  ref(): void {
-    this.#worker.ref();
-  }
-
-  unref(): void {
-    this.#worker.unref();
-  }
-
   async #close(): Promise<void> {
     // Send "close" in case the storage has failed and never sent it. A duplicate is harmless.
     this.post({ id: 0, kind: "close" });

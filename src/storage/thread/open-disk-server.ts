@@ -6,7 +6,7 @@ import { loadRecordStoreOpener } from "../records/store-manager.ts";
 import type { ModuleRef } from "../records/record-store.ts";
 import { diskError } from "../storage-errors.ts";
 import type { DiskProgress } from "./disk-protocol.ts";
-import { createDiskServer, type DiskServer } from "./disk-server.ts";
+import { DiskServer } from "./disk-server.ts";
 
 export interface DiskOptions {
   readonly directory: string;
@@ -34,12 +34,9 @@ export async function openDiskServer(
   try {
     fileSystem.makeDirectory(directory);
     if (options.isLocked !== true) lock = await lockDataDirectory(directory, random, options.waitForDirMs);
-    const openStore = await loadRecordStoreOpener(options.store);
+    const openStore = await (options.store && loadRecordStoreOpener(options.store));
     const now = (): number => performance.now();
-    return {
-      server: createDiskServer({ fileSystem, directory, options: { random, segmentBytes, now, openStore, onProgress } }),
-      lock,
-    };
+    return { server: new DiskServer(fileSystem, directory, { random, segmentBytes, now, openStore, onProgress }), lock };
   } catch (error) {
     lock.release();
     throw FileError.is(error) ? diskError(error, 0) : error;

@@ -5,7 +5,7 @@
  */
 import type { DiskPort, DiskReply, DiskRequest } from "../../storage/thread/disk-protocol.ts";
 import { DiskQueue } from "../../storage/thread/disk-queue.ts";
-import { createDiskServer, type DiskServer } from "../../storage/thread/disk-server.ts";
+import { DiskServer } from "../../storage/thread/disk-server.ts";
 import { SimFileSystem, SimulatedCrash } from "./sim-file-system.ts";
 import type { SimProcess } from "./sim-process.ts";
 import type { SimRandom } from "./sim-random.ts";
@@ -102,14 +102,10 @@ export class SimDisk {
 
   /** Connects a process to the disk. The previous process must be dead. */
   open(process: SimProcess): DiskPort {
-    const server = createDiskServer({
-      fileSystem: this.fileSystem,
-      directory: DISK_DIRECTORY,
-      options: {
-        random: this.#random.split(`names ${this.#random.uint32()}`),
-        segmentBytes: this.segmentBytes,
-        now: () => this.#scheduler.now,
-      },
+    const server = new DiskServer(this.fileSystem, DISK_DIRECTORY, {
+      random: this.#random.split(`names ${this.#random.uint32()}`),
+      segmentBytes: this.segmentBytes,
+      now: () => this.#scheduler.now,
     });
     this.#channel = new DiskChannel(this, process, server, this.#random);
     return this.#channel;

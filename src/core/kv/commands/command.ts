@@ -338,35 +338,27 @@ export class CommandBatch {
 
   /** Adds a transaction that packTxn() has packed. `isWide` is the result of isWideTxn(). */
   txn(packed: Uint8Array, isWide = false): void {
-    this.#append(OP_TXN, 0, EMPTY_BYTES, packed, EMPTY_BYTES, undefined, undefined);
+    this.#appendValue(OP_TXN, packed);
     this.isWide ||= isWide;
   }
 
   changeAuth(change: AuthChange): void {
-    this.#append(OP_AUTH, 0, EMPTY_BYTES, packAuthChange(change), EMPTY_BYTES, undefined, undefined);
+    this.#appendValue(OP_AUTH, packAuthChange(change));
   }
 
   /** Adds a command that discards history through this revision. Leaders use it to reclaim space. */
   freeHistory(through: number): void {
-    this.#append(OP_FREE_HISTORY, 0, EMPTY_BYTES, packNumbers(through), EMPTY_BYTES, undefined, undefined);
+    this.#appendValue(OP_FREE_HISTORY, packNumbers(through));
   }
 
   /** Adds a compaction: revisions below this one can no longer be read or watched. */
   compact(revision: number): void {
-    this.#append(OP_COMPACT, 0, EMPTY_BYTES, packNumbers(revision), EMPTY_BYTES, undefined, undefined);
+    this.#appendValue(OP_COMPACT, packNumbers(revision));
   }
 
   /** Adds a change of the history limits. From then on, history beyond either limit is compacted. */
   limitHistory(limits: { readonly maxRevisions: number; readonly maxBytes: number }): void {
-    this.#append(
-      OP_HISTORY_LIMITS,
-      0,
-      EMPTY_BYTES,
-      packNumbers(limits.maxRevisions, limits.maxBytes),
-      EMPTY_BYTES,
-      undefined,
-      undefined,
-    );
+    this.#appendValue(OP_HISTORY_LIMITS, packNumbers(limits.maxRevisions, limits.maxBytes));
   }
 
   /** Adds a lease grant. The caller chooses the ID, and a collision is detected only at apply time. */
@@ -378,7 +370,7 @@ export class CommandBatch {
   renewLeases(ids: readonly string[]): void {
     const packed = packLeaseIds(ids);
     if (packed === undefined) throw new CommandError({ code: "leaseId", max: 0, lease: undefined });
-    this.#append(OP_LEASE_RENEW, 0, EMPTY_BYTES, packed, EMPTY_BYTES, undefined, undefined);
+    this.#appendValue(OP_LEASE_RENEW, packed);
   }
 
   drainLease(id: string, key: Uint8Array, createRevision: number): void {
@@ -397,7 +389,7 @@ export class CommandBatch {
    */
   openSession({ window, lifeMs }: { readonly window: number; readonly lifeMs: number }): void {
     if (!areValidSessionParams({ window, lifeMs })) throw new CommandError({ code: "malformed", max: 0, lease: undefined });
-    this.#append(OP_SESSION_OPEN, 0, EMPTY_BYTES, packNumbers(window, lifeMs), EMPTY_BYTES, undefined, undefined);
+    this.#appendValue(OP_SESSION_OPEN, packNumbers(window, lifeMs));
   }
 
   closeSession({ high, low }: { readonly high: number; readonly low: number }): void {
@@ -405,7 +397,7 @@ export class CommandBatch {
     const view = new DataView(words.buffer);
     view.setUint32(0, high, true);
     view.setUint32(4, low, true);
-    this.#append(OP_SESSION_CLOSE, 0, EMPTY_BYTES, words, EMPTY_BYTES, undefined, undefined);
+    this.#appendValue(OP_SESSION_CLOSE, words);
   }
 
   /**
@@ -432,6 +424,10 @@ export class CommandBatch {
     this.#end += runs.length;
     writeCallerBytes(this.#buffer, runs.length);
     this.#callers = undefined;
+  }
+
+  #appendValue(op: number, value: Uint8Array): void {
+    this.#append(op, 0, EMPTY_BYTES, value, EMPTY_BYTES, undefined, undefined);
   }
 
   #append(

@@ -50,9 +50,6 @@ export type { MachineEntry } from "./entry-applier.ts";
 export interface MachineState {
   readonly data: MvccStore;
   readonly revision: number;
-  readonly clockMs: number;
-  readonly appliedIndex: number;
-  readonly appliedTerm: number;
 }
 
 export interface KvMachineOptions {
@@ -64,7 +61,7 @@ export interface KvMachineOptions {
    */
   readonly history?: HistoryLimits | undefined;
   readonly state?: MachineState | undefined;
-  /** For an empty machine, the log position that it corresponds to. Defaults to the start of the log. */
+  /** The log position that the state corresponds to. Defaults to the start of the log. */
   readonly applied?: { readonly index: number; readonly term: number; readonly clockMs: number } | undefined;
 }
 
@@ -93,11 +90,11 @@ export class KvMachine {
     this.data = state?.data ?? new MvccStore(options.table, options.history ?? DEFAULT_HISTORY_LIMITS, 0);
     this.#context = new CommandContext(this.data);
     this.#context.revision = state?.revision ?? 1;
-    this.#context.clockMs = state?.clockMs ?? applied?.clockMs ?? 0;
+    this.#context.clockMs = applied?.clockMs ?? 0;
     this.#applier = new EntryApplier(this.#context, this.#pins, (change, caller) => this.onAuthChanged?.(change, caller));
     this.#freedRevision = this.data.ledger.compactRevision;
-    this.#appliedIndex = state?.appliedIndex ?? applied?.index ?? 0;
-    this.#appliedTerm = state?.appliedTerm ?? applied?.term ?? 0;
+    this.#appliedIndex = applied?.index ?? 0;
+    this.#appliedTerm = applied?.term ?? 0;
     this.#publish();
   }
 
@@ -348,7 +345,7 @@ export class KvMachine {
   /** Starts a range read. The caller must finish or cancel it. */
   range(request: RangeRequest, options: RangeReaderOptions = {}): RangeReader {
     return new RangeReader(
-      this.#openReadView(request.revision ?? this.#context.revision, options.pinned),
+      this.openView(request.revision ?? this.#context.revision, options.pinned),
       this.table,
       request,
       options,
@@ -389,11 +386,6 @@ export class KvMachine {
     if (!leases.isLive(id, this.#context.clockMs)) return undefined;
     const pin = this.#pins.acquire(this.#context.revision);
     return new LeaseReader({ table: this.table, leases, id, withKeys, revision: this.#context.revision, pin, maxBytes });
-  }
-
-  /** Pins a revision for a reader of the table, which must release it. */
-  openView(revision: number): ReadView | ReadRejection {
-    return this.#openReadView(revision);
   }
 
   /** For reading only. While an entry is being applied, it may be ahead of `revision`. */
@@ -472,7 +464,7 @@ export class KvMachine {
 
   /** Starts hashing the data at a revision. The caller must finish or cancel it. */
   hash(revision: number = this.#context.revision): KvHasher | ReadRejection {
-    const view = this.#openReadView(revision);
+    const view = this.openView(revision);
     return "rejected" in view ? view : new KvHasher(view);
   }
 
@@ -503,7 +495,8 @@ export class KvMachine {
     return { rejected: "compacted", revision: this.readableFrom };
   }
 
-  #openReadView(revision: number, pinned = false): ReadView | ReadRejection {
+  /** Pins a revision for a reader of the table, which must release it. */
+  openView(revision: number, pinned = false): ReadView | ReadRejection {
     const rejection = this.#checkRevision(revision, pinned);
     if (rejection !== undefined) return rejection;
     const pin = this.#pins.tryAcquire(revision);

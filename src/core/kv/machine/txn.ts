@@ -12,7 +12,7 @@ import { assert } from "../../assert.ts";
 import type { ByteWriter } from "../../bytes.ts";
 import { TXN_KEYS_MAX, TXN_COPY_BYTES_PER_RECORD_LOG2 } from "../../limits.ts";
 import type { LimitExcess, RejectionCode } from "../rejections.ts";
-import { LEASE_IMPLICIT } from "../state/lease-table.ts";
+import { LEASE_IMPLICIT, type NewLease } from "../state/lease-table.ts";
 import { RECORD_OVERHEAD_BYTES } from "../table/logical-bytes.ts";
 import { isOmitted, writeResultKv } from "../table/packed-kv.ts";
 import type { Pins } from "../table/pins.ts";
@@ -88,13 +88,6 @@ interface TxnFrame {
   resultAt: number;
 }
 
-interface LeaseParams {
-  readonly id: string;
-  readonly ttlMs: number;
-  readonly dueMs: number;
-  readonly owner: string | undefined;
-}
-
 type TxnPhase = "plan" | "check" | "measure" | "limits" | "run" | "done";
 
 const NO_FRAMES: TxnFrame[] = [];
@@ -124,7 +117,7 @@ export class TxnExecutor implements PreviousSink {
   #keys = 0;
   #bytes = 0;
   #plannedKeptBytes = 0;
-  #leases: LeaseParams[] | undefined = undefined;
+  #leases: Omit<NewLease, "kind">[] | undefined = undefined;
   /** The keys of each move on the path, selected in the "check" phase. */
   #moves: Map<TxnMove, MovePlan> | undefined = undefined;
   #movedKeys = 0;

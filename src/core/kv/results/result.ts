@@ -38,7 +38,7 @@ import {
 } from "../commands/command.ts";
 import { shortageOf, type NoSpaceResult } from "../commands/no-space.ts";
 import { leaseFromWords, leaseHigh, leaseLow } from "../table/lease-id.ts";
-import { decodeKv, isOmitted, writeResultKv, writeUnpackedKv, type UnpackedKv } from "../table/packed-kv.ts";
+import { decodeKv, decodeKvs, isOmitted, writeResultKv, writeUnpackedKv, type UnpackedKv } from "../table/packed-kv.ts";
 import type { RecordRef, Table } from "../table/table.ts";
 import { OpResultReader } from "./txn-result.ts";
 import { asciiJson, parseAsciiJson } from "../../ascii-json.ts";
@@ -468,14 +468,7 @@ export class ResultReader {
 
   /** Returns the previous key-value pairs as views into the results. A put has at most one. */
   prevKvs(): UnpackedKv[] {
-    const kvs: UnpackedKv[] = [];
-    let at = this.#bodyOffset;
-    for (let i = 0; i < this.#kvCount; i++) {
-      const kv = decodeKv(this.#bytes, at);
-      kvs.push(kv);
-      at = kv.next;
-    }
-    return kvs;
+    return decodeKvs(this.#bytes, this.#bodyOffset, this.#kvCount);
   }
 
   prevKv(): UnpackedKv | undefined {

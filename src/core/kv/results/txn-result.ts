@@ -12,7 +12,7 @@
  * transaction's first change, and the new one from then on.
  */
 import type { ByteWriter } from "../../bytes.ts";
-import { decodeKv, type UnpackedKv } from "../table/packed-kv.ts";
+import { decodeKv, decodeKvs, type UnpackedKv } from "../table/packed-kv.ts";
 import { KIND_TXN } from "../commands/txn-codec.ts";
 
 export const OP_RESULT_HEADER_BYTES = 24;
@@ -94,14 +94,7 @@ export class OpResultReader {
 
   /** Returns the key-value pairs as views into the results. */
   kvs(): UnpackedKv[] {
-    const kvs: UnpackedKv[] = [];
-    let at = this.#kvsOffset;
-    for (let i = 0; i < this.items; i++) {
-      const kv = decodeKv(this.#bytes, at);
-      kvs.push(kv);
-      at = kv.next;
-    }
-    return kvs;
+    return decodeKvs(this.#bytes, this.#kvsOffset, this.items);
   }
 
   /** Returns the key-value pairs without decoding them. Not valid for a nested transaction. */

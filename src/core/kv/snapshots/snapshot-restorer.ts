@@ -143,22 +143,16 @@ export class SnapshotRestorer {
         this.#leasesRemaining === 0 &&
         this.#sessionsRemaining === 0 &&
         this.#lastRevision === this.#revision;
-    if (this.#fault === undefined && (!this.#ended || data === undefined)) this.#fail("truncated", this.#offset);
-    if (this.#fault === undefined && !data!.leases.finishRestore()) this.#fail("lease", this.#offset);
-    if (this.#fault === undefined && !data!.sessions.isComplete) this.#fail("session", this.#offset);
-    if (this.#fault === undefined && !data!.times.isConsistent(this.#revision, this.#clockMs))
-      this.#fail("malformed", this.#offset);
+    if (this.#fault === undefined && (!this.#ended || data === undefined)) this.#fail("truncated");
+    if (this.#fault === undefined && !data!.leases.finishRestore()) this.#fail("lease");
+    if (this.#fault === undefined && !data!.sessions.isComplete) this.#fail("session");
+    if (this.#fault === undefined && !data!.times.isConsistent(this.#revision, this.#clockMs)) this.#fail("malformed");
     if (this.#fault !== undefined) return this.#fault;
     this.#syncUsageCounters();
     return new KvMachine({
       table: this.#table,
-      state: {
-        data: data!,
-        revision: this.#revision,
-        clockMs: this.#clockMs,
-        appliedIndex: applied.index,
-        appliedTerm: applied.term,
-      },
+      state: { data: data!, revision: this.#revision },
+      applied: { ...applied, clockMs: this.#clockMs },
     });
   }
 
@@ -171,7 +165,7 @@ export class SnapshotRestorer {
     while (this.#fault === undefined && at < bytes.length) {
       const length = this.#recordBytes(at);
       if (length === 0 || at + length > bytes.length) {
-        if (length > RECORD_BYTES_MAX) this.#fail("malformed", this.#offset);
+        if (length > RECORD_BYTES_MAX) this.#fail("malformed");
         break;
       }
       if (this.#data !== undefined && bytes[at] === TAG_END) {
@@ -179,7 +173,7 @@ export class SnapshotRestorer {
         digested = at + length;
       }
       const reason = this.#data === undefined ? this.#readHeader(at) : this.#readRecord(at);
-      if (reason !== undefined) this.#fail(reason, this.#offset);
+      if (reason !== undefined) this.#fail(reason);
       at += length;
       this.#offset += length;
     }
@@ -214,7 +208,7 @@ export class SnapshotRestorer {
       case TAG_END:
         return END_BYTES;
       default:
-        this.#fail("malformed", this.#offset);
+        this.#fail("malformed");
         return 0;
     }
   }
@@ -399,8 +393,8 @@ export class SnapshotRestorer {
     return undefined;
   }
 
-  #fail(reason: SnapshotFaultReason, offset: number): void {
-    this.#fault ??= new SnapshotFault(reason, offset);
+  #fail(reason: SnapshotFaultReason): void {
+    this.#fault ??= new SnapshotFault(reason, this.#offset);
     this.#pending.length = 0;
   }
 }

@@ -25,6 +25,8 @@ import type { TableCursor } from "../table/table.ts";
 import { authRecordTexts, leaseOwnerText, writeAuthRecord } from "./auth-records.ts";
 import { SNAPSHOT_SLICE_RECORDS_MAX } from "../../limits.ts";
 
+type Phase = "header" | "leases" | "sessions" | "results" | "auth" | "base" | "events" | "end" | "done";
+
 /** Created by readSnapshot(). Call read() until it returns undefined, or cancel(). */
 export class SnapshotSerializer {
   readonly #source: SnapshotView;
@@ -32,7 +34,7 @@ export class SnapshotSerializer {
   readonly #cursor: TableCursor;
   readonly #authTexts: Iterator<string, undefined>;
   readonly #writer: ByteWriter = new ByteWriter(65_536);
-  #phase: "header" | "leases" | "sessions" | "results" | "auth" | "base" | "events" | "end" | "done" = "header";
+  #phase: Phase = "header";
   #isPreambleOnly = false;
   #sent = 0;
   #crc = 0;
@@ -123,13 +125,13 @@ export class SnapshotSerializer {
           this.#writeNextLease();
           break;
         case "sessions":
-          this.#writeNextSession();
+          this.#writeNext(this.#source.sessions.sessions[this.#session++], writeSession, "results");
           break;
         case "results":
-          this.#writeNextResult();
+          this.#writeNext(this.#source.sessions.results[this.#result++], writeCachedResult, "auth");
           break;
         case "auth":
-          this.#writeNextAuthRecord();
+          this.#writeNext(this.#authTexts.next().value, writeAuthRecord, "base");
           break;
         case "base":
           this.#writeNextBase();
@@ -185,40 +187,15 @@ export class SnapshotSerializer {
     this.#leasesSum = (this.#leasesSum + (owner === undefined ? crc : crc32(mapKeyToBytes(owner), crc))) >>> 0;
   }
 
-  #writeNextSession(): void {
-    const writer = this.#writer;
-    const session = this.#source.sessions.sessions[this.#session++];
-    if (session === undefined) {
-      this.#phase = "results";
+  /** Writes and hashes a record, or starts the next phase if there is none. */
+  #writeNext<T>(record: T | undefined, write: (writer: ByteWriter, record: T) => void, nextPhase: Phase): void {
+    if (record === undefined) {
+      this.#phase = nextPhase;
       return;
     }
-    const start = writer.length;
-    writeSession(writer, session);
-    this.#recordsCrc = crc32(writer.written(start), this.#recordsCrc);
-  }
-
-  #writeNextResult(): void {
-    const writer = this.#writer;
-    const result = this.#source.sessions.results[this.#result++];
-    if (result === undefined) {
-      this.#phase = "auth";
-      return;
-    }
-    const start = writer.length;
-    writeCachedResult(writer, result);
-    this.#recordsCrc = crc32(writer.written(start), this.#recordsCrc);
-  }
-
-  #writeNextAuthRecord(): void {
-    const writer = this.#writer;
-    const text = this.#authTexts.next().value;
-    if (text === undefined) {
-      this.#phase = "base";
-      return;
-    }
-    const start = writer.length;
-    writeAuthRecord(writer, text);
-    this.#recordsCrc = crc32(writer.written(start), this.#recordsCrc);
+    const start = this.#writer.length;
+    write(this.#writer, record);
+    this.#recordsCrc = crc32(this.#writer.written(start), this.#recordsCrc);
   }
 
   #writeNextBase(): void {

@@ -8,6 +8,7 @@
  * A lease created implicitly by a put (`ttlMs`) is removed with its last key. A lease granted to a
  * client lasts until it expires or is revoked.
  */
+import { grown } from "../../bytes.ts";
 import { LEASES_MAX, LEASE_TABLE_SHARDS } from "../../limits.ts";
 import { assert } from "../../assert.ts";
 import { leaseFromWords, leaseHigh, leaseLow } from "../table/lease-id.ts";
@@ -60,7 +61,7 @@ const NO_LEASE_REFS: LeaseRefs = { count: 0, refs: NO_REFS };
 
 /** All leases of one state, at most LEASES_MAX. */
 export class LeaseTable {
-  readonly #slotShards: Map<string, number>[] = [];
+  readonly #slotShards: Map<string, number>[] = Array.from({ length: LEASE_TABLE_SHARDS }, () => new Map<string, number>());
   /**
    * A min-heap of slots, ordered by deadline. The first `#size` elements are in use, and the rest
    * are free slots.
@@ -86,10 +87,6 @@ export class LeaseTable {
    * removed while events are replayed.
    */
   #restoring = false;
-
-  constructor() {
-    for (let i = 0; i < LEASE_TABLE_SHARDS; i++) this.#slotShards.push(new Map());
-  }
 
   get count(): number {
     return this.#size;
@@ -356,26 +353,14 @@ export class LeaseTable {
   #grow(): void {
     const oldLength = this.#heap.length;
     const length = Math.max(16, oldLength * 2);
-    const growWords = (from: Uint32Array): Uint32Array => {
-      const to = new Uint32Array(length);
-      to.set(from);
-      return to;
-    };
-    const growFloats = (from: Float64Array): Float64Array => {
-      const to = new Float64Array(length);
-      to.set(from);
-      return to;
-    };
-    this.#heap = growWords(this.#heap);
-    this.#heapIndex = growWords(this.#heapIndex);
-    this.#idHigh = growWords(this.#idHigh);
-    this.#idLow = growWords(this.#idLow);
-    this.#ttlMs = growFloats(this.#ttlMs);
-    this.#dueMs = growFloats(this.#dueMs);
-    const kinds = new Uint8Array(length);
-    kinds.set(this.#kinds);
-    this.#kinds = kinds;
-    this.#singleRef = growFloats(this.#singleRef);
+    this.#heap = grown(this.#heap, length);
+    this.#heapIndex = grown(this.#heapIndex, length);
+    this.#idHigh = grown(this.#idHigh, length);
+    this.#idLow = grown(this.#idLow, length);
+    this.#ttlMs = grown(this.#ttlMs, length);
+    this.#dueMs = grown(this.#dueMs, length);
+    this.#kinds = grown(this.#kinds, length);
+    this.#singleRef = grown(this.#singleRef, length);
     for (let slot = oldLength; slot < length; slot++) {
       this.#heap[slot] = slot;
       this.#heapIndex[slot] = NO_SLOT;

@@ -80,6 +80,8 @@ export interface Session {
   next: Session | undefined;
 }
 
+type NewSession = Pick<Session, "high" | "low" | "window" | "lifeMs" | "dueMs" | "acked">;
+
 /** A point-in-time copy of the table. Results are ordered oldest first. */
 export interface SessionsCopy {
   readonly sessions: readonly Readonly<Session>[];
@@ -125,12 +127,7 @@ export class SessionTable {
    * is the fraction of its limits that the table may use, including this session.
    */
   open(
-    {
-      high,
-      low,
-      window,
-      lifeMs,
-    }: { readonly high: number; readonly low: number; readonly window: number; readonly lifeMs: number },
+    { high, low, window, lifeMs }: Omit<NewSession, "dueMs" | "acked">,
     clockMs: number,
     share = 1,
   ): "maxSessions" | "maxSessionSlots" | undefined {
@@ -278,14 +275,7 @@ export class SessionTable {
   }
 
   /** Restores a session from a snapshot, without its results. Returns undefined if it is invalid. */
-  restore(session: {
-    readonly high: number;
-    readonly low: number;
-    readonly window: number;
-    readonly lifeMs: number;
-    readonly dueMs: number;
-    readonly acked: number;
-  }): Session | undefined {
+  restore(session: NewSession): Session | undefined {
     const { high, low, window } = session;
     if ((high === 0 && low === 0) || this.#find(high, low) !== undefined) return undefined;
     if (this.#sessions.size >= SESSIONS_MAX || this.#slotsUsed + window > SESSION_SLOTS_MAX) return undefined;
@@ -329,14 +319,7 @@ export class SessionTable {
     return true;
   }
 
-  #add(session: {
-    readonly high: number;
-    readonly low: number;
-    readonly window: number;
-    readonly lifeMs: number;
-    readonly dueMs: number;
-    readonly acked: number;
-  }): Session {
+  #add(session: NewSession): Session {
     const { high, low, window, lifeMs, dueMs, acked } = session;
     const added: Session = {
       high,

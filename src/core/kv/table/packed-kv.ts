@@ -103,3 +103,14 @@ export function decodeKv(bytes: Uint8Array, offset: number): UnpackedKv {
     next,
   };
 }
+
+/** Decodes `count` consecutive key-value pairs. */
+export function decodeKvs(bytes: Uint8Array, offset: number, count: number): UnpackedKv[] {
+  const kvs: UnpackedKv[] = [];
+  for (let i = 0, at = offset; i < count; i++) {
+    const kv = decodeKv(bytes, at);
+    kvs.push(kv);
+    at = kv.next;
+  }
+  return kvs;
+}

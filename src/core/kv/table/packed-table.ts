@@ -19,7 +19,7 @@
 import { copyFromSlab, copyIntoSlab } from "./word-copy.ts";
 import { EVENT_BYTES, RECORD_OVERHEAD_BYTES } from "./logical-bytes.ts";
 import { assert } from "../../assert.ts";
-import type { DeletionCause, RecordRef, Table, TableCursor } from "./table.ts";
+import type { DeletionCause, NewRecord, RecordRef, RestoredRecord, Table, TableCursor } from "./table.ts";
 import type { KeyInterval } from "../../bytes.ts";
 import { EventQueue, CAUSES } from "./event-queue.ts";
 import { hashKey } from "./key-hash.ts";
@@ -155,12 +155,7 @@ export class PackedTable implements Table {
     return keyRef === 0 ? 0 : this.#word(keyRef, KEY_HEAD);
   }
 
-  put(record: {
-    readonly key: Uint8Array;
-    readonly value: Uint8Array;
-    readonly revision: number;
-    readonly lease: string | undefined;
-  }): RecordRef {
+  put(record: NewRecord): RecordRef {
     const { key, value, revision } = record;
     this.#checkWrite(key, revision);
     const hash = hashKey(key, 0, key.length, this.#seedLow, this.#seedHigh);
@@ -199,14 +194,7 @@ export class PackedTable implements Table {
    * Inserts an existing record verbatim, without an event. The key must not have a record yet.
    * Records may be restored in any revision order, but later puts must not have lower revisions.
    */
-  restore(record: {
-    readonly key: Uint8Array;
-    readonly value: Uint8Array;
-    readonly revision: number;
-    readonly createRevision: number;
-    readonly version: number;
-    readonly lease: string | undefined;
-  }): RecordRef {
+  restore(record: RestoredRecord): RecordRef {
     const { key, value, revision } = record;
     this.#checkWrite(key, Math.max(revision, this.#lastRevision));
     assert(

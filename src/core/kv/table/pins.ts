@@ -14,13 +14,9 @@ export interface Pin {
 
 /** All pins of one machine. */
 export class Pins {
-  readonly #pins: HeldPin[] = [];
+  readonly #pins = new Set<Pin>();
   /** The lowest pinned revision, Infinity if there are no pins, or undefined if it must be recomputed. */
   #lowest: number | undefined = Number.POSITIVE_INFINITY;
-
-  get count(): number {
-    return this.#pins.length;
-  }
 
   get lowestRevision(): number {
     if (this.#lowest === undefined) {
@@ -32,7 +28,7 @@ export class Pins {
 
   /** Pins a revision. Returns undefined if PINS_MAX pins are already held. */
   tryAcquire(revision: number): Pin | undefined {
-    return this.#pins.length >= PINS_MAX ? undefined : this.acquire(revision);
+    return this.#pins.size >= PINS_MAX ? undefined : this.acquire(revision);
   }
 
   /**
@@ -40,41 +36,19 @@ export class Pins {
    * a time, such as snapshots.
    */
   acquire(revision: number): Pin {
-    const pin = new HeldPin(revision, this.#pins.length, this);
-    this.#pins.push(pin);
+    const pin: Pin = {
+      revision,
+      release: () => {
+        if (this.#pins.delete(pin) && revision === this.#lowest) this.#lowest = undefined;
+      },
+    };
+    this.#pins.add(pin);
     if (this.#lowest !== undefined) this.#lowest = Math.min(this.#lowest, revision);
     return pin;
   }
 
   /** Returns whether exactly this revision is pinned. This scans all pins, so call it only when necessary. */
   isPinned(revision: number): boolean {
-    return this.#pins.some((pin) => pin.revision === revision);
-  }
-
-  /** Removes a pin. Only the pin itself calls this. */
-  drop(pin: HeldPin): void {
-    if (this.#pins[pin.at] !== pin) return;
-    const last = this.#pins.pop()!;
-    if (last !== pin) {
-      this.#pins[pin.at] = last;
-      last.at = pin.at;
-    }
-    if (pin.revision === this.#lowest) this.#lowest = undefined;
-  }
-}
-
-class HeldPin implements Pin {
-  readonly revision: number;
-  at: number;
-  readonly #pins: Pins;
-
-  constructor(revision: number, at: number, pins: Pins) {
-    this.revision = revision;
-    this.at = at;
-    this.#pins = pins;
-  }
-
-  release(): void {
-    this.#pins.drop(this);
+    return [...this.#pins].some((pin) => pin.revision === revision);
   }
 }

@@ -14,6 +14,15 @@ export type RecordRef = number;
 /** Why a key was deleted. */
 export type DeletionCause = "request" | "expiry" | "revocation";
 
+export interface NewRecord {
+  readonly key: Uint8Array;
+  readonly value: Uint8Array;
+  readonly revision: number;
+  readonly lease: string | undefined;
+}
+
+export type RestoredRecord = NewRecord & { readonly createRevision: number; readonly version: number };
+
 /** Iterates over the newest records of an interval in key order. The table may change between calls. */
 export interface TableCursor {
   /** Returns the next record, or 0 at the end. */
@@ -38,23 +47,11 @@ export interface Table {
    * Appends a record for a key, copying the key and value. Revisions must be nondecreasing.
    * createRevision and version are derived from the previous record.
    */
-  put(record: {
-    readonly key: Uint8Array;
-    readonly value: Uint8Array;
-    readonly revision: number;
-    readonly lease: string | undefined;
-  }): RecordRef;
+  put(record: NewRecord): RecordRef;
   /** Appends a tombstone. The key must be live. */
   delete(record: { readonly key: Uint8Array; readonly revision: number; readonly cause: DeletionCause }): RecordRef;
   /** Inserts an existing record during a restore. `createRevision` and `version` are taken as given. */
-  restore(record: {
-    readonly key: Uint8Array;
-    readonly value: Uint8Array;
-    readonly revision: number;
-    readonly createRevision: number;
-    readonly version: number;
-    readonly lease: string | undefined;
-  }): RecordRef;
+  restore(record: RestoredRecord): RecordRef;
 
   revision(ref: RecordRef): number;
   /** Returns the revision at which the key was created, or 0 for a tombstone. */

@@ -8,10 +8,8 @@ import { assert } from "../../assert.ts";
 import { keyAfter } from "../../bytes.ts";
 import type { KvMachine } from "../machine/machine.ts";
 import { RESET_READS_MAX, RESET_PINS_MAX, RETAINED_HISTORY_LIMITS } from "../../limits.ts";
-import { decodeKv } from "../table/packed-kv.ts";
+import { decodeKvs } from "../table/packed-kv.ts";
 import type { ResetReason, Watcher } from "./watcher.ts";
-
-const EMPTY_BYTES = new Uint8Array(0);
 
 /** A part of a reset, or all of it. */
 export interface ResetPart {
@@ -87,7 +85,7 @@ export class WatchResets {
     assert(!("rejected" in part), "a pinned revision must be readable");
     const { kvs, returned: count, more } = part;
     if (more) {
-      watcher.resetFrom = keyAfter(lastKey(kvs, count));
+      watcher.resetFrom = keyAfter(decodeKvs(kvs, 0, count).at(-1)!.key);
     } else {
       this.end(watcher);
       watcher.nextRevision = revision + 1;
@@ -142,15 +140,4 @@ export function watchForcedFreeRevision(machine: KvMachine): number {
     maxRevisions: Math.min(maxRevisions, RETAINED_HISTORY_LIMITS.maxRevisions),
     maxBytes: Math.min(maxBytes, RETAINED_HISTORY_LIMITS.maxBytes),
   });
-}
-
-function lastKey(kvs: Uint8Array, count: number): Uint8Array {
-  let at = 0;
-  let key: Uint8Array = EMPTY_BYTES;
-  for (let i = 0; i < count; i++) {
-    const kv = decodeKv(kvs, at);
-    key = kv.key;
-    at = kv.next;
-  }
-  return key;
 }
