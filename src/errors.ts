@@ -207,3 +207,8 @@ export function withOverallTimeout(error: unknown, timeoutMs: number): unknown {
 export function messageOf(error: unknown): string {
   return error instanceof Error ? error.message : String(error);
 }
+
+/** `limit` names the limit that was reached, and `max` is its value. */
+export function overLimitError(message: string, limit: string, max: number, retryAfterMs: number): EngineError<"OVERLOADED"> {
+  return new EngineError("OVERLOADED", message, { limit, max, retryAfterMs });
+}

@@ -1,7 +1,7 @@
 /** The entry points for reading a continuous backup by its URL. Load this file with import(). */
 import { asEngineError } from "../errors.ts";
 import { InvariantError } from "../core/assert.ts";
-import type { BackupState } from "../client/backup-access.ts";
+import type { BackupState, BackupTarget } from "../client/backup-access.ts";
 import { ByteWriter, type KeyInterval } from "../core/bytes.ts";
 import type { KvMachine } from "../core/kv/machine/machine.ts";
 import { decodeKv, writeKv, type UnpackedKv } from "../core/kv/table/packed-kv.ts";
@@ -13,7 +13,7 @@ import { ObjectCodec } from "./object-codec.ts";
 import { checkBackupLocation, type BackupLocation } from "./options.ts";
 import { BackupReader, type BackupReaderOptions } from "./restore/backup-reader.ts";
 import { replayPlan } from "./restore/replay.ts";
-import { planRestore, type BackupTarget } from "./restore/restore-plan.ts";
+import { planRestore } from "./restore/restore-plan.ts";
 import { readTimelines } from "./timeline.ts";
 
 export type BackupReadOptions = Pick<BackupReaderOptions, "signal" | "onProgress">;

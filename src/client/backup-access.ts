@@ -30,15 +30,18 @@ export interface BackupLocation {
   readonly credentials?: (() => S3Credentials | Promise<S3Credentials>) | undefined;
 }
 
+/** Without a revision or a time, the target is the newest revision. */
+export interface BackupTarget {
+  readonly toRevision?: number | undefined;
+  /** In milliseconds since the Unix epoch. */
+  readonly toTimeMs?: number | undefined;
+  readonly timeline?: string | undefined;
+}
+
 /** Replays a continuous backup in memory, by default to its end. Each client supplies this to its recipes. Not public. */
 export type ReadBackupAt = (
   from: BackupLocation,
-  options: {
-    readonly toRevision?: number | undefined;
-    readonly toTimeMs?: number | undefined;
-    readonly timeline?: string | undefined;
-    readonly signal?: AbortSignal | undefined;
-  },
+  options: BackupTarget & { readonly signal?: AbortSignal | undefined },
 ) => Promise<BackupState>;
 
 /** A past state, in memory. */

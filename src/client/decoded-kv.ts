@@ -16,7 +16,7 @@ export function decodeUtf8OrThrow(bytes: Uint8Array, argument: string): string {
 }
 
 /** Returns a key's bytes in a new buffer. */
-export function copyKeyBytes(key: Uint8Array | string): Bytes {
+function copyKeyBytes(key: Uint8Array | string): Bytes {
   return new Uint8Array(typeof key === "string" ? encodeText(key) : key);
 }
 
@@ -31,13 +31,9 @@ function toOwnedBytes(bytes: Uint8Array): Bytes {
  * The fields of a key-value. `key` may be the string that the caller passed, since most callers
  * never read its bytes.
  */
-export interface KeyValueParts {
+export interface KeyValueParts extends Omit<KeyMeta, "key" | "keyBytes"> {
   readonly key: Uint8Array | string;
   readonly value: Uint8Array;
-  readonly createRevision: number;
-  readonly modRevision: number;
-  readonly version: number;
-  readonly lease: string | undefined;
 }
 
 /**

@@ -4,6 +4,7 @@ import type { NodePort } from "../protocol/messages.ts";
 import type { ClientContext } from "./calls/client-context.ts";
 import type { StatusTracker } from "./cluster/status-tracker.ts";
 import { NODE_TERMINATE_MS_MAX } from "./limits.ts";
+import { raceTimer } from "../host/clock.ts";
 
 export interface LifecycleOptions {
   readonly port: NodePort;
@@ -104,15 +105,8 @@ export class Lifecycle {
     status.close();
     // If the disk hangs in the kernel, so does the thread waiting on it, and terminate() never
     // settles.
-    const terminated = port.terminate();
-    await new Promise<void>((resolve) => {
-      const timer = clock.setTimer(Math.max(0, deadline - clock.now()), resolve);
-      const done = (): void => {
-        timer.cancel();
-        resolve();
-      };
-      terminated.then(done, done);
-    });
+    const terminated = port.terminate().catch(() => {});
+    await raceTimer(clock, Math.max(0, deadline - clock.now()), terminated);
     const finished = this.#options.finishClosing?.(Math.max(0, deadline - clock.now()));
     if (finished !== undefined) await finished;
     status.log("info", "closed", {});

@@ -7,25 +7,18 @@ import type { SenderContext } from "./calls/client-context.ts";
 import type { Primitives } from "./client.ts";
 import { ClusterCalls } from "./cluster/cluster-calls.ts";
 import { LocalMaintenance } from "./cluster/maintenance.ts";
-import type { StatusTracker } from "./cluster/status-tracker.ts";
-import type { LocalReads } from "./data/reads.ts";
 import { revisionAt, timeOf } from "./data/timestamps.ts";
-import { LocalTransactions } from "./data/transactions.ts";
+import { runTransaction } from "./data/transactions.ts";
 import { LocalWrites } from "./data/writes.ts";
-import type { HeldLeases } from "./leases/held-leases.ts";
 import { LocalLeases } from "./leases/leases.ts";
 import type { WatchPermissions } from "./watches/watch-authorization.ts";
-import type { LocalWatches } from "./watches/watches.ts";
+import type { ClientCore } from "./client-core.ts";
 
 /** The primitives except for closing, which differs between kinds of clients. */
 export type Operations = Omit<Primitives, "close" | typeof Symbol.asyncDispose>;
 
-export interface OperationParts {
+export interface OperationParts extends Pick<ClientCore, "status" | "reads" | "watches" | "heldLeases"> {
   readonly context: SenderContext;
-  readonly status: StatusTracker;
-  readonly reads: LocalReads;
-  readonly watches: LocalWatches;
-  readonly heldLeases: HeldLeases;
   readonly random: Random;
   /** Set if the calls are made on behalf of a user. */
   readonly user?: WatchPermissions & { readonly caller: Caller };
@@ -36,7 +29,6 @@ export interface OperationParts {
 export function createOperations(parts: OperationParts): Operations {
   const { context, status, reads, watches, heldLeases, random, user, hashPassword } = parts;
   const writes = new LocalWrites(context);
-  const transactions = new LocalTransactions(context);
   const leases = new LocalLeases(context, random, heldLeases, user?.caller);
   const operations: Operations = {
     get: reads.get.bind(reads),
@@ -48,7 +40,7 @@ export function createOperations(parts: OperationParts): Operations {
     delete: writes.delete.bind(writes),
     compareAndSwap: writes.compareAndSwap.bind(writes),
     increment: writes.increment.bind(writes),
-    txn: transactions.txn.bind(transactions) as Primitives["txn"],
+    txn: runTransaction.bind(undefined, context) as Primitives["txn"],
     watch: (target, ...rest) => watches.watch(target, optionsOrCallback(rest), user),
     revisionAt: (time, options) => revisionAt(context, time, options),
     timeOf: (revision, options) => timeOf(context, revision, options),

@@ -7,6 +7,11 @@ export interface LogRecord {
   readonly fields: Readonly<Record<string, string | number | boolean>>;
 }
 
+/** Calls the application's logger, which must not stop the engine by throwing or rejecting. */
+export function callLogger(log: ClientSettings["log"], record: LogRecord): void {
+  (async () => log?.(record))().catch(() => {});
+}
+
 export interface ClientSettings {
   readonly consistency: Consistency;
   readonly allowConsistencyOverride: boolean;

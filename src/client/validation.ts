@@ -1,7 +1,7 @@
 /** Validation helpers for the options and arguments of the public API. */
 import { types } from "node:util";
 import { TTL_MS_MAX } from "../core/limits.ts";
-import { invalidArgument, rejectUnknownOptions } from "../errors.ts";
+import { invalidArgument, rejectUnknownOptions, EngineError } from "../errors.ts";
 import type { Key, Target } from "./kv.ts";
 import { APP_LAG_MS_MIN } from "./limits.ts";
 
@@ -110,4 +110,8 @@ export function checkLeaseTiming(
       "ttlMs",
       `must be at least ${minTtlMs} (three times heartbeatMs) for a lease that is kept alive, got ${ttlMs}`,
     );
+}
+
+export function alreadyIteratedError(argument: "scan" | "snapshot" | "watch"): EngineError {
+  return new EngineError("INVALID_ARGUMENT", `a ${argument} can be iterated only once`, { argument, reason: "already iterated" });
 }

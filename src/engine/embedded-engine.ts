@@ -5,7 +5,7 @@
 import { SharedTableReader } from "../core/kv/table/shared-reader.ts";
 import type { BackupHost, RunningBackup } from "../backup/upload/start-backup.ts";
 import { EngineError } from "../errors.ts";
-import type { Clock } from "../host/clock.ts";
+import { type Clock, raceTimer } from "../host/clock.ts";
 import { createNodeRandom } from "../host/node-random.ts";
 import type { Random } from "../host/random.ts";
 import type { FromNode, NodePort, Opened } from "../protocol/messages.ts";
@@ -223,19 +223,15 @@ export class EmbeddedEngine extends NodeClient implements Engine {
   async metrics(): Promise<string> {
     const { context, status, reads } = this.#core;
     const runsNode = this.#sharing?.runsNode?.();
-    return (
-      (
-        await Promise.all([
-          engineMetrics(context.calls, status, reads, this.#authCache.audit),
-          lazyCoordinationMetrics(this.#scope),
-          rateLimitMetrics(this.#scope),
-        ])
-      ).join("") +
-      usageMetrics(this.#scope.host) +
-      (runsNode === undefined
-        ? ""
-        : gauge("d_engine_runs_node", "1 if this process runs the node, 0 if it is attached.", runsNode))
-    );
+    const parts = await Promise.all([
+      engineMetrics(context.calls, status, reads, this.#authCache.audit),
+      lazyCoordinationMetrics(this.#scope),
+      rateLimitMetrics(this.#scope),
+    ]);
+    parts.push(usageMetrics(this.#scope.host));
+    if (runsNode !== undefined)
+      parts.push(gauge("d_engine_runs_node", "1 if this process runs the node, 0 if it is attached.", runsNode));
+    return parts.join("");
   }
 
   async close(options?: EngineCloseOptions): Promise<void> {
@@ -268,16 +264,8 @@ export class EmbeddedEngine extends NodeClient implements Engine {
   /** Uploads the last writes, within the first half of closeTimeoutMs. */
   async #flushBackup(backup: RunningBackup): Promise<void> {
     const { clock, settings } = this.#core.context;
-    await new Promise<void>((resolve) => {
-      const timer = clock.setTimer(settings.closeTimeoutMs / 2, () => {
-        this.#core.status.log("warn", "closing before the backup has the latest writes", {});
-        resolve();
-      });
-      void backup
-        .flush()
-        .finally(() => timer.cancel())
-        .then(() => resolve());
-    });
+    if ((await raceTimer(clock, settings.closeTimeoutMs / 2, backup.flush())) === undefined)
+      this.#core.status.log("warn", "closing before the backup has the latest writes", {});
     backup.stop();
   }
 

@@ -3,28 +3,19 @@
  * commands and responses. Not public API.
  */
 import type { NodePort } from "../protocol/messages.ts";
-import type { ClientContext } from "../client/calls/client-context.ts";
 import type { CertificateManager } from "./certificates/certificate-manager.ts";
 import type { ClientAddresses } from "./client-addresses.ts";
 import type { Engine } from "./engine.ts";
-import type { StatusTracker } from "../client/cluster/status-tracker.ts";
-import type { LocalReads } from "../client/data/reads.ts";
 import type { Scope } from "../recipes/scope.ts";
-import type { LocalWatches } from "../client/watches/watches.ts";
 import type { AuthCache } from "./auth/auth-cache.ts";
-import type { HeldLeases } from "../client/leases/held-leases.ts";
 import type { EngineSettings } from "./options/engine-options.ts";
+import type { ClientCore } from "../client/client-core.ts";
 
 export { LATENCY_BUCKETS_MS, latencyBucket, type LatencyCounts } from "../core/latency-histogram.ts";
 
 /** The parts of an embedded engine. */
-export interface EngineInternals {
+export interface EngineInternals extends Pick<ClientCore, "context" | "status" | "reads" | "watches" | "heldLeases"> {
   readonly settings: EngineSettings;
-  readonly context: ClientContext;
-  readonly status: StatusTracker;
-  readonly reads: LocalReads;
-  readonly watches: LocalWatches;
-  readonly heldLeases: HeldLeases;
   /** Authorizes users' calls on this thread. */
   readonly authCache: AuthCache;
   /** Owns the engine's locks, tasks and similar resources. */

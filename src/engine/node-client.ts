@@ -4,14 +4,13 @@
  */
 import type { MemberId } from "../core/raft/configuration.ts";
 import type { NodePort } from "../protocol/messages.ts";
-import { checkOptions } from "../client/validation.ts";
 import type { EngineState, LeaderInfo } from "../client/cluster.ts";
 import type { StatusTracker } from "../client/cluster/status-tracker.ts";
 import type { CallOptions, ClusterId } from "../client/kv.ts";
-import { type ClientContext, CALL_OPTIONS, abortedError } from "../client/calls/client-context.ts";
-import { addSharedAbortListener, removeSharedAbortListener } from "../host/abort-listeners.ts";
+import { type ClientContext, throwIfCallAborted } from "../client/calls/client-context.ts";
 import { EngineError } from "../errors.ts";
 import { withPeerProblems } from "../protocol/peer-problems.ts";
+import { onAbort } from "../host/cancellation.ts";
 
 /** See the Engine and RaftNode interfaces for method documentation. */
 export abstract class NodeClient {
@@ -61,18 +60,7 @@ export abstract class NodeClient {
     const ready = state.kind === "ready" || (state.kind === "full" && !this.#fallsBehind(state.error));
     const live = state.kind !== "failed" && state.kind !== "closed";
     const { peerProblems } = this.#status.node;
-    const reasons =
-      state.kind === "ready"
-        ? []
-        : state.kind === "failed"
-          ? [`failed: ${state.error.code} ${state.error.message}`]
-          : state.kind === "full"
-            ? [`full: ${state.error.message}`]
-            : state.kind === "starting"
-              ? [`starting: ${state.phase}`]
-              : state.kind === "corrupt"
-                ? ["corrupt: this member's data has diverged from the majority"]
-                : [state.kind];
+    const reasons = state.kind === "ready" ? [] : [describeState(state)];
     return { live, ready, reasons: live ? [...reasons, ...peerProblems] : reasons };
   }
 
@@ -87,14 +75,12 @@ export abstract class NodeClient {
   }
 
   async waitReady(options: CallOptions = {}): Promise<LeaderInfo> {
-    checkOptions(options, CALL_OPTIONS, "options");
-    const timeoutMs = this.#context.timeout(options.timeoutMs, options.signal);
+    const { signal, timeoutMs } = this.#context.checkCall(options);
     const waitController = new AbortController();
     const { clock } = this.#context;
     const timer =
       timeoutMs === Number.MAX_SAFE_INTEGER ? undefined : clock.setTimer(timeoutMs, () => waitController.abort("timeout"));
-    const onAbort = (): void => waitController.abort("signal");
-    if (options.signal !== undefined) addSharedAbortListener(options.signal, onAbort);
+    const undo = onAbort(signal, () => waitController.abort("signal"));
     try {
       for await (const state of this.#status.state.subscribe(waitController.signal)) {
         const leader = this.leader();
@@ -110,7 +96,7 @@ export abstract class NodeClient {
           throw new EngineError("UNAVAILABLE", "node was removed from the cluster", { reason: "removed" });
         if (state.kind === "closed") break;
       }
-      if (options.signal?.aborted === true) throw abortedError(options.signal, false);
+      throwIfCallAborted(signal);
       if (waitController.signal.aborted)
         throw new EngineError(
           "TIMEOUT",
@@ -123,7 +109,7 @@ export abstract class NodeClient {
       throw new EngineError("CLOSED", "the engine is closed", {});
     } finally {
       timer?.cancel();
-      if (options.signal !== undefined) removeSharedAbortListener(options.signal, onAbort);
+      undo();
     }
   }
 
@@ -142,4 +128,11 @@ export abstract class NodeClient {
   [Symbol.asyncDispose](): Promise<void> {
     return this.close();
   }
+}
+
+function describeState(state: EngineState): string {
+  if (state.kind === "failed") return `failed: ${state.error.code} ${state.error.message}`;
+  if (state.kind === "full") return `full: ${state.error.message}`;
+  if (state.kind === "starting") return `starting: ${state.phase}`;
+  return state.kind === "corrupt" ? "corrupt: this member's data has diverged from the majority" : state.kind;
 }

@@ -3,6 +3,7 @@ import { EngineError, fromWire } from "../errors.ts";
 import { emitProcessWarning } from "../host/node-process.ts";
 import type { FromNode, NodePort, Opened } from "../protocol/messages.ts";
 import type { EngineSettings } from "./options/engine-options.ts";
+import { callLogger } from "../client/settings.ts";
 
 /** Receives a node's messages on behalf of a client. */
 export interface NodeListener {
@@ -32,11 +33,7 @@ export function openNodeClient<T extends NodeListener>(
           const { level, message: text, fields } = message;
           if (log === undefined && message.isUrgent === true)
             emitProcessWarning(Object.assign(new Error(text), { name: "DEngineWarning" }));
-          try {
-            log?.({ level, message: text, fields });
-          } catch {
-            // A logger that throws must not stop the engine.
-          }
+          callLogger(log, { level, message: text, fields });
         } else if (message.kind === "openFailed") {
           failed = true;
           const error = fromWire(message.error);

@@ -21,7 +21,7 @@ import { diskError } from "../storage/storage-errors.ts";
 import { FileError } from "../host/file-system.ts";
 import { openStorage } from "../storage/thread/disk-client.ts";
 import { openInlineDisk } from "../storage/thread/disk-thread.ts";
-import { abortedError } from "../client/calls/client-context.ts";
+import { throwIfCallAborted } from "../client/calls/client-context.ts";
 import { checkOptions, checkSignal } from "../client/validation.ts";
 import { resolveDirectory } from "./options/engine-options.ts";
 import type { Revision } from "../client/kv.ts";
@@ -63,7 +63,7 @@ export async function recoverWithConfirmation(options: RecoverOptions, confirm: 
   checkOptions(options, KNOWN_OPTIONS, "options");
   const { signal } = options;
   checkSignal(signal);
-  if (signal?.aborted === true) throw abortedError(signal, false);
+  throwIfCallAborted(signal);
   const from = resolveExistingDirectory(options.from);
   const dataDir = options.dataDir === undefined ? from : resolveDirectory(options.dataDir);
   if (dataDir === undefined) throw invalidArgument("dataDir", 'cannot recover into "memory:", which persists nothing');

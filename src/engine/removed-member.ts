@@ -14,12 +14,9 @@ import { archiveMember } from "../storage/member-replacement.ts";
 import { diskError } from "../storage/storage-errors.ts";
 import { isRemoved, readMemberIdentity } from "./member-identity.ts";
 
-/**
- * No-op unless the directory holds a removed member and the options allow it to rejoin. Rejects
- * with IN_USE or DISK_FAILED.
- */
-export async function replaceRemovedMember({ directory, replacesLostDisk, peer, waitForDirMs }: NodeOptions): Promise<void> {
-  if (directory === undefined || !replacesLostDisk || peer === undefined || !isRemoved(readMemberIdentity(directory))) return;
+/** No-op unless the directory holds a removed member. Rejects with IN_USE or DISK_FAILED. */
+export async function replaceRemovedMember({ directory, waitForDirMs }: NodeOptions): Promise<void> {
+  if (directory === undefined || !isRemoved(readMemberIdentity(directory))) return;
   const random = createNodeRandom();
   const lock = await lockDataDirectory(directory, random, waitForDirMs);
   try {

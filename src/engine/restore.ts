@@ -20,14 +20,14 @@ import { openDiskStorage } from "../storage/thread/disk-storage.ts";
 import { MEMBER_NAME_LENGTH_MAX } from "../core/limits.ts";
 import { checkNumber, checkOptions, checkSignal } from "../client/validation.ts";
 import { checkBootstrap, checkMemberName } from "./options/bootstrap.ts";
-import { removeSharedAbortListener, addSharedAbortListener } from "../host/abort-listeners.ts";
-import { abortedError } from "../client/calls/client-context.ts";
+import { abortedError, throwIfCallAborted } from "../client/calls/client-context.ts";
 import { resolveDirectory } from "./options/engine-options.ts";
 import type { LoadedSnapshotFile } from "../snapshot-file/snapshot-reader.ts";
 import type { SnapshotInput } from "../snapshot-file/snapshot-input.ts";
 import type { Revision } from "../client/kv.ts";
 import type { RestoreOptions, RestoreResult } from "./restore-options.ts";
 import { rmSync } from "../host/node-files.ts";
+import { onAbort } from "../host/cancellation.ts";
 
 const clock: Clock = createNodeClock();
 const KNOWN_OPTIONS: ReadonlySet<string> = new Set([
@@ -46,10 +46,11 @@ const KNOWN_OPTIONS: ReadonlySet<string> = new Set([
  * ABORTED and anything `from` throws. Leaves nothing behind on failure.
  */
 export async function restoreEngine(options: RestoreOptions): Promise<RestoreResult> {
-  const { from, name, bootstrap, directory, signal } = checkRestore(options);
+  const { name, bootstrap, directory, signal } = checkRestore(options);
+  const { from, skipHashCheck = false } = options;
   let spoolDirectory = directory;
   while (!existsSync(spoolDirectory) && dirname(spoolDirectory) !== spoolDirectory) spoolDirectory = dirname(spoolDirectory);
-  const backup = await loadSnapshotAbortable(from, signal, { skipHashCheck: options.skipHashCheck === true, spoolDirectory });
+  const backup = await loadSnapshotAbortable(from, signal, { skipHashCheck, spoolDirectory });
   const bumpRevision = (options.bumpRevision ?? (backup.isFromEtcd ? 0 : RECOVERY_REVISION_BUMP)) + backup.bumpedBy;
   if (!Number.isSafeInteger(backup.description.revision + bumpRevision))
     throw invalidArgument("bumpRevision", `is too large to add to revision ${backup.description.revision}`);
@@ -83,30 +84,28 @@ async function loadSnapshotAbortable(
   signal: AbortSignal | undefined,
   input: { readonly skipHashCheck: boolean; readonly spoolDirectory: string },
 ): Promise<LoadedSnapshotFile> {
-  if (signal?.aborted === true) throw abortedError(signal, false);
-  let onAbort = (): void => {};
+  throwIfCallAborted(signal);
+  let undo = (): void => {};
   const stop = new Promise<never>((_, reject) => {
-    onAbort = (): void => reject(abortedError(signal!, false));
+    undo = onAbort(signal, () => reject(abortedError(signal!, false)));
   });
   stop.catch(() => {}); // The backup reader reports the error.
-  if (signal !== undefined) addSharedAbortListener(signal, onAbort);
   try {
     // Loaded lazily, because a recovery reads no backup.
     const { loadSnapshotInput } = await import("../snapshot-file/snapshot-input.ts");
     return await loadSnapshotInput(from, { ...input, random: createNodeRandom(), pause: () => yieldUnlessAborted(signal), stop });
   } finally {
-    if (signal !== undefined) removeSharedAbortListener(signal, onAbort);
+    undo();
   }
 }
 
 /** Yields to the event loop. Rejects with ABORTED. */
 export async function yieldUnlessAborted(signal: AbortSignal | undefined): Promise<void> {
   await new Promise<void>((resolve) => clock.defer(resolve));
-  if (signal?.aborted === true) throw abortedError(signal, false);
+  throwIfCallAborted(signal);
 }
 
-export interface CheckedRestore {
-  readonly from: SnapshotInput;
+interface CheckedRestore {
   readonly name: string;
   readonly bootstrap: Readonly<Record<string, string>> | undefined;
   readonly directory: string;
@@ -117,9 +116,9 @@ export function checkRestore(options: RestoreOptions): CheckedRestore {
   if (typeof options !== "object" || options === null)
     throw invalidArgument("options", "must be an object with from and dataDir");
   checkOptions(options, KNOWN_OPTIONS, "options");
-  const { from, name, bumpRevision, skipHashCheck, signal } = options;
+  const { name, bumpRevision, skipHashCheck, signal } = options;
   checkSignal(signal);
-  if (signal?.aborted === true) throw abortedError(signal, false);
+  throwIfCallAborted(signal);
   if (name !== undefined) checkMemberName(name, "name");
   checkNumber(bumpRevision, "bumpRevision", { min: 0 });
   if (skipHashCheck !== undefined && typeof skipHashCheck !== "boolean")
@@ -132,13 +131,7 @@ export function checkRestore(options: RestoreOptions): CheckedRestore {
   if (bootstrap !== undefined)
     checkBootstrap(bootstrap, { name, peer: { listen: address, advertise: address, isAdvertised: true, tls: undefined } });
   checkEmptyDirectory(directory);
-  return {
-    from,
-    name: name ?? (hostname().slice(0, MEMBER_NAME_LENGTH_MAX) || "node"),
-    bootstrap,
-    directory,
-    signal,
-  };
+  return { name: name ?? (hostname().slice(0, MEMBER_NAME_LENGTH_MAX) || "node"), bootstrap, directory, signal };
 }
 
 interface MemberSeed extends Pick<CheckedRestore, "name" | "bootstrap" | "signal"> {

@@ -49,6 +49,14 @@ export function dateOf(wallMs: number): Date {
   return new Date(wallMs);
 }
 
+/** Settles like `work`, or resolves with undefined if that takes longer than `ms`. The work is not canceled. */
+export function raceTimer<T>(clock: Clock, ms: number, work: Promise<T>): Promise<T | undefined> {
+  return new Promise((resolve, reject) => {
+    const timer = clock.setTimer(ms, () => resolve(undefined));
+    work.finally(() => timer.cancel()).then(resolve, reject);
+  });
+}
+
 /** Returns a clock whose timers do not keep the process alive. */
 export function withUnrefTimers(clock: Clock): Clock {
   return {

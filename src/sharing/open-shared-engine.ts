@@ -1,7 +1,7 @@
 /** Implements Engine.open: runs the node of a data directory, or attaches to the process that does. */
 import { existsSync, realpathSync } from "node:fs";
 import { join } from "node:path";
-import { abortedError } from "../client/calls/client-context.ts";
+import { throwIfCallAborted } from "../client/calls/client-context.ts";
 import type { LogRecord } from "../client/settings.ts";
 import { EmbeddedEngine } from "../engine/embedded-engine.ts";
 import type { Engine } from "../engine/engine.ts";
@@ -99,7 +99,7 @@ async function openOrAttach(
   let denials = 0;
   while (clock.now() < deadline && denials < OWNER_DENIALS_MAX) {
     let isDenied = false;
-    if (resolved.discovery?.signal?.aborted === true) throw abortedError(resolved.discovery.signal, false);
+    throwIfCallAborted(resolved.discovery?.signal);
     // Root can reach the socket of another user, but could never take over.
     if (existsSync(join(directory, NODE_SOCKET)) && isOwnDirectory(directory)) {
       const { attachToOwner } = await import("./attach.ts");

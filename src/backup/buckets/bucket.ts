@@ -1,5 +1,5 @@
 /** An object store: S3, a directory, or the simulator's. Names are relative to the prefix of its URL. */
-import { EngineError } from "../../errors.ts";
+import { overLimitError } from "../../errors.ts";
 import { BACKUP_OBJECTS_MAX } from "../limits.ts";
 
 export interface ListedObject {
@@ -35,9 +35,6 @@ export interface Bucket {
 /** Throws OVERLOADED if a listing has grown too long to keep in memory. */
 export function checkListingSize(url: string, count: number): void {
   if (count <= BACKUP_OBJECTS_MAX) return;
-  throw new EngineError("OVERLOADED", `${url} has more than ${BACKUP_OBJECTS_MAX} objects; delete old timelines`, {
-    limit: "backupObjects",
-    max: BACKUP_OBJECTS_MAX,
-    retryAfterMs: 0,
-  });
+  const message = `${url} has more than ${BACKUP_OBJECTS_MAX} objects; delete old timelines`;
+  throw overLimitError(message, "backupObjects", BACKUP_OBJECTS_MAX, 0);
 }

@@ -8,7 +8,7 @@ import http from "node:http";
 import https from "node:https";
 import { AwsV4Signer } from "aws4fetch";
 import { EngineError, messageOf } from "../../errors.ts";
-import type { Clock } from "../../host/clock.ts";
+import { type Clock, raceTimer } from "../../host/clock.ts";
 import { BACKUP_OBJECT_BYTES_MAX, S3_CREDENTIALS_REFRESH_MS, S3_STALL_MS, S3_WRITE_BYTES } from "../limits.ts";
 import type { S3Credentials } from "../options.ts";
 import { checkListingSize, type Bucket, type ListedObject } from "./bucket.ts";
@@ -195,12 +195,8 @@ export class S3Bucket implements Bucket {
 
   async #refresh(): Promise<S3Credentials> {
     this.#isRefreshing = true;
-    const value = await new Promise<S3Credentials>((resolve, reject) => {
-      const timer = this.#clock.setTimer(S3_STALL_MS, () => reject(new Error(`no credentials after ${S3_STALL_MS} ms`)));
-      this.#loadCredentials()
-        .finally(() => timer.cancel())
-        .then(resolve, reject);
-    }).finally(() => (this.#isRefreshing = false));
+    const value = await raceTimer(this.#clock, S3_STALL_MS, this.#loadCredentials()).finally(() => (this.#isRefreshing = false));
+    if (value === undefined) throw new Error(`no credentials after ${S3_STALL_MS} ms`);
     const expiresAt = value.expiration?.getTime() ?? Number.POSITIVE_INFINITY;
     const refreshAt = Math.min(this.#clock.wallNow() + S3_CREDENTIALS_REFRESH_MS, expiresAt - S3_CREDENTIALS_REFRESH_MS);
     this.#credentials = { value, refreshAt };

@@ -1,5 +1,5 @@
 /** Reads a bucket on an operator's behalf: with a few retries, concurrent downloads, and an abort signal. */
-import { abortedError } from "../../client/calls/client-context.ts";
+import { throwIfCallAborted } from "../../client/calls/client-context.ts";
 import { EngineError } from "../../errors.ts";
 import type { Clock } from "../../host/clock.ts";
 import type { Random } from "../../host/random.ts";
@@ -43,17 +43,17 @@ export class BackupReader {
   /** Yields to the event loop. Rejects with ABORTED. */
   async pause(): Promise<void> {
     await new Promise<void>((resolve) => this.options.clock.defer(resolve));
-    this.#checkAborted();
+    throwIfCallAborted(this.options.signal);
   }
 
   /** Retries a request while it fails with UNAVAILABLE. */
   async request<T>(send: (bucket: Bucket) => Promise<T>): Promise<T> {
     for (let attempt = 1; ; attempt++) {
-      this.#checkAborted();
+      throwIfCallAborted(this.options.signal);
       try {
         return await send(this.options.bucket);
       } catch (error) {
-        this.#checkAborted();
+        throwIfCallAborted(this.options.signal);
         if (attempt === BACKUP_READ_ATTEMPTS_MAX || !EngineError.is(error, "UNAVAILABLE")) throw error;
       }
       await new Promise<void>((resolve) => this.options.clock.setTimer(attempt * BACKUP_RETRY_MS_MIN, resolve));
@@ -89,10 +89,5 @@ export class BackupReader {
       doneBytes += object.byteLength;
       onProgress?.({ doneBytes, totalBytes });
     }
-  }
-
-  #checkAborted(): void {
-    const { signal } = this.options;
-    if (signal?.aborted === true) throw abortedError(signal, false);
   }
 }

@@ -15,7 +15,8 @@ import { BACKUP_REPLAY_SLICE_BYTES, BACKUP_REPLAY_SLICE_RECORDS } from "../limit
 import { corruptObjectError } from "../object-codec.ts";
 import { fingerprintOf, type Upload } from "../timeline.ts";
 import type { BackupReader, DownloadedPart } from "./backup-reader.ts";
-import type { BackupTarget, RestorePlan } from "./restore-plan.ts";
+import type { RestorePlan } from "./restore-plan.ts";
+import type { BackupTarget } from "../../client/backup-access.ts";
 
 export interface ReplayedState {
   readonly kv: KvMachine;

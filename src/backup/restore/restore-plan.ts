@@ -4,14 +4,7 @@ import { dateOf } from "../../host/clock.ts";
 import { NO_KEY_ID } from "../object-codec.ts";
 import { highestBy, type Chain, type Timeline, type Upload } from "../timeline.ts";
 import { backupNotFoundError } from "./backup-reader.ts";
-
-/** Without a revision or a time, the target is the newest revision. */
-export interface BackupTarget {
-  readonly toRevision?: number | undefined;
-  /** In milliseconds since the Unix epoch. */
-  readonly toTimeMs?: number | undefined;
-  readonly timeline?: string | undefined;
-}
+import type { BackupTarget } from "../../client/backup-access.ts";
 
 export interface RestorePlan {
   readonly timeline: Timeline;

@@ -11,19 +11,15 @@ import { EngineError, fromWire, type WireError } from "../../errors.ts";
 import { createNodeClock } from "../../host/node-clock.ts";
 import { openAttachedPort } from "../../node/threads/attached-port.ts";
 import { checkThreadVersion } from "../../thread-files.ts";
-import type { BucketAddress } from "../buckets/open-bucket.ts";
-import type { BackupPolicy, S3Credentials } from "../options.ts";
-import { createUploader } from "./create-uploader.ts";
+import type { S3Credentials } from "../options.ts";
+import { createUploader, type UploadTarget } from "./create-uploader.ts";
 import type { Uploader } from "./uploader.ts";
 import { createBufferCollector } from "../../host/buffer-collector.ts";
 
-export interface BackupWorkerStart {
+export interface BackupWorkerStart extends Omit<UploadTarget, "loadCredentials"> {
   readonly version: string;
   /** From NodePort.attach(). */
   readonly nodePort: MessagePort;
-  readonly address: BucketAddress;
-  readonly encryptionKey: string | undefined;
-  readonly policy: BackupPolicy;
 }
 
 export type ToBackupWorker =
@@ -43,17 +39,11 @@ function run(parent: MessagePort, { version, nodePort, address, encryptionKey, p
   const post = (message: FromBackupWorker): void => parent.postMessage(message, []);
   const clock = createNodeClock();
   // One response settles all requests, so a callback that never returns does not hold up later ones.
-  let credentials: { readonly promise: Promise<S3Credentials>; settle(result: S3Credentials | EngineError): void } | undefined;
+  let credentials: Promise<S3Credentials> | undefined;
+  let pending: { resolve(value: S3Credentials): void; reject(error: EngineError): void } | undefined;
   const loadCredentials = (): Promise<S3Credentials> => {
     post({ kind: "getCredentials" });
-    if (credentials === undefined) {
-      let settle: (result: S3Credentials | EngineError) => void;
-      const promise = new Promise<S3Credentials>((resolve, reject) => {
-        settle = (result) => (EngineError.is(result) ? reject(result) : resolve(result as S3Credentials));
-      });
-      credentials = { promise, settle: settle! };
-    }
-    return credentials.promise;
+    return (credentials ??= new Promise((resolve, reject) => (pending = { resolve, reject })));
   };
 
   const port = openAttachedPort(nodePort);
@@ -83,7 +73,8 @@ function run(parent: MessagePort, { version, nodePort, address, encryptionKey, p
       void opened.then((uploader) => uploader.flush()).then((isComplete) => post({ kind: "flushed", isComplete }));
       return;
     }
-    credentials?.settle(message.kind === "credentials" ? message.credentials : fromWire(message.error));
+    if (message.kind === "credentials") pending?.resolve(message.credentials);
+    else pending?.reject(fromWire(message.error));
     credentials = undefined;
   });
 }

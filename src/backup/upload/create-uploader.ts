@@ -7,7 +7,7 @@ import { Uploader, type UploaderOptions } from "./uploader.ts";
 import { usableMemory } from "../../host/node-memory.ts";
 import { BACKUP_PART_BYTES, BACKUP_PART_MEMORY_DIVISOR } from "../limits.ts";
 
-interface UploadTarget {
+export interface UploadTarget {
   readonly address: BucketAddress;
   readonly loadCredentials: () => Promise<S3Credentials>;
   readonly encryptionKey: string | undefined;

@@ -19,12 +19,7 @@ export class LogGap extends Error {}
 
 /** A snapshot in progress. It pins the node's history until it is closed. */
 export interface SnapshotReader {
-  readonly description: {
-    readonly index: number;
-    readonly clockMs: number;
-    readonly revision: number;
-    readonly featureLevel: number;
-  };
+  readonly description: NonNullable<Extract<FromNode, { kind: "snapshot" }>["description"]>;
   readonly chunks: AsyncIterable<Uint8Array>;
   /** Set once all chunks have been read. */
   stateHash: number | undefined;

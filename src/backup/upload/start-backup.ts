@@ -11,9 +11,10 @@ import { backupThreadFile, checkThreadFile } from "../../thread-files.ts";
 import { VERSION } from "../../version.ts";
 import { createCredentialsLoader, resolveBucketAddress } from "../buckets/bucket-environment.ts";
 import { BACKUP_THREAD_RESTART_MS } from "../limits.ts";
-import type { ResolvedBackup, S3Credentials } from "../options.ts";
+import type { ResolvedBackup } from "../options.ts";
 import type { BackupWorkerStart, FromBackupWorker, ToBackupWorker } from "./backup-worker.ts";
 import { threadHeapLimits } from "../../host/node-memory.ts";
+import type { UploadTarget } from "./create-uploader.ts";
 
 export interface RunningBackup {
   /** See Uploader.flush(). */
@@ -39,7 +40,7 @@ export async function prepareBackup(
 ): Promise<(host: BackupHost) => RunningBackup> {
   const { encryptionKey } = location;
   const address = resolveBucketAddress(location.url);
-  const loadCredentials = createCredentialsLoader(location.credentials);
+  const target = { address, loadCredentials: createCredentialsLoader(location.credentials), encryptionKey, policy };
   let start: (host: BackupHost) => RunningBackup;
   if (thread === "worker") {
     const file =
@@ -47,10 +48,10 @@ export async function prepareBackup(
         ? backupThreadFile()
         : new URL(`backup-worker${/\.\w+$/.exec(workerUrl.pathname)?.[0] ?? ""}`, workerUrl);
     checkThreadFile(file);
-    start = (host) => new BackupThread(file, { version: VERSION, address, encryptionKey, policy }, loadCredentials, host);
+    start = (host) => new BackupThread(file, target, host);
   } else {
     const { createUploader } = await import("./create-uploader.ts");
-    start = (host) => createUploader({ address, loadCredentials, encryptionKey, policy }, host);
+    start = (host) => createUploader(target, host);
   }
   return (host) => {
     const warning = unencryptedBackupWarning({ url: address.url, isEncrypted: encryptionKey !== undefined });
@@ -62,22 +63,15 @@ export async function prepareBackup(
 /** Keeps a backup thread running until it is stopped. It does not keep the process alive. */
 class BackupThread implements RunningBackup {
   readonly #file: URL;
-  readonly #start: Omit<BackupWorkerStart, "nodePort">;
-  readonly #loadCredentials: () => Promise<S3Credentials>;
+  readonly #target: UploadTarget;
   readonly #host: BackupHost;
   #worker: Worker | undefined;
   #restart: Timer | undefined;
   readonly #flushes: ((isComplete: boolean) => void)[] = [];
 
-  constructor(
-    file: URL,
-    start: Omit<BackupWorkerStart, "nodePort">,
-    loadCredentials: () => Promise<S3Credentials>,
-    host: BackupHost,
-  ) {
+  constructor(file: URL, target: UploadTarget, host: BackupHost) {
     this.#file = file;
-    this.#start = start;
-    this.#loadCredentials = loadCredentials;
+    this.#target = target;
     this.#host = host;
     this.#spawn();
   }
@@ -97,7 +91,8 @@ class BackupThread implements RunningBackup {
   #spawn(): void {
     try {
       const nodePort = this.#host.attach!();
-      const workerData: BackupWorkerStart = { ...this.#start, nodePort };
+      const { address, encryptionKey, policy } = this.#target;
+      const workerData: BackupWorkerStart = { version: VERSION, nodePort, address, encryptionKey, policy };
       const options = { workerData, transferList: [nodePort], execArgv: [], env: threadEnvironment(), name: "d-engine backup" };
       const worker = (this.#worker = new Worker(this.#file, { ...options, resourceLimits: threadHeapLimits() }));
       worker.on("message", (message: FromBackupWorker) => this.#onMessage(message));
@@ -121,7 +116,7 @@ class BackupThread implements RunningBackup {
   #onMessage(message: FromBackupWorker): void {
     if (message.kind === "log") return this.#host.log(message.record);
     if (message.kind === "flushed") return this.#flushes.shift()?.(message.isComplete);
-    this.#loadCredentials().then(
+    this.#target.loadCredentials().then(
       (credentials) => this.#post({ kind: "credentials", credentials }),
       (error: unknown) => this.#post({ kind: "noCredentials", error: toWire(asEngineError(error)) }),
     );

@@ -76,8 +76,8 @@ export class UploadTerm {
   readonly #increments: Loop;
   readonly #bases: Loop;
   readonly #pruning: Loop;
-  /** Resolves whenever the chain changes or the term ends. */
-  #changed = createSignal();
+  /** Woken whenever the chain changes or the term ends. */
+  readonly #flushWaiters: (() => void)[] = [];
   #isStopped = false;
   #position: BackupPosition;
   #timeline: Timeline;
@@ -131,7 +131,8 @@ export class UploadTerm {
     this.#flushIndex = index;
     this.#increments.wakeup.notify();
     this.#bases.wakeup.notify();
-    while (!this.#isStopped && (this.#chain?.at(-1)?.last ?? -1) < index) await this.#changed.promise;
+    while (!this.#isStopped && (this.#chain?.at(-1)?.last ?? -1) < index)
+      await new Promise<void>((resolve) => this.#flushWaiters.push(resolve));
     if (!this.#isStopped) this.#log("info", "backup is complete");
     return !this.#isStopped;
   }
@@ -139,7 +140,7 @@ export class UploadTerm {
   stop(): void {
     this.#isStopped = true;
     for (const { wakeup } of [this.#increments, this.#bases, this.#pruning]) wakeup.notify();
-    this.#changed.resolve();
+    for (const wake of this.#flushWaiters.splice(0)) wake();
   }
 
   /** Repeats a step, which returns the delay before the next, until the term ends. */
@@ -449,8 +450,7 @@ export class UploadTerm {
 
   #onChainChanged(lastSuccessAtMs: number | undefined): void {
     this.#progress = { restorableRevision: this.#chain?.at(-1)?.revision, lastSuccessAtMs };
-    this.#changed.resolve();
-    this.#changed = createSignal();
+    for (const wake of this.#flushWaiters.splice(0)) wake();
     this.#report();
   }
 
@@ -487,9 +487,4 @@ export class UploadTerm {
 
 function cursorAt({ index, clockMs, revision }: BackupPosition): BackupCursor {
   return { index, fingerprint: fingerprintOf(clockMs), revision };
-}
-
-function createSignal(): { readonly promise: Promise<void>; resolve(): void } {
-  let resolve = (): void => {};
-  return { promise: new Promise<void>((settle) => (resolve = settle)), resolve: () => resolve() };
 }

@@ -60,7 +60,7 @@ function parseClientTls(settings: SettingsReader, urls: readonly ListenUrl[]): S
   const certNames = readAllowList(settings, "client-cert-allowed-cn");
   const certUris = readAllowList(settings, "client-cert-allowed-uri");
   const crl = settings.text("client-crl-file");
-  checkBothOrNeither("cert-file", cert, "key-file", key);
+  checkBothOrNeither(settings, "cert-file", "key-file");
   const [settingNeedingCa] = Object.entries({
     "client-cert-auth": isCertAuth || undefined,
     "client-cert-allowed-hostname": certHosts,

@@ -26,7 +26,7 @@ import type {
 } from "../auth.ts";
 import { withUserOrRoleName } from "../calls/auth-errors.ts";
 import { toInterval, toKey } from "../calls/arguments.ts";
-import { CALL_OPTIONS, type CommandCall, type SenderContext } from "../calls/client-context.ts";
+import type { CommandCall, SenderContext } from "../calls/client-context.ts";
 import { checkChoice, checkNumber, checkOptions, describeValue, isKey } from "../validation.ts";
 import type { CallOptions, Target } from "../kv.ts";
 import { hashPassword } from "./passwords.ts";
@@ -157,14 +157,14 @@ export class AuthCalls implements Auth {
   async limits(options?: CallOptions): Promise<readonly LimitStatus[]> {
     // After this linearizable read, the member knows all previously set limits.
     await this.#list("none", options);
-    const { signal, timeoutMs } = this.#checkCallOptions(options);
+    const { signal, timeoutMs } = this.#context.checkCall(options);
     const { call, reply } = this.#context.calls.inspect(timeoutMs, "all");
     return toLimitStatuses((await this.#context.cancellable(signal, call, reply)).inspection.limits);
   }
 
   /** `createChange` validates the arguments. Changes that need no hashing are sent in call order. */
   async #change(options: CallOptions | undefined, createChange: () => AuthChange | Promise<AuthChange>): Promise<void> {
-    const call = this.#checkCallOptions(options);
+    const call = this.#context.checkCall(options);
     const created = createChange();
     const change = created instanceof Promise ? await created : created;
     // The signal may have aborted during hashing.
@@ -173,14 +173,9 @@ export class AuthCalls implements Auth {
   }
 
   #list(list: "none" | "users" | "roles", options: CallOptions | undefined): Promise<FromNode & { readonly kind: "authInfo" }> {
-    const { signal, timeoutMs } = this.#checkCallOptions(options);
+    const { signal, timeoutMs } = this.#context.checkCall(options);
     const { call, reply } = this.#context.calls.authInfo(list, timeoutMs);
     return this.#context.cancellable(signal, call, reply);
-  }
-
-  #checkCallOptions(options: CallOptions = {}): CommandCall {
-    checkOptions(options, CALL_OPTIONS, "options");
-    return { signal: options.signal, timeoutMs: this.#context.timeout(options.timeoutMs, options.signal) };
   }
 }
 

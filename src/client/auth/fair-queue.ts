@@ -3,7 +3,7 @@
  * as a client address or a user, has its own queue, and the queues are served round-robin, so a source that
  * submits thousands of jobs delays any other source by only one job.
  */
-import { EngineError } from "../../errors.ts";
+import { EngineError, overLimitError } from "../../errors.ts";
 import { FAIR_QUEUE_RETRY_AFTER_MS } from "../limits.ts";
 
 /** The requester of a job. */
@@ -21,10 +21,8 @@ export interface FairQueueOptions {
   readonly maxWaiting: number;
 }
 
-interface Waiter {
-  start(): void;
-  reject(error: EngineError): void;
-}
+/** Starts a queued job, or rejects it with the error. */
+type Waiter = (error?: EngineError) => void;
 
 export class FairQueue {
   readonly #options: FairQueueOptions;
@@ -54,22 +52,14 @@ export class FairQueue {
 
   #wait({ source, signal }: Requester): Promise<void> {
     return new Promise((resolve, reject) => {
-      const onAbort = (): void => waiter.reject(cancelledError(signal!));
-      const dequeue = (): void => {
+      const onAbort = (): void => waiter(cancelledError(signal!));
+      const waiter: Waiter = (error) => {
         signal?.removeEventListener("abort", onAbort);
         queue.splice(queue.indexOf(waiter), 1);
         if (queue.length === 0) this.#queues.delete(source);
         this.#waitingCount--;
-      };
-      const waiter: Waiter = {
-        start: () => {
-          dequeue();
-          resolve();
-        },
-        reject: (error) => {
-          dequeue();
-          reject(error);
-        },
+        if (error === undefined) resolve();
+        else reject(error);
       };
       const queue = this.#queues.get(source) ?? [];
       this.#queues.set(source, queue);
@@ -82,7 +72,7 @@ export class FairQueue {
   #shedLoad(newest: readonly Waiter[]): void {
     let longest = newest;
     for (const queue of this.#queues.values()) if (queue.length > longest.length) longest = queue;
-    longest.at(-1)!.reject(limitReachedError(this.#options.limit, this.#options.maxWaiting));
+    longest.at(-1)!(limitReachedError(this.#options.limit, this.#options.maxWaiting));
   }
 
   #startNext(): void {
@@ -94,17 +84,13 @@ export class FairQueue {
     const [source, queue] = next;
     this.#queues.delete(source);
     this.#queues.set(source, queue);
-    queue[0]!.start();
+    queue[0]!();
   }
 }
 
 /** Creates the error for work rejected by the named limit. */
 export function limitReachedError(limit: string, max: number): EngineError<"OVERLOADED"> {
-  return new EngineError("OVERLOADED", `limit ${limit} reached (${max})`, {
-    limit,
-    max,
-    retryAfterMs: FAIR_QUEUE_RETRY_AFTER_MS,
-  });
+  return overLimitError(`limit ${limit} reached (${max})`, limit, max, FAIR_QUEUE_RETRY_AFTER_MS);
 }
 
 function cancelledError({ reason }: AbortSignal): EngineError<"ABORTED"> {

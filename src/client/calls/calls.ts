@@ -12,9 +12,9 @@ import { CommandBatch } from "../../core/kv/commands/command.ts";
 import { PointResultReader, ReadBatch } from "../../core/kv/reads/point-reads.ts";
 import { ResultReader } from "../../core/kv/results/result.ts";
 import type { Caller } from "../../core/kv/auth/caller.ts";
-import { EngineError, fromWire } from "../../errors.ts";
+import { EngineError, fromWire, overLimitError } from "../../errors.ts";
 import type { Clock, Timer } from "../../host/clock.ts";
-import type { CallId, Consistency, FromNode, ToNode } from "../../protocol/messages.ts";
+import type { CallId, FromNode, ToNode } from "../../protocol/messages.ts";
 import { getUnreadBytes } from "../../protocol/call-table.ts";
 import { CallSender, type InFlightCall, type Freshness, type ReadWaiter, type WriteWaiter } from "./call-sender.ts";
 import { reserveForCall, reserveForWrite } from "./reserved-capacity.ts";
@@ -56,13 +56,9 @@ interface OpenWriteBatch {
   readonly isAuthChange: boolean;
 }
 
-interface OpenReadBatch {
+interface OpenReadBatch extends Freshness {
   readonly batch: ReadBatch;
   readonly waiters: ReadWaiter[];
-  readonly consistency: Consistency;
-  readonly minRevision: number;
-  readonly maxStalenessMs: number | undefined;
-  readonly timeoutMs: number;
 }
 
 export class Calls extends CallSender {
@@ -97,7 +93,7 @@ export class Calls extends CallSender {
    */
   #responsiveMs = 0;
   featureLevel = 1;
-  #closeError: EngineError | undefined;
+  #isClosed = false;
   #rejection: EngineError | undefined;
 
   constructor(options: CallsOptions) {
@@ -165,7 +161,7 @@ export class Calls extends CallSender {
     if (caller !== undefined) batch.setCaller(caller);
     waiters.push(this.observeWrite === undefined ? waiter : this.observeWrite(batch, waiter, caller));
     this.#pendingCount++;
-    this.#scheduleFlush();
+    this.flushSoon();
   }
 
   #isolateLast(): void {
@@ -196,7 +192,7 @@ export class Calls extends CallSender {
     reads.batch.get(key);
     reads.waiters.push(waiter);
     this.#pendingCount++;
-    this.#scheduleFlush();
+    this.flushSoon();
   }
 
   request<K extends FromNode["kind"]>(
@@ -235,11 +231,11 @@ export class Calls extends CallSender {
   }
 
   send(message: ToNode): void {
-    if (this.#closeError === undefined) this.#post(message);
+    if (!this.#isClosed) this.#post(message);
   }
 
   cancel(call: CallId): void {
-    if (this.#remove(call) === undefined) return;
+    if (!this.#calls.delete(call)) return;
     this.#pendingCount--;
     this.send({ kind: "cancel", call });
   }
@@ -250,14 +246,13 @@ export class Calls extends CallSender {
 
   /** Handles a response to a call. Returns false for any other message. */
   receive(message: FromNode): boolean {
-    if (message.kind === "failed") {
-      const call = this.#remove(message.call);
-      if (call === undefined) return false;
-      call.fail(fromWire(message.error));
-      return true;
-    }
     if (!("call" in message)) return false;
-    const call = this.#remove(message.call);
+    const call = this.#calls.get(message.call);
+    this.#calls.delete(message.call);
+    if (message.kind === "failed") {
+      call?.fail(fromWire(message.error));
+      return call !== undefined;
+    }
     this.#acknowledge(message);
     call?.succeed(message);
     return true;
@@ -280,10 +275,10 @@ export class Calls extends CallSender {
 
   /** Shuts down after the client or its node has stopped. Fails in-flight calls and rejects later ones. */
   close(createError: (mayHaveApplied: boolean) => EngineError): void {
-    if (this.#closeError !== undefined) return;
+    if (this.#isClosed) return;
     this.flush();
-    this.#closeError = createError(false);
-    this.#rejection ??= this.#closeError;
+    this.#isClosed = true;
+    this.#rejection ??= createError(false);
     this.#sweepTimer?.cancel();
     this.#valueFetcher.close();
     const calls = [...this.#calls.values()];
@@ -295,11 +290,6 @@ export class Calls extends CallSender {
   /** Called once per flush. The message it returns is sent last. */
   onFlush: (() => ToNode | undefined) | undefined;
 
-  /** Schedules a flush at the end of the tick, even if only onFlush has something to send. */
-  flushSoon(): void {
-    this.#scheduleFlush();
-  }
-
   /** Called at the start of each flush to send batches collected elsewhere during this tick (sendBatch). */
   collectBatches: (() => void) | undefined;
 
@@ -307,7 +297,7 @@ export class Calls extends CallSender {
   admit(): void {
     this.#admit();
     this.#pendingCount++;
-    this.#scheduleFlush();
+    this.flushSoon();
   }
 
   /** Sends a batch from within collectBatches(). `count` admitted callers await its single response. */
@@ -329,7 +319,7 @@ export class Calls extends CallSender {
     this.collectBatches?.();
     this.#sealWrites();
     this.#sealReads();
-    const last = this.#closeError === undefined ? this.onFlush?.() : undefined;
+    const last = this.#isClosed ? undefined : this.onFlush?.();
     if (last !== undefined) this.#outbox.push(last);
     if (this.#outbox.length === 0) return;
     const messages = this.#outbox;
@@ -342,11 +332,8 @@ export class Calls extends CallSender {
     if (this.#rejection !== undefined) throw cloneError(this.#rejection);
     const { maxPendingCalls } = this.#options;
     if (this.#pendingCount >= maxPendingCalls + reserve) {
-      throw new EngineError("OVERLOADED", `too many pending calls (limit ${maxPendingCalls})`, {
-        limit: "maxPendingCalls",
-        max: maxPendingCalls,
-        retryAfterMs: RETRY_AFTER_CALLS_MS,
-      });
+      const message = `too many pending calls (limit ${maxPendingCalls})`;
+      throw overLimitError(message, "maxPendingCalls", maxPendingCalls, RETRY_AFTER_CALLS_MS);
     }
   }
 
@@ -358,10 +345,11 @@ export class Calls extends CallSender {
       this.#sealReads();
     }
     this.#outbox.push(message);
-    this.#scheduleFlush();
+    this.flushSoon();
   }
 
-  #scheduleFlush(): void {
+  /** Schedules a flush at the end of the tick, even if only onFlush has something to send. */
+  flushSoon(): void {
     if (this.#isFlushScheduled) return;
     this.#isFlushScheduled = true;
     this.#issuedAt = this.#options.clock.now();
@@ -406,7 +394,7 @@ export class Calls extends CallSender {
           else if (reader.omitsValues) {
             incompleteCount++;
             omitsValues = true;
-            this.#fetchOmittedValues(reader, waiter, { timeoutMs, hasCaller: hasCaller[i]!, onComplete });
+            this.#fetchOmittedValues(reader, waiter, timeoutMs, hasCaller[i]!, onComplete);
           } else deliver(reader, waiter);
         }
         clearWaiters(waiters);
@@ -425,11 +413,9 @@ export class Calls extends CallSender {
   #fetchOmittedValues(
     reader: ResultReader,
     waiter: WriteWaiter,
-    {
-      timeoutMs,
-      hasCaller,
-      onComplete,
-    }: { readonly timeoutMs: number; readonly hasCaller: boolean; readonly onComplete: () => void },
+    timeoutMs: number,
+    hasCaller: boolean,
+    onComplete: () => void,
   ): void {
     this.#pendingCount++;
     this.#valueFetcher.add({
@@ -484,7 +470,7 @@ export class Calls extends CallSender {
         // Request the rest again.
         this.#pendingCount += retryWaiters.length;
         this.#sendReads(retryWaiters, omitted ?? new Uint8Array(0), options);
-        this.#scheduleFlush();
+        this.flushSoon();
       },
     });
     const { consistency, minRevision, maxStalenessMs, timeoutMs } = options;
@@ -518,12 +504,6 @@ export class Calls extends CallSender {
   #armSweep(): void {
     this.#sweptAt = this.#options.clock.now();
     this.#sweepTimer = this.#options.clock.setTimer(CALL_SWEEP_INTERVAL_MS, () => this.#failOverdueCalls());
-  }
-
-  #remove(id: CallId): PendingCall | undefined {
-    const call = this.#calls.get(id);
-    if (call !== undefined) this.#calls.delete(id);
-    return call;
   }
 
   /** Fails overdue calls, so that callers do not wait on a hung node thread. */

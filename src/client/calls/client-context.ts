@@ -3,7 +3,7 @@
  * abort handling, and adding commands to the current tick's batch. Independent of any specific
  * call.
  */
-import { ANY_STALENESS, type Consistency } from "../../protocol/messages.ts";
+import { ANY_STALENESS } from "../../protocol/messages.ts";
 import type { CommandBatch } from "../../core/kv/commands/command.ts";
 import type { ResultReader } from "../../core/kv/results/result.ts";
 import { EngineError, invalidArgument, withOverallTimeout } from "../../errors.ts";
@@ -14,21 +14,13 @@ import { checkChoice, checkNumber, checkOptions, checkSignal, checkTimeout } fro
 import { packingError, rejectionError } from "./rejection-errors.ts";
 import type { Calls } from "./calls.ts";
 import type { CallOptions, ReadOptions } from "../kv.ts";
-import type { CallSender } from "./call-sender.ts";
+import type { CallSender, Freshness } from "./call-sender.ts";
 import type { ClientSettings } from "../settings.ts";
 
 /** Options accepted by every call. */
 export const CALL_OPTIONS: ReadonlySet<string> = new Set(["signal", "timeoutMs"]);
 /** Options accepted by every read. */
 export const READ_OPTIONS: readonly string[] = [...CALL_OPTIONS, "consistency", "revision", "minRevision", "maxStalenessMs"];
-
-/** Validated read options with defaults applied. */
-export interface CheckedRead {
-  readonly consistency: Consistency;
-  readonly minRevision: number;
-  readonly maxStalenessMs: number | undefined;
-  readonly timeoutMs: number;
-}
 
 /** Options for sending one command. */
 export interface CommandCall {
@@ -69,13 +61,20 @@ export class ClientContext<Sender extends CallSender = Calls> {
   timeout(timeoutMs: number | undefined, signal: AbortSignal | undefined): number {
     checkTimeout(timeoutMs);
     checkSignal(signal);
-    if (signal?.aborted === true) throw abortedError(signal, false);
+    throwIfCallAborted(signal);
     const effectiveMs = timeoutMs ?? this.settings.timeoutMs;
     return effectiveMs === Number.POSITIVE_INFINITY ? Number.MAX_SAFE_INTEGER : effectiveMs;
   }
 
+  /** Validates the options of a call that has none of its own. Throws like timeout(). */
+  checkCall(options: CallOptions = {}): CommandCall {
+    checkOptions(options, CALL_OPTIONS, "options");
+    const { signal } = options;
+    return { signal, timeoutMs: this.timeout(options.timeoutMs, signal) };
+  }
+
   /** Throws INVALID_ARGUMENT for an invalid value or an option not in `known`. */
-  checkRead(options: ReadOptions, known: ReadonlySet<string>): CheckedRead {
+  checkRead(options: ReadOptions, known: ReadonlySet<string>): Freshness {
     checkOptions(options, known, "options");
     const { consistency, revision, minRevision, timeoutMs, signal } = options;
     const { settings } = this;
@@ -203,6 +202,10 @@ export class ClientContext<Sender extends CallSender = Calls> {
       addSharedAbortListener(signal, onAbort);
     });
   }
+}
+
+export function throwIfCallAborted(signal: AbortSignal | undefined): void {
+  if (signal?.aborted === true) throw abortedError(signal, false);
 }
 
 /** Creates the error for an aborted call. */

@@ -1,10 +1,9 @@
 /** Maps command rejections to the errors and messages that callers see. */
 import { userQuotaError } from "../../protocol/user-quota-error.ts";
-import { RESULT_BYTES_MAX } from "../../core/limits.ts";
+import { RESULT_BYTES_MAX, CACHED_RESULT_BYTES_MAX } from "../../core/limits.ts";
 import { CommandError, type Rejection } from "../../core/kv/rejections.ts";
-import { EngineError, invalidArgument, invalidValue, noSpaceError } from "../../errors.ts";
+import { EngineError, invalidArgument, invalidValue, noSpaceError, overLimitError } from "../../errors.ts";
 import { RETRY_AFTER_QUEUE_MS, RETRY_AFTER_RESOURCE_MS } from "../../host/limits.ts";
-import { sessionError } from "./session-errors.ts";
 import { authError, isAuthRejection } from "./auth-errors.ts";
 import { limitError } from "./limit-errors.ts";
 
@@ -25,11 +24,7 @@ export function writeResultTooLargeError(outcome: string, max: number, hasWritte
 
 /** Creates the error for reads whose combined results exceed the response size limit. */
 export function readResultsTooLargeError(): EngineError {
-  return new EngineError("OVERLOADED", "response is too large: read fewer or smaller values at a time", {
-    limit: "responseBytes",
-    max: RESULT_BYTES_MAX,
-    retryAfterMs: 0,
-  });
+  return overLimitError("response is too large: read fewer or smaller values at a time", "responseBytes", RESULT_BYTES_MAX, 0);
 }
 
 /**
@@ -58,11 +53,7 @@ export function rejectionError(rejection: Rejection): EngineError {
     case "leaseExists":
       return new EngineError("ALREADY_EXISTS", `lease ${lease} already exists`, { resource: "lease", id: lease ?? "" });
     case "maxLeases":
-      return new EngineError("OVERLOADED", `too many leases (limit ${max})`, {
-        limit: "maxLeases",
-        max,
-        retryAfterMs: RETRY_AFTER_RESOURCE_MS,
-      });
+      return overLimitError(`too many leases (limit ${max})`, "maxLeases", max, RETRY_AFTER_RESOURCE_MS);
     case "maxUserLeases":
       return userQuotaError("leases", max);
     case "maxUserSessions":
@@ -80,14 +71,11 @@ export function rejectionError(rejection: Rejection): EngineError {
         max,
       });
     case "keptBytes":
-      return new EngineError(
-        "OVERLOADED",
+      return overLimitError(
         `concurrent writes retain more than ${max} bytes of existing values: send fewer at a time`,
-        {
-          limit: "keptBytes",
-          max,
-          retryAfterMs: RETRY_AFTER_QUEUE_MS,
-        },
+        "keptBytes",
+        max,
+        RETRY_AFTER_QUEUE_MS,
       );
     case "keyNotFound":
       return new EngineError("NOT_FOUND", "key not found, so its value or lease cannot be kept", { resource: "key", id: "" });
@@ -141,11 +129,26 @@ export function rejectionError(rejection: Rejection): EngineError {
         currentRevision: max,
       });
     case "sessionNotFound":
+      return unknownOutcomeError(
+        code,
+        "session expired: this attempt of the write was not applied, but an earlier one may have been",
+      );
     case "sessionWindow":
+      return unknownOutcomeError(
+        code,
+        "write is outside its session's deduplication window: this attempt was not applied, but an earlier one may have been",
+      );
     case "resultNotCached":
+      return new EngineError(
+        "OVERLOADED",
+        `write was applied at revision ${max}, but its result was too large to retain`,
+        { limit: "responseBytes", max: CACHED_RESULT_BYTES_MAX, retryAfterMs: 0 },
+        { mayHaveApplied: true },
+      );
     case "maxSessions":
     case "maxSessionSlots":
-      return sessionError(code, max);
+      return overLimitError(`session table is full (${code} is ${max})`, code, max, RETRY_AFTER_RESOURCE_MS);
+
     case "malformed":
       return new EngineError("UNSUPPORTED", "cluster rejected the command as malformed", { feature: code, server: "member" });
     case "unsupported":
@@ -164,4 +167,8 @@ export function compactedError(compactRevision: number): EngineError {
     `requested revision has been compacted: the oldest available revision is ${compactRevision}`,
     { compactRevision },
   );
+}
+
+function unknownOutcomeError(reason: string, message: string): EngineError<"REJECTED"> {
+  return new EngineError("REJECTED", message, { reason }, { mayHaveApplied: true });
 }

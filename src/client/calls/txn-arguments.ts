@@ -197,7 +197,6 @@ function parseFlag(op: Readonly<Record<string, unknown>>, name: string): boolean
 
 function toRange(op: Readonly<Record<string, unknown>>): RangeRequest {
   checkNumber(op["revision"] as number | undefined, "revision", { min: 1 });
-  checkFlag(op["keysOnly"] as boolean | undefined, "keysOnly");
   return createRangeRequest(toInterval(op["range"] as KeyRange), op as RangeOptions, false);
 }
 

@@ -4,7 +4,7 @@ import { invalidArgument } from "../../errors.ts";
 import { areDialable } from "../../host/address.ts";
 import { randomId, type Random } from "../../host/random.ts";
 import { checkOptions, describeValue } from "../validation.ts";
-import { CALL_OPTIONS, type SenderContext } from "../calls/client-context.ts";
+import type { SenderContext } from "../calls/client-context.ts";
 import type { CallOptions } from "../kv.ts";
 import type { Cluster, Member, Members, NewMember } from "../cluster.ts";
 import type { MemberId } from "../../core/raft/configuration.ts";
@@ -27,10 +27,9 @@ export class ClusterCalls implements Cluster {
   }
 
   async moveLeader(to?: MemberId, options: CallOptions = {}): Promise<void> {
-    checkOptions(options, CALL_OPTIONS, "options");
     if (to !== undefined) checkId(to, "to");
-    const { signal } = options;
-    const { call, reply } = this.#context.calls.moveLeader(to, this.#context.timeout(options.timeoutMs, signal));
+    const { signal, timeoutMs } = this.#context.checkCall(options);
+    const { call, reply } = this.#context.calls.moveLeader(to, timeoutMs);
     // Once the request is sent, the transfer may happen even if the caller stops waiting, so an
     // abort sets `mayHaveApplied`.
     await this.#context.cancellable(signal, call, reply, true);
@@ -88,9 +87,8 @@ export class ClusterCalls implements Cluster {
   }
 
   async #sendChange(change: ClusterChange, options: CallOptions = {}): Promise<void> {
-    checkOptions(options, CALL_OPTIONS, "options");
-    const { signal } = options;
-    const { call, reply } = this.#context.calls.changeMember(change, this.#context.timeout(options.timeoutMs, signal));
+    const { signal, timeoutMs } = this.#context.checkCall(options);
+    const { call, reply } = this.#context.calls.changeMember(change, timeoutMs);
     await this.#context.cancellable(signal, call, reply, true);
   }
 }

@@ -3,7 +3,7 @@
  * possibly skipping intermediate values.
  */
 import { removeSharedAbortListener, addSharedAbortListener } from "../../host/abort-listeners.ts";
-import { abortedError } from "../calls/client-context.ts";
+import { throwIfCallAborted } from "../calls/client-context.ts";
 import { checkSubscribeOptions } from "../validation.ts";
 
 export class LatestValue<T> {
@@ -37,9 +37,8 @@ export class LatestValue<T> {
   }
 
   #wake(): void {
-    const waiters = [...this.#waiters];
-    this.#waiters.clear();
-    for (const wake of waiters) wake();
+    // Each waiter removes itself.
+    for (const wake of this.#waiters) wake();
   }
 
   /** The public form of subscribe(). Like every stream of the API, it throws ABORTED when its signal aborts. */
@@ -48,7 +47,7 @@ export class LatestValue<T> {
     const values = this.subscribe(signal);
     const next = async (): Promise<IteratorResult<T>> => {
       const result = await values.next();
-      if (signal?.aborted === true) throw abortedError(signal, false);
+      throwIfCallAborted(signal);
       return result;
     };
     return signal === undefined ? values : { ...values, next };

@@ -39,9 +39,8 @@ export class LocalMaintenance implements Maintenance {
    * expensive for etcd's Status RPC.
    */
   async readStatus(options: CallOptions, limitsFor?: "all"): Promise<Status> {
-    checkOptions(options, CALL_OPTIONS, "options");
-    const { signal } = options;
-    const request = this.#context.calls.inspect(this.#context.timeout(options.timeoutMs, signal), limitsFor);
+    const { signal, timeoutMs } = this.#context.checkCall(options);
+    const request = this.#context.calls.inspect(timeoutMs, limitsFor);
     const { inspection } = await this.#context.cancellable(signal, request.call, request.reply);
     const { clusterId, memberId, role, leader, durable, peerProblems } = this.#status.node;
     const { term, commitIndex, revision, compactRevision, keys, dataBytes, maxDataBytes, diskBytes, appliedIndex } = inspection;
@@ -91,11 +90,8 @@ export class LocalMaintenance implements Maintenance {
 
   // oxlint-disable-next-line require-await -- async turns a thrown error into a rejection
   async compact(revision: number, options: CallOptions = {}): Promise<void> {
-    checkOptions(options, CALL_OPTIONS, "options");
     checkNumber(revision, "revision", { min: 1 });
-    const { signal } = options;
-    const timeoutMs = this.#context.timeout(options.timeoutMs, signal);
-    return this.#context.command({ signal, timeoutMs }, (batch) => batch.compact(revision));
+    return this.#context.command(this.#context.checkCall(options), (batch) => batch.compact(revision));
   }
 
   snapshot(options: CallOptions = {}): AsyncIterable<Bytes> {

@@ -6,11 +6,10 @@ import { AsyncResource } from "node:async_hooks";
 import { EngineError, fromWire, type AnyEngineError } from "../../errors.ts";
 import type { MembersState, NodeStatus } from "../../protocol/messages.ts";
 import { withMemberNames, withMemberNamesInFields } from "../../protocol/member-names.ts";
-import { checkOptions } from "../validation.ts";
-import { CALL_OPTIONS, type ClientContext } from "../calls/client-context.ts";
+import type { ClientContext } from "../calls/client-context.ts";
 import type { CallOptions } from "../kv.ts";
 import type { Members, EngineState, LeaderInfo } from "../cluster.ts";
-import type { LogRecord } from "../settings.ts";
+import { type LogRecord, callLogger } from "../settings.ts";
 import type { Timer } from "../../host/clock.ts";
 import { LatestValue } from "./latest-value.ts";
 import { TRANSFER_ELECTION_WARNING_MS } from "../limits.ts";
@@ -49,38 +48,32 @@ export class StatusTracker {
 
   /** Handles a status update from the node. Returns the error if the node has just failed. */
   onStatus(status: NodeStatus, isClosing: boolean): EngineError | undefined {
+    const { state } = status;
     const previous = this.#status;
     this.#status = status;
     if (status.ready !== previous.ready) this.#leaderLostAt = status.ready ? undefined : this.#context.clock.now();
     // A leadership transfer starts an election and bumps the term immediately, whereas losing a
     // leader initially leaves the term unchanged.
     const hasLostLeader =
-      status.state.kind === "noQuorum" && status.leader === undefined && status.term === previous.term && this.#hadLeader;
+      state.kind === "noQuorum" && status.leader === undefined && status.term === previous.term && this.#hadLeader;
     this.#hadLeader ||= status.leader !== undefined;
     let failure: EngineError | undefined;
-    if ((!isClosing || status.state.kind === "closed") && previous.state.kind !== status.state.kind) {
+    if ((!isClosing || state.kind === "closed") && previous.state.kind !== state.kind) {
       this.state.set(toEngineState(status));
-      this.log(
-        status.state.kind === "failed" || status.state.kind === "corrupt"
-          ? "error"
-          : status.state.kind === "full" || status.state.kind === "removed" || hasLostLeader
-            ? "warn"
-            : "info",
-        `state ${status.state.kind}`,
-        {
-          ...(status.state.kind === "failed" ? { code: status.state.error.code, reason: status.state.error.message } : {}),
-          ...(status.state.kind === "full" ? { reason: status.state.error.message } : {}),
-        },
-      );
-      if (status.state.kind === "failed") failure = fromWire(status.state.error);
+      const message = `state ${state.kind}`;
+      if (state.kind === "failed") this.log("error", message, { code: state.error.code, reason: state.error.message });
+      else if (state.kind === "corrupt") this.log("error", message, {});
+      else if (state.kind === "full") this.log("warn", message, { reason: state.error.message });
+      else this.log(state.kind === "removed" || hasLostLeader ? "warn" : "info", message, {});
+      if (state.kind === "failed") failure = fromWire(state.error);
       this.#electionTimer?.cancel();
-      if (status.state.kind === "noQuorum" && this.#hadLeader && !hasLostLeader) this.#checkElection();
+      if (state.kind === "noQuorum" && this.#hadLeader && !hasLostLeader) this.#checkElection();
     }
     if (previous.leader !== status.leader || (status.leader !== undefined && previous.term !== status.term)) {
       this.leader.set(toLeaderInfo(status));
       const fields = { term: status.term, leader: status.leader ?? "", self: status.leader === status.memberId };
       // A stopped node knows no leader, but the cluster may well have one.
-      const hasStopped = status.state.kind === "closed" || status.state.kind === "failed";
+      const hasStopped = state.kind === "closed" || state.kind === "failed";
       if (!hasStopped) this.log("info", status.leader === undefined ? "no leader" : "leader", fields);
     }
     if (previous.members.index > 0 && previous.members.featureLevel < status.members.featureLevel)
@@ -111,21 +104,14 @@ export class StatusTracker {
     if (log === undefined) return;
     const { members } = this.#status.members;
     const record = { level, message: withMemberNames(message, members), fields: withMemberNamesInFields(fields, members) };
-    try {
-      // Run in the async context that opened the engine, not that of the call whose response just
-      // arrived.
-      const result: unknown = this.#asyncResource.runInAsyncScope(log, undefined, record);
-      // An async logger's rejection must not crash the process.
-      if (result instanceof Promise) result.catch(() => {});
-    } catch {
-      // A logger that throws must not stop the engine.
-    }
+    // Run in the async context that opened the engine, not that of the call whose response just arrived.
+    this.#asyncResource.runInAsyncScope(callLogger, undefined, log, record);
   }
 
   async readMembers(options: CallOptions = {}): Promise<Members> {
-    checkOptions(options, CALL_OPTIONS, "options");
-    const { call, reply } = this.#context.calls.members(this.#context.timeout(options.timeoutMs, options.signal));
-    return toMembers((await this.#context.cancellable(options.signal, call, reply)).members);
+    const { signal, timeoutMs } = this.#context.checkCall(options);
+    const { call, reply } = this.#context.calls.members(timeoutMs);
+    return toMembers((await this.#context.cancellable(signal, call, reply)).members);
   }
 
   /** Reports a failure on behalf of a node whose thread has exited. */

@@ -5,7 +5,7 @@
  */
 import type { KeyInterval } from "../../core/bytes.ts";
 import { SUSPENSION_MS } from "../../core/limits.ts";
-import { decodeKv, type UnpackedKv } from "../../core/kv/results/result.ts";
+import type { UnpackedKv } from "../../core/kv/results/result.ts";
 import type { SharedHit, SharedTableReader } from "../../core/kv/table/shared-reader.ts";
 import { invalidArgument } from "../../errors.ts";
 import {
@@ -22,14 +22,15 @@ import {
 import { rejectWithCallerStack } from "../../host/caller-stack.ts";
 import { checkOptions } from "../validation.ts";
 import { toInterval, toKey, encodeShortKey, shortKeyBuffer } from "../calls/arguments.ts";
-import { READ_OPTIONS, type SenderContext, type CheckedRead } from "../calls/client-context.ts";
-import type { RangeReply, ReadWaiter } from "../calls/call-sender.ts";
-import type { Key, KeyMeta, KeyRange, KeyValue, RangeOptions, RangeResult, ReadOptions, Scan } from "../kv.ts";
+import { READ_OPTIONS, type SenderContext } from "../calls/client-context.ts";
+import type { RangeReply, ReadWaiter, Freshness } from "../calls/call-sender.ts";
+import type { Key, KeyRange, KeyValue, RangeOptions, RangeResult, ReadOptions, Scan } from "../kv.ts";
 import { createKeyMeta, createKeyValue, createKeyValueWithKey } from "../decoded-kv.ts";
 import { LocalScan } from "./scan.ts";
 import { applyCursor, createRangeRequest, intervalAfter } from "../calls/range-request.ts";
 import type { Page, PageOptions } from "../common-types.ts";
 import { encodeCursor } from "../cursor.ts";
+import { decodeKvs } from "../../core/kv/table/packed-kv.ts";
 
 const FILTERS = ["minModRevision", "maxModRevision", "minCreateRevision", "maxCreateRevision"];
 const KNOWN_READ: ReadonlySet<string> = new Set(READ_OPTIONS);
@@ -178,7 +179,7 @@ export class LocalReads {
     return shared.shared(SHARED_OPEN) === 1 && (minRevision === 0 || shared.published() >= minRevision);
   }
 
-  async #getAt(key: Key, revision: number, read: CheckedRead, signal: AbortSignal | undefined): Promise<KeyValue | undefined> {
+  async #getAt(key: Key, revision: number, read: Freshness, signal: AbortSignal | undefined): Promise<KeyValue | undefined> {
     const { call, kvs: pendingKvs } = this.#context.calls.readMany([toKey(key)], revision, read);
     const [kv] = await this.#context.cancellable(signal, call, pendingKvs);
     return kv === undefined ? undefined : createKeyValue(kv);
@@ -199,13 +200,7 @@ export class LocalReads {
     const interval = applyCursor(toInterval(range), options);
     const reply = await this.#range(interval, options, false);
     const createKv = options.keysOnly === true ? createKeyMeta : createKeyValue;
-    const kvs: KeyMeta[] = [];
-    let offset = 0;
-    for (let i = 0; i < reply.returned; i++) {
-      const kv = decodeKv(reply.kvs, offset);
-      offset = kv.next;
-      kvs.push(createKv(kv));
-    }
+    const kvs = decodeKvs(reply.kvs, 0, reply.returned).map(createKv);
     const { sortBy = "key", order = "ascending" } = options;
     const last = reply.more ? kvs.at(-1) : undefined;
     const cursor = last && encodeCursor(sortBy === "key" ? order : sortBy, last.keyBytes);
@@ -226,7 +221,6 @@ export class LocalReads {
   }
 
   scan(range: KeyRange, options: Omit<RangeOptions, "sortBy"> = {}): Scan {
-    checkOptions(options, KNOWN_SCAN, "options");
     const { consistency, minRevision, maxStalenessMs, timeoutMs } = this.#context.checkRead(options, KNOWN_SCAN);
     const interval = toInterval(range);
     return new LocalScan<KeyValue>({
@@ -234,7 +228,6 @@ export class LocalReads {
       limit: options.limit ?? 0,
       signal: options.signal,
       createKv: (kv) => (options.keysOnly === true ? createKeyMeta(kv) : createKeyValue(kv)) as KeyValue,
-      unpin: (call) => this.#context.calls.send({ kind: "cancel", call }),
       page: (cursor, limit) => {
         try {
           const remaining = cursor === undefined ? interval : intervalAfter(interval, cursor.after, options.order);

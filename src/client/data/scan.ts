@@ -1,11 +1,12 @@
 /** Reads a range page by page at one revision, holding at most one page in memory. */
-import { abortedError, type SenderContext } from "../calls/client-context.ts";
+import { type SenderContext, throwIfCallAborted } from "../calls/client-context.ts";
 import { decodeKv, type UnpackedKv } from "../../core/kv/results/result.ts";
 import { asEngineError, EngineError } from "../../errors.ts";
 import { rejectWithCallerStack } from "../../host/caller-stack.ts";
 import { cloneError } from "../calls/calls.ts";
 import type { CallOptions, KeyMeta, Revision, Scan } from "../kv.ts";
 import type { RangeReply } from "../calls/call-sender.ts";
+import { alreadyIteratedError } from "../validation.ts";
 
 export interface ScanSource<T> {
   /**
@@ -14,8 +15,6 @@ export interface ScanSource<T> {
    */
   page(cursor: { readonly first: RangeReply; readonly after: Uint8Array } | undefined, limit: number): Promise<RangeReply>;
   createKv(kv: UnpackedKv): T;
-  /** Releases the revision pinned by the first page. */
-  unpin(call: number): void;
   readonly context: SenderContext;
   readonly limit: number;
   readonly signal: AbortSignal | undefined;
@@ -33,8 +32,8 @@ export class LocalScan<T extends KeyMeta> implements Scan<T> {
     this.#firstReply = source.page(undefined, source.limit);
     this.#firstReply.then(
       ({ call }) => {
-        if (this.#closed) source.unpin(call);
-        else this.#pinnedCall = call;
+        this.#pinnedCall = call;
+        if (this.#closed) void this.close();
       },
       () => {}, // The iterator and ready() report the error.
     );
@@ -51,10 +50,10 @@ export class LocalScan<T extends KeyMeta> implements Scan<T> {
   }
 
   close(): Promise<void> {
-    if (!this.#closed) {
-      this.#closed = true;
-      if (this.#pinnedCall !== undefined) this.#source.unpin(this.#pinnedCall);
-    }
+    this.#closed = true;
+    // Releases the revision that the first page pinned.
+    if (this.#pinnedCall !== undefined) this.#source.context.calls.send({ kind: "cancel", call: this.#pinnedCall });
+    this.#pinnedCall = undefined;
     return Promise.resolve();
   }
 
@@ -63,11 +62,7 @@ export class LocalScan<T extends KeyMeta> implements Scan<T> {
   }
 
   [Symbol.asyncIterator](): AsyncIterator<T> {
-    if (this.#iterated)
-      throw new EngineError("INVALID_ARGUMENT", "a scan can be iterated only once", {
-        argument: "scan",
-        reason: "already iterated",
-      });
+    if (this.#iterated) throw alreadyIteratedError("scan");
     this.#iterated = true;
     return this.#pages();
   }
@@ -83,7 +78,7 @@ export class LocalScan<T extends KeyMeta> implements Scan<T> {
         let lastKey: Uint8Array | undefined;
         for (let i = 0; i < reply.returned && remaining > 0; i++) {
           if (this.#closed) throw new EngineError("CLOSED", "scan is closed", {});
-          if (signal?.aborted === true) throw abortedError(signal, false);
+          throwIfCallAborted(signal);
           const kv = decodeKv(reply.kvs, offset);
           offset = kv.next;
           lastKey = kv.key;

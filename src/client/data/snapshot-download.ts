@@ -11,6 +11,7 @@ import { abortedError, type SenderContext } from "../calls/client-context.ts";
 import type { InFlightCall } from "../calls/call-sender.ts";
 import type { Bytes } from "../kv.ts";
 import { SNAPSHOT_EXPORT_PREFETCH_CHUNKS, SNAPSHOT_EXPORT_CHUNK_TIMEOUT_MS } from "../limits.ts";
+import { alreadyIteratedError } from "../validation.ts";
 
 export interface SnapshotDownloadOptions {
   readonly context: SenderContext;
@@ -47,11 +48,7 @@ export class SnapshotDownload implements AsyncIterable<Bytes> {
   }
 
   [Symbol.asyncIterator](): AsyncIterator<Bytes> {
-    if (this.#iterated)
-      throw new EngineError("INVALID_ARGUMENT", "a snapshot can be iterated only once", {
-        argument: "snapshot",
-        reason: "already iterated",
-      });
+    if (this.#iterated) throw alreadyIteratedError("snapshot");
     this.#iterated = true;
     return this.#chunks();
   }

@@ -14,11 +14,10 @@ export interface RevisionInfo {
 }
 
 export async function revisionAt(context: SenderContext, time: Date | string, options: CallOptions = {}): Promise<Revision> {
-  checkOptions(options, CALL_OPTIONS, "options");
+  const { signal, timeoutMs } = context.checkCall(options);
   const timeMs = parseTime(time, "time", context.clock.wallNow());
-  const timeoutMs = context.timeout(options.timeoutMs, options.signal);
   const request = context.calls.request<"revisionAt">(timeoutMs, (call) => ({ kind: "revisionAt", call, timeMs, timeoutMs }));
-  return (await context.cancellable(options.signal, request.call, request.reply)).revision;
+  return (await context.cancellable(signal, request.call, request.reply)).revision;
 }
 
 export async function timeOf(context: SenderContext, revision: Revision, options: CallOptions = {}): Promise<Date | undefined> {

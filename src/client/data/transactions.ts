@@ -8,11 +8,10 @@ import { EngineError } from "../../errors.ts";
 import { txnPermissions } from "../../core/kv/commands/command-permissions.ts";
 import { rejectWithCallerStack } from "../../host/caller-stack.ts";
 import { withDeniedKeys } from "../calls/auth-errors.ts";
-import { checkOptions } from "../validation.ts";
-import { CALL_OPTIONS, type SenderContext } from "../calls/client-context.ts";
+import type { SenderContext } from "../calls/client-context.ts";
 import { writeResultTooLargeError, packingError } from "../calls/rejection-errors.ts";
 import type { WriteWaiter } from "../calls/call-sender.ts";
-import type { CallOptions, KeyMeta } from "../kv.ts";
+import type { CallOptions } from "../kv.ts";
 import { createKeyMeta, createKeyValue } from "../decoded-kv.ts";
 import { toTxnCommand, type Aborts } from "../calls/txn-arguments.ts";
 
@@ -23,68 +22,49 @@ interface AnyTxnResult {
   readonly results: readonly unknown[];
 }
 
-/** One per engine. */
-export class LocalTransactions {
-  readonly #context: SenderContext;
-
-  constructor(context: SenderContext) {
-    this.#context = context;
-  }
-
-  /** `txn` is validated against the public type at runtime. */
-  txn(txn: unknown, options?: CallOptions): Promise<AnyTxnResult> {
-    try {
-      if (options === undefined) return this.#run(txn, this.#context.settings.timeoutMs, undefined);
-      checkOptions(options, CALL_OPTIONS, "options");
-      const { signal } = options;
-      const timeoutMs = this.#context.timeout(options.timeoutMs, signal);
-      return this.#run(txn, timeoutMs, signal);
-    } catch (error) {
-      return Promise.reject(error as Error);
-    }
-  }
-
-  #run(input: unknown, timeoutMs: number, signal: AbortSignal | undefined): Promise<AnyTxnResult> {
+/** `input` is validated against the public type at runtime. */
+export function runTransaction(context: SenderContext, input: unknown, options?: CallOptions): Promise<AnyTxnResult> {
+  try {
+    const call = options === undefined ? undefined : context.checkCall(options);
     const aborts: Aborts = [];
     const txn = toTxnCommand(input, aborts);
-    const result = this.#trySend(txn, timeoutMs, signal);
+    const result = send(context, txn, call?.timeoutMs ?? context.settings.timeoutMs, call?.signal);
     if (aborts.length === 0) return result;
     return result.catch((error: unknown) => {
       throw (EngineError.is(error, "REJECTED") ? aborts[error.details.tag ?? -1]?.() : undefined) ?? error;
     });
+  } catch (error) {
+    return Promise.reject(packingError(error) as Error);
   }
+}
 
-  #trySend(txn: TxnCommand, timeoutMs: number, signal: AbortSignal | undefined): Promise<AnyTxnResult> {
-    try {
-      return this.#send(txn, timeoutMs, signal);
-    } catch (error) {
-      throw packingError(error);
-    }
+function send(
+  context: SenderContext,
+  txn: TxnCommand,
+  timeoutMs: number,
+  signal: AbortSignal | undefined,
+): Promise<AnyTxnResult> {
+  const { settings, calls } = context;
+  const packed = packTxn(txn, settings.maxTxnOps);
+  if (isReadOnly(txn)) {
+    const { call, reply } = calls.readTxn(packed.slice(), { consistency: "linearizable", minRevision: 0, timeoutMs });
+    return context.cancellable(signal, call, reply).then(({ results }) => {
+      const reader = new ResultReader(results);
+      reader.next();
+      return readTxnResult(txn, reader, calls.maxResultBytes);
+    });
   }
-
-  #send(txn: TxnCommand, timeoutMs: number, signal: AbortSignal | undefined): Promise<AnyTxnResult> {
-    const { settings, calls } = this.#context;
-    const packed = packTxn(txn, settings.maxTxnOps);
-    if (isReadOnly(txn)) {
-      const { call, reply } = calls.readTxn(packed.slice(), { consistency: "linearizable", minRevision: 0, timeoutMs });
-      return this.#context.cancellable(signal, call, reply).then(({ results }) => {
-        const reader = new ResultReader(results);
-        reader.next();
-        return readTxnResult(txn, reader, calls.maxResultBytes);
-      });
-    }
-    if (signal === undefined) {
-      const waiter = new TxnWaiter(txn, calls.maxResultBytes);
-      calls.beginWrite(timeoutMs).txn(packed, isWideTxn(txn));
-      calls.finishWrite(waiter);
-      return waiter.promise;
-    }
-    return this.#context.command(
-      { signal, timeoutMs, enrichError: (error) => withDeniedKeys(error, () => txnPermissions(txn)) },
-      (batch) => batch.txn(packed, isWideTxn(txn)),
-      (result) => readTxnResult(txn, result, calls.maxResultBytes),
-    );
+  if (signal === undefined) {
+    const waiter = new TxnWaiter(txn, calls.maxResultBytes);
+    calls.beginWrite(timeoutMs).txn(packed, isWideTxn(txn));
+    calls.finishWrite(waiter);
+    return waiter.promise;
   }
+  return context.command(
+    { signal, timeoutMs, enrichError: (error) => withDeniedKeys(error, () => txnPermissions(txn)) },
+    (batch) => batch.txn(packed, isWideTxn(txn)),
+    (result) => readTxnResult(txn, result, calls.maxResultBytes),
+  );
 }
 
 /** Settles one transaction. A class, to avoid allocating closures per transaction. */
@@ -154,9 +134,7 @@ function readOpResults(ops: readonly TxnCommandOp[], reader: OpResultReader): re
       case "abort":
         return undefined;
       case "range": {
-        const createKv: (kv: Parameters<typeof createKeyValue>[0]) => KeyMeta = op.request.keysOnly
-          ? createKeyMeta
-          : createKeyValue;
+        const createKv = op.request.keysOnly ? createKeyMeta : createKeyValue;
         return { kvs: reader.kvs().map(createKv), more: reader.more, count: reader.number, revision };
       }
       case "txn": {

@@ -53,36 +53,32 @@ export class LocalWrites {
     value: Value | undefined,
     options: PutOptions & { readonly ignoreValue?: true | undefined },
   ): Promise<PutResult> {
-    try {
-      checkOptions(options, KNOWN_PUT, "options");
-      // Read the options once, before encoding the key, because a getter could reenter this engine.
-      const { ttlMs, prevKv, ignoreLease, ignoreValue, signal } = options;
-      checkNumber(ttlMs, "ttlMs", { min: 1, max: TTL_MS_MAX });
-      checkFlag(prevKv, "prevKv");
-      checkFlag(ignoreLease, "ignoreLease");
-      checkFlag(ignoreValue, "ignoreValue");
-      if (ignoreValue === true && value !== undefined)
-        throw invalidArgument("value", "must be undefined with ignoreValue, which keeps the current value");
-      const lease = toLeaseId(options.lease);
-      const timeoutMs = this.#context.timeout(options.timeoutMs, signal);
-      const keyBytes = toKey(key);
-      const valueBytes = ignoreValue === true ? EMPTY : toValue(value!);
-      const { maxResultBytes } = this.#context.calls;
-      return this.#context.command(
-        { signal, timeoutMs, enrichError: (error) => enrichWriteError(error, key, lease) },
-        (batch) => batch.put(keyBytes, valueBytes, { ttlMs, prevKv, lease, ignoreLease, ignoreValue }),
-        (result) => {
-          if (result.truncated)
-            throw writeResultTooLargeError(
-              `key was written at revision ${result.revision}, but the previous values`,
-              maxResultBytes,
-            );
-          return readPutResult(result);
-        },
-      );
-    } catch (error) {
-      return Promise.reject(error as Error);
-    }
+    checkOptions(options, KNOWN_PUT, "options");
+    // Read the options once, before encoding the key, because a getter could reenter this engine.
+    const { ttlMs, prevKv, ignoreLease, ignoreValue, signal } = options;
+    checkNumber(ttlMs, "ttlMs", { min: 1, max: TTL_MS_MAX });
+    checkFlag(prevKv, "prevKv");
+    checkFlag(ignoreLease, "ignoreLease");
+    checkFlag(ignoreValue, "ignoreValue");
+    if (ignoreValue === true && value !== undefined)
+      throw invalidArgument("value", "must be undefined with ignoreValue, which keeps the current value");
+    const lease = toLeaseId(options.lease);
+    const timeoutMs = this.#context.timeout(options.timeoutMs, signal);
+    const keyBytes = toKey(key);
+    const valueBytes = ignoreValue === true ? EMPTY : toValue(value!);
+    const { maxResultBytes } = this.#context.calls;
+    return this.#context.command(
+      { signal, timeoutMs, enrichError: (error) => enrichWriteError(error, key, lease) },
+      (batch) => batch.put(keyBytes, valueBytes, { ttlMs, prevKv, lease, ignoreLease, ignoreValue }),
+      (result) => {
+        if (result.truncated)
+          throw writeResultTooLargeError(
+            `key was written at revision ${result.revision}, but the previous values`,
+            maxResultBytes,
+          );
+        return readPutResult(result);
+      },
+    );
   }
 
   delete(target: Target, options: DeleteOptions = {}): Promise<DeleteResult> {

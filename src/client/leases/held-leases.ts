@@ -5,24 +5,19 @@
 import type { Caller } from "../../core/kv/auth/caller.ts";
 import type { Timer } from "../../host/clock.ts";
 import { AppHeartbeat } from "../../protocol/leases/application-heartbeat.ts";
-import type { LeaseDeadline, ClockReading } from "../../protocol/leases/lease-deadline.ts";
+import type { ClockReading } from "../../protocol/leases/lease-deadline.ts";
 import type { ClientContext } from "../calls/client-context.ts";
-import type { CallOptions, LeaseId } from "../kv.ts";
+import type { LeaseId } from "../kv.ts";
 import type { Lease } from "../lease.ts";
-import { LocalLease } from "./local-lease.ts";
+import { LocalLease, type LocalLeaseDependencies } from "./local-lease.ts";
 import { APP_PULSE_INTERVAL_MS_MAX } from "../limits.ts";
 
-interface GrantedLease {
-  readonly id: LeaseId;
-  readonly ttlMs: number;
-  readonly slot: LeaseDeadline;
+interface GrantedLease extends Omit<LocalLeaseDependencies, "clock" | "stopKeepAlive"> {
   readonly sentAt: ClockReading;
   readonly keepAlive: boolean;
   readonly maxAppLagMs: number;
   /** Undefined for the application. */
   readonly caller: Caller | undefined;
-  readonly renew: (options: CallOptions) => Promise<{ readonly ttlMs: number; readonly sentAt: ClockReading }>;
-  readonly revoke: (options: CallOptions) => Promise<void>;
 }
 
 /** One per engine. */
@@ -53,16 +48,12 @@ export class HeldLeases {
   }
 
   hold(lease: GrantedLease): Lease {
-    const { id, ttlMs, slot, sentAt, keepAlive, maxAppLagMs, caller, renew, revoke } = lease;
+    const { id, ttlMs, slot, sentAt, keepAlive, maxAppLagMs, caller } = lease;
     const { calls, clock } = this.#context;
     const keepAliveId = keepAlive && !this.#context.isClosed ? calls.newId() : undefined;
     const handle = new LocalLease({
-      id,
-      ttlMs,
-      slot,
+      ...lease,
       clock,
-      renew,
-      revoke,
       stopKeepAlive: () => {
         if (keepAliveId === undefined || !this.#keptAlive.delete(keepAliveId)) return;
         this.#keptAliveIds.delete(id);
@@ -75,7 +66,7 @@ export class HeldLeases {
     this.#keptAliveIds.add(id);
     this.#heartbeat.beat(clock.now());
     this.#heartbeatIntervalMs = Math.min(this.#heartbeatIntervalMs, maxAppLagMs / 4);
-    this.#startHeartbeat();
+    this.#heartbeatTimer ??= this.#scheduleHeartbeat();
     const { buffer } = this.#heartbeat;
     calls.send({
       kind: "keepAlive",
@@ -112,10 +103,6 @@ export class HeldLeases {
     this.#keptAlive.clear();
     this.#keptAliveIds.clear();
     for (const handle of leases) handle.onEngineClosed();
-  }
-
-  #startHeartbeat(): void {
-    this.#heartbeatTimer ??= this.#scheduleHeartbeat();
   }
 
   #scheduleHeartbeat(): Timer {

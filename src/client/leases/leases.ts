@@ -1,7 +1,7 @@
 /** Implements the lease calls. Leases held by this application are tracked in held-leases.ts. */
 import { leaseFromWords } from "../../core/kv/table/lease-id.ts";
 import { unpackLeaseKeys } from "../../core/kv/reads/lease-reads.ts";
-import { EngineError, invalidArgument, withOverallTimeout } from "../../errors.ts";
+import { EngineError, invalidArgument, withOverallTimeout, overLimitError } from "../../errors.ts";
 import { randomLeaseId, type Random } from "../../host/random.ts";
 import { LeaseDeadline, readClocks, type ClockReading } from "../../protocol/leases/lease-deadline.ts";
 import { RETRY_AFTER_RESOURCE_MS } from "../../host/limits.ts";
@@ -40,11 +40,8 @@ export class LocalLeases implements Leases {
     if (ttlMs === undefined) throw invalidArgument("ttlMs", "is required");
     checkLeaseTiming({ ttlMs, maxAppLagMs }, keepAlive ? settings.minKeepAliveTtlMs : 1);
     if (keepAlive && this.#heldLeases.count >= KEEP_ALIVE_LEASES_MAX) {
-      throw new EngineError("OVERLOADED", `too many kept-alive leases on this engine (limit ${KEEP_ALIVE_LEASES_MAX})`, {
-        limit: "keepAliveLeases",
-        max: KEEP_ALIVE_LEASES_MAX,
-        retryAfterMs: RETRY_AFTER_RESOURCE_MS,
-      });
+      const message = `too many kept-alive leases on this engine (limit ${KEEP_ALIVE_LEASES_MAX})`;
+      throw overLimitError(message, "keepAliveLeases", KEEP_ALIVE_LEASES_MAX, RETRY_AFTER_RESOURCE_MS);
     }
     const timeoutMs = this.#context.timeout(options.timeoutMs, signal);
     const deadline = clock.now() + timeoutMs;
@@ -70,7 +67,7 @@ export class LocalLeases implements Leases {
         keepAlive,
         maxAppLagMs,
         caller: this.#caller,
-        renew: (callOptions) => this.renewWithSendTime(id, callOptions),
+        renew: (callOptions) => this.renew(id, callOptions),
         revoke: (callOptions) => this.revoke(id, callOptions),
       });
       // The node must learn of the lease before the caller can block this thread. The await lets
@@ -105,10 +102,9 @@ export class LocalLeases implements Leases {
   }
 
   async list(options: CallOptions = {}): Promise<readonly LeaseId[]> {
-    checkOptions(options, CALL_OPTIONS, "options");
-    const timeoutMs = this.#context.timeout(options.timeoutMs, options.signal);
+    const { signal, timeoutMs } = this.#context.checkCall(options);
     const { call, reply } = this.#context.calls.leases(timeoutMs);
-    const { count, idHigh, idLow } = await this.#context.cancellable(options.signal, call, reply);
+    const { count, idHigh, idLow } = await this.#context.cancellable(signal, call, reply);
     return Array.from({ length: count }, (_, i) => leaseFromWords(idHigh[i]!, idLow[i]!)!);
   }
 
@@ -125,17 +121,9 @@ export class LocalLeases implements Leases {
   }
 
   async renew(id: LeaseId, options: CallOptions = {}): Promise<{ readonly ttlMs: number }> {
-    const { ttlMs } = await this.renewWithSendTime(toLeaseId(id), options);
-    return { ttlMs };
-  }
-
-  /** Like renew(), but also returns when the keep-alive was sent. */
-  async renewWithSendTime(id: LeaseId, options: CallOptions): Promise<{ readonly ttlMs: number; readonly sentAt: ClockReading }> {
-    checkOptions(options, CALL_OPTIONS, "options");
-    const { signal } = options;
-    const timeoutMs = this.#context.timeout(options.timeoutMs, signal);
-    const sentAt = readClocks(this.#context.clock);
-    return { ttlMs: await this.#renew(id, timeoutMs, signal), sentAt };
+    const lease = toLeaseId(id);
+    const { signal, timeoutMs } = this.#context.checkCall(options);
+    return { ttlMs: await this.#renew(lease, timeoutMs, signal) };
   }
 
   async #renew(id: LeaseId, timeoutMs: number, signal: AbortSignal | undefined): Promise<number> {
@@ -149,10 +137,7 @@ export class LocalLeases implements Leases {
   }
 
   async revoke(id: LeaseId, options: CallOptions = {}): Promise<void> {
-    checkOptions(options, CALL_OPTIONS, "options");
-    const { signal } = options;
     const lease = toLeaseId(id);
-    const timeoutMs = this.#context.timeout(options.timeoutMs, signal);
-    await this.#context.command({ signal, timeoutMs }, (batch) => batch.revokeLease(lease));
+    await this.#context.command(this.#context.checkCall(options), (batch) => batch.revokeLease(lease));
   }
 }

@@ -1,19 +1,18 @@
 /** The holder's handle on a lease. leases.ts decides how it is kept alive. */
 import { EngineError } from "../../errors.ts";
-import type { Clock } from "../../host/clock.ts";
-import type { LeaseDeadline, ClockReading } from "../../protocol/leases/lease-deadline.ts";
+import type { Clock, Timer } from "../../host/clock.ts";
+import { type LeaseDeadline, readClocks } from "../../protocol/leases/lease-deadline.ts";
 import type { CallOptions, LeaseId } from "../kv.ts";
 import { LEASE_CLOSE_TIMEOUT_MS } from "../limits.ts";
 import type { Lease } from "../lease.ts";
-import { HoldDeadline } from "./hold-deadline.ts";
 
 export interface LocalLeaseDependencies {
   readonly id: LeaseId;
   readonly ttlMs: number;
-  /** The lease's deadline in shared memory, which must already be set. */
+  /** The lease's deadline in shared memory, which must already be set. The renewer advances it. */
   readonly slot: LeaseDeadline;
   readonly clock: Clock;
-  renew(options: CallOptions): Promise<{ readonly ttlMs: number; readonly sentAt: ClockReading }>;
+  renew(options: CallOptions): Promise<{ readonly ttlMs: number }>;
   revoke(options: CallOptions): Promise<void>;
   /** Stops the keep-alives. */
   stopKeepAlive(): void;
@@ -23,48 +22,81 @@ export class LocalLease implements Lease {
   readonly id: LeaseId;
   readonly ttlMs: number;
   readonly #deps: LocalLeaseDependencies;
-  readonly #deadline: HoldDeadline;
+  readonly #controller = new AbortController();
+  #timer: Timer | undefined;
+  #lostReason: string | undefined;
   #closing: Promise<void> | undefined;
 
   constructor(deps: LocalLeaseDependencies) {
-    const { id, ttlMs, slot, clock } = deps;
-    this.id = id;
-    this.ttlMs = ttlMs;
+    this.id = deps.id;
+    this.ttlMs = deps.ttlMs;
     this.#deps = deps;
-    this.#deadline = new HoldDeadline({ slot, clock, details: { resource: "lease", name: id } });
+    this.#check();
   }
 
   get signal(): AbortSignal {
-    return this.#deadline.signal;
+    return this.#controller.signal;
+  }
+
+  get #isLost(): boolean {
+    return this.#lostReason !== undefined;
   }
 
   remainingMs(): number {
-    return this.#deadline.remainingMs();
+    return this.#isLost ? 0 : this.#deps.slot.remainingMs(readClocks(this.#deps.clock));
   }
 
   throwIfLost(): void {
-    this.#deadline.throwIfLost();
+    if (this.remainingMs() === 0) this.#markLost();
+    if (this.#lostReason !== undefined) throw this.#lostError(this.#lostReason);
+  }
+
+  /** Aborts the signal if the deadline has passed, and otherwise schedules another check at the deadline. */
+  #check(): void {
+    this.#timer?.cancel();
+    if (this.#isLost) return;
+    const remainingMs = this.remainingMs();
+    if (remainingMs === 0) {
+      this.#markLost();
+      return;
+    }
+    this.#timer = this.#deps.clock.setTimer(remainingMs, () => this.#check());
+    this.#timer.unref?.();
+  }
+
+  /** Marks the lease as lost regardless of the deadline. Only the first call has any effect. */
+  #markLost(reason = "not renewed in time"): void {
+    if (this.#isLost) return;
+    this.#timer?.cancel();
+    this.#deps.slot.markLost();
+    this.#lostReason = reason;
+    this.#controller.abort(this.#lostError(this.#lostReason));
+  }
+
+  #lostError(reason: string): EngineError<"LOST"> {
+    return new EngineError("LOST", `lease ${this.id} was lost: ${reason}`, { resource: "lease", name: this.id });
   }
 
   async renew(options: CallOptions = {}): Promise<{ readonly ttlMs: number }> {
     this.throwIfLost();
     try {
-      const { ttlMs, sentAt } = await this.#deps.renew(options);
+      const sentAt = readClocks(this.#deps.clock);
+      const { ttlMs } = await this.#deps.renew(options);
       this.#deps.slot.extend(sentAt, ttlMs);
-      this.#deadline.check();
+      this.#check();
       this.throwIfLost();
       return { ttlMs };
     } catch (error) {
       if (!EngineError.is(error, "NOT_FOUND")) throw error;
       this.onLost();
-      throw this.#deadline.lostError("not found in the cluster");
+      throw this.#lostError("not found in the cluster");
     }
   }
 
   async revoke(options: CallOptions = {}): Promise<void> {
     // Stop the keep-alives first, because others may take over as soon as the revocation is sent.
     this.#deps.stopKeepAlive();
-    this.#deadline.markLost("revoked by its holder");
+    this.#markLost("revoked by its holder");
     try {
       await this.#deps.revoke(options);
     } catch (error) {
@@ -99,15 +131,15 @@ export class LocalLease implements Lease {
    */
   onLost(): void {
     this.#deps.stopKeepAlive();
-    this.#deadline.markLost("expired or revoked");
+    this.#markLost("expired or revoked");
   }
 
   onEngineClosed(): void {
-    this.#deadline.markLost("engine was closed");
+    this.#markLost("engine was closed");
   }
 
   /** Checks the deadline if at most `withinMs` remain. */
   checkIfExpiring(withinMs: number): void {
-    if (this.#deadline.remainingMs() <= withinMs) this.#deadline.check();
+    if (this.remainingMs() <= withinMs) this.#check();
   }
 }

@@ -5,7 +5,6 @@
 import { decodeText } from "../../host/text.ts";
 import type { WatchUpdate } from "../../protocol/messages.ts";
 import { decodeWatchEvent, type UnpackedEvent } from "../../core/kv/watches/event.ts";
-import { decodeKv, type UnpackedKv } from "../../core/kv/table/packed-kv.ts";
 import type { WatchBatch, WatchEvent } from "../watch.ts";
 import { createKeyValueWithKey, createDeleteEvent } from "../decoded-kv.ts";
 import { FEED_ENTRY_OVERHEAD_BYTES } from "../limits.ts";
@@ -42,18 +41,6 @@ export class FeedEntry {
     return (
       FEED_ENTRY_OVERHEAD_BYTES + this.message.bytes.byteLength + (this.response === undefined ? 0 : this.response.encoded.length)
     );
-  }
-
-  /** For "reset" only. The result contains views. */
-  kvs(): UnpackedKv[] {
-    const { bytes, count } = this.message;
-    const kvs: UnpackedKv[] = [];
-    for (let i = 0, offset = 0; i < count; i++) {
-      const kv = decodeKv(bytes, offset);
-      offset = kv.next;
-      kvs.push(kv);
-    }
-    return kvs;
   }
 
   /** Returns the entry minus its first `skipCount` events, or undefined if none remain. */

@@ -533,14 +533,11 @@ export class WatchFeed {
 
   /** Returns the subscriber's next complete revisions from the log, up to the usual credit. */
   #nextEvents({ position, deliveredRevision }: FeedSubscriber): readonly FeedEntry[] {
+    if (position < this.#firstPosition) return [];
     const entries: FeedEntry[] = [];
     let completeCount = 0;
     let bytes = 0;
-    for (
-      let nextPosition = Math.max(position, this.#firstPosition);
-      position >= this.#firstPosition && nextPosition < this.head;
-      nextPosition++
-    ) {
+    for (let nextPosition = position; nextPosition < this.head; nextPosition++) {
       const entry = this.entry(nextPosition);
       const { type, revision, more } = entry.message;
       bytes += creditOf(entry);

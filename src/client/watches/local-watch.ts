@@ -3,14 +3,15 @@ import { EngineError } from "../../errors.ts";
 import { removeSharedAbortListener, addSharedAbortListener } from "../../host/abort-listeners.ts";
 import { rejectWithCallerStack } from "../../host/caller-stack.ts";
 import { cloneError } from "../calls/calls.ts";
-import { CALL_OPTIONS, type SenderContext } from "../calls/client-context.ts";
-import { checkOptions } from "../validation.ts";
+import type { SenderContext } from "../calls/client-context.ts";
+import { alreadyIteratedError } from "../validation.ts";
 import type { CallOptions, KeyValue, Revision } from "../kv.ts";
 import type { Watch, WatchBatch } from "../watch.ts";
 import { createKeyValue } from "../decoded-kv.ts";
 import type { WatchFeed, WatchReader } from "./feed.ts";
 import type { FeedEntry } from "./feed-entry.ts";
 import type { FeedSubscription } from "./feed-subscriber.ts";
+import { decodeKvs } from "../../core/kv/table/packed-kv.ts";
 
 /** Resolves a next() call. Given a promise, the call adopts its outcome. */
 type Waiter = (result: IteratorResult<WatchBatch> | PromiseLike<never>) => void;
@@ -65,8 +66,7 @@ export class LocalWatch implements Watch, WatchReader {
   }
 
   async requestProgress(options: CallOptions = {}): Promise<void> {
-    checkOptions(options, CALL_OPTIONS, "options");
-    this.#context.timeout(options.timeoutMs, options.signal);
+    this.#context.checkCall(options);
     if (this.#endReason !== undefined) throw this.#endError();
     this.#subscriber?.requestProgress();
   }
@@ -81,11 +81,7 @@ export class LocalWatch implements Watch, WatchReader {
   }
 
   [Symbol.asyncIterator](): AsyncIterator<WatchBatch> {
-    if (this.#iterated)
-      throw new EngineError("INVALID_ARGUMENT", "a watch can be iterated only once", {
-        argument: "watch",
-        reason: "already iterated",
-      });
+    if (this.#iterated) throw alreadyIteratedError("watch");
     this.#iterated = true;
     return {
       next: () => this.#next(),
@@ -145,11 +141,11 @@ export class LocalWatch implements Watch, WatchReader {
 
   /** Returns undefined until the reset is complete. */
   #collectReset(entry: FeedEntry): WatchBatch | undefined {
-    const { revision, reason, more } = entry.message;
+    const { revision, reason, more, bytes, count } = entry.message;
     // A different revision means that the reset restarted, so discard the earlier parts.
     if (this.#resetRevision !== revision) this.#resetKvs = [];
     this.#resetRevision = revision;
-    for (const kv of entry.kvs()) this.#resetKvs.push(createKeyValue(kv));
+    for (const kv of decodeKvs(bytes, 0, count)) this.#resetKvs.push(createKeyValue(kv));
     if (more) return undefined;
     const kvs = this.#resetKvs;
     this.#resetKvs = [];
@@ -176,25 +172,19 @@ export class LocalWatch implements Watch, WatchReader {
     this.#finish(new EngineError("COMPACTED", message, { compactRevision }));
   }
 
-  onEnd(error: EngineError): void {
+  onEnd(reason: EngineError | "closed"): void {
     if (this.#endReason !== undefined) return;
-    this.#endReason = error;
-    this.#onEnded();
+    this.#endReason = reason;
+    if (this.#signal !== undefined) removeSharedAbortListener(this.#signal, this.#onAbort);
+    for (const { reject } of this.#readyWaiters.splice(0)) reject(this.#endError());
+    this.#drain();
   }
 
   /** Ends the watch immediately, dropping unconsumed entries. */
   #finish(reason: EngineError | "closed"): void {
     // Even an ended watch may still have unconsumed entries.
     this.#subscriber?.close();
-    if (this.#endReason !== undefined) return;
-    this.#endReason = reason;
-    this.#onEnded();
-  }
-
-  #onEnded(): void {
-    if (this.#signal !== undefined) removeSharedAbortListener(this.#signal, this.#onAbort);
-    for (const { reject } of this.#readyWaiters.splice(0)) reject(this.#endError());
-    this.#drain();
+    this.onEnd(reason);
   }
 
   #endError(): EngineError {

@@ -7,7 +7,7 @@
  * packed events.
  */
 import { mapKey } from "../../core/bytes.ts";
-import { EngineError, fromWire, invalidArgument, type WireError } from "../../errors.ts";
+import { EngineError, fromWire, invalidArgument, type WireError, overLimitError } from "../../errors.ts";
 import { LimitWarning } from "../../host/limit-warning.ts";
 import type { Clock } from "../../host/clock.ts";
 import type { ToNode, WatchUpdate } from "../../protocol/messages.ts";
@@ -44,6 +44,8 @@ const KNOWN_WATCH: ReadonlySet<string> = new Set([
   "signal",
 ]);
 
+type Warn = (message: string, fields: Readonly<Record<string, number>>) => void;
+
 /** One per engine. */
 export class LocalWatches implements FeedOwner, WatchRegistry {
   /** Bytes buffered in all feeds' logs beyond the node's credit, and the limit on them. */
@@ -51,8 +53,9 @@ export class LocalWatches implements FeedOwner, WatchRegistry {
   maxBytes: number = THREAD_WATCH_BYTES_MAX;
   readonly clock: Clock;
   readonly #context: ClientContext;
-  readonly #revision: () => number;
-  readonly #warn: (message: string, fields: Readonly<Record<string, number>>) => void;
+  /** Returns the node's latest applied revision. */
+  readonly revision: () => number;
+  readonly #warn: Warn;
   readonly #feeds = new Map<number, WatchFeed>();
   /** IDs of feeds that the node has not registered yet. */
   readonly #unregisteredIds = new Set<number>();
@@ -75,17 +78,10 @@ export class LocalWatches implements FeedOwner, WatchRegistry {
   #feedsWithCredit: WatchFeed[] = [];
   #feedsToCredit: WatchFeed[] = [];
 
-  /** `revision` returns the node's latest applied revision. */
-  constructor(
-    context: ClientContext,
-    options: {
-      readonly revision: () => number;
-      readonly warn: (message: string, fields: Readonly<Record<string, number>>) => void;
-    },
-  ) {
+  constructor(context: ClientContext, options: { readonly revision: () => number; readonly warn: Warn }) {
     this.#context = context;
     this.clock = context.clock;
-    this.#revision = options.revision;
+    this.revision = options.revision;
     this.#warn = options.warn;
     this.#limitWarning = new LimitWarning(context.settings.maxWatches);
     context.calls.onFlush = () => this.#createCreditMessage();
@@ -125,11 +121,6 @@ export class LocalWatches implements FeedOwner, WatchRegistry {
     return watch;
   }
 
-  /** The node's latest applied revision. */
-  revision(): number {
-    return this.#revision();
-  }
-
   /** The error for new watches once the engine is closed. A failed node rejects them itself. */
   get closedError(): EngineError | undefined {
     return this.#context.isClosed ? new EngineError("CLOSED", "engine is closed", {}) : undefined;
@@ -146,8 +137,7 @@ export class LocalWatches implements FeedOwner, WatchRegistry {
     if (closedError !== undefined) return closedError;
     const { max } = this.#limitWarning;
     if (this.count >= max) {
-      const details = { limit: "maxWatches", max, retryAfterMs: WATCH_LIMIT_RETRY_AFTER_MS };
-      return new EngineError("OVERLOADED", `too many watches on this thread (limit ${max})`, details);
+      return overLimitError(`too many watches on this thread (limit ${max})`, "maxWatches", max, WATCH_LIMIT_RETRY_AFTER_MS);
     }
     const count = ++this.count;
     if (this.#limitWarning.shouldWarn(count)) this.#warn("watch count on this thread is approaching its limit", { count, max });

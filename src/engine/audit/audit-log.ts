@@ -35,7 +35,7 @@ export interface AuditSink {
 /** One per thread of an engine opened with the `audit` option. */
 export class AuditLog {
   readonly shared: SharedAudit;
-  readonly #sink: AuditSink;
+  readonly sink: AuditSink;
   readonly #clock: Clock;
   readonly #member: string;
   readonly #isOmitted: (event: AuditEvent) => boolean;
@@ -51,7 +51,7 @@ export class AuditLog {
 
   constructor(shared: SharedAudit, sink: AuditSink, deps: { readonly clock: Clock; readonly member: string }) {
     this.shared = shared;
-    this.#sink = sink;
+    this.sink = sink;
     this.#clock = deps.clock;
     this.#member = deps.member;
     this.#isOmitted = createOmitFilter(shared.settings.omit);
@@ -98,7 +98,7 @@ export class AuditLog {
     this.#timer?.cancel();
     this.#timer = undefined;
     Atomics.add(this.shared.counts, AUDIT_COUNT.waitingBytes, BigInt(this.#bytes));
-    this.#sink.add(this.#lines);
+    this.sink.add(this.#lines);
     this.#lines = "";
     this.#bytes = 0;
   }
@@ -108,6 +108,6 @@ export class AuditLog {
     if (this.#isClosed) return;
     this.#isClosed = true;
     this.#flush();
-    await this.#sink.close(timeoutMs);
+    await this.sink.close(timeoutMs);
   }
 }

@@ -30,8 +30,6 @@ export interface AuditDependencies {
   readonly warn: (message: string, fields: Readonly<Record<string, string | number>>) => void;
 }
 
-const writers = new WeakMap<AuditLog, AuditWriter>();
-
 /** Creates this thread's audit log. */
 export function createAuditLog({ link, ...settings }: ThreadAuditSettings, deps: AuditDependencies): AuditLog {
   if (link !== undefined) {
@@ -41,14 +39,12 @@ export function createAuditLog({ link, ...settings }: ThreadAuditSettings, deps:
   }
   const counts = new BigInt64Array(new SharedArrayBuffer(Object.keys(AUDIT_COUNT).length * BigInt64Array.BYTES_PER_ELEMENT));
   const writer = new AuditWriter({ settings, counts }, deps);
-  const log = new AuditLog({ settings, counts }, writer, deps);
-  writers.set(log, writer);
-  return log;
+  return new AuditLog({ settings, counts }, writer, deps);
 }
 
 /** Returns the settings for an additional thread. `log` must belong to the writer thread. */
 export function attachAuditLog(log: AuditLog): ThreadAuditSettings {
-  return { ...log.shared.settings, link: { counts: log.shared.counts, port: writers.get(log)!.openPort() } };
+  return { ...log.shared.settings, link: { counts: log.shared.counts, port: (log.sink as AuditWriter).openPort() } };
 }
 
 class AuditWriter implements AuditSink {

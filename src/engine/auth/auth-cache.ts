@@ -15,7 +15,7 @@ import { AuthStore } from "../../core/kv/auth/auth-store.ts";
 import { parseAsciiJson } from "../../core/ascii-json.ts";
 import type { Caller } from "../../core/kv/auth/caller.ts";
 import { requiresAuthorization, authorize, REQUIRES_ADMIN, type RequiredPermission } from "../../core/kv/auth/authorizer.ts";
-import { EngineError } from "../../errors.ts";
+import { EngineError, overLimitError } from "../../errors.ts";
 import type { AuthStaleness, AuthUpdate, CallId, ToNode } from "../../protocol/messages.ts";
 import { assert } from "../../core/assert.ts";
 import { RETRY_AFTER_QUEUE_MS } from "../../host/limits.ts";
@@ -213,8 +213,8 @@ export class AuthCache {
       caller === undefined ? "logins" : this.isAdmin(caller) ? "admins" : caller.user === "" ? "unauthenticated" : "users";
     const max = AUTH_CACHE_WAITING_MAX[kind];
     if (this.#waiterCounts[kind] >= max) {
-      const details = { limit: "pendingAuthorizations", max, retryAfterMs: RETRY_AFTER_QUEUE_MS };
-      throw new EngineError("OVERLOADED", `too many calls are waiting for authorization (limit ${max})`, details);
+      const message = `too many calls are waiting for authorization (limit ${max})`;
+      throw overLimitError(message, "pendingAuthorizations", max, RETRY_AFTER_QUEUE_MS);
     }
     this.#waiterCounts[kind]++;
     try {

@@ -78,17 +78,11 @@ export interface PeerTlsOptions {
 }
 
 /** The validated option with its files loaded, as plain data. */
-export interface PeerCertificateConfig {
+export interface PeerCertificateConfig extends Omit<PeerTlsOptions, "cert" | "key" | "ca" | "crl" | "client"> {
   readonly source: CertificateSource;
   readonly current: Certificate;
   /** The certificate for outgoing peer connections, if it is a separate one. */
   readonly client: { readonly source: CertificateSource; readonly current: Certificate } | undefined;
-  readonly serverName: string | undefined;
-  readonly certNames: readonly string[] | undefined;
-  readonly certHosts: readonly string[] | undefined;
-  readonly certUris: readonly string[] | undefined;
-  readonly optional: boolean;
-  readonly rejectUnauthorized: boolean;
 }
 
 /** `host` is the host at which peers reach this member. Throws INVALID_ARGUMENT. */
@@ -180,18 +174,10 @@ export function checkCertUris(uris: readonly string[] | undefined, argument: str
 }
 
 /** Returns the TLS configuration for the transport. */
-export function toPeerTlsConfig({
-  current,
-  client,
-  serverName,
-  certNames: names,
-  certHosts: hosts,
-  certUris: uris,
-  optional,
-  rejectUnauthorized,
-}: PeerCertificateConfig): TlsConfig {
+export function toPeerTlsConfig(config: PeerCertificateConfig): TlsConfig {
+  const { current, client, serverName, optional, rejectUnauthorized } = config;
   const { cert, key, ca, revoked } = current;
-  const rules = certificateRules({ names, hosts, uris, revoked });
+  const rules = certificateRules({ names: config.certNames, hosts: config.certHosts, uris: config.certUris, revoked });
   return {
     cert,
     key,

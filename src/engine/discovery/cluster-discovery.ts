@@ -4,7 +4,7 @@
  * so a restart after a crash is just another step. It takes time, randomness and I/O only from its host, so the
  * simulator runs it as it is.
  */
-import { abortedError } from "../../client/calls/client-context.ts";
+import { throwIfCallAborted } from "../../client/calls/client-context.ts";
 import type { LogRecord } from "../../client/settings.ts";
 import { EngineError, messageOf } from "../../errors.ts";
 import { nextBackoff } from "../../host/backoff.ts";
@@ -19,6 +19,7 @@ import type { Generation, Ledger } from "./ledger.ts";
 import { isPrepared, preparedRevision, ReplicaDirectory, type ReplicaDisk } from "./replica-directory.ts";
 import { Replica, type ReplicaContext } from "./replica.ts";
 import type { PredecessorReader, PredecessorReaderOptions } from "./predecessor-reader.ts";
+import { Cancellation } from "../../host/cancellation.ts";
 
 export interface DiscoveryHost extends Pick<PredecessorReaderOptions, "clock" | "random"> {
   readonly backup: (PredecessorReaderOptions["backup"] & ReplicaContext["backup"]) | undefined;
@@ -69,7 +70,7 @@ class ClusterDiscovery {
     this.#directory.takeBootstrapRequest();
     for (let delayMs = 0; ;) {
       // If the claim has succeeded, only this replica can seal that cluster.
-      if (!this.#hasJustClaimed) this.#checkAborted();
+      if (!this.#hasJustClaimed) throwIfCallAborted(this.#host.discovery.signal);
       this.#hasJustClaimed = false;
       const identity = this.#directory.readIdentity();
       try {
@@ -78,18 +79,13 @@ class ClusterDiscovery {
         delayMs = 0;
       } catch (error) {
         if (!(error instanceof Wait)) throw error;
-        this.#checkAborted();
+        throwIfCallAborted(this.#host.discovery.signal);
         this.#logWait(error.message);
         delayMs = nextBackoff(delayMs, DISCOVERY_POLL_MS_MIN, DISCOVERY_POLL_MS_MAX);
-        await new Promise<void>((resolve) => {
-          const wake = (): void => {
-            timer.cancel();
-            discovery.signal?.removeEventListener("abort", wake);
-            resolve();
-          };
-          const timer = this.#host.clock.setTimer(delayMs, wake);
-          discovery.signal?.addEventListener("abort", wake);
-        });
+        const cancellation = new Cancellation();
+        const undo = cancellation.cancelOnAbort(discovery.signal);
+        await cancellation.sleep(this.#host.clock, delayMs);
+        undo();
       }
     }
   }
@@ -222,7 +218,7 @@ class ClusterDiscovery {
       const message = `${ledger.url} ignores conditional writes (If-None-Match), so two replicas could both start a cluster; use a server that honors them`;
       throw new EngineError("UNSUPPORTED", message, { feature: "conditional writes", server: ledger.url });
     }
-    this.#checkAborted();
+    throwIfCallAborted(this.#host.discovery.signal);
     await remote(ledger.claim(number, { clusterId, address: this.#self.peerAddress, revision }));
     this.#hasJustClaimed = true;
   }
@@ -280,7 +276,7 @@ class ClusterDiscovery {
     for (let delayMs = 0; ;) {
       delayMs = nextBackoff(delayMs, DISCOVERY_POLL_MS_MIN, DISCOVERY_POLL_MS_MAX);
       await engine.waitReady({ timeoutMs: delayMs, signal }).catch(() => {}); // The state says why.
-      this.#checkAborted();
+      throwIfCallAborted(this.#host.discovery.signal);
       const { state } = engine;
       if (state.kind === "failed") throw state.error;
       if (state.kind === "removed") return false;
@@ -354,18 +350,8 @@ class ClusterDiscovery {
 
   async #loadPredecessor(ledger: Ledger): Promise<PredecessorReader> {
     const { backup, clock, random, discovery } = this.#host;
-    return new (await import("./predecessor-reader.ts")).PredecessorReader({
-      ledger,
-      backup,
-      clock,
-      random,
-      signal: discovery.signal,
-    });
-  }
-
-  #checkAborted(): void {
-    const { signal } = this.#host.discovery;
-    if (signal?.aborted === true) throw abortedError(signal, false);
+    const module = await import("./predecessor-reader.ts");
+    return new module.PredecessorReader({ ledger, backup, clock, random, signal: discovery.signal });
   }
 
   #isLogDue(key: string): boolean {

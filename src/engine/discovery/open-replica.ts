@@ -10,6 +10,7 @@ import type { EmbeddedEngine } from "../embedded-engine.ts";
 import type { ResolvedOptions } from "../options/engine-options.ts";
 import { discoverCluster, type DiscoveryHost } from "./cluster-discovery.ts";
 import { Ledger } from "./ledger.ts";
+import { callLogger } from "../../client/settings.ts";
 
 export async function openReplica(options: ResolvedOptions, open: DiscoveryHost["open"]): Promise<EmbeddedEngine> {
   const { node, settings } = options;
@@ -46,8 +47,7 @@ export async function openReplica(options: ResolvedOptions, open: DiscoveryHost[
           }),
       },
       open,
-      // Neither a logger that throws nor one that rejects may stop the discovery.
-      log: (record) => void (async () => settings.log?.(record))().catch(() => {}),
+      log: (record) => callLogger(settings.log, record),
     });
     replica.onStopped = closeBuckets;
     return replica.engine;

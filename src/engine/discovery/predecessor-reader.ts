@@ -2,25 +2,22 @@
 import { BACKUP_INDEX_BUMP_MAX } from "../../backup/limits.ts";
 import type { Bucket } from "../../backup/buckets/bucket.ts";
 import { ObjectCodec } from "../../backup/object-codec.ts";
-import { BackupReader } from "../../backup/restore/backup-reader.ts";
+import { BackupReader, type BackupReaderOptions } from "../../backup/restore/backup-reader.ts";
 import { replayPlan, type ReplayedState } from "../../backup/restore/replay.ts";
 import { finishedUploads, planRestore } from "../../backup/restore/restore-plan.ts";
 import { claimRevision } from "../../backup/restore/revision-claim.ts";
 import { highestBy, readTimelines, type Timeline } from "../../backup/timeline.ts";
 import { FEATURE_LEVEL } from "../../core/feature-levels.ts";
-import { dateOf, type Clock } from "../../host/clock.ts";
-import { randomId, type Random } from "../../host/random.ts";
+import { dateOf } from "../../host/clock.ts";
+import { randomId } from "../../host/random.ts";
 import { RECOVERY_REVISION_BUMP } from "../../node/limits.ts";
 import { createMachine } from "../../node/persistence/node-machine.ts";
 import type { Generation, Ledger } from "./ledger.ts";
 import type { StartingState } from "./replica-directory.ts";
 
-export interface PredecessorReaderOptions {
+export interface PredecessorReaderOptions extends Pick<BackupReaderOptions, "clock" | "random" | "signal"> {
   readonly ledger: Ledger;
   readonly backup: { readonly bucket: Bucket; readonly encryptionKey: string | undefined } | undefined;
-  readonly clock: Clock;
-  readonly random: Random;
-  readonly signal: AbortSignal | undefined;
 }
 
 /** Every method rejects as a restore does. */

@@ -6,7 +6,7 @@
 import type { Bucket } from "../../backup/buckets/bucket.ts";
 import { Wakeup } from "../../host/wakeup.ts";
 import { EngineError, messageOf } from "../../errors.ts";
-import type { Clock } from "../../host/clock.ts";
+import { type Clock, raceTimer } from "../../host/clock.ts";
 import { LogRateLimiter } from "../../host/log-rate-limiter.ts";
 import type { NodeOptions } from "../../node/context/node-options.ts";
 import type { NodeStatus } from "../../protocol/messages.ts";
@@ -90,7 +90,7 @@ export class Replica implements Departure {
       }
       return true;
     };
-    if (await this.#within(closeTimeoutMs, attempt()).catch(() => false)) return;
+    if (await raceTimer(this.#clock, closeTimeoutMs, attempt()).catch(() => false)) return;
     const { isSealed, members } = this.status;
     const message =
       isSealed === true
@@ -107,7 +107,7 @@ export class Replica implements Departure {
     if (generation === undefined || backup === undefined) throw new Error("this replica has no backup settings");
     const { calls, settings } = this.#internals.context;
     // A linearizable read, after which the seal is committed and applied.
-    await this.#within(settings.timeoutMs, this.engine.waitReady());
+    await raceTimer(this.#clock, settings.timeoutMs, this.engine.waitReady());
     const { index } = (await calls.members(settings.timeoutMs).reply).members;
     if (!(await EmbeddedEngine.flushBackup(this.engine))) throw new Error("the upload was interrupted");
     await generation.ledger.seal(generation.number, { index, timeMs: Math.floor(this.#clock.wallNow()) });
@@ -128,15 +128,7 @@ export class Replica implements Departure {
       generation?.ledger.removeAddress(clusterId, node.peer!.advertise),
       this.status.isSealed === true ? undefined : calls.changeMember({ what: "remove", id }, node.electionTimeoutMs).reply,
     ]);
-    await this.#within(node.electionTimeoutMs, cleanup);
-  }
-
-  /** Resolves to undefined if the promise takes longer. */
-  #within<T>(timeoutMs: number, promise: Promise<T>): Promise<T | undefined> {
-    return new Promise((resolve, reject) => {
-      const timer = this.#clock.setTimer(timeoutMs, () => resolve(undefined));
-      promise.finally(() => timer.cancel()).then(resolve, reject);
-    });
+    await raceTimer(this.#clock, node.electionTimeoutMs, cleanup);
   }
 
   async #closeOnRemoval(): Promise<void> {

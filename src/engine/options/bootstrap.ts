@@ -66,12 +66,11 @@ export function checkBootstrap(bootstrap: Readonly<Record<string, string>>, loca
   }
   if (entries.length > 1 && peer === undefined)
     throw invalidArgument("peer", "peer.listen is required for a multi-member cluster");
-  if (peer !== undefined) checkLocalAddress({ name, address: bootstrap[name] ?? "", peer });
+  if (peer !== undefined) checkLocalAddress(name, bootstrap[name] ?? "", peer);
 }
 
 /** Peers dial the address in the list, so a member that listened elsewhere would wait for them forever. */
-function checkLocalAddress(local: { readonly name: string; readonly address: string; readonly peer: PeerListener }): void {
-  const { name, address, peer } = local;
+function checkLocalAddress(name: string, address: string, peer: PeerListener): void {
   const { isAdvertised } = peer;
   const configured = parseMemberEndpoints(isAdvertised ? peer.advertise : peer.listen) ?? [];
   const matchesConfigured = (listed: MemberEndpoint): boolean =>

@@ -3,7 +3,7 @@ import { types } from "node:util";
 import { invalidArgument } from "../../errors.ts";
 import type { Clock } from "../../host/clock.ts";
 import type { FromNode, NodePort, ToNode, Opened } from "../../protocol/messages.ts";
-import { checkOptions, describeValue } from "../../client/validation.ts";
+import { describeValue } from "../../client/validation.ts";
 import { CALL_OPTIONS, ClientContext } from "../../client/calls/client-context.ts";
 import { Calls } from "../../client/calls/calls.ts";
 import { postOrFail } from "../../client/calls/post-messages.ts";
@@ -63,10 +63,9 @@ export class EmbeddedRaftNode extends NodeClient implements RaftNode, NodeListen
   }
 
   async propose(command: Uint8Array, options: CallOptions = {}): Promise<ProposeResult> {
-    checkOptions(options, CALL_OPTIONS, "options");
     const bytes = this.#checkBytes(command, "command");
-    const timeoutMs = this.#context.timeout(options.timeoutMs, options.signal);
-    return this.#context.abortable<ProposeResult>(options.signal, true, (resolve, reject) => {
+    const { signal, timeoutMs } = this.#context.checkCall(options);
+    return this.#context.abortable<ProposeResult>(signal, true, (resolve, reject) => {
       this.#calls.propose(bytes, timeoutMs, { onResult: (result, index) => resolve({ index, result }), reject });
     });
   }

@@ -5,7 +5,7 @@
 import { CALL_BATCH_BYTES_MAX } from "../../client/limits.ts";
 import { cloneError, type Calls } from "../../client/calls/calls.ts";
 import type { Freshness } from "../../client/calls/call-sender.ts";
-import { EngineError } from "../../errors.ts";
+import { EngineError, invalidArgument } from "../../errors.ts";
 import type { Consistency, FromNode } from "../../protocol/messages.ts";
 import { OPAQUE_RESULTS_BYTES_MAX, OPAQUE_COMMANDS_MAX } from "../../node/limits.ts";
 import { OpaqueResultReader, OpaqueBatch } from "../../node/user-machine/opaque-commands.ts";
@@ -46,14 +46,12 @@ export class OpaqueCalls {
   /** Copies the bytes immediately. Throws if the call must be rejected. */
   propose(command: Uint8Array, timeoutMs: number, waiter: OpaqueWaiter): void {
     this.#calls.admit();
-    let openBatch = this.#commands;
-    if (openBatch === undefined || !canAppend(openBatch, timeoutMs)) {
-      this.#seal(openBatch);
-      openBatch = { batch: new OpaqueBatch(), waiters: [], timeoutMs, consistency: undefined };
-      this.#commands = openBatch;
+    if (this.#commands === undefined || !canAppend(this.#commands, timeoutMs)) {
+      this.#seal(this.#commands);
+      this.#commands = { batch: new OpaqueBatch(), waiters: [], timeoutMs, consistency: undefined };
     }
-    openBatch.batch.add(command);
-    openBatch.waiters.push(waiter);
+    this.#commands.batch.add(command);
+    this.#commands.waiters.push(waiter);
   }
 
   /** Like propose(), for a query. */
@@ -61,8 +59,7 @@ export class OpaqueCalls {
     this.#calls.admit();
     let openBatch = this.#queries;
     if (
-      openBatch === undefined ||
-      openBatch.consistency !== consistency ||
+      openBatch?.consistency !== consistency ||
       openBatch.maxStalenessMs !== maxStalenessMs ||
       !canAppend(openBatch, timeoutMs)
     ) {
@@ -108,7 +105,8 @@ function deliverResults(message: FromNode, waiters: readonly OpaqueWaiter[]): vo
     const result = results.next();
     if (result === undefined) waiter.reject(missingResultError());
     else if (result.outcome === "ok") waiter.onResult(new Uint8Array(result.bytes), index);
-    else if (result.outcome === "rejected") waiter.reject(queryFailedError(result.bytes));
+    else if (result.outcome === "rejected")
+      waiter.reject(invalidArgument("query", `state machine threw an error: ${new TextDecoder().decode(result.bytes)}`));
     else waiter.reject(resultsTooLargeError(isWrite));
   }
 }
@@ -117,11 +115,6 @@ function missingResultError(): EngineError {
   return new EngineError("INTERNAL", "state machine returned no result for the command", {
     invariant: "every command in a batch has a result",
   });
-}
-
-function queryFailedError(text: Uint8Array): EngineError {
-  const reason = `state machine threw an error: ${new TextDecoder().decode(text)}`;
-  return new EngineError("INVALID_ARGUMENT", `query: ${reason}`, { argument: "query", reason });
 }
 
 /** Creates the error for an oversized response. For a command, it means the command was still applied. */

@@ -10,6 +10,7 @@ import { MEMBER_SETTINGS } from "./member-settings.ts";
 import { parseInitialCluster, parseJoinAddresses, parsePeerSettings } from "./peer-settings.ts";
 import { isServiceLink, parseBooleanFlag, parseSettingValue, SettingError, variableName, type ConfigEntry } from "./setting.ts";
 import { SettingsReader } from "./settings-reader.ts";
+import { callLogger } from "../../client/settings.ts";
 
 /** Settings that only `serve` implements. Ignoring one could start a separate cluster, or an unencrypted one. */
 const SERVER_ONLY: readonly string[] = ["config-file", "discovery-srv", "force-new-cluster", "peer-auto-tls"];
@@ -31,16 +32,11 @@ export async function openWithVariables<T>(
   for (const name of ignored) warnIfMistyped(name, options.log);
   if (used.length === 0) return open(options);
   const { merged, settings } = mergeVariables(options, variables);
-  try {
-    options.log?.({
-      level: "info",
-      message: "read options from the environment",
-      fields: { used: used.join(), ignored: ignored.join() },
-    });
-    for (const { level, text } of settings.notices) options.log?.({ level, message: withVariableNames(text), fields: {} });
-  } catch {
-    // As everywhere, errors of the callback are ignored.
-  }
+  const fields = { used: used.join(), ignored: ignored.join() };
+  callLogger(options.log, { level: "info", message: "read options from the environment", fields });
+  for (const { level, text } of settings.notices)
+    callLogger(options.log, { level, message: withVariableNames(text), fields: {} });
+
   try {
     return await open(merged);
   } catch (error) {
@@ -60,7 +56,7 @@ function warnIfMistyped(variable: string, log: OpenOptions["log"]): void {
   const message = `unrecognized environment variable ${variable}; did you mean ${variableName(match)}?`;
   // The mistake could start a separate cluster, so it is reported even without a logger.
   if (typeof log !== "function") return emitProcessWarning(invalidArgument("env", message));
-  void (async () => log({ level: "warn", message, fields: {} }))().catch(() => {});
+  callLogger(log, { level: "warn", message, fields: {} });
 }
 
 function mergeVariables(

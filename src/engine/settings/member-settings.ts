@@ -76,21 +76,18 @@ export const MEMBER_SETTINGS: readonly Setting[] = [
   {
     name: "replace-after",
     kind: "duration",
-    value: "TIME",
     help: "Replace a voter with a learner after it has been unreachable for this long (0s to disable)",
     defaultValue: "10m",
   },
   {
     name: "remove-after",
     kind: "duration",
-    value: "TIME",
     help: "Remove a learner after it has been unreachable for this long (0s to disable)",
     defaultValue: "24h",
   },
   {
     name: "finish-upgrade-after",
     kind: "duration",
-    value: "TIME",
     help: "Finish an upgrade automatically once all members have run the new version for this long (0s to disable)",
     defaultValue: "24h",
   },
@@ -98,7 +95,6 @@ export const MEMBER_SETTINGS: readonly Setting[] = [
     name: "slow-request-threshold",
     aliases: ["warning-unary-request-duration", "experimental-warning-unary-request-duration"],
     kind: "duration",
-    value: "TIME",
     help: "Log requests that take this long, with where the time went (0s for the default)",
     defaultValue: "300ms",
   },
@@ -262,7 +258,6 @@ export const MEMBER_SETTINGS: readonly Setting[] = [
   {
     name: "wait-for-dir",
     kind: "duration",
-    value: "TIME",
     help: "Time to wait for another process to release data-dir and the ports, up to 1h",
     defaultValue: "0s",
   },

@@ -26,7 +26,7 @@ export function parsePeerSettings(settings: SettingsReader, members: MemberAddre
   const advertisedUrls = parseUrls("initial-advertise-peer-urls");
   const cert = settings.text("peer-cert-file");
   const key = settings.text("peer-key-file");
-  checkBothOrNeither("peer-cert-file", cert, "peer-key-file", key);
+  checkBothOrNeither(settings, "peer-cert-file", "peer-key-file");
   const client = parsePeerClientCert(settings, cert);
   const rules = parseCertRules(settings);
   const [rule] = Object.entries(rules).find(([, value]) => value !== undefined) ?? [];
@@ -80,7 +80,7 @@ function parsePeerClientCert(
 ): NonNullable<PeerOptions["tls"]>["client"] {
   const cert = settings.text("peer-client-cert-file");
   const key = settings.text("peer-client-key-file");
-  checkBothOrNeither("peer-client-cert-file", cert, "peer-client-key-file", key);
+  checkBothOrNeither(settings, "peer-client-cert-file", "peer-client-key-file");
   if (cert === undefined || key === undefined) return undefined;
   if (peerCertFile === undefined)
     throw new SettingError(
@@ -131,16 +131,9 @@ export function checkMutuallyExclusive(firstName: string, firstValue: unknown, s
 }
 
 /** Throws SettingError if only one file of a pair is given. */
-export function checkBothOrNeither(
-  firstName: string,
-  firstValue: string | undefined,
-  secondName: string,
-  secondValue: string | undefined,
-): void {
-  if ((firstValue === undefined) !== (secondValue === undefined))
-    throw new SettingError(
-      `${firstValue === undefined ? secondName : firstName} requires ${firstValue === undefined ? firstName : secondName}`,
-    );
+export function checkBothOrNeither(settings: SettingsReader, first: string, second: string): void {
+  const [hasFirst, hasSecond] = [first, second].map((name) => settings.text(name) !== undefined);
+  if (hasFirst !== hasSecond) throw new SettingError(hasFirst ? `${first} requires ${second}` : `${second} requires ${first}`);
 }
 
 /**
