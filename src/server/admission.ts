@@ -19,6 +19,8 @@ import { FairShare, networkSource } from "../host/fair-share.ts";
 import { GrpcStatus, RpcError, type AdmissionControl, type RequestHeaders, type Ticket, type Verdict } from "../rpc/index.ts";
 import { HttpCredentials } from "./http/credentials.ts";
 import { PUBLIC_REQUEST_BYTES_MAX, PROTECTED_REQUEST_BYTES_MAX, UNAUTHENTICATED_STARTS_PER_ITERATION } from "./limits.ts";
+import { ANONYMOUS } from "../core/kv/auth/caller.ts";
+import { auditDenial } from "../engine/audit/audited-calls.ts";
 
 export interface AdmissionOptions {
   readonly backend: Backend;
@@ -101,7 +103,8 @@ export class RequestAdmission implements AdmissionControl {
       charge: (bytes) => share.grow(bytes),
       release,
       deny: () => {
-        backend.auditUndecoded(peer.address, denial);
+        const caller = { ...ANONYMOUS, address: peer.address };
+        auditDenial(backend.internals.authCache.audit, { caller, operation: "Request", required: [] }, denial);
         const error = denial === undefined ? createTooLargeError() : toWireError(denial);
         return RpcError.is(error) ? error : etcdError("tooManyRequests");
       },

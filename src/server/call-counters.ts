@@ -12,8 +12,10 @@ import { LATENCY_BUCKETS_MS, latencyBucket, type LatencyCounts } from "../engine
 
 /** Number of gRPC status codes, from OK to UNAUTHENTICATED. */
 const STATUS_CODE_COUNT = 17;
-/** The slots that do not belong to a method: bytes received, bytes sent, evictions, and dashboard calls. */
-const COMMON_SLOTS = 4;
+/** The slots that do not belong to a method. */
+export const Total = { receivedBytes: 0, sentBytes: 1, evictions: 2, dashboardCalls: 3 } as const;
+type TotalSlot = (typeof Total)[keyof typeof Total];
+const COMMON_SLOTS = Object.keys(Total).length;
 const BUCKET_COUNT = LATENCY_BUCKETS_MS.length + 1;
 /**
  * Slots per method: started calls, completed calls by status code, the latency histogram, and the
@@ -53,36 +55,12 @@ export class CallCounters {
     this.#threadSlots[slot + BUCKET_COUNT]! += ms;
   }
 
-  recordReceived(bytes: number): void {
-    this.#threadSlots[0]! += bytes;
+  add(total: TotalSlot, amount: number): void {
+    this.#threadSlots[total]! += amount;
   }
 
-  recordSent(bytes: number): void {
-    this.#threadSlots[1]! += bytes;
-  }
-
-  recordEviction(): void {
-    this.#threadSlots[2]!++;
-  }
-
-  recordDashboardCall(): void {
-    this.#threadSlots[3]!++;
-  }
-
-  get dashboardCalls(): number {
-    return this.#sum(3);
-  }
-
-  get evictions(): number {
-    return this.#sum(2);
-  }
-
-  get receivedBytes(): number {
-    return this.#sum(0);
-  }
-
-  get sentBytes(): number {
-    return this.#sum(1);
+  getTotal(total: TotalSlot): number {
+    return this.#sum(total);
   }
 
   getStarted(method: number): number {

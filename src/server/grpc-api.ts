@@ -1,7 +1,6 @@
 /** Assembles all services of a backend into methods for the gRPC server and the JSON gateway. */
-import type { Backend } from "./grpc/backend.ts";
-import { createServedMethods, type ServedMethod, type ServiceHandlers } from "./grpc/handlers.ts";
-import { ServiceContext } from "./grpc/service-context.ts";
+import { serverMethod, type ServedMethod, type ServiceHandlers } from "./grpc/handlers.ts";
+import type { ServiceContext } from "./grpc/service-context.ts";
 import { authService } from "./services/auth.ts";
 import { clusterService } from "./services/cluster.ts";
 import { electionService } from "./services/election.ts";
@@ -18,52 +17,37 @@ import { Guard, type CallerHandler } from "./auth/guard.ts";
 import type { Rule } from "./auth/rule.ts";
 import { RULES } from "./method-permissions.ts";
 import type { Authenticator } from "./auth/authenticator.ts";
-import type { ServiceName } from "../wire/schema/services.ts";
+import { gatewayPathsOf, type MethodRow, type ServiceName } from "../wire/schema/services.ts";
 import type { CallContext } from "../rpc/index.ts";
-import { WATCH_PROGRESS_NOTIFY_MS_DEFAULT } from "./limits.ts";
+import { SERVICES } from "../wire/schema/tables.ts";
+import { throwWireError } from "./grpc/etcd-errors.ts";
 
-/** All services of one server. */
-export interface Api {
-  readonly methods: readonly ServedMethod[];
-  readonly authenticator: Authenticator;
-  /**
-   * Terminates calls that may block indefinitely, such as watches, locks and health checks, so that
-   * their clients fail over to another member.
-   */
-  stop(): void;
-}
-
-/**
- * Creates all services. `clientUrls` returns this member's advertised client URLs, for MemberList.
- * `watchProgressMs` is the idle time after which a watch that requested progress notifications gets
- * one (default: ten minutes). `maxMessageBytes` limits the request size.
- */
-export function createApi(
-  backend: Backend,
-  authenticator: Authenticator,
-  maxMessageBytes: number,
-  clientUrls: () => readonly string[] = (): readonly string[] => [],
-  watchProgressMs: number = WATCH_PROGRESS_NOTIFY_MS_DEFAULT,
-): Api {
-  const context = new ServiceContext(backend, clientUrls, watchProgressMs);
+/** Creates the guarded methods of all services. `maxMessageBytes` limits the request size. */
+export function createMethods(context: ServiceContext, authenticator: Authenticator, maxMessageBytes: number): ServedMethod[] {
+  const { backend } = context;
   const { authCache } = backend.internals;
   authCache.open().catch(() => {}); // The first call retries and surfaces the error.
   const bindService = <Service extends ServiceName>(
     service: Service,
     handlers: ServiceHandlers<Service>,
-    path?: string,
-  ): ServedMethod[] => {
-    const createGuardedHandler: Parameters<typeof createServedMethods>[1] = (name, kind) => {
+    path: string = service,
+  ): ServedMethod[] =>
+    Object.entries(SERVICES[service] as Readonly<Record<string, MethodRow>>).map(([name, row]) => {
+      const [kind, request, response] = row;
       const rule = (RULES[service] as Readonly<Record<string, Rule<never>>>)[name]!;
-      const guard = new Guard(
-        { backend, authenticator },
-        { operation: name, kind, rule, handler: (handlers as Record<string, CallerHandler>)[name]! },
-      );
-      return { handler: (request, call) => guard.serve(request, call as CallContext), isProtected: rule.mode !== "open" };
-    };
-    return createServedMethods(service, createGuardedHandler, path);
-  };
-  const methods = [
+      const handler = withWireErrors((handlers as Record<string, CallerHandler>)[name]!);
+      const guard = new Guard({ backend, authenticator }, { operation: name, kind, rule, handler });
+      return {
+        kind,
+        request,
+        response,
+        method: serverMethod(`/${path}/${name}`, row),
+        paths: gatewayPathsOf(service, name),
+        isProtected: rule.mode !== "open",
+        handler: (input, call) => guard.serve(input, call as CallContext),
+      };
+    });
+  return [
     ...bindService("etcdserverpb.KV", kvService(context)),
     ...bindService("etcdserverpb.Watch", watchService(context)),
     ...bindService("etcdserverpb.Lease", leaseService(context)),
@@ -80,5 +64,15 @@ export function createApi(
     ...bindService("d_engine.server.cluster.ClusterManagementService", clusterManagementService(context)),
     ...bindService("d_engine.remote.Remote", remoteService(context, maxMessageBytes)),
   ];
-  return { methods, authenticator, stop: () => context.stop() };
+}
+
+function withWireErrors(handler: CallerHandler): CallerHandler {
+  return (request, call, caller) => {
+    try {
+      const result = handler(request, call, caller);
+      return result instanceof Promise ? result.catch(throwWireError) : result;
+    } catch (error) {
+      return throwWireError(error);
+    }
+  };
 }

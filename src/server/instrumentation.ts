@@ -4,8 +4,8 @@
  * same event-loop tick.
  */
 import type { ServedMethod } from "./grpc/handlers.ts";
-import { DeferredResponse, RpcError, type DeferredResponseListener } from "../rpc/index.ts";
-import type { CallCounters } from "./call-counters.ts";
+import { GrpcStatus, DeferredResponse, RpcError, type DeferredResponseListener } from "../rpc/index.ts";
+import { Total, type CallCounters } from "./call-counters.ts";
 
 /** gRPC status code names, as the Go implementation spells them in metrics. */
 export const CODE_NAMES: readonly string[] = [
@@ -27,7 +27,6 @@ export const CODE_NAMES: readonly string[] = [
   "DataLoss",
   "Unauthenticated",
 ];
-const UNKNOWN = 2;
 
 /** A millisecond clock that is read at most once per event-loop tick. */
 class CachedClock {
@@ -67,7 +66,7 @@ class CallObserver implements DeferredResponseListener {
   }
 
   onError(error: unknown): void {
-    this.#finish(RpcError.is(error) && error.code < CODE_NAMES.length ? error.code : UNKNOWN);
+    this.#finish(RpcError.is(error) && error.code < CODE_NAMES.length ? error.code : GrpcStatus.UNKNOWN);
   }
 
   #finish(code: number): void {
@@ -85,15 +84,15 @@ export function instrumentMethod(served: ServedMethod, methodIndex: number, coun
     method: {
       ...method,
       decodeRequest: (bytes: Uint8Array): unknown => {
-        counters.recordReceived(bytes.byteLength);
+        counters.add(Total.receivedBytes, bytes.byteLength);
         return method.decodeRequest(bytes);
       },
       encodeResponse: (response: unknown): Uint8Array => {
         const bytes = method.encodeResponse(response);
-        counters.recordSent(bytes.byteLength);
+        counters.add(Total.sentBytes, bytes.byteLength);
         return bytes;
       },
-      onEncoded: (bytes) => counters.recordSent(bytes),
+      onEncoded: (bytes) => counters.add(Total.sentBytes, bytes),
     },
     handler: (input, call) => {
       counters.recordStarted(methodIndex);
@@ -110,16 +109,11 @@ export function instrumentMethod(served: ServedMethod, methodIndex: number, coun
         return result;
       }
       if (result instanceof Promise) {
-        return result.then(
-          (response: unknown) => {
-            observer.onResponse();
-            return response;
-          },
-          (error: unknown) => {
-            observer.onError(error);
-            throw error;
-          },
+        result.then(
+          () => observer.onResponse(),
+          (error: unknown) => observer.onError(error),
         );
+        return result;
       }
       if (isUnary) observer.onResponse();
       return result;

@@ -21,48 +21,37 @@ import { CLIENT_TLS_HANDSHAKE_TIMEOUT_MS, SNIFFING_CONNECTIONS_MAX } from "./lim
 type Log = (level: "warn", message: string, fields: Readonly<Record<string, string | number>>) => void;
 type TcpListenAddress = ListenAddress & { readonly kind: "tcp" };
 
+export interface ListenersOptions {
+  readonly maxConnections: number;
+  /** Enables HTTP/1.1 alongside HTTP/2. */
+  readonly hasHttp: boolean;
+  readonly reserve: DescriptorReserve;
+  readonly unauthenticated: UnauthenticatedConnections;
+  /** All addresses that will be opened. */
+  readonly addresses: readonly ListenAddress[];
+  readonly log: Log;
+}
+
 /** The listeners of one server thread. */
 export class Listeners {
   readonly #rpc: RpcServer;
-  readonly #maxConnections: number;
-  readonly #descriptorReserve: DescriptorReserve;
-  readonly #unauthenticatedConnections: UnauthenticatedConnections;
-  readonly #alpn: string[];
+  readonly #options: ListenersOptions;
   readonly #listeners: NetServer[] = [];
   readonly #tlsServers: TlsServer[] = [];
   readonly #handshakes: HandshakeTracker[] = [];
-  readonly #addresses: readonly ListenAddress[];
   readonly #openedAddresses: ListenAddress[] = [];
   /** Connections to a port for both http and https that have not sent their first bytes. */
   readonly #sniffingSockets = new Set<Socket>();
   readonly #sniffingBudget: FairShare;
-  readonly #log: Log;
   readonly #rejectionLogLimiter = new LogRateLimiter();
   readonly #pipeAuthenticators: PipeAuthenticator[] = [];
   /** The current certificates and client requirements. */
   #tls: ListenerTls | undefined;
 
-  /** `hasHttp` enables HTTP/1.1 alongside HTTP/2. */
-  constructor(
-    rpc: RpcServer,
-    options: {
-      readonly maxConnections: number;
-      readonly hasHttp: boolean;
-      readonly reserve: DescriptorReserve;
-      readonly unauthenticated: UnauthenticatedConnections;
-      /** All addresses that will be opened. */
-      readonly addresses: readonly ListenAddress[];
-      readonly log: Log;
-    },
-  ) {
+  constructor(rpc: RpcServer, options: ListenersOptions) {
     this.#rpc = rpc;
-    this.#maxConnections = options.maxConnections;
-    this.#descriptorReserve = options.reserve;
-    this.#unauthenticatedConnections = options.unauthenticated;
+    this.#options = options;
     this.#sniffingBudget = new FairShare(Math.min(SNIFFING_CONNECTIONS_MAX, Math.ceil(options.unauthenticated.maxCount / 2)));
-    this.#addresses = options.addresses;
-    this.#log = options.log;
-    this.#alpn = options.hasHttp ? ["h2", "http/1.1"] : ["h2"];
   }
 
   /**
@@ -84,10 +73,10 @@ export class Listeners {
       this.#pipeAuthenticators.push(authenticator);
       return createServer((socket) => authenticator.accept(socket, () => this.#accept(socket)));
     }
-    const isMixed = this.#addresses.some((other) => sharePort(other, address));
+    const isMixed = this.#options.addresses.some((other) => sharePort(other, address));
     const listener = address.isSecure && !isMixed ? this.#createTls() : createServer({ noDelay: true });
-    listener.maxConnections = this.#maxConnections;
-    listener.on("connection", (socket: Socket) => this.#descriptorReserve.check(socket));
+    listener.maxConnections = this.#options.maxConnections;
+    listener.on("connection", (socket: Socket) => this.#options.reserve.check(socket));
     if (isMixed) {
       const tlsServer = this.#createTls();
       listener.on("connection", (socket: Socket) => this.#sniff(socket, tlsServer));
@@ -121,12 +110,12 @@ export class Listeners {
   #logRejection(socket: Socket, error: string): void {
     const ip = socket.remoteAddress ?? "unknown";
     const times = this.#rejectionLogLimiter.record(`${ip} ${error}`, performance.now());
-    if (times > 0) this.#log("warn", "rejected connection on client endpoint", { ip, error, times });
+    if (times > 0) this.#options.log("warn", "rejected connection on client endpoint", { ip, error, times });
   }
 
   #accept(socket: Socket): void {
     this.#rpc.accept(socket);
-    if (!socket.destroyed) this.#unauthenticatedConnections.add(socket);
+    if (!socket.destroyed) this.#options.unauthenticated.add(socket);
   }
 
   #createTls(): TlsServer {
@@ -134,14 +123,14 @@ export class Listeners {
       noDelay: true,
       handshakeTimeout: CLIENT_TLS_HANDSHAKE_TIMEOUT_MS,
       ...this.#tls,
-      ALPNProtocols: this.#alpn,
+      ALPNProtocols: this.#options.hasHttp ? ["h2", "http/1.1"] : ["h2"],
     });
     listener.on("tlsClientError", ({ code = "" }: NodeJS.ErrnoException, socket) => {
       // Health checks connect and close without a handshake.
       if (code.startsWith("ERR_SSL")) this.#logRejection(socket, code);
       socket.destroy();
     });
-    this.#handshakes.push(new HandshakeTracker(listener, Math.ceil(this.#unauthenticatedConnections.maxCount / 2)));
+    this.#handshakes.push(new HandshakeTracker(listener, Math.ceil(this.#options.unauthenticated.maxCount / 2)));
     listener.on("secureConnection", (socket) => {
       if (!rejectByCertificateRules(socket, this.#tls)) this.#accept(socket);
     });

@@ -35,13 +35,7 @@ const admin = (mode: AuthorizationMode): Rule<unknown> => ({ mode, requiredPermi
 const isOperation = (): boolean => true;
 const requireRead = (where: Parameters<typeof writePermissions>[0]): readonly RequiredPermission[] => [{ kind: "read", where }];
 
-function toKeyOrInterval({
-  key,
-  range_end: end,
-}: {
-  readonly key: Uint8Array;
-  readonly range_end: Uint8Array;
-}): Parameters<typeof requireRead>[0] {
+function toKeyOrInterval({ key, range_end: end }: Record<"key" | "range_end", Uint8Array>): Parameters<typeof requireRead>[0] {
   if (key.length === 0) throw etcdError("emptyKey");
   return end.length === 0 ? key : readInterval(key, end);
 }

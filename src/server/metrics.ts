@@ -7,7 +7,7 @@ import type { Backend } from "./grpc/backend.ts";
 import type { ServedMethod } from "./grpc/handlers.ts";
 import { counter, gauge, histogram, infoGauge, metric, METRICS_CONTENT_TYPE } from "../engine/metrics/prometheus-format.ts";
 import { ETCD_CLUSTER_VERSION, ETCD_VERSION } from "./grpc/versions.ts";
-import type { CallCounters } from "./call-counters.ts";
+import { Total, type CallCounters } from "./call-counters.ts";
 import { CODE_NAMES, instrumentMethod } from "./instrumentation.ts";
 import { countOpenFiles, maxOpenFiles } from "../host/node-open-files.ts";
 import { METRICS_RENDER_PAUSE_MS } from "./limits.ts";
@@ -18,18 +18,12 @@ const GRPC_TYPES: Readonly<Record<ServedMethod["kind"], string>> = {
   bidi: "bidi_stream",
 };
 
-interface Labels {
-  readonly grpc_type: string;
-  readonly grpc_service: string;
-  readonly grpc_method: string;
-}
-
 /** The metrics of one server. */
 export class Metrics {
   readonly contentType: string = METRICS_CONTENT_TYPE;
-  readonly #counters: CallCounters;
+  readonly counters: CallCounters;
   /** Labels per method, in counter order. */
-  readonly #labels: Labels[] = [];
+  readonly #labels: Readonly<Record<string, string>>[] = [];
   readonly #backend: Backend;
   readonly #isOpen: boolean;
   #currentRender: Promise<unknown> = Promise.resolve();
@@ -42,14 +36,14 @@ export class Metrics {
   constructor(backend: Backend, counters: CallCounters, isOpen: boolean) {
     this.#isOpen = isOpen;
     this.#backend = backend;
-    this.#counters = counters;
+    this.counters = counters;
   }
 
   /** Wraps a method so that its calls are counted. */
   instrument(served: ServedMethod): ServedMethod {
     const [, service = "", name = ""] = served.method.path.split("/");
     const methodIndex = this.#labels.push({ grpc_type: GRPC_TYPES[served.kind], grpc_service: service, grpc_method: name }) - 1;
-    return instrumentMethod(served, methodIndex, this.#counters);
+    return instrumentMethod(served, methodIndex, this.counters);
   }
 
   /**
@@ -75,18 +69,9 @@ export class Metrics {
     return new TextEncoder().encode(text);
   }
 
-  /** Counts an unauthenticated request or connection that was evicted. */
-  onEvicted(): void {
-    this.#counters.recordEviction();
-  }
-
-  onDashboardCall(): void {
-    this.#counters.recordDashboardCall();
-  }
-
   #callMetrics(): string[] {
-    const counters = this.#counters;
-    const started = this.#labels.map((labels, method) => ({ labels: { ...labels }, value: counters.getStarted(method) }));
+    const counters = this.counters;
+    const started = this.#labels.map((labels, method) => ({ labels, value: counters.getStarted(method) }));
     // Export every code, even at zero. A series that first appeared with a failure would not show
     // that failure in its rate.
     const handled = this.#labels.flatMap((labels, method) =>
@@ -95,22 +80,29 @@ export class Metrics {
     const name = "grpc_server_handling_seconds";
     const durations = this.#labels.flatMap((labels, method) => {
       const latency = counters.getLatency(method);
-      return latency.count === 0 ? [] : histogram(name, latency, { ...labels });
+      return latency.count === 0 ? [] : histogram(name, latency, labels);
     });
-    const { receivedBytes, sentBytes } = counters;
     return [
       counter(
         "etcd_network_client_grpc_received_bytes_total",
         "Total number of message bytes received from clients.",
-        receivedBytes,
+        counters.getTotal(Total.receivedBytes),
       ),
-      counter("etcd_network_client_grpc_sent_bytes_total", "Total number of message bytes sent to clients.", sentBytes),
+      counter(
+        "etcd_network_client_grpc_sent_bytes_total",
+        "Total number of message bytes sent to clients.",
+        counters.getTotal(Total.sentBytes),
+      ),
       counter(
         "d_engine_unauthenticated_evictions_total",
         "Unauthenticated requests and connections that were evicted.",
-        counters.evictions,
+        counters.getTotal(Total.evictions),
       ),
-      counter("d_engine_dashboard_calls_total", "Total number of calls from the dashboard.", counters.dashboardCalls),
+      counter(
+        "d_engine_dashboard_calls_total",
+        "Total number of calls from the dashboard.",
+        counters.getTotal(Total.dashboardCalls),
+      ),
       metric("counter", "grpc_server_started_total", "Total number of RPCs started on the server.", started),
       metric("counter", "grpc_server_handled_total", "Total number of RPCs completed on the server, by status code.", handled),
       metric("histogram", name, "Latency of unary RPCs in seconds, by method.", durations),

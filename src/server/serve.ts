@@ -90,11 +90,11 @@ export async function serve(engine: Engine, options: ServeOptions = {}): Promise
     throw toListenError(error, resolved);
   }
   const withdrawAddresses = clientAddresses.add(filterPublishableUrls(clientUrls()));
-  const presented: PresentedCertificate = { tls: resolved.tls, onRenewed: [] };
-  const certificate =
-    resolved.certificate === undefined
-      ? undefined
-      : watchCertificate(engine, resolved.certificate, { first: mainStack, threads, presented });
+  const presented: PresentedCertificate = {
+    tls: resolved.tls,
+    onRenewed: [(tls) => mainStack.setCertificates(tls), (tls) => threads?.setCertificates(tls)],
+  };
+  const certificate = resolved.certificate && watchCertificate(engine, resolved.certificate, presented);
   const server = new RunningServer({
     first: mainStack,
     threads,
@@ -109,17 +109,12 @@ export async function serve(engine: Engine, options: ServeOptions = {}): Promise
 }
 
 /** Rotates the certificate in all server threads. A thread that restarts later gets the latest one. */
-function watchCertificate(
-  engine: Engine,
-  { source, current, policy }: ServerCertificate,
-  targets: Pick<RunningServerParts, "first" | "threads"> & { readonly presented: PresentedCertificate },
-): CertificateHandle {
+function watchCertificate(engine: Engine, certificate: ServerCertificate, presented: PresentedCertificate): CertificateHandle {
+  const { source, current, policy } = certificate;
   const onRenewed = (renewed: Certificate): void => {
     const tls = toListenerTls(renewed, policy);
-    targets.first.setCertificates(tls);
-    targets.threads?.setCertificates(tls);
-    targets.presented.tls = tls;
-    for (const callback of targets.presented.onRenewed) callback(tls);
+    for (const callback of presented.onRenewed) callback(tls);
+    presented.tls = tls;
   };
   return internalsOf(engine)!.certificates.add({ use: "clients", source, current, onRenewed });
 }

@@ -43,11 +43,11 @@ export interface Login {
 
 /** The environment in which an Authenticator runs. */
 export interface AuthenticatorEnvironment {
-  /** Number of server threads that share the machine's cores. Default 1. */
-  readonly serverThreads?: number | undefined;
+  /** Number of server threads that share the machine's cores. */
+  readonly serverThreads: number;
   /** Returns the cluster ID that signed tokens are bound to. */
-  readonly clusterId?: (() => string) | undefined;
-  readonly log?: ((level: "warn", message: string, fields: Readonly<Record<string, string | number>>) => void) | undefined;
+  readonly clusterId: () => string;
+  readonly log: (level: "warn", message: string, fields: Readonly<Record<string, string | number>>) => void;
 }
 
 /** Where a request carries its token or certificate. */
@@ -80,17 +80,13 @@ export class Authenticator {
   readonly #pendingByAddress = new Map<string, number>();
   #pendingCount = 0;
 
-  constructor(
-    authCache: AuthCache,
-    options: ResolvedAuthOptions,
-    { serverThreads, log, clusterId = () => "" }: AuthenticatorEnvironment = {},
-  ) {
+  constructor(authCache: AuthCache, options: ResolvedAuthOptions, { serverThreads, log, clusterId }: AuthenticatorEnvironment) {
     const { signedTokens: source, tokenTtlMs: ttlMs, oidc } = options;
     const clock = createNodeClock();
     const logLimiter = new LogRateLimiter();
     const warn: AuthWarningLogger = (message, reason) => {
       const times = logLimiter.record(`${message} ${reason}`, clock.now());
-      if (times > 0) log?.("warn", message, { reason, times });
+      if (times > 0) log("warn", message, { reason, times });
     };
     const signatures = new SignatureQueue();
     this.#authCache = authCache;
@@ -110,7 +106,7 @@ export class Authenticator {
             signatures,
             warn,
             authStore: () => authCache.authStore,
-            onRejected: (fields) => log?.("warn", "rejected OpenID Connect token", fields),
+            onRejected: (fields) => log("warn", "rejected OpenID Connect token", fields),
           });
   }
 

@@ -32,9 +32,8 @@ import type { ClientContext } from "../../client/calls/client-context.ts";
 import type { Client } from "../../client/client.ts";
 import { createUserClient } from "../../engine/user-client.ts";
 import type { WatchPermissions } from "../../client/watches/watch-authorization.ts";
-import { ANONYMOUS, type Caller } from "../../core/kv/auth/caller.ts";
+import type { Caller } from "../../core/kv/auth/caller.ts";
 import { getUserQuota } from "../../core/kv/auth/user-quota.ts";
-import { auditDenial } from "../../engine/audit/audited-calls.ts";
 import { LocalMaintenance } from "../../client/cluster/maintenance.ts";
 
 /**
@@ -46,10 +45,10 @@ export type PackedEvents = Pick<FeedEntry["message"], "revision" | "bytes" | "co
 /** Receives a watch's notifications. */
 export interface WatchSink {
   /** Every event after `revision` will follow. */
-  onRegistered(revision: number): void;
+  onRegistered?(revision: number): void;
   onEvents(events: PackedEvents): void;
   /** All events up to this revision have been delivered. */
-  onProgress(revision: number): void;
+  onProgress?(revision: number): void;
   /** The watch has ended because the history that it needs was compacted. */
   onCompacted(compactRevision: number): void;
   /** The watch has ended because the engine was closed or has failed. */
@@ -93,7 +92,7 @@ export class Backend {
   /** Called for each call by a valid user while auth is enabled. Set by the server. */
   onUserCall: (peer: CallPeer) => void = () => {};
   readonly waitingRequests: PendingRequestBudget;
-  readonly #internals: EngineInternals;
+  readonly internals: EngineInternals;
   readonly #responseBudget: ResponseBudget;
   readonly #maxResponseBytes: number;
   readonly #clients = new WeakMap<Caller, Client>();
@@ -111,14 +110,14 @@ export class Backend {
     this.waitingRequests = new PendingRequestBudget(
       Math.max(memory.maxClientRequestsBytes, 4 * context.settings.maxRequestBytes),
     );
-    this.#internals = internals;
+    this.internals = internals;
     this.#maxResponseBytes = memory.maxResponseBytes;
     this.#responseBudget = new ResponseBudget(memory.maxClientResponsesBytes);
   }
 
   /** False only if auth is known to be disabled. */
   get mayRequireAuth(): boolean {
-    const { authCache } = this.#internals;
+    const { authCache } = this.internals;
     return authCache.authStore.isEnabled || authCache.isAuthStateUnknown;
   }
 
@@ -130,18 +129,13 @@ export class Backend {
     return this.client.memberId;
   }
 
-  /** Engine internals, for the service whose calls arrive already packed. */
-  get internals(): EngineInternals {
-    return this.#internals;
-  }
-
   get clusterId(): string {
     return this.client.clusterId;
   }
 
   /** The latest revision applied on this node. */
   revision(): number {
-    return this.#internals.reads.revision();
+    return this.internals.reads.revision();
   }
 
   /** Returns a client whose calls are authorized as `caller`. It must not be closed. */
@@ -153,7 +147,7 @@ export class Backend {
 
   /** Returns a context whose calls and watches are authorized as `caller`. */
   contextFor(caller: Caller): ClientContext<UserCalls> {
-    const { context, authCache } = this.#internals;
+    const { context, authCache } = this.internals;
     return createUserContext(context, authCache, caller);
   }
 
@@ -163,17 +157,22 @@ export class Backend {
    * delay.
    */
   currentBatch(isUrgent = false): CommandBatch {
-    return this.#internals.context.calls.beginWrite(SERVER_REQUEST_TIMEOUT_MS, isUrgent);
+    return this.internals.context.calls.beginWrite(SERVER_REQUEST_TIMEOUT_MS, isUrgent);
   }
 
   /** Registers `waiter` for the command's result. `caller` is undefined only for the server's own cleanup. */
   submit(waiter: WriteWaiter, caller: Caller | undefined): void {
-    this.#internals.context.calls.finishWrite(waiter, caller);
+    this.internals.context.calls.finishWrite(waiter, caller);
   }
 
   /** Reads one key, batched with the other reads of this event-loop tick. */
   read(key: Uint8Array, consistency: Consistency, waiter: ReadWaiter): void {
-    this.#internals.context.calls.read(key, { consistency, minRevision: 0, timeoutMs: SERVER_REQUEST_TIMEOUT_MS }, waiter);
+    this.internals.context.calls.read(key, { consistency, minRevision: 0, timeoutMs: SERVER_REQUEST_TIMEOUT_MS }, waiter);
+  }
+
+  /** Like read(), as a promise. */
+  get(key: Uint8Array, consistency: Consistency): Promise<UnpackedKv | undefined> {
+    return new Promise((onResult, reject) => this.read(key, consistency, { onResult, reject }));
   }
 
   /**
@@ -181,7 +180,7 @@ export class Backend {
    * revision(). Returns "retry" if the read must go to the node.
    */
   peek(key: Uint8Array, consistency: Consistency, revision: number): Omit<UnpackedKv, "key" | "next"> | undefined | "retry" {
-    const { reads, authCache } = this.#internals;
+    const { reads, authCache } = this.internals;
     const kv = reads.peek(key, consistency);
     if (kv === "retry" || reads.revision() !== revision) return "retry";
     // Use the result only if this thread's auth cache, which authorized the call, is as recent as the data.
@@ -195,8 +194,8 @@ export class Backend {
     maxFirstBytes: number = SERVER_RANGE_PAGE_BYTES,
     caller?: Caller,
   ): Promise<RangePages> {
-    const quota = getUserQuota(this.#internals.authCache.authStore, caller, "maxScans");
-    const { calls } = this.#internals.context;
+    const quota = getUserQuota(this.internals.authCache.authStore, caller, "maxScans");
+    const { calls } = this.internals.context;
     const budget = this.#responseBudget;
     let retainedBytes = 0;
     let pin = 0;
@@ -238,7 +237,7 @@ export class Backend {
    * the node. It is called a second time if the response is large.
    */
   readTxn(pack: () => Uint8Array, consistency: Consistency): Promise<Uint8Array> {
-    const { calls } = this.#internals.context;
+    const { calls } = this.internals.context;
     return this.#responseBudget.readBuffered(this.#maxResponseBytes, async (maxBytes) => {
       const { reply } = calls.readTxn(pack(), { consistency, minRevision: 0, timeoutMs: SERVER_REQUEST_TIMEOUT_MS }, maxBytes);
       return (await reply).results;
@@ -250,32 +249,21 @@ export class Backend {
    * if `caller` is omitted.
    */
   watch(selection: WatchSelection, sink: WatchSink, caller?: Caller): BackendWatch {
-    const watch = new BackendWatch(this.watches, selection, sink, caller && this.contextFor(caller).calls);
-    watch.open();
-    return watch;
-  }
-
-  /** Writes an audit record for a request that was denied before it was decoded. Ignores other errors. */
-  auditUndecoded(address: string, error: unknown): void {
-    auditDenial(
-      this.#internals.authCache.audit,
-      { caller: { ...ANONYMOUS, address }, operation: "Request", required: [] },
-      error,
-    );
+    return new BackendWatch(this.watches, selection, sink, caller && this.contextFor(caller).calls);
   }
 
   /** Resolves to the status, without any user names or prefixes. */
   status(): Promise<Status> {
-    return new LocalMaintenance(this.#internals.context, this.#internals.status).readStatus({});
+    return new LocalMaintenance(this.internals.context, this.internals.status).readStatus({});
   }
 
   /** Returns the IDs of all leases, in expiry order. */
   leases(): Promise<LeaseIds> {
-    return this.#internals.context.calls.leases(SERVER_REQUEST_TIMEOUT_MS).reply;
+    return this.internals.context.calls.leases(SERVER_REQUEST_TIMEOUT_MS).reply;
   }
 
   async members(linearizable: boolean): Promise<Members> {
-    return linearizable ? this.client.members({ timeoutMs: SERVER_REQUEST_TIMEOUT_MS }) : this.#internals.status.members.value;
+    return linearizable ? this.client.members({ timeoutMs: SERVER_REQUEST_TIMEOUT_MS }) : this.internals.status.members.value;
   }
 }
 
@@ -290,10 +278,6 @@ export class BackendWatch implements WatchReader {
   constructor(watches: LocalWatches, selection: WatchSelection, sink: WatchSink, permissions: WatchPermissions | undefined) {
     this.#sink = sink;
     this.#subscription = new FeedSubscription(watches, { ...selection, initial: false, ifCompacted: "throw" }, this, permissions);
-  }
-
-  /** Must be called only once. */
-  open(): void {
     this.#subscription.open();
   }
 
@@ -313,7 +297,7 @@ export class BackendWatch implements WatchReader {
   }
 
   onRegistered(revision: number): void {
-    this.#sink.onRegistered(revision);
+    this.#sink.onRegistered?.(revision);
   }
 
   take(feed: WatchFeed, position: number): number {
@@ -328,7 +312,7 @@ export class BackendWatch implements WatchReader {
   }
 
   onProgress(revision: number): void {
-    this.#sink.onProgress(revision);
+    this.#sink.onProgress?.(revision);
   }
 
   onCompacted(compactRevision: number): void {

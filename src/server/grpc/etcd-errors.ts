@@ -122,6 +122,11 @@ export function toWireError(error: unknown): unknown {
   return EngineError.is(error) ? engineErrorToRpc(error) : error;
 }
 
+/** Like toWireError(), as a rejection handler. */
+export function throwWireError(error: unknown): never {
+  throw toWireError(error);
+}
+
 /**
  * Formats a denial as a watch's cancel reason. The Go client matches this text to decide whether to
  * reauthenticate.

@@ -16,8 +16,8 @@ import { decodePutRequest, decodeRangeRequest } from "../../wire/codec/fast-deco
 import { decodeProto, encodeProto } from "../../wire/codec/message-codec.ts";
 import { maxRequestFields, TooManyFields } from "../../wire/codec/request-limits.ts";
 import type { ProtoMessage, MessageInit, MessageName } from "../../wire/schema/messages.ts";
-import { gatewayPathsOf, type MethodRow, type ServiceName } from "../../wire/schema/services.ts";
-import { SERVICES } from "../../wire/schema/tables.ts";
+import type { MethodRow, ServiceName } from "../../wire/schema/services.ts";
+import type { SERVICES } from "../../wire/schema/tables.ts";
 import type { Caller } from "../../core/kv/auth/caller.ts";
 
 /** A response, either as a message or already encoded. */
@@ -38,7 +38,7 @@ type HandlerOf<Row> = Row extends readonly [infer Kind, infer Request extends Me
       : (call: DuplexStream<ProtoMessage<Request>, ServiceResponse<Response>>, caller: Caller) => void | Promise<void>
   : never;
 
-/** The handlers of a service, one for each method. */
+/** The handlers of a service, one for each method. An EngineError that they throw reaches the client as etcd's error. */
 export type ServiceHandlers<Service extends ServiceName> = {
   readonly [Name in keyof (typeof SERVICES)[Service]]: HandlerOf<(typeof SERVICES)[Service][Name]>;
 };
@@ -58,44 +58,25 @@ export interface ServedMethod {
   readonly handler: (requestOrStream: any, call: any) => unknown;
 }
 
-/**
- * Returns the methods of a service. `createGuardedHandler` supplies the wrapped handler for each. `path`
- * overrides the table's service name.
- */
-export function createServedMethods(
-  service: ServiceName,
-  createGuardedHandler: (name: string, kind: MethodKind) => Pick<ServedMethod, "handler" | "isProtected">,
-  path: string = service,
-): ServedMethod[] {
-  const rows = SERVICES[service] as Readonly<Record<string, MethodRow>>;
-  return Object.entries(rows).map(([name, [kind, request, response]]): ServedMethod => {
-    const requestName = request as MessageName;
-    const responseName = response as MessageName;
-    const maxFields = maxRequestFields(requestName);
-    const decode = DECODERS[requestName] ?? ((bytes: Uint8Array): unknown => decodeProto(requestName, bytes, maxFields));
-    return {
-      kind,
-      request: requestName,
-      response: responseName,
-      paths: gatewayPathsOf(service, name),
-      ...createGuardedHandler(name, kind),
-      method: {
-        path: `/${path}/${name}`,
-        kind,
-        encodeRequest: (message) => encodeProto(requestName, message as MessageInit<MessageName>),
-        decodeRequest: (bytes) => {
-          try {
-            return decode(bytes);
-          } catch (error) {
-            const isOversizedTxn = error instanceof TooManyFields && requestName === "etcdserverpb.TxnRequest";
-            throw isOversizedTxn ? etcdError("tooManyOps") : malformedRequest(error);
-          }
-        },
-        encodeResponse: (message) => (message instanceof Uint8Array ? message : encodeProto(responseName, message)),
-        decodeResponse: (bytes) => decodeProto(responseName, bytes) as MessageInit<MessageName>,
-      },
-    };
-  });
+/** Returns a method's descriptor for the server, which limits requests and accepts encoded responses. */
+export function serverMethod(path: string, [kind, request, response]: MethodRow): ServedMethod["method"] {
+  const maxFields = maxRequestFields(request);
+  const decode = DECODERS[request] ?? ((bytes: Uint8Array): unknown => decodeProto(request, bytes, maxFields));
+  return {
+    path,
+    kind,
+    encodeRequest: (message) => encodeProto(request, message as MessageInit<MessageName>),
+    decodeRequest: (bytes) => {
+      try {
+        return decode(bytes);
+      } catch (error) {
+        const isOversizedTxn = error instanceof TooManyFields && request === "etcdserverpb.TxnRequest";
+        throw isOversizedTxn ? etcdError("tooManyOps") : malformedRequest(error);
+      }
+    },
+    encodeResponse: (message) => (message instanceof Uint8Array ? message : encodeProto(response, message)),
+    decodeResponse: (bytes) => decodeProto(response, bytes) as MessageInit<MessageName>,
+  };
 }
 
 /** Hand-written decoders for the hot path. */

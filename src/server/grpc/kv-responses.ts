@@ -6,6 +6,7 @@
 import { KV_HEADER_BYTES, type UnpackedKv } from "../../core/kv/table/packed-kv.ts";
 import type { LeaseIds } from "../../core/kv/reads/lease-reads.ts";
 import { varintBytes, varint64Bytes, writeVarint, writeVarint64 } from "../../core/varint.ts";
+import { encodeProto } from "../../wire/codec/message-codec.ts";
 
 const EMPTY = new Uint8Array(0);
 
@@ -49,10 +50,7 @@ export class ResponseHeaderEncoder implements HeaderEncoder {
   #encodeIds(): void {
     const { clusterId, memberId } = this.#member;
     if (clusterId === "") return;
-    const ids = Buffer.alloc(32);
-    let position = writeId(ids, 0, 0x08, clusterId);
-    position = writeId(ids, position, 0x10, memberId);
-    this.#ids = ids.subarray(0, position);
+    this.#ids = encodeProto("etcdserverpb.ResponseHeader", { cluster_id: clusterId, member_id: memberId });
   }
 
   size(revision: number): number {
@@ -78,15 +76,17 @@ export class ResponseHeaderEncoder implements HeaderEncoder {
     return position;
   }
 
+  /** Returns a response that has only a header. */
+  encode(revision: number): Uint8Array {
+    const buffer = Buffer.allocUnsafe(this.size(revision));
+    this.write(buffer, 0, revision);
+    return buffer;
+  }
+
   // Always below 128 (two IDs and two varints), so the length prefix is one byte.
   #bodyBytes(revision: number, term: number): number {
     return this.#ids.length + (revision === 0 ? 0 : 1 + varintBytes(revision)) + (term === 0 ? 0 : 1 + varintBytes(term));
   }
-}
-
-function writeId(buffer: Uint8Array, start: number, tag: number, id: string): number {
-  buffer[start] = tag;
-  return writeVarint64(buffer, start + 1, Number.parseInt(id.slice(0, -8), 16), Number.parseInt(id.slice(-8), 16));
 }
 
 /** Returns the size of a mvccpb.KeyValue, without tag and length. */
@@ -191,6 +191,14 @@ function writeBytes(buffer: Uint8Array, start: number, tag: number, bytes: Uint8
   return position + bytes.length;
 }
 
+/** Encodes the tag and length that precede a field of this size. */
+export function fieldPrefix(tag: number, bytes: number): Uint8Array {
+  const prefix = Buffer.allocUnsafe(1 + varintBytes(bytes));
+  prefix[0] = tag;
+  writeVarint(prefix, 1, bytes);
+  return prefix;
+}
+
 /** Encodes a PutResponse. */
 export function encodePutResponse(headerEncoder: HeaderEncoder, revision: number, prevKv: UnpackedKv | undefined): Uint8Array {
   const prevKvBytes = prevKv === undefined ? 0 : kvBytes(prevKv, true);
@@ -208,11 +216,7 @@ export function encodePointResponse(
   kv: UnpackedKv | undefined,
   flags: { readonly keys_only: boolean; readonly count_only: boolean },
 ): Uint8Array {
-  if (kv === undefined) {
-    const buffer = Buffer.allocUnsafe(headerEncoder.size(revision));
-    headerEncoder.write(buffer, 0, revision);
-    return buffer;
-  }
+  if (kv === undefined) return headerEncoder.encode(revision);
   const withValue = !flags.keys_only;
   const bytes = flags.count_only ? 0 : kvBytes(kv, withValue);
   const buffer = Buffer.allocUnsafe(headerEncoder.size(revision) + (flags.count_only ? 0 : 1 + varintBytes(bytes) + bytes) + 2);

@@ -57,10 +57,6 @@ export class LargeRevision implements WatchSink, AsyncIterable<Uint8Array> {
     }
   }
 
-  onRegistered(): void {}
-
-  onProgress(): void {}
-
   onEvents(events: PackedEvents): void {
     this.#parts.push(events);
     this.#wake?.();

@@ -62,7 +62,7 @@ export class ServiceContext {
     if (this.#stopCallbacks.delete(callback)) callback();
   }
 
-  /** Terminates all waiting calls. */
+  /** Terminates all waiting calls, such as watches and locks, so that their clients fail over to another member. */
   stop(): void {
     this.#isStopped = true;
     for (const callback of [...this.#stopCallbacks]) this.#runStopCallback(callback);

@@ -8,9 +8,11 @@ import type { WatchFeed } from "../../client/watches/feed.ts";
 import type { SharedResponse } from "../../client/watches/feed-entry.ts";
 import { FLAG_EVENT_DELETE, FLAG_EVENT_PREV_KV } from "../../core/kv/watches/event.ts";
 import type { PackedEvents } from "./backend.ts";
-import { packedEnd, protoKvBytes, writePackedKv, type ResponseHeaderEncoder } from "./kv-responses.ts";
-import { varintBytes, varint64Bytes, writeVarint, writeVarint64 } from "../../core/varint.ts";
+import { packedEnd, protoKvBytes, writePackedKv } from "./kv-responses.ts";
+import { varintBytes, writeVarint } from "../../core/varint.ts";
 import { WATCH_FRAGMENT_BYTES_MAX, WATCH_COALESCE_BYTES_MAX } from "../limits.ts";
+import { encodeProto } from "../../wire/codec/message-codec.ts";
+import { ProtoReader } from "../../wire/codec/proto-reader.ts";
 
 /** The encoded `fragment` field, which indicates that the revision continues in the next response. */
 export const FRAGMENT_FIELD: Uint8Array = Uint8Array.of(0x38, 1);
@@ -67,24 +69,10 @@ export function createEventBatch(
   return { revision, encoded: encodeEvents(parts), more, next, isFull, header: undefined };
 }
 
-/** Returns the encoded header of a batch. */
-export function getBatchHeader(batch: EventBatch, headerEncoder: ResponseHeaderEncoder): Uint8Array {
-  if (batch.header !== undefined) return batch.header;
-  const header = Buffer.allocUnsafe(headerEncoder.size(batch.revision));
-  headerEncoder.write(header, 0, batch.revision);
-  batch.header = header;
-  return header;
-}
-
 /** Encodes the field watch_id. It is empty for 0. */
 export function watchIdField(id: string): Uint8Array {
-  const high = Number.parseInt(id.slice(0, 8), 16);
-  const low = Number.parseInt(id.slice(8), 16);
-  if (high === 0 && low === 0) return new Uint8Array(0);
-  const field = Buffer.allocUnsafe(1 + varint64Bytes(high, low));
-  field[0] = 0x10;
-  writeVarint64(field, 1, high, low);
-  return field;
+  // Copy, so that a watch does not pin the encoder's buffer.
+  return new Uint8Array(encodeProto("etcdserverpb.WatchResponse", { watch_id: id }));
 }
 
 /**
@@ -95,30 +83,17 @@ export function splitIntoFragments(encoded: Uint8Array): Uint8Array[] {
   if (encoded.length <= WATCH_FRAGMENT_BYTES_MAX) return [encoded];
   const parts: Uint8Array[] = [];
   let fragmentStart = 0;
-  let position = 0;
-  while (position < encoded.length) {
-    const eventEnd = encodedEventEnd(encoded, position);
-    if (eventEnd - fragmentStart > WATCH_FRAGMENT_BYTES_MAX && position > fragmentStart) {
+  const reader = new ProtoReader(encoded);
+  while (reader.offset < reader.end) {
+    const position = reader.offset;
+    reader.skip(reader.tag());
+    if (reader.offset - fragmentStart > WATCH_FRAGMENT_BYTES_MAX && position > fragmentStart) {
       parts.push(encoded.subarray(fragmentStart, position));
       fragmentStart = position;
     }
-    position = eventEnd;
   }
   parts.push(encoded.subarray(fragmentStart));
   return parts;
-}
-
-/** Returns the offset after the encoded event at `position`. */
-export function encodedEventEnd(encoded: Uint8Array, position: number): number {
-  let length = 0;
-  let shift = 1;
-  let offset = position + 1;
-  for (;;) {
-    const byte = encoded[offset++]!;
-    length += (byte & 0x7f) * shift;
-    if (byte < 0x80) return offset + length;
-    shift *= 128;
-  }
 }
 
 /** Encodes all parts as the `events` fields of a WatchResponse. */

@@ -4,15 +4,7 @@ import { decodeProto } from "../../wire/codec/message-codec.ts";
 import { messageToJson } from "../../wire/codec/json-codec.ts";
 import type { ServiceResponse, ServedMethod } from "../grpc/handlers.ts";
 import type { MessageName } from "../../wire/schema/messages.ts";
-import {
-  MessageQueue,
-  LongMessage,
-  parseTimeout,
-  RpcError,
-  GrpcStatus,
-  type CallPeer,
-  type MessageListener,
-} from "../../rpc/index.ts";
+import { MessageQueue, LongMessage, parseTimeout, RpcError, GrpcStatus, type MessageListener } from "../../rpc/index.ts";
 import { TIMER_MS_MAX } from "../../host/clock.ts";
 import { HttpCredentials } from "./credentials.ts";
 import { JSON_TYPE, type HttpCall } from "./http-call.ts";
@@ -68,7 +60,7 @@ function parseCallTimeout(call: HttpCall): number {
 }
 
 /** A gateway call, as seen by handlers. */
-export class GatewayCall implements AsyncIterable<unknown> {
+export class GatewayCall extends HttpCredentials implements AsyncIterable<unknown> {
   readonly isTranslated = true;
   /** Called with the size of queued requests when the handler consumes them. */
   onConsumed: ((bytes: number) => void) | undefined;
@@ -79,7 +71,6 @@ export class GatewayCall implements AsyncIterable<unknown> {
   );
   readonly #method: ServedMethod;
   readonly #call: HttpCall;
-  readonly #credentials: HttpCredentials;
   readonly #controller = new AbortController();
   readonly #onInternalError: InternalErrorListener;
   readonly #cancelCallbacks: ((reason: RpcError) => void)[] = [];
@@ -89,10 +80,10 @@ export class GatewayCall implements AsyncIterable<unknown> {
 
   /** Throws RpcError for an invalid Grpc-Timeout. */
   constructor(method: ServedMethod, call: HttpCall, onInternalError: InternalErrorListener) {
+    super(call);
     this.#onInternalError = onInternalError;
     this.#method = method;
     this.#call = call;
-    this.#credentials = new HttpCredentials(call);
     const timeoutMs = parseCallTimeout(call);
     if (timeoutMs <= TIMER_MS_MAX) this.#timer = setTimeout(() => this.#abort(DEADLINE), timeoutMs).unref();
     if (method.paths.some((path) => BLOCKING_PATHS.has(path))) call.onHalfClosed(() => this.#abort(HALF_CLOSED));
@@ -132,14 +123,6 @@ export class GatewayCall implements AsyncIterable<unknown> {
     clearTimeout(this.#timer);
     // Unblock a handler that is waiting for requests, and keep new ones from accumulating.
     if (this.#method.kind === "bidi") this.inbox.end(new RpcError(GrpcStatus.CANCELLED, "the call has ended"));
-  }
-
-  header(name: string): string | undefined {
-    return this.#credentials.header(name);
-  }
-
-  get peer(): CallPeer {
-    return this.#credentials.peer;
   }
 
   /** Waits for a unary response. Rejects if the call is canceled first. */

@@ -129,7 +129,7 @@ export class Gateway {
       const response = (await context.response(result instanceof DeferredResponse ? result.promise() : result)) as
         | ServiceResponse<MessageName>
         | LongMessage;
-      if (response instanceof LongMessage) await respondLong(method, call, { response, signal: context.signal });
+      if (response instanceof LongMessage) await respondLong(method, call, response, context.signal);
       else call.respond(200, JSON_TYPE, messageToJsonBytes(method.response, decodeServiceResponse(method.response, response)));
     } catch (error) {
       if (isInternalError(error)) this.#onInternalError(error, method.method.path);
@@ -184,11 +184,7 @@ function canonicalizePath(path: string): string {
  * Streams a large response. An error partway through aborts it, because status 200 has
  * already been sent.
  */
-async function respondLong(
-  method: ServedMethod,
-  call: HttpCall,
-  { response, signal }: { readonly response: LongMessage; readonly signal: AbortSignal },
-): Promise<void> {
+async function respondLong(method: ServedMethod, call: HttpCall, response: LongMessage, signal: AbortSignal): Promise<void> {
   call.writeHead(200, JSON_TYPE);
   await writeLongJson(call, method.response, response, signal).then(
     () => call.end(),

@@ -11,8 +11,7 @@ import { ResponseBacklog, type ResponseBacklogBudget } from "./response-backlog.
 import { withFaultBarrier } from "./fault-barrier.ts";
 
 export const JSON_TYPE = { "content-type": "application/json" } as const;
-
-const TEXT_HEADERS = { "content-type": "text/plain; charset=utf-8" };
+export const TEXT_HEADERS = { "content-type": "text/plain; charset=utf-8", "x-content-type-options": "nosniff" };
 
 /** A request and its response, as seen by routes. */
 export interface HttpCall {
@@ -53,16 +52,11 @@ export interface HttpCall {
   onHalfClosed(callback: () => void): void;
 }
 
-interface RequestTarget {
-  readonly path: string;
-  readonly query: URLSearchParams;
-}
-
 /**
  * Splits a request target into path and query. Avoids URL, which would resolve a ".." that is part
  * of a key.
  */
-export function parseRequestTarget(text: string): RequestTarget {
+export function parseRequestTarget(text: string): Pick<HttpCall, "path" | "query"> {
   // Other targets, such as "*" or "http://...", get an empty path, which matches no route.
   if (!text.startsWith("/")) return { path: "", query: new URLSearchParams() };
   const [target = ""] = text.split("#", 1);
@@ -108,11 +102,11 @@ export function readHttp1Request(
   };
   const deny = (): void => {
     discardBody();
-    onCall(new Http1Call(request, response, { body: Buffer.alloc(0), unsent }), true);
+    onCall(new Http1Call(request, response, Buffer.alloc(0), unsent), true);
   };
   const reject = (status: number, reason: string): void => {
     discardBody();
-    response.writeHead(status, { ...TEXT_HEADERS, connection: "close" }).end(`${reason}\n`);
+    response.writeHead(status, { "content-type": TEXT_HEADERS["content-type"], connection: "close" }).end(`${reason}\n`);
   };
   request.on("error", () => {});
   response.on("error", () => {});
@@ -131,7 +125,7 @@ export function readHttp1Request(
   };
   const onEnd = (): void => {
     // If the client has already disconnected, no event will report it.
-    if (!response.destroyed) onCall(new Http1Call(request, response, { body: Buffer.concat(chunks), unsent }), false);
+    if (!response.destroyed) onCall(new Http1Call(request, response, Buffer.concat(chunks), unsent), false);
   };
   request.on("data", withFaultBarrier(socket, onInternalError, onData));
   request.on("end", withFaultBarrier(socket, onInternalError, onEnd));
@@ -167,11 +161,7 @@ class Http1Call extends Http1Head implements HttpCall {
   readonly #response: ServerResponse;
   readonly #backlog: ResponseBacklog;
 
-  constructor(
-    request: IncomingMessage,
-    response: ServerResponse,
-    { body, unsent }: { readonly body: Buffer; readonly unsent: ResponseBacklog },
-  ) {
+  constructor(request: IncomingMessage, response: ServerResponse, body: Buffer, unsent: ResponseBacklog) {
     super(request);
     this.body = body;
     this.#response = response;
@@ -261,7 +251,7 @@ export class Http2Call implements HttpCall {
   readonly body: Uint8Array;
   readonly #exchange: HttpExchange;
   readonly #disconnectCallbacks: (() => void)[] = [];
-  #drainWaiters: (() => void)[] = [];
+  readonly #drainWaiters: (() => void)[] = [];
   #isCongested = false;
   #isDisconnected = false;
 
@@ -283,9 +273,7 @@ export class Http2Call implements HttpCall {
 
   #notifyDrained(): void {
     this.#isCongested = false;
-    const waiters = this.#drainWaiters;
-    this.#drainWaiters = [];
-    for (const resolve of waiters) resolve();
+    for (const resolve of this.#drainWaiters.splice(0)) resolve();
   }
 
   header(name: string): string | undefined {

@@ -3,7 +3,6 @@ import { once } from "node:events";
 import type { IncomingMessage, Server, ServerResponse } from "node:http";
 import type { Socket } from "node:net";
 import type { Duplex } from "node:stream";
-import { TLSSocket } from "node:tls";
 import { setTimeout } from "node:timers/promises";
 import { nodeHttp } from "../../host/node-http.ts";
 import type { WebSocket } from "ws";
@@ -23,7 +22,7 @@ import { isDashboardNavigation } from "./dashboard-routes.ts";
 import { Gateway, rejectGatewayCall } from "./gateway.ts";
 import { rejectWithStatus } from "./http1-server.ts";
 import { stopParsing } from "../node-internals.ts";
-import { readHttp1Request, Http1Head, Http2Call, parseRequestTarget, type HttpCall } from "./http-call.ts";
+import { TEXT_HEADERS, readHttp1Request, Http1Head, Http2Call, parseRequestTarget, type HttpCall } from "./http-call.ts";
 import { respondError } from "./http-errors.ts";
 import { checkRequestOrigin, type OriginGuardOptions } from "./origin-guard.ts";
 import { Pipeline } from "./pipeline.ts";
@@ -31,7 +30,7 @@ import type { Routes } from "./routes.ts";
 import type { UnauthenticatedConnections } from "../unauthenticated-connections.ts";
 import { ResponseBacklogBudget } from "./response-backlog.ts";
 import type { ResolvedServeOptions } from "../serve-options.ts";
-import { declineUpgrade, isWebSocket, WebSocketAcceptor } from "./web-socket.ts";
+import { declineUpgrade, isWebSocket, acceptWebSocket, WebSocketCall } from "./web-socket.ts";
 import { withFaultBarrier } from "./fault-barrier.ts";
 import {
   HTTP_HEADER_OVERHEAD_BYTES,
@@ -39,8 +38,6 @@ import {
   JSON_EXPANSION_FACTOR,
   JSON_RESPONSE_BUDGET_FRACTION,
 } from "../limits.ts";
-
-const TEXT_HEADERS = { "content-type": "text/plain; charset=utf-8", "x-content-type-options": "nosniff" };
 
 /** The plain HTTP handling of one server thread. */
 export class HttpDispatcher {
@@ -55,7 +52,6 @@ export class HttpDispatcher {
   /** Pipelined requests are counted before their credentials are checked, so they have their own budget. */
   readonly #pipelineBudget: BodyBudget;
   readonly #unauthenticatedResponseBudget: ResponseBacklogBudget;
-  readonly #webSockets: WebSocketAcceptor = new WebSocketAcceptor();
   readonly #inFlight = new Set<ServerResponse | WebSocket>();
   readonly #queuedTickets = new WeakMap<Socket, number>();
   readonly #pipelines = new WeakMap<Socket, Pipeline>();
@@ -173,17 +169,14 @@ export class HttpDispatcher {
   /** Handles an Upgrade request. The node:http `server` has already released the connection. */
   onUpgrade(server: Server, request: IncomingMessage, socket: Duplex, head: Buffer): void {
     if (!isWebSocket(request)) return declineUpgrade(server, request, socket, head);
-    const host = request.headers.host ?? "";
-    const header = (name: string): string | undefined => request.headers[name] as string | undefined;
-    const { path } = parseRequestTarget(request.url ?? "/");
+    const upgrade = new Http1Head(request);
     const gateway = this.#gateway;
-    const isSecure = socket instanceof TLSSocket;
     const status =
-      checkRequestOrigin({ host, isSecure, header }, this.#originGuardOptions)?.status ??
-      (gateway?.has(path) === true ? undefined : 404);
+      checkRequestOrigin(upgrade, this.#originGuardOptions)?.status ?? (gateway?.has(upgrade.path) === true ? undefined : 404);
     if (status !== undefined) return rejectWithStatus(status, socket);
     this.#admit(request, socket, (ticket, isRejected) => {
-      this.#webSockets.open(request, socket, { head, responses: this.#getResponseBudget(ticket), ticket }, (webSocket, call) => {
+      acceptWebSocket(request, socket, head, ticket, (webSocket) => {
+        const call = new WebSocketCall(webSocket, request, this.#getResponseBudget(ticket));
         this.#inFlight.add(webSocket);
         webSocket.once("close", () => this.#inFlight.delete(webSocket));
         if (isRejected) rejectGatewayCall(call, ticket!.deny());

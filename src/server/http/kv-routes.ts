@@ -53,8 +53,8 @@ function parseTarget(call: HttpCall): Target {
 }
 
 /** Handles a DELETE. */
-export async function deleteKeys(client: Client, call: HttpCall): Promise<void> {
-  const { deleted, revision } = await client.delete(parseTarget(call));
+export async function deleteKeys(backend: Backend, { call, caller }: AdmittedRequest): Promise<void> {
+  const { deleted, revision } = await backend.clientFor(caller).delete(parseTarget(call));
   call.respond(200, JSON_TYPE, jsonLine({ deleted, revision }));
 }
 
@@ -86,8 +86,8 @@ function parseReadOptions(call: HttpCall): ReadOptions {
 }
 
 /** Handles a GET of one key. */
-export async function getKey(client: Client, call: HttpCall): Promise<void> {
-  const kv = await client.get(parseKey(call), parseReadOptions(call));
+export async function getKey(backend: Backend, { call, caller }: AdmittedRequest): Promise<void> {
+  const kv = await backend.clientFor(caller).get(parseKey(call), parseReadOptions(call));
   if (kv === undefined) return call.respond(404, JSON_TYPE, jsonLine({ error: "key not found" }));
   if (call.query.has("json")) return call.respond(200, JSON_TYPE, jsonLine(kvJson(kv)));
   const { value } = kv;
@@ -164,9 +164,11 @@ export async function listKeys(
 }
 
 /** Handles a PUT. */
-export async function putKey(client: Client, call: HttpCall): Promise<void> {
+export async function putKey(backend: Backend, { call, caller }: AdmittedRequest): Promise<void> {
   const ttlMs = call.query.get("ttlMs");
-  const { revision } = await client.put(parseKey(call), call.body, ttlMs === null ? {} : { ttlMs: Number(ttlMs) });
+  const { revision } = await backend
+    .clientFor(caller)
+    .put(parseKey(call), call.body, ttlMs === null ? {} : { ttlMs: Number(ttlMs) });
   call.respond(200, { ...JSON_TYPE, etag: `"${revision}"` }, jsonLine({ revision }));
 }
 

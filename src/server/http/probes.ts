@@ -2,12 +2,11 @@
  * Monitoring routes: the etcd-compatible /health, /livez, /readyz and /version. Liveness depends
  * only on this node, and readiness on a quorum.
  */
-import { JSON_TYPE, type HttpCall } from "./http-call.ts";
+import { TEXT_HEADERS, JSON_TYPE, type HttpCall } from "./http-call.ts";
 import type { Backend } from "../grpc/backend.ts";
 import { ETCD_VERSION } from "../grpc/versions.ts";
 import { EngineError } from "../../errors.ts";
 
-const TEXT_HEADERS = { "content-type": "text/plain; charset=utf-8", "x-content-type-options": "nosniff" };
 const PROBE_KEY = Uint8Array.from(Buffer.from("health"));
 
 /** Returns why a check fails, or undefined if it passes. */
@@ -50,18 +49,13 @@ async function getUnhealthyReason(backend: Backend, isLocal: boolean, excluded: 
 }
 
 /** Performs one read that a quorum must confirm. Returns the reason if it fails. */
-function linearizableRead(backend: Backend): Promise<string | undefined> {
-  return new Promise((resolve) => {
-    try {
-      if (backend.peek(PROBE_KEY, "linearizable", backend.revision()) !== "retry") return resolve(undefined);
-      backend.read(PROBE_KEY, "linearizable", {
-        onResult: () => resolve(undefined),
-        reject: (error) => resolve(error.message),
-      });
-    } catch (error) {
-      resolve(EngineError.is(error) ? error.message : "read failed");
-    }
-  });
+async function linearizableRead(backend: Backend): Promise<string | undefined> {
+  try {
+    if (backend.peek(PROBE_KEY, "linearizable", backend.revision()) === "retry") await backend.get(PROBE_KEY, "linearizable");
+    return undefined;
+  } catch (error) {
+    return EngineError.is(error) ? error.message : "read failed";
+  }
 }
 
 /** Serves /livez, /readyz and the individual checks below them. */

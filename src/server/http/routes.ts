@@ -17,12 +17,11 @@ import type { DashboardPolicy, MetricsAccess } from "../serve-options.ts";
 import { logIn, logOut } from "./browser-login.ts";
 import { DashboardRoutes } from "./dashboard-routes.ts";
 import { GuardedCall, type AdmittedRequest } from "./guarded-call.ts";
-import { JSON_TYPE, type HttpCall } from "./http-call.ts";
+import { TEXT_HEADERS, JSON_TYPE, type HttpCall } from "./http-call.ts";
 import { deleteKeys, getKey, isList, isWatch, listKeys, requiredKeyPermissions, putKey, watchKeys } from "./kv-routes.ts";
 import { serveChecks, serveHealth, serveVersion } from "./probes.ts";
 import { HTTP_LIST_CONCURRENT_PAGES_MAX } from "../limits.ts";
-
-const TEXT_HEADERS = { "content-type": "text/plain; charset=utf-8", "x-content-type-options": "nosniff" };
+import { Total } from "../call-counters.ts";
 
 /** Dependencies of the routes. */
 export interface RouteDependencies {
@@ -58,14 +57,8 @@ const METRICS_RULES: Readonly<Record<MetricsAccess, Rule<HttpCall>>> = {
 };
 
 /** Builds the routing table. */
-function createRouteTable({
-  backend,
-  authenticator,
-  methods,
-  metrics,
-  metricsAccess,
-  dashboard,
-}: RouteDependencies): readonly Route[] {
+function createRouteTable(dependencies: RouteDependencies): readonly Route[] {
+  const { backend, authenticator, methods, metrics, metricsAccess, dashboard } = dependencies;
   // Limits the pages in memory, because a page can be six times larger as JSON.
   const pageLimiter = new ConcurrencyLimiter(HTTP_LIST_CONCURRENT_PAGES_MAX);
   const authenticate = methods.find(({ method }) => method.path === "/etcdserverpb.Auth/Authenticate")!;
@@ -84,7 +77,7 @@ function createRouteTable({
       method: "POST",
       rule: { mode: "write", requiredPermissions: () => REQUIRES_USER },
       handle: (request) => {
-        metrics.onDashboardCall();
+        metrics.counters.add(Total.dashboardCalls, 1);
         return dashboardRoutes.serveCall(request);
       },
     },
@@ -104,27 +97,9 @@ function createRouteTable({
       rule: continuousRead,
       handle: (request) => listKeys(backend, request, pageLimiter),
     },
-    {
-      operation: "Range",
-      path: KV_PATH,
-      method: "GET",
-      rule: read,
-      handle: (request) => getKey(backend.clientFor(request.caller), request.call),
-    },
-    {
-      operation: "Put",
-      path: KV_PATH,
-      method: "PUT",
-      rule: write,
-      handle: (request) => putKey(backend.clientFor(request.caller), request.call),
-    },
-    {
-      operation: "DeleteRange",
-      path: KV_PATH,
-      method: "DELETE",
-      rule: write,
-      handle: ({ call, caller }) => deleteKeys(backend.clientFor(caller), call),
-    },
+    { operation: "Range", path: KV_PATH, method: "GET", rule: read, handle: (request) => getKey(backend, request) },
+    { operation: "Put", path: KV_PATH, method: "PUT", rule: write, handle: (request) => putKey(backend, request) },
+    { operation: "DeleteRange", path: KV_PATH, method: "DELETE", rule: write, handle: (request) => deleteKeys(backend, request) },
     {
       operation: "Authenticate",
       path: /^\/login$/,

@@ -24,28 +24,23 @@ function toBytes(chunk: string | Uint8Array): Uint8Array {
   return typeof chunk === "string" ? Buffer.from(chunk) : chunk;
 }
 
-/** Accepts upgrade requests from a node:http server. */
-export class WebSocketAcceptor {
-  #server: WebSocketServer | undefined;
+/** Holds no connections, so all servers of a thread share it. */
+let webSocketServer: WebSocketServer | undefined;
 
-  /** Opens the WebSocket, or responds with an error. */
-  open(
-    request: IncomingMessage,
-    socket: Duplex,
-    {
-      head,
-      responses,
-      ticket,
-    }: { readonly head: Buffer; readonly responses: ResponseBacklogBudget; readonly ticket: Ticket | undefined },
-    onOpen: (webSocket: WebSocket, call: WebSocketCall) => void,
-  ): void {
-    this.#server ??= createWebSocketServer();
-    this.#server.handleUpgrade(request, socket, head, (webSocket) => {
-      startKeepalive(webSocket);
-      if (ticket !== undefined) limitFrames(webSocket, socket, ticket);
-      onOpen(webSocket, new WebSocketCall(webSocket, request, responses));
-    });
-  }
+/** Opens the WebSocket for an upgrade request from a node:http server, or responds with an error. */
+export function acceptWebSocket(
+  request: IncomingMessage,
+  socket: Duplex,
+  head: Buffer,
+  ticket: Ticket | undefined,
+  onOpen: (webSocket: WebSocket) => void,
+): void {
+  webSocketServer ??= createWebSocketServer();
+  webSocketServer.handleUpgrade(request, socket, head, (webSocket) => {
+    startKeepalive(webSocket);
+    if (ticket !== undefined) limitFrames(webSocket, socket, ticket);
+    onOpen(webSocket);
+  });
 }
 
 function createWebSocketServer(): WebSocketServer {
@@ -116,7 +111,7 @@ export class WebSocketCall extends Http1Head implements HttpCall {
   readonly #backlog: ResponseBacklog;
   /** Whether a message is unfinished, so that the next write continues it. */
   #isMidMessage = false;
-  #drainWaiters: (() => void)[] = [];
+  readonly #drainWaiters: (() => void)[] = [];
 
   constructor(webSocket: WebSocket, request: IncomingMessage, responses: ResponseBacklogBudget) {
     super(request);
@@ -165,9 +160,7 @@ export class WebSocketCall extends Http1Head implements HttpCall {
   }
 
   #notifyDrained(): void {
-    const waiters = this.#drainWaiters;
-    this.#drainWaiters = [];
-    for (const resolve of waiters) resolve();
+    for (const resolve of this.#drainWaiters.splice(0)) resolve();
   }
 
   drained(): Promise<void> {

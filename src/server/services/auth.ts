@@ -31,14 +31,14 @@ export function authService(context: ServiceContext, authenticator: Authenticato
   const applyChange = async (call: CallContext, caller: Caller, authChange: AuthChange): Promise<AuthChangeResponse> => {
     context.admit(call);
     const options = { signal: undefined, timeoutMs: SERVER_REQUEST_TIMEOUT_MS };
-    await sendAuthChange(context.backend.contextFor(caller), authChange, options).catch(throwWireError);
+    await sendAuthChange(context.backend.contextFor(caller), authChange, options);
     return { header: context.header() };
   };
   const auditLogin = (name: string, { peer }: CallContext, error: unknown): void => {
     if (!authCache.authStore.isEnabled) return;
     const isAuthFailed = RpcError.is(error) && error.message === ETCD_ERRORS.authFailed[1];
     const isRateLimited = RpcError.is(error) && error.code === GrpcStatus.RESOURCE_EXHAUSTED;
-    context.backend.internals.authCache.audit?.record({
+    authCache.audit?.record({
       // Omit an unknown user name, which may be a password typed into the wrong field.
       user: authCache.authStore.user(name)?.name,
       address: peer.address,
@@ -66,7 +66,7 @@ export function authService(context: ServiceContext, authenticator: Authenticato
       context.admit(call);
       const token = await authenticator.authenticate(name, password, call).catch((error: unknown) => {
         auditLogin(name, call, toWireError(error));
-        return throwWireError(error);
+        throw error;
       });
       auditLogin(name, call, undefined);
       return { header: context.header(), token };
@@ -134,10 +134,6 @@ export function authService(context: ServiceContext, authenticator: Authenticato
   };
 }
 
-function throwWireError(error: unknown): never {
-  throw toWireError(error);
-}
-
 /** Returns whether enabling auth would succeed even though no administrator has a password. */
 function wouldLockOutAdmins(authStore: AuthStore): boolean {
   if (authStore.isEnabled || authStore.user(ROOT)?.roles.includes(ROOT) !== true) return false;
@@ -167,7 +163,7 @@ function resolvePasswordHash(
   }
   if (password === "") throw etcdError("passwordEmpty");
   if (validatePassword(password) !== undefined) throw etcdError(password.includes("\0") ? "passwordZeroByte" : "passwordTooLong");
-  return authenticator.hash(password).catch(throwWireError);
+  return authenticator.hash(password);
 }
 
 function parseGrant(permission: ProtoMessage<"authpb.Permission"> | undefined): Grant {

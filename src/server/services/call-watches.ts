@@ -5,7 +5,7 @@
 import type { KeyInterval } from "../../core/bytes.ts";
 import type { CallContext } from "../../rpc/index.ts";
 import type { BackendWatch, WatchSelection, PackedEvents } from "../grpc/backend.ts";
-import { etcdError, toWireError } from "../grpc/etcd-errors.ts";
+import { etcdError } from "../grpc/etcd-errors.ts";
 import type { ServiceContext } from "../grpc/service-context.ts";
 
 /** The watches of one call. close() must be called once the call is done waiting. */
@@ -60,13 +60,11 @@ export class CallWatches {
         const watch = this.#context.backend.watch(
           { interval, fromRevision, only, prevKv: false, progressMs: 0 },
           {
-            onRegistered: () => {},
-            onProgress: () => {},
             onEvents: (events) => {
               if (onEvents(events, () => watch.acknowledge()) === "stop") settle(resolve);
             },
             onCompacted: () => settle(resolve),
-            onEnd: (error) => settle(() => reject(toWireError(error) as Error)),
+            onEnd: (error) => settle(() => reject(error as Error)),
           },
         );
         watches.push(watch);

@@ -6,107 +6,81 @@ import { EngineError } from "../../errors.ts";
 import { areDialable } from "../../host/address.ts";
 import type { Member as EngineMember, Members } from "../../client/cluster.ts";
 import { SERVER_REQUEST_TIMEOUT_MS } from "../limits.ts";
-import { etcdError, toWireError } from "../grpc/etcd-errors.ts";
+import { etcdError } from "../grpc/etcd-errors.ts";
 import type { ServiceHandlers } from "../grpc/handlers.ts";
 import type { MessageInit } from "../../wire/schema/messages.ts";
 import type { ServiceContext } from "../grpc/service-context.ts";
+import type { Caller } from "../../core/kv/auth/caller.ts";
 
 /**
  * etcd reports this URL for a member started without peer URLs, and its clients expect every member
  * to have one.
  */
 const PEER_URL_DEFAULT = "http://localhost:2380";
+const CALL_OPTIONS = { timeoutMs: SERVER_REQUEST_TIMEOUT_MS };
 
 export function clusterService(context: ServiceContext): ServiceHandlers<"etcdserverpb.Cluster"> {
+  const clusterFor = (caller: Caller) => context.backend.clientFor(caller).cluster;
+  const toResponse = ({ members }: Pick<Members, "members">): MessageInit<"etcdserverpb.MemberListResponse"> => ({
+    header: context.header(0),
+    members: members.map((member) => memberMessage(context, member)),
+  });
   return {
     MemberAdd: async ({ peerURLs, isLearner }, call, caller) => {
       const peerAddress = parsePeerUrls(peerURLs);
       context.admit(call);
-      try {
-        const role = isLearner ? "learner" : "voter";
-        const added = await context.backend
-          .clientFor(caller)
-          .cluster.add({ peerAddress, role }, { timeoutMs: SERVER_REQUEST_TIMEOUT_MS });
-        const { members } = context.backend.node.members;
-        // A new voter is a learner until it has caught up. The response has the role that was requested, as in etcd.
-        const member = { ...memberMessage(context, added), isLearner };
-        return {
-          header: context.header(0),
-          member,
-          members: members.map((other) => (other.id === added.id ? member : memberMessage(context, other))),
-        };
-      } catch (error) {
-        throw toMembershipError(error);
-      }
+      const role = isLearner ? "learner" : "voter";
+      const added = await clusterFor(caller).add({ peerAddress, role }, CALL_OPTIONS).catch(throwMembershipError);
+      const { members } = context.backend.node.members;
+      // A new voter is a learner until it has caught up. The response has the role that was requested, as in etcd.
+      const member = { ...memberMessage(context, added), isLearner };
+      return {
+        header: context.header(0),
+        member,
+        members: members.map((other) => (other.id === added.id ? member : memberMessage(context, other))),
+      };
     },
     MemberRemove: async ({ ID: id }, call, caller) => {
       context.admit(call);
       await requireMember(context, id);
-      return changeMembership(context, () =>
-        context.backend.clientFor(caller).cluster.remove(id, { timeoutMs: SERVER_REQUEST_TIMEOUT_MS }),
-      );
+      return clusterFor(caller).remove(id, CALL_OPTIONS).then(toResponse, throwMembershipError);
     },
     MemberUpdate: async ({ ID: id, peerURLs }, call, caller) => {
       context.admit(call);
       await requireMember(context, id);
       const peerAddress = parsePeerUrls(peerURLs);
-      return changeMembership(context, () =>
-        context.backend.clientFor(caller).cluster.updateAddress(id, peerAddress, { timeoutMs: SERVER_REQUEST_TIMEOUT_MS }),
-      );
+      return clusterFor(caller).updateAddress(id, peerAddress, CALL_OPTIONS).then(toResponse, throwMembershipError);
     },
     MemberPromote: async ({ ID: id }, call, caller) => {
       context.admit(call);
       if ((await requireMember(context, id)).role === "voter") throw etcdError("notLearner");
-      return changeMembership(context, () =>
-        context.backend.clientFor(caller).cluster.promote(id, { timeoutMs: SERVER_REQUEST_TIMEOUT_MS }),
-      );
+      return clusterFor(caller).promote(id, CALL_OPTIONS).then(toResponse, throwMembershipError);
     },
     MemberList: async (request, call) => {
       context.admit(call);
-      try {
-        const { members } = await context.backend.members(request.linearizable);
-        const sorted = members.toSorted((a, b) => (a.id < b.id ? -1 : 1));
-        return { header: context.header(0), members: sorted.map((member) => memberMessage(context, member)) };
-      } catch (error) {
-        throw toWireError(error);
-      }
+      const { members } = await context.backend.members(request.linearizable);
+      return toResponse({ members: members.toSorted((a, b) => (a.id < b.id ? -1 : 1)) });
     },
   };
 }
 
 /** Rejects with etcd's error if there is no such member. */
 export async function requireMember(context: ServiceContext, id: string): Promise<EngineMember> {
-  const { members } = await context.backend.members(true).catch((error: unknown) => Promise.reject(toWireError(error) as Error));
+  const { members } = await context.backend.members(true);
   const member = members.find((other) => other.id === id);
   if (member === undefined) throw etcdError("memberNotFound");
   return member;
 }
 
-/** Runs a membership change and returns the resulting members. Rejects with a client-facing error. */
-async function changeMembership(
-  context: ServiceContext,
-  run: () => Promise<Members>,
-): Promise<{
-  readonly header: MessageInit<"etcdserverpb.ResponseHeader">;
-  readonly members: MessageInit<"etcdserverpb.Member">[];
-}> {
-  try {
-    const { members } = await run();
-    return { header: context.header(0), members: members.map((member) => memberMessage(context, member)) };
-  } catch (error) {
-    throw toMembershipError(error);
-  }
-}
-
-/** Maps a failed membership change to a client-facing error. */
-export function toMembershipError(error: unknown): unknown {
-  if (!EngineError.is(error, "REJECTED")) return toWireError(error);
+/** Rethrows a rejected membership change as etcd's error, if there is one. */
+export function throwMembershipError(error: unknown): never {
+  if (!EngineError.is(error, "REJECTED")) throw error;
   const { reason } = error.details;
-  if (/^member \S+ not found$/.test(reason)) return etcdError("memberNotFound");
-  if (/^member .+ already exists at /s.test(reason)) return etcdError("peerUrlExists");
-  if (reason.endsWith("has not caught up")) return etcdError("learnerNotReady");
-  if (reason.endsWith("voters are reachable")) return etcdError("unhealthy");
-  return reason.endsWith("is the only voter") ? etcdError("notEnoughMembers") : toWireError(error);
+  if (/^member \S+ not found$/.test(reason)) throw etcdError("memberNotFound");
+  if (/^member .+ already exists at /s.test(reason)) throw etcdError("peerUrlExists");
+  if (reason.endsWith("has not caught up")) throw etcdError("learnerNotReady");
+  if (reason.endsWith("voters are reachable")) throw etcdError("unhealthy");
+  throw reason.endsWith("is the only voter") ? etcdError("notEnoughMembers") : error;
 }
 
 /**

@@ -28,6 +28,18 @@ type WriteRequest = ProtoMessage<"d_engine.client.ClientWriteRequest">;
 type ReadRequest = ProtoMessage<"d_engine.client.ClientReadRequest">;
 
 const ERRORS = PROTO_ENUMS["d_engine.error.ErrorCode"];
+const ERRORS_BY_CODE: Readonly<Partial<Record<EngineError["code"], number>>> = {
+  INVALID_ARGUMENT: ERRORS.INVALID_REQUEST,
+  UNSUPPORTED: ERRORS.INVALID_REQUEST,
+  UNAVAILABLE: ERRORS.CLUSTER_UNAVAILABLE,
+  CLOSED: ERRORS.CLUSTER_UNAVAILABLE,
+  TIMEOUT: ERRORS.CONNECTION_TIMEOUT,
+  OVERLOADED: ERRORS.RATE_LIMITED,
+  NO_SPACE: ERRORS.DISK_FULL,
+  DISK_FAILED: ERRORS.STORAGE_IO_ERROR,
+  CORRUPT: ERRORS.DATA_CORRUPTION,
+  REJECTED: ERRORS.PROPOSE_FAILED,
+};
 const EVENTS = PROTO_ENUMS["d_engine.client.WatchEventType"];
 const NODE_STATUS = PROTO_ENUMS["d_engine.common.NodeStatus"];
 /** Read policies, indexed by wire value. */
@@ -39,9 +51,10 @@ const SLASH = 0x2f;
 
 /** Returns the handlers of the client service. */
 export function raftClientService(context: ServiceContext): ServiceHandlers<"d_engine.client.RaftClientService"> {
+  const onError = (error: unknown): ClientResponse => errorResponse(context, error);
   return {
-    HandleClientWrite: (request, _call, caller) => withErrorResponse(context, () => write(context, request, caller)),
-    HandleClientRead: (request) => withErrorResponse(context, () => read(context, request)),
+    HandleClientWrite: (request, _call, caller) => write(context, request, caller).catch(onError),
+    HandleClientRead: (request) => read(context, request).catch(onError),
     HandleClientScan: (request, _call, caller) => scan(context, request, caller),
     Watch: (request, call, caller) => watch(context, request, call, caller),
     WatchMembership: (_request, call) => watchMembership(context, call),
@@ -80,23 +93,15 @@ export function clusterManagementService(
       const { cluster } = context.backend.clientFor(caller);
       const options = { timeoutMs: SERVER_REQUEST_TIMEOUT_MS };
       await requireMember(context, id);
-      try {
-        if (change === "replace") await cluster.replace(id, by, options);
-        else if (change === "remove" || change === "demote" || change === "moveLeader") await cluster[change](id, options);
-        else throw new RpcError(GrpcStatus.INVALID_ARGUMENT, "change must be one of remove, demote, replace or moveLeader");
-        return {};
-      } catch (error) {
-        throw toWireError(error);
-      }
+      if (change === "replace") await cluster.replace(id, by, options);
+      else if (change === "remove" || change === "demote" || change === "moveLeader") await cluster[change](id, options);
+      else throw new RpcError(GrpcStatus.INVALID_ARGUMENT, "change must be one of remove, demote, replace or moveLeader");
+      return {};
     },
     FinishUpgrade: async (_request, _call, caller) => {
-      try {
-        return {
-          feature_level: await context.backend.clientFor(caller).cluster.finishUpgrade({ timeoutMs: SERVER_REQUEST_TIMEOUT_MS }),
-        };
-      } catch (error) {
-        throw toWireError(error);
-      }
+      return {
+        feature_level: await context.backend.clientFor(caller).cluster.finishUpgrade({ timeoutMs: SERVER_REQUEST_TIMEOUT_MS }),
+      };
     },
   };
 }
@@ -113,6 +118,7 @@ function clientAddress(context: ServiceContext, member: Members["members"][numbe
   const ownUrl = member.id === context.backend.memberId ? context.clientUrls()[0] : undefined;
   return (ownUrl ?? member.clientAddresses[0])?.replace(/^https?:\/\//, "");
 }
+
 async function write(context: ServiceContext, { command }: WriteRequest, caller: Caller): Promise<ClientResponse> {
   const client = context.backend.clientFor(caller);
   if (command?.insert !== undefined) {
@@ -152,34 +158,19 @@ async function scan(
 ): Promise<MessageInit<"d_engine.client.ScanResponse"> | LongMessage> {
   // In this protocol, an empty prefix matches no key.
   if (prefix.length === 0) return { revision: context.backend.revision() };
-  try {
-    const pages = await context.backend.range(
-      prefixRange(prefix.slice(), { limit: 0, revision: undefined }),
-      "linearizable",
-      undefined,
-      caller,
-    );
-    const { revision } = pages.first;
-    if (pages.isSinglePage) return { entries: unpackRange(pages.first), revision };
-    const head = encodeProto("d_engine.client.ScanResponse", { revision });
-    return await createPagedMessage(context, pages, {
-      head: () => head,
-      fields: (page) => encodeProto("d_engine.client.ScanResponse", { entries: unpackRange(page) }),
-    });
-  } catch (error) {
-    throw toWireError(error);
-  }
-}
-
-async function withErrorResponse(context: ServiceContext, action: () => Promise<ClientResponse>): Promise<ClientResponse> {
-  try {
-    return await action();
-  } catch (error) {
-    if (!EngineError.is(error)) throw error;
-    // This protocol has no codes for these errors.
-    if (error.code === "UNAUTHENTICATED" || error.code === "PERMISSION_DENIED") throw toWireError(error);
-    return errorResponse(context, error);
-  }
+  const pages = await context.backend.range(
+    prefixRange(prefix.slice(), { limit: 0, revision: undefined }),
+    "linearizable",
+    undefined,
+    caller,
+  );
+  const { revision } = pages.first;
+  if (pages.isSinglePage) return { entries: unpackRange(pages.first), revision };
+  const head = encodeProto("d_engine.client.ScanResponse", { revision });
+  return await createPagedMessage(context, pages, {
+    head: () => head,
+    fields: (page) => encodeProto("d_engine.client.ScanResponse", { entries: unpackRange(page) }),
+  });
 }
 
 function retryAfterMs(error: AnyEngineError): number | undefined {
@@ -187,11 +178,13 @@ function retryAfterMs(error: AnyEngineError): number | undefined {
   return error.code === "UNAVAILABLE" || error.code === "TIMEOUT" ? NATIVE_RETRY_AFTER_MS : undefined;
 }
 
-function errorResponse(context: ServiceContext, error: AnyEngineError): ClientResponse {
+function errorResponse(context: ServiceContext, error: unknown): ClientResponse {
+  // This protocol has no codes for these errors.
+  if (!EngineError.is(error) || error.code === "UNAUTHENTICATED" || error.code === "PERMISSION_DENIED") throw error;
   const { code, message } = error;
   const leader = context.backend.node.members.members.find(({ id }) => id === context.backend.node.leader);
   return {
-    error: toErrorCode(code),
+    error: ERRORS_BY_CODE[code] ?? ERRORS.UNCATEGORIZED,
     metadata: {
       retry_after_ms: retryAfterMs(error),
       leader_id: leader === undefined ? undefined : String(shortId(leader.id)),
@@ -201,30 +194,6 @@ function errorResponse(context: ServiceContext, error: AnyEngineError): ClientRe
   };
 }
 
-function toErrorCode(code: EngineError["code"]): number {
-  switch (code) {
-    case "INVALID_ARGUMENT":
-    case "UNSUPPORTED":
-      return ERRORS.INVALID_REQUEST;
-    case "UNAVAILABLE":
-    case "CLOSED":
-      return ERRORS.CLUSTER_UNAVAILABLE;
-    case "TIMEOUT":
-      return ERRORS.CONNECTION_TIMEOUT;
-    case "OVERLOADED":
-      return ERRORS.RATE_LIMITED;
-    case "NO_SPACE":
-      return ERRORS.DISK_FULL;
-    case "DISK_FAILED":
-      return ERRORS.STORAGE_IO_ERROR;
-    case "CORRUPT":
-      return ERRORS.DATA_CORRUPTION;
-    case "REJECTED":
-      return ERRORS.PROPOSE_FAILED;
-    default:
-      return ERRORS.UNCATEGORIZED;
-  }
-}
 function watch(
   context: ServiceContext,
   request: ProtoMessage<"d_engine.client.WatchRequest">,

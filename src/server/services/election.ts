@@ -2,8 +2,8 @@
  * The Election service. Candidates queue up with a value each, and the oldest is the leader. This
  * is application-level leadership, unrelated to the Raft leader.
  */
-import { CANDIDATE_LEASE_TTL_SECONDS } from "../limits.ts";
 import {
+  createPutOp,
   candidateKey,
   candidateInterval,
   findOldestCandidate,
@@ -23,7 +23,7 @@ import { NO_ID, type ProtoMessage, type MessageInit } from "../../wire/schema/me
 import type { ServiceContext } from "../grpc/service-context.ts";
 import { CallWatches } from "./call-watches.ts";
 import { kvMessage } from "./kv-requests.ts";
-import { grantLease } from "./lease.ts";
+import { grantCandidateLease } from "./lease.ts";
 import type { Caller } from "../../core/kv/auth/caller.ts";
 
 export function electionService(context: ServiceContext): ServiceHandlers<"v3electionpb.Election"> {
@@ -72,10 +72,7 @@ async function campaign(
 ): Promise<MessageInit<"v3electionpb.CampaignResponse">> {
   const name = Uint8Array.from(request.name);
   const value = Uint8Array.from(request.value);
-  const lease =
-    request.lease === NO_ID
-      ? (await grantLease(context, { TTL: CANDIDATE_LEASE_TTL_SECONDS, ID: NO_ID }, caller)).ID!
-      : request.lease;
+  const lease = request.lease === NO_ID ? await grantCandidateLease(context, caller) : request.lease;
   const candidacy = await enqueueCandidate(context, caller, { key: candidateKey(name, lease), value, lease });
   if (!candidacy.isNew && compareBytes(candidacy.value, value) !== 0) {
     const proclaimed = await runIfHeld(context, caller, candidacy, createPutOp(candidacy.key, value, lease)).catch(
@@ -95,19 +92,6 @@ async function campaign(
     // proclamations.
     header: context.header(candidacy.revision),
     leader: { name, key: candidacy.key, rev: candidacy.createRevision, lease },
-  };
-}
-
-function createPutOp(key: Uint8Array, value: Uint8Array, lease: string): Parameters<typeof runIfHeld>[3] {
-  return {
-    kind: "put",
-    key,
-    value,
-    lease: lease === NO_ID ? undefined : lease,
-    ttlMs: undefined,
-    ignoreValue: false,
-    ignoreLease: false,
-    prevKv: false,
   };
 }
 

@@ -28,16 +28,15 @@ export function checkPutRequest(request: PutMessage): void {
   if (request.ignore_lease && request.lease !== NO_ID) throw etcdError("leaseProvided");
 }
 
+function hasRevisionFilter(request: RangeMessage): boolean {
+  return (
+    (request.min_mod_revision || request.max_mod_revision || request.min_create_revision || request.max_create_revision) !== 0
+  );
+}
+
 /** Returns whether the request is for a single key at the current revision. */
 export function isPointRead(request: RangeMessage): boolean {
-  return (
-    request.range_end.length === 0 &&
-    request.revision <= 0 &&
-    request.min_mod_revision === 0 &&
-    request.max_mod_revision === 0 &&
-    request.min_create_revision === 0 &&
-    request.max_create_revision === 0
-  );
+  return request.range_end.length === 0 && request.revision <= 0 && !hasRevisionFilter(request);
 }
 
 /**
@@ -50,10 +49,7 @@ export function isSortedAfterLimit(request: RangeMessage): boolean {
     request.sort_target !== 0 &&
     request.limit > 0 &&
     !request.count_only &&
-    request.min_mod_revision === 0 &&
-    request.max_mod_revision === 0 &&
-    request.min_create_revision === 0 &&
-    request.max_create_revision === 0
+    !hasRevisionFilter(request)
   );
 }
 
@@ -82,7 +78,10 @@ export function sortAfterLimit(
   request: RangeMessage,
   fetched: UnpackedKv[],
 ): { readonly kvs: readonly MessageInit<"mvccpb.KeyValue">[]; readonly more: boolean } {
-  const sorted = fetched.toSorted((a, b) => compareBy(request.sort_target, a, b));
+  const target = SORT_TARGETS[request.sort_target]!;
+  const sorted = fetched.toSorted((a, b) =>
+    target === "key" || target === "value" ? compareBytes(a[target], b[target]) : a[target] - b[target],
+  );
   return {
     kvs: sorted.slice(0, request.limit).map((kv) => kvMessage(kv, !request.keys_only)),
     more: sorted.length > request.limit,
@@ -100,17 +99,4 @@ export function kvMessage(kv: UnpackedKv, withValue = true): MessageInit<"mvccpb
     value: withValue ? value : undefined,
     lease,
   };
-}
-
-function compareBy(target: number, a: UnpackedKv, b: UnpackedKv): number {
-  switch (target) {
-    case 1:
-      return a.version - b.version;
-    case 2:
-      return a.createRevision - b.createRevision;
-    case 3:
-      return a.modRevision - b.modRevision;
-    default:
-      return compareBytes(a.value, b.value);
-  }
 }

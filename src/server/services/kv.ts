@@ -48,7 +48,14 @@ export function kvService(context: ServiceContext): ServiceHandlers<"etcdserverp
     Put: (request, call, caller) => put(context, request, call, caller),
     DeleteRange: (request, call, caller) => deleteRange(context, request, call, caller),
     Txn: (request, call, caller) => txn(context, request, call, caller),
-    Compact: (request, call, caller) => compact(context, request, call, caller),
+    Compact: (request, call, caller) => {
+      context.admit(call);
+      return context.write(
+        caller,
+        (batch) => batch.compact(Math.max(0, request.revision)),
+        (reader) => ({ header: context.header(reader.revision) }),
+      );
+    },
   };
 }
 
@@ -72,11 +79,7 @@ function range(
       return encodePointResponse(headerEncoder, revision, kv, request);
     }
     const waiter = new PointReadWaiter(headerEncoder, request);
-    try {
-      backend.read(request.key, consistency, waiter);
-    } catch (error) {
-      throw toWireError(error);
-    }
+    backend.read(request.key, consistency, waiter);
     return waiter;
   }
   return readRange(context, request, caller);
@@ -103,17 +106,13 @@ class PointReadWaiter extends DeferredResponse<Uint8Array> implements ReadWaiter
 }
 
 async function readRange(context: ServiceContext, request: RangeMessage, caller: Caller): Promise<RangeResponse | LongMessage> {
-  try {
-    const consistency = request.serializable ? "eventual" : "linearizable";
-    const pages = await context.backend.range(toRangeRequest(request), consistency, BUFFERED_RANGE_BYTES_MAX, caller);
-    if (!pages.isSinglePage) return await largeRangeResponse(context, request, pages);
-    const page = { ...pages.first, revision: headerRevision(pages.first) };
-    if (!isSortedAfterLimit(request)) return encodeRangeResponse(context.headerEncoder, page);
-    const { kvs, more } = sortAfterLimit(request, unpackRange(page));
-    return { header: context.header(page.revision), kvs, more: more || page.more, count: page.count };
-  } catch (error) {
-    throw toWireError(error);
-  }
+  const consistency = request.serializable ? "eventual" : "linearizable";
+  const pages = await context.backend.range(toRangeRequest(request), consistency, BUFFERED_RANGE_BYTES_MAX, caller);
+  if (!pages.isSinglePage) return await largeRangeResponse(context, request, pages);
+  const page = { ...pages.first, revision: headerRevision(pages.first) };
+  if (!isSortedAfterLimit(request)) return encodeRangeResponse(context.headerEncoder, page);
+  const { kvs, more } = sortAfterLimit(request, unpackRange(page));
+  return { header: context.header(page.revision), kvs, more: more || page.more, count: page.count };
 }
 
 function put(context: ServiceContext, request: PutMessage, call: CallContext, caller: Caller): DeferredResponse<Uint8Array> {
@@ -205,19 +204,5 @@ function deleteRange(
     },
     false,
     call,
-  );
-}
-
-function compact(
-  context: ServiceContext,
-  request: ProtoMessage<"etcdserverpb.CompactionRequest">,
-  call: CallContext,
-  caller: Caller,
-): Promise<ServiceResponse<"etcdserverpb.CompactionResponse">> {
-  context.admit(call);
-  return context.write(
-    caller,
-    (batch) => batch.compact(Math.max(0, request.revision)),
-    (reader) => ({ header: context.header(reader.revision) }),
   );
 }

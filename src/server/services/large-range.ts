@@ -11,6 +11,7 @@ import { etcdError, toWireError } from "../grpc/etcd-errors.ts";
 import type { RangeRequest } from "../../core/kv/commands/range-request.ts";
 import type { ServiceResponse } from "../grpc/handlers.ts";
 import {
+  fieldPrefix,
   encodeDeleteResponse,
   encodeRangeResponse,
   packedBytes,
@@ -193,8 +194,6 @@ export async function rangeStream(
     const encode = (page: PackedRange, isLast: boolean): Uint8Array =>
       isLast ? encodeLastStreamChunk(context.headerEncoder, { ...page, ...summary }) : encodeStreamChunk(page);
     for await (const chunk of pages.read(encode)) if (!call.send(chunk)) await call.writable();
-  } catch (error) {
-    throw toWireError(error);
   } finally {
     range?.close();
   }
@@ -211,8 +210,5 @@ function encodeStreamChunk({ kvs, returned }: PackedRange): Uint8Array {
 
 function encodeLastStreamChunk(headerEncoder: HeaderEncoder, page: PackedRange): Uint8Array {
   const response = encodeRangeResponse(headerEncoder, page);
-  const head = Buffer.allocUnsafe(1 + varintBytes(response.length));
-  head[0] = 0x0a;
-  writeVarint(head, 1, response.length);
-  return Buffer.concat([head, response]);
+  return Buffer.concat([fieldPrefix(0x0a, response.length), response]);
 }

@@ -1,5 +1,6 @@
 /** The Lease service. Renewals go through the log like any other command, batched per event-loop tick. */
 import {
+  CANDIDATE_LEASE_TTL_SECONDS,
   SERVER_REQUEST_TIMEOUT_MS,
   LEASE_TTL_SECONDS_MIN,
   LEASE_TTL_SECONDS_MAX,
@@ -10,7 +11,7 @@ import {
 import { randomLeaseId } from "../../host/random.ts";
 import { EngineError } from "../../errors.ts";
 import { type DuplexStream, RpcError } from "../../rpc/index.ts";
-import { etcdError, toWireError } from "../grpc/etcd-errors.ts";
+import { etcdError } from "../grpc/etcd-errors.ts";
 import type { ServiceResponse, ServiceHandlers } from "../grpc/handlers.ts";
 import { encodeLeases } from "../grpc/kv-responses.ts";
 import { NO_ID, type ProtoMessage, type MessageInit } from "../../wire/schema/messages.ts";
@@ -37,9 +38,28 @@ export function leaseService(context: ServiceContext): ServiceHandlers<"etcdserv
       context.admit(call);
       return keepAlive(context, call, caller);
     },
-    LeaseTimeToLive: (request, call, caller) => {
+    LeaseTimeToLive: async (request, call, caller) => {
       context.admit(call);
-      return timeToLive(context, request, caller);
+      try {
+        const lease =
+          request.ID === NO_ID
+            ? undefined
+            : await context.backend
+                .clientFor(caller)
+                .leases.get(request.ID, { keys: request.keys, timeoutMs: SERVER_REQUEST_TIMEOUT_MS });
+        const header = context.header();
+        if (lease === undefined) return { header, ID: request.ID, TTL: -1 };
+        return {
+          header,
+          ID: request.ID,
+          TTL: Math.floor(lease.remainingMs / 1_000),
+          grantedTTL: toTtlSeconds(lease.ttlMs),
+          keys: request.keys ? lease.keys : [],
+        };
+      } catch (error) {
+        if (EngineError.is(error, "NOT_FOUND")) return { header: context.header(), ID: request.ID, TTL: -1 };
+        throw error;
+      }
     },
     LeaseLeases: (_request, call, caller) => {
       context.admit(call);
@@ -49,7 +69,7 @@ export function leaseService(context: ServiceContext): ServiceHandlers<"etcdserv
 }
 
 /** Grants a lease. TTLs are in seconds. Rejects with a client-facing error. */
-export async function grantLease(
+async function grantLease(
   context: ServiceContext,
   request: Pick<ProtoMessage<"etcdserverpb.LeaseGrantRequest">, "TTL" | "ID">,
   caller: Caller,
@@ -69,6 +89,11 @@ export async function grantLease(
       if (request.ID !== NO_ID || !isIdInUse || attempt === LEASE_ID_ATTEMPTS_MAX) throw error;
     }
   }
+}
+
+/** Grants the lease for a lock or election candidate that has none. */
+export async function grantCandidateLease(context: ServiceContext, caller: Caller): Promise<string> {
+  return (await grantLease(context, { TTL: CANDIDATE_LEASE_TTL_SECONDS, ID: NO_ID }, caller)).ID!;
 }
 
 type KeepAliveCall = DuplexStream<
@@ -122,51 +147,20 @@ function toTtlSeconds(ms: number): number {
   return ms === 0 ? 0 : Math.max(1, Math.floor(ms / 1_000));
 }
 
-async function timeToLive(
-  context: ServiceContext,
-  request: ProtoMessage<"etcdserverpb.LeaseTimeToLiveRequest">,
-  caller: Caller,
-): Promise<MessageInit<"etcdserverpb.LeaseTimeToLiveResponse">> {
-  try {
-    const lease =
-      request.ID === NO_ID
-        ? undefined
-        : await context.backend
-            .clientFor(caller)
-            .leases.get(request.ID, { keys: request.keys, timeoutMs: SERVER_REQUEST_TIMEOUT_MS });
-    const header = context.header();
-    if (lease === undefined) return { header, ID: request.ID, TTL: -1 };
-    return {
-      header,
-      ID: request.ID,
-      TTL: Math.floor(lease.remainingMs / 1_000),
-      grantedTTL: toTtlSeconds(lease.ttlMs),
-      keys: request.keys ? lease.keys : [],
-    };
-  } catch (error) {
-    if (EngineError.is(error, "NOT_FOUND")) return { header: context.header(), ID: request.ID, TTL: -1 };
-    throw toWireError(error);
-  }
-}
-
 /** Lists the leases for an administrator, or, as in etcd, for a user who may read all their keys. */
 async function listLeases(context: ServiceContext, caller: Caller): Promise<ServiceResponse<"etcdserverpb.LeaseLeasesResponse">> {
   const { backend } = context;
-  try {
-    const ids = await backend.leases();
-    const denial = backend.internals.authCache.check(caller, REQUIRES_ADMIN);
-    if (denial !== undefined) {
-      if (ids.count > NON_ADMIN_LEASE_LIST_MAX) throw denial;
-      const client = backend.clientFor(caller);
-      // Read the leases sequentially, so that only one lease's keys are in memory at a time.
-      for (let i = 0; i < ids.count; i++)
-        await client.leases.get(leaseFromWords(ids.idHigh[i]!, ids.idLow[i]!)!, {
-          keys: true,
-          timeoutMs: SERVER_REQUEST_TIMEOUT_MS,
-        });
-    }
-    return encodeLeases(context.headerEncoder, backend.revision(), ids);
-  } catch (error) {
-    throw toWireError(error);
+  const ids = await backend.leases();
+  const denial = backend.internals.authCache.check(caller, REQUIRES_ADMIN);
+  if (denial !== undefined) {
+    if (ids.count > NON_ADMIN_LEASE_LIST_MAX) throw denial;
+    const client = backend.clientFor(caller);
+    // Read the leases sequentially, so that only one lease's keys are in memory at a time.
+    for (let i = 0; i < ids.count; i++)
+      await client.leases.get(leaseFromWords(ids.idHigh[i]!, ids.idLow[i]!)!, {
+        keys: true,
+        timeoutMs: SERVER_REQUEST_TIMEOUT_MS,
+      });
   }
+  return encodeLeases(context.headerEncoder, backend.revision(), ids);
 }

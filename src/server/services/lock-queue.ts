@@ -10,10 +10,11 @@ import type { RangeRequest } from "../../core/kv/commands/range-request.ts";
 import { packTxn } from "../../core/kv/commands/txn-codec.ts";
 import type { TxnCommand, TxnCommandOp } from "../../core/kv/commands/txn-command.ts";
 import type { CallContext } from "../../rpc/index.ts";
-import { etcdError, toWireError, type EtcdErrorName } from "../grpc/etcd-errors.ts";
+import { etcdError, type EtcdErrorName } from "../grpc/etcd-errors.ts";
 import type { ServiceContext } from "../grpc/service-context.ts";
 import { CallWatches } from "./call-watches.ts";
 import type { Caller } from "../../core/kv/auth/caller.ts";
+import { NO_ID } from "../../wire/schema/messages.ts";
 
 const EMPTY = new Uint8Array(0);
 
@@ -80,16 +81,7 @@ export function enqueueCandidate(
   candidate: { readonly key: Uint8Array; readonly value: Uint8Array; readonly lease: string },
 ): Promise<Candidacy> {
   const { key, value, lease } = candidate;
-  const put: TxnCommandOp = {
-    kind: "put",
-    key,
-    value,
-    lease,
-    ttlMs: undefined,
-    ignoreValue: false,
-    ignoreLease: false,
-    prevKv: false,
-  };
+  const put = createPutOp(key, value, lease);
   const txn: TxnCommand = { compare: [compareCreateRevision(key, 0)], success: [put], failure: [{ kind: "get", key }] };
   return context
     .write(
@@ -138,6 +130,19 @@ export function runIfHeld(
     .catch(throwRecipeError);
 }
 
+export function createPutOp(key: Uint8Array, value: Uint8Array, lease: string): TxnCommandOp {
+  return {
+    kind: "put",
+    key,
+    value,
+    lease: lease === NO_ID ? undefined : lease,
+    ttlMs: undefined,
+    ignoreValue: false,
+    ignoreLease: false,
+    prevKv: false,
+  };
+}
+
 function compareCreateRevision(key: Uint8Array, revision: number): TxnCommand["compare"][number] {
   return { where: key, target: "createRevision", result: "equal", number: revision, value: EMPTY, lease: undefined };
 }
@@ -147,12 +152,8 @@ export async function findOldestCandidate(
   context: ServiceContext,
   name: Uint8Array,
 ): Promise<{ readonly kv: UnpackedKv | undefined; readonly revision: number }> {
-  try {
-    const { first: page } = await context.backend.range(candidateRange("ascending", name), "linearizable");
-    return { kv: page.returned === 0 ? undefined : decodeKv(page.kvs, 0), revision: page.revision };
-  } catch (error) {
-    throw toWireError(error);
-  }
+  const { first: page } = await context.backend.range(candidateRange("ascending", name), "linearizable");
+  return { kv: page.returned === 0 ? undefined : decodeKv(page.kvs, 0), revision: page.revision };
 }
 
 function candidateRange(order: RangeRequest["order"], name: Uint8Array, maxCreateRevision?: number): RangeRequest {
@@ -184,18 +185,14 @@ async function findPredecessor(
     success: [{ kind: "range", request: predecessorRange }],
     failure: [],
   };
-  try {
-    // Copy, because packTxn() reuses its buffer.
-    const reader = new ResultReader(await context.backend.readTxn(() => packTxn(txn).slice(), "linearizable"));
-    reader.next();
-    const { succeeded: isHeld, revision } = reader;
-    if (!isHeld) return { isHeld, predecessor: undefined, revision };
-    const results = reader.opResults();
-    results.next();
-    return { isHeld, predecessor: results.kv()?.key, revision };
-  } catch (error) {
-    throw toWireError(error);
-  }
+  // Copy, because packTxn() reuses its buffer.
+  const reader = new ResultReader(await context.backend.readTxn(() => packTxn(txn).slice(), "linearizable"));
+  reader.next();
+  const { succeeded: isHeld, revision } = reader;
+  if (!isHeld) return { isHeld, predecessor: undefined, revision };
+  const results = reader.opResults();
+  results.next();
+  return { isHeld, predecessor: results.kv()?.key, revision };
 }
 
 /**

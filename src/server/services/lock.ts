@@ -2,16 +2,14 @@
  * The Lock service. A lock is held as long as its key exists: until Unlock is called or its lease
  * expires or is revoked.
  */
-import { CANDIDATE_LEASE_TTL_SECONDS } from "../limits.ts";
 import { candidateKey, isCandidateKey, enqueueCandidate, waitUntilOldest, withWaiterBudget } from "./lock-queue.ts";
 import type { CallContext } from "../../rpc/index.ts";
 import type { ServiceHandlers } from "../grpc/handlers.ts";
-import { etcdError, toWireError } from "../grpc/etcd-errors.ts";
+import { etcdError } from "../grpc/etcd-errors.ts";
 import { NO_ID, type MessageInit, type ProtoMessage } from "../../wire/schema/messages.ts";
 import type { ServiceContext } from "../grpc/service-context.ts";
-import { grantLease } from "./lease.ts";
+import { grantCandidateLease } from "./lease.ts";
 import type { Caller } from "../../core/kv/auth/caller.ts";
-import type { UnpackedKv } from "../../core/kv/table/packed-kv.ts";
 
 export function lockService(context: ServiceContext): ServiceHandlers<"v3lockpb.Lock"> {
   return {
@@ -24,9 +22,7 @@ export function lockService(context: ServiceContext): ServiceHandlers<"v3lockpb.
       if (request.key.length === 0) throw etcdError("recipeEmptyKey");
       // Leave the key alone unless it is a lock key. Read it as the server, because the caller may
       // have only write permission.
-      const kv = await new Promise<UnpackedKv | undefined>((onResult, reject) => {
-        context.backend.read(request.key, "linearizable", { onResult, reject });
-      }).catch((error: unknown) => Promise.reject(toWireError(error) as Error));
+      const kv = await context.backend.get(request.key, "linearizable");
       if (kv === undefined || !isCandidateKey(request.key, kv.lease)) return { header: context.header() };
       return context.write(
         caller,
@@ -44,10 +40,7 @@ async function lock(
   caller: Caller,
 ): Promise<MessageInit<"v3lockpb.LockResponse">> {
   const name = Uint8Array.from(request.name);
-  const lease =
-    request.lease === NO_ID
-      ? (await grantLease(context, { TTL: CANDIDATE_LEASE_TTL_SECONDS, ID: NO_ID }, caller)).ID!
-      : request.lease;
+  const lease = request.lease === NO_ID ? await grantCandidateLease(context, caller) : request.lease;
   const candidacy = await enqueueCandidate(context, caller, { key: candidateKey(name, lease), value: new Uint8Array(0), lease });
   const { hasWaited, revision } = await waitUntilOldest(context, name, candidacy, { call, deletedError: "sessionExpired" });
   return { header: context.header(hasWaited ? revision : candidacy.revision), key: candidacy.key };

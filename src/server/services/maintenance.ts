@@ -2,18 +2,17 @@
  * The Maintenance service. Responses describe the member that serves the call. Methods that the
  * engine does not support return UNIMPLEMENTED.
  */
-import type { Caller } from "../../core/kv/auth/caller.ts";
 import { EngineError } from "../../errors.ts";
 import type { CallContext } from "../../rpc/index.ts";
 import { SERVER_REQUEST_TIMEOUT_MS } from "../limits.ts";
-import { ETCD_ERRORS, etcdError, unimplemented, toWireError } from "../grpc/etcd-errors.ts";
+import { ETCD_ERRORS, etcdError, unimplemented } from "../grpc/etcd-errors.ts";
 import type { ServiceHandlers } from "../grpc/handlers.ts";
 import { LOCAL_STATUS_HEADER } from "../../wire/schema/metadata.ts";
-import { NO_ID, type ProtoMessage, type MessageInit } from "../../wire/schema/messages.ts";
+import { NO_ID, type MessageInit } from "../../wire/schema/messages.ts";
 import type { ServiceContext } from "../grpc/service-context.ts";
 import { ETCD_CLUSTER_VERSION, ETCD_VERSION } from "../grpc/versions.ts";
-import { toMembershipError } from "./cluster.ts";
-import { hash, hashKv, snapshot } from "./snapshots-and-hashes.ts";
+import { throwMembershipError } from "./cluster.ts";
+import { hashKv, snapshot } from "./snapshots-and-hashes.ts";
 
 const ALARM_NONE = 0;
 const ALARM_NOSPACE = 1;
@@ -21,54 +20,66 @@ const ALARM_CORRUPT = 2;
 
 export function maintenanceService(context: ServiceContext): ServiceHandlers<"etcdserverpb.Maintenance"> {
   return {
-    Alarm: (request, call, caller) => {
+    Alarm: async (request, call, caller) => {
       context.admit(call);
-      return alarm(context, request, caller);
+      const { action, alarm: alarmType, memberID } = request;
+      if (action === 0) {
+        const alarms = activeAlarms(context).filter(({ alarm: kind }) => alarmType === ALARM_NONE || kind === alarmType);
+        return { header: context.header(), alarms };
+      }
+      // Clients cannot raise an alarm. They can request that one be disarmed, but it persists as long
+      // as its cause does.
+      if (action === 1 && alarmType !== ALARM_NONE) throw unimplemented("raising an alarm");
+      // A divergence alarm clears once the member has fetched the correct data.
+      if (action === 2 && alarmType === ALARM_CORRUPT && memberID !== NO_ID) {
+        await context.backend
+          .clientFor(caller)
+          .cluster.repair(memberID, { timeoutMs: SERVER_REQUEST_TIMEOUT_MS })
+          .catch(throwMembershipError);
+      }
+      return { header: context.header() };
     },
     Status: (_request, call) => status(context, call),
     // Compaction has already returned the space to the quota, and files are rewritten in the background.
     Defragment: () => ({}),
-    Hash: () => hash(context),
+    Hash: () => hashKv(context, { revision: 0 }).then(({ hash }) => ({ header: context.header(), hash })),
     HashKV: (request) => hashKv(context, request),
     Snapshot: (_request, call) => snapshot(context, call),
-    MoveLeader: (request, call, caller) => moveLeader(context, request, call, caller),
-    Downgrade: (request) => downgrade(context, request),
+    MoveLeader: async (request, call, caller) => {
+      context.admit(call);
+      const { backend } = context;
+      const node = backend.node;
+      // etcd clients locate the leader and send it this call. Other members must reject it.
+      if (node.role !== "leader") throw etcdError("notLeader");
+      const target = node.members.members.find(({ id }) => id === request.targetID);
+      if (target === undefined || target.role === "learner") throw etcdError("badTransferee");
+      try {
+        await backend.clientFor(caller).cluster.moveLeader(target.id, { timeoutMs: SERVER_REQUEST_TIMEOUT_MS });
+        return {};
+      } catch (error) {
+        if (EngineError.is(error, "REJECTED")) throw etcdError("badTransferee");
+        throw EngineError.is(error, "TIMEOUT") ? etcdError("transferTimedOut") : error;
+      }
+    },
+    Downgrade: (request) => {
+      const { action, version } = request;
+      // No downgrade is ever in progress, and canceling nothing is not an error.
+      if (action === 2) return { header: context.header(), version: ETCD_CLUSTER_VERSION };
+      if (action !== 0 && action !== 1) throw etcdError("unknownMethod");
+      if (!/^\d+\.\d+(\.\d+)?$/.test(version)) throw etcdError("wrongDowngradeVersion");
+      const [major, minor] = ETCD_CLUSTER_VERSION.split(".");
+      if (!version.startsWith(`${major}.${Number(minor) - 1}`)) throw etcdError("invalidDowngradeVersion");
+      throw unimplemented("Downgrade");
+    },
   };
 }
 
 /** Returns the active alarms of all members, as far as this member knows. Alarms clear automatically. */
-export function activeAlarms(context: ServiceContext): MessageInit<"etcdserverpb.AlarmMember">[] {
-  const { backend } = context;
-  const node = backend.node;
-  const alarms: MessageInit<"etcdserverpb.AlarmMember">[] = node.spaceAlarms.map((memberID) => ({
-    memberID,
-    alarm: ALARM_NOSPACE,
-  }));
-  for (const memberID of node.corruptMembers) alarms.push({ memberID, alarm: ALARM_CORRUPT });
-  return alarms;
-}
-
-async function alarm(
-  context: ServiceContext,
-  request: ProtoMessage<"etcdserverpb.AlarmRequest">,
-  caller: Caller,
-): Promise<MessageInit<"etcdserverpb.AlarmResponse">> {
-  const { action, alarm: alarmType, memberID } = request;
-  if (action === 0) {
-    const alarms = activeAlarms(context).filter(({ alarm: kind }) => alarmType === ALARM_NONE || kind === alarmType);
-    return { header: context.header(), alarms };
-  }
-  // Clients cannot raise an alarm. They can request that one be disarmed, but it persists as long
-  // as its cause does.
-  if (action === 1 && alarmType !== ALARM_NONE) throw unimplemented("raising an alarm");
-  // A divergence alarm clears once the member has fetched the correct data.
-  if (action === 2 && alarmType === ALARM_CORRUPT && memberID !== NO_ID) {
-    await context.backend
-      .clientFor(caller)
-      .cluster.repair(memberID, { timeoutMs: SERVER_REQUEST_TIMEOUT_MS })
-      .catch((error: unknown) => Promise.reject(toMembershipError(error) as Error));
-  }
-  return { header: context.header() };
+function activeAlarms({ backend: { node } }: ServiceContext): MessageInit<"etcdserverpb.AlarmMember">[] {
+  return [
+    ...node.spaceAlarms.map((memberID) => ({ memberID, alarm: ALARM_NOSPACE })),
+    ...node.corruptMembers.map((memberID) => ({ memberID, alarm: ALARM_CORRUPT })),
+  ];
 }
 
 async function status(context: ServiceContext, call: CallContext): Promise<MessageInit<"etcdserverpb.StatusResponse">> {
@@ -105,45 +116,7 @@ async function status(context: ServiceContext, call: CallContext): Promise<Messa
 async function waitUntilCaughtUp({ backend }: ServiceContext): Promise<void> {
   const { node } = backend;
   if (node.hasCaughtUp || backend.clusterId === "" || !node.live || node.corrupt || node.full) return;
-  await new Promise<unknown>((resolve, reject) => {
-    backend.read(Uint8Array.of(0), "eventual", { onResult: resolve, reject });
-  }).catch((error: unknown) => Promise.reject(toWireError(error) as Error));
-}
-
-async function moveLeader(
-  context: ServiceContext,
-  request: ProtoMessage<"etcdserverpb.MoveLeaderRequest">,
-  call: CallContext,
-  caller: Caller,
-): Promise<MessageInit<"etcdserverpb.MoveLeaderResponse">> {
-  context.admit(call);
-  const { backend } = context;
-  const node = backend.node;
-  // etcd clients locate the leader and send it this call. Other members must reject it.
-  if (node.role !== "leader") throw etcdError("notLeader");
-  const target = node.members.members.find(({ id }) => id === request.targetID);
-  if (target === undefined || target.role === "learner") throw etcdError("badTransferee");
-  try {
-    await backend.clientFor(caller).cluster.moveLeader(target.id, { timeoutMs: SERVER_REQUEST_TIMEOUT_MS });
-    return {};
-  } catch (error) {
-    if (EngineError.is(error, "REJECTED")) throw etcdError("badTransferee");
-    throw EngineError.is(error, "TIMEOUT") ? etcdError("transferTimedOut") : toWireError(error);
-  }
-}
-
-function downgrade(
-  context: ServiceContext,
-  request: ProtoMessage<"etcdserverpb.DowngradeRequest">,
-): MessageInit<"etcdserverpb.DowngradeResponse"> {
-  const { action, version } = request;
-  // No downgrade is ever in progress, and canceling nothing is not an error.
-  if (action === 2) return { header: context.header(), version: ETCD_CLUSTER_VERSION };
-  if (action !== 0 && action !== 1) throw etcdError("unknownMethod");
-  if (!/^\d+\.\d+(\.\d+)?$/.test(version)) throw etcdError("wrongDowngradeVersion");
-  const [major, minor] = ETCD_CLUSTER_VERSION.split(".");
-  if (!version.startsWith(`${major}.${Number(minor) - 1}`)) throw etcdError("invalidDowngradeVersion");
-  throw unimplemented("Downgrade");
+  await backend.get(Uint8Array.of(0), "eventual");
 }
 
 /**
@@ -151,18 +124,14 @@ function downgrade(
  * what counts against the quota, and excludes the WAL. It is never 0, because clients divide by it.
  */
 export async function sizesAndWarnings(context: ServiceContext): Promise<MessageInit<"etcdserverpb.StatusResponse">> {
-  try {
-    const status = await context.backend.status();
-    const { dataBytes, maxDataBytes, diskBytes, certificates, peerProblems, featureLevels } = status;
-    const warnings = [
-      ...status.warnings,
-      ...certificates.flatMap(({ use, warning }) => (warning === undefined ? [] : [`certificate for ${use}: ${warning}`])),
-      ...peerProblems.map((problem) => `no connection to ${problem}`),
-    ];
-    const dbSize = Math.max(1, dataBytes);
-    const indexes = { raftIndex: status.commitIndex, raftAppliedIndex: status.appliedIndex };
-    return { ...indexes, dbSize, dbSizeInUse: dbSize, dbSizeQuota: maxDataBytes, diskBytes, warnings, featureLevels };
-  } catch (error) {
-    throw toWireError(error);
-  }
+  const status = await context.backend.status();
+  const { dataBytes, maxDataBytes, diskBytes, certificates, peerProblems, featureLevels } = status;
+  const warnings = [
+    ...status.warnings,
+    ...certificates.flatMap(({ use, warning }) => (warning === undefined ? [] : [`certificate for ${use}: ${warning}`])),
+    ...peerProblems.map((problem) => `no connection to ${problem}`),
+  ];
+  const dbSize = Math.max(1, dataBytes);
+  const indexes = { raftIndex: status.commitIndex, raftAppliedIndex: status.appliedIndex };
+  return { ...indexes, dbSize, dbSizeInUse: dbSize, dbSizeQuota: maxDataBytes, diskBytes, warnings, featureLevels };
 }

@@ -1,25 +1,20 @@
 /** gRPC server reflection, which lists the services and serves their file descriptors. */
 import { fileDescriptor, findProtoFileBySymbol, findProtoFileByName, type ProtoFile } from "../../wire/codec/file-descriptors.ts";
-import type { ServiceResponse, ServiceHandlers } from "../grpc/handlers.ts";
+import type { ServiceHandlers } from "../grpc/handlers.ts";
 import { ENUMS, MESSAGES, type ProtoMessage, type MessageInit } from "../../wire/schema/messages.ts";
 import { SERVICES } from "../../wire/schema/tables.ts";
+import { GrpcStatus } from "../../rpc/index.ts";
+import { methodRows } from "../../wire/schema/services.ts";
 
 type Request = ProtoMessage<"grpc.reflection.v1.ServerReflectionRequest">;
 type Response = MessageInit<"grpc.reflection.v1.ServerReflectionResponse">;
-
-const NOT_FOUND = 5;
-const UNIMPLEMENTED = 12;
 
 export function reflectionService(): ServiceHandlers<"grpc.reflection.v1.ServerReflection"> {
   return {
     ServerReflectionInfo: async (call) => {
       call.sendHeaders();
       for await (const request of call) {
-        const response: ServiceResponse<"grpc.reflection.v1.ServerReflectionResponse"> = {
-          valid_host: request.host,
-          original_request: request,
-          ...handleRequest(request),
-        };
+        const response: Response = { valid_host: request.host, original_request: request, ...handleRequest(request) };
         if (!call.send(response)) await call.writable();
       }
     },
@@ -34,22 +29,19 @@ function handleRequest(request: Request): Response {
     return fileDescriptorResponse(findProtoFileByName(request.file_by_filename), request.file_by_filename);
   if (request.file_containing_symbol !== undefined)
     return fileDescriptorResponse(findFileContaining(request.file_containing_symbol), request.file_containing_symbol);
-  return { error_response: { error_code: UNIMPLEMENTED, error_message: "extensions are not supported" } };
+  return { error_response: { error_code: GrpcStatus.UNIMPLEMENTED, error_message: "extensions are not supported" } };
 }
 
 /** Returns the file that defines a message, enum, service or method. */
 function findFileContaining(symbol: string): ProtoFile | undefined {
-  const isService = Object.keys(SERVICES).some(
-    (service) =>
-      symbol === service ||
-      Object.keys(SERVICES[service as keyof typeof SERVICES]).some((name) => symbol === `${service}.${name}`),
-  );
+  const isService = methodRows().some(([service, name]) => symbol === service || symbol === `${service}.${name}`);
   return isService || symbol in MESSAGES || symbol in ENUMS ? findProtoFileBySymbol(symbol) : undefined;
 }
 
 /** Returns the file and its transitive imports. */
 function fileDescriptorResponse(file: ProtoFile | undefined, requested: string): Response {
-  if (file === undefined) return { error_response: { error_code: NOT_FOUND, error_message: `not found: ${requested}` } };
+  if (file === undefined)
+    return { error_response: { error_code: GrpcStatus.NOT_FOUND, error_message: `not found: ${requested}` } };
   const files: ProtoFile[] = [];
   const add = (protoFile: ProtoFile): void => {
     if (files.includes(protoFile)) return;

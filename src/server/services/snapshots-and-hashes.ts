@@ -1,51 +1,30 @@
 /** The Maintenance methods that operate on the serving member's data: hashes and snapshots. */
 import type { ResponseStream } from "../../rpc/index.ts";
-import { varintBytes, writeVarint } from "../../core/varint.ts";
 import { encodeProto } from "../../wire/codec/message-codec.ts";
 import { databaseBytes } from "../../snapshot-file/format.ts";
-import { toWireError } from "../grpc/etcd-errors.ts";
 import type { ServiceResponse } from "../grpc/handlers.ts";
 import type { ProtoMessage, MessageInit } from "../../wire/schema/messages.ts";
 import type { ServiceContext } from "../grpc/service-context.ts";
 import { ETCD_VERSION } from "../grpc/versions.ts";
 import { HASH_RPC_TIMEOUT_MS } from "../limits.ts";
-
-/** Returns the hash at this member's latest applied revision. */
-export async function hash(context: ServiceContext): Promise<MessageInit<"etcdserverpb.HashResponse">> {
-  const result = await hashAt(context, 0);
-  return { header: context.header(), hash: wireHash(result.hash) };
-}
+import { fieldPrefix } from "../grpc/kv-responses.ts";
 
 /** Returns the hash at a revision. 0 means this member's latest applied revision. */
 export async function hashKv(
   context: ServiceContext,
   request: ProtoMessage<"etcdserverpb.HashKVRequest">,
 ): Promise<MessageInit<"etcdserverpb.HashKVResponse">> {
-  const { hash: kvHash, revision, compactRevision } = await hashAt(context, request.revision);
+  const options = { timeoutMs: HASH_RPC_TIMEOUT_MS, ...(request.revision > 0 ? { revision: request.revision } : {}) };
+  const { hash, revision, compactRevision } = await context.backend.client.maintenance.hash(options);
   // The hash's revision may be ahead of backend.revision(), and the header must not be behind it.
   const header = context.header(Math.max(revision, context.backend.revision()));
   return {
     header,
-    hash: wireHash(kvHash),
+    // The hash of an empty store is 0, and JSON omits a field that is 0.
+    hash: hash || 1,
     compact_revision: compactRevision > 1 ? compactRevision : -1,
     hash_revision: revision,
   };
-}
-
-/** The hash of an empty store is 0, and JSON omits a field that is 0. */
-function wireHash(hash: number): number {
-  return hash || 1;
-}
-
-async function hashAt(
-  { backend }: ServiceContext,
-  revision: number,
-): Promise<{ readonly hash: number; readonly revision: number; readonly compactRevision: number }> {
-  try {
-    return await backend.client.maintenance.hash({ timeoutMs: HASH_RPC_TIMEOUT_MS, ...(revision > 0 ? { revision } : {}) });
-  } catch (error) {
-    throw toWireError(error);
-  }
 }
 
 const SNAPSHOT_BLOB_TAG = 0x1a;
@@ -58,20 +37,13 @@ export async function snapshot(
   { backend }: ServiceContext,
   call: ResponseStream<ServiceResponse<"etcdserverpb.SnapshotResponse">>,
 ): Promise<void> {
-  try {
-    let remainingBytes: number | undefined;
-    for await (const blob of backend.client.maintenance.snapshot()) {
-      remainingBytes ??= databaseBytes(blob);
-      remainingBytes = Math.max(0, remainingBytes - blob.byteLength);
-      const fields = { remaining_bytes: remainingBytes, version: ETCD_VERSION };
-      // The blob is sent as the last field, so that it is not copied.
-      const blobHeader = new Uint8Array(1 + varintBytes(blob.byteLength));
-      blobHeader[0] = SNAPSHOT_BLOB_TAG;
-      writeVarint(blobHeader, 1, blob.byteLength);
-      call.sendParts(encodeProto("etcdserverpb.SnapshotResponse", fields), blobHeader, blob);
-      await call.writable();
-    }
-  } catch (error) {
-    throw toWireError(error);
+  let remainingBytes: number | undefined;
+  for await (const blob of backend.client.maintenance.snapshot()) {
+    remainingBytes ??= databaseBytes(blob);
+    remainingBytes = Math.max(0, remainingBytes - blob.byteLength);
+    const fields = { remaining_bytes: remainingBytes, version: ETCD_VERSION };
+    // The blob is sent as the last field, so that it is not copied.
+    call.sendParts(encodeProto("etcdserverpb.SnapshotResponse", fields), fieldPrefix(SNAPSHOT_BLOB_TAG, blob.byteLength), blob);
+    await call.writable();
   }
 }

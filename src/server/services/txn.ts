@@ -2,7 +2,7 @@
 import { auditDenial } from "../../engine/audit/audited-calls.ts";
 import { ResultReader } from "../../core/kv/results/result.ts";
 import { packTxn } from "../../core/kv/commands/txn-codec.ts";
-import { type CompareResult, type TxnCommand, type TxnCompare, type TxnCommandOp } from "../../core/kv/commands/txn-command.ts";
+import type { CompareResult, TxnCommand, TxnCompare, TxnCommandOp } from "../../core/kv/commands/txn-command.ts";
 import { isWideTxn } from "../../core/kv/commands/wide-commands.ts";
 import type { OpResultReader } from "../../core/kv/results/txn-result.ts";
 import type { CallContext } from "../../rpc/index.ts";
@@ -75,11 +75,7 @@ async function readOnlyTxn(
     const { authCache } = context.backend.internals;
     const denial = authCache.isUnrestricted(caller) ? undefined : authCache.check(caller, txnPermissions(command));
     if (denial !== undefined) {
-      auditDenial(
-        context.backend.internals.authCache.audit,
-        { caller, operation: "Txn", required: txnPermissions(command) },
-        denial,
-      );
+      auditDenial(authCache.audit, { caller, operation: "Txn", required: txnPermissions(command) }, denial);
       throw denial;
     }
     const reader = new ResultReader(results);

@@ -146,7 +146,7 @@ function openRequireLeaderStream(client: GrpcJsClient, path: string, timeoutMs: 
 
 /** Makes one call, which may end in any way but must end. Most end with an error. */
 async function callOnce(clients: Clients, path: string, [kind, request]: MethodRow, random: SimRandom): Promise<void> {
-  const message = (): Uint8Array => encodeProto(request as MessageName, randomMessage(random, request) as never);
+  const message = (): Uint8Array => encodeProto(request, randomMessage(random, request) as never);
   const timeoutMs = random.pick([1, 20, 200, 1_000]);
   const call = random.chance(0.2)
     ? openRequireLeaderStream(clients.grpcJs, path, timeoutMs)

@@ -4,18 +4,16 @@
  * worker threads (server-worker-pool.ts), which share its ports and counters.
  */
 import type { Server as HttpServer } from "node:http";
-import { type Api, createApi } from "../grpc-api.ts";
+import { createMethods } from "../grpc-api.ts";
 import { createBackend } from "../grpc/backend.ts";
-import type { ServedMethod } from "../grpc/handlers.ts";
 import { Authenticator } from "../auth/authenticator.ts";
 import type { Engine } from "../../engine/engine.ts";
 import { internalsOf } from "../../engine/engine-internals.ts";
 import { RpcServer } from "../../rpc/index.ts";
 import { RequestAdmission } from "../admission.ts";
-import { CallCounters, createCallCounters } from "../call-counters.ts";
+import { Total, CallCounters, createCallCounters } from "../call-counters.ts";
 import { createBufferCollector } from "../../host/buffer-collector.ts";
 import { LogRateLimiter } from "../../host/log-rate-limiter.ts";
-import type { InternalErrorListener } from "../http/gateway-call.ts";
 import { HttpDispatcher } from "../http/http-dispatcher.ts";
 import {
   JSON_EXPANSION_FACTOR,
@@ -34,6 +32,7 @@ import { Metrics } from "../metrics.ts";
 import type { ListenAddress } from "../listen-addresses.ts";
 import type { ListenerTls, ResolvedServeOptions } from "../serve-options.ts";
 import { traceMethod } from "../rpc-spans.ts";
+import { ServiceContext } from "../grpc/service-context.ts";
 
 /** Identifies one of a server's threads. */
 export interface ServerThreadInfo {
@@ -57,7 +56,8 @@ export class ServerStack {
   readonly counters: SharedArrayBuffer;
   readonly metrics: Metrics;
   readonly routes: Routes;
-  readonly #api: Api;
+  readonly #context: ServiceContext;
+  readonly #authenticator: Authenticator;
   readonly #http: HttpDispatcher;
   readonly #rpc: RpcServer;
   readonly #http1: HttpServer | undefined;
@@ -90,30 +90,29 @@ export class ServerStack {
       log,
       clusterId: () => backend.clusterId,
     });
-    this.#api = createApi(backend, authenticator, options.maxRequestBytes, clientUrls, options.watchProgressNotifyMs);
-    this.counters = thread.counters ?? createCallCounters(this.#api.methods.length, thread.serverThreads);
-    const metrics = new Metrics(backend, new CallCounters(this.counters, thread), (options.http?.metrics ?? "open") === "open");
+    this.#authenticator = authenticator;
+    this.#context = new ServiceContext(backend, clientUrls, options.watchProgressNotifyMs);
+    const guarded = createMethods(this.#context, authenticator, options.maxRequestBytes);
+    this.counters = thread.counters ?? createCallCounters(guarded.length, thread.serverThreads);
+    const metricsAccess = options.http?.metrics ?? "open";
+    const metrics = new Metrics(backend, new CallCounters(this.counters, thread), metricsAccess === "open");
     this.metrics = metrics;
-    const methods = this.#api.methods.map((method) =>
-      traceMethod(metrics.instrument(method), backend.internals.scope.host.tracing),
-    );
-    const memory = splitClientMemory(options, thread.serverThreads);
+    const onEvicted = (): void => metrics.counters.add(Total.evictions, 1);
+    const methods = guarded.map((method) => traceMethod(metrics.instrument(method), backend.internals.scope.host.tracing));
+    // This thread's share of the memory for clients fits at least four maximum-size requests. One connection may use half.
+    const memory = {
+      maxRequestsBytes: Math.max(4 * options.maxRequestBytes, Math.ceil(options.maxRequestsBytes / thread.serverThreads)),
+      maxResponsesBytes: Math.ceil(options.maxResponsesBytes / thread.serverThreads),
+    };
     const maxConnections = Math.ceil(options.maxConnections / thread.serverThreads);
     const unauthenticated = new UnauthenticatedConnections({
       maxCount: Math.ceil(Math.min(maxConnections / 2, memory.maxRequestsBytes / UNAUTHENTICATED_CONNECTION_BYTES)),
-      onEvicted: () => metrics.onEvicted(),
+      onEvicted,
       isAuthEnabled: () => backend.internals.authCache.authStore.isEnabled,
       drain: (socket) => this.#rpc.drain(socket),
     });
     backend.onUserCall = (peer) => unauthenticated.markAuthenticated(peer);
-    this.routes = new Routes({
-      backend,
-      authenticator,
-      methods,
-      metrics,
-      metricsAccess: options.http?.metrics ?? "open",
-      dashboard: options.dashboard,
-    });
+    this.routes = new Routes({ backend, authenticator, methods, metrics, metricsAccess, dashboard: options.dashboard });
     const protectedMethods = new Set(methods.filter(({ isProtected }) => isProtected).map(({ method }) => method.path));
     const maxUnauthenticatedBytes = Math.min(UNAUTHENTICATED_MEMORY_BYTES_MAX, Math.ceil(memory.maxRequestsBytes / 2));
     const admission = new RequestAdmission({
@@ -121,7 +120,7 @@ export class ServerStack {
       authenticator,
       maxBytes: maxUnauthenticatedBytes,
       isProtected: ({ isGrpc, path }) => (isGrpc ? protectedMethods.has(path) : this.#http.isProtected(path)),
-      onEvicted: () => metrics.onEvicted(),
+      onEvicted,
     });
     this.#http = new HttpDispatcher({
       admission,
@@ -137,15 +136,24 @@ export class ServerStack {
       onInternalError,
     });
     this.#http1 = options.http === undefined ? undefined : this.#createHttp1();
-    this.#rpc = createRpcServer({
-      methods,
-      options,
-      memory,
-      http: this.#http,
-      http1: this.#http1,
+    this.#rpc = new RpcServer({
+      ...(this.#http1 === undefined ? {} : { http1: this.#http1, onHttpRequest: (exchange) => this.#http.onHttp2(exchange) }),
+      limits: {
+        maxConcurrentStreams: options.maxConcurrentStreams,
+        keepaliveTimeMs: options.keepaliveMs,
+        keepaliveTimeoutMs: options.keepaliveTimeoutMs,
+        resetsBurst: Math.max(SERVER_RESETS_BURST_MIN, options.maxConcurrentStreams),
+        maxSendQueueBytes: Math.ceil(memory.maxResponsesBytes / 2),
+      },
+      maxMessageBytes: options.maxRequestBytes,
+      maxBodyBytes: JSON_EXPANSION_FACTOR * options.maxRequestBytes,
+      maxConnectionMemoryBytes: Math.ceil(memory.maxRequestsBytes / 2),
+      maxMemoryBytes: memory.maxRequestsBytes,
+      maxSendMemoryBytes: memory.maxResponsesBytes,
       admission,
-      onInternalError,
+      onHandlerFailure: onInternalError,
     });
+    for (const { method, handler } of methods) this.#rpc.add(method, handler);
     const reserve = new DescriptorReserve(() => {
       const message = "refusing connections: remaining file descriptors are reserved for the node";
       log("warn", message, { maxOpenFiles: maxOpenFiles() ?? 0 });
@@ -187,62 +195,14 @@ export class ServerStack {
     if (this.#http.hasCallsInFlight) {
       // Drain HTTP/1.1 calls first. The RPC server knows only their connections, and closes those
       // as soon as its own calls finish.
-      this.#api.stop();
+      this.#context.stop();
       await this.#http.drain(graceMs);
     }
     const closed = this.#rpc.close({ graceMs: Math.max(0, graceMs - (performance.now() - startedAt)) });
-    this.#api.stop();
+    this.#context.stop();
     await closed;
-    this.#api.authenticator.close();
+    this.#authenticator.close();
     this.#http1?.close();
     this.#http1?.closeAllConnections();
   }
-}
-
-/** One server thread's memory budget for clients. A single connection may use half of it. */
-interface ClientMemory {
-  readonly maxRequestsBytes: number;
-  readonly maxResponsesBytes: number;
-}
-
-/** Splits the budget evenly among server threads. Each share fits at least four maximum-size requests. */
-function splitClientMemory(
-  { maxRequestsBytes, maxResponsesBytes, maxRequestBytes }: ResolvedServeOptions,
-  serverThreads: number,
-): ClientMemory {
-  return {
-    maxRequestsBytes: Math.max(4 * maxRequestBytes, Math.ceil(maxRequestsBytes / serverThreads)),
-    maxResponsesBytes: Math.ceil(maxResponsesBytes / serverThreads),
-  };
-}
-
-function createRpcServer(parts: {
-  readonly methods: readonly ServedMethod[];
-  readonly options: ResolvedServeOptions;
-  readonly memory: ClientMemory;
-  readonly http: HttpDispatcher;
-  readonly http1: HttpServer | undefined;
-  readonly admission: RequestAdmission;
-  readonly onInternalError: InternalErrorListener;
-}): RpcServer {
-  const { methods, options, memory, http, http1, admission, onInternalError } = parts;
-  const server = new RpcServer({
-    ...(http1 === undefined ? {} : { http1, onHttpRequest: (exchange) => http.onHttp2(exchange) }),
-    limits: {
-      maxConcurrentStreams: options.maxConcurrentStreams,
-      keepaliveTimeMs: options.keepaliveMs,
-      keepaliveTimeoutMs: options.keepaliveTimeoutMs,
-      resetsBurst: Math.max(SERVER_RESETS_BURST_MIN, options.maxConcurrentStreams),
-      maxSendQueueBytes: Math.ceil(memory.maxResponsesBytes / 2),
-    },
-    maxMessageBytes: options.maxRequestBytes,
-    maxBodyBytes: JSON_EXPANSION_FACTOR * options.maxRequestBytes,
-    maxConnectionMemoryBytes: Math.ceil(memory.maxRequestsBytes / 2),
-    maxMemoryBytes: memory.maxRequestsBytes,
-    maxSendMemoryBytes: memory.maxResponsesBytes,
-    admission,
-    onHandlerFailure: onInternalError,
-  });
-  for (const { method, handler } of methods) server.add(method, handler);
-  return server;
 }

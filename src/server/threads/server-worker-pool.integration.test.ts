@@ -4,7 +4,7 @@ import { test, type TestContext } from "node:test";
 import { Engine } from "../../index.ts";
 import { RpcClient } from "../../rpc/index.ts";
 import { CERTIFICATE, KEY } from "../../rpc/test/certificate.ts";
-import { CallCounters, createCallCounters } from "../call-counters.ts";
+import { Total, CallCounters, createCallCounters } from "../call-counters.ts";
 import { ServerStack } from "./server-stack.ts";
 import { ServerWorkerPool, type ServerWorkerPoolOptions } from "./server-worker-pool.ts";
 import { canSharePort, findSharedPort } from "../listeners.ts";
@@ -216,12 +216,12 @@ void test("each server thread counts in its own memory region, and all return th
     for (let n = 0; n <= i; n++) counts.recordStarted(1);
     counts.recordHandled(1, 16);
     counts.recordHandled(0, 0);
-    counts.recordReceived(10 ** i);
-    counts.recordSent(2 * 10 ** i);
+    counts.add(Total.receivedBytes, 10 ** i);
+    counts.add(Total.sentBytes, 2 * 10 ** i);
   }
   for (const counts of all) {
     assert.deepEqual([counts.getStarted(0), counts.getStarted(1)], [0, 6]);
     assert.deepEqual([counts.getHandled(1, 16), counts.getHandled(0, 0), counts.getHandled(1, 15)], [3, 3, 0]);
-    assert.deepEqual([counts.receivedBytes, counts.sentBytes], [111, 222]);
+    assert.deepEqual([counts.getTotal(Total.receivedBytes), counts.getTotal(Total.sentBytes)], [111, 222]);
   }
 });

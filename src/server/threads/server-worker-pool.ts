@@ -18,16 +18,11 @@ import { SERVER_THREAD_RESTART_MS, SERVER_THREAD_TERMINATE_MS } from "../limits.
 import { resolverEnvironment } from "../../host/node-package-resolver.ts";
 
 /** Startup data for a thread. */
-export interface ServerWorkerData {
+export interface ServerWorkerData extends Omit<ServerWorkerPoolOptions, "engine" | "log" | "entry"> {
   /** The version of the package that starts the thread. */
   readonly version: string;
   readonly handle: EngineHandle;
-  readonly options: ResolvedServeOptions;
-  readonly addresses: readonly ListenAddress[];
-  readonly clientUrls: readonly string[];
   readonly threadIndex: number;
-  readonly serverThreads: number;
-  readonly counters: SharedArrayBuffer;
 }
 
 /** A message to a thread. */
@@ -173,12 +168,9 @@ export class ServerWorkerPool {
 }
 
 async function waitForExit(worker: Worker, timeoutMs: number): Promise<void> {
-  let timer: NodeJS.Timeout | undefined;
-  const exited = new Promise((resolve) => worker.once("exit", resolve));
-  const timeout = new Promise((resolve) => {
-    timer = setTimeout(resolve, timeoutMs);
+  await new Promise((resolve) => {
+    const timer = setTimeout(resolve, timeoutMs);
+    worker.once("exit", () => resolve(clearTimeout(timer)));
   });
-  await Promise.race([exited, timeout]);
-  clearTimeout(timer);
   await worker.terminate();
 }

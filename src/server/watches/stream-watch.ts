@@ -12,7 +12,6 @@ import {
   batchAt,
   createEventBatch,
   splitIntoFragments,
-  getBatchHeader,
   FRAGMENT_FIELD,
   watchIdField,
   type EventBatch,
@@ -71,12 +70,7 @@ export class StreamWatch implements WatchReader {
   #isCreatedSent = false;
   #isOpen = true;
 
-  constructor(
-    stream: StreamWatchOwner,
-    id: string,
-    options: { readonly request: CreateRequest; readonly interval: KeyInterval },
-  ) {
-    const { request, interval } = options;
+  constructor(stream: StreamWatchOwner, id: string, request: CreateRequest, interval: KeyInterval) {
     const { start_revision: startRevision, progress_notify: wantsProgress } = request;
     this.id = id;
     this.startRevision = startRevision;
@@ -208,9 +202,7 @@ export class StreamWatch implements WatchReader {
     largeRevision.count(part);
     if (part.more) return position + 1;
     largeRevision.isBeingSent = true;
-    const { headerEncoder } = this.#stream.context;
-    const header = Buffer.alloc(headerEncoder.size(largeRevision.revision));
-    headerEncoder.write(header, 0, largeRevision.revision);
+    const header = this.#stream.context.headerEncoder.encode(largeRevision.revision);
     this.#stream.sendLarge(Buffer.concat([header, this.#idField]), largeRevision).then(
       () => {
         this.#closeLargeRevision();
@@ -232,7 +224,7 @@ export class StreamWatch implements WatchReader {
 
   #send(batch: EventBatch): void {
     this.coveredRevision = batch.revision;
-    const header = getBatchHeader(batch, this.#stream.context.headerEncoder);
+    const header = (batch.header ??= this.#stream.context.headerEncoder.encode(batch.revision));
     const idAndFragment = this.#idAndFragment;
     if (idAndFragment === undefined || (batch.encoded.length <= WATCH_FRAGMENT_BYTES_MAX && !batch.more)) {
       this.#stream.sendParts(header, this.#idField, batch.encoded);

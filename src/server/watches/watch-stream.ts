@@ -120,7 +120,7 @@ export class WatchStream implements StreamWatchOwner {
     if (this.#watches.size + this.#serverCanceledIds.size >= STREAM_WATCHES_MAX)
       return this.#reject("etcdserver: too many watches on one stream");
     const id = request.watch_id === NO_ID ? this.#newId() : request.watch_id;
-    const watch = new StreamWatch(this, id, { request, interval: truncateBounds(readInterval(key, rangeEnd)) });
+    const watch = new StreamWatch(this, id, request, truncateBounds(readInterval(key, rangeEnd)));
     this.#watches.set(id, watch);
     this.#responseQueue.push(watch.creation);
     watch.open();

@@ -17,13 +17,7 @@ import {
 import { MalformedMessage } from "./malformed-message.ts";
 import { decodeProto, encodeProto } from "./message-codec.ts";
 import type { MessageName } from "../schema/messages.ts";
-import {
-  createEventBatch,
-  encodeEvents,
-  splitIntoFragments,
-  getBatchHeader,
-  watchIdField,
-} from "../../server/grpc/watch-responses.ts";
+import { createEventBatch, encodeEvents, splitIntoFragments, watchIdField } from "../../server/grpc/watch-responses.ts";
 import { WATCH_FRAGMENT_BYTES_MAX } from "../../server/limits.ts";
 import { messageArbitrary } from "../test/message-arbitraries.ts";
 
@@ -181,7 +175,7 @@ void test("events are encoded once and delivered with each watch's own ID", () =
       const batch = createEventBatch([packed], { next: 1, isFull: false });
       for (const id of watches) {
         const idField = watchIdField(id.toString(16).padStart(16, "0"));
-        const response = Buffer.concat([getBatchHeader(batch, heads), idField, batch.encoded]);
+        const response = Buffer.concat([heads.encode(batch.revision), idField, batch.encoded]);
         const signed = BigInt.asIntN(64, id);
         assert.deepEqual(json("etcdserverpb.WatchResponse", response), {
           header: headerOf(9),

@@ -50,9 +50,12 @@ const NINE = 0x39;
  * if an object has the same member twice, or if there are more than `maxFields` members and elements.
  */
 export function parseJson(text: string, maxFields: number = REQUEST_FIELDS_MAX): unknown {
-  const checked = quoteLongIntegers(text, maxFields);
+  return parseOrThrow(quoteLongIntegers(text, maxFields));
+}
+
+function parseOrThrow(text: string): unknown {
   try {
-    return JSON.parse(checked);
+    return JSON.parse(text);
   } catch {
     throw new MalformedMessage("request body is not valid JSON");
   }
@@ -114,18 +117,10 @@ function isMemberName(text: string, end: number): boolean {
 /** `quoted` is the name as it appears in the input, including its quotes. */
 function addMemberName(openObjects: (Set<string> | undefined)[], quoted: string): void {
   const members = (openObjects[openObjects.length - 1] ??= new Set());
-  const name = quoted.includes("\\") ? canonicalizeName(quoted) : quoted;
+  // Escapes allow several spellings of a name.
+  const name = quoted.includes("\\") ? JSON.stringify(parseOrThrow(quoted)) : quoted;
   if (members.has(name)) throw new MalformedMessage(`duplicate field ${name.slice(0, 100)}`);
   members.add(name);
-}
-
-/** Canonicalizes a name, since escapes allow several spellings. */
-function canonicalizeName(quoted: string): string {
-  try {
-    return JSON.stringify(JSON.parse(quoted));
-  } catch {
-    throw new MalformedMessage("request body is not valid JSON");
-  }
 }
 
 /** Returns the offset after the string at `start`, or the input length if it is unterminated. */
@@ -142,10 +137,7 @@ function findStringEnd(text: string, start: number): number {
 
 /** Converts a parsed JSON value to a message. Throws only MalformedMessage. */
 export function messageFromJson<Name extends MessageName>(name: Name, json: unknown): ProtoMessage<Name> {
-  // Decoding an empty message yields the defaults of all fields.
-  const message = { ...decodeProto(name, new Uint8Array(0)) } as Record<string, unknown>;
-  readInto(name, json, message, 0);
-  return message as ProtoMessage<Name>;
+  return readMessage(name, json, 0) as ProtoMessage<Name>;
 }
 
 /** Converts a message to JSON. The message must come from its decoder or have the fields of its type. */
@@ -223,11 +215,13 @@ function scalarToJson(type: FieldType, value: unknown, encodeBytes: (bytes: Uint
   }
 }
 
-function readInto(name: string, json: unknown, message: Record<string, unknown>, depth: number): void {
+function readMessage(name: MessageName, json: unknown, depth: number): object {
   if (depth > MESSAGE_NESTING_MAX) throw new MalformedMessage("messages nested too deeply");
   if (typeof json !== "object" || json === null || Array.isArray(json))
     throw new MalformedMessage("message must be a JSON object");
   const fields = getJsonFields(name);
+  // Decoding an empty message yields the defaults of all fields.
+  const message: Record<string, unknown> = decodeProto(name, new Uint8Array(0));
   const seen = new Set<string>();
   for (const [key, value] of Object.entries(json)) {
     const field = fields.get(key);
@@ -249,15 +243,13 @@ function readInto(name: string, json: unknown, message: Record<string, unknown>,
       message[field.name] = scalarFromJson(key, type, value, depth);
     }
   }
+  return message;
 }
 
 function scalarFromJson(key: string, type: FieldType, json: unknown, depth: number): unknown {
   switch (type.kind) {
-    case "message": {
-      const message = { ...decodeProto(type.name as MessageName, new Uint8Array(0)) } as Record<string, unknown>;
-      readInto(type.name, json, message, depth + 1);
-      return message;
-    }
+    case "message":
+      return readMessage(type.name as MessageName, json, depth + 1);
     case "bytes":
       if (typeof json !== "string" || !isBase64(json)) throw new MalformedMessage(`${key}: expected a base64 string`);
       return new Uint8Array(Buffer.from(json, "base64"));

@@ -42,7 +42,6 @@ interface Field {
 }
 
 interface MessageLayout {
-  readonly name: string;
   readonly fields: readonly Field[];
   /** Sparse array of the fields, indexed by field number. */
   readonly byNumber: readonly (Field | undefined)[];
@@ -78,7 +77,7 @@ function getLayout(name: string): MessageLayout {
     fields.sort((a, b) => a.number - b.number);
     const byNumber: (Field | undefined)[] = [];
     for (const field of fields) byNumber[field.number] = field;
-    layout = { name, fields, byNumber };
+    layout = { fields, byNumber };
     layouts.set(name, layout);
   }
   return layout;

@@ -7,13 +7,8 @@ import { varint64Bytes, varintBytes, writeVarint, writeVarint64 } from "../../co
 
 /** Builds one message, back to front. */
 export class ProtoWriter {
-  #buffer: Buffer;
-  #start: number;
-
-  constructor(capacityBytes = 256) {
-    this.#buffer = Buffer.allocUnsafe(capacityBytes);
-    this.#start = capacityBytes;
-  }
+  #buffer = Buffer.allocUnsafe(256);
+  #start = this.#buffer.length;
 
   /** Number of bytes written. */
   get length(): number {

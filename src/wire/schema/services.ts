@@ -1,12 +1,13 @@
 /** The service methods and their paths in etcd's JSON gateway. */
 import type { MethodKind } from "../../rpc/index.ts";
 import { SERVICES } from "./tables.ts";
+import type { MessageName } from "./messages.ts";
 
 /** A fully qualified service name. */
 export type ServiceName = keyof typeof SERVICES;
 
 /** A method in the table, without its exact types. */
-export type MethodRow = readonly [kind: MethodKind, request: string, response: string];
+export type MethodRow = readonly [kind: MethodKind, request: MessageName, response: MessageName];
 
 /** Returns all methods as a flat list. */
 export function methodRows(): readonly (readonly [service: string, name: string, row: MethodRow])[] {
