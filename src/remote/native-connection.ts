@@ -14,13 +14,7 @@ import { invalidArgument, messageOf, toWire, type EngineError } from "../errors.
 import { TIMER_MS_MAX } from "../host/clock.ts";
 import type { NodeStatus, ToNode } from "../protocol/messages.ts";
 import type { Call } from "../protocol/call-table.ts";
-import {
-  ConnectionEmitter,
-  noEndpointError,
-  type DialOptions,
-  type MemberConnectionListener,
-  type MemberConnection,
-} from "./routing/member-connection.ts";
+import { ConnectionEmitter, noEndpointError, type DialOptions, type MemberConnection } from "./routing/member-connection.ts";
 
 type Request = MessageInit<"d_engine.remote.Request">;
 
@@ -52,7 +46,7 @@ export function openNativeConnection(
   });
 }
 
-class NativeConnection implements MemberConnection, CallStreamListener {
+class NativeConnection extends ConnectionEmitter implements MemberConnection, CallStreamListener {
   readonly protocol = "d-engine";
   /** Both are set by the handshake, before the connection is handed out. */
   limits!: MemberLimits;
@@ -61,10 +55,10 @@ class NativeConnection implements MemberConnection, CallStreamListener {
   leaderlessMs = 0;
   user = "";
   readonly #stream: CallStream;
-  readonly #emitter = new ConnectionEmitter(() => this.#stream.close());
   readonly #onHandshake: () => void;
 
   constructor(open: (listener: CallStreamListener) => CallStream, options: DialOptions, onHandshake: () => void) {
+    super();
     this.#onHandshake = onHandshake;
     this.#stream = open(this);
     this.#stream.send({ hello: options.seenRevision, timeout_ms: toWireTimeoutMs(options) });
@@ -74,12 +68,8 @@ class NativeConnection implements MemberConnection, CallStreamListener {
     return this.#stream.bytesReceived;
   }
 
-  listen(listener: MemberConnectionListener): void {
-    this.#emitter.listen(listener);
-  }
-
   send(call: ToNode): void {
-    if (this.#emitter.isEnded) return;
+    if (this.isEnded) return;
     const request = toRequest(call);
     const { write, read, range, read_txn: txn, watch, id } = request;
     const bytes = ((write?.commands ?? read?.keys ?? range?.txn ?? txn ?? watch?.start)?.length ?? 0) + (watch?.end?.length ?? 0);
@@ -90,15 +80,15 @@ class NativeConnection implements MemberConnection, CallStreamListener {
     if (bytes + REQUEST_OVERHEAD_BYTES <= maxMessageBytes) return this.#stream.send(request);
     // Fail locally, because the server would terminate the whole stream.
     const error = toWire(invalidArgument("request", `exceeds the server's maximum message size of ${maxMessageBytes} bytes`));
-    queueMicrotask(() => this.#emitter.emit({ kind: "failed", call: id!, error }));
+    queueMicrotask(() => this.emit({ kind: "failed", call: id!, error }));
   }
 
   ping(): void {
     this.#stream.send({ ping: true });
   }
 
-  close(): void {
-    this.#emitter.end();
+  protected override release(): void {
+    this.#stream.close();
   }
 
   onMessage(message: ProtoMessage<"d_engine.remote.Response">): void {
@@ -115,14 +105,14 @@ class NativeConnection implements MemberConnection, CallStreamListener {
         this.leaderlessMs = response.leaderlessMs;
         this.user = response.user ?? "";
         this.#onHandshake();
-      } else if (response.kind !== "pong") this.#emitter.emit(response);
+      } else if (response.kind !== "pong") this.emit(response);
     } catch (error) {
       this.onEnd(noEndpointError(`invalid response from member: ${messageOf(error)}`, error));
     }
   }
 
   onEnd(error: EngineError): void {
-    this.#emitter.end(error);
+    this.end(error);
   }
 }
 

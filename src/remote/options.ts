@@ -113,9 +113,9 @@ export interface ConnectSettings {
   readonly timeoutMs: number;
   readonly pingTimeoutMs: number;
   readonly thread: "worker" | "inline";
-  /** Never throws. */
   /** Whether the caller passed `log`. */
   readonly hasLog: boolean;
+  /** Never throws. */
   readonly log: (record: LogRecord) => void;
 }
 

@@ -19,7 +19,7 @@ async function pair(
   return [members[0]!, members[1]!];
 }
 
-const failure = (member: TestMember, peer: TestMember): string => member.transport.connectionStatus(peer.id)?.lastFailure ?? "";
+const failure = (member: TestMember, peer: TestMember): string => member.problems.get(peer.id) ?? "";
 
 test("members communicate at each step of a join key rotation", TEST_TIMEOUT, async (t) => {
   const steps = [[OLD], [OLD, NEW], [NEW, OLD], [NEW], [NEW]];

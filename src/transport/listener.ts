@@ -30,22 +30,10 @@ import {
   type TlsConfig,
 } from "./peer-tls.ts";
 import { describeSocketError } from "./socket-errors.ts";
-import type { Hello, Lane, RejectedConnection } from "./transport.ts";
+import type { Hello } from "./transport.ts";
 
-/** Events that a listener reports to its transport. */
-export interface ListenerEvents {
-  onFrame(from: MemberId, lane: Lane, frame: Uint8Array): void;
-  /** Called when a member's handshake is accepted. `ip` is its source address, if it has one. */
-  onAccepted(hello: Hello, ip: string | undefined): void;
-  /**
-   * Responds to a non-member. `isTrusted` means that the requester presented the join key or a
-   * certificate from the members' CA, or is on this machine.
-   */
-  onRequest(request: Uint8Array, isTrusted: boolean): Uint8Array | undefined;
-  /** Called when a member rejects this member's handshake. */
-  onRejected(member: MemberId, reason: string): void;
-  onRejectedConnection(connection: RejectedConnection): void;
-}
+/** Called when a member's handshake is accepted. `ip` is its source address, if it has one. */
+type OnAccepted = (hello: Hello, ip: string | undefined) => void;
 
 /** A connection that is still handshaking. */
 interface PendingHandshake {
@@ -82,7 +70,7 @@ function chooseEviction(handshakes: ReadonlySet<PendingHandshake>): PendingHands
 /** Accepts connections on any number of addresses. */
 export class Listener {
   readonly #context: PeerContext;
-  readonly #events: ListenerEvents;
+  readonly #onAccepted: OnAccepted;
   readonly #servers: Server[] = [];
   /** Does not listen. Accepted connections are handed to it for the TLS handshake. */
   readonly #tlsServer: TlsServer | undefined;
@@ -93,9 +81,9 @@ export class Listener {
   readonly #accepted = new Set<InboundConnection>();
   #closed = false;
 
-  constructor(context: PeerContext, tls: PeerSecurity | undefined, events: ListenerEvents) {
+  constructor(context: PeerContext, tls: PeerSecurity | undefined, onAccepted: OnAccepted) {
     this.#context = context;
-    this.#events = events;
+    this.#onAccepted = onAccepted;
     this.#tls = tls;
     if (tls !== undefined) {
       const options = { ...listenerOptions(tls), handshakeTimeout: context.limits.handshakeTimeoutMs };
@@ -206,7 +194,7 @@ export class Listener {
   #reportRejected(socket: TLSSocket, reason: string): void {
     const problem = usesJoinKey(this.#tls) ? "the peer did not present the join key" : reason;
     const certificate = socket.getPeerX509Certificate()?.subject?.replaceAll("\n", ", ").slice(0, REJECTED_SUBJECT_LENGTH_MAX);
-    this.#events.onRejectedConnection({ ip: socket.remoteAddress ?? "unknown", certificate, problem });
+    this.#context.events.onRejectedConnection?.({ ip: socket.remoteAddress ?? "unknown", certificate, problem });
   }
 
   #startHandshake(handshake: PendingHandshake, socket: Socket): void {
@@ -237,7 +225,7 @@ export class Listener {
     const control = lane === "control" ? decodeControl(body) : undefined;
     if (control?.kind === "request") {
       const isTrusted = verifiesInboundPeers(this.#tls) || isLoopback(handshake.socket.remoteAddress ?? "localhost");
-      const response = this.#events.onRequest(control.bytes, isTrusted);
+      const response = this.#context.events.onRequest?.(control.bytes, isTrusted);
       if (response === undefined) connection.close("unrecognized request");
       else connection.finish(encodeControlResponse(response));
       return undefined;
@@ -264,7 +252,7 @@ export class Listener {
     connection.setMeter(this.#context.meter(hello.memberId));
     connection.sendHello(this.#context.hello(), purpose);
     connection.open();
-    this.#events.onAccepted(hello, handshake.socket.remoteAddress?.replace(/^::ffff:(?=\d+\.)/, ""));
+    this.#onAccepted(hello, handshake.socket.remoteAddress?.replace(/^::ffff:(?=\d+\.)/, ""));
     return accepted;
   }
 
@@ -272,7 +260,7 @@ export class Listener {
     const local = this.#context.hello();
     if (hello.memberId === local.memberId) return `a process with the same member ID dialed ${local.name}`;
     if (this.#accepted.size >= this.#context.limits.maxAccepted) return `${local.name} has too many connections`;
-    const rejection = checkProtocol(local, hello) ?? this.#context.admit(hello);
+    const rejection = checkProtocol(local, hello) ?? this.#context.events.admit(hello);
     // A rejection for the wrong target takes precedence, so that the dialer does not attribute any other rejection to the member
     // that it wanted. A cluster mismatch is still reported, because member IDs from another cluster mean nothing to the dialer.
     return rejection?.startsWith("cluster:") === true ? rejection : (this.#checkTarget(target) ?? rejection);
@@ -290,7 +278,8 @@ export class Listener {
 
   #onFrame(accepted: InboundConnection, lane: FrameLane, body: Uint8Array): void {
     if (lane === "control") this.#onControl(accepted, decodeControl(body));
-    else if ((lane === "snapshot") === (accepted.purpose === "snapshot")) this.#events.onFrame(accepted.member, lane, body);
+    else if ((lane === "snapshot") === (accepted.purpose === "snapshot"))
+      this.#context.events.onFrame(accepted.member, lane, body);
     else accepted.connection.close(`unexpected frame on lane ${lane} of the ${accepted.purpose} connection`);
   }
 
@@ -301,7 +290,7 @@ export class Listener {
         return;
       case "rejection":
         connection.close("rejected by the peer");
-        this.#events.onRejected(member, control.reason);
+        this.#context.events.onRejected(member, control.reason);
         return;
       case "pong":
       case "unknown":

@@ -25,7 +25,7 @@ import type { PeerResolver } from "./peer-resolver.ts";
 import { explainClosed } from "./socket-errors.ts";
 import { dial, isTlsOptional, usesJoinKey, type DialTarget, type DialTls } from "./peer-tls.ts";
 import type { TrafficMeter } from "./traffic-meter.ts";
-import type { Hello, Lane } from "./transport.ts";
+import type { Hello, Lane, TransportEvents } from "./transport.ts";
 
 /** Context shared by all of a transport's connections. */
 export interface PeerContext {
@@ -34,7 +34,7 @@ export interface PeerContext {
   readonly limits: TransportLimits;
   readonly resolver: PeerResolver;
   hello(): Hello;
-  admit(hello: Hello): string | undefined;
+  readonly events: TransportEvents;
   /** Returns undefined if the member is not a peer. */
   meter(member: MemberId): TrafficMeter | undefined;
   /** Returns the current certificates, or undefined if peer connections are not encrypted. */
@@ -53,18 +53,6 @@ export interface InboundDial {
   readonly endpoints: readonly MemberEndpoint[];
 }
 
-/** Events that an outbound connection reports to its transport. */
-export interface OutboundConnectionEvents {
-  onUp(hello: Hello): void;
-  /** Called once after onUp. */
-  onDown(reason: string): void;
-  /** The target of the last established connection could not be reached again. */
-  onRedialFailed(): void;
-  onRejected(reason: string): void;
-  /** The connection could not be established, or it broke. */
-  onProblem(problem: string): void;
-}
-
 /** The outbound connection to one peer, for one purpose. */
 export class OutboundConnection {
   readonly #context: PeerContext;
@@ -72,7 +60,8 @@ export class OutboundConnection {
   /** The peer's addresses, which are tried in sequence. */
   readonly #endpoints: readonly MemberEndpoint[];
   readonly #purpose: ConnectionPurpose;
-  readonly #events: OutboundConnectionEvents;
+  /** Undefined for a snapshot connection, which reports only rejections. */
+  readonly #events: TransportEvents | undefined;
   #state: "idle" | "dialing" | "up" | "waiting" | "closed" = "idle";
   #connection: PeerConnection | undefined;
   #timer: Timer | undefined;
@@ -107,7 +96,6 @@ export class OutboundConnection {
   #helloSentAt = 0;
   /** The last two round-trip times, starting with that of the handshake. */
   #roundTripsMs: readonly [number, number] = [0, 0];
-  #lastFailure: string | undefined;
   /** With optional TLS: whether the next dial uses plaintext. */
   #usesPlaintext = false;
   /** With optional TLS: the target accepted the TCP connection, so the other mode is worth trying there. */
@@ -117,13 +105,12 @@ export class OutboundConnection {
     context: PeerContext,
     peer: { readonly id: MemberId; readonly endpoints: readonly MemberEndpoint[] },
     purpose: ConnectionPurpose,
-    events: OutboundConnectionEvents,
   ) {
     this.#context = context;
     this.#peer = peer.id;
     this.#endpoints = peer.endpoints;
     this.#purpose = purpose;
-    this.#events = events;
+    this.#events = purpose === "consensus" ? context.events : undefined;
   }
 
   get isUp(): boolean {
@@ -133,11 +120,6 @@ export class OutboundConnection {
   /** The lower of the last two samples, because a pause on either side inflates one. 0 while down. */
   get roundTripMs(): number {
     return this.isUp ? Math.min(...this.#roundTripsMs) : 0;
-  }
-
-  /** Why the last dial failed or the last connection closed. Undefined while a connection is up. */
-  get lastFailure(): string | undefined {
-    return this.#lastFailure;
   }
 
   /** Sends a frame. Returns false if it was dropped, in which case `onWritten` is not called. */
@@ -217,15 +199,13 @@ export class OutboundConnection {
     connection.beat(true, this.#purpose === "snapshot" ? limits.maxSnapshotSilentIntervals : limits.maxSilentIntervals);
   }
 
-  /** Closes the connection permanently. */
+  /** Closes the connection permanently, without reporting it. */
   close(reason: string): void {
     const connection = this.#connection;
-    const wasUp = this.#state === "up";
     this.#state = "closed";
     this.#timer?.cancel();
     this.#connection = undefined;
     connection?.close(reason);
-    if (wasUp) this.#events.onDown(reason);
   }
 
   /**
@@ -236,11 +216,7 @@ export class OutboundConnection {
    */
   #targets(): Readonly<Record<"own" | "called" | "guessed", readonly DialTarget[]>> {
     const { resolver, hints } = this.#context;
-    const resolve = (candidates: readonly MemberEndpoint[]): readonly DialTarget[] =>
-      candidates.flatMap((endpoint): readonly DialTarget[] =>
-        "path" in endpoint ? [endpoint] : resolver.addresses(endpoint.host).map((ip) => ({ ip, ...endpoint })),
-      );
-    const own = resolve(this.#endpoints);
+    const own = toDialTargets(resolver, this.#endpoints);
     const { ip: sourceIp, endpoints = [] } = this.#context.lastInboundDial(this.#peer) ?? {};
     const isSourceKnown = sourceIp === undefined || own.some((target) => "ip" in target && target.ip === sourceIp);
     const called = endpoints.flatMap((endpoint): readonly DialTarget[] => {
@@ -252,7 +228,7 @@ export class OutboundConnection {
       isSourceKnown || "path" in endpoint || isIP(endpoint.host) === 0 ? [] : [{ ip: sourceIp, ...endpoint }],
     );
     const isNew = (target: DialTarget): boolean => !own.some((other) => isSameTarget(other, target));
-    return { own, called: called.filter(isNew), guessed: [...guessed, ...resolve(hints).filter(isNew)] };
+    return { own, called: called.filter(isNew), guessed: [...guessed, ...toDialTargets(resolver, hints).filter(isNew)] };
   }
 
   #dial(): void {
@@ -302,7 +278,7 @@ export class OutboundConnection {
       case "rejection":
         this.#rejection = `rejected by the peer: ${control.reason}`;
         connection.close(this.#rejection);
-        if (!this.#isGuessedTarget) this.#events.onRejected(control.reason);
+        if (!this.#isGuessedTarget) this.#context.events.onRejected(this.#peer, control.reason);
         return;
       case "hello":
         if (this.#state === "dialing" && control.purpose === this.#purpose) this.#onHello(connection, control.hello);
@@ -339,7 +315,6 @@ export class OutboundConnection {
     if (this.#connection !== connection || this.#state !== "dialing") return;
     if (rejection !== undefined) {
       this.#rejection = `rejected by this member: ${rejection}`;
-      if (!this.#isGuessedTarget) this.#lastFailure = this.#rejection;
       // The handshake timer bounds the wait for the peer.
       connection.reject(rejection);
       return;
@@ -351,12 +326,11 @@ export class OutboundConnection {
     const handshakeMs = this.#context.clock.now() - this.#helloSentAt;
     this.#roundTripsMs = [handshakeMs, handshakeMs];
     this.#bootId = hello.bootId;
-    this.#lastFailure = undefined;
     this.#idleIntervals = 0;
     this.#pingSentAt = undefined;
     connection.setMeter(this.#context.meter(this.#peer));
     connection.open();
-    this.#events.onUp(hello);
+    this.#events?.onUp(this.#peer, hello);
   }
 
   #checkHello(hello: Hello): string | undefined {
@@ -364,7 +338,7 @@ export class OutboundConnection {
     if (hello.memberId !== this.#peer) {
       return `found member ${hello.memberId} (${hello.name}) at the address of member ${this.#peer}`;
     }
-    return checkProtocol(local, hello) ?? this.#context.admit(hello);
+    return checkProtocol(local, hello) ?? this.#context.events.admit(hello);
   }
 
   #onClosed(connection: PeerConnection, reason: string): void {
@@ -382,9 +356,9 @@ export class OutboundConnection {
       // The peer may be restarting with TLS required, and would log a plaintext attempt.
       this.#usesPlaintext = false;
       this.#backOff(explainClosed(reason, wasTlsHandshake, usesJoinKey(this.#context.tls())));
-      if (!wasUp && isSameTarget(this.#target!, this.#connectedTarget)) this.#events.onRedialFailed();
+      if (!wasUp && isSameTarget(this.#target!, this.#connectedTarget)) this.#events?.onRedialFailed?.(this.#peer);
     }
-    if (wasUp) this.#events.onDown(reason);
+    if (wasUp) this.#events?.onDown(this.#peer, reason);
   }
 
   #backOff(reason: string): void {
@@ -394,10 +368,7 @@ export class OutboundConnection {
     // If the address was only a guess, another process may have responded, which says nothing about
     // the peer.
     const problem = this.#isGuessedTarget ? this.#resolveProblem : reason;
-    if (problem !== undefined) {
-      this.#lastFailure = problem;
-      this.#events.onProblem(problem);
-    }
+    if (problem !== undefined) this.#events?.onProblem?.(this.#peer, problem);
     this.#backoffMs = nextBackoff(this.#backoffMs, limits.backoffMinMs, limits.backoffMaxMs);
     const backoffMs =
       this.#isGuessedTarget || (this.#rejection !== undefined && this.#wasDialedByPeer)
@@ -410,6 +381,13 @@ export class OutboundConnection {
       else this.#dial();
     });
   }
+}
+
+/** Returns a target for each known address of the endpoints. */
+export function toDialTargets(resolver: PeerResolver, endpoints: readonly MemberEndpoint[]): readonly DialTarget[] {
+  return endpoints.flatMap((endpoint): readonly DialTarget[] =>
+    "path" in endpoint ? [endpoint] : resolver.addresses(endpoint.host).map((ip) => ({ ip, ...endpoint })),
+  );
 }
 
 function isSameTarget(target: DialTarget, other: DialTarget | undefined): boolean {

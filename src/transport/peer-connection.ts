@@ -61,18 +61,10 @@ export class PeerConnection {
     return this.#closed;
   }
 
-  get sentBytes(): number {
-    return this.#socket.bytesWritten;
-  }
-
-  get receivedBytes(): number {
-    return this.#socket.bytesRead;
-  }
-
   /** Starts metering this connection's traffic, now that the peer is known. */
   setMeter(meter: TrafficMeter | undefined): void {
     this.#meter = meter;
-    meter?.add(this);
+    meter?.add(this.#socket);
   }
 
   /** Sends the handshake. Must be called before open(). `target` is the member that was dialed. */
@@ -115,7 +107,7 @@ export class PeerConnection {
     // Destroy the socket before closing the queue. The queue calls `onWritten`, after which the
     // bytes may change, so the socket must no longer read them.
     this.#socket.destroy();
-    this.#meter?.remove(this);
+    this.#meter?.remove(this.#socket);
     this.queue.close();
     this.#events.onClosed(this.#error ?? reason);
   }

@@ -6,7 +6,7 @@ import { EngineError } from "../errors.ts";
 import type { MemberEndpoint } from "../host/address.ts";
 import { PeerConnection } from "./peer-connection.ts";
 import { decodeControl, encodeControlRequest } from "./control-frames.ts";
-import type { PeerContext } from "./outbound-connection.ts";
+import { toDialTargets, type PeerContext } from "./outbound-connection.ts";
 import { dial, isTlsOptional, usesJoinKey, type DialTarget, type DialTls } from "./peer-tls.ts";
 import { explainClosed } from "./socket-errors.ts";
 import { PEER_RESPONSE_BYTES_MAX } from "./limits.ts";
@@ -18,9 +18,7 @@ export function sendPeerRequest(
   request: Uint8Array,
 ): Promise<Uint8Array> {
   const { random, resolver } = context;
-  const targets = endpoints.flatMap((endpoint): readonly DialTarget[] =>
-    "path" in endpoint ? [endpoint] : resolver.addresses(endpoint.host).map((ip) => ({ ip, ...endpoint })),
-  );
+  const targets = toDialTargets(resolver, endpoints);
   // Pick one address at random, because the requester retries.
   const target = targets[random.uint32() % Math.max(1, targets.length)];
   const hosts = endpoints.flatMap((endpoint) => ("host" in endpoint ? [endpoint.host] : []));

@@ -60,7 +60,7 @@ test("the hosts file is reread when a name is requested, even if the name was ad
 test("a name is resolved when retained, refreshed in the background, and forgotten when released", () => {
   const clock = new ManualClock();
   const server = createNameServer();
-  const resolver = new PeerResolver({ clock, query: server.ask, refreshMs: 30_000 });
+  const resolver = new PeerResolver({ clock, query: server.ask });
   const changes: string[] = [];
   resolver.onChange((host) => changes.push(host));
   resolver.retain("a.test");
@@ -86,7 +86,7 @@ test("a name is resolved when retained, refreshed in the background, and forgott
 test("a failed lookup keeps the addresses, reports the reason, and is retried with backoff", () => {
   const clock = new ManualClock();
   const server = createNameServer();
-  const resolver = new PeerResolver({ clock, query: server.ask, refreshMs: 30_000, retryMs: 500 });
+  const resolver = new PeerResolver({ clock, query: server.ask });
   resolver.retain("a.test");
   server.callbacks[0]?.(["10.0.0.1"], undefined);
   clock.advance(30_000);
@@ -110,7 +110,7 @@ test("a failed lookup keeps the addresses, reports the reason, and is retried wi
 test("a name is resolved again on request, at most once every half second", () => {
   const clock = new ManualClock();
   const server = createNameServer();
-  const resolver = new PeerResolver({ clock, query: server.ask, retryMs: 500 });
+  const resolver = new PeerResolver({ clock, query: server.ask });
   resolver.refresh("a.test");
   resolver.retain("a.test");
   resolver.refresh("a.test");

@@ -35,10 +35,6 @@ export interface PeerResolverOptions {
    * Default: none.
    */
   readonly searchDomains?: readonly string[];
-  /** Default: PEER_DNS_REFRESH_MS. */
-  readonly refreshMs?: number;
-  /** Default: PEER_DNS_RETRY_MS. */
-  readonly retryMs?: number;
   /** Default: c-ares. */
   readonly query?: DnsQuery;
 }
@@ -59,8 +55,6 @@ export class PeerResolver {
   readonly #clock: Clock;
   readonly #readHosts: () => string;
   readonly #searchDomains: readonly string[];
-  readonly #refreshMs: number;
-  readonly #retryMs: number;
   readonly #query: DnsQuery;
   readonly #entries = new Map<string, HostEntry>();
   readonly #listeners = new Set<(host: string) => void>();
@@ -72,8 +66,6 @@ export class PeerResolver {
     this.#clock = options.clock;
     this.#readHosts = options.readHosts ?? (() => "");
     this.#searchDomains = (options.searchDomains ?? []).slice(0, PEER_SEARCH_DOMAINS_MAX);
-    this.#refreshMs = options.refreshMs ?? PEER_DNS_REFRESH_MS;
-    this.#retryMs = options.retryMs ?? PEER_DNS_RETRY_MS;
     this.#query = options.query ?? queryCares;
   }
 
@@ -108,7 +100,7 @@ export class PeerResolver {
     // No timer means that a lookup is in flight.
     if (entry?.timer === undefined || (entry.backoffMs > 0 && this.#resolveLocally(host) === undefined)) return;
     entry.timer.cancel();
-    const delayMs = Math.max(0, entry.lookedUpAt + this.#retryMs - this.#clock.now());
+    const delayMs = Math.max(0, entry.lookedUpAt + PEER_DNS_RETRY_MS - this.#clock.now());
     entry.timer = this.#clock.setTimer(delayMs, () => this.#lookUp(host, entry));
   }
 
@@ -157,7 +149,7 @@ export class PeerResolver {
       if (this.#closed || this.#entries.get(host) !== entry) return;
       if (addresses.length === 0) {
         entry.problem = problem ?? "no addresses";
-        entry.backoffMs = nextBackoff(entry.backoffMs, this.#retryMs, this.#refreshMs);
+        entry.backoffMs = nextBackoff(entry.backoffMs, PEER_DNS_RETRY_MS, PEER_DNS_REFRESH_MS);
       } else {
         const changed =
           entry.addresses.length !== addresses.length || entry.addresses.some((address, i) => address !== addresses[i]);
@@ -166,9 +158,7 @@ export class PeerResolver {
         entry.backoffMs = 0;
         if (changed) for (const listener of this.#listeners) listener(host);
       }
-      entry.timer = this.#clock.setTimer(entry.backoffMs === 0 ? this.#refreshMs : entry.backoffMs, () =>
-        this.#lookUp(host, entry),
-      );
+      entry.timer = this.#clock.setTimer(entry.backoffMs || PEER_DNS_REFRESH_MS, () => this.#lookUp(host, entry));
     });
   }
 

@@ -26,7 +26,7 @@ function portOf(member: TestMember): number {
 }
 
 function failure(member: TestMember, peer: TestMember): string {
-  return member.transport.connectionStatus(peer.id)?.lastFailure ?? "";
+  return member.problems.get(peer.id) ?? "";
 }
 
 test("members with certificates from one CA can communicate", TEST_TIMEOUT, async (t) => {

@@ -39,12 +39,12 @@ export interface TlsConfig {
 export type PeerSecurity = TlsConfig | JoinKeys;
 
 /** Returns whether the operator configured a join key, however this runtime uses it. */
-export function usesJoinKey(config: PeerSecurity | DialTls | undefined): boolean {
+export function usesJoinKey(config: PeerSecurity | undefined): boolean {
   return config !== undefined && ("joinKeys" in config || config.isFromJoinKey === true);
 }
 
 /** Returns whether this member also uses plaintext, as it must while a cluster migrates to or from TLS. */
-export function isTlsOptional(config: PeerSecurity | DialTls | undefined): boolean {
+export function isTlsOptional(config: PeerSecurity | undefined): boolean {
   return config !== undefined && "optional" in config && config.optional === true;
 }
 
@@ -71,7 +71,7 @@ export function contextOptions(config: TlsConfig): SecureContextOptions {
  * Creates a secure context. Throws INVALID_ARGUMENT if a certificate or key is malformed, or if
  * they do not match.
  */
-export function createPeerContext(config: TlsConfig): SecureContext {
+function createPeerContext(config: TlsConfig): SecureContext {
   // Node.js treats an empty string as absent.
   for (const part of ["cert", "key", "ca"] as const) if (config[part].length === 0) throw invalidTls(`\`${part}\` is empty`);
   try {
@@ -82,29 +82,12 @@ export function createPeerContext(config: TlsConfig): SecureContext {
 }
 
 /** TLS settings for dialing. */
-export type DialTls = DialCertificate | JoinKeys;
-
-interface DialCertificate {
-  readonly context: SecureContext;
-  readonly serverName: string | undefined;
-  readonly rejectUnauthorized: boolean;
-  readonly rules: CertificateRules | undefined;
-  readonly optional: boolean | undefined;
-  readonly isFromJoinKey: true | undefined;
-}
+export type DialTls = (TlsConfig & { readonly context: SecureContext }) | JoinKeys;
 
 /** Creates the TLS settings for dialing. Throws the same errors as createPeerContext(). */
 export function createDialTls(config: PeerSecurity): DialTls {
   if ("joinKeys" in config) return config;
-  const { serverName, rejectUnauthorized, rules, client, optional, isFromJoinKey } = config;
-  return {
-    context: createPeerContext({ ...config, ...client }),
-    serverName,
-    rejectUnauthorized: rejectUnauthorized ?? true,
-    rules,
-    optional,
-    isFromJoinKey,
-  };
+  return { ...config, context: createPeerContext({ ...config, ...config.client }) };
 }
 
 /**
@@ -152,7 +135,7 @@ export function dial(target: DialTarget, tls: DialTls | undefined, onReady: () =
     {
       ...endpoint,
       secureContext: tls.context,
-      rejectUnauthorized: tls.rejectUnauthorized,
+      rejectUnauthorized: tls.rejectUnauthorized ?? true,
       // By default Node.js would match the certificate against the IP address, but it is issued for
       // the host.
       checkServerIdentity: (_, certificate) =>

@@ -10,20 +10,20 @@
  */
 import type { Socket } from "node:net";
 import { PEER_FRAME_HEADER_BYTES, writeFrameHeader, type FrameLane } from "./frame.ts";
-import { SEND_COPY_BYTES_MAX, SEND_CHUNK_BYTES_MAX, CONTROL_LANE_BYTES_MAX, QUEUED_FRAME_OVERHEAD_BYTES } from "./limits.ts";
+import {
+  type TransportLimits,
+  SEND_COPY_BYTES_MAX,
+  SEND_CHUNK_BYTES_MAX,
+  CONTROL_LANE_BYTES_MAX,
+  QUEUED_FRAME_OVERHEAD_BYTES,
+} from "./limits.ts";
 
 /** The lanes, in priority order. */
 const LANE_ORDER: readonly FrameLane[] = ["control", "urgent", "bulk", "snapshot"];
 const SETTLED = Promise.resolve();
 const EMPTY = new Uint8Array(0);
 
-/** Limits on queued bytes; see TransportLimits. */
-export interface LaneLimits {
-  readonly maxUrgentBytes: number;
-  readonly maxBulkBytes: number;
-  readonly maxSnapshotBytes: number;
-  readonly maxSocketBytes: number;
-}
+export type LaneLimits = Pick<TransportLimits, "maxUrgentBytes" | "maxBulkBytes" | "maxSnapshotBytes" | "maxSocketBytes">;
 
 interface QueuedFrame {
   readonly lane: number;

@@ -94,7 +94,7 @@ test("a member with several addresses is reached at one that responds, which may
   for (const addresses of [`127.0.0.1:1,${address}`, `127.0.0.1:1,${socket}`]) {
     a.transport.setPeers([{ id: b.id, address: addresses }]);
     await a.waitForReport(`up ${b.id}`);
-    assert.equal(a.transport.connectionStatus(b.id)?.up, true, addresses);
+    assert.equal(a.transport.traffic?.()[0]?.isUp, true, addresses);
     a.transport.setPeers([]);
     await a.waitForReport(`down ${b.id}`);
     a.reports.length = 0;
@@ -242,14 +242,14 @@ test("connections recover when the peer restarts on the same port", TEST_TIMEOUT
     await b.transport.close();
     await a.waitForReport(`down ${b.id}`);
     assert.equal(a.send(b, "urgent", "lost"), false);
-    assert.notEqual(a.transport.connectionStatus(b.id)?.lastFailure, undefined);
+    assert.notEqual(a.problems.get(b.id), undefined);
     a.reports.length = 0;
     b.hello = createTestHello(2, { bootId: 100 + restart });
     await b.open({ listen: address });
     b.transport.setPeers([a.address]);
     await a.waitForReport(`up ${b.id}`);
     assert.equal(a.hellos.get(b.id)?.bootId, 100 + restart);
-    assert.deepEqual(a.transport.connectionStatus(b.id), { up: true, lastFailure: undefined });
+    assert.equal(a.transport.traffic?.()[0]?.isUp, true);
     assert.equal(a.send(b, "bulk", `hello ${restart}`), true);
     await b.waitUntil(() => b.texts(a).includes(`hello ${restart}`));
   }
@@ -303,7 +303,7 @@ test(
     const resolver = new PeerResolver({ clock, query: (_name, callback) => callback(["127.0.0.9"], undefined) });
     const a = await open(t, 1, { clock, resolver });
     a.transport.setPeers([{ id: b.id, address: b.hello.peerAddress }]);
-    await eventually(() => a.transport.connectionStatus(b.id)?.lastFailure !== undefined);
+    await eventually(() => a.problems.get(b.id) !== undefined);
     b.transport.setPeers([a.address]);
     await a.waitForReport(`up ${b.id}`);
     // A member can also advertise a different address than before.
@@ -352,7 +352,7 @@ test("a member's name is resolved again as soon as a dial fails", TEST_TIMEOUT, 
   const resolver = new PeerResolver({ clock: createNodeClock(), query: (_name, callback) => callback([address], undefined) });
   const a = await open(t, 1, { resolver });
   a.transport.setPeers([{ id: b.id, address: `b.test:${b.address.address.split(":")[1]}` }]);
-  await eventually(() => a.transport.connectionStatus(b.id)?.lastFailure !== undefined);
+  await eventually(() => a.problems.get(b.id) !== undefined);
   address = "127.0.0.1";
   const changedAt = performance.now();
   await a.waitForReport(`up ${b.id}`);
@@ -385,7 +385,7 @@ test("a rejection by the dialed side is reported with its reason", TEST_TIMEOUT,
   b.admit = (hello) => `no ${hello.name} here`;
   a.transport.setPeers([b.address]);
   await a.waitForReport(`refused ${b.id}: no n1 here`);
-  assert.match(a.transport.connectionStatus(b.id)?.lastFailure ?? "", /no n1 here/);
+  assert.match(a.problems.get(b.id) ?? "", /no n1 here/);
   assert.deepEqual(a.reports, [`refused ${b.id}: no n1 here`]);
   assert.equal(a.send(b, "urgent", "x"), false);
   await eventually(() => b.transport.connections.handshaking === 0);
@@ -408,7 +408,7 @@ test(
     a.transport.setPeers([address]);
     const reasons = new Set<string>();
     await eventually(() => {
-      reasons.add(a.transport.connectionStatus(down.id)?.lastFailure ?? "");
+      reasons.add(a.problems.get(down.id) ?? "");
       return dials === 4;
     });
     reasons.delete("");
@@ -425,7 +425,8 @@ test(
     a.admit = () => "wiped: see the manual";
     a.transport.setPeers([b.address]);
     await b.waitForReport(`refused ${a.id}: wiped: see the manual`);
-    assert.match(a.transport.connectionStatus(b.id)?.lastFailure ?? "", /rejected by this member: wiped/);
+    await a.waitUntil(() => a.problems.has(b.id));
+    assert.match(a.problems.get(b.id) ?? "", /rejected by this member: wiped/);
     await eventually(() => b.transport.connections.accepted === 0);
     // Otherwise, `a` would wait seconds before redialing.
     a.admit = () => undefined;
@@ -539,7 +540,7 @@ test("removing a peer closes both directions, and changing its address redials",
   await b.waitForReport(`down ${a.id}`);
   assert.equal(a.transport.connections.accepted, 0);
   assert.equal(a.transport.pendingBytes(b.id, "bulk"), 0);
-  assert.equal(a.transport.connectionStatus(b.id), undefined);
+  assert.ok(a.transport.traffic?.().every(({ member }) => member !== b.id));
 });
 
 test("a snapshot connection is dialed on demand and closed when idle, without onUp or onDown", TEST_TIMEOUT, async (t) => {
@@ -584,7 +585,7 @@ test("a silent connection to a vanished peer is closed", TEST_TIMEOUT, async (t)
   assert.equal(a.reports.length, 2);
   clock.advance(2000);
   assert.deepEqual(a.reports.slice(2), [`down ${b.id}`]);
-  assert.match(a.transport.connectionStatus(b.id)?.lastFailure ?? "", /keepalive timed out/);
+  assert.match(a.problems.get(b.id) ?? "", /keepalive timed out/);
   // The accepting side closes the connection later, on its own.
   assert.equal(b.transport.connections.accepted, 1);
   for (let beat = 0; beat < 12; beat += 1) {
@@ -619,8 +620,8 @@ test("a setPeers() call from onDown supersedes the call that triggered it", TEST
   await eventually(() => a.reports.length === 3);
   assert.equal(downs, 2);
   assert.equal(a.reports[2], `up ${d.id}`);
-  assert.equal(a.transport.connectionStatus(b.id), undefined);
-  assert.equal(a.transport.connectionStatus(c.id), undefined);
+  assert.ok(a.transport.traffic?.().every(({ member }) => member !== b.id));
+  assert.ok(a.transport.traffic?.().every(({ member }) => member !== c.id));
 });
 
 test("an unanswered dial ends after the handshake timeout", TEST_TIMEOUT, async (t) => {
@@ -641,9 +642,9 @@ test("an unanswered dial ends after the handshake timeout", TEST_TIMEOUT, async 
   a.transport.setPeers([{ id: b, address: `127.0.0.1:${(silent.address() as AddressInfo).port}` }]);
   await eventually(() => accepted === 1);
   clock.advance(4999);
-  assert.equal(a.transport.connectionStatus(b)?.lastFailure, undefined);
+  assert.equal(a.problems.get(b), undefined);
   clock.advance(1);
-  assert.match(a.transport.connectionStatus(b)?.lastFailure ?? "", /handshake timed out after 5000 ms/);
+  assert.match(a.problems.get(b) ?? "", /handshake timed out after 5000 ms/);
 });
 
 test("a connection is closed if its first frame is not a handshake", TEST_TIMEOUT, async (t) => {
@@ -656,7 +657,7 @@ test("a connection is closed if its first frame is not a handshake", TEST_TIMEOU
     const a = await open(t, 1);
     listener.onPeer = (peer) => response.forEach((bytes) => peer.socket.write(bytes));
     a.transport.setPeers([{ id: "b".repeat(16), address: await listener.listen() }]);
-    await eventually(() => a.transport.connectionStatus("b".repeat(16))?.lastFailure !== undefined);
+    await eventually(() => a.problems.get("b".repeat(16)) !== undefined);
     assert.deepEqual(a.reports, []);
     await a.transport.close();
     await listener.close();
@@ -716,7 +717,7 @@ test("a member can listen on a host name, on IPv6, or not at all", TEST_TIMEOUT,
   dialOnly.send(named, "urgent", "by name");
   await named.waitUntil(() => named.received.length === 1);
   named.transport.setPeers([{ id: dialOnly.id, address: "" }]);
-  assert.match(named.transport.connectionStatus(dialOnly.id)?.lastFailure ?? "", /cannot dial address/);
+  assert.equal(named.send(dialOnly, "urgent", "nowhere to dial"), false);
   let ipv6: TestMember;
   try {
     ipv6 = await open(t, 6, { listen: "[::1]:0" });

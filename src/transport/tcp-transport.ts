@@ -53,17 +53,9 @@ export interface TcpTransportOptions {
   readonly hints?: readonly string[];
 }
 
-/** Whether an outbound connection is up and, if not, why. */
-export interface PeerConnectionStatus {
-  readonly up: boolean;
-  readonly lastFailure: string | undefined;
-}
-
 /** A Transport over TCP that also reports the state of its connections. */
 export interface TcpTransport extends Transport {
   setTls(tls: TlsConfig): void;
-  /** Returns undefined if the member is not a peer. */
-  connectionStatus(peer: MemberId): PeerConnectionStatus | undefined;
   /** Numbers of handshaking and established inbound connections. */
   readonly connections: { readonly handshaking: number; readonly accepted: number };
 }
@@ -129,25 +121,19 @@ class TcpPeerTransport implements TcpTransport {
       limits: this.#limits,
       resolver,
       hello: options.hello,
-      admit: (hello) => options.events.admit(hello),
+      events: options.events,
       meter: (member) => this.#meters.get(member),
       tls: () => this.#tls,
       hints: (options.hints ?? []).flatMap((address) => parseMemberEndpoints(address) ?? []),
       lastInboundDial: (member) => this.#inboundDials.get(member),
     };
     if (options.listen !== undefined) {
-      this.#listener = new Listener(this.#context, tls, {
-        onFrame: (from, lane, frame) => options.events.onFrame(from, lane, frame),
-        onAccepted: ({ memberId, bootId, peerAddress }, ip) => {
-          const endpoints = (parseMemberEndpoints(peerAddress) ?? []).filter(
-            (endpoint) => "path" in endpoint || endpoint.port !== 0,
-          );
-          this.#inboundDials.set(memberId, { ip, endpoints: endpoints.slice(0, PEER_ADVERTISED_ENDPOINTS_MAX) });
-          this.#peers.get(memberId)?.consensus?.onInboundDial(bootId);
-        },
-        onRequest: (request, isTrusted) => options.events.onRequest?.(request, isTrusted),
-        onRejected: (member, reason) => options.events.onRejected(member, reason),
-        onRejectedConnection: (connection) => options.events.onRejectedConnection?.(connection),
+      this.#listener = new Listener(this.#context, tls, ({ memberId, bootId, peerAddress }, ip) => {
+        const endpoints = (parseMemberEndpoints(peerAddress) ?? []).filter(
+          (endpoint) => "path" in endpoint || endpoint.port !== 0,
+        );
+        this.#inboundDials.set(memberId, { ip, endpoints: endpoints.slice(0, PEER_ADVERTISED_ENDPOINTS_MAX) });
+        this.#peers.get(memberId)?.consensus?.onInboundDial(bootId);
       });
     }
     for (const endpoint of this.#context.hints) if ("host" in endpoint) resolver.retain(endpoint.host);
@@ -196,7 +182,9 @@ class TcpPeerTransport implements TcpTransport {
       const reason = addresses.has(id) ? "the peer's address changed" : "no longer a peer";
       // If only the address has changed, the peer's inbound connections stay open.
       if (!addresses.has(id)) this.#listener?.closeMember(id, reason);
+      const wasUp = peer.consensus?.isUp === true;
       peer.consensus?.close(reason);
+      if (wasUp && !this.#closed) this.#options.events.onDown(id, reason);
       peer.snapshot?.close(reason);
       for (const host of peer.hosts) this.#resolver.release(host);
       // onDown may have reentered setPeers() with a newer list.
@@ -263,14 +251,6 @@ class TcpPeerTransport implements TcpTransport {
     this.#listener?.setTls(tls);
   }
 
-  connectionStatus(peer: MemberId): PeerConnectionStatus | undefined {
-    const connections = this.#peers.get(peer);
-    if (connections === undefined) return undefined;
-    if (connections.consensus === undefined)
-      return { up: false, lastFailure: `cannot dial address ${JSON.stringify(connections.address)}` };
-    return { up: connections.consensus.isUp, lastFailure: connections.consensus.lastFailure };
-  }
-
   close(): Promise<void> {
     this.#closing ??= this.#close();
     return this.#closing;
@@ -306,24 +286,9 @@ class TcpPeerTransport implements TcpTransport {
       this.#peers.set(id, { address, hosts: [], consensus: undefined, snapshot: undefined });
       return;
     }
-    const { events } = this.#options;
     const target = { id, endpoints };
-    const consensus = new OutboundConnection(this.#context, target, "consensus", {
-      onUp: (hello) => events.onUp(id, hello),
-      onDown: (reason) => {
-        if (!this.#closed) events.onDown(id, reason);
-      },
-      onRedialFailed: () => events.onRedialFailed?.(id),
-      onRejected: (reason) => events.onRejected(id, reason),
-      onProblem: (problem) => events.onProblem?.(id, problem),
-    });
-    const snapshot = new OutboundConnection(this.#context, target, "snapshot", {
-      onUp: () => {},
-      onDown: () => {},
-      onRedialFailed: () => {},
-      onRejected: (reason) => events.onRejected(id, reason),
-      onProblem: () => {},
-    });
+    const consensus = new OutboundConnection(this.#context, target, "consensus");
+    const snapshot = new OutboundConnection(this.#context, target, "snapshot");
     const hosts = endpoints.flatMap((endpoint) => ("host" in endpoint ? [endpoint.host] : []));
     this.#peers.set(id, { address, hosts, consensus, snapshot });
     for (const host of hosts) this.#resolver.retain(host);

@@ -3,42 +3,37 @@
  * receiving incur no extra cost: this class sums the open connections and the totals of closed
  * ones.
  */
+import type { Socket } from "node:net";
 import { LatencyHistogram } from "../core/latency-histogram.ts";
-
-/** A connection that counts its bytes. */
-export interface MeteredConnection {
-  readonly sentBytes: number;
-  readonly receivedBytes: number;
-}
 
 /** The meter of one peer. */
 export class TrafficMeter {
   sendFailures = 0;
   readonly roundTrips: LatencyHistogram = new LatencyHistogram();
-  readonly #open = new Set<MeteredConnection>();
+  readonly #open = new Set<Socket>();
   #sentBytes = 0;
   #receivedBytes = 0;
 
-  add(connection: MeteredConnection): void {
+  add(connection: Socket): void {
     this.#open.add(connection);
   }
 
   /** Removes a closed connection, whose counts are final. */
-  remove(connection: MeteredConnection): void {
+  remove(connection: Socket): void {
     if (!this.#open.delete(connection)) return;
-    this.#sentBytes += connection.sentBytes;
-    this.#receivedBytes += connection.receivedBytes;
+    this.#sentBytes += connection.bytesWritten;
+    this.#receivedBytes += connection.bytesRead;
   }
 
   get sentBytes(): number {
     let bytes = this.#sentBytes;
-    for (const connection of this.#open) bytes += connection.sentBytes;
+    for (const connection of this.#open) bytes += connection.bytesWritten;
     return bytes;
   }
 
   get receivedBytes(): number {
     let bytes = this.#receivedBytes;
-    for (const connection of this.#open) bytes += connection.receivedBytes;
+    for (const connection of this.#open) bytes += connection.bytesRead;
     return bytes;
   }
 }

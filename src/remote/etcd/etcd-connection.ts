@@ -12,13 +12,7 @@ import { EngineError, messageOf, toWire } from "../../errors.ts";
 import type { Timer } from "../../host/clock.ts";
 import type { CallId, FromNode, NodeStatus, ToNode } from "../../protocol/messages.ts";
 import { REMOTE_RESPONSE_BYTES_MAX, ETCD_KEEP_ALIVE_TTL_MS_MIN, ETCD_DRAIN_MS_MAX } from "../limits.ts";
-import {
-  ConnectionEmitter,
-  noEndpointError,
-  type DialOptions,
-  type MemberConnectionListener,
-  type MemberConnection,
-} from "../routing/member-connection.ts";
+import { ConnectionEmitter, noEndpointError, type DialOptions, type MemberConnection } from "../routing/member-connection.ts";
 import { readEtcdAuth } from "./etcd-auth.ts";
 import { EtcdCalls, type EtcdConnection } from "./etcd-calls.ts";
 import { translateEtcdError, isEtcdBusy, isEtcdUnreachable, type FailedEtcdCall } from "./etcd-errors.ts";
@@ -51,14 +45,13 @@ export async function openEtcdConnection(
   return new EtcdMemberConnection(etcd.connection, members, initialStatus);
 }
 
-class EtcdMemberConnection implements MemberConnection {
+class EtcdMemberConnection extends ConnectionEmitter implements MemberConnection {
   readonly protocol = "etcd";
   readonly limits = LIMITS;
   readonly progressError: EngineError | undefined;
   status: NodeStatus;
   readonly #connection: EtcdConnection;
   readonly #members: EtcdMembers;
-  readonly #emitter = new ConnectionEmitter(() => this.#release());
   readonly #calls = new Map<CallId, EtcdCalls>();
   readonly #watches = new Map<CallId, EtcdWatch>();
   /**
@@ -73,11 +66,12 @@ class EtcdMemberConnection implements MemberConnection {
   #isPinging = false;
 
   constructor(connection: EtcdConnection, members: EtcdMembers, { status, version }: EtcdStatus) {
+    super();
     this.#connection = connection;
     this.#members = members;
     this.status = status;
     this.progressError = checkProgressSupport(version);
-    connection.channel.onLost = () => this.#emitter.end(noEndpointError("connection lost"));
+    connection.channel.onLost = () => this.end(noEndpointError("connection lost"));
     connection.channel.onDraining = () => this.#drain();
   }
 
@@ -87,11 +81,11 @@ class EtcdMemberConnection implements MemberConnection {
 
   /** Proxies recycle connections routinely. For example, nginx does so after 1,000 requests and on each reload. */
   #drain(): void {
-    if (!this.#emitter.isEnded) this.#drainTimer ??= this.#connection.clock.setTimer(ETCD_DRAIN_MS_MAX, this.#retire);
+    if (!this.isEnded) this.#drainTimer ??= this.#connection.clock.setTimer(ETCD_DRAIN_MS_MAX, this.#retire);
     if (this.#inFlightChanges.size === 0) this.#retire();
   }
 
-  readonly #retire = (): void => this.#emitter.end(noEndpointError("the server or a proxy closed the connection (GOAWAY)"));
+  readonly #retire = (): void => this.end(noEndpointError("the server or a proxy closed the connection (GOAWAY)"));
 
   get revision(): number {
     return this.#connection.revision;
@@ -101,12 +95,8 @@ class EtcdMemberConnection implements MemberConnection {
     return this.#connection.channel.bytesReceived;
   }
 
-  listen(listener: MemberConnectionListener): void {
-    this.#emitter.listen(listener);
-  }
-
   send(call: ToNode): void {
-    if (this.#emitter.isEnded || (this.isDraining && call.kind === "watch")) return;
+    if (this.isEnded || (this.isDraining && call.kind === "watch")) return;
     if (call.kind === "watch") this.#watch(call).catch(this.#onConnectionError);
     else if (call.kind === "watchCredit") this.#watches.get(call.watches[0]!)?.credit(call.bytes[0]!);
     else if (call.kind === "watchProgress") this.#watches.get(call.watch)?.requestProgress();
@@ -125,14 +115,10 @@ class EtcdMemberConnection implements MemberConnection {
       .finally(() => (this.#isPinging = false));
   }
 
-  close(): void {
-    this.#emitter.end();
-  }
-
   readonly #onConnectionError = (error: unknown): void =>
-    this.#emitter.end(noEndpointError(`connection lost: ${messageOf(error)}`, error));
+    this.end(noEndpointError(`connection lost: ${messageOf(error)}`, error));
 
-  #release(): void {
+  protected override release(): void {
     this.#drainTimer?.cancel();
     for (const id of [...this.#calls.keys(), ...this.#watches.keys()]) this.#remove(id);
     this.#connection.channel.close();
@@ -159,14 +145,14 @@ class EtcdMemberConnection implements MemberConnection {
 
   async #readStatus(etcd: EtcdCalls): Promise<void> {
     this.status = (await readEtcdStatus(etcd, this.#members)).status;
-    this.#emitter.emit({ kind: "status", status: this.status });
+    this.emit({ kind: "status", status: this.status });
   }
 
   async #watch(request: Call<"watch">): Promise<void> {
     const { call } = request;
     const respond = (message: FromNode): void => {
       this.#releaseWritesFor(call);
-      this.#emitter.emit(message);
+      this.emit(message);
     };
     const watch = new EtcdWatch(request, {
       connection: this.#connection,
@@ -197,7 +183,7 @@ class EtcdMemberConnection implements MemberConnection {
       try {
         response = await this.#translate(etcd, call);
       } catch (error) {
-        if (isEtcdUnreachable(error) || this.#emitter.isEnded) throw error;
+        if (isEtcdUnreachable(error) || this.isEnded) throw error;
         const details = describeCall(call);
         const isSafeToRetry = details.access === "read" || (call.kind === "write" && call.isUrgent === true);
         if (isEtcdBusy(error)) this.ping();
@@ -211,7 +197,7 @@ class EtcdMemberConnection implements MemberConnection {
     this.#remove(call.call);
     // While the connection is draining, drop a read's response: a read that GOAWAY rejected was retried on a new HTTP/2
     // connection, perhaps to a lagging member. The router resends it on the next member connection.
-    if (isChange || !this.isDraining) this.#emitter.emit(response);
+    if (isChange || !this.isDraining) this.emit(response);
     if (this.isDraining) this.#drain();
   }
 

@@ -19,12 +19,7 @@ import {
 import { VERSION } from "../../version.ts";
 import type { MemberLimits } from "../../wire/remote-protocol.ts";
 import { LOCAL_PING_MS, LOCAL_SILENT_INTERVALS_MAX } from "../limits.ts";
-import {
-  ConnectionEmitter,
-  noEndpointError,
-  type MemberConnection,
-  type MemberConnectionListener,
-} from "../routing/member-connection.ts";
+import { ConnectionEmitter, noEndpointError, type MemberConnection } from "../routing/member-connection.ts";
 import { INTERNAL_CALL_ID_FIRST } from "../routing/router.ts";
 
 export interface ProcessConnectionOptions {
@@ -68,7 +63,7 @@ export function openProcessConnection(options: ProcessConnectionOptions): Promis
   });
 }
 
-export class ProcessConnection implements MemberConnection {
+export class ProcessConnection extends ConnectionEmitter implements MemberConnection {
   readonly protocol = "local";
   /** Both are set by the handshake, before the connection is handed out. */
   owner!: ProcessWelcome;
@@ -84,7 +79,6 @@ export class ProcessConnection implements MemberConnection {
   /** Called when `standby` changes. */
   onStandby: (() => void) | undefined;
   readonly #socket: Socket;
-  readonly #emitter = new ConnectionEmitter(() => this.#write({ kind: "close", timeoutMs: 0 }));
   readonly #onHandshake: (error?: EngineError) => void;
   #firstCall = 0;
   #isCorked = false;
@@ -94,6 +88,7 @@ export class ProcessConnection implements MemberConnection {
   #statusBeforeSilence: NodeStatus | undefined;
 
   constructor(socket: Socket, { isSuccessor }: ProcessConnectionOptions, onHandshake: (error?: EngineError) => void) {
+    super();
     this.#socket = socket;
     this.#onHandshake = onHandshake;
     const reader = new ProcessFrameReader(Number.POSITIVE_INFINITY);
@@ -109,7 +104,7 @@ export class ProcessConnection implements MemberConnection {
     });
     this.ended = new Promise((resolve) =>
       socket.once("close", () => {
-        this.#emitter.end(noEndpointError(reason));
+        this.end(noEndpointError(reason));
         resolve(this.#isReleased);
       }),
     );
@@ -123,18 +118,10 @@ export class ProcessConnection implements MemberConnection {
     return { ...this.owner.limits, maxMessageBytes: PROCESS_CALL_BYTES_MAX };
   }
 
-  get isEnded(): boolean {
-    return this.#emitter.isEnded;
-  }
-
-  listen(listener: MemberConnectionListener): void {
-    this.#emitter.listen(listener);
-  }
-
   send(call: ToNode): void {
-    if (this.#emitter.isEnded || this.#write(this.#toNodeCall(call)) || !("call" in call)) return;
+    if (this.isEnded || this.#write(this.#toNodeCall(call)) || !("call" in call)) return;
     const error = toWire(invalidArgument("request", `exceeds ${PROCESS_CALL_BYTES_MAX} bytes`));
-    queueMicrotask(() => this.#emitter.emit({ kind: "failed", call: call.call, error }));
+    queueMicrotask(() => this.emit({ kind: "failed", call: call.call, error }));
   }
 
   /** The router would drop a silent connection, but a node that hangs has no replacement. See monitor(). */
@@ -175,11 +162,11 @@ export class ProcessConnection implements MemberConnection {
   #setStatus(status: NodeStatus): void {
     this.status = status;
     this.onNotice?.({ kind: "status", status });
-    this.#emitter.emit({ kind: "status", status });
+    this.emit({ kind: "status", status });
   }
 
-  close(): void {
-    this.#emitter.end();
+  protected override release(): void {
+    this.#write({ kind: "close", timeoutMs: 0 });
   }
 
   /** Returns false if the message is too large. */
@@ -218,7 +205,7 @@ export class ProcessConnection implements MemberConnection {
     else if (message.kind === "closed") this.#isReleased = true;
     else if (message.kind === "status") this.#setStatus(message.status);
     else if (message.kind === "authUpdate") this.onNotice?.({ ...message, call: this.#fromNodeId(message.call) });
-    else if ("call" in message) this.#emitter.emit({ ...message, call: this.#fromNodeId(message.call) });
+    else if ("call" in message) this.emit({ ...message, call: this.#fromNodeId(message.call) });
   }
 
   #toNodeCall(call: ToNode): ToNode {

@@ -54,32 +54,33 @@ export interface DialOptions {
 export type Dial = (address: string, options: DialOptions) => Promise<MemberConnection>;
 
 /** Forwards a connection's responses to its listener, and ensures that it ends only once. */
-export class ConnectionEmitter {
-  readonly #release: () => void;
+export abstract class ConnectionEmitter {
   #listener: MemberConnectionListener | undefined;
   #error: EngineError | undefined;
   isEnded = false;
 
-  /** `release` frees the underlying transport. */
-  constructor(release: () => void) {
-    this.#release = release;
-  }
+  /** Frees the underlying transport. */
+  protected abstract release(): void;
 
   listen(listener: MemberConnectionListener): void {
     this.#listener = listener;
     if (this.#error !== undefined) listener.onEnd(this.#error);
   }
 
-  emit(response: FromNode): void {
+  close(): void {
+    this.end();
+  }
+
+  protected emit(response: FromNode): void {
     if (!this.isEnded) this.#listener?.onResponse(response);
   }
 
   /** No error means a deliberate close, of which the listener is not notified. */
-  end(error?: EngineError): void {
+  protected end(error?: EngineError): void {
     if (this.isEnded) return;
     this.isEnded = true;
     this.#error = error;
-    this.#release();
+    this.release();
     if (error !== undefined) this.#listener?.onEnd(error);
   }
 }

@@ -3,7 +3,7 @@
  * inspects the headers and may issue a ticket. Nothing of such a request is decoded before the ticket's
  * verdict, and its memory is charged to the ticket instead of the budgets of authenticated clients.
  */
-import type { HeaderBlock } from "../hpack/header-field.ts";
+import type { ByteBudget } from "../../host/byte-budget.ts";
 import type { Stream, StreamListener, StreamReset } from "../http2/stream.ts";
 import type { CallPeer } from "./peer.ts";
 import type { RpcError } from "./status.ts";
@@ -25,6 +25,14 @@ export interface Ticket {
   release(): void;
   /** Returns the error for a request that is rejected, or that exceeds a limit of unauthenticated clients. */
   deny(): RpcError;
+}
+
+/** Where a request's memory is charged. */
+export interface RequestBudget {
+  readonly memory: ByteBudget;
+  /** Bytes already reserved in `memory`, which the request releases when it ends. */
+  readonly reservedBytes: number;
+  readonly ticket: Ticket | undefined;
 }
 
 /** The parts of a request that are available before its body. */
@@ -55,7 +63,7 @@ export class PendingRequest implements StreamListener {
     this.#ticket = ticket;
   }
 
-  onHeaders(_block: HeaderBlock, _end: boolean): void {}
+  onHeaders(): void {}
 
   onData(source: Buffer, start: number, end: number): void {
     if (start === end) return;

@@ -39,8 +39,6 @@ export type AnyClientCall = ClientCall<any, any>;
 export class ClientCall<Request, Response> implements StreamListener, MessageSink, Expiring, AsyncIterable<Response> {
   deadline: number = Number.POSITIVE_INFINITY;
   heapIndex = -1;
-  /** Whether the call is queued for a connection. */
-  isWaiting = false;
   readonly method: Method<Request, Response>;
   readonly options: RpcCallOptions | undefined;
   readonly #owner: CallOwner;
@@ -54,9 +52,8 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
    * retried.
    */
   #buffered: Uint8Array[] = [];
-  #bufferedBytes = 0;
   /**
-   * How many of those bytes are charged to the client's budget: all while the call waits for a
+   * How many of their bytes are charged to the client's budget: all while the call waits for a
    * connection, and none afterwards.
    */
   #bufferedChargedBytes = 0;
@@ -95,7 +92,7 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
     const signal = options?.signal;
     if (signal !== undefined) {
       this.#onAbort = () =>
-        this.#settle(
+        this.settle(
           new RpcError(GrpcStatus.CANCELLED, "call aborted", {
             cause: signal.reason,
             mayHaveRun: this.#stream !== undefined,
@@ -128,7 +125,7 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
 
   /** Cancels the call, which fails with CANCELLED, and notifies the server. */
   cancel(): void {
-    this.#settle(new RpcError(GrpcStatus.CANCELLED, "call cancelled", { mayHaveRun: this.#stream !== undefined }));
+    this.settle(new RpcError(GrpcStatus.CANCELLED, "call cancelled", { mayHaveRun: this.#stream !== undefined }));
   }
 
   /** Returns the response of a unary method. Rejects with an RpcError. May be called only once. */
@@ -178,35 +175,21 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
       if (this.#hasOneRequest) return;
     }
     this.#buffered = [];
-    this.#bufferedBytes = 0;
-  }
-
-  /** Fails the call, either before it was sent or because its connection was lost. */
-  fail(error: RpcError): void {
-    this.#settle(error);
   }
 
   onHeaders(block: HeaderBlock, end: boolean): void {
     if (this.#isSettled) return;
     const head = parseResponseHead(block);
     if (end) {
-      // An error status stands even if its trailers are truncated, but an OK with truncated
-      // trailers becomes an error.
-      if (block.oversized && head.status <= 0) {
-        this.#settle(new RpcError(GrpcStatus.RESOURCE_EXHAUSTED, "response trailers exceed the size limit"));
-        return;
-      }
-      this.#onTrailers(block);
-      return;
-    }
-    if (head.httpStatus !== 200) {
-      this.#settle(new RpcError(statusFromHttp(head.httpStatus), `unexpected HTTP status ${head.httpStatus} from server`));
+      this.settle(this.#checkTrailers(block));
+    } else if (head.httpStatus !== 200) {
+      this.settle(new RpcError(statusFromHttp(head.httpStatus), `unexpected HTTP status ${head.httpStatus} from server`));
     } else if (!head.isGrpc) {
-      this.#settle(new RpcError(GrpcStatus.UNKNOWN, "response does not have a gRPC content type"));
+      this.settle(new RpcError(GrpcStatus.UNKNOWN, "response does not have a gRPC content type"));
     } else if (block.oversized) {
-      this.#settle(new RpcError(GrpcStatus.RESOURCE_EXHAUSTED, "response headers exceed the size limit"));
+      this.settle(new RpcError(GrpcStatus.RESOURCE_EXHAUSTED, "response headers exceed the size limit"));
     } else if (head.encoding !== "identity") {
-      this.#settle(
+      this.settle(
         new RpcError(GrpcStatus.INTERNAL, `server used an encoding that was not offered: ${head.encoding.slice(0, 64)}`),
       );
     } else {
@@ -220,13 +203,13 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
     const stream = this.#stream;
     if (this.#isSettled) return;
     if (!this.#headersReceived) {
-      this.#settle(new RpcError(GrpcStatus.INTERNAL, "received data before response headers"));
+      this.settle(new RpcError(GrpcStatus.INTERNAL, "received data before response headers"));
       return;
     }
     const error = this.#reader!.push(source, start, end);
     stream!.consumed(end - start - this.#deferredWindowBytes);
-    if (error !== undefined) this.#settle(error);
-    else if (last) this.#settle(new RpcError(GrpcStatus.INTERNAL, "response ended without trailers"));
+    if (error !== undefined) this.settle(error);
+    else if (last) this.settle(new RpcError(GrpcStatus.INTERNAL, "response ended without trailers"));
   }
 
   onMessage(bytes: Uint8Array, frameBytes: number): boolean {
@@ -234,7 +217,7 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
     try {
       message = this.method.decodeResponse(bytes);
     } catch (error) {
-      this.#settle(
+      this.settle(
         RpcError.is(error) ? error : new RpcError(GrpcStatus.INTERNAL, "failed to decode response message", { cause: error }),
       );
       return false;
@@ -245,7 +228,7 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
       return this.#charge(bytes.length + QUEUED_MESSAGE_OVERHEAD_BYTES);
     }
     if (this.#hasResponse) {
-      this.#settle(new RpcError(GrpcStatus.INTERNAL, "received more than one message in a unary response"));
+      this.settle(new RpcError(GrpcStatus.INTERNAL, "received more than one message in a unary response"));
       return false;
     }
     this.#hasResponse = true;
@@ -259,7 +242,7 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
       this.#chargedBytes += bytes;
       return true;
     }
-    this.#settle(new RpcError(GrpcStatus.RESOURCE_EXHAUSTED, "memory limit for unread messages exceeded"));
+    this.settle(new RpcError(GrpcStatus.RESOURCE_EXHAUSTED, "memory limit for unread messages exceeded"));
     return false;
   }
 
@@ -272,29 +255,28 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
     if (performance.now() >= this.deadline) return this.onDeadline();
     if (reset.unprocessed && !this.#headersReceived && this.#hasOneRequest && this.#attempts < GRPC_CALL_ATTEMPTS_MAX) {
       this.#stream = undefined;
-      this.#owner.sendMemory.forceReserve(this.#bufferedBytes);
-      this.#bufferedChargedBytes = this.#bufferedBytes;
+      this.#bufferedChargedBytes = this.#buffered[0]?.length ?? 0;
+      this.#owner.sendMemory.forceReserve(this.#bufferedChargedBytes);
       this.#owner.dispatch(this);
       return;
     }
-    this.#settle(errorFromReset(reset, this.#headersReceived));
+    this.settle(errorFromReset(reset, this.#headersReceived));
   }
 
   onDeadline(): void {
-    this.#settle(new RpcError(GrpcStatus.DEADLINE_EXCEEDED, "deadline exceeded", { mayHaveRun: this.#attempts > 0 }));
+    this.settle(new RpcError(GrpcStatus.DEADLINE_EXCEEDED, "deadline exceeded", { mayHaveRun: this.#attempts > 0 }));
   }
 
-  #onTrailers(block: HeaderBlock): void {
-    const error = errorFromHead(parseResponseHead(block));
-    if (error !== undefined) {
-      this.#settle(error);
-    } else if (!(this.#reader?.isBetweenMessages ?? true)) {
-      this.#settle(new RpcError(GrpcStatus.INTERNAL, "response ended in the middle of a message"));
-    } else if (this.#inbox === undefined && !this.#hasResponse) {
-      this.#settle(new RpcError(GrpcStatus.INTERNAL, "response ended without a message"));
-    } else {
-      this.#settle(undefined);
-    }
+  #checkTrailers(block: HeaderBlock): RpcError | undefined {
+    const head = parseResponseHead(block);
+    // An error status stands even if its trailers are truncated, but an OK with truncated
+    // trailers becomes an error.
+    if (block.oversized && head.status <= 0)
+      return new RpcError(GrpcStatus.RESOURCE_EXHAUSTED, "response trailers exceed the size limit");
+    if (head.status !== GrpcStatus.OK) return errorFromHead(head);
+    if (!this.#reader!.isBetweenMessages) return new RpcError(GrpcStatus.INTERNAL, "response ended in the middle of a message");
+    const isComplete = this.#inbox !== undefined || this.#hasResponse;
+    return isComplete ? undefined : new RpcError(GrpcStatus.INTERNAL, "response ended without a message");
   }
 
   get #hasOneRequest(): boolean {
@@ -310,7 +292,6 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
   #discardRequest(): void {
     this.#releaseBufferedCharge();
     if (this.#buffered.length > 0) this.#buffered = [];
-    this.#bufferedBytes = 0;
   }
 
   #write(encoded: Uint8Array, end: boolean): void {
@@ -318,7 +299,7 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
     if (end) this.#requestEnded = true;
     if (this.#stream === undefined) {
       if (!this.#owner.sendMemory.reserve(bytes.length)) {
-        this.#settle(
+        this.settle(
           new RpcError(GrpcStatus.RESOURCE_EXHAUSTED, "memory limit for requests waiting for a connection exceeded", {
             mayHaveRun: false,
           }),
@@ -327,13 +308,13 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
       }
       this.#bufferedChargedBytes += bytes.length;
       this.#buffered.push(bytes);
-      this.#bufferedBytes += bytes.length;
     } else {
       writeMessage(this.#stream, bytes, end);
     }
   }
 
-  #settle(error: RpcError | undefined): void {
+  /** Ends the call, successfully if there is no error. Only the first outcome counts. */
+  settle(error: RpcError | undefined): void {
     if (this.#isSettled) return;
     this.#isSettled = true;
     this.#error = error;

@@ -4,7 +4,6 @@ import { connect as connectTls, type ConnectionOptions, type TLSSocket } from "n
 import { createHeaderTemplate, type HeaderTemplate } from "../hpack/encoder.ts";
 import { Http2Connection } from "../http2/connection.ts";
 import { ConnectionTimeouts } from "../http2/connection-timeouts.ts";
-import type { Http2Error } from "../http2/errors.ts";
 import { type Http2Limits, GRPC_HEADER_TEMPLATES_MAX } from "../limits.ts";
 import { Http2ErrorCode } from "../http2/protocol.ts";
 import type { WriteBatcher } from "../http2/write-batcher.ts";
@@ -52,11 +51,8 @@ export class ClientConnection {
   #isReady = false;
   #isEnded = false;
 
-  /**
-   * Starts connecting. `keepaliveTimeMs` overrides the value in the limits, because a server may
-   * ask for fewer pings.
-   */
-  constructor(address: EndpointAddress, settings: ConnectionSettings, keepaliveTimeMs: number, events: ClientConnectionEvents) {
+  /** Starts connecting. */
+  constructor(address: EndpointAddress, settings: ConnectionSettings, events: ClientConnectionEvents) {
     this.#address = address;
     this.#settings = settings;
     this.#events = events;
@@ -74,7 +70,7 @@ export class ClientConnection {
       }
       this.#socket.removeListener("error", onFailure);
       this.#socket.removeListener("close", onClose);
-      this.#startHttp2(keepaliveTimeMs);
+      this.#startHttp2();
     };
     if (address.isTls) this.#socket.once("secureConnect", onConnected);
     else if (address.path !== undefined && isPrivatePipe(address.path)) authenticatePipe(this.#socket, address.path, onConnected);
@@ -133,8 +129,11 @@ export class ClientConnection {
     else this.#connection.close(Http2ErrorCode.NO_ERROR, reason);
   }
 
-  #startHttp2(keepaliveTimeMs: number): void {
+  #startHttp2(): void {
     const { limits, batcher } = this.#settings;
+    const onCapacity = (): void => {
+      if (this.#isReady) this.#events.onCapacity();
+    };
     const connection = new Http2Connection({
       createFrameSink: (created) => new FrameHandler(created),
       socket: this.#socket,
@@ -147,17 +146,13 @@ export class ClientConnection {
         },
         onReady: () => this.#onSettings(),
         onGoaway: (code, reason) => this.#events.onGoaway(code, reason),
-        onStreamEnd: () => {
-          if (this.#isReady) this.#events.onCapacity();
-        },
-        onEnd: (error: Http2Error | undefined) => this.#onEnd(error),
+        onStreamEnd: onCapacity,
+        onEnd: (error) => this.#onEnd(error),
       },
     });
     this.#connection = connection;
-    this.#timeouts = new ConnectionTimeouts(connection, performance.now(), keepaliveTimeMs);
-    this.#socket.on("drain", () => {
-      if (this.#isReady) this.#events.onCapacity();
-    });
+    this.#timeouts = new ConnectionTimeouts(connection, performance.now());
+    this.#socket.on("drain", onCapacity);
     connection.flush();
   }
 

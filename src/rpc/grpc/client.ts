@@ -75,9 +75,8 @@ export class RpcClient implements CallOwner {
   readonly #connections = new Set<ClientConnection>();
   /** Number of calls in progress or queued. */
   #callCount = 0;
-  #waiting: AnyClientCall[] = [];
-  #waitingHead = 0;
-  #waitingCount = 0;
+  /** Calls that are waiting for a connection, oldest first. */
+  readonly #waiting = new Set<AnyClientCall>();
   #lastError: Error | undefined;
   #staggerTimer: NodeJS.Timeout | undefined;
   #sweepTimer: NodeJS.Timeout | undefined;
@@ -111,9 +110,7 @@ export class RpcClient implements CallOwner {
             options.onConnectionLost?.(isDraining);
             this.#onLost();
           },
-          onCapacity: () => {
-            if (this.#waitingCount > 0) this.#drainWaiting();
-          },
+          onCapacity: () => this.#drainWaiting(),
           onConnection: (connection) => this.#onConnection(connection),
           onConnectionEnd: (connection) => this.#onConnectionEnd(connection),
         }),
@@ -181,18 +178,16 @@ export class RpcClient implements CallOwner {
   /** Assigns the call to a connection, now or later. */
   dispatch(call: AnyClientCall): void {
     // Do not overtake queued calls.
-    const connection = this.#waitingCount > 0 ? undefined : this.#pickConnection();
+    const connection = this.#waiting.size > 0 ? undefined : this.#pickConnection();
     if (connection !== undefined) {
       call.start(connection);
       return;
     }
-    if (this.#waitingCount >= GRPC_QUEUED_CALLS_MAX) {
-      call.fail(new RpcError(GrpcStatus.RESOURCE_EXHAUSTED, "too many calls waiting for a connection", { mayHaveRun: false }));
+    if (this.#waiting.size >= GRPC_QUEUED_CALLS_MAX) {
+      call.settle(new RpcError(GrpcStatus.RESOURCE_EXHAUSTED, "too many calls waiting for a connection", { mayHaveRun: false }));
       return;
     }
-    call.isWaiting = true;
-    this.#waiting.push(call);
-    this.#waitingCount++;
+    this.#waiting.add(call);
     this.#connectForWaiting();
   }
 
@@ -200,17 +195,7 @@ export class RpcClient implements CallOwner {
   onSettled(call: AnyClientCall): void {
     this.#callCount--;
     this.#deadlines.remove(call);
-    if (call.isWaiting) {
-      // Lazy deletion: the call stays in the queue and is skipped later.
-      call.isWaiting = false;
-      this.#waitingCount--;
-      if (this.#waitingCount === 0) {
-        this.#clearWaiting();
-      } else if (this.#waiting.length - this.#waitingHead > this.#waitingCount * 2 + 64) {
-        this.#waiting = this.#waiting.slice(this.#waitingHead).filter((waiting) => waiting.isWaiting);
-        this.#waitingHead = 0;
-      }
-    }
+    this.#stopWaiting(call);
   }
 
   #startCall<Request, Response>(call: ClientCall<Request, Response>, request: Request | undefined): void {
@@ -218,12 +203,12 @@ export class RpcClient implements CallOwner {
     // The call was aborted before it started, and onSettled() has already accounted for it.
     if (call.isSettled) return;
     if (this.#isClosed) {
-      call.fail(new RpcError(GrpcStatus.CANCELLED, "the client is closed", { mayHaveRun: false }));
+      call.settle(new RpcError(GrpcStatus.CANCELLED, "the client is closed", { mayHaveRun: false }));
       return;
     }
     const timeoutMs = call.options?.timeoutMs;
     if (timeoutMs !== undefined && timeoutMs <= 0) {
-      call.fail(new RpcError(GrpcStatus.DEADLINE_EXCEEDED, "deadline exceeded", { mayHaveRun: false }));
+      call.onDeadline();
       return;
     }
     if (timeoutMs !== undefined) {
@@ -234,7 +219,7 @@ export class RpcClient implements CallOwner {
       try {
         call.sendSingle(request as Request);
       } catch (error) {
-        call.fail(new RpcError(GrpcStatus.INTERNAL, "failed to encode request message", { cause: error, mayHaveRun: false }));
+        call.settle(new RpcError(GrpcStatus.INTERNAL, "failed to encode request message", { cause: error, mayHaveRun: false }));
         return;
       }
       // The call failed because its request exceeds the budget for queued requests.
@@ -248,35 +233,16 @@ export class RpcClient implements CallOwner {
   }
 
   #drainWaiting(): void {
-    while (this.#waitingCount > 0) {
+    for (const call of this.#waiting) {
       const connection = this.#pickConnection();
       if (connection === undefined) break;
-      const call = this.#shiftWaiting();
-      if (call === undefined) break;
+      this.#stopWaiting(call);
       call.start(connection);
     }
   }
 
-  #shiftWaiting(): AnyClientCall | undefined {
-    while (this.#waitingHead < this.#waiting.length) {
-      const call = this.#waiting[this.#waitingHead]!;
-      this.#waitingHead++;
-      if (this.#waitingHead >= 1024) {
-        this.#waiting.splice(0, this.#waitingHead);
-        this.#waitingHead = 0;
-      }
-      if (!call.isWaiting) continue;
-      call.isWaiting = false;
-      this.#waitingCount--;
-      if (this.#waitingCount === 0) this.#clearWaiting();
-      return call;
-    }
-    return undefined;
-  }
-
-  #clearWaiting(): void {
-    this.#waiting = [];
-    this.#waitingHead = 0;
+  #stopWaiting(call: AnyClientCall): void {
+    if (!this.#waiting.delete(call) || this.#waiting.size > 0) return;
     clearTimeout(this.#staggerTimer);
     this.#staggerTimer = undefined;
   }
@@ -286,16 +252,19 @@ export class RpcClient implements CallOwner {
    * Endpoints are tried in order.
    */
   #connectForWaiting(): void {
-    if (this.#isClosed || this.#waitingCount === 0) return;
+    if (this.#isClosed || this.#waiting.size === 0) return;
     if (this.#endpoints.some((endpoint) => endpoint.connection !== undefined || endpoint.isConnecting)) return;
+    if (!this.#dialNext()) this.#onUnreachable();
+  }
+
+  /** Returns false if every endpoint is connecting or in backoff. */
+  #dialNext(): boolean {
     const nowMs = performance.now();
-    const nextEndpoint = this.#endpoints.find((endpoint) => endpoint.retryAtMs <= nowMs);
-    if (nextEndpoint === undefined) {
-      this.#onUnreachable();
-      return;
-    }
+    const nextEndpoint = this.#endpoints.find((endpoint) => !endpoint.isConnecting && endpoint.retryAtMs <= nowMs);
+    if (nextEndpoint === undefined) return false;
     nextEndpoint.connect();
     this.#scheduleStaggeredDial();
+    return true;
   }
 
   /** If an attempt is slow, dials the next endpoint in parallel. */
@@ -303,12 +272,8 @@ export class RpcClient implements CallOwner {
     if (this.#staggerTimer !== undefined || this.#endpoints.length === 1) return;
     this.#staggerTimer = setTimeout(() => {
       this.#staggerTimer = undefined;
-      if (this.#waitingCount === 0 || this.#endpoints.some((endpoint) => endpoint.connection !== undefined)) return;
-      const nowMs = performance.now();
-      const nextEndpoint = this.#endpoints.find((endpoint) => !endpoint.isConnecting && endpoint.retryAtMs <= nowMs);
-      if (nextEndpoint === undefined) return;
-      nextEndpoint.connect();
-      this.#scheduleStaggeredDial();
+      if (this.#waiting.size === 0 || this.#endpoints.some((endpoint) => endpoint.connection !== undefined)) return;
+      this.#dialNext();
     }, GRPC_DIAL_STAGGER_MS).unref();
   }
 
@@ -325,8 +290,7 @@ export class RpcClient implements CallOwner {
   }
 
   #failWaiting(createError: () => RpcError): void {
-    const calls = this.#waiting.slice(this.#waitingHead).filter((call) => call.isWaiting);
-    for (const call of calls) call.fail(createError());
+    for (const call of this.#waiting) call.settle(createError());
   }
 
   #onFailed(error: Error): void {
@@ -342,9 +306,7 @@ export class RpcClient implements CallOwner {
 
   #onConnection(connection: ClientConnection): void {
     this.#connections.add(connection);
-    if (this.#sweepTimer !== undefined) return;
-    this.#sweepTimer = setInterval(() => this.#checkTimeouts(), sweepIntervalMs(this.#limits));
-    this.#sweepTimer.unref();
+    this.#sweepTimer ??= setInterval(() => this.#checkTimeouts(), sweepIntervalMs(this.#limits)).unref();
   }
 
   #onConnectionEnd(connection: ClientConnection): void {

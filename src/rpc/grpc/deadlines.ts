@@ -16,7 +16,6 @@ export class Deadlines {
   #timer: NodeJS.Timeout | undefined;
   #timerAtMs = Number.POSITIVE_INFINITY;
   readonly #keepsAlive: boolean;
-  readonly #onTimer: () => void = () => this.#expire();
 
   /** With `keepsAlive`, the timer keeps the process alive. */
   constructor(options: { readonly keepsAlive: boolean }) {
@@ -45,23 +44,22 @@ export class Deadlines {
   }
 
   #arm(): void {
-    if (this.#timer !== undefined) clearTimeout(this.#timer);
+    clearTimeout(this.#timer);
     this.#timerAtMs = this.#heap.first!.deadline;
     // Round up, because a timer that fires early would have to be set again.
     const delayMs = Math.max(1, Math.ceil(this.#timerAtMs - performance.now()));
-    this.#timer = setTimeout(this.#onTimer, Math.min(delayMs, TIMER_MS_MAX));
+    this.#timer = setTimeout(() => this.#expire(), Math.min(delayMs, TIMER_MS_MAX));
     if (!this.#keepsAlive) this.#timer.unref();
   }
 
   #disarm(): void {
-    if (this.#timer !== undefined) clearTimeout(this.#timer);
+    clearTimeout(this.#timer);
     this.#timer = undefined;
     this.#timerAtMs = Number.POSITIVE_INFINITY;
   }
 
   #expire(): void {
-    this.#timer = undefined;
-    this.#timerAtMs = Number.POSITIVE_INFINITY;
+    this.#disarm();
     const nowMs = performance.now();
     while (this.#heap.size > 0 && this.#heap.first!.deadline <= nowMs) {
       const item = this.#heap.first!;

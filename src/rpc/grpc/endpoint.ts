@@ -31,51 +31,51 @@ export class Endpoint {
   readonly address: EndpointAddress;
   /** The connection for new calls. It may currently be at capacity. */
   connection: ClientConnection | undefined = undefined;
-  isConnecting = false;
   /** Earliest time for the next attempt, on the performance.now() clock. */
   retryAtMs = 0;
-  readonly #settings: ConnectionSettings;
+  #settings: ConnectionSettings;
   readonly #events: EndpointEvents;
   #attempt: ClientConnection | undefined = undefined;
   #backoffMs = 0;
   #readyAtMs = 0;
   /** Number of consecutive connections that became ready but soon ended without serving a call. */
   #shortLivedConnections = 0;
-  #keepaliveTimeMs: number;
 
   constructor(address: EndpointAddress, settings: ConnectionSettings, events: EndpointEvents) {
     this.address = address;
     this.#settings = settings;
     this.#events = events;
-    this.#keepaliveTimeMs = settings.limits.keepaliveTimeMs;
+  }
+
+  get isConnecting(): boolean {
+    return this.#attempt !== undefined;
   }
 
   /** Starts connecting, unless already connecting or connected. */
   connect(): void {
     if (this.isConnecting || this.connection !== undefined) return;
-    this.isConnecting = true;
     try {
       this.#connect();
     } catch (error) {
       // Invalid TLS options count as a failed attempt.
-      this.isConnecting = false;
       this.#backOff();
       this.#events.onFailed(this, error as Error);
     }
   }
 
   #connect(): void {
-    const connection: ClientConnection = new ClientConnection(this.address, this.#settings, this.#keepaliveTimeMs, {
+    const connection: ClientConnection = new ClientConnection(this.address, this.#settings, {
       onReady: () => {
-        this.isConnecting = false;
         this.#attempt = undefined;
         this.#readyAtMs = performance.now();
         this.connection = connection;
         this.#events.onReady(this);
       },
       onGoaway: (code, reason) => {
+        const { limits } = this.#settings;
         // Double the keepalive interval when the server reports too many pings (gRFC A8).
-        if (code === Http2ErrorCode.ENHANCE_YOUR_CALM && reason === "too_many_pings") this.#keepaliveTimeMs *= 2;
+        if (code === Http2ErrorCode.ENHANCE_YOUR_CALM && reason === "too_many_pings")
+          this.#settings = { ...this.#settings, limits: { ...limits, keepaliveTimeMs: limits.keepaliveTimeMs * 2 } };
         this.#detach(connection, code === Http2ErrorCode.NO_ERROR);
       },
       onCapacity: () => this.#events.onCapacity(),
@@ -85,7 +85,6 @@ export class Endpoint {
           this.#detach(connection, false);
         } else if (this.#attempt === connection) {
           this.#attempt = undefined;
-          this.isConnecting = false;
           this.#backOff();
           this.#events.onFailed(this, error ?? new Error("connection closed"));
         }
@@ -99,7 +98,6 @@ export class Endpoint {
   cancelConnect(): void {
     const attempt = this.#attempt;
     this.#attempt = undefined;
-    this.isConnecting = false;
     attempt?.close("another endpoint connected first");
   }
 

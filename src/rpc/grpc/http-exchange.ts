@@ -16,7 +16,7 @@ import { parseMessageHead } from "../http2/message-head.ts";
 import { Http2ErrorCode } from "../http2/protocol.ts";
 import type { Stream, StreamListener, StreamReset } from "../http2/stream.ts";
 import type { ByteBudget } from "../../host/byte-budget.ts";
-import type { Ticket } from "./admission.ts";
+import type { RequestBudget, Ticket } from "./admission.ts";
 import { getCallPeer, type CallPeer } from "./peer.ts";
 
 const NO_BODY: Buffer = Buffer.alloc(0);
@@ -72,14 +72,8 @@ export class HttpExchange implements StreamListener {
   constructor(
     stream: Stream,
     block: HeaderBlock,
-    options: {
-      readonly maxBodyBytes: number;
-      readonly memory: ByteBudget;
-      readonly ticket?: Ticket | undefined;
-      /** Bytes already reserved from the budget, which the exchange releases when it ends. */
-      readonly reservedBytes: number;
-      readonly onFailure: (error: unknown, path: string) => void;
-    },
+    options: RequestBudget & { readonly maxBodyBytes: number },
+    onFailure: (error: unknown, path: string) => void,
     onRequest: HttpRequestListener,
   ) {
     const head = parseMessageHead(block);
@@ -94,7 +88,7 @@ export class HttpExchange implements StreamListener {
     this.#memory = options.memory;
     this.ticket = options.ticket;
     this.#reservedBytes = options.reservedBytes;
-    this.#onFailure = options.onFailure;
+    this.#onFailure = onFailure;
     this.#onRequest = onRequest;
   }
 

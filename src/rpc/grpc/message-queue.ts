@@ -19,9 +19,8 @@ interface PendingRead<Message> {
 export class MessageQueue<Message> implements AsyncIterator<Message, undefined> {
   readonly #onConsumed: (windowBytes: number, messageBytes: number) => void;
   readonly #onAbandoned: () => void;
-  #messages: Message[] = [];
-  /** Two numbers per message: the window bytes not yet returned, and the message size. */
-  #bytes: number[] = [];
+  /** `windowBytes` have not been returned to the window yet. */
+  #messages: { readonly message: Message; readonly windowBytes: number; readonly messageBytes: number }[] = [];
   #head = 0;
   #waiters: PendingRead<Message>[] | undefined;
   #listener: MessageListener<Message> | undefined;
@@ -52,8 +51,7 @@ export class MessageQueue<Message> implements AsyncIterator<Message, undefined> 
       waiter.resolve({ value: message, done: false });
       return true;
     }
-    this.#messages.push(message);
-    this.#bytes.push(windowBytes, messageBytes);
+    this.#messages.push({ message, windowBytes, messageBytes });
     return false;
   }
 
@@ -76,12 +74,11 @@ export class MessageQueue<Message> implements AsyncIterator<Message, undefined> 
     if (this.#head === this.#messages.length) return;
     let windowBytes = 0;
     let messageBytes = 0;
-    for (let i = this.#head * 2; i < this.#bytes.length; i += 2) {
-      windowBytes += this.#bytes[i]!;
-      messageBytes += this.#bytes[i + 1]!;
+    for (const queued of this.#messages.slice(this.#head)) {
+      windowBytes += queued.windowBytes;
+      messageBytes += queued.messageBytes;
     }
     this.#messages = [];
-    this.#bytes = [];
     this.#head = 0;
     this.#onConsumed(windowBytes, messageBytes);
   }
@@ -114,17 +111,9 @@ export class MessageQueue<Message> implements AsyncIterator<Message, undefined> 
   }
 
   #shift(): Message {
-    const message = this.#messages[this.#head]!;
-    const windowBytes = this.#bytes[this.#head * 2]!;
-    const messageBytes = this.#bytes[this.#head * 2 + 1]!;
-    this.#head++;
-    if (this.#head === this.#messages.length) {
-      this.#messages = [];
-      this.#bytes = [];
-      this.#head = 0;
-    } else if (this.#head >= 1024) {
+    const { message, windowBytes, messageBytes } = this.#messages[this.#head++]!;
+    if (this.#head === this.#messages.length || this.#head >= 1024) {
       this.#messages.splice(0, this.#head);
-      this.#bytes.splice(0, this.#head * 2);
       this.#head = 0;
     }
     this.#onConsumed(windowBytes, messageBytes);

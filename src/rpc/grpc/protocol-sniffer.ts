@@ -7,11 +7,11 @@ import type { Socket } from "node:net";
 import { CLIENT_PREFACE } from "../http2/protocol.ts";
 
 /**
- * Calls one of the callbacks, once, with the bytes read so far: those after the preface for HTTP/2,
- * and all of them for HTTP/1.1. Neither is called if the connection ends before the protocol is
+ * Calls back once, with the bytes read so far: those after the preface for HTTP/2,
+ * and all of them for HTTP/1.1. There is no call if the connection ends before the protocol is
  * known.
  */
-export function sniffProtocol(socket: Socket, onHttp2: (rest: Buffer) => void, onHttp1: (received: Buffer) => void): void {
+export function sniffProtocol(socket: Socket, onDetected: (isHttp2: boolean, received: Buffer) => void): void {
   let buffered: Buffer | undefined;
   const onData = (chunk: Buffer): void => {
     const received = buffered === undefined ? chunk : Buffer.concat([buffered, chunk]);
@@ -23,8 +23,7 @@ export function sniffProtocol(socket: Socket, onHttp2: (rest: Buffer) => void, o
     }
     socket.removeListener("data", onData);
     socket.removeListener("error", onError);
-    if (matches) onHttp2(received.subarray(CLIENT_PREFACE.length));
-    else onHttp1(received);
+    onDetected(matches, matches ? received.subarray(CLIENT_PREFACE.length) : received);
   };
   const onError = (): void => {
     socket.destroy();

@@ -47,9 +47,8 @@ export function parseResponseHead(block: HeaderBlock): ResponseHead {
   return head;
 }
 
-/** Returns the error that the headers or trailers represent, or undefined for OK. */
-export function errorFromHead(head: ResponseHead): RpcError | undefined {
-  if (head.status === GrpcStatus.OK) return undefined;
+/** Returns the error for trailers whose status is not OK. */
+export function errorFromHead(head: ResponseHead): RpcError {
   if (head.status > 0) return new RpcError(head.status, head.message);
   if (head.httpStatus !== 0 && head.httpStatus !== 200) {
     return new RpcError(statusFromHttp(head.httpStatus), `unexpected HTTP status ${head.httpStatus} from server`);

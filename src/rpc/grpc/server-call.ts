@@ -21,7 +21,7 @@ import type { HeaderBlock } from "../hpack/header-field.ts";
 import { Http2ErrorCode } from "../http2/protocol.ts";
 import type { Stream, StreamListener, StreamReset } from "../http2/stream.ts";
 import type { ByteBudget } from "../../host/byte-budget.ts";
-import type { Ticket } from "./admission.ts";
+import type { RequestBudget, Ticket } from "./admission.ts";
 import type { Expiring, Deadlines } from "./deadlines.ts";
 import { MessageQueue, type MessageListener } from "./message-queue.ts";
 import { DeferredResponse, type DeferredResponseListener } from "./deferred-response.ts";
@@ -73,9 +73,7 @@ export class ServerCall
   #reservedBytes: number;
   /** Decoded only when the request has ended, so a pending request holds only its encoded bytes. */
   #request: Uint8Array | undefined = undefined;
-  #reservedRequestBytes = 0;
   requestBytes = 0;
-  #hasRequest = false;
   /**
    * Whether the handler is running. It ends when its promise settles or, if it returned none, with
    * the call.
@@ -91,17 +89,12 @@ export class ServerCall
   #cancelCallbacks: ((reason: RpcError) => void)[] | undefined = undefined;
   #writableWaiters: { resolve: () => void; reject: (error: RpcError) => void }[] | undefined = undefined;
 
-  /** `reservedBytes` are already reserved in `memory`. The call releases them when it ends. */
   constructor(
     stream: Stream,
     session: CallSession,
     registration: Registration,
     block: HeaderBlock,
-    {
-      memory,
-      reservedBytes,
-      ticket,
-    }: { readonly memory: ByteBudget; readonly reservedBytes: number; readonly ticket: Ticket | undefined },
+    { memory, reservedBytes, ticket }: RequestBudget,
   ) {
     this.#memory = memory;
     this.#ticket = ticket;
@@ -201,13 +194,12 @@ export class ServerCall
       this.#deferredWindowBytes += frameBytes;
       return this.#charge(bytes.length + QUEUED_MESSAGE_OVERHEAD_BYTES);
     }
-    if (this.#hasRequest) {
+    if (this.#request !== undefined) {
       this.#reject(new RpcError(GrpcStatus.INTERNAL, "received more than one message in a unary request"));
       return false;
     }
-    this.#hasRequest = true;
     this.#request = bytes;
-    this.requestBytes = this.#reservedRequestBytes = bytes.length;
+    this.requestBytes = bytes.length;
     return this.#charge(bytes.length);
   }
 
@@ -230,10 +222,9 @@ export class ServerCall
   }
 
   #releaseRequest(): void {
+    if (this.#request === undefined) return;
     this.#request = undefined;
-    if (this.#reservedRequestBytes === 0) return;
-    this.#memory.release(this.#reservedRequestBytes);
-    this.#reservedRequestBytes = 0;
+    this.#memory.release(this.requestBytes);
   }
 
   onWritable(): void {
@@ -275,10 +266,10 @@ export class ServerCall
       this.#reject(new RpcError(GrpcStatus.INTERNAL, "request ended in the middle of a message"));
     } else if (this.#inbox !== undefined) {
       this.#endInbox(undefined);
-    } else if (!this.#hasRequest) {
+    } else if (this.#request === undefined) {
       this.#reject(new RpcError(GrpcStatus.INTERNAL, "request ended without a message"));
     } else {
-      const request = this.#decode(this.#request!);
+      const request = this.#decode(this.#request);
       this.#releaseRequest();
       if (request !== UNDECODABLE) this.#runHandler(request);
     }
@@ -292,7 +283,7 @@ export class ServerCall
     try {
       result = this.#registration.handler(input, this);
     } catch (error) {
-      this.#onHandlerError(error);
+      this.onError(error);
       return;
     }
     if (result instanceof DeferredResponse) {
@@ -302,7 +293,7 @@ export class ServerCall
       this.#returnedPromise = true;
       (result as PromiseLike<unknown>).then(
         (value) => this.#onHandlerResult(value, true),
-        (error: unknown) => this.#onHandlerError(error),
+        (error: unknown) => this.onError(error),
       );
     } else {
       this.#onHandlerResult(result, false);
@@ -314,11 +305,6 @@ export class ServerCall
     this.#onHandlerResult(response, true);
   }
 
-  /** Receives the error of a DeferredResponse. */
-  onError(error: unknown): void {
-    this.#onHandlerError(error);
-  }
-
   #onHandlerResult(value: unknown, wasPromise: boolean): void {
     if (this.#registration.method.kind === "unary") {
       if (value instanceof LongMessage) {
@@ -326,7 +312,8 @@ export class ServerCall
         return;
       }
       this.#onHandlerEnd();
-      this.#respond(value);
+      this.send(value);
+      this.end();
     } else if (wasPromise) {
       this.#onHandlerEnd();
       this.end();
@@ -337,7 +324,8 @@ export class ServerCall
     // cancellation.
   }
 
-  #onHandlerError(error: unknown): void {
+  /** Receives the error of a handler, its promise or its DeferredResponse. */
+  onError(error: unknown): void {
     this.#onHandlerEnd();
     this.fail(error);
   }
@@ -359,15 +347,6 @@ export class ServerCall
     this.#memory.release(bytes);
   }
 
-  #respond(response: unknown): void {
-    if (this.#isSettled) return;
-    const bytes = this.#encode(response);
-    if (bytes === undefined) return;
-    this.sendHeaders();
-    this.#sendMessage(bytes);
-    this.end();
-  }
-
   /**
    * Streams a large message. The handler counts as running until all its bytes have been produced
    * and sent.
@@ -379,7 +358,7 @@ export class ServerCall
         this.#onHandlerEnd();
         this.end();
       },
-      (error: unknown) => this.#onHandlerError(error),
+      (error: unknown) => this.onError(error),
     );
   }
 
@@ -393,14 +372,6 @@ export class ServerCall
         isOutOfMemory ? failure : new RpcError(GrpcStatus.INTERNAL, "failed to encode response message", { cause: error }),
       );
       return undefined;
-    }
-  }
-
-  #sendMessage(bytes: Uint8Array): void {
-    try {
-      writeMessage(this.#stream, bytes, false);
-    } catch (error) {
-      this.#abort(error);
     }
   }
 
@@ -453,7 +424,11 @@ export class ServerCall
     const bytes = this.#encode(message);
     if (bytes === undefined) return false;
     this.sendHeaders();
-    this.#sendMessage(bytes);
+    try {
+      writeMessage(this.#stream, bytes, false);
+    } catch (error) {
+      this.#abort(error);
+    }
     return this.#stream.queuedBytes < STREAM_SEND_BYTES_HIGH;
   }
 
@@ -568,9 +543,7 @@ export class ServerCall
     this.#isSettled = true;
     if (this.heapIndex >= 0) this.#session.deadlines.remove(this);
     this.#cancelCallbacks = undefined;
-    const waiters = this.#writableWaiters;
-    this.#writableWaiters = undefined;
-    if (waiters !== undefined) for (const waiter of waiters) waiter.resolve();
+    this.onWritable();
     this.#endInbox(error);
     if (!this.#returnedPromise) this.#onHandlerEnd();
     // Timers and promise callbacks end calls too, so a failed assertion must not propagate.

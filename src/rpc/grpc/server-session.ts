@@ -21,9 +21,6 @@ import { encodeStatusMessage, GrpcStatus } from "./status.ts";
 
 const HEAD: readonly string[] = [":status", "200", "content-type", "application/grpc"];
 const OK_TRAILERS: readonly string[] = ["grpc-status", "0"];
-const NOT_GRPC_HEAD: readonly string[] = [":status", "415"];
-const BUSY_HEAD: readonly string[] = [":status", "503"];
-const TOO_LARGE_HEAD: readonly string[] = [":status", "431"];
 
 /** A session's interface to its server. */
 export interface SessionOwner {
@@ -198,27 +195,11 @@ export class ServerSession implements CallSession {
     const { onHttpRequest } = this.#owner;
     const maxBodyBytes = limited?.ticket.maxBytes ?? this.#owner.maxBodyBytes;
     // Never pass on truncated headers, which the listener would assume to be complete.
-    if (onHttpRequest === undefined || block.oversized) {
-      stream.sendHeaders(createHeaderTemplate(block.oversized ? TOO_LARGE_HEAD : NOT_GRPC_HEAD), undefined, true);
-      return IGNORING_LISTENER;
-    }
+    if (onHttpRequest === undefined || block.oversized) return rejectHttp(stream, block.oversized ? "431" : "415");
     const reservedBytes = GRPC_CALL_OVERHEAD_BYTES + block.listBytes;
-    if (!memory.reserve(reservedBytes)) {
-      stream.sendHeaders(createHeaderTemplate(BUSY_HEAD), undefined, true);
-      return IGNORING_LISTENER;
-    }
-    const exchange = new HttpExchange(
-      stream,
-      block,
-      {
-        maxBodyBytes,
-        memory,
-        ticket: limited?.ticket,
-        reservedBytes,
-        onFailure: (error, path) => this.onHandlerFailure(error, path),
-      },
-      onHttpRequest,
-    );
+    if (!memory.reserve(reservedBytes)) return rejectHttp(stream, "503");
+    const options = { maxBodyBytes, memory, ticket: limited?.ticket, reservedBytes };
+    const exchange = new HttpExchange(stream, block, options, (error, path) => this.onHandlerFailure(error, path), onHttpRequest);
     stream.listener = exchange;
     if (limited?.isRejected === true) exchange.deny();
     else if (end) exchange.onData(NO_BYTES, 0, 0, true);
@@ -230,6 +211,11 @@ export class ServerSession implements CallSession {
 interface Unauthenticated {
   readonly ticket: Ticket;
   readonly isRejected: boolean;
+}
+
+function rejectHttp(stream: Stream, status: string): StreamListener {
+  stream.sendHeaders(createHeaderTemplate([":status", status]), undefined, true);
+  return IGNORING_LISTENER;
 }
 
 /** Evictions count as resets, so a client that keeps causing them loses its connection. */

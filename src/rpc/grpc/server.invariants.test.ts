@@ -79,7 +79,7 @@ async function startExposedServer(context: TestContext): Promise<{ port: number;
       const session: ServerSession = new ServerSession(connection, owner);
       connection.receive(rest);
     };
-    sniffProtocol(socket, serve, () => socket.destroy());
+    sniffProtocol(socket, (_isHttp2, received) => serve(received));
   });
   await once(listener.listen(0, "127.0.0.1"), "listening");
   context.after(() => void listener.close());

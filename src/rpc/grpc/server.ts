@@ -177,21 +177,12 @@ export class RpcServer {
       this.#sniffingSockets.delete(socket);
     };
     socket.once("close", onClose);
-    const stopSniffing = (): void => {
+    sniffProtocol(socket, (isHttp2, received) => {
       this.#sniffingSockets.delete(socket);
       socket.removeListener("close", onClose);
-    };
-    sniffProtocol(
-      socket,
-      (rest) => {
-        stopSniffing();
-        this.#serveHttp2(socket, rest);
-      },
-      (received) => {
-        stopSniffing();
-        this.#serveHttp1(socket, received);
-      },
-    );
+      if (isHttp2) this.#serveHttp2(socket, received);
+      else this.#serveHttp1(socket, received);
+    });
   }
 
   /** Asks an HTTP/2 client to use another connection for new calls. Open calls continue. */
@@ -270,13 +261,10 @@ export class RpcServer {
   }
 
   #serveHttp2(socket: Socket, rest: Buffer): void {
-    let session: ServerSession | undefined = undefined;
     const events: Http2ConnectionEvents = {
-      onRequest: (stream, block, end) => session!.onRequest(stream, block, end),
-      onReady() {},
-      onGoaway() {},
+      onRequest: (stream, block, end) => session.onRequest(stream, block, end),
       onInternalError: (error) => this.#owner.onHandlerFailure(error, ""),
-      onStreamEnd: (stream) => session!.onStreamEnd(stream),
+      onStreamEnd: (stream) => session.onStreamEnd(stream),
       onEnd: (error) => {
         this.#connections.delete(connection);
         if (error === undefined && !socket.destroyed) {
@@ -297,7 +285,7 @@ export class RpcServer {
       batcher: this.#batcher,
       events,
     });
-    session = new ServerSession(connection, this.#owner);
+    const session = new ServerSession(connection, this.#owner);
     this.#connections.set(connection, { timeouts: new ConnectionTimeouts(connection, performance.now()), session });
     this.#connectionsBySocket.set(socket, connection);
     if (rest.length > 0) connection.receive(rest);

@@ -83,7 +83,7 @@ test("a response's headers and trailers yield a status", () => {
   assert.ok(RpcError.is(error));
   assert.deepEqual([error.code, error.message], [5, "not here"]);
   const succeeded = block(["grpc-status", "0"]);
-  assert.equal(errorFromHead(parseResponseHead(succeeded)), undefined);
+  assert.equal(parseResponseHead(succeeded).status, GrpcStatus.OK);
   for (const [fields, code] of [
     [[[":status", "404"]], GrpcStatus.UNIMPLEMENTED],
     [[[":status", "503"]], GrpcStatus.UNAVAILABLE],
@@ -92,7 +92,7 @@ test("a response's headers and trailers yield a status", () => {
     [[["grpc-status", "-0"]], GrpcStatus.UNKNOWN],
   ] as const) {
     const headerBlock = block(...(fields as unknown as [string, string][]));
-    assert.equal(errorFromHead(parseResponseHead(headerBlock))?.code, code);
+    assert.equal(errorFromHead(parseResponseHead(headerBlock)).code, code);
   }
 });
 

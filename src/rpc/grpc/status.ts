@@ -29,12 +29,6 @@ export type StatusCode = (typeof GrpcStatus)[keyof typeof GrpcStatus];
 
 const BRAND = Symbol.for("rpc.RpcError");
 
-/** The fields of an RpcError other than its code and message. */
-export interface RpcErrorOptions {
-  readonly mayHaveRun?: boolean;
-  readonly cause?: unknown;
-}
-
 /**
  * The error of a call that did not end with OK. If a handler throws one, it is sent as is. Any
  * other error is sent as UNKNOWN, without its message. Callers should check `code`, which comes
@@ -46,8 +40,8 @@ export class RpcError extends Error {
   /** On the client, false guarantees that no handler received the call. */
   readonly mayHaveRun: boolean;
 
-  constructor(code: number, message: string, options?: RpcErrorOptions) {
-    super(message, options !== undefined && "cause" in options ? { cause: options.cause } : undefined);
+  constructor(code: number, message: string, options?: ErrorOptions & { readonly mayHaveRun?: boolean }) {
+    super(message, options);
     this.code = code;
     this.mayHaveRun = options?.mayHaveRun ?? true;
     Object.defineProperty(this, BRAND, { value: true });
@@ -95,60 +89,31 @@ export function errorFromHandlerFailure(error: unknown): RpcError {
     : new RpcError(GrpcStatus.UNKNOWN, "internal error in handler");
 }
 
+const STATUS_BY_HTTP: Readonly<Record<number, StatusCode>> = {
+  400: GrpcStatus.INTERNAL,
+  401: GrpcStatus.UNAUTHENTICATED,
+  403: GrpcStatus.PERMISSION_DENIED,
+  404: GrpcStatus.UNIMPLEMENTED,
+  429: GrpcStatus.UNAVAILABLE,
+  502: GrpcStatus.UNAVAILABLE,
+  503: GrpcStatus.UNAVAILABLE,
+  504: GrpcStatus.UNAVAILABLE,
+};
+
 /** Maps a non-200 HTTP status to a gRPC status, for a response without grpc-status. */
 export function statusFromHttp(httpStatus: number): StatusCode {
-  switch (httpStatus) {
-    case 400:
-      return GrpcStatus.INTERNAL;
-    case 401:
-      return GrpcStatus.UNAUTHENTICATED;
-    case 403:
-      return GrpcStatus.PERMISSION_DENIED;
-    case 404:
-      return GrpcStatus.UNIMPLEMENTED;
-    case 429:
-    case 502:
-    case 503:
-    case 504:
-      return GrpcStatus.UNAVAILABLE;
-    default:
-      return GrpcStatus.UNKNOWN;
-  }
+  return STATUS_BY_HTTP[httpStatus] ?? GrpcStatus.UNKNOWN;
 }
 
 /** Percent-encodes `grpc-message` as UTF-8. Percent signs and everything but printable ASCII become %XX. */
 export function encodeStatusMessage(message: string): string {
-  let isPlain = true;
-  for (let i = 0; i < message.length && isPlain; i++) {
-    const c = message.charCodeAt(i);
-    isPlain = c >= 0x20 && c <= 0x7e && c !== 0x25;
-  }
   // Leading and trailing spaces would be stripped from a header value, so they are encoded.
-  if (isPlain && !message.startsWith(" ") && !message.endsWith(" ")) return message;
-  const bytes = Buffer.from(message, "utf8");
-  let text = "";
-  for (let i = 0; i < bytes.length; i++) {
-    const c = bytes[i]!;
-    const isEdgeSpace = c === 0x20 && (i === 0 || i === bytes.length - 1);
-    if (c >= 0x20 && c <= 0x7e && c !== 0x25 && !isEdgeSpace) text += String.fromCharCode(c);
-    else text += `%${c < 16 ? "0" : ""}${c.toString(16).toUpperCase()}`;
-  }
-  return text;
+  return message.replace(/[^ -~]+|%|^ | $/g, (text) => Buffer.from(text).toString("hex").toUpperCase().replace(/../g, "%$&"));
 }
 
 /** Decodes `grpc-message`, leaving invalid escape sequences as they are. */
 export function decodeStatusMessage(text: string): string {
   if (!text.includes("%")) return text;
-  const bytes = Buffer.allocUnsafe(text.length);
-  let length = 0;
-  for (let i = 0; i < text.length; i++) {
-    const hex = text.slice(i + 1, i + 3);
-    if (text[i] === "%" && /^[0-9a-fA-F]{2}$/.test(hex)) {
-      bytes[length++] = Number.parseInt(hex, 16);
-      i += 2;
-    } else {
-      bytes[length++] = text.charCodeAt(i) & 0xff;
-    }
-  }
-  return bytes.toString("utf8", 0, length);
+  const bytes = text.replace(/%([0-9a-f]{2})/gi, (_, hex: string) => String.fromCharCode(Number.parseInt(hex, 16)));
+  return Buffer.from(bytes, "latin1").toString();
 }

@@ -83,7 +83,6 @@ for (const [name, blocks] of [
       REQUESTS,
     );
     assert.equal(decoder.tableBytes, 164);
-    assert.equal(decoder.tableLength, 3);
   });
 }
 
@@ -135,7 +134,6 @@ for (const [name, blocks] of [
       RESPONSES,
     );
     assert.equal(decoder.tableBytes, 215);
-    assert.equal(decoder.tableLength, 3);
   });
 }
 
@@ -184,9 +182,8 @@ test("a repeated block is the same object until the table changes", () => {
 test("an entry larger than the table empties it", () => {
   const decoder = createDecoder(64);
   decodeHex(decoder, "4001610162");
-  assert.equal(decoder.tableLength, 1);
+  assert.equal(decoder.tableBytes, 34);
   decodeHex(decoder, `40 01 61 3f ${"62".repeat(63)}`);
-  assert.equal(decoder.tableLength, 0);
   assert.equal(decoder.tableBytes, 0);
 });
 
@@ -245,8 +242,7 @@ test("the decoder reads everything that the encoder writes, across many blocks a
           const decoded = decoder.decode(bytes, 0, bytes.length);
           assert.deepEqual(pairs(decoded), block.fields, decoder.error);
           assert.equal(decoder.tableBytes, encoder.tableBytes);
-          assert.equal(decoder.tableLength, encoder.tableLength);
-          assert.ok(encoder.tableLength <= 4096 / 32);
+          assert.ok(encoder.tableBytes <= 4096);
         }
       },
     ),
@@ -293,7 +289,7 @@ test("credentials and per-call fields never enter the table", () => {
       ],
       true,
     );
-  assert.equal(encoder.tableLength, 0);
+  assert.equal(encoder.tableBytes, 0);
   assert.equal(encode(encoder, [["authorization", "secret"]])[0]! & 0xf0, 0x10);
 });
 
@@ -303,7 +299,7 @@ test("arbitrary bytes yield a block or an error, and the table never exceeds its
       const decoder = createDecoder(256);
       for (const bytes of blocks) {
         const block = decoder.decode(Buffer.from(bytes), 0, bytes.length);
-        assert.ok(decoder.tableBytes <= 256 && decoder.tableLength <= 8);
+        assert.ok(decoder.tableBytes <= 256);
         if (block === undefined) {
           assert.notEqual(decoder.error, "");
           return;
@@ -340,5 +336,5 @@ test("a repeated token is not decoded again, and no other token is mistaken for 
     roundTrip("token", token);
   }
   roundTrip("authorization", token);
-  assert.equal(decoder.tableLength, 0);
+  assert.equal(decoder.tableBytes, 0);
 });

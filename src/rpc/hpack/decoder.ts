@@ -43,13 +43,11 @@ export class HpackDecoder {
   readonly #maxTableBytes: number;
   #tableCapacity: number;
   #tableBytes = 0;
-  /** The dynamic table, as a ring buffer with a power-of-two length. Allocated with the first entry. */
-  #ring: (HeaderField | undefined)[] = [];
-  #newestSlot = 0;
-  #entryCount = 0;
+  /** The dynamic table, oldest entry first. It has at most 128 entries, so shift() is cheap. */
+  readonly #entries: HeaderField[] = [];
   /** Incremented on every table change, which invalidates the cached blocks. */
   #tableVersion = 0;
-  #cache: CachedBlock[] | undefined;
+  readonly #cache: CachedBlock[] = [];
   #cacheVersion = -1;
   #nextCacheSlot = 0;
   /** The last long credential, with its encoded value including the length prefix. */
@@ -69,11 +67,6 @@ export class HpackDecoder {
   /** Size of the dynamic table, as defined in RFC 7541, section 4.1. */
   get tableBytes(): number {
     return this.#tableBytes;
-  }
-
-  /** The number of entries in the dynamic table. */
-  get tableLength(): number {
-    return this.#entryCount;
   }
 
   /**
@@ -131,7 +124,7 @@ export class HpackDecoder {
   }
 
   #findCached(source: Buffer, start: number, length: number): HeaderBlock | undefined {
-    const cache = this.#cache!;
+    const cache = this.#cache;
     next: for (let i = 0; i < cache.length; i++) {
       const bytes = cache[i]!.bytes;
       if (bytes.length !== length) continue;
@@ -143,7 +136,7 @@ export class HpackDecoder {
   }
 
   #addToCache(source: Buffer, start: number, end: number, block: HeaderBlock): void {
-    const cache = (this.#cache ??= []);
+    const cache = this.#cache;
     if (this.#cacheVersion !== this.#tableVersion) {
       cache.length = 0;
       this.#nextCacheSlot = 0;
@@ -241,8 +234,8 @@ export class HpackDecoder {
       return STATIC_TABLE[index];
     }
     const age = index - STATIC_TABLE_LENGTH - 1;
-    if (age >= this.#entryCount) return this.#fail("table index out of range");
-    return this.#ring[(this.#newestSlot - age) & (this.#ring.length - 1)];
+    if (age >= this.#entries.length) return this.#fail("table index out of range");
+    return this.#entries[this.#entries.length - 1 - age];
   }
 
   #insert(field: HeaderField): void {
@@ -251,31 +244,13 @@ export class HpackDecoder {
     this.#evict(this.#tableCapacity - bytes);
     // An entry larger than the table empties it, which is not an error (RFC 7541, section 4.4).
     if (bytes > this.#tableCapacity) return;
-    if (this.#entryCount === this.#ring.length) this.#grow();
-    this.#newestSlot = (this.#newestSlot + 1) & (this.#ring.length - 1);
-    this.#ring[this.#newestSlot] = field;
-    this.#entryCount++;
+    this.#entries.push(field);
     this.#tableBytes += bytes;
   }
 
-  /** Grows the ring. It never needs more than maxTableBytes / 32 entries, rounded up to a power of two. */
-  #grow(): void {
-    const old = this.#ring;
-    const length = old.length === 0 ? 16 : old.length * 2;
-    const ring: (HeaderField | undefined)[] = new Array<HeaderField | undefined>(length).fill(undefined);
-    for (let age = 0; age < this.#entryCount; age++) {
-      ring[this.#entryCount - 1 - age] = old[(this.#newestSlot - age) & (old.length - 1)];
-    }
-    this.#ring = ring;
-    this.#newestSlot = this.#entryCount === 0 ? length - 1 : this.#entryCount - 1;
-  }
-
   #evict(maxBytes: number): void {
-    while (this.#tableBytes > maxBytes && this.#entryCount > 0) {
-      const slot = (this.#newestSlot - this.#entryCount + 1) & (this.#ring.length - 1);
-      const oldest = this.#ring[slot]!;
-      this.#ring[slot] = undefined;
-      this.#entryCount--;
+    while (this.#tableBytes > maxBytes && this.#entries.length > 0) {
+      const oldest = this.#entries.shift()!;
       this.#tableBytes -= headerFieldBytes(oldest.name, oldest.value);
     }
   }

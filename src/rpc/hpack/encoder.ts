@@ -65,10 +65,9 @@ export class HpackEncoder {
   #lastCredential: { readonly name: string; readonly value: string; readonly bytes: Uint8Array } | undefined;
   /**
    * The size updates owed at the start of the next block: the lowest size since the last block, and
-   * the current one (RFC 7541, section 4.2).
+   * the current one (RFC 7541, section 4.2). -1 if none are owed.
    */
   #lowestPendingSize = -1;
-  #isUpdatePending = false;
 
   /** Applies the peer's SETTINGS_HEADER_TABLE_SIZE. */
   setMaxTableBytes(bytes: number): void {
@@ -77,13 +76,7 @@ export class HpackEncoder {
     this.#capacity = capacity;
     this.#evict(capacity);
     this.#lowestPendingSize = this.#lowestPendingSize < 0 ? capacity : Math.min(this.#lowestPendingSize, capacity);
-    this.#isUpdatePending = true;
     this.version++;
-  }
-
-  /** The number of entries in the dynamic table. */
-  get tableLength(): number {
-    return this.#entries.length;
   }
 
   /** Size of the dynamic table in bytes. */
@@ -96,8 +89,7 @@ export class HpackEncoder {
    * Returns the offset after them.
    */
   writeSizeUpdates(target: Uint8Array, offset: number): number {
-    if (!this.#isUpdatePending) return offset;
-    this.#isUpdatePending = false;
+    if (this.#lowestPendingSize < 0) return offset;
     if (this.#lowestPendingSize < this.#capacity) offset = writeInteger(target, offset, 0x20, 5, this.#lowestPendingSize);
     this.#lowestPendingSize = -1;
     this.version++;

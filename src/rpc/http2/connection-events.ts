@@ -8,9 +8,9 @@ export interface Http2ConnectionEvents {
   /** Server: called when valid request headers have opened a stream. Returns the stream's listener. */
   onRequest(stream: Stream, block: HeaderBlock, end: boolean): StreamListener;
   /** Client: called when the peer's settings have arrived or changed. Calls may start. */
-  onReady(): void;
+  onReady?(): void;
   /** Client: called when the peer accepts no further streams on this connection. */
-  onGoaway(code: number, reason: string): void;
+  onGoaway?(code: number, reason: string): void;
   /** Called when a stream has ended, which frees capacity for another. */
   onStreamEnd(stream: Stream): void;
   /**

@@ -18,16 +18,11 @@ export class ConnectionTimeouts {
   #writeSinceMs = 0;
   #writesCompleted = 0;
   #drainingSinceMs = 0;
-  /** False for a client, which pings only while it has calls. */
-  readonly #pingsWhenIdle: boolean;
-  readonly keepaliveTimeMs: number;
 
-  constructor(connection: Http2Connection, nowMs: number, keepaliveTimeMs: number = connection.limits.keepaliveTimeMs) {
+  constructor(connection: Http2Connection, nowMs: number) {
     this.#connection = connection;
     this.#startedAtMs = nowMs;
     this.#activeAtMs = nowMs;
-    this.#pingsWhenIdle = connection.isServer;
-    this.keepaliveTimeMs = keepaliveTimeMs;
   }
 
   /** Ends the connection, or one of its streams, if a timeout has expired. */
@@ -100,8 +95,9 @@ export class ConnectionTimeouts {
       }
       return;
     }
-    if (this.keepaliveTimeMs === 0 || nowMs - this.#activeAtMs < this.keepaliveTimeMs) return;
-    if (!this.#pingsWhenIdle && connection.streams.size === 0) return;
+    if (connection.limits.keepaliveTimeMs === 0 || nowMs - this.#activeAtMs < connection.limits.keepaliveTimeMs) return;
+    // A client pings only while it has calls.
+    if (!connection.isServer && connection.streams.size === 0) return;
     this.#pingSentAtMs = nowMs;
     connection.ping(() => {});
   }
@@ -119,17 +115,7 @@ export class ConnectionTimeouts {
  */
 export function sweepIntervalMs(limits: Http2Limits, timeoutMs = 0): number {
   const { handshakeTimeoutMs, frameTimeoutMs, writeTimeoutMs, windowTimeoutMs, keepaliveTimeMs, keepaliveTimeoutMs } = limits;
-  let shortestMs = 4000;
-  for (const ms of [
-    handshakeTimeoutMs,
-    frameTimeoutMs,
-    writeTimeoutMs,
-    windowTimeoutMs,
-    keepaliveTimeMs,
-    keepaliveTimeoutMs,
-    timeoutMs,
-  ]) {
-    if (ms > 0 && ms < shortestMs) shortestMs = ms;
-  }
+  const timeouts = [handshakeTimeoutMs, frameTimeoutMs, writeTimeoutMs, windowTimeoutMs, keepaliveTimeMs, keepaliveTimeoutMs];
+  const shortestMs = Math.min(4000, ...[...timeouts, timeoutMs].filter((ms) => ms > 0));
   return Math.max(5, Math.floor(shortestMs / 4));
 }

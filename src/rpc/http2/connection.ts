@@ -34,7 +34,7 @@ import {
 import { ReceiveWindow } from "./receive-window.ts";
 import { Sender } from "./sender.ts";
 import { IGNORING_LISTENER, type Http2ConnectionEvents } from "./connection-events.ts";
-import { Stream, type StreamListener, type StreamReset, type StreamConnection } from "./stream.ts";
+import { Stream, type StreamListener, type StreamConnection } from "./stream.ts";
 import type { WriteBatcher } from "./write-batcher.ts";
 import { StreamTable } from "./stream-table.ts";
 
@@ -160,16 +160,13 @@ export class Http2Connection implements StreamConnection {
    */
   openStream(listener: StreamListener): Stream {
     this.lastStreamId = this.lastStreamId === 0 ? 1 : this.lastStreamId + 2;
-    const stream = new Stream(this, this.lastStreamId, listener, {
-      send: this.sender.initialWindow,
-      receive: this.limits.streamWindowBytes,
-    });
+    const stream = new Stream(this, this.lastStreamId, listener, this.sender.initialWindow, this.limits.streamWindowBytes);
     this.streams.add(stream);
     if (this.lastStreamId >= STREAM_ID_MAX - 2) {
       // Stream IDs are exhausted (RFC 9113, section 5.1.1), so this is the last stream. No GOAWAY
       // is sent, because it would end this stream too.
       this.isDraining = true;
-      this.#events.onGoaway(Http2ErrorCode.NO_ERROR, "stream IDs exhausted");
+      this.#events.onGoaway?.(Http2ErrorCode.NO_ERROR, "stream IDs exhausted");
     }
     return stream;
   }
@@ -184,7 +181,7 @@ export class Http2Connection implements StreamConnection {
   }
 
   /**
-   * Shuts the connection down gracefully: no new streams are allowed, but open ones may finish.
+   * Server: shuts the connection down gracefully: no new streams are allowed, but open ones may finish.
    *
    * A server still serves streams that are already in flight. It first sends a GOAWAY with the
    * maximum stream ID and, once the peer is known to have received that, a second one with the
@@ -193,13 +190,8 @@ export class Http2Connection implements StreamConnection {
   drain(): void {
     if (this.isClosed || this.isDraining) return;
     this.isDraining = true;
-    if (this.isServer) {
-      this.sender.goaway(STREAM_ID_MAX, Http2ErrorCode.NO_ERROR, "");
-      this.ping(() => this.finishDrain());
-    } else {
-      this.sender.goaway(0, Http2ErrorCode.NO_ERROR, "");
-      this.closeIfDrained();
-    }
+    this.sender.goaway(STREAM_ID_MAX, Http2ErrorCode.NO_ERROR, "");
+    this.ping(() => this.finishDrain());
   }
 
   /** Closes the connection immediately, resetting open streams. */
@@ -208,16 +200,15 @@ export class Http2Connection implements StreamConnection {
   }
 
   /** Destroys the socket without notifying the peer. */
-  destroy(code: number, by: "us" | "network", reason: string): void {
-    if (!this.isClosed) this.#finish(new Http2Error(code, by, reason), by);
+  destroy(code: number, by: "us" | "network", reason: string, options?: ErrorOptions): void {
+    if (!this.isClosed) this.#finish(new Http2Error(code, by, reason, options));
     this.socket.destroy();
   }
 
   /** Reports an internal error and destroys the connection, whose state can no longer be trusted. */
   abort(cause: unknown): void {
     this.#events.onInternalError?.(cause);
-    if (!this.isClosed) this.#finish(new Http2Error(Http2ErrorCode.INTERNAL_ERROR, "us", "internal error", { cause }), "us");
-    this.socket.destroy();
+    this.destroy(Http2ErrorCode.INTERNAL_ERROR, "us", "internal error", { cause });
   }
 
   /** Writes everything that was queued in this event-loop iteration. */
@@ -252,10 +243,10 @@ export class Http2Connection implements StreamConnection {
 
   /**
    * Charges the peer for a stream that it caused to fail, as if it had reset the stream. Closes the
-   * connection if there are too many.
+   * connection and returns false if there are too many.
    */
-  chargeReset(): void {
-    if (!this.resetBudget.spend()) this.close(Http2ErrorCode.ENHANCE_YOUR_CALM, "too many stream resets");
+  chargeReset(): boolean {
+    return this.resetBudget.spend() || this.fail(Http2ErrorCode.ENHANCE_YOUR_CALM, "too many stream resets");
   }
 
   /** Resets a stream because of a stream error, and notifies its listener. */
@@ -331,10 +322,7 @@ export class Http2Connection implements StreamConnection {
   /** Server: opens a stream for a request with valid headers. */
   onRequest(id: number, block: HeaderBlock, end: boolean): Stream {
     assert(this.isServer && this.streams.get(id) === undefined, "a request opens a new stream on a server");
-    const stream = new Stream(this, id, IGNORING_LISTENER, {
-      send: this.sender.initialWindow,
-      receive: this.limits.streamWindowBytes,
-    });
+    const stream = new Stream(this, id, IGNORING_LISTENER, this.sender.initialWindow, this.limits.streamWindowBytes);
     stream.headersReceived = true;
     stream.remoteEnded = end;
     this.streams.add(stream);
@@ -365,7 +353,7 @@ export class Http2Connection implements StreamConnection {
 
   onSettings(): void {
     this.settingsReceived = true;
-    if (!this.isServer) this.#events.onReady();
+    if (!this.isServer) this.#events.onReady?.();
   }
 
   onPingAck(): void {
@@ -380,7 +368,7 @@ export class Http2Connection implements StreamConnection {
       for (const stream of this.streams.values()) {
         if (stream.id > lastStreamId) this.onPeerReset(stream, Http2ErrorCode.REFUSED_STREAM, true, "the server is going away");
       }
-      this.#events.onGoaway(code, reason);
+      this.#events.onGoaway?.(code, reason);
     }
     if (code !== Http2ErrorCode.NO_ERROR && this.streams.size === 0)
       this.#shutdown(Http2ErrorCode.NO_ERROR, "", new Http2Error(code, "peer", reason));
@@ -413,16 +401,11 @@ export class Http2Connection implements StreamConnection {
   #sendPreface(): void {
     const { limits, sender } = this;
     if (!this.isServer) sender.output.appendSegment(CLIENT_PREFACE);
-    const settings: number[] = [];
-    if (this.isServer) settings.push(Http2Setting.maxConcurrentStreams, limits.maxConcurrentStreams);
-    else settings.push(Http2Setting.enablePush, 0);
-    settings.push(
-      Http2Setting.initialWindowSize,
-      limits.streamWindowBytes,
-      Http2Setting.maxHeaderListSize,
-      limits.maxHeaderListBytes,
-    );
-    sender.settings(settings);
+    sender.settings([
+      this.isServer ? [Http2Setting.maxConcurrentStreams, limits.maxConcurrentStreams] : [Http2Setting.enablePush, 0],
+      [Http2Setting.initialWindowSize, limits.streamWindowBytes],
+      [Http2Setting.maxHeaderListSize, limits.maxHeaderListBytes],
+    ]);
     const increment = limits.connectionWindowBytes - WINDOW_BYTES_DEFAULT;
     if (increment > 0) sender.windowUpdate(0, increment);
   }
@@ -493,11 +476,7 @@ export class Http2Connection implements StreamConnection {
   #onSocketLost(cause: Error | undefined): void {
     if (this.isClosed) return;
     const reason = this.#goawayReason || (cause === undefined ? "connection closed" : cause.message);
-    this.#finish(
-      new Http2Error(Http2ErrorCode.CONNECT_ERROR, "network", reason, cause === undefined ? undefined : { cause }),
-      "network",
-    );
-    this.socket.destroy();
+    this.destroy(Http2ErrorCode.CONNECT_ERROR, "network", reason, cause && { cause });
   }
 
   #shutdown(code: number, reason: string, error: Http2Error | undefined, lingerMs: number = HTTP2_LINGER_MS): void {
@@ -506,7 +485,7 @@ export class Http2Connection implements StreamConnection {
       this.sender.goaway(this.isServer ? this.lastStreamId : 0, code, reason);
       this.sender.output.flush();
     }
-    this.#finish(error, error?.by ?? "us");
+    this.#finish(error);
     const { socket } = this;
     socket.end();
     socket.resume();
@@ -515,11 +494,11 @@ export class Http2Connection implements StreamConnection {
     socket.once("close", () => clearTimeout(timer));
   }
 
-  #finish(error: Http2Error | undefined, by: StreamReset["by"]): void {
+  #finish(error: Http2Error | undefined): void {
     this.isClosed = true;
     this.isDraining = true;
     this.#reader.stop();
-    const code = error?.code ?? Http2ErrorCode.NO_ERROR;
+    const { code = Http2ErrorCode.NO_ERROR, by = "us" } = error ?? {};
     let reason = "connection closed";
     if (error !== undefined) reason = error.by === "us" ? error.message : error.by === "peer" ? this.#goawayReason : error.reason;
     const streams = this.streams.values();

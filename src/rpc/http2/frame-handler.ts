@@ -23,8 +23,6 @@ import {
 import type { Stream } from "./stream.ts";
 import { GOAWAY_REASON_BYTES_MAX } from "../limits.ts";
 
-const EMPTY: Buffer = Buffer.alloc(0);
-
 /** Applies the rules to the frames of one connection. */
 export class FrameHandler implements FrameSink {
   readonly #connection: Http2Connection;
@@ -85,23 +83,16 @@ export class FrameHandler implements FrameSink {
     );
   }
 
-  #chargeReset(): boolean {
-    return (
-      this.#connection.resetBudget.spend() || this.#connection.fail(Http2ErrorCode.ENHANCE_YOUR_CALM, "too many stream resets")
-    );
-  }
-
   /** Returns whether the stream was never opened. */
   #isIdle(streamId: number): boolean {
-    const { isServer, lastStreamId } = this.#connection;
     const isClientInitiated = (streamId & 1) === 1;
     // Servers never open streams here, so an even ID is always idle.
-    return !isClientInitiated || streamId > lastStreamId || (!isServer && lastStreamId === 0);
+    return !isClientInitiated || streamId > this.#connection.lastStreamId;
   }
 
   #resetForError(stream: Stream, code: number, reason: string): boolean {
     this.#connection.failStream(stream, code, reason);
-    return this.#chargeReset();
+    return this.#connection.chargeReset();
   }
 
   #onData(flags: number, streamId: number, source: Buffer, start: number, end: number): boolean {
@@ -215,7 +206,7 @@ export class FrameHandler implements FrameSink {
     const { limits } = this.#connection;
     this.#connection.isInBlock = true;
     // Copy, because a view would pin the socket's entire buffer until the block is complete.
-    this.#fragments.push(end > start ? Buffer.from(source.subarray(start, end)) : EMPTY);
+    this.#fragments.push(Buffer.from(source.subarray(start, end)));
     this.#fragmentBytes += end - start;
     if (this.#fragmentBytes > limits.maxHeaderBlockBytes || this.#fragments.length > limits.maxContinuationFrames + 1) {
       return this.#connection.fail(Http2ErrorCode.ENHANCE_YOUR_CALM, "header block too large");
@@ -277,7 +268,7 @@ export class FrameHandler implements FrameSink {
     if (rejectionCode >= 0) {
       connection.closedStreams.add(streamId, true);
       connection.sender.rstStream(streamId, rejectionCode);
-      return this.#chargeReset();
+      return this.#connection.chargeReset();
     }
     const stream = connection.onRequest(streamId, block, last);
     if (!last) stream.contentRemaining = head.contentLength;
@@ -295,7 +286,7 @@ export class FrameHandler implements FrameSink {
     connection.onPeerReset(stream, code, code === Http2ErrorCode.REFUSED_STREAM, "stream reset by peer");
     // A server may refuse streams or end them early, but a client that resets streams causes wasted
     // work and is charged.
-    return connection.isServer ? this.#chargeReset() : !connection.isClosed;
+    return connection.isServer ? this.#connection.chargeReset() : !connection.isClosed;
   }
 
   #onWindowUpdate(streamId: number, source: Buffer, start: number, end: number): boolean {

@@ -74,44 +74,32 @@ export class Sender {
     return this.output.unsentBytes >= this.#limits.maxOutputBytes;
   }
 
-  /** Sends our SETTINGS. `values` holds alternating identifiers and values. */
-  settings(values: readonly number[]): void {
-    const { output } = this;
-    const length = (values.length / 2) * 6;
-    output.reserve(HTTP2_FRAME_HEADER_BYTES + length);
-    output.writeFrameHeader(length, FrameType.settings, 0, 0);
-    for (let i = 0; i < values.length; i += 2) {
-      output.position = output.buffer.writeUInt16BE(values[i]!, output.position);
-      output.position = output.buffer.writeUInt32BE(values[i + 1]!, output.position);
+  /** Sends our SETTINGS. */
+  settings(values: readonly (readonly [id: number, value: number])[]): void {
+    const output = this.#beginFrame(values.length * 6, FrameType.settings, 0, 0);
+    for (const [id, value] of values) {
+      output.position = output.buffer.writeUInt16BE(id, output.position);
+      output.position = output.buffer.writeUInt32BE(value, output.position);
     }
-    this.#events.onDirty();
   }
 
   settingsAck(): void {
-    this.output.reserve(HTTP2_FRAME_HEADER_BYTES);
-    this.output.writeFrameHeader(0, FrameType.settings, FLAG_ACK, 0);
-    this.#events.onDirty();
+    this.#beginFrame(0, FrameType.settings, FLAG_ACK, 0);
   }
 
   /** Sends a PING or its acknowledgment, with the eight bytes at source[offset] as payload. */
   ping(ack: boolean, source: Buffer, offset: number): void {
-    const { output } = this;
-    output.reserve(HTTP2_FRAME_HEADER_BYTES + 8);
-    output.writeFrameHeader(8, FrameType.ping, ack ? FLAG_ACK : 0, 0);
+    const output = this.#beginFrame(8, FrameType.ping, ack ? FLAG_ACK : 0, 0);
     source.copy(output.buffer, output.position, offset, offset + 8);
     output.position += 8;
-    this.#events.onDirty();
   }
 
   goaway(lastStreamId: number, code: number, reason: string): void {
-    const { output } = this;
     const text = Buffer.from(reason.slice(0, GOAWAY_REASON_BYTES_MAX), "latin1");
-    output.reserve(HTTP2_FRAME_HEADER_BYTES + 8 + text.length);
-    output.writeFrameHeader(8 + text.length, FrameType.goaway, 0, 0);
+    const output = this.#beginFrame(8 + text.length, FrameType.goaway, 0, 0);
     output.position = output.buffer.writeUInt32BE(lastStreamId, output.position);
     output.position = output.buffer.writeUInt32BE(code, output.position);
     output.position += text.copy(output.buffer, output.position);
-    this.#events.onDirty();
   }
 
   rstStream(streamId: number, code: number): void {
@@ -128,9 +116,7 @@ export class Sender {
    */
   endOfStream(streamId: number): void {
     if (this.output.setDataFlags(streamId, FLAG_END_STREAM)) return;
-    this.output.reserve(HTTP2_FRAME_HEADER_BYTES);
-    this.output.writeFrameHeader(0, FrameType.data, FLAG_END_STREAM, streamId);
-    this.#events.onDirty();
+    this.#beginFrame(0, FrameType.data, FLAG_END_STREAM, streamId);
   }
 
   /** Sends a header block: the template's fields, then `fields` (alternating names and values). */
@@ -202,15 +188,11 @@ export class Sender {
   changeInitialWindow(streams: Iterable<Stream>, size: number): boolean {
     const delta = size - this.initialWindow;
     this.initialWindow = size;
-    for (const stream of streams) {
-      stream.sendWindow += delta;
-      if (stream.sendWindow > WINDOW_BYTES_MAX) return false;
-      if (stream.queue !== undefined && stream.sendWindow > 0) this.#schedule(stream);
-    }
+    for (const stream of streams) if (!this.grantStream(stream, delta)) return false;
     return true;
   }
 
-  /** Increases a stream's window. Returns false if it overflows. */
+  /** Adjusts a stream's window. Returns false if it overflows. */
   grantStream(stream: Stream, increment: number): boolean {
     stream.sendWindow += increment;
     if (stream.sendWindow > WINDOW_BYTES_MAX) return false;
@@ -314,12 +296,17 @@ export class Sender {
     this.#controlBudget.earn();
   }
 
-  #sendUint32Frame(type: number, streamId: number, value: number): void {
-    const { output } = this;
-    output.reserve(HTTP2_FRAME_HEADER_BYTES + 4);
-    output.writeFrameHeader(4, type, 0, streamId);
-    output.position = output.buffer.writeUInt32BE(value, output.position);
+  /** Writes a frame's header. The caller appends the payload to the returned output. */
+  #beginFrame(length: number, type: number, flags: number, streamId: number): OutputBuffer {
+    this.output.reserve(HTTP2_FRAME_HEADER_BYTES + length);
+    this.output.writeFrameHeader(length, type, flags, streamId);
     this.#events.onDirty();
+    return this.output;
+  }
+
+  #sendUint32Frame(type: number, streamId: number, value: number): void {
+    const output = this.#beginFrame(4, type, 0, streamId);
+    output.position = output.buffer.writeUInt32BE(value, output.position);
   }
 
   #encode(
@@ -339,13 +326,11 @@ export class Sender {
 
   /** Sends a block that may exceed one frame, as HEADERS followed directly by CONTINUATION frames. */
   #sendFragmentedHeaders(streamId: number, block: Buffer, blockEnd: number, end: boolean): void {
-    const { output } = this;
     let type: number = FrameType.headers;
     for (let offset = 0; offset === 0 || offset < blockEnd;) {
       const length = Math.min(blockEnd - offset, FRAME_BYTES_DEFAULT);
       const flags = (offset + length === blockEnd ? FLAG_END_HEADERS : 0) | (offset === 0 && end ? FLAG_END_STREAM : 0);
-      output.reserve(HTTP2_FRAME_HEADER_BYTES + length);
-      output.writeFrameHeader(length, type, flags, streamId);
+      const output = this.#beginFrame(length, type, flags, streamId);
       block.copy(output.buffer, output.position, offset, offset + length);
       output.position += length;
       offset += length;

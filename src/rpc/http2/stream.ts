@@ -103,17 +103,12 @@ export class Stream {
   /** When a check first found the queued data stalled, or 0 if no data is queued. */
   stalledAtMs = 0;
 
-  constructor(
-    connection: StreamConnection,
-    id: number,
-    listener: StreamListener,
-    windows: { readonly send: number; readonly receive: number },
-  ) {
+  constructor(connection: StreamConnection, id: number, listener: StreamListener, sendWindow: number, receiveWindow: number) {
     this.connection = connection;
     this.id = id;
     this.listener = listener;
-    this.sendWindow = windows.send;
-    this.receiveWindow = windows.receive;
+    this.sendWindow = sendWindow;
+    this.receiveWindow = receiveWindow;
   }
 
   /** Bytes passed to `write` that have not been framed yet. */

@@ -18,13 +18,11 @@ export class TokenBucket {
 
   /** Takes one token. Returns false if the peer has exceeded the limit. */
   spend(): boolean {
-    if (this.#tokens >= 1) {
-      this.#tokens--;
-      return true;
+    if (this.#tokens < 1) {
+      const nowMs = performance.now();
+      this.#tokens = Math.min(this.#burst, this.#tokens + (nowMs - this.#refilledAtMs) * this.#tokensPerMs);
+      this.#refilledAtMs = nowMs;
     }
-    const nowMs = performance.now();
-    this.#tokens = Math.min(this.#burst, this.#tokens + (nowMs - this.#refilledAtMs) * this.#tokensPerMs);
-    this.#refilledAtMs = nowMs;
     if (this.#tokens < 1) return false;
     this.#tokens--;
     return true;

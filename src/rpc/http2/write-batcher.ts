@@ -16,9 +16,10 @@ export class WriteBatcher {
   readonly pool: ChunkPool = new ChunkPool();
   /** Memory budget for data queued in the streams of all connections. */
   readonly sendMemory: ByteBudget;
-  #pending: Flushable[] = [];
-  #spare: Flushable[] = [];
-  readonly #run: () => void = () => this.#flushAll();
+  readonly #pending: Flushable[] = [];
+  readonly #run: () => void = () => {
+    for (const connection of this.#pending.splice(0)) connection.flush();
+  };
 
   constructor(maxSendMemoryBytes: number) {
     this.sendMemory = new ByteBudget(maxSendMemoryBytes);
@@ -27,13 +28,5 @@ export class WriteBatcher {
   /** Schedules a flush. The caller must not add the connection again before it is flushed. */
   add(connection: Flushable): void {
     if (this.#pending.push(connection) === 1) setImmediate(this.#run);
-  }
-
-  #flushAll(): void {
-    const pending = this.#pending;
-    this.#pending = this.#spare;
-    this.#spare = pending;
-    for (let i = 0; i < pending.length; i++) pending[i]!.flush();
-    pending.length = 0;
   }
 }

@@ -49,6 +49,8 @@ export class TestMember {
   readonly reports: string[] = [];
   readonly redialFailures: string[] = [];
   readonly rejectedCallers: RejectedConnection[] = [];
+  /** The last problem with each peer since its connection was up. */
+  readonly problems: Map<string, string> = new Map();
   /** Handshakes, by peer. */
   readonly hellos: Map<string, Hello> = new Map();
   hello: Hello;
@@ -89,9 +91,11 @@ export class TestMember {
         onUp: (peer, hello) =>
           this.#record(() => {
             this.hellos.set(peer, hello);
+            this.problems.delete(peer);
             this.reports.push(`up ${peer}`);
           }),
         onDown: (peer) => this.#record(() => this.reports.push(`down ${peer}`)),
+        onProblem: (peer, problem) => this.#record(() => this.problems.set(peer, problem)),
         onRedialFailed: (peer) => this.#record(() => this.redialFailures.push(peer)),
         onRejected: (peer, reason) => this.#record(() => this.reports.push(`refused ${peer}: ${reason}`)),
       },
