@@ -149,7 +149,8 @@ test("close() is idempotent, and later calls are rejected with CLOSED", async ()
     (error: unknown) => (EngineError.is(error, "CLOSED") ? "closed" : String(error)),
   );
   const closing = engine.close();
-  assert.equal(engine.close(), closing);
+  await engine.close();
+  assert.equal(engine.state.kind, "closed", "a second call waits for the first");
   await closing;
   assert.ok(["applied", "closed"].includes(await inFlight));
   await rejection;

@@ -291,7 +291,7 @@ export interface Http2Limits {
   /** Time without any received bytes after which a PING is sent. 0 disables keepalive. */
   readonly keepaliveTimeMs: number;
   /** How long to wait for the PING's acknowledgment, or any other byte, before destroying the connection. */
-  readonly keepaliveTimeoutMs: number;
+  readonly keepAliveTimeoutMs: number;
 }
 
 /** The defaults for servers and clients. */
@@ -315,5 +315,5 @@ export const HTTP2_LIMITS: Http2Limits = {
   writeTimeoutMs: 30_000,
   windowTimeoutMs: 300_000,
   keepaliveTimeMs: 60_000,
-  keepaliveTimeoutMs: 20_000,
+  keepAliveTimeoutMs: 20_000,
 };

@@ -143,9 +143,9 @@ export interface ServeOptions {
    */
   readonly watchProgressNotifyMs?: number | undefined;
   /** Idle time after which a client is pinged, in milliseconds. 0 disables pings. Default 60,000. */
-  readonly keepaliveMs?: number | undefined;
+  readonly keepAliveMs?: number | undefined;
   /** The connection is closed if a ping is not acknowledged within this time. Default 20,000. */
-  readonly keepaliveTimeoutMs?: number | undefined;
+  readonly keepAliveTimeoutMs?: number | undefined;
   /**
    * Number of server threads that read requests and write responses, including the calling thread:
    * 1 to 32. The kernel distributes connections among them.
@@ -194,8 +194,8 @@ export interface ResolvedServeOptions {
   readonly maxConnections: number;
   readonly maxConcurrentStreams: number;
   readonly watchProgressNotifyMs: number;
-  readonly keepaliveMs: number;
-  readonly keepaliveTimeoutMs: number;
+  readonly keepAliveMs: number;
+  readonly keepAliveTimeoutMs: number;
   /** The requested number of threads. The actual number may be lower. */
   readonly serverThreads: number;
   /**
@@ -219,8 +219,8 @@ const KNOWN_OPTIONS = new Set([
   "maxConnections",
   "maxConcurrentStreams",
   "watchProgressNotifyMs",
-  "keepaliveMs",
-  "keepaliveTimeoutMs",
+  "keepAliveMs",
+  "keepAliveTimeoutMs",
   "serverThreads",
 ]);
 const KNOWN_TLS_OPTIONS = new Set([
@@ -278,8 +278,8 @@ export function resolveServeOptions(options: ServeOptions): ResolvedServeOptions
     maxConnections: integer("maxConnections", SERVER_CONNECTIONS_DEFAULT, SERVER_CONNECTIONS_CEILING),
     maxConcurrentStreams: integer("maxConcurrentStreams", SERVER_STREAMS_DEFAULT, CONCURRENT_STREAMS_CEILING),
     watchProgressNotifyMs: integer("watchProgressNotifyMs", WATCH_PROGRESS_NOTIFY_MS_DEFAULT, TIMER_MS_MAX),
-    keepaliveMs: integer("keepaliveMs", HTTP2_LIMITS.keepaliveTimeMs, TIMER_MS_MAX, 0),
-    keepaliveTimeoutMs: integer("keepaliveTimeoutMs", HTTP2_LIMITS.keepaliveTimeoutMs, TIMER_MS_MAX),
+    keepAliveMs: integer("keepAliveMs", HTTP2_LIMITS.keepaliveTimeMs, TIMER_MS_MAX, 0),
+    keepAliveTimeoutMs: integer("keepAliveTimeoutMs", HTTP2_LIMITS.keepAliveTimeoutMs, TIMER_MS_MAX),
     serverThreads: integer("serverThreads", Math.min(defaultServerThreads(), memory.maxServerThreads), SERVER_THREADS_MAX),
     maxRequestsBytes: memory.maxClientRequestsBytes,
     maxResponsesBytes: memory.maxClientResponsesBytes,

@@ -341,8 +341,8 @@ test("a server ignores undefined options", async () => {
     maxConnections: undefined,
     maxConcurrentStreams: undefined,
     watchProgressNotifyMs: undefined,
-    keepaliveMs: undefined,
-    keepaliveTimeoutMs: undefined,
+    keepAliveMs: undefined,
+    keepAliveTimeoutMs: undefined,
     serverThreads: undefined,
   };
   const http = { allowedHosts: undefined, allowedOrigins: undefined, gateway: undefined, metrics: undefined };

@@ -339,10 +339,10 @@ const EFFECTS: Readonly<
   ],
   "auto-compaction-retention": [["--auto-compaction-retention", "30m"], ({ engine }) => engine.history, { maxAgeMs: 1_800_000 }],
   insecure: [["--insecure", "--listen-client-urls", "http://0.0.0.0:1"], ({ notices }) => notices, []],
-  "grpc-keepalive-interval": [["--grpc-keepalive-interval", "2h"], ({ serve: { keepaliveMs } }) => keepaliveMs, 7_200_000],
+  "grpc-keepalive-interval": [["--grpc-keepalive-interval", "2h"], ({ serve: { keepAliveMs } }) => keepAliveMs, 7_200_000],
   "grpc-keepalive-timeout": [
     ["--grpc-keepalive-timeout", "5s"],
-    ({ serve: { keepaliveTimeoutMs } }) => keepaliveTimeoutMs,
+    ({ serve: { keepAliveTimeoutMs } }) => keepAliveTimeoutMs,
     5_000,
   ],
   "listen-metrics-urls": [["--listen-metrics-urls", "http://127.0.0.1:9"], ({ metrics }) => metrics, ["http://127.0.0.1:9"]],

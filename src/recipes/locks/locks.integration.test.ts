@@ -161,7 +161,7 @@ test("redlock 309, bullmq 3183 and 3056: a blocked event loop keeps its lock, up
 test("a closing client cancels its waiters and observers, and releases each lock once its work settles", async (context) => {
   const sim = await Replicas.open(context);
   const [a, b] = sim.engines;
-  await sim.wait(Promise.all([a.lock("plain"), b.lock("busy"), a.register("here", "")]));
+  await sim.wait(Promise.all([a.lock("plain"), b.lock("busy")]));
   const cleanup = createLatch();
   const working = assert.rejects(
     a.withLock("work", ({ signal }) => whenAborted(signal).then(() => cleanup.opened)),
@@ -189,6 +189,14 @@ test("a closing client releases a lock that is its only resource", async (contex
   await sim.wait(a.lock("a"));
   await sim.wait(a.close());
   assert.notEqual(await sim.wait(b.tryLock("a")), undefined);
+});
+
+test("a closing client deletes its presence keys", async (context) => {
+  const sim = await Replicas.open(context);
+  const [a, b] = sim.engines;
+  await sim.wait(a.register("here", ""));
+  await sim.wait(a.close());
+  assert.equal(await sim.wait(b.get("here")), undefined);
 });
 
 test("another client's candidate counts, however that client formats its lease ID", async (context) => {

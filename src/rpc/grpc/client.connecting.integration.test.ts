@@ -158,7 +158,7 @@ test("a lost connection fails its calls with UNAVAILABLE, and the next call open
 
 test("client keepalive detects a vanished server", async (context) => {
   const port = await startRawServer(context, () => {});
-  const client = startClient(context, port, { limits: { keepaliveTimeMs: 40, keepaliveTimeoutMs: 40 } });
+  const client = startClient(context, port, { limits: { keepaliveTimeMs: 40, keepAliveTimeoutMs: 40 } });
   await assert.rejects(client.unary(Echo, EMPTY), { code: GrpcStatus.UNAVAILABLE });
 });
 

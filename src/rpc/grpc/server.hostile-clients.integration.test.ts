@@ -200,9 +200,9 @@ const STALLED_PEERS: readonly (readonly [
     true,
   ],
   [
-    "never acknowledges a ping (keepaliveTimeMs, keepaliveTimeoutMs)",
+    "never acknowledges a ping (keepaliveTimeMs, keepAliveTimeoutMs)",
     "closed",
-    { keepaliveTimeMs: 60, keepaliveTimeoutMs: 60 },
+    { keepaliveTimeMs: 60, keepAliveTimeoutMs: 60 },
     () => [],
     true,
   ],
@@ -220,7 +220,7 @@ for (const [name, code, limits, chunks, sendsPreface] of STALLED_PEERS) {
 }
 
 test("a half-open connection is detected even if it has open calls", async (context) => {
-  const { port, server, seen } = await startServer(context, { limits: { keepaliveTimeMs: 50, keepaliveTimeoutMs: 50 } });
+  const { port, server, seen } = await startServer(context, { limits: { keepaliveTimeMs: 50, keepAliveTimeoutMs: 50 } });
   const peer = await RawPeer.connect(port);
   peer.send(openStream(peer, "Hang"), frame(data, END_STREAM, 1, grpcMessage(EMPTY)));
   await until(() => server.runningCalls === 1);
@@ -229,7 +229,7 @@ test("a half-open connection is detected even if it has open calls", async (cont
 });
 
 test("a peer that acknowledges pings stays connected even if it sends nothing else", async (context) => {
-  const { port, server } = await startServer(context, { limits: { keepaliveTimeMs: 30, keepaliveTimeoutMs: 5000 } });
+  const { port, server } = await startServer(context, { limits: { keepaliveTimeMs: 30, keepAliveTimeoutMs: 5000 } });
   const peer = await RawPeer.connect(port);
   for (let i = 0; i < 4; i++) {
     const pingFrame = await peer.next((candidate) => candidate.type === ping);

@@ -90,7 +90,7 @@ export class ConnectionTimeouts {
       return;
     }
     if (this.#pingSentAtMs > 0) {
-      if (nowMs - this.#pingSentAtMs >= connection.limits.keepaliveTimeoutMs) {
+      if (nowMs - this.#pingSentAtMs >= connection.limits.keepAliveTimeoutMs) {
         connection.destroy(Http2ErrorCode.CONNECT_ERROR, "network", "keepalive ping timed out");
       }
       return;
@@ -114,8 +114,8 @@ export class ConnectionTimeouts {
  * take into account.
  */
 export function sweepIntervalMs(limits: Http2Limits, timeoutMs = 0): number {
-  const { handshakeTimeoutMs, frameTimeoutMs, writeTimeoutMs, windowTimeoutMs, keepaliveTimeMs, keepaliveTimeoutMs } = limits;
-  const timeouts = [handshakeTimeoutMs, frameTimeoutMs, writeTimeoutMs, windowTimeoutMs, keepaliveTimeMs, keepaliveTimeoutMs];
+  const { handshakeTimeoutMs, frameTimeoutMs, writeTimeoutMs, windowTimeoutMs, keepaliveTimeMs, keepAliveTimeoutMs } = limits;
+  const timeouts = [handshakeTimeoutMs, frameTimeoutMs, writeTimeoutMs, windowTimeoutMs, keepaliveTimeMs, keepAliveTimeoutMs];
   const shortestMs = Math.min(4000, ...[...timeouts, timeoutMs].filter((ms) => ms > 0));
   return Math.max(5, Math.floor(shortestMs / 4));
 }

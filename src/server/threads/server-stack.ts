@@ -140,8 +140,8 @@ export class ServerStack {
       ...(this.#http1 === undefined ? {} : { http1: this.#http1, onHttpRequest: (exchange) => this.#http.onHttp2(exchange) }),
       limits: {
         maxConcurrentStreams: options.maxConcurrentStreams,
-        keepaliveTimeMs: options.keepaliveMs,
-        keepaliveTimeoutMs: options.keepaliveTimeoutMs,
+        keepaliveTimeMs: options.keepAliveMs,
+        keepAliveTimeoutMs: options.keepAliveTimeoutMs,
         resetsBurst: Math.max(SERVER_RESETS_BURST_MIN, options.maxConcurrentStreams),
         maxSendQueueBytes: Math.ceil(memory.maxResponsesBytes / 2),
       },
