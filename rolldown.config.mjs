@@ -70,7 +70,7 @@ const CHUNKS = {
   rpc: ["rpc/grpc/client", "wire/"],
   // The CLI needs these without an engine or a server, and connect() must not load them.
   "engine-limits": ["engine/limits"],
-  settings: ["engine/settings/setting", "engine/settings/member-settings"],
+  settings: ["engine/settings/setting", "engine/settings/member-settings", "engine/settings/peer-settings"],
   "server-constants": ["server/limits", "server/grpc/versions", "server/grpc/etcd-errors"],
   engine: ["sharing/open-shared-engine", "engine/factory"],
   "data-directory": ["engine/directory-in-use", "engine/member-identity"],

@@ -19,6 +19,7 @@ for (const [entry, unneeded, maxFiles] of [
   ["remote/network-client", /^src\/(?:engine\/open-engine|server\/serve\.js|cli\/)/, 10],
   ["cli/program", /^src\/(?:engine\/open-engine|server\/serve\.js)/, 15],
   ["cli/serve-main", /^src\/(?:node\/node\.js|storage\/(?:records|thread)|remote\/network-client)/, 16],
+  ["engine/settings/environment-options", /^src\/cli\//, 10],
   ["server/serve", /^src\/cli\//, 8],
   ["server/threads/server-thread", /^src\/(?:node\/node\.js|backup\/restore|cli\/)/, 9],
 ] as const) {

@@ -6,7 +6,7 @@ import { FEATURE_LEVEL } from "../../core/feature-levels.ts";
 import { ENTRY_HEADER_BYTES, sealEntry } from "../../core/raft/entry.ts";
 import { encodeRaftMessage } from "../../transport/message-codec.ts";
 import { eventually, TestMember } from "../../transport/test/test-member.ts";
-import { encodeSnapshotBegin } from "../frames/peer-frames.ts";
+import { encodeSnapshotBegin, PEER_PROTOCOL } from "../frames/peer-frames.ts";
 import { LocalCluster } from "../test/local-cluster.ts";
 
 const NAMES = ["n1", "n2", "n3"];
@@ -55,7 +55,7 @@ test(
     await cluster.close("n3");
     const featureLevel = FEATURE_LEVEL + 1;
     const hello = { clusterId: engines[0]!.clusterId, memberId: n3!.id, incarnation: n3!.incarnation, featureLevel };
-    const peer = await new TestMember(3, hello).open();
+    const peer = await new TestMember(3, { ...hello, maxProtocol: PEER_PROTOCOL }).open();
     t.after(() => peer.transport.close());
     peer.transport.setPeers([n1!, n2!].map(({ id, peerAddress }) => ({ id, address: peerAddress })));
     await Promise.all([n1!, n2!].map(({ id }) => peer.waitForReport(`up ${id}`)));
