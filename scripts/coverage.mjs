@@ -9,6 +9,8 @@ import { parseSync, Visitor } from "oxc-parser";
 import { build, filesUnder, root } from "./prepare.mjs";
 
 const COMPILED = path.join(root, "build/src");
+/** In core/, because the tests of Raft's mutants copy that directory. */
+const PROBE = path.join(COMPILED, "core/probe.mjs");
 const DIRECTORY = path.join(root, "coverage");
 /** One byte per block. */
 const HITS = path.join(DIRECTORY, "hits");
@@ -52,7 +54,8 @@ function instrumentFile(file, blocks) {
     FunctionExpression: onFunction,
     ArrowFunctionExpression: onFunction,
     BlockStatement: (node) => {
-      if (node.body.length === 0) return;
+      // The compiler's own helpers have no source.
+      if (node.body.length === 0 || Number.isNaN(lineAt(node.start))) return;
       output += `${code.slice(copied, node.start + 1)}__hit(${blocks.length});`;
       copied = node.start + 1;
       blocks.push({
@@ -63,15 +66,16 @@ function instrumentFile(file, blocks) {
       });
     },
   }).visit(parseSync(file, code).program);
-  const probe = toPosix(path.relative(path.dirname(file), path.join(COMPILED, "probe.mjs")));
+  const probe = toPosix(path.relative(path.dirname(file), PROBE));
   if (copied > 0) writeFileSync(file, `${output}${code.slice(copied)}\nimport { __hit } from "./${probe}";\n`);
 }
 
 export function instrument() {
   const blocks = [];
   for (const file of [...filesUnder(COMPILED)])
-    if (file.endsWith(".js") && existsSync(`${file}.map`) && !EXCLUDED.test(toPosix(path.relative(root, file)))) instrumentFile(file, blocks);
-  writeFileSync(path.join(COMPILED, "probe.mjs"), probeModule(blocks.length));
+    if (file.endsWith(".js") && existsSync(`${file}.map`) && !EXCLUDED.test(toPosix(path.relative(root, file))))
+      instrumentFile(file, blocks);
+  writeFileSync(PROBE, probeModule(blocks.length));
   mkdirSync(DIRECTORY, { recursive: true });
   writeFileSync(HITS, new Uint8Array(blocks.length));
   writeFileSync(BLOCKS, JSON.stringify(blocks));

@@ -125,6 +125,7 @@ export class Node {
   #createContext(options: NodeOptions, storage: Storage): NodeContext {
     // oxlint-disable-next-line no-this-alias, typescript/no-this-alias -- the getters below have a `this` of their own
     const node = this;
+    const post = (message: FromNode): void => this.#post(message);
     const defer = (callback: () => void): void => this.#defer(callback);
     // V8 would put an object literal with getters in dictionary mode, and this object is on the hot
     // path.
@@ -133,8 +134,8 @@ export class Node {
       readonly options = options;
       readonly storage = storage;
       readonly bootId = node.#environment.random.uint32();
-      readonly post: NodeContext["post"] = (message) => node.#post(message);
-      readonly log: NodeContext["log"] = (level, message, fields) => node.#post({ kind: "log", level, message, fields });
+      readonly post = post;
+      readonly log: NodeContext["log"] = (level, message, fields) => post({ kind: "log", level, message, fields });
       readonly send: NodeContext["send"] = (to, lane, frame) => node.#transport?.send(to, lane, frame) ?? false;
       readonly wake = () => node.#wake();
       readonly defer = defer;

@@ -250,7 +250,10 @@ test("a request-scoped or transient NestJS processor gets an instance for each j
     });
     for (const id of ["a", "b"]) {
       await client.queue("mail").add(null, { id });
-      assert.deepEqual(await client.queue("mail").waitForResult(id, { timeoutMs: 30_000 }), [1, provider === Transient ? "none" : id]);
+      assert.deepEqual(await client.queue("mail").waitForResult(id, { timeoutMs: 30_000 }), [
+        1,
+        provider === Transient ? "none" : id,
+      ]);
     }
   }
 });

@@ -22,8 +22,9 @@ function readFiles(directory: string): Map<string, Buffer> {
 
 test("an older data directory is rejected untouched", async () => {
   const dataDir = temporaryDirectory();
-  const engine = await Engine.open({ dataDir, thread: "inline" });
-  await engine.put("key", "value").finally(() => engine.close());
+  await using engine = await Engine.open({ dataDir, thread: "inline" });
+  await engine.put("key", "value");
+  await engine.close();
   const identity = readFileSync(path.join(dataDir, "identity"));
   identity.writeUInt32LE(1, 4);
   identity.writeUInt32LE(crc32(identity.subarray(16), crc32(identity.subarray(0, 12))), 12);
@@ -39,8 +40,9 @@ test("an older data directory is rejected untouched", async () => {
 test("an older snapshot file or continuous backup is rejected untouched", async () => {
   const [root, bucket] = [temporaryDirectory(), temporaryDirectory()];
   const backup = { url: pathToFileURL(bucket).href };
-  const engine = await Engine.open({ dataDir: path.join(root, "source"), backup });
-  await engine.put("key", "value").finally(() => engine.close());
+  await using engine = await Engine.open({ dataDir: path.join(root, "source"), backup });
+  await engine.put("key", "value");
+  await engine.close();
   for (const [file, bytes] of readFiles(bucket)) writeFileSync(file, bytes.fill(1, 4, 5));
   const before = readFiles(bucket);
   const [snapshot, dataDir] = [path.join(root, "snapshot"), path.join(root, "restored")];

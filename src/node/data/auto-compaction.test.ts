@@ -6,7 +6,8 @@ import { KvMachine } from "../../core/kv/machine/machine.ts";
 import { createTable } from "../../core/kv/table/packed-table.ts";
 import { EngineError } from "../../errors.ts";
 import { createTestCluster } from "../../testing/test-cluster.ts";
-import { isManualOnly, AutoCompactor, type RetentionPolicy } from "./auto-compaction.ts";
+import { isManualOnly, type RetentionPolicy } from "../context/retention-policy.ts";
+import { AutoCompactor } from "./auto-compaction.ts";
 import type { StateBatch } from "../context/replicated-state.ts";
 
 const KEY = new Uint8Array([107]);

@@ -13,34 +13,9 @@
 import { CommandBatch } from "../../core/kv/commands/command.ts";
 import type { KvMachine } from "../../core/kv/machine/machine.ts";
 import { HOUR_MS } from "../../host/time-units.ts";
-import type { NodeOptions } from "../context/node-options.ts";
+import type { RetentionPolicy } from "../context/retention-policy.ts";
 import type { StateBatch } from "../context/replicated-state.ts";
 import { HISTORY_SAMPLES_PER_PERIOD, HISTORY_SAMPLES_MAX, HISTORY_SAMPLE_INTERVAL_MS_MIN } from "../limits.ts";
-
-/** History retention policy. */
-export interface RetentionPolicy {
-  /**
-   * History younger than this is retained, subject to the other limits. Infinity disables
-   * compaction by age.
-   */
-  readonly ageMs: number;
-  /** Number of recent revisions retained regardless of age. */
-  readonly minRevisions: number;
-  readonly maxRevisions: number;
-  /** Logical bytes (docs/formats.md). */
-  readonly maxBytes: number;
-}
-
-/** Returns the retention policy from a node's options. */
-export function toRetentionPolicy(options: NodeOptions): RetentionPolicy {
-  const { historyMs, minHistoryRevisions, maxHistoryRevisions, maxHistoryBytes } = options;
-  return { ageMs: historyMs, minRevisions: minHistoryRevisions, maxRevisions: maxHistoryRevisions, maxBytes: maxHistoryBytes };
-}
-
-/** Returns whether history is removed only by manual compaction. */
-export function isManualOnly({ ageMs, maxRevisions, maxBytes }: RetentionPolicy): boolean {
-  return ageMs === Number.POSITIVE_INFINITY && maxRevisions === Number.MAX_SAFE_INTEGER && maxBytes === Number.MAX_SAFE_INTEGER;
-}
 
 interface Sample {
   readonly clockMs: number;

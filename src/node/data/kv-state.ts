@@ -30,7 +30,8 @@ import {
 } from "../../protocol/messages.ts";
 import type { Call, UnaryNodeCall } from "../../protocol/call-table.ts";
 import { PinnedHistoryLimiter } from "./pinned-history.ts";
-import { isManualOnly, AutoCompactor, toRetentionPolicy } from "./auto-compaction.ts";
+import { isManualOnly, toRetentionPolicy } from "../context/retention-policy.ts";
+import { AutoCompactor } from "./auto-compaction.ts";
 import { KeepAliveManager } from "../../protocol/leases/lease-keep-alive.ts";
 import { LeaseQueries } from "./lease-queries.ts";
 import { MaintenanceCalls } from "./maintenance-calls.ts";

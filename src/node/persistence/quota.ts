@@ -26,7 +26,7 @@ import {
   QUOTA_COMPACT_FRACTION_MIN,
 } from "../limits.ts";
 import type { SpaceAlarms } from "../membership/space-alarms.ts";
-import { isManualOnly, toRetentionPolicy } from "../data/auto-compaction.ts";
+import { isManualOnly, toRetentionPolicy } from "../context/retention-policy.ts";
 
 /** The growth that an in-flight entry in this leader's log will cause. A compaction has negative bytes. */
 interface ProposedGrowth {

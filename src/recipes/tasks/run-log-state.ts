@@ -42,7 +42,9 @@ export function withRun(log: RunLogState, run: LoggedRun, previous?: LoggedRun):
   // A series of skipped occurrences takes one entry, so that it does not push out the runs.
   const replaced = outcome === "skipped" && log.runs[0]?.outcome === outcome ? log.runs[0] : previous;
   const isListed = replaced !== undefined && log.runs.includes(replaced);
-  const runs = isListed ? log.runs.map((each) => (each === replaced ? run : each)) : [run, ...log.runs].slice(0, TASK_LOGGED_RUNS);
+  const runs = isListed
+    ? log.runs.map((each) => (each === replaced ? run : each))
+    : [run, ...log.runs].slice(0, TASK_LOGGED_RUNS);
   if (outcome === "running") return { ...log, runs };
   const counted = { ...log, runs, totals: { ...log.totals, [outcome]: log.totals[outcome] + 1 } };
   if (outcome === "skipped") return counted;

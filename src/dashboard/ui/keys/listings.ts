@@ -6,7 +6,6 @@ import { generation, type Query } from "../state/query.ts";
 import { Store } from "../state/store.ts";
 
 export type Listing = Result<"children">;
-export type Entry = Listing["children"][number];
 
 export class Listings extends Store<ReadonlyMap<ByteString, Query<Listing>>> {
   readonly #revision: number | undefined;

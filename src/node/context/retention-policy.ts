@@ -1,0 +1,26 @@
+/** How much history a leader retains. */
+import type { NodeOptions } from "./node-options.ts";
+
+export interface RetentionPolicy {
+  /**
+   * History younger than this is retained, subject to the other limits. Infinity disables
+   * compaction by age.
+   */
+  readonly ageMs: number;
+  /** Number of recent revisions retained regardless of age. */
+  readonly minRevisions: number;
+  readonly maxRevisions: number;
+  /** Logical bytes (docs/formats.md). */
+  readonly maxBytes: number;
+}
+
+/** Returns the retention policy from a node's options. */
+export function toRetentionPolicy(options: NodeOptions): RetentionPolicy {
+  const { historyMs, minHistoryRevisions, maxHistoryRevisions, maxHistoryBytes } = options;
+  return { ageMs: historyMs, minRevisions: minHistoryRevisions, maxRevisions: maxHistoryRevisions, maxBytes: maxHistoryBytes };
+}
+
+/** Returns whether history is removed only by manual compaction. */
+export function isManualOnly({ ageMs, maxRevisions, maxBytes }: RetentionPolicy): boolean {
+  return ageMs === Number.POSITIVE_INFINITY && maxRevisions === Number.MAX_SAFE_INTEGER && maxBytes === Number.MAX_SAFE_INTEGER;
+}
