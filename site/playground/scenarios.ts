@@ -97,7 +97,10 @@ cluster.onStart(async ({ engine, log, sleep }) => {
   const ids = ["1", "2", "3", "4", "5", "6"];
   await queue.addBulk(ids.map((id) => ({ id, data: {} })));
 
-  queue.work({ ttlMs: 10_000 }, async ({ id }, { stage }) => {
+  const onError = (error, { jobId }) =>
+    log("invoice", jobId, "failed:", error.code);
+  const options = { ttlMs: 10_000, onError };
+  queue.work(options, async ({ id }, { stage }) => {
     log("started invoice", id);
     stage({ success: [{ increment: "billed" }] });
     await sleep(1_500);
