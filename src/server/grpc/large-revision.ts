@@ -101,10 +101,11 @@ export class LargeRevisionLimiter {
   /** Releases a slot. Must be called after every successful tryAcquire(). */
   release(): void {
     this.#inFlightCount--;
+    // A waiter whose client has stalled does not take the slot, which then goes to the next one.
     for (const waiter of this.#waiters) {
+      if (this.#inFlightCount >= LARGE_REVISIONS_IN_FLIGHT_MAX) return;
       this.#waiters.delete(waiter);
       waiter.wake();
-      return;
     }
   }
 

@@ -17,6 +17,7 @@ import { NO_ID, type ProtoMessage, type MessageInit } from "../../wire/schema/me
 import { ServiceContext } from "../grpc/service-context.ts";
 import { WatchStream, type WatchCall } from "./watch-stream.ts";
 import { ANONYMOUS } from "../../core/kv/auth/caller.ts";
+import { LargeRevision } from "../grpc/large-revision.ts";
 
 const bytes = (text: string): Uint8Array => new Uint8Array(Buffer.from(text));
 
@@ -92,6 +93,10 @@ class Client {
 
   requestProgress(): void {
     this.#request({ progress_request: {} });
+  }
+
+  requestEmptyWatch(): void {
+    this.#request({ create_request: { key: bytes("b"), range_end: bytes("a") } });
   }
 
   close(): void {
@@ -451,5 +456,63 @@ void test("a watch is canceled if its response cannot be allocated, without affe
     for (const { closeReason } of failing) assert.match(String(closeReason), /allocation failed/);
     await engine.put("a", "2");
     await until(() => other.sent.length === 2);
+  });
+});
+
+void test("a watch gets its large revision even if the one ahead of it cannot use the free slot", async () => {
+  await withServices(undefined, async ({ engine, context }) => {
+    const keys = Math.ceil((2 * WATCH_WHOLE_REVISION_BYTES_MAX) / 20_000);
+    await putLarge(engine, keys);
+    const { revision } = await engine.delete({ prefix: "a" });
+    // Other watches take every slot, and the next in line has a stalled client.
+    while (context.largeRevisions.tryAcquire({ wake: () => {} }));
+    const client = new Client(context, "a", { prevKv: true, fromRevision: revision });
+    for (let i = 0; i < 200; i++) await engine.count({ prefix: "x" });
+    assert.equal(client.sent.length, 0);
+    context.largeRevisions.release();
+    await until(() => client.sent.length === keys);
+    client.close();
+  });
+});
+
+void test("a response that becomes due while a large revision is being sent follows it", async () => {
+  await withServices(undefined, async ({ engine, context }) => {
+    const keys = Math.ceil((2 * WATCH_WHOLE_REVISION_BYTES_MAX) / 20_000);
+    await putLarge(engine, keys);
+    const { revision } = await engine.delete({ prefix: "a" });
+    let eventsBeforeRejection: number | undefined;
+    class InterruptingClient extends Client {
+      override onLong(message: LongMessage): Promise<void> {
+        this.requestEmptyWatch();
+        return super.onLong(message);
+      }
+
+      override onResponse(response: ProtoMessage<"etcdserverpb.WatchResponse">): void {
+        if (response.canceled) eventsBeforeRejection = this.sent.length;
+        else super.onResponse(response);
+      }
+    }
+    const client = new InterruptingClient(context, "a", { prevKv: true, fromRevision: revision });
+    await until(() => eventsBeforeRejection !== undefined);
+    assert.equal(eventsBeforeRejection, keys);
+    client.close();
+  });
+});
+
+void test("a backend watch reports progress, and a large revision that was compacted fails", async () => {
+  await withServices(undefined, async ({ engine, context: { backend } }) => {
+    for (const value of ["1", "2"]) await engine.put("a", value);
+    const { revision } = await engine.put("a", "3");
+    await engine.maintenance.compact(revision);
+    const selection = { interval: { start: bytes("a"), end: undefined }, prevKv: false, only: undefined, progressMs: 100 };
+    const compacted = new LargeRevision(backend, { ...selection, fromRevision: revision - 2 });
+    await assert.rejects(compacted[Symbol.asyncIterator]().next(), /compacted while it was being sent/);
+    const progress = new Promise((onProgress, reject) => {
+      backend.watch(
+        { ...selection, fromRevision: undefined },
+        { onProgress, onEvents: reject, onCompacted: reject, onEnd: reject },
+      );
+    });
+    assert.equal(await progress, revision);
   });
 });
