@@ -11,7 +11,7 @@ export type Propagate = <T>(traceparent: string, call: () => T) => T;
 export function traceOperations(operations: Operations, tracing: Tracing | undefined, propagate?: Propagate): Operations {
   if (tracing === undefined) return operations;
   const methods = TRACED.map((name) => {
-    const method = operations[name] as (...args: readonly unknown[]) => unknown;
+    const method = operations[name] as (...args: readonly unknown[]) => Promise<unknown>;
     const options = { kind: "client", attributes: { "db.system.name": "d-engine", "db.operation.name": name } } as const;
     const traced = (...args: readonly unknown[]): unknown => {
       const span = tracing.startChild(`d-engine ${name}`, options);

@@ -25,16 +25,11 @@ export interface Tracing {
 }
 
 /** Calls `work` in the span, if there is one, and ends the span when its result has settled. */
-export function inSpan<T>(span: TraceSpan | undefined, work: () => T): T {
+export function inSpan<T>(span: TraceSpan | undefined, work: () => Promise<T>): Promise<T> {
   if (span === undefined) return work();
   try {
-    const result = span.run(work);
-    if (!(result instanceof Promise)) {
-      span.end();
-      return result;
-    }
-    return result.then(
-      (value: unknown) => {
+    return span.run(work).then(
+      (value) => {
         span.end();
         return value;
       },
@@ -42,7 +37,7 @@ export function inSpan<T>(span: TraceSpan | undefined, work: () => T): T {
         span.end({ error });
         throw error;
       },
-    ) as T;
+    );
   } catch (error) {
     span.end({ error });
     throw error;

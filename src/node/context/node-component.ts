@@ -45,7 +45,7 @@ export interface PolledComponent {
 /** A component that holds local callers' pending calls. It is consulted for as long as the node is open. */
 export interface PendingCalls {
   /** Drops an abandoned call without responding. Ignores calls that are not pending here. */
-  cancel(call: CallId): void;
+  cancel?(call: CallId): void;
   /** Fails the calls that have timed out. Returns the next deadline, on the node's clock. */
   expire(now: number): number;
   /**

@@ -239,10 +239,6 @@ export class UserState implements ReplicatedState {
     this.#queriesExpireAt = Math.min(this.#queriesExpireAt, deadline);
   }
 
-  cancel(call: CallId): void {
-    if (this.#queries.length > 0) this.#queries = this.#queries.filter((query) => query.call !== call);
-  }
-
   pump(): boolean {
     if (this.#queries.length === 0 || !this.isReady) return false;
     const yieldAt = this.#clock.now() + QUERY_ITERATION_MS_MAX;

@@ -128,13 +128,11 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
     this.settle(new RpcError(GrpcStatus.CANCELLED, "call cancelled", { mayHaveRun: this.#stream !== undefined }));
   }
 
-  /** Returns the response of a unary method. Rejects with an RpcError. May be called only once. */
+  /** Returns the response of a unary method. Rejects with an RpcError. Must be called once, before the call starts. */
   response(): Promise<Response> {
     return new Promise((resolve, reject) => {
       if (this.#error !== undefined) {
         reject(this.#error);
-      } else if (this.#isSettled) {
-        resolve(this.#response as Response);
       } else {
         this.#resolve = resolve;
         this.#reject = reject;
@@ -202,10 +200,6 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
     this.#deferredWindowBytes = 0;
     const stream = this.#stream;
     if (this.#isSettled) return;
-    if (!this.#headersReceived) {
-      this.settle(new RpcError(GrpcStatus.INTERNAL, "received data before response headers"));
-      return;
-    }
     const error = this.#reader!.push(source, start, end);
     stream!.consumed(end - start - this.#deferredWindowBytes);
     if (error !== undefined) this.settle(error);
