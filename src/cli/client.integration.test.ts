@@ -2,6 +2,8 @@
 import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
+import { writeFileSync } from "node:fs";
+import { join } from "node:path";
 import { freePorts } from "../host/node-free-ports.ts";
 import { until } from "../host/test/until.ts";
 import { Engine } from "../index.ts";
@@ -11,6 +13,8 @@ import { startServed } from "../server/test/wire.ts";
 import { EXIT } from "./exit.ts";
 import { createCliClient, startCommand } from "./test/cli-client.ts";
 import { run } from "./test/run-cli.ts";
+import { MEMBER_TLS } from "../transport/test/certificates.ts";
+import { temporaryDirectory } from "../../test/support/temporary-directory.ts";
 
 const SOON = { timeout: 120_000 };
 
@@ -64,4 +68,14 @@ test("a holder exits when its key is deleted, and a waiter when it has had no se
   await server.close({ graceMs: 0 });
   const { code, stderr } = await waiter.exited;
   assert.deepEqual([code, stderr], [EXIT.rejected, "d-engine: b was lost: lease could not be renewed in time\n"]);
+});
+
+test("a CA in the environment does not prevent the use of an http endpoint", async (context) => {
+  const { address } = await startServed(context);
+  const environment = { ETCDCTL_CACERT: join(temporaryDirectory(), "ca.pem") };
+  writeFileSync(environment.ETCDCTL_CACERT, MEMBER_TLS.ca);
+  const { code, stderr } = await run(["lock", "l", "--endpoints", `http://${address}`, "--", process.execPath, "-e", ""], {
+    environment,
+  });
+  assert.deepEqual([code, stderr], [EXIT.ok, ""]);
 });

@@ -74,6 +74,7 @@ test("the scans that list children and locks on etcd continue where they stopped
   for (const query of [
     { ...bounds, kind: "locks", isExact: false },
     { ...bounds, kind: "children", prefixBytes: bounds.start.length, delimiter: "/", sizes: true },
+    { ...bounds, kind: "children", prefixBytes: bounds.start.length, delimiter: "/", sizes: false },
   ] as const) {
     const first = (await scanListing(engine, { ...query, limit: 2 }, {}))!;
     const rest = (await scanListing(engine, { ...query, from: first.next }, {}))!;

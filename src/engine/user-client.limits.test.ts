@@ -220,3 +220,12 @@ test("with auth disabled, a user can neither predict nor occupy the IDs of locks
   const guess = (await queue.add(1)).id.replace("-1", "-2");
   assert.notEqual((await queue.add(2)).id, guess);
 });
+
+test("a user's call times out while its permissions cannot be confirmed", async (t) => {
+  const { cluster, engine } = await openCluster(t);
+  for (const { name } of cluster.engines) if (name !== engine.name) cluster.pause(name);
+  await assert.rejects(engine.as("unprivileged").get("t/a", { timeoutMs: 50 }), {
+    code: "TIMEOUT",
+    message: /confirm the user's permissions/,
+  });
+});

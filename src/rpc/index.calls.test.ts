@@ -332,3 +332,18 @@ test("closing a client fails its calls", async (context) => {
   await assert.rejects(client.unary(Echo, EMPTY), { code: GrpcStatus.CANCELLED, mayHaveRun: false });
   await until(() => server.connections === 0);
 });
+
+test("request headers that exceed one frame reach node:http2 intact", async (context) => {
+  const token = "~".repeat(20_000);
+  let received: unknown;
+  const server = createServer().on("stream", (stream, headers) => {
+    received = headers["token"];
+    stream.on("error", () => {});
+    stream.respond({ "content-type": "application/grpc", "grpc-status": GrpcStatus.NOT_FOUND }, { endStream: true });
+  });
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  context.after(() => void server.close());
+  const client = startClient(context, (server.address() as AddressInfo).port);
+  await assert.rejects(client.unary(Echo, EMPTY, { headers: ["token", token] }), { code: GrpcStatus.NOT_FOUND });
+  assert.equal(received, token);
+});

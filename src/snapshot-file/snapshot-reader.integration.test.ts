@@ -19,6 +19,7 @@ import {
   repairFileDigest,
 } from "./test/damaged-snapshots.ts";
 import { temporaryDirectory } from "../../test/support/temporary-directory.ts";
+import { KEY_BYTES_MAX } from "../core/limits.ts";
 
 async function openRestored(context: TestContext, from: RestoreOptions["from"], skipHashCheck = false): Promise<Engine> {
   const dataDir = path.join(temporaryDirectory(), "data");
@@ -128,4 +129,12 @@ test("a raised compaction revision alone is not mistaken for a revision bump", a
     assert.deepEqual({ name, clusterId: description.clusterId, bumpedBy }, { name, clusterId: "", bumpedBy: 0 });
     assert.match(warnings.join(), /the data has changed/);
   }
+});
+
+test("a snapshot with a key that only etcd can store is INCOMPATIBLE", async (context) => {
+  const database = createDatabase([{ key: "k".repeat(KEY_BYTES_MAX + 1), revision: 2 }], 1);
+  await assert.rejects(openRestored(context, database, true), {
+    code: "INCOMPATIBLE",
+    message: /a key of \d+ bytes.*remove it in etcd/,
+  });
 });

@@ -760,3 +760,13 @@ test("a closed transport leaves no timer behind", TEST_TIMEOUT, async () => {
   await waitIterations();
   assert.equal(clock.pendingTimers, 0);
 });
+
+test("a member that listens on a name waits for the name to resolve", TEST_TIMEOUT, async (t) => {
+  const resolver = new PeerResolver({
+    clock: createNodeClock(),
+    query: (_name, callback) => void setImmediate(callback, ["127.0.0.1"], undefined),
+  });
+  const [a, b] = [await open(t, 1, { resolver, listen: "a.test:0" }), await open(t, 2)];
+  b.transport.setPeers([{ id: a.id, address: `127.0.0.1:${a.address.address.split(":")[1]}` }]);
+  await b.waitForReport(`up ${a.id}`);
+});

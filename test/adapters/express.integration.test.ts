@@ -192,3 +192,12 @@ test("node-cron runs each occurrence on one of two replicas, and continues when 
   // A replica whose clock is behind asks long after the run has completed.
   assert.equal(await createRunCoordinator(clients[1]).shouldRun(`report:${new Date(at).toISOString()}`, HOUR_MS), false);
 });
+
+test("a store's resetAll() clears the hits of every key", TEST_TIMEOUT, async (context) => {
+  const { engine } = await openReplicas(context);
+  const store = createExpressStore(engine);
+  rateLimit({ limit: 5, windowMs: HOUR_MS, store });
+  for (const key of ["a", "b"]) await store.increment(key);
+  await store.resetAll!();
+  for (const key of ["a", "b"]) assert.equal((await store.increment(key)).totalHits, 1);
+});

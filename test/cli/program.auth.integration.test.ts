@@ -182,6 +182,7 @@ test("a watch, a lock and an observer continue when token expiry closes their st
   const [address = ""] = (await Servers.start(context, "ours", 1, { flags: () => flags })).addresses;
   const root = createCliClient(address, "root:top");
   await root.expectOutput("user add root:top", /created/);
+  await root.expectOutput("role add root", /created/);
   await root.expectOutput("auth enable", /enabled/);
   const leader = startCommand(context, root, "elect e first");
   await leader.waitForOutput(/first/);

@@ -41,6 +41,7 @@ test(
     await expectOutput(["del", "a"], "1\n");
     await expectOutput(["member", "list"], /n1 +voter/);
     await expectOutput(["endpoint", "status", "--cluster"], /leader/);
+    await expectOutput(["move-leader", "n1"], /^leadership transferred/);
     await expectOutput(["endpoint", "health"], /is healthy/);
     await expectOutput(["endpoint", "hashkv"], /hash/);
     await expectOutput(["status"], /leader +n1/);

@@ -108,7 +108,10 @@ test("the records of a dead process do not keep an unreferenced engine without a
     `import { Engine } from ${JSON.stringify(import.meta.resolve("d-engine"))};
     const engine = await Engine.open(${JSON.stringify(options)});
     if (process.argv[2] === "crash") process.kill(process.pid, "SIGKILL");
-    engine.unref();`,
+    // Only ref() keeps the process alive until the timer fires.
+    process.exitCode = 1;
+    engine.unref().ref();
+    setTimeout(() => { process.exitCode = 0; engine.unref(); }, 100).unref();`,
   );
   await new CliProcess(t, [program, "crash"], { command: [process.execPath] }).exited;
   assert.equal(await new CliProcess(t, [program], { command: [process.execPath] }).exited, 0);

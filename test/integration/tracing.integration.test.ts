@@ -110,8 +110,14 @@ test(
           .value("secret")
           .options({ interceptors: [addHeader] });
         await fetch(`http://${address}/v3/kv/range`, { method: "POST", headers: { traceparent }, body: '{"key":"aw=="}' });
+        await fetch(`http://${address}/v3/kv/compaction`, {
+          method: "POST",
+          headers: { traceparent },
+          body: '{"revision":1000}',
+        });
       });
       assert.equal(attributeOf(await expectSpan("etcd3 > etcdserverpb.KV/Put"), "rpc.status_code"), "OK");
+      assert.equal(attributeOf(await expectSpan("etcd3 > etcdserverpb.KV/Compact"), "rpc.status_code"), "OUT_OF_RANGE");
       await expectSpan("etcd3 > etcdserverpb.KV/Range");
 
       const queue = client.queue("mail");

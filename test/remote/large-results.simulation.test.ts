@@ -1,11 +1,15 @@
 /** Tests writes whose results are larger than any buffer between the node and the caller. None may fail because of its size. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { readdirSync } from "node:fs";
+import { join } from "node:path";
 import { internalsOf } from "../../src/engine/engine-internals.ts";
 import { until } from "../../src/host/test/until.ts";
-import type { Client } from "../../src/index.ts";
+import { Engine, type Client } from "../../src/index.ts";
 import { startServed } from "../../src/server/test/wire.ts";
 import { connectForTest, startRelay } from "../../src/remote/test/clients.ts";
+import { SPOOL_MEMORY_BYTES_MAX } from "../../src/snapshot-file/limits.ts";
+import { temporaryDirectory } from "../support/temporary-directory.ts";
 
 const TEST_TIMEOUT = { timeout: 300_000 };
 const LONG_TIMEOUTS = { timeoutMs: 120_000 };
@@ -89,6 +93,7 @@ test("a write whose response was lost gets its large result on the next connecti
 test("a transaction whose values exceed the limit reports whether it has written", TEST_TIMEOUT, async (context) => {
   const { engine } = await startServed(context, {}, LONG_TIMEOUTS);
   await engine.put("large", filledValue(1, 1_000_000));
+  await assert.rejects(engine.getMany(Array.from({ length: 70 }, () => "large")), { code: "OVERLOADED", message: /read fewer/ });
   const gets = Array.from({ length: 70 }, () => ({ get: "large" }));
   const txn = (version: number) =>
     engine.txn({ compare: [{ key: "large", version }], success: [{ put: "done", value: "" }, ...gets], failure: gets });
@@ -96,4 +101,16 @@ test("a transaction whose values exceed the limit reports whether it has written
   assert.equal(await engine.get("done"), undefined);
   await assert.rejects(txn(1), { code: "OVERLOADED", mayHaveApplied: true, message: /success branch/ });
   assert.notEqual(await engine.get("done"), undefined);
+});
+
+test("a snapshot stream that is too long for memory is restored, and leaves no temporary file", TEST_TIMEOUT, async (context) => {
+  const { engine } = await startServed(context, {}, LONG_TIMEOUTS);
+  for (let i = 0; i <= SPOOL_MEMORY_BYTES_MAX >> 20; i++) await engine.put(`k${i}`, filledValue(i, 1 << 20));
+  const directory = temporaryDirectory();
+  const dataDir = join(directory, "data");
+  await Engine.restore({ from: engine.maintenance.snapshot(), dataDir, bumpRevision: 0 });
+  assert.deepEqual(readdirSync(directory), ["data"]);
+  const restored = await Engine.open({ dataDir, ...LONG_TIMEOUTS });
+  context.after(() => restored.close());
+  assert.deepEqual(await restored.maintenance.hash(), await engine.maintenance.hash());
 });

@@ -88,6 +88,8 @@ test("each change and each denial logs one line, whichever entry point it used",
       "ann@net Watch a/e denied",
       "@ UserRevokeRole ann team 8 ok",
     ],
+    [() => engine.auth.setLimits({ prefix: "a/" }, { maxKeys: 5 }), "@ LimitSet a/..a0 5 8 ok"],
+    [() => engine.auth.setLimits({ user: "ann" }, { maxWatches: 3 }), "@ LimitSet ann 3 8 ok"],
   ];
   for (const [step] of steps) await step().catch(() => {});
   await engine.close();

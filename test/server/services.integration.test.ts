@@ -564,3 +564,13 @@ void test("the engine's limit on operations per transaction also applies to clie
   assert.equal((await txn(300)).responses.length, 300);
   await assert.rejects(txn(301), /too many operations in txn request/);
 });
+
+void test("a server that stops ends health watches, and fails the watches of d-engine's own protocol", async (context) => {
+  const { client, server } = await startServed(context);
+  const health = client.serverStream("grpc.health.v1.Health", "Watch", {})[Symbol.asyncIterator]();
+  await take(health, 1);
+  const watch = await client.openStream("d_engine.client.RaftClientService", "Watch", { key: bytes("k") });
+  const failed = assert.rejects(watch[Symbol.asyncIterator]().next(), { message: /server stopped/ });
+  await Promise.all([server.close(), failed]);
+  assert.equal((await health.next()).done, true);
+});

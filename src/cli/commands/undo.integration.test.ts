@@ -56,6 +56,7 @@ test("revert asks first, keeps a key that changes meanwhile, and needs permissio
   await app.expectOutput("export --prefix app/", '{"key":"app/a","value":"1"}\n{"key":"app/b","value":"late"}\n');
   await app.expectOutput("import --namespace app/", /^1 created/, { stdin: '{"key":"c","value":{"base64":"/w=="}}' });
   assert.deepEqual([...(await engine.get("app/c"))!.value], [255]);
+  await app.expectFailure("import missing.jsonl", EXIT.usage, /failed to read missing.jsonl: ENOENT/);
   await app.expectFailure("import", EXIT.rejected, /permission denied/, { stdin: '{"key":"c","value":""}' });
 });
 

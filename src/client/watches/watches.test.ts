@@ -16,6 +16,7 @@ import { Calls } from "../calls/calls.ts";
 import type { WatchBatch } from "../watch.ts";
 import { resolveOptions } from "../../engine/options/engine-options.ts";
 import { LocalWatches } from "./watches.ts";
+import { FeedEntry } from "./feed-entry.ts";
 
 type Watched = FromNode & { readonly kind: "watchUpdate" };
 
@@ -271,4 +272,12 @@ test("pending next() calls resolve in order, and all of them settle when the wat
     ),
     [2, 3, "COMPACTED", "COMPACTED"],
   );
+});
+
+test("a redelivered entry can be stripped of the events that were already consumed", () => {
+  const messages = putMessages(["a", "b", "c"]);
+  const entry = new FeedEntry({ ...messages[0]!, bytes: Buffer.concat(messages.map(({ bytes }) => bytes)), count: 3 });
+  const rest = entry.skipEvents(2)!.message;
+  assert.deepEqual([rest.count, [...rest.bytes]], [1, [...messages[2]!.bytes]]);
+  assert.equal(entry.skipEvents(3), undefined);
 });

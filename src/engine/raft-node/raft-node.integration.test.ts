@@ -17,6 +17,8 @@ import type { RaftNode } from "./raft-node.ts";
 import type { LogRecord } from "../../client/settings.ts";
 import { compiledUrl } from "../../../test/support/paths.ts";
 import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
+import { OPAQUE_RESULTS_BYTES_MAX } from "../../node/limits.ts";
+import { Engine } from "../../index.ts";
 
 const directory = temporaryDirectory();
 
@@ -219,4 +221,35 @@ test("a state machine whose close hangs does not prevent its node from closing",
   });
   await node.close();
   assert.equal(node.state.kind, "closed");
+});
+
+test("an oversized result is omitted, and the error says whether a command was applied", async (context) => {
+  const oversized = new Uint8Array(OPAQUE_RESULTS_BYTES_MAX + 1);
+  const stateMachine = (): RecordingMachine =>
+    Object.assign(new RecordingMachine(), { apply: () => [oversized], read: () => oversized });
+  const node = await openRaftNode({ dataDir: "memory:", thread: "inline", stateMachine });
+  context.after(() => node.close());
+  await assert.rejects(node.propose(bytes("a")), { code: "OVERLOADED", mayHaveApplied: true });
+  await assert.rejects(node.read(bytes("a")), { code: "OVERLOADED", mayHaveApplied: false });
+});
+
+test("queries that queue behind slow ones time out or are aborted, and the node keeps serving", async (context) => {
+  const node = await openRaftNode({ dataDir: "memory:", thread: "inline", stateMachine: () => new RecordingMachine() });
+  context.after(() => node.close());
+  await node.propose(bytes("a"));
+  const controller = new AbortController();
+  const slow = Array.from({ length: 10 }, () => node.read(bytes("spin 10")));
+  const aborted = assert.rejects(node.read(bytes("count"), { signal: controller.signal }), { code: "ABORTED" });
+  await assert.rejects(node.read(bytes("count"), { timeoutMs: 10 }), { code: "TIMEOUT" });
+  controller.abort();
+  await Promise.all([...slow, aborted]);
+  assert.equal(text(await node.read(bytes("count"))), "1");
+});
+
+test("disaster recovery rejects the directory of a custom state machine", async () => {
+  const dataDir = newDirectory();
+  const node = await openRaftNode({ dataDir, thread: "inline", stateMachine: () => new RecordingMachine() });
+  await node.propose(bytes("a"));
+  await node.close();
+  await assert.rejects(Engine.recover({ from: dataDir }), { code: "INCOMPATIBLE", message: /custom state machine/ });
 });

@@ -33,7 +33,10 @@ function machineWith(keys: number): KvMachine {
   return machine;
 }
 
-function setUp(machine: KvMachine): {
+function setUp(
+  machine: KvMachine,
+  maxResponseBytes = 1 << 20,
+): {
   readonly reads: LeaseQueries;
   readonly posted: FromNode[];
   readonly time: { now: number };
@@ -48,6 +51,7 @@ function setUp(machine: KvMachine): {
     clockMs: () => 2_500,
     post: (message) => posted.push(message),
     unread,
+    maxResponseBytes,
   });
   return { reads, posted, time, unread };
 }
@@ -153,4 +157,16 @@ test("when a snapshot replaces the state, a lease read restarts", () => {
   reads.replace(machineWith(5));
   while (reads.step());
   assert.ok(posted[0]?.kind === "lease" && posted[0].info?.count === 5);
+});
+
+test("a lease whose keys exceed the response limit can be read only without them", () => {
+  const { reads, posted } = setUp(machineWith(100), 500);
+  for (const call of [get(1), get(2, false)]) {
+    reads.add(call, 0);
+    while (reads.step());
+  }
+  assert.deepEqual(
+    posted.map((message) => (message.kind === "failed" ? message.error.code : message.kind)),
+    ["OVERLOADED", "lease"],
+  );
 });

@@ -222,3 +222,65 @@ test("an unpaginated range is rejected if it is too large for the process's memo
   assert.ok(posted[0]?.kind === "failed" && posted[0].error.code === "OVERLOADED");
   assert.deepEqual(posted[0].error.details, { limit: "rangeBytes", max: 10_000, retryAfterMs: 0 });
 });
+
+test("a range restarts when a snapshot replaces the state", () => {
+  const posted: FromNode[] = [];
+  const ranges = new RangeReads(createFilledMachine(100), (message) => posted.push(message), { maxIterationRecords: 10 });
+  ranges.add(call(1), 0);
+  assert.ok(ranges.step(() => 0));
+  ranges.replace(createFilledMachine(5));
+  while (ranges.step(() => 0));
+  assert.deepEqual(
+    posted.map((message) => message.kind === "range" && message.returned),
+    [5],
+  );
+});
+
+test("a point read is held back until its thread has consumed earlier responses", () => {
+  const posted: FromNode[] = [];
+  const ranges = new RangeReads(createFilledMachine(1), (message) => posted.push(message), { maxResponseBytes: 100 });
+  const batch = new ReadBatch();
+  batch.get(Buffer.from("k0"));
+  ranges.unread.onSent(1, 100);
+  ranges.add(
+    {
+      kind: "read",
+      call: 2,
+      reads: batch.finish(),
+      count: 1,
+      revision: 0,
+      consistency: "eventual",
+      minRevision: 0,
+      timeoutMs: 1_000,
+    },
+    0,
+  );
+  ranges.step(() => 0);
+  assert.equal(posted.length, 0);
+  ranges.unread.onConsumed(1, 100);
+  ranges.step(() => 0);
+  assert.deepEqual(
+    posted.map(({ kind }) => kind),
+    ["read"],
+  );
+});
+
+test("abortOldest() releases the oldest scan first, and the values of writes last", () => {
+  const machine = createFilledMachine(100);
+  const ranges = new RangeReads(machine, () => {});
+  ranges.pinValues(1, machine.pin(machine.revision)!, 0);
+  for (const id of [2, 3]) ranges.add(call(id, { pin: true, maxBytes: 100 }), 0);
+  while (ranges.step(() => 0));
+  assert.equal(ranges.pinned, 3);
+  for (const [id, remaining] of [
+    [2, 2],
+    [3, 1],
+    [1, 0],
+  ] as const) {
+    assert.ok(ranges.abortOldest());
+    // This would release a second pin if the wrong one had been aborted.
+    ranges.cancel(id);
+    assert.equal(ranges.pinned, remaining);
+  }
+  assert.equal(ranges.abortOldest(), false);
+});

@@ -2,6 +2,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { createTestCluster } from "../../testing/test-cluster.ts";
+import { LEADER_TRANSFERS_MAX, MEMBER_CHANGES_MAX } from "../limits.ts";
 
 test("a new leader does not count its dead predecessor when asked to remove a voter", async (t) => {
   const cluster = await createTestCluster({ seed: 1 });
@@ -34,4 +35,21 @@ test("a lagging member does not treat a change as done because its stale configu
   const added = await leader.cluster.add({ peerAddress: "n9:2380" });
   await lagging.cluster.remove(added.id);
   assert.equal((await leader.members()).members.length, 3);
+});
+
+test("pending membership changes and leadership transfers are limited", async (t) => {
+  const cluster = await createTestCluster({ seed: 1 });
+  t.after(() => cluster.close());
+  const leader = await cluster.leader();
+  const follower = cluster.engines.find((engine) => engine !== leader)!;
+  const third = cluster.engines.find((engine) => engine !== leader && engine !== follower)!;
+  const change = (): Promise<unknown> => follower.cluster.demote(third.memberId);
+  const changes = Promise.allSettled(Array.from({ length: MEMBER_CHANGES_MAX }, change));
+  await assert.rejects(change(), { code: "OVERLOADED", mayHaveApplied: false });
+  await changes;
+
+  cluster.link(follower.name, leader.name, "cut");
+  const move = (): Promise<void> => follower.cluster.moveLeader(follower.memberId, { timeoutMs: 100 });
+  const moves = Array.from({ length: LEADER_TRANSFERS_MAX }, () => assert.rejects(move(), { code: "TIMEOUT" }));
+  await Promise.all([...moves, assert.rejects(move(), { code: "OVERLOADED", mayHaveApplied: false })]);
 });

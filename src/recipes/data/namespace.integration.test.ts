@@ -30,3 +30,18 @@ test("a closed namespace renews no leases, and a namespace closes with its paren
   await engine.close();
   assert.equal(await cluster.engine("n2").count({ prefix: "b/" }), 0);
 });
+
+test("a namespace's watchMembers() rejects when it is aborted, and ends when the namespace closes", async (context) => {
+  const cluster = await createTestCluster({ seed: 1, nodes: 1 });
+  context.after(() => cluster.close());
+  const namespace = cluster.engine("n1").namespace("a/");
+  const controller = new AbortController();
+  const aborted = namespace.watchMembers({ signal: controller.signal })[Symbol.asyncIterator]();
+  const closed = namespace.watchMembers()[Symbol.asyncIterator]();
+  for (const stream of [aborted, closed]) assert.equal((await stream.next()).value.members.length, 1);
+  const [rejected, ended] = [aborted.next(), closed.next()];
+  controller.abort();
+  await assert.rejects(rejected, { code: "ABORTED" });
+  await namespace.close();
+  assert.equal((await ended).done, true);
+});

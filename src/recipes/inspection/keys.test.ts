@@ -94,3 +94,13 @@ test("the longest search text costs about as much as a short one, even in a repe
   const [short, long] = [await measureMicros(4), await measureMicros(SEARCH_TEXT_BYTES_MAX)];
   assert.ok(long < 10 * short, `${long} and ${short} microseconds of CPU time`);
 });
+
+test("a queue that the user may read only in part is left out of the listing", async (context) => {
+  const sim = await openInspectedReplicas(context);
+  const [engine] = sim.engines;
+  for (const name of ["partial", "whole"]) await sim.wait(engine.queue(name).add(1));
+  const [partial, whole] = (await sim.wait(engine.inspect.queues())).queues;
+  const { kvs } = await sim.wait(engine.range({ prefix: partial!.prefix }));
+  const reader = await createReader(sim, { prefix: kvs[0]!.key }, { prefix: whole!.prefix });
+  assert.deepEqual((await sim.wait(reader.inspect.queues())).queues, [whole]);
+});

@@ -8,6 +8,8 @@ import { isGrpcContentType, parseRequestHead } from "./request-head.ts";
 import { errorFromHead, parseResponseHead } from "./response-head.ts";
 import { decodeStatusMessage, encodeStatusMessage, errorFromReset, RpcError, GrpcStatus, statusFromHttp } from "./status.ts";
 import { formatTimeout, parseTimeout } from "./timeout.ts";
+import { statusFields } from "./status-fields.ts";
+import { GRPC_STATUS_ENCODED_LENGTH_MAX } from "../limits.ts";
 
 function block(...fields: [string, string][]): HeaderBlock {
   const headerBlock = new HeaderBlock();
@@ -119,4 +121,11 @@ test("HTTP statuses and resets map to the statuses that gRPC specifies", () => {
   assert.deepEqual(reset(Http2ErrorCode.INADEQUATE_SECURITY), [GrpcStatus.PERMISSION_DENIED, true]);
   assert.deepEqual(reset(Http2ErrorCode.INTERNAL_ERROR), [GrpcStatus.INTERNAL, true]);
   assert.deepEqual(reset(Http2ErrorCode.CONNECT_ERROR, "network"), [GrpcStatus.UNAVAILABLE, true]);
+});
+
+test("a status message is shortened until its encoding fits", () => {
+  const fields = statusFields(new RpcError(GrpcStatus.INTERNAL, "€".repeat(5_000)));
+  const message = fields[fields.indexOf("grpc-message") + 1]!;
+  assert.ok(message.length <= GRPC_STATUS_ENCODED_LENGTH_MAX);
+  assert.match(decodeStatusMessage(message), /^€{100,}$/);
 });

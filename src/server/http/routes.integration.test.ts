@@ -6,10 +6,12 @@ import { connect } from "node:http2";
 import { request as httpsRequest, type RequestOptions } from "node:https";
 import { text } from "node:stream/consumers";
 import { test } from "node:test";
+import { createHash } from "node:crypto";
 import { WebSocket } from "ws";
 import { getServerRoutes } from "../server-routes.ts";
 import { certificateFor, startWithUsers, fetchAuthToken } from "../test/http-users.ts";
 import { startServed } from "../test/wire.ts";
+import { WEB_SOCKET_PING_INTERVAL_MS } from "../limits.ts";
 
 type Headers = Readonly<Record<string, string>>;
 
@@ -228,4 +230,31 @@ test("over TLS, a certificate identifies the user on every route, except for a f
   const [cookie = ""] = (await post("/login", {}, '{"name":"root","password":"root"}')).headers["set-cookie"]!;
   assert.match(cookie, /^__Host-d-engine-token=[^;]+; Path=\/; HttpOnly; SameSite=Strict; Secure$/);
   assert.equal((await post("/v3/kv/put", { headers: { cookie: cookie.split(";")[0] } })).statusCode, 200);
+});
+
+test("the gateway streams a response larger than the flow-control window over HTTP/2", TEST_TIMEOUT, async (context) => {
+  const { engine, address } = await startServed(context);
+  await engine.put("k", new Uint8Array(1 << 20));
+  const session = connect(`http://${address}`).on("error", () => {});
+  context.after(() => session.destroy());
+  const lines = await text(session.request({ ":method": "POST", ":path": "/v3/maintenance/snapshot" }).end("{}"));
+  const blobs = lines
+    .trim()
+    .split("\n")
+    .map((line) => Buffer.from(JSON.parse(line).result.blob, "base64"));
+  const snapshot = Buffer.concat(blobs);
+  assert.ok(snapshot.length > 1 << 20);
+  assert.deepEqual(createHash("sha256").update(snapshot.subarray(0, -32)).digest(), snapshot.subarray(-32));
+});
+
+test("a WebSocket is pinged, and closed if it does not respond", TEST_TIMEOUT, async (context) => {
+  const { address } = await startServed(context);
+  context.mock.timers.enable({ apis: ["setInterval"] });
+  const socket = new WebSocket(`ws://${address}/v3/watch`, { autoPong: false });
+  await once(socket, "open");
+  for (const event of ["ping", "close"]) {
+    context.mock.timers.tick(WEB_SOCKET_PING_INTERVAL_MS);
+    await once(socket, event);
+  }
+  context.mock.timers.reset();
 });

@@ -87,6 +87,17 @@ test("recovery returns the last entry even if it is larger than maxTailBytes", a
   assert.deepEqual(formatEntries(reopened.recovered.log!.tail), formatEntries(entries.slice(2)));
 });
 
+test("recovery finds the tail of a log with thousands of entries", async () => {
+  const fileSystem = createSimFileSystem();
+  const { storage } = await openSim(fileSystem);
+  await storage.bootstrap(meta());
+  const entries = Array.from({ length: 4_200 }, (_, i) => entry(i + 1, 1, 8));
+  await storage.append({ vote: undefined, entries });
+  fileSystem.crash();
+  const { storage: reopened } = await openSim(fileSystem, { maxTailBytes: 100 * entries[0]!.record.byteLength });
+  assert.deepEqual(formatEntries(reopened.recovered.log!.tail), formatEntries(entries.slice(-100)));
+});
+
 test("a group is read from disk only once, even if requested in many slices", async () => {
   const fileSystem = createSimFileSystem();
   const { storage } = await openSim(fileSystem, { background: false });

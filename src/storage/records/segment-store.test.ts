@@ -1,11 +1,12 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { STORE_SEGMENT_BYTES } from "../limits.ts";
+import { STORE_SEGMENT_BYTES, PENDING_BATCH_RETAINED_RECORDS } from "../limits.ts";
 import { createSimFileSystem, seededRandom } from "../test/fixture.ts";
 import { numberKey } from "./record-index.ts";
 import { openSegmentStore } from "./segment-store-recovery.ts";
 import { SegmentStore } from "./segment-store.ts";
 import { packBatch } from "./store-format.ts";
+import { storeSegmentPath } from "./segment-store-file.ts";
 
 test("overwritten segments are reclaimed, so the files stay proportional to the live records", () => {
   const fileSystem = createSimFileSystem();
@@ -53,4 +54,34 @@ test("an unfinished batch is reported as a torn write after a crash, but not aft
     const reopened = openSegmentStore({ ...options, onDiscarded: () => (isTorn = true) });
     assert.deepEqual([reopened.records, isTorn], [1, close === "closeUnclean"]);
   }
+});
+
+test("a store that lacks a segment between two others is CORRUPT", () => {
+  const options = { fileSystem: createSimFileSystem(), directory: "/data/store", segmentBytes: 16_384, random: seededRandom(1) };
+  const store = SegmentStore.create(options);
+  for (let key = 0; key < 8; key++)
+    for (const { part } of packBatch({ puts: [[numberKey(114, key, 0), new Uint8Array(10_000)]], deletes: [] }))
+      store.write(part, true);
+  store.close();
+  options.fileSystem.remove(storeSegmentPath(options.directory, 2));
+  assert.throws(() => openSegmentStore(options), { code: "CORRUPT", message: /segment 2.*no file/ });
+});
+
+test("a store that has shrunk its buffers after a huge batch writes the next one correctly", () => {
+  const options = {
+    fileSystem: createSimFileSystem(),
+    directory: "/data/store",
+    segmentBytes: STORE_SEGMENT_BYTES,
+    random: seededRandom(1),
+  };
+  const store = SegmentStore.create(options);
+  const keys = Array.from({ length: PENDING_BATCH_RETAINED_RECORDS + 1 }, (_, key) => numberKey(114, key, 0));
+  for (const batch of [
+    { puts: keys.map((key) => [key, Uint8Array.of(1)] as const), deletes: [] },
+    { puts: [], deletes: keys.slice(0, 5) },
+  ]) {
+    for (const { part, last } of packBatch(batch)) store.write(part, last);
+  }
+  store.close();
+  assert.equal(openSegmentStore(options).records, keys.length - 5);
 });

@@ -237,3 +237,12 @@ test("a corrupted batch is applied safely", () => {
     { numRuns: 500 },
   );
 });
+
+test("splitting off the last command equals building two batches", () => {
+  const [both, first, last] = [new CommandBatch(), new CommandBatch(), new CommandBatch()];
+  for (const batch of [both, first]) batch.put(a, bytesOf("first"));
+  for (const batch of [both, last]) batch.deleteRange({ start: a, end: undefined }, { prevKv: true });
+  const split = both.splitLast();
+  const contents = (batch: CommandBatch): unknown[] => [batch.count, batch.isWide, commandsOf(batch)];
+  assert.deepEqual([both, split].map(contents), [first, last].map(contents));
+});

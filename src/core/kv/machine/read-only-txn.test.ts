@@ -4,6 +4,7 @@ import { test } from "node:test";
 import type { RangeRequest } from "../commands/range-request.ts";
 import { ResultReader } from "../results/result.ts";
 import { packTxn } from "../commands/txn-codec.ts";
+import { PINS_MAX } from "../../limits.ts";
 
 const text = (value: string): Uint8Array => new TextEncoder().encode(value);
 
@@ -44,4 +45,14 @@ test("a read-only transaction finishes reading past revisions that are compacted
   }
   while (!machine.maintain(1_000));
   assert.equal(machine.freedRevision, machine.compactRevision, "history is freed after the read completes");
+});
+
+test("a read-only transaction is rejected while every pin is taken", () => {
+  const machine = newMachine();
+  for (let i = 0; i < PINS_MAX; i++) machine.pin(machine.revision);
+  const txnReader = machine.readTxn(
+    packTxn({ compare: [], success: [{ kind: "range", request: fullRange(1) }], failure: [] }).slice(),
+  );
+  assert.ok(typeof txnReader !== "string" && txnReader.step(1));
+  assert.deepEqual(txnReader.result(), { rejected: "pins", revision: machine.revision });
 });

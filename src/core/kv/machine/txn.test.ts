@@ -7,7 +7,7 @@ import fc from "fast-check";
 import { BATCH_PREFIX_BYTES } from "../../batch.ts";
 import { CommandBatch } from "../commands/command.ts";
 import { CommandError, type RejectionCode } from "../rejections.ts";
-import { TXN_DEPTH_MAX, TXN_OPS_CEILING } from "../../limits.ts";
+import { TXN_DEPTH_MAX, TXN_OPS_CEILING, KEYS_MAX } from "../../limits.ts";
 import { KvMachine } from "./machine.ts";
 import type { RangeRequest } from "../commands/range-request.ts";
 import type { ReadRejection } from "../reads/point-reads.ts";
@@ -623,4 +623,24 @@ describe("compaction", () => {
     const { rejection } = apply(machine, (batch) => batch.limitHistory({ maxRevisions: 0, maxBytes: 1 }));
     assert.equal(rejection?.code, "malformed");
   });
+});
+
+test("at the key limit, only writes that add a key are rejected", () => {
+  const table = createSimpleTable();
+  const machine = new KvMachine({ table });
+  run(machine, { success: [put("a"), put("b")] });
+  // Really filling the table would take gigabytes.
+  Object.defineProperty(table, "keys", { value: KEYS_MAX });
+  assert.equal(apply(machine, (batch) => batch.put(bytesOf("new"), bytesOf(""))).rejection?.code, "maxKeys");
+  assert.equal(run(machine, { success: [put("a", "1"), put("new")] }).rejection?.code, "maxKeys");
+  const move: TxnCommandOp = {
+    kind: "move",
+    source: intervalOf("b", "c"),
+    limit: 1,
+    strip: 0,
+    to: bytesOf("moved/"),
+    value: undefined,
+  };
+  const { rejection, revision } = run(machine, { success: [put("a", "1"), move] });
+  assert.deepEqual([rejection, revision], [undefined, 3]);
 });

@@ -56,6 +56,7 @@ export class RecordingMachine implements StateMachine {
   read(query: Uint8Array): Uint8Array {
     const text = decoder.decode(query);
     if (text === "throw") throw new Error("no such query");
+    if (text.startsWith("spin ")) spin(Number(text.slice(5)));
     if (text === "text") return "text" as unknown as Uint8Array;
     if (text === "count") return encoder.encode(String(this.texts.length));
     return encoder.encode(JSON.stringify(this.texts));
