@@ -30,7 +30,8 @@ export class LocalWatch implements Watch, WatchReader {
   /** Additional next() calls made before the first resolved. */
   #queuedWaiters: Waiter[] = [];
   #registeredRevision: Revision | undefined;
-  readonly #readyWaiters: { resolve(value: { readonly revision: Revision }): void; reject(error: EngineError): void }[] = [];
+  /** The pending ready() calls. They are notified when the watch is registered or has ended. */
+  readonly #readyWaiters = new Set<() => void>();
   #endReason: EngineError | "closed" | undefined;
   #iterated = false;
 
@@ -53,16 +54,18 @@ export class LocalWatch implements Watch, WatchReader {
     this.#finish(new EngineError("ABORTED", "watch was aborted", { reason }, { cause: reason }));
   };
 
-  ready(options?: CallOptions): Promise<{ readonly revision: Revision }> {
-    return options === undefined ? this.#registered() : this.#context.waitForStream(options, () => this.#registered());
-  }
-
-  #registered(): Promise<{ readonly revision: Revision }> {
-    if (this.#registeredRevision !== undefined) return Promise.resolve({ revision: this.#registeredRevision });
-    if (this.#endReason !== undefined) return Promise.reject(this.#endError());
-    return new Promise((resolve) =>
-      this.#readyWaiters.push({ resolve, reject: (error) => resolve(rejectWithCallerStack(cloneError(error))) }),
-    );
+  async ready(options: CallOptions = {}): Promise<{ readonly revision: Revision }> {
+    let notify!: () => void;
+    const notified = new Promise<void>((resolve) => (notify = resolve));
+    if (this.#registeredRevision !== undefined || this.#endReason !== undefined) notify();
+    this.#readyWaiters.add(notify);
+    try {
+      await this.#context.waitForStream(options, () => notified);
+    } finally {
+      this.#readyWaiters.delete(notify);
+    }
+    const revision = this.#registeredRevision;
+    return revision === undefined ? await rejectWithCallerStack(cloneError(this.#endError())) : { revision };
   }
 
   async requestProgress(options: CallOptions = {}): Promise<void> {
@@ -158,7 +161,7 @@ export class LocalWatch implements Watch, WatchReader {
     this.#registeredRevision = revision;
     // After a restore the watch is reregistered, which invalidates any partial reset.
     this.#resetRevision = 0;
-    for (const { resolve } of this.#readyWaiters.splice(0)) resolve({ revision });
+    for (const notify of this.#readyWaiters) notify();
   }
 
   onProgress(revision: Revision): void {
@@ -176,7 +179,7 @@ export class LocalWatch implements Watch, WatchReader {
     if (this.#endReason !== undefined) return;
     this.#endReason = reason;
     if (this.#signal !== undefined) removeSharedAbortListener(this.#signal, this.#onAbort);
-    for (const { reject } of this.#readyWaiters.splice(0)) reject(this.#endError());
+    for (const notify of this.#readyWaiters) notify();
     this.#drain();
   }
 

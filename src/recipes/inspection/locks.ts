@@ -24,7 +24,7 @@ type LockPage = Awaited<ReturnType<Inspection["locks"]>>;
 export async function readLockPage(
   lister: Lister,
   { prefix, from, limit, read }: ListRequest,
-  { logs, next: nextLog }: RunLogPage,
+  { logs, next: nextLog, isIncomplete = false }: RunLogPage,
 ): Promise<LockPage & { readonly revision: Revision }> {
   const page = await lister.list(lister.spanOf(prefix), { kind: "locks", isExact: false, from, limit }, read);
   const logsByName = new Map(logs.map((log) => [log.name, log]));
@@ -43,7 +43,7 @@ export async function readLockPage(
   const locks = entries
     .filter(({ position }) => next === undefined || position < next)
     .map(({ name, queue }) => describeLock(name, queue, logsByName.get(name)));
-  return { locks, cursor: cursorOf("locks", next), isIncomplete: page.isIncomplete, revision: page.revision };
+  return { locks, cursor: cursorOf("locks", next), isIncomplete: page.isIncomplete || isIncomplete, revision: page.revision };
 }
 
 export async function readLocks(lister: Lister, listing: ListRequest): Promise<LockPage> {

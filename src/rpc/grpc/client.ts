@@ -77,6 +77,8 @@ export class RpcClient implements CallOwner {
   #callCount = 0;
   /** Calls that are waiting for a connection, oldest first. */
   readonly #waiting = new Set<AnyClientCall>();
+  /** A new iterator would skip all deleted entries again, which makes draining quadratic. */
+  #oldestWaiting: Iterator<AnyClientCall, undefined> | undefined;
   #lastError: Error | undefined;
   #staggerTimer: NodeJS.Timeout | undefined;
   #sweepTimer: NodeJS.Timeout | undefined;
@@ -233,9 +235,10 @@ export class RpcClient implements CallOwner {
   }
 
   #drainWaiting(): void {
-    for (const call of this.#waiting) {
+    while (this.#waiting.size > 0) {
       const connection = this.#pickConnection();
       if (connection === undefined) break;
+      const call = (this.#oldestWaiting ??= this.#waiting.values()).next().value!;
       this.#stopWaiting(call);
       call.start(connection);
     }
@@ -243,6 +246,7 @@ export class RpcClient implements CallOwner {
 
   #stopWaiting(call: AnyClientCall): void {
     if (!this.#waiting.delete(call) || this.#waiting.size > 0) return;
+    this.#oldestWaiting = undefined;
     clearTimeout(this.#staggerTimer);
     this.#staggerTimer = undefined;
   }

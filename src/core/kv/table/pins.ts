@@ -49,6 +49,7 @@ export class Pins {
 
   /** Returns whether exactly this revision is pinned. This scans all pins, so call it only when necessary. */
   isPinned(revision: number): boolean {
-    return [...this.#pins].some((pin) => pin.revision === revision);
+    for (const pin of this.#pins) if (pin.revision === revision) return true;
+    return false;
   }
 }
