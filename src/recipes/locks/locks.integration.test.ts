@@ -201,14 +201,14 @@ test("a closing client deletes its presence keys", async (context) => {
 
 test("another client's candidate counts, however that client formats its lease ID", async (context) => {
   const sim = await Replicas.open(context);
-  const [a] = sim.engines;
+  const [a, b] = sim.engines;
   for (const [id, suffix] of [
     ["ff", "ff"],
     ["fe", "254"],
     ["fffffffffffffff0", "-10"],
   ]) {
-    const lease = await sim.wait(a.lease({ id, ttlMs: 10_000 }));
-    await sim.wait(a.put(`a/${suffix}`, "", { lease }));
+    const lease = await sim.wait(b.lease({ id, ttlMs: 10_000 }));
+    await sim.wait(b.put(`a/${suffix}`, "", { lease }));
     await assert.rejects(sim.wait(a.lock("a", { timeoutMs: 100 })), { message: new RegExp(`held by a/${suffix}$`) });
     await sim.wait(lease.revoke());
   }

@@ -95,6 +95,11 @@ class Client {
     this.#request({ progress_request: {} });
   }
 
+  addWatch(key: string): void {
+    this.createdRevision = undefined;
+    this.#request({ create_request: { key: bytes(key), watch_id: NO_ID } });
+  }
+
   requestEmptyWatch(): void {
     this.#request({ create_request: { key: bytes("b"), range_end: bytes("a") } });
   }
@@ -516,3 +521,25 @@ void test("a backend watch reports progress, and a large revision that was compa
     assert.equal(await progress, revision);
   });
 });
+
+test("progress of a slow stream with several watches covers exactly the events before it", () =>
+  withServices(undefined, async ({ engine, context }) => {
+    const client = new Client(context, "a");
+    for (const key of ["b", "c", undefined]) {
+      await until(() => client.createdRevision !== undefined);
+      if (key !== undefined) client.addWatch(key);
+    }
+    const start = client.createdRevision!;
+    const gaps: number[] = [];
+    client.onResponse = ({ header }) => void gaps.push(header!.revision - start - client.sent.length);
+    client.credits = 1;
+    const step = fc.tuple(fc.array(fc.constantFrom("a", "b", "c"), { minLength: 4, maxLength: 4 }), fc.nat(2));
+    for (const [keys, credits] of fc.sample(step, { seed: 1, numRuns: 150 })) {
+      client.requestProgress();
+      await Promise.all(keys.map((key) => engine.put(key, "")));
+      if (credits > 0) client.addCredits(credits);
+    }
+    client.addCredits(Number.POSITIVE_INFINITY);
+    await until(() => client.sent.length === 600);
+    assert.deepEqual(new Set(gaps), new Set([0]));
+  }));
