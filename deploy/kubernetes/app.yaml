@@ -25,7 +25,10 @@ kind: Deployment
 metadata:
   name: app
 spec:
-  replicas: 3
+  # Two replicas and the bucket survive the loss of any one of the three. See docs/guides/discovery.md.
+  replicas: 2
+  # Outlasts a newcomer's probation, so that a version that crashes soon after it starts never displaces a working one.
+  minReadySeconds: 15
   # A new replica has the data before an old one leaves.
   strategy:
     rollingUpdate: { maxSurge: 1, maxUnavailable: 0 }
@@ -71,6 +74,8 @@ spec:
             - { name: D_ENGINE_LISTEN_PEER_URLS, value: "https://0.0.0.0:2380" }
             - { name: D_ENGINE_DISCOVERY, value: "s3://my-bucket/app" }
             - { name: D_ENGINE_BACKUP_URL, value: "s3://my-bucket/app" }
+            # "recover" also survives the loss of all replicas at once, but may lose the last writes.
+            - { name: D_ENGINE_IF_QUORUM_LOST, value: wait }
             - { name: D_ENGINE_JOIN_KEY_FILE, value: /secrets/join-key }
           envFrom:
             - secretRef: { name: app-bucket }
@@ -81,6 +86,7 @@ spec:
             httpGet: { path: /livez, port: http }
             periodSeconds: 5
             failureThreshold: 120
+          # Restarts a replica whose engine has closed because its cluster went on without it.
           livenessProbe:
             httpGet: { path: /livez, port: http }
           readinessProbe:

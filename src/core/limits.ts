@@ -532,6 +532,8 @@ export const MATCHED_ENTRIES_BYTES_MAX: number = 512 << 10;
  * empty appends only. A shorter silence may be just a stalled disk.
  */
 export const PEER_SILENT_MS = 30_000;
+/** A leader steps down after this many election timeouts without the cluster lease, which takes three requests to a bucket. */
+export const CLUSTER_LEASE_WAIT_TIMEOUTS = 3;
 /**
  * Entries that follow this much idle time count as an isolated write rather than part of a stream,
  * so their commit is announced immediately.

@@ -6,6 +6,9 @@ export interface Finding {
   readonly check:
     | "leader"
     | "member"
+    | "redundancy"
+    | "discovery"
+    | "recovery"
     | "corruption"
     | "disk"
     | "clock"
@@ -38,6 +41,7 @@ export function diagnose(diagnostics: Diagnostics): Finding[] {
     ...reporters.flatMap(({ name, report }) =>
       memberChecks.flatMap((check) => Array.from(check(report, isSoleMember), (finding) => ({ ...finding, member: name }))),
     ),
+    ...checkWarnings(reporters),
     ...checkClocks(reporters),
     ...checkHosts(reporters),
     ...checkBackup(reporters),
@@ -52,7 +56,8 @@ function* checkMembers({ leader, members }: Diagnostics): Findings {
       check: "leader",
       severity: "critical",
       message: "the cluster has no leader, so writes and linearizable reads fail",
-      advice: "Restart or reconnect a majority of the voters. If they are lost for good, see `d-engine recover --help`.",
+      advice:
+        "Restart or reconnect a majority of the voters, or the one that won a pair's tiebreak. If they are lost for good, see `d-engine recover --help`, or with discovery the log of a new replica.",
     };
   for (const { id, name, role, peerAddress, error, errorKind } of members) {
     if (errorKind === undefined) continue;
@@ -60,6 +65,29 @@ function* checkMembers({ leader, members }: Diagnostics): Findings {
     const advice = `Check that it is running and that ${peerAddress} is reachable from the other members.${removal}`;
     const severity = severityOf(!hasQuorum && role !== "learner");
     yield { check: "member", severity, member: name || id, message: `could not be examined: ${error}`, advice };
+  }
+}
+
+/** The findings that members report as status warnings (protocol/status-warnings.ts), by how those begin. */
+const WARNING_CHECKS = [
+  ["redundancy", "no failure is tolerated", "Run at least two replicas with a discovery bucket, or three without one."],
+  [
+    "discovery",
+    "the discovery bucket is failing",
+    "Check that every replica can read and write the bucket with its credentials.",
+  ],
+  [
+    "recovery",
+    "replaced the vanished cluster",
+    "Check whether the application depended on those writes. Old disks keep their files in abandoned-ID/.",
+  ],
+] as const;
+
+function* checkWarnings(reporters: readonly Reporter[]): Findings {
+  const warnings = reporters.flatMap(({ report }) => report.warnings);
+  for (const [check, prefix, advice] of WARNING_CHECKS) {
+    const message = warnings.find((warning) => warning.startsWith(prefix));
+    if (message !== undefined) yield { check, severity: "warning", message, advice };
   }
 }
 

@@ -168,15 +168,32 @@ export const VARIABLE_TYPOS_MAX = 2;
 
 /** The default peer port, which is also etcd's. */
 export const DISCOVERY_PEER_PORT = 2380;
-/** Replicas that crash rarely return, so their votes move sooner than usual. This still outlasts a container restart. */
-export const DISCOVERY_REPLACE_AFTER_MS_DEFAULT = 30_000;
+/** Default for peer.replaceAfterMs, in election timeouts. Replicas that crash rarely return, and moving a vote is cheap. */
+export const DISCOVERY_REPLACE_AFTER_TIMEOUTS_DEFAULT = 5;
 /** Likewise, so that dead replicas do not use up MEMBERS_MAX. A replica that is removed while it runs must be restarted. */
 export const DISCOVERY_REMOVE_AFTER_MS_DEFAULT = 600_000;
 /** Delays between a waiting replica's looks at the ledger, and between attempts to leave or seal. */
 export const DISCOVERY_POLL_MS_MIN = 250;
 export const DISCOVERY_POLL_MS_MAX = 2_000;
-/** After this long without a leader, a waiting replica explains its choices, and `abandonCluster` takes effect. */
+/** After this long, a replica that has not found its cluster logs what it knows. */
 export const DISCOVERY_PATIENCE_MS = 10_000;
+/** How often the leader records a heartbeat in the ledger. Each is a PUT, 260,000 per month. */
+export const HEARTBEAT_RECORD_INTERVAL_MS = 10_000;
+/** A cluster has vanished once a replica has seen no evidence of a leader for this long. It spans two missed heartbeats. */
+export const LEADER_SILENCE_MS = 30_000;
+/** The cluster lease ends before a successor can have seen that silence, even if their clocks' rates differ by a tenth. */
+export const CLUSTER_LEASE_MS: number = 0.9 * LEADER_SILENCE_MS;
+/** A heartbeat or a tiebreak that has failed, or has not finished, is attempted again after this long. */
+export const LEDGER_RETRY_MS = 1_000;
+/** A successor waits this long after the fence, so that leaderless survivors notice it and offer their copies. */
+export const FENCE_SURVIVOR_WAIT_MS = 5_000;
+/**
+ * After a cluster lease, it waits this long instead, for the holders of locks that it knows nothing of. That is three
+ * times the default TTL. The locks that it does know of stay held for their full TTL.
+ */
+export const FENCE_LOCK_WAIT_MS = 30_000;
+/** It waits up to this long after the fence for the upload of a copy that was offered. */
+export const FENCE_COPY_WAIT_MS = 120_000;
 /** A waiting replica repeats an unchanged reason this often. */
 export const DISCOVERY_LOG_INTERVAL_MS = 60_000;
 /** How often a running replica checks that its cluster has no successor, at the cost of one request. */

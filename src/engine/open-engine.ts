@@ -2,6 +2,7 @@
 import { EngineError, asEngineError, invalidArgument, messageOf } from "../errors.ts";
 import { createNodeClock } from "../host/node-clock.ts";
 import { RUNTIME } from "../host/node-runtime.ts";
+import { withJoinKeyCertificate } from "./certificates/runtime-certificate.ts";
 import { checkLineDestination } from "../host/node-line-output.ts";
 import type { NodePort } from "../protocol/messages.ts";
 import type { OpenStateMachine } from "../node/context/state-machine.ts";
@@ -62,15 +63,4 @@ export async function openNode(
     if (thread === "inline" || EngineError.is(cause)) throw asEngineError(cause);
     throw invalidArgument("workerUrl", `failed to start worker thread: ${String(cause)}`);
   }
-}
-
-/**
- * Bun and Deno have no TLS 1.3 pre-shared keys, so their members derive certificates from the join key.
- * Doing so here keeps the X.509 library out of the worker's bundle.
- */
-async function withJoinKeyCertificate(node: ResolvedOptions["node"]): Promise<ResolvedOptions["node"]> {
-  const { peer } = node;
-  if (peer?.tls === undefined || !("joinKeys" in peer.tls)) return node;
-  const { createJoinKeyCertificate } = await import("./certificates/join-key-certificate.ts");
-  return { ...node, peer: { ...peer, tls: createJoinKeyCertificate(peer.tls) } };
 }

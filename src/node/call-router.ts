@@ -42,6 +42,7 @@ const SEALING_CALLS: ReadonlySet<ToNode["kind"]> = new Set([
   "close",
   "diagnostics",
   "inspect",
+  "ledgerReport",
   "members",
 ] as const);
 
@@ -163,6 +164,7 @@ export class CallRouter {
         backup.onLocalReport(call, now);
         monitor.events.onBackupReport(call.report.status.error);
       },
+      ledgerReport: ({ report }) => membership.ledger.onReport(report),
       diagnostics: (call, now) => this.#expireBy(diagnostics.add(call, now)),
       threadReport: (call) => monitor.onThreadReport(call),
       inspect: (call) => this.#inspect(call),

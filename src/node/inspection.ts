@@ -45,6 +45,7 @@ export function inspect(
     diskTimes: storage.times,
     featureLevels: membership.levels.state(),
     laggingLearners: membership.laggingLearners.names(),
+    redundancy: membership.redundancy(),
     limits: state.kv === undefined ? [] : inspectLimits(state.kv, limitsFor),
     ...backup.inspect(),
     ...backup.lag(),

@@ -253,6 +253,16 @@ export const UNKNOWN_PEERS_MAX = 64;
  * that tolerate a failure.
  */
 export const AUTOPILOT_VOTERS_MIN = 3;
+/** With discovery, unreachable learners are removed early to keep this many slots free, so that a crash loop cannot block joining. */
+export const AUTOPILOT_FREE_SLOTS_MIN = 8;
+/** A newcomer enlarges the quorum after this many election timeouts. By default that is ten seconds, as in Consul. */
+export const PROBATION_TIMEOUTS = 10;
+/** A newcomer counts as a lost voter's replacement for this long, which covers rescheduling it on a new machine. */
+export const VACANCY_MS = 600_000;
+/** Without a leader, a voter of a pair is silent after this many election timeouts. A live one campaigns within two. */
+export const TIEBREAK_LEADERLESS_TIMEOUTS = 3;
+/** A pair's leader goes on alone after this many election timeouts in which its peer has persisted nothing. */
+export const TIEBREAK_STALL_TIMEOUTS = 5;
 /**
  * How long a peer's rejection for an unsupported feature level stays valid. Must exceed the
  * transport's 5 s backoff after a rejection.

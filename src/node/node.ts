@@ -428,6 +428,7 @@ export class Node {
     const message = decodeRaftMessage(bytes, { from, to: raft.id });
     if (message === undefined || this.#membership.levels.isTooNew(from, levelOfEntries(message))) return;
     if (this.#components.fullDisk.accepts(message)) raft.step(message);
+    this.#membership.ledger.onMessage(from, raft, now);
   }
 
   /** Handles an event that occurred between iterations as part of the next one. */

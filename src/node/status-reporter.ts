@@ -5,6 +5,7 @@ import type { MemberId } from "../core/raft/configuration.ts";
 import type { Raft } from "../core/raft/raft.ts";
 import type { Role } from "../core/raft/ready.ts";
 import { toWire } from "../errors.ts";
+import type { LedgerRequests } from "../protocol/ledger-messages.ts";
 import type { MembersState, NodeState, NodeStatus } from "../protocol/messages.ts";
 import type { NodeContext, LifecyclePhase } from "./context/node-context.ts";
 import type { Membership } from "./membership/membership.ts";
@@ -29,12 +30,13 @@ interface StatusInputs {
   readonly corruptMembers: readonly MemberId[];
   readonly peerProblems: readonly string[];
   readonly isAuthEnabled: boolean;
+  readonly ledgerRequests: LedgerRequests | undefined;
 }
 
 /** The components that the status is derived from. Each array is replaced on every change. */
 interface StatusSources {
   readonly quota: Quota;
-  readonly membership: Pick<Membership, "peerProblems" | "divergedMembers" | "wasRemoved">;
+  readonly membership: Pick<Membership, "peerProblems" | "divergedMembers" | "wasRemoved" | "ledger">;
   readonly reads: { readonly hasCaughtUp: boolean };
 }
 
@@ -97,6 +99,7 @@ export class StatusReporter {
     const corruptMembers = membership.divergedMembers;
     const peerProblems = peers.messages;
     const isAuthEnabled = this.#context.state.kv?.authStore.isEnabled === true;
+    const ledgerRequests = membership.ledger.requests;
     const isDiverged = this.#context.identity.isDiverged === true;
     if (raft !== undefined && !this.#removed) this.#removed = membership.wasRemoved(raft);
     const previous = this.#previous;
@@ -119,7 +122,8 @@ export class StatusReporter {
       previous.spaceAlarms === spaceAlarms &&
       previous.corruptMembers === corruptMembers &&
       previous.peerProblems === peerProblems &&
-      previous.isAuthEnabled === isAuthEnabled
+      previous.isAuthEnabled === isAuthEnabled &&
+      previous.ledgerRequests === ledgerRequests
     ) {
       return;
     }
@@ -141,6 +145,7 @@ export class StatusReporter {
       corruptMembers,
       peerProblems,
       isAuthEnabled,
+      ledgerRequests,
     };
     if (leader !== undefined && leader !== this.#lastLeader) {
       this.#lastLeader = leader;
@@ -187,6 +192,7 @@ export class StatusReporter {
       unreachableMembers: peers.unreachable,
       isAuthEnabled,
       ...(raft?.configuration.isSealed === true ? { isSealed: true } : {}),
+      ...(ledgerRequests === undefined ? {} : { ledgerRequests }),
     };
     this.#context.post({ kind: "status", status: this.#status });
   }

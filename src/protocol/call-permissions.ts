@@ -55,6 +55,7 @@ const PERMISSIONS_BY_CALL: { readonly [K in CallKind]: (call: Call<K>) => readon
   backupPosition: requiresAdmin,
   backupEntries: requiresAdmin,
   backupReport: requiresAdmin,
+  ledgerReport: requiresAdmin,
   attach: requiresAdmin,
   close: requiresAdmin,
 };

@@ -59,6 +59,7 @@ const CALLS: { readonly [K in CallKind]: CallRule<Call<K>> } = {
   backupPosition: UNARY,
   backupEntries: UNARY,
   backupReport: ONE_WAY,
+  ledgerReport: ONE_WAY,
   attach: UNARY,
   close: ONE_WAY,
 };

@@ -52,3 +52,6 @@ export const THREAD_REPORT_INTERVAL_MS = 1_000;
 export const THREAD_REPORT_DELAY_MS_MIN = 10;
 /** An idle thread still reports this often, so that the node knows that it exists. Must be less than a minute. */
 export const THREAD_REPORT_IDLE_MS = 30_000;
+
+/** The status warns of a recovery for this long, three days, so that someone sees it after a weekend. */
+export const RECOVERY_WARNING_MS = 259_200_000;

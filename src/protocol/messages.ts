@@ -18,6 +18,7 @@ import type { SharedTableGrowth, SharedTableHandle } from "../core/kv/table/shar
 import type { WireError } from "../errors.ts";
 import type { BackupPosition, BackupReport } from "./backup-messages.ts";
 import type { EncodedBackupStatus, EncodedCertificateStatus, EncodedDiagnostics, ThreadDelay } from "./diagnostics-messages.ts";
+import type { LedgerReport, LedgerRequests, Redundancy } from "./ledger-messages.ts";
 import type { LatencyCounts } from "../core/latency-histogram.ts";
 import type { TlsConfig } from "../transport/peer-tls.ts";
 import type { PeerTraffic } from "../transport/transport.ts";
@@ -245,6 +246,8 @@ export type ToNode =
     }
   /** Reports the uploader's progress. No response. */
   | { readonly kind: "backupReport"; readonly report: BackupReport }
+  /** Reports what this replica has read from or written to discovery's ledger. No response. */
+  | { readonly kind: "ledgerReport"; readonly report: LedgerReport }
   /** Attaches another thread, whose first ID is `call`. The response is "opened" or "failed". */
   | { readonly kind: "attach"; readonly call: CallId }
   /** Closes the node if sent by the thread that opened it. From any other thread, detaches that thread. */
@@ -323,6 +326,8 @@ export interface NodeStatus {
   readonly unreachableMembers?: readonly string[];
   /** Whether auth is enabled, as far as this member has applied the log. Not used for authorization. */
   readonly isAuthEnabled?: boolean;
+  /** Present if the node was opened with a ledger. */
+  readonly ledgerRequests?: LedgerRequests;
 }
 
 /**
@@ -361,6 +366,8 @@ export interface NodeInspection {
   readonly featureLevels: FeatureLevelState;
   /** Names of the learners that are not catching up. Known only to the leader. */
   readonly laggingLearners: readonly string[];
+  /** Not reported by etcd, nor by a node that has not joined its cluster. */
+  readonly redundancy?: Redundancy | undefined;
   readonly backup?: EncodedBackupStatus;
   /** Set if this member has the backup settings, but no member has ever reported an upload. */
   readonly backupWarning?: string;

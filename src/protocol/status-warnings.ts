@@ -1,6 +1,8 @@
 /** The alarms and warnings of a member, for its status and its diagnostics. */
 import { unencryptedBackupWarning } from "./backup-messages.ts";
-import type { NodeInspection, NodeStatus } from "./messages.ts";
+import type { Recovery, Redundancy } from "./ledger-messages.ts";
+import { RECOVERY_WARNING_MS } from "./limits.ts";
+import type { MembersState, NodeInspection, NodeStatus } from "./messages.ts";
 
 export const NO_SPACE_ALARM = "NOSPACE";
 export const CORRUPT_ALARM = "CORRUPT";
@@ -11,17 +13,10 @@ export function collectAlarms({ state }: NodeStatus, { isFull }: NodeInspection)
 
 export function collectWarnings(
   { state, members: { members } }: NodeStatus,
-  { laggingLearners, peerPortWarning, backup, backupWarning }: NodeInspection,
+  { laggingLearners, peerPortWarning, backup, backupWarning, redundancy }: NodeInspection,
 ): readonly string[] {
   const warnings = laggingLearners.map((name) => `learner ${name} is not catching up`);
-  const voters = members.filter(({ role }) => role === "voter");
-  if (voters.length === 2 || (voters.length === 1 && members.length > 1)) {
-    const reason =
-      voters.length === 2
-        ? "a quorum needs both voters"
-        : `durability depends on a single disk because ${voters[0]!.name} is the only voter`;
-    warnings.push(`no failure is tolerated: ${reason}; three voters tolerate one failure`);
-  }
+  if (redundancy !== undefined) warnings.push(...describeRedundancy(redundancy, members));
   if (state.kind === "starting")
     warnings.push(`this node has not ${state.phase === "joining" ? "joined its cluster" : "caught up"} yet`);
   if (peerPortWarning !== undefined) warnings.push(peerPortWarning);
@@ -29,4 +24,28 @@ export function collectWarnings(
   for (const warning of [backupWarning, backup && unencryptedBackupWarning(backup)])
     if (warning !== undefined) warnings.push(warning);
   return warnings;
+}
+
+function* describeRedundancy(redundancy: Redundancy, members: MembersState["members"]): Iterable<string> {
+  const { copies, failuresTolerated, isDiscovered, probation, ledgerProblem, needsClusterLease, recovery } = redundancy;
+  const voters = members.filter(({ role }) => role === "voter");
+  if (copies === 1 && (members.length > 1 || isDiscovered)) {
+    const reason = voters.length === 1 ? `${voters[0]!.name} is the only voter` : "the other voter has lost the tiebreak";
+    yield `no failure is tolerated: writes are on one disk only, because ${reason}`;
+  } else if (voters.length === 2 && failuresTolerated === 0)
+    yield "no failure is tolerated: a quorum needs both voters; three voters, or two with a discovery bucket, tolerate one failure";
+  for (const { name, remainingMs } of probation)
+    yield `learner ${name} is on probation, and must stay up for another ${Math.ceil(remainingMs / 1_000)} s before it enlarges the quorum`;
+  if (ledgerProblem !== undefined)
+    yield `the discovery bucket is failing${needsClusterLease ? ", and the cluster stops without it" : ""}: ${ledgerProblem}`;
+  if (recovery !== undefined && recovery.ageMs < RECOVERY_WARNING_MS) yield describeRecovery(recovery);
+}
+
+/** Says what a recovery may have lost. */
+export function describeRecovery({ lostCluster, source, revision, lastWriteAtMs, recoveredAtMs }: Recovery): string {
+  const time = (ms: number): string => new Date(ms).toISOString();
+  const prefix = `replaced the vanished cluster ${lostCluster} at ${time(recoveredAtMs)}`;
+  if (source === "none") return `${prefix}; no copy survived, so all of its data is lost`;
+  const end = `revision ${revision}${lastWriteAtMs === undefined ? "" : ` (${time(lastWriteAtMs)})`}`;
+  return `${prefix} from ${source === "backup" ? "the backup" : "a replica's copy"}; any write after ${end} is lost`;
 }

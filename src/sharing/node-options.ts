@@ -14,7 +14,7 @@ const IDENTITY_OR_SECURITY =
   /^(?:peer\.(?:listen|advertise|tls|joinKey|insecure)|bootstrapToken|discovery|role|store|unsafeNoFsync|audit|backup\.(?:url|encryptionKey))$/;
 const GROUPS: ReadonlySet<string> = new Set(["peer", "limits", "backup"]);
 /** Values that mean the same as an omitted option. */
-const DEFAULTS: ReadonlySet<unknown> = new Set([undefined, false, "voter", "segments", "fail"]);
+const DEFAULTS: ReadonlySet<unknown> = new Set([undefined, false, "voter", "segments", "fail", "wait"]);
 
 /** The options must be valid. */
 export function describeNodeOptions(options: EngineOptions): NodeOptionValues {
@@ -52,7 +52,8 @@ export function compareNodeOptions(own: OptionsOfProcess, owner: OptionsOfProces
   const names = [...new Set([...Object.keys(own.options), ...Object.keys(owner.options)])].sort();
   const differing = names.filter((name) => own.options[name] !== owner.options[name]);
   const conflicts = differing.filter((name) => IDENTITY_OR_SECURITY.test(name));
-  if (own.name !== undefined && own.name !== owner.name) conflicts.unshift("name");
+  // Discovery adds a suffix to a name that another replica has.
+  if (own.name !== undefined && own.name !== owner.name && own.name !== owner.name?.replace(/-[0-9a-f]{6}$/, "")) conflicts.unshift("name");
   if (conflicts.length > 0)
     throw invalidArgument(
       conflicts[0]!,

@@ -11,9 +11,11 @@ import { dial, isTlsOptional, usesJoinKey, type DialTarget, type DialTls } from 
 import { explainClosed } from "./socket-errors.ts";
 import { PEER_RESPONSE_BYTES_MAX } from "./limits.ts";
 
+export type RequestContext = Pick<PeerContext, "clock" | "random" | "limits" | "resolver" | "tls">;
+
 /** Resolves with the response. Rejects with UNAVAILABLE if none arrives in time. */
 export function sendPeerRequest(
-  context: PeerContext,
+  context: RequestContext,
   endpoints: readonly MemberEndpoint[],
   request: Uint8Array,
 ): Promise<Uint8Array> {
@@ -31,7 +33,7 @@ export function sendPeerRequest(
 }
 
 function sendOnce(
-  { clock, limits, resolver }: PeerContext,
+  { clock, limits, resolver }: RequestContext,
   { target, hosts, tls }: { readonly target: DialTarget; readonly hosts: readonly string[]; readonly tls: DialTls | undefined },
   request: Uint8Array,
 ): Promise<Uint8Array> {

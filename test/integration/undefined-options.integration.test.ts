@@ -175,6 +175,7 @@ const engineOptions: Undefined<EngineOptions> = {
   buildStep: undefined,
   discovery: undefined,
   abandonCluster: undefined,
+  ifQuorumLost: undefined,
   signal: undefined,
   ...node,
   store: undefined,

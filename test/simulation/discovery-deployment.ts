@@ -6,15 +6,19 @@ import assert from "node:assert/strict";
 import type { Bucket } from "../../src/backup/buckets/bucket.ts";
 import { ObjectCodec } from "../../src/backup/object-codec.ts";
 import { Uploader } from "../../src/backup/upload/uploader.ts";
+import type { Raft } from "../../src/core/raft/raft.ts";
 import { BOOTSTRAP_REQUEST_FILE } from "../../src/engine/discovery/bootstrap-request.ts";
 import { discoverCluster } from "../../src/engine/discovery/cluster-discovery.ts";
-import { Ledger } from "../../src/engine/discovery/ledger.ts";
+import { Ledger, type GenerationClaim } from "../../src/engine/discovery/ledger.ts";
 // Discovery imports these lazily, which must not take real time.
 import "../../src/engine/discovery/predecessor-reader.ts";
+import "../../src/engine/discovery/surviving-copy.ts";
 import "../../src/node/membership/restored-member.ts";
 import { EmbeddedEngine, openEmbeddedEngine } from "../../src/engine/embedded-engine.ts";
 import { resolveOptions, type EngineOptions } from "../../src/engine/options/engine-options.ts";
 import { EngineError } from "../../src/errors.ts";
+import type { LockContext } from "../../src/index.ts";
+import { decodeFields, decodeJoinRequest } from "../../src/node/frames/join-frames.ts";
 import type { LogRecord } from "../../src/client/settings.ts";
 import type { Environment } from "../../src/node/context/environment.ts";
 import { openInlineNode } from "../../src/node/threads/inline-port.ts";
@@ -26,12 +30,18 @@ import { SimMachine, SimProcess } from "../../src/testing/simulated/sim-process.
 import { SimRandom } from "../../src/testing/simulated/sim-random.ts";
 import { SimScheduler } from "../../src/testing/simulated/sim-scheduler.ts";
 import { delayPort } from "../../src/testing/simulated/sim-thread-boundary.ts";
+import type { Transport, TransportEvents } from "../../src/transport/transport.ts";
 import { SimBucket } from "./sim-bucket.ts";
 
 export interface DeploymentOptions {
   readonly seed: number;
   readonly discovery: "bucket" | "dns";
   readonly hasBackup: boolean;
+  readonly ifQuorumLost?: EngineOptions["ifQuorumLost"];
+  /** The longest time between two requests of a replica. Default: 120 ms. */
+  readonly maxRequestGapMs?: number;
+  /** How much the rate of a machine's clock may be off. Default: 0. */
+  readonly clockDrift?: number;
 }
 
 export interface SimReplica {
@@ -43,21 +53,27 @@ export interface SimReplica {
   /** Undefined until Engine.open resolves. */
   engine: EmbeddedEngine | undefined;
   openError: Error | undefined;
+  raft: () => Raft | undefined;
   isStopping: boolean;
+  /** When the last of its acknowledged writes was issued. */
+  wroteAt: number;
   /** The replica loses power when it has sent this many more requests to the bucket, each of which still takes effect. */
   requestsLeft: number;
 }
 
-export interface ReplicaStart extends Pick<EngineOptions, "abandonCluster" | "role"> {
+export interface ReplicaStart extends Pick<EngineOptions, "abandonCluster" | "ifQuorumLost" | "role"> {
   /** A disk that no running replica has. Default: a new one. */
   readonly disk?: SimDisk | undefined;
   /** Default: a new name, and with it a new address. */
   readonly name?: string | undefined;
+  /** The `name` option, if it differs from the machine's name. */
+  readonly memberName?: string | undefined;
   readonly zone?: string | undefined;
 }
 
 const DNS_NAME = "replicas.test";
 const PORT = 7000;
+const NO_EVENTS: TransportEvents = { admit: () => "", onFrame: () => {}, onUp: () => {}, onDown: () => {}, onRejected: () => {} };
 export const RETENTION_MS = 60_000;
 
 export class SimDeployment {
@@ -77,6 +93,8 @@ export class SimDeployment {
   ignoresConditions = false;
   /** While this is set, every request to a peer fails with it. */
   requestProblem: string | undefined;
+  /** Drops requests to join, and delivers all others. */
+  dropsJoinRequests = false;
   /** Suspends the load. */
   isIdle = false;
   readonly #options: DeploymentOptions;
@@ -84,6 +102,8 @@ export class SimDeployment {
   /** The cluster that acknowledged each key. */
   readonly #writers = new Map<string, string>();
   readonly #abandoned = new Set<string>();
+  readonly #lockHolders = new Map<SimReplica, LockContext>();
+  #lastKey: string | undefined;
   #violation: Error | undefined;
 
   constructor(options: DeploymentOptions) {
@@ -109,13 +129,17 @@ export class SimDeployment {
     const random = this.random.split(`replica ${this.replicas.length}`);
     const replica: SimReplica = {
       name,
-      process: new SimProcess(new SimMachine({ name, scheduler })),
+      process: new SimProcess(
+        new SimMachine({ name, scheduler, rate: 1 + random.between(-1, 1) * (this.#options.clockDrift ?? 0) }),
+      ),
       disk: disk ?? new SimDisk({ scheduler, random: random.split("disk"), segmentBytes: 64 << 10 }),
       abort: new AbortController(),
       logs: [],
       engine: undefined,
       openError: undefined,
+      raft: () => undefined,
       isStopping: false,
+      wroteAt: Number.NEGATIVE_INFINITY,
       requestsLeft: Number.POSITIVE_INFINITY,
     };
     this.replicas.push(replica);
@@ -125,6 +149,7 @@ export class SimDeployment {
       if (replica.isStopping) await engine.close();
       else void this.#work(replica, engine, random).catch((error: Error) => (this.#violation ??= error));
       for await (const _ of engine.watchState());
+      await engine.close();
     };
     const onError = (error: Error): void => {
       if (error instanceof SimulatedCrash) this.crash(replica);
@@ -149,10 +174,16 @@ export class SimDeployment {
     );
   }
 
-  crash({ process, disk }: SimReplica): void {
+  crash({ name, process, disk }: SimReplica): void {
     if (!process.alive) return;
+    this.scheduler.note(`${name} is killed`);
     process.kill();
     disk.crash();
+  }
+
+  /** Keeps checking a cluster for which `abandonCluster` only replaces a lost ledger. */
+  forgetAbandonment(): void {
+    this.#abandoned.clear();
   }
 
   /** Does what `d-engine bootstrap` does. */
@@ -201,7 +232,7 @@ export class SimDeployment {
     disk.endProcess();
   }
 
-  async #open(replica: SimReplica, random: SimRandom, { zone, ...options }: ReplicaStart): Promise<EmbeddedEngine> {
+  async #open(replica: SimReplica, random: SimRandom, { zone, memberName, ...options }: ReplicaStart): Promise<EmbeddedEngine> {
     const { name, process, disk } = replica;
     const { hasBackup } = this.#options;
     const clock = process.applicationClock;
@@ -210,10 +241,12 @@ export class SimDeployment {
       this.scheduler.note(`${name} ${replica.logs.at(-1)}`);
     };
     const { node, settings, discovery } = resolveOptions({
+      ifQuorumLost: this.#options.ifQuorumLost,
       ...options,
-      name: disk.fileSystem.exists(`${DISK_DIRECTORY}/identity`) ? undefined : name,
+      name: memberName ?? (disk.fileSystem.exists(`${DISK_DIRECTORY}/identity`) ? undefined : name),
       dataDir: `/simulated/${name}`,
       discovery: this.#options.discovery === "dns" ? `dns:${DNS_NAME}` : "s3://simulated",
+      backup: hasBackup ? { url: "s3://simulated" } : undefined,
       peer: { listen: `${name}:${PORT}`, insecure: true, zone },
       signal: replica.abort.signal,
       log,
@@ -224,25 +257,29 @@ export class SimDeployment {
       join.flatMap((address) =>
         address.startsWith(DNS_NAME) ? this.resolve(replica).map((host) => `${host}:${PORT}`) : address,
       );
+    const sendVia = (send: NonNullable<Transport["sendRequest"]>, address: string, request: Uint8Array): Promise<Uint8Array> =>
+      this.requestProblem !== undefined || (this.dropsJoinRequests && decodeJoinRequest(request) !== undefined)
+        ? Promise.reject(new Error(this.requestProblem))
+        : send(
+            address.replace(DNS_NAME, () => random.shuffle(this.resolve(replica))[0] ?? "nowhere"),
+            request,
+          );
     const environment: Environment = {
       clock: process.clock,
       clockOrigin: `${name} ${this.replicas.indexOf(replica)}`,
       random: random.split("node"),
+      observe: (getInternals) => (replica.raft = () => getInternals().raft),
       openStorage: ({ isCorrupt }) => openStorage({ port: disk.open(process), inlineHost: disk.tailHost(process), isCorrupt }),
       createTransport: (hello, events) => {
         const transport = this.network.open({ process, address: `${name}:${PORT}`, hello, events, hints });
         const send = transport.sendRequest!.bind(transport);
-        transport.sendRequest = (address, request) =>
-          this.requestProblem !== undefined
-            ? Promise.reject(new Error(this.requestProblem))
-            : send(
-                address.replace(DNS_NAME, () => random.shuffle(this.resolve(replica))[0] ?? "nowhere"),
-                request,
-              );
+        transport.sendRequest = (address, request) => sendVia(send, address, request);
         return Promise.resolve(transport);
       },
     };
+    const requester = this.network.open({ process, address: `${name}:0`, hello: () => assert.fail(), events: NO_EVENTS });
     const { engine } = await discoverCluster({
+      sendRequest: (address, request) => sendVia(requester.sendRequest!.bind(requester), address, request),
       discovery: discovery!,
       node: { ...node, defaultName: name },
       clock,
@@ -288,10 +325,11 @@ export class SimDeployment {
   }
 
   /** Writes, reads and locks until the engine has closed, including while it is closing. */
-  async #work({ process }: SimReplica, engine: EmbeddedEngine, random: SimRandom): Promise<void> {
+  async #work(replica: SimReplica, engine: EmbeddedEngine, random: SimRandom): Promise<void> {
+    const { process } = replica;
     const { clusterId } = engine;
     if (!this.clusters.includes(clusterId)) this.clusters.push(clusterId);
-    const prefix = `k/${this.replicas.findIndex((replica) => replica.process === process)}/`;
+    const prefix = `k/${this.replicas.indexOf(replica)}/`;
     const serve = async (request: () => Promise<unknown>): Promise<void> => {
       const isSuperseded = this.clusters.at(-1) !== clusterId && !this.#abandoned.has(clusterId);
       try {
@@ -308,15 +346,60 @@ export class SimDeployment {
     for (let count = 0; engine.state.kind !== "closed"; count++) {
       const key = `${prefix}${count}`;
       const put = async (): Promise<void> => {
+        const issuedAt = this.scheduler.now;
         const { revision } = await engine.put(key, "");
         this.#issue(revision);
+        replica.wroteAt = Math.max(replica.wroteAt, issuedAt);
+        this.#lastKey = key;
         this.acknowledged.set(key, revision);
         this.#writers.set(key, clusterId);
       };
       const lock = (): Promise<void> => engine.withLock(key, ({ token }) => this.#issue(token));
-      if (!this.isIdle) void serve([put, put, () => engine.get(key), put, lock][count % 5]!).catch(onError);
-      await new Promise<void>((resolve) => process.applicationClock.setTimer(random.between(10, 120), resolve));
+      const get = (): Promise<void> => this.#checkRead(engine, count % 2 === 0 ? "lease" : "linearizable");
+      if (!this.isIdle) void serve([put, get, put, get, lock][count % 5]!).catch(onError);
+      const gapMs = random.between(10, this.#options.maxRequestGapMs ?? 120);
+      await new Promise<void>((resolve) => process.applicationClock.setTimer(gapMs, resolve));
     }
+  }
+
+  /** Competes for one lock until the engine closes, and holds it for `holdMs` each time. */
+  competeForLock(replica: SimReplica, { ttlMs, holdMs }: { readonly ttlMs: number; readonly holdMs: number }): void {
+    const { engine, process } = replica;
+    const sleep = (ms: number): Promise<void> => new Promise((resolve) => process.applicationClock.setTimer(ms, resolve));
+    const hold = async (lock: LockContext): Promise<void> => {
+      const isHeld = ({ signal, remainingMs }: LockContext): boolean => !signal.aborted && remainingMs() > 0;
+      const rival = [...this.#lockHolders].find(([other, held]) => other.process.alive && isHeld(held))?.[0];
+      if (rival !== undefined && isHeld(lock)) this.#violation ??= new Error(`two holders: ${replica.name} and ${rival.name}`);
+      this.#lockHolders.set(replica, lock);
+      await sleep(holdMs);
+      this.#lockHolders.delete(replica);
+    };
+    const run = async (): Promise<void> => {
+      while (engine!.state.kind !== "closed") await engine!.withLock("locks/shared", { ttlMs }, hold).catch(() => sleep(500));
+    };
+    process.deliver(() => void run());
+  }
+
+  /** The claims in the ledger, oldest first. */
+  get claims(): readonly GenerationClaim[] {
+    return [...this.bucket.objects].flatMap(([name, bytes]) =>
+      name.endsWith("_claim") ? [decodeFields(bytes) as unknown as GenerationClaim] : [],
+    );
+  }
+
+  /** Returns whether the write may be lost: an operator abandoned its cluster, or a recovery that was asked for has reported it. */
+  #mayBeLost(key: string, claims: readonly GenerationClaim[]): boolean {
+    const written = this.acknowledged.get(key)!;
+    const isReported = ({ recovery, revision }: GenerationClaim): boolean =>
+      written > (recovery?.revision ?? revision) && written <= revision;
+    return this.#abandoned.has(this.#writers.get(key)!) || (this.#options.ifQuorumLost === "recover" && claims.some(isReported));
+  }
+
+  async #checkRead(engine: EmbeddedEngine, consistency: "lease" | "linearizable"): Promise<void> {
+    const key = this.#lastKey;
+    const isMissing = (await engine.get(key ?? "none", { consistency })) === undefined;
+    if (isMissing && key !== undefined && !this.#abandoned.has(engine.clusterId))
+      assert.ok(this.#mayBeLost(key, this.claims), `stale read: the acknowledged write of ${key} was lost`);
   }
 
   /** A fencing token is a revision, so no revision may be issued twice. */
@@ -326,7 +409,8 @@ export class SimDeployment {
   }
 
   async #checkData(engine: EmbeddedEngine): Promise<void> {
-    const expected = [...this.acknowledged].filter(([key]) => !this.#abandoned.has(this.#writers.get(key)!));
+    const { claims } = this;
+    const expected = [...this.acknowledged].filter(([key]) => !this.#mayBeLost(key, claims));
     const found = new Map<string, number>();
     for await (const { key, modRevision } of engine.scan({ prefix: "k/" })) found.set(key, modRevision);
     if (this.#abandoned.has(engine.clusterId)) return;

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { explainClosed } from "../../src/transport/socket-errors.ts";
 import { RETENTION_MS, SimDeployment, type DeploymentOptions, type SimReplica } from "./discovery-deployment.ts";
 
-async function deploy(count: number, options: DeploymentOptions): Promise<SimDeployment> {
+export async function deploy(count: number, options: DeploymentOptions): Promise<SimDeployment> {
   const deployment = new SimDeployment(options);
   for (let i = 0; i < count; i++) deployment.start();
   if (options.discovery === "dns") {
@@ -14,12 +14,12 @@ async function deploy(count: number, options: DeploymentOptions): Promise<SimDep
   return deployment;
 }
 
-function withBucket(seed: number, hasBackup = true): DeploymentOptions {
+export function withBucket(seed: number, hasBackup = true): DeploymentOptions {
   return { seed, discovery: "bucket", hasBackup };
 }
 
 /** Waits until the leader lists so many voters and learners. Returns the voters' names. */
-async function expectRoles(deployment: SimDeployment, voters: number, learners: number): Promise<readonly string[]> {
+export async function expectRoles(deployment: SimDeployment, voters: number, learners: number): Promise<readonly string[]> {
   let names: readonly string[] = [];
   let learnerCount = -1;
   await deployment.until(`there are ${voters} voters and ${learners} learners`, () => {
@@ -35,8 +35,8 @@ async function expectRoles(deployment: SimDeployment, voters: number, learners: 
   return names;
 }
 
-async function expectWaiting(deployment: SimDeployment, replicas: readonly SimReplica[], reason: RegExp): Promise<void> {
-  await deployment.scheduler.advance(20_000);
+export async function expectWaiting(deployment: SimDeployment, replicas: readonly SimReplica[], reason: RegExp): Promise<void> {
+  await deployment.scheduler.advance(40_000);
   for (const { engine, logs, name } of replicas) {
     assert.ok(engine === undefined, `${name} started although it had to wait`);
     assert.match(logs.join("\n"), reason);
@@ -299,14 +299,17 @@ export const SCENARIOS: Readonly<Record<string, (seed: number) => Promise<void>>
 
   "replicas wait for a cluster that is only partitioned": async (seed) => {
     const deployment = await deploy(3, withBucket(seed));
+    await deployment.scheduler.advance(3_000);
     const [old, added] = [deployment.running, [deployment.start(), deployment.start()]];
     const groups = [old, added].map((group) => group.map(({ name }) => name));
     deployment.network.partition(groups.flat(), groups);
+    for (const { process } of old) deployment.bucket.cutOff.add(process);
     await expectWaiting(
       deployment,
       added,
       new RegExp(`abandonCluster: "${deployment.clusters[0]}". That loses any write after revision \\d+`),
     );
+    await deployment.scheduler.advance(10_000);
     deployment.network.heal();
     await deployment.settle();
   },
@@ -319,6 +322,9 @@ export const SCENARIOS: Readonly<Record<string, (seed: number) => Promise<void>>
         const added = [1, 2].map(() => deployment.start({ abandonCluster: deployment.clusters.at(-1) }));
         const groups = [old, added].map((group) => group.map(({ name }) => name));
         deployment.network.partition(groups.flat(), groups);
+        for (const { process } of old) deployment.bucket.cutOff.add(process);
+        await deployment.until("the successor serves", () => added.some(({ engine }) => engine !== undefined));
+        deployment.bucket.cutOff.clear();
         await deployment.until("the old cluster has stopped", () => old.every(({ process }) => !process.alive));
         deployment.network.heal();
         const { disk } = deployment.start({ disk: old[0]!.disk });
@@ -470,11 +476,15 @@ export const SCENARIOS: Readonly<Record<string, (seed: number) => Promise<void>>
   },
 
   "the survivors of a crash scale to zero": async (seed) => {
-    const deployment = await deploy(3, withBucket(seed));
-    await expectRoles(deployment, 3, 0);
-    deployment.crash(deployment.random.shuffle(deployment.running)[0]!);
-    await deployment.scaleTo(0);
-    await deployment.scaleTo(1);
+    // Without a bucket, the dead replica keeps its vote.
+    for (const options of [withBucket(seed), { seed, discovery: "dns", hasBackup: false } as const]) {
+      const deployment = await deploy(3, options);
+      await expectRoles(deployment, 3, 0);
+      deployment.crash(deployment.random.shuffle(deployment.running)[0]!);
+      await deployment.scaleTo(0);
+      assert.doesNotMatch(deployment.replicas.flatMap(({ logs }) => logs).join("\n"), /failed to leave/, "a replica failed to leave");
+      if (options.hasBackup) await deployment.scaleTo(1);
+    }
   },
 
   "without a backup, the last replica keeps the cluster on its disk": async (seed) => {

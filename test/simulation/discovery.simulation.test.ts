@@ -1,24 +1,12 @@
 /** Discovery and scaling to zero in the simulator, and the mutants that its checks must detect. */
-import assert from "node:assert/strict";
-import { test } from "node:test";
-import { SCENARIOS, type simulate } from "./discovery-scenarios.ts";
-import { buildSimulator } from "./mutants/mutant-bundle.ts";
-
-/** Set D_ENGINE_DISCOVERY_SEEDS for more. */
-const SEEDS = Array.from({ length: Number(process.env["D_ENGINE_DISCOVERY_SEEDS"] ?? 2) }, (_, i) => i + 1);
-
-for (const [name, run] of Object.entries(SCENARIOS)) {
-  test(name, async (context) => {
-    for (const seed of SEEDS) {
-      context.diagnostic(`seed ${seed}`);
-      await run(seed);
-    }
-  });
-}
+import { SCENARIOS } from "./discovery-scenarios.ts";
+import { testMutants, testScenarios } from "./scenario-tests.ts";
 
 const DISCOVERY = "engine/discovery/cluster-discovery.ts";
 
-for (const [name, scenario, violation, ...edits] of [
+testScenarios(SCENARIOS);
+
+testMutants("test/simulation/discovery-scenarios.ts", SCENARIOS, [
   [
     "a prepared cluster starts without reading its claim back",
     "replicas that start together bootstrap once",
@@ -46,13 +34,13 @@ for (const [name, scenario, violation, ...edits] of [
     "an unreachable cluster is restored without permission",
     "replicas wait for a cluster that is only partitioned",
     /two clusters|was lost/,
-    [DISCOVERY, "clusterId === this.#host.discovery.abandonCluster && this.#isOutOfPatience", "this.#isOutOfPatience"],
+    [DISCOVERY, "clusterId === discovery.abandonCluster && !this.#hasReplacedLedger", "true"],
   ],
   [
     "an empty ledger is taken for a new deployment",
     "replicas do not start empty next to a backup",
     /issued twice|was lost/,
-    [DISCOVERY, "if (clusterId !== undefined) return this.#claim(ledger, 1, clusterId, 0);", ""],
+    [DISCOVERY, "if (clusterId !== undefined) return this.#claim(ledger, 1, { clusterId, revision: 0 });", ""],
   ],
   [
     "a used disk trusts a ledger that lacks its cluster",
@@ -81,7 +69,7 @@ for (const [name, scenario, violation, ...edits] of [
   [
     "a sealed node serves reads",
     "a sealed cluster serves nothing",
-    /two clusters/,
+    /two clusters|stale read/,
     ["node/call-router.ts", "!SEALING_CALLS.has(call.kind)", "false"],
   ],
   [
@@ -111,7 +99,7 @@ for (const [name, scenario, violation, ...edits] of [
   [
     "leaders that leave together pass the leadership around",
     "the survivors of a crash scale to zero",
-    /no progress/,
+    /no progress|failed to leave/,
     ["node/membership/departures.ts", "if (raft.configuration.incoming.includes(id)) this.#postponeTransfer();", ""],
   ],
   [
@@ -132,16 +120,4 @@ for (const [name, scenario, violation, ...edits] of [
     /not spread/,
     ["node/membership/zone-balancer.ts", "votersWith(demoted) - votersWith(promoted) < 2", "true"],
   ],
-] as const) {
-  test(`the discovery checks detect the mutant: ${name}`, async (context) => {
-    const mutant = await buildSimulator<typeof simulate>(
-      edits.map(([file, find, replace]) => ({ file, find, replace })),
-      "test/simulation/discovery-scenarios.ts",
-    );
-    context.after(() => mutant.close());
-    const fullName = Object.keys(SCENARIOS).find((each) => each.startsWith(scenario))!;
-    await assert.rejects(async () => {
-      for (const seed of [1, 2, 3]) await mutant.simulate(fullName, seed);
-    }, violation);
-  });
-}
+]);

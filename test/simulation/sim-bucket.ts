@@ -11,6 +11,11 @@ export class SimBucket {
   /** The probability that a request fails before it takes effect, and also that it fails after. */
   failureRate = 0;
   maxLatencyMs = 20;
+  /** The probability that a write fails, and takes effect within the range of `lateMs` afterward. */
+  lateRate = 0;
+  lateMs: readonly [number, number] = [0, 20_000];
+  /** Fails every request. */
+  isDown = false;
   isFull = false;
   /** Larger objects are not stored, as in a bucket that is almost full. */
   maxObjectBytes: number = Number.POSITIVE_INFINITY;
@@ -31,7 +36,11 @@ export class SimBucket {
       const { scheduler } = process.machine;
       return new Promise((resolve, reject) => {
         scheduler.after(this.#random.between(1, this.maxLatencyMs), () => {
+          const isLate = operation === "create" && this.lateRate > 0 && this.#random.chance(this.lateRate);
+          if (isLate) scheduler.after(this.#random.between(...this.lateMs), () => void apply());
           const isApplied =
+            !isLate &&
+            !this.isDown &&
             !this.cutOff.has(process) &&
             !this.#random.chance(this.failureRate) &&
             !(this.isFull && operation === "create") &&

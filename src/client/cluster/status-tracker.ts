@@ -19,6 +19,8 @@ export class StatusTracker {
   readonly state: LatestValue<EngineState>;
   readonly leader: LatestValue<LeaderInfo | undefined>;
   readonly members: LatestValue<Members>;
+  /** Called after each update from the node. */
+  onUpdate: (() => void) | undefined;
   readonly #context: ClientContext;
   readonly #asyncResource = new AsyncResource("d-engine");
   #status: NodeStatus;
@@ -87,6 +89,7 @@ export class StatusTracker {
       // Same leader, new addresses.
       if (leader?.clientAddresses.join(" ") !== this.leader.value?.clientAddresses.join(" ")) this.leader.set(leader);
     } else if (previous.leader !== status.leader) this.members.setSilently(toMembers(status.members));
+    this.onUpdate?.();
     return failure;
   }
 

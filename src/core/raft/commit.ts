@@ -17,11 +17,11 @@ import { transferOnStepDown } from "./transfer.ts";
  * but does not have to be part of it.
  */
 export function advanceCommit(state: RaftState): void {
-  if (state.role !== "leader") return;
+  if (state.role !== "leader" || state.now >= state.servesUntil) return;
   // Runs at most twice: leaving a joint configuration changes the quorum, which requires a recount.
   for (let changed = true; changed;) {
     changed = false;
-    const quorumIndex = quorumValue(state.configuration, (id) =>
+    const quorumIndex = quorumValue(state.voters, (id) =>
       id === state.id ? state.log.persistedIndex : (state.progress.get(id)?.matchIndex ?? 0),
     );
     // Only entries from the leader's current term are committed by counting replicas. Earlier

@@ -9,6 +9,7 @@ import type { Configuration, MemberId, MemberRecord } from "./configuration.ts";
 import { MEMBER_NAME_LENGTH_MAX, MEMBERS_MAX, CLIENT_ADDRESSES_MAX, MEMBER_TEXT_LENGTH_MAX } from "../limits.ts";
 
 const FEATURE_LEVEL_MAX = 256;
+const OPTIONAL_FIELDS = ["isSealed", "tiebreaker", "outgoingTiebreaker", "needsClusterLease"] as const;
 
 /** Returns whether the value is a member ID: a string of 16 lowercase hex digits. */
 export function isMemberId(id: unknown): id is MemberId {
@@ -36,13 +37,13 @@ export function decodeConfiguration(bytes: Uint8Array): Configuration | undefine
 
 /** Validates untrusted JSON. Returns undefined unless it is a well-formed configuration. */
 export function parseConfiguration(value: unknown): Configuration | undefined {
-  const { incoming, outgoing, learners, learnersNext, members, featureLevel, isSealed } = parsedFields(value);
+  const { incoming, outgoing, learners, learnersNext, members, featureLevel, ...rest } = parsedFields(value);
   const isIdList = (list: unknown): list is readonly MemberId[] => isListOf(list, MEMBERS_MAX, isMemberId);
   if (!isIdList(incoming) || !isIdList(outgoing) || !isIdList(learners) || !isIdList(learnersNext)) return undefined;
   if (!isListOf(members, MEMBERS_MAX, isMemberRecord) || !isFeatureLevel(featureLevel)) return undefined;
-  const configuration = { incoming, outgoing, learners, learnersNext, members, featureLevel };
-  if (!isWellFormed(configuration) || !isMark(isSealed)) return undefined;
-  return isSealed === true ? { ...configuration, isSealed } : configuration;
+  const optional = Object.fromEntries(OPTIONAL_FIELDS.flatMap((name) => (rest[name] === undefined ? [] : [[name, rest[name]]])));
+  const configuration: Configuration = { incoming, outgoing, learners, learnersNext, members, featureLevel, ...optional };
+  return isWellFormed(configuration) ? configuration : undefined;
 }
 
 /**
@@ -52,6 +53,9 @@ export function parseConfiguration(value: unknown): Configuration | undefined {
 export function isWellFormed(configuration: Configuration): boolean {
   const { incoming, outgoing, learners, learnersNext, members } = configuration;
   if (members.length > MEMBERS_MAX || !isFeatureLevel(configuration.featureLevel)) return false;
+  if (!isMark(configuration.isSealed) || !isMark(configuration.needsClusterLease)) return false;
+  if (!isTiebreakerOf(incoming, configuration.tiebreaker) || !isTiebreakerOf(outgoing, configuration.outgoingTiebreaker))
+    return false;
   for (const ids of [incoming, outgoing, learners, learnersNext]) {
     if (!ids.every(isMemberId) || !isAscending(ids)) return false;
   }
@@ -80,6 +84,11 @@ export function isMemberRecord(value: unknown): value is MemberRecord {
     isMark(isAdded) &&
     isMark(isLeaving)
   );
+}
+
+/** The name becomes part of an object's name, so it must not be able to leave its directory. */
+function isTiebreakerOf(half: readonly MemberId[], name: unknown): boolean {
+  return name === undefined || (half.length === 2 && typeof name === "string" && /^[0-9a-f]{16}(-\d{1,16}){2}$/.test(name));
 }
 
 /** A mark is either true or absent. */

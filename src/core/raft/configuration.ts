@@ -57,4 +57,9 @@ export interface Configuration {
   readonly featureLevel: number;
   /** Set in the last configuration of a cluster that has ended. Its leader accepts no proposal. */
   readonly isSealed?: true;
+  /** The tiebreakers of `incoming` and `outgoing` (tiebreak.ts). Only a half with exactly two voters can have one. */
+  readonly tiebreaker?: string;
+  readonly outgoingTiebreaker?: string;
+  /** Set if a leader serves only while it holds the cluster lease (cluster-lease.ts). */
+  readonly needsClusterLease?: true;
 }

@@ -30,6 +30,9 @@ import type { RaftState } from "./state.ts";
  * that cannot win does not disrupt the cluster.
  */
 export function onElectionTimeout(state: RaftState): void {
+  // A learner does not campaign, but must not go on vouching for a leader that may be gone.
+  if (state.role === "follower" && !mayCampaign(state) && !state.installingSnapshot)
+    return becomeFollower(state, state.term, undefined);
   // If the last campaign's vote has not been persisted yet, a new term would only wait for the same
   // slow disk, so stay in the current term.
   const awaitsDisk = state.role === "candidate" && !state.votePersisted;
@@ -150,7 +153,7 @@ function requestVotes(state: RaftState, preVote: boolean): void {
 
 function countVotes(state: RaftState): void {
   const { votes } = state.election;
-  const outcome = tallyVotes(state.configuration, (id) => votes.get(id));
+  const outcome = tallyVotes(state.voters, (id) => votes.get(id));
   if (outcome === "lost") becomeFollower(state, state.term, undefined);
   else if (outcome === "won" && state.role === "preCandidate") campaign(state, false);
   else if (outcome === "won") becomeLeader(state);

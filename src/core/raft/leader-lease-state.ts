@@ -18,4 +18,8 @@ export class LeaderLeaseState {
   clockOffset: number | undefined;
   /** The shortest election timeout among the peers, which determines the shortest promise. */
   minStickinessMs: number = Number.POSITIVE_INFINITY;
+  /** When the last suspension was detected. */
+  suspendedAt: number = Number.NEGATIVE_INFINITY;
+  /** The end of the cluster lease (cluster-lease.ts). */
+  clusterLeaseUntil: number = Number.NEGATIVE_INFINITY;
 }

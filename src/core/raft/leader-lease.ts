@@ -28,7 +28,7 @@ export function leaseUntil(state: RaftState): number {
   if (!state.configuration.incoming.includes(state.id)) return 0;
   const sentAt = isSoleVoter(state.configuration, state.id) ? state.now : lease.confirmedSentAt;
   const shortestTimeoutMs = Math.min(timing.electionTimeoutMs, lease.minStickinessMs);
-  const until = sentAt + promiseMs(shortestTimeoutMs) - timing.leaseDriftMs;
+  const until = Math.min(sentAt + promiseMs(shortestTimeoutMs) - timing.leaseDriftMs, state.servesUntil);
   return until > Math.max(0, sentAt) ? until : 0;
 }
 
@@ -50,7 +50,7 @@ export function forfeitLease(state: RaftState): void {
 }
 
 /**
- * Drops the lease if the wall clock and the monotonic clock have drifted apart, which indicates
+ * Drops both leases if the wall clock and the monotonic clock have drifted apart, which indicates
  * that the machine was suspended. The stored offset is updated only when the lease is dropped, so
  * that many short suspensions accumulate.
  */
@@ -59,7 +59,10 @@ export function detectSuspension(state: RaftState, wallNow: number): void {
   const previousOffset = state.lease.clockOffset;
   if (previousOffset !== undefined && Math.abs(offset - previousOffset) <= SUSPENSION_MS) return;
   state.lease.clockOffset = offset;
-  if (previousOffset !== undefined) dropLease(state);
+  if (previousOffset === undefined) return;
+  dropLease(state);
+  state.lease.suspendedAt = state.now;
+  state.lease.clusterLeaseUntil = Math.min(state.lease.clusterLeaseUntil, state.now);
 }
 
 /**
@@ -67,7 +70,7 @@ export function detectSuspension(state: RaftState, wallNow: number): void {
  * quorum on its own.
  */
 export function quorumHeardAt(state: RaftState): number {
-  return quorumValue(state.configuration, (id) =>
+  return quorumValue(state.voters, (id) =>
     id === state.id ? Number.POSITIVE_INFINITY : (state.progress.get(id)?.heardAt ?? Number.NEGATIVE_INFINITY),
   );
 }

@@ -19,6 +19,8 @@ export interface ConfigurationChange {
   readonly voters: readonly MemberId[];
   readonly learners: readonly MemberId[];
   readonly members: readonly MemberRecord[];
+  /** Gives an unchanged pair of voters a new tiebreaker. */
+  readonly renewsTiebreaker?: boolean;
 }
 
 /** Returns whether a quorum needs majorities of both C_old and C_new. */
@@ -29,9 +31,14 @@ export function isJoint(configuration: Configuration): boolean {
 /**
  * Returns the configuration to append for a change, or a message explaining why it is rejected. The
  * result is joint if the voters differ, and final otherwise. A member's recorded incarnation never
- * changes, except that a learner recorded without one may be assigned one once.
+ * changes, except that a learner recorded without one may be assigned one once. A new pair of voters
+ * gets `tiebreaker`.
  */
-export function changeConfiguration(current: Configuration, change: ConfigurationChange): Configuration | string {
+export function changeConfiguration(
+  current: Configuration,
+  change: ConfigurationChange,
+  tiebreaker?: string,
+): Configuration | string {
   if (isJoint(current)) return "a membership change is already in progress";
   if (change.voters.length === 0) return "a cluster needs at least one voter";
   const ids = [...change.voters, ...change.learners];
@@ -58,7 +65,8 @@ export function changeConfiguration(current: Configuration, change: Configuratio
 
   const incoming = [...change.voters].sort();
   const sameVoters = incoming.length === current.incoming.length && incoming.every((id, i) => id === current.incoming[i]);
-  const outgoing = sameVoters ? [] : current.incoming;
+  // A new tiebreaker changes the quorums just as a new voter does.
+  const outgoing = sameVoters && change.renewsTiebreaker !== true ? [] : current.incoming;
   // A voter that is being demoted remains a voter as long as C_old counts.
   const learnersNext = change.learners.filter((id) => outgoing.includes(id)).sort();
   const learners = change.learners.filter((id) => !outgoing.includes(id)).sort();
@@ -67,9 +75,22 @@ export function changeConfiguration(current: Configuration, change: Configuratio
   }
   if (recordsById.size > MEMBERS_MAX) return `a cluster cannot have more than ${MEMBERS_MAX} members`;
   const members = [...recordsById.values()].sort((a, b) => (a.id < b.id ? -1 : 1));
-  const next: Configuration = { ...current, incoming, outgoing, learners, learnersNext, members };
+  const base = outgoing.length === 0 ? current : withTiebreakers(current, incoming.length === 2 ? tiebreaker : undefined);
+  const next: Configuration = { ...base, incoming, outgoing, learners, learnersNext, members };
   assert(isWellFormed(next), "a membership change must produce a well-formed configuration");
   return next;
+}
+
+/** Makes the current tiebreaker the outgoing one. */
+function withTiebreakers(
+  { tiebreaker: outgoingTiebreaker, ...rest }: Configuration,
+  tiebreaker: string | undefined,
+): Configuration {
+  return {
+    ...rest,
+    ...(tiebreaker === undefined ? {} : { tiebreaker }),
+    ...(outgoingTiebreaker === undefined ? {} : { outgoingTiebreaker }),
+  };
 }
 
 /** A request to remove or replace a member, or to change its role or address. */
@@ -130,8 +151,15 @@ export function sealConfiguration(current: Configuration): Configuration | strin
   return { ...current, learners: [], members, isSealed: true };
 }
 
+/** Returns the configuration with or without the need for a cluster lease, or a message explaining why there is none. */
+export function requireClusterLease(current: Configuration, isNeeded: boolean): Configuration | string {
+  if (isJoint(current)) return "a membership change is already in progress";
+  const { needsClusterLease: _, ...rest } = current;
+  return isNeeded ? { ...rest, needsClusterLease: true } : rest;
+}
+
 /** Returns C_new of a joint configuration. */
-export function leaveJoint(joint: Configuration): Configuration {
+export function leaveJoint({ outgoingTiebreaker: _, ...joint }: Configuration): Configuration {
   assert(isJoint(joint), "leaveJoint() requires a joint configuration");
   const learners = [...joint.learners, ...joint.learnersNext].sort();
   const members = joint.members.filter((member) => joint.incoming.includes(member.id) || learners.includes(member.id));

@@ -7,6 +7,9 @@
  */
 import type { Configuration, MemberId } from "./configuration.ts";
 
+/** The voters whose majorities make a quorum. */
+export type Voters = Pick<Configuration, "incoming" | "outgoing">;
+
 /** The state of an election. "open" means that it depends on the outstanding votes. */
 export type VoteResult = "won" | "lost" | "open";
 
@@ -15,17 +18,14 @@ export type VoteResult = "won" | "lost" | "open";
  * least this value. Returns -Infinity if there are no voters. Members in neither half are ignored,
  * whatever `getValue` returns for them.
  */
-export function quorumValue(configuration: Configuration, getValue: (id: MemberId) => number): number {
+export function quorumValue(configuration: Voters, getValue: (id: MemberId) => number): number {
   const incoming = majorityValue(configuration.incoming, getValue);
   if (configuration.outgoing.length === 0) return incoming;
   return Math.min(incoming, majorityValue(configuration.outgoing, getValue));
 }
 
 /** Tallies an election. `getVote` returns undefined for a voter that has not responded yet. */
-export function tallyVotes(
-  configuration: Pick<Configuration, "incoming" | "outgoing">,
-  getVote: (id: MemberId) => boolean | undefined,
-): VoteResult {
+export function tallyVotes(configuration: Voters, getVote: (id: MemberId) => boolean | undefined): VoteResult {
   const incoming = tallyMajority(configuration.incoming, getVote);
   const outgoing = configuration.outgoing.length === 0 ? "won" : tallyMajority(configuration.outgoing, getVote);
   if (incoming === "lost" || outgoing === "lost") return "lost";
@@ -38,7 +38,7 @@ export function isVoter(configuration: Configuration, id: MemberId): boolean {
 }
 
 /** Returns whether the member forms a quorum on its own. */
-export function isSoleVoter(configuration: Configuration, id: MemberId): boolean {
+export function isSoleVoter(configuration: Voters, id: MemberId): boolean {
   const { incoming, outgoing } = configuration;
   return incoming.length === 1 && incoming[0] === id && (outgoing.length === 0 || (outgoing.length === 1 && outgoing[0] === id));
 }

@@ -78,7 +78,7 @@ const MUTANTS: readonly Mutant[] = [
   {
     bug: "a learner is counted as a voter",
     file: "commit.js",
-    find: "quorumValue(state.configuration,",
+    find: "quorumValue(state.voters,",
     replacement: "quorumValue({ ...state.configuration, incoming: state.configuration.members.map((member) => member.id) },",
   },
   {

@@ -22,6 +22,7 @@ import {
   onRequestVoteReply,
   onTimeoutNow,
 } from "./election.ts";
+import { extendClusterLease } from "./cluster-lease.ts";
 import { advanceCommit, appendConfiguration } from "./commit.ts";
 import type { Configuration, MemberId } from "./configuration.ts";
 import type { Entry } from "./entry.ts";
@@ -32,6 +33,7 @@ import {
   changeAddresses,
   changeConfiguration,
   raiseFeatureLevel,
+  requireClusterLease,
   sealConfiguration,
   type AddressChange,
   type ConfigurationChange,
@@ -40,7 +42,7 @@ import type { Message, SnapshotMeta } from "./message.ts";
 import { TERM_MAX, MATCHED_ENTRIES_BYTES_MAX } from "../limits.ts";
 import type { RaftOptions } from "./options.ts";
 import type { MemberProgress } from "./progress.ts";
-import { isSoleVoter, isVoter } from "./quorum.ts";
+import { isSoleVoter, isVoter, type Voters } from "./quorum.ts";
 import { expireReads, flushReads, onReadIndex, onReadIndexReply, readDeadline, requestRead, startRound } from "./read-index.ts";
 import type { PersistedTo, Ready, Role, Vote } from "./ready.ts";
 import {
@@ -58,6 +60,7 @@ import { appendAsLeader, becomeFollower } from "./roles.ts";
 import { onLeaderDown, shortenElectionTimer, resetElectionTimer } from "./election-timer.ts";
 import { beginSnapshotInstall, isSnapshotNeeded, onInstallSnapshot, onSnapshotInstalled } from "./snapshot.ts";
 import { RaftState } from "./state.ts";
+import { canClaim, neededTiebreak, nextTiebreaker, onTiebreak, pruneTiebreaks, type Tiebreak } from "./tiebreak.ts";
 import { expireTransfer, transferLeadership } from "./transfer.ts";
 
 export type { RaftLimits } from "../limits.ts";
@@ -137,6 +140,11 @@ export class Raft {
     return this.#state.configurations.latestIndex;
   }
 
+  /** The voters that this member counts quorums from. They differ from the configuration's after a tiebreak. */
+  get voters(): Voters {
+    return this.#state.voters;
+  }
+
   /** The snapshot offered by the leader, or undefined if none is ahead of this member. */
   get pendingSnapshot(): SnapshotMeta | undefined {
     const { pendingSnapshot } = this.#state;
@@ -169,7 +177,7 @@ export class Raft {
    */
   get isSoleMember(): boolean {
     const { ready, progress, configuration, id } = this.#state;
-    return ready && progress.size === 0 && isSoleVoter(configuration, id);
+    return ready && progress.size === 0 && isSoleVoter(configuration, id) && configuration.needsClusterLease !== true;
   }
 
   /** Total size of the entries that are not yet both committed and persisted locally. */
@@ -197,6 +205,7 @@ export class Raft {
     if (now > state.now) state.now = now;
     state.wallNow = wallNow;
     detectSuspension(state, wallNow);
+    if (state.tiebreaks.winners.size > 0) pruneTiebreaks(state);
     if (state.role === "leader") {
       expireTransfer(state);
       checkQuorum(state);
@@ -381,7 +390,11 @@ export class Raft {
    * caller decides whether a learner has caught up enough to be promoted.
    */
   proposeConfiguration(change: ConfigurationChange): string | undefined {
-    return this.#configurationRejection() ?? this.#appendChange(changeConfiguration(this.#state.configuration, change));
+    const state = this.#state;
+    return (
+      this.#configurationRejection() ??
+      this.#appendChange(changeConfiguration(state.configuration, change, nextTiebreaker(state)))
+    );
   }
 
   /** Proposes new addresses for one member, under the same conditions. Voters and learners are unchanged. */
@@ -400,6 +413,43 @@ export class Raft {
   /** Proposes the end of the cluster, under the same conditions. No proposal is accepted afterward, in any term. */
   proposeSeal(): string | undefined {
     return this.#configurationRejection() ?? this.#appendChange(sealConfiguration(this.#state.configuration));
+  }
+
+  /** Proposes that leaders need the cluster lease, or no longer do, under the same conditions. */
+  proposeClusterLease(isNeeded: boolean): string | undefined {
+    return this.#configurationRejection() ?? this.#appendChange(requireClusterLease(this.#state.configuration, isNeeded));
+  }
+
+  /** Reports a renewal of the cluster lease that started at `startedAt`, on the monotonic clock. */
+  extendClusterLease(startedAt: number, durationMs: number): void {
+    extendClusterLease(this.#state, startedAt, durationMs);
+  }
+
+  /** Whether the configuration needs the cluster lease, and this member does not have it. */
+  get lacksClusterLease(): boolean {
+    return this.#state.now >= this.#state.servesUntil;
+  }
+
+  /** Sets the ID of the store in which the caller can claim tiebreakers, as 16 hex digits. New pairs then get one. */
+  setTiebreakStore(storeId: string | undefined): void {
+    this.#state.tiebreaks.storeId = storeId;
+  }
+
+  /** The tiebreaker of the incoming voters, if it is in this member's store and not known to be taken. */
+  get openTiebreaker(): string | undefined {
+    const state = this.#state;
+    const { tiebreaker } = state.configuration;
+    return canClaim(state, tiebreaker) && !state.tiebreaks.winners.has(tiebreaker) ? tiebreaker : undefined;
+  }
+
+  /** Returns the next claim that turns the live voters into a quorum. Safety does not depend on `isAlive`. */
+  neededTiebreak(isAlive: (id: MemberId) => boolean): Tiebreak | undefined {
+    return neededTiebreak(this.#state, isAlive);
+  }
+
+  /** Reports the winner that the store has recorded. The store must never report another for that tiebreaker. */
+  onTiebreak(tiebreak: Tiebreak): void {
+    onTiebreak(this.#state, tiebreak);
   }
 
   #configurationRejection(): string | undefined {
@@ -475,11 +525,11 @@ export class Raft {
    * anything nor involve a committed entry, so it can wait for the next iteration.
    */
   get awaitsDisk(): boolean {
-    const { role, commitIndex, log, progress, configuration, id } = this.#state;
+    const { role, commitIndex, log, progress, id } = this.#state;
     if (commitIndex > log.persistedIndex) return true;
     if (role !== "leader") return false;
     for (const { matchIndex } of progress.values()) if (matchIndex > commitIndex) return true;
-    return isSoleVoter(configuration, id);
+    return isSoleVoter(this.#state.voters, id);
   }
 
   /** Reports that a Ready's vote is persisted. Only then does a candidate count its own vote. */

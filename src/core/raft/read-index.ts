@@ -102,7 +102,7 @@ export function startRound(state: RaftState, batches: readonly ReadIndexBatch[] 
 export function confirmRounds(state: RaftState): void {
   const { rounds } = state.reads;
   if (rounds.length === 0) return;
-  const confirmedRound = quorumValue(state.configuration, (id) =>
+  const confirmedRound = quorumValue(state.voters, (id) =>
     id === state.id ? Number.POSITIVE_INFINITY : (state.progress.get(id)?.roundConfirmed ?? 0),
   );
   let count = 0;

@@ -15,8 +15,10 @@ import type { Message, SnapshotMeta } from "./message.ts";
 import type { RaftLimits } from "../limits.ts";
 import { type RaftOptions, type RaftTiming, resolveRaftLimits, resolveTiming } from "./options.ts";
 import type { Progress } from "./progress.ts";
+import type { Voters } from "./quorum.ts";
 import { ReadQueue } from "./read-queue.ts";
 import type { LogRead, LostTail, ReadState, Role, SnapshotSend, Vote } from "./ready.ts";
+import { effectiveVoters, TiebreakState } from "./tiebreak-state.ts";
 
 /** A transfer in progress. `sent` is true once TimeoutNow has been sent to the target. */
 export interface Transfer {
@@ -50,6 +52,7 @@ export class RaftState {
   /** The name of the monotonic clock's origin (RaftOptions.clockOrigin), or empty if it has none. */
   readonly clockOrigin: string;
   readonly reads: ReadQueue;
+  readonly tiebreaks: TiebreakState = new TiebreakState();
 
   /** Volatile state on leaders (figure 2), one item per peer. Empty in other roles. */
   readonly progress: Map<MemberId, Progress> = new Map();
@@ -58,6 +61,7 @@ export class RaftState {
    * full commit index (Raft 8).
    */
   termStartIndex = 0;
+  electedAt = 0;
   /** The leader's heartbeat round counter. Never reset, so that a stale reply cannot confirm a new round. */
   round = 0;
   heartbeatDue = 0;
@@ -145,12 +149,22 @@ export class RaftState {
     return this.configurations.latest;
   }
 
+  /** The voters that every quorum is counted from. */
+  get voters(): Voters {
+    return effectiveVoters(this.configurations.latest, this.id, this.tiebreaks.winners);
+  }
+
+  /** The time from which a leader must neither commit nor serve reads (cluster-lease.ts). */
+  get servesUntil(): number {
+    return this.configurations.latest.needsClusterLease === true ? this.lease.clusterLeaseUntil : Number.POSITIVE_INFINITY;
+  }
+
   /**
-   * Whether the leader has committed an entry in its term, and thus knows the full commit index
-   * (Raft 5.4.2, 8).
+   * Whether the leader may serve: it has committed an entry in its term, and thus knows the full
+   * commit index (Raft 5.4.2, 8), and it does not lack the cluster lease.
    */
   get ready(): boolean {
-    return this.role === "leader" && this.commitIndex >= this.termStartIndex;
+    return this.role === "leader" && this.commitIndex >= this.termStartIndex && this.now < this.servesUntil;
   }
 
   /** Whether the current term and vote are persisted. */

@@ -8,15 +8,26 @@ import { throwIfCallAborted } from "../../client/calls/client-context.ts";
 import type { LogRecord } from "../../client/settings.ts";
 import { EngineError, messageOf } from "../../errors.ts";
 import { nextBackoff } from "../../host/backoff.ts";
+import { randomId } from "../../host/random.ts";
 import type { Identity } from "../../node/context/node-context.ts";
 import type { NodeOptions } from "../../node/context/node-options.ts";
+import { decodeLeaderResponse, encodeLeaderQuery } from "../../node/frames/join-frames.ts";
 import { RECOVERY_REVISION_BUMP } from "../../node/limits.ts";
+import { describeRecovery } from "../../protocol/status-warnings.ts";
 import { isHandshakeRejection } from "../../transport/socket-errors.ts";
 import type { EmbeddedEngine } from "../embedded-engine.ts";
-import { DISCOVERY_LOG_INTERVAL_MS, DISCOVERY_PATIENCE_MS, DISCOVERY_POLL_MS_MAX, DISCOVERY_POLL_MS_MIN } from "../limits.ts";
+import {
+  DISCOVERY_LOG_INTERVAL_MS,
+  DISCOVERY_PATIENCE_MS,
+  DISCOVERY_POLL_MS_MAX,
+  DISCOVERY_POLL_MS_MIN,
+  FENCE_COPY_WAIT_MS,
+  LEADER_SILENCE_MS,
+} from "../limits.ts";
 import type { ResolvedDiscovery } from "../options/discovery-options.ts";
-import type { Generation, Ledger } from "./ledger.ts";
-import { isPrepared, preparedRevision, ReplicaDirectory, type ReplicaDisk } from "./replica-directory.ts";
+import { LeaderWatch, type ClusterPhase } from "./leader-watch.ts";
+import type { Generation, GenerationClaim, Ledger } from "./ledger.ts";
+import { isPrepared, preparedRevision, ReplicaDirectory, type InitialMember, type ReplicaDisk } from "./replica-directory.ts";
 import { Replica, type ReplicaContext } from "./replica.ts";
 import type { PredecessorReader, PredecessorReaderOptions } from "./predecessor-reader.ts";
 import { Cancellation } from "../../host/cancellation.ts";
@@ -30,6 +41,8 @@ export interface DiscoveryHost extends Pick<PredecessorReaderOptions, "clock" | 
   readonly disk: ReplicaDisk;
   /** Opens an engine on the disk, with its backup. */
   open(node: NodeOptions): Promise<EmbeddedEngine>;
+  /** Sends a request to a peer, whether or not a node is running. */
+  sendRequest(address: string, request: Uint8Array): Promise<Uint8Array>;
   /** Must not throw. */
   log(record: LogRecord): void;
 }
@@ -46,14 +59,14 @@ class ClusterDiscovery {
   readonly #host: DiscoveryHost;
   readonly #directory: ReplicaDirectory;
   /** The record of this replica in a cluster that it prepares. */
-  readonly #self: { readonly name: string; readonly peerAddress: string };
+  readonly #self: InitialMember;
   #isProbed = false;
   #hasOpened = false;
   #hasJustClaimed = false;
   /** Whether `abandonCluster` was used to replace a lost ledger. The cluster itself may be intact. */
   #hasReplacedLedger = false;
-  /** The newest generation, whether a node has tried to reach its cluster, and since when that has had no leader. */
-  #waiting = { number: -1, hasTried: false, since: 0 };
+  /** The cluster that this replica is waiting for, since when, and when to ask its members for their leader. */
+  #waiting: { readonly nonce: string; readonly watch: LeaderWatch; readonly since: number; askAt: number } | undefined;
   #rejectedAt = Number.NEGATIVE_INFINITY;
   #logged = { reason: "", at: 0 };
 
@@ -61,7 +74,7 @@ class ClusterDiscovery {
     this.#host = host;
     this.#directory = new ReplicaDirectory(host.disk, host.random);
     const name = host.node.name || host.node.defaultName;
-    this.#self = { name, peerAddress: host.node.peer!.advertise };
+    this.#self = { name, peerAddress: host.node.peer!.advertise, needsClusterLease: host.discovery.recoversAutomatically };
   }
 
   async run(): Promise<Replica> {
@@ -101,25 +114,33 @@ class ClusterDiscovery {
   async #step(ledger: Ledger, identity: Identity | undefined): Promise<Replica | void> {
     const newest = await remote(ledger.readNewest());
     const number = newest?.number ?? 0;
-    if (this.#waiting.number !== number) this.#waiting = { number, hasTried: false, since: this.#host.clock.now() };
     const recorded = this.#readRecordedCluster(identity);
     if (recorded !== undefined && recorded !== newest?.clusterId && (await remote(ledger.find(recorded, number))) === undefined)
       return this.#handleMissingCluster(ledger, newest, identity, recorded);
-    const isVacant = newest === undefined || newest.sealedIndex !== undefined || this.#isAbandoned(newest);
+    const phase = await remote(this.#observe(ledger, newest));
+    const isVacant = phase === "vacant";
+    if (phase === "fenced" && (identity === undefined || identity.phase === "joining" || isPrepared(identity)))
+      throw new Wait(
+        `cluster ${newest!.clusterId} has been fenced; its successor waits for the copies of survivors and for old locks to expire`,
+      );
     if (identity === undefined) return isVacant ? this.#prepare(ledger, newest) : this.#open(newest, identity);
     if (identity.phase === "joining")
       return isVacant || this.#isSpent(identity) ? this.#directory.discard(identity) : this.#open(newest, identity);
     if (identity.clusterId === newest?.clusterId) {
       if (newest.sealedIndex !== undefined || this.#isSpent(identity)) return this.#directory.discard(identity);
-      return isVacant ? this.#directory.archive(identity) : this.#open(newest, identity);
+      if (!isVacant && phase !== "fenced") return this.#open(newest, identity);
+      if (identity.phase === "active") await remote(this.#offerCopy(ledger));
+      return this.#directory.archive(identity);
     }
     if (isPrepared(identity)) {
-      const mayClaim = isVacant || newest.clusterId === this.#host.discovery.abandonCluster;
-      if (!mayClaim || identity.generation !== number + 1) return this.#directory.discard(identity);
-      return this.#claim(ledger, number + 1, identity.clusterId, preparedRevision(identity));
+      if (!isVacant || identity.generation !== number + 1) return this.#directory.discard(identity);
+      const { clusterId, initialBase, recovery } = identity;
+      if (initialBase!.configuration.needsClusterLease === true)
+        await remote(ledger.addHeartbeat(clusterId, { number: 1, term: 0, isLeased: true }));
+      return this.#claim(ledger, number + 1, { clusterId, revision: preparedRevision(identity), recovery });
     }
     const older = await remote(ledger.find(identity.clusterId, number));
-    if (older === undefined) return this.#adopt(ledger, newest, identity);
+    if (older === undefined) return this.#adopt(ledger, newest, identity, phase);
     return (await remote(ledger.has(older, "seal"))) ? this.#directory.discard(identity) : this.#directory.archive(identity);
   }
 
@@ -148,7 +169,7 @@ class ClusterDiscovery {
     }
     if (newest === undefined) {
       this.#hasReplacedLedger = true;
-      return this.#claim(ledger, 1, clusterId, 0);
+      return this.#claim(ledger, 1, { clusterId, revision: 0 });
     }
     if (identity === undefined) return this.#directory.saveLedgerCluster(identity, newest.clusterId);
     return identity.phase === "active" ? this.#directory.archive(identity) : this.#directory.discard(identity);
@@ -159,13 +180,36 @@ class ClusterDiscovery {
     return removedFrom !== undefined || (phase === "joining" && !this.#hasOpened);
   }
 
-  #isAbandoned({ clusterId }: Generation): boolean {
-    if (this.#hasReplacedLedger) return false;
-    return clusterId === this.#host.discovery.abandonCluster && this.#isOutOfPatience;
+  /** Looks for evidence of a leader, in the bucket and at the cluster's addresses. Fences the cluster if the options say so. */
+  async #observe(ledger: Ledger, newest: Generation | undefined): Promise<ClusterPhase> {
+    if (newest === undefined || newest.sealedIndex !== undefined) return "vacant";
+    const { clock, discovery, log } = this.#host;
+    const { clusterId, nonce } = newest;
+    if (this.#waiting?.nonce !== nonce) {
+      const isAbandoned = clusterId === discovery.abandonCluster && !this.#hasReplacedLedger;
+      const mayFence = (isLeased: boolean): boolean => isAbandoned || (isLeased && discovery.recoversAutomatically);
+      const watch = new LeaderWatch({ ledger, clusterId, clock, mayFence, log });
+      this.#waiting = { nonce, watch, since: clock.now(), askAt: clock.now() + DISCOVERY_POLL_MS_MAX };
+    }
+    const waiting = this.#waiting;
+    if (clock.now() >= waiting.askAt) {
+      waiting.askAt = clock.now() + DISCOVERY_POLL_MS_MIN;
+      for (const address of await this.#findAddresses(newest)) {
+        this.#host.sendRequest(address, encodeLeaderQuery(clusterId)).then(
+          (response) => decodeLeaderResponse(response) && waiting.watch.onLeader(),
+          () => {}, // Discovered addresses are often stale.
+        );
+      }
+    }
+    return waiting.watch.poll();
   }
 
-  get #isOutOfPatience(): boolean {
-    return this.#waiting.hasTried && this.#host.clock.now() >= this.#waiting.since + DISCOVERY_PATIENCE_MS;
+  async #offerCopy(ledger: Ledger): Promise<void> {
+    const { backup, disk, clock, random, log } = this.#host;
+    if (backup === undefined) return;
+    const revision = await (await import("./surviving-copy.ts")).uploadSurvivingCopy({ ledger, backup, disk, clock, random });
+    if (revision !== undefined)
+      log({ level: "warn", message: "uploaded this replica's copy for the next cluster", fields: { revision } });
   }
 
   /** Prepares the empty directory for the generation after `newest`. */
@@ -175,7 +219,7 @@ class ClusterDiscovery {
     if (newest === undefined) {
       // The cluster that wrote a backup may be running without discovery, or its ledger may have been deleted.
       const clusterId = backup && (await remote((await this.#loadPredecessor(ledger)).findBackedUpCluster()));
-      if (clusterId !== undefined) return this.#claim(ledger, 1, clusterId, 0);
+      if (clusterId !== undefined) return this.#claim(ledger, 1, { clusterId, revision: 0 });
       if (discovery.dnsAddress !== undefined && !this.#directory.takeBootstrapRequest()) throw new Wait(this.#bootstrapAdvice);
       return this.#directory.prepare(this.#self, 1, undefined);
     }
@@ -189,10 +233,16 @@ class ClusterDiscovery {
         `cluster ${clusterId} was sealed, but ${problem}. Fix that, or set abandonCluster: "${clusterId}", which loses ${loss}`,
       );
     }
+    if (
+      sealedIndex === undefined &&
+      this.#waiting!.watch.fencedMs < FENCE_COPY_WAIT_MS &&
+      (await remote(predecessor.isCopyPending(newest)))
+    )
+      throw new Wait(`a survivor of cluster ${clusterId} is uploading the most recent copy`);
     const state = sealed ?? (await remote(predecessor.readAbandoned(newest)));
-    const message = sealed === undefined ? "abandoning a cluster" : "continuing from the sealed backup";
+    const message = state.recovery === undefined ? "continuing from the sealed backup" : describeRecovery(state.recovery);
     this.#host.log({
-      level: sealed === undefined ? "warn" : "info",
+      level: state.recovery === undefined ? "info" : "error",
       message,
       fields: { cluster: clusterId, revision: state.kv.revision },
     });
@@ -201,25 +251,27 @@ class ClusterDiscovery {
   }
 
   /** Handles a cluster that was not created by discovery, such as one that an operator has restored or recovered. */
-  #adopt(ledger: Ledger, newest: Generation | undefined, { clusterId, restored }: Identity): Promise<void> {
+  #adopt(ledger: Ledger, newest: Generation | undefined, { clusterId, restored }: Identity, phase: ClusterPhase): Promise<void> {
     const revision = (newest?.revision ?? 0) + (restored === undefined ? 0 : RECOVERY_REVISION_BUMP);
-    if (clusterId !== "" && (newest === undefined || newest.clusterId === this.#host.discovery.abandonCluster))
-      return this.#claim(ledger, (newest?.number ?? 0) + 1, clusterId, revision);
+    if (clusterId !== "" && (newest === undefined || newest.clusterId === this.#host.discovery.abandonCluster)) {
+      if (phase === "running" || phase === "vanished") throw new Wait(this.#describeWait(newest!));
+      return this.#claim(ledger, (newest?.number ?? 0) + 1, { clusterId, revision });
+    }
     const message =
       clusterId === ""
         ? "the data directory was created for a `bootstrap` list, and its cluster has not formed yet: start it without `discovery` first"
-        : `the data directory belongs to cluster ${clusterId}, but ${ledger.url} belongs to cluster ${newest!.clusterId}: empty the directory to join that cluster, or set abandonCluster: "${newest!.clusterId}" to replace it`;
+        : `the data directory belongs to cluster ${clusterId}, but ${ledger.url} belongs to cluster ${newest!.clusterId}: empty the directory to join that cluster, or stop its replicas and set abandonCluster: "${newest!.clusterId}" to replace it`;
     throw new EngineError("INCOMPATIBLE", message, { resource: "cluster", found: clusterId, supported: newest?.clusterId ?? "" });
   }
 
-  async #claim(ledger: Ledger, number: number, clusterId: string, revision: number): Promise<void> {
+  async #claim(ledger: Ledger, number: number, claim: Omit<GenerationClaim, "address" | "nonce">): Promise<void> {
     this.#isProbed ||= await remote(ledger.honorsConditions(this.#host.random));
     if (!this.#isProbed) {
       const message = `${ledger.url} ignores conditional writes (If-None-Match), so two replicas could both start a cluster; use a server that honors them`;
       throw new EngineError("UNSUPPORTED", message, { feature: "conditional writes", server: ledger.url });
     }
     throwIfCallAborted(this.#host.discovery.signal);
-    await remote(ledger.claim(number, { clusterId, address: this.#self.peerAddress, revision }));
+    await remote(ledger.claim(number, { ...claim, address: this.#self.peerAddress, nonce: randomId(this.#host.random) }));
     this.#hasJustClaimed = true;
   }
 
@@ -238,10 +290,19 @@ class ClusterDiscovery {
       discovered: { clusterId: generation?.clusterId },
     });
     this.#hasOpened = true;
-    if (!this.#waiting.hasTried) this.#waiting = { ...this.#waiting, hasTried: true, since: this.#host.clock.now() };
     const replica = new Replica(engine, {
       node,
-      generation: generation && { ledger: ledger!, number: generation.number },
+      ledger,
+      generation,
+      recoversAutomatically: this.#host.discovery.recoversAutomatically,
+      offerCopy: () =>
+        this.#offerCopy(ledger!).catch((error: unknown) =>
+          this.#host.log({
+            level: "error",
+            message: "failed to upload this replica's copy",
+            fields: { reason: messageOf(error) },
+          }),
+        ),
       backup,
     });
     let leave = false;
@@ -279,10 +340,10 @@ class ClusterDiscovery {
       throwIfCallAborted(this.#host.discovery.signal);
       const { state } = engine;
       if (state.kind === "failed") throw state.error;
-      if (state.kind === "removed") return false;
+      if (state.kind === "removed" || state.kind === "closed") return false;
       if (replica.status.isSealed === true) return this.#finishSeal(replica);
       if (state.kind === "ready" || state.kind === "full" || state.kind === "corrupt") return !replica.hasResigned;
-      if (engine.leader() !== undefined) this.#waiting.since = this.#host.clock.now();
+      if (engine.leader() !== undefined) this.#waiting?.watch.onLeader();
       else if (await this.#hasChanged(replica, generation, join)) return false;
     }
   }
@@ -311,10 +372,14 @@ class ClusterDiscovery {
       const newest = await ledger!.readNewest();
       if (newest?.number !== generation.number || newest.sealedIndex !== undefined) return true;
       if (engine.leader() !== undefined) return false;
-      if (this.#isAbandoned(newest)) return true;
+      const phase = await this.#observe(ledger!, newest);
+      if (phase === "fenced" || phase === "vacant") return true;
       if ((await this.#findAddresses(newest)).some((address) => !join.includes(address))) return true;
       if (this.#reportRejection(replica)) return false;
-      if (this.#isOutOfPatience && this.#isLogDue(newest.clusterId)) await this.#logVanished(ledger!, newest);
+      if (phase === "vanished") {
+        if (this.#isLogDue(newest.clusterId)) await this.#logVanished(ledger!, newest);
+      } else if (this.#host.clock.now() >= this.#waiting!.since + DISCOVERY_PATIENCE_MS)
+        this.#logWait(this.#describeWait(newest));
     } catch (error) {
       this.#logWait(messageOf(error));
     }
@@ -331,6 +396,12 @@ class ClusterDiscovery {
     }
     // A DNS name may lead to a running peer at one attempt, and to a stale address at the next.
     return now < this.#rejectedAt + DISCOVERY_LOG_INTERVAL_MS;
+  }
+
+  #describeWait({ clusterId }: Generation): string {
+    if (this.#host.clock.now() >= this.#waiting!.watch.evidenceAt + LEADER_SILENCE_MS / 2)
+      return `cluster ${clusterId} has no reachable leader; watching it for ${LEADER_SILENCE_MS / 1_000} seconds`;
+    return `cluster ${clusterId} is running with a quorum, so nothing may replace it. Check that this replica and its members can reach each other's peer addresses`;
   }
 
   async #logVanished(ledger: Ledger, generation: Generation): Promise<void> {

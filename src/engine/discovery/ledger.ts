@@ -1,17 +1,22 @@
 /**
  * The record of a deployment's clusters in a bucket (docs/decisions/090-record-generations-in-a-ledger.md, and
- * docs/formats.md). Claims and seals are created once and never change. Addresses are only hints.
+ * docs/formats.md). Every object is created once and never changes. Addresses are only hints.
  */
+import { createHash } from "node:crypto";
 import { formatVersionError } from "../../storage/storage-errors.ts";
-import type { Bucket } from "../../backup/buckets/bucket.ts";
+import { checkListingSize, type Bucket } from "../../backup/buckets/bucket.ts";
+import { parsedFields } from "../../core/ascii-json.ts";
 import { isCount } from "../../core/count.ts";
 import { MEMBERS_MAX } from "../../core/limits.ts";
 import { isMemberId } from "../../core/raft/configuration-codec.ts";
+import { isWallMs } from "../../core/raft/lease-clock.ts";
+import type { Tiebreak } from "../../core/raft/tiebreak.ts";
 import { EngineError } from "../../errors.ts";
 import { areDialable } from "../../host/address.ts";
 import { randomId, type Random } from "../../host/random.ts";
 import { encodeJson } from "../../host/text.ts";
 import { decodeFields } from "../../node/frames/join-frames.ts";
+import type { Recovery } from "../../protocol/ledger-messages.ts";
 import { DISCOVERY_PROBE_WRITES } from "../limits.ts";
 
 export interface GenerationClaim {
@@ -20,6 +25,27 @@ export interface GenerationClaim {
   readonly address: string;
   /** The revision at which the cluster started. For a cluster that discovery did not create, it is an estimate. */
   readonly revision: number;
+  /** Random, so that a claim that was made again in an emptied bucket differs from the original. */
+  readonly nonce: string;
+  readonly recovery?: Recovery | undefined;
+}
+
+/** One of a cluster's numbered heartbeats (docs/decisions/131-fence-a-cluster-through-its-heartbeats.md). */
+export interface Heartbeat {
+  readonly number: number;
+  /** The leader's term, or "fence" in the record that ends the cluster. */
+  readonly term: number | "fence";
+  /** Whether the cluster stops serving CLUSTER_LEASE_MS after its last heartbeat. */
+  readonly isLeased: boolean;
+}
+
+/** A surviving member's announcement that it uploads its state to the backup, as a base. */
+export interface CopyOffer {
+  /** The last entry of its log, and when that was written, or 0. */
+  readonly term: number;
+  readonly index: number;
+  readonly fingerprint: string;
+  readonly timeMs: number;
 }
 
 interface GenerationSeal {
@@ -37,7 +63,7 @@ export interface Generation extends GenerationClaim {
 }
 
 const GENERATIONS = "discovery/generations/";
-const FORMAT_VERSION = 2;
+const FORMAT_VERSION = 3;
 
 /** Every method rejects as the bucket does, or with CORRUPT or INCOMPATIBLE for an object that it cannot read. */
 export class Ledger {
@@ -72,9 +98,16 @@ export class Ledger {
   }
 
   async readClaim(number: number): Promise<GenerationClaim> {
-    const { clusterId, address, revision } = await this.#read(nameOf(number, "claim"));
-    if (!isMemberId(clusterId) || !areDialable(address) || !isCount(revision)) throw this.#corruptError(nameOf(number, "claim"));
-    return { clusterId, address, revision };
+    const { clusterId, address, revision, nonce, recovery } = await this.#read(nameOf(number, "claim"));
+    if (!isMemberId(clusterId) || !areDialable(address) || !isCount(revision) || !isMemberId(nonce))
+      throw this.#corruptError(nameOf(number, "claim"));
+    return { clusterId, address, revision, nonce, recovery: parseRecovery(recovery) };
+  }
+
+  /** Returns an ID that replicas share only if they use the same claim in the same bucket. A directory may have several paths. */
+  idOf({ nonce }: GenerationClaim): string {
+    const location = this.url.startsWith("file:") ? "" : this.url;
+    return createHash("sha256").update(`${nonce} ${location}`).digest("hex").slice(0, 16);
   }
 
   /** Returns the generation of a cluster, searching backward from `newest`, or undefined if it has none. */
@@ -109,6 +142,57 @@ export class Ledger {
     return results.filter(Boolean).length <= 1;
   }
 
+  /** Only readTiebreaker() shows who won. */
+  async claimTiebreaker(clusterId: string, { tiebreaker, winner }: Tiebreak): Promise<void> {
+    await this.#bucket.create(tiebreakerName(clusterId, tiebreaker), encodeJson({ version: FORMAT_VERSION, winner }));
+  }
+
+  /** Returns the winner, or undefined if there is none yet. */
+  async readTiebreaker(clusterId: string, tiebreaker: string): Promise<string | undefined> {
+    const name = tiebreakerName(clusterId, tiebreaker);
+    const winner = (await this.#readIfPresent(name))?.["winner"];
+    if (winner !== undefined && !isMemberId(winner)) throw this.#corruptError(name);
+    return winner;
+  }
+
+  /** Returns the numbers of the stored heartbeats, newest first. Only the newest one counts. */
+  async listHeartbeats(clusterId: string): Promise<readonly number[]> {
+    const names = await this.#list(heartbeatPrefix(clusterId));
+    return names.flatMap((name) => (/^\d{12}$/.test(name) ? [Number(name)] : [])).sort((a, b) => b - a);
+  }
+
+  /** Reads the newest of the listed heartbeats. Returns undefined if there is none. */
+  async readHeartbeat(clusterId: string, [number]: readonly number[]): Promise<Heartbeat | undefined> {
+    if (number === undefined) return undefined;
+    const { term, isLeased } = await this.#read(heartbeatName(clusterId, number));
+    if (term !== "fence" && !isCount(term)) throw this.#corruptError(heartbeatName(clusterId, number));
+    // A paused process may have written a fence to a number that had been used and deleted.
+    const stored = term === "fence" ? await this.listHeartbeats(clusterId) : [number];
+    return stored[0] === number ? { number, term, isLeased: isLeased === true } : this.readHeartbeat(clusterId, stored);
+  }
+
+  /** Returns false if the number is taken. */
+  addHeartbeat(clusterId: string, { number, ...fields }: Heartbeat): Promise<boolean> {
+    return this.#bucket.create(heartbeatName(clusterId, number), encodeJson({ version: FORMAT_VERSION, ...fields }));
+  }
+
+  removeHeartbeat(clusterId: string, number: number): Promise<void> {
+    return this.#bucket.delete(heartbeatName(clusterId, number));
+  }
+
+  async addCopyOffer(clusterId: string, { term, index, fingerprint, timeMs }: CopyOffer): Promise<void> {
+    await this.#bucket.create(`discovery/copies/${clusterId}/${term}_${index}_${fingerprint}_${timeMs}`, Uint8Array.of(0x0a));
+  }
+
+  /** Returns the most up-to-date log first (Raft 5.4.1). */
+  async readCopyOffers(clusterId: string): Promise<readonly CopyOffer[]> {
+    const offers = (await this.#list(`discovery/copies/${clusterId}/`)).flatMap((name) => {
+      const [, term, index, fingerprint, timeMs] = /^(\d{1,16})_(\d{1,16})_([0-9a-f]{8})_(\d{1,15})$/.exec(name) ?? [];
+      return fingerprint === undefined ? [] : [{ term: Number(term), index: Number(index), fingerprint, timeMs: Number(timeMs) }];
+    });
+    return offers.sort((a, b) => b.term - a.term || b.index - a.index);
+  }
+
   async readAddresses(clusterId: string): Promise<readonly string[]> {
     const prefix = addressPrefix(clusterId);
     const addresses: string[] = [];
@@ -129,9 +213,23 @@ export class Ledger {
     return this.#bucket.delete(addressName(clusterId, address));
   }
 
+  /** Returns the names without the prefix. */
+  async #list(prefix: string): Promise<readonly string[]> {
+    const names: string[] = [];
+    await this.#bucket.list(prefix, ({ name }) => checkListingSize(this.url, names.push(name.slice(prefix.length))));
+    return names;
+  }
+
   async #read(name: string): Promise<Readonly<Record<string, unknown>>> {
+    const fields = await this.#readIfPresent(name);
+    if (fields === undefined) throw this.#corruptError(name);
+    return fields;
+  }
+
+  async #readIfPresent(name: string): Promise<Readonly<Record<string, unknown>> | undefined> {
     const bytes = await this.#bucket.get(name);
-    const fields = bytes === undefined ? {} : decodeFields(bytes);
+    if (bytes === undefined) return undefined;
+    const fields = decodeFields(bytes);
     const { version } = fields;
     if (!isCount(version)) throw this.#corruptError(name);
     if (version === FORMAT_VERSION) return fields;
@@ -151,6 +249,26 @@ export class Ledger {
 
 function nameOf(number: number, kind: "claim" | "seal"): string {
   return `${GENERATIONS}${String(number).padStart(10, "0")}_${kind}`;
+}
+
+function parseRecovery(value: unknown): Recovery | undefined {
+  const { lostCluster, source, revision, lastWriteAtMs, recoveredAtMs } = parsedFields(value);
+  if (!isMemberId(lostCluster) || !isCount(revision) || !isWallMs(recoveredAtMs)) return undefined;
+  if (source !== "backup" && source !== "replica" && source !== "none") return undefined;
+  return { lostCluster, source, revision, lastWriteAtMs: isWallMs(lastWriteAtMs) ? lastWriteAtMs : undefined, recoveredAtMs };
+}
+
+/** It sorts after the generations, so a recursive deletion removes the claim that vouches for it first. */
+function tiebreakerName(clusterId: string, tiebreaker: string): string {
+  return `discovery/tiebreakers/${clusterId}/${tiebreaker}`;
+}
+
+function heartbeatPrefix(clusterId: string): string {
+  return `discovery/heartbeats/${clusterId}/`;
+}
+
+function heartbeatName(clusterId: string, number: number): string {
+  return heartbeatPrefix(clusterId) + String(number).padStart(12, "0");
 }
 
 function addressPrefix(clusterId: string): string {

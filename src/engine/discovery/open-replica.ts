@@ -2,10 +2,14 @@
 import { createCredentialsLoader, resolveBucketAddress } from "../../backup/buckets/bucket-environment.ts";
 import type { Bucket } from "../../backup/buckets/bucket.ts";
 import { openBucket } from "../../backup/buckets/open-bucket.ts";
+import type { Clock } from "../../host/clock.ts";
 import { createNodeClock } from "../../host/node-clock.ts";
 import { createNodeFileSystem } from "../../host/node-file-system.ts";
 import { createNodeRandom } from "../../host/node-random.ts";
+import type { Random } from "../../host/random.ts";
 import { lockDataDirectory } from "../../storage/data-directory-lock.ts";
+import type { PeerRequester } from "../../transport/peer-requester.ts";
+import { withJoinKeyCertificate } from "../certificates/runtime-certificate.ts";
 import type { EmbeddedEngine } from "../embedded-engine.ts";
 import type { ResolvedOptions } from "../options/engine-options.ts";
 import { discoverCluster, type DiscoveryHost } from "./cluster-discovery.ts";
@@ -26,6 +30,8 @@ export async function openReplica(options: ResolvedOptions, open: DiscoveryHost[
   };
   const bucket = discovery.bucketUrl === undefined ? backup?.bucket : connect(discovery.bucketUrl);
   const closeBuckets = (): void => [bucket, backup?.bucket].forEach((each) => each?.close());
+  // Only a replica that has to wait needs it.
+  let requester: Promise<PeerRequester> | undefined;
   try {
     const replica = await discoverCluster({
       discovery,
@@ -47,6 +53,7 @@ export async function openReplica(options: ResolvedOptions, open: DiscoveryHost[
           }),
       },
       open,
+      sendRequest: async (address, request) => (await (requester ??= openRequester(node, clock, random))).send(address, request),
       log: (record) => callLogger(settings.log, record),
     });
     replica.onStopped = closeBuckets;
@@ -54,5 +61,13 @@ export async function openReplica(options: ResolvedOptions, open: DiscoveryHost[
   } catch (error) {
     closeBuckets();
     throw error;
+  } finally {
+    requester?.then((opened) => opened.close()).catch(() => {}); // Its requests have reported the error.
   }
+}
+
+async function openRequester(node: ResolvedOptions["node"], clock: Clock, random: Random): Promise<PeerRequester> {
+  const { PeerRequester } = await import("../../transport/peer-requester.ts");
+  const { peer, searchDomains } = await withJoinKeyCertificate(node);
+  return new PeerRequester({ tls: peer!.tls, searchDomains, clock, random });
 }

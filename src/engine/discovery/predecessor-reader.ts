@@ -4,7 +4,7 @@ import type { Bucket } from "../../backup/buckets/bucket.ts";
 import { ObjectCodec } from "../../backup/object-codec.ts";
 import { BackupReader, type BackupReaderOptions } from "../../backup/restore/backup-reader.ts";
 import { replayPlan, type ReplayedState } from "../../backup/restore/replay.ts";
-import { finishedUploads, planRestore } from "../../backup/restore/restore-plan.ts";
+import { finishedUploads, planRestore, type RestorePlan } from "../../backup/restore/restore-plan.ts";
 import { claimRevision } from "../../backup/restore/revision-claim.ts";
 import { highestBy, readTimelines, type Timeline } from "../../backup/timeline.ts";
 import { FEATURE_LEVEL } from "../../core/feature-levels.ts";
@@ -12,12 +12,21 @@ import { dateOf } from "../../host/clock.ts";
 import { randomId } from "../../host/random.ts";
 import { RECOVERY_REVISION_BUMP } from "../../node/limits.ts";
 import { createMachine } from "../../node/persistence/node-machine.ts";
+import type { Recovery } from "../../protocol/ledger-messages.ts";
 import type { Generation, Ledger } from "./ledger.ts";
 import type { StartingState } from "./replica-directory.ts";
+import { findOfferedBase } from "./surviving-copy.ts";
 
 export interface PredecessorReaderOptions extends Pick<BackupReaderOptions, "clock" | "random" | "signal"> {
   readonly ledger: Ledger;
   readonly backup: { readonly bucket: Bucket; readonly encryptionKey: string | undefined } | undefined;
+}
+
+interface Copy {
+  readonly plan: RestorePlan;
+  readonly source: "backup" | "replica";
+  /** The time of its last write, or 0. */
+  readonly timeMs: number;
 }
 
 /** Every method rejects as a restore does. */
@@ -47,29 +56,55 @@ export class PredecessorReader {
 
   /** Returns what is left of an unsealed cluster, at a revision above any that it can have reached. */
   async readAbandoned(generation: Generation): Promise<StartingState> {
-    const { random } = this.#options;
-    const timeline = await this.#findLastTimeline(generation);
+    const { random, clock } = this.#options;
+    const copy = await this.#findCopy(generation);
     const state =
-      timeline === undefined ? { kv: createMachine(random).kv, featureLevel: FEATURE_LEVEL } : await this.#replay(timeline);
+      copy === undefined
+        ? { kv: createMachine(random).kv, featureLevel: FEATURE_LEVEL }
+        : await replayPlan(this.#reader!, copy.plan, {});
     const margin = RECOVERY_REVISION_BUMP;
     const request = { cluster: `after ${generation.clusterId}`, member: randomId(random), margin, isDryRun: false };
     const reserved = this.#reader === undefined ? 0 : await claimRevision(this.#reader, await this.#reader.list(), request);
-    return toStartingState(state, Math.max(reserved, generation.revision + margin) - state.kv.revision);
+    const recovery: Recovery = {
+      lostCluster: generation.clusterId,
+      source: copy?.source ?? "none",
+      revision: state.kv.revision,
+      lastWriteAtMs: copy?.timeMs || undefined,
+      recoveredAtMs: Math.floor(clock.wallNow()),
+    };
+    return { ...toStartingState(state, Math.max(reserved, generation.revision + margin) - state.kv.revision), recovery };
+  }
+
+  /** Returns whether a survivor has offered the most recent copy, and has not finished uploading it. */
+  async isCopyPending({ clusterId }: Generation): Promise<boolean> {
+    const [best] = await this.#options.ledger.readCopyOffers(clusterId);
+    if (best === undefined || this.#reader === undefined) return false;
+    return findOfferedBase(await this.#findTimeline(clusterId), this.#reader.options.codec.keyId, best) === undefined;
   }
 
   /** Says what abandoning the cluster would lose. */
   async describeLoss(generation: Generation): Promise<string> {
-    const timeline = await this.#findLastTimeline(generation);
-    if (timeline === undefined) return "all data, because there is no backup";
-    const { revision, timeMs } = highestBy(finishedUploads(timeline), "last")!;
+    const copy = await this.#findCopy(generation);
+    if (copy === undefined) return "all data, because there is no backup";
+    const { revision, timeMs } = copy.plan.chain.at(-1)!;
     return `any write after revision ${revision} (${dateOf(timeMs).toISOString()}), where the backup ends`;
   }
 
-  /** A cluster that vanished before it had uploaded a base still has the state of its predecessor. */
-  async #findLastTimeline({ number: newest }: Generation): Promise<Timeline | undefined> {
+  /** Returns the most recent state in the backup. A cluster that vanished before it had uploaded a base still has that of its predecessor. */
+  async #findCopy({ number: newest }: Generation): Promise<Copy | undefined> {
+    const { ledger } = this.#options;
     for (let number = newest; number > 0 && this.#reader !== undefined; number--) {
-      const timeline = await this.#findTimeline((await this.#options.ledger.readClaim(number)).clusterId);
-      if (timeline !== undefined) return timeline;
+      const { clusterId } = await ledger.readClaim(number);
+      const timeline = await this.#findTimeline(clusterId);
+      if (timeline === undefined) continue;
+      const { bucket, codec } = this.#reader.options;
+      for (const offer of await ledger.readCopyOffers(clusterId)) {
+        const base = findOfferedBase(timeline, codec.keyId, offer);
+        if (base !== undefined) return { plan: { timeline, chain: [base] }, source: "replica", timeMs: offer.timeMs };
+      }
+      // Increments behind a gap cannot be used. If there is no chain at all, planRestore() says why.
+      const chain = timeline.chains(codec.keyId).at(-1) ?? planRestore(bucket.url, [timeline], codec.keyId, {}).chain;
+      return { plan: { timeline, chain }, source: "backup", timeMs: chain.at(-1)!.timeMs };
     }
     return undefined;
   }

@@ -5,10 +5,11 @@ import { FileError, type FileSystem } from "../../host/file-system.ts";
 import type { Random } from "../../host/random.ts";
 import { decodeJson, encodeJson } from "../../host/text.ts";
 import type { Identity } from "../../node/context/node-context.ts";
-import { createInitialBase } from "../../node/membership/bootstrap.ts";
+import { createInitialBase, withClusterLease } from "../../node/membership/bootstrap.ts";
 import { createIdentity, decodeIdentity, encodeIdentity } from "../../node/membership/identity.ts";
 import { joiningIdentity } from "../../node/membership/joining.ts";
 import type { InitialState } from "../../node/membership/restored-member.ts";
+import type { Recovery } from "../../protocol/ledger-messages.ts";
 import { IDENTITY_FILE, loadIdentity, saveIdentity } from "../../storage/identity-file.ts";
 import { IDENTITY_BYTES_MAX } from "../../storage/limits.ts";
 import { archiveCorruptMember, archiveMember } from "../../storage/member-replacement.ts";
@@ -29,6 +30,12 @@ export interface ReplicaDisk {
 /** The state from which a generation starts. */
 export interface StartingState extends Omit<InitialState, "digest"> {
   readonly bumpRevision: number;
+  readonly recovery?: Recovery | undefined;
+}
+
+export interface InitialMember extends Pick<MemberRecord, "name" | "peerAddress"> {
+  /** A cluster that is to recover by itself needs the lease from its start, or an early crash would need an operator. */
+  readonly needsClusterLease: boolean;
 }
 
 /** Tells an interrupted prepare() from a restore by an operator. */
@@ -111,7 +118,7 @@ export class ReplicaDirectory {
 
   /** Turns an empty directory into the only member of a cluster that has yet to claim `generation`. */
   async prepare(
-    { name, peerAddress }: Pick<MemberRecord, "name" | "peerAddress">,
+    { name, peerAddress, needsClusterLease }: InitialMember,
     generation: number,
     state: StartingState | undefined,
   ): Promise<void> {
@@ -119,7 +126,8 @@ export class ReplicaDirectory {
     if (state === undefined) {
       const identity = createIdentity({ name, bootstrap: undefined }, random);
       const { memberId: id, incarnation } = identity;
-      const initialBase = createInitialBase([{ id, name, peerAddress, clientAddresses: [], incarnation, promotable: false }]);
+      const record = { id, name, peerAddress, clientAddresses: [], incarnation, promotable: false };
+      const initialBase = withClusterLease(createInitialBase([record]), needsClusterLease);
       const bytes = encodeIdentity({ ...identity, phase: "pending", initialBase, generation });
       return this.#withLock(undefined, () => saveIdentity(this.#disk.fileSystem, this.#disk.path, bytes));
     }
@@ -136,10 +144,11 @@ export class ReplicaDirectory {
         name,
         bootstrap: { [name]: peerAddress },
         bumpRevision,
+        needsClusterLease,
         pause: async () => {},
       });
       // The generation comes last, because it marks the directory as complete.
-      await storage.saveIdentity(encodeIdentity({ ...this.readIdentity()!, generation }));
+      await storage.saveIdentity(encodeIdentity({ ...this.readIdentity()!, generation, recovery: state.recovery }));
     } finally {
       await storage.close();
     }

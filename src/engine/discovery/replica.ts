@@ -13,13 +13,18 @@ import type { NodeStatus } from "../../protocol/messages.ts";
 import { EmbeddedEngine, type Departure } from "../embedded-engine.ts";
 import { internalsOf, type EngineInternals } from "../engine-internals.ts";
 import { DISCOVERY_CHECK_MS, DISCOVERY_POLL_MS_MIN, DISCOVERY_PRUNE_INTERVAL_MS } from "../limits.ts";
-import type { Ledger } from "./ledger.ts";
+import { LedgerAgent } from "./ledger-agent.ts";
+import type { Generation, Ledger } from "./ledger.ts";
 import { pruneSealedTimelines } from "./sealed-timelines.ts";
 
 export interface ReplicaContext {
   readonly node: NodeOptions;
   /** Undefined with DNS and no backup. */
-  readonly generation: { readonly ledger: Ledger; readonly number: number } | undefined;
+  readonly ledger: Ledger | undefined;
+  readonly generation: Generation | undefined;
+  readonly recoversAutomatically: boolean;
+  /** Uploads what the closed node's disk has beyond the backup. Never rejects. */
+  offerCopy(): Promise<void>;
   readonly backup: { readonly bucket: Bucket; readonly retentionMs: number } | undefined;
 }
 
@@ -31,10 +36,14 @@ export class Replica implements Departure {
   readonly #internals: EngineInternals;
   readonly #clock: Clock;
   readonly #wakeup: Wakeup;
+  readonly #agent: LedgerAgent | undefined;
+  #isStarted = false;
   #isStopped = false;
   #isLeaving = false;
-  /** The configuration whose addresses this member has written to the ledger. */
-  #publishedIndex = 0;
+  /** Whether the cluster has been fenced or has a successor. */
+  #hasEnded = false;
+  /** Identifies the configuration whose addresses this member has written, and the ledger that has them. */
+  #published = "";
   #pruneAt = 0;
   readonly #logLimiter = new LogRateLimiter();
 
@@ -45,6 +54,10 @@ export class Replica implements Departure {
     this.#clock = this.#internals.context.clock;
     this.#wakeup = new Wakeup(this.#clock);
     EmbeddedEngine.setDeparture(engine, this);
+    const { ledger, generation, recoversAutomatically } = context;
+    if (ledger === undefined || generation === undefined) return;
+    this.#agent = new LedgerAgent(this.#internals, { ledger, generation, recoversAutomatically, onEnded: () => this.#onEnded() });
+    EmbeddedEngine.addCloseHooks(engine, { onClosed: () => this.#onClosed() });
   }
 
   get status(): NodeStatus {
@@ -59,6 +72,8 @@ export class Replica implements Departure {
 
   /** Starts the background work of a ready replica. */
   start(): void {
+    this.#isStarted = true;
+    this.#agent?.watchLeader();
     void this.#run();
     void this.#closeOnRemoval();
   }
@@ -66,7 +81,9 @@ export class Replica implements Departure {
   stop(): void {
     this.#isStopped = true;
     this.#wakeup.notify();
-    this.onStopped?.();
+    this.#agent?.stop();
+    // The offer of a copy still needs the buckets.
+    if (!this.#hasEnded) this.onStopped?.();
   }
 
   async leave(): Promise<void> {
@@ -103,19 +120,20 @@ export class Replica implements Departure {
 
   /** Completes a seal that is in the log. It is idempotent, and waits for as long as the uploads fail. */
   async finishSeal(): Promise<void> {
-    const { generation, backup } = this.#context;
+    const { ledger, backup } = this.#context;
+    const generation = this.#agent?.generation;
     if (generation === undefined || backup === undefined) throw new Error("this replica has no backup settings");
     const { calls, settings } = this.#internals.context;
     // A linearizable read, after which the seal is committed and applied.
     await raceTimer(this.#clock, settings.timeoutMs, this.engine.waitReady());
     const { index } = (await calls.members(settings.timeoutMs).reply).members;
     if (!(await EmbeddedEngine.flushBackup(this.engine))) throw new Error("the upload was interrupted");
-    await generation.ledger.seal(generation.number, { index, timeMs: Math.floor(this.#clock.wallNow()) });
+    await ledger!.seal(generation.number, { index, timeMs: Math.floor(this.#clock.wallNow()) });
     this.#internals.status.log("info", "sealed the backup; the next replica to start continues from it", {});
   }
 
   async #leave(timeoutMs: number): Promise<void> {
-    const { node, generation, backup } = this.#context;
+    const { node, ledger, backup } = this.#context;
     const { calls } = this.#internals.context;
     const { memberId: id, clusterId } = this.engine;
     if (this.status.isSealed !== true)
@@ -125,7 +143,7 @@ export class Replica implements Departure {
     if (this.status.isSealed === true) await this.finishSeal();
     // Nobody needs this member anymore. If the cleanup fails, the leader does it later.
     const cleanup = Promise.allSettled([
-      generation?.ledger.removeAddress(clusterId, node.peer!.advertise),
+      ledger?.removeAddress(clusterId, node.peer!.advertise),
       this.status.isSealed === true ? undefined : calls.changeMember({ what: "remove", id }, node.electionTimeoutMs).reply,
     ]);
     await raceTimer(this.#clock, node.electionTimeoutMs, cleanup);
@@ -136,6 +154,19 @@ export class Replica implements Departure {
       if (kind === "removed") return this.#close("this replica was removed from its cluster");
   }
 
+  #onEnded(): void {
+    if (this.#hasEnded || this.#isStopped) return;
+    this.#hasEnded = true;
+    this.#close("its cluster had no leader for too long, and is being replaced");
+  }
+
+  /** The disk may vanish with this process. Until the replica is ready, discovery makes the offer. */
+  async #onClosed(): Promise<void> {
+    if (!this.#hasEnded) return;
+    if (this.#isStarted) await this.#context.offerCopy();
+    this.onStopped?.();
+  }
+
   /** The application cannot be moved to another member, so it must see a failure that a restart fixes. */
   #close(reason: string): void {
     if (this.#isLeaving || this.#isStopped) return;
@@ -144,21 +175,20 @@ export class Replica implements Departure {
   }
 
   async #run(): Promise<void> {
-    const { generation, node } = this.#context;
-    if (generation === undefined) return;
-    const { ledger, number } = generation;
+    const { ledger, node } = this.#context;
+    if (ledger === undefined) return;
     // The leader publishes this address later if that fails.
     await this.#warnOnFailure("publish this replica's address", ledger.addAddress(this.engine.clusterId, node.peer!.advertise));
     for (;;) {
       await this.#wakeup.wait(DISCOVERY_CHECK_MS);
       if (this.#isStopped || this.#isLeaving) return;
+      const { number } = this.#agent!.generation;
       await this.#warnOnFailure("check or update the discovery bucket", this.#check(ledger, number));
       // Deleting can take long, and must not delay the next check.
       void this.#warnOnFailure("delete the timelines of sealed clusters", this.#pruneIfDue(ledger, number));
     }
   }
 
-  /** A running cluster does not depend on the bucket, but the next replica to start does. */
   async #warnOnFailure(action: string, request: Promise<void>): Promise<void> {
     try {
       await request;
@@ -179,14 +209,14 @@ export class Replica implements Departure {
   }
 
   async #check(ledger: Ledger, number: number): Promise<void> {
-    if (await ledger.has(number + 1, "claim")) return this.#close("another cluster has succeeded this one");
     if (this.status.leader === undefined && (await ledger.has(number, "seal"))) return this.#close("its cluster was sealed");
     const { clusterId, members } = this.status;
-    if (!this.engine.isLeader() || members.index === this.#publishedIndex) return;
+    const version = `${this.#agent!.generation.nonce} ${members.index}`;
+    if (!this.engine.isLeader() || version === this.#published) return;
     const current = members.members.map(({ peerAddress }) => peerAddress).filter((address) => address !== "");
     const published = await ledger.readAddresses(clusterId);
     for (const address of current) if (!published.includes(address)) await ledger.addAddress(clusterId, address);
     for (const address of published) if (!current.includes(address)) await ledger.removeAddress(clusterId, address);
-    this.#publishedIndex = members.index;
+    this.#published = version;
   }
 }

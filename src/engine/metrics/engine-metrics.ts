@@ -2,6 +2,7 @@
  * Engine metrics, using etcd's names where dashboards expect them. A server adds request and
  * process metrics (server/metrics.ts); an embedding application provides its own process metrics.
  */
+import type { Redundancy } from "../../protocol/ledger-messages.ts";
 import type { EncodedCertificateStatus, NodeInspection } from "../../protocol/messages.ts";
 import type { AuditLog } from "../audit/audit-log.ts";
 import type { Calls } from "../../client/calls/calls.ts";
@@ -18,6 +19,7 @@ export async function engineMetrics(calls: Calls, status: StatusTracker, reads: 
   return [
     ...memberMetrics(status, reads, node),
     ...nodeMetrics(node),
+    ...redundancyMetrics(node?.redundancy),
     ...backupMetrics(node),
     ...certificateMetrics(node?.certificates ?? []),
     ...peerMetrics(status.node.memberId, node?.peers ?? []),
@@ -38,17 +40,11 @@ function memberMetrics(
   // An engine in another process has no shared memory to read the indexes from.
   const { commitIndex, appliedIndex } = inspection ?? reads.indexes();
   const server_id = formatMemberIdLabel(node.memberId);
-  const voters = node.members.members.filter(({ role }) => role === "voter").length;
   const isCorrupt = state.kind === "corrupt" || (state.kind === "failed" && state.error.code === "CORRUPT");
   return [
     gauge("etcd_server_has_leader", "1 if a leader is known, otherwise 0.", node.leader !== undefined),
     gauge("etcd_server_is_leader", "1 if this member is the leader, otherwise 0.", node.role === "leader"),
     gauge("etcd_server_is_learner", "1 if this member is a learner, otherwise 0.", node.role === "learner"),
-    gauge(
-      "d_engine_failures_tolerated",
-      "How many of the configured voters a quorum can do without.",
-      Math.max(0, voters - 1) >> 1,
-    ),
     gauge("etcd_server_proposals_committed_total", "The index of the last committed entry.", commitIndex),
     gauge("etcd_server_proposals_applied_total", "The index of the last applied entry.", appliedIndex),
     gauge("etcd_debugging_mvcc_current_revision", "The revision of the data on this member.", reads.revision()),
@@ -57,6 +53,20 @@ function memberMetrics(
       { labels: { server_id, alarm_type: "CORRUPT" }, value: Number(isCorrupt) },
     ]),
     infoGauge("etcd_server_id", "Always 1. The label is this member's ID.", { server_id }),
+  ];
+}
+
+function redundancyMetrics(redundancy: Redundancy | undefined): string[] {
+  const { failuresTolerated, copies, probation, recovery } = redundancy ?? {};
+  return [
+    gauge("d_engine_failures_tolerated", "How many of the configured voters the cluster can do without.", failuresTolerated),
+    gauge("d_engine_write_copies", "The number of disks that a write is on when it is acknowledged.", copies),
+    gauge("d_engine_learners_on_probation", "The number of learners that may not enlarge the quorum yet.", probation?.length),
+    gauge(
+      "d_engine_recovery_timestamp_seconds",
+      "When this cluster replaced one that had vanished, possibly without its last writes, or 0.",
+      redundancy && (recovery?.recoveredAtMs ?? 0) / 1_000,
+    ),
   ];
 }
 

@@ -6,7 +6,7 @@ import { MEMBER_NAME_LENGTH_MAX } from "../../core/limits.ts";
 import { isMemberId } from "../../core/raft/configuration-codec.ts";
 import { invalidArgument } from "../../errors.ts";
 import { formatAddress, isWildcard, parseAddress } from "../../host/address.ts";
-import { DISCOVERY_PEER_PORT, DISCOVERY_REMOVE_AFTER_MS_DEFAULT, DISCOVERY_REPLACE_AFTER_MS_DEFAULT } from "../limits.ts";
+import { DISCOVERY_PEER_PORT, DISCOVERY_REMOVE_AFTER_MS_DEFAULT } from "../limits.ts";
 
 export interface ResolvedDiscovery {
   /** Exactly one of the two is set. `dnsAddress` is "name:port". */
@@ -14,6 +14,8 @@ export interface ResolvedDiscovery {
   readonly dnsAddress: string | undefined;
   readonly defaultName: string;
   readonly abandonCluster: string | undefined;
+  /** Whether `ifQuorumLost` is "recover". */
+  readonly recoversAutomatically: boolean;
   readonly signal: AbortSignal | undefined;
 }
 
@@ -21,6 +23,8 @@ export interface ResolvedDiscovery {
 interface ReplicaOptions {
   readonly discovery?: string | undefined;
   readonly abandonCluster?: string | undefined;
+  readonly ifQuorumLost?: unknown;
+  readonly backup?: unknown;
   readonly signal?: AbortSignal | undefined;
   readonly dataDir: unknown;
   readonly bootstrap?: unknown;
@@ -31,7 +35,6 @@ interface ReplicaOptions {
     | {
         readonly listen?: string | undefined;
         readonly advertise?: string | undefined;
-        readonly replaceAfterMs?: number | undefined;
         readonly removeAfterMs?: number | undefined;
       }
     | undefined;
@@ -41,10 +44,15 @@ interface ReplicaOptions {
 export function resolveDiscovery<T extends ReplicaOptions>(
   options: T,
 ): { readonly options: T; readonly discovery: ResolvedDiscovery | undefined } {
-  const { discovery: url, abandonCluster, signal, peer = {} } = options;
+  const { discovery: url, abandonCluster, ifQuorumLost = "wait", signal, peer = {} } = options;
   checkSignal(signal);
   if (abandonCluster !== undefined && (url === undefined || !isMemberId(abandonCluster)))
     throw invalidArgument("abandonCluster", "requires `discovery`, and must be a cluster ID of 16 hexadecimal digits");
+  if (ifQuorumLost !== "wait" && ifQuorumLost !== "recover")
+    throw invalidArgument("ifQuorumLost", `must be "wait" or "recover", got ${describeValue(ifQuorumLost)}`);
+  const recoversAutomatically = ifQuorumLost === "recover";
+  if (recoversAutomatically && (url === undefined || options.backup === undefined))
+    throw invalidArgument("ifQuorumLost", '"recover" requires `discovery` and `backup`, because it restores from the bucket');
   if (url === undefined) return { options, discovery: undefined };
   checkCombination(options);
   const listen = peer.listen ?? `0.0.0.0:${DISCOVERY_PEER_PORT}`;
@@ -58,10 +66,10 @@ export function resolveDiscovery<T extends ReplicaOptions>(
   // Some platforms call every container "localhost", and replicas on one machine differ only in their ports.
   const host = /^(localhost\b.*)?$/.test(hostname()) ? address.host : hostname();
   const defaultName = (address.port === DISCOVERY_PEER_PORT ? host : `${host}-${address.port}`).slice(-MEMBER_NAME_LENGTH_MAX);
-  const { replaceAfterMs = DISCOVERY_REPLACE_AFTER_MS_DEFAULT, removeAfterMs = DISCOVERY_REMOVE_AFTER_MS_DEFAULT } = peer;
+  const { removeAfterMs = DISCOVERY_REMOVE_AFTER_MS_DEFAULT } = peer;
   return {
-    options: { ...options, ifWiped: "replace", peer: { ...peer, listen, advertise, replaceAfterMs, removeAfterMs } },
-    discovery: { ...parseDiscoveryUrl(url, address.port), defaultName, abandonCluster, signal },
+    options: { ...options, ifWiped: "replace", peer: { ...peer, listen, advertise, removeAfterMs } },
+    discovery: { ...parseDiscoveryUrl(url, address.port), defaultName, abandonCluster, recoversAutomatically, signal },
   };
 }
 

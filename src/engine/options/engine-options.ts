@@ -53,6 +53,7 @@ import {
   HISTORY_REVISIONS_MIN_DEFAULT,
   HISTORY_REVISIONS_MAX_DEFAULT,
   REPLACE_AFTER_MS_DEFAULT,
+  DISCOVERY_REPLACE_AFTER_TIMEOUTS_DEFAULT,
   REMOVE_AFTER_MS_DEFAULT,
   JOIN_KEY_LENGTH_MIN,
 } from "../limits.ts";
@@ -97,7 +98,8 @@ export interface PeerOptions {
   readonly insecure?: true | undefined;
   /**
    * A voter that the leader cannot reach for this many milliseconds is demoted and replaced by a caught-up learner.
-   * Defaults to 600,000 (ten minutes); Infinity disables it. The leader's setting applies. At least 1,000.
+   * Defaults to 600,000 (ten minutes). With `discovery` it defaults to five election timeouts, and a voter whose
+   * address refuses connections is replaced at once. Infinity disables it. The leader's setting applies. At least 1,000.
    */
   readonly replaceAfterMs?: number | undefined;
   /**
@@ -224,6 +226,13 @@ export interface EngineOptions {
    * a bucket that was lost.
    */
   readonly abandonCluster?: string | undefined;
+  /**
+   * With `discovery` and `backup`, what happens when the cluster has had no leader for 30 seconds, as after the loss of
+   * its only replica. "wait", the default, never loses an acknowledged write, and may need an operator. "recover" starts a
+   * new cluster from the most recent copy on a replica or in the backup, and loses later writes. The cluster then
+   * stops serving when it cannot reach the bucket for 17 to 27 seconds. The leader's setting applies.
+   */
+  readonly ifQuorumLost?: "wait" | "recover" | undefined;
   /** With `discovery`, aborts the wait for a cluster, so that Engine.open rejects with ABORTED. It has no effect afterward. */
   readonly signal?: AbortSignal | undefined;
   /** "learner" prevents a joining node from being promoted. Defaults to "voter". */
@@ -327,6 +336,7 @@ const KNOWN_OPTIONS: ReadonlySet<string> = new Set([
   "join",
   "discovery",
   "abandonCluster",
+  "ifQuorumLost",
   "signal",
   "role",
   "ifWiped",
@@ -460,7 +470,13 @@ export function resolveOptions(input: EngineOptions): ResolvedOptions {
       join,
       staysLearner: options.role === "learner",
       replacesLostDisk: options.ifWiped === "replace",
-      replaceAfterMs: resolveUnreachableMs(options.peer, "replaceAfterMs", REPLACE_AFTER_MS_DEFAULT),
+      replaceAfterMs: resolveUnreachableMs(
+        options.peer,
+        "replaceAfterMs",
+        discovery === undefined
+          ? REPLACE_AFTER_MS_DEFAULT
+          : Math.max(PEER_AUTOPILOT_DELAY_MS_MIN, DISCOVERY_REPLACE_AFTER_TIMEOUTS_DEFAULT * electionTimeoutMs),
+      ),
       removeAfterMs: resolveUnreachableMs(options.peer, "removeAfterMs", REMOVE_AFTER_MS_DEFAULT),
       priority: options.peer?.priority ?? 0,
       zone: options.peer?.zone,

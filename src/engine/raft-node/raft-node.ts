@@ -74,6 +74,7 @@ export type RaftNodeOptions = Omit<
   | "buildStep"
   | "discovery"
   | "abandonCluster"
+  | "ifQuorumLost"
   | "signal"
 > & {
   readonly limits?: RaftNodeLimits | undefined;

@@ -52,6 +52,13 @@ export const MEMBER_SETTINGS: readonly Setting[] = [
     help: "Form a cluster with identical replicas through s3://BUCKET/PREFIX, file:///DIRECTORY or dns:NAME[:PORT]",
   },
   {
+    name: "if-quorum-lost",
+    kind: "text",
+    choices: ["wait", "recover"],
+    help: "With discovery and a backup, recover from the most recent copy without an operator, which may lose the last writes",
+    defaultValue: "wait",
+  },
+  {
     name: "abandon-cluster",
     kind: "text",
     value: "ID",

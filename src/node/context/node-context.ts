@@ -8,6 +8,7 @@ import type { Raft } from "../../core/raft/raft.ts";
 import type { EngineError } from "../../errors.ts";
 import type { Storage } from "../../storage/storage.ts";
 import type { Lane, Transport } from "../../transport/transport.ts";
+import type { Recovery } from "../../protocol/ledger-messages.ts";
 import type { FromNode } from "../../protocol/messages.ts";
 import type { Environment } from "./environment.ts";
 
@@ -95,6 +96,8 @@ export interface Identity {
   readonly restored?: RestoredBackup | undefined;
   /** The generation for which discovery prepared this directory. Its cluster may start only once it has claimed that. */
   readonly generation?: number | undefined;
+  /** Set if that generation replaces a cluster that had vanished. */
+  readonly recovery?: Recovery | undefined;
 }
 
 /** A backup, as known to all members restored from it. */

@@ -58,6 +58,7 @@ export type NodeCall =
   | "backupPosition"
   | "backupEntries"
   | "backupReport"
+  | "ledgerReport"
   | "attach"
   | "cancel"
   | "close";

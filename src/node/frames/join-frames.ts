@@ -27,6 +27,8 @@ export interface JoinRequest {
   readonly lost: readonly string[];
   /** The highest feature level that the node supports. */
   readonly featureLevel: number;
+  /** Whether the node uses discovery, and therefore accepts another name. */
+  readonly isDiscovered?: boolean;
   /** If set, the only cluster that the node may join. */
   readonly clusterId?: string | undefined;
 }
@@ -65,7 +67,7 @@ export function encodeJoinRequest(request: JoinRequest): Uint8Array {
 }
 
 export function decodeJoinRequest(bytes: Uint8Array): JoinRequest | undefined {
-  const { record, state, replaces, lost, featureLevel, clusterId } = decodeFields(bytes);
+  const { record, state, replaces, lost, featureLevel, isDiscovered, clusterId } = decodeFields(bytes);
   const member = decodeApplicantRecord(record);
   if (
     member === undefined ||
@@ -81,6 +83,7 @@ export function decodeJoinRequest(bytes: Uint8Array): JoinRequest | undefined {
     replaces: replaces === true,
     lost,
     featureLevel,
+    ...(isDiscovered === true ? { isDiscovered } : {}),
     ...(clusterId === undefined ? {} : { clusterId }),
   };
 }
@@ -93,6 +96,25 @@ export function decodeMembershipQuery(bytes: Uint8Array): MembershipQuery | unde
   const { kind, clusterId, memberId, joinedIndex, peerAddress } = decodeFields(bytes);
   if (kind !== "membership" || !isMemberId(clusterId) || !isMemberId(memberId) || !isCount(joinedIndex)) return undefined;
   return isText(peerAddress) && areDialable(peerAddress) ? { clusterId, memberId, joinedIndex, peerAddress } : undefined;
+}
+
+/** Asks whether a cluster has a leader, on behalf of a replica that would otherwise replace it. */
+export function encodeLeaderQuery(clusterId: string): Uint8Array {
+  return encodeJson({ kind: "leader", clusterId });
+}
+
+/** Returns the ID of the cluster in question. */
+export function decodeLeaderQuery(bytes: Uint8Array): string | undefined {
+  const { kind, clusterId } = decodeFields(bytes);
+  return kind === "leader" && isMemberId(clusterId) ? clusterId : undefined;
+}
+
+export function encodeLeaderResponse(hasLeader: boolean): Uint8Array {
+  return encodeJson({ hasLeader });
+}
+
+export function decodeLeaderResponse(bytes: Uint8Array): boolean {
+  return decodeFields(bytes)["hasLeader"] === true;
 }
 
 export function encodeMembershipResponse(isRemoved: boolean): Uint8Array {

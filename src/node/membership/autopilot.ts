@@ -2,12 +2,14 @@
  * The leader's automatic handling of unreachable members. Machines and their names come and go, so
  * without these rules a cluster would accumulate dead members until it lost quorum.
  *
- *   - A voter that is unreachable for `replaceAfterMs` swaps roles with a caught-up learner.
- *   - If there is no such learner, unreachable voters are demoted when that shrinks the quorum.
- *     Five voters with two down become three, which tolerates one more failure. At least three
- *     always remain.
+ *   - A voter is gone once it has been unreachable for `replaceAfterMs`, or has lost a pair's tiebreak. With
+ *     discovery, so is one whose address stops accepting connections. It swaps roles with a caught-up learner.
+ *   - If there is no such learner, gone voters are demoted when the rest then tolerate more failures:
+ *     five voters become three, and three become a pair if that has a tiebreaker. A pair's winner goes on alone.
+ *   - A healthy pair whose tiebreaker is taken or missing gets a new one.
  *   - A learner that is unreachable for `removeAfterMs` is removed, so a voter must be demoted
- *     first. One that was leaving (departures.ts) is removed as soon as it is unreachable.
+ *     first. One that was leaving (departures.ts) is removed as soon as it is unreachable. With
+ *     discovery, dead learners also make way when the cluster is nearly full.
  *
  * A demoted voter that returns is promoted like any other learner (member-changes.ts).
  *
@@ -16,26 +18,33 @@
  * paused for a day does not conclude that the others were down for a day.
  */
 import { assert } from "../../core/assert.ts";
+import { MEMBERS_MAX } from "../../core/limits.ts";
 import type { MemberId } from "../../core/raft/configuration.ts";
 import type { ConfigurationChange } from "../../core/raft/membership.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import type { PolledComponent } from "../context/node-component.ts";
 import { isConfigurationSettled } from "./member-changes.ts";
-import { hasCaughtUp, isMemberActive } from "./member-activity.ts";
-import { AUTOPILOT_VOTERS_MIN } from "../limits.ts";
+import { isMemberActive, isPromotable } from "./member-activity.ts";
+import { AUTOPILOT_FREE_SLOTS_MIN, AUTOPILOT_VOTERS_MIN } from "../limits.ts";
+import type { LedgerLink } from "./ledger-link.ts";
+import type { PeerLiveness } from "./peer-liveness.ts";
 
 /** One per node. */
 export class Autopilot implements PolledComponent {
   readonly #context: NodeContext;
+  readonly #liveness: PeerLiveness;
+  readonly #ledger: Pick<LedgerLink, "canBreakTies">;
   #term = 0;
   #checkedAt = 0;
   #nextCheckAt = 0;
   /** Unresponsive members, and how long each has been unreachable from this leader. */
   #unreachableMs: ReadonlyMap<MemberId, number> = new Map();
 
-  constructor(context: NodeContext) {
+  constructor(context: NodeContext, liveness: PeerLiveness, ledger: Pick<LedgerLink, "canBreakTies">) {
     this.#context = context;
+    this.#liveness = liveness;
+    this.#ledger = ledger;
   }
 
   isIdle(raft: Raft): boolean {
@@ -43,11 +52,24 @@ export class Autopilot implements PolledComponent {
   }
 
   poll(raft: Raft, now: number): void {
+    const { options, phase } = this.#context;
+    if (raft.term !== this.#term || now >= this.#nextCheckAt) this.#measure(raft, now);
+    // The next crash may come at any moment, so a replica that is known to be gone does not wait for the next check.
+    else if (
+      options.discovered === undefined ||
+      !(isCrowded(raft) || raft.configuration.incoming.some((id) => this.#isGone(raft, id)))
+    )
+      return;
+    // Only one change at a time. The next check comes soon.
+    if (phase === "open" && raft.ready && isConfigurationSettled(raft)) this.#reconcile(raft);
+  }
+
+  #measure(raft: Raft, now: number): void {
     if (raft.term !== this.#term) {
       this.#term = raft.term;
       this.#unreachableMs = new Map();
       this.#checkedAt = now;
-    } else if (now < this.#nextCheckAt) return;
+    }
     // A member is active if it was heard from within this time, so no response is missed between
     // two checks.
     const intervalMs = this.#context.options.electionTimeoutMs;
@@ -56,8 +78,18 @@ export class Autopilot implements PolledComponent {
     this.#unreachableMs = new Map(inactiveMembers.map(({ id }) => [id, (this.#unreachableMs.get(id) ?? 0) + elapsedMs]));
     this.#checkedAt = now;
     this.#nextCheckAt = now + intervalMs;
-    // Only one change at a time. The next check comes soon.
-    if (this.#context.phase === "open" && raft.ready && isConfigurationSettled(raft)) this.#reconcile(raft);
+    for (const { id } of inactiveMembers) this.#liveness.onSilent(id, now);
+  }
+
+  #isGone(raft: Raft, id: MemberId): boolean {
+    const { replaceAfterMs, discovered } = this.#context.options;
+    if (id === raft.id) return false;
+    if (!raft.voters.incoming.includes(id) || (this.#unreachableMs.get(id) ?? 0) >= replaceAfterMs) return true;
+    return discovered !== undefined && Number.isFinite(replaceAfterMs) && this.#liveness.isDown(id);
+  }
+
+  #isReachable(raft: Raft, id: MemberId): boolean {
+    return isMemberActive(raft, id) && !this.#liveness.isDown(id);
   }
 
   deadline(): number {
@@ -66,23 +98,42 @@ export class Autopilot implements PolledComponent {
 
   #reconcile(raft: Raft): void {
     assert(raft.role === "leader", "only a leader replaces unreachable members");
-    const { replaceAfterMs, removeAfterMs } = this.#context.options;
+    if (this.#renewTiebreaker(raft)) return;
+    const { replaceAfterMs, removeAfterMs, discovered } = this.#context.options;
     const { incoming, learners, members } = raft.configuration;
     const isUnreachableFor = (ms: number) => (id: MemberId) => (this.#unreachableMs.get(id) ?? 0) >= ms;
-    const voters = incoming.filter(isUnreachableFor(replaceAfterMs));
+    const voters = incoming.filter((id) => this.#isGone(raft, id));
     if (voters.length > 0 && (this.#replaceVoter(raft, voters[0]!) || this.#demoteVoters(raft, voters))) return;
     const left = members.find(({ id, isLeaving }) => isLeaving === true && learners.includes(id) && this.#unreachableMs.has(id));
     if (left !== undefined) return this.#removeLearner(raft, left.id);
     // A learner added by an operator may not have started yet, so it does not count as lost.
     const hasStarted = (id: MemberId): boolean => members.some((member) => member.id === id && member.incarnation !== "");
-    const unreachable = learners.filter(hasStarted).find(isUnreachableFor(removeAfterMs));
+    const isEvicted = (id: MemberId): boolean =>
+      discovered !== undefined && isCrowded(raft) && isUnreachableFor(replaceAfterMs)(id);
+    const unreachable = learners.filter(hasStarted).find((id) => isUnreachableFor(removeAfterMs)(id) || isEvicted(id));
     if (unreachable !== undefined) this.#removeLearner(raft, unreachable);
+  }
+
+  /** A taken tiebreaker would lock out its loser if the winner failed. */
+  #renewTiebreaker(raft: Raft): boolean {
+    const { incoming: voters, learners, members } = raft.configuration;
+    if (voters.length !== 2 || raft.openTiebreaker !== undefined || !this.#ledger.canBreakTies) return false;
+    const isHealthy = (id: MemberId): boolean =>
+      id === raft.id || (this.#isReachable(raft, id) && raft.progressOf(id)!.matchIndex >= raft.commitIndex);
+    return (
+      voters.every(isHealthy) && raft.proposeConfiguration({ voters, learners, members, renewsTiebreaker: true }) === undefined
+    );
   }
 
   /** Swaps the roles of a learner and a voter in a single change. */
   #replaceVoter(raft: Raft, unreachable: MemberId): boolean {
     const { incoming, learners, members } = raft.configuration;
-    const replacement = members.find(({ id, promotable }) => promotable && learners.includes(id) && hasCaughtUp(raft, id))?.id;
+    const now = this.#context.environment.clock.now();
+    const [replacement] = members
+      .flatMap(({ id, promotable }) =>
+        promotable && learners.includes(id) && isPromotable(raft, id, this.#liveness) ? [id] : [],
+      )
+      .sort((a, b) => this.#liveness.uptimeMs(b, now) - this.#liveness.uptimeMs(a, now));
     if (replacement === undefined) return false;
     const voters = incoming.map((id) => (id === unreachable ? replacement : id));
     const change = { voters, learners: learners.map((id) => (id === replacement ? unreachable : id)) };
@@ -91,12 +142,14 @@ export class Autopilot implements PolledComponent {
     });
   }
 
-  /** Demotes as few unreachable voters as possible while leaving an odd number. */
+  /** Demotes as few unreachable voters as possible while leaving an odd number or a pair. */
   #demoteVoters(raft: Raft, unreachable: readonly MemberId[]): boolean {
     const { incoming, learners } = raft.configuration;
     const demoted = unreachable.slice(0, incoming.length % 2 === 0 ? 1 : 2);
     const voters = incoming.filter((id) => !demoted.includes(id));
-    if (voters.length < AUTOPILOT_VOTERS_MIN || voters.length % 2 === 0) return false;
+    const hasWon = raft.voters.incoming.length < incoming.length;
+    const isPair = voters.length === 2 && this.#ledger.canBreakTies;
+    if (!hasWon && !isPair && (voters.length < AUTOPILOT_VOTERS_MIN || voters.length % 2 === 0)) return false;
     const change = { voters, learners: [...learners, ...demoted] };
     return this.#propose(raft, change, demoted, "demoting unreachable voters", {
       voters: voters.length,
@@ -116,7 +169,7 @@ export class Autopilot implements PolledComponent {
     message: string,
     fields: Readonly<Record<string, string | number>>,
   ): boolean {
-    const reachable = voters.filter((id) => isMemberActive(raft, id)).length;
+    const reachable = voters.filter((id) => this.#isReachable(raft, id)).length;
     if (2 * reachable <= voters.length) return false;
     const members = raft.configuration.members.flatMap((member) => {
       if (voters.includes(member.id)) return [{ ...member, promotable: false }];
@@ -134,6 +187,10 @@ export class Autopilot implements PolledComponent {
     log("warn", message, { name: identity.name, unreachable: names, unreachableMs, ...fields });
     return true;
   }
+}
+
+function isCrowded({ configuration }: Raft): boolean {
+  return configuration.members.length > MEMBERS_MAX - AUTOPILOT_FREE_SLOTS_MIN;
 }
 
 function memberName({ configuration }: Raft, id: MemberId): string {

@@ -109,6 +109,11 @@ export function createInitialBase(
   };
 }
 
+/** Makes a new cluster need the cluster lease (core/raft/cluster-lease.ts) from its first entry. */
+export function withClusterLease(base: SnapshotMeta, isNeeded: boolean): SnapshotMeta {
+  return isNeeded ? { ...base, configuration: { ...base.configuration, needsClusterLease: true } } : base;
+}
+
 function fingerprint(meta: SnapshotMeta): string {
   const { lastIncludedIndex, clockMs, configuration } = meta;
   return `${lastIncludedIndex} ${clockMs} ${configuration.featureLevel} ${configuration.members.map(({ id, incarnation }) => `${id}:${incarnation}`).join(" ")}`;

@@ -12,7 +12,7 @@ import type { Corruption } from "./corrupt-member.ts";
 import type { BootstrapLogger } from "./bootstrap-logger.ts";
 import { respondToBootstrapRequest, ClusterBootstrap } from "./bootstrap.ts";
 import { encodeIdentity } from "./identity.ts";
-import { Joiner } from "./joining.ts";
+import { Joiner } from "./joiner.ts";
 import type { PeerProblems } from "./peer-health.ts";
 import type { LostDisks } from "./lost-disks.ts";
 import { createInitialLog } from "./member-recovery.ts";
@@ -185,6 +185,8 @@ export class ClusterFormation implements NodeComponent {
         bootstrap: undefined,
         clusterId,
         memberId: id,
+        // The leader changes a name that is taken.
+        name: initialBase.configuration.members.find((member) => member.id === id)?.name ?? joining.name,
         joinedIndex: index,
         initialBase,
         phase: "active",

@@ -6,20 +6,23 @@ import type { MemberId } from "../../core/raft/configuration.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import { LEAVE_TRANSFER_HEARTBEATS, SEAL_DELAY_ELECTION_TIMEOUTS } from "../limits.ts";
+import type { LedgerLink } from "./ledger-link.ts";
 import type { LivenessCheck } from "./liveness-check.ts";
 import { hasCaughtUp, isMemberActive } from "./member-activity.ts";
 
 export class Departures {
   readonly #context: NodeContext;
   readonly #livenessCheck: LivenessCheck;
+  readonly #ledger: Pick<LedgerLink, "canBreakTies">;
   /** The last term in which this member wanted to leave as the leader. */
   #ownTerm: number | undefined;
   /** The earliest times at which it may transfer the leadership, and seal without regard to learners. */
   #transferAt = 0;
   #sealAt: number | undefined;
 
-  constructor(context: NodeContext, livenessCheck: LivenessCheck) {
+  constructor(context: NodeContext, livenessCheck: LivenessCheck, ledger: Pick<LedgerLink, "canBreakTies">) {
     this.#context = context;
+    this.#ledger = ledger;
     this.#livenessCheck = livenessCheck;
   }
 
@@ -30,8 +33,9 @@ export class Departures {
     const remaining = raft.configuration.incoming.filter((voter) => voter !== id);
     const reachable = remaining.filter((voter) => isMemberActive(raft, voter));
     const voters = 2 * reachable.length > remaining.length ? remaining : reachable;
+    const leavesPair = voters.length === 1 && raft.configuration.incoming.includes(id) && this.#ledger.canBreakTies;
     const successor =
-      voters.length % 2 === 0 ? candidates(raft).find((each) => each !== id && hasCaughtUp(raft, each)) : undefined;
+      voters.length % 2 === 0 || leavesPair ? candidates(raft).find((each) => each !== id && hasCaughtUp(raft, each)) : undefined;
     this.#setVoters(raft, successor === undefined ? voters : [...voters, successor], id);
     return undefined;
   }

@@ -5,6 +5,8 @@
 import { decodeJson, encodeJson } from "../../host/text.ts";
 import type { Identity } from "../context/node-context.ts";
 import { FEATURE_LEVEL } from "../../core/feature-levels.ts";
+import { MEMBER_NAME_LENGTH_MAX } from "../../core/limits.ts";
+import type { MemberId } from "../../core/raft/configuration.ts";
 import { EngineError } from "../../errors.ts";
 import { randomId, type Random } from "../../host/random.ts";
 import { newerFeatureLevelError } from "../../storage/storage-errors.ts";
@@ -74,7 +76,7 @@ export function checkIdentity(
       },
     );
   }
-  if (options.name !== undefined && options.name !== identity.name) {
+  if (options.name !== undefined && ![options.name, uniqueName(options.name, identity.memberId)].includes(identity.name)) {
     throw new EngineError(
       "INCOMPATIBLE",
       `the data directory belongs to member ${identity.name}, not ${options.name}: open it under its own name, or give ${options.name} a separate directory`,
@@ -103,4 +105,10 @@ export function checkIdentity(
     found: stored === undefined ? "none" : formatBootstrapList(stored),
     supported: formatBootstrapList(configured),
   });
+}
+
+/** Returns the name under which a replica joins if another member has its own. */
+export function uniqueName(name: string, id: MemberId): string {
+  const suffix = `-${id.slice(0, 6)}`;
+  return name.slice(0, MEMBER_NAME_LENGTH_MAX - suffix.length) + suffix;
 }

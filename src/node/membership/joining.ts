@@ -1,8 +1,7 @@
 /**
  * The protocol by which a new node joins an existing cluster.
  *
- *   1. The node creates an identity without a cluster and contacts the members in its options, one
- *      after another.
+ *   1. The node creates an identity without a cluster and contacts the members in its options (joiner.ts).
  *   2. The leader adds it to the configuration as a learner. Other members redirect to the leader.
  *   3. Once that commits, any member confirms it with the cluster's ID and members. The node
  *      creates a log, and the leader replicates everything to it.
@@ -22,31 +21,27 @@
  *   3. The request names C, which is no longer a member, so it has no effect.
  */
 import { PEER_PROTOCOL } from "../frames/peer-frames.ts";
-import { FEATURE_LEVEL } from "../../core/feature-levels.ts";
 import { MEMBERS_MAX } from "../../core/limits.ts";
 import type { Configuration, MemberId, MemberRecord } from "../../core/raft/configuration.ts";
 import type { SnapshotMeta } from "../../core/raft/message.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import { endpointsOverlap } from "../../host/address.ts";
-import { nextBackoff } from "../../host/backoff.ts";
-import type { Timer } from "../../host/clock.ts";
 import type { Identity, NodeContext } from "../context/node-context.ts";
 import { randomId, type Random } from "../../host/random.ts";
 import type { PolledComponent } from "../context/node-component.ts";
 import { describeLevelMismatch } from "./feature-levels.ts";
 import type { LostDisks } from "./lost-disks.ts";
 import { isMemberActive } from "./member-activity.ts";
-import type { PeerProblems } from "./peer-health.ts";
+import type { PeerLiveness } from "./peer-liveness.ts";
+import { uniqueName } from "./identity.ts";
 import {
-  decodeJoinResponse,
   decodeJoinRequest,
   encodeJoinResponse,
-  encodeJoinRequest,
   type JoinResponse,
   type JoinRequest,
   decodeFields,
 } from "../frames/join-frames.ts";
-import { JOIN_REQUEST_TTL_MS, JOIN_RETRY_MS, JOIN_REJECTED_RETRY_MS } from "../limits.ts";
+import { JOIN_REQUEST_TTL_MS } from "../limits.ts";
 import { isConfigurationSettled } from "./member-changes.ts";
 
 const NO_LEADER =
@@ -64,9 +59,11 @@ export class JoinRequests implements PolledComponent {
   /** Members that this leader added recently, and their deadlines for connecting. */
   readonly #connectDeadlines = new Map<MemberId, number>();
   readonly #lostDisks: LostDisks;
+  readonly #liveness: PeerLiveness;
 
-  constructor(context: NodeContext, lostDisks: LostDisks) {
+  constructor(context: NodeContext, lostDisks: LostDisks, liveness: PeerLiveness) {
     this.#context = context;
+    this.#liveness = liveness;
     this.#lostDisks = lostDisks;
   }
 
@@ -79,7 +76,19 @@ export class JoinRequests implements PolledComponent {
       return encodeJoinResponse(
         reject(`the cluster uses peer protocol ${PEER_PROTOCOL}; run its version of d-engine on this node`),
       );
-    return encodeJoinResponse(this.#decide(request, isTrusted));
+    return encodeJoinResponse(this.#decide(this.#withFreeName(request), isTrusted));
+  }
+
+  /** Identical replicas may share a host name or a variable. A namesake at the applicant's own address is its predecessor. */
+  #withFreeName(request: JoinRequest): JoinRequest {
+    const { raft } = this.#context;
+    const { record, isDiscovered } = request;
+    if (!isDiscovered || raft?.role !== "leader") return request;
+    const isTaken = raft.configuration.members.some(
+      ({ id, name, peerAddress }) =>
+        name === record.name && this.#isAlive(raft, id) && !endpointsOverlap(peerAddress, record.peerAddress),
+    );
+    return isTaken ? { ...request, record: { ...record, name: uniqueName(record.name, record.id) }, lost: [] } : request;
   }
 
   #decide(request: JoinRequest, isTrusted: boolean): JoinResponse {
@@ -118,7 +127,7 @@ export class JoinRequests implements PolledComponent {
         ? { kind: "wait", reason: this.#lostDisks.advice ?? NO_LEADER }
         : { kind: "redirect", address: leader.peerAddress };
     }
-    if (isNamesakeActive(raft, record)) return { kind: "wait", reason: `member ${record.name} is still responding` };
+    if (this.#isNamesakeActive(raft, record)) return { kind: "wait", reason: `member ${record.name} is still responding` };
     if (!listsReplacedDisks(raft.configuration, request))
       return { kind: "lost", lost: incarnationsByName(raft.configuration, record) };
     if (this.#requests.size < MEMBERS_MAX)
@@ -127,11 +136,22 @@ export class JoinRequests implements PolledComponent {
     return { kind: "wait" };
   }
 
-  /** A member that has just joined counts as alive even though it is not responding yet, so that its address stays reserved. */
   #validate(raft: Raft, applicant: JoinRequest): string | undefined {
+    return validateApplicant(raft, applicant, (id) => this.#isAlive(raft, id));
+  }
+
+  /** A member that has just joined counts as alive even though it is not responding yet, so that its address stays reserved. */
+  #isAlive(raft: Raft, member: MemberId): boolean {
     const now = this.#context.environment.clock.now();
     for (const [id, deadline] of this.#connectDeadlines) if (now > deadline) this.#connectDeadlines.delete(id);
-    return validateApplicant(raft, applicant, (id) => this.#connectDeadlines.has(id) || isMemberActive(raft, id));
+    return !this.#liveness.isDown(member) && (this.#connectDeadlines.has(member) || isMemberActive(raft, member));
+  }
+
+  /** Returns whether a member of this name is still responding. Replacing it would leave two processes running under one name. */
+  #isNamesakeActive(raft: Raft, record: MemberRecord): boolean {
+    return raft.configuration.members.some(
+      ({ id, name }) => name === record.name && isMemberActive(raft, id) && !this.#liveness.isDown(id),
+    );
   }
 
   isIdle(): boolean {
@@ -147,7 +167,7 @@ export class JoinRequests implements PolledComponent {
       // Another node may have taken the name or address since the request was validated.
       const hasConflict =
         this.#validate(raft, request) !== undefined ||
-        isNamesakeActive(raft, record) ||
+        this.#isNamesakeActive(raft, record) ||
         !listsReplacedDisks(raft.configuration, request);
       if (isDone || hasConflict) this.#requests.delete(id);
       else if (raft.ready && isConfigurationSettled(raft)) {
@@ -217,14 +237,6 @@ function findUnstartedMember({ members }: Configuration, { peerAddress }: Member
   return members.find((member) => member.incarnation === "" && endpointsOverlap(member.peerAddress, peerAddress));
 }
 
-/**
- * Returns whether a member of this name is still responding. Replacing it would leave two processes
- * running under one name.
- */
-function isNamesakeActive(raft: Raft, { name }: MemberRecord): boolean {
-  return raft.configuration.members.some((member) => member.name === name && isMemberActive(raft, member.id));
-}
-
 function reject(reason: string): JoinResponse {
   return { kind: "rejected", reason };
 }
@@ -238,7 +250,8 @@ function createJoinBase({ configuration }: Raft): SnapshotMeta {
   // Client addresses could make the response too large.
   const members = configuration.members.map((member) => ({ ...member, clientAddresses: [] }));
   const learners = members.map(({ id }) => id);
-  const base = { ...configuration, incoming: [], outgoing: [], learners, learnersNext: [], members };
+  const { tiebreaker: _, outgoingTiebreaker: __, ...rest } = configuration;
+  const base = { ...rest, incoming: [], outgoing: [], learners, learnersNext: [], members };
   return { lastIncludedIndex: 1, lastIncludedTerm: 1, clockMs: 0, configuration: base };
 }
 
@@ -250,131 +263,4 @@ export function joiningIdentity(
   const ids = { memberId: randomId(random), incarnation: randomId(random), clusterId: "" };
   const optional = { ...(state === undefined ? {} : { state }), ...(advertised === undefined ? {} : { advertised }) };
   return { ...ids, name, bootstrap: undefined, phase: "joining", initialBase: undefined, ...optional };
-}
-
-export type JoinedResponse = JoinResponse & { readonly kind: "joined" };
-
-/** Repeats the join request until the cluster admits this node. */
-export class Joiner {
-  readonly #context: NodeContext;
-  readonly #peerProblems: PeerProblems;
-  readonly #onJoined: (joined: JoinedResponse) => void;
-  #request: JoinRequest;
-  /** The members to contact, in rotation. */
-  readonly #addresses: readonly string[];
-  readonly #startedAt: number;
-  #attempts = 0;
-  #backoffMs = 0;
-  /** The leader's address, from a redirect. */
-  #leaderAddress: string | undefined;
-  #lastReason = "";
-  #timer: Timer | undefined;
-  #isClosed = false;
-
-  constructor(context: NodeContext, peerProblems: PeerProblems, onJoined: (joined: JoinedResponse) => void) {
-    this.#context = context;
-    this.#peerProblems = peerProblems;
-    this.#onJoined = onJoined;
-    const { identity, options } = context;
-    const { memberId: id, name, incarnation, state } = identity;
-    const peerAddress = options.peer?.advertise ?? "";
-    const record = { id, name, peerAddress, clientAddresses: [], incarnation, promotable: !options.staysLearner };
-    this.#request = {
-      record,
-      state,
-      replaces: options.replacesLostDisk,
-      lost: [],
-      featureLevel: FEATURE_LEVEL,
-      clusterId: options.discovered?.clusterId,
-    };
-    const otherAddresses = Object.entries(options.bootstrap ?? identity.bootstrap ?? {}).flatMap(([otherName, address]) =>
-      otherName === name ? [] : [address],
-    );
-    this.#addresses = [...(options.join.length > 0 ? options.join : otherAddresses), ...(identity.removedFrom ?? [])];
-    this.#startedAt = context.environment.clock.now();
-    this.#sendRequest();
-  }
-
-  close(): void {
-    this.#isClosed = true;
-    this.#timer?.cancel();
-  }
-
-  #sendRequest(): void {
-    const { transport, defer, environment, options } = this.#context;
-    const address = this.#leaderAddress ?? this.#addresses[this.#attempts++ % this.#addresses.length]!;
-    this.#leaderAddress = undefined;
-    const onResponse = (response: JoinResponse | undefined, problem: string): void =>
-      defer(() => this.#onResponse(address, response, problem));
-    transport?.sendRequest?.(address, encodeJoinRequest(this.#request)).then(
-      (bytes) => onResponse(decodeJoinResponse(bytes), "unrecognized response"),
-      (error: Error) => onResponse(undefined, error.message),
-    );
-    this.#timer = environment.clock.setTimer(options.heartbeatMs / 2, () => this.#followUp(address));
-  }
-
-  /**
-   * Repeats the request without waiting for the first response. With a distant leader, the change
-   * has often committed by the time this request arrives, which saves the round trips of a later
-   * connection.
-   */
-  #followUp(address: string): void {
-    const { transport, defer } = this.#context;
-    transport?.sendRequest?.(address, encodeJoinRequest(this.#request)).then(
-      (bytes) => {
-        const response = decodeJoinResponse(bytes);
-        if (response?.kind === "joined") defer(() => this.#onResponse(address, response, ""));
-      },
-      () => {}, // The first request reports problems.
-    );
-  }
-
-  #onResponse(address: string, response: JoinResponse | undefined, problem: string): void {
-    if (this.#isClosed) return;
-    const { environment, options } = this.#context;
-    const { heartbeatMs } = options;
-    this.#peerProblems.onJoinAttempt(address, response === undefined ? problem : undefined);
-    switch (response?.kind) {
-      case "joined":
-        this.close();
-        this.#onJoined(response);
-        return;
-      case "lost":
-        this.#request = { ...this.#request, lost: response.lost };
-        this.#leaderAddress = address;
-        return this.#retryIn(heartbeatMs / 10);
-      case "redirect":
-        this.#leaderAddress = response.address;
-        return this.#retryIn(heartbeatMs / 10);
-      case "wait":
-        // Stay quiet at first, because an election takes a moment.
-        if (response.reason !== undefined && environment.clock.now() > this.#startedAt + JOIN_REJECTED_RETRY_MS)
-          this.#logReason(address, response.reason);
-        return this.#retryIn(heartbeatMs);
-      case "rejected":
-        this.#logReason(address, response.reason);
-        return this.#retryIn(JOIN_REJECTED_RETRY_MS);
-      case undefined:
-        // Replicas start together, so the discovered member is often just about to listen.
-        this.#backoffMs =
-          options.discovered === undefined ? JOIN_RETRY_MS : nextBackoff(this.#backoffMs, heartbeatMs / 20, JOIN_RETRY_MS);
-        if (this.#backoffMs === JOIN_RETRY_MS) this.#logReason(address, problem);
-        this.#retryIn(this.#backoffMs);
-    }
-  }
-
-  #retryIn(delayMs: number): void {
-    this.#timer?.cancel();
-    this.#timer = this.#context.environment.clock.setTimer(delayMs, () => this.#sendRequest());
-  }
-
-  /** Logs why this node has not joined yet, if the reason has changed. */
-  #logReason(address: string, reason: string): void {
-    const { identity, log, wake } = this.#context;
-    if (reason === this.#lastReason) return;
-    this.#lastReason = reason;
-    const fields = { name: identity.name, contacted: address, reason };
-    log("warn", "this node has not joined its cluster yet", fields);
-    wake();
-  }
 }

@@ -2,6 +2,7 @@
 import type { MemberId } from "../../core/raft/configuration.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import { PROMOTION_LAG_ENTRIES_MAX } from "../limits.ts";
+import type { PeerLiveness } from "./peer-liveness.ts";
 
 /** Returns whether the member is the leader or has recently been heard from by it. */
 export function isMemberActive(raft: Raft, id: MemberId): boolean {
@@ -15,4 +16,9 @@ export function hasCaughtUp(raft: Raft, id: MemberId): boolean {
     progress.state === "replicate" &&
     progress.matchIndex + PROMOTION_LAG_ENTRIES_MAX >= raft.lastIndex
   );
+}
+
+/** Returns whether a learner is fit for automatic promotion. One that was demoted for a hung disk lacks that very entry. */
+export function isPromotable(raft: Raft, id: MemberId, liveness: PeerLiveness): boolean {
+  return hasCaughtUp(raft, id) && raft.progressOf(id)!.matchIndex >= raft.configurationIndex && !liveness.isDown(id);
 }

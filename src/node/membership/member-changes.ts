@@ -39,8 +39,11 @@ import {
   encodeChangeRejected,
   encodeRepaired,
 } from "../frames/member-frames.ts";
-import { hasCaughtUp, isMemberActive } from "./member-activity.ts";
-import { MEMBER_CHANGES_MAX, INTERNAL_CHANGE_RETRY_MS, AUTO_PROMOTE_VOTERS_MAX } from "../limits.ts";
+import type { LedgerLink } from "./ledger-link.ts";
+import { hasCaughtUp, isMemberActive, isPromotable } from "./member-activity.ts";
+import type { PeerLiveness } from "./peer-liveness.ts";
+import type { Probation } from "./probation.ts";
+import { MEMBER_CHANGES_MAX, INTERNAL_CHANGE_RETRY_MS } from "../limits.ts";
 
 /** An ID that no caller uses. */
 const INTERNAL_CALL: CallId = 0;
@@ -67,6 +70,8 @@ export class MemberChanges implements PolledComponent, PendingCalls {
   readonly #levels: FeatureLevels;
   readonly #livenessCheck: LivenessCheck;
   readonly #departures: Departures;
+  readonly #liveness: PeerLiveness;
+  readonly #probation: Probation;
   readonly #pending = new Map<CallId, PendingChange>();
   readonly #repair: (raft: Raft) => boolean;
   readonly #advertisedAddress: (id: MemberId) => string | undefined;
@@ -79,13 +84,18 @@ export class MemberChanges implements PolledComponent, PendingCalls {
     context: NodeContext,
     dependencies: {
       readonly levels: FeatureLevels;
+      readonly liveness: PeerLiveness;
+      readonly ledger: LedgerLink;
+      readonly probation: Probation;
       readonly repair: (raft: Raft) => boolean;
       readonly advertisedAddress: (id: MemberId) => string | undefined;
     },
   ) {
     this.#context = context;
     this.#livenessCheck = new LivenessCheck(context);
-    this.#departures = new Departures(context, this.#livenessCheck);
+    this.#departures = new Departures(context, this.#livenessCheck, dependencies.ledger);
+    this.#liveness = dependencies.liveness;
+    this.#probation = dependencies.probation;
     this.#levels = dependencies.levels;
     this.#repair = dependencies.repair;
     this.#advertisedAddress = dependencies.advertisedAddress;
@@ -123,12 +133,39 @@ export class MemberChanges implements PolledComponent, PendingCalls {
   }
 
   poll(raft: Raft, now: number): void {
-    if (raft.role === "leader") promoteLearners(raft, this.#livenessCheck);
+    if (raft.role === "leader") this.#promoteLearners(raft, now);
     for (const [call, pending] of this.#pending) {
       if (isConfigurationSettled(raft) && isFulfilled(raft.configuration, pending.change)) {
         this.#settle(call);
       } else if (now >= pending.resendAt && canSubmit(raft, pending.change)) this.#submit(call, pending, raft, now);
     }
+  }
+
+  /** Promotes the learners that probation.ts selects. One with the same name as a voter replaces that voter, whose disk was lost. */
+  #promoteLearners(raft: Raft, now: number): void {
+    const { learners, incoming, members } = raft.configuration;
+    if (learners.length === 0 || !raft.ready || !isConfigurationSettled(raft)) return;
+    const candidates: MemberId[] = [];
+    for (const { id: by, name, promotable, isAdded } of members) {
+      if (!learners.includes(by) || !isPromotable(raft, by, this.#liveness)) continue;
+      const replaced = members.find((member) => member.name === name && member.id !== by);
+      if (replaced === undefined) {
+        if (promotable && isAdded === true) return void proposeChange(raft, { what: "promote", id: by }, this.#livenessCheck);
+        if (promotable) candidates.push(by);
+      } else if (!isMemberActive(raft, replaced.id) || this.#liveness.isDown(replaced.id)) {
+        return void raft.proposeConfiguration(applyChange(raft.configuration, { what: "replace", id: replaced.id, by }));
+      } else if (this.#context.options.discovered !== undefined && hasCaughtUp(raft, replaced.id)) {
+        // The namesake was only silent. Discovery makes the newcomer join again, under a name of its own.
+        return void raft.proposeConfiguration(applyChange(raft.configuration, { what: "remove", id: by }));
+      }
+    }
+    const promoted = candidates.length === 0 ? [] : this.#probation.select(raft, candidates, now);
+    if (promoted.length === 0) return;
+    raft.proposeConfiguration({
+      voters: [...incoming, ...promoted],
+      learners: learners.filter((id) => !promoted.includes(id)),
+      members: members.map((member) => (promoted.includes(member.id) ? { ...member, promotable: false } : member)),
+    });
   }
 
   #submit(call: CallId, pending: PendingChange, raft: Raft, now: number): void {
@@ -382,39 +419,4 @@ function applyChange(
 /** Returns whether a new member is replacing a lost one. Until that completes, both have the same name. */
 export function isReplacing({ members }: Configuration): boolean {
   return members.some(({ name }, position) => name !== "" && members.findIndex((other) => other.name === name) < position);
-}
-
-/**
- * Promotes promotable learners that have caught up, provided that the resulting number of voters is
- * odd. An even number needs more acknowledgments and tolerates no more failures than one voter
- * fewer, so it arises only at an operator's request. A learner with the same name as a voter
- * replaces that voter, whose disk was lost.
- */
-function promoteLearners(raft: Raft, livenessCheck: LivenessCheck): void {
-  const { learners, incoming, members } = raft.configuration;
-  if (learners.length === 0 || !raft.ready || !isConfigurationSettled(raft)) return;
-  const candidates: MemberId[] = [];
-  for (const { id: by, name, promotable, isAdded } of members) {
-    if (!hasCaughtUp(raft, by) || !learners.includes(by)) continue;
-    const replaced = members.find((member) => member.name === name && member.id !== by);
-    if (replaced === undefined) {
-      if (promotable && isAdded === true) {
-        proposeChange(raft, { what: "promote", id: by }, livenessCheck);
-        return;
-      }
-      if (promotable) candidates.push(by);
-    } else if (!isMemberActive(raft, replaced.id)) {
-      raft.proposeConfiguration(applyChange(raft.configuration, { what: "replace", id: replaced.id, by }));
-      return;
-    }
-  }
-  let voterCount = Math.min(AUTO_PROMOTE_VOTERS_MAX, incoming.length + candidates.length);
-  if (voterCount % 2 === 0) voterCount--;
-  const promoted = candidates.slice(0, Math.max(0, voterCount - incoming.length));
-  if (promoted.length === 0) return;
-  raft.proposeConfiguration({
-    voters: [...incoming, ...promoted],
-    learners: learners.filter((id) => !promoted.includes(id)),
-    members: members.map((member) => (promoted.includes(member.id) ? { ...member, promotable: false } : member)),
-  });
 }

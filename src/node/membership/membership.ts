@@ -9,6 +9,7 @@ import type { Raft } from "../../core/raft/raft.ts";
 import type { RecoveredLog } from "../../core/raft/ready.ts";
 import type { Transport, TransportEvents } from "../../transport/transport.ts";
 import type { Call } from "../../protocol/call-table.ts";
+import type { Redundancy } from "../../protocol/ledger-messages.ts";
 import type { Identity, NodeContext } from "../context/node-context.ts";
 import type { FrameHandlers, NodeComponent } from "../context/node-component.ts";
 import { removedError, divergedError } from "../shutdown.ts";
@@ -31,6 +32,10 @@ import { encodeIdentity } from "./identity.ts";
 import { JoinRequests } from "./joining.ts";
 import { LaggingLearners } from "./lagging-learners.ts";
 import { PeerProblems } from "./peer-health.ts";
+import { LedgerLink } from "./ledger-link.ts";
+import { PeerLiveness } from "./peer-liveness.ts";
+import { Probation } from "./probation.ts";
+import { describeRedundancy } from "./redundancy.ts";
 import { LostDisks } from "./lost-disks.ts";
 import { MemberChanges } from "./member-changes.ts";
 import { announcePeerAddress } from "./peer-address-announcement.ts";
@@ -62,6 +67,8 @@ export class Membership {
   readonly peerProblems: PeerProblems;
   readonly levels: FeatureLevels;
   readonly laggingLearners: LaggingLearners;
+  readonly liveness: PeerLiveness = new PeerLiveness();
+  readonly ledger: LedgerLink;
   readonly frameHandlers: FrameHandlers;
   readonly #context: NodeContext;
   readonly #options: MembershipOptions;
@@ -71,6 +78,7 @@ export class Membership {
   readonly #changes: MemberChanges;
   readonly #joinRequests: JoinRequests;
   readonly #stray: StrayMember;
+  readonly #probation: Probation;
 
   constructor(context: NodeContext, options: MembershipOptions) {
     this.#context = context;
@@ -99,12 +107,18 @@ export class Membership {
       onChecked: (isConsistent) => this.#onCorruptionChecked(isConsistent),
       isReceiving: () => options.isReceivingSnapshot(),
     });
+    const { liveness } = this;
+    const ledger = (this.ledger = new LedgerLink(context, liveness));
+    this.#probation = new Probation(context, liveness, ledger);
     this.#changes = new MemberChanges(context, {
+      liveness,
+      ledger,
+      probation: this.#probation,
       levels: this.levels,
       repair: (raft) => this.#corruptionCheck.repair(raft),
       advertisedAddress: (id) => this.#admission.advertisedAddress(id),
     });
-    this.#joinRequests = new JoinRequests(context, lostDisks);
+    this.#joinRequests = new JoinRequests(context, lostDisks, liveness);
     this.laggingLearners = new LaggingLearners(context);
     this.addresses = new MemberAddresses(context);
     this.timeoutRecord = new TimeoutRecord(context, (identity) => this.#persist(identity));
@@ -114,9 +128,12 @@ export class Membership {
       this.timeoutRecord,
       this.formation,
       this.peerProblems,
+      ledger,
+      this.#probation,
+      // A dead voter is replaced before any other change, which would count on its vote.
+      new Autopilot(context, liveness, ledger),
       this.#changes,
       this.#joinRequests,
-      new Autopilot(context),
       zones,
       this.#stray,
       this.laggingLearners,
@@ -143,14 +160,33 @@ export class Membership {
     return this.#corruptionCheck.divergedMembers;
   }
 
+  /** Returns undefined before the node has joined its cluster. */
+  redundancy(): Redundancy | undefined {
+    const { raft } = this.#context;
+    return (
+      raft &&
+      describeRedundancy(this.#context, raft, { ledger: this.ledger, probation: this.#probation, liveness: this.liveness })
+    );
+  }
+
   /** Opens the peer listener. `events` receives the input of the node's loop. */
   openTransport(events: Pick<TransportEvents, "onFrame" | "onUp" | "onDown" | "onRedialFailed">): Promise<Transport> {
     return this.#context.environment.createTransport(() => this.#admission.hello(), {
-      ...events,
+      onFrame: events.onFrame,
       admit: (hello) => this.#admission.admit(hello),
       onUp: (peer, hello) => {
         this.peerProblems.onConnected(peer);
+        this.liveness.onConnected(peer, this.#context.environment.clock.now());
         events.onUp(peer, hello);
+      },
+      onDown: (peer, reason) => {
+        this.liveness.onDisconnected(peer);
+        events.onDown(peer, reason);
+      },
+      onRedialFailed: (peer) => {
+        this.liveness.onRedialFailed(peer);
+        this.ledger.recheck();
+        events.onRedialFailed?.(peer);
       },
       onProblem: (peer, problem) => this.peerProblems.onProblem(peer, problem),
       onRejected: (peer, reason) => this.#admission.onRejected(peer, reason),
@@ -179,6 +215,7 @@ export class Membership {
   onConfiguration(): void {
     this.#admission.setPeers();
     this.peerProblems.refresh();
+    if (this.#context.raft !== undefined) this.liveness.prune(this.#context.raft);
   }
 
   /** Called when a snapshot has replaced the state, which also repairs diverged data. */

@@ -16,7 +16,7 @@ import type { Random } from "../../host/random.ts";
 import type { SnapshotDescription } from "../../protocol/messages.ts";
 import type { Storage } from "../../storage/storage.ts";
 import { isSingleNodeList } from "./bootstrap-list.ts";
-import { createInitialBase } from "./bootstrap.ts";
+import { createInitialBase, withClusterLease } from "./bootstrap.ts";
 import { encodeIdentity, createIdentity } from "./identity.ts";
 import type { RestoredBackup } from "../context/node-context.ts";
 
@@ -38,6 +38,7 @@ export interface RestoredMemberOptions {
   readonly name: string;
   readonly bootstrap: Readonly<Record<string, string>> | undefined;
   readonly bumpRevision: number;
+  readonly needsClusterLease?: boolean;
   /** Yields to other work on this thread. Rejects to abort. */
   pause(): Promise<void>;
 }
@@ -74,7 +75,7 @@ export async function writeRestoredMember(options: RestoredMemberOptions): Promi
     incarnation,
     promotable: false,
   };
-  const initialBase = createInitialBase([record], restored);
+  const initialBase = withClusterLease(createInitialBase([record], restored), options.needsClusterLease === true);
   await storage.saveIdentity(
     encodeIdentity(isSingleNodeList(bootstrap) ? { ...identity, phase: "pending", initialBase } : identity),
   );

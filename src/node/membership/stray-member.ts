@@ -1,6 +1,6 @@
 /**
  * Reconnects a member that has no leader to a cluster whose members it may no longer know, because they
- * were all replaced while it was down. It asks the discovered addresses in turn. If it was removed, it stops.
+ * were all replaced while it was down. It asks the discovered addresses. If it was removed, it stops.
  * Otherwise the leader records its current address and dials it.
  *
  * One response proves a removal, because IDs are never reused: a committed configuration that is at least
@@ -11,8 +11,10 @@ import type { Raft } from "../../core/raft/raft.ts";
 import type { PolledComponent } from "../context/node-component.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import {
+  decodeLeaderQuery,
   decodeMembershipQuery,
   decodeMembershipResponse,
+  encodeLeaderResponse,
   encodeMembershipQuery,
   encodeMembershipResponse,
 } from "../frames/join-frames.ts";
@@ -25,7 +27,6 @@ export class StrayMember implements PolledComponent {
   readonly #context: NodeContext;
   readonly #onMoved: (raft: Raft, id: MemberId, peerAddress: string) => void;
   #dueAt = 0;
-  #attempts = 0;
 
   constructor(context: NodeContext, onMoved: (raft: Raft, id: MemberId, peerAddress: string) => void) {
     this.#context = context;
@@ -34,9 +35,12 @@ export class StrayMember implements PolledComponent {
 
   /** Returns undefined for any other kind of request. */
   handleRequest(bytes: Uint8Array, isTrusted: boolean): Uint8Array | undefined {
+    const { raft, identity, defer } = this.#context;
+    const sought = decodeLeaderQuery(bytes);
+    // A leader steps down without a quorum, and a follower forgets a leader that it does not hear from.
+    if (sought !== undefined) return encodeLeaderResponse(sought === identity.clusterId && raft?.leader !== undefined);
     const query = decodeMembershipQuery(bytes);
     if (query === undefined) return undefined;
-    const { raft, identity, defer } = this.#context;
     const { clusterId, memberId, joinedIndex, peerAddress } = query;
     // The earliest configurations in a joined member's log predate the one that its log started with.
     const knownFrom = Math.max(joinedIndex, identity.joinedIndex ?? 0);
@@ -61,9 +65,11 @@ export class StrayMember implements PolledComponent {
     const { identity, options, transport, defer } = this.#context;
     const { clusterId, memberId, joinedIndex = 0 } = identity;
     const query = encodeMembershipQuery({ clusterId, memberId, joinedIndex, peerAddress: options.peer!.advertise });
-    transport?.sendRequest?.(options.join[this.#attempts++ % options.join.length]!, query).then(
-      (bytes) => defer(() => (this.isRemoved ||= decodeMembershipResponse(bytes))),
-      () => {}, // Discovered addresses are often stale.
-    );
+    for (const address of options.join) {
+      transport?.sendRequest?.(address, query).then(
+        (bytes) => defer(() => (this.isRemoved ||= decodeMembershipResponse(bytes))),
+        () => {}, // Discovered addresses are often stale.
+      );
+    }
   }
 }

@@ -76,6 +76,8 @@ interface EndpointOptions {
 }
 
 export class SimNetwork {
+  /** The probability that the connections to a process that exits are reset. Otherwise its machine vanishes with it. */
+  resetOnExitRate = 0.7;
   readonly counts: NetworkCounts = { sent: 0, lost: 0, duplicated: 0, reordered: 0, resets: 0 };
   /** Called with every frame as it is sent, before any fault. The observer must not retain the frame. */
   observe: ((from: Hello, to: string, lane: Lane, frame: Uint8Array) => void) | undefined;
@@ -503,7 +505,7 @@ export class SimEndpoint implements Transport {
       if (connection.generation === generation)
         this.#dropAfter(
           connection,
-          this.#random.chance(0.7) ? SIM_RESET_DELAY_MS * this.#random.fraction() : SIM_SILENCE_MS,
+          this.#random.chance(this.#network.resetOnExitRate) ? SIM_RESET_DELAY_MS * this.#random.fraction() : SIM_SILENCE_MS,
           "gone",
         );
     });

@@ -65,7 +65,7 @@ const countedInElections = (ids: string): readonly Edit[] => [
   raft("election.ts", "!isVoter(state.configuration, from) || ", ""),
   raft(
     "election.ts",
-    "tallyVotes(state.configuration, ",
+    "tallyVotes(state.voters, ",
     `tallyVotes({ ...state.configuration, incoming: [...state.configuration.incoming, ...${ids}] }, `,
   ),
 ];

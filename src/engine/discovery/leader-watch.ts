@@ -1,0 +1,91 @@
+/**
+ * Watches a cluster in which this replica has no leader, and fences it if it has vanished and the options allow that
+ * (docs/decisions/131-fence-a-cluster-through-its-heartbeats.md). It compares no timestamps: silence is a heartbeat
+ * number that this process has seen unchanged, on its own monotonic clock.
+ */
+import type { LogRecord } from "../../client/settings.ts";
+import type { Clock } from "../../host/clock.ts";
+import { FENCE_LOCK_WAIT_MS, FENCE_SURVIVOR_WAIT_MS, LEADER_SILENCE_MS } from "../limits.ts";
+import type { Heartbeat, Ledger } from "./ledger.ts";
+
+export type ClusterPhase =
+  /** There is recent evidence of a leader, or the watch has only begun. */
+  | "running"
+  /** There is none, but only an operator may replace the cluster. */
+  | "vanished"
+  /** It has ended. Its survivors offer their copies, and its locks run out. */
+  | "fenced"
+  /** A successor may start. */
+  | "vacant";
+
+export interface LeaderWatchOptions {
+  readonly ledger: Ledger;
+  readonly clusterId: string;
+  readonly clock: Clock;
+  /** Returns whether this replica may end the cluster once it has vanished. */
+  mayFence(isLeased: boolean): boolean;
+  log(record: LogRecord): void;
+}
+
+export class LeaderWatch {
+  /** When a peer or a new heartbeat last showed a leader. */
+  evidenceAt: number = Number.NEGATIVE_INFINITY;
+  readonly #options: LeaderWatchOptions;
+  /** The newest heartbeat, or 0, and since when every look has found it. */
+  #seen: { readonly number: number; readonly since: number } | undefined;
+  #fence: { readonly seenAt: number; readonly waitMs: number } | undefined;
+
+  constructor(options: LeaderWatchOptions) {
+    this.#options = options;
+  }
+
+  /** The time since this replica saw the fence. */
+  get fencedMs(): number {
+    return this.#fence === undefined ? 0 : this.#options.clock.now() - this.#fence.seenAt;
+  }
+
+  onLeader(): void {
+    this.evidenceAt = this.#options.clock.now();
+  }
+
+  /** Rejects as the ledger does. */
+  async poll(): Promise<ClusterPhase> {
+    if (this.#fence !== undefined) return this.fencedMs < this.#fence.waitMs ? "fenced" : "vacant";
+    try {
+      return await this.#look();
+    } catch (error) {
+      // The leader may have been unable to reach the bucket too, and must get its chance afterward.
+      this.#seen = undefined;
+      throw error;
+    }
+  }
+
+  async #look(): Promise<ClusterPhase> {
+    const { ledger, clusterId, clock, log } = this.#options;
+    const startedAt = clock.now();
+    const newest = await this.#readNewest();
+    if (this.#fence !== undefined) return "fenced";
+    const { number = 0, isLeased = false } = newest ?? {};
+    if (this.#seen?.number !== number) {
+      if (this.#seen !== undefined) this.onLeader();
+      this.#seen = { number, since: clock.now() };
+    }
+    if (startedAt < Math.max(this.#seen.since, this.evidenceAt) + LEADER_SILENCE_MS) return "running";
+    if (!this.#options.mayFence(isLeased)) return "vanished";
+    const isCreated = await ledger.addHeartbeat(clusterId, { number: number + 1, term: "fence", isLeased });
+    // The fence counts only if it is the newest record.
+    await this.#readNewest();
+    if (this.#fence === undefined) return "running";
+    if (isCreated)
+      log({ level: "error", message: "fenced a cluster that has had no leader for too long", fields: { cluster: clusterId } });
+    return "fenced";
+  }
+
+  async #readNewest(): Promise<Heartbeat | undefined> {
+    const { ledger, clusterId, clock } = this.#options;
+    const newest = await ledger.readHeartbeat(clusterId, await ledger.listHeartbeats(clusterId));
+    if (newest?.term === "fence")
+      this.#fence = { seenAt: clock.now(), waitMs: newest.isLeased ? FENCE_LOCK_WAIT_MS : FENCE_SURVIVOR_WAIT_MS };
+    return newest;
+  }
+}

@@ -1,0 +1,239 @@
+/**
+ * Does in the ledger what a running node needs (node/membership/ledger-link.ts): it claims a pair's tiebreaker, records
+ * the leader's heartbeats, which also renew the cluster lease, and notices when the cluster has been fenced.
+ */
+import { EngineError, messageOf } from "../../errors.ts";
+import { type Clock, raceTimer } from "../../host/clock.ts";
+import { LogRateLimiter } from "../../host/log-rate-limiter.ts";
+import { Wakeup } from "../../host/wakeup.ts";
+import type { LedgerReport } from "../../protocol/ledger-messages.ts";
+import type { NodeStatus } from "../../protocol/messages.ts";
+import type { EngineInternals } from "../engine-internals.ts";
+import {
+  CLUSTER_LEASE_MS,
+  DISCOVERY_CHECK_MS,
+  DISCOVERY_POLL_MS_MAX,
+  DISCOVERY_POLL_MS_MIN,
+  HEARTBEAT_RECORD_INTERVAL_MS,
+  LEDGER_RETRY_MS,
+} from "../limits.ts";
+import { LeaderWatch } from "./leader-watch.ts";
+import type { Generation, Heartbeat, Ledger } from "./ledger.ts";
+
+export interface LedgerAgentOptions {
+  readonly ledger: Ledger;
+  readonly generation: Generation;
+  readonly recoversAutomatically: boolean;
+  /** Called, possibly several times, when the cluster has been fenced or has a successor. */
+  onEnded(): void;
+}
+
+export class LedgerAgent {
+  /** Changes if an operator records the cluster again in a bucket that was lost. */
+  generation: Generation;
+  readonly #options: LedgerAgentOptions;
+  readonly #internals: EngineInternals;
+  readonly #clock: Clock;
+  readonly #wakeups: Wakeup[] = [];
+  readonly #logLimiter = new LogRateLimiter();
+  /** Why each activity last failed. */
+  readonly #problems = new Map<string, string>();
+  #isStopped = false;
+  /** This replica's last heartbeat. */
+  #heartbeat: (Heartbeat & { readonly startedAt: number }) | undefined;
+  #watch: LeaderWatch | undefined;
+  #lookAt = 0;
+  #checkAt: number;
+
+  /** Starts at once, because a restarted member may need the ledger to become ready. */
+  constructor(internals: EngineInternals, options: LedgerAgentOptions) {
+    this.generation = options.generation;
+    this.#options = options;
+    this.#internals = internals;
+    this.#clock = internals.context.clock;
+    this.#checkAt = this.#clock.now() + DISCOVERY_CHECK_MS;
+    internals.status.onUpdate = () => this.#wakeups.forEach((wakeup) => wakeup.notify());
+    this.#reportState();
+    void this.#repeat("claim the tiebreaker", () => this.#claimTiebreaker());
+    void this.#repeat("record a heartbeat", () => this.#recordHeartbeat());
+    void this.#repeat("check the ledger", () => this.#check());
+  }
+
+  /** Starts watching for the loss of the quorum. Until the replica is ready, discovery does that. */
+  watchLeader(): void {
+    void this.#repeat("look for a leader", () => this.#lookForLeader());
+  }
+
+  stop(): void {
+    this.#isStopped = true;
+    for (const wakeup of this.#wakeups) wakeup.notify();
+  }
+
+  get #status(): NodeStatus {
+    return this.#internals.status.node;
+  }
+
+  /**
+   * Runs a step whenever the status changes or the delay that it returned has passed. A step that sends requests
+   * returns a promise. If that hangs, another attempt starts beside it, and whichever finishes has its effect.
+   */
+  async #repeat(action: string, step: () => number | Promise<void>): Promise<void> {
+    const wakeup = new Wakeup(this.#clock);
+    this.#wakeups.push(wakeup);
+    while (!this.#isStopped) {
+      const outcome = step();
+      if (typeof outcome === "number") {
+        if (outcome === Number.POSITIVE_INFINITY) this.#setProblem(action, undefined);
+        await wakeup.wait(outcome);
+        continue;
+      }
+      const attempt = outcome.then(
+        () => this.#setProblem(action, undefined),
+        (error: unknown) => this.#setProblem(action, messageOf(error)),
+      );
+      await raceTimer(this.#clock, LEDGER_RETRY_MS, attempt);
+      if (this.#problems.has(action)) await new Wakeup(this.#clock).wait(LEDGER_RETRY_MS);
+      // The node needs a moment to react, and its next status says whether there is more to do.
+      else await wakeup.wait(DISCOVERY_POLL_MS_MIN);
+    }
+  }
+
+  #claimTiebreaker(): number | Promise<void> {
+    const tiebreak = this.#status.ledgerRequests?.tiebreak;
+    if (tiebreak === undefined) return Number.POSITIVE_INFINITY;
+    return this.#options.ledger
+      .claimTiebreaker(this.generation.clusterId, tiebreak)
+      .then(() => this.#readWinner(tiebreak.tiebreaker));
+  }
+
+  /** A bucket that was emptied, or is not mounted, accepts a second winner. So one counts only if the ledger is still there afterward. */
+  async #readWinner(tiebreaker: string): Promise<void> {
+    const { ledger } = this.#options;
+    const winner = await ledger.readTiebreaker(this.generation.clusterId, tiebreaker);
+    if (winner === undefined || !(await this.#isCurrent()) || !tiebreaker.startsWith(ledger.idOf(this.generation))) return;
+    this.#report({ kind: "tiebreak", tiebreaker, winner });
+    if (this.#logLimiter.record(tiebreaker, this.#clock.now()) > 0)
+      this.#internals.status.log("warn", "the bucket has broken the tie between two voters; only the winner can continue alone", {
+        winner,
+      });
+  }
+
+  #recordHeartbeat(): number | Promise<void> {
+    const { role, term, ledgerRequests } = this.#status;
+    if (role !== "leader" || ledgerRequests === undefined) return Number.POSITIVE_INFINITY;
+    const { clusterLease, lacksClusterLease } = ledgerRequests;
+    // Undefined leaves the ledger's word as it is.
+    const isLeased = clusterLease === "unsettled" ? undefined : clusterLease === "needed" && this.#options.recoversAutomatically;
+    const last = this.#heartbeat;
+    const isRecorded = last?.term === term && !lacksClusterLease && (isLeased ?? last.isLeased) === last.isLeased;
+    const delayMs = isRecorded ? last.startedAt + HEARTBEAT_RECORD_INTERVAL_MS - this.#clock.now() : 0;
+    if (delayMs > 0) return delayMs;
+    return this.#addHeartbeat(term, isLeased, clusterLease !== "unneeded" || this.#options.recoversAutomatically);
+  }
+
+  async #addHeartbeat(term: number, isLeased: boolean | undefined, renewsLease: boolean): Promise<void> {
+    const { ledger, recoversAutomatically: wantsLease } = this.#options;
+    const { clusterId } = this.generation;
+    // A successor starts counting only when it sees this heartbeat, which is later than now.
+    const startedAt = this.#clock.now();
+    // Without a lease at stake, a leader saves the listing by continuing from its own last number.
+    const known = !renewsLease && this.#heartbeat?.term === term ? this.#heartbeat : undefined;
+    this.#heartbeat = undefined;
+    const stored = known === undefined ? await ledger.listHeartbeats(clusterId) : [known.number, known.number - 1];
+    const newest = known ?? (await ledger.readHeartbeat(clusterId, stored));
+    if (newest?.term === "fence") return this.#options.onEnded();
+    if (newest !== undefined && newest.term > term) return;
+    const heartbeat = { number: (newest?.number ?? 0) + 1, term, isLeased: isLeased ?? newest?.isLeased ?? false };
+    if (!(await ledger.addHeartbeat(clusterId, heartbeat))) return;
+    if (renewsLease) await this.#verifyLedger();
+    // The node may drop the lease on this record's word. If this process was paused, it has reused a deleted number.
+    if (renewsLease && !heartbeat.isLeased && (await ledger.listHeartbeats(clusterId))[0] !== heartbeat.number) return;
+    this.#heartbeat = { ...heartbeat, startedAt };
+    const leaseMs = renewsLease ? CLUSTER_LEASE_MS : 0;
+    this.#report({ kind: "heartbeat", term, startedAt, leaseMs, isLeased: heartbeat.isLeased, wantsLease });
+    // The previous one stays, so that a concurrent listing finds at least one. A leftover is harmless.
+    for (const number of stored.slice(1, 4)) if (number > 0) ledger.removeHeartbeat(clusterId, number).catch(() => {});
+  }
+
+  /** Also shows expired credentials before a failover needs them. */
+  #check(): number | Promise<void> {
+    const delayMs = this.#checkAt - this.#clock.now();
+    if (delayMs > 0) return delayMs;
+    this.#checkAt = this.#clock.now() + DISCOVERY_CHECK_MS;
+    const { role, ledgerRequests } = this.#status;
+    const tiebreaker = role === "leader" ? ledgerRequests?.openTiebreaker : undefined;
+    return this.#isCurrent().then((isCurrent) =>
+      isCurrent && tiebreaker !== undefined ? this.#readWinner(tiebreaker) : undefined,
+    );
+  }
+
+  /** Returns false if the cluster has a successor. Rejects like #verifyLedger(). */
+  async #isCurrent(): Promise<boolean> {
+    const [hasSuccessor] = await Promise.all([
+      this.#options.ledger.has(this.generation.number + 1, "claim"),
+      this.#verifyLedger(),
+    ]);
+    if (hasSuccessor) this.#options.onEnded();
+    return !hasSuccessor;
+  }
+
+  #lookForLeader(): number | Promise<void> {
+    const { ledger, recoversAutomatically } = this.#options;
+    if (this.#status.leader !== undefined) {
+      this.#watch = undefined;
+      return Number.POSITIVE_INFINITY;
+    }
+    const now = this.#clock.now();
+    if (this.#watch === undefined) {
+      this.#lookAt = now + DISCOVERY_POLL_MS_MAX;
+      this.#watch = new LeaderWatch({
+        ledger,
+        clusterId: this.generation.clusterId,
+        clock: this.#clock,
+        mayFence: (isLeased) => isLeased && recoversAutomatically && this.#status.leader === undefined,
+        log: ({ level, message, fields }) => this.#internals.status.log(level, message, fields),
+      });
+    }
+    if (now < this.#lookAt) return this.#lookAt - now;
+    this.#lookAt = now + DISCOVERY_POLL_MS_MAX;
+    return this.#watch.poll().then((phase) => (phase === "fenced" || phase === "vacant" ? this.#options.onEnded() : undefined));
+  }
+
+  /** Rejects unless the bucket has this cluster's claim. */
+  async #verifyLedger(): Promise<void> {
+    const { ledger } = this.#options;
+    const { number, nonce, clusterId } = this.generation;
+    const claim = await ledger
+      .readClaim(number)
+      .catch((error: unknown) => (EngineError.is(error, "CORRUPT") ? undefined : Promise.reject(error)));
+    if (claim?.nonce === nonce) return;
+    const newest = await ledger.readNewest();
+    if (newest?.clusterId !== clusterId)
+      throw new Error(
+        `${ledger.url} has no record of cluster ${clusterId}; check that it is mounted, and that no lifecycle rule deletes its objects`,
+      );
+    this.generation = newest;
+    this.#reportState();
+  }
+
+  #setProblem(action: string, problem: string | undefined): void {
+    if (this.#isStopped || problem === this.#problems.get(action)) return;
+    if (problem === undefined) this.#problems.delete(action);
+    else {
+      this.#problems.set(action, problem);
+      const times = this.#logLimiter.record(action, this.#clock.now());
+      if (times > 0) this.#internals.status.log("warn", `failed to ${action}`, { reason: problem, times });
+    }
+    this.#reportState();
+  }
+
+  #reportState(): void {
+    const { generation } = this;
+    const [problem] = this.#problems.values();
+    this.#report({ kind: "state", ledgerId: this.#options.ledger.idOf(generation), problem, recovery: generation.recovery });
+  }
+
+  #report(report: LedgerReport): void {
+    if (!this.#isStopped) this.#internals.context.calls.send({ kind: "ledgerReport", report });
+  }
+}

@@ -1,0 +1,46 @@
+/**
+ * What this member's connections say about its peers' processes, in any role. Raft notices only that a peer
+ * is silent, which takes an election timeout and starts over with each leader.
+ */
+import type { MemberId } from "../../core/raft/configuration.ts";
+import type { Raft } from "../../core/raft/raft.ts";
+
+/** One per node. */
+export class PeerLiveness {
+  /** Since when each connected peer has been responsive. */
+  readonly #upSince = new Map<MemberId, number>();
+  readonly #down = new Set<MemberId>();
+
+  onConnected(peer: MemberId, now: number): void {
+    this.#upSince.set(peer, now);
+    this.#down.delete(peer);
+  }
+
+  onDisconnected(peer: MemberId): void {
+    this.#upSince.delete(peer);
+  }
+
+  onRedialFailed(peer: MemberId): void {
+    this.#down.add(peer);
+  }
+
+  /** Records that a peer is connected but does not respond. */
+  onSilent(peer: MemberId, now: number): void {
+    if (this.#upSince.has(peer)) this.#upSince.set(peer, now);
+  }
+
+  /** Returns whether the peer's address has stopped accepting connections, which suggests that its process has exited. */
+  isDown(peer: MemberId): boolean {
+    return this.#down.has(peer);
+  }
+
+  /** Returns for how long the peer has been connected and responsive. */
+  uptimeMs(peer: MemberId, now: number): number {
+    return now - (this.#upSince.get(peer) ?? now);
+  }
+
+  /** Forgets former members. */
+  prune({ configuration: { members } }: Raft): void {
+    for (const peer of this.#down) if (members.every(({ id }) => id !== peer)) this.#down.delete(peer);
+  }
+}

@@ -1,0 +1,61 @@
+/**
+ * Decides when a voter of a pair gives up on its peer and claims the tiebreaker (core/raft/tiebreak.ts). A wrong
+ * suspicion is safe, but leaves writes on one disk until the peer votes again.
+ */
+import type { MemberId } from "../../core/raft/configuration.ts";
+import type { Raft } from "../../core/raft/raft.ts";
+import type { Tiebreak } from "../../core/raft/tiebreak.ts";
+import type { NodeContext } from "../context/node-context.ts";
+import { TIEBREAK_LEADERLESS_TIMEOUTS, TIEBREAK_STALL_TIMEOUTS } from "../limits.ts";
+import type { PeerLiveness } from "./peer-liveness.ts";
+
+export function hasTiebreaker({ configuration }: Raft): boolean {
+  return configuration.tiebreaker !== undefined || configuration.outgoingTiebreaker !== undefined;
+}
+
+/** One per node. */
+export class TiebreakDetector {
+  readonly #context: NodeContext;
+  readonly #liveness: PeerLiveness;
+  /** When each peer counts as silent. */
+  readonly #silentAt = new Map<MemberId, number>();
+  /** The commit index at which this leader has been waiting for others, and since when. */
+  #stall: { readonly index: number; readonly since: number } | undefined;
+
+  constructor(context: NodeContext, liveness: PeerLiveness) {
+    this.#context = context;
+    this.#liveness = liveness;
+  }
+
+  /** Called after Raft has processed a message from the peer. Without a leader, messages are rarer. */
+  onMessage(from: MemberId, raft: Raft, now: number): void {
+    const timeouts = raft.leader === undefined ? TIEBREAK_LEADERLESS_TIMEOUTS : 1;
+    this.#silentAt.set(from, now + timeouts * this.#context.options.electionTimeoutMs);
+  }
+
+  /** Returns the next claim that restores the quorum. */
+  check(raft: Raft, now: number): Tiebreak | undefined {
+    const { members } = raft.configuration;
+    for (const peer of this.#silentAt.keys())
+      if (!hasTiebreaker(raft) || members.every(({ id }) => id !== peer)) this.#silentAt.delete(peer);
+    if (!hasTiebreaker(raft)) return undefined;
+    for (const { id } of members) if (!this.#silentAt.has(id)) this.onMessage(id, raft, now);
+    const isStalled = this.#isStalled(raft, now);
+    const isAlive = (id: MemberId): boolean =>
+      id === raft.id ||
+      (!this.#liveness.isDown(id) &&
+        now < (this.#silentAt.get(id) ?? 0) &&
+        !(isStalled && (raft.progressOf(id)?.matchIndex ?? 0) <= raft.commitIndex));
+    // Followers do not hear from each other, so only the leader knows whether it has a quorum.
+    if (raft.role !== "leader" && raft.leader !== undefined && isAlive(raft.leader)) return undefined;
+    return raft.neededTiebreak(isAlive);
+  }
+
+  /** A peer whose disk hangs still responds to heartbeats, but nothing commits. */
+  #isStalled(raft: Raft, now: number): boolean {
+    const isWaiting = raft.role === "leader" && raft.persistedIndex > raft.commitIndex && !raft.lacksClusterLease;
+    if (!isWaiting) this.#stall = undefined;
+    else if (this.#stall?.index !== raft.commitIndex) this.#stall = { index: raft.commitIndex, since: now };
+    return now >= (this.#stall?.since ?? now) + TIEBREAK_STALL_TIMEOUTS * this.#context.options.electionTimeoutMs;
+  }
+}

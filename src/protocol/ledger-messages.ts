@@ -1,0 +1,59 @@
+/** What a node and its replica (engine/discovery) exchange about the ledger, which only the replica can reach. */
+import type { Tiebreak } from "../core/raft/tiebreak.ts";
+
+/** The part of a node's status that asks the replica to act. */
+export interface LedgerRequests {
+  /** The next claim that restores the quorum. */
+  readonly tiebreak: Tiebreak | undefined;
+  /** The pair's tiebreaker, unless it is known to be taken. A claim that timed out may still take it. */
+  readonly openTiebreaker: string | undefined;
+  /** Whether this leader and all later ones need the cluster lease. "unsettled" until that is committed in this term. */
+  readonly clusterLease: "needed" | "unneeded" | "unsettled";
+  /** Whether this leader cannot serve until its next heartbeat is recorded. */
+  readonly lacksClusterLease: boolean;
+}
+
+/** How a cluster replaced one that had vanished. Times are in milliseconds since the Unix epoch. */
+export interface Recovery {
+  readonly lostCluster: string;
+  /** Where the most recent copy was. */
+  readonly source: "backup" | "replica" | "none";
+  /** That copy's revision, and the time of its last write if known. Later writes are lost. */
+  readonly revision: number;
+  readonly lastWriteAtMs?: number | undefined;
+  readonly recoveredAtMs: number;
+}
+
+export type LedgerReport =
+  /** `problem` is why the last check of the ledger failed. */
+  | {
+      readonly kind: "state";
+      readonly ledgerId: string;
+      readonly problem: string | undefined;
+      readonly recovery: Recovery | undefined;
+    }
+  | ({ readonly kind: "tiebreak" } & Tiebreak)
+  | {
+      readonly kind: "heartbeat";
+      readonly term: number;
+      /** The cluster lease lasts for `leaseMs` from this time on the monotonic clock. */
+      readonly startedAt: number;
+      readonly leaseMs: number;
+      /** Whether the record allows automatic recovery, and whether this replica's options do. */
+      readonly isLeased: boolean;
+      readonly wantsLease: boolean;
+    };
+
+/** How well the cluster is protected against failures, as one member sees it. */
+export interface Redundancy {
+  /** The number of disks that a write is on when it is acknowledged. */
+  readonly copies: number;
+  /** How many voters can fail without stopping the cluster. */
+  readonly failuresTolerated: number;
+  readonly isDiscovered: boolean;
+  /** Learners that may not enlarge the quorum yet. */
+  readonly probation: readonly { readonly name: string; readonly remainingMs: number }[];
+  readonly ledgerProblem?: string | undefined;
+  readonly needsClusterLease: boolean;
+  readonly recovery?: (Recovery & { readonly ageMs: number }) | undefined;
+}

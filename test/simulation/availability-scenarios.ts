@@ -1,0 +1,476 @@
+/** Crashes, bad rollouts and pairs, none of which may need an operator. Each scenario rejects if a guarantee is violated. */
+import assert from "node:assert/strict";
+import { MEMBERS_MAX } from "../../src/core/limits.ts";
+import { DISK_DIRECTORY } from "../../src/testing/simulated/sim-disk.ts";
+import type { DeploymentOptions, SimDeployment, SimReplica } from "./discovery-deployment.ts";
+import { deploy as deployAnywhere, expectRoles, expectWaiting, withBucket } from "./discovery-scenarios.ts";
+import type { Scenarios } from "./scenario-tests.ts";
+
+/** A crash kills only the process, so its address refuses connections. */
+async function deploy(count: number, options: DeploymentOptions): Promise<SimDeployment> {
+  const deployment = await deployAnywhere(count, options);
+  deployment.network.resetOnExitRate = 1;
+  return deployment;
+}
+
+/** Waits until all of the replicas vote. */
+async function deployVoters(count: number, options: DeploymentOptions): Promise<SimDeployment> {
+  const deployment = await deploy(count, options);
+  await expectRoles(deployment, count, 0);
+  await deployment.scheduler.advance(deployment.random.between(1_000, 3_000));
+  return deployment;
+}
+
+function withRecovery(seed: number): DeploymentOptions {
+  return { ...withBucket(seed), ifQuorumLost: "recover" };
+}
+
+function followerOf(deployment: SimDeployment): SimReplica {
+  return deployment.running.find((replica) => replica !== deployment.leader)!;
+}
+
+/** Resolves with the result of a call, in virtual time. */
+async function call<T>(deployment: SimDeployment, { process }: SimReplica, request: () => Promise<T>): Promise<T> {
+  let result: Promise<T> | undefined;
+  process.deliver(() => {
+    const pending = request();
+    void Promise.allSettled([pending]).then(() => (result = pending));
+  });
+  await deployment.until("the call returns", () => result !== undefined);
+  return result!;
+}
+
+async function warningsOf(deployment: SimDeployment, replica: SimReplica): Promise<string> {
+  return (await call(deployment, replica, () => replica.engine!.maintenance.status())).warnings.join("\n");
+}
+
+async function expectWrite(deployment: SimDeployment, replica: SimReplica, withinMs: number): Promise<void> {
+  const { now } = deployment.scheduler;
+  await deployment.until(`${replica.name} writes`, () => replica.wroteAt >= now, withinMs);
+}
+
+async function startReady(deployment: SimDeployment, options?: Parameters<SimDeployment["start"]>[0]): Promise<SimReplica> {
+  const replica = deployment.start(options);
+  await deployment.until(`${replica.name} is ready`, () => replica.engine !== undefined, 3_000);
+  return replica;
+}
+
+/** Cuts the replicas off from all others, including later ones, and from the bucket. */
+function isolate(deployment: SimDeployment, replicas: readonly SimReplica[]): void {
+  const all = Array.from({ length: deployment.replicas.length + 10 }, (_, at) => `r${at + 1}`);
+  const names = replicas.map(({ name }) => name);
+  deployment.network.partition(all, [names, all.filter((name) => !names.includes(name))]);
+  for (const { process } of replicas) deployment.bucket.cutOff.add(process);
+}
+
+function split(deployment: SimDeployment): void {
+  const names = deployment.running.map(({ name }) => name);
+  deployment.network.partition(names, []);
+}
+
+const QUORUM: Scenarios = {
+  "replicas that never close are replaced one at a time, each as soon as the last is ready": async (seed) => {
+    for (const options of [withBucket(seed), { seed, discovery: "dns", hasBackup: false } as const]) {
+      const deployment = await deployVoters(3, options);
+      for (let old = 0; old < 6; old++) {
+        await startReady(deployment);
+        deployment.crash(deployment.replicas[old]!);
+        await deployment.scheduler.advance(1_000);
+      }
+      await deployment.settle();
+      assert.equal(deployment.clusters.length, 1);
+    }
+  },
+
+  "a silent voter loses its vote within ten election timeouts, and does not take it back": async (seed) => {
+    const deployment = await deployVoters(3, withBucket(seed));
+    const learner = await startReady(deployment);
+    const silent = deployment.random.shuffle(deployment.running.slice(0, 3))[0]!;
+    silent.process.pause();
+    await deployment.until(
+      "the learner votes",
+      () => learner.logs.some((line) => line.includes(`${learner.name} voter`)),
+      10_000,
+    );
+    silent.process.resume();
+    await deployment.scheduler.advance(15_000);
+    assert.ok(!(await expectRoles(deployment, 3, 1)).includes(silent.name));
+  },
+
+  "newcomers of a bad version do not take down the healthy replica": async (seed) => {
+    const deployment = await deploy(1, withBucket(seed));
+    const [old] = deployment.running;
+    for (let round = 0; round < 4; round++) {
+      const bad = [await startReady(deployment), await startReady(deployment)];
+      await deployment.scheduler.advance(deployment.random.between(500, 8_000));
+      const warnings = await warningsOf(deployment, old!);
+      for (const replica of bad) deployment.crash(replica);
+      await expectWrite(deployment, old!, 1_000);
+      assert.match(warnings, new RegExp(`learner ${bad[1]!.name} is on probation`));
+    }
+  },
+
+  "a replacement skips probation, but a crash loop does so only once": async (seed) => {
+    const deployment = await deployVoters(2, withBucket(seed));
+    const survivor = deployment.leader;
+    deployment.crash(followerOf(deployment));
+    const promoted: boolean[] = [];
+    for (let round = 0; round < 3; round++) {
+      await deployment.scheduler.advance(2_000);
+      const replica = await startReady(deployment);
+      await deployment.scheduler.advance(1_000);
+      promoted.push(replica.logs.some((line) => line.includes(`${replica.name} voter`)));
+      deployment.crash(replica);
+      await expectWrite(deployment, survivor, 1_000);
+    }
+    assert.deepEqual(promoted, [true, false, false], "the wrong replicas were promoted");
+  },
+
+  "a crash loop neither hides the leader nor fills the cluster": async (seed) => {
+    const deployment = await deploy(1, { ...withBucket(seed, false), maxRequestGapMs: 2_000 });
+    for (let round = 0; round < MEMBERS_MAX + 5; round++) {
+      const replica = await startReady(deployment, { name: `a${round}` });
+      await deployment.scheduler.advance(200);
+      deployment.crash(replica);
+    }
+    await deployment.settle();
+  },
+
+  "replicas that share a name all join, also after a restart": async (seed) => {
+    const deployment = await deploy(0, withBucket(seed));
+    const replicas = [1, 2, 3].map(() => deployment.start({ memberName: "app" }));
+    await deployment.settle();
+    assert.equal(new Set(await expectRoles(deployment, 3, 0)).size, 3);
+    const renamed = replicas.find(({ engine, raft }) =>
+      raft()!.configuration.members.some(({ id, name }) => id === engine!.memberId && name !== "app"),
+    )!;
+    deployment.crash(renamed);
+    await startReady(deployment, { memberName: "app", disk: renamed.disk, name: renamed.name });
+    await expectRoles(deployment, 3, 0);
+  },
+
+  "abandonCluster has no effect while the bucket shows a leader": async (seed) => {
+    const deployment = await deploy(1, withBucket(seed));
+    const added = deployment.start({ abandonCluster: deployment.clusters[0] });
+    split(deployment);
+    await expectHealthyCluster(deployment, added);
+  },
+
+  "abandonCluster has no effect while a peer shows a leader": async (seed) => {
+    const deployment = await deploy(1, withBucket(seed));
+    const [old] = deployment.running;
+    deployment.bucket.cutOff.add(old!.process);
+    // Its requests get responses, but it cannot join.
+    deployment.dropsJoinRequests = true;
+    await expectHealthyCluster(deployment, deployment.start({ abandonCluster: deployment.clusters[0] }));
+  },
+
+  "a leaderless survivor does not block abandonCluster": async (seed) => {
+    const deployment = await deployVoters(3, withBucket(seed));
+    const [voter, ...others] = deployment.running;
+    const survivors = [voter!, await startReady(deployment, { role: "learner" })];
+    for (const replica of others) deployment.crash(replica);
+    deployment.start({ abandonCluster: deployment.clusters[0] });
+    await deployment.until("the survivors have closed", () => survivors.every(({ process }) => !process.alive));
+    await deployment.settle();
+    assert.equal(deployment.clusters.length, 2);
+  },
+};
+
+async function expectHealthyCluster(deployment: SimDeployment, waiting: SimReplica): Promise<void> {
+  await deployment.scheduler.advance(60_000);
+  await expectWaiting(deployment, [waiting], /is running with a quorum/);
+  assert.doesNotMatch(waiting.logs.join("\n"), /abandonCluster/, "harmful advice");
+  await expectWrite(deployment, deployment.running[0]!, 1_000);
+}
+
+const PAIRS: Scenarios = {
+  "a pair survives the loss of either replica, with the survivor's lock and watch": async (seed) => {
+    for (const role of ["leader", "follower"]) {
+      const deployment = await deployVoters(2, withBucket(seed));
+      const [lost, survivor] =
+        role === "leader" ? [deployment.leader, followerOf(deployment)] : [followerOf(deployment), deployment.leader];
+      const engine = survivor.engine!;
+      const lock = await call(deployment, survivor, () => engine.lock("locks/held"));
+      const watched = new Set<string>();
+      const watch = async (): Promise<void> => {
+        for await (const batch of engine.watch({ prefix: "k/" }, { fromRevision: 1 }))
+          for (const event of batch.kind === "events" ? batch.events : []) if (event.kind === "put") watched.add(event.kv.key);
+      };
+      survivor.process.deliver(() => void watch());
+      assert.doesNotMatch(await warningsOf(deployment, survivor), /no failure is tolerated/);
+      deployment.crash(lost);
+      const { now } = deployment.scheduler;
+      await call(deployment, survivor, () => engine.put("pending", ""));
+      assert.ok(deployment.scheduler.now - now < 500, `the failover took ${deployment.scheduler.now - now} ms`);
+      await deployment.scheduler.advance(15_000);
+      assert.match(await warningsOf(deployment, survivor), /writes are on one disk only/);
+      assert.match(await call(deployment, survivor, () => engine.metrics()), /^d_engine_write_copies 1$/m);
+      const acknowledged = [...deployment.acknowledged.keys()];
+      await deployment.settle();
+      assert.ok(!lock.signal.aborted && acknowledged.every((key) => watched.has(key)));
+      // The loser returns with entries that the winner lacks, and then it is the winner's turn to fail.
+      const returned = await startReady(deployment, { disk: lost.disk });
+      await expectRoles(deployment, 2, 0);
+      await deployment.scheduler.advance(100);
+      deployment.crash(survivor);
+      await expectWrite(deployment, returned, 1_000);
+      await deployment.settle();
+    }
+  },
+
+  "a pair survives the loss of the bucket, and a replica can leave without it": async (seed) => {
+    const deployment = await deployVoters(2, withBucket(seed, false));
+    const [first, second] = deployment.running;
+    deployment.bucket.isDown = true;
+    await deployment.scheduler.advance(60_000);
+    assert.match(await warningsOf(deployment, first!), /no failure is tolerated[^]*the discovery bucket is failing/);
+    deployment.stop(second!);
+    await deployment.settle();
+    await expectWrite(deployment, first!, 1_000);
+  },
+
+  "only one side of a partitioned pair serves": async (seed) => {
+    const deployment = await deployVoters(2, withBucket(seed));
+    deployment.bucket.failureRate = seed % 2 === 0 ? 0.1 : 0;
+    for (let round = 0; round < 3; round++) {
+      split(deployment);
+      await deployment.scheduler.advance(20_000);
+      assert.equal(deployment.running.filter(({ wroteAt }) => wroteAt > deployment.scheduler.now - 2_000).length, 1);
+      deployment.network.heal();
+      await deployment.settle();
+      await expectRoles(deployment, 2, 0);
+    }
+  },
+
+  "a pair's winner honors the old leader's lease": async (seed) => {
+    const deployment = await deployVoters(2, { ...withBucket(seed), maxRequestGapMs: 12 });
+    const { leader } = deployment;
+    deployment.bucket.maxLatencyMs = 2;
+    deployment.bucket.cutOff.add(leader.process);
+    split(deployment);
+    // Both connections are refused at once, although the leader is running.
+    for (const { name: from } of deployment.running)
+      for (const { name: to } of deployment.running) deployment.network.reset(from, to);
+    await expectWrite(deployment, followerOf(deployment), 2_000);
+    await deployment.scheduler.advance(500);
+  },
+
+  "a claim that takes effect late does not lock out the other replica": async (seed) => {
+    const deployment = await deployVoters(2, withBucket(seed, false));
+    const { bucket, network, scheduler } = deployment;
+    Object.assign(bucket, { lateRate: 1, lateMs: [15_000, 20_000] });
+    split(deployment);
+    await scheduler.advance(4_000);
+    bucket.lateRate = 0;
+    bucket.isDown = true;
+    network.heal();
+    await deployment.settle();
+    bucket.isDown = false;
+    await scheduler.advance(40_000);
+    const [claim] = [...bucket.objects]
+      .filter(([name]) => name.includes("/tiebreakers/"))
+      .map(([, bytes]) => Buffer.from(bytes).toString());
+    const winner = deployment.running.find(({ engine }) => claim!.includes(engine!.memberId))!;
+    deployment.crash(winner);
+    await expectWrite(deployment, deployment.running[0]!, 1_000);
+    await deployment.settle();
+  },
+
+  "a pair waits for its winner, because only that disk has the last writes": async (seed) => {
+    const deployment = await deployVoters(2, withBucket(seed));
+    const [loser, winner] = deployment.running;
+    deployment.crash(loser!);
+    await deployment.scheduler.advance(3_000);
+    deployment.crash(winner!);
+    await expectWaiting(deployment, [deployment.start({ disk: loser!.disk })], /has no reachable leader/);
+    deployment.start({ disk: winner!.disk });
+    await deployment.settle();
+  },
+
+  "an emptied bucket does not elect a second winner, even once the cluster is recorded again": async (seed) => {
+    const deployment = await deployVoters(2, withBucket(seed, false));
+    const [loser, winner] = deployment.running;
+    isolate(deployment, [loser!]);
+    await expectWrite(deployment, winner!, 5_000);
+    deployment.bucket.objects.clear();
+    deployment.bucket.cutOff.clear();
+    await deployment.scheduler.advance(15_000);
+    deployment.crash(winner!);
+    await deployment.scheduler.advance(1_000);
+    const restarted = deployment.start({ disk: winner!.disk, name: winner!.name, abandonCluster: deployment.clusters[0] });
+    deployment.forgetAbandonment();
+    await deployment.until("the winner is back", () => restarted.engine !== undefined);
+    await deployment.scheduler.advance(25_000);
+    deployment.network.heal();
+    await deployment.settle();
+  },
+
+  "three voters of which one stays dead become a pair": async (seed) => {
+    const deployment = await deployVoters(3, withBucket(seed));
+    const [first, second, last] = deployment.random.shuffle(deployment.running);
+    deployment.crash(first!);
+    await deployment.scheduler.advance(1_000);
+    deployment.crash(second!);
+    await expectWrite(deployment, last!, 1_000);
+    await deployment.settle();
+  },
+
+  "a pair survives the loss of either replica at every moment of a membership change": async (seed) => {
+    for (let delayMs = 0; delayMs < 8; delayMs++) {
+      for (const role of ["leader", "follower"]) {
+        const deployment = await deployVoters(2, { ...withBucket(seed * 100 + delayMs, false), maxRequestGapMs: 600 });
+        const lost = role === "leader" ? deployment.leader : followerOf(deployment);
+        const { leader } = deployment;
+        await startReady(deployment);
+        await deployment.scheduler.run(() => leader.raft()!.configuration.outgoing.length > 0);
+        await deployment.scheduler.advance(delayMs);
+        deployment.crash(lost);
+        await deployment.settle();
+      }
+    }
+  },
+
+  "a partition during a membership change leaves one side serving": async (seed) => {
+    const deployment = await deployVoters(2, withBucket(seed, false));
+    const [leader, follower] = [deployment.leader, followerOf(deployment)];
+    const added = await startReady(deployment);
+    // The follower acknowledges the joint configuration, and never learns that the others have left it.
+    const isAcknowledged = (): boolean =>
+      leader.raft()!.configuration.incoming.length === 3 && leader.raft()!.configuration.outgoing.length === 0;
+    deployment.network.setLinkFaults(leader.name, follower.name, {
+      ...deployment.network.linkFaults(leader.name, follower.name),
+      delayMinMs: 5,
+      delayMaxMs: 5,
+    });
+    await deployment.scheduler.run(isAcknowledged);
+    deployment.network.partition([leader.name, follower.name, added.name], [[leader.name, added.name]]);
+    await deployment.scheduler.advance(10_000);
+    assert.ok(leader.wroteAt > follower.wroteAt + 5_000);
+    deployment.network.heal();
+    await deployment.settle();
+  },
+
+  "a pair goes on without a replica whose disk hangs": async (seed) => {
+    for (const role of ["leader", "follower"]) {
+      const deployment = await deployVoters(2, withBucket(seed));
+      const [slow, healthy] =
+        role === "leader" ? [deployment.leader, followerOf(deployment)] : [followerOf(deployment), deployment.leader];
+      slow.disk.hang();
+      await deployment.scheduler.advance(100);
+      await expectWrite(deployment, healthy, 10_000);
+      for (let second = 0; second < 30; second++) {
+        await deployment.scheduler.advance(1_000);
+        await expectWrite(deployment, healthy, 1_000);
+      }
+      slow.disk.release();
+      await deployment.settle();
+      await expectRoles(deployment, 2, 0);
+    }
+  },
+};
+
+const RECOVERY: Scenarios = {
+  "the only replica is killed at any age, and its replacement recovers from the backup": async (seed) => {
+    const deployment = await deploy(1, withRecovery(seed));
+    for (const ageMs of [5_000, 0, 100]) {
+      await deployment.scheduler.advance(ageMs);
+      deployment.crash(deployment.running[0]!);
+      const next = deployment.start();
+      await deployment.until("the replacement serves", () => next.engine !== undefined, 70_000);
+    }
+    await deployment.settle();
+    const [last] = deployment.running;
+    assert.match(
+      await warningsOf(deployment, last!),
+      /replaced the vanished cluster \w+ .* from the backup; any write after revision \d+ \(/,
+    );
+    assert.match(await call(deployment, last!, () => last!.engine!.metrics()), /^d_engine_recovery_timestamp_seconds 17/m);
+  },
+
+  "a survivor's copy is recovered, even if it loses its disk when it restarts": async (seed) => {
+    for (const isRunning of [true, false]) {
+      const deployment = await deployVoters(3, withRecovery(seed));
+      const survivor = deployment.leader;
+      // Only heartbeats still fit.
+      deployment.bucket.maxObjectBytes = 100;
+      await deployment.scheduler.advance(5_000);
+      for (const replica of deployment.running) if (replica !== survivor || !isRunning) deployment.crash(replica);
+      await deployment.scheduler.advance(100);
+      deployment.bucket.maxObjectBytes = Number.POSITIVE_INFINITY;
+      const written = Math.max(...deployment.acknowledged.values());
+      deployment.start();
+      if (!isRunning) deployment.start({ disk: survivor.disk });
+      await deployment.until("the survivor has stopped", () => !survivor.process.alive);
+      await deployment.settle();
+      const { recovery } = deployment.claims.at(-1)!;
+      assert.ok(recovery?.source === "replica" && recovery.revision >= written, "a more recent copy was ignored");
+      if (isRunning) await startReady(deployment, { disk: survivor.disk });
+      assert.ok(survivor.disk.fileSystem.exists(`${DISK_DIRECTORY}/abandoned-${survivor.engine!.memberId}/identity`));
+    }
+  },
+
+  "an isolated cluster stops, and its locks expire, before its successor starts": async (seed) => {
+    for (const count of [1, 3]) {
+      const deployment = await deployVoters(count, withRecovery(seed));
+      const old = deployment.running;
+      isolate(deployment, old);
+      const next = deployment.start();
+      // The backup never learns of this lock.
+      deployment.competeForLock(old[0]!, { ttlMs: 30_000, holdMs: 600_000 });
+      await deployment.until("the successor serves", () => next.engine !== undefined);
+      deployment.competeForLock(next, { ttlMs: 30_000, holdMs: 600_000 });
+      await deployment.scheduler.advance(5_000);
+      deployment.network.heal();
+      deployment.bucket.cutOff.clear();
+      await deployment.until("the old cluster has closed", () => old.every(({ process }) => !process.alive));
+      await deployment.settle();
+    }
+  },
+
+  "a bucket outage stops a cluster that recovers automatically, and loses nothing": async (seed) => {
+    const deployment = await deployVoters(2, withRecovery(seed));
+    deployment.bucket.isDown = true;
+    await deployment.scheduler.advance(15_000);
+    await expectWrite(deployment, deployment.running[0]!, 1_000);
+    deployment.start();
+    await deployment.scheduler.advance(60_000);
+    assert.ok(deployment.running.every(({ wroteAt }) => wroteAt < deployment.scheduler.now - 40_000));
+    deployment.bucket.isDown = false;
+    await deployment.settle();
+    assert.equal(deployment.clusters.length, 1);
+  },
+
+  "a leader that cannot reach the bucket makes way for one that can": async (seed) => {
+    const deployment = await deployVoters(3, withRecovery(seed));
+    deployment.bucket.cutOff.add(deployment.leader.process);
+    await deployment.scheduler.advance(90_000);
+    await deployment.settle();
+    assert.equal(deployment.claims.length, 1);
+  },
+
+  "only a cluster that has enforced the lease is replaced, and a rollout turns that on and off": async (seed) => {
+    for (const settings of [["wait"], ["wait", "recover"], ["recover", "wait"]] as const) {
+      const deployment = await deploy(0, settings.at(-1) === "recover" ? withRecovery(seed) : withBucket(seed));
+      for (const ifQuorumLost of settings) {
+        const old = deployment.running;
+        await startReady(deployment, { ifQuorumLost });
+        for (const replica of old) deployment.stop(replica);
+        await deployment.settle();
+        await deployment.scheduler.advance(2_000);
+      }
+      const [old] = deployment.running;
+      isolate(deployment, [old!]);
+      const next = deployment.start({ ifQuorumLost: "recover" });
+      await deployment.scheduler.advance(80_000);
+      assert.equal(next.engine !== undefined, settings.at(-1) === "recover", `wrong outcome after ${settings.join(", ")}`);
+      if (next.engine === undefined) await expectWrite(deployment, old!, 1_000);
+    }
+  },
+};
+
+export const SCENARIOS: Scenarios = { ...QUORUM, ...PAIRS, ...RECOVERY };
+
+export function simulate(scenario: string, seed: number): Promise<void> {
+  return SCENARIOS[scenario]!(seed);
+}

@@ -1,0 +1,119 @@
+/** Unattended operation in the simulator, and the mutants that its checks must detect. */
+import { SCENARIOS } from "./availability-scenarios.ts";
+import { testMutants, testScenarios } from "./scenario-tests.ts";
+
+const AGENT = "engine/discovery/ledger-agent.ts";
+const WATCH = "engine/discovery/leader-watch.ts";
+const AUTOPILOT = "node/membership/autopilot.ts";
+const PROBATION = "node/membership/probation.ts";
+const SPLIT_BRAIN = /issued twice|was lost/;
+
+testScenarios(SCENARIOS);
+
+testMutants("test/simulation/availability-scenarios.ts", SCENARIOS, [
+  [
+    "a voter that refuses connections keeps its vote",
+    "replicas that never close",
+    /no progress/,
+    [AUTOPILOT, "Number.isFinite(replaceAfterMs) && this.#liveness.isDown(id)", "false"],
+  ],
+  ["newcomers vote at once", "newcomers of a bad version", /no progress/, [PROBATION, "newcomers === 0 ||", "true ||"]],
+  ["a replacement waits for its probation", "a replacement skips", /wrong replicas/, [PROBATION, " || fillsVacancy", ""]],
+  [
+    "an unproven voter leaves a vacancy",
+    "a replacement skips",
+    /wrong replicas/,
+    [PROBATION, "return now < (this.#unproven.get(id) ?? 0);", "return false;"],
+  ],
+  [
+    "heartbeats are no evidence of a leader",
+    "abandonCluster has no effect while the bucket",
+    /started although|did not match/,
+    [WATCH, "this.#seen?.number !== number", "this.#seen === undefined"],
+  ],
+  [
+    "peers are no evidence of a leader",
+    "abandonCluster has no effect while a peer",
+    /started although/,
+    ["engine/discovery/cluster-discovery.ts", "decodeLeaderResponse(response) &&", "false &&"],
+  ],
+  [
+    "a learner vouches for a dead leader",
+    "a leaderless survivor",
+    /no progress/,
+    ["core/raft/election.ts", 'state.role === "follower" && !mayCampaign(state)', "false"],
+  ],
+  [
+    "a claimant does not read the winner back",
+    "only one side of a partitioned pair",
+    SPLIT_BRAIN,
+    [AGENT, 'kind: "tiebreak", tiebreaker, winner }', 'kind: "tiebreak", tiebreaker, winner: this.#status.memberId }'],
+  ],
+  [
+    "the winner campaigns before its promise has expired",
+    "a pair's winner honors",
+    /stale read/,
+    ["core/raft/tiebreak.ts", "Math.max(state.now, state.election.promisedUntil)", "(state.election.promisedUntil = state.now)"],
+  ],
+  [
+    "a winner ignores the other half of a joint configuration",
+    "a partition during a membership change",
+    SPLIT_BRAIN,
+    [
+      "core/raft/tiebreak-state.ts",
+      "  const reduce =",
+      "  if (winners.get(outgoingTiebreaker!) === self) return { incoming: [self], outgoing: [] };\n  const reduce =",
+    ],
+  ],
+  [
+    "the leader does not look for late claims",
+    "a claim that takes effect late",
+    /no progress/,
+    [AGENT, 'role === "leader" ? ledgerRequests?.openTiebreaker : undefined', "undefined"],
+  ],
+  ["a winner counts in an emptied bucket", "an emptied bucket", SPLIT_BRAIN, [AGENT, "!(await this.#isCurrent()) ||", ""]],
+  [
+    "a tiebreaker is not bound to its ledger",
+    "an emptied bucket",
+    SPLIT_BRAIN,
+    ["engine/discovery/ledger.ts", "${nonce} ${location}", "${location}"],
+  ],
+  [
+    "a hung disk is not a lost peer",
+    "a pair goes on without a replica whose disk hangs",
+    /no progress/,
+    ["node/membership/tiebreak-detector.ts", "this.#isStalled(raft, now);", "false;"],
+  ],
+  [
+    "the cluster lease is not enforced",
+    "an isolated cluster stops",
+    /two clusters|two holders/,
+    ["core/raft/state.ts", "this.configurations.latest.needsClusterLease === true", "false"],
+  ],
+  [
+    "the successor does not wait for old locks",
+    "an isolated cluster stops",
+    /two holders/,
+    [WATCH, "newest.isLeased ? FENCE_LOCK_WAIT_MS : FENCE_SURVIVOR_WAIT_MS", "FENCE_SURVIVOR_WAIT_MS"],
+  ],
+  [
+    "a cluster without the lease is replaced",
+    "only a cluster that has enforced",
+    /two clusters|was lost/,
+    ["engine/discovery/cluster-discovery.ts", "isLeased && discovery.recoversAutomatically", "discovery.recoversAutomatically"],
+  ],
+  [
+    "the lease is dropped while the bucket still promises it",
+    "only a cluster that has enforced",
+    /two clusters|was lost/,
+    [AGENT, "isLeased: isLeased ?? newest?.isLeased ?? false", "isLeased: isLeased || newest?.isLeased === true"],
+    ["node/membership/ledger-link.ts", " && (wantsLease || !isLeased)", ""],
+  ],
+  ["a bucket outage counts as silence", "a bucket outage stops", /Expected values/, [WATCH, "this.#seen = undefined;", ""]],
+  [
+    "the successor ignores the survivors' copies",
+    "a survivor's copy",
+    /more recent copy was ignored/,
+    ["engine/discovery/surviving-copy.ts", "if (!isNewer)", "if (true)"],
+  ],
+]);
