@@ -25,9 +25,13 @@ export function invokeCallback(callback: () => unknown, onError: (error: unknown
   new Promise((resolve) => resolve(callback())).catch(onError);
 }
 
-/** Returns whether the error merely propagates the signal's abort, as fetch() and timers do. */
+/** Returns whether the error merely propagates the signal's abort, as fetch() and timers do. Never throws. */
 export function isCausedByAbort(reason: EngineError | undefined, error: unknown): boolean {
   if (reason === undefined) return false;
   const thrown = error as Partial<Error> | null | undefined;
-  return error === reason || (thrown?.name === "AbortError" && thrown.cause === reason);
+  try {
+    return error === reason || (thrown?.name === "AbortError" && thrown.cause === reason);
+  } catch {
+    return false; // A getter or a proxy threw.
+  }
 }

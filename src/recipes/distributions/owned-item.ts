@@ -43,7 +43,8 @@ export class OwnedItem implements RunHolder {
     this.item = item;
     this.#key = key;
     this.token = token;
-    const report = (error: unknown): void => host.report(error, error === host.lost.reason ? undefined : item);
+    const report = (error: unknown): void =>
+      host.report(error, host.lost.isCancelled() && error === host.lost.reason ? undefined : item);
     this.#group = new RunGroup({ holder: this, supervisor: host.supervisor, report });
     this.cancellation.onCancel(this.cancellation.cancelWith(host.lost));
     this.cancellation.onCancel(this.#group.cancellation.cancelWith(host.ended));

@@ -101,6 +101,27 @@ test("every recipe passes its errors to onError, and without one logs each disti
   }
 });
 
+test("a function that rejects without a reason is reported", async (context) => {
+  const cluster = await openCluster(context);
+  for (const [kind, start] of Object.entries(RECIPES)) {
+    const errors: unknown[] = [];
+    const client = cluster.engine("n1").namespace(`${kind}/`);
+    const work = await start(client, { onError: (error) => errors.push(error) }, () => Promise.reject());
+    await until(cluster, () => errors.length >= 2);
+    await work.close();
+  }
+});
+
+test("if onError throws, its error and the original one are logged", async (context) => {
+  const cluster = await openCluster(context);
+  const logged: string[] = [];
+  const client = await cluster.connect({ log: ({ level, message }) => level === "error" && logged.push(message) });
+  const onError = (): Promise<never> => Promise.reject(new Error("no tracker"));
+  client.singleton("w", { onError }, () => Promise.reject(new Error("no table")));
+  await cluster.clock.advance(5_000);
+  assert.deepEqual(logged, ["singleton w failed: no table", "singleton w failed: onError threw, caused by no tracker"]);
+});
+
 test("a short outage is not reported, and a long one is", async (context) => {
   const cluster = await openCluster(context);
   const client = await cluster.connect();
@@ -203,7 +224,9 @@ test("an error that a function throws after its signal has aborted is reported",
     const work = await start(cluster.engine("n1").namespace(`${kind}/`), options, async (signal) => {
       hasStarted = true;
       await untilAborted(signal);
-      throw Object.assign(new Error("rollback failed"), { code: "ROLLBACK" });
+      // Not even an error whose properties cannot be read may escape.
+      const error = Object.assign(new Error("rollback failed"), { code: "ROLLBACK" });
+      throw Object.defineProperty(error, "name", { get: () => assert.fail() });
     });
     await until(cluster, () => hasStarted);
     await work.close({ graceMs: 0 });

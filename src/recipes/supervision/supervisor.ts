@@ -144,8 +144,13 @@ export abstract class Supervisor implements BackgroundWork {
     const { clock, log } = this.scope.host;
     const write = (thrown: unknown): void => (this.#failureLog ??= new FailureLog(clock, log)).write(thrown, context);
     const onError = this.#onError;
-    if (onError === undefined) write(error);
-    else invokeCallback(() => onError(error, context), write);
+    if (onError === undefined) return write(error);
+    const writeBoth = (cause: unknown): void => {
+      write(error);
+      // Rethrowing the error is no second failure.
+      if (cause !== error) write(new Error("onError threw", { cause }));
+    };
+    invokeCallback(() => onError(error, context), writeBoth);
   }
 
   async #supervise(): Promise<void> {
