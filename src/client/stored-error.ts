@@ -8,7 +8,7 @@ export interface StoredError {
   readonly message: string;
   readonly code?: string | number | undefined;
   readonly cause?: StoredError | undefined;
-  /** The errors of an AggregateError. */
+  /** The errors of an AggregateError or a SuppressedError. */
   readonly errors?: readonly StoredError[] | undefined;
 }
 

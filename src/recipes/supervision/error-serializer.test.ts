@@ -36,6 +36,12 @@ test("any thrown value gets a message, within a bounded size", () => {
   cyclic.cause = cyclic;
   const { proxy, revoke } = Proxy.revocable({}, {});
   revoke();
+  // What `await using` throws if disposal fails too. Node.js 20 lacks the class.
+  const suppressed = Object.defineProperties(new Error("SuppressedError"), {
+    name: { value: "SuppressedError" },
+    error: { value: new RangeError("close failed") },
+    suppressed: { value: new Error("query failed") },
+  });
   for (const [thrown, description] of [
     ["plain text", "plain text"],
     [undefined, "undefined"],
@@ -45,6 +51,8 @@ test("any thrown value gets a message, within a bounded size", () => {
     [{ status: 500, retries: 2n }, "{ status: 500, retries: '2n' }"],
     [runInNewContext("new TypeError('another realm')") as unknown, "TypeError: another realm"],
     [cyclic, "cycle, caused by [Circular]"],
+    [new Map([["status", 500]]), "Map(1) { 'status' => 500 }"],
+    [suppressed, "SuppressedError [RangeError: close failed; query failed]"],
     [proxy, "the thrown value cannot be serialized"],
   ])
     assert.equal(describeStoredError(toStoredError(thrown)), description);

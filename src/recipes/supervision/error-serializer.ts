@@ -14,10 +14,18 @@ interface Budget {
 export function toStoredError(thrown: unknown): StoredError {
   try {
     if (typeof thrown !== "object" || thrown === null) return parseStoredError(thrown);
-    return parseStoredError(serializeError(thrown, { maxDepth: STORED_ERROR.maxDepth, useToJSON: false }));
+    const fields = serializeError(withSuppressedErrors(thrown), { maxDepth: STORED_ERROR.maxDepth, useToJSON: false });
+    // A Map or a Response has no fields. Custom inspection is off, because it would print the latter's cookies.
+    return parseStoredError(Object.keys(fields).length > 0 ? fields : inspect(thrown, { depth: 0, customInspect: false }));
   } catch {
     return { name: "Error", message: "the thrown value cannot be serialized" };
   }
+}
+
+/** `using` throws a SuppressedError if both a block and its disposal fail. The library drops both of those errors. */
+function withSuppressedErrors(thrown: object): object {
+  const { name, message, error, suppressed } = thrown as Record<string, unknown>;
+  return name === "SuppressedError" ? { name, message, errors: [error, suppressed] } : thrown;
 }
 
 /** Applies the same limits to a value that was read from the store, where a user can have written anything. */
