@@ -84,7 +84,7 @@ function createRecipes(scope: Scope): Recipes {
     distribute: (name: string, items: readonly string[], ...rest: CallbackLast<DistributeOptions, ItemHandler>) =>
       new ItemDistributor(scope, name, items, ...withOptions(rest)),
     distribution: (name) => new ItemSet(scope, name),
-    queue: (name, options) => new JobQueue(scope, name, options) as never,
+    queue: (name, ...rest) => new JobQueue(scope, name, optionsOrCallback(rest)) as never,
     rateLimiter: (name, options) => new WindowLimiter(scope, name, options),
     register: (key, value, options) => registerKey(scope, key, value, options),
   };

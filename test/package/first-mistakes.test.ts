@@ -22,6 +22,15 @@ test("a project's own directory is rejected as dataDir, and left untouched", asy
   assert.deepEqual(readdirSync(dataDir), ["package.json"]);
 });
 
+test("a queue rejects a handler that is passed to anything but work()", async () => {
+  await using engine = await Engine.open({ dataDir: "memory:" });
+  const handler = (): void => {};
+  const expected = { code: "INVALID_ARGUMENT", message: /got a function/ };
+  assert.throws(() => Reflect.apply(engine.queue, engine, ["q", {}, handler]), expected);
+  assert.throws(() => engine.queue("q").schedule("s", "* * * * *", handler), expected);
+  await assert.rejects(engine.queue("q").add(handler), expected);
+});
+
 test("the storage functions reject a misspelled option", async () => {
   const options = { segmentSize: 1, directory: temporaryDirectory(), unsafeNoFsync: true, thread: "inline" } as const;
   await assert.rejects(openDiskStorage(options), /unknown option segmentSize/);

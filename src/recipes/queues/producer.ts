@@ -181,6 +181,9 @@ export class Producer {
 }
 
 function toJson(data: unknown, key: string): string | undefined {
+  // JSON.stringify() would drop it silently.
+  if (typeof data === "function")
+    throw invalidArgument("data", "must be a JSON value, got a function; pass a handler to work() instead");
   try {
     return JSON.stringify(data);
   } catch (error) {
