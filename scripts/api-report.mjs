@@ -54,6 +54,7 @@ function parseModule(file) {
 /** Returns the naming convention that a property breaks, if any. */
 function brokenConvention(name, type) {
   if (/[a-z](Max|Min)$/.test(name)) return "a limit is named maxX or minX";
+  if (/^(what|of|at)$/.test(name)) return "a field is named with a noun";
   if (/^on[A-Z]/.test(name) && !type.includes("=>")) return "onX is a callback; a policy is named ifX";
   if (/(^at|At)Ms$/.test(name)) return "an instant is a Date named xAt";
   if (name.endsWith("At") && !/\bDate\b/.test(type)) return "xAt is a Date";

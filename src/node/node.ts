@@ -222,8 +222,8 @@ export class Node {
   async #start(log: RecoveredLog | undefined): Promise<void> {
     const { options, storage } = this.#context;
     this.#iterationNow = this.#environment.clock.now();
-    for (const { of, ...fields } of storage.recovered.discarded ?? []) {
-      const message = `discarded a torn write at the end of the ${of}; no acknowledged write depends on it`;
+    for (const { kind, ...fields } of storage.recovered.discarded ?? []) {
+      const message = `discarded a torn write at the end of the ${kind}; no acknowledged write depends on it`;
       this.#context.log("warn", message, fields);
     }
     if (storage.hasFallbackLock === true) {

@@ -38,7 +38,7 @@ export function isNoSpace(error: unknown): error is FileError {
 
 /** A torn write that recovery dropped from the end of a file. It was never acknowledged. */
 export interface DiscardedTail {
-  readonly of: "log" | "store";
+  readonly kind: "log" | "store";
   readonly path: string;
   readonly offset: number;
   readonly bytes: number;

@@ -31,7 +31,14 @@ test("the API check fails on a changed type or a broken convention, but not on c
   assert.equal(checkApiReport(root).passed, false);
   assert.match(checkApiReport(root).output, /^- +maxBytes: number;\n\+ +maxBytes: string;\n.*npm run api$/);
 
-  for (const member of ["bytesMax: number", 'onGap: "reset"', "addedAt: number", "addedAtMs: number", "since: Date"]) {
+  for (const member of [
+    "bytesMax: number",
+    'onGap: "reset"',
+    "addedAt: number",
+    "addedAtMs: number",
+    "since: Date",
+    "of: string",
+  ]) {
     declare(member);
     writeApiReport(root);
     assert.equal(checkApiReport(root).passed, false, member);

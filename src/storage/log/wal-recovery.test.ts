@@ -178,7 +178,7 @@ describe("a torn log tail", () => {
           formatEntries(isComplete ? [...synced, unsynced] : synced),
           `${survivorMask}`,
         );
-        const reported = storage.recovered.discarded!.map(({ of, bytes }) => [of, bytes]);
+        const reported = storage.recovered.discarded!.map(({ kind, bytes }) => [kind, bytes]);
         assert.deepEqual(
           reported,
           isComplete || survivorMask === 0 ? [] : [["log", (32 - Math.clz32(survivorMask)) * SECTOR_BYTES]],

@@ -192,7 +192,7 @@ export function recoverLog(
   if (superseded.length > 0) fileSystem.syncDirectory(directory);
   for (const number of superseded) fileSystem.remove(segmentPath(directory, number));
   const old = segments[segments.length - 1]!;
-  if (tornBytes > 0) request.onDiscarded?.({ of: "log", path: old.path, offset: old.usedBytes, bytes: tornBytes });
+  if (tornBytes > 0) request.onDiscarded?.({ kind: "log", path: old.path, offset: old.usedBytes, bytes: tornBytes });
   let spareBytes = reusableSpareBytes(options);
   const { segment, copied, ...remaining } = rewriteTail(options, {
     old,

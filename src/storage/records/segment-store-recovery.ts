@@ -136,7 +136,7 @@ function createContinuationSegment(options: SegmentStoreOptions, opened: OpenedS
   });
   segment.file?.close();
   const bytes = reader.fileBytes - tail.usedBytes;
-  if (bytes > 0) options.onDiscarded?.({ of: "store", path: reader.path, offset: tail.usedBytes, bytes });
+  if (bytes > 0) options.onDiscarded?.({ kind: "store", path: reader.path, offset: tail.usedBytes, bytes });
   opened.push(openStoreSegment(options, number, window));
   return segment.path;
 }
