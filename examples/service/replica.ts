@@ -11,7 +11,7 @@ import { createServer, type OutgoingHttpHeaders } from "node:http";
 import type { AddressInfo } from "node:net";
 import { Engine, EngineError } from "d-engine";
 import { serve } from "d-engine/server";
-import { campaignForFrontDesk, startJobs, TTL_MS } from "./jobs.ts";
+import { campaignForFrontDesk, startBackgroundWork, TTL_MS } from "./background-work.ts";
 import { createShop, sell } from "./shop.ts";
 
 type Reply = readonly [status: number, text: string, headers?: OutgoingHttpHeaders];
@@ -52,13 +52,13 @@ const url = `http://127.0.0.1:${(http.address() as AddressInfo).port}`;
 // The client port, for tools and services that are not cluster members.
 const server = await serve(engine, { listen: "127.0.0.1:0" });
 await shop.client.register(`replicas/${name}`, url, { ttlMs: TTL_MS });
-startJobs(shop);
+startBackgroundWork(shop);
 campaignForFrontDesk(shop, url).catch(console.error);
 console.log(server.addresses[0]);
 
 await Promise.race(["SIGTERM", "SIGINT", "disconnect"].map((event) => once(process, event)));
 await once(http.close(), "close");
 await server.close();
-// Releases the jobs and the front desk to other replicas, and deregisters this one.
+// Releases the background work and the front desk to other replicas, and deregisters this one.
 await engine.close();
 if (process.connected) process.disconnect();

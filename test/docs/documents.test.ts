@@ -4,6 +4,8 @@ import { existsSync, readFileSync } from "node:fs";
 import path from "node:path";
 import { test } from "node:test";
 import type { ErrorCode } from "d-engine";
+import { MEMBER_SETTINGS } from "../../src/engine/settings/member-settings.ts";
+import { variableName } from "../../src/engine/settings/setting.ts";
 import { DOCUMENTS, assertCompiles, extractBlocks } from "./documents.ts";
 import { ROOT, readText } from "../support/paths.ts";
 
@@ -20,6 +22,12 @@ test("each guide has code, and these tests run all of its blocks", () => {
 
 test("every TypeScript block in the documentation compiles", () => {
   assertCompiles(blocks);
+});
+
+test("docs/configuration.md lists exactly the variables that Engine.open reads", () => {
+  const cells = readText("docs/configuration.md").match(/(?<=^\|.*\|).+\|$/gm)!;
+  const listed = cells.slice(1).flatMap((cell) => cell.match(/(?<=`)[A-Z_]+/g) ?? []);
+  assert.deepEqual(new Set(listed), new Set(MEMBER_SETTINGS.map(({ name }) => variableName(name, ""))));
 });
 
 test("docs/errors.md has exactly one heading per error code", () => {

@@ -7,7 +7,7 @@ import type { Shop } from "./shop.ts";
 /** Failover delay after a replica dies. */
 export const TTL_MS = 3_000;
 
-export function startJobs({ client, shows, deliveries }: Shop): void {
+export function startBackgroundWork({ client, shows, deliveries }: Shop): void {
   deliveries.work({ concurrency: 4, globalConcurrency: 8, ttlMs: TTL_MS }, (_job, { stage }) => {
     // A real shop would send an email here, and a crash could send it twice. The count is exact,
     // because it commits with the job's completion.
@@ -23,9 +23,9 @@ export function startJobs({ client, shows, deliveries }: Shop): void {
     }
   });
 
-  client.schedule("jobs/report", { cron: "* * * * * *", ttlMs: TTL_MS }, async (job) => {
+  client.schedule("tasks/report", { cron: "* * * * * *", ttlMs: TTL_MS }, async ({ txn }) => {
     const [sold, delivered] = await client.getMany(["totals/sold", "totals/delivered"]);
-    await job.txn({ success: [{ put: "report", value: `${sold?.text() ?? 0} sold, ${delivered?.text() ?? 0} delivered` }] });
+    await txn({ success: [{ put: "report", value: `${sold?.text() ?? 0} sold, ${delivered?.text() ?? 0} delivered` }] });
   });
 }
 
