@@ -16,7 +16,7 @@ const USAGE = `usage: npm test -- [WORD...] [OPTIONS]     likewise test:integrat
   --name TEXT      Runs only the top-level tests whose name contains the text.
   --verbose        Prints every test, with its duration and diagnostics.
   --serial         Runs one file at a time.
-  --seconds N      Stops after this time. Files that have not finished are listed, and do not fail.
+  --seconds N      Stops after this time, including the build. Files that have not finished are listed, and do not fail.
   --no-install     Runs the interop tests with the peers that are already installed.
 `;
 
@@ -210,7 +210,8 @@ function parse(args) {
     const { values, positionals } = parseArgs({ args, options, allowPositionals: true });
     const seconds = Number(values.seconds ?? Number.POSITIVE_INFINITY);
     if (Number.isNaN(seconds)) throw new Error(`--seconds must be a number, got "${String(values.seconds)}"`);
-    return { ...values, words: positionals, deadlineMs: performance.now() + seconds * 1000 };
+    // performance.now() counts from the start of the process, so the deadline includes the installation and the build.
+    return { ...values, words: positionals, deadlineMs: seconds * 1000 };
   } catch (error) {
     process.stderr.write(`${error.message.split(". ")[0]}\n\n${USAGE}`);
     return undefined;

@@ -114,6 +114,13 @@ test("--seconds lists the unfinished files, and Ctrl-C leaves no process behind"
   assert.match(output, /Out of time for:\n {2}src\/hangs\.test\.ts/);
 });
 
+test("--seconds includes the time that the build takes before the tests", options, async (context) => {
+  const cwd = createProject({ a: 'test("t", () => {});' });
+  write(cwd, { "slow-build.mjs": 'await new Promise((resolve) => setTimeout(resolve, 2_000)); await import("./run.mjs");' });
+  const { output } = await shell(context, cwd, "node slow-build.mjs quick --seconds 2");
+  assert.match(output, /Out of time for:\n {2}src\/a\.test\.ts/);
+});
+
 test("a process that is still writing to a temporary directory fails neither its file nor the run", options, async (context) => {
   // Like a browser's helper processes, the writer is outside the file's process group and outlives it.
   const writer = `const { existsSync, writeFileSync } = require("node:fs");
