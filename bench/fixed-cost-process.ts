@@ -31,7 +31,7 @@ async function schedules(): Promise<number[]> {
   const before = residentMb();
   for (let index = 0; index < count; index++) {
     const cron = `${index % 60} ${Math.floor(index / 60) % 24} ${1 + Math.floor(index / 1440)} 1 *`;
-    engine.schedule(`job-${index}`, { cron, timeZone: "Europe/Berlin" }, () => {});
+    engine.schedule(`job-${index}`, cron, { timeZone: "Europe/Berlin" }, () => {});
     if (index % 250 === 249) await engine.put("key", "value");
   }
   // Each schedule writes its lock and its record.

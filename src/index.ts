@@ -169,6 +169,7 @@ export type {
 export type {
   Presence,
   RegisterOptions,
+  Recurrence,
   Schedule,
   ScheduleContext,
   ScheduleOptions,

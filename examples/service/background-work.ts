@@ -23,7 +23,7 @@ export function startBackgroundWork({ client, shows, deliveries }: Shop): void {
     }
   });
 
-  client.schedule("tasks/report", { cron: "* * * * * *", ttlMs: TTL_MS }, async ({ txn }) => {
+  client.schedule("tasks/report", "* * * * * *", { ttlMs: TTL_MS }, async ({ txn }) => {
     const [sold, delivered] = await client.getMany(["totals/sold", "totals/delivered"]);
     await txn({ success: [{ put: "report", value: `${sold?.text() ?? 0} sold, ${delivered?.text() ?? 0} delivered` }] });
   });

@@ -63,11 +63,10 @@ cluster.heal();
     program: `const startedAt = Date.now();
 cluster.onStart(({ engine, log }) => {
   const options = {
-    cron: "*/10 * * * * *",
     ttlMs: 7_000,
     onSkipped: ({ reason }) => log("skipped:", reason),
   };
-  engine.schedule("tasks/report", options, (run) => {
+  engine.schedule("tasks/report", "*/10 * * * * *", options, (run) => {
     const due = (run.scheduledAt - startedAt) / 1_000;
     const lateMs = Date.now() - run.scheduledAt;
     log("ran the report for second %d, %d ms late", due, lateMs);

@@ -3,7 +3,7 @@ import { Inject, Logger, type DynamicModule, type FactoryProvider, type ModuleMe
 import { ContextIdFactory, DiscoveryModule, DiscoveryService, ModuleRef } from "@nestjs/core";
 import { invalidArgument } from "../errors.ts";
 import type { Client } from "../client/client.ts";
-import type { ScheduleOptions, SingletonOptions } from "../client/task.ts";
+import type { Recurrence, ScheduleOptions, SingletonOptions } from "../client/task.ts";
 import type { Queue, QueueOptions, WorkOptions } from "../client/queue.ts";
 import type { BackgroundOptions } from "../client/background-work.ts";
 import { checkOptions } from "../client/validation.ts";
@@ -77,9 +77,8 @@ function decoratedMethods(prototype: object | null): Map<string | symbol, StartW
 }
 
 /** Runs the method at most once per occurrence, on one replica. It receives a ScheduleContext. See Client.schedule(). */
-export function ClusterCron(name: string, when: string | ScheduleOptions): MethodDecorator {
-  const options = typeof when === "string" ? { cron: when } : when;
-  return workDecorator(({ client, run, onError }) => client.schedule(name, { onError, ...options }, run));
+export function ClusterCron(name: string, when: Recurrence, options?: ScheduleOptions): MethodDecorator {
+  return workDecorator(({ client, run, onError }) => client.schedule(name, when, { onError, ...options }, run));
 }
 
 /** Keeps the method running on one replica. It receives a LockContext, and must return when its signal aborts. */

@@ -82,9 +82,9 @@ function runReplica(engine: Engine, signal: AbortSignal): void {
 
   const task = { owner, onError };
   engine.singleton("tasks/outbox", task, (run) => once(run.signal, "abort"));
-  engine.schedule("tasks/nightly-report", { ...task, cron: "0 3 * * *" }, (run) => work(2_000, 4_000, run));
-  engine.schedule("tasks/expire-carts", { ...task, everyMs: 5_000 }, (run) => work(50, 400, run));
-  engine.schedule("tasks/exchange-rates", { ...task, everyMs: 10_000 }, async (run) => {
+  engine.schedule("tasks/nightly-report", "0 3 * * *", task, (run) => work(2_000, 4_000, run));
+  engine.schedule("tasks/expire-carts", { everyMs: 5_000 }, task, (run) => work(50, 400, run));
+  engine.schedule("tasks/exchange-rates", { everyMs: 10_000 }, task, async (run) => {
     await work(300, 1_200, run);
     if (run.scheduledAt.getUTCSeconds() % 30 < 10) throw new Error("rates.example responded with status 503");
     await engine.put("config/rates", JSON.stringify({ USD: between(1_080, 1_100) / 1_000, GBP: between(850, 870) / 1_000 }));

@@ -14,6 +14,7 @@ import type { LeaseOptions, Lease, Leases } from "./lease.ts";
 import type {
   Presence,
   RegisterOptions,
+  Recurrence,
   Schedule,
   ScheduleContext,
   ScheduleOptions,
@@ -187,9 +188,18 @@ export interface Recipes {
   singleton(name: string, options: SingletonOptions | undefined, fn: (context: LockContext) => unknown): Singleton;
   /**
    * Runs `fn` at most once per occurrence, on one of the replicas that make this call. `when` is a
-   * cron expression in UTC or an options object. Errors are reported as for singleton().
+   * cron expression or `{ everyMs }`. Errors are reported as for singleton().
+   *
+   * @example
+   * client.schedule("tasks/report", "0 3 * * *", { timeZone: "Europe/Berlin" }, ({ signal }) => sendReport(signal));
    */
-  schedule(name: string, when: string | ScheduleOptions, fn: (context: ScheduleContext) => unknown): Schedule;
+  schedule(name: string, when: Recurrence, fn: (context: ScheduleContext) => unknown): Schedule;
+  schedule(
+    name: string,
+    when: Recurrence,
+    options: ScheduleOptions | undefined,
+    fn: (context: ScheduleContext) => unknown,
+  ): Schedule;
   /**
    * Spreads items evenly over the replicas that make this call, and runs `fn` for each item on its owner until its
    * signal aborts. `items` is compared with the list of the previous call in the cluster: new entries are added and

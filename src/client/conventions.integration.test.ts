@@ -133,6 +133,7 @@ test("a misplaced callback is rejected with advice", async () => {
     () => engine.semaphore("s", { permits: 1 }).withPermit(fn, options),
     () => engine.singleton("s", fn, options),
     () => engine.schedule("s", fn, "* * * * *" as never),
+    () => engine.schedule("s", "* * * * *", fn, options),
     () => engine.distribute("d", [], fn, options),
     () => engine.queue("q").work(fn, options),
     () => engine.update("k", options, fn),

@@ -2,7 +2,7 @@
 import type { BackgroundOptions, BackgroundWork } from "./background-work.ts";
 import type { StoredError } from "./stored-error.ts";
 import type { DocumentSchema } from "./collection.ts";
-import type { Schedule, ScheduleOptions } from "./task.ts";
+import type { Recurrence, Schedule, ScheduleOptions } from "./task.ts";
 import type { CallOptions } from "./kv.ts";
 import type { HoldOptions } from "./lock.ts";
 import type { Comparison, Op, TxnOp } from "./transaction.ts";
@@ -217,7 +217,7 @@ export interface Queue<In = unknown, Out = In, Result = unknown> {
    */
   addOp(data: In, options?: AddOptions): TxnOp & { readonly id: string };
   /** Adds one job per occurrence, on one of the replicas that make this call. See Client.schedule(). */
-  schedule(name: string, when: string | ScheduleOptions, data: In, options?: JobPolicy): Schedule;
+  schedule(name: string, when: Recurrence, data: In, options?: ScheduleOptions & JobPolicy): Schedule;
   /** Starts a worker. Throws INVALID_ARGUMENT or CLOSED; later errors go to `onError`. */
   work(handler: QueueHandler<Out, Result>): QueueWorker;
   work(options: WorkOptions | undefined, handler: QueueHandler<Out, Result>): QueueWorker;

@@ -54,19 +54,17 @@ export interface SkippedRun {
   readonly reason: "missed" | "overlap" | "unconfirmed";
 }
 
-/** Exactly one of `cron` and `everyMs` must be given. */
+/**
+ * When a schedule runs:
+ *
+ *   - A cron expression with five fields, or six with leading seconds. The syntax is that of the croner package, and a
+ *     field can be a start with a step, such as `5/15`.
+ *   - `{ everyMs }`: at every multiple of this interval since the Unix epoch. At least 10.
+ */
+export type Recurrence = string | { readonly everyMs: number };
+
 export interface ScheduleOptions extends TaskOptions {
-  /**
-   * A cron expression with five fields, or six with leading seconds. The syntax is that of the croner package, and a
-   * field can be a start with a step, such as `5/15`.
-   */
-  readonly cron?: string | undefined;
-  /** Runs at every multiple of this interval since the Unix epoch. At least 10. */
-  readonly everyMs?: number | undefined;
-  /**
-   * The time zone for `cron`, such as "Europe/Berlin". Defaults to "UTC", regardless of the system
-   * time zone.
-   */
+  /** The time zone of a cron expression, such as "Europe/Berlin". Defaults to "UTC", regardless of the system time zone. */
   readonly timeZone?: string | undefined;
   /**
    * Misfire policy after an outage: run only the "latest" occurrence (the default), or "all" of

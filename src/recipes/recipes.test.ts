@@ -14,10 +14,10 @@ test("a recipe that runs in the background throws at the call for the options th
       const expected = { code: "INVALID_ARGUMENT", message: new RegExp(Object.keys(options)[0]!) };
       await assert.rejects(client.lease({ ttlMs: 10_000, ...options }), expected);
       assert.throws(() => client.singleton("s", options, nothing), expected);
-      assert.throws(() => client.schedule("s", { everyMs: 1_000, ...options }, nothing), expected);
+      assert.throws(() => client.schedule("s", { everyMs: 1_000 }, options, nothing), expected);
       assert.throws(() => client.distribute("d", ["a"], options, nothing), expected);
       assert.throws(() => client.queue("q").work(options, nothing), expected);
-      assert.throws(() => client.queue("q").schedule("s", { everyMs: 1_000, ...options }, null), expected);
+      assert.throws(() => client.queue("q").schedule("s", { everyMs: 1_000 }, null, options), expected);
     }
     assert.throws(() => client.queue("q").schedule("s", { everyMs: 1_000 }, 1n), { code: "INVALID_VALUE" });
   }

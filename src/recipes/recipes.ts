@@ -3,10 +3,9 @@
  * client gets them from here, so they behave identically.
  */
 import { optionsOrCallback } from "../client/validation.ts";
-import { invalidArgument } from "../errors.ts";
 import type { Client, Primitives, Recipes } from "../client/client.ts";
 import type { DistributeOptions, ItemHandler } from "../client/distribution.ts";
-import type { SingletonOptions } from "../client/task.ts";
+import type { Recurrence, ScheduleContext, ScheduleOptions, SingletonOptions } from "../client/task.ts";
 import type { LockContext, Lock, LockOptions } from "../client/lock.ts";
 import { withOptions, type CallbackLast } from "./callback-last.ts";
 import { DocumentCollection } from "./data/document-collection.ts";
@@ -77,10 +76,8 @@ function createRecipes(scope: Scope): Recipes {
     election: (name) => new NamedElection(scope, name),
     singleton: (name: string, ...rest: CallbackLast<SingletonOptions, (context: LockContext) => unknown>) =>
       startSingleton(scope, name, ...withOptions(rest)),
-    schedule: (name, when, work, ...extraArgs: readonly unknown[]) => {
-      if (extraArgs.length > 0) throw invalidArgument("options", "must be passed before the function, as in { cron, timeZone }");
-      return new ScheduledTask(scope, name, when, work);
-    },
+    schedule: (name: string, when: Recurrence, ...rest: CallbackLast<ScheduleOptions, (context: ScheduleContext) => unknown>) =>
+      new ScheduledTask(scope, name, when, ...withOptions(rest)),
     distribute: (name: string, items: readonly string[], ...rest: CallbackLast<DistributeOptions, ItemHandler>) =>
       new ItemDistributor(scope, name, items, ...withOptions(rest)),
     distribution: (name) => new ItemSet(scope, name),

@@ -97,7 +97,7 @@ test("no call reveals or changes what its user may not access", async (context) 
   await engine.lock("z/secret");
   await engine.put("a/1", "mine");
   for (const name of ["mail", "secret"]) await engine.namespace("z/").queue(name).add("secret");
-  engine.schedule("z/job", { cron: "0 0 29 2 *", owner: "secret" }, () => {});
+  engine.schedule("z/job", "0 0 29 2 *", { owner: "secret" }, () => {});
   await until(async () => (await engine.inspect.schedules()).schedules.length === 1);
   const [ann, root] = await Promise.all(
     ["ann", "root"].map(async (name) => ({ authorization: await fetchAuthToken(address, name) })),

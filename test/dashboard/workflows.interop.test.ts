@@ -177,7 +177,7 @@ test("locks, schedules and queues can be controlled, and their data is never mar
   await dashboard.confirm("Force release");
   assert.equal(await wasAborted, true);
 
-  client.schedule("tasks/yearly", { cron: "0 0 29 2 *", onError: () => {} }, () => Promise.reject(new Error(markup)));
+  client.schedule("tasks/yearly", "0 0 29 2 *", { onError: () => {} }, () => Promise.reject(new Error(markup)));
   await dashboard.go("schedules");
   await dashboard.click("Run now");
   await dashboard.sees(markup, dashboard.row("failing"));

@@ -126,7 +126,7 @@ test(
       await expectSpan("producer > send mail > process mail > d-engine count > d_engine.remote.Remote/range");
 
       await traced("startup", async () => {
-        engine.schedule("nightly", { everyMs: 100, onError: () => {} }, () => assert.fail("no printer"));
+        engine.schedule("nightly", { everyMs: 100 }, { onError: () => {} }, () => assert.fail("no printer"));
         engine.singleton("once", { ifReturned: "stop" }, () => engine.put("done", ""));
       });
       assert.equal((await expectSpan("schedule nightly")).status.message, "no printer");

@@ -295,10 +295,9 @@ test("locks, jobs and presence ignore undefined options", async () => {
   const background: Undefined<BackgroundOptions> = { onError: undefined, signal: undefined };
   const job = { ...lockDefaults, ...background, rebalance: undefined };
   const singleton: Undefined<SingletonOptions> = { ...job, ifReturned: undefined, restartDelayMs: undefined };
-  const timing = { cron: undefined, everyMs: undefined, timeZone: undefined };
   const schedule: Undefined<ScheduleOptions> = {
     ...job,
-    ...timing,
+    timeZone: undefined,
     ifMissed: undefined,
     misfireGraceMs: undefined,
     ifOverlapping: undefined,
@@ -325,7 +324,7 @@ test("locks, jobs and presence ignore undefined options", async () => {
   assert.notEqual(await engine.election("election").leader(read), undefined);
   await (await engine.register("key", "1", register)).update("2", call);
   await new Promise((resolve) => void engine.singleton("singleton", singleton, resolve));
-  await new Promise((resolve) => void engine.schedule("schedule", { ...schedule, everyMs: 10 }, resolve));
+  await new Promise((resolve) => void engine.schedule("schedule", { everyMs: 10 }, schedule, resolve));
 });
 
 test("a server ignores undefined options", async () => {

@@ -82,7 +82,7 @@ const SCENARIOS: Readonly<Record<string, (fixture: Fixture, context: TestContext
   "on a healthy cluster, no alert fires and every Grafana query returns data": async (fixture, context) => {
     const { client, prometheus, cli } = fixture;
     await client.lock("held", { ttlMs: 600_000 });
-    client.schedule("report", { everyMs: 1_000, onError: ignore }, ignore);
+    client.schedule("report", { everyMs: 1_000 }, { onError: ignore }, ignore);
     client.queue("mail").work({ onError: ignore }, ignore);
     repeat(context, () => Promise.all([cli("put", "key", "value"), client.queue("mail").add(1)]));
     await expectHealthy(fixture);
@@ -110,7 +110,7 @@ const SCENARIOS: Readonly<Record<string, (fixture: Fixture, context: TestContext
   "a failing schedule, a queue without workers, and a failed job": async (fixture) => {
     let isBroken = true;
     const work = (): void => assert.ok(!isBroken);
-    fixture.client.schedule("nightly", { everyMs: 1_000, onError: ignore }, work);
+    fixture.client.schedule("nightly", { everyMs: 1_000 }, { onError: ignore }, work);
     const queue = fixture.client.queue("exports");
     const { id } = await queue.add(1, { maxAttempts: 1 });
     await expectAlerts(fixture, "TaskFailing", "QueueHasNoWorkers");

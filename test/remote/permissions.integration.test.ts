@@ -40,7 +40,7 @@ const RECIPES: Readonly<Record<string, readonly ["prefix" | "key", (client: Clie
   singleton: ["prefix", (client, name) => runJob((run, onError) => client.singleton(name, { ...LONG_TTL, onError }, run))],
   schedule: [
     "prefix",
-    (client, name) => runJob((run, onError) => client.schedule(name, { ...LONG_TTL, everyMs: 100, onError }, run)),
+    (client, name) => runJob((run, onError) => client.schedule(name, { everyMs: 100 }, { ...LONG_TTL, onError }, run)),
   ],
   collection: [
     "prefix",

@@ -54,7 +54,7 @@ test(
     await expectOutput("lock-holder release locks/x --fencing-token 1", /has no such holder/, EXIT.negative);
     await expectOutput("lock-holder release locks/x", /^releasing lock locks\/x\n$/);
     await expectOutput("lock-holder list locks/", /\(releasing\)/);
-    engine.schedule("jobs/report", { cron: "0 0 1 1 *", onError: () => {} }, () => Promise.reject(new Error("no printer")));
+    engine.schedule("jobs/report", "0 0 1 1 *", { onError: () => {} }, () => Promise.reject(new Error("no printer")));
     await until(async () => (await engine.inspect.schedules()).schedules.length === 1);
     await expectOutput("schedule run jobs/report", /^schedule jobs\/report triggered\n$/);
     await until(async () => (await engine.inspect.schedules()).schedules[0]!.consecutiveFailures === 1);

@@ -73,7 +73,7 @@ export const jobSuite: readonly ClientCase[] = [
       const ranOn: number[] = [];
       const record = ({ scheduledAt }: { readonly scheduledAt: Date }): number => occurrences.push(scheduledAt.getTime());
       const declare = (edit: number): ReturnType<typeof client.schedule> =>
-        client.schedule("often", { everyMs: 50, onSkipped: record }, (context) => [record(context), ranOn.push(edit)]);
+        client.schedule("often", { everyMs: 50 }, { onSkipped: record }, (context) => [record(context), ranOn.push(edit)]);
       const jobs = [declare(0)];
       await until(() => ranOn.length >= 3);
       // The second declaration replaces the first, which transfers the lock.
@@ -131,8 +131,10 @@ export const jobSuite: readonly ClientCase[] = [
       const work = (): void => {};
       for (const options of [null, { ifReturned: "no" }, { onError: 1 }, { restartDelayMs: -1 }, { timeoutMs: 1 }])
         assert.throws(() => client.singleton("unfit", options as never, work), invalid);
-      for (const when of [undefined, null, {}, "nightly", { everyMs: 1_000, ifMissed: "some" }, { everyMs: 1_000, onSkipped: 1 }])
+      for (const when of [undefined, null, {}, "nightly", 1_000, { cron: "@daily" }, { everyMs: 1_000, ifMissed: "all" }])
         assert.throws(() => client.schedule("unfit", when as never, work), invalid);
+      for (const options of [null, { ifMissed: "some" }, { onSkipped: 1 }, { everyMs: 1_000 }, { timeZone: "UTC" }])
+        assert.throws(() => client.schedule("unfit", { everyMs: 1_000 }, options as never, work), invalid);
       assert.throws(() => client.singleton("unfit", undefined as never), invalid);
       await assert.rejects(client.register("", "value"), invalid);
       await assert.rejects(client.register("unfit", {} as never), invalid);

@@ -96,7 +96,7 @@ test("locks(), leases() and queues() list each kind, and only what the caller ma
 test("a schedule's last failure stays visible after many successes, and once no replica runs it", async (context) => {
   const sim = await openInspectedReplicas(context);
   let runs = 0;
-  const job = sim.engines[0].schedule("jobs/report", { everyMs: 1_000, owner: "a", onError: ignore }, async () => {
+  const job = sim.engines[0].schedule("jobs/report", { everyMs: 1_000 }, { owner: "a", onError: ignore }, async () => {
     await sim.sleep(300);
     if (++runs === 2) throw new Error("disk full");
   });
@@ -113,7 +113,7 @@ test("a schedule's last failure stays visible after many successes, and once no 
   assert.deepEqual([listed.length, listed.at(-1), lastFailure!.error?.message], [11, lastFailure, "disk full"]);
   assert.ok(Math.abs(lastFailure!.durationMs! - 300) < 10);
   await assert.rejects(sim.wait(sim.engines[1].admin.runSchedule("jobs/report")), { code: "REJECTED" });
-  sim.engines[0].namespace("app/").queue("q").schedule("nightly", { cron: "0 3 * * *" }, null);
+  sim.engines[0].namespace("app/").queue("q").schedule("nightly", "0 3 * * *", null);
   await sim.advance(500);
   assert.equal((await sim.wait(sim.engines[1].inspect.schedules({ prefix: "app/" }))).schedules[0]!.cron, "0 3 * * *");
   const reader = await createReader(sim, { prefix: "other/" });
@@ -125,7 +125,7 @@ test("a paused schedule drops its occurrences but runs on request, and a run who
   const { admin } = sim.engines[2];
   let runs = 0;
   let durationMs = 0;
-  sim.engines[0].schedule("job", { everyMs: 1_000, ifMissed: "all", onError: ignore }, () => (runs++, sim.sleep(durationMs)));
+  sim.engines[0].schedule("job", { everyMs: 1_000 }, { ifMissed: "all", onError: ignore }, () => (runs++, sim.sleep(durationMs)));
   await sim.advance(2_000);
   await assert.rejects(sim.wait(admin.pauseSchedule("typo")), { code: "NOT_FOUND" });
   await sim.wait(admin.pauseSchedule("job"));

@@ -168,6 +168,18 @@ test("a schedule adds one job per occurrence, however many replicas run it", asy
   assert.deepEqual(times, [times[0], times[0]! + 1_000, times[0]! + 2_000]);
 });
 
+test("a queue's schedule takes the options of the schedule and of its jobs in one object", async (context) => {
+  const cluster = await openCluster(context);
+  const queue = cluster.engine("n1").queue("q");
+  const daily = queue.schedule("daily", "0 12 * * *", null, { timeZone: "Asia/Tokyo", priority: 7 });
+  assert.equal(daily.nextAt?.getUTCHours(), 3);
+  queue.schedule("tick", { everyMs: 1_000 }, null, { ifMissed: "all", priority: 7 });
+  await untilCount(cluster, queue, "waiting", 1);
+  assert.equal((await queue.list("waiting")).jobs[0]!.priority, 7);
+  for (const options of [{ delayMs: 1 }, { priority: 0.5 }, { ifMissed: "some" }])
+    assert.throws(() => queue.schedule("s", "@daily", null, options as never), { code: "INVALID_ARGUMENT" });
+});
+
 test("an invalid payload is rejected on add, and one that is stored fails only its own job", async (context) => {
   const engine = (await openCluster(context)).engine("n1");
   const queue = engine.queue("q", { schema: NUMBER });
@@ -328,7 +340,7 @@ test("a full backlog fails the attempt or the occurrence that adds to it", async
   const { id } = await queue.add(null, { maxAttempts: 1 });
   await assert.rejects(queue.waitForResult(id, { timeoutMs: 1_000 }), /failed: the backlog of queue full is full/);
   const errors: unknown[] = [];
-  full.schedule("tick", { everyMs: 100, onError: (error) => void errors.push(error) }, null);
+  full.schedule("tick", { everyMs: 100 }, null, { onError: (error) => void errors.push(error) });
   await cluster.clock.advance(300);
   assert.match(String(errors[0]), /the backlog of queue full is full/);
 });

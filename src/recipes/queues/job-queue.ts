@@ -1,7 +1,7 @@
 /** Implements Queue. docs/decisions/067-build-queues-from-moving-pointers.md explains the design. */
 import { EngineError } from "../../errors.ts";
 import type { Client } from "../../client/client.ts";
-import type { Schedule, ScheduleOptions } from "../../client/task.ts";
+import type { Recurrence, Schedule, ScheduleOptions } from "../../client/task.ts";
 import type { CallOptions } from "../../client/kv.ts";
 import type {
   AddOptions,
@@ -20,13 +20,14 @@ import type {
 import type { TxnOp } from "../../client/transaction.ts";
 import { OUTAGE_RETRY_DELAY_MS, QUEUE_NAME_LENGTH_MAX } from "../limits.ts";
 import { Cancellation } from "../../host/cancellation.ts";
+import { withOptions, type CallbackLast } from "../callback-last.ts";
 import { isOutage } from "../recipe-errors.ts";
 import type { Scope } from "../scope.ts";
 import { isBacklogFull } from "./backlog-limits.ts";
 import { JobStore } from "./job-store.ts";
 import { Producer } from "./producer.ts";
 import { readCounts } from "./queue-counts.ts";
-import { checkName, checkPolicyOptions, createQueueContext, type QueueContext } from "./queue-options.ts";
+import { checkName, createQueueContext, splitScheduleOptions, type QueueContext } from "./queue-options.ts";
 import { Worker } from "./worker.ts";
 import { inSpan } from "../../host/tracing.ts";
 import { startSendSpan } from "./queue-spans.ts";
@@ -59,28 +60,32 @@ export class JobQueue implements Queue {
     return this.#producer.addOp(data, options);
   }
 
-  schedule(name: string, when: string | ScheduleOptions, data: unknown, options: JobPolicy = {}): Schedule {
+  schedule(name: string, when: Recurrence, data: unknown, options: ScheduleOptions & JobPolicy = {}): Schedule {
     const { scope } = this.#queue;
     checkName(name, "name", QUEUE_NAME_LENGTH_MAX - "@YYYY-MM-DDThh:mm:ss.sssZ".length);
-    checkPolicyOptions(options, "options");
+    const { schedule, policy } = splitScheduleOptions(options);
     this.#producer.checkPayload(data, name);
-    return (scope.client as Client).schedule(`${this.prefix}schedules/${name}`, when, async ({ scheduledAt, signal }) => {
-      // The ID makes the retries idempotent.
-      const id = `${name}@${scheduledAt.toISOString()}`;
-      for (;;) {
-        try {
-          return await this.add(data, { ...options, id });
-        } catch (error) {
-          if (!isOutage(error) || isBacklogFull(error) || signal.aborted) throw error;
+    return (scope.client as Client).schedule(
+      `${this.prefix}schedules/${name}`,
+      when,
+      schedule,
+      async ({ scheduledAt, signal }) => {
+        // The ID makes the retries idempotent.
+        const id = `${name}@${scheduledAt.toISOString()}`;
+        for (;;) {
+          try {
+            return await this.add(data, { ...policy, id });
+          } catch (error) {
+            if (!isOutage(error) || isBacklogFull(error) || signal.aborted) throw error;
+          }
+          await new Cancellation().sleep(scope.host.clock, OUTAGE_RETRY_DELAY_MS);
         }
-        await new Cancellation().sleep(scope.host.clock, OUTAGE_RETRY_DELAY_MS);
-      }
-    });
+      },
+    );
   }
 
-  work(...args: readonly [QueueHandler] | readonly [WorkOptions | undefined, QueueHandler]): QueueWorker {
-    const [options = {}, handler] = args.length === 1 ? [undefined, args[0]] : args;
-    return new Worker(this.#queue, options, handler);
+  work(...rest: CallbackLast<WorkOptions, QueueHandler>): QueueWorker {
+    return new Worker(this.#queue, ...withOptions(rest));
   }
 
   async get(id: string, options?: CallOptions): Promise<JobInfo | undefined> {

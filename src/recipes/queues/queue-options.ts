@@ -17,6 +17,8 @@ import {
 } from "../limits.ts";
 import type { RecipeHost, Scope } from "../scope.ts";
 import { QueueKeys, type FinishedState } from "./queue-keys.ts";
+import type { ScheduleOptions } from "../../client/task.ts";
+import { SCHEDULE_OPTIONS } from "../tasks/schedule.ts";
 
 const POLICY_OPTIONS = ["priority", "maxAttempts", "backoff", "attemptTimeoutMs", "maxStalls"];
 const KNOWN_POLICY: ReadonlySet<string> = new Set(POLICY_OPTIONS);
@@ -72,7 +74,17 @@ export function checkName(name: string, argument: string, maxLength: number = QU
   if (!isValid) throw invalidArgument(argument, `must be a string of 1 to ${maxLength} characters, got ${describeValue(name)}`);
 }
 
-export function checkPolicyOptions(policy: JobPolicy, argument: string): void {
+/** Separates the options of Queue.schedule() into those of the schedule and those of its jobs. */
+export function splitScheduleOptions(options: ScheduleOptions & JobPolicy): { schedule: ScheduleOptions; policy: JobPolicy } {
+  checkOptions(options, new Set([...SCHEDULE_OPTIONS, ...POLICY_OPTIONS]), "options");
+  const pick = (known: ReadonlySet<string>): object =>
+    Object.fromEntries(Object.entries(options).filter(([name]) => known.has(name)));
+  const policy = pick(KNOWN_POLICY);
+  checkPolicy(policy);
+  return { schedule: pick(SCHEDULE_OPTIONS), policy };
+}
+
+function checkPolicyOptions(policy: JobPolicy, argument: string): void {
   checkOptions(policy, KNOWN_POLICY, argument);
   checkPolicy(policy);
 }

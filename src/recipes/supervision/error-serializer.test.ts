@@ -25,7 +25,7 @@ test("jobs and runs store an error's name, code, causes and nested errors, and n
   const errors = (await queue.get(id))!.errors.map(({ stack: _stack, failedAt: _failedAt, ...error }) => error);
   assert.deepEqual(errors, [expected, expected]);
 
-  engine.schedule("s", { everyMs: 100, onError }, fail);
+  engine.schedule("s", { everyMs: 100 }, { onError }, fail);
   const lastError = async (): Promise<unknown> => (await engine.inspect.schedules()).schedules[0]?.lastFailure?.error;
   await until(cluster, async () => (await lastError()) !== undefined);
   assert.deepEqual(await lastError(), expected);

@@ -12,7 +12,7 @@ type Start = (client: Client, options: BackgroundOptions, work: (signal: AbortSi
 
 const RECIPES: Readonly<Record<string, Start>> = {
   singleton: async (client, options, work) => client.singleton("w", options, ({ signal }) => work(signal)),
-  schedule: async (client, options, work) => client.schedule("w", { everyMs: 500, ...options }, ({ signal }) => work(signal)),
+  schedule: async (client, options, work) => client.schedule("w", { everyMs: 500 }, options, ({ signal }) => work(signal)),
   distribution: async (client, options, work) => client.distribute("w", ["i"], options, (_, { signal }) => work(signal)),
   queue: async (client, options, work) => {
     await client.queue("w").add(null, { id: "j" });
@@ -158,7 +158,7 @@ test("a schedule whose keys are deleted repeats no occurrence, on its owner or o
   const engine = cluster.engine("n1");
   const occurrences: number[] = [];
   const declare = (client: Client): BackgroundWork =>
-    client.schedule("s", { everyMs: 1_000, ifMissed: "all" }, ({ scheduledAt }) => occurrences.push(scheduledAt.getTime()));
+    client.schedule("s", { everyMs: 1_000 }, { ifMissed: "all" }, ({ scheduledAt }) => occurrences.push(scheduledAt.getTime()));
   const owner = declare(engine);
   await until(cluster, () => occurrences.length >= 2);
   await engine.delete({ prefix: "s/" });

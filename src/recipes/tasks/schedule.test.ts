@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";
 import { HEALTHY_LINK } from "../../testing/simulated/sim-network.ts";
-import type { Schedule, ScheduleContext, ScheduleOptions, SkippedRun } from "../../client/task.ts";
+import type { Recurrence, Schedule, ScheduleContext, ScheduleOptions, SkippedRun } from "../../client/task.ts";
 import { Replicas } from "../test/replicas.ts";
 
 interface Fixture {
@@ -12,12 +12,13 @@ interface Fixture {
 }
 
 const HOUR_MS = 3_600_000;
-const NIGHTLY = { cron: "0 3 * * *" };
+const NIGHTLY = "0 3 * * *";
 
 /** Starts the schedule on each replica just after 02:59:58 on March 1. The first replica holds it. */
 async function startSchedule(
   context: TestContext,
-  options: ScheduleOptions,
+  when: Recurrence,
+  options: ScheduleOptions = {},
   work?: (sim: Replicas) => unknown,
 ): Promise<Fixture> {
   const sim = await Replicas.open(context);
@@ -31,7 +32,9 @@ async function startSchedule(
   };
   const jobs: Schedule[] = [];
   for (const engine of sim.engines) {
-    jobs.push(engine.schedule("job", scheduleOptions, ({ scheduledAt }) => record(scheduledAt, engine.name) && work?.(sim)));
+    jobs.push(
+      engine.schedule("job", when, scheduleOptions, ({ scheduledAt }) => record(scheduledAt, engine.name) && work?.(sim)),
+    );
     await sim.advance(100);
   }
   return { sim, jobs, events };
@@ -62,7 +65,7 @@ test("the latest, none or all of the missed occurrences run, and onSkipped repor
     ["skip", "missed missed missed"],
     ["all", "n1 n1 n1"],
   ] as const) {
-    const { sim, events } = await startSchedule(context, { ...NIGHTLY, ifMissed }, (replicas) => replicas.sleep(1_000));
+    const { sim, events } = await startSchedule(context, NIGHTLY, { ifMissed }, (replicas) => replicas.sleep(1_000));
     sim.setWallClocks("2025-03-03T12:00Z");
     await sim.advance(5_000);
     assert.deepEqual(
@@ -85,14 +88,16 @@ test("an occurrence during a run is skipped unless overlap is allowed", async (c
     [undefined, "n1 overlap n1"],
     ["allow", "n1 n1 n1"],
   ] as const) {
-    const { sim, events } = await startSchedule(context, { everyMs: 2_000, ifOverlapping }, (replicas) => replicas.sleep(3_000));
+    const { sim, events } = await startSchedule(context, { everyMs: 2_000 }, { ifOverlapping }, (replicas) =>
+      replicas.sleep(3_000),
+    );
     await sim.advance(6_000);
     assert.equal(events.map((line) => line.split(" ")[1]).join(" "), expected);
   }
 });
 
 test("an occurrence whose replica dies right after claiming it is reported and not restarted", async (context) => {
-  const { sim, events } = await startSchedule(context, NIGHTLY, (replicas) => replicas.kill(replicas.node("n1")));
+  const { sim, events } = await startSchedule(context, NIGHTLY, {}, (replicas) => replicas.kill(replicas.node("n1")));
   await sim.advance(15_000);
   assert.deepEqual(events, ["03-01T03:00:00 n1", "03-01T03:00:00 unconfirmed"]);
 });
@@ -108,7 +113,7 @@ test("an occurrence whose claim is in flight when its job closes runs on the nex
 });
 
 test("an occurrence whose claim response arrives too late still runs once", async (context) => {
-  const { sim, events } = await startSchedule(context, { ...NIGHTLY, ttlMs: 60_000 });
+  const { sim, events } = await startSchedule(context, NIGHTLY, { ttlMs: 60_000 });
   await sim.advance(1_500);
   for (const from of ["n2", "n3"]) sim.network.setLinkFaults(from, "n1", { ...HEALTHY_LINK, cut: true });
   await sim.advance(8_000);
@@ -119,7 +124,7 @@ test("an occurrence whose claim response arrives too late still runs once", asyn
 });
 
 test("function errors, a clock far behind the last occurrence, and a foreign record are reported", async (context) => {
-  const { sim, events } = await startSchedule(context, NIGHTLY, () => Promise.reject(new Error("its own")));
+  const { sim, events } = await startSchedule(context, NIGHTLY, {}, () => Promise.reject(new Error("its own")));
   await sim.advance(5_000);
   sim.setWallClocks("2025-02-01T00:00Z");
   await sim.advance(5_000);
@@ -136,11 +141,11 @@ test("function errors, a clock far behind the last occurrence, and a foreign rec
 });
 
 test("a changed expression or time zone takes effect from its deployment, and an unchanged one catches up", async (context) => {
-  for (const [options, expected] of [
-    [{ cron: "0 4 * * *" }, "03-03T04:00:00"],
-    [{ ...NIGHTLY, timeZone: "America/New_York" }, "03-03T08:00:00"],
-    [{ everyMs: 86_400_000, ifMissed: "all" }, "03-03T00:00:00"],
-    [{ cron: " 0  3 * * *", timeZone: "UTC" }, "03-02T03:00:00 03-03T03:00:00"],
+  for (const [when, options, expected] of [
+    ["0 4 * * *", {}, "03-03T04:00:00"],
+    [NIGHTLY, { timeZone: "America/New_York" }, "03-03T08:00:00"],
+    [{ everyMs: 86_400_000 }, { ifMissed: "all" }, "03-03T00:00:00"],
+    [" 0  3 * * *", { timeZone: "UTC" }, "03-02T03:00:00 03-03T03:00:00"],
   ] as const) {
     const { sim, jobs } = await startSchedule(context, NIGHTLY);
     await sim.advance(3_000);
@@ -148,12 +153,12 @@ test("a changed expression or time zone takes effect from its deployment, and an
     sim.setWallClocks("2025-03-02T12:00Z");
     const runs: string[] = [];
     const work = ({ scheduledAt }: ScheduleContext): number => runs.push(scheduledAt.toISOString().slice(5, 19));
-    const first = sim.engines[0].schedule("job", options, work);
+    const first = sim.engines[0].schedule("job", when, options, work);
     await sim.advance(2_000);
     await sim.wait(first.close());
     // The next replica starts after the new schedule's first occurrence, which is still due.
     sim.setWallClocks("2025-03-03T12:00Z");
-    sim.engines[1].schedule("job", options, work);
+    sim.engines[1].schedule("job", when, options, work);
     await sim.advance(2_000);
     assert.equal(runs.join(" "), expected);
   }
@@ -165,7 +170,7 @@ test("an occurrence runs late only within misfireGraceMs", async (context) => {
     [{ misfireGraceMs: 10 * HOUR_MS, ifMissed: "skip" }, "missed missed n1"],
     [{ misfireGraceMs: 34 * HOUR_MS, ifMissed: "all" }, "missed n1 n1"],
   ] as const) {
-    const { sim, events } = await startSchedule(context, { ...NIGHTLY, ...options });
+    const { sim, events } = await startSchedule(context, NIGHTLY, options);
     sim.setWallClocks("2025-03-03T12:00Z");
     await sim.advance(2_000);
     assert.equal(events.map((line) => line.split(" ")[1]).join(" "), expected);
@@ -178,11 +183,10 @@ test("catching up after a year takes two writes and reports the remaining misfir
   const skipped: SkippedRun[] = [];
   const runs: Date[] = [];
   const options = {
-    cron: "*/10 * * * * *",
     timeZone: "Europe/Berlin",
     onSkipped: (occurrence: SkippedRun) => skipped.push(occurrence),
   };
-  sim.engines[0].schedule("job", options, ({ scheduledAt }) => runs.push(scheduledAt));
+  sim.engines[0].schedule("job", "*/10 * * * * *", options, ({ scheduledAt }) => runs.push(scheduledAt));
   await sim.advance(500);
   sim.setWallClocks("2026-03-01T00:00:01Z");
   await sim.advance(2_000);
@@ -198,7 +202,12 @@ test("catching up after a year takes two writes and reports the remaining misfir
 });
 
 test("runs that hang past maxHoldMs remove no replica from the schedule", async (context) => {
-  const { sim, jobs, events } = await startSchedule(context, { everyMs: 4_000, maxHoldMs: 1_000 }, () => new Promise(() => {}));
+  const { sim, jobs, events } = await startSchedule(
+    context,
+    { everyMs: 4_000 },
+    { maxHoldMs: 1_000 },
+    () => new Promise(() => {}),
+  );
   await sim.advance(28_000);
   const ranOn = events.flatMap((line) => / (n\d)$/.exec(line)?.[1] ?? []);
   assert.deepEqual(ranOn, ["n1", "n2", "n3", "n1", "n2", "n3", "n1"]);
@@ -216,8 +225,8 @@ test("a schedule change runs an occurrence common to both schedules and reports 
     const record = (time: Date, outcome: string): number => events.push(`${time.toISOString().slice(5, 19)} ${outcome}`);
     await sim.wait(Promise.all(jobs.slice(1).map((job) => job.close())));
     // The replica with the new schedule takes over after waiting for a day.
-    const options: ScheduleOptions = { cron, onSkipped: ({ scheduledAt, reason }) => record(scheduledAt, reason) };
-    sim.engines[1].schedule("job", options, ({ scheduledAt }) => record(scheduledAt, "ran"));
+    const options: ScheduleOptions = { onSkipped: ({ scheduledAt, reason }) => record(scheduledAt, reason) };
+    sim.engines[1].schedule("job", cron, options, ({ scheduledAt }) => record(scheduledAt, "ran"));
     sim.crash(sim.node("n1"));
     sim.setWallClocks("2025-03-02T03:00:20Z");
     await sim.advance(15_000);

@@ -1,19 +1,17 @@
 /** A task whose function runs on a schedule. See the Recipes and Schedule interfaces. */
 import { dateOf, type Clock } from "../../host/clock.ts";
 import { checkChoice, checkNumber, checkOptions } from "../../client/validation.ts";
-import type { Schedule, ScheduleOptions } from "../../client/task.ts";
+import type { Recurrence, Schedule, ScheduleOptions } from "../../client/task.ts";
 import { checkCallback } from "../locks/lock-request.ts";
 import type { RecipeHost, Scope } from "../scope.ts";
 import { ExclusiveTask, TASK_OPTIONS } from "./exclusive-task.ts";
 import { SCHEDULE_CONCURRENT_RUNS_MAX, SCHEDULE_MOVE_LEAD_MS, SCHEDULE_SKIP_GRACE_MS } from "../limits.ts";
 import { ScheduleRunner, type SchedulePlan } from "./schedule-runner.ts";
-import { parseTimetable, type NextOccurrence } from "./timetable.ts";
+import { parseTimetable, toTimetable, type NextOccurrence } from "./timetable.ts";
 import { traceRuns } from "./run-span.ts";
 
-const KNOWN_OPTIONS: ReadonlySet<string> = new Set([
+export const SCHEDULE_OPTIONS: ReadonlySet<string> = new Set([
   ...TASK_OPTIONS,
-  "cron",
-  "everyMs",
   "timeZone",
   "ifMissed",
   "misfireGraceMs",
@@ -25,10 +23,9 @@ export class ScheduledTask extends ExclusiveTask implements Schedule {
   readonly #clock: Clock;
   readonly #nextOccurrence: NextOccurrence;
 
-  constructor(scope: Scope, name: string, when: string | ScheduleOptions | undefined, work: SchedulePlan["work"]) {
-    const options: ScheduleOptions = typeof when === "string" || when === undefined ? { cron: when } : when;
+  constructor(scope: Scope, name: string, when: Recurrence, options: ScheduleOptions, work: SchedulePlan["work"]) {
     const { clock } = scope.host;
-    const plan = { ...createPlan(options, work, scope.host), work: traceRuns(scope.host, "schedule", name, work) };
+    const plan = { ...createPlan(when, options, work, scope.host), work: traceRuns(scope.host, "schedule", name, work) };
     super(scope, name, options, {
       kind: "schedule",
       rebalancesByDefault: true,
@@ -50,8 +47,8 @@ function isImminent(nextOccurrence: NextOccurrence, now: number): boolean {
   return next - now < SCHEDULE_MOVE_LEAD_MS && next - now < (nextOccurrence(next) - next) / 2;
 }
 
-function createPlan(options: ScheduleOptions, work: SchedulePlan["work"], host: RecipeHost): SchedulePlan {
-  checkOptions(options, KNOWN_OPTIONS, "options");
+function createPlan(when: Recurrence, options: ScheduleOptions, work: SchedulePlan["work"], host: RecipeHost): SchedulePlan {
+  checkOptions(options, SCHEDULE_OPTIONS, "options");
   const { ifMissed = "latest", ifOverlapping = "skip", onSkipped } = options;
   checkChoice(ifMissed, "ifMissed", ["latest", "skip", "all"]);
   const { misfireGraceMs = ifMissed === "skip" ? SCHEDULE_SKIP_GRACE_MS : Number.POSITIVE_INFINITY } = options;
@@ -60,8 +57,9 @@ function createPlan(options: ScheduleOptions, work: SchedulePlan["work"], host: 
   if (onSkipped !== undefined) checkCallback(onSkipped, "onSkipped");
   checkCallback(work, "fn");
   const maxRuns = ifOverlapping === "allow" ? SCHEDULE_CONCURRENT_RUNS_MAX : 1;
-  const nextOccurrence = parseTimetable(options);
-  const { cron, everyMs, timeZone = "UTC" } = options;
+  const timetable = toTimetable(when, options.timeZone);
+  const nextOccurrence = parseTimetable(timetable);
+  const { cron, everyMs, timeZone = "UTC" } = timetable;
   return {
     nextOccurrence,
     timetable: cron === undefined ? { everyMs } : { cron: cron.trim().replaceAll(/\s+/g, " "), timeZone },

@@ -12,7 +12,7 @@ import type { CronDate, CronPattern } from "croner";
 import { invalidArgument, messageOf } from "../../errors.ts";
 import { dateOf } from "../../host/clock.ts";
 import { checkNumber, describeValue } from "../../client/validation.ts";
-import type { ScheduleOptions } from "../../client/task.ts";
+import type { Recurrence } from "../../client/task.ts";
 import { requireNonEmptyString } from "../locks/lock-request.ts";
 import loadCroner from "./load-croner.cts";
 import {
@@ -32,13 +32,29 @@ export type NextOccurrence = (after: number) => number;
 /** Returns a zone's UTC offset at an instant, in milliseconds (positive if ahead of UTC). */
 type OffsetAt = (instant: number) => number;
 
-export type Timetable = Pick<ScheduleOptions, "cron" | "everyMs" | "timeZone">;
+/** A recurrence and its time zone, as they are stored. */
+export interface Timetable {
+  readonly cron?: string | undefined;
+  readonly everyMs?: number | undefined;
+  readonly timeZone?: string | undefined;
+}
+
+/** Checks only the shape of `when`. Throws INVALID_ARGUMENT. */
+export function toTimetable(when: Recurrence, timeZone: string | undefined): Timetable {
+  if (typeof when === "string") return { cron: when, timeZone };
+  if (when?.everyMs !== undefined && Object.keys(when).length === 1) return { everyMs: when.everyMs, timeZone };
+  throw invalidArgument(
+    "when",
+    'must be a cron expression such as "0 3 * * *", or { everyMs }; options are an argument of their own',
+  );
+}
 
 /** Throws INVALID_ARGUMENT. */
 export function parseTimetable({ cron, everyMs, timeZone }: Timetable): NextOccurrence {
   if (cron !== undefined && everyMs === undefined) return cronOccurrences(cron, timeZone);
-  if (cron !== undefined || everyMs === undefined) throw invalidArgument("options", "must have exactly one of cron and everyMs");
-  if (timeZone !== undefined) throw invalidArgument("timeZone", "applies only to cron, not to everyMs");
+  if (cron !== undefined || everyMs === undefined)
+    throw invalidArgument("timetable", "must have exactly one of cron and everyMs");
+  if (timeZone !== undefined) throw invalidArgument("timeZone", "applies only to a cron expression, not to everyMs");
   checkNumber(everyMs, "everyMs", { min: SCHEDULE_INTERVAL_MS_MIN, max: SCHEDULE_INTERVAL_MS_MAX });
   return (after) => (Math.floor(after / everyMs) + 1) * everyMs;
 }
@@ -112,7 +128,7 @@ const CRON_OPTIONS = { domAndDow: false, legacyMode: true } as const;
 let everyYear: number[] | undefined;
 
 function parseCron(expression: string): LocalTimes {
-  requireNonEmptyString(expression, "cron");
+  requireNonEmptyString(expression, "when");
   const croner = (
     loadCroner as unknown as () => { readonly CronDate: typeof CronDate; readonly CronPattern: typeof CronPattern }
   )();
@@ -134,7 +150,7 @@ function parseCron(expression: string): LocalTimes {
     };
   } catch (error) {
     throw invalidArgument(
-      "cron",
+      "when",
       `${describeValue(expression)} is not a valid cron expression such as "0 3 * * *": ${messageOf(error)}`,
     );
   }

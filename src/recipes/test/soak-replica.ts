@@ -40,7 +40,8 @@ export class SoakReplica {
     });
     engine.schedule(
       "schedule",
-      { ...job, cron: "*/5 * * * * *", onSkipped: (occurrence) => checker.onSkipped(occurrence) },
+      "*/5 * * * * *",
+      { ...job, onSkipped: (occurrence) => checker.onSkipped(occurrence) },
       ({ scheduledAt }) => {
         checker.onStarted(scheduledAt);
         return this.#sleep(random.below(1.1 * SOAK_SCHEDULE_INTERVAL_MS));
