@@ -186,6 +186,7 @@ export type {
   JobPage,
   JobPolicy,
   JobState,
+  ListJobsOptions,
   Queue,
   QueueCounts,
   QueueHandler,

@@ -46,7 +46,7 @@ const PAGED_CALLS: Readonly<Record<string, PagedCall>> = {
   ascending: (client, options) => client.range({ prefix: "docs/" }, options),
   descending: (client, options) => client.range({ prefix: "docs/" }, { ...options, order: "descending" }),
   documents: (client, options) => client.collection("docs", { schema }).list(options),
-  jobs: (client, options) => client.queue("q").list("waiting", options),
+  jobs: (client, options) => client.queue("q").list(options),
 };
 
 function namesIn(page: Page): unknown[] {

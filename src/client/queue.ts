@@ -186,6 +186,11 @@ export interface QueueCounts extends Readonly<Record<JobState, number>> {
   readonly isPaused: boolean;
 }
 
+export interface ListJobsOptions extends PageOptions {
+  /** Defaults to all states, in the order waiting, delayed, active, completed, failed. */
+  readonly state?: JobState | undefined;
+}
+
 export interface JobPage<Result = unknown> extends Page {
   readonly jobs: readonly JobInfo<Result>[];
 }
@@ -230,10 +235,10 @@ export interface Queue<In = unknown, Out = In, Result = unknown> {
   waitForResult(id: string, options?: CallOptions): Promise<Result>;
   counts(options?: CallOptions): Promise<QueueCounts>;
   /**
-   * Returns one page: unfinished jobs in the order in which they run, and finished ones oldest first. `limit` is at most
-   * 1,000, and defaults to 100.
+   * Returns one page. Within a state, unfinished jobs are in the order in which they run, and finished ones oldest first.
+   * A job that changes state between pages may be missed or listed twice. `limit` is at most 1,000, and defaults to 100.
    */
-  list(state: JobState, options?: PageOptions): Promise<JobPage<Result>>;
+  list(options?: ListJobsOptions): Promise<JobPage<Result>>;
   /** Requeues a failed job with all of its attempts. Resolves with false if there is no failed job with this ID. */
   retry(id: string, options?: CallOptions): Promise<boolean>;
   /** Resolves with false if the job does not exist. Rejects with REJECTED if it is active. */

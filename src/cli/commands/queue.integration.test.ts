@@ -35,7 +35,8 @@ test("the CLI and the metrics show a queue, and the CLI administers it", { timeo
   await expectOutput(["queue", "pause", "mial"], /queue mial paused, but it has no jobs or workers/);
   await expectOutput(["queue", "resume", "mial"], /queue mial resumed/);
   await expectOutput(["queue", "list"], /mail"2 +0 +1 +0 +0 +0 +0 +no\nmail +0 +0 +0 +0 +1 +0 +yes\ninner \(in app\/\) +1 /);
-  await expectOutput(["queue", "list-jobs", "mail", "failed"], /\na +\S+Z +1 +no mailbox\n$/);
+  await expectOutput(["queue", "list-jobs", "mail", "failed"], /\na +failed +\S+Z +1 +no mailbox\n$/);
+  await expectOutput(["queue", "list-jobs", "mail"], /\na +failed /);
   await expectOutput(["queue", "list-jobs", "mail", "lost"], /must be one of/, EXIT.usage);
   await expectOutput(["queue", "get", "mail", "a"], /state +failed.*data +\{"to":"ann"\}.*no mailbox/s);
   await expectOutput(["status"], /history +from revision 1, about \d+ s old/);

@@ -46,18 +46,24 @@ const list = recipeCommand("queue list [queue]")
     };
   });
 
-const jobs = recipeCommand("queue list-jobs <queue> <state>")
-  .description("List the jobs of QUEUE in STATE, which is waiting, delayed, active, completed or failed.")
+const jobs = recipeCommand("queue list-jobs <queue> [state]")
+  .description("List the jobs of QUEUE, or only those in STATE: waiting, delayed, active, completed or failed.")
   .addOptions(PAGE_OPTIONS)
   .runs(async (client, line, signal) => {
-    const page = await queueOf(client, line).list(line.positional("state") as JobState, pageOf(line, signal));
+    const state = line.optionalPositional("state") as JobState | undefined;
+    const page = await queueOf(client, line).list({ ...pageOf(line, signal), state });
     const rows = page.jobs.map((job) => [
       job.id,
+      job.state,
       formatTime(job.addedAt),
       job.attemptsMade,
       describeStoredError(job.errors.at(-1)),
     ]);
-    return { json: page, text: formatRows([["ID", "ADDED", "ATTEMPTS", "LAST ERROR"], ...rows]), warning: pageWarning(page) };
+    return {
+      json: page,
+      text: formatRows([["ID", "STATE", "ADDED", "ATTEMPTS", "LAST ERROR"], ...rows]),
+      warning: pageWarning(page),
+    };
   });
 
 function describeJob(job: JobInfo): string {
@@ -132,7 +138,7 @@ async function retryAll(queue: Queue): Promise<number> {
   let retried = 0;
   let cursor: string | undefined;
   for (let remaining = (await queue.counts()).failed; remaining > 0;) {
-    const page = await queue.list("failed", { cursor });
+    const page = await queue.list({ state: "failed", cursor });
     retried += (await Promise.all(page.jobs.slice(0, remaining).map(({ id }) => queue.retry(id)))).filter(Boolean).length;
     remaining -= page.jobs.length;
     cursor = page.cursor;

@@ -20,7 +20,7 @@ export const COORDINATION_READS: DashboardHandlers<"locks" | "leases" | "schedul
 
   async jobs(params, { client, signal }) {
     const options = { cursor: params.optional("text", "cursor"), limit: DASHBOARD_PAGE_JOBS, signal };
-    const { jobs, cursor } = await queueOf(params, client).list(params.text("state") as JobState, options);
+    const { jobs, cursor } = await queueOf(params, client).list({ ...options, state: params.text("state") as JobState });
     return { jobs: jobs.map((job) => ({ ...job, data: toExcerpt(job.data), result: toExcerpt(job.result) })), cursor };
   },
 };

@@ -27,8 +27,8 @@ test("jobs run by priority, in FIFO order within one, and not before their delay
     await queue.add("high", { priority: -1 });
     const { state, dueAt } = (await queue.get(id))!;
     assert.equal(state, "delayed");
-    const page = await queue.list("waiting", { limit: 3 });
-    const listed = [...page.jobs, ...(await queue.list("waiting", { cursor: page.cursor })).jobs];
+    const page = await queue.list({ state: "waiting", limit: 3 });
+    const listed = [...page.jobs, ...(await queue.list({ state: "waiting", cursor: page.cursor })).jobs];
     const seen: string[] = [];
     await using _worker = queue.work(({ data }) => {
       seen.push(data);
@@ -100,7 +100,7 @@ test("a failing job is retried with exponential backoff and jitter, fails with i
   await assert.rejects(queue.waitForResult(id), { code: "REJECTED", message: /failed: error 4/ });
   const fractions = [400, 800, 1_600].map((delayMs, at) => (starts[at + 1]! - starts[at]!) / delayMs);
   assert.ok(fractions.every((fraction) => fraction >= 0.5 && fraction < 1.1) && Math.min(...fractions) < 0.95, String(fractions));
-  const [failed] = (await queue.list("failed")).jobs;
+  const [failed] = (await queue.list({ state: "failed" })).jobs;
   assert.deepEqual(
     failed!.errors.map(({ message }) => message),
     ["error 1", "error 2", "error 3", "error 4"],
@@ -159,12 +159,41 @@ test("a paused queue accepts jobs but runs none until it is resumed", async (con
   assert.equal(await queue.waitForResult(id), "done");
 });
 
+test("list() pages through the jobs of all states, and its last page has no cursor", async (context) => {
+  const cluster = await openCluster(context);
+  const queue = (await cluster.connect()).namespace("app/").queue<string>("q");
+  const add = (id: string, delayMs = 0): Promise<unknown> => queue.add(id, { id, delayMs });
+  for (const id of ["c1", "c2", "a1"]) await add(id);
+  queue.work({ concurrency: 1 }, ({ id }, { signal }) => (id === "a1" ? untilAborted(signal) : undefined));
+  await untilCount(cluster, queue, "completed", 2);
+  await untilCount(cluster, queue, "active", 1);
+  await queue.pause();
+  for (const id of ["w1", "w2", "w3"]) await add(id);
+  await add("d1", 3_600_000);
+  const expected = ["w1 waiting", "w2 waiting", "w3 waiting", "d1 delayed", "a1 active", "c1 completed", "c2 completed"];
+  for (let limit = 1; limit <= expected.length + 1; limit++) {
+    let cursor: string | undefined;
+    for (let offset = 0; offset < expected.length; offset += limit) {
+      const page = await queue.list({ limit, cursor });
+      assert.deepEqual(
+        page.jobs.map(({ id, state }) => `${id} ${state}`),
+        expected.slice(offset, offset + limit),
+      );
+      cursor = page.cursor;
+    }
+    assert.equal(cursor, undefined);
+  }
+  const { cursor } = await queue.list({ limit: 1 });
+  for (const options of [{ state: "completed", cursor }, { state: "lost" }, "waiting"])
+    await assert.rejects(queue.list(options as never), { code: "INVALID_ARGUMENT" });
+});
+
 test("a schedule adds one job per occurrence, however many replicas run it", async (context) => {
   const cluster = await openCluster(context);
   const queues = [cluster.engine("n1"), await cluster.connect()].map((client) => client.queue("q"));
   for (const queue of queues) queue.schedule("tick", { everyMs: 1_000 }, "data");
   await untilCount(cluster, queues[0]!, "waiting", 3);
-  const times = (await queues[0]!.list("waiting")).jobs.map(({ id }) => Date.parse(id.slice("tick@".length)));
+  const times = (await queues[0]!.list({ state: "waiting" })).jobs.map(({ id }) => Date.parse(id.slice("tick@".length)));
   assert.deepEqual(times, [times[0], times[0]! + 1_000, times[0]! + 2_000]);
 });
 
@@ -175,7 +204,7 @@ test("a queue's schedule takes the options of the schedule and of its jobs in on
   assert.equal(daily.nextAt?.getUTCHours(), 3);
   queue.schedule("tick", { everyMs: 1_000 }, null, { ifMissed: "all", priority: 7 });
   await untilCount(cluster, queue, "waiting", 1);
-  assert.equal((await queue.list("waiting")).jobs[0]!.priority, 7);
+  assert.equal((await queue.list({ state: "waiting" })).jobs[0]!.priority, 7);
   for (const options of [{ delayMs: 1 }, { priority: 0.5 }, { ifMissed: "some" }])
     assert.throws(() => queue.schedule("s", "@daily", null, options as never), { code: "INVALID_ARGUMENT" });
 });
@@ -215,7 +244,7 @@ test("finished jobs are removed by count and by age, and leave no keys", async (
   queue.work({ concurrency: 20 }, ({ maxAttempts }) => assert.notEqual(maxAttempts, 1));
   await untilCount(cluster, queue, "failed", 1);
   await cluster.clock.advance(1_000);
-  assert.deepEqual((await queue.list("completed")).jobs.length, 5);
+  assert.deepEqual((await queue.list({ state: "completed" })).jobs.length, 5);
   await until(cluster, async () => (await engine.count({ prefix: queue.prefix })) === 1);
 });
 
@@ -234,7 +263,7 @@ test("by default, a backlog is rejected before it takes the space that locks nee
       for (;;) await queue.addBulk(numberedJobs(bytes < 1_000 ? 50 : 1).map(() => ({ data: "x".repeat(bytes) })));
     }, isFull);
   await fill(remote.queue("runaway"), 900);
-  assert.ok((await small.remove((await small.list("waiting")).jobs[0]!.id)) && (await small.add(0)).added);
+  assert.ok((await small.remove((await small.list({ state: "waiting" })).jobs[0]!.id)) && (await small.add(0)).added);
   for (const client of [remote, cluster.engine("n1").namespace("app/")])
     for (const name of ["a", "b", "c"]) for (const bytes of [60_000, 9_000, 2_000, 500, 1]) await fill(client.queue(name), bytes);
   await assert.rejects(remote.txn({ success: [remote.queue("new").addOp("x".repeat(500))] }), isFull);
@@ -265,7 +294,7 @@ test("the errors of a full backlog do not take the space that locks need", async
   const { waiting } = await queue.counts();
   queue.work({ concurrency: 5 }, () => assert.fail("x".repeat(500)));
   await untilCount(cluster, queue, "delayed", waiting);
-  assert.ok((await queue.list("delayed", { limit: 1_000 })).jobs.every(({ attemptsMade }) => attemptsMade === 1));
+  assert.ok((await queue.list({ state: "delayed", limit: 1_000 })).jobs.every(({ attemptsMade }) => attemptsMade === 1));
   assert.ok(await engine.tryLock("locks/a"));
 });
 

@@ -9,7 +9,7 @@ import type {
   JobInfo,
   JobPage,
   JobPolicy,
-  JobState,
+  ListJobsOptions,
   Queue,
   QueueCounts,
   QueueHandler,
@@ -31,7 +31,6 @@ import { checkName, createQueueContext, splitScheduleOptions, type QueueContext 
 import { Worker } from "./worker.ts";
 import { inSpan } from "../../host/tracing.ts";
 import { startSendSpan } from "./queue-spans.ts";
-import type { PageOptions } from "../../client/common-types.ts";
 
 export class JobQueue implements Queue {
   readonly name: string;
@@ -103,9 +102,9 @@ export class JobQueue implements Queue {
     return await readCounts(this.#queue.scope.client, this.#queue.keys, options);
   }
 
-  async list(state: JobState, options: PageOptions = {}): Promise<JobPage> {
+  async list(options: ListJobsOptions = {}): Promise<JobPage> {
     this.#checkSupported();
-    return await this.#store.list(state, options);
+    return await this.#store.list(options);
   }
 
   async retry(id: string, options?: CallOptions): Promise<boolean> {

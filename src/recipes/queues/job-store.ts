@@ -2,8 +2,8 @@
 import { EngineError } from "../../errors.ts";
 import { dateOf } from "../../host/clock.ts";
 import { checkChoice, checkNumber, checkOptions, checkSignal, checkTimeout } from "../../client/validation.ts";
-import type { CallOptions } from "../../client/kv.ts";
-import type { JobInfo, JobPage, JobState } from "../../client/queue.ts";
+import type { CallOptions, ReadOptions } from "../../client/kv.ts";
+import type { JobInfo, JobPage, JobState, ListJobsOptions } from "../../client/queue.ts";
 import type { Comparison, Op } from "../../client/transaction.ts";
 import { describeStoredError } from "../../client/stored-error.ts";
 import { Cancellation } from "../../host/cancellation.ts";
@@ -12,7 +12,7 @@ import { closedError, isOutage } from "../recipe-errors.ts";
 import { parseJob, parseState, type JobRecord, type StateRecord } from "./job-records.ts";
 import { createRank, idOfSlot, priorityOf, READY_VALUE, splitTime } from "./queue-keys.ts";
 import { checkName, type QueueContext } from "./queue-options.ts";
-import type { PageOptions } from "../../client/common-types.ts";
+import { invalidCursor } from "../../client/cursor.ts";
 
 export const JOB_STATES: readonly JobState[] = ["waiting", "delayed", "active", "completed", "failed"];
 
@@ -47,23 +47,39 @@ export class JobStore {
     return toJobInfo(id, ready ? "waiting" : active ? "active" : "delayed", job.record, job.state);
   }
 
-  async list(state: JobState, options: PageOptions): Promise<JobPage> {
+  async list(options: ListJobsOptions): Promise<JobPage> {
     const { keys, scope } = this.#queue;
-    checkChoice(state ?? "", "state", JOB_STATES);
-    checkOptions(options, new Set(["limit", "cursor", "signal", "timeoutMs"]), "options");
-    const { limit = QUEUE_LIST_JOBS_DEFAULT, cursor, ...call } = options;
+    checkOptions(options, new Set(["state", "limit", "cursor", "signal", "timeoutMs"]), "options");
+    const { state: only, limit = QUEUE_LIST_JOBS_DEFAULT, cursor, ...call } = options;
+    checkChoice(only, "state", JOB_STATES);
     checkNumber(limit, "limit", { min: 1, max: QUEUE_PAGE_JOBS });
-    const prefix = keys[state === "waiting" ? "ready" : state === "delayed" ? "backlog" : state];
-    const range = { start: `${prefix}\0`, end: state === "delayed" ? keys.ready : `${prefix.slice(0, -1)}0` };
-    const { kvs, cursor: next, revision } = await scope.client.range(range, { ...call, limit, cursor, keysOnly: true });
-    const read = { ...call, revision, minRevision: revision };
-    const jobs = kvs.map(async ({ key }) => {
-      const rest = state === "waiting" || state === "active" ? key.slice(prefix.length) : splitTime(key, prefix).rest;
-      const id = state === "completed" || state === "failed" ? rest : idOfSlot(rest);
-      const [data, stored] = await scope.client.getMany([keys.data + id, keys.state + id], read);
-      return toJobInfo(id, state, parseJob(data), parseState(stored));
-    });
-    return { jobs: await Promise.all(jobs), cursor: next };
+    const states = only === undefined ? JOB_STATES : [only];
+    const start = parseCursor(cursor, states);
+    const jobs: JobInfo[] = [];
+    let read: ReadOptions = call;
+    for (const state of states.slice(states.indexOf(start.state))) {
+      const prefix = keys[state === "waiting" ? "ready" : state === "delayed" ? "backlog" : state];
+      const range = { start: `${prefix}\0`, end: state === "delayed" ? keys.ready : `${prefix.slice(0, -1)}0` };
+      const remaining = limit - jobs.length;
+      const position = state === start.state ? start.position : undefined;
+      // A full page still reads one key, to find out whether it is the last page.
+      const page = await scope.client.range(range, { ...read, limit: Math.max(remaining, 1), cursor: position, keysOnly: true });
+      if (remaining === 0 && page.kvs.length > 0) return { jobs, cursor: state };
+      // The whole page is read at one revision, so it lists no job twice.
+      const revision = read.revision ?? page.revision;
+      read = { ...call, revision, minRevision: revision };
+      jobs.push(...(await Promise.all(page.kvs.map(({ key }) => this.#readListed(state, key, prefix, read)))));
+      if (page.cursor !== undefined) return { jobs, cursor: `${state}.${page.cursor}` };
+    }
+    return { jobs, cursor: undefined };
+  }
+
+  async #readListed(state: JobState, key: string, prefix: string, read: ReadOptions): Promise<JobInfo> {
+    const { keys, scope } = this.#queue;
+    const rest = state === "waiting" || state === "active" ? key.slice(prefix.length) : splitTime(key, prefix).rest;
+    const id = state === "completed" || state === "failed" ? rest : idOfSlot(rest);
+    const [data, stored] = await scope.client.getMany([keys.data + id, keys.state + id], read);
+    return toJobInfo(id, state, parseJob(data), parseState(stored));
   }
 
   async retry(id: string, options: CallOptions | undefined): Promise<boolean> {
@@ -183,6 +199,14 @@ export class JobStore {
 function toDate(ms: unknown): Date | undefined {
   const date = dateOf(typeof ms === "number" ? ms : Number.NaN);
   return Number.isNaN(date.getTime()) ? undefined : date;
+}
+
+/** A cursor is a state. Unless the page starts with that state's first job, a dot and the cursor of range() follow. */
+function parseCursor(cursor: string | undefined, states: readonly JobState[]): { state: JobState; position?: string } {
+  if (cursor === undefined) return { state: states[0]! };
+  const state = states.find((name) => typeof cursor === "string" && (cursor === name || cursor.startsWith(`${name}.`)));
+  if (state === undefined) throw invalidCursor(cursor);
+  return cursor === state ? { state } : { state, position: cursor.slice(state.length + 1) };
 }
 
 function toJobInfo(id: string, state: JobState, record: JobRecord | undefined, stored: StateRecord): JobInfo {

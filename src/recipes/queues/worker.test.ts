@@ -108,7 +108,7 @@ test("jobs whose claim was applied but whose response was lost are run by the sa
   cluster.heal();
   await untilCount(cluster, queue, "completed", 3);
   assert.deepEqual(runs, [0, 1, 2]);
-  assert.ok((await queue.list("completed")).jobs.every(({ stalls }) => stalls === 0));
+  assert.ok((await queue.list({ state: "completed" })).jobs.every(({ stalls }) => stalls === 0));
 });
 
 test("a hung worker delays a job only briefly", async (context) => {

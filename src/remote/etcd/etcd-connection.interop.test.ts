@@ -112,7 +112,7 @@ describe("connect() to a real etcd", { concurrency: 4, skip: skipWithout() }, ()
         () => client.queue("q").add(1),
         ...(["counts", "pause", "resume"] as const).map((method) => () => client.queue("q")[method]()),
         ...(["get", "waitForResult", "retry", "remove"] as const).map((method) => () => client.queue("q")[method]("id")),
-        () => client.namespace("app/").queue("q").list("waiting"),
+        () => client.namespace("app/").queue("q").list({ state: "waiting" }),
         () => new Promise((_, onError) => void client.queue("q").work({ onError }, () => {})),
         () => client.lease({ ttlMs: 2_500 }),
         () => client.lease({ ttlMs: 1_000 }),
