@@ -147,9 +147,65 @@ test("a misplaced callback is rejected with advice", async () => {
     [engine, "lock", "l"],
     [engine.semaphore("s", { permits: 1 }), "tryAcquire"],
     [engine.election("e"), "campaign"],
-    [namespace.collection("c", { schema }), "watch"],
   ] as const)
     await assert.rejects(async () => await Reflect.get(target, method)(...args, options, fn), /it last/, method);
+  for (const client of [engine, remote, namespace]) {
+    const range = { prefix: "k" };
+    const calls = {
+      get: ["k"],
+      getMany: [["k"]],
+      range: [range],
+      count: [range],
+      scan: [range],
+      watch: ["k"],
+      view: [range],
+      put: ["k", "1"],
+      delete: ["k"],
+      compareAndSwap: ["k", undefined, "1"],
+      increment: ["k", 1],
+      update: ["k", fn],
+      txn: [{}],
+      register: ["k", "1"],
+    };
+    const documentCalls = {
+      get: ["k"],
+      put: ["k", 1],
+      create: ["k", 1],
+      update: ["k", fn],
+      delete: ["k"],
+      list: [],
+      scan: [],
+      watch: [],
+      view: [],
+    };
+    for (const [target, methods] of [
+      [client, calls],
+      [client.collection("c", { schema }), documentCalls],
+    ] as const)
+      for (const [method, args] of Object.entries(methods))
+        for (const given of [options, undefined])
+          await assert.rejects(
+            async () => await Reflect.apply(Reflect.get(target, method), target, [...args, given, fn]),
+            /it last/,
+            method,
+          );
+  }
+});
+
+test("an argument after a method's function is rejected with advice", async () => {
+  for (const [target, method, ...args] of [
+    [engine, "withLock", "l"],
+    [engine.semaphore("s", { permits: 1 }), "withPermit"],
+    [engine, "singleton", "s"],
+    [engine, "schedule", "s", "* * * * *"],
+    [engine, "distribute", "d", []],
+    [engine.queue("q"), "work"],
+  ] as const)
+    await assert.rejects(
+      async () => await Reflect.get(target, method).call(target, ...args, {}, ignore, ignore),
+      /it last/,
+      method,
+    );
 });
 
 test("adding jobs and waiting for a stream honor signal and timeoutMs", async () => {

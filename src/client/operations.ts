@@ -10,6 +10,7 @@ import { LocalMaintenance } from "./cluster/maintenance.ts";
 import { revisionAt, timeOf } from "./data/timestamps.ts";
 import { runTransaction } from "./data/transactions.ts";
 import { LocalWrites } from "./data/writes.ts";
+import type { CallOptions, Key, PutOptions, Value } from "./kv.ts";
 import { LocalLeases } from "./leases/leases.ts";
 import type { WatchPermissions } from "./watches/watch-authorization.ts";
 import type { ClientCore } from "./client-core.ts";
@@ -31,17 +32,20 @@ export function createOperations(parts: OperationParts): Operations {
   const writes = new LocalWrites(context);
   const leases = new LocalLeases(context, random, heldLeases, user?.caller);
   const operations: Operations = {
-    get: reads.get.bind(reads),
-    getMany: reads.getMany.bind(reads),
-    range: reads.range.bind(reads),
-    count: reads.count.bind(reads),
-    scan: reads.scan.bind(reads),
-    put: writes.put.bind(writes),
-    delete: writes.delete.bind(writes),
-    compareAndSwap: writes.compareAndSwap.bind(writes),
-    increment: writes.increment.bind(writes),
-    txn: runTransaction.bind(undefined, context) as Primitives["txn"],
-    watch: (target, ...rest) => watches.watch(target, optionsOrCallback(rest), user),
+    get: (key, options, extra?: unknown) => reads.get(key, optionsOrCallback(options, extra)),
+    getMany: (keys, options, extra?: unknown) => reads.getMany(keys, optionsOrCallback(options, extra)),
+    range: (range, options, extra?: unknown) => reads.range(range, optionsOrCallback(options, extra)),
+    count: (range, options, extra?: unknown) => reads.count(range, optionsOrCallback(options, extra)),
+    scan: (range, options, extra?: unknown) => reads.scan(range, optionsOrCallback(options, extra)),
+    put: (key: Key, value: Value | undefined, options?: PutOptions, extra?: unknown) =>
+      writes.put(key, value, optionsOrCallback(options, extra)),
+    delete: (target, options, extra?: unknown) => writes.delete(target, optionsOrCallback(options, extra)),
+    compareAndSwap: (key, expected, value, options, extra?: unknown) =>
+      writes.compareAndSwap(key, expected, value, optionsOrCallback(options, extra)),
+    increment: (key, by, options, extra?: unknown) => writes.increment(key, by, optionsOrCallback(options, extra)),
+    txn: ((txn: unknown, options?: CallOptions, extra?: unknown) =>
+      runTransaction(context, txn, optionsOrCallback(options, extra))) as Primitives["txn"],
+    watch: (target, options, extra?: unknown) => watches.watch(target, optionsOrCallback(options, extra), user),
     revisionAt: (time, options) => revisionAt(context, time, options),
     timeOf: (revision, options) => timeOf(context, revision, options),
     async *history(target, options) {

@@ -23,7 +23,7 @@ export function checkOptions(options: object | undefined, known: ReadonlySet<str
 }
 
 /** For a call that takes no callback. If one follows the options, it replaces them, so that checkOptions() rejects it. */
-export function optionsOrCallback<Options>([options, extra]: readonly [options?: Options, extra?: unknown]): Options | undefined {
+export function optionsOrCallback<Options>(options?: Options, extra?: unknown): Options | undefined {
   return typeof extra === "function" ? (extra as Options) : options;
 }
 

@@ -47,8 +47,8 @@ function createRecipes(scope: Scope): Recipes {
   const updates = new Updates(scope);
   return {
     ...createLazyInspection(scope, namespace),
-    update: (key, change, options) => updates.update(key, change, options),
-    view: async (target, options) => new KeyView(await RangeCache.open(scope, target, options)),
+    update: (key, change, ...rest) => updates.update(key, change, optionsOrCallback(...rest)),
+    view: async (target, ...rest) => new KeyView(await RangeCache.open(scope, target, optionsOrCallback(...rest))),
     collection: (name, options) => new DocumentCollection(client, scope, name, options),
     namespace: (prefix) =>
       new Namespace(client, prefix, (inner) =>
@@ -68,8 +68,8 @@ function createRecipes(scope: Scope): Recipes {
       yield* (await import("./undo/json-lines.ts")).exportLines(scope, range, options);
     },
     import: async (lines, options) => (await import("./undo/json-lines.ts")).importLines(scope, lines, options),
-    lock: (name, ...rest) => acquireLock(scope, parseLockOptions, name, optionsOrCallback(rest)),
-    tryLock: (name, ...rest) => tryLock(scope, parseLockOptions, name, optionsOrCallback(rest)),
+    lock: (name, ...rest) => acquireLock(scope, parseLockOptions, name, optionsOrCallback(...rest)),
+    tryLock: (name, ...rest) => tryLock(scope, parseLockOptions, name, optionsOrCallback(...rest)),
     withLock: <T>(name: string | readonly string[], ...rest: CallbackLast<LockOptions, (lock: Lock) => T>) =>
       withLock(scope, parseLockOptions, name, ...withOptions(rest)),
     semaphore: (name, options) => new NamedSemaphore(scope, name, options),
@@ -81,8 +81,8 @@ function createRecipes(scope: Scope): Recipes {
     distribute: (name: string, items: readonly string[], ...rest: CallbackLast<DistributeOptions, ItemHandler>) =>
       new ItemDistributor(scope, name, items, ...withOptions(rest)),
     distribution: (name) => new ItemSet(scope, name),
-    queue: (name, ...rest) => new JobQueue(scope, name, optionsOrCallback(rest)) as never,
+    queue: (name, ...rest) => new JobQueue(scope, name, optionsOrCallback(...rest)) as never,
     rateLimiter: (name, options) => new WindowLimiter(scope, name, options),
-    register: (key, value, options) => registerKey(scope, key, value, options),
+    register: (key, value, ...rest) => registerKey(scope, key, value, optionsOrCallback(...rest)),
   };
 }

@@ -1,6 +1,6 @@
 /** Implements Collection. Each method is one client call, preceded or followed by validation. */
 import { invalidArgument } from "../../errors.ts";
-import { checkNumber, checkOptions } from "../../client/validation.ts";
+import { checkNumber, checkOptions, optionsOrCallback } from "../../client/validation.ts";
 import type { Client } from "../../client/client.ts";
 import type { Collection, CollectionOptions, CollectionView, Item, ItemPage, ItemWatch } from "../../client/collection.ts";
 import type { CallOptions, KeyValue, PutOptions, PutResult, ReadOptions, Scan } from "../../client/kv.ts";
@@ -48,22 +48,22 @@ export class DocumentCollection<In, Out> implements Collection<In, Out> {
     return this.#prefixText + checkNonEmptyString(id, "id");
   }
 
-  async get(id: string, options?: ReadOptions): Promise<Item<Out> | undefined> {
-    const kv = await this.#client.get(this.key(id), options);
+  async get(id: string, options?: ReadOptions, extra?: unknown): Promise<Item<Out> | undefined> {
+    const kv = await this.#client.get(this.key(id), optionsOrCallback(options, extra));
     return kv && (await this.#codec.item(kv));
   }
 
-  async put(id: string, value: In, options?: PutOptions): Promise<PutResult> {
+  async put(id: string, value: In, options?: PutOptions, extra?: unknown): Promise<PutResult> {
     const { bytes } = await this.#codec.encode(this.key(id), value);
-    return await this.#client.put(this.key(id), bytes, options);
+    return await this.#client.put(this.key(id), bytes, optionsOrCallback(options, extra));
   }
 
-  async create(id: string, value: In, options?: PutOptions): Promise<boolean> {
+  async create(id: string, value: In, options?: PutOptions, extra?: unknown): Promise<boolean> {
     const { bytes } = await this.#codec.encode(this.key(id), value);
-    return await this.#client.compareAndSwap(this.key(id), undefined, bytes, options);
+    return await this.#client.compareAndSwap(this.key(id), undefined, bytes, optionsOrCallback(options, extra));
   }
 
-  async update(...[id, change, options]: Parameters<Collection<In, Out>["update"]>): Promise<Item<Out> | undefined> {
+  async update(...[id, change, ...rest]: Parameters<Collection<In, Out>["update"]>): Promise<Item<Out> | undefined> {
     checkChange(change);
     const key = this.key(id);
     let previous: KeyValue | undefined;
@@ -77,18 +77,18 @@ export class DocumentCollection<In, Out> implements Collection<In, Out> {
       value = encoded.value;
       return encoded.bytes;
     };
-    const result = await this.#client.update(key, changeBytes, options);
+    const result = await this.#client.update(key, changeBytes, ...rest);
     if (result !== undefined) return { id, value, ...versionAfterPut(previous, result.revision) };
     // Decode the document again, because `change` may have mutated its argument.
     return previous && (await this.#codec.item(previous));
   }
 
-  async delete(id: string, options?: CallOptions): Promise<boolean> {
-    return (await this.#client.delete(this.key(id), options)).deleted > 0;
+  async delete(id: string, options?: CallOptions, extra?: unknown): Promise<boolean> {
+    return (await this.#client.delete(this.key(id), optionsOrCallback(options, extra))).deleted > 0;
   }
 
-  async list(options: ReadOptions & PageOptions = {}): Promise<ItemPage<Out>> {
-    checkOptions(options, KNOWN_LIST, "options");
+  async list(options: ReadOptions & PageOptions = {}, extra?: unknown): Promise<ItemPage<Out>> {
+    checkOptions(optionsOrCallback(options, extra), KNOWN_LIST, "options");
     const { limit = COLLECTION_PAGE_ITEMS_DEFAULT } = options;
     checkNumber(limit, "limit", { min: 1 });
     const { kvs, cursor, revision } = await this.#client.range(this.#prefix.range({ all: true }), { ...options, limit });
@@ -97,8 +97,8 @@ export class DocumentCollection<In, Out> implements Collection<In, Out> {
     return { items, cursor, revision };
   }
 
-  scan(options?: ReadOptions): Scan<Item<Out>> {
-    checkOptions(options, KNOWN_SCAN, "options");
+  scan(options?: ReadOptions, extra?: unknown): Scan<Item<Out>> {
+    checkOptions(optionsOrCallback(options, extra), KNOWN_SCAN, "options");
     const scan = this.#client.scan(this.#prefix.range({ all: true }), options);
     return decodedStream(scan, () => this.#items(scan));
   }
@@ -116,13 +116,18 @@ export class DocumentCollection<In, Out> implements Collection<In, Out> {
     return decodedStream(watch, () => this.#codec.events(watch));
   }
 
-  async view(options?: CallOptions): Promise<CollectionView<Out>> {
+  async view(options?: CallOptions, extra?: unknown): Promise<CollectionView<Out>> {
     const codec = this.#codec;
     const items = new WeakMap<KeyValue, Item<Out>>();
-    const cache = await RangeCache.open(this.#scope, this.#prefix.range({ all: true }), options, async (kv) => {
-      const document = await codec.read(kv);
-      if (!("issues" in document)) items.set(kv, document);
-    });
+    const cache = await RangeCache.open(
+      this.#scope,
+      this.#prefix.range({ all: true }),
+      optionsOrCallback(options, extra),
+      async (kv) => {
+        const document = await codec.read(kv);
+        if (!("issues" in document)) items.set(kv, document);
+      },
+    );
     return new DocumentView({ cache, codec, items, keyOf: (id) => this.key(id) });
   }
 

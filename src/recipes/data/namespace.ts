@@ -5,7 +5,7 @@
  */
 import { EngineError } from "../../errors.ts";
 import { withKeyName } from "../../client/calls/arguments.ts";
-import { checkSubscribeOptions } from "../../client/validation.ts";
+import { checkSubscribeOptions, optionsOrCallback } from "../../client/validation.ts";
 import type { Client, Primitives, Recipes } from "../../client/client.ts";
 import type { Cluster, Maintenance, Members } from "../../client/cluster.ts";
 import type {
@@ -111,9 +111,9 @@ export class Namespace implements Client {
     this.#scope = addRecipes(this);
     this.leases = confinedLeases(() => this.#parent.leases, this.#prefix);
     // Updates to a key share one queue, whichever namespace they come through.
-    this.update = async (key, change, options) => {
+    this.update = async (key, change, ...rest) => {
       const inner: typeof change = typeof change === "function" ? (kv) => change(this.#prefix.kv(kv)) : change;
-      const result = await this.#parent.update(this.#prefix.key(key), inner, options);
+      const result = await this.#parent.update(this.#prefix.key(key), inner, ...rest);
       return result && this.#prefix.putResult(result);
     };
   }
@@ -123,53 +123,69 @@ export class Namespace implements Client {
     return this.#parentClient;
   }
 
-  async get(key: Key, options?: ReadOptions): Promise<KeyValue | undefined> {
-    return this.#prefix.kv(await this.#parent.get(this.#prefix.key(key), options));
+  async get(key: Key, options?: ReadOptions, extra?: unknown): Promise<KeyValue | undefined> {
+    return this.#prefix.kv(await this.#parent.get(this.#prefix.key(key), optionsOrCallback(options, extra)));
   }
 
-  async getMany(keys: readonly Key[], options?: ReadOptions): Promise<readonly (KeyValue | undefined)[]> {
+  async getMany(keys: readonly Key[], options?: ReadOptions, extra?: unknown): Promise<readonly (KeyValue | undefined)[]> {
     const prefixed = Array.isArray(keys) ? Array.from(keys, (key: Key) => this.#prefix.key(key)) : keys;
-    return (await this.#parent.getMany(prefixed, options)).map((kv) => this.#prefix.kv(kv));
+    return (await this.#parent.getMany(prefixed, optionsOrCallback(options, extra))).map((kv) => this.#prefix.kv(kv));
   }
 
-  async range(range: KeyRange, options?: RangeOptions & PageOptions): Promise<RangeResult & Page> {
-    return this.#prefix.rangeResult(await this.#parent.range(this.#prefix.range(range), options));
+  async range(range: KeyRange, options?: RangeOptions & PageOptions, extra?: unknown): Promise<RangeResult & Page> {
+    return this.#prefix.rangeResult(await this.#parent.range(this.#prefix.range(range), optionsOrCallback(options, extra)));
   }
 
-  async count(range: KeyRange, options?: ReadOptions): Promise<number> {
-    return await this.#parent.count(this.#prefix.range(range), options);
+  async count(range: KeyRange, options?: ReadOptions, extra?: unknown): Promise<number> {
+    return await this.#parent.count(this.#prefix.range(range), optionsOrCallback(options, extra));
   }
 
-  scan(range: KeyRange, options?: Omit<RangeOptions, "sortBy">): Scan {
-    return this.#wrapStream(this.#parent.scan(this.#prefix.range(range), options), options?.signal, (kv) => this.#prefix.kv(kv));
+  scan(range: KeyRange, options?: Omit<RangeOptions, "sortBy">, extra?: unknown): Scan {
+    return this.#wrapStream(
+      this.#parent.scan(this.#prefix.range(range), optionsOrCallback(options, extra)),
+      options?.signal,
+      (kv) => this.#prefix.kv(kv),
+    );
   }
 
-  async put(key: Key, value: Value | undefined, options?: PutOptions): Promise<PutResult> {
-    return this.#prefix.putResult(await withUnprefixedKey(key, this.#parent.put(this.#prefix.key(key), value!, options)));
+  async put(key: Key, value: Value | undefined, options?: PutOptions, extra?: unknown): Promise<PutResult> {
+    return this.#prefix.putResult(
+      await withUnprefixedKey(key, this.#parent.put(this.#prefix.key(key), value!, optionsOrCallback(options, extra))),
+    );
   }
 
-  async delete(target: Target, options?: DeleteOptions): Promise<DeleteResult> {
-    return this.#prefix.deleteResult(await this.#parent.delete(this.#prefix.target(target), options));
+  async delete(target: Target, options?: DeleteOptions, extra?: unknown): Promise<DeleteResult> {
+    return this.#prefix.deleteResult(await this.#parent.delete(this.#prefix.target(target), optionsOrCallback(options, extra)));
   }
 
-  async compareAndSwap(key: Key, expected: Value | undefined, value: Value, options?: PutOptions): Promise<boolean> {
-    return await this.#parent.compareAndSwap(this.#prefix.key(key), expected, value, options);
+  async compareAndSwap(
+    key: Key,
+    expected: Value | undefined,
+    value: Value,
+    options?: PutOptions,
+    extra?: unknown,
+  ): Promise<boolean> {
+    return await this.#parent.compareAndSwap(this.#prefix.key(key), expected, value, optionsOrCallback(options, extra));
   }
 
-  async increment(key: Key, by?: number, options?: IncrementOptions): Promise<number> {
-    return await withUnprefixedKey(key, this.#parent.increment(this.#prefix.key(key), by, options));
+  async increment(key: Key, by?: number, options?: IncrementOptions, extra?: unknown): Promise<number> {
+    return await withUnprefixedKey(key, this.#parent.increment(this.#prefix.key(key), by, optionsOrCallback(options, extra)));
   }
 
   async txn<const S extends readonly Op[] = readonly [], const F extends readonly Op[] = readonly []>(
     txn: Txn<S, F>,
     options?: CallOptions,
+    extra?: unknown,
   ): Promise<TxnResult<S, F>> {
     const prefixed = this.#prefix.txn(txn);
-    return this.#prefix.txnResult(prefixed, await this.#parent.txn(prefixed, options)) as TxnResult<S, F>;
+    return this.#prefix.txnResult(prefixed, await this.#parent.txn(prefixed, optionsOrCallback(options, extra))) as TxnResult<
+      S,
+      F
+    >;
   }
 
-  watch(target: Target, options?: WatchOptions, ...extra: []): Watch {
-    const watch = this.#parent.watch(this.#prefix.target(target), options, ...extra);
+  watch(target: Target, options?: WatchOptions, extra?: unknown): Watch {
+    const watch = this.#parent.watch(this.#prefix.target(target), optionsOrCallback(options, extra));
     const stream = this.#wrapStream(watch, options?.signal, (batch) => this.#prefix.batch(batch));
     return { ...stream, requestProgress: (call) => watch.requestProgress(call) };
   }

@@ -35,7 +35,7 @@ export class NamedElection implements Election {
   }
 
   async campaign(options: CampaignOptions = {}, extra?: unknown): Promise<Leadership> {
-    checkOptions(optionsOrCallback([options, extra]), KNOWN_CAMPAIGN, "options");
+    checkOptions(optionsOrCallback(options, extra), KNOWN_CAMPAIGN, "options");
     const request = toLockRequest(this.#name, options);
     // Copy the value, because it is written again if the candidate requeues.
     const value = options.value === undefined ? request.value : new Uint8Array(toBytes(options.value, "value"));

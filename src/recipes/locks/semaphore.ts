@@ -36,11 +36,11 @@ export class NamedSemaphore implements Semaphore {
   }
 
   acquire(...rest: [PermitOptions?]): Promise<Lock> {
-    return acquireLock(this.#scope, toPermitRequest, this.#target, optionsOrCallback(rest));
+    return acquireLock(this.#scope, toPermitRequest, this.#target, optionsOrCallback(...rest));
   }
 
   tryAcquire(...rest: [PermitOptions?]): Promise<Lock | undefined> {
-    return tryLock(this.#scope, toPermitRequest, this.#target, optionsOrCallback(rest));
+    return tryLock(this.#scope, toPermitRequest, this.#target, optionsOrCallback(...rest));
   }
 
   withPermit<T>(...rest: CallbackLast<PermitOptions, (permit: Lock) => T>): Promise<Awaited<T>> {
