@@ -178,10 +178,8 @@ export class Namespace implements Client {
     extra?: unknown,
   ): Promise<TxnResult<S, F>> {
     const prefixed = this.#prefix.txn(txn);
-    return this.#prefix.txnResult(prefixed, await this.#parent.txn(prefixed, optionsOrCallback(options, extra))) as TxnResult<
-      S,
-      F
-    >;
+    const result = await this.#parent.txn(prefixed, optionsOrCallback(options, extra));
+    return this.#prefix.txnResult(prefixed, result) as TxnResult<S, F>;
   }
 
   watch(target: Target, options?: WatchOptions, extra?: unknown): Watch {
