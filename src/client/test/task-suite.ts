@@ -57,11 +57,13 @@ export const jobSuite: readonly ClientCase[] = [
       const onWarning = (warning: Error): number => causes.push(warning.name === "DEngineWarning" && warning.cause);
       process.on("warning", onWarning);
       const [first, second] = [new Error("expected by this test"), new Error("expected by this test, too")];
+      const handled = new Error("handled");
       const jobs = [
         client.singleton("loud", () => Promise.reject(first)),
-        client.singleton("louder", { onError: () => Promise.reject(second) }, () => Promise.reject(new Error("handled"))),
+        client.singleton("louder", { onError: () => Promise.reject(second) }, () => Promise.reject(handled)),
       ];
-      await until(() => causes.includes(first) && causes.includes(second));
+      const wrapsSecond = (cause: unknown): boolean => cause instanceof Error && cause.cause === second;
+      await until(() => causes.includes(first) && causes.includes(handled) && causes.some(wrapsSecond));
       await Promise.all(jobs.map((job) => job.close()));
       process.off("warning", onWarning);
     },
