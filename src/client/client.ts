@@ -191,7 +191,7 @@ export interface Recipes {
    * cron expression or `{ everyMs }`. Errors are reported as for singleton().
    *
    * @example
-   * client.schedule("tasks/report", "0 3 * * *", { timeZone: "Europe/Berlin" }, ({ signal }) => sendReport(signal));
+   * client.schedule("tasks/export", "0 3 * * *", { timeZone: "Europe/Berlin" }, ({ signal }) => runExport(signal));
    */
   schedule(name: string, when: Recurrence, fn: (context: ScheduleContext) => unknown): Schedule;
   schedule(
