@@ -169,6 +169,7 @@ export type {
 export type {
   Presence,
   RegisterOptions,
+  Recurrence,
   Schedule,
   ScheduleContext,
   ScheduleOptions,
@@ -185,6 +186,7 @@ export type {
   JobPage,
   JobPolicy,
   JobState,
+  ListJobsOptions,
   Queue,
   QueueCounts,
   QueueHandler,

@@ -3,10 +3,9 @@
  * client gets them from here, so they behave identically.
  */
 import { optionsOrCallback } from "../client/validation.ts";
-import { invalidArgument } from "../errors.ts";
 import type { Client, Primitives, Recipes } from "../client/client.ts";
 import type { DistributeOptions, ItemHandler } from "../client/distribution.ts";
-import type { SingletonOptions } from "../client/task.ts";
+import type { Recurrence, ScheduleContext, ScheduleOptions, SingletonOptions } from "../client/task.ts";
 import type { LockContext, Lock, LockOptions } from "../client/lock.ts";
 import { withOptions, type CallbackLast } from "./callback-last.ts";
 import { DocumentCollection } from "./data/document-collection.ts";
@@ -48,8 +47,8 @@ function createRecipes(scope: Scope): Recipes {
   const updates = new Updates(scope);
   return {
     ...createLazyInspection(scope, namespace),
-    update: (key, change, options) => updates.update(key, change, options),
-    view: async (target, options) => new KeyView(await RangeCache.open(scope, target, options)),
+    update: (key, change, ...rest) => updates.update(key, change, optionsOrCallback(...rest)),
+    view: async (target, ...rest) => new KeyView(await RangeCache.open(scope, target, optionsOrCallback(...rest))),
     collection: (name, options) => new DocumentCollection(client, scope, name, options),
     namespace: (prefix) =>
       new Namespace(client, prefix, (inner) =>
@@ -69,23 +68,21 @@ function createRecipes(scope: Scope): Recipes {
       yield* (await import("./undo/json-lines.ts")).exportLines(scope, range, options);
     },
     import: async (lines, options) => (await import("./undo/json-lines.ts")).importLines(scope, lines, options),
-    lock: (name, ...rest) => acquireLock(scope, parseLockOptions, name, optionsOrCallback(rest)),
-    tryLock: (name, ...rest) => tryLock(scope, parseLockOptions, name, optionsOrCallback(rest)),
+    lock: (name, ...rest) => acquireLock(scope, parseLockOptions, name, optionsOrCallback(...rest)),
+    tryLock: (name, ...rest) => tryLock(scope, parseLockOptions, name, optionsOrCallback(...rest)),
     withLock: <T>(name: string | readonly string[], ...rest: CallbackLast<LockOptions, (lock: Lock) => T>) =>
       withLock(scope, parseLockOptions, name, ...withOptions(rest)),
     semaphore: (name, options) => new NamedSemaphore(scope, name, options),
     election: (name) => new NamedElection(scope, name),
     singleton: (name: string, ...rest: CallbackLast<SingletonOptions, (context: LockContext) => unknown>) =>
       startSingleton(scope, name, ...withOptions(rest)),
-    schedule: (name, when, work, ...extraArgs: readonly unknown[]) => {
-      if (extraArgs.length > 0) throw invalidArgument("options", "must be passed before the function, as in { cron, timeZone }");
-      return new ScheduledTask(scope, name, when, work);
-    },
+    schedule: (name: string, when: Recurrence, ...rest: CallbackLast<ScheduleOptions, (context: ScheduleContext) => unknown>) =>
+      new ScheduledTask(scope, name, when, ...withOptions(rest)),
     distribute: (name: string, items: readonly string[], ...rest: CallbackLast<DistributeOptions, ItemHandler>) =>
       new ItemDistributor(scope, name, items, ...withOptions(rest)),
     distribution: (name) => new ItemSet(scope, name),
-    queue: (name, options) => new JobQueue(scope, name, options) as never,
+    queue: (name, ...rest) => new JobQueue(scope, name, optionsOrCallback(...rest)) as never,
     rateLimiter: (name, options) => new WindowLimiter(scope, name, options),
-    register: (key, value, options) => registerKey(scope, key, value, options),
+    register: (key, value, ...rest) => registerKey(scope, key, value, optionsOrCallback(...rest)),
   };
 }

@@ -247,7 +247,7 @@ test("an engine and its calls ignore undefined options", async () => {
   const queue = engine.queue("q", { ...queueOptions, keepFailed, defaults: { ...policy, backoff } });
   const worker = queue.work(work, () => 1);
   assert.equal(await queue.waitForResult((await queue.add(0, add)).id, call), 1);
-  assert.equal((await queue.list("completed", page)).jobs.length, 1);
+  assert.equal((await queue.list({ ...page, state: undefined })).jobs.length, 1);
   await worker.close({ graceMs: undefined });
   const limit: Undefined<RateLimiterOptions> = { maxKeys: undefined };
   const consume: Undefined<ConsumeOptions> = { ...call, cost: undefined, max: undefined, windowMs: undefined };
@@ -296,10 +296,9 @@ test("locks, jobs and presence ignore undefined options", async () => {
   const background: Undefined<BackgroundOptions> = { onError: undefined, signal: undefined };
   const job = { ...lockDefaults, ...background, rebalance: undefined };
   const singleton: Undefined<SingletonOptions> = { ...job, ifReturned: undefined, restartDelayMs: undefined };
-  const timing = { cron: undefined, everyMs: undefined, timeZone: undefined };
   const schedule: Undefined<ScheduleOptions> = {
     ...job,
-    ...timing,
+    timeZone: undefined,
     ifMissed: undefined,
     misfireGraceMs: undefined,
     ifOverlapping: undefined,
@@ -326,7 +325,7 @@ test("locks, jobs and presence ignore undefined options", async () => {
   assert.notEqual(await engine.election("election").leader(read), undefined);
   await (await engine.register("key", "1", register)).update("2", call);
   await new Promise((resolve) => void engine.singleton("singleton", singleton, resolve));
-  await new Promise((resolve) => void engine.schedule("schedule", { ...schedule, everyMs: 10 }, resolve));
+  await new Promise((resolve) => void engine.schedule("schedule", { everyMs: 10 }, schedule, resolve));
 });
 
 test("a server ignores undefined options", async () => {
