@@ -210,6 +210,18 @@ test("a PUT is path-style, with a length and a signed payload hash, and without 
   );
 });
 
+test("a listing has the server's timestamps, unless they are missing or have no time zone", async (context) => {
+  const items = ["2026-01-02T03:04:05.000Z", "2026-01-02T03:04:05", ""].map(
+    (time, at) => `<Contents><Key>a b/${at}</Key><LastModified>${time}</LastModified></Contents>`,
+  );
+  const bucket = await serveBucket(context, (_, response) =>
+    response.end(`<ListBucketResult>${items.join("")}</ListBucketResult>`),
+  );
+  const times: (number | undefined)[] = [];
+  await bucket.list("", ({ storedAtMs }) => times.push(storedAtMs));
+  assert.deepEqual(times, [Date.UTC(2026, 0, 2, 3, 4, 5), undefined, undefined]);
+});
+
 test("without credentials in the environment, the AWS provider chain reads a profile", async () => {
   const file = path.join(temporaryDirectory(), "credentials");
   writeFileSync(file, "[backup]\naws_access_key_id = from-profile\naws_secret_access_key = secret\n");

@@ -1,7 +1,7 @@
 /** A bucket in memory with faults: slow requests, outages, lost responses, and a full quota. */
 import type { Bucket } from "../../src/backup/buckets/bucket.ts";
 import { EngineError } from "../../src/errors.ts";
-import type { SimProcess } from "../../src/testing/simulated/sim-process.ts";
+import { WALL_EPOCH_MS, type SimProcess } from "../../src/testing/simulated/sim-process.ts";
 import type { SimRandom } from "../../src/testing/simulated/sim-random.ts";
 
 export class SimBucket {
@@ -17,6 +17,7 @@ export class SimBucket {
   /** Processes whose requests all fail. */
   readonly cutOff: Set<SimProcess> = new Set();
   readonly #random: SimRandom;
+  readonly #storedAtMs = new WeakMap<Uint8Array, number>();
 
   constructor(random: SimRandom) {
     this.#random = random;
@@ -50,15 +51,25 @@ export class SimBucket {
         });
       });
     };
+    const store = (name: string, bytes: Uint8Array): boolean => {
+      if (objects.has(name)) return false;
+      objects.set(name, bytes);
+      // Like S3, it has a clock of its own, and reports whole seconds.
+      if (process !== undefined)
+        this.#storedAtMs.set(bytes, Math.floor((WALL_EPOCH_MS + process.machine.scheduler.now) / 1_000) * 1_000);
+      return true;
+    };
     return {
       url: "s3://simulated",
-      create: (name, bytes) => send("create", () => !objects.has(name) && objects.set(name, bytes).has(name), bytes.length),
+      create: (name, bytes) => send("create", () => store(name, bytes), bytes.length),
       get: (name) => send("get", () => objects.get(name)),
       has: (name) => send("has", () => objects.has(name)),
       list: async (prefix, visit) => {
         const listed = await send("list", () =>
           this.#random.shuffle(
-            [...objects].flatMap(([name, { length }]) => (name.startsWith(prefix) ? [{ name, bytes: length }] : [])),
+            [...objects].flatMap(([name, object]) =>
+              name.startsWith(prefix) ? [{ name, bytes: object.length, storedAtMs: this.#storedAtMs.get(object) }] : [],
+            ),
           ),
         );
         for (const object of listed) visit(object);

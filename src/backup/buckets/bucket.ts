@@ -5,6 +5,8 @@ import { BACKUP_OBJECTS_MAX } from "../limits.ts";
 export interface ListedObject {
   readonly name: string;
   readonly bytes: number;
+  /** When it was stored, by the server's or the file system's clock, perhaps in whole seconds. Undefined if unknown. */
+  readonly storedAtMs?: number | undefined;
 }
 
 /**

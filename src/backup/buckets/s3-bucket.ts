@@ -90,7 +90,9 @@ export class S3Bucket implements Bucket {
       if (!/<\/ListBucketResult>\s*$/.test(xml)) throw this.#unavailable(request, "the response is not a bucket listing");
       for (const item of xml.split("<Contents>").slice(1)) {
         const key = xmlField(item, "Key") ?? "";
-        if (key.startsWith(prefix + name)) visit({ name: key.slice(prefix.length), bytes: Number(xmlField(item, "Size")) || 0 });
+        const bytes = Number(xmlField(item, "Size")) || 0;
+        const storedAtMs = parseTimestamp(xmlField(item, "LastModified"));
+        if (key.startsWith(prefix + name)) visit({ name: key.slice(prefix.length), bytes, storedAtMs });
       }
       checkListingSize(this.url, tokens.size);
       if (xmlField(xml, "IsTruncated") !== "true") return;
@@ -236,6 +238,13 @@ export class S3Bucket implements Bucket {
 /** Encodes as the signature does, which is stricter than encodeURIComponent(). */
 function encodeComponent(text: string): string {
   return encodeURIComponent(text).replace(/[!'()*]/g, (character) => `%${character.charCodeAt(0).toString(16).toUpperCase()}`);
+}
+
+/** Requires a time zone, without which the result would depend on that of this host. */
+function parseTimestamp(text = ""): number | undefined {
+  // oxlint-disable-next-line no-restricted-globals -- this reads no clock
+  const timeMs = /(?:Z|[+-]\d\d:\d\d)$/.test(text) ? Date.parse(text) : Number.NaN;
+  return timeMs > 0 ? timeMs : undefined;
 }
 
 const XML_ENTITIES: Readonly<Record<string, string>> = { amp: "&", lt: "<", gt: ">", quot: '"', apos: "'" };
