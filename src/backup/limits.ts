@@ -57,6 +57,18 @@ export const BACKUP_CHAIN_FACTOR = 4;
 export const BACKUP_INCREMENTS_KEPT = 60_000;
 /** Objects whose existence is checked after each increment. With two, the check gains on a chain that grows by one. */
 export const BACKUP_CHECKS_PER_INCREMENT = 2;
+/** Time between checks that do not depend on writes. An idle cluster whose base has been renewed sends 43,000 HEAD requests a month. */
+export const BACKUP_CHECK_INTERVAL_MS = 60_000;
+/** Objects that such a check covers, besides the oldest. It limits the cost of a long chain. */
+export const BACKUP_CHECKS_PER_INTERVAL = 10;
+/** A flush that has not verified the chain after this long, or some 20,000 listed objects, also starts a base. */
+export const BACKUP_FLUSH_LISTING_MS = 2_000;
+/** During a flush, a request is repeated after this long without a response, and a failed one after at most this long. */
+export const BACKUP_HEDGE_MS = 1_000;
+/** An upload also gets the time that it takes at this rate, 1 MB/s, and more after each duplicate, so that they do not crowd a slow link. */
+export const BACKUP_HEDGE_BYTES_PER_MS = 1_000;
+/** Maximum number of duplicates of one request. They cover a grace period of 30 seconds. */
+export const BACKUP_HEDGES_MAX = 30;
 /** Minimum time between log messages about routine uploads, and about a persistent failure. */
 export const BACKUP_LOG_INTERVAL_MS = 600_000;
 /** Time between a follower's probes of a bucket that the leader fails to write. It exceeds S3_STALL_MS plus BACKUP_RETRY_MS_MAX. */
@@ -79,6 +91,8 @@ export const BACKUP_CLAIM_ATTEMPTS_MAX = 8;
 /** A replay yields to the event loop after this many bytes or records, a few milliseconds of work. */
 export const BACKUP_REPLAY_SLICE_BYTES: number = 256 << 10;
 export const BACKUP_REPLAY_SLICE_RECORDS = 4_096;
+/** Subtracted from the time between two timestamps of a bucket. It covers their rounding, and the skew among its servers. */
+export const BACKUP_TIMESTAMP_MARGIN_MS = 5_000;
 /** Limits how far a restore advances the log index, of which a lease ID holds 48 bits. */
 export const BACKUP_INDEX_BUMP_MAX: number = 2 ** 40;
 

@@ -23,6 +23,8 @@ export interface ObjectMetadata {
   readonly writtenBy: string;
   /** In an increment, the fingerprint of the entry before its first. */
   readonly follows?: string | undefined;
+  /** Bucket.clockId() of the writer. */
+  readonly clockId?: string | undefined;
   /** In the last part of a base, the hash of the member's state (SnapshotSerializer.hash). */
   readonly stateHash?: number | undefined;
 }

@@ -49,6 +49,11 @@ export function monotonicOrigin(): string {
   return `${bootId} ${offset?.[1] ?? 0} ${offset?.[2] ?? 0}`;
 }
 
+/** Identifies this machine's wall clock until it is stepped by a second or more, or the machine restarts. */
+export function wallClockId(): string {
+  return `${monotonicOrigin()} ${Math.round((Date.now() - monotonicMs()) / 1_000)}`;
+}
+
 /** Returns an ID that all processes on this kernel share, even across containers, or "" if the OS has none. */
 export function kernelBootId(): string {
   return readSystemFile("/proc/sys/kernel/random/boot_id").trim();

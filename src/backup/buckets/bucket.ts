@@ -30,6 +30,11 @@ export interface Bucket {
   list(prefix: string, visit: (object: ListedObject) => void): Promise<void>;
   /** Succeeds if there is no such object. */
   delete(name: string): Promise<void>;
+  /**
+   * Identifies the clock that timestamps what this process stores. Timestamps are comparable only if it is the same.
+   * Absent if the server has a clock of its own.
+   */
+  clockId?(): string;
   /** Aborts the requests in flight and releases the connections. */
   close(): void;
 }

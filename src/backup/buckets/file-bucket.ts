@@ -5,6 +5,7 @@ import { dirname, join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { EngineError, messageOf } from "../../errors.ts";
 import { type Bucket, type ListedObject } from "./bucket.ts";
+import { wallClockId } from "../../host/node-clock.ts";
 import { link, open, readFile, rename, rm, syncFile } from "../../host/node-files.ts";
 
 const TEMPORARY_SUFFIX = ".tmp";
@@ -59,6 +60,11 @@ export class FileBucket implements Bucket {
 
   delete(name: string): Promise<void> {
     return this.#run("delete", name, (path) => rm(path, { force: true }));
+  }
+
+  /** Many shared file systems take a file's time from the host that writes it. */
+  clockId(): string {
+    return wallClockId();
   }
 
   close(): void {}

@@ -21,6 +21,8 @@ import type { BackupTarget } from "../../client/backup-access.ts";
 export interface ReplayedState {
   readonly kv: KvMachine;
   readonly featureLevel: number;
+  /** From the metadata of the last object. */
+  readonly clockId?: string | undefined;
 }
 
 /** Rejects with CORRUPT, INCOMPATIBLE, NOT_FOUND, ABORTED, or a bucket's error. */
@@ -30,9 +32,13 @@ export async function replayPlan(
   target: BackupTarget,
 ): Promise<ReplayedState> {
   const replay = new Replay(reader, target);
-  for await (const part of reader.download(timeline, chain)) await replay.add(part);
+  let clockId: string | undefined;
+  for await (const part of reader.download(timeline, chain)) {
+    await replay.add(part);
+    ({ clockId } = part.metadata);
+  }
   assert(replay.kv !== undefined, "a plan has a complete base");
-  return { kv: replay.kv, featureLevel: replay.featureLevel };
+  return { kv: replay.kv, featureLevel: replay.featureLevel, clockId };
 }
 
 /** Returns the hash of a whole state, which is the same on every member that has applied the same entries. */

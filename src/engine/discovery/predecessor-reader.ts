@@ -1,13 +1,15 @@
 /** Reads from the backup what the next generation starts with. Only a replica that may claim one loads this file. */
 import { BACKUP_INDEX_BUMP_MAX } from "../../backup/limits.ts";
-import type { Bucket } from "../../backup/buckets/bucket.ts";
+import type { Bucket, ListedObject } from "../../backup/buckets/bucket.ts";
 import { ObjectCodec } from "../../backup/object-codec.ts";
+import { measureAge } from "../../backup/restore/backup-age.ts";
 import { BackupReader, type BackupReaderOptions } from "../../backup/restore/backup-reader.ts";
 import { replayPlan, type ReplayedState } from "../../backup/restore/replay.ts";
 import { finishedUploads, planRestore } from "../../backup/restore/restore-plan.ts";
 import { claimRevision } from "../../backup/restore/revision-claim.ts";
 import { highestBy, readTimelines, type Timeline } from "../../backup/timeline.ts";
 import { FEATURE_LEVEL } from "../../core/feature-levels.ts";
+import { EngineError } from "../../errors.ts";
 import { dateOf } from "../../host/clock.ts";
 import { randomId } from "../../host/random.ts";
 import { RECOVERY_REVISION_BUMP } from "../../node/limits.ts";
@@ -40,9 +42,17 @@ export class PredecessorReader {
 
   /** Returns the exact state of a sealed cluster, or undefined if the backup does not reach the seal. */
   async readSealed(clusterId: string, sealedIndex: number): Promise<StartingState | undefined> {
-    const timeline = await this.#findTimeline(clusterId);
-    const state = timeline && (await this.#replay(timeline));
-    return state !== undefined && state.kv.appliedIndex >= sealedIndex ? toStartingState(state, 0) : undefined;
+    const objects = (await this.#reader?.list(`${clusterId}/`)) ?? [];
+    const timeline = findLastWithBase(objects);
+    let state: ReplayedState | undefined;
+    try {
+      state = timeline && (await this.#replay(timeline));
+    } catch (error) {
+      if (!EngineError.is(error, "NOT_FOUND")) throw error;
+    }
+    if (!(state !== undefined && state.kv.appliedIndex >= sealedIndex)) return undefined;
+    const sealedMs = state.kv.nextDue() === undefined ? 0 : await measureAge(this.#reader!, objects, state.clockId);
+    return { ...toStartingState(state, 0), sealedMs };
   }
 
   /** Returns what is left of an unsealed cluster, at a revision above any that it can have reached. */
@@ -75,14 +85,17 @@ export class PredecessorReader {
   }
 
   async #findTimeline(clusterId: string): Promise<Timeline | undefined> {
-    const timelines = readTimelines((await this.#reader?.list(`${clusterId}/`)) ?? []);
-    return timelines.findLast((timeline) => finishedUploads(timeline).some(({ kind }) => kind === "base"));
+    return findLastWithBase((await this.#reader?.list(`${clusterId}/`)) ?? []);
   }
 
   #replay(timeline: Timeline): Promise<ReplayedState> {
     const reader = this.#reader!;
     return replayPlan(reader, planRestore(reader.options.bucket.url, [timeline], reader.options.codec.keyId, {}), {});
   }
+}
+
+function findLastWithBase(objects: readonly ListedObject[]): Timeline | undefined {
+  return readTimelines(objects).findLast((timeline) => finishedUploads(timeline).some(({ kind }) => kind === "base"));
 }
 
 function toStartingState({ kv, featureLevel }: ReplayedState, bumpRevision: number): StartingState {

@@ -26,6 +26,8 @@ export interface InitialState {
   /** Identifies the state. All members of a new cluster must start from the same one. */
   readonly digest: string;
   readonly description: Pick<SnapshotDescription, "revision" | "index" | "clockMs" | "featureLevel">;
+  /** Present if this is the final state of a sealed cluster: a lower bound of the time since. */
+  readonly sealedMs?: number | undefined;
   /** See RestoredBackup. */
   readonly lostCluster?: string | undefined;
 }
@@ -87,7 +89,7 @@ export async function writeRestoredMember(options: RestoredMemberOptions): Promi
 const NO_MEMBERS = { incoming: [], outgoing: [], learners: [], learnersNext: [], members: [] };
 
 async function writeSnapshot({ storage, backup, bumpRevision, pause }: RestoredMemberOptions, meta: SnapshotMeta): Promise<void> {
-  const reader = readBootstrapSnapshot(backup.kv, bumpRevision);
+  const reader = readBootstrapSnapshot(backup.kv, bumpRevision, backup.sealedMs);
   const writer = new SnapshotStreamWriter(storage, meta);
   try {
     await writer.writeAll(reader, pause);

@@ -1,7 +1,8 @@
 /**
  * Converts a backup's state into the initial state of a new cluster.
  *
- * Every lease is reset to its full TTL, because the backup's age is unknown.
+ * Every lease is reset to its full TTL, because the backup may lack its last renewals. That of a sealed cluster has them
+ * all, so its leases keep their remaining time, less `sealedMs`. The new cluster's first entry expires those that are due.
  * The state has no sessions, because their clients numbered their writes for another log.
  *
  * No token of the old cluster is valid, because the backup may lack a later logout or password change.
@@ -29,9 +30,16 @@ function withoutTokens([head, ...rest]: readonly string[]): readonly string[] {
  * Creates the bootstrap state. It is deterministic, so members that bootstrap from the same backup
  * start with the same state.
  */
-export function createBootstrapState(source: Omit<SnapshotView, "sessions">, bumpRevision: number): SnapshotView {
+export function createBootstrapState(
+  source: Omit<SnapshotView, "sessions">,
+  bumpRevision: number,
+  sealedMs?: number,
+): SnapshotView {
   const { leases, clockMs } = source;
-  const dueMs = leases.ttlMs.map((ttlMs) => leaseDeadline(clockMs, ttlMs));
+  const dueMs =
+    sealedMs === undefined
+      ? leases.ttlMs.map((ttlMs) => leaseDeadline(clockMs, ttlMs))
+      : leases.dueMs.map((deadline) => Math.max(0, deadline - sealedMs));
   const state = {
     ...source,
     leases: { ...leases, dueMs },

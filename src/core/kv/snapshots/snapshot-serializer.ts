@@ -261,8 +261,8 @@ export function readSnapshot(machine: Pick<KvMachine, "copy">): SnapshotSerializ
  * Starts reading the bootstrap state for a new cluster (bootstrap-state.ts). Must be called between
  * entries.
  */
-export function readBootstrapSnapshot(machine: KvMachine, bumpRevision: number): SnapshotSerializer {
-  return new SnapshotSerializer(createBootstrapState(machine.copy(), bumpRevision), false);
+export function readBootstrapSnapshot(machine: KvMachine, bumpRevision: number, sealedMs?: number): SnapshotSerializer {
+  return new SnapshotSerializer(createBootstrapState(machine.copy(), bumpRevision, sealedMs), false);
 }
 
 /**

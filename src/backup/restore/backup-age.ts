@@ -1,0 +1,36 @@
+/** Measures the time since a timeline ended by the bucket's clock, which no host's clock can hurry (decision 136). */
+import { EngineError } from "../../errors.ts";
+import { randomId } from "../../host/random.ts";
+import type { ListedObject } from "../buckets/bucket.ts";
+import { BACKUP_TIMESTAMP_MARGIN_MS } from "../limits.ts";
+import type { BackupReader } from "./backup-reader.ts";
+
+/**
+ * Returns a lower bound of the time since the last of `objects` was stored, which is 0 if that is unknown. `clockId` is
+ * from that object's metadata. Rejects only with ABORTED.
+ */
+export async function measureAge(
+  reader: BackupReader,
+  objects: readonly ListedObject[],
+  clockId: string | undefined,
+): Promise<number> {
+  const nowMs = await readBucketTime(reader);
+  if (nowMs === undefined || clockId !== reader.options.bucket.clockId?.()) return 0;
+  const endMs = objects.reduce((latest, { storedAtMs = nowMs }) => Math.max(latest, storedAtMs), 0);
+  return Math.max(0, Math.floor(nowMs - endMs - BACKUP_TIMESTAMP_MARGIN_MS));
+}
+
+async function readBucketTime(reader: BackupReader): Promise<number | undefined> {
+  const { bucket, random } = reader.options;
+  const name = `probes/${randomId(random)}`;
+  try {
+    await reader.request(() => bucket.create(name, Uint8Array.of(0x0a)));
+    return (await reader.list("probes/")).find((object) => object.name === name)?.storedAtMs;
+  } catch (error) {
+    // A full or read-only backup must not keep the cluster from starting. Its uploader reports the problem.
+    if (EngineError.is(error, "ABORTED")) throw error;
+    return undefined;
+  } finally {
+    bucket.delete(name).catch(() => {}); // A leftover is harmless.
+  }
+}
