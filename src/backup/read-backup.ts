@@ -12,6 +12,7 @@ import { openBucket } from "./buckets/open-bucket.ts";
 import { ObjectCodec } from "./object-codec.ts";
 import { checkBackupLocation, type BackupLocation } from "./options.ts";
 import { BackupReader, type BackupReaderOptions } from "./restore/backup-reader.ts";
+import { checkNoLaterWrites } from "./restore/later-writes.ts";
 import { replayPlan } from "./restore/replay.ts";
 import { planRestore } from "./restore/restore-plan.ts";
 import { readTimelines } from "./timeline.ts";
@@ -44,7 +45,9 @@ export async function withBackupReader<T>(
 export function readBackupAt(from: BackupLocation, options: BackupTarget & BackupReadOptions = {}): Promise<BackupState> {
   return withBackupReader(from, options, async (reader) => {
     const { bucket, codec } = reader.options;
-    const plan = planRestore(bucket.url, readTimelines(await reader.list()), codec.keyId, options);
+    const timelines = readTimelines(await reader.list());
+    const plan = planRestore(bucket.url, timelines, codec.keyId, options);
+    await checkNoLaterWrites(reader, timelines, plan, options);
     const { kv } = await replayPlan(reader, plan, options);
     return { revision: kv.revision, timeMs: kv.timeOf(kv.revision), range: (interval) => liveKeys(kv, interval) };
   });

@@ -1,5 +1,6 @@
 /** Implements Engine.restore for a continuous backup. The state is rebuilt and verified in memory before anything is written. */
 import { withBackupReader } from "../backup/read-backup.ts";
+import { checkNoLaterWrites } from "../backup/restore/later-writes.ts";
 import { replayPlan } from "../backup/restore/replay.ts";
 import { planRestore } from "../backup/restore/restore-plan.ts";
 import { claimRevision } from "../backup/restore/revision-claim.ts";
@@ -30,7 +31,9 @@ export async function restoreFromBucket(options: BucketRestoreOptions): Promise<
   const target = { toRevision, toTimeMs, timeline };
   return await withBackupReader(from, { signal, onProgress }, async (reader) => {
     const objects = await reader.list();
-    const plan = planRestore(reader.options.bucket.url, readTimelines(objects), reader.options.codec.keyId, target);
+    const timelines = readTimelines(objects);
+    const plan = planRestore(reader.options.bucket.url, timelines, reader.options.codec.keyId, target);
+    await checkNoLaterWrites(reader, timelines, plan, target);
     const { kv, featureLevel } = await replayPlan(reader, plan, target);
     const digest = `${plan.timeline.id} ${kv.appliedIndex} ${kv.revision}`;
     const cluster = JSON.stringify([digest, Object.keys(bootstrap ?? { [name]: "" }).sort()]);

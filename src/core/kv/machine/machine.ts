@@ -221,6 +221,13 @@ export class KvMachine {
     return revision !== undefined && revision >= this.readableFrom ? revision : undefined;
   }
 
+  /** Returns the timestamp of the last write at or before this time, even if compacted, or undefined if timestamps begin later. */
+  lastWriteTimeAt(timeMs: number): number | undefined {
+    const { times } = this.data;
+    const revision = times.revisionAt(timeMs, this.revision);
+    return revision === undefined ? undefined : (times.timeOf(revision) ?? 0);
+  }
+
   /** The earliest time for which revisionAt() returns a revision. */
   get oldestTimeMs(): number | undefined {
     return this.timeOf(this.readableFrom) ?? this.data.times.firstTimeMs;

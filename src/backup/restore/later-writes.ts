@@ -1,0 +1,47 @@
+/**
+ * A cluster can acknowledge writes before it takes its first base. By the names of the objects, the time of such a
+ * write belongs to the previous timeline, which lacks it.
+ */
+import type { BackupTarget } from "../../client/backup-access.ts";
+import { dateOf } from "../../host/clock.ts";
+import type { Timeline, Upload } from "../timeline.ts";
+import { backupNotFoundError, type BackupReader } from "./backup-reader.ts";
+import { replayPlan } from "./replay.ts";
+import { finishedUploads, type RestorePlan } from "./restore-plan.ts";
+
+/** Rejects with NOT_FOUND if a later timeline may have had writes by the target time, and otherwise as a replay does. */
+export async function checkNoLaterWrites(
+  reader: BackupReader,
+  timelines: readonly Timeline[],
+  plan: RestorePlan,
+  { toTimeMs, timeline: chosen }: BackupTarget,
+): Promise<void> {
+  const end = plan.chain.at(-1)!;
+  if (toTimeMs === undefined || chosen !== undefined || end.timeMs > toTimeMs) return;
+  const others = timelines.filter((timeline) => timeline !== plan.timeline);
+  const next = findNextTimeline(others, end);
+  if (next === undefined) return;
+  const [base] = next.bases(reader.options.codec.keyId);
+  if (base !== undefined && base.timeMs > toTimeMs) {
+    if (base.revision === end.revision) return;
+    const { kv } = await replayPlan(reader, { timeline: next, chain: [base] }, {});
+    const writtenAtMs = kv.lastWriteTimeAt(toTimeMs);
+    // Timestamps begin later in an unrelated cluster, and once the history has been compacted.
+    if (writtenAtMs === undefined ? kv.readableFrom <= 2 : writtenAtMs <= end.timeMs) return;
+  }
+  const later = base === undefined ? "" : `restore to ${dateOf(base.timeMs).toISOString()} or later, or `;
+  throw backupNotFoundError(
+    next.id,
+    `cannot restore ${dateOf(toTimeMs).toISOString()} because timeline ${next.id} may have had writes by then, and has no base that is old enough; ${later}choose timeline ${plan.timeline.id} for the state before those writes`,
+  );
+}
+
+/** Returns the timeline with the earliest upload that goes beyond `end`. */
+function findNextTimeline(timelines: readonly Timeline[], end: Upload): Timeline | undefined {
+  let next: { readonly timeline: Timeline; readonly timeMs: number } | undefined;
+  for (const timeline of timelines)
+    for (const { revision, timeMs } of finishedUploads(timeline))
+      if (revision > end.revision && timeMs > end.timeMs && timeMs < (next?.timeMs ?? Number.POSITIVE_INFINITY))
+        next = { timeline, timeMs };
+  return next?.timeline;
+}
