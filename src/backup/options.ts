@@ -15,7 +15,7 @@ export type { BackupLocation, S3Credentials };
 export interface BackupOptions extends BackupLocation {
   /** Time between increments while there are writes, in milliseconds. Defaults to 2,000. */
   readonly intervalMs?: number | undefined;
-  /** Time between base snapshots while there are writes, in milliseconds. Defaults to one day. */
+  /** Time between base snapshots, also in an idle cluster, in milliseconds. Defaults to one day. */
   readonly baseIntervalMs?: number | undefined;
   /**
    * Every revision in this period before the latest write stays restorable, and older objects are deleted.

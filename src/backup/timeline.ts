@@ -139,7 +139,9 @@ export class Timeline {
 
   /** Returns the complete bases that this key can read, oldest first. */
   bases(keyId: string): readonly Upload[] {
-    return [...this.#bases.values()].filter((base) => base.keyId === keyId && isComplete(base)).sort((a, b) => a.last - b.last);
+    return [...this.#bases.values()]
+      .filter((base) => base.keyId === keyId && isComplete(base))
+      .sort((a, b) => a.last - b.last || a.timeMs - b.timeMs);
   }
 
   /** Returns the longest chain from a base. It reaches at least as far as the chain from any older base that overlaps it. */
@@ -166,6 +168,14 @@ export class Timeline {
   /** Returns the oldest base that must be kept so that every time from `horizonMs` on stays restorable. */
   oldestNeededBase(keyId: string, horizonMs: number): Upload | undefined {
     return this.bases(keyId).findLast(({ timeMs }) => timeMs <= horizonMs);
+  }
+
+  /** Returns the bases of an idle period that were renewed by `horizonMs`. The first of the period may end a gap, so it stays. */
+  renewedBases(keyId: string, horizonMs: number): readonly Upload[] {
+    return this.bases(keyId).filter(({ revision }, at, bases) => {
+      const next = bases[at + 1];
+      return bases[at - 1]?.revision === revision && next?.revision === revision && next.timeMs <= horizonMs;
+    });
   }
 
   /**

@@ -7,9 +7,9 @@ export interface BackupStatus {
   readonly isEncrypted: boolean;
   /** The history in the bucket that this cluster extends, as `d-engine backup list` shows it. */
   readonly timeline: string;
-  /** The newest revision that can be restored. Undefined until the first base is stored. */
+  /** The newest revision that can be restored. Undefined until the first base is stored, and from the loss of an object until the next. */
   readonly restorableRevision: number | undefined;
-  /** When the backup last advanced. It does not advance in an idle cluster. */
+  /** When the backup last advanced. In an idle cluster, that is when its base was renewed. */
   readonly lastSuccessAt: Date | undefined;
   /** Why the backup is failing, or undefined if it is not. */
   readonly error: string | undefined;

@@ -28,7 +28,7 @@ test("after any pruning, every revision in the retention period can be restored"
   for (const seed of SEEDS) await simulate({ seed, profile: PRUNED_BACKUPS });
 });
 
-test("the steady state sends no LIST, and an idle cluster that holds a lock sends no request", async () => {
+test("the steady state sends no LIST, and an idle cluster that holds a lock only checks its chain once a minute", async () => {
   const { cluster, backup, leader, write } = await startBackedUpCluster();
   const { requests } = backup.bucket;
   requests.length = 0;
@@ -40,6 +40,9 @@ test("the steady state sends no LIST, and an idle cluster that holds a lock send
   await cluster.scheduler.advance(20_000);
   assert.ok(cluster.inspect(leader())!.appliedIndex > appliedIndex, "the lease was renewed");
   assert.deepEqual(requests, []);
+  await cluster.scheduler.advance(300_000);
+  assert.deepEqual(new Set(requests), new Set(["has"]));
+  assert.ok(requests.length <= 5 * 11, `${requests.length} requests`);
 });
 
 test("a full bucket neither blocks writes nor grows the log without bound, and a new base heals the gap", async () => {
@@ -84,7 +87,8 @@ test("a follower that reaches the bucket takes over from a leader that does not,
   assert.deepEqual([status?.restorableRevision, status?.error], [6, undefined]);
   backup.bucket.requests.length = 0;
   await cluster.scheduler.advance(200_000);
-  assert.deepEqual([(await followerStatus()).term, backup.bucket.requests], [term, []]);
+  const writes = backup.bucket.requests.filter((operation) => operation !== "has");
+  assert.deepEqual([(await followerStatus()).term, writes], [term, []]);
   await backup.check();
 });
 
@@ -151,7 +155,13 @@ for (const [name, profile, file, find, replace] of [
     "if (kv.revision === toRevision) kv.skipRestOfEntry();",
     "continue;",
   ],
-  ["pruning keeps only the newest base", PRUNED_BACKUPS, "backup/upload/upload-term.ts", "- policy.retentionMs", "+ Infinity"],
+  [
+    "pruning keeps only the newest base",
+    PRUNED_BACKUPS,
+    "backup/upload/upload-term.ts",
+    "wallNow()) - policy.retentionMs",
+    "wallNow()) + Infinity",
+  ],
 ] as const) {
   test(`the backup checker detects the mutant: ${name}`, async (context) => {
     const mutant = await buildSimulator([{ file, find, replace }]);

@@ -13,6 +13,7 @@ import { openAttachedPort } from "../../node/threads/attached-port.ts";
 import { checkThreadVersion } from "../../thread-files.ts";
 import type { S3Credentials } from "../options.ts";
 import { createUploader, type UploadTarget } from "./create-uploader.ts";
+import type { FlushOptions } from "./upload-term.ts";
 import type { Uploader } from "./uploader.ts";
 import { createBufferCollector } from "../../host/buffer-collector.ts";
 
@@ -23,7 +24,7 @@ export interface BackupWorkerStart extends Omit<UploadTarget, "loadCredentials">
 }
 
 export type ToBackupWorker =
-  | { readonly kind: "flush" }
+  | { readonly kind: "flush"; readonly options: FlushOptions }
   | { readonly kind: "credentials"; readonly credentials: S3Credentials }
   | { readonly kind: "noCredentials"; readonly error: WireError };
 
@@ -70,7 +71,7 @@ function run(parent: MessagePort, { version, nodePort, address, encryptionKey, p
 
   parent.on("message", (message: ToBackupWorker) => {
     if (message.kind === "flush") {
-      void opened.then((uploader) => uploader.flush()).then((isComplete) => post({ kind: "flushed", isComplete }));
+      void opened.then((uploader) => uploader.flush(message.options)).then((isComplete) => post({ kind: "flushed", isComplete }));
       return;
     }
     if (message.kind === "credentials") pending?.resolve(message.credentials);

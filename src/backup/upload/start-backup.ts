@@ -15,10 +15,11 @@ import type { ResolvedBackup } from "../options.ts";
 import type { BackupWorkerStart, FromBackupWorker, ToBackupWorker } from "./backup-worker.ts";
 import { threadHeapLimits } from "../../host/node-memory.ts";
 import type { UploadTarget } from "./create-uploader.ts";
+import type { FlushOptions } from "./upload-term.ts";
 
 export interface RunningBackup {
   /** See Uploader.flush(). */
-  flush(): Promise<boolean>;
+  flush(options?: FlushOptions): Promise<boolean>;
   stop(): void;
 }
 
@@ -76,9 +77,9 @@ class BackupThread implements RunningBackup {
     this.#spawn();
   }
 
-  flush(): Promise<boolean> {
+  flush(options: FlushOptions = {}): Promise<boolean> {
     if (this.#worker === undefined) return Promise.resolve(false);
-    this.#post({ kind: "flush" });
+    this.#post({ kind: "flush", options });
     return new Promise((resolve) => this.#flushes.push(resolve));
   }
 

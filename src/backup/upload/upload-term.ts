@@ -1,10 +1,10 @@
 /**
- * Uploads during one term of this member's leadership. Three loops run independently, so that a large base
+ * Uploads during one term of this member's leadership. Four loops run independently, so that a large base
  * does not delay the increments and a full bucket does not prevent pruning:
  *
  *   increments  upload the committed entries after the cursor
- *   bases       upload a snapshot when one is due or the chain does not reach the cursor, and check that
- *               the chain's objects still exist
+ *   bases       upload a snapshot when one is due or the chain does not reach the cursor
+ *   checks      list the timeline, and then check that the chain's objects still exist
  *   pruning     deletes what the retention period no longer needs
  *
  * A deposed leader may keep uploading for a while. That is harmless: it uploads only committed entries,
@@ -20,11 +20,15 @@ import type { Random } from "../../host/random.ts";
 import type { BackupCursor, BackupPosition, BackupReport } from "../../protocol/backup-messages.ts";
 import { VERSION } from "../../version.ts";
 import type { Bucket } from "../buckets/bucket.ts";
+import { createHedgedBucket } from "../buckets/hedged-bucket.ts";
 import {
   BACKUP_CHAIN_BYTES_MIN,
   BACKUP_CHAIN_FACTOR,
+  BACKUP_CHECK_INTERVAL_MS,
   BACKUP_CHECKS_PER_INCREMENT,
   BACKUP_DEFERRED_BYTES_MAX,
+  BACKUP_FLUSH_LISTING_MS,
+  BACKUP_HEDGE_MS,
   BACKUP_INCREMENTS_KEPT,
   BACKUP_LOG_INTERVAL_MS,
   BACKUP_PART_BYTES,
@@ -44,6 +48,7 @@ import {
   isComplete,
 } from "../timeline.ts";
 import { Wakeup } from "../../host/wakeup.ts";
+import { ChainChecker, type ChainObject } from "./chain-checker.ts";
 import { changesAuthOrLeases, LogGap, type NodeSource } from "./node-source.ts";
 
 export interface UploadContext {
@@ -60,7 +65,14 @@ export interface UploadContext {
   log(record: LogRecord): void;
 }
 
-/** One of the three loops. */
+export interface FlushOptions {
+  /** Distrusts the objects of earlier terms, which a listing cannot show to be corrupt. */
+  readonly needsBase?: boolean;
+  /** Whether stalled and failed requests are repeated early meanwhile. Default: true. */
+  readonly isUrgent?: boolean;
+}
+
+/** One of the four loops. */
 interface Loop {
   readonly wakeup: Wakeup;
   /** Why its last attempt failed. */
@@ -73,8 +85,11 @@ class TermEnded extends Error {}
 export class UploadTerm {
   readonly term: number;
   readonly #context: UploadContext;
+  /** Hedges its requests during an urgent flush. */
+  readonly #bucket: Bucket;
   readonly #increments: Loop;
   readonly #bases: Loop;
+  readonly #checks: Loop;
   readonly #pruning: Loop;
   /** Woken whenever the chain changes or the term ends. */
   readonly #flushWaiters: (() => void)[] = [];
@@ -88,12 +103,17 @@ export class UploadTerm {
   #deferred = { through: 0, bytes: 0 };
   /** Entries through this index are uploaded even if they could be deferred. */
   #flushIndex = 0;
-  /** The newest base with its increments, and their total size. */
+  #urgentFlushes = 0;
+  /** The newest base with its increments, and their total size. Undefined from when it is found damaged until the next base. */
   #chain: Chain | undefined;
   #incrementBytes = 0;
-  #isChainDamaged = false;
+  #checker: ChainChecker | undefined;
   #checksDue = 0;
-  #nextCheck = { upload: 0, part: 0 };
+  #checkAt = 0;
+  /** False from the start of a flush until a listing has shown the whole chain, or a new base has replaced it. */
+  #isVerified = true;
+  #isBaseRequested = false;
+  #hasUploadedBase = false;
   #prunedBy: Upload | undefined;
   /** Uploads that this member gave up before their last part. */
   readonly #abandoned: Upload[] = [];
@@ -104,6 +124,7 @@ export class UploadTerm {
   constructor(context: UploadContext, position: BackupPosition, previous: BackupReport | undefined) {
     this.term = position.term;
     this.#context = context;
+    this.#bucket = createHedgedBucket(context.bucket, context.clock, () => this.#urgentFlushes > 0);
     this.#position = position;
     // Continuing from the report keeps increments flowing while a large bucket is being listed.
     const isContinued = previous?.keyId === context.codec.keyId && previous.status.url === context.bucket.url;
@@ -112,9 +133,10 @@ export class UploadTerm {
     this.#timeline = this.#createTimeline(report?.branch ?? 1);
     this.#progress = { restorableRevision: report?.status.restorableRevision, lastSuccessAtMs: report?.status.lastSuccessAtMs };
     const createLoop = (): Loop => ({ wakeup: new Wakeup(context.clock), error: undefined });
-    [this.#increments, this.#bases, this.#pruning] = [createLoop(), createLoop(), createLoop()];
+    [this.#increments, this.#bases, this.#checks, this.#pruning] = [createLoop(), createLoop(), createLoop(), createLoop()];
     void this.#run(this.#increments, () => this.#stepIncrements());
     void this.#run(this.#bases, () => this.#stepBases());
+    void this.#run(this.#checks, () => this.#stepChecks());
     void this.#run(this.#pruning, () => this.#stepPruning());
   }
 
@@ -126,20 +148,31 @@ export class UploadTerm {
   }
 
   /** See Uploader.flush(). */
-  async flush(): Promise<boolean> {
+  async flush({ needsBase = false, isUrgent = true }: FlushOptions): Promise<boolean> {
     const { index } = this.#position;
     this.#flushIndex = index;
-    this.#increments.wakeup.notify();
-    this.#bases.wakeup.notify();
-    while (!this.#isStopped && (this.#chain?.at(-1)?.last ?? -1) < index)
+    this.#isVerified = false;
+    const lacksBase = (): boolean => needsBase && !this.#hasUploadedBase;
+    this.#isBaseRequested ||= lacksBase();
+    // Listing a long timeline can take longer than uploading a base, which needs no check.
+    const timer = this.#context.clock.setTimer(BACKUP_FLUSH_LISTING_MS, () => {
+      this.#isBaseRequested ||= !this.#isVerified;
+      this.#bases.wakeup.notify();
+    });
+    timer.unref?.();
+    if (isUrgent) this.#urgentFlushes++;
+    for (const { wakeup } of [this.#increments, this.#bases, this.#checks]) wakeup.notify();
+    while (!this.#isStopped && (!this.#isVerified || lacksBase() || (this.#chain?.at(-1)?.last ?? -1) < index))
       await new Promise<void>((resolve) => this.#flushWaiters.push(resolve));
+    if (isUrgent) this.#urgentFlushes--;
+    timer.cancel();
     if (!this.#isStopped) this.#log("info", "backup is complete");
     return !this.#isStopped;
   }
 
   stop(): void {
     this.#isStopped = true;
-    for (const { wakeup } of [this.#increments, this.#bases, this.#pruning]) wakeup.notify();
+    for (const { wakeup } of [this.#increments, this.#bases, this.#checks, this.#pruning]) wakeup.notify();
     for (const wake of this.#flushWaiters.splice(0)) wake();
   }
 
@@ -163,7 +196,7 @@ export class UploadTerm {
         if (error instanceof TermEnded) throw error;
         this.#setError(loop, messageOf(error));
       }
-      delayMs = nextBackoff(delayMs, BACKUP_RETRY_MS_MIN, BACKUP_RETRY_MS_MAX);
+      delayMs = nextBackoff(delayMs, BACKUP_RETRY_MS_MIN, this.#urgentFlushes > 0 ? BACKUP_HEDGE_MS : BACKUP_RETRY_MS_MAX);
       await loop.wakeup.wait(withJitter(delayMs, this.#context.random));
     }
   }
@@ -231,16 +264,48 @@ export class UploadTerm {
     this.#chain!.push(increment);
     this.#incrementBytes += increment.bytes;
     this.#checksDue = BACKUP_CHECKS_PER_INCREMENT;
+    if (this.#checks.error === undefined) this.#checks.wakeup.notify();
     this.#onChainChanged(this.#context.clock.wallNow());
     if (this.#context.clock.now() >= this.#loggedAt + BACKUP_LOG_INTERVAL_MS) this.#log("info", "uploaded a backup increment");
   }
 
   async #stepBases(): Promise<number> {
-    if (!this.#isListed) await this.#list();
-    while (this.#checksDue > 0 && !this.#isBaseDue()) await this.#checkNextObject();
-    if (!this.#isBaseDue()) return Number.POSITIVE_INFINITY;
+    // An idle cluster's base ages too, and nothing else would wake this loop.
+    if (!this.#isBaseDue()) return Math.min(BACKUP_CHECK_INTERVAL_MS, this.#context.policy.baseIntervalMs);
     await this.#uploadBase();
     return 0;
+  }
+
+  async #stepChecks(): Promise<number> {
+    if (!this.#isListed) await this.#list();
+    const { clock } = this.#context;
+    const checker = this.#checker;
+    if (checker === undefined) return BACKUP_CHECK_INTERVAL_MS;
+    const isFull = !this.#isVerified;
+    const isPeriodic = clock.now() >= this.#checkAt;
+    if (!isFull && !isPeriodic && this.#checksDue === 0) return this.#checkAt - clock.now();
+    const damaged = await (isFull ? checker.checkAll() : isPeriodic ? checker.checkSome() : checker.checkNext());
+    if (checker !== this.#checker) return 0;
+    this.#checksDue = Math.max(0, this.#checksDue - 1);
+    if (isPeriodic) this.#checkAt = clock.now() + BACKUP_CHECK_INTERVAL_MS;
+    if (damaged !== undefined) this.#onDamaged(damaged);
+    else if (isFull) this.#onVerified();
+    return 0;
+  }
+
+  #onVerified(): void {
+    this.#isVerified = true;
+    for (const wake of this.#flushWaiters.splice(0)) wake();
+  }
+
+  /** Nothing counts as restorable until the next base, because whatever took this object has probably taken the older ones. */
+  #onDamaged({ upload, part }: ChainObject): void {
+    const object = this.#timeline.objectName(upload, part, part === upload.partCount - 1);
+    upload.parts = upload.parts.filter((stored) => stored !== part);
+    this.#startChain(undefined);
+    this.#onChainChanged(this.#progress.lastSuccessAtMs);
+    this.#log("error", "a backup object has disappeared or changed; uploading a new base", { object });
+    this.#bases.wakeup.notify();
   }
 
   /** Reads the timeline from the bucket, and decides where to continue unless a report has. */
@@ -250,9 +315,9 @@ export class UploadTerm {
     this.#isListed = true;
     this.#rebuildChain();
     this.#onChainChanged(this.#progress.lastSuccessAtMs ?? this.#chain?.at(-1)?.timeMs);
+    this.#onVerified();
     this.#log("info", "this member now uploads the backup");
-    this.#increments.wakeup.notify();
-    this.#pruning.wakeup.notify();
+    for (const { wakeup } of [this.#increments, this.#bases, this.#pruning]) wakeup.notify();
   }
 
   get #incrementsKept(): number {
@@ -265,7 +330,7 @@ export class UploadTerm {
 
   async #readNewestBranch(): Promise<Timeline> {
     let newest = this.#createTimeline(this.#timeline.branch);
-    await this.#context.bucket.list(`${newest.clusterId}/`, (object) =>
+    await this.#bucket.list(`${newest.clusterId}/`, (object) =>
       addObject(object, (_, branch) => {
         if (branch > newest.branch) newest = this.#createTimeline(branch);
         return branch === newest.branch ? newest : undefined;
@@ -280,7 +345,7 @@ export class UploadTerm {
     const { forgottenFrom } = timeline;
     timeline.forgottenFrom = Number.POSITIVE_INFINITY;
     try {
-      await this.#context.bucket.list(timeline.prefix, (object) => addObject(object, () => timeline));
+      await this.#bucket.list(timeline.prefix, (object) => addObject(object, () => timeline));
     } catch (error) {
       timeline.forgottenFrom = Math.min(timeline.forgottenFrom, forgottenFrom);
       throw error;
@@ -314,15 +379,18 @@ export class UploadTerm {
   }
 
   #isBaseDue(): boolean {
-    if (this.#chain === undefined || this.#isChainDamaged) return true;
+    // The timeline is not chosen yet.
+    if (this.#cursor === undefined) return false;
+    if (this.#isBaseRequested) return true;
+    if (this.#chain === undefined) return this.#isListed;
     const [base] = this.#chain;
     const tip = this.#chain.at(-1)!;
-    assert(this.#cursor !== undefined, "the cursor is known once the bucket is listed");
     if (tip.last < this.#cursor.index) return true;
     // The next base must be stored before the timeline forgets the start of this chain.
     if (this.#chain.length > 0.75 * this.#incrementsKept) return true;
     const isLong = this.#incrementBytes > Math.max(BACKUP_CHAIN_BYTES_MIN, BACKUP_CHAIN_FACTOR * base.bytes);
-    return isLong || tip.timeMs - base.timeMs >= this.#context.policy.baseIntervalMs;
+    const { clock, policy } = this.#context;
+    return isLong || Math.max(tip.timeMs, clock.wallNow()) - base.timeMs >= policy.baseIntervalMs;
   }
 
   async #uploadBase(): Promise<void> {
@@ -334,39 +402,24 @@ export class UploadTerm {
       const timeMs = Math.max((await this.#currentPosition()).timeMs, Math.floor(clock.wallNow()));
       const header = { kind: "base", first: 0, last, fingerprint: fingerprintOf(clockMs), revision, timeMs } as const;
       const metadata = (): ObjectMetadata => ({ featureLevel, writtenBy: VERSION, stateHash: snapshot.stateHash });
-      const { bytes } = await this.#upload(this.#bases, header, snapshot.chunks, metadata);
-      this.#isChainDamaged = false;
-      this.#rebuildChain();
+      const base = await this.#upload(this.#bases, header, snapshot.chunks, metadata);
+      [this.#isBaseRequested, this.#hasUploadedBase] = [false, true];
+      this.#startChain(base);
       this.#onChainChanged(clock.wallNow());
-      this.#log("info", "uploaded a backup base", { bytes });
+      this.#onVerified();
+      this.#log("info", "uploaded a backup base", { bytes: base.bytes });
       this.#pruning.wakeup.notify();
     } finally {
       snapshot.close();
     }
   }
 
-  /** Checks the chain's objects in rotation, to notice one that a lifecycle rule or a person has deleted. */
-  async #checkNextObject(): Promise<void> {
-    const chain = this.#chain;
-    const { upload: at, part } = this.#nextCheck;
-    assert(chain !== undefined && at < chain.length, "the next check is within the current chain");
-    const upload = chain[at]!;
-    const name = this.#timeline.objectNames(upload)[part]!;
-    const exists = await this.#context.bucket.has(name);
-    this.#checksDue--;
-    this.#nextCheck = part + 1 < upload.partCount ? { upload: at, part: part + 1 } : { upload: (at + 1) % chain.length, part: 0 };
-    if (exists) return;
-    upload.parts = upload.parts.filter((stored) => stored !== part);
-    this.#isChainDamaged = true;
-    this.#rebuildChain();
-    this.#onChainChanged(this.#progress.lastSuccessAtMs);
-    this.#log("error", "a backup object has disappeared; uploading a new base", { object: name });
-  }
-
   async #stepPruning(): Promise<number> {
     if (!this.#isListed) return Number.POSITIVE_INFINITY;
     const { codec, policy, clock } = this.#context;
     for (; this.#abandoned.length > 0; this.#abandoned.shift()) await this.#delete(this.#abandoned[0]!);
+    for (const renewed of this.#timeline.renewedBases(codec.keyId, clock.wallNow() - policy.retentionMs))
+      await this.#delete(renewed);
     // The period ends at the last write, so that an idle cluster keeps its history.
     const horizonMs = Math.min(this.#position.timeMs, clock.wallNow()) - policy.retentionMs;
     const base = this.#timeline.oldestNeededBase(codec.keyId, horizonMs);
@@ -412,7 +465,7 @@ export class UploadTerm {
     let upload: Upload | undefined;
     const store = async (isLast: boolean): Promise<Upload> => {
       const name = this.#timeline.objectName(header, part, isLast);
-      const object = codec.encode(name, metadata(), payload);
+      const object = codec.encode(name, { ...metadata(), clockId: this.#context.bucket.clockId?.() }, payload);
       [payload, payloadBytes] = [[], 0];
       await this.#retry(loop, () => this.#create(name, object));
       return this.#timeline.add(header, part++, isLast, object.byteLength);
@@ -431,9 +484,9 @@ export class UploadTerm {
     return store(true);
   }
 
-  /** Only an earlier attempt can have taken the name, and a server that is not atomic may have kept half of it. */
+  /** Only another attempt can have taken the name, and a server that is not atomic may have kept half of it. */
   async #create(name: string, object: Uint8Array): Promise<void> {
-    const { bucket } = this.#context;
+    const bucket = this.#bucket;
     if (await bucket.create(name, object)) return;
     const stored = await bucket.get(name);
     if (stored !== undefined && equalBytes(stored, object)) return;
@@ -442,10 +495,14 @@ export class UploadTerm {
   }
 
   #rebuildChain(): void {
-    const base = this.#timeline.bases(this.#context.codec.keyId).at(-1);
+    this.#startChain(this.#timeline.bases(this.#context.codec.keyId).at(-1));
+  }
+
+  #startChain(base: Upload | undefined): void {
     this.#chain = base && this.#timeline.chainFrom(base);
     this.#incrementBytes = this.#chain?.slice(1).reduce((sum, { bytes }) => sum + bytes, 0) ?? 0;
-    this.#nextCheck = { upload: 0, part: 0 };
+    this.#checker = this.#chain && new ChainChecker(this.#bucket, this.#timeline, this.#chain);
+    this.#checkAt = this.#context.clock.now() + BACKUP_CHECK_INTERVAL_MS;
   }
 
   #onChainChanged(lastSuccessAtMs: number | undefined): void {
@@ -465,7 +522,7 @@ export class UploadTerm {
   }
 
   get #error(): string | undefined {
-    return this.#increments.error ?? this.#bases.error ?? this.#pruning.error;
+    return this.#increments.error ?? this.#bases.error ?? this.#checks.error ?? this.#pruning.error;
   }
 
   #report(): void {

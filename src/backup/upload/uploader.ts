@@ -8,7 +8,7 @@ import { BACKUP_POLL_MS } from "../limits.ts";
 import { Wakeup } from "../../host/wakeup.ts";
 import { NodeSource } from "./node-source.ts";
 import { Standby } from "./standby.ts";
-import { UploadTerm, type UploadContext } from "./upload-term.ts";
+import { UploadTerm, type FlushOptions, type UploadContext } from "./upload-term.ts";
 
 export interface UploaderOptions extends Omit<UploadContext, "source"> {
   readonly calls: CallSender;
@@ -30,13 +30,14 @@ export class Uploader {
   }
 
   /**
-   * Resolves to true once everything that this member has applied is restorable, and to false if it is not
-   * the leader or stops being one. It waits for as long as the bucket fails.
+   * Resolves to true once everything that this member has applied is restorable from objects that were seen
+   * in the bucket during the call, and to false if it is not the leader or stops being one. It waits for as long as the
+   * bucket fails.
    */
-  async flush(): Promise<boolean> {
+  async flush(options: FlushOptions = {}): Promise<boolean> {
     // An old position would not cover the latest entries.
     if (!(await this.#poll())) return false;
-    return (await this.#term?.flush()) ?? false;
+    return (await this.#term?.flush(options)) ?? false;
   }
 
   stop(): void {

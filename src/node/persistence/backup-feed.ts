@@ -56,7 +56,9 @@ export class BackupFeed implements PolledComponent {
   /** Returns the age of the oldest write that the backup lacks. It is underestimated if that revision has been compacted. */
   lag(): { readonly backupLagMs?: number } {
     const { state, environment } = this.#context;
-    const restorable = this.#report?.status.restorableRevision;
+    const status = this.#report?.status;
+    // A failing backup that has no base lacks every write.
+    const restorable = status?.restorableRevision ?? (status?.error === undefined ? undefined : 1);
     if (restorable === undefined || state.kv === undefined) return {};
     const timeMs = state.kv.timeOf(Math.max(restorable + 1, state.kv.readableFrom));
     return { backupLagMs: timeMs === undefined ? 0 : Math.max(0, Math.round(environment.clock.wallNow() - timeMs)) };

@@ -1,0 +1,40 @@
+/** Hedged requests, for when there is no time to wait for a stalled one to fail. */
+import type { Clock, Timer } from "../host/clock.ts";
+import { BACKUP_HEDGE_BYTES_PER_MS, BACKUP_HEDGE_MS, BACKUP_HEDGES_MAX } from "./limits.ts";
+
+export interface HedgeOptions {
+  /** The size of the transfer, which lengthens the delay. */
+  readonly bytes?: number;
+  /** While this returns false, the request is not repeated. */
+  isUrgent?(): boolean;
+}
+
+/**
+ * Repeats an idempotent request while no attempt has settled or reported progress, and settles like the first attempt
+ * that does. No attempt is canceled, because it may only be slow. `onProgress` returns false once the result is known.
+ */
+export function hedge<T>(
+  clock: Clock,
+  send: (onProgress: () => boolean) => Promise<T>,
+  { bytes = 0, isUrgent = () => true }: HedgeOptions = {},
+): Promise<T> {
+  let timer: Timer | undefined;
+  let [hedges, hasProgressed, isSettled] = [0, false, false];
+  const onProgress = (): boolean => (hasProgressed = !isSettled);
+  return new Promise<T>((resolve, reject) => {
+    const attempt = (): void => void send(onProgress).then(resolve, reject);
+    const wait = (): void => {
+      hasProgressed = false;
+      timer = clock.setTimer(BACKUP_HEDGE_MS + (bytes / BACKUP_HEDGE_BYTES_PER_MS) * (hedges + 1) ** 2, () => {
+        if (!hasProgressed && isUrgent() && hedges++ < BACKUP_HEDGES_MAX) attempt();
+        wait();
+      });
+      timer.unref?.();
+    };
+    wait();
+    attempt();
+  }).finally(() => {
+    isSettled = true;
+    timer?.cancel();
+  });
+}
