@@ -9,7 +9,7 @@ export interface ErrorDetails {
   /** The call can never succeed as written. */
   INVALID_ARGUMENT: { readonly argument: string; readonly reason: string };
   UNAVAILABLE: {
-    readonly reason: "noLeader" | "noQuorum" | "noEndpoint" | "starting" | "failed" | "removed" | "corrupt";
+    readonly reason: "noLeader" | "noQuorum" | "noEndpoint" | "starting" | "failed" | "removed" | "corrupt" | "unsealed";
     readonly leader?: string;
   };
   TIMEOUT: {

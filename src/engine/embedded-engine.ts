@@ -4,6 +4,7 @@
  */
 import { SharedTableReader } from "../core/kv/table/shared-reader.ts";
 import type { BackupHost, RunningBackup } from "../backup/upload/start-backup.ts";
+import type { FlushOptions } from "../backup/upload/upload-term.ts";
 import { EngineError } from "../errors.ts";
 import { type Clock, raceTimer } from "../host/clock.ts";
 import { createNodeRandom } from "../host/node-random.ts";
@@ -59,15 +60,15 @@ export function openEmbeddedEngine(
 
 /** How a replica that discovered its cluster leaves it. */
 export interface Departure {
-  /** Resolves within closeTimeoutMs. Never rejects. */
-  leave(): Promise<void>;
+  /** Rejects with UNAVAILABLE if this is the last replica and it has failed to seal the backup. */
+  leave(timeoutMs: number): Promise<void>;
   /** Called when the engine has ended, whether or not it has left. */
   stop(): void;
 }
 
 interface CloseHooks {
   onClosing?(): void;
-  /** close() waits for it. Must not reject. */
+  /** close() waits for it, and rejects if it does. */
   onClosed(): Promise<void> | void;
 }
 
@@ -102,8 +103,8 @@ export class EmbeddedEngine extends NodeClient implements Engine {
   }
 
   /** See Uploader.flush(). */
-  static flushBackup(engine: EmbeddedEngine): Promise<boolean> {
-    return engine.#backup?.flush() ?? Promise.resolve(false);
+  static flushBackup(engine: EmbeddedEngine, options?: FlushOptions): Promise<boolean> {
+    return engine.#backup?.flush(options) ?? Promise.resolve(false);
   }
 
   /** The engine flushes and stops the backup when it closes. */
@@ -243,29 +244,45 @@ export class EmbeddedEngine extends NodeClient implements Engine {
   }
 
   async #close(recipesClosed: Promise<void>, options: EngineCloseOptions): Promise<void> {
+    const calledAt = this.#core.context.clock.now();
     for (const hooks of this.#closeHooks) hooks.onClosing?.();
     // If there is nothing to wait for, skip the await so that calls are rejected from this tick on.
     if (!this.#scope.isEmpty) await recipesClosed;
+    const errors: unknown[] = [];
+    const onError = (error: unknown): void => void errors.push(error);
     // If another process goes on running the member, the backup and the membership are its concern.
-    await (this.#sharing?.handOver?.(options) === true ? this.#core.lifecycle.close() : this.#closeMember(options));
-    for (const hooks of this.#closeHooks) await hooks.onClosed();
+    await (
+      this.#sharing?.handOver?.(options) === true ? this.#core.lifecycle.close() : this.#closeMember(options, calledAt)
+    ).catch(onError);
+    for (const hooks of this.#closeHooks) await Promise.resolve(hooks.onClosed()).catch(onError);
+    if (errors.length > 0) throw errors[0];
   }
 
-  async #closeMember({ leave = this.#departure !== undefined }: EngineCloseOptions): Promise<void> {
-    const { clock } = this.#core.context;
-    if (leave && this.#departure !== undefined) await this.#departure.leave();
-    const startedAt = clock.now();
-    if (this.#backup !== undefined) await this.#flushBackup(this.#backup);
-    const elapsedMs = clock.now() - startedAt;
-    if (leave && this.#departure === undefined && !this.#core.lifecycle.isClosing) await this.#leave();
-    await this.#core.lifecycle.close(elapsedMs);
-  }
-
-  /** Uploads the last writes, within the first half of closeTimeoutMs. */
-  async #flushBackup(backup: RunningBackup): Promise<void> {
+  async #closeMember({ leave = this.#departure !== undefined }: EngineCloseOptions, calledAt: number): Promise<void> {
     const { clock, settings } = this.#core.context;
-    if ((await raceTimer(clock, settings.closeTimeoutMs / 2, backup.flush())) === undefined)
-      this.#core.status.log("warn", "closing before the backup has the latest writes", {});
+    let flushMs = settings.closeTimeoutMs / 2;
+    let elapsedMs = 0;
+    try {
+      if (leave && this.#departure !== undefined) {
+        // The time until the process is killed also ran while background work was closing.
+        const deadline = Math.max(calledAt + settings.closeTimeoutMs, clock.now() + settings.closeTimeoutMs / 2);
+        await this.#departure.leave(deadline - clock.now());
+        flushMs = Math.min(flushMs, Math.max(0, deadline - clock.now()));
+      }
+      const startedAt = clock.now();
+      // Sealing has flushed, or has given up.
+      if (this.#backup !== undefined && this.#core.status.node.isSealed !== true) await this.#flushBackup(this.#backup, flushMs);
+      elapsedMs = clock.now() - startedAt;
+      if (leave && this.#departure === undefined && !this.#core.lifecycle.isClosing) await this.#leave();
+    } finally {
+      await this.#core.lifecycle.close(elapsedMs);
+    }
+  }
+
+  /** Uploads the last writes, and verifies the chain. */
+  async #flushBackup(backup: RunningBackup, timeoutMs: number): Promise<void> {
+    if ((await raceTimer(this.#core.context.clock, timeoutMs, backup.flush())) === undefined)
+      this.#core.status.log("warn", "closing before the backup is known to have the latest writes", {});
     backup.stop();
   }
 

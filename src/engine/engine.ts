@@ -64,7 +64,7 @@ export interface Engine extends Client {
    */
   as(user: string): Client;
   /**
-   * Shuts down gracefully. Idempotent, and rejects only with INVALID_ARGUMENT.
+   * Shuts down gracefully. Idempotent. Rejects only with INVALID_ARGUMENT, or if sealing fails.
    *
    * First it closes background work and locks, as `Client.close` describes. Then, within `closeTimeoutMs` plus the time to
    * stop two threads, it transfers leadership, ends watches, and rejects pending calls with CLOSED, so await or handle those.
@@ -74,6 +74,7 @@ export interface Engine extends Client {
    * `ifWiped: "replace"`. Of several processes that share the directory, only the last to close leaves.
    *
    * With `discovery`, `leave` defaults to true, the directory can be reused, and the last replica seals the backup.
+   * If it fails to, the engine still closes, and close() rejects with UNAVAILABLE (`unsealed`). The next start then needs this directory.
    */
   close(options?: EngineCloseOptions): Promise<void>;
   /** Undoes unref(). */

@@ -185,6 +185,12 @@ export const DISCOVERY_CHECK_MS = 10_000;
 export const DISCOVERY_PRUNE_INTERVAL_MS = 21_600_000;
 /** Maximum number of object names that it holds in memory while it deletes one. */
 export const DISCOVERY_PRUNE_NAMES_MAX = 50_000;
+/** Minimum time between repairs of a sealed backup, each of which uploads a base, in case they do not help. */
+export const DISCOVERY_REPAIR_INTERVAL_MS = 60_000;
+/** How long a successor waits for its first base before it serves. A larger base takes longer, but has been started by then. */
+export const DISCOVERY_FIRST_BASE_WAIT_MS = 1_000;
+/** Default of `closeTimeoutMs` for a replica that may have to seal. Of 30 seconds until the kill, it leaves two to report a failure. */
+export const SEALING_CLOSE_TIMEOUT_MS_DEFAULT = 28_000;
 /** Concurrent conditional writes in the probe of a bucket. */
 export const DISCOVERY_PROBE_WRITES = 3;
 

@@ -205,7 +205,7 @@ export class ProcessPort implements NodePort {
       const host = await successor.takeOver(controller.signal, () => this.#data.checkFiles(), this.#standby);
       if (host === undefined) return false;
       // The thread of an earlier node has crashed.
-      void this.#host?.close();
+      this.#host?.close().catch(() => {}); // It can no longer seal, which the new node does.
       this.#host = host.unref();
       return true;
     } catch (error) {
@@ -218,12 +218,12 @@ export class ProcessPort implements NodePort {
   }
 
   /** Fails this engine, and leaves the directory to others. */
-  #abandon(error: EngineError): void {
-    const state = { kind: "failed", error: toWire(error) } as const;
+  #abandon(failure: EngineError): void {
+    const state = { kind: "failed", error: toWire(failure) } as const;
     this.#onStatus({ ...this.#connection.status, state, role: "follower", leader: undefined, ready: false });
     this.#options.controller.abort();
     this.#standby?.close();
-    void this.#host?.close({ leave: false });
+    this.#host?.close({ leave: false }).catch(() => {}); // The engine's close() reports a failed seal.
   }
 
   #onStatus(status: NodeStatus): void {
@@ -272,10 +272,10 @@ export class ProcessPort implements NodePort {
   async #closeHostAfterTakeover(): Promise<void> {
     await this.#takingOver?.catch(() => {});
     this.#standby?.close();
-    await this.closeHost();
+    await this.closeHost().catch(() => {}); // The engine's close hook reports a failed seal.
   }
 
-  /** Closes the node if it runs in this process. Idempotent. */
+  /** Closes the node if it runs in this process. Idempotent. Rejects like Engine.close. */
   async closeHost(): Promise<void> {
     await this.#host?.close(this.closeOptions);
   }

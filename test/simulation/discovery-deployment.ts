@@ -11,6 +11,7 @@ import { discoverCluster } from "../../src/engine/discovery/cluster-discovery.ts
 import { Ledger } from "../../src/engine/discovery/ledger.ts";
 // Discovery imports these lazily, which must not take real time.
 import "../../src/engine/discovery/predecessor-reader.ts";
+import "../../src/node/membership/member-recovery.ts";
 import "../../src/node/membership/restored-member.ts";
 import { EmbeddedEngine, openEmbeddedEngine } from "../../src/engine/embedded-engine.ts";
 import { resolveOptions, type EngineOptions } from "../../src/engine/options/engine-options.ts";
@@ -43,6 +44,7 @@ export interface SimReplica {
   /** Undefined until Engine.open resolves. */
   engine: EmbeddedEngine | undefined;
   openError: Error | undefined;
+  closeError?: Error;
   isStopping: boolean;
   /** The replica loses power when it has sent this many more requests to the bucket, each of which still takes effect. */
   requestsLeft: number;
@@ -59,6 +61,10 @@ export interface ReplicaStart extends Pick<EngineOptions, "abandonCluster" | "ro
 const DNS_NAME = "replicas.test";
 const PORT = 7000;
 export const RETENTION_MS = 60_000;
+
+function close(replica: SimReplica): Promise<void> {
+  return replica.engine!.close().catch((error: Error) => void (replica.closeError = error));
+}
 
 export class SimDeployment {
   readonly scheduler: SimScheduler = new SimScheduler();
@@ -122,7 +128,7 @@ export class SimDeployment {
     if (options.abandonCluster !== undefined) this.#abandoned.add(options.abandonCluster);
     const run = async (): Promise<void> => {
       const engine = (replica.engine = await this.#open(replica, random, options));
-      if (replica.isStopping) await engine.close();
+      if (replica.isStopping) await close(replica);
       else void this.#work(replica, engine, random).catch((error: Error) => (this.#violation ??= error));
       for await (const _ of engine.watchState());
     };
@@ -145,7 +151,7 @@ export class SimDeployment {
   stop(replica: SimReplica): void {
     replica.isStopping = true;
     this.scheduler.after(this.random.between(0, 30), () =>
-      replica.process.deliver(() => (replica.engine === undefined ? replica.abort.abort() : void replica.engine.close())),
+      replica.process.deliver(() => (replica.engine === undefined ? replica.abort.abort() : void close(replica))),
     );
   }
 
@@ -214,6 +220,7 @@ export class SimDeployment {
       name: disk.fileSystem.exists(`${DISK_DIRECTORY}/identity`) ? undefined : name,
       dataDir: `/simulated/${name}`,
       discovery: this.#options.discovery === "dns" ? `dns:${DNS_NAME}` : "s3://simulated",
+      backup: hasBackup ? { url: "s3://simulated" } : undefined,
       peer: { listen: `${name}:${PORT}`, insecure: true, zone },
       signal: replica.abort.signal,
       log,

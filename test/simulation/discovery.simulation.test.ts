@@ -70,7 +70,7 @@ for (const [name, scenario, violation, ...edits] of [
     "the bucket is sealed without waiting for the upload",
     "a seal waits for the upload",
     /no progress/,
-    ["engine/discovery/replica.ts", "!(await EmbeddedEngine.flushBackup(this.engine))", "false"],
+    ["engine/discovery/replica.ts", "!(await EmbeddedEngine.flushBackup(this.engine, options))", "false"],
   ],
   [
     "the claimant does not check that the backup reaches the seal",

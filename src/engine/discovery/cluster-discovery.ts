@@ -13,10 +13,16 @@ import type { NodeOptions } from "../../node/context/node-options.ts";
 import { RECOVERY_REVISION_BUMP } from "../../node/limits.ts";
 import { isHandshakeRejection } from "../../transport/socket-errors.ts";
 import type { EmbeddedEngine } from "../embedded-engine.ts";
-import { DISCOVERY_LOG_INTERVAL_MS, DISCOVERY_PATIENCE_MS, DISCOVERY_POLL_MS_MAX, DISCOVERY_POLL_MS_MIN } from "../limits.ts";
+import {
+  DISCOVERY_LOG_INTERVAL_MS,
+  DISCOVERY_PATIENCE_MS,
+  DISCOVERY_POLL_MS_MAX,
+  DISCOVERY_POLL_MS_MIN,
+  DISCOVERY_REPAIR_INTERVAL_MS,
+} from "../limits.ts";
 import type { ResolvedDiscovery } from "../options/discovery-options.ts";
 import type { Generation, Ledger } from "./ledger.ts";
-import { isPrepared, preparedRevision, ReplicaDirectory, type ReplicaDisk } from "./replica-directory.ts";
+import { isPrepared, preparedRevision, ReplicaDirectory, type ReplicaDisk, type StartingState } from "./replica-directory.ts";
 import { Replica, type ReplicaContext } from "./replica.ts";
 import type { PredecessorReader, PredecessorReaderOptions } from "./predecessor-reader.ts";
 import { Cancellation } from "../../host/cancellation.ts";
@@ -55,6 +61,7 @@ class ClusterDiscovery {
   /** The newest generation, whether a node has tried to reach its cluster, and since when that has had no leader. */
   #waiting = { number: -1, hasTried: false, since: 0 };
   #rejectedAt = Number.NEGATIVE_INFINITY;
+  #repairedAt = Number.NEGATIVE_INFINITY;
   #logged = { reason: "", at: 0 };
 
   constructor(host: DiscoveryHost) {
@@ -110,7 +117,8 @@ class ClusterDiscovery {
     if (identity.phase === "joining")
       return isVacant || this.#isSpent(identity) ? this.#directory.discard(identity) : this.#open(newest, identity);
     if (identity.clusterId === newest?.clusterId) {
-      if (newest.sealedIndex !== undefined || this.#isSpent(identity)) return this.#directory.discard(identity);
+      if (this.#isSpent(identity)) return this.#directory.discard(identity);
+      if (newest.sealedIndex !== undefined) return this.#succeedOrRepair(ledger, newest, identity);
       return isVacant ? this.#directory.archive(identity) : this.#open(newest, identity);
     }
     if (isPrepared(identity)) {
@@ -168,8 +176,8 @@ class ClusterDiscovery {
     return this.#waiting.hasTried && this.#host.clock.now() >= this.#waiting.since + DISCOVERY_PATIENCE_MS;
   }
 
-  /** Prepares the empty directory for the generation after `newest`. */
-  async #prepare(ledger: Ledger, newest: Generation | undefined): Promise<void> {
+  /** Prepares the empty directory for the generation after `newest`, whose sealed state may have been read already. */
+  async #prepare(ledger: Ledger, newest: Generation | undefined, known?: StartingState): Promise<void> {
     const { node, discovery, backup } = this.#host;
     if (node.staysLearner) throw new Wait("no cluster is running, and a learner does not start one");
     if (newest === undefined) {
@@ -181,12 +189,13 @@ class ClusterDiscovery {
     }
     const predecessor = await this.#loadPredecessor(ledger);
     const { clusterId, sealedIndex } = newest;
-    const sealed = sealedIndex === undefined ? undefined : await remote(predecessor.readSealed(clusterId, sealedIndex));
+    const sealed =
+      sealedIndex === undefined ? undefined : (known ?? (await remote(predecessor.readSealed(clusterId, sealedIndex))));
     if (sealed === undefined && sealedIndex !== undefined && clusterId !== discovery.abandonCluster) {
       const problem = backup === undefined ? "this replica has no backup settings" : `${backup.bucket.url} lacks its last writes`;
       const loss = await remote(predecessor.describeLoss(newest));
       throw new Wait(
-        `cluster ${clusterId} was sealed, but ${problem}. Fix that, or set abandonCluster: "${clusterId}", which loses ${loss}`,
+        `cluster ${clusterId} was sealed, but ${problem}. Fix that, start a replica with the data directory of its last member, or set abandonCluster: "${clusterId}", which loses ${loss}`,
       );
     }
     const state = sealed ?? (await remote(predecessor.readAbandoned(newest)));
@@ -198,6 +207,34 @@ class ClusterDiscovery {
     });
     await this.#directory.saveLedgerCluster(undefined, clusterId);
     await this.#directory.prepare(this.#self, newest.number + 1, state);
+  }
+
+  /** The disk that sealed a cluster may be its only complete copy, so it is kept until the backup has been replayed. */
+  async #succeedOrRepair(ledger: Ledger, sealed: Generation, identity: Identity): Promise<void> {
+    const { backup, clock, discovery } = this.#host;
+    const { clusterId, sealedIndex } = sealed;
+    const reading = (await this.#loadPredecessor(ledger)).readSealed(clusterId, sealedIndex!);
+    const state = await remote(
+      reading.catch((error: unknown) => {
+        if (EngineError.is(error, "CORRUPT")) return undefined;
+        throw error;
+      }),
+    );
+    if (state !== undefined || !(await this.#directory.hasSealed(identity))) {
+      await this.#directory.discard(identity);
+      return this.#prepare(ledger, sealed, state);
+    }
+    if (backup === undefined && clusterId === discovery.abandonCluster) return this.#directory.archive(identity);
+    if (backup === undefined) throw new Wait(`cluster ${clusterId} was sealed, but this replica has no backup settings`);
+    if (clock.now() < this.#repairedAt + DISCOVERY_REPAIR_INTERVAL_MS)
+      throw new Wait(`${backup.bucket.url} cannot be restored even after a repair; check what deletes or changes its objects`);
+    this.#host.log({
+      level: "warn",
+      message: "repairing the sealed backup from this data directory",
+      fields: { cluster: clusterId },
+    });
+    await this.#open(sealed, identity);
+    this.#repairedAt = clock.now();
   }
 
   /** Handles a cluster that was not created by discovery, such as one that an operator has restored or recovered. */
@@ -248,6 +285,7 @@ class ClusterDiscovery {
     try {
       if (await this.#waitUntilReady(replica, generation, join)) {
         this.#directory.takeBootstrapRequest();
+        if (isClaimant && identity.restored !== undefined) await replica.waitForFirstBase();
         replica.start();
         return replica;
       }
@@ -280,20 +318,20 @@ class ClusterDiscovery {
       const { state } = engine;
       if (state.kind === "failed") throw state.error;
       if (state.kind === "removed") return false;
-      if (replica.status.isSealed === true) return this.#finishSeal(replica);
+      if (replica.status.isSealed === true) return this.#finishSeal(replica, generation?.sealedIndex !== undefined);
       if (state.kind === "ready" || state.kind === "full" || state.kind === "corrupt") return !replica.hasResigned;
       if (engine.leader() !== undefined) this.#waiting.since = this.#host.clock.now();
       else if (await this.#hasChanged(replica, generation, join)) return false;
     }
   }
 
-  async #finishSeal(replica: Replica): Promise<false> {
+  async #finishSeal(replica: Replica, needsBase: boolean): Promise<false> {
     this.#logWait("this member sealed its cluster, and must finish uploading the backup");
     const { signal } = this.#host.discovery;
     // Closing the engine ends an upload that is waiting for the bucket.
     const abort = (): void => void replica.engine.close({ leave: false });
     signal?.addEventListener("abort", abort);
-    await remote(replica.finishSeal()).finally(() => signal?.removeEventListener("abort", abort));
+    await remote(replica.finishSeal({ needsBase })).finally(() => signal?.removeEventListener("abort", abort));
     return false;
   }
 

@@ -92,6 +92,21 @@ export class ReplicaDirectory {
     return withDiskErrors(() => this.#disk.fileSystem.exists(`${this.#disk.path}/${BOOTSTRAP_REQUEST_FILE}`));
   }
 
+  /** Returns whether this member sealed its cluster, and therefore has all of its data. */
+  async hasSealed({ memberId }: Identity): Promise<boolean> {
+    const { lastConfiguration } = await import("../../node/membership/member-recovery.ts");
+    try {
+      const storage = await this.#disk.openStorage();
+      const { log } = storage.recovered;
+      await storage.close();
+      const configuration = log && lastConfiguration(log);
+      return configuration?.isSealed === true && configuration.incoming.includes(memberId);
+    } catch (error) {
+      if (EngineError.is(error, "CORRUPT")) return false;
+      throw error;
+    }
+  }
+
   /** Removes a member. The files of the last one that had data are kept in `previous`. */
   discard(identity: Identity): Promise<void> {
     const { fileSystem, path: directory } = this.#disk;

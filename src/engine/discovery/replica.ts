@@ -4,6 +4,8 @@
  * (docs/decisions/091-seal-with-a-configuration-entry.md).
  */
 import type { Bucket } from "../../backup/buckets/bucket.ts";
+import { hedge } from "../../backup/hedge.ts";
+import type { FlushOptions } from "../../backup/upload/upload-term.ts";
 import { Wakeup } from "../../host/wakeup.ts";
 import { EngineError, messageOf } from "../../errors.ts";
 import { type Clock, raceTimer } from "../../host/clock.ts";
@@ -12,8 +14,14 @@ import type { NodeOptions } from "../../node/context/node-options.ts";
 import type { NodeStatus } from "../../protocol/messages.ts";
 import { EmbeddedEngine, type Departure } from "../embedded-engine.ts";
 import { internalsOf, type EngineInternals } from "../engine-internals.ts";
-import { DISCOVERY_CHECK_MS, DISCOVERY_POLL_MS_MIN, DISCOVERY_PRUNE_INTERVAL_MS } from "../limits.ts";
+import {
+  DISCOVERY_CHECK_MS,
+  DISCOVERY_FIRST_BASE_WAIT_MS,
+  DISCOVERY_POLL_MS_MIN,
+  DISCOVERY_PRUNE_INTERVAL_MS,
+} from "../limits.ts";
 import type { Ledger } from "./ledger.ts";
+import { reportSealFailure } from "./seal-failure.ts";
 import { pruneSealedTimelines } from "./sealed-timelines.ts";
 
 export interface ReplicaContext {
@@ -33,6 +41,7 @@ export class Replica implements Departure {
   readonly #wakeup: Wakeup;
   #isStopped = false;
   #isLeaving = false;
+  #hasSealed = false;
   /** The configuration whose addresses this member has written to the ledger. */
   #publishedIndex = 0;
   #pruneAt = 0;
@@ -57,6 +66,11 @@ export class Replica implements Departure {
     return this.status.state.kind === "ready" && self?.role === "learner" && !self.promotable && !this.#context.node.staysLearner;
   }
 
+  /** Lets the first base precede the application's writes, which cannot be restored one by one otherwise. */
+  async waitForFirstBase(): Promise<void> {
+    await raceTimer(this.#clock, DISCOVERY_FIRST_BASE_WAIT_MS, EmbeddedEngine.flushBackup(this.engine, { isUrgent: false }));
+  }
+
   /** Starts the background work of a ready replica. */
   start(): void {
     void this.#run();
@@ -69,48 +83,52 @@ export class Replica implements Departure {
     this.onStopped?.();
   }
 
-  async leave(): Promise<void> {
+  async leave(timeoutMs: number): Promise<void> {
     this.#isLeaving = true;
     if (this.engine.clusterId === "") return;
     const { closeTimeoutMs } = this.#internals.context.settings;
-    const deadline = this.#clock.now() + closeTimeoutMs;
+    const deadline = this.#clock.now() + timeoutMs;
     let reason = `not finished within closeTimeoutMs (${closeTimeoutMs} ms)`;
-    const attempt = async (): Promise<true> => {
+    const attempt = async (): Promise<boolean> => {
       while (!this.#isStopped) {
         try {
           await this.#leave(Math.max(1, deadline - this.#clock.now()));
-          break;
+          return true;
         } catch (error) {
           reason = messageOf(error);
           const { state, isSealed } = this.status;
-          if (state.kind === "removed") break;
+          if (state.kind === "removed") return true;
           if (state.kind === "failed" || (isSealed !== true && EngineError.is(error, "REJECTED"))) throw error;
         }
         await new Promise<void>((resolve) => this.#clock.setTimer(DISCOVERY_POLL_MS_MIN, resolve));
       }
-      return true;
+      reason = "the node has stopped";
+      return this.status.state.kind === "removed";
     };
-    if (await raceTimer(this.#clock, closeTimeoutMs, attempt()).catch(() => false)) return;
-    const { isSealed, members } = this.status;
-    const message =
-      isSealed === true
-        ? "failed to seal the backup; the next start needs this data directory to finish that"
-        : members.members.filter(({ role }) => role === "voter").length === 1 && this.engine.isLeader()
-          ? "the last replica is stopping without a sealed backup; the next start needs this data directory"
-          : "failed to leave the cluster";
-    this.#internals.status.log(isSealed === true ? "error" : "warn", message, { reason });
+    if (await raceTimer(this.#clock, timeoutMs, attempt()).catch(() => false)) return;
+    if (this.#hasSealed) return;
+    const voters = this.status.members.members.filter(({ role }) => role === "voter");
+    const isLast = voters.length === 1 && voters[0]!.id === this.engine.memberId;
+    if (isLast && this.#context.backup !== undefined) throw await reportSealFailure(this.#internals, reason);
+    const message = isLast
+      ? "the last replica is stopping without a sealed backup; the next start needs this data directory"
+      : "failed to leave the cluster";
+    this.#internals.status.log("warn", message, { reason });
   }
 
   /** Completes a seal that is in the log. It is idempotent, and waits for as long as the uploads fail. */
-  async finishSeal(): Promise<void> {
+  async finishSeal(options?: FlushOptions): Promise<void> {
     const { generation, backup } = this.#context;
     if (generation === undefined || backup === undefined) throw new Error("this replica has no backup settings");
     const { calls, settings } = this.#internals.context;
     // A linearizable read, after which the seal is committed and applied.
     await raceTimer(this.#clock, settings.timeoutMs, this.engine.waitReady());
     const { index } = (await calls.members(settings.timeoutMs).reply).members;
-    if (!(await EmbeddedEngine.flushBackup(this.engine))) throw new Error("the upload was interrupted");
-    await generation.ledger.seal(generation.number, { index, timeMs: Math.floor(this.#clock.wallNow()) });
+    if (!(await EmbeddedEngine.flushBackup(this.engine, options))) throw new Error("the upload was interrupted");
+    await hedge(this.#clock, () =>
+      generation.ledger.seal(generation.number, { index, timeMs: Math.floor(this.#clock.wallNow()) }),
+    );
+    this.#hasSealed = true;
     this.#internals.status.log("info", "sealed the backup; the next replica to start continues from it", {});
   }
 
@@ -140,7 +158,7 @@ export class Replica implements Departure {
   #close(reason: string): void {
     if (this.#isLeaving || this.#isStopped) return;
     this.#internals.status.log("error", `closing, because ${reason}; restart it to rejoin`, {});
-    void this.engine.close({ leave: false });
+    this.engine.close({ leave: false }).catch(() => {}); // Only an earlier close() can fail, and its caller gets the error.
   }
 
   async #run(): Promise<void> {

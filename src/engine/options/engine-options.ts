@@ -44,6 +44,7 @@ import {
   HEARTBEAT_MS_DEFAULT,
   HEARTBEAT_MS_MAX,
   OPEN_CLOSE_WAIT_MS_MAX,
+  SEALING_CLOSE_TIMEOUT_MS_DEFAULT,
   REQUEST_BYTES_LIMIT_MIN,
   PENDING_CALLS_CEILING,
   PEER_AUTOPILOT_DELAY_MS_MIN,
@@ -268,7 +269,11 @@ export interface EngineOptions {
   readonly allowConsistencyOverride?: boolean | undefined;
   /** Timeout for calls that do not set their own. Defaults to 5,000. */
   readonly timeoutMs?: number | undefined;
-  /** The time limit for closing the node, after the grace period of close(). From 0 to 3,600,000. Defaults to 10,000. */
+  /**
+   * The time limit for closing the node, after the grace period of close(), and also for leaving or sealing the cluster.
+   * From 0 to 3,600,000. Defaults to 10,000, or to 28,000 with `discovery` and `backup`. In that case, set it to two seconds
+   * less than your platform allows between SIGTERM and the kill.
+   */
   readonly closeTimeoutMs?: number | undefined;
   /**
    * How long all members must have run a newer version before the cluster enables its new features.
@@ -400,7 +405,9 @@ export function resolveOptions(input: EngineOptions): ResolvedOptions {
     electionTimeoutMs = ELECTION_TIMEOUT_MS_DEFAULT,
     heartbeatMs = HEARTBEAT_MS_DEFAULT,
     timeoutMs = CALL_TIMEOUT_MS_DEFAULT,
-    closeTimeoutMs = CLOSE_TIMEOUT_MS_DEFAULT,
+    closeTimeoutMs = options.discovery !== undefined && options.backup !== undefined
+      ? SEALING_CLOSE_TIMEOUT_MS_DEFAULT
+      : CLOSE_TIMEOUT_MS_DEFAULT,
   } = options;
   const { finishUpgradeAfterMs = FINISH_UPGRADE_AFTER_MS_DEFAULT } = options;
   const { maxRequestBytes = REQUEST_BYTES_MAX, maxPendingCalls = PENDING_CALLS_DEFAULT, maxTxnOps = TXN_OPS_MAX } = limits;
