@@ -1,4 +1,4 @@
-/** A bucket in memory with faults: slow requests, outages, lost responses, and a full quota. */
+/** A bucket in memory with faults: slow and stalled requests, outages, lost responses, and a full quota. */
 import type { Bucket } from "../../src/backup/buckets/bucket.ts";
 import { EngineError } from "../../src/errors.ts";
 import { WALL_EPOCH_MS, type SimProcess } from "../../src/testing/simulated/sim-process.ts";
@@ -16,6 +16,12 @@ export class SimBucket {
   maxObjectBytes: number = Number.POSITIVE_INFINITY;
   /** Processes whose requests all fail. */
   readonly cutOff: Set<SimProcess> = new Set();
+  /** Selects the requests that never get a response, and says whether they take effect. */
+  stall: ((operation: string) => "before" | "after" | undefined) | undefined;
+  /** Objects get their timestamps from the host that stores them, as on some shared file systems. */
+  usesHostClocks = false;
+  /** How far the bucket's own clock is ahead. */
+  clockOffsetMs = 0;
   readonly #random: SimRandom;
   readonly #storedAtMs = new WeakMap<Uint8Array, number>();
 
@@ -30,7 +36,9 @@ export class SimBucket {
       if (process === undefined) return Promise.resolve(apply());
       this.requests.push(operation);
       const { scheduler } = process.machine;
+      const stall = this.stall?.(operation);
       return new Promise((resolve, reject) => {
+        if (stall === "before") return;
         scheduler.after(this.#random.between(1, this.maxLatencyMs), () => {
           const isApplied =
             !this.cutOff.has(process) &&
@@ -38,6 +46,7 @@ export class SimBucket {
             !(this.isFull && operation === "create") &&
             bytes <= this.maxObjectBytes;
           const result = isApplied ? apply() : undefined;
+          if (stall === "after") return;
           const isLost = !isApplied || this.#random.chance(this.failureRate);
           scheduler.after(this.#random.between(1, this.maxLatencyMs), () =>
             process.deliver(
@@ -54,9 +63,12 @@ export class SimBucket {
     const store = (name: string, bytes: Uint8Array): boolean => {
       if (objects.has(name)) return false;
       objects.set(name, bytes);
-      // Like S3, it has a clock of its own, and reports whole seconds.
-      if (process !== undefined)
-        this.#storedAtMs.set(bytes, Math.floor((WALL_EPOCH_MS + process.machine.scheduler.now) / 1_000) * 1_000);
+      if (process === undefined) return true;
+      const nowMs = this.usesHostClocks
+        ? process.machine.wallNow()
+        : WALL_EPOCH_MS + process.machine.scheduler.now + this.clockOffsetMs;
+      // S3 reports whole seconds.
+      this.#storedAtMs.set(bytes, nowMs - (nowMs % 1_000));
       return true;
     };
     return {
@@ -76,6 +88,7 @@ export class SimBucket {
       },
       delete: (name) => send("delete", () => void objects.delete(name)),
       close: () => {},
+      ...(this.usesHostClocks ? { clockId: () => `${process?.machine.name} ${process?.machine.wallOffsetMs}` } : {}),
     };
   }
 }

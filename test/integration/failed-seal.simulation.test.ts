@@ -1,0 +1,21 @@
+/** The server has no setting that shortens the time for sealing, so this waits for all of it. */
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { CliProcess } from "../../src/cli/test/processes.ts";
+import { freePorts } from "../../src/host/node-free-ports.ts";
+import { S3_ENVIRONMENT, startMemoryS3 } from "../support/memory-s3.ts";
+import { temporaryDirectory } from "../support/temporary-directory.ts";
+
+test("serve exits with a failure and says what to do if it cannot seal the backup", async (context) => {
+  const s3 = await startMemoryS3();
+  context.after(() => s3.close());
+  const [port] = await freePorts(1);
+  const listen = [`--listen-peer-urls=http://127.0.0.1:${port}`, "--listen-client-urls=http://127.0.0.1:0"];
+  const args = ["serve", `--data-dir=${temporaryDirectory()}`, `--discovery=${s3.url}`, `--backup-url=${s3.url}`, ...listen];
+  const server = new CliProcess(context, args, { environment: S3_ENVIRONMENT });
+  await server.waitForOutput(/ready to serve/);
+  s3.fault = "full";
+  server.child.kill("SIGTERM");
+  assert.equal(await server.exited, 4);
+  assert.match(server.stderr.trimEnd().split("\n").at(-1)!, /failed to seal the backup; keep this data directory.*StorageFull/);
+});

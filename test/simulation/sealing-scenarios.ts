@@ -1,0 +1,420 @@
+/** What a backup must survive around a seal and a wake from zero. Each scenario rejects if a guarantee is violated. */
+import assert from "node:assert/strict";
+import { NO_KEY_ID, ObjectCodec } from "../../src/backup/object-codec.ts";
+import { BackupReader } from "../../src/backup/restore/backup-reader.ts";
+import { checkNoLaterWrites } from "../../src/backup/restore/later-writes.ts";
+import { replayPlan } from "../../src/backup/restore/replay.ts";
+import { planRestore } from "../../src/backup/restore/restore-plan.ts";
+import { readTimelines } from "../../src/backup/timeline.ts";
+import { ChainChecker } from "../../src/backup/upload/chain-checker.ts";
+import type { BackupTarget } from "../../src/client/backup-access.ts";
+import { EmbeddedEngine } from "../../src/engine/embedded-engine.ts";
+import { internalsOf } from "../../src/engine/engine-internals.ts";
+import { EngineError } from "../../src/errors.ts";
+import type { Clock } from "../../src/host/clock.ts";
+import { startBackedUpCluster } from "./backup-fixture.ts";
+import { SimDeployment, type ReplicaStart, type SimReplica } from "./discovery-deployment.ts";
+import type { SimBucket } from "./sim-bucket.ts";
+
+type Damage = (bucket: SimBucket) => void;
+
+const DAY_MS = 86_400_000;
+/** A restore needs its clock only to yield. */
+const IMMEDIATE_CLOCK: Clock = { now: () => 0, wallNow: () => 0, setTimer: () => ({ cancel() {} }), defer: (run) => run() };
+
+function namesOf({ objects }: SimBucket, kind: "base" | "log"): readonly string[] {
+  return [...objects.keys()].filter((name) => name.includes(`/${kind}_`));
+}
+
+function rewrite({ objects }: SimBucket, name: string, change: (object: Uint8Array) => Uint8Array): void {
+  objects.set(name, change(objects.get(name)!));
+}
+
+const deleteBases: Damage = (bucket) => namesOf(bucket, "base").forEach((name) => bucket.objects.delete(name));
+const deleteIncrement: Damage = (bucket) => bucket.objects.delete(namesOf(bucket, "log")[1]!);
+/** The damage that a listing reveals. */
+const DAMAGES: readonly Damage[] = [
+  deleteBases,
+  deleteIncrement,
+  (bucket) => bucket.objects.delete(namesOf(bucket, "log").at(-1)!),
+  (bucket) => [...namesOf(bucket, "base"), ...namesOf(bucket, "log")].forEach((name) => bucket.objects.delete(name)),
+  (bucket) => rewrite(bucket, namesOf(bucket, "base")[0]!, (object) => object.subarray(0, -1)),
+];
+const corruptBase: Damage = (bucket) => rewrite(bucket, namesOf(bucket, "base")[0]!, (object) => object.map((byte) => ~byte));
+
+function createDeployment(seed: number): SimDeployment {
+  return new SimDeployment({ seed, discovery: "bucket", hasBackup: true });
+}
+
+/** Returns a deployment under load whose backup has a base and a few increments. */
+async function deploy(seed: number, count = 1): Promise<SimDeployment> {
+  const deployment = createDeployment(seed);
+  await deployment.scaleTo(count);
+  await deployment.scheduler.advance(7_000);
+  return deployment;
+}
+
+/** Returns in the very event in which Engine.open resolves. */
+async function wake(deployment: SimDeployment, options: ReplicaStart & { wallOffsetMs?: number } = {}): Promise<SimReplica> {
+  const { wallOffsetMs = 0, ...start } = options;
+  const replica = deployment.start(start);
+  replica.process.machine.wallOffsetMs = wallOffsetMs;
+  const deadline = deployment.scheduler.now + 60_000;
+  await deployment.scheduler.run(() => replica.engine !== undefined || deployment.scheduler.now > deadline);
+  assert.ok(replica.engine !== undefined, `no progress: ${replica.logs.join("\n")}`);
+  return replica;
+}
+
+async function call<T>(deployment: SimDeployment, replica: SimReplica, use: (engine: EmbeddedEngine) => Promise<T>): Promise<T> {
+  let result: Promise<T> | undefined;
+  let isSettled = false;
+  const onSettled = (): void => void (isSettled = true);
+  replica.process.deliver(() => void (result = use(replica.engine!)).then(onSettled, onSettled));
+  await deployment.until("a call returns", () => isSettled);
+  return result!;
+}
+
+/** Stops every replica, expects a seal within `limitMs`, and continues on a new disk. */
+async function expectSeal(deployment: SimDeployment, limitMs: number): Promise<void> {
+  const stopping = deployment.running;
+  for (const replica of stopping) deployment.stop(replica);
+  await deployment.until("the replicas have stopped", () => deployment.running.length === 0, limitMs);
+  for (const { closeError } of stopping) assert.ok(closeError === undefined, `the seal failed: ${closeError?.message}`);
+  deployment.bucket.stall = undefined;
+  await deployment.scaleTo(1);
+}
+
+/** Returns the revision that a restore yields, or undefined if it is rejected. */
+async function restore({ bucket, random }: SimDeployment, target: BackupTarget): Promise<number | undefined> {
+  const codec = new ObjectCodec(undefined);
+  const reader = new BackupReader({ bucket: bucket.open(), codec, clock: IMMEDIATE_CLOCK, random });
+  try {
+    const timelines = readTimelines(await reader.list());
+    const plan = planRestore("bucket", timelines, codec.keyId, target);
+    await checkNoLaterWrites(reader, timelines, plan, target);
+    return (await replayPlan(reader, plan, target)).kv.revision;
+  } catch (error) {
+    if (EngineError.is(error, "NOT_FOUND")) return undefined;
+    throw error;
+  }
+}
+
+interface Write {
+  readonly revision: number;
+  /** When it was acknowledged, plus the millisecond by which rounding can advance a timestamp. */
+  readonly toTimeMs: number;
+}
+
+function write(deployment: SimDeployment, replica: SimReplica): Promise<Write> {
+  return call(deployment, replica, async (engine) => {
+    const { revision } = await engine.put("written", "");
+    return { revision, toTimeMs: replica.process.machine.wallNow() + 1 };
+  });
+}
+
+/** Returns an idle deployment that was sealed just after it had stored a key with each of these TTLs. */
+async function sealWithKeys(seed: number, ttlsMs: readonly number[], usesHostClocks = false): Promise<SimDeployment> {
+  const deployment = createDeployment(seed);
+  deployment.isIdle = true;
+  deployment.bucket.usesHostClocks = usesHostClocks;
+  await call(deployment, await wake(deployment), (engine) =>
+    Promise.all(ttlsMs.map((ttlMs) => engine.put(`ttl/${ttlMs}`, "", { ttlMs }))),
+  );
+  await deployment.scaleTo(0);
+  return deployment;
+}
+
+function hasKey(deployment: SimDeployment, replica: SimReplica, ttlMs: number): Promise<boolean> {
+  return call(deployment, replica, async (engine) => (await engine.get(`ttl/${ttlMs}`)) !== undefined);
+}
+
+export const SCENARIOS: Readonly<Record<string, (seed: number) => Promise<void>>> = {
+  "the last replica replaces what the backup has lost before it seals": async (seed) => {
+    for (const damage of DAMAGES) {
+      const deployment = await deploy(seed);
+      deployment.isIdle = true;
+      await deployment.scheduler.advance(3_000);
+      damage(deployment.bucket);
+      await expectSeal(deployment, 3_000);
+    }
+  },
+
+  "a damaged backup that cannot be replaced is not reported as complete": async (seed) => {
+    const deployment = await deploy(seed);
+    const [last] = deployment.running;
+    deployment.isIdle = true;
+    await deployment.scheduler.advance(3_000);
+    deleteBases(deployment.bucket);
+    // The last increment fits, but a base does not.
+    deployment.bucket.maxObjectBytes = 500;
+    await deployment.scaleTo(0);
+    assert.doesNotMatch(last!.logs.join("\n"), /backup is complete|sealed the backup/, "a false claim");
+    assert.ok(EngineError.is(last!.closeError, "UNAVAILABLE"));
+  },
+
+  "an idle cluster notices a lost object, and claims nothing until it has replaced it": async () => {
+    for (const damage of [deleteBases, deleteIncrement]) {
+      const { cluster, backup, leader, write: put, followerStatus } = await startBackedUpCluster();
+      // So many writes lead to a second base, and with it an older one to fall back on.
+      await put(damage === deleteBases ? 290 : 40);
+      await cluster.scheduler.advance(2_000);
+      damage(backup.bucket);
+      backup.bucket.isFull = true;
+      await cluster.scheduler.advance(62_000);
+      assert.ok((await followerStatus()).backup?.restorableRevision === undefined, "a false claim");
+      const { reply } = internalsOf(leader().engine!)!.context.calls.inspect(1_000);
+      await cluster.scheduler.advance(100);
+      assert.ok(((await reply).inspection.backupLagMs ?? 0) > 60_000, "a false claim");
+      backup.bucket.isFull = false;
+      await cluster.scheduler.advance(12_000);
+      const { revision, backup: status } = await followerStatus();
+      assert.equal(status?.restorableRevision, revision);
+      backup.reported.clear();
+      backup.reported.add(revision);
+      await backup.check();
+    }
+  },
+
+  "a periodic check of a long chain always covers its base": async (seed) => {
+    const deployment = await deploy(seed);
+    await deployment.scheduler.advance(25_000);
+    const bucket = deployment.bucket.open();
+    const [timeline] = readTimelines([...deployment.bucket.objects].map(([name, { length }]) => ({ name, bytes: length })));
+    const chain = timeline!.chains(NO_KEY_ID)[0]!;
+    const checker = new ChainChecker(bucket, timeline!, chain);
+    await checker.checkNext();
+    deleteBases(deployment.bucket);
+    assert.ok((await checker.checkSome())?.upload === chain[0], "the base was not checked");
+  },
+
+  "an idle cluster renews its base ahead of a lifecycle rule, and keeps few of the old ones": async (seed) => {
+    const deployment = await deploy(seed);
+    const { bucket, scheduler } = deployment;
+    deployment.isIdle = true;
+    const { revision, toTimeMs } = await write(deployment, deployment.leader);
+    await scheduler.advance(600_000);
+    assert.ok(namesOf(bucket, "base").length <= 5, "bases pile up");
+    assert.ok((await restore(deployment, { toTimeMs }))! >= revision, "the idle cluster lost its history");
+    const oldestMs = deployment.leader.process.machine.wallNow() - 130_000;
+    for (const name of [...bucket.objects.keys()]) if (Number(/_t(\d+)_/.exec(name)?.[1]) < oldestMs) bucket.objects.delete(name);
+    assert.ok((await restore(deployment, {}))! >= revision, "the base has expired");
+  },
+
+  "the disk that sealed a cluster repairs its backup": async (seed) => {
+    for (const damage of [...DAMAGES, corruptBase]) {
+      const deployment = await deploy(seed);
+      await deployment.scaleTo(0);
+      damage(deployment.bucket);
+      const waiting = deployment.start();
+      await deployment.scheduler.advance(3_000);
+      assert.ok(waiting.engine === undefined, "a replica started from a damaged backup");
+      deployment.bucket.failureRate = 0.1;
+      deployment.start({ disk: deployment.replicas[0]!.disk });
+      await deployment.until("the repair is done", () => waiting.engine !== undefined, 40_000);
+      await deployment.settle();
+      assert.equal(deployment.clusters.length, 2);
+    }
+  },
+
+  "a repair survives crashes, and the other old disks wait for it": async (seed) => {
+    const deployment = await deploy(seed, 3);
+    const old = deployment.running;
+    const crashed = old.find((replica) => replica !== deployment.leader)!;
+    deployment.crash(crashed);
+    await deployment.scaleTo(0);
+    deleteBases(deployment.bucket);
+    const { disk } = old.find(({ logs }) => logs.some((line) => line.startsWith("sealed the backup")))!;
+    const others = old.filter((replica) => replica.disk !== disk).map((replica) => deployment.start({ disk: replica.disk }));
+    await deployment.scheduler.advance(5_000);
+    for (const { logs } of others) assert.match(logs.join("\n"), /lacks its last writes.*data directory of its last member/);
+    for (let requests = 1; namesOf(deployment.bucket, "base").length === 0; requests++) {
+      assert.ok(requests < 30, "no progress");
+      const replica = deployment.start({ disk });
+      replica.requestsLeft = requests;
+      await deployment.until("it crashes", () => !replica.process.alive);
+      await deployment.scheduler.advance(100);
+    }
+    await deployment.settle();
+  },
+
+  "repairs that do not help are rare, and keep the disk": async (seed) => {
+    const deployment = await deploy(seed);
+    const { bucket, scheduler } = deployment;
+    await deployment.scaleTo(0);
+    const corrupted = new Set<string>();
+    // No request stalls, but each finds every base corrupt.
+    bucket.stall = () => {
+      for (const name of namesOf(bucket, "base"))
+        if (!corrupted.has(name)) rewrite(bucket, name, (object) => object.toReversed());
+      for (const name of namesOf(bucket, "base")) corrupted.add(name);
+      return undefined;
+    };
+    deployment.start({ disk: deployment.replicas[0]!.disk });
+    await scheduler.advance(30_000);
+    assert.ok(corrupted.size <= 3, "bases pile up");
+    bucket.stall = undefined;
+    await deployment.settle();
+  },
+
+  "a stalled request at any step delays the seal by about a second": async (seed) => {
+    for (const when of ["before", "after"] as const) {
+      for (let step = 0, hasStalled = true; hasStalled; step++) {
+        const deployment = await deploy(seed);
+        let requests = 0;
+        deployment.bucket.stall = () => (requests++ === step ? when : undefined);
+        await expectSeal(deployment, 3_000);
+        hasStalled = requests > step;
+        assert.ok(hasStalled || step > 3);
+      }
+    }
+  },
+
+  "requests that stalled before the stop do not delay the seal": async (seed) => {
+    const deployment = await deploy(seed, 3);
+    deployment.bucket.stall = () => "before";
+    await deployment.scheduler.advance(5_000);
+    deployment.bucket.stall = undefined;
+    await expectSeal(deployment, 8_000);
+  },
+
+  "a seal does not wait for a slow listing": async (seed) => {
+    const deployment = await deploy(seed);
+    deployment.bucket.stall = (operation) => (operation === "list" ? "before" : undefined);
+    await expectSeal(deployment, 4_000);
+  },
+
+  "a seal outlasts an outage of most of the grace period": async (seed) => {
+    for (const stalls of [false, true]) {
+      const deployment = await deploy(seed);
+      const { bucket, scheduler } = deployment;
+      if (stalls) bucket.stall = () => "before";
+      else bucket.failureRate = 1;
+      scheduler.after(25_000, () => Object.assign(bucket, { stall: undefined, failureRate: 0 }));
+      await expectSeal(deployment, 30_000);
+    }
+  },
+
+  "close() rejects within the grace period if the seal fails, and the disk finishes it later": async (seed) => {
+    const deployment = await deploy(seed);
+    const [last] = deployment.running;
+    let hasRunHook = false;
+    EmbeddedEngine.addCloseHooks(last!.engine!, { onClosed: () => void (hasRunHook = true) });
+    deployment.bucket.cutOff.add(last!.process);
+    deployment.stop(last!);
+    await deployment.until("it has stopped", () => !last!.process.alive, 29_000);
+    const error = last!.closeError;
+    assert.ok(EngineError.is(error, "UNAVAILABLE"), "close() hid the failure");
+    assert.match(error.message, /failed to seal the backup; keep this data directory.*create failed/);
+    assert.deepEqual(
+      [error.details.reason, error.isRetryable, last!.engine!.state.kind, hasRunHook],
+      ["unsealed", false, "closed", true],
+    );
+    deployment.start({ disk: last!.disk });
+    await deployment.settle();
+  },
+
+  "a restore to the time of the first write after a wake has that write": async (seed) => {
+    const deployment = createDeployment(seed);
+    deployment.isIdle = true;
+    await deployment.scaleTo(1);
+    const writes: Write[] = [];
+    for (let round = 0; round < 3; round++) {
+      await deployment.scaleTo(0);
+      writes.push(await write(deployment, await wake(deployment)));
+    }
+    await deployment.scaleTo(0);
+    for (const { revision, toTimeMs } of writes)
+      assert.ok((await restore(deployment, { toTimeMs })) === revision, "the first write cannot be restored");
+  },
+
+  "a restore to a time before a late first base is exact or rejected": async (seed) => {
+    for (const isAbandoned of [false, true]) {
+      const deployment = createDeployment(seed);
+      const { bucket, scheduler } = deployment;
+      deployment.isIdle = true;
+      const first = await wake(deployment);
+      const before = await write(deployment, first);
+      await scheduler.advance(3_000);
+      if (isAbandoned) deployment.crash(first);
+      await deployment.scaleTo(0);
+      await scheduler.advance(10_000);
+      const restoreWhileDown = (): Promise<number | undefined> => restore(deployment, { toTimeMs: before.toTimeMs + 8_000 });
+      // The successor's uploader cannot list its timeline, so it takes no base.
+      const isOpen = (): boolean => /(?:abandoning|continuing from)[^]*\nopened/.test(deployment.replicas[1]!.logs.join("\n"));
+      bucket.stall = (operation) => (operation === "list" && isOpen() ? "before" : undefined);
+      const next = await wake(deployment, isAbandoned ? { abandonCluster: first.engine!.clusterId } : {});
+      const { toTimeMs } = await write(deployment, next);
+      bucket.stall = undefined;
+      await call(deployment, next, (engine) => EmbeddedEngine.flushBackup(engine));
+      const after = await write(deployment, next);
+      await deployment.scaleTo(0);
+      assert.ok((await restore(deployment, { toTimeMs })) === undefined, "older data was restored");
+      assert.equal(await restore(deployment, { toTimeMs, timeline: first.engine!.clusterId }), before.revision);
+      assert.ok((await restoreWhileDown()) === before.revision, "a time without a cluster was rejected");
+      assert.equal(await restore(deployment, { toTimeMs: after.toTimeMs }), after.revision);
+      bucket.objects.delete(namesOf(bucket, "base").at(-1)!);
+      assert.ok((await restore(deployment, { toTimeMs: after.toTimeMs })) === undefined, "older data was restored");
+    }
+  },
+
+  "a TTL runs out over bursts that are each shorter": async (seed) => {
+    const deployment = await sealWithKeys(seed, [12_000]);
+    const found: boolean[] = [];
+    for (let burst = 0; burst < 4; burst++) {
+      found.push(await hasKey(deployment, await wake(deployment), 12_000));
+      await deployment.scheduler.advance(4_500);
+      await deployment.scaleTo(0);
+    }
+    assert.deepEqual(found, [true, true, true, false], "wrong expiry");
+  },
+
+  "time spent sealed counts by the bucket's clock, whatever the host's says": async (seed) => {
+    for (const wallOffsetMs of [0, DAY_MS, -DAY_MS]) {
+      const deployment = await sealWithKeys(seed, [50_000, 65_000]);
+      await deployment.scheduler.advance(60_000);
+      const replica = await wake(deployment, { wallOffsetMs });
+      const found = [await hasKey(deployment, replica, 50_000), await hasKey(deployment, replica, 65_000)];
+      await deployment.scheduler.advance(12_000);
+      assert.deepEqual([...found, await hasKey(deployment, replica, 65_000)], [false, true, false], "wrong expiry");
+    }
+  },
+
+  "a lease outlives its holder's deadline, even if the bucket's servers disagree by seconds": async (seed) => {
+    const deployment = createDeployment(seed);
+    const { bucket, scheduler } = deployment;
+    deployment.isIdle = true;
+    const first = await wake(deployment);
+    const lease = await call(deployment, first, (engine) => engine.lease({ ttlMs: 30_000, keepAlive: false }));
+    await scheduler.advance(20_000);
+    // A renewal has no revision, so only the seal uploads it.
+    const deadline = scheduler.now + 30_000;
+    await call(deployment, first, (engine) => engine.leases.renew(lease.id));
+    await deployment.scaleTo(0);
+    await scheduler.advance(20_000);
+    bucket.clockOffsetMs = 3_000;
+    const next = await wake(deployment);
+    await scheduler.advance(deadline - scheduler.now - 100);
+    await assert.doesNotReject(
+      call(deployment, next, (engine) => engine.put("held", "", { lease: lease.id })),
+      "wrong expiry",
+    );
+  },
+
+  "the timestamps of a directory count only if one clock made them": async (seed) => {
+    for (const [name, wallOffsetMs, expected] of [
+      ["r1", 0, [false, true]],
+      ["r1", DAY_MS, [true, true]],
+      ["r2", DAY_MS, [true, true]],
+    ] as const) {
+      const deployment = await sealWithKeys(seed, [50_000, 70_000], true);
+      await deployment.scheduler.advance(60_000);
+      const replica = await wake(deployment, { name, wallOffsetMs });
+      const found = [await hasKey(deployment, replica, 50_000), await hasKey(deployment, replica, 70_000)];
+      assert.deepEqual(found, expected, "wrong expiry");
+    }
+  },
+};
+
+export function simulate(scenario: string, seed: number): Promise<void> {
+  return SCENARIOS[scenario]!(seed);
+}

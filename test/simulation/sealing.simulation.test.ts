@@ -1,0 +1,169 @@
+/** The backup around a seal and a wake from zero in the simulator, and the mutants that its checks must detect. */
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { buildSimulator } from "./mutants/mutant-bundle.ts";
+import { SCENARIOS, type simulate } from "./sealing-scenarios.ts";
+
+/** Set D_ENGINE_DISCOVERY_SEEDS for more. */
+const SEEDS = Array.from({ length: Number(process.env["D_ENGINE_DISCOVERY_SEEDS"] ?? 2) }, (_, i) => i + 1);
+
+for (const [name, run] of Object.entries(SCENARIOS)) {
+  test(name, async (context) => {
+    for (const seed of SEEDS) {
+      context.diagnostic(`seed ${seed}`);
+      await run(seed);
+    }
+  });
+}
+
+const TERM = "backup/upload/upload-term.ts";
+const CHECKER = "backup/upload/chain-checker.ts";
+const DISCOVERY = "engine/discovery/cluster-discovery.ts";
+const REPLICA = "engine/discovery/replica.ts";
+const AGE = "backup/restore/backup-age.ts";
+const LATER_WRITES = "backup/restore/later-writes.ts";
+
+for (const [name, scenario, violation, file, find, replace] of [
+  ["a flush does not verify the chain", "the last replica replaces", /no progress/, TERM, "this.#isVerified = false;", ""],
+  ["an unverified backup is called complete", "a damaged backup", /a false claim/, TERM, "this.#isVerified = false;", ""],
+  ["sizes are not compared", "the last replica replaces", /no progress/, CHECKER, "!== upload.bytes", "< 0"],
+  ["an idle cluster checks nothing", "an idle cluster notices", /a false claim/, TERM, "checker.checkSome()", "undefined"],
+  [
+    "a long chain's base waits for its turn",
+    "a periodic check",
+    /not checked/,
+    CHECKER,
+    "objects > BACKUP_CHECKS_PER_INTERVAL",
+    "false",
+  ],
+  [
+    "an unchecked older base counts as restorable",
+    "an idle cluster notices",
+    /a false claim/,
+    TERM,
+    "this.#startChain(undefined);",
+    "this.#rebuildChain();",
+  ],
+  [
+    "a backup without a base has no lag",
+    "an idle cluster notices",
+    /a false claim/,
+    "node/persistence/backup-feed.ts",
+    "undefined : 1)",
+    "undefined : undefined)",
+  ],
+  [
+    "only writes age a base",
+    "an idle cluster renews",
+    /has expired/,
+    TERM,
+    "Math.max(tip.timeMs, clock.wallNow())",
+    "tip.timeMs",
+  ],
+  ["renewed bases are kept", "an idle cluster renews", /pile up/, TERM, "await this.#delete(renewed);", ";"],
+  [
+    "a sealed disk is discarded",
+    "the disk that sealed",
+    /no progress/,
+    DISCOVERY,
+    "!(await this.#directory.hasSealed(identity))",
+    "true",
+  ],
+  ["a repair trusts the listing", "the disk that sealed", /no progress/, DISCOVERY, "finishSeal({ needsBase })", "finishSeal()"],
+  [
+    "any old disk attempts a repair",
+    "a repair survives",
+    /lacks its last writes/,
+    DISCOVERY,
+    "!(await this.#directory.hasSealed(identity))",
+    "false",
+  ],
+  ["repairs repeat at once", "repairs that do not help", /pile up/, DISCOVERY, "this.#repairedAt = clock.now();", ""],
+  ["uploads are not hedged", "a stalled request", /no progress/, TERM, "() => this.#urgentFlushes > 0)", "() => false)"],
+  ["the ledger's seal is not hedged", "a stalled request", /no progress/, REPLICA, "hedge(this.#clock, ", "((send) => send())("],
+  [
+    "a flush waits for its listing",
+    "a seal does not wait",
+    /no progress/,
+    TERM,
+    "this.#isBaseRequested ||= !this.#isVerified;",
+    "",
+  ],
+  ["a flush backs off as usual", "a seal outlasts", /seal failed/, TERM, "> 0 ? BACKUP_HEDGE_MS", "> 0 ? BACKUP_RETRY_MS_MAX"],
+  [
+    "sealing gives up after ten seconds",
+    "a seal outlasts",
+    /seal failed/,
+    "engine/limits.ts",
+    "DEFAULT = 28_000",
+    "DEFAULT = 10_000",
+  ],
+  [
+    "a failed seal is only logged",
+    "close() rejects",
+    /hid the failure/,
+    REPLICA,
+    "throw await reportSealFailure",
+    "await reportSealFailure",
+  ],
+  [
+    "a successor serves before its first base",
+    "a restore to the time",
+    /cannot be restored/,
+    DISCOVERY,
+    "await replica.waitForFirstBase();",
+    ";",
+  ],
+  [
+    "a restore ignores later timelines",
+    "a restore to a time",
+    /older data/,
+    LATER_WRITES,
+    "if (next === undefined) return;",
+    "return;",
+  ],
+  [
+    "a restore rejects every time before a late base",
+    "a restore to a time",
+    /was rejected/,
+    LATER_WRITES,
+    "writtenAtMs <= end.timeMs",
+    "false",
+  ],
+  ["a wake renews every lease", "a TTL runs out", /wrong expiry/, "node/membership/restored-member.ts", ", backup.sealedMs", ""],
+  ["time spent sealed is ignored", "time spent sealed", /wrong expiry/, AGE, "nowMs === undefined ||", "true ||"],
+  [
+    "the host's clock measures the time spent sealed",
+    "time spent sealed",
+    /wrong expiry/,
+    AGE,
+    "await readBucketTime(reader)",
+    "reader.options.clock.wallNow()",
+  ],
+  ["timestamps are taken to be exact", "a lease outlives", /wrong expiry/, AGE, " - BACKUP_TIMESTAMP_MARGIN_MS", ""],
+  [
+    "the age is that of the oldest object",
+    "a lease outlives",
+    /wrong expiry/,
+    AGE,
+    "Math.max(latest, storedAtMs), 0",
+    "Math.min(latest, storedAtMs), nowMs",
+  ],
+  [
+    "the timestamps of different hosts are compared",
+    "the timestamps of a directory",
+    /wrong expiry/,
+    AGE,
+    "clockId !== reader.options.bucket.clockId?.()",
+    "false",
+  ],
+] as const) {
+  test(`the sealing checks detect the mutant: ${name}`, async (context) => {
+    const mutant = await buildSimulator<typeof simulate>([{ file, find, replace }], "test/simulation/sealing-scenarios.ts");
+    context.after(() => mutant.close());
+    const fullName = Object.keys(SCENARIOS).find((each) => each.startsWith(scenario))!;
+    await assert.rejects(async () => {
+      for (const seed of [1, 2, 3]) await mutant.simulate(fullName, seed);
+    }, violation);
+  });
+}
