@@ -39,6 +39,7 @@ import { measureInspection } from "./inspection.ts";
 import { measureTombstones } from "./tombstones.ts";
 import { measureLocks } from "./locks.ts";
 import { measureBacklog, measureQueues } from "./queues.ts";
+import { availability } from "./availability.ts";
 import { measureLocksAgainstRedis } from "./redis-locks.ts";
 import { measureAuthentication } from "./authentication.ts";
 import { measure, type Measurement } from "./measure.ts";
@@ -537,6 +538,7 @@ const sections: Readonly<Record<string, () => Promise<void>>> = {
 async function main(): Promise<number> {
   const parts = {
     ...(flags.against === undefined ? sections : comparisons(context, flags.against)),
+    ...availability(context, flags.against?.[0]),
     ...fixedCosts(context, flags.against ?? []),
   };
   const names = flags.only?.split(",") ?? Object.keys(parts);

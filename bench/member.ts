@@ -72,6 +72,8 @@ async function handleRequest(request: Request): Promise<unknown> {
       }
     case "voters":
       return (await engine.members()).members.filter(({ role }) => role === "voter").length;
+    case "isVoter":
+      return (await engine.members()).members.some(({ id, role }) => id === engine.memberId && role === "voter");
     case "fill": {
       const fillValue = new Uint8Array(request.valueBytes ?? VALUE_BYTES).fill(3);
       // Write in chunks to limit the number of pending calls. Keys are not retained here, so that

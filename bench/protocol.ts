@@ -45,6 +45,8 @@ export type Request =
   | { readonly kind: "firstWrite" }
   /** Returns the number of voters. */
   | { readonly kind: "voters" }
+  /** Returns whether this member votes. */
+  | { readonly kind: "isVoter" }
   /** Returns the port of a floor follower. */
   | { readonly kind: "port" }
   | CommonCommand;

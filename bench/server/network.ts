@@ -77,8 +77,13 @@ async function followersOf(cluster: NetworkCluster): Promise<readonly NetworkMem
   return cluster.members.filter((member) => member !== leader);
 }
 
-/** Kills the leader, and measures the time until a survivor acknowledges a write. */
 export async function compareFailover(context: BenchContext): Promise<void> {
+  const samples = await sampleFailovers(context, context.quick ? 5 : 21);
+  if (samples !== undefined) reportDurations(context, "failover after kill -9", samples, 0.33);
+}
+
+/** Kills the leader of three members, and measures the time until a survivor acknowledges a write. */
+export function sampleFailovers(context: BenchContext, rounds: number): ReturnType<typeof compare<number>> {
   const title = "From kill -9 of the leader to the next acknowledged write";
   const measure = async (cluster: NetworkCluster): Promise<number> => {
     // Lets a restarted member settle, and varies the time since the last heartbeat.
@@ -101,8 +106,7 @@ export async function compareFailover(context: BenchContext): Promise<void> {
     await cluster.start(leader);
     return acknowledgedAt[0]! - killedAt;
   };
-  const samples = await compare(context, { title, members: 3, isShaped: false, rounds: context.quick ? 5 : 21, measure });
-  if (samples !== undefined) reportDurations(context, "failover after kill -9", samples, 0.33);
+  return compare(context, { title, members: 3, isShaped: false, rounds, measure });
 }
 
 /** Measures 16 callers that write 64 KiB values through a follower, with every link at 4 Mbit/s. */

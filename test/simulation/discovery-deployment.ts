@@ -13,6 +13,7 @@ import { Ledger, type GenerationClaim } from "../../src/engine/discovery/ledger.
 // Discovery imports these lazily, which must not take real time.
 import "../../src/engine/discovery/predecessor-reader.ts";
 import "../../src/engine/discovery/surviving-copy.ts";
+import "../../src/node/membership/member-recovery.ts";
 import "../../src/node/membership/restored-member.ts";
 import { EmbeddedEngine, openEmbeddedEngine } from "../../src/engine/embedded-engine.ts";
 import { resolveOptions, type EngineOptions } from "../../src/engine/options/engine-options.ts";
@@ -54,6 +55,7 @@ export interface SimReplica {
   engine: EmbeddedEngine | undefined;
   openError: Error | undefined;
   raft: () => Raft | undefined;
+  closeError?: Error;
   isStopping: boolean;
   /** When the last of its acknowledged writes was issued. */
   wroteAt: number;
@@ -75,6 +77,10 @@ const DNS_NAME = "replicas.test";
 const PORT = 7000;
 const NO_EVENTS: TransportEvents = { admit: () => "", onFrame: () => {}, onUp: () => {}, onDown: () => {}, onRejected: () => {} };
 export const RETENTION_MS = 60_000;
+
+function close(replica: SimReplica): Promise<void> {
+  return replica.engine!.close().catch((error: Error) => void (replica.closeError = error));
+}
 
 export class SimDeployment {
   readonly scheduler: SimScheduler = new SimScheduler();
@@ -146,10 +152,10 @@ export class SimDeployment {
     if (options.abandonCluster !== undefined) this.#abandoned.add(options.abandonCluster);
     const run = async (): Promise<void> => {
       const engine = (replica.engine = await this.#open(replica, random, options));
-      if (replica.isStopping) await engine.close();
+      if (replica.isStopping) await close(replica);
       else void this.#work(replica, engine, random).catch((error: Error) => (this.#violation ??= error));
       for await (const _ of engine.watchState());
-      await engine.close();
+      await close(replica);
     };
     const onError = (error: Error): void => {
       if (error instanceof SimulatedCrash) this.crash(replica);
@@ -170,7 +176,7 @@ export class SimDeployment {
   stop(replica: SimReplica): void {
     replica.isStopping = true;
     this.scheduler.after(this.random.between(0, 30), () =>
-      replica.process.deliver(() => (replica.engine === undefined ? replica.abort.abort() : void replica.engine.close())),
+      replica.process.deliver(() => (replica.engine === undefined ? replica.abort.abort() : void close(replica))),
     );
   }
 

@@ -1,7 +1,7 @@
-/** A bucket in memory with faults: slow requests, outages, lost responses, and a full quota. */
+/** A bucket in memory with faults: slow and stalled requests, outages, lost responses, and a full quota. */
 import type { Bucket } from "../../src/backup/buckets/bucket.ts";
 import { EngineError } from "../../src/errors.ts";
-import type { SimProcess } from "../../src/testing/simulated/sim-process.ts";
+import { WALL_EPOCH_MS, type SimProcess } from "../../src/testing/simulated/sim-process.ts";
 import type { SimRandom } from "../../src/testing/simulated/sim-random.ts";
 
 export class SimBucket {
@@ -21,7 +21,14 @@ export class SimBucket {
   maxObjectBytes: number = Number.POSITIVE_INFINITY;
   /** Processes whose requests all fail. */
   readonly cutOff: Set<SimProcess> = new Set();
+  /** Selects the requests that never get a response, and says whether they take effect. */
+  stall: ((operation: string) => "before" | "after" | undefined) | undefined;
+  /** Objects get their timestamps from the host that stores them, as on some shared file systems. */
+  usesHostClocks = false;
+  /** How far the bucket's own clock is ahead. */
+  clockOffsetMs = 0;
   readonly #random: SimRandom;
+  readonly #storedAtMs = new WeakMap<Uint8Array, number>();
 
   constructor(random: SimRandom) {
     this.#random = random;
@@ -34,7 +41,9 @@ export class SimBucket {
       if (process === undefined) return Promise.resolve(apply());
       this.requests.push(operation);
       const { scheduler } = process.machine;
+      const stall = this.stall?.(operation);
       return new Promise((resolve, reject) => {
+        if (stall === "before") return;
         scheduler.after(this.#random.between(1, this.maxLatencyMs), () => {
           const isLate = operation === "create" && this.lateRate > 0 && this.#random.chance(this.lateRate);
           if (isLate) scheduler.after(this.#random.between(...this.lateMs), () => void apply());
@@ -46,6 +55,7 @@ export class SimBucket {
             !(this.isFull && operation === "create") &&
             bytes <= this.maxObjectBytes;
           const result = isApplied ? apply() : undefined;
+          if (stall === "after") return;
           const isLost = !isApplied || this.#random.chance(this.failureRate);
           scheduler.after(this.#random.between(1, this.maxLatencyMs), () =>
             process.deliver(
@@ -59,21 +69,35 @@ export class SimBucket {
         });
       });
     };
+    const store = (name: string, bytes: Uint8Array): boolean => {
+      if (objects.has(name)) return false;
+      objects.set(name, bytes);
+      if (process === undefined) return true;
+      const nowMs = this.usesHostClocks
+        ? process.machine.wallNow()
+        : WALL_EPOCH_MS + process.machine.scheduler.now + this.clockOffsetMs;
+      // S3 reports whole seconds.
+      this.#storedAtMs.set(bytes, nowMs - (nowMs % 1_000));
+      return true;
+    };
     return {
       url: "s3://simulated",
-      create: (name, bytes) => send("create", () => !objects.has(name) && objects.set(name, bytes).has(name), bytes.length),
+      create: (name, bytes) => send("create", () => store(name, bytes), bytes.length),
       get: (name) => send("get", () => objects.get(name)),
       has: (name) => send("has", () => objects.has(name)),
       list: async (prefix, visit) => {
         const listed = await send("list", () =>
           this.#random.shuffle(
-            [...objects].flatMap(([name, { length }]) => (name.startsWith(prefix) ? [{ name, bytes: length }] : [])),
+            [...objects].flatMap(([name, object]) =>
+              name.startsWith(prefix) ? [{ name, bytes: object.length, storedAtMs: this.#storedAtMs.get(object) }] : [],
+            ),
           ),
         );
         for (const object of listed) visit(object);
       },
       delete: (name) => send("delete", () => void objects.delete(name)),
       close: () => {},
+      ...(this.usesHostClocks ? { clockId: () => `${process?.machine.name} ${process?.machine.wallOffsetMs}` } : {}),
     };
   }
 }

@@ -11,6 +11,8 @@ export interface MemoryS3 {
   readonly objects: Map<string, readonly Buffer[]>;
   /** A slow server neither reads nor responds, and an unreachable one resets each connection. */
   fault: "slow" | "full" | "unreachable" | undefined;
+  /** Added to every request. */
+  delayMs: number;
   onStored: ((name: string) => void) | undefined;
   close(): void;
 }
@@ -40,13 +42,14 @@ export async function startMemoryS3(objects: MemoryS3["objects"] = new Map()): P
     if (s3.fault === "unreachable") request.socket.destroy();
     if (s3.fault === "unreachable" || s3.fault === "slow") return;
     const body: Buffer[] = [];
-    request.on("data", (chunk: Buffer) => body.push(chunk)).on("end", () => respond(request, response, body));
+    request.on("data", (chunk: Buffer) => body.push(chunk)).on("end", () => (s3.delayMs === 0 ? respond(request, response, body) : setTimeout(respond, s3.delayMs, request, response, body)));
   }).listen(0, "127.0.0.1");
   await once(server, "listening");
   const s3: MemoryS3 = {
     url: `s3://bucket?endpoint=http://127.0.0.1:${(server.address() as AddressInfo).port}`,
     objects,
     fault: undefined,
+    delayMs: 0,
     onStored: undefined,
     close: () => server.close().closeAllConnections(),
   };

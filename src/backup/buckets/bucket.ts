@@ -5,6 +5,8 @@ import { BACKUP_OBJECTS_MAX } from "../limits.ts";
 export interface ListedObject {
   readonly name: string;
   readonly bytes: number;
+  /** When it was stored, by the server's or the file system's clock, perhaps in whole seconds. Undefined if unknown. */
+  readonly storedAtMs?: number | undefined;
 }
 
 /**
@@ -28,6 +30,11 @@ export interface Bucket {
   list(prefix: string, visit: (object: ListedObject) => void): Promise<void>;
   /** Succeeds if there is no such object. */
   delete(name: string): Promise<void>;
+  /**
+   * Identifies the clock that timestamps what this process stores. Timestamps are comparable only if it is the same.
+   * Absent if the server has a clock of its own.
+   */
+  clockId?(): string;
   /** Aborts the requests in flight and releases the connections. */
   close(): void;
 }

@@ -5,6 +5,7 @@ import { dirname, join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { EngineError, messageOf } from "../../errors.ts";
 import { type Bucket, type ListedObject } from "./bucket.ts";
+import { wallClockId } from "../../host/node-clock.ts";
 import { link, open, readFile, rename, rm, syncFile } from "../../host/node-files.ts";
 
 const TEMPORARY_SUFFIX = ".tmp";
@@ -51,7 +52,7 @@ export class FileBucket implements Bucket {
           if (entry.isDirectory() && name !== "lost+found") directories.push(`${name}/`);
           if (entry.isDirectory() || name.endsWith(TEMPORARY_SUFFIX)) continue;
           const stats = await unlessMissing(stat(join(this.#root, name)));
-          if (stats !== undefined) visit({ name, bytes: stats.size });
+          if (stats !== undefined) visit({ name, bytes: stats.size, storedAtMs: stats.mtimeMs });
         }
       }
     });
@@ -59,6 +60,11 @@ export class FileBucket implements Bucket {
 
   delete(name: string): Promise<void> {
     return this.#run("delete", name, (path) => rm(path, { force: true }));
+  }
+
+  /** Many shared file systems take a file's time from the host that writes it. */
+  clockId(): string {
+    return wallClockId();
   }
 
   close(): void {}

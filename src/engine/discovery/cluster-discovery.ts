@@ -21,13 +21,14 @@ import {
   DISCOVERY_PATIENCE_MS,
   DISCOVERY_POLL_MS_MAX,
   DISCOVERY_POLL_MS_MIN,
+  DISCOVERY_REPAIR_INTERVAL_MS,
   FENCE_COPY_WAIT_MS,
   LEADER_SILENCE_MS,
 } from "../limits.ts";
 import type { ResolvedDiscovery } from "../options/discovery-options.ts";
 import { LeaderWatch, type ClusterPhase } from "./leader-watch.ts";
 import type { Generation, GenerationClaim, Ledger } from "./ledger.ts";
-import { isPrepared, preparedRevision, ReplicaDirectory, type InitialMember, type ReplicaDisk } from "./replica-directory.ts";
+import { isPrepared, preparedRevision, ReplicaDirectory, type InitialMember, type ReplicaDisk, type StartingState } from "./replica-directory.ts";
 import { Replica, type ReplicaContext } from "./replica.ts";
 import type { PredecessorReader, PredecessorReaderOptions } from "./predecessor-reader.ts";
 import { Cancellation } from "../../host/cancellation.ts";
@@ -68,6 +69,7 @@ class ClusterDiscovery {
   /** The cluster that this replica is waiting for, since when, and when to ask its members for their leader. */
   #waiting: { readonly nonce: string; readonly watch: LeaderWatch; readonly since: number; askAt: number } | undefined;
   #rejectedAt = Number.NEGATIVE_INFINITY;
+  #repairedAt = Number.NEGATIVE_INFINITY;
   #logged = { reason: "", at: 0 };
 
   constructor(host: DiscoveryHost) {
@@ -127,7 +129,8 @@ class ClusterDiscovery {
     if (identity.phase === "joining")
       return isVacant || this.#isSpent(identity) ? this.#directory.discard(identity) : this.#open(newest, identity);
     if (identity.clusterId === newest?.clusterId) {
-      if (newest.sealedIndex !== undefined || this.#isSpent(identity)) return this.#directory.discard(identity);
+      if (this.#isSpent(identity)) return this.#directory.discard(identity);
+      if (newest.sealedIndex !== undefined) return this.#succeedOrRepair(ledger, newest, identity);
       if (!isVacant && phase !== "fenced") return this.#open(newest, identity);
       if (identity.phase === "active") await remote(this.#offerCopy(ledger));
       return this.#directory.archive(identity);
@@ -212,8 +215,8 @@ class ClusterDiscovery {
       log({ level: "warn", message: "uploaded this replica's copy for the next cluster", fields: { revision } });
   }
 
-  /** Prepares the empty directory for the generation after `newest`. */
-  async #prepare(ledger: Ledger, newest: Generation | undefined): Promise<void> {
+  /** Prepares the empty directory for the generation after `newest`, whose sealed state may have been read already. */
+  async #prepare(ledger: Ledger, newest: Generation | undefined, known?: StartingState): Promise<void> {
     const { node, discovery, backup } = this.#host;
     if (node.staysLearner) throw new Wait("no cluster is running, and a learner does not start one");
     if (newest === undefined) {
@@ -225,12 +228,13 @@ class ClusterDiscovery {
     }
     const predecessor = await this.#loadPredecessor(ledger);
     const { clusterId, sealedIndex } = newest;
-    const sealed = sealedIndex === undefined ? undefined : await remote(predecessor.readSealed(clusterId, sealedIndex));
+    const sealed =
+      sealedIndex === undefined ? undefined : (known ?? (await remote(predecessor.readSealed(clusterId, sealedIndex))));
     if (sealed === undefined && sealedIndex !== undefined && clusterId !== discovery.abandonCluster) {
       const problem = backup === undefined ? "this replica has no backup settings" : `${backup.bucket.url} lacks its last writes`;
       const loss = await remote(predecessor.describeLoss(newest));
       throw new Wait(
-        `cluster ${clusterId} was sealed, but ${problem}. Fix that, or set abandonCluster: "${clusterId}", which loses ${loss}`,
+        `cluster ${clusterId} was sealed, but ${problem}. Fix that, start a replica with the data directory of its last member, or set abandonCluster: "${clusterId}", which loses ${loss}`,
       );
     }
     if (
@@ -248,6 +252,34 @@ class ClusterDiscovery {
     });
     await this.#directory.saveLedgerCluster(undefined, clusterId);
     await this.#directory.prepare(this.#self, newest.number + 1, state);
+  }
+
+  /** The disk that sealed a cluster may be its only complete copy, so it is kept until the backup has been replayed. */
+  async #succeedOrRepair(ledger: Ledger, sealed: Generation, identity: Identity): Promise<void> {
+    const { backup, clock, discovery } = this.#host;
+    const { clusterId, sealedIndex } = sealed;
+    const reading = (await this.#loadPredecessor(ledger)).readSealed(clusterId, sealedIndex!);
+    const state = await remote(
+      reading.catch((error: unknown) => {
+        if (EngineError.is(error, "CORRUPT")) return undefined;
+        throw error;
+      }),
+    );
+    if (state !== undefined || !(await this.#directory.hasSealed(identity))) {
+      await this.#directory.discard(identity);
+      return this.#prepare(ledger, sealed, state);
+    }
+    if (backup === undefined && clusterId === discovery.abandonCluster) return this.#directory.archive(identity);
+    if (backup === undefined) throw new Wait(`cluster ${clusterId} was sealed, but this replica has no backup settings`);
+    if (clock.now() < this.#repairedAt + DISCOVERY_REPAIR_INTERVAL_MS)
+      throw new Wait(`${backup.bucket.url} cannot be restored even after a repair; check what deletes or changes its objects`);
+    this.#host.log({
+      level: "warn",
+      message: "repairing the sealed backup from this data directory",
+      fields: { cluster: clusterId },
+    });
+    await this.#open(sealed, identity);
+    this.#repairedAt = clock.now();
   }
 
   /** Handles a cluster that was not created by discovery, such as one that an operator has restored or recovered. */
@@ -309,6 +341,7 @@ class ClusterDiscovery {
     try {
       if (await this.#waitUntilReady(replica, generation, join)) {
         this.#directory.takeBootstrapRequest();
+        if (isClaimant && identity.restored !== undefined) await replica.waitForFirstBase();
         replica.start();
         return replica;
       }
@@ -341,20 +374,20 @@ class ClusterDiscovery {
       const { state } = engine;
       if (state.kind === "failed") throw state.error;
       if (state.kind === "removed" || state.kind === "closed") return false;
-      if (replica.status.isSealed === true) return this.#finishSeal(replica);
+      if (replica.status.isSealed === true) return this.#finishSeal(replica, generation?.sealedIndex !== undefined);
       if (state.kind === "ready" || state.kind === "full" || state.kind === "corrupt") return !replica.hasResigned;
       if (engine.leader() !== undefined) this.#waiting?.watch.onLeader();
       else if (await this.#hasChanged(replica, generation, join)) return false;
     }
   }
 
-  async #finishSeal(replica: Replica): Promise<false> {
+  async #finishSeal(replica: Replica, needsBase: boolean): Promise<false> {
     this.#logWait("this member sealed its cluster, and must finish uploading the backup");
     const { signal } = this.#host.discovery;
     // Closing the engine ends an upload that is waiting for the bucket.
     const abort = (): void => void replica.engine.close({ leave: false });
     signal?.addEventListener("abort", abort);
-    await remote(replica.finishSeal()).finally(() => signal?.removeEventListener("abort", abort));
+    await remote(replica.finishSeal({ needsBase })).finally(() => signal?.removeEventListener("abort", abort));
     return false;
   }
 
