@@ -56,7 +56,9 @@ class Deployment {
   /** Kills the leader or a voting follower, and returns the time until `isOver` has resolved. */
   async kill(role: "leader" | "follower", isOver: (survivor: Member) => Promise<unknown>): Promise<number> {
     const leader = await leaderOf(this.members);
-    const voters = await Promise.all(this.members.map((member) => member !== leader && member.request<boolean>({ kind: "isVoter" })));
+    const voters = await Promise.all(
+      this.members.map((member) => member !== leader && member.request<boolean>({ kind: "isVoter" })),
+    );
     const victim = role === "leader" ? leader : this.members[voters.indexOf(true)]!;
     this.members = this.members.filter((member) => member !== victim);
     const killedAt = performance.now();
@@ -96,7 +98,9 @@ async function measurePairFailover(context: BenchContext): Promise<void> {
     print(`  the ${role} of a pair: ${describe(pauses)}`);
     const ratios = pauses.map((ms) => ms / median(etcd ?? []));
     if (etcd !== undefined)
-      goals.push(summarize(`pause after kill -9 of a pair's ${role} vs. etcd`, ratios, { unit: "x", required: 2, comparison: "atMost" }));
+      goals.push(
+        summarize(`pause after kill -9 of a pair's ${role} vs. etcd`, ratios, { unit: "x", required: 2, comparison: "atMost" }),
+      );
   };
   // Both spend nearly all their time waiting.
   await Promise.all(ROLES.map((role, at) => sleep(5_000 * at).then(() => measureRole(role))));
@@ -106,7 +110,8 @@ async function measurePairThroughput({ directoryPrefix, quick, print, goals }: B
   const sides = await Promise.all([2, 3].map((voters) => Deployment.start(directoryPrefix, voters)));
   const run = async (seconds: number): Promise<readonly number[]> => {
     const rates: number[] = [];
-    for (const { members } of sides) rates.push((await measure(members, { operation: "put", clients: 100, keys: 100_000, seconds })).perSecond);
+    for (const { members } of sides)
+      rates.push((await measure(members, { operation: "put", clients: 100, keys: 100_000, seconds })).perSecond);
     return rates;
   };
   await run(8);
@@ -116,11 +121,18 @@ async function measurePairThroughput({ directoryPrefix, quick, print, goals }: B
   const [pair, three] = [0, 1].map((side) => round(median(rounds.map((rates) => rates[side]!))));
   print(`\n100 writers: ${pair}/s on a pair, ${three}/s on three voters`);
   const ratios = rounds.map(([two, more]) => two! / more!);
-  goals.push(summarize("write throughput of a pair vs. three voters", ratios, { unit: "x", required: 0.9, comparison: "atLeast" }));
+  goals.push(
+    summarize("write throughput of a pair vs. three voters", ratios, { unit: "x", required: 0.9, comparison: "atLeast" }),
+  );
 }
 
 /** Returns the times from the kill of one of three voters until a ready learner has its vote. */
-async function sampleVoteMoves(directoryPrefix: string, role: (typeof ROLES)[number], rounds: number, home?: string): Promise<number[]> {
+async function sampleVoteMoves(
+  directoryPrefix: string,
+  role: (typeof ROLES)[number],
+  rounds: number,
+  home?: string,
+): Promise<number[]> {
   const deployment = await Deployment.start(directoryPrefix, 3, home);
   const times: number[] = [];
   while (times.length < rounds) {
@@ -132,7 +144,10 @@ async function sampleVoteMoves(directoryPrefix: string, role: (typeof ROLES)[num
   return times;
 }
 
-async function measureVoteMoves({ directoryPrefix, quick, print, goals }: BenchContext, against: string | undefined): Promise<void> {
+async function measureVoteMoves(
+  { directoryPrefix, quick, print, goals }: BenchContext,
+  against: string | undefined,
+): Promise<void> {
   print("\nFrom kill -9 of one of three voters until a ready learner has its vote");
   for (const role of ROLES) {
     const times = await sampleVoteMoves(directoryPrefix, role, quick ? 2 : 5);
@@ -141,7 +156,9 @@ async function measureVoteMoves({ directoryPrefix, quick, print, goals }: BenchC
     const [before] = await sampleVoteMoves(directoryPrefix, role, 1, createCheckoutHome(against, directoryPrefix));
     print(`  the ${role} in ${against}: ${round(before!)} ms`);
     const ratios = times.map((ms) => ms / before!);
-    goals.push(summarize(`moving the vote of a killed ${role} vs. before`, ratios, { unit: "x", required: 0.1, comparison: "atMost" }));
+    goals.push(
+      summarize(`moving the vote of a killed ${role} vs. before`, ratios, { unit: "x", required: 0.1, comparison: "atMost" }),
+    );
   }
 }
 

@@ -22,7 +22,7 @@ interface Replica {
   readonly dataDir: string;
 }
 
-const ports = skip ? [] : await freePorts(80);
+const ports = skip ? [] : [...(await freePorts(80))];
 
 async function createDeployment(context: TestContext) {
   const root = temporaryDirectory();
@@ -37,9 +37,13 @@ async function createDeployment(context: TestContext) {
     const [peer, client] = ports.splice(0, 2);
     dataDir ??= path.join(root, `data-${peer}`);
     const listeners = [`--listen-peer-urls=http://127.0.0.1:${peer}`, `--listen-client-urls=http://127.0.0.1:${client}`];
-    const program = new CliProcess(context, ["serve", `--data-dir=${dataDir}`, `--discovery=${url}`, `--backup-url=${url}`, ...listeners, ...flags], {
-      environment: { AWS_ACCESS_KEY_ID: S3_KEYS.accessKeyId, AWS_SECRET_ACCESS_KEY: S3_KEYS.secretAccessKey },
-    });
+    const program = new CliProcess(
+      context,
+      ["serve", `--data-dir=${dataDir}`, `--discovery=${url}`, `--backup-url=${url}`, ...listeners, ...flags],
+      {
+        environment: { AWS_ACCESS_KEY_ID: S3_KEYS.accessKeyId, AWS_SECRET_ACCESS_KEY: S3_KEYS.secretAccessKey },
+      },
+    );
     return { program, endpoint: `127.0.0.1:${client}`, dataDir };
   };
   const startReady = async (...args: Parameters<typeof start>): Promise<Replica> => {
@@ -60,7 +64,11 @@ async function statusOf({ endpoint }: Replica): Promise<string> {
 }
 
 async function untilVoters(client: RemoteClient, count: number): Promise<void> {
-  for (const deadline = Date.now() + WAIT_MS; (await client.members()).members.filter(({ role }) => role === "voter").length !== count; await sleep(100))
+  for (
+    const deadline = Date.now() + WAIT_MS;
+    (await client.members()).members.filter(({ role }) => role === "voter").length !== count;
+    await sleep(100)
+  )
     assert.ok(Date.now() < deadline, `there are not ${count} voters`);
 }
 
@@ -79,7 +87,8 @@ describe("unattended operation", { skip, concurrency: true }, () => {
     const watched: number[] = [];
     const watch = async (): Promise<void> => {
       for await (const batch of client.watch("count", { fromRevision: 1 }))
-        if (batch.kind === "events") watched.push(...batch.events.map((event) => (event.kind === "put" ? Number(event.kv.text()) : -1)));
+        if (batch.kind === "events")
+          watched.push(...batch.events.map((event) => (event.kind === "put" ? Number(event.kv.text()) : -1)));
     };
     void watch().catch(() => {}); // Closing the client ends it.
     let count = 0;
@@ -102,7 +111,10 @@ describe("unattended operation", { skip, concurrency: true }, () => {
     await untilVoters(client, 2);
     await expectService(() => kill(replacement));
     for (const deadline = Date.now() + WAIT_MS; watched.length < count && Date.now() < deadline;) await sleep(50);
-    assert.deepEqual(watched, Array.from({ length: count }, (_, at) => at + 1));
+    assert.deepEqual(
+      watched,
+      Array.from({ length: count }, (_, at) => at + 1),
+    );
     assert.equal(lock.signal.aborted, false);
   });
 
@@ -145,6 +157,10 @@ describe("unattended operation", { skip, concurrency: true }, () => {
     assert.ok((await successor.put("next", "")).revision > revision + 1e9);
     assert.match(await statusOf(next), /replaced the vanished cluster .* from a replica's copy/);
     await startReady(flags, survivor.dataDir);
-    assert.ok(readdirSync(survivor.dataDir).some((name) => name.startsWith("abandoned-") && existsSync(path.join(survivor.dataDir, name, "identity"))));
+    assert.ok(
+      readdirSync(survivor.dataDir).some(
+        (name) => name.startsWith("abandoned-") && existsSync(path.join(survivor.dataDir, name, "identity")),
+      ),
+    );
   });
 });

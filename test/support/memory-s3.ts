@@ -42,7 +42,11 @@ export async function startMemoryS3(objects: MemoryS3["objects"] = new Map()): P
     if (s3.fault === "unreachable") request.socket.destroy();
     if (s3.fault === "unreachable" || s3.fault === "slow") return;
     const body: Buffer[] = [];
-    request.on("data", (chunk: Buffer) => body.push(chunk)).on("end", () => (s3.delayMs === 0 ? respond(request, response, body) : setTimeout(respond, s3.delayMs, request, response, body)));
+    request
+      .on("data", (chunk: Buffer) => body.push(chunk))
+      .on("end", () =>
+        s3.delayMs === 0 ? respond(request, response, body) : setTimeout(respond, s3.delayMs, request, response, body),
+      );
   }).listen(0, "127.0.0.1");
   await once(server, "listening");
   const s3: MemoryS3 = {

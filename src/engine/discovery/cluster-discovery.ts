@@ -28,7 +28,14 @@ import {
 import type { ResolvedDiscovery } from "../options/discovery-options.ts";
 import { LeaderWatch, type ClusterPhase } from "./leader-watch.ts";
 import type { Generation, GenerationClaim, Ledger } from "./ledger.ts";
-import { isPrepared, preparedRevision, ReplicaDirectory, type InitialMember, type ReplicaDisk, type StartingState } from "./replica-directory.ts";
+import {
+  isPrepared,
+  preparedRevision,
+  ReplicaDirectory,
+  type InitialMember,
+  type ReplicaDisk,
+  type StartingState,
+} from "./replica-directory.ts";
 import { Replica, type ReplicaContext } from "./replica.ts";
 import type { PredecessorReader, PredecessorReaderOptions } from "./predecessor-reader.ts";
 import { Cancellation } from "../../host/cancellation.ts";

@@ -111,6 +111,8 @@ export class LedgerAgent {
     const { ledger } = this.#options;
     const winner = await ledger.readTiebreaker(this.generation.clusterId, tiebreaker);
     if (winner === undefined || !(await this.#isCurrent()) || !tiebreaker.startsWith(ledger.idOf(this.generation))) return;
+    // A mount may have returned just before that check.
+    if ((await ledger.readTiebreaker(this.generation.clusterId, tiebreaker)) !== winner) return;
     this.#report({ kind: "tiebreak", tiebreaker, winner });
     if (this.#logLimiter.record(tiebreaker, this.#clock.now()) > 0)
       this.#internals.status.log("warn", "the bucket has broken the tie between two voters; only the winner can continue alone", {

@@ -14,7 +14,12 @@ import type { NodeOptions } from "../../node/context/node-options.ts";
 import type { NodeStatus } from "../../protocol/messages.ts";
 import { EmbeddedEngine, type Departure } from "../embedded-engine.ts";
 import { internalsOf, type EngineInternals } from "../engine-internals.ts";
-import { DISCOVERY_CHECK_MS, DISCOVERY_FIRST_BASE_WAIT_MS, DISCOVERY_POLL_MS_MIN, DISCOVERY_PRUNE_INTERVAL_MS } from "../limits.ts";
+import {
+  DISCOVERY_CHECK_MS,
+  DISCOVERY_FIRST_BASE_WAIT_MS,
+  DISCOVERY_POLL_MS_MIN,
+  DISCOVERY_PRUNE_INTERVAL_MS,
+} from "../limits.ts";
 import { LedgerAgent } from "./ledger-agent.ts";
 import type { Generation, Ledger } from "./ledger.ts";
 import { reportSealFailure } from "./seal-failure.ts";
