@@ -44,6 +44,7 @@ dnsmasq     apt-get
 chromium    apt-get
 proxies     apt-get
 monitoring  apt-get
+spin        apt-get
 "
 
 # A recipe runs in its peer's empty directory and calls this with NAME=VALUE pairs.
@@ -80,6 +81,14 @@ install_dnsmasq() {
 }
 
 install_chromium() { apt_install chromium=chromium; }
+
+install_spin() {
+  # Spin generates its verifiers in C. It is unpacked rather than installed, so that the cache has it.
+  apt_install gcc=build-essential
+  apt-get download spin || { as_root apt-get update -q && apt-get download spin; }
+  dpkg --extract spin_*.deb .
+  provide "SPIN=$PWD/usr/bin/spin"
+}
 
 install_proxies() {
   # Unpacked rather than installed, because the packages start services. Only HAProxy's libraries are installed.
