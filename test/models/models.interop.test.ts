@@ -1,0 +1,152 @@
+/**
+ * Checks the models in this directory with Spin. Each configuration is searched exhaustively. Each of its mutants
+ * must violate an assertion within the same bounds, and so must the claim that a state of interest is unreachable.
+ */
+import assert from "node:assert/strict";
+import { execFile } from "node:child_process";
+import { copyFileSync } from "node:fs";
+import path from "node:path";
+import { test } from "node:test";
+import { promisify } from "node:util";
+import { repoPath } from "../support/paths.ts";
+import { temporaryDirectory } from "../support/temporary-directory.ts";
+
+const { SPIN } = process.env;
+const skip = SPIN === undefined && "SPIN is not set";
+
+/** The verifier reports an index out of bounds as an assertion too, but that is a bug in the model. */
+const VIOLATION = /pan:1: assertion violated (?!- invalid array index)/;
+
+interface Configuration {
+  readonly name: string;
+  readonly model: "pair.pml" | "heartbeat.pml";
+  /** Macros, separated by spaces. */
+  readonly flags: string;
+  /** The macros that remove a safeguard or an assumption, and what each does. */
+  readonly mutants?: Readonly<Record<string, string>>;
+  /** The macros that assert that a state is unreachable, and that state. */
+  readonly reachable?: Readonly<Record<string, string>>;
+}
+
+const CONFIGURATIONS: readonly Configuration[] = [
+  {
+    name: "any change of a pair",
+    model: "pair.pml",
+    flags: "MEMBERS=3 VOTERS=3 TERMS=3 ENTRIES=4 WRITES=1 CHANGES=1",
+    mutants: {
+      RENEW_WITHOUT_JOINT: "a tiebreaker is renewed without a joint configuration",
+      LEARNER_CHANGE_RENAMES: "a change of learners renames the tiebreaker",
+      WINNER_IGNORES_INCOMING: "a winner ignores the incoming half of a joint configuration",
+      WINNER_IGNORES_OUTGOING: "a winner ignores the outgoing half of a joint configuration",
+      VOTE_FOR_ANY_LOG: "a voter does not compare logs",
+    },
+    reachable: { REACH_LEADER_ALONE: "the old leader commits alone", REACH_FOLLOWER_ALONE: "the old follower commits alone" },
+  },
+  { name: "any change of three voters", model: "pair.pml", flags: "MEMBERS=3 VOTERS=7 TERMS=3 ENTRIES=4 WRITES=1 CHANGES=1" },
+  { name: "any two changes of one voter", model: "pair.pml", flags: "MEMBERS=3 VOTERS=1 TERMS=3 ENTRIES=5 WRITES=0 CHANGES=2" },
+  {
+    name: "any two changes of three voters",
+    model: "pair.pml",
+    flags: "MEMBERS=3 VOTERS=7 TERMS=2 ENTRIES=5 WRITES=0 CHANGES=2",
+  },
+  {
+    name: "repeated failovers of two members, with leases",
+    model: "pair.pml",
+    flags: "MEMBERS=2 VOTERS=3 TERMS=4 ENTRIES=6 WRITES=0 CHANGES=2 LEASES",
+    reachable: { REACH_SECOND_FAILOVER: "the loser rejoins, and wins a second failover" },
+  },
+  {
+    name: "leases across any change of a pair",
+    model: "pair.pml",
+    flags: "MEMBERS=3 VOTERS=3 TERMS=3 ENTRIES=4 WRITES=0 CHANGES=1 LEASES",
+    mutants: { CAMPAIGN_DESPITE_PROMISE: "a member campaigns before its promise has expired" },
+    reachable: { REACH_LEASE_ALONE: "the old follower holds a lease alone" },
+  },
+  {
+    name: "any two changes of a pair, with leases and sealing",
+    model: "pair.pml",
+    flags: "MEMBERS=3 VOTERS=3 TERMS=2 ENTRIES=5 WRITES=0 CHANGES=2 LEASES SEALS",
+    mutants: { ANY_LEADER_SEALS: "the leader of a pair seals as if it were the only voter" },
+    reachable: { REACH_SEAL: "a winner seals" },
+  },
+  {
+    name: "sealing by a pair's winner or by both voters",
+    model: "pair.pml",
+    flags: "MEMBERS=2 VOTERS=3 TERMS=3 ENTRIES=5 WRITES=1 CHANGES=2 SEALS PAIR_SEALS",
+  },
+  {
+    name: "late claims in a bucket that is emptied",
+    model: "pair.pml",
+    flags: "MEMBERS=3 VOTERS=3 TERMS=2 ENTRIES=4 WRITES=0 CHANGES=1 EMPTIED_BUCKET",
+    mutants: {
+      UNCONDITIONAL_WRITE: "a claim overwrites an earlier one",
+      TIMEOUT_WINS: "a claim that timed out counts as won",
+      NO_LEDGER_CHECK: "the ledger is not checked after reading the winner",
+      UNBOUND_NAME: "any ledger passes the check",
+      LEDGER_DELETED_LAST: "a tiebreaker is deleted before the ledger",
+    },
+    reachable: { REACH_NEW_LEDGER: "a member wins under the new ledger" },
+  },
+  {
+    name: "late claims in two different buckets",
+    model: "pair.pml",
+    flags: "MEMBERS=2 VOTERS=3 TERMS=2 ENTRIES=4 WRITES=0 CHANGES=1 OTHER_BUCKET",
+    mutants: {
+      UNBOUND_NAME: "any ledger passes the check",
+      REMOUNT: "a claim succeeds while the bucket is not mounted, and the mount returns before the check",
+    },
+  },
+  {
+    name: "the lease in the bucket",
+    model: "heartbeat.pml",
+    flags: "TERMS=3",
+    mutants: {
+      TIME_NOTED_AFTER_WRITE: "the lease runs from the end of the write",
+      NO_LISTING_AFTER_FENCE: "the successor does not list after its fence",
+      NO_WAIT: "the successor does not wait",
+      NO_TERM_CHECK: "a leader follows a record of a later term",
+      UNREADY_RECORDS_OWN_FLAG: "a leader records its own flag before it has committed in its term",
+      CLEAR_BEFORE_RECORDING: "a leader clears the flag before it records that",
+      TRUST_EARLIER_RECORD: "a leader clears the flag because the newest record is already not leased",
+      NO_LISTING_AFTER_TURNING_OFF: "a leader does not list after recording that the lease is off",
+      RENEW_WHILE_TURNING_OFF: "a leader renews its lease between recording and clearing the flag",
+    },
+    reachable: { REACH_SUCCESSOR: "a successor starts" },
+  },
+];
+
+/** Returns the verifier's report. A search that ends early is faster without optimization. */
+async function search(model: string, flags: string, optimization: "-O0" | "-O2"): Promise<string> {
+  const cwd = temporaryDirectory();
+  const run = (program: string, ...parameters: string[]) => promisify(execFile)(program, parameters, { cwd });
+  copyFileSync(repoPath(`test/models/${model}`), path.join(cwd, model));
+  await run(SPIN!, ...flags.split(" ").map((flag) => `-D${flag}`), "-a", model);
+  // Partial order reduction does not support `provided`.
+  await run("gcc", optimization, "-w", "-DSAFETY", "-DNOREDUCE", "-DMEMLIM=2048", "-o", "pan", "pan.c");
+  // -E: a run may end anywhere once it reaches its bounds. -n: no list of unreached statements. -m: the maximum depth.
+  const { stdout } = await run(path.join(cwd, "pan"), "-E", "-n", "-m1000000");
+  return stdout;
+}
+
+for (const { name, model, flags, mutants = {}, reachable = {} } of CONFIGURATIONS) {
+  test(`${name}: Spin finds no violation`, { skip }, async (context) => {
+    const report = await search(model, flags, "-O2");
+    assert.match(report, /Full statespace search/);
+    assert.match(report, /errors: 0\n/);
+    // The verifier also reports no errors when it runs out of memory or depth.
+    assert.doesNotMatch(report, /not completed|too small|out of memory|MEMLIM/);
+    context.diagnostic(`${/\d+ states, stored/.exec(report)?.[0]}; ${/elapsed time .*/.exec(report)?.[0]}`);
+  });
+
+  for (const [flag, mutant] of Object.entries(mutants)) {
+    test(`${name}: Spin finds a violation if ${mutant}`, { skip }, async () => {
+      assert.match(await search(model, `${flags} ${flag}`, "-O0"), VIOLATION);
+    });
+  }
+
+  for (const [flag, state] of Object.entries(reachable)) {
+    test(`${name}: Spin reaches a state where ${state}`, { skip }, async () => {
+      assert.match(await search(model, `${flags} ${flag}`, "-O0"), VIOLATION);
+    });
+  }
+}
