@@ -21,20 +21,12 @@ groups:
 
       - alert: DEngineSingleCopy
         # A deployment that has had only one voter for an hour is left alone.
-        expr: max by (job) (d_engine_write_copies{job=~".*d-engine.*"}) == 1 and max by (job) (max_over_time(d_engine_write_copies[1h])) > 1
-        for: 10m
+        expr: max by (job) (d_engine_write_copies{job=~".*d-engine.*"}) == 1 and max by (job) (max_over_time(d_engine_write_copies[60m])) > 1
+        for: 5m
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.job }} has lost a voter, and its writes are on one disk only."
           description: "Start another replica. If the remaining one fails first, the cluster stops."
-
-      - alert: DEngineRecoveredWithLoss
-        expr: time() - max by (job) (d_engine_recovery_timestamp_seconds{job=~".*d-engine.*"} > 0) < 3600
-        for: 1m
-        labels: { severity: warning }
-        annotations:
-          summary: "{{ $labels.job }} has replaced a vanished cluster, and may have lost its last writes."
-          description: "`d-engine doctor` says which. Service has resumed."
 
       - alert: DEnginePeerConnectionDown
         expr: etcd_network_active_peers{job=~".*d-engine.*"} == 0

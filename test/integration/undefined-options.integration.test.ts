@@ -39,6 +39,7 @@ import {
   type ChildrenOptions,
   type ForceReleaseOptions,
   type ListingOptions,
+  type ListJobsOptions,
   type PageOptions,
   type SearchOptions,
   type ImportOptions,
@@ -247,7 +248,8 @@ test("an engine and its calls ignore undefined options", async () => {
   const queue = engine.queue("q", { ...queueOptions, keepFailed, defaults: { ...policy, backoff } });
   const worker = queue.work(work, () => 1);
   assert.equal(await queue.waitForResult((await queue.add(0, add)).id, call), 1);
-  assert.equal((await queue.list({ ...page, state: undefined })).jobs.length, 1);
+  const listJobs: Undefined<ListJobsOptions> = { ...page, state: undefined };
+  assert.equal((await queue.list(listJobs)).jobs.length, 1);
   await worker.close({ graceMs: undefined });
   const limit: Undefined<RateLimiterOptions> = { maxKeys: undefined };
   const consume: Undefined<ConsumeOptions> = { ...call, cost: undefined, max: undefined, windowMs: undefined };

@@ -210,6 +210,15 @@ const SCENARIOS: Readonly<Record<string, (fixture: Fixture, context: TestContext
     await expectAlerts(fixture, "EventLoopBlocked");
   },
 
+  "a single voter": async (fixture) => {
+    const { cluster } = fixture.client;
+    const others = (await fixture.client.members()).members.filter(({ name }) => name !== "n1");
+    for (const { id } of others) await cluster.demote(id);
+    await expectFinding(fixture, /warning \[redundancy\] cluster: no failure is tolerated: writes are on one disk only/);
+    await expectAlerts(fixture, "SingleCopy");
+    for (const { id } of others) await cluster.promote(id);
+  },
+
   "a lost member": async (fixture) => {
     await fixture.servers.stop(2, "SIGKILL");
     await expectFinding(fixture, /warning \[member\] n3: could not be examined[^]*examined 2 of 3 members/);

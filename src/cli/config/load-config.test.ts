@@ -298,6 +298,7 @@ const EFFECTS: Readonly<
     ],
     ["dns:app", "", "0.0.0.0:2380", 0, true],
   ],
+  "if-quorum-lost": [["--if-quorum-lost", "recover"], ({ engine }) => engine.ifQuorumLost, "recover"],
   "abandon-cluster": [["--abandon-cluster", "0123456789abcdef"], ({ engine }) => engine.abandonCluster, "0123456789abcdef"],
   zone: [["--listen-peer-urls", "http://127.0.0.1:2", "--zone", "a"], ({ engine }) => engine.peer?.zone, "a"],
   learner: [["--learner"], ({ engine }) => engine.role, "learner"],
