@@ -340,7 +340,8 @@ export const SCENARIOS: Readonly<Record<string, (seed: number) => Promise<void>>
       await scheduler.advance(10_000);
       const restoreWhileDown = (): Promise<number | undefined> => restore(deployment, { toTimeMs: before.toTimeMs + 8_000 });
       // The successor's uploader cannot list its timeline, so it takes no base.
-      const isOpen = (): boolean => /(?:abandoning|continuing from)[^]*\nopened/.test(deployment.replicas[1]!.logs.join("\n"));
+      // Unlike a node that tries to join, it opens with a cluster ID.
+      const isOpen = (): boolean => deployment.replicas[1]!.logs.some((line) => /^opened \S+ \w{16} \w{16}/.test(line));
       bucket.stall = (operation) => (operation === "list" && isOpen() ? "before" : undefined);
       const next = await wake(deployment, isAbandoned ? { abandonCluster: first.engine!.clusterId } : {});
       const { toTimeMs } = await write(deployment, next);
