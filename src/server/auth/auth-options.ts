@@ -3,6 +3,7 @@ import { checkAltNamesSupported } from "../../host/certificate-rules.ts";
 import { accessSync, constants } from "node:fs";
 import { BCRYPT_COSTS } from "../../client/limits.ts";
 import { readPem } from "../../host/node-pem.ts";
+import { readProxyVariables, type ProxyVariables } from "../../host/node-proxy.ts";
 import { checkChoice, checkFlag, checkNumber, checkOptions } from "../../client/validation.ts";
 import { invalidArgument } from "../../errors.ts";
 import { isLoopback } from "../../host/address.ts";
@@ -79,13 +80,6 @@ export interface ResolvedAuthOptions {
   readonly endStreamsWithToken: boolean;
 }
 
-/** The values of HTTP_PROXY, HTTPS_PROXY and NO_PROXY. */
-export interface ProxyVariables {
-  readonly http?: string | undefined;
-  readonly https?: string | undefined;
-  readonly bypass?: string | undefined;
-}
-
 export interface ResolvedOidcOptions extends OidcOptions {
   readonly issuerAliases: readonly string[];
   readonly audience: readonly string[];
@@ -142,7 +136,8 @@ function resolveOidc(options: OidcOptions): ResolvedOidcOptions {
   return {
     ...{ issuer, issuerAliases, audience, userClaim, rolesClaim, allowRoot, allowHttp, jwksUrl, jwksFile, bearerTokenFile },
     ca: ca === undefined ? undefined : readPem(ca, "auth.oidc.ca"),
-    proxy: { http: readEnvVariable("http_proxy"), https: readEnvVariable("https_proxy"), bypass: readEnvVariable("no_proxy") },
+    // oxlint-disable-next-line node/no-process-env -- the convention of all HTTP clients
+    proxy: readProxyVariables(process.env),
   };
 }
 
@@ -166,11 +161,6 @@ function checkReadable(file: string, name: string): void {
 }
 
 /** The variables are read here because server threads have no environment. */
-function readEnvVariable(name: string): string | undefined {
-  // oxlint-disable-next-line node/no-process-env -- the convention of all HTTP clients
-  return [process.env[name], process.env[name.toUpperCase()]].find((value) => value !== undefined && value !== "");
-}
-
 /**
  * Returns whether keys may be fetched from this URL: they cannot be tampered with in transit, or
  * the operator accepts that risk.

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { proxyFor } from "./oidc-http.ts";
+import { proxyFor } from "./node-proxy.ts";
 
 test("NO_PROXY matches domains, ports, addresses and CIDR ranges, and loopback is never proxied", () => {
   const isProxied = (url: string, bypass: string): boolean =>
