@@ -92,6 +92,31 @@ test("a follower that reaches the bucket takes over from a leader that does not,
   await backup.check();
 });
 
+test("a follower that may not delete still takes over if nothing is pruned", async () => {
+  const { cluster, backup, leader, write, followerStatus } = await startBackedUpCluster();
+  backup.bucket.deniesDeletes = true;
+  backup.bucket.cutOff.add(leader().process!);
+  await write(5);
+  await cluster.scheduler.advance(100_000);
+  const { backup: status } = await followerStatus();
+  assert.deepEqual([status?.restorableRevision, status?.error], [6, undefined]);
+});
+
+test("denied deletes are reported, but neither stop uploads nor move the leadership", async () => {
+  const { cluster, backup, write, followerStatus } = await startBackedUpCluster(1_000);
+  const { term } = await followerStatus();
+  cluster.observer.model.now = () => cluster.scheduler.now;
+  backup.bucket.deniesDeletes = true;
+  await write(100);
+  await cluster.scheduler.advance(200_000);
+  const denied = await followerStatus();
+  assert.deepEqual([denied.term, denied.backup?.restorableRevision, denied.backup?.error], [term, 101, "delete failed"]);
+  backup.bucket.deniesDeletes = false;
+  await cluster.scheduler.advance(15_000);
+  assert.equal((await followerStatus()).backup?.error, undefined);
+  await backup.check();
+});
+
 test("an outage that affects every member does not move the leadership", async () => {
   const { cluster, backup, write, followerStatus } = await startBackedUpCluster();
   const { term } = await followerStatus();

@@ -19,6 +19,7 @@ export class SimBucket {
   isFull = false;
   /** Larger objects are not stored, as in a bucket that is almost full. */
   maxObjectBytes: number = Number.POSITIVE_INFINITY;
+  deniesDeletes = false;
   /** Processes whose requests all fail. */
   readonly cutOff: Set<SimProcess> = new Set();
   /** Selects the requests that never get a response, and says whether they take effect. */
@@ -53,6 +54,7 @@ export class SimBucket {
             !this.cutOff.has(process) &&
             !this.#random.chance(this.failureRate) &&
             !(this.isFull && operation === "create") &&
+            !(this.deniesDeletes && operation === "delete") &&
             bytes <= this.maxObjectBytes;
           const result = isApplied ? apply() : undefined;
           if (stall === "after") return;

@@ -51,12 +51,15 @@ export class Standby {
 
   /** Never rejects. */
   async #probe(stall: Stall, candidate: string): Promise<void> {
-    const { bucket, source, clock, log } = this.#context;
+    const { bucket, source, clock, log, policy } = this.#context;
     stall.probeAt = Number.POSITIVE_INFINITY;
     const name = `probes/${candidate}`;
     const isReachable = await bucket
       .create(name, Uint8Array.of(0x0a))
-      .then(() => bucket.delete(name))
+      // Credentials without permission to delete are enough if nothing is pruned.
+      .then(() =>
+        bucket.delete(name).catch((error: Error) => (Number.isFinite(policy.retentionMs) ? Promise.reject(error) : undefined)),
+      )
       .then(
         () => true,
         () => false,
