@@ -40,6 +40,8 @@ apiserver   micromamba
 compose     micromamba
 rust        cargo   $peer_sources/rust
 s3          micromamba
+minio       micromamba
+tinyproxy   apt-get
 dnsmasq     apt-get
 chromium    apt-get
 proxies     apt-get
@@ -72,6 +74,16 @@ install_tools() { apt_install h2load=nghttp2-client ip=iproute2 zsh=zsh fish=fis
 install_s3() {
   micromamba create --yes --quiet --prefix "$PWD/conda" --override-channels --channel conda-forge seaweedfs=4.18 rclone=1.73
   provide "S3_SEAWEEDFS=$PWD/conda/bin/weed" "S3_RCLONE=$PWD/conda/bin/rclone"
+}
+
+install_minio() {
+  micromamba create --yes --quiet --prefix "$PWD/conda" --override-channels --channel conda-forge minio-server=2025.01.20
+  provide "S3_MINIO=$PWD/conda/bin/minio"
+}
+
+install_tinyproxy() {
+  apt_install tinyproxy=tinyproxy-bin
+  provide "PROXY_TINYPROXY=$(command -v tinyproxy)"
 }
 
 # The base package has the program, and no service.

@@ -102,5 +102,11 @@ export const BACKUP_INDEX_BUMP_MAX: number = 2 ** 40;
 export const S3_STALL_MS = 15_000;
 /** A body is written in pieces of this size, each of which counts as progress. */
 export const S3_WRITE_BYTES: number = 64 << 10;
+/** A rejected request is sent again at most this often: once each for the region, the time and the credentials. */
+export const S3_CORRECTIONS_MAX = 3;
+/** A rejection is blamed on a clock that is off by more than this. Servers tolerate 5 to 15 minutes, and report whole seconds. */
+export const S3_CLOCK_SKEW_MS = 60_000;
+/** Time until a server that does not implement conditional writes is asked again, which costs two extra uploads. */
+export const S3_CONDITIONS_RECHECK_MS = 600_000;
 /** Credentials are requested again after this long, and this long before they expire. */
 export const S3_CREDENTIALS_REFRESH_MS = 300_000;

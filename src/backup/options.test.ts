@@ -10,3 +10,11 @@ test("a weak encryption key is rejected without being repeated", async () => {
       message: /^(?!.*hunter2).*encryptionKey.*openssl rand/,
     });
 });
+
+test("server-side encryption parameters that a server would reject are rejected at startup", async () => {
+  for (const query of ["serverSideEncryption=kms", "kmsKeyId=", "kmsKeyId=a%0Ab", "serverSideEncryption=AES256&kmsKeyId=key"])
+    await assert.rejects(Engine.open({ dataDir: temporaryDirectory(), backup: { url: `s3://bucket?${query}` } }), {
+      code: "INVALID_ARGUMENT",
+      message: /(?:serverSideEncryption|kmsKeyId) (?:must|does not apply)/,
+    });
+});

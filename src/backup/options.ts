@@ -38,7 +38,8 @@ export interface ResolvedBackup {
 
 const KNOWN_LOCATION: ReadonlySet<string> = new Set(["url", "encryptionKey", "credentials"]);
 const KNOWN_BACKUP: ReadonlySet<string> = new Set([...KNOWN_LOCATION, "intervalMs", "baseIntervalMs", "retentionMs"]);
-const S3_PARAMETERS: readonly string[] = ["endpoint", "region", "pathStyle"];
+const S3_PARAMETERS: readonly string[] = ["endpoint", "region", "pathStyle", "serverSideEncryption", "kmsKeyId"];
+const S3_ENCRYPTIONS: readonly string[] = ["AES256", "aws:kms", "aws:kms:dsse"];
 
 /** Throws INVALID_ARGUMENT. */
 export function resolveBackup(options: BackupOptions | undefined): ResolvedBackup | undefined {
@@ -91,10 +92,20 @@ export function findBucketUrlProblem(text: string): string | undefined {
     if (protocol === "file:") return "a file: URL has no parameters";
     if (!S3_PARAMETERS.includes(name)) return `unknown parameter ${name}; valid parameters are ${S3_PARAMETERS.join(", ")}`;
     if (name === "endpoint" && !isS3Endpoint(value)) return "the endpoint must be an http: or https: URL without credentials";
-    if (name === "region" && !/^[\w-]+$/.test(value)) return `invalid region ${describeValue(value)}`;
+    if (name === "region" && !isS3Region(value)) return `invalid region ${describeValue(value)}`;
     if (name === "pathStyle" && value !== "true" && value !== "false") return "pathStyle must be true or false";
+    if (name === "serverSideEncryption" && !S3_ENCRYPTIONS.includes(value))
+      return `serverSideEncryption must be one of ${S3_ENCRYPTIONS.join(", ")}, got ${describeValue(value)}`;
+    if (name === "kmsKeyId" && !/^[!-~]+$/.test(value))
+      return `kmsKeyId must be a key's ID, alias or ARN, got ${describeValue(value)}`;
+    if (name === "kmsKeyId" && searchParams.get("serverSideEncryption") === "AES256")
+      return "kmsKeyId does not apply to serverSideEncryption=AES256; remove one of them";
   }
   return undefined;
+}
+
+export function isS3Region(text: string): boolean {
+  return /^[\w-]{1,63}$/.test(text);
 }
 
 export function isS3Endpoint(text: string): boolean {

@@ -192,7 +192,7 @@ test("an upload that the server receives but never confirms fails for lack of pr
   await assert.rejects(bucket.create("name", new Uint8Array(1 << 20)), { code: "UNAVAILABLE", message: /no progress/ });
 });
 
-test("a PUT is path-style, with a length and a signed payload hash, and without chunking or checksum headers", async (context) => {
+test("a PUT is path-style, with a length and a signed payload hash, and without chunking or newer checksums", async (context) => {
   const requests: IncomingMessage[] = [];
   const bucket = await serveBucket(context, (request, response) =>
     requests.push(request.resume().on("end", () => response.end())),
@@ -202,7 +202,10 @@ test("a PUT is path-style, with a length and a signed payload hash, and without 
   const { url, headers } = requests[0]!;
   const sha256 = createHash("sha256").update(body).digest("hex");
   assert.deepEqual([url, headers["content-length"], headers["x-amz-content-sha256"]], ["/bucket/a%20b/name", "200000", sha256]);
-  assert.match(headers.authorization!, /SignedHeaders=host;if-none-match;x-amz-content-sha256;x-amz-date;x-amz-security-token,/);
+  assert.match(
+    headers.authorization!,
+    /SignedHeaders=content-md5;host;if-none-match;x-amz-content-sha256;x-amz-date;x-amz-security-token,/,
+  );
   assert.doesNotMatch(Object.keys(headers).join(), /encoding|checksum|trailer/);
   await assert.rejects(
     bucket.list("", () => {}),

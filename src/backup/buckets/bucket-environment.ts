@@ -1,5 +1,6 @@
 /** Completes a backup's location from the process's environment, following the conventions of the AWS tools. */
 import { EngineError, invalidArgument, messageOf } from "../../errors.ts";
+import { proxyFor, readProxyVariables } from "../../host/node-proxy.ts";
 import { isS3Endpoint, type BackupLocation, type S3Credentials } from "../options.ts";
 import loadAwsCredentials from "./load-aws-credentials.cts";
 import type { BucketAddress } from "./open-bucket.ts";
@@ -35,7 +36,23 @@ export function resolveBucketAddress(text: string, env: Variables = processVaria
   const isPathStyle = (searchParams.get("pathStyle") ?? String(custom !== undefined || bucket.includes("."))) === "true";
   const origin = endpoint.replace(/\/$/, "");
   const root = isPathStyle ? `${origin}/${bucket}/` : `${origin.replace("://", `://${bucket}.`)}/`;
-  return { kind: "s3", url: `s3://${bucket}/${prefix}`.slice(0, -1), root, prefix, region };
+  const proxy = readProxyVariables(env);
+  try {
+    if (URL.canParse(root)) proxyFor(new URL(root), proxy);
+  } catch {
+    throw invalidArgument(root.startsWith("https:") ? "HTTPS_PROXY" : "HTTP_PROXY", "must be an http: or https: URL");
+  }
+  const url = `s3://${bucket}/${prefix}`.slice(0, -1);
+  return { kind: "s3", url, root, prefix, region, encryptionHeaders: encryptionHeadersOf(searchParams), proxy };
+}
+
+function encryptionHeadersOf(parameters: URLSearchParams): Readonly<Record<string, string>> {
+  const [algorithm, keyId] = [parameters.get("serverSideEncryption"), parameters.get("kmsKeyId")];
+  if (algorithm === null && keyId === null) return {};
+  return {
+    "x-amz-server-side-encryption": algorithm ?? "aws:kms",
+    ...(keyId === null ? {} : { "x-amz-server-side-encryption-aws-kms-key-id": keyId }),
+  };
 }
 
 /**
@@ -80,6 +97,8 @@ async function loadProviderChain(): Promise<() => Promise<S3Credentials>> {
     (await import(/* webpackIgnore: true */ /* @vite-ignore */ PROVIDER_CHAIN_PACKAGE).catch((cause: unknown) => {
       const advice = `set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or install ${PROVIDER_CHAIN_PACKAGE} to use profiles and IAM roles`;
       throw new Error(advice, { cause });
-    }))) as { defaultProvider(): () => Promise<S3Credentials> };
-  return chain.defaultProvider();
+    }))) as { defaultProvider(options: { readonly ignoreCache: boolean }): () => Promise<S3Credentials> };
+  // A provider keeps credentials without an expiration for good, and the SDK caches files for the whole process.
+  // Both would hide a rotation, and the bucket has a cache of its own.
+  return () => chain.defaultProvider({ ignoreCache: true })();
 }

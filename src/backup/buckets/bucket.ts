@@ -10,7 +10,7 @@ export interface ListedObject {
 }
 
 /**
- * No method retries. Each rejects with UNAVAILABLE if the failure may be temporary, and otherwise with
+ * No method retries a request that may have taken effect. Each rejects with UNAVAILABLE if the failure may be temporary, and otherwise with
  * PERMISSION_DENIED, NOT_FOUND (the bucket), NO_SPACE, DISK_FAILED or REJECTED. A write that rejects may
  * still take effect.
  */

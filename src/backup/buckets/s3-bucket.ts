@@ -1,17 +1,28 @@
 /**
  * A bucket on a server with S3's API. It uses only what every provider supports: single PUTs with a
- * Content-Length and a signed payload hash, and no chunked encoding or checksum headers. Requests go through
- * node:http, because fetch() does not report the progress of an upload.
+ * Content-Length, a Content-MD5 and a signed payload hash, and no chunked encoding or newer checksums. Requests go
+ * through node:http, because fetch() does not report the progress of an upload.
+ *
+ * The bucket's region and the server's time are learned from rejections, so an ordinary call is one request.
  */
 import { createHash } from "node:crypto";
-import http from "node:http";
-import https from "node:https";
+import type { IncomingHttpHeaders, OutgoingHttpHeaders } from "node:http";
 import { AwsV4Signer } from "aws4fetch";
 import { EngineError, messageOf } from "../../errors.ts";
 import { type Clock, raceTimer } from "../../host/clock.ts";
-import { BACKUP_OBJECT_BYTES_MAX, S3_CREDENTIALS_REFRESH_MS, S3_STALL_MS, S3_WRITE_BYTES } from "../limits.ts";
-import type { S3Credentials } from "../options.ts";
+import type { ProxyVariables } from "../../host/node-proxy.ts";
+import {
+  BACKUP_OBJECT_BYTES_MAX,
+  S3_CLOCK_SKEW_MS,
+  S3_CONDITIONS_RECHECK_MS,
+  S3_CORRECTIONS_MAX,
+  S3_CREDENTIALS_REFRESH_MS,
+  S3_STALL_MS,
+  S3_WRITE_BYTES,
+} from "../limits.ts";
+import { isS3Region, type S3Credentials } from "../options.ts";
 import { checkListingSize, type Bucket, type ListedObject } from "./bucket.ts";
+import { S3Connections } from "./s3-connections.ts";
 
 /** An S3 URL, with the defaults from the environment applied. */
 export interface S3Address {
@@ -21,6 +32,15 @@ export interface S3Address {
   /** Empty, or ends with a slash. */
   readonly prefix: string;
   readonly region: string;
+  /** The server-side encryption headers of each PUT. */
+  readonly encryptionHeaders: Readonly<Record<string, string>>;
+  readonly proxy: ProxyVariables;
+}
+
+/** What one attempt was signed with. A concurrent request may have corrected it since. */
+interface Signing extends Pick<S3Address, "root" | "region"> {
+  readonly offsetMs: number;
+  readonly credentials: S3Credentials;
 }
 
 interface S3Request {
@@ -35,21 +55,34 @@ interface S3Request {
 
 interface S3Response {
   readonly status: number;
+  readonly headers: IncomingHttpHeaders;
   readonly body: Buffer;
 }
 
 const NO_BODY = new Uint8Array(0);
+/** The region in the host name of one of AWS's endpoints. */
+const AWS_HOST_REGION = /(?<=^https?:\/\/[^/]+\.)[a-z]+(?:-[a-z]+)+-\d+(?=\.amazonaws\.com(?:\.cn)?\/)/;
+
+const DENIAL_ADVICE: Readonly<Partial<Record<S3Request["method"], string>>> = {
+  PUT: ", and whether the bucket's policy requires the URL parameter serverSideEncryption",
+  DELETE: ", or keep backups for longer than the bucket protects its objects",
+};
 
 export class S3Bucket implements Bucket {
   readonly url: string;
   readonly #address: S3Address;
   readonly #clock: Clock;
   readonly #loadCredentials: () => Promise<S3Credentials>;
-  readonly #transport: typeof http | typeof https;
-  readonly #agent: http.Agent;
+  readonly #connections: S3Connections;
+  /** For each request in flight, the function that aborts it. */
+  readonly #inFlight = new Set<(error: Error) => void>();
+  #target: Pick<S3Address, "root" | "region">;
+  /** How far the server's clock is ahead of this host's. */
+  #offsetMs = 0;
   #credentials: { readonly value: S3Credentials; readonly refreshAt: number } | undefined;
   #isRefreshing = false;
-  #supportsConditions = true;
+  #hasAcceptedCondition = false;
+  #unconditionalUntil = Number.NEGATIVE_INFINITY;
   #isClosed = false;
 
   constructor(address: S3Address, loadCredentials: () => Promise<S3Credentials>, clock: Clock) {
@@ -57,17 +90,27 @@ export class S3Bucket implements Bucket {
     this.#address = address;
     this.#clock = clock;
     this.#loadCredentials = loadCredentials;
-    this.#transport = address.root.startsWith("https:") ? https : http;
-    this.#agent = new this.#transport.Agent({ keepAlive: true });
+    this.#connections = new S3Connections(address.proxy);
+    this.#target = { root: address.root, region: address.region };
   }
 
+  /** Omits the condition only for a server that has never accepted one, and says twice in a row that it does not implement it. */
   async create(name: string, body: Uint8Array): Promise<boolean> {
-    const isConditional = this.#supportsConditions;
-    const request: S3Request = { method: "PUT", name, body, headers: isConditional ? { "if-none-match": "*" } : {} };
-    const { status } = await this.#send(request, isConditional ? [412, 501] : []);
-    if (status !== 501) return status !== 412;
-    this.#supportsConditions = false;
-    return this.create(name, body);
+    const headers = { ...this.#address.encryptionHeaders, ...checksumHeader(body) };
+    const request: S3Request = { method: "PUT", name, body, headers };
+    const isKnownUnsupported = this.#clock.now() < this.#unconditionalUntil;
+    for (let attempts = isKnownUnsupported ? 0 : 2; attempts > 0 || this.#hasAcceptedCondition; attempts--) {
+      const response = await this.#send({ ...request, headers: { ...headers, "if-none-match": "*" } }, [412, 501]);
+      if (response.status !== 501) {
+        this.#hasAcceptedCondition = true;
+        return response.status !== 412;
+      }
+      if (this.#hasAcceptedCondition || errorField(response, "Code") !== "NotImplemented") throw this.#toError(request, response);
+    }
+    await this.#send(request, []);
+    // Only this success shows that the condition was to blame, and not the encryption headers.
+    if (!isKnownUnsupported) this.#unconditionalUntil = this.#clock.now() + S3_CONDITIONS_RECHECK_MS;
+    return true;
   }
 
   async get(name: string): Promise<Uint8Array | undefined> {
@@ -108,55 +151,98 @@ export class S3Bucket implements Bucket {
 
   close(): void {
     this.#isClosed = true;
-    this.#agent.destroy();
+    for (const abort of this.#inFlight) abort(new Error("the client is closed"));
+    this.#connections.close();
   }
 
   /** Rejects unless the status is a success or one of `expected`. */
   async #send(request: S3Request, expected: readonly number[]): Promise<S3Response> {
-    const { method, name, query, body = NO_BODY } = request;
-    const { root, prefix, region } = this.#address;
-    const parameters = Object.entries(query ?? {}).map(([key, value]) => `${key}=${encodeComponent(value)}`);
-    const path = query === undefined ? (prefix + name).split("/").map(encodeComponent).join("/") : `?${parameters.join("&")}`;
-    let response: S3Response;
     try {
-      const { accessKeyId, secretAccessKey, sessionToken } = await this.#getCredentials();
-      const { url, headers } = await new AwsV4Signer({
-        method,
-        url: root + path,
-        headers: { ...request.headers, "x-amz-content-sha256": createHash("sha256").update(body).digest("hex") },
-        service: "s3",
-        region,
-        accessKeyId,
-        secretAccessKey,
-        ...(sessionToken === undefined ? {} : { sessionToken }),
-      }).sign();
-      const length = method === "PUT" ? { "content-length": body.byteLength } : {};
-      response = await this.#exchange(url, { method, headers: { ...Object.fromEntries(headers), ...length } }, body);
+      for (let corrections = 0; ; corrections++) {
+        const signing = { ...this.#target, offsetMs: this.#offsetMs, credentials: await this.#getCredentials() };
+        const response = await this.#signAndSend(request, signing);
+        const { status } = response;
+        if ((status >= 200 && status < 300) || expected.includes(status)) return response;
+        if (corrections === S3_CORRECTIONS_MAX || !(await this.#correct(request, signing, response)))
+          throw this.#toError(request, response);
+      }
     } catch (cause) {
       if (EngineError.is(cause)) throw cause;
+      // For a host with several addresses, Node.js throws an AggregateError without a message.
       throw this.#unavailable(request, messageOf(cause) || String((cause as NodeJS.ErrnoException).code));
     }
-    const { status } = response;
-    if ((status >= 200 && status < 300) || expected.includes(status)) return response;
-    throw this.#toError(request, response);
+  }
+
+  async #signAndSend(request: S3Request, { root, region, offsetMs, credentials }: Signing): Promise<S3Response> {
+    const { method, name, query, body = NO_BODY } = request;
+    const { accessKeyId, secretAccessKey, sessionToken } = credentials;
+    const parameters = Object.entries(query ?? {}).map(([key, value]) => `${key}=${encodeComponent(value)}`);
+    const key = this.#address.prefix + name;
+    const path = query === undefined ? key.split("/").map(encodeComponent).join("/") : `?${parameters.join("&")}`;
+    const { url, headers } = await new AwsV4Signer({
+      method,
+      url: root + path,
+      headers: { ...request.headers, "x-amz-content-sha256": createHash("sha256").update(body).digest("hex") },
+      service: "s3",
+      region,
+      // oxlint-disable-next-line no-restricted-globals -- this reads no clock
+      datetime: new Date(this.#clock.wallNow() + offsetMs).toISOString().replace(/[:-]|\.\d+/g, ""),
+      accessKeyId,
+      secretAccessKey,
+      ...(sessionToken === undefined ? {} : { sessionToken }),
+    }).sign();
+    const length = method === "PUT" ? { "content-length": body.byteLength } : {};
+    return this.#exchange(url, method, { ...Object.fromEntries(headers), ...length }, body);
+  }
+
+  /**
+   * Adopts the region, the time or the credentials whose lack explains a rejection. Returns whether the request
+   * should be sent again, which is safe because it had no effect. Responses to HEAD have only their headers.
+   */
+  async #correct({ method }: S3Request, signing: Signing, response: S3Response): Promise<boolean> {
+    const { status, headers } = response;
+    if (![301, 307, 400, 401, 403].includes(status)) return false;
+    const region = headers["x-amz-bucket-region"] ?? errorField(response, "Region");
+    if (typeof region === "string" && isS3Region(region) && region !== signing.region) {
+      // Location is ignored, so that a response cannot send the session token and the data elsewhere.
+      this.#target = { root: signing.root.replace(AWS_HOST_REGION, region), region };
+      return true;
+    }
+    if (status < 400) return false;
+    const offsetMs = (parseTimestamp(headers.date) ?? Number.NaN) - this.#clock.wallNow();
+    if (Math.abs(offsetMs - signing.offsetMs) > S3_CLOCK_SKEW_MS) {
+      this.#offsetMs = offsetMs;
+      return true;
+    }
+    if (!isDenial(response) && method !== "HEAD") return false;
+    const fresh = await this.#refresh();
+    return (["accessKeyId", "secretAccessKey", "sessionToken"] as const).some(
+      (field) => fresh[field] !== signing.credentials[field],
+    );
   }
 
   /** Resolves only when the whole response has arrived. */
-  #exchange(url: URL, options: http.RequestOptions, body: Uint8Array): Promise<S3Response> {
+  #exchange(url: URL, method: string, headers: OutgoingHttpHeaders, body: Uint8Array): Promise<S3Response> {
     if (this.#isClosed) return Promise.reject(new Error("the client is closed"));
     return new Promise((resolve, reject) => {
-      const request = this.#transport.request(url, { ...options, agent: this.#agent });
+      const connecting = new AbortController();
+      const request = this.#connections.request(url, method, headers, connecting.signal);
       const fail = (error: Error): void => {
         reject(error);
         request.destroy();
+        connecting.abort();
       };
+      this.#inFlight.add(fail);
       const onStall = (): void => fail(new Error(`no progress for ${S3_STALL_MS} ms`));
       let timer = this.#clock.setTimer(S3_STALL_MS, onStall);
       const onProgress = (): void => {
         timer.cancel();
         if (!request.destroyed) timer = this.#clock.setTimer(S3_STALL_MS, onStall);
       };
-      request.on("error", fail).on("close", () => timer.cancel());
+      request.on("error", fail).on("close", () => {
+        timer.cancel();
+        this.#inFlight.delete(fail);
+      });
       request.on("response", (response) => {
         const chunks: Buffer[] = [];
         let bytes = 0;
@@ -167,7 +253,7 @@ export class S3Bucket implements Bucket {
           if (bytes > BACKUP_OBJECT_BYTES_MAX) fail(new Error(`the response exceeds ${BACKUP_OBJECT_BYTES_MAX} bytes`));
         });
         response.on("end", () => {
-          resolve({ status: response.statusCode ?? 0, body: Buffer.concat(chunks) });
+          resolve({ status: response.statusCode ?? 0, headers: response.headers, body: Buffer.concat(chunks) });
           // The server has responded before it read the body.
           if (!request.writableEnded) request.destroy();
         });
@@ -188,7 +274,7 @@ export class S3Bucket implements Bucket {
   /** Refreshes in the background while the credentials are valid, so that a slow provider does not delay uploads. */
   async #getCredentials(): Promise<S3Credentials> {
     const current = this.#credentials;
-    const now = this.#clock.wallNow();
+    const now = this.#clock.wallNow() + this.#offsetMs;
     if (current === undefined || (current.value.expiration?.getTime() ?? Number.POSITIVE_INFINITY) <= now) return this.#refresh();
     // If this fails, the request that finds the credentials expired or rejected reports the error.
     if (now >= current.refreshAt && !this.#isRefreshing) this.#refresh().catch(() => {});
@@ -200,30 +286,37 @@ export class S3Bucket implements Bucket {
     const value = await raceTimer(this.#clock, S3_STALL_MS, this.#loadCredentials()).finally(() => (this.#isRefreshing = false));
     if (value === undefined) throw new Error(`no credentials after ${S3_STALL_MS} ms`);
     const expiresAt = value.expiration?.getTime() ?? Number.POSITIVE_INFINITY;
-    const refreshAt = Math.min(this.#clock.wallNow() + S3_CREDENTIALS_REFRESH_MS, expiresAt - S3_CREDENTIALS_REFRESH_MS);
+    const refreshAt = Math.min(
+      this.#clock.wallNow() + this.#offsetMs + S3_CREDENTIALS_REFRESH_MS,
+      expiresAt - S3_CREDENTIALS_REFRESH_MS,
+    );
     this.#credentials = { value, refreshAt };
     return value;
   }
 
-  #toError(request: S3Request, { status, body }: S3Response): EngineError {
-    const xml = body.subarray(0, 4_096).toString();
-    const code = xmlField(xml, "Code");
-    const reason = [`HTTP ${status}`, code, xmlField(xml, "Message")].filter(Boolean).join(" ").slice(0, 300);
-    // 409 is a conflict with a concurrent write, such as an earlier attempt.
-    if (status >= 500 || status === 408 || status === 409 || status === 429 || code === "RequestTimeout")
+  #toError(request: S3Request, response: S3Response): EngineError {
+    const { status } = response;
+    const code = errorField(response, "Code");
+    const reason = [`HTTP ${status}`, code, errorField(response, "Message")].filter(Boolean).join(" ").slice(0, 300);
+    // 307 lasts until DNS knows a new bucket. 409 is a conflict with a concurrent write, such as an earlier attempt.
+    if (status >= 500 || [307, 408, 409, 429].includes(status) || code === "RequestTimeout")
       return this.#unavailable(request, reason);
     const message = this.#describe(request, reason);
-    if (status === 401 || status === 403 || code === "ExpiredToken") {
-      this.#credentials = undefined;
+    if (isDenial(response)) {
       const access = request.method === "PUT" || request.method === "DELETE" ? "write" : "read";
-      return new EngineError("PERMISSION_DENIED", `${message}; check the credentials and their permissions`, {
-        access,
-        target: this.url,
-      });
+      return new EngineError(
+        "PERMISSION_DENIED",
+        `${message}; check the credentials and their permissions${DENIAL_ADVICE[request.method] ?? ""}`,
+        {
+          access,
+          target: this.url,
+        },
+      );
     }
     if (status === 404)
       return new EngineError("NOT_FOUND", `${message}; create the bucket first`, { resource: "backup", id: this.url });
-    return new EngineError("REJECTED", status < 400 ? `${message}; check the region and the endpoint` : message, { reason });
+    const advice = status < 400 ? "; check the region and the endpoint" : status === 407 ? "; check the proxy's credentials" : "";
+    return new EngineError("REJECTED", message + advice, { reason });
   }
 
   #unavailable(request: S3Request, reason: string): EngineError {
@@ -235,6 +328,24 @@ export class S3Bucket implements Bucket {
   }
 }
 
+/** Object Lock requires a checksum. MD5 is the one that all servers accept, but FIPS mode forbids it. */
+function checksumHeader(body: Uint8Array): Readonly<Record<string, string>> {
+  try {
+    return { "content-md5": createHash("md5").update(body).digest("base64") };
+  } catch {
+    return { "x-amz-checksum-sha256": createHash("sha256").update(body).digest("base64") };
+  }
+}
+
+function isDenial(response: S3Response): boolean {
+  const code = errorField(response, "Code") ?? "";
+  return [401, 403].includes(response.status) || ["ExpiredToken", "InvalidToken", "TokenRefreshRequired"].includes(code);
+}
+
+function errorField({ body }: S3Response, name: string): string | undefined {
+  return xmlField(body.subarray(0, 4_096).toString(), name);
+}
+
 /** Encodes as the signature does, which is stricter than encodeURIComponent(). */
 function encodeComponent(text: string): string {
   return encodeURIComponent(text).replace(/[!'()*]/g, (character) => `%${character.charCodeAt(0).toString(16).toUpperCase()}`);
@@ -243,7 +354,7 @@ function encodeComponent(text: string): string {
 /** Requires a time zone, without which the result would depend on that of this host. */
 function parseTimestamp(text = ""): number | undefined {
   // oxlint-disable-next-line no-restricted-globals -- this reads no clock
-  const timeMs = /(?:Z|[+-]\d\d:\d\d)$/.test(text) ? Date.parse(text) : Number.NaN;
+  const timeMs = /(?:Z|GMT|[+-]\d\d:\d\d)$/.test(text) ? Date.parse(text) : Number.NaN;
   return timeMs > 0 ? timeMs : undefined;
 }
 
