@@ -516,6 +516,8 @@ export const CAMPAIGN_STAGGER_HEARTBEATS = 0.25;
  * round trip apart.
  */
 export const CAMPAIGN_STAGGER_ROUND_TRIPS = 2;
+/** Maximum election timeouts to wait for votes after a slow sync, so that a disk that once hung does not delay the next campaign. */
+export const SLOW_VOTE_TIMEOUTS_MAX = 4;
 /**
  * The highest valid term. No cluster holds this many elections, and incrementing a valid term
  * always yields a safe integer.

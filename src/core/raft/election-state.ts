@@ -32,6 +32,8 @@ export class ElectionState {
    * connections. Leader leases depend on this promise, so the time never moves backward.
    */
   promisedUntil: number;
+  /** When this member last changed its term or vote. */
+  votedAt = 0;
   /** Set from a broken connection to the leader until the next contact with a leader. */
   stagger: Stagger | undefined;
   /** The responses to the current campaign, from voters only. */

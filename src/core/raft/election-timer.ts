@@ -6,7 +6,7 @@
  * ID order, far enough apart for one member's vote request to arrive before the next member
  * campaigns.
  */
-import { CAMPAIGN_STAGGER_HEARTBEATS, CAMPAIGN_STAGGER_ROUND_TRIPS } from "../limits.ts";
+import { CAMPAIGN_STAGGER_HEARTBEATS, CAMPAIGN_STAGGER_ROUND_TRIPS, SLOW_VOTE_TIMEOUTS_MAX } from "../limits.ts";
 import type { MemberId } from "./configuration.ts";
 import type { RaftState } from "./state.ts";
 
@@ -51,6 +51,15 @@ export function onLeaderDown(state: RaftState, peer: MemberId, roundTripMs: numb
   const delayMs = takeTurn(state, roundTripMs, election.stickyUntil + state.timing.heartbeatMs);
   election.stickyUntil = election.promisedUntil;
   election.deadline = Math.min(election.deadline, Math.max(state.now, election.stickyUntil) + delayMs);
+}
+
+/**
+ * Called when this member's vote is persisted. The other voters' disks may be just as slow, so it waits at least
+ * twice as long again, at random. Otherwise each campaign would time out before its votes arrive.
+ */
+export function allowForSlowVotes({ election, now, timing }: RaftState): void {
+  const timeouts = Math.min((2 * (now - election.votedAt)) / timing.electionTimeoutMs, SLOW_VOTE_TIMEOUTS_MAX);
+  election.deadline = Math.max(election.deadline, now + timeouts * election.timeoutMs);
 }
 
 /** Postpones this member's campaign after it grants a pre-vote, so that the candidate can win even with a slow fsync. */

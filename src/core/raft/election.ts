@@ -22,7 +22,7 @@ import type { RequestVote, RequestVoteReply } from "./message.ts";
 import { TERM_MAX } from "../limits.ts";
 import { isVoter, tallyVotes, voters } from "./quorum.ts";
 import { becomeCandidate, becomeFollower, becomeLeader, becomePreCandidate } from "./roles.ts";
-import { resetElectionTimer, yieldTurn } from "./election-timer.ts";
+import { allowForSlowVotes, resetElectionTimer, yieldTurn } from "./election-timer.ts";
 import type { RaftState } from "./state.ts";
 
 /**
@@ -33,9 +33,9 @@ export function onElectionTimeout(state: RaftState): void {
   // A learner does not campaign, but must not go on vouching for a leader that may be gone.
   if (state.role === "follower" && !mayCampaign(state) && !state.installingSnapshot)
     return becomeFollower(state, state.term, undefined);
-  // If the last campaign's vote has not been persisted yet, a new term would only wait for the same
-  // slow disk, so stay in the current term.
-  const awaitsDisk = state.role === "candidate" && !state.votePersisted;
+  // If this member's vote in the current election has not been persisted yet, a new term would only
+  // wait for the same slow disk, so stay in the current term.
+  const awaitsDisk = state.leader === undefined && !state.votePersisted;
   if (!mayCampaign(state) || awaitsDisk || state.now < state.election.promisedUntil) {
     resetElectionTimer(state);
     return;
@@ -66,6 +66,7 @@ export function onTimeoutNow(state: RaftState): void {
  * before sending them.
  */
 export function onOwnVotePersisted(state: RaftState): void {
+  if (state.leader === undefined && state.votePersisted) allowForSlowVotes(state);
   if (state.role !== "candidate" || !state.votePersisted) return;
   state.election.votes.set(state.id, true);
   countVotes(state);

@@ -187,6 +187,7 @@ export class RaftState {
     this.votedFor = votedFor;
     this.#voteUnsaved = true;
     this.#votePersisted = false;
+    this.election.votedAt = this.now;
   }
 
   takeVote(): Vote | undefined {
