@@ -318,6 +318,11 @@ export const LEADER_TRANSFER_LAG_ENTRIES_MAX = 1_000;
 /** Election timeouts to wait for a started transfer to become visible. Raft aborts it after one. */
 export const LEADER_TRANSFER_WAIT_TIMEOUTS = 2;
 /**
+ * A leader's disk is slow if a write takes an election timeout, and this many times as long as on another voter.
+ * Equal disks differ by less: a write that waits for a new segment and a store commit takes about six syncs.
+ */
+export const SLOW_DISK_PEER_FACTOR = 8;
+/**
  * Initial backoff, in election timeouts, after a leader with a slow or full disk transfers
  * leadership, because the other disks may be no better.
  */

@@ -6,6 +6,9 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { Engine } from "../../src/engine/engine.ts";
 import type { NodeOptions } from "../../src/node/context/node-options.ts";
+import { buildSimulator } from "./mutants/mutant-bundle.ts";
+import { simulate, SLOW_SYNCS } from "./slow-disks.ts";
+import { HEALTHY_DISK } from "../../src/testing/simulated/sim-disk.ts";
 import { ObservedCluster } from "./observed-cluster.ts";
 import type { SimCluster, SimNode } from "../../src/testing/simulated/sim-cluster.ts";
 
@@ -17,8 +20,8 @@ class StallFixture {
   /** Call latencies in milliseconds, by call kind and node. */
   readonly latencies = new Map<string, number[]>();
 
-  constructor(seed: number, node: Partial<NodeOptions> = {}) {
-    this.cluster = new ObservedCluster({ seed, nodes: 3, engine: { ...TIMING, timeoutMs: 30_000 }, node, segmentBytes: 8 << 10 });
+  constructor(seed: number, node: Partial<NodeOptions> = {}, nodes = 3) {
+    this.cluster = new ObservedCluster({ seed, nodes, engine: { ...TIMING, timeoutMs: 30_000 }, node, segmentBytes: 8 << 10 });
     for (const member of this.cluster.nodes) this.cluster.start(member);
   }
 
@@ -185,3 +188,65 @@ test("a former leader with a stalled disk learns from the new leader what is com
     for (const node of cluster.nodes) assert.equal(cluster.inspect(node)?.appliedIndex, cluster.inspect(leader)?.appliedIndex);
   }
 });
+
+/** One election may fail after a restart, because the members' syncs finish at different times. */
+async function assertSettles(run: typeof simulate, voters: number): Promise<void> {
+  for (const electionTimeoutMs of [TIMING.electionTimeoutMs, 1_000])
+    for (const restartsLeader of [false, true])
+      for (const writeIntervalMs of [Number.POSITIVE_INFINITY, 100]) {
+        const options = { seed: 2, voters, electionTimeoutMs, writeIntervalMs, restartsLeader };
+        // oxlint-disable-next-line no-await-in-loop -- intentionally sequential
+        const result = await run(options);
+        const hasSettled = result.terms <= (restartsLeader ? 2 : 0) && result.hasLeader && result.failedWrites === 0;
+        assert.ok(hasSettled, `leadership has not settled: ${JSON.stringify({ ...options, ...result })}`);
+      }
+}
+
+for (const voters of [2, 3, 5])
+  test(`leadership settles when every disk takes 400 ms per sync, idle and under load, with ${voters} voters`, async () => {
+    await assertSettles(simulate, voters);
+  });
+
+for (const [name, file, find, replace] of [
+  [
+    "a leader does not compare its disk with the others",
+    "node/leadership/slow-disk-transfer.ts",
+    "SLOW_DISK_PEER_FACTOR * peerWriteMs",
+    "0",
+  ],
+  ["a candidate does not wait for slow votes", "core/raft/election.ts", "allowForSlowVotes(state);", ";"],
+  [
+    "a voter campaigns while its vote is being synced",
+    "core/raft/election.ts",
+    "awaitsDisk = state.leader === undefined",
+    'awaitsDisk = state.role === "candidate"',
+  ],
+] as const)
+  test(`slow disks expose the mutant: ${name}`, async (context) => {
+    const mutant = await buildSimulator<typeof simulate>([{ file, find, replace }], "test/simulation/slow-disks.ts");
+    context.after(mutant.close);
+    await assert.rejects(assertSettles(mutant.simulate, 5), /has not settled/);
+  });
+
+for (const [name, isHung, others, voterCounts, withinMs] of [
+  ["the only slow disk", false, HEALTHY_DISK, [2, 3, 5], 3_000],
+  // With two voters, a successor would need the vote of the hung disk.
+  ["a hung disk among slow ones", true, SLOW_SYNCS, [3, 5], 6_000],
+] as const)
+  test(`a leader with ${name} transfers leadership`, async () => {
+    for (const voters of voterCounts) {
+      const stall = new StallFixture(1, {}, voters);
+      // oxlint-disable-next-line no-await-in-loop -- intentionally sequential
+      await stall.ready();
+      const { cluster, leader } = stall;
+      const term = stall.terms[0]!;
+      for (const node of cluster.nodes) node.disk.speed = node === leader ? SLOW_SYNCS : others;
+      if (isHung) leader.disk.hang();
+      stall.call("a write", leader, (engine) => engine.put("k/0", "0"));
+      // oxlint-disable-next-line no-await-in-loop -- as above
+      await cluster.scheduler.advance(withinMs);
+      assert.ok(stall.leader !== undefined && stall.leader !== leader, `${voters} voters`);
+      // One of two voters may campaign several times while it waits for the vote of the slow disk.
+      if (voters > 2) assert.deepEqual(new Set(stall.terms), new Set([term + 1]));
+    }
+  });

@@ -33,6 +33,15 @@ interface PersistedWrite {
   readonly last: { readonly index: number; readonly term: number } | undefined;
 }
 
+/** A log write in flight. */
+interface PendingWrite {
+  readonly startedAt: number;
+  /** The index of its last entry, or 0 for a vote alone. */
+  readonly lastIndex: number;
+  /** On a leader, how long the fastest other voter took to acknowledge the same entries. Infinity until one has. */
+  peerMs: number;
+}
+
 export class RaftOutput implements PolledComponent {
   readonly #context: NodeContext;
   readonly #reads: Reads;
@@ -40,8 +49,10 @@ export class RaftOutput implements PolledComponent {
   readonly #monitor: Monitor;
   #persistedWrites: PersistedWrite[] = [];
   #writesInFlight = 0;
-  /** Submission times of the in-flight log writes, oldest first. Storage limits their number. */
-  #writeStartTimes: number[] = [];
+  /** Oldest first. Storage limits their number. */
+  readonly #pendingWrites: PendingWrite[] = [];
+  /** The number of pending writes whose `peerMs` is known. They are the oldest. */
+  #overtakenWrites = 0;
   #heldMessages: Message[] = [];
   #lastWarnedSyncMs = 0;
 
@@ -54,7 +65,25 @@ export class RaftOutput implements PolledComponent {
 
   /** Start time of the oldest in-flight write, or Infinity if there is none. */
   get writingSince(): number {
-    return this.#writeStartTimes[0] ?? Number.POSITIVE_INFINITY;
+    return this.#pendingWrites[0]?.startedAt ?? Number.POSITIVE_INFINITY;
+  }
+
+  /** How long the fastest other voter took for the oldest in-flight write, or Infinity if none has acknowledged it. */
+  get peerWriteMs(): number {
+    return this.#pendingWrites[0]?.peerMs ?? Number.POSITIVE_INFINITY;
+  }
+
+  /** Records which in-flight writes another voter has acknowledged. A leader calls this in every iteration. */
+  timePeerWrites(raft: Raft, now: number): void {
+    const writes = this.#pendingWrites;
+    if (this.#overtakenWrites === writes.length) return;
+    let matchIndex = -1;
+    for (const id of raft.configuration.incoming) matchIndex = Math.max(matchIndex, raft.progressOf(id)?.matchIndex ?? -1);
+    for (; this.#overtakenWrites < writes.length; this.#overtakenWrites++) {
+      const write = writes[this.#overtakenWrites]!;
+      if (write.lastIndex > matchIndex) return;
+      write.peerMs = now - write.startedAt;
+    }
   }
 
   /** Reports to Raft the log writes that became durable since the last iteration. */
@@ -135,8 +164,8 @@ export class RaftOutput implements PolledComponent {
     const entry = entries.at(-1);
     const last = entry === undefined ? undefined : { index: entry.index, term: entry.term };
     this.#writesInFlight++;
-    this.#writeStartTimes.push(now);
-    assert(this.#writeStartTimes.length === this.#writesInFlight, "each write in flight has a start time");
+    this.#pendingWrites.push({ startedAt: now, lastIndex: last?.index ?? 0, peerMs: Number.POSITIVE_INFINITY });
+    assert(this.#pendingWrites.length === this.#writesInFlight, "each write in flight has a start time");
     const write = this.#monitor.timeline.onWriteStarted(entries[0]?.index ?? 0, last?.index ?? 0, now);
     this.#context.storage.append({ vote, entries }).then(
       () => {
@@ -156,7 +185,8 @@ export class RaftOutput implements PolledComponent {
    */
   #onPersisted(persisted: PersistedWrite, messages: readonly Message[]): void {
     this.#writesInFlight--;
-    this.#writeStartTimes.shift();
+    this.#pendingWrites.shift();
+    if (this.#overtakenWrites > 0) this.#overtakenWrites--;
     this.#persistedWrites.push(persisted);
     try {
       for (const message of messages) this.#send(message);

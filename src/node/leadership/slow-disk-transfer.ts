@@ -5,6 +5,9 @@
  * followers have persisted. The size of that backlog is limited, and at the limit all writes would stall. A
  * leader with a full disk rejects writes that others have space for.
  *
+ * A disk is slow only in comparison with another voter's. If all are slow, as when they share a storage
+ * system, a transfer only adds an election, and the next leader would repeat it.
+ *
  * The target is the voter with the longest log. If that does not help, the leader retries with
  * backoff, because the other disks may be no better. It stays leader while a majority of disks are
  * full, since no other leader could do more.
@@ -15,7 +18,7 @@ import type { NodeContext } from "../context/node-context.ts";
 import type { PolledComponent } from "../context/node-component.ts";
 import type { RaftOutput } from "../consensus/raft-output.ts";
 import type { SpaceAlarms } from "../membership/space-alarms.ts";
-import { SLOW_DISK_BACKOFF_TIMEOUTS_MIN, SLOW_DISK_BACKOFF_TIMEOUTS_MAX } from "../limits.ts";
+import { SLOW_DISK_BACKOFF_TIMEOUTS_MIN, SLOW_DISK_BACKOFF_TIMEOUTS_MAX, SLOW_DISK_PEER_FACTOR } from "../limits.ts";
 
 export class SlowDiskTransfer implements PolledComponent {
   readonly #context: NodeContext;
@@ -35,6 +38,12 @@ export class SlowDiskTransfer implements PolledComponent {
     return this.#context.storage.full && this.#spaceAlarms.usedBytes === undefined;
   }
 
+  /** When the oldest in-flight write will show that this disk is slow. */
+  get #slowAt(): number {
+    const { writingSince, peerWriteMs } = this.#output;
+    return writingSince + Math.max(this.#context.options.electionTimeoutMs, SLOW_DISK_PEER_FACTOR * peerWriteMs);
+  }
+
   isIdle(raft: Raft): boolean {
     return raft.role !== "leader" && this.#backoffTimeouts === SLOW_DISK_BACKOFF_TIMEOUTS_MIN;
   }
@@ -42,10 +51,8 @@ export class SlowDiskTransfer implements PolledComponent {
   poll(raft: Raft, now: number): void {
     const { options, phase } = this.#context;
     const { electionTimeoutMs } = options;
-    // Must compute exactly the same sum as deadline(), including rounding. Otherwise the timer
-    // would fire repeatedly with nothing to do.
-    const isSlow = now >= this.#output.writingSince + electionTimeoutMs;
-    if (!isSlow && !this.#isFull) {
+    if (raft.role === "leader") this.#output.timePeerWrites(raft, now);
+    if (now < this.#slowAt && !this.#isFull) {
       // Reset the backoff once the disk has been healthy for long enough.
       if (
         this.#backoffTimeouts > SLOW_DISK_BACKOFF_TIMEOUTS_MIN &&
@@ -65,7 +72,6 @@ export class SlowDiskTransfer implements PolledComponent {
 
   deadline(raft: Raft): number {
     if (raft.role !== "leader") return Number.POSITIVE_INFINITY;
-    const slowAt = this.#output.writingSince + this.#context.options.electionTimeoutMs;
-    return Math.max(this.#isFull ? 0 : slowAt, this.#nextAttemptAt);
+    return Math.max(this.#isFull ? 0 : this.#slowAt, this.#nextAttemptAt);
   }
 }

@@ -17,6 +17,8 @@ import { SIM_CRASH_OPERATIONS_MAX, SIM_DISK_BACKGROUND_MS } from "../limits.ts";
 export interface DiskSpeed {
   readonly minMs: number;
   readonly maxMs: number;
+  /** Added for each sync, of which a request or a slice of background work may need several. */
+  readonly syncMs?: number;
 }
 
 export const HEALTHY_DISK: DiskSpeed = { minMs: 0.1, maxMs: 0.5 };
@@ -56,7 +58,9 @@ export class SimDisk {
       fileSystem: this.fileSystem,
       now: () => process.clock.now(),
       forcesDiskThread: () =>
-        this.speed.maxMs > HEALTHY_DISK.maxMs || this.#isHung || (this.#hangsAt ?? this.#onPowerLost) !== undefined,
+        this.speed.maxMs + (this.speed.syncMs ?? 0) > HEALTHY_DISK.maxMs ||
+        this.#isHung ||
+        (this.#hangsAt ?? this.#onPowerLost) !== undefined,
     };
   }
 
@@ -202,13 +206,18 @@ class DiskChannel implements DiskPort {
     this.#process.deliverAfter(delayMs, () => this.#step());
   }
 
+  get #syncs(): number {
+    const { dataSync, syncDirectory } = this.#disk.fileSystem.counts;
+    return dataSync + syncDirectory;
+  }
+
   #step(): void {
     if (this.#isClosed) return;
     if (this.#disk.isHung) {
       this.#isWaiting = true;
       return;
     }
-    this.#isBusy = false;
+    const syncs = this.#syncs;
     try {
       this.#mayHaveBackground = this.#queue.runOne() || this.#queue.runIdle();
     } catch (error) {
@@ -217,6 +226,14 @@ class DiskChannel implements DiskPort {
       this.#disk.powerLost();
       return;
     }
+    const syncingMs = (this.#syncs - syncs) * (this.#disk.speed.syncMs ?? 0);
+    if (syncingMs > 0) this.#process.deliverAfter(syncingMs, () => this.#finishStep());
+    else this.#finishStep();
+  }
+
+  #finishStep(): void {
+    if (this.#isClosed) return;
+    this.#isBusy = false;
     if (this.#replies.length > 0) {
       const replies = this.#replies;
       this.#replies = [];
