@@ -57,7 +57,7 @@ class Deployment {
   async kill(role: "leader" | "follower", isOver: (survivor: Member) => Promise<unknown>): Promise<number> {
     const leader = await leaderOf(this.members);
     const voters = await Promise.all(
-      this.members.map((member) => member !== leader && member.request<boolean>({ kind: "isVoter" })),
+      this.members.map(async (member) => member !== leader && member.request<boolean>({ kind: "isVoter" })),
     );
     const victim = role === "leader" ? leader : this.members[voters.indexOf(true)]!;
     this.members = this.members.filter((member) => member !== victim);

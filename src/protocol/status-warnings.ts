@@ -1,4 +1,5 @@
 /** The alarms and warnings of a member, for its status and its diagnostics. */
+import { dateOf } from "../host/clock.ts";
 import { unencryptedBackupWarning } from "./backup-messages.ts";
 import type { Recovery, Redundancy } from "./ledger-messages.ts";
 import { RECOVERY_WARNING_MS } from "./limits.ts";
@@ -43,7 +44,7 @@ function* describeRedundancy(redundancy: Redundancy, members: MembersState["memb
 
 /** Says what a recovery may have lost. */
 export function describeRecovery({ lostCluster, source, revision, lastWriteAtMs, recoveredAtMs }: Recovery): string {
-  const time = (ms: number): string => new Date(ms).toISOString();
+  const time = (ms: number): string => dateOf(ms).toISOString();
   const prefix = `replaced the vanished cluster ${lostCluster} at ${time(recoveredAtMs)}`;
   if (source === "none") return `${prefix}; no copy survived, so all of its data is lost`;
   const end = `revision ${revision}${lastWriteAtMs === undefined ? "" : ` (${time(lastWriteAtMs)})`}`;

@@ -53,7 +53,8 @@ export function compareNodeOptions(own: OptionsOfProcess, owner: OptionsOfProces
   const differing = names.filter((name) => own.options[name] !== owner.options[name]);
   const conflicts = differing.filter((name) => IDENTITY_OR_SECURITY.test(name));
   // Discovery adds a suffix to a name that another replica has.
-  if (own.name !== undefined && own.name !== owner.name && own.name !== owner.name?.replace(/-[0-9a-f]{6}$/, "")) conflicts.unshift("name");
+  if (own.name !== undefined && own.name !== owner.name && own.name !== owner.name?.replace(/-[0-9a-f]{6}$/, ""))
+    conflicts.unshift("name");
   if (conflicts.length > 0)
     throw invalidArgument(
       conflicts[0]!,

@@ -470,7 +470,3 @@ const RECOVERY: Scenarios = {
 };
 
 export const SCENARIOS: Scenarios = { ...QUORUM, ...PAIRS, ...RECOVERY };
-
-export function simulate(scenario: string, seed: number): Promise<void> {
-  return SCENARIOS[scenario]!(seed);
-}

@@ -10,7 +10,7 @@ const SPLIT_BRAIN = /issued twice|was lost/;
 
 testScenarios(SCENARIOS);
 
-testMutants("test/simulation/availability-scenarios.ts", SCENARIOS, [
+testMutants("test/simulation/availability-scenarios.ts", [
   [
     "a voter that refuses connections keeps its vote",
     "replicas that never close",
@@ -76,7 +76,7 @@ testMutants("test/simulation/availability-scenarios.ts", SCENARIOS, [
     "a tiebreaker is not bound to its ledger",
     "an emptied bucket",
     SPLIT_BRAIN,
-    ["engine/discovery/ledger.ts", "${nonce} ${location}", "${location}"],
+    ["engine/discovery/ledger.ts", "nonce.slice(0, 8)", '"00000000"'],
   ],
   [
     "a hung disk is not a lost peer",

@@ -482,7 +482,11 @@ export const SCENARIOS: Readonly<Record<string, (seed: number) => Promise<void>>
       await expectRoles(deployment, 3, 0);
       deployment.crash(deployment.random.shuffle(deployment.running)[0]!);
       await deployment.scaleTo(0);
-      assert.doesNotMatch(deployment.replicas.flatMap(({ logs }) => logs).join("\n"), /failed to leave/, "a replica failed to leave");
+      assert.doesNotMatch(
+        deployment.replicas.flatMap(({ logs }) => logs).join("\n"),
+        /failed to leave/,
+        "a replica failed to leave",
+      );
       if (options.hasBackup) await deployment.scaleTo(1);
     }
   },
@@ -511,7 +515,3 @@ export const SCENARIOS: Readonly<Record<string, (seed: number) => Promise<void>>
     await deployment.settle();
   },
 };
-
-export function simulate(scenario: string, seed: number): Promise<void> {
-  return SCENARIOS[scenario]!(seed);
-}

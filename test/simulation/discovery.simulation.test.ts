@@ -6,7 +6,7 @@ const DISCOVERY = "engine/discovery/cluster-discovery.ts";
 
 testScenarios(SCENARIOS);
 
-testMutants("test/simulation/discovery-scenarios.ts", SCENARIOS, [
+testMutants("test/simulation/discovery-scenarios.ts", [
   [
     "a prepared cluster starts without reading its claim back",
     "replicas that start together bootstrap once",

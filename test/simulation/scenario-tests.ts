@@ -1,7 +1,8 @@
 /** Turns the scenarios of simulated deployments, and their mutants, into tests. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { buildSimulator } from "./mutants/mutant-bundle.ts";
+import { pathToFileURL } from "node:url";
+import { buildEdited } from "./mutants/mutant-bundle.ts";
 
 export type Scenarios = Readonly<Record<string, (seed: number) => Promise<void>>>;
 
@@ -10,6 +11,7 @@ type Edit = readonly [file: string, find: string, replace: string];
 type Mutant = readonly [name: string, scenario: string, violation: RegExp, ...edits: Edit[]];
 
 /** Set D_ENGINE_DISCOVERY_SEEDS for more. */
+// oxlint-disable-next-line no-restricted-globals, node/no-process-env -- this file defines tests
 const SEEDS = Array.from({ length: Number(process.env["D_ENGINE_DISCOVERY_SEEDS"] ?? 2) }, (_, i) => i + 1);
 
 export function testScenarios(scenarios: Scenarios): void {
@@ -23,18 +25,19 @@ export function testScenarios(scenarios: Scenarios): void {
   }
 }
 
-/** `source` is the file of the scenarios, which exports `simulate(scenario, seed)`. */
-export function testMutants(source: string, scenarios: Scenarios, mutants: readonly Mutant[]): void {
+/** `source` is the file of the scenarios, which exports them as `SCENARIOS`. */
+export function testMutants(source: string, mutants: readonly Mutant[]): void {
   for (const [name, scenario, violation, ...edits] of mutants) {
     test(`the discovery checks detect the mutant: ${name}`, async (context) => {
-      const mutant = await buildSimulator<(scenario: string, seed: number) => Promise<void>>(
+      const mutant = await buildEdited(
         edits.map(([file, find, replace]) => ({ file, find, replace })),
         source,
       );
       context.after(() => mutant.close());
-      const fullName = Object.keys(scenarios).find((each) => each.startsWith(scenario))!;
+      const { SCENARIOS } = (await import(pathToFileURL(mutant.file).href)) as { readonly SCENARIOS: Scenarios };
+      const [, run] = Object.entries(SCENARIOS).find(([each]) => each.startsWith(scenario))!;
       await assert.rejects(async () => {
-        for (const seed of [1, 2, 3]) await mutant.simulate(fullName, seed);
+        for (const seed of [1, 2, 3]) await run(seed);
       }, violation);
     });
   }

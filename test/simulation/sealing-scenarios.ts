@@ -415,7 +415,3 @@ export const SCENARIOS: Readonly<Record<string, (seed: number) => Promise<void>>
     }
   },
 };
-
-export function simulate(scenario: string, seed: number): Promise<void> {
-  return SCENARIOS[scenario]!(seed);
-}

@@ -149,6 +149,5 @@ testScenarios(SCENARIOS);
 
 testMutants(
   "test/simulation/sealing-scenarios.ts",
-  SCENARIOS,
   MUTANTS.map(([name, scenario, violation, file, find, replace]) => [name, scenario, violation, [file, find, replace]]),
 );

@@ -159,7 +159,8 @@ export function requireClusterLease(current: Configuration, isNeeded: boolean): 
 }
 
 /** Returns C_new of a joint configuration. */
-export function leaveJoint({ outgoingTiebreaker: _, ...joint }: Configuration): Configuration {
+export function leaveJoint(configuration: Configuration): Configuration {
+  const { outgoingTiebreaker: _, ...joint } = configuration;
   assert(isJoint(joint), "leaveJoint() requires a joint configuration");
   const learners = [...joint.learners, ...joint.learnersNext].sort();
   const members = joint.members.filter((member) => joint.incoming.includes(member.id) || learners.includes(member.id));

@@ -6,7 +6,7 @@
 import type { LogRecord } from "../../client/settings.ts";
 import type { Clock } from "../../host/clock.ts";
 import { FENCE_LOCK_WAIT_MS, FENCE_SURVIVOR_WAIT_MS, LEADER_SILENCE_MS } from "../limits.ts";
-import type { Heartbeat, Ledger } from "./ledger.ts";
+import type { HeartbeatRecord, Ledger } from "./ledger.ts";
 
 export type ClusterPhase =
   /** There is recent evidence of a leader, or the watch has only begun. */
@@ -81,7 +81,7 @@ export class LeaderWatch {
     return "fenced";
   }
 
-  async #readNewest(): Promise<Heartbeat | undefined> {
+  async #readNewest(): Promise<HeartbeatRecord | undefined> {
     const { ledger, clusterId, clock } = this.#options;
     const newest = await ledger.readHeartbeat(clusterId, await ledger.listHeartbeats(clusterId));
     if (newest?.term === "fence")

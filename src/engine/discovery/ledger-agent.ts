@@ -18,7 +18,7 @@ import {
   LEDGER_RETRY_MS,
 } from "../limits.ts";
 import { LeaderWatch } from "./leader-watch.ts";
-import type { Generation, Heartbeat, Ledger } from "./ledger.ts";
+import type { Generation, HeartbeatRecord, Ledger } from "./ledger.ts";
 
 export interface LedgerAgentOptions {
   readonly ledger: Ledger;
@@ -40,7 +40,7 @@ export class LedgerAgent {
   readonly #problems = new Map<string, string>();
   #isStopped = false;
   /** This replica's last heartbeat. */
-  #heartbeat: (Heartbeat & { readonly startedAt: number }) | undefined;
+  #heartbeat: (HeartbeatRecord & { readonly startedAt: number }) | undefined;
   #watch: LeaderWatch | undefined;
   #lookAt = 0;
   #checkAt: number;
@@ -205,9 +205,10 @@ export class LedgerAgent {
   async #verifyLedger(): Promise<void> {
     const { ledger } = this.#options;
     const { number, nonce, clusterId } = this.generation;
-    const claim = await ledger
-      .readClaim(number)
-      .catch((error: unknown) => (EngineError.is(error, "CORRUPT") ? undefined : Promise.reject(error)));
+    const claim = await ledger.readClaim(number).catch((error: unknown) => {
+      if (EngineError.is(error, "CORRUPT")) return undefined;
+      throw error;
+    });
     if (claim?.nonce === nonce) return;
     const newest = await ledger.readNewest();
     if (newest?.clusterId !== clusterId)

@@ -2,10 +2,10 @@
  * The record of a deployment's clusters in a bucket (docs/decisions/090-record-generations-in-a-ledger.md, and
  * docs/formats.md). Every object is created once and never changes. Addresses are only hints.
  */
-import { createHash } from "node:crypto";
 import { formatVersionError } from "../../storage/storage-errors.ts";
 import { checkListingSize, type Bucket } from "../../backup/buckets/bucket.ts";
 import { parsedFields } from "../../core/ascii-json.ts";
+import { crc32 } from "../../core/checksum.ts";
 import { isCount } from "../../core/count.ts";
 import { MEMBERS_MAX } from "../../core/limits.ts";
 import { isMemberId } from "../../core/raft/configuration-codec.ts";
@@ -31,7 +31,7 @@ export interface GenerationClaim {
 }
 
 /** One of a cluster's numbered heartbeats (docs/decisions/131-fence-a-cluster-through-its-heartbeats.md). */
-export interface Heartbeat {
+export interface HeartbeatRecord {
   readonly number: number;
   /** The leader's term, or "fence" in the record that ends the cluster. */
   readonly term: number | "fence";
@@ -107,7 +107,7 @@ export class Ledger {
   /** Returns an ID that replicas share only if they use the same claim in the same bucket. A directory may have several paths. */
   idOf({ nonce }: GenerationClaim): string {
     const location = this.url.startsWith("file:") ? "" : this.url;
-    return createHash("sha256").update(`${nonce} ${location}`).digest("hex").slice(0, 16);
+    return nonce.slice(0, 8) + crc32(encodeJson(location)).toString(16).padStart(8, "0");
   }
 
   /** Returns the generation of a cluster, searching backward from `newest`, or undefined if it has none. */
@@ -162,7 +162,7 @@ export class Ledger {
   }
 
   /** Reads the newest of the listed heartbeats. Returns undefined if there is none. */
-  async readHeartbeat(clusterId: string, [number]: readonly number[]): Promise<Heartbeat | undefined> {
+  async readHeartbeat(clusterId: string, [number]: readonly number[]): Promise<HeartbeatRecord | undefined> {
     if (number === undefined) return undefined;
     const { term, isLeased } = await this.#read(heartbeatName(clusterId, number));
     if (term !== "fence" && !isCount(term)) throw this.#corruptError(heartbeatName(clusterId, number));
@@ -172,7 +172,7 @@ export class Ledger {
   }
 
   /** Returns false if the number is taken. */
-  addHeartbeat(clusterId: string, { number, ...fields }: Heartbeat): Promise<boolean> {
+  addHeartbeat(clusterId: string, { number, ...fields }: HeartbeatRecord): Promise<boolean> {
     return this.#bucket.create(heartbeatName(clusterId, number), encodeJson({ version: FORMAT_VERSION, ...fields }));
   }
 
