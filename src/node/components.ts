@@ -59,6 +59,7 @@ export interface Components {
   readonly output: RaftOutput;
   readonly snapshots: RaftSnapshots;
   readonly fullDisk: FullDisk;
+  readonly spaceAlarms: SpaceAlarms;
   readonly status: StatusReporter;
   readonly monitor: Monitor;
   /** Unknown frames are ignored, because a newer member may send them. */
@@ -194,5 +195,18 @@ export function createComponents(context: NodeContext, host: ComponentHost): Com
   };
   const getPolledComponents = (applier: PolledComponent): readonly PolledComponent[] =>
     [...beforeApplying, applier, ...afterApplying].filter(isPolled);
-  return { calls, proposals, reads, output, snapshots, fullDisk, status, monitor, frameHandlers, parts, getPolledComponents };
+  return {
+    calls,
+    proposals,
+    reads,
+    output,
+    snapshots,
+    fullDisk,
+    spaceAlarms,
+    status,
+    monitor,
+    frameHandlers,
+    parts,
+    getPolledComponents,
+  };
 }

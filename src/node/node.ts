@@ -96,6 +96,7 @@ export class Node {
         this.#components.reads.failAll(divergedError);
       },
       isReceivingSnapshot: () => this.#components.snapshots.isReceiving,
+      hasFullDisk: (peer) => this.#components.spaceAlarms.hasFullDisk(peer),
     });
     const { state, stored } = parts.createState({
       post,

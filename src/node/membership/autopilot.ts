@@ -6,6 +6,7 @@
  *     discovery, so is one whose address stops accepting connections. It swaps roles with a caught-up learner.
  *   - If there is no such learner, gone voters are demoted when the rest then tolerate more failures:
  *     five voters become three, and three become a pair if that has a tiebreaker. A pair's winner goes on alone.
+ *   - A pair's voter whose disk is full counts as gone, because no write could commit without it.
  *   - A healthy pair whose tiebreaker is taken or missing gets a new one.
  *   - A learner that is unreachable for `removeAfterMs` is removed, so a voter must be demoted
  *     first. One that was leaving (departures.ts) is removed as soon as it is unreachable. With
@@ -84,8 +85,13 @@ export class Autopilot implements PolledComponent {
   #isGone(raft: Raft, id: MemberId): boolean {
     const { replaceAfterMs, discovered } = this.#context.options;
     if (id === raft.id) return false;
+    if (this.#blocksPair(raft, id)) return true;
     if (!raft.voters.incoming.includes(id) || (this.#unreachableMs.get(id) ?? 0) >= replaceAfterMs) return true;
     return discovered !== undefined && Number.isFinite(replaceAfterMs) && this.#liveness.isDown(id);
+  }
+
+  #blocksPair({ configuration }: Raft, id: MemberId): boolean {
+    return configuration.tiebreaker !== undefined && this.#liveness.hasFullDisk(id) && !this.#context.storage.full;
   }
 
   #isReachable(raft: Raft, id: MemberId): boolean {
@@ -147,9 +153,9 @@ export class Autopilot implements PolledComponent {
     const { incoming, learners } = raft.configuration;
     const demoted = unreachable.slice(0, incoming.length % 2 === 0 ? 1 : 2);
     const voters = incoming.filter((id) => !demoted.includes(id));
-    const hasWon = raft.voters.incoming.length < incoming.length;
+    const goesAlone = raft.voters.incoming.length < incoming.length || this.#blocksPair(raft, demoted[0]!);
     const isPair = voters.length === 2 && this.#ledger.canBreakTies;
-    if (!hasWon && !isPair && (voters.length < AUTOPILOT_VOTERS_MIN || voters.length % 2 === 0)) return false;
+    if (!goesAlone && !isPair && (voters.length < AUTOPILOT_VOTERS_MIN || voters.length % 2 === 0)) return false;
     const change = { voters, learners: [...learners, ...demoted] };
     return this.#propose(raft, change, demoted, "demoting unreachable voters", {
       voters: voters.length,

@@ -35,7 +35,9 @@ export class LostDisks {
     if (raft === undefined || raft.leader !== undefined) return undefined;
     const cutoff = environment.clock.now() - LOST_DISK_VALID_MS;
     const isLost = (id: MemberId): boolean => (this.#seenAt.get(id) ?? Number.NEGATIVE_INFINITY) >= cutoff;
-    if (tallyVotes(raft.configuration, (id) => (isLost(id) ? false : undefined)) !== "lost") return undefined;
+    // The survivor of a pair is a quorum once it has won the tiebreak.
+    if (raft.neededTiebreak((id) => !isLost(id)) !== undefined) return undefined;
+    if (tallyVotes(raft.voters, (id) => (isLost(id) ? false : undefined)) !== "lost") return undefined;
     const names = raft.configuration.members.flatMap(({ id, name }) => (isLost(id) ? [name] : []));
     return `the disks of ${names.toSorted().join(", ")} are lost, and the remaining members are not a quorum. Restore the disks, or start a new cluster from the most up-to-date remaining disk (\`d-engine recover\`) or from a backup`;
   }

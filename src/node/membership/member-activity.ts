@@ -20,5 +20,6 @@ export function hasCaughtUp(raft: Raft, id: MemberId): boolean {
 
 /** Returns whether a learner is fit for automatic promotion. One that was demoted for a hung disk lacks that very entry. */
 export function isPromotable(raft: Raft, id: MemberId, liveness: PeerLiveness): boolean {
-  return hasCaughtUp(raft, id) && raft.progressOf(id)!.matchIndex >= raft.configurationIndex && !liveness.isDown(id);
+  if (liveness.isDown(id) || liveness.hasFullDisk(id)) return false;
+  return hasCaughtUp(raft, id) && raft.progressOf(id)!.matchIndex >= raft.configurationIndex;
 }

@@ -54,6 +54,7 @@ export interface MembershipOptions {
   onDiverged(): void;
   /** Returns whether a snapshot is arriving from the leader. */
   isReceivingSnapshot(): boolean;
+  hasFullDisk(peer: MemberId): boolean;
 }
 
 /** One per node. */
@@ -67,7 +68,7 @@ export class Membership {
   readonly peerProblems: PeerProblems;
   readonly levels: FeatureLevels;
   readonly laggingLearners: LaggingLearners;
-  readonly liveness: PeerLiveness = new PeerLiveness();
+  readonly liveness: PeerLiveness;
   readonly ledger: LedgerLink;
   readonly frameHandlers: FrameHandlers;
   readonly #context: NodeContext;
@@ -107,7 +108,7 @@ export class Membership {
       onChecked: (isConsistent) => this.#onCorruptionChecked(isConsistent),
       isReceiving: () => options.isReceivingSnapshot(),
     });
-    const { liveness } = this;
+    const liveness = (this.liveness = new PeerLiveness((peer) => options.hasFullDisk(peer)));
     const ledger = (this.ledger = new LedgerLink(context, liveness));
     this.#probation = new Probation(context, liveness, ledger);
     this.#changes = new MemberChanges(context, {
@@ -122,7 +123,7 @@ export class Membership {
     this.laggingLearners = new LaggingLearners(context);
     this.addresses = new MemberAddresses(context);
     this.timeoutRecord = new TimeoutRecord(context, (identity) => this.#persist(identity));
-    const zones = new ZoneBalancer(context);
+    const zones = new ZoneBalancer(context, this.#probation);
     this.#stray = new StrayMember(context, (raft, id, peerAddress) => this.#changes.onMoved(raft, id, peerAddress));
     this.parts = [
       this.timeoutRecord,

@@ -7,9 +7,15 @@ import type { Raft } from "../../core/raft/raft.ts";
 
 /** One per node. */
 export class PeerLiveness {
+  /** Returns whether the peer has reported a full disk (space-alarms.ts). */
+  readonly hasFullDisk: (peer: MemberId) => boolean;
   /** Since when each connected peer has been responsive. */
   readonly #upSince = new Map<MemberId, number>();
   readonly #down = new Set<MemberId>();
+
+  constructor(hasFullDisk: (peer: MemberId) => boolean) {
+    this.hasFullDisk = hasFullDisk;
+  }
 
   onConnected(peer: MemberId, now: number): void {
     this.#upSince.set(peer, now);

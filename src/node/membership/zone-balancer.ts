@@ -10,16 +10,19 @@ import type { NodeContext } from "../context/node-context.ts";
 import { decodeZone, encodeZone } from "../frames/member-frames.ts";
 import { hasCaughtUp, isMemberActive } from "./member-activity.ts";
 import { isConfigurationSettled } from "./member-changes.ts";
+import type { Probation } from "./probation.ts";
 
 /** One per node. */
 export class ZoneBalancer implements PolledComponent {
   readonly #context: NodeContext;
+  readonly #probation: Probation;
   /** The zones that have been reported to this member. */
   readonly #zones = new Map<MemberId, string>();
   #dueAt = 0;
 
-  constructor(context: NodeContext) {
+  constructor(context: NodeContext, probation: Probation) {
     this.#context = context;
+    this.#probation = probation;
   }
 
   onZone(from: MemberId, frame: Uint8Array, raft: Raft): void {
@@ -42,10 +45,10 @@ export class ZoneBalancer implements PolledComponent {
     for (const id of this.#zones.keys()) if (raft.progressOf(id) === undefined) this.#zones.delete(id);
     if (raft.role !== "leader") {
       if (options.zone !== undefined) send(raft.leader!, "urgent", encodeZone(options.zone));
-    } else if (phase === "open" && raft.ready && isConfigurationSettled(raft)) this.#balance(raft);
+    } else if (phase === "open" && raft.ready && isConfigurationSettled(raft)) this.#balance(raft, now);
   }
 
-  #balance(raft: Raft): void {
+  #balance(raft: Raft, now: number): void {
     const { incoming, learners, members } = raft.configuration;
     // A cluster that has lost a voter is the autopilot's concern.
     if (!incoming.every((id) => isMemberActive(raft, id))) return;
@@ -55,7 +58,9 @@ export class ZoneBalancer implements PolledComponent {
       ids.filter((id) => zoneOf(id) !== undefined).sort((a, b) => votersWith(a) - votersWith(b));
     const demoted = leastCrowdedFirst(incoming.filter((id) => id !== raft.id)).at(-1);
     const [promoted] = leastCrowdedFirst(
-      members.filter(({ id, promotable }) => promotable && learners.includes(id) && hasCaughtUp(raft, id)).map(({ id }) => id),
+      members
+        .filter(({ id, promotable }) => promotable && learners.includes(id) && hasCaughtUp(raft, id))
+        .flatMap(({ id }) => (this.#probation.remainingMs(id, now) > 0 ? [] : [id])),
     );
     if (demoted === undefined || promoted === undefined || votersWith(demoted) - votersWith(promoted) < 2) return;
     const rejection = raft.proposeConfiguration({
