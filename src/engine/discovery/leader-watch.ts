@@ -5,7 +5,7 @@
  */
 import type { LogRecord } from "../../client/settings.ts";
 import type { Clock } from "../../host/clock.ts";
-import { FENCE_LOCK_WAIT_MS, FENCE_SURVIVOR_WAIT_MS, LEADER_SILENCE_MS } from "../limits.ts";
+import { FENCE_LOCK_WAIT_MS, FENCE_SURVIVOR_WAIT_MS, LEADER_SILENCE_MS, LEADER_WATCH_GAP_MS_MAX } from "../limits.ts";
 import type { HeartbeatRecord, Ledger } from "./ledger.ts";
 
 export type ClusterPhase =
@@ -32,7 +32,8 @@ export class LeaderWatch {
   evidenceAt: number = Number.NEGATIVE_INFINITY;
   readonly #options: LeaderWatchOptions;
   /** The newest heartbeat, or 0, and since when every look has found it. */
-  #seen: { readonly number: number; readonly since: number } | undefined;
+  #seen: { readonly number: number; since: number } | undefined;
+  #lookedAt = 0;
   #fence: { readonly seenAt: number; readonly waitMs: number } | undefined;
 
   constructor(options: LeaderWatchOptions) {
@@ -66,6 +67,9 @@ export class LeaderWatch {
     const newest = await this.#readNewest();
     if (this.#fence !== undefined) return "fenced";
     const { number = 0, isLeased = false } = newest ?? {};
+    // The bucket may have been out for the leader too, while this look stalled or the caller's own requests failed.
+    if (this.#seen !== undefined) this.#seen.since += Math.max(0, clock.now() - this.#lookedAt - LEADER_WATCH_GAP_MS_MAX);
+    this.#lookedAt = clock.now();
     if (this.#seen?.number !== number) {
       if (this.#seen !== undefined) this.onLeader();
       this.#seen = { number, since: clock.now() };

@@ -15,6 +15,7 @@ import {
   DISCOVERY_POLL_MS_MAX,
   DISCOVERY_POLL_MS_MIN,
   HEARTBEAT_RECORD_INTERVAL_MS,
+  LEDGER_ATTEMPTS_MAX,
   LEDGER_RETRY_MS,
 } from "../limits.ts";
 import { LeaderWatch } from "./leader-watch.ts";
@@ -43,6 +44,7 @@ export class LedgerAgent {
   #heartbeat: (HeartbeatRecord & { readonly startedAt: number }) | undefined;
   #watch: LeaderWatch | undefined;
   #lookAt = 0;
+  #claimAt = 0;
   #checkAt: number;
 
   /** Starts at once, because a restarted member may need the ledger to become ready. */
@@ -64,6 +66,11 @@ export class LedgerAgent {
     void this.#repeat("look for a leader", () => this.#lookForLeader());
   }
 
+  /** Postpones claims of the tiebreaker. */
+  postponeClaims(delayMs: number): void {
+    this.#claimAt = this.#clock.now() + delayMs;
+  }
+
   stop(): void {
     this.#isStopped = true;
     for (const wakeup of this.#wakeups) wakeup.notify();
@@ -80,17 +87,30 @@ export class LedgerAgent {
   async #repeat(action: string, step: () => number | Promise<void>): Promise<void> {
     const wakeup = new Wakeup(this.#clock);
     this.#wakeups.push(wakeup);
+    let unfinished = 0;
     while (!this.#isStopped) {
+      if (unfinished >= LEDGER_ATTEMPTS_MAX) {
+        this.#setProblem(action, `${this.#options.ledger.url} does not respond`);
+        await wakeup.wait(LEDGER_RETRY_MS);
+        continue;
+      }
       const outcome = step();
       if (typeof outcome === "number") {
         if (outcome === Number.POSITIVE_INFINITY) this.#setProblem(action, undefined);
         await wakeup.wait(outcome);
         continue;
       }
-      const attempt = outcome.then(
-        () => this.#setProblem(action, undefined),
-        (error: unknown) => this.#setProblem(action, messageOf(error)),
-      );
+      unfinished++;
+      const attempt = outcome
+        .finally(() => unfinished--)
+        .then(
+          () => this.#setProblem(action, undefined),
+          (error: unknown) => {
+            this.#setProblem(action, messageOf(error));
+            // A later attempt may have finished the work, and then only another step clears the problem.
+            wakeup.notify();
+          },
+        );
       await raceTimer(this.#clock, LEDGER_RETRY_MS, attempt);
       if (this.#problems.has(action)) await new Wakeup(this.#clock).wait(LEDGER_RETRY_MS);
       // The node needs a moment to react, and its next status says whether there is more to do.
@@ -101,6 +121,8 @@ export class LedgerAgent {
   #claimTiebreaker(): number | Promise<void> {
     const tiebreak = this.#status.ledgerRequests?.tiebreak;
     if (tiebreak === undefined) return Number.POSITIVE_INFINITY;
+    const delayMs = this.#claimAt - this.#clock.now();
+    if (delayMs > 0) return delayMs;
     return this.#options.ledger
       .claimTiebreaker(this.generation.clusterId, tiebreak)
       .then(() => this.#readWinner(tiebreak.tiebreaker));

@@ -19,6 +19,7 @@ import {
   DISCOVERY_FIRST_BASE_WAIT_MS,
   DISCOVERY_POLL_MS_MIN,
   DISCOVERY_PRUNE_INTERVAL_MS,
+  LEAVING_TIEBREAK_DELAY_TIMEOUTS,
 } from "../limits.ts";
 import { LedgerAgent } from "./ledger-agent.ts";
 import type { Generation, Ledger } from "./ledger.ts";
@@ -102,6 +103,8 @@ export class Replica implements Departure {
 
   async leave(timeoutMs: number): Promise<void> {
     this.#isLeaving = true;
+    // A replica may lose its network as it stops. As the winner, it would take the cluster with it.
+    this.#agent?.postponeClaims(LEAVING_TIEBREAK_DELAY_TIMEOUTS * this.#context.node.electionTimeoutMs);
     if (this.engine.clusterId === "") return;
     const { closeTimeoutMs } = this.#internals.context.settings;
     const deadline = this.#clock.now() + timeoutMs;
