@@ -110,6 +110,16 @@ const QUORUM: Scenarios = {
     }
   },
 
+  "newcomers in other zones do not take votes during their probation": async (seed) => {
+    const deployment = await deploy(0, { ...withBucket(seed, false), maxRequestGapMs: 600 });
+    const [old] = [1, 2].map(() => deployment.start({ zone: "a" }));
+    await expectRoles(deployment, 2, 0);
+    const bad = [await startReady(deployment, { zone: "b" }), await startReady(deployment, { zone: "c" })];
+    await deployment.scheduler.advance(8_000);
+    for (const replica of bad) deployment.crash(replica);
+    await expectWrite(deployment, old!, 3_000);
+  },
+
   "a replacement skips probation, but a crash loop does so only once": async (seed) => {
     const deployment = await deployVoters(2, withBucket(seed));
     const survivor = deployment.leader;
@@ -163,6 +173,21 @@ const QUORUM: Scenarios = {
     // Its requests get responses, but it cannot join.
     deployment.dropsJoinRequests = true;
     await expectHealthyCluster(deployment, deployment.start({ abandonCluster: deployment.clusters[0] }));
+  },
+
+  "abandonCluster has no effect at the end of a bucket outage": async (seed) => {
+    const deployment = await deploy(1, { ...withBucket(seed, false), maxRequestGapMs: 600 });
+    const added = deployment.start({ abandonCluster: deployment.clusters[0] });
+    split(deployment);
+    await deployment.scheduler.advance(5_000);
+    deployment.bucket.isDown = true;
+    await deployment.scheduler.advance(40_000);
+    // The leader gets through a little later than the other replica.
+    deployment.bucket.isDown = false;
+    deployment.bucket.cutOff.add(deployment.leader.process);
+    await deployment.scheduler.advance(3_000);
+    deployment.bucket.cutOff.clear();
+    await expectWaiting(deployment, [added], /is running with a quorum/);
   },
 
   "a leaderless survivor does not block abandonCluster": async (seed) => {
@@ -277,6 +302,40 @@ const PAIRS: Scenarios = {
     await deployment.settle();
   },
 
+  "a request that fails after its retry has succeeded leaves no lasting problem": async (seed) => {
+    const deployment = await deployVoters(2, { ...withBucket(seed, false), maxRequestGapMs: 600 });
+    const { bucket, scheduler, leader } = deployment;
+    Object.assign(bucket, { stall: () => "before", stallTimeoutMs: 10_000 });
+    deployment.crash(followerOf(deployment));
+    await scheduler.advance(500);
+    bucket.stall = undefined;
+    await scheduler.advance(30_000);
+    assert.doesNotMatch(await warningsOf(deployment, leader), /bucket is failing/);
+  },
+
+  "a bucket that never responds does not accumulate requests": async (seed) => {
+    const deployment = await deploy(1, { ...withBucket(seed, false), maxRequestGapMs: 5_000 });
+    const { bucket, scheduler } = deployment;
+    bucket.stall = () => "before";
+    await scheduler.advance(60_000);
+    assert.match(await warningsOf(deployment, deployment.leader), /bucket is failing/);
+    bucket.requests.length = 0;
+    await scheduler.advance(20_000);
+    assert.ok(!bucket.requests.includes("list"));
+  },
+
+  "a replica that returns without its disk is not told that a pair has lost its quorum": async (seed) => {
+    const deployment = await deployVoters(2, { ...withBucket(seed, false), maxRequestGapMs: 600 });
+    const [lost, survivor] = [deployment.leader, followerOf(deployment)];
+    deployment.bucket.cutOff.add(survivor.process);
+    deployment.crash(lost);
+    deployment.start({ name: lost.name });
+    await deployment.scheduler.advance(4_000);
+    deployment.bucket.cutOff.clear();
+    await deployment.settle();
+    assert.doesNotMatch(deployment.running.flatMap(({ logs }) => logs).join("\n"), /d-engine recover/, "harmful advice");
+  },
+
   "a pair waits for its winner, because only that disk has the last writes": async (seed) => {
     const deployment = await deployVoters(2, withBucket(seed));
     const [loser, winner] = deployment.running;
@@ -349,6 +408,33 @@ const PAIRS: Scenarios = {
     assert.ok(leader.wroteAt > follower.wroteAt + 5_000);
     deployment.network.heal();
     await deployment.settle();
+  },
+
+  "a pair goes on without a replica whose disk is full": async (seed) => {
+    for (const role of ["leader", "follower"]) {
+      const deployment = await deployVoters(2, { ...withBucket(seed, false), maxRequestGapMs: 300 });
+      const [full, healthy] =
+        role === "leader" ? [deployment.leader, followerOf(deployment)] : [followerOf(deployment), deployment.leader];
+      full.disk.fileSystem.limit(0);
+      for (let count = 0; count < 30; count++)
+        await call(deployment, healthy, () => healthy.engine!.put("large", "x".repeat(10_000)).catch(() => {}));
+      await deployment.scheduler.advance(10_000);
+      for (let count = 0; count < 10; count++) {
+        await deployment.scheduler.advance(1_000);
+        await expectWrite(deployment, healthy, 2_000);
+      }
+      full.disk.fileSystem.limit(undefined);
+      await expectRoles(deployment, 2, 0);
+    }
+  },
+
+  "a replica that loses its network as it stops leaves the tiebreaker to the other": async (seed) => {
+    const deployment = await deployVoters(2, { ...withBucket(seed, false), maxRequestGapMs: 600 });
+    const [leaving, survivor] = [deployment.leader, followerOf(deployment)];
+    split(deployment);
+    deployment.stop(leaving);
+    await deployment.until("it has stopped", () => !leaving.process.alive);
+    await expectWrite(deployment, survivor, 5_000);
   },
 
   "a pair goes on without a replica whose disk hangs": async (seed) => {

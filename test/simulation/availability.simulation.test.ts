@@ -109,7 +109,12 @@ testMutants("test/simulation/availability-scenarios.ts", [
     [AGENT, "isLeased: isLeased ?? newest?.isLeased ?? false", "isLeased: isLeased || newest?.isLeased === true"],
     ["node/membership/ledger-link.ts", " && (wantsLease || !isLeased)", ""],
   ],
-  ["a bucket outage counts as silence", "a bucket outage stops", /Expected values/, [WATCH, "this.#seen = undefined;", ""]],
+  [
+    "a bucket outage counts as silence",
+    "abandonCluster has no effect at the end",
+    /started although/,
+    [WATCH, "this.#lookedAt - LEADER_WATCH_GAP_MS_MAX", "this.#lookedAt - Infinity"],
+  ],
   [
     "the successor ignores the survivors' copies",
     "a survivor's copy",

@@ -24,6 +24,8 @@ export class SimBucket {
   readonly cutOff: Set<SimProcess> = new Set();
   /** Selects the requests that never get a response, and says whether they take effect. */
   stall: ((operation: string) => "before" | "after" | undefined) | undefined;
+  /** When a stalled request times out. By default it never does. */
+  stallTimeoutMs: number | undefined;
   /** Objects get their timestamps from the host that stores them, as on some shared file systems. */
   usesHostClocks = false;
   /** How far the bucket's own clock is ahead. */
@@ -44,6 +46,10 @@ export class SimBucket {
       const { scheduler } = process.machine;
       const stall = this.stall?.(operation);
       return new Promise((resolve, reject) => {
+        if (stall !== undefined && this.stallTimeoutMs !== undefined) {
+          const error = new EngineError("UNAVAILABLE", `${operation} timed out`, { reason: "noEndpoint" });
+          scheduler.after(this.stallTimeoutMs, () => process.deliver(() => reject(error), "timer"));
+        }
         if (stall === "before") return;
         scheduler.after(this.#random.between(1, this.maxLatencyMs), () => {
           const isLate = operation === "create" && this.lateRate > 0 && this.#random.chance(this.lateRate);
