@@ -508,7 +508,8 @@ export const SCENARIOS: Readonly<Record<string, (seed: number) => Promise<void>>
     await expectRoles(deployment, 5, 0);
     for (const zone of ["b", "b", "c", "c"]) deployment.start({ zone });
     await deployment.settle();
-    await deployment.scheduler.advance(10_000);
+    // The swaps begin after the probation.
+    await deployment.scheduler.advance(15_000);
     const voters = await expectRoles(deployment, 5, 4);
     assert.equal(crowded.filter(({ name }) => voters.includes(name)).length, 2, "the voters are not spread over the zones");
     for (const replica of crowded) deployment.crash(replica);
