@@ -165,7 +165,7 @@ export class OutboundConnection {
   /** Ends a backoff, and aborts a dial to an address that the peer has left. */
   #dialNow(): void {
     if (this.#purpose === "snapshot") return;
-    const { own, called, guessed } = this.#targets();
+    const { own, called, guessed, isSourceKnown } = this.#targets();
     const likelyTargets = called.length > 0 ? called.slice(0, 1) : [...own, ...guessed];
     const isElsewhere = !likelyTargets.some((target) => isSameTarget(target, this.#target));
     if (this.#state === "dialing" && isElsewhere) {
@@ -173,7 +173,7 @@ export class OutboundConnection {
       this.#connection?.close("the peer moved to another address");
     }
     if (this.#state !== "waiting") return;
-    if (called.length > 0) this.#attempts = 0;
+    if (called.length > 0 || isSourceKnown) this.#attempts = 0;
     this.#timer?.cancel();
     this.#dial();
   }
@@ -214,7 +214,7 @@ export class OutboundConnection {
    * address and DNS still has the old one. `guessed` is for a peer that still advertises its old IP address,
    * or that has moved together with all the others.
    */
-  #targets(): Readonly<Record<"own" | "called" | "guessed", readonly DialTarget[]>> {
+  #targets(): Readonly<Record<"own" | "called" | "guessed", readonly DialTarget[]>> & { readonly isSourceKnown: boolean } {
     const { resolver, hints } = this.#context;
     const own = toDialTargets(resolver, this.#endpoints);
     const { ip: sourceIp, endpoints = [] } = this.#context.lastInboundDial(this.#peer) ?? {};
@@ -228,7 +228,8 @@ export class OutboundConnection {
       isSourceKnown || "path" in endpoint || isIP(endpoint.host) === 0 ? [] : [{ ip: sourceIp, ...endpoint }],
     );
     const isNew = (target: DialTarget): boolean => !own.some((other) => isSameTarget(other, target));
-    return { own, called: called.filter(isNew), guessed: [...guessed, ...toDialTargets(resolver, hints).filter(isNew)] };
+    const hinted = toDialTargets(resolver, hints).filter(isNew);
+    return { own, called: called.filter(isNew), guessed: [...guessed, ...hinted], isSourceKnown };
   }
 
   #dial(): void {
@@ -323,6 +324,8 @@ export class OutboundConnection {
     this.#isGuessedTarget = false;
     this.#state = "up";
     this.#connectedTarget = this.#target;
+    // The next dial tries this target again. Many hints are dead, and each may take a handshake timeout.
+    this.#attempts -= 1;
     const handshakeMs = this.#context.clock.now() - this.#helloSentAt;
     this.#roundTripsMs = [handshakeMs, handshakeMs];
     this.#bootId = hello.bootId;

@@ -416,6 +416,22 @@ test(
   },
 );
 
+test("a broken connection is redialed at the address that worked, before any hint", TEST_TIMEOUT, async (t) => {
+  const [b, hinted] = [await open(t, 2), await open(t, 3)];
+  let hintDials = 0;
+  hinted.admit = () => void hintDials++;
+  let dials = 0;
+  b.admit = () => void dials++;
+  const { relay, address } = await openRelay(t, b);
+  const a = await open(t, 1, { hints: [hinted.address.address] });
+  a.transport.setPeers([{ id: b.id, address }]);
+  await eventually(() => a.transport.traffic!().some(({ isUp }) => isUp));
+  relay.cut();
+  relay.heal();
+  await eventually(() => dials === 2);
+  assert.equal(hintDials, 0);
+});
+
 test(
   "a rejection by the dialing side is reported with its reason, and a dial from the other side ends the backoff",
   TEST_TIMEOUT,

@@ -485,6 +485,7 @@ export class SimEndpoint implements Transport {
       return;
     }
     connection.state = "up";
+    connection.attempts = Math.max(0, connection.attempts - 1);
     connection.remote = remote;
     connection.bootId = remoteHello.bootId;
     connection.redialMs = SIM_REDIAL_MS_MIN;
