@@ -61,7 +61,9 @@ function* checkMembers({ leader, members }: Diagnostics): Findings {
     };
   for (const { id, name, role, peerAddress, error, errorKind } of members) {
     if (errorKind === undefined) continue;
-    const removal = hasQuorum ? ` If it is gone for good, run \`d-engine member remove ${name || id}\`.` : "";
+    const removal = hasQuorum
+      ? ` If it is gone for good, run \`d-engine member remove ${name || id}\`, unless discovery removes it for you.`
+      : "";
     const advice = `Check that it is running and that ${peerAddress} is reachable from the other members.${removal}`;
     const severity = severityOf(!hasQuorum && role !== "learner");
     yield { check: "member", severity, member: name || id, message: `could not be examined: ${error}`, advice };
@@ -79,7 +81,7 @@ const WARNING_CHECKS = [
   [
     "recovery",
     "replaced the vanished cluster",
-    "Check whether the application depended on those writes. Old disks keep their files in abandoned-ID/.",
+    "Check whether the application depended on those writes. Old disks keep their files in abandoned-MEMBER/.",
   ],
 ] as const;
 
@@ -87,6 +89,9 @@ function* checkWarnings(reporters: readonly Reporter[]): Findings {
   const warnings = reporters.flatMap(({ report }) => report.warnings);
   for (const [check, prefix, advice] of WARNING_CHECKS) {
     const message = warnings.find((warning) => warning.startsWith(prefix));
+    // A second voter is on its way, or the bucket's own finding has the remedy.
+    if (check === "redundancy" && warnings.some((warning) => / is on probation,|^the discovery bucket is failing/.test(warning)))
+      continue;
     if (message !== undefined) yield { check, severity: "warning", message, advice };
   }
 }

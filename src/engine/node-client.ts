@@ -14,16 +14,18 @@ import { onAbort } from "../host/cancellation.ts";
 
 /** See the Engine and RaftNode interfaces for method documentation. */
 export abstract class NodeClient {
-  readonly name: string;
   readonly #port: NodePort;
   readonly #context: ClientContext;
   readonly #status: StatusTracker;
 
   constructor(port: NodePort, context: ClientContext, status: StatusTracker) {
     this.#context = context;
-    this.name = status.node.name;
     this.#port = port;
     this.#status = status;
+  }
+
+  get name(): string {
+    return this.#status.node.name;
   }
 
   get memberId(): MemberId {

@@ -27,18 +27,27 @@ export function collectWarnings(
   return warnings;
 }
 
+export const NEEDS_DISCOVERY =
+  'this member cannot serve as the leader, because its cluster uses ifQuorumLost: "recover". Restart it with the cluster\'s `discovery` option';
+
 function* describeRedundancy(redundancy: Redundancy, members: MembersState["members"]): Iterable<string> {
   const { copies, failuresTolerated, isDiscovered, probation, ledgerProblem, needsClusterLease, recovery } = redundancy;
   const voters = members.filter(({ role }) => role === "voter");
   if (copies === 1 && (members.length > 1 || isDiscovered)) {
     const reason = voters.length === 1 ? `${voters[0]!.name} is the only voter` : "the other voter has lost the tiebreak";
     yield `no failure is tolerated: writes are on one disk only, because ${reason}`;
-  } else if (voters.length === 2 && failuresTolerated === 0)
-    yield "no failure is tolerated: a quorum needs both voters; three voters, or two with a discovery bucket, tolerate one failure";
+  } else if (voters.length === 2 && failuresTolerated === 0) {
+    const remedy =
+      ledgerProblem === undefined
+        ? "; three voters, or two with a discovery bucket, tolerate one failure"
+        : " until the discovery bucket works again";
+    yield `no failure is tolerated: a quorum needs both voters${remedy}`;
+  }
   for (const { name, remainingMs } of probation)
     yield `learner ${name} is on probation, and must stay up for another ${Math.ceil(remainingMs / 1_000)} s before it enlarges the quorum`;
   if (ledgerProblem !== undefined)
     yield `the discovery bucket is failing${needsClusterLease ? ", and the cluster stops without it" : ""}: ${ledgerProblem}`;
+  if (needsClusterLease && !isDiscovered) yield NEEDS_DISCOVERY;
   if (recovery !== undefined && recovery.ageMs < RECOVERY_WARNING_MS) yield describeRecovery(recovery);
 }
 

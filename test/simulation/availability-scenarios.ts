@@ -154,6 +154,7 @@ const QUORUM: Scenarios = {
     const renamed = replicas.find(({ engine, raft }) =>
       raft()!.configuration.members.some(({ id, name }) => id === engine!.memberId && name !== "app"),
     )!;
+    assert.match(renamed.engine!.name, /^app-/);
     deployment.crash(renamed);
     await startReady(deployment, { memberName: "app", disk: renamed.disk, name: renamed.name });
     await expectRoles(deployment, 3, 0);

@@ -140,7 +140,7 @@ class ClusterDiscovery {
       if (newest.sealedIndex !== undefined) return this.#succeedOrRepair(ledger, newest, identity);
       if (!isVacant && phase !== "fenced") return this.#open(newest, identity);
       if (identity.phase === "active") await remote(this.#offerCopy(ledger));
-      return this.#directory.archive(identity);
+      return this.#archive(identity);
     }
     if (isPrepared(identity)) {
       if (!isVacant || identity.generation !== number + 1) return this.#directory.discard(identity);
@@ -151,7 +151,8 @@ class ClusterDiscovery {
     }
     const older = await remote(ledger.find(identity.clusterId, number));
     if (older === undefined) return this.#adopt(ledger, newest, identity, phase);
-    return (await remote(ledger.has(older, "seal"))) ? this.#directory.discard(identity) : this.#directory.archive(identity);
+    if (await remote(ledger.has(older, "seal"))) return this.#directory.discard(identity);
+    return this.#archive(identity);
   }
 
   /** Returns the cluster that the ledger must have, unless an operator has since put another one in the directory. */
@@ -182,7 +183,7 @@ class ClusterDiscovery {
       return this.#claim(ledger, 1, { clusterId, revision: 0 });
     }
     if (identity === undefined) return this.#directory.saveLedgerCluster(identity, newest.clusterId);
-    return identity.phase === "active" ? this.#directory.archive(identity) : this.#directory.discard(identity);
+    return identity.phase === "active" ? this.#archive(identity) : this.#directory.discard(identity);
   }
 
   /** Returns whether the member was removed, or is an earlier process's attempt to join, perhaps from another address. */
@@ -276,7 +277,7 @@ class ClusterDiscovery {
       await this.#directory.discard(identity);
       return this.#prepare(ledger, sealed, state);
     }
-    if (backup === undefined && clusterId === discovery.abandonCluster) return this.#directory.archive(identity);
+    if (backup === undefined && clusterId === discovery.abandonCluster) return this.#archive(identity);
     if (backup === undefined) throw new Wait(`cluster ${clusterId} was sealed, but this replica has no backup settings`);
     if (clock.now() < this.#repairedAt + DISCOVERY_REPAIR_INTERVAL_MS)
       throw new Wait(`${backup.bucket.url} cannot be restored even after a repair; check what deletes or changes its objects`);
@@ -467,6 +468,11 @@ class ClusterDiscovery {
 
   #isLogDue(key: string): boolean {
     return key !== this.#logged.reason || this.#host.clock.now() >= this.#logged.at + DISCOVERY_LOG_INTERVAL_MS;
+  }
+
+  async #archive(identity: Identity): Promise<void> {
+    const fields = { cluster: identity.clusterId, directory: await this.#directory.archive(identity) };
+    this.#host.log({ level: "warn", message: "kept the files of a member of an abandoned cluster", fields });
   }
 
   #logWait(reason: string, key = reason): void {

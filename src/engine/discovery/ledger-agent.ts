@@ -58,7 +58,7 @@ export class LedgerAgent {
     this.#reportState();
     void this.#repeat("claim the tiebreaker", () => this.#claimTiebreaker());
     void this.#repeat("record a heartbeat", () => this.#recordHeartbeat());
-    void this.#repeat("check the ledger", () => this.#check());
+    void this.#repeat("check the discovery bucket", () => this.#check());
   }
 
   /** Starts watching for the loss of the quorum. Until the replica is ready, discovery does that. */

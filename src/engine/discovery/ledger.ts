@@ -107,7 +107,7 @@ export class Ledger {
   /** Returns an ID that replicas share only if they use the same claim in the same bucket. A directory may have several paths. */
   idOf({ nonce }: GenerationClaim): string {
     const location = this.url.startsWith("file:") ? "" : this.url;
-    return nonce.slice(0, 8) + crc32(encodeJson(location)).toString(16).padStart(8, "0");
+    return nonce.slice(0, 8) + crc32(encodeJson({ location })).toString(16).padStart(8, "0");
   }
 
   /** Returns the generation of a cluster, searching backward from `newest`, or undefined if it has none. */

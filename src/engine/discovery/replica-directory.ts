@@ -124,11 +124,15 @@ export class ReplicaDirectory {
     });
   }
 
-  /** Removes a member of an abandoned cluster. Its files are kept for good, because they may have writes that the backup lacks. */
-  archive(identity: Identity): Promise<void> {
+  /**
+   * Removes a member of an abandoned cluster, and returns where its files are. They are kept for good, because they may
+   * have writes that the backup lacks.
+   */
+  async archive(identity: Identity): Promise<string> {
     const { fileSystem, path: directory } = this.#disk;
     const archive = `${directory}/abandoned-${identity.memberId}`;
-    return this.#replace(identity, (placeholder) => archiveMember(fileSystem, { directory, archive, identity: placeholder }));
+    await this.#replace(identity, (placeholder) => archiveMember(fileSystem, { directory, archive, identity: placeholder }));
+    return archive;
   }
 
   /** Turns an empty directory into the only member of a cluster that has yet to claim `generation`. */

@@ -36,6 +36,8 @@ test("invalid discovery options are rejected by name, without showing a password
     [{ peer: { listen: "127.0.0.1:0" } }, /fixed port/],
     [{ peer: { ...replica.peer, zone: "" } }, /peer\.zone/],
     [{ abandonCluster: "yes" }, /abandonCluster/],
+    [{ ifQuorumLost: true }, /ifQuorumLost.*"wait" or "recover"/],
+    [{ ifQuorumLost: "recover" }, /ifQuorumLost.*requires `discovery` and `backup`/],
   ] as const)
     assert.throws(() => resolveOptions({ ...replica, ...options } as EngineOptions), { code: "INVALID_ARGUMENT", message });
 });

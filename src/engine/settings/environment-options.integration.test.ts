@@ -82,7 +82,12 @@ test("Engine.open and serve derive the same options from every variable", async 
     D_ENGINE_IF_WIPED: _wiped,
     ...unlisted
   } = common;
-  const discovery = { D_ENGINE_DISCOVERY: "s3://bucket/app", D_ENGINE_ABANDON_CLUSTER: "0123456789abcdef", D_ENGINE_ZONE: "a" };
+  const discovery = {
+    D_ENGINE_DISCOVERY: "s3://bucket/app",
+    D_ENGINE_ABANDON_CLUSTER: "0123456789abcdef",
+    D_ENGINE_ZONE: "a",
+    D_ENGINE_IF_QUORUM_LOST: "recover",
+  };
   environments.push({ ...unlisted, ...discovery, D_ENGINE_JOIN_KEY: KEY });
   for (const env of environments) {
     const served = buildNodeConfig(loadConfig(serve.parseLine([]).line, env).config).engine;

@@ -44,8 +44,8 @@ import {
 import { JOIN_REQUEST_TTL_MS } from "../limits.ts";
 import { isConfigurationSettled } from "./member-changes.ts";
 
-const NO_LEADER =
-  "no leader: a majority of voters must be up with their disks intact. If the disks are lost, use `d-engine recover`";
+const NO_LEADER = "no leader: a majority of voters must be up with their disks intact";
+const RECOVER_ADVICE = ". If the disks are lost, use `d-engine recover`";
 
 interface PendingJoin extends JoinRequest {
   readonly deadline: number;
@@ -123,9 +123,9 @@ export class JoinRequests implements PolledComponent {
     if (raft.role !== "leader") {
       for (const { id, name } of members) if (name === record.name) this.#lostDisks.record(id);
       const leader = members.find(({ id }) => id === raft.leader);
-      return leader === undefined
-        ? { kind: "wait", reason: this.#lostDisks.advice ?? NO_LEADER }
-        : { kind: "redirect", address: leader.peerAddress };
+      if (leader !== undefined) return { kind: "redirect", address: leader.peerAddress };
+      // Discovery gives its own advice, once it has ruled out a leader elsewhere.
+      return { kind: "wait", reason: request.isDiscovered ? NO_LEADER : (this.#lostDisks.advice ?? NO_LEADER + RECOVER_ADVICE) };
     }
     if (this.#isNamesakeActive(raft, record)) return { kind: "wait", reason: `member ${record.name} is still responding` };
     if (!listsReplacedDisks(raft.configuration, request))

@@ -21,6 +21,7 @@ import {
   FRAME_REPAIRED,
   FRAME_ZONE,
 } from "../frames/member-frames.ts";
+import { NEEDS_DISCOVERY } from "../../protocol/status-warnings.ts";
 import { Admission } from "./admission.ts";
 import { MemberAddresses } from "./client-addresses.ts";
 import type { Corruption } from "./corrupt-member.ts";
@@ -208,6 +209,7 @@ export class Membership {
   onRaftStarted(raft: Raft): void {
     assert(this.#identity.phase === "active", "only an active member runs Raft");
     this.#admission.limitLeaderLease();
+    this.#warnIfDiscoveryNeeded(raft);
     if (this.#identity.isDiverged === true) this.#context.state.setTrusted?.(false, divergedError);
     announcePeerAddress(this.#context, raft.configuration, this.#changes, (identity) => this.#save(identity));
   }
@@ -216,7 +218,17 @@ export class Membership {
   onConfiguration(): void {
     this.#admission.setPeers();
     this.peerProblems.refresh();
-    if (this.#context.raft !== undefined) this.liveness.prune(this.#context.raft);
+    const { raft } = this.#context;
+    if (raft === undefined) return;
+    this.liveness.prune(raft);
+    this.#warnIfDiscoveryNeeded(raft);
+  }
+
+  /** Only discovery renews the cluster lease. */
+  #warnIfDiscoveryNeeded({ configuration }: Raft): void {
+    const { options, log } = this.#context;
+    if (configuration.needsClusterLease === true && options.discovered === undefined)
+      log("error", NEEDS_DISCOVERY, { name: this.#identity.name });
   }
 
   /** Called when a snapshot has replaced the state, which also repairs diverged data. */

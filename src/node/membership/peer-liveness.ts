@@ -40,6 +40,10 @@ export class PeerLiveness {
     return this.#down.has(peer);
   }
 
+  isConnected(peer: MemberId): boolean {
+    return this.#upSince.has(peer);
+  }
+
   /** Returns for how long the peer has been connected and responsive. */
   uptimeMs(peer: MemberId, now: number): number {
     return now - (this.#upSince.get(peer) ?? now);

@@ -23,7 +23,7 @@ export function describeRedundancy(
     failuresTolerated: raft.openTiebreaker !== undefined && ledger.canBreakTies ? 1 : Math.max(0, voters - 1) >> 1,
     isDiscovered: options.discovered !== undefined,
     probation: members
-      .filter(({ id, promotable }) => promotable && learners.includes(id) && !liveness.isDown(id))
+      .filter(({ id, promotable }) => promotable && learners.includes(id) && (id === raft.id || liveness.isConnected(id)))
       .map(({ id, name }) => ({ name, remainingMs: Math.ceil(probation.remainingMs(id, clock.now())) }))
       .filter(({ remainingMs }) => remainingMs > 0),
     ledgerProblem: ledger.state?.problem,
