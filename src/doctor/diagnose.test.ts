@@ -32,6 +32,20 @@ test("a lost member is a warning, and critical once the quorum is lost", async (
     assert.doesNotMatch(advice, /member remove/, "a removal needs a quorum");
 });
 
+test("the advice on redundancy does not ask for replicas that are already there", async (context) => {
+  const { leader } = await start(context, { nodes: 1 });
+  const diagnostics = await leader.maintenance.diagnostics();
+  const adviceFor = (...others: readonly string[]): string => {
+    const warnings = ["no failure is tolerated: writes are on one disk only", ...others];
+    const members = diagnostics.members.map((member) => ({ ...member, report: { ...member.report!, warnings } }));
+    return diagnose({ ...diagnostics, members }).find(({ check }) => check === "redundancy")!.advice;
+  };
+  assert.match(adviceFor(), /Run at least two replicas/);
+  assert.match(adviceFor("learner b is on probation, and must stay up for another 4 s"), /^Wait/);
+  assert.match(adviceFor("the discovery bucket is failing: timed out"), /bucket/);
+  assert.doesNotMatch(adviceFor("the discovery bucket is failing: timed out"), /replicas/);
+});
+
 test("a nearly full quota is a warning, and critical once it rejects writes", async (context) => {
   const { leader } = await start(context, { nodes: 1, engine: { limits: { maxDataBytes: 2_000_000 } } });
   await leader.put("a", new Uint8Array(1_000_000));

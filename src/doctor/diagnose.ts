@@ -70,14 +70,12 @@ function* checkMembers({ leader, members }: Diagnostics): Findings {
   }
 }
 
+const BUCKET_FAILING = "the discovery bucket is failing";
+
 /** The findings that members report as status warnings (protocol/status-warnings.ts), by how those begin. */
 const WARNING_CHECKS = [
   ["redundancy", "no failure is tolerated", "Run at least two replicas with a discovery bucket, or three without one."],
-  [
-    "discovery",
-    "the discovery bucket is failing",
-    "Check that every replica can read and write the bucket with its credentials.",
-  ],
+  ["discovery", BUCKET_FAILING, "Check that every replica can read and write the bucket with its credentials."],
   [
     "recovery",
     "replaced the vanished cluster",
@@ -89,11 +87,18 @@ function* checkWarnings(reporters: readonly Reporter[]): Findings {
   const warnings = reporters.flatMap(({ report }) => report.warnings);
   for (const [check, prefix, advice] of WARNING_CHECKS) {
     const message = warnings.find((warning) => warning.startsWith(prefix));
-    // A second voter is on its way, or the bucket's own finding has the remedy.
-    if (check === "redundancy" && warnings.some((warning) => / is on probation,|^the discovery bucket is failing/.test(warning)))
-      continue;
-    if (message !== undefined) yield { check, severity: "warning", message, advice };
+    if (message === undefined) continue;
+    const specific = check === "redundancy" ? adviseOnRedundancy(warnings) : undefined;
+    yield { check, severity: "warning", message, advice: specific ?? advice };
   }
+}
+
+/** Returns the advice for a deployment that already has enough replicas. */
+function adviseOnRedundancy(warnings: readonly string[]): string | undefined {
+  if (warnings.some((warning) => warning.startsWith(BUCKET_FAILING))) return "Restore access to the discovery bucket.";
+  return warnings.some((warning) => warning.includes(" is on probation,"))
+    ? "Wait a few seconds. A new replica votes once it has finished its probation."
+    : undefined;
 }
 
 function* checkCorruption({ alarms }: MemberReport): Findings {
