@@ -263,6 +263,9 @@ export const VACANCY_MS = 600_000;
 export const TIEBREAK_LEADERLESS_TIMEOUTS = 3;
 /** A pair's leader goes on alone after this many election timeouts in which its peer has persisted nothing. */
 export const TIEBREAK_STALL_TIMEOUTS = 5;
+/** From its second such stall on, the peer waits this long for its vote, and up to the maximum after further ones. */
+export const STALLED_VOTER_BACKOFF_MS_MIN = 60_000;
+export const STALLED_VOTER_BACKOFF_MS_MAX = 240_000;
 /**
  * How long a peer's rejection for an unsupported feature level stays valid. Must exceed the
  * transport's 5 s backoff after a rejection.

@@ -1,6 +1,7 @@
 /** Crashes, bad rollouts and pairs, none of which may need an operator. Each scenario rejects if a guarantee is violated. */
 import assert from "node:assert/strict";
 import { MEMBERS_MAX } from "../../src/core/limits.ts";
+import { STALLED_VOTER_BACKOFF_MS_MAX } from "../../src/node/limits.ts";
 import { DISK_DIRECTORY } from "../../src/testing/simulated/sim-disk.ts";
 import type { DeploymentOptions, SimDeployment, SimReplica } from "./discovery-deployment.ts";
 import { deploy as deployAnywhere, expectRoles, expectWaiting, withBucket } from "./discovery-scenarios.ts";
@@ -454,6 +455,25 @@ const PAIRS: Scenarios = {
       await deployment.settle();
       await expectRoles(deployment, 2, 0);
     }
+  },
+
+  "a replica whose disk stays slow gets its vote back ever more rarely": async (seed) => {
+    const deployment = await deployVoters(2, withBucket(seed));
+    const [healthy, slow] = [deployment.leader, followerOf(deployment)];
+    const { speed } = slow.disk;
+    slow.disk.speed = { ...speed, syncMs: 7_000 };
+    let stalledSeconds = 0;
+    for (let second = 0; second < 240; second++) {
+      await deployment.scheduler.advance(1_000);
+      if (healthy.wroteAt < deployment.scheduler.now - 1_000) stalledSeconds++;
+    }
+    assert.ok(stalledSeconds <= 22, `writes stalled for ${stalledSeconds} of 240 seconds`);
+    slow.disk.speed = speed;
+    await deployment.until(
+      "it votes again",
+      () => healthy.raft()!.configuration.incoming.length === 2,
+      STALLED_VOTER_BACKOFF_MS_MAX,
+    );
   },
 };
 

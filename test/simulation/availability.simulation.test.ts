@@ -17,6 +17,12 @@ testMutants("test/simulation/availability-scenarios.ts", [
     /no progress/,
     [AUTOPILOT, "Number.isFinite(replaceAfterMs) && this.#liveness.isDown(id)", "false"],
   ],
+  [
+    "a slow disk votes again at once",
+    "a replica whose disk stays slow",
+    /writes stalled/,
+    ["node/membership/member-activity.ts", " || liveness.isBackingOff(id, now)", ""],
+  ],
   ["newcomers vote at once", "newcomers of a bad version", /no progress/, [PROBATION, "newcomers === 0 ||", "true ||"]],
   ["a replacement waits for its probation", "a replacement skips", /wrong replicas/, [PROBATION, " || fillsVacancy", ""]],
   [

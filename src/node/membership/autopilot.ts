@@ -137,7 +137,7 @@ export class Autopilot implements PolledComponent {
     const now = this.#context.environment.clock.now();
     const [replacement] = members
       .flatMap(({ id, promotable }) =>
-        promotable && learners.includes(id) && isPromotable(raft, id, this.#liveness) ? [id] : [],
+        promotable && learners.includes(id) && isPromotable(raft, id, this.#liveness, now) ? [id] : [],
       )
       .sort((a, b) => this.#liveness.uptimeMs(b, now) - this.#liveness.uptimeMs(a, now));
     if (replacement === undefined) return false;
@@ -157,9 +157,10 @@ export class Autopilot implements PolledComponent {
     const isPair = voters.length === 2 && this.#ledger.canBreakTies;
     if (!goesAlone && !isPair && (voters.length < AUTOPILOT_VOTERS_MIN || voters.length % 2 === 0)) return false;
     const change = { voters, learners: [...learners, ...demoted] };
-    return this.#propose(raft, change, demoted, "demoting unreachable voters", {
-      voters: voters.length,
-    });
+    const stalled = demoted.filter((id) => this.#isReachable(raft, id) && !this.#liveness.hasFullDisk(id));
+    if (!this.#propose(raft, change, demoted, "demoting unreachable voters", { voters: voters.length })) return false;
+    for (const id of stalled) this.#liveness.onStalled(id, this.#context.environment.clock.now());
+    return true;
   }
 
   #removeLearner(raft: Raft, unreachable: MemberId): void {

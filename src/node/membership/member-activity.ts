@@ -19,7 +19,7 @@ export function hasCaughtUp(raft: Raft, id: MemberId): boolean {
 }
 
 /** Returns whether a learner is fit for automatic promotion. One that was demoted for a hung disk lacks that very entry. */
-export function isPromotable(raft: Raft, id: MemberId, liveness: PeerLiveness): boolean {
-  if (liveness.isDown(id) || liveness.hasFullDisk(id)) return false;
+export function isPromotable(raft: Raft, id: MemberId, liveness: PeerLiveness, now: number): boolean {
+  if (liveness.isDown(id) || liveness.hasFullDisk(id) || liveness.isBackingOff(id, now)) return false;
   return hasCaughtUp(raft, id) && raft.progressOf(id)!.matchIndex >= raft.configurationIndex;
 }

@@ -147,7 +147,7 @@ export class MemberChanges implements PolledComponent, PendingCalls {
     if (learners.length === 0 || !raft.ready || !isConfigurationSettled(raft)) return;
     const candidates: MemberId[] = [];
     for (const { id: by, name, promotable, isAdded } of members) {
-      if (!learners.includes(by) || !isPromotable(raft, by, this.#liveness)) continue;
+      if (!learners.includes(by) || !isPromotable(raft, by, this.#liveness, now)) continue;
       const replaced = members.find((member) => member.name === name && member.id !== by);
       if (replaced === undefined) {
         if (promotable && isAdded === true) return void proposeChange(raft, { what: "promote", id: by }, this.#livenessCheck);

@@ -4,6 +4,8 @@
  */
 import type { MemberId } from "../../core/raft/configuration.ts";
 import type { Raft } from "../../core/raft/raft.ts";
+import { nextBackoff } from "../../host/backoff.ts";
+import { STALLED_VOTER_BACKOFF_MS_MAX, STALLED_VOTER_BACKOFF_MS_MIN } from "../limits.ts";
 
 /** One per node. */
 export class PeerLiveness {
@@ -12,6 +14,8 @@ export class PeerLiveness {
   /** Since when each connected peer has been responsive. */
   readonly #upSince = new Map<MemberId, number>();
   readonly #down = new Set<MemberId>();
+  /** When each peer last lost its vote for stalling commits, and how long it must wait for it. */
+  readonly #stalls = new Map<MemberId, { readonly at: number; readonly backoffMs: number }>();
 
   constructor(hasFullDisk: (peer: MemberId) => boolean) {
     this.hasFullDisk = hasFullDisk;
@@ -35,6 +39,19 @@ export class PeerLiveness {
     if (this.#upSince.has(peer)) this.#upSince.set(peer, now);
   }
 
+  /** Records that a peer responds, but has lost its vote because it persists too slowly. Each return would stall writes again. */
+  onStalled(peer: MemberId, now: number): void {
+    const last = this.#stalls.get(peer);
+    const isRepeated = last !== undefined && now < last.at + 2 * STALLED_VOTER_BACKOFF_MS_MAX;
+    const backoffMs = isRepeated ? nextBackoff(last.backoffMs, STALLED_VOTER_BACKOFF_MS_MIN, STALLED_VOTER_BACKOFF_MS_MAX, 4) : 0;
+    this.#stalls.set(peer, { at: now, backoffMs });
+  }
+
+  isBackingOff(peer: MemberId, now: number): boolean {
+    const stall = this.#stalls.get(peer);
+    return stall !== undefined && now < stall.at + stall.backoffMs;
+  }
+
   /** Returns whether the peer's address has stopped accepting connections, which suggests that its process has exited. */
   isDown(peer: MemberId): boolean {
     return this.#down.has(peer);
@@ -51,6 +68,7 @@ export class PeerLiveness {
 
   /** Forgets former members. */
   prune({ configuration: { members } }: Raft): void {
-    for (const peer of this.#down) if (members.every(({ id }) => id !== peer)) this.#down.delete(peer);
+    for (const peers of [this.#down, this.#stalls])
+      for (const peer of peers.keys()) if (members.every(({ id }) => id !== peer)) peers.delete(peer);
   }
 }
