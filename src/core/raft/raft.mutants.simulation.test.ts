@@ -118,8 +118,8 @@ const MUTANTS: readonly Mutant[] = [
   {
     bug: "a suspend is not detected",
     file: "leader-lease.js",
-    find: "if (previousOffset !== undefined)\n        dropLease(state);",
-    replacement: "",
+    find: "if (previousOffset === undefined)\n        return;",
+    replacement: "return;",
     scenario: stories.suspensionEndsLease,
   },
   {
