@@ -4,8 +4,11 @@ import { test } from "node:test";
 import { MODES, simulate, type Outcome } from "./orchestrator.ts";
 
 const [first = 1, last = first] = (process.env["D_ENGINE_ORCHESTRATOR_SEEDS"] ?? "1-30").split("-").map(Number);
-/** Seeds that have found bugs: a dead voter that was kept in a promotion, and a learner that never forgot its leader. */
-const REGRESSIONS = [15, 50];
+/**
+ * Seeds that have found bugs: a dead voter that was kept in a promotion, a learner that never forgot its leader, and
+ * one that never became ready because it had the leader's name.
+ */
+const REGRESSIONS = [15, 50, 397];
 
 test("no deployment has two serving clusters, lacks an acknowledged write, or needs an operator without cause", async (context) => {
   const outcomes: Outcome[] = [];

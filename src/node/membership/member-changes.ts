@@ -154,7 +154,7 @@ export class MemberChanges implements PolledComponent, PendingCalls {
         if (promotable) candidates.push(by);
       } else if (!isMemberActive(raft, replaced.id) || this.#liveness.isDown(replaced.id)) {
         return void raft.proposeConfiguration(applyChange(raft.configuration, { what: "replace", id: replaced.id, by }));
-      } else if (this.#context.options.discovered !== undefined && hasCaughtUp(raft, replaced.id)) {
+      } else if (this.#context.options.discovered !== undefined && (replaced.id === raft.id || hasCaughtUp(raft, replaced.id))) {
         // The namesake was only silent. Discovery makes the newcomer join again, under a name of its own.
         return void raft.proposeConfiguration(applyChange(raft.configuration, { what: "remove", id: by }));
       }
