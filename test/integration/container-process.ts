@@ -55,9 +55,17 @@ const steps = {
     }
   },
   async backUp(): Promise<number> {
-    let bytes = 0;
-    for await (const chunk of engine.maintenance.snapshot()) bytes += chunk.length;
-    return bytes;
+    for (let attemptsLeft = 120; ; attemptsLeft--) {
+      try {
+        let bytes = 0;
+        for await (const chunk of engine.maintenance.snapshot()) bytes += chunk.length;
+        return bytes;
+      } catch (error) {
+        // The transfer to the follower may pin more history than a snapshot is allowed to (docs/guarantees.md).
+        if (!EngineError.is(error, "OVERLOADED") || error.details.limit !== "retainedBytes" || attemptsLeft === 0) throw error;
+        await sleep(500);
+      }
+    }
   },
   /** Resolves with whether that took a snapshot. */
   async catchUp(): Promise<boolean> {
