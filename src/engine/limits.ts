@@ -185,11 +185,11 @@ export const LEADER_SILENCE_MS = 30_000;
 export const CLUSTER_LEASE_MS: number = 0.9 * LEADER_SILENCE_MS;
 /** A heartbeat or a tiebreak that has failed, or has not finished, is attempted again after this long. */
 export const LEDGER_RETRY_MS = 1_000;
-/** Maximum unfinished attempts of each. Requests to S3 time out before that, but those to a hung mount never do. */
+/** Maximum heartbeats, or tiebreaks, in flight. Requests to S3 time out before that, but those to a hung mount never do. */
 export const LEDGER_ATTEMPTS_MAX = 30;
 /** A replica that is stopping lets its peer claim the tiebreaker first, for this many election timeouts. The peer needs one. */
 export const LEAVING_TIEBREAK_DELAY_TIMEOUTS = 3;
-/** At most this much of the time between two looks at the heartbeats counts as silence. Looks are two seconds apart. */
+/** At most this much of the time between two polls of the heartbeats counts as silence. Polls are two seconds apart. */
 export const LEADER_WATCH_GAP_MS_MAX = 5_000;
 /** A successor waits this long after the fence, so that leaderless survivors notice it and offer their copies. */
 export const FENCE_SURVIVOR_WAIT_MS = 5_000;

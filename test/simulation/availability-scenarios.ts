@@ -121,6 +121,22 @@ const QUORUM: Scenarios = {
     await expectWrite(deployment, old!, 3_000);
   },
 
+  "a learner in another zone takes no vote while its disk is full": async (seed) => {
+    const deployment = await deploy(0, { ...withBucket(seed, false), maxRequestGapMs: 300 });
+    for (let count = 0; count < 3; count++) deployment.start({ zone: "a" });
+    await expectRoles(deployment, 3, 0);
+    const { leader } = deployment;
+    const full = await startReady(deployment, { zone: "b" });
+    const isVoter = (): boolean => deployment.leader.raft()!.configuration.incoming.includes(full.engine!.memberId);
+    full.disk.fileSystem.limit(0);
+    for (let count = 0; count < 30; count++)
+      await call(deployment, leader, () => leader.engine!.put("large", "x".repeat(10_000)).catch(() => {}));
+    await deployment.scheduler.advance(15_000);
+    assert.ok(!isVoter(), "a learner with a full disk was promoted");
+    full.disk.fileSystem.limit(undefined);
+    await deployment.until("it votes once it has space", isVoter);
+  },
+
   "a replacement skips probation, but a crash loop does so only once": async (seed) => {
     const deployment = await deployVoters(2, withBucket(seed));
     const survivor = deployment.leader;

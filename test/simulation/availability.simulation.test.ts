@@ -23,6 +23,12 @@ testMutants("test/simulation/availability-scenarios.ts", [
     /writes stalled/,
     ["node/membership/member-activity.ts", " || liveness.isBackingOff(id, now)", ""],
   ],
+  [
+    "zones are balanced with a full disk",
+    "a learner in another zone",
+    /was promoted/,
+    ["node/membership/zone-balancer.ts", "isPromotable(raft, id, this.#liveness, now)", "true"],
+  ],
   ["newcomers vote at once", "newcomers of a bad version", /no progress/, [PROBATION, "newcomers === 0 ||", "true ||"]],
   ["a replacement waits for its probation", "a replacement skips", /wrong replicas/, [PROBATION, " || fillsVacancy", ""]],
   [

@@ -124,7 +124,7 @@ export class Membership {
     this.laggingLearners = new LaggingLearners(context);
     this.addresses = new MemberAddresses(context);
     this.timeoutRecord = new TimeoutRecord(context, (identity) => this.#persist(identity));
-    const zones = new ZoneBalancer(context, this.#probation);
+    const zones = new ZoneBalancer(context, liveness, this.#probation);
     this.#stray = new StrayMember(context, (raft, id, peerAddress) => this.#changes.onMoved(raft, id, peerAddress));
     this.parts = [
       this.timeoutRecord,

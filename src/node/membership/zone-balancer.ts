@@ -8,20 +8,23 @@ import type { Raft } from "../../core/raft/raft.ts";
 import type { PolledComponent } from "../context/node-component.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import { decodeZone, encodeZone } from "../frames/member-frames.ts";
-import { hasCaughtUp, isMemberActive } from "./member-activity.ts";
+import { isMemberActive, isPromotable } from "./member-activity.ts";
 import { isConfigurationSettled } from "./member-changes.ts";
+import type { PeerLiveness } from "./peer-liveness.ts";
 import type { Probation } from "./probation.ts";
 
 /** One per node. */
 export class ZoneBalancer implements PolledComponent {
   readonly #context: NodeContext;
+  readonly #liveness: PeerLiveness;
   readonly #probation: Probation;
   /** The zones that have been reported to this member. */
   readonly #zones = new Map<MemberId, string>();
   #dueAt = 0;
 
-  constructor(context: NodeContext, probation: Probation) {
+  constructor(context: NodeContext, liveness: PeerLiveness, probation: Probation) {
     this.#context = context;
+    this.#liveness = liveness;
     this.#probation = probation;
   }
 
@@ -59,7 +62,7 @@ export class ZoneBalancer implements PolledComponent {
     const demoted = leastCrowdedFirst(incoming.filter((id) => id !== raft.id)).at(-1);
     const [promoted] = leastCrowdedFirst(
       members
-        .filter(({ id, promotable }) => promotable && learners.includes(id) && hasCaughtUp(raft, id))
+        .filter(({ id, promotable }) => promotable && learners.includes(id) && isPromotable(raft, id, this.#liveness, now))
         .flatMap(({ id }) => (this.#probation.remainingMs(id, now) > 0 ? [] : [id])),
     );
     if (demoted === undefined || promoted === undefined || votersWith(demoted) - votersWith(promoted) < 2) return;
