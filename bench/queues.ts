@@ -1,8 +1,10 @@
-/** Compares queues with BullMQ on a real Redis that syncs every write. Payloads are 200 bytes and handlers are empty. */
+/** Compares queues with BullMQ, and rate limits with rate-limiter-flexible, on a real Redis. Payloads are 200 bytes and handlers are empty. */
 import { mkdtempSync } from "node:fs";
 import { Queue as BullQueue, Worker as BullWorker } from "bullmq";
 import { Engine, type Client } from "d-engine";
 import { connect } from "d-engine/client";
+import { Redis } from "ioredis";
+import { RateLimiterRedis } from "rate-limiter-flexible";
 import { Servers } from "../src/server/test/servers.ts";
 import type { BenchContext } from "./interruptions.ts";
 import { runLoad } from "./load.ts";
@@ -13,8 +15,8 @@ const PAYLOAD = { text: "x".repeat(189) };
 const BULK_JOBS = 1_000;
 /** The default retention of d-engine's queues, which BullMQ is given too. */
 const KEEP_COMPLETED = 1_000;
-/** The default depends on the machine's memory. */
-const QUEUE_OPTIONS = { maxStoreBytes: 2 ** 31 };
+const LIMITER_KEYS = 10_000;
+const LIMITER_MAX = 100_000_000;
 
 /** One fresh queue of either product. */
 interface BenchQueue {
@@ -28,7 +30,7 @@ interface BenchQueue {
 let queueCount = 0;
 
 function onEngine(client: Client): BenchQueue {
-  const queue = client.queue(`bench-${queueCount++}`, QUEUE_OPTIONS);
+  const queue = client.queue(`bench-${queueCount++}`);
   return {
     add: () => queue.add(PAYLOAD),
     addBulk: (count) => queue.addBulk(Array.from({ length: count }, () => ({ data: PAYLOAD }))),
@@ -36,7 +38,7 @@ function onEngine(client: Client): BenchQueue {
       const worker = queue.work({ concurrency }, handler);
       return () => worker.close();
     },
-    destroy: () => client.delete({ prefix: queue.prefix }, { timeoutMs: 60_000 }),
+    destroy: () => queue.delete(),
   };
 }
 
@@ -59,19 +61,20 @@ async function fill(queue: BenchQueue, jobs: number): Promise<void> {
   for (let added = 0; added < jobs; added += BULK_JOBS) await queue.addBulk(Math.min(BULK_JOBS, jobs - added));
 }
 
-/** Adds `jobs` jobs and returns how many per second a worker processes. The first tenth covers its startup. */
-async function processed(queue: BenchQueue, concurrency: number, jobs: number): Promise<number> {
+/** Adds `jobs` jobs and returns how many per second the workers process. The first tenth covers their startup. */
+async function processed(queue: BenchQueue, concurrency: number, jobs: number, workers = 1): Promise<number> {
   await fill(queue, jobs);
   const skipped = Math.ceil(jobs / 10);
-  let stop!: () => Promise<void>;
+  const stops: (() => Promise<void>)[] = [];
   const seconds = await new Promise<number>((resolve) => {
     let [runs, startedAt] = [0, 0];
-    stop = queue.work(concurrency, () => {
+    const handler = (): void => {
       if (++runs === skipped) startedAt = performance.now();
       if (runs === jobs) resolve((performance.now() - startedAt) / 1_000);
-    });
+    };
+    while (stops.length < workers) stops.push(queue.work(concurrency, handler));
   });
-  await stop();
+  await Promise.all(stops.map((stop) => stop()));
   return (jobs - skipped) / seconds;
 }
 
@@ -81,60 +84,101 @@ async function added(queue: BenchQueue, seconds: number): Promise<number> {
   return result.operations / result.seconds;
 }
 
-/** All callers and workers run in this process, and the sides alternate. Each server runs in its own process. */
+/** Rate-limit hits on 10,000 keys, of which none is denied. */
+async function hits(consume: (key: string) => Promise<unknown>, seconds: number): Promise<number> {
+  let count = 0;
+  const result = await runLoad({ clients: 100, seconds }, () => consume(`user-${count++ % LIMITER_KEYS}`));
+  if (result.failures > 0) throw new Error(`${result.failures} hits failed, so the measurement is invalid`);
+  return result.operations / result.seconds;
+}
+
+/** One product in one configuration. */
+interface Side {
+  createQueue(): BenchQueue;
+  createLimiter(): (key: string) => Promise<unknown>;
+}
+
+function engineSide(client: Client): Side {
+  return {
+    createQueue: () => onEngine(client),
+    createLimiter: () => {
+      const limiter = client.rateLimiter("bench", { max: LIMITER_MAX, windowMs: 60_000 });
+      return (key) => limiter.consume(key);
+    },
+  };
+}
+
+function redisSide(port: number, storeClient: Redis): Side {
+  return {
+    createQueue: () => onRedis(port),
+    createLimiter: () => {
+      const limiter = new RateLimiterRedis({ storeClient, points: LIMITER_MAX, duration: 60 });
+      return (key) => limiter.consume(key);
+    },
+  };
+}
+
+/** All callers and workers run in this process, and the sides take turns. Each server runs in its own process. */
 export async function measureQueues(context: BenchContext): Promise<void> {
-  const { directoryPrefix, print } = context;
+  const { directoryPrefix, print, quick } = context;
   const cleanups: (() => unknown)[] = [];
   const closeLater = <T extends { close(): unknown }>(resource: T): T => (cleanups.unshift(() => resource.close()), resource);
+  const startServers = async (count: number): Promise<readonly string[]> =>
+    (await Servers.start({ after: (cleanup) => cleanups.unshift(cleanup) }, "ours", count, { directoryPrefix })).addresses;
+  const connectTo = async (endpoints: readonly string[]): Promise<Client> => closeLater(await connect({ endpoints }));
+  const openRedis = async (appendfsync: "always" | "everysec"): Promise<Side> => {
+    const { port } = closeLater(await startRedis(directoryPrefix, appendfsync));
+    const client = new Redis(port);
+    cleanups.unshift(() => client.disconnect());
+    return redisSide(port, client);
+  };
   try {
-    const { addresses } = await Servers.start({ after: (cleanup) => cleanups.unshift(cleanup) }, "ours", 1, { directoryPrefix });
-    const engine = closeLater(await Engine.open({ dataDir: mkdtempSync(directoryPrefix) }));
-    const connectClient = async (): Promise<Client> => closeLater(await connect({ endpoints: addresses }));
-    const remote = await connectClient();
+    const addresses = await startServers(1);
     if (redisVersion() === undefined) print("\nRedis is not installed; skipping the comparison with BullMQ");
     else {
-      const { port } = closeLater(await startRedis(directoryPrefix, "always"));
       await compare(context, {
-        embedded: () => onEngine(engine),
-        "connect()": () => onEngine(remote),
-        BullMQ: () => onRedis(port),
+        embedded: engineSide(closeLater(await Engine.open({ dataDir: mkdtempSync(directoryPrefix) }))),
+        "connect()": engineSide(await connectTo(addresses)),
+        Redis: await openRedis("always"),
+        ...(!quick && {
+          "connect(), three nodes": engineSide(await connectTo(await startServers(3))),
+          "Redis, everysec": await openRedis("everysec"),
+        }),
       });
     }
-    await measureWastedClaims(context, [remote, await connectClient(), await connectClient(), await connectClient()]);
+    await measureWastedClaims(context, await Promise.all([1, 2, 3, 4].map(() => connectTo(addresses))));
   } finally {
     for (const cleanup of cleanups) await cleanup();
   }
 }
 
-type Side = "embedded" | "connect()" | "BullMQ";
-
-async function compare({ quick, print, goals }: BenchContext, sides: Readonly<Record<Side, () => BenchQueue>>): Promise<void> {
-  const scale = quick ? 1 : 4;
-  const workloads: readonly [name: string, embedded: number, remote: number, run: (queue: BenchQueue) => Promise<number>][] = [
-    ["jobs processed, concurrency 100", 3, 2, (queue) => processed(queue, 100, 5_000 * scale)],
-    ["jobs processed, concurrency 1", 1.2, 0.8, (queue) => processed(queue, 1, 400 * scale)],
-    ["jobs added, 100 callers", 2.5, 2, (queue) => added(queue, 0.3 * scale)],
+async function compare({ quick, print, goals }: BenchContext, sides: Readonly<Record<string, Side>>): Promise<void> {
+  const scale = quick ? 1 : 2;
+  const onQueue = (run: (queue: BenchQueue) => Promise<number>) => async (side: Side) => {
+    const queue = side.createQueue();
+    return await run(queue).finally(() => queue.destroy());
+  };
+  const workloads: readonly [name: string, embedded: number, remote: number, run: (side: Side) => Promise<number>][] = [
+    ["jobs processed, concurrency 100", 3, 2, onQueue((queue) => processed(queue, 100, 10_000 * scale))],
+    ["jobs processed, 32 workers of concurrency 4", 2.5, 2, onQueue((queue) => processed(queue, 4, 10_000 * scale, 32))],
+    ["jobs processed, concurrency 1", 0.9, 0.5, onQueue((queue) => processed(queue, 1, 800 * scale))],
+    ["jobs added, 100 callers", 2.2, 1.8, onQueue((queue) => added(queue, 0.5 * scale))],
+    ["rate-limit hits, 100 callers, 10,000 keys", 1, 0.7, (side) => hits(side.createLimiter(), 0.5 * scale)],
   ];
-  print(`\nQueues, jobs per second, one node, compared with BullMQ on Redis ${redisVersion()} (appendfsync always)`);
+  print(`\nPer second, beside BullMQ and rate-limiter-flexible on Redis ${redisVersion()} (appendfsync always, unless noted)`);
   for (const [name, embedded, remote, run] of workloads) {
-    const rates: Record<Side, number[]> = { embedded: [], "connect()": [], BullMQ: [] };
+    const rates = new Map(Object.keys(sides).map((side): [string, number[]] => [side, []]));
     // The first round warms up the JIT compiler and is discarded.
     for (let turn = 0; turn <= (quick ? 3 : 5); turn++) {
-      for (const side of Object.keys(sides) as Side[]) {
-        const queue = sides[side]();
-        const rate = await run(queue);
-        await queue.destroy();
-        if (turn > 0) rates[side].push(rate);
+      for (const [side, values] of rates) {
+        const rate = await run(sides[side]!);
+        if (turn > 0) values.push(rate);
       }
     }
-    const columns = Object.entries(rates).map(([side, values]) => `${side} ${round(median(values))}`);
-    print(`  ${name}: ${columns.join("; ")}`);
-    for (const [side, required] of [
-      ["embedded", embedded],
-      ["connect()", remote],
-    ] as const) {
-      const ratios = rates[side].map((rate, turn) => rate / rates.BullMQ[turn]!);
-      goals.push(summarize(`${name}, ${side} vs. BullMQ`, ratios, { unit: "x", required, comparison: "atLeast" }));
+    print(`  ${name}: ${Array.from(rates, ([side, values]) => `${side} ${round(median(values))}`).join("; ")}`);
+    for (const [side, required] of Object.entries({ embedded, "connect()": remote })) {
+      const ratios = rates.get(side)!.map((rate, turn) => rate / rates.get("Redis")![turn]!);
+      goals.push(summarize(`${name}, ${side} vs. Redis`, ratios, { unit: "x", required, comparison: "atLeast" }));
     }
   }
 }

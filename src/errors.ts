@@ -48,7 +48,7 @@ export interface ErrorDetails {
    * The cluster cannot do this in its current state, for example because it would lose quorum or a
    * learner has not caught up.
    */
-  REJECTED: { readonly reason: string; readonly tag?: number };
+  REJECTED: { readonly reason: string };
   LOST: {
     readonly resource: "lease" | "lock" | "leadership" | "permit" | "item" | "job" | "key";
     readonly name: string;

@@ -60,13 +60,12 @@ export { connect } from "./remote/connect.ts";
 export type { ConnectAuthOptions, ConnectOptions, ConnectTlsOptions, RemoteClient } from "./remote/options.ts";
 
 export type {
-  AbortOp,
+  AddResult,
   Comparison,
   DeleteOp,
   GetOp,
   IncrementOp,
-  MoveOp,
-  MoveResult,
+  JobOp,
   Match,
   Op,
   OpResult,
@@ -179,7 +178,6 @@ export type {
 } from "./client/task.ts";
 export type {
   AddOptions,
-  AddResult,
   Backoff,
   JobError,
   JobInfo,
@@ -193,6 +191,7 @@ export type {
   QueueJob,
   QueueJobContext,
   QueueOptions,
+  QueueSettings,
   QueueWorker,
   Retention,
   WorkerStats,

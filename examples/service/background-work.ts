@@ -8,7 +8,7 @@ import type { Shop } from "./shop.ts";
 export const TTL_MS = 3_000;
 
 export function startBackgroundWork({ client, shows, deliveries }: Shop): void {
-  deliveries.work({ concurrency: 4, globalConcurrency: 8, ttlMs: TTL_MS }, (_job, { stage }) => {
+  deliveries.work({ concurrency: 4, ttlMs: TTL_MS }, (_job, { stage }) => {
     // A real shop would send an email here, and a crash could send it twice. The count is exact,
     // because it commits with the job's completion.
     stage({ success: [{ increment: "totals/delivered" }] });

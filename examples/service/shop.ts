@@ -22,7 +22,7 @@ export function createShop(cluster: Client): Shop {
   return {
     client,
     shows: client.collection("shows", { schema: z.object({ seats: z.int().min(0) }) }),
-    deliveries: client.queue("deliveries", { schema: z.object({ show: z.string(), user: z.string() }) }),
+    deliveries: client.queue("deliveries", { schema: z.object({ show: z.string(), user: z.string() }), globalConcurrency: 8 }),
     requests: client.rateLimiter("requests", { max: 3, windowMs: 60_000 }),
     payments: client.semaphore("payments", { permits: 4 }),
   };

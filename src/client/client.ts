@@ -224,7 +224,7 @@ export interface Recipes {
    */
   register(key: Key, value: Value, options?: RegisterOptions): Promise<Presence>;
   /**
-   * Returns the durable job queue `name`, whose keys are under `__d-engine/queues/name/`. Sends no
+   * Returns the durable job queue `name`, whose prefix is `__d-engine/queues/name/`. Sends no
    * request and does not need to be closed. The name must not contain a slash. Does not work
    * against etcd.
    */

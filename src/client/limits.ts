@@ -267,3 +267,6 @@ export const PASSWORD_BYTES_MAX = 72;
 export const HISTORY_BUFFER_BYTES_MAX: number = 256 << 10;
 /** Attempts of history() to get ahead of a moving compaction. Its lead at least doubles each time. */
 export const HISTORY_OPEN_ATTEMPTS_MAX = 12;
+
+/** Interval at which a caller polls for a change while its member has no capacity for another long poll. */
+export const LOOKUP_POLL_INTERVAL_MS = 1_000;

@@ -5,7 +5,7 @@ import type { DocumentSchema } from "./collection.ts";
 import type { Recurrence, Schedule, ScheduleOptions } from "./task.ts";
 import type { CallOptions } from "./kv.ts";
 import type { HoldOptions } from "./lock.ts";
-import type { Comparison, Op, TxnOp } from "./transaction.ts";
+import type { AddResult, Comparison, JobOp, Op } from "./transaction.ts";
 import type { Page, PageOptions } from "./common-types.ts";
 
 /** The delay before retry number n is `delayMs * factor ** (n - 1)`, at most `maxDelayMs`, minus jitter. */
@@ -30,7 +30,10 @@ export interface JobPolicy {
   readonly backoff?: Backoff | undefined;
   /** After this long, the attempt's signal aborts with TIMEOUT and the attempt fails. Unlimited by default. */
   readonly attemptTimeoutMs?: number | undefined;
-  /** Maximum number of times that the job is requeued after its worker dies, beyond which it fails. Defaults to 3. */
+  /**
+   * Maximum number of times that the job is requeued after its worker dies, beyond which it fails. Defaults to 3. After
+   * the second time, and before the last, it runs alone, so that it cannot take other jobs with it.
+   */
   readonly maxStalls?: number | undefined;
 }
 
@@ -40,7 +43,7 @@ export interface AddOptions extends JobPolicy {
    * ID exists, including a finished job that is still retained.
    */
   readonly id?: string | undefined;
-  /** The job does not start until this long after the call. Defaults to 0. */
+  /** The job does not start until this long after it is added, by the cluster's clock. Defaults to 0. */
   readonly delayMs?: number | undefined;
 }
 
@@ -50,29 +53,32 @@ export interface Retention {
   readonly maxAgeMs?: number | undefined;
 }
 
-/** These options are not stored in the cluster, so use the same values on all replicas. */
-export interface QueueOptions<In = unknown, Out = In> {
-  /** A Standard Schema that validates each payload when it is added and before it runs. */
-  readonly schema?: DocumentSchema<In, Out> | undefined;
-  /** Defaults for the jobs that this object adds. */
-  readonly defaults?: JobPolicy | undefined;
+/** The limits that are stored with a queue, and hold across the cluster. Infinity removes a limit. */
+export interface QueueSettings {
+  /** Maximum number of active jobs across all workers. Unlimited by default. */
+  readonly globalConcurrency?: number | undefined;
+  /** At most `max` jobs are claimed in any `windowMs`, across all workers. Unlimited by default. */
+  readonly rateLimit?: { readonly max: number; readonly windowMs: number } | undefined;
   /** Maximum number of waiting and delayed jobs. Defaults to 1,000,000. */
   readonly maxBacklog?: number | undefined;
-  /**
-   * Jobs are rejected if they would take the live data of the whole store beyond this many bytes, or beyond two thirds of it
-   * if this queue has 100 or more waiting and delayed jobs. Defaults to three quarters of the storage quota.
-   */
-  readonly maxStoreBytes?: number | undefined;
   /** Defaults to 1,000 jobs and one day. */
   readonly keepCompleted?: Retention | undefined;
   /** Defaults to 10,000 jobs and seven days. */
   readonly keepFailed?: Retention | undefined;
 }
 
-export interface AddResult {
-  readonly id: string;
-  /** False if a job with this ID already existed. */
-  readonly added: boolean;
+/**
+ * The settings that are given here are stored when this object first adds a job or starts a worker. Those that are
+ * omitted keep their stored values.
+ */
+export interface QueueOptions<In = unknown, Out = In> extends QueueSettings {
+  /**
+   * A Standard Schema that validates each payload when it is added and before it runs. A worker whose schema rejects a
+   * job leaves it to the others, which may be newer. The job fails if none has accepted it after about an hour.
+   */
+  readonly schema?: DocumentSchema<In, Out> | undefined;
+  /** Defaults for the jobs that this object adds. */
+  readonly defaults?: JobPolicy | undefined;
 }
 
 export type JobState = "waiting" | "delayed" | "active" | "completed" | "failed";
@@ -102,7 +108,7 @@ export interface QueueJobContext {
    * the handler's result and writes are discarded.
    */
   readonly signal: AbortSignal;
-  /** The fencing token: the revision of the claim, which is higher than that of every earlier claim of this job. */
+  /** The fencing token: higher than that of every earlier claim of any job, also after a restore. It is not a revision. */
   readonly token: number;
   /** Throws the reason if the job is no longer owned. Call it after synchronous work, which delays `signal`. */
   throwIfLost(): void;
@@ -119,7 +125,10 @@ export interface QueueJobContext {
   disableRetries(): void;
 }
 
-/** The return value is stored as JSON, at most 64 KiB, as the job's result. */
+/**
+ * The return value is stored as the job's result. If it is not JSON of at most 64 KiB, the job completes without a result,
+ * and a warning is logged.
+ */
 export type QueueHandler<Data = unknown, Result = unknown> = (
   job: QueueJob<Data>,
   context: QueueJobContext,
@@ -134,10 +143,6 @@ export interface WorkOptions extends Pick<HoldOptions, "ttlMs" | "maxAppLagMs">,
   readonly id?: string | undefined;
   /** Maximum number of jobs that this worker runs at once. Defaults to 1. */
   readonly concurrency?: number | undefined;
-  /** Maximum number of active jobs across all workers. Use the same value on every worker. Unlimited by default. */
-  readonly globalConcurrency?: number | undefined;
-  /** Allows at most `max` claims in any `windowMs` window, across all workers. Use the same value on every worker. */
-  readonly rateLimit?: { readonly max: number; readonly windowMs: number } | undefined;
 }
 
 /** Totals since the worker started. */
@@ -146,7 +151,7 @@ export interface WorkerStats {
   /** Failed attempts that will be retried. */
   readonly retried: number;
   readonly failed: number;
-  /** Jobs of dead workers that this worker requeued or marked as failed. */
+  /** Jobs of dead workers that this worker has taken over. */
   readonly stalled: number;
   /** The number of claim requests, and how many of them returned no job. */
   readonly claims: number;
@@ -166,8 +171,8 @@ export interface JobInfo<Result = unknown> {
   readonly state: JobState;
   /** The stored payload, not validated. A payload larger than 1 KiB is discarded when the job completes. */
   readonly data: unknown;
-  readonly priority: number | undefined;
-  readonly addedAt: Date | undefined;
+  readonly priority: number;
+  readonly addedAt: Date;
   /** Set while the job is delayed. */
   readonly dueAt: Date | undefined;
   readonly finishedAt: Date | undefined;
@@ -180,7 +185,7 @@ export interface JobInfo<Result = unknown> {
   readonly result: Result | undefined;
 }
 
-/** The number of jobs in each state, and of live workers, at one revision. */
+/** The number of jobs in each state, and of live workers. */
 export interface QueueCounts extends Readonly<Record<JobState, number>> {
   readonly workers: number;
   readonly isPaused: boolean;
@@ -205,7 +210,7 @@ export interface JobPage<Result = unknown> extends Page {
  */
 export interface Queue<In = unknown, Out = In, Result = unknown> {
   readonly name: string;
-  /** The prefix of all of the queue's keys. Read and write permission on it is all that a user needs. */
+  /** The key prefix that stands for the queue in permissions and limits. A user needs to read and write nothing else. */
   readonly prefix: string;
   /**
    * Resolves once the job is durable. Rejects with INVALID_VALUE if the payload is invalid, and with
@@ -216,11 +221,10 @@ export interface Queue<In = unknown, Out = In, Result = unknown> {
   /** Validates all jobs, then adds them in order. It is not atomic: after an error, some may have been added. */
   addBulk(jobs: readonly (AddOptions & { readonly data: In })[], options?: CallOptions): Promise<readonly AddResult[]>;
   /**
-   * Returns an operation that adds the job as part of a transaction of the same client. The
-   * operation's result has `succeeded: false` if the ID exists. If the backlog is full, the whole
-   * transaction rejects with OVERLOADED. The schema must be synchronous.
+   * Returns an operation that adds the job as part of a transaction. Its result is an AddResult. If the backlog is full,
+   * the whole transaction rejects with OVERLOADED. The schema must be synchronous.
    */
-  addOp(data: In, options?: AddOptions): TxnOp & { readonly id: string };
+  addOp(data: In, options?: AddOptions): JobOp;
   /** Adds one job per occurrence, on one of the replicas that make this call. See Client.schedule(). */
   schedule(name: string, when: Recurrence, data: In, options?: ScheduleOptions & JobPolicy): Schedule;
   /** Starts a worker. Throws INVALID_ARGUMENT or CLOSED; later errors go to `onError`. */
@@ -237,13 +241,23 @@ export interface Queue<In = unknown, Out = In, Result = unknown> {
   /**
    * Returns one page. Within a state, unfinished jobs are in the order in which they run, and finished ones oldest first.
    * A job that changes state between pages may be missed or listed twice. `limit` is at most 1,000, and defaults to 100.
+   * A page of large jobs may be shorter.
    */
   list(options?: ListJobsOptions): Promise<JobPage<Result>>;
-  /** Requeues a failed job with all of its attempts. Resolves with false if there is no failed job with this ID. */
+  /** Requeues a failed job at the back, with all of its attempts. Resolves with false if there is no failed job with this ID. */
   retry(id: string, options?: CallOptions): Promise<boolean>;
   /** Resolves with false if the job does not exist. Rejects with REJECTED if it is active. */
   remove(id: string, options?: CallOptions): Promise<boolean>;
   /** No job is claimed anywhere until resume(). Active jobs continue, and jobs can still be added. */
   pause(options?: CallOptions): Promise<void>;
   resume(options?: CallOptions): Promise<void>;
+  /** Changes the given settings for all clients, and keeps the others. */
+  configure(settings: QueueSettings, options?: CallOptions): Promise<void>;
+  /** Returns the stored settings, or their defaults. */
+  getSettings(options?: CallOptions): Promise<QueueSettings>;
+  /**
+   * Removes all jobs and settings. Rejects with REJECTED while the queue has a worker. It is not atomic, and `timeoutMs`
+   * applies to each batch of jobs.
+   */
+  delete(options?: CallOptions): Promise<void>;
 }

@@ -31,8 +31,7 @@ export type Match<T> = T | { readonly not: T } | { readonly lessThan: T } | { re
 /**
  * Compares one key, or every key in a range. If several fields are given, all must hold. For a missing key or
  * empty range, the version and revisions are 0, the lease is "0", and every value comparison fails, even with
- * `not`. Leases are compared as signed 64-bit integers, and values bytewise. A transaction that only reads may see
- * a `storeBytes` that is newer than its revision.
+ * `not`. Leases are compared as signed 64-bit integers, and values bytewise.
  */
 export type Comparison = ({ readonly key: Key } | { readonly range: KeyRange }) & {
   /** Whether the key must exist. For a range, true requires at least one key and false requires none. */
@@ -44,11 +43,6 @@ export type Comparison = ({ readonly key: Key } | { readonly range: KeyRange }) 
   readonly lease?: Match<LeaseId>;
   /** The number of keys in the range. It takes logarithmic time. */
   readonly count?: Match<number>;
-  /**
-   * The logical size of all keys and values in the store, excluding history, even in a namespace. The
-   * key or range only determines the required permission. Takes constant time.
-   */
-  readonly storeBytes?: Match<number>;
 };
 
 export interface GetOp {
@@ -95,45 +89,18 @@ export interface DeleteOp {
   readonly prevKv?: boolean | undefined;
 }
 
-/**
- * Renames the lowest keys of a range, as they were before the transaction. Watches see a deletion
- * and a put for each key, and the new keys have no lease. The range and the prefix `to` must overlap
- * neither each other nor another write. If a destination key exists, the transaction rejects with
- * ALREADY_EXISTS.
- *
- * A key that is shorter than `strip` or would become too long causes INVALID_ARGUMENT. A move that has a `value`
- * and lengthens its keys by at most 32 bytes is admitted when the store is full, up to twice the quota. Per-user
- * and per-prefix limits count its net growth.
- *
- * @example
- * await client.txn({ success: [{ move: { prefix: "todo/" }, limit: 10, strip: 5, to: "doing/" }] }); // todo/a becomes doing/a
- */
-export interface MoveOp {
-  readonly move: KeyRange;
-  /** The maximum number of keys to move, from 1 to 1,000. */
-  readonly limit: number;
-  /** The number of leading bytes to drop from each key. */
-  readonly strip: number;
-  /** The non-empty prefix that replaces the stripped bytes. */
-  readonly to: Key;
-  /** The value of the new keys, at most 256 bytes. By default, each key keeps its value. */
-  readonly value?: Value | undefined;
+/** Adds a job. Only Queue.addOp() creates this operation. If the queue is full, the whole transaction rejects with OVERLOADED. */
+export interface JobOp {
+  /** The job's ID. */
+  readonly id: string;
+  /** Opaque. */
+  readonly job: object;
 }
 
-export interface MoveResult {
-  /** The new key-values, in the order of the old keys. */
-  readonly kvs: readonly KeyValue[];
-  /** Whether keys remain in the range. */
-  readonly more: boolean;
-  readonly revision: Revision;
-}
-
-/**
- * If the transaction reaches this operation, it writes nothing and rejects with the error that the
- * function returns. This lets a nested transaction veto the outer one.
- */
-export interface AbortOp {
-  readonly abort: () => Error;
+export interface AddResult {
+  readonly id: string;
+  /** False if a job with this ID already existed. */
+  readonly added: boolean;
 }
 
 /**
@@ -145,7 +112,7 @@ export interface TxnOp {
   readonly txn: Txn;
 }
 
-export type Op = GetOp | RangeOp | PutOp | IncrementOp | DeleteOp | MoveOp | AbortOp | TxnOp;
+export type Op = GetOp | RangeOp | PutOp | IncrementOp | DeleteOp | JobOp | TxnOp;
 
 /**
  * Executes `success` if all comparisons hold or there are none, and otherwise `failure`. Operations run in order
@@ -173,8 +140,8 @@ export type OpResult<O> = O extends { readonly get: Key }
             ? RangeResult<KeyMeta>
             : O extends { readonly range: KeyRange }
               ? RangeResult
-              : O extends { readonly move: KeyRange }
-                ? MoveResult
+              : O extends JobOp
+                ? AddResult
                 : never;
 
 type BranchOf<T, Branch extends "success" | "failure"> = T extends { readonly [B in Branch]: infer Ops extends readonly Op[] }

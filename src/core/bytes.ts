@@ -168,6 +168,12 @@ export class ByteWriter {
     this.length += bytes.length;
   }
 
+  /** Writes the length as a u32, and then the bytes. */
+  bytes(bytes: Uint8Array): void {
+    this.u32(bytes.length);
+    if (bytes.length > 0) this.raw(bytes);
+  }
+
   /** A view of the whole buffer, valid until the buffer grows. */
   get view(): DataView {
     return this.#view;

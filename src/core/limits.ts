@@ -93,15 +93,6 @@ export const TXN_DEPTH_MAX = 16;
  * Replicated.
  */
 export const TXN_KEYS_MAX = 100_000;
-/** Maximum number of keys per move, which is applied in one step of a few milliseconds. Replicated. */
-export const MOVE_KEYS_MAX = 1_000;
-/** Maximum size of the value that a move assigns, because it is written once per key but logged only once. Replicated. */
-export const MOVE_VALUE_BYTES_MAX = 256;
-/**
- * A move that assigns a value and lengthens its keys by at most this much is admitted when the
- * store is full, like a deletion. This leaves enough space to add a timestamp to a key.
- */
-export const MOVE_EXEMPT_GROWTH_BYTES = 32;
 
 // Results
 
@@ -250,6 +241,81 @@ export const CACHED_RESULT_OVERHEAD_BYTES = 256;
 export const RESULT_CACHE_BYTES_MAX = 67_108_864;
 /** Initial length of a session's ring buffer, which doubles as needed to fit its window. Must be a power of two. */
 export const SESSION_RING_SLOTS_MIN = 64;
+
+// Unversioned records. All of these are replicated.
+
+/** Maximum size of the prefix of a queue or a rate limiter, with its namespace. It is part of the key of each of its records. */
+export const OWNER_KEY_BYTES_MAX = 2_048;
+/** The logical size of a record besides its key and value. It covers the table's headers and three indexes. */
+export const UNVERSIONED_RECORD_OVERHEAD_BYTES = 160;
+/** The storage quota until a leader has set its own: the default with 4 GiB of memory. */
+export const QUOTA_BYTES_ASSUMED: number = 2 ** 30;
+/**
+ * Fractions of the storage quota. Unversioned records grow the live data only up to `total`, so the last eighth is always
+ * left to keys and locks. At 1 GiB, completed jobs have space for the default of 1,000 with results of the largest size.
+ */
+export const QUOTA_SHARES: Readonly<Record<"total" | "unfinishedJobs" | "completedJobs" | "failedJobs", number>> = {
+  total: 7 / 8,
+  unfinishedJobs: 5 / 8,
+  completedJobs: 1 / 16,
+  failedJobs: 1 / 8,
+};
+/** An entry starts no further step of upkeep after this many writes, which take a few milliseconds. */
+export const UPKEEP_WRITES_MAX = 1_000;
+/** A restore advances the sequence by this much per revision that it skips. A queue writes several records per job. */
+export const SEQUENCE_BUMP_PER_REVISION = 1_000;
+/** A restore advances the sequence by at least this much, which is months of writes at the highest throughput. */
+export const SEQUENCE_BUMP_MIN = 1e12;
+/** A restore never advances the sequence beyond the first of these, which leaves a safe integer for 10^14 more writes. */
+export const SEQUENCE_BUMPED_MAX = 8.8e15;
+export const SEQUENCE_MAX = 9e15;
+/** Entries per chunk of the list index. Inserting moves up to a chunk of 2 KiB. Not replicated. */
+export const LIST_INDEX_CHUNK_ENTRIES = 64;
+
+// Queues. All of these are replicated.
+
+/** 256 UTF-16 code units, as UTF-8. */
+export const JOB_ID_BYTES_MAX = 768;
+/** It leaves space for the rest of the command within the default request size. */
+export const JOB_PAYLOAD_BYTES_MAX: number = 1 << 20;
+/** A larger payload has a record of its own, so that a claim does not rewrite it. It is dropped when its job completes. */
+export const JOB_INLINE_PAYLOAD_BYTES_MAX = 1_024;
+/** Maximum size of the options that only workers interpret, such as the backoff and the trace context. */
+export const JOB_OPTIONS_BYTES_MAX = 512;
+export const JOB_RESULT_BYTES_MAX = 65_536;
+/** Maximum size of an error, and of a stack trace. It allows for 2,000 characters that JSON must escape. */
+export const JOB_ERROR_BYTES_MAX = 16_384;
+/** The number of errors that are stored with a job. Its record is rewritten for each claim. */
+export const JOB_ERRORS_MAX = 5;
+export const JOB_PRIORITY_MAX = 8_000_000;
+/** Maximum delay, backoff and rate limit window: about ten years. */
+export const JOB_DELAY_MS_MAX: number = 3_660 * 86_400_000;
+/** Limits on a page of jobs, which is read in one step. It ends with the first job beyond the size. Not replicated. */
+export const JOB_PAGE_JOBS_MAX = 1_000;
+export const JOB_PAGE_BYTES_MAX: number = 2 << 20;
+/** Maximum number of jobs that one command settles, claims or deletes, which takes a few milliseconds. */
+export const QUEUE_EXCHANGE_JOBS_MAX = 256;
+/** A worker's exchanges in flight, and thus those whose claims it can miss. With two, it runs one batch while the next commits. */
+export const QUEUE_EXCHANGES_IN_FLIGHT_MAX = 2;
+/** The size of the claims in one result. The minimum holds any job with an inline payload. Sessions cache these results. */
+export const QUEUE_CLAIM_BYTES_MIN = 2_400;
+export const QUEUE_CLAIM_BYTES_MAX = 131_072;
+/** The number of jobs that one step of upkeep promotes, removes or requeues, before other queues get their turn. */
+export const QUEUE_UPKEEP_STEP_JOBS = 128;
+/** An existing queue admits this many workers even if the store is full, so that it can be drained. */
+export const QUEUE_WORKERS_GUARANTEED = 64;
+/** Default limit on a queue's waiting and delayed jobs. */
+export const QUEUE_BACKLOG_DEFAULT = 1_000_000;
+/** Completed jobs are kept long enough for their results to be read and for retried adds to be deduplicated. */
+export const QUEUE_KEEP_COMPLETED_DEFAULT = { maxCount: 1_000, maxAgeMs: 86_400_000 };
+/** Failed jobs are kept long enough for an operator to notice them. */
+export const QUEUE_KEEP_FAILED_DEFAULT = { maxCount: 10_000, maxAgeMs: 604_800_000 };
+/** An idle queue removes expired jobs this much later, so that one log entry removes many. */
+export const RETENTION_SLACK_MS = 1_000;
+/** A job runs alone once this many workers have died while running it. */
+export const SUSPECT_STALLS = 2;
+/** Buckets per window of a queue's rate limit. Merging claims costs at most one bucket's share of the rate. */
+export const CLAIM_LOG_BUCKETS_MAX = 64;
 
 // Usage limits
 
@@ -636,3 +702,5 @@ export const LISTING_ITEMS_MAX = 10_000;
 export const SEARCH_TEXT_BYTES_MAX = 250;
 /** Maximum size of an encoded listing query: two bounds, a position and a text, with every byte escaped. */
 export const LISTING_QUERY_BYTES_MAX: number = 768 * 1024;
+/** Maximum size of an encoded lookup query: a job's ID with every byte escaped. */
+export const LOOKUP_QUERY_BYTES_MAX = 8_192;

@@ -29,6 +29,8 @@ export type ListingQuery = ListingBounds &
     /** The queues of locks. With `isExact`, only that of the lock whose keys start with `start`. */
     | { readonly kind: "locks"; readonly isExact: boolean }
     | { readonly kind: "leases" }
+    /** The job queues, whose prefixes count as their keys. */
+    | { readonly kind: "queues" }
     /** The prefixes that end with the reserved segment and `suffix`, and have a key. */
     | { readonly kind: "reserved"; readonly suffix: string }
   );
@@ -45,6 +47,16 @@ export interface ListedCandidate {
   /** The value of its stamp (recipe-keys.ts). */
   readonly stamp?: string | undefined;
   readonly isDraining: boolean;
+}
+
+export interface JobCounts {
+  readonly waiting: number;
+  readonly delayed: number;
+  readonly active: number;
+  readonly completed: number;
+  readonly failed: number;
+  readonly workers: number;
+  readonly isPaused: boolean;
 }
 
 export interface ListingItems {
@@ -64,6 +76,7 @@ export interface ListingItems {
     readonly keyCount: number;
     readonly keys: readonly string[];
   };
+  readonly queues: { readonly prefix: string; readonly counts: JobCounts };
   readonly reserved: string;
 }
 

@@ -19,8 +19,7 @@ export function isNamedAfterLease(suffix: string, lease: string | undefined): bo
   return suffix === id.toString(16) || suffix === id.toString(10);
 }
 
-/** Returns false for the workers of queues and the replicas of distributions, whose keys are also named after their leases. */
+/** Returns false for the replicas of distributions, whose keys are also named after their leases. */
 export function isLockPrefix(prefix: string): boolean {
-  const isQueueWorker = prefix.includes(`${RESERVED_SEGMENT}queues/`) && prefix.endsWith("/run/workers/");
-  return !isQueueWorker && !prefix.includes(`${RESERVED_SEGMENT}distributions/`);
+  return !prefix.includes(`${RESERVED_SEGMENT}distributions/`);
 }

@@ -40,7 +40,7 @@ import type { CertificateManager } from "./certificates/certificate-manager.ts";
 import { watchCertificates } from "./certificates/certificate-watcher.ts";
 import { defineMethods } from "../client/define-methods.ts";
 import { AUDIT_FLUSH_MS_MAX } from "./limits.ts";
-import { LocalOperatorCalls } from "../client/data/local-operator-calls.ts";
+import { LocalInternalCalls } from "../client/data/local-internal-calls.ts";
 import { LockTimes } from "../recipes/lock-times.ts";
 import { lazyCoordinationMetrics } from "./metrics/lazy-metrics.ts";
 import { traceOperations } from "../client/traced-operations.ts";
@@ -162,7 +162,9 @@ export class EmbeddedEngine extends NodeClient implements Engine {
       timeoutMs: settings.timeoutMs,
       log: settings.log && (({ level, message, fields }) => status.log(level, message, fields)),
       keepsAlive: (lease) => heldLeases.has(lease),
+      heartbeat: () => heldLeases.onPost(),
       maxTxnOps: settings.maxTxnOps,
+      maxRequestBytes: settings.maxRequestBytes,
       minKeepAliveTtlMs: settings.minKeepAliveTtlMs,
       maxDataBytes: settings.maxDataBytes,
       cheapestConsistency: settings.allowConsistencyOverride ? "eventual" : undefined,
@@ -172,7 +174,7 @@ export class EmbeddedEngine extends NodeClient implements Engine {
       clusterId: () => this.clusterId,
       ...settings.sharing?.recipes,
     };
-    this.#scope = addRecipes(this, host, { operatorCalls: new LocalOperatorCalls(context) });
+    this.#scope = addRecipes(this, host, { internalCalls: new LocalInternalCalls(context) });
     exposeInternals(this, {
       settings,
       context,

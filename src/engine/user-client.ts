@@ -16,7 +16,7 @@ import { addRecipes } from "../recipes/recipes.ts";
 import type { Engine } from "./engine.ts";
 import { internalsOf } from "./engine-internals.ts";
 import { createOperations } from "../client/operations.ts";
-import { LocalOperatorCalls } from "../client/data/local-operator-calls.ts";
+import { LocalInternalCalls } from "../client/data/local-internal-calls.ts";
 import { traceOperations } from "../client/traced-operations.ts";
 
 export function createUserClient(engine: Engine, caller: Caller): Client {
@@ -45,7 +45,7 @@ export function createUserClient(engine: Engine, caller: Caller): Client {
   };
   // This client may serve only a single request, so it keeps no idle leases, which would count against the user's limit.
   const scope = addRecipes(client, parent.host, {
-    operatorCalls: new LocalOperatorCalls(context),
+    internalCalls: new LocalInternalCalls(context),
     parent,
     user: caller.text,
     leasePool: new LeasePool(client, parent.host.clock, 0),

@@ -442,12 +442,6 @@ export const QUOTA_RESUME_FRACTION = 0.95;
 /** Measured memory per key and per lease beyond their logical size, including the copies made for a checkpoint. */
 export const KEY_INDEX_BYTES = 80;
 export const LEASE_INDEX_BYTES = 320;
-/**
- * Small moves are admitted until the store reaches this multiple of its quota, which is enough to drain a
- * queue. They need a limit because, unlike deletions, they can be repeated, and each adds history and can
- * lengthen keys.
- */
-export const QUOTA_MOVE_FACTOR = 2;
 /** Fraction of the quota above which a leader compacts history early, before rejecting any write. */
 export const QUOTA_COMPACT_ABOVE_FRACTION = 0.9;
 /** Fraction of the quota that early compaction aims for. */
@@ -510,6 +504,8 @@ export const STORE_BATCHES_PER_CHECKPOINT = 16;
  * many times the preamble's size.
  */
 export const STORE_PREAMBLE_COST_FACTOR = 4;
+/** A batch is also due once superseded unversioned records take this multiple of its log bytes. A typical job has about as much. */
+export const STORE_SUPERSEDED_FACTOR = 4;
 /** Bytes of the preamble read before yielding to the node's other work. */
 export const STORE_PREAMBLE_SLICE_BYTES: number = 256 << 10;
 /** Records examined per iteration, whether or not they are written. */
@@ -608,3 +604,19 @@ export const DIAGNOSTICS_WAIT_MS = 900;
 export const DIAGNOSTICS_PENDING_MAX = 32;
 /** A larger report is ignored. */
 export const DIAGNOSTICS_REPORT_BYTES_MAX: number = 2 << 20;
+
+// Lookups
+
+/** Time per iteration for reading unversioned records. One page of jobs may take a few milliseconds more. */
+export const LOOKUP_ITERATION_MS_MAX = 2;
+/** Maximum number of lookups that wait for a change. Further ones are rejected, and their callers poll. */
+export const LOOKUP_WAITS_MAX = 50_000;
+/** A wait responds this long before its call would time out. */
+export const LOOKUP_WAIT_MARGIN_MS = 1_000;
+/** Minimum interval between two scans for waits that have ended. */
+export const LOOKUP_WAIT_SCAN_MS = 250;
+/**
+ * How long a woken worker has to claim its jobs before the next one is woken too. It exceeds normal commit latency, and
+ * is the delay that a hung worker adds.
+ */
+export const WORKER_WAKE_MS = 100;

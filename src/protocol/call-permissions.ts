@@ -28,6 +28,7 @@ const PERMISSIONS_BY_CALL: { readonly [K in CallKind]: (call: Call<K>) => readon
   revisions: ({ keys }) => permissionsForKeys(keys),
   // The node leaves out the keys that the caller may not read.
   listing: requiresUser,
+  lookup: ({ key }) => [{ kind: "read", where: key }],
   revisionAt: requiresUser,
   lease: requiresUser,
   members: requiresUser,

@@ -32,6 +32,7 @@ const CALLS: { readonly [K in CallKind]: CallRule<Call<K>> } = {
   query: { expectsResponse: true, bytes: ({ queries }) => queries },
   readTxn: UNARY,
   listing: UNARY,
+  lookup: UNARY,
   range: { expectsResponse: true, isLongLived: ({ pin }) => pin },
   watch: { expectsResponse: true, isLongLived: () => true },
   watchCredit: ONE_WAY,
@@ -94,6 +95,11 @@ export function getResponseId(call: ToNode): CallId | undefined {
 /** Returns whether the node keeps state for the call until it is canceled. */
 export function isLongLivedCall(call: ToNode): boolean {
   return getRule(call).isLongLived?.(call) === true;
+}
+
+/** Returns whether the call is a long poll. It is idle most of the time, so it must not count against limits on calls in flight. */
+export function isWaitingCall(call: ToNode): boolean {
+  return call.kind === "lookup" && call.waitMs > 0;
 }
 
 export function getCallBytes(call: ToNode): Uint8Array | undefined {

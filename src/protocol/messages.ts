@@ -119,6 +119,11 @@ export type ToNode =
       /** Defaults to the application. */
       readonly caller?: Caller | undefined;
     })
+  /**
+   * Reads the unversioned records of the owner `key`, and responds with a "listing". `query` is JSON
+   * (core/kv/queues/queue-lookups.ts). The node may wait up to `waitMs` for the query's condition.
+   */
+  | (ReadCall & { readonly kind: "lookup"; readonly key: Uint8Array; readonly query: Uint8Array; readonly waitMs: number })
   /** Packed queries for a custom state machine (user-machine/opaque-commands.ts). */
   | (ReadCall & {
       readonly kind: "query";

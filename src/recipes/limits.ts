@@ -193,67 +193,43 @@ export const CRON_CACHE_ENTRIES_MAX = 64;
 /** Number of time zone formatters that a process caches. It exceeds the number of IANA zones. */
 export const TIME_ZONE_CACHE_ENTRIES_MAX = 1_024;
 
-// Queues
+// Queues. The limits that the state machine enforces are in core/limits.ts.
 
-/** Maximum length of a queue's name or a job's ID, in UTF-16 code units. Both are part of several keys per job. */
+/** Maximum length of a queue's name or a job's ID, in UTF-16 code units. Both are part of each job's key. */
 export const QUEUE_NAME_LENGTH_MAX = 256;
-/** Maximum size of a job with its payload. It leaves space for keys within the default request size. */
-export const QUEUE_JOB_BYTES_MAX: number = 1 << 20;
-/** Maximum size of a result, so that the completed jobs retained by default take at most 64 MB. */
-export const QUEUE_RESULT_BYTES_MAX = 65_536;
-/** A larger job is added in a transaction of its own, and loses its payload when it completes. */
-export const QUEUE_SMALL_JOB_BYTES_MAX = 1_024;
-/** Default limit on waiting and delayed jobs. With two keys each, they take an eighth of KEYS_MAX. */
-export const QUEUE_BACKLOG_MAX = 1_000_000;
-/** The default `maxStoreBytes` as a fraction of the quota, which leaves the rest for locks, other data and history. */
-export const QUEUE_STORE_QUOTA_FRACTION = 0.75;
-/**
- * A backlog of this many jobs is rejected at this fraction of `maxStoreBytes`. The rest is for queues whose workers keep up,
- * and for counting failed attempts, which adds up to 60% to the smallest jobs.
- */
-export const QUEUE_LONG_BACKLOG: { readonly jobs: number; readonly storeFraction: number } = { jobs: 100, storeFraction: 2 / 3 };
-/** The quota that is assumed for a member that does not report one: the default with 4 GiB of memory. */
-export const QUEUE_QUOTA_BYTES_ASSUMED: number = 2 ** 30;
-/** Completed jobs are kept long enough for their results to be read and for retried adds to be deduplicated. */
-export const QUEUE_KEEP_COMPLETED = { maxCount: 1_000, maxAgeMs: 86_400_000 };
-/** Failed jobs are kept long enough for an operator to notice them. */
-export const QUEUE_KEEP_FAILED = { maxCount: 10_000, maxAgeMs: 604_800_000 };
-/** Priorities are stored as six hex digits. */
-export const QUEUE_PRIORITY_MAX = 8_000_000;
-/** Maximum delay, backoff and rate limit window: about ten years. */
-export const QUEUE_DELAY_MS_MAX: number = 3_660 * DAY_MS;
 /** Default number of attempts, enough to outlast a brief failure of a dependency. */
 export const QUEUE_ATTEMPTS_DEFAULT = 3;
-/**
- * Default number of requeues after worker deaths. It exceeds 1 because a crash counts against all
- * of a worker's jobs, not only the one that caused it.
- */
+/** Default number of requeues after worker deaths. It exceeds 1 because replicas are killed for reasons other than their jobs. */
 export const QUEUE_STALLS_MAX_DEFAULT = 3;
 /** The jitter keeps jobs that failed together from being retried together. */
 export const QUEUE_BACKOFF_DEFAULT = { delayMs: 1_000, factor: 2, maxDelayMs: 3_600_000, jitter: 0.25 };
-/** The number of errors that are stored with a job. Its state is rewritten after each attempt. */
-export const QUEUE_ERRORS_MAX = 5;
-/** Upper limit of `concurrency` and `rateLimit.max`. Each rate-limited claim holds a lease for the length of the window. */
+/** The delays before a job that a worker's schema has rejected is offered again. */
+export const QUEUE_DEFERRAL_BACKOFF = { delayMs: 1_000, factor: 2, maxDelayMs: 60_000, jitter: 0.25 };
+/** Such a job fails after this many delays, which take about an hour: longer than a rolling deployment. */
+export const QUEUE_DEFERRALS_MAX = 72;
+/** Upper limit of a worker's `concurrency`. */
 export const QUEUE_CONCURRENCY_MAX = 100_000;
-/** Maximum number of jobs per claim. With a rate limit, each takes one of a transaction's operations. */
-export const QUEUE_CLAIM_JOBS_MAX = 120;
-/** Limits on the writes that are merged into one transaction. Beyond them, merging saves nothing more. */
-export const QUEUE_BATCH = { maxOps: 128, maxBytes: 131_072 };
-/** Number of jobs per step of addBulk(), per promotion of due jobs and per removal of finished ones, and the largest page. */
-export const QUEUE_PAGE_JOBS = 1_000;
+/** From this concurrency on, a worker pipelines its exchanges. Smaller batches would gain less than their extra syncs cost. */
+export const QUEUE_PIPELINE_CONCURRENCY_MIN = 32;
+/** Limits on the jobs that addBulk() has in flight. */
+export const QUEUE_BULK = { maxJobs: 1_000, maxBytes: 1_048_576 };
+/** Maximum size of the results and errors in one exchange, unless a single job's are larger. */
+export const QUEUE_SETTLEMENT_BYTES_MAX: number = 256 << 10;
+/** The part of `limits.maxRequestBytes` that is left for the queue's prefix and the headers of an exchange. */
+export const QUEUE_REQUEST_MARGIN_BYTES = 4_096;
 /** Default page size of list(). */
 export const QUEUE_LIST_JOBS_DEFAULT = 100;
-/** Number of due times that a worker keeps in memory. It loads more once they have passed. */
-export const QUEUE_DUE_TIMES_MAX = 256;
+/** Duration of a long poll. It is well below the idle timeouts of proxies, and an idle worker sends little else. */
+export const QUEUE_WAIT_MS = 20_000;
+/** A worker returns to the event loop after starting handlers for this long, so that finished jobs are recorded. */
+export const QUEUE_START_SLICE_MS = 20;
 /**
- * How long each worker waits for its predecessor to claim, promote or requeue a job before taking
- * over. It exceeds normal commit latency, and is the delay that a hung worker adds.
+ * How long a worker claims nothing else so that a suspect can run alone: once for its running jobs to end, and once more
+ * for the suspect. The limit keeps long jobs from stopping the queue.
  */
-export const QUEUE_TAKEOVER_MS = 100;
-/** If claims are slow, the takeover delay is this multiple of their latency instead. */
-export const QUEUE_TAKEOVER_LATENCIES = 4;
-/** Minimum interval between removals of finished jobs, so that they are removed in batches. */
-export const QUEUE_RETENTION_INTERVAL_MS = 250;
+export const QUEUE_ISOLATION_MS = 30_000;
+/** Interval at which a worker checks whether another worker of its client has finished with a suspect. */
+export const QUEUE_ISOLATION_POLL_MS = 1_000;
 /** Maximum number of queues in the metrics, which bounds the cost and the cardinality of a scrape. */
 export const QUEUE_METRICS_QUEUES_MAX = 100;
 

@@ -53,7 +53,7 @@ function createRecipes(scope: Scope): Recipes {
     namespace: (prefix) =>
       new Namespace(client, prefix, (inner) =>
         addRecipes(inner, scope.host, {
-          operatorCalls: scope.operatorCalls,
+          internalCalls: scope.internalCalls,
           parent: scope,
           leasePool: scope.leasePool,
           namespace: namespace + prefix,

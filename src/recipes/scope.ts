@@ -9,7 +9,7 @@ import type { LeaseId } from "../client/kv.ts";
 import type { WorkerStats } from "../client/queue.ts";
 import { LeasePool } from "./lease-pool.ts";
 import { CLIENT_RESOURCES_MAX } from "./limits.ts";
-import type { OperatorCalls } from "../client/operator-calls.ts";
+import type { InternalCalls } from "../client/internal-calls.ts";
 import type { LockTimes } from "./lock-times.ts";
 import type { CloseOptions } from "../client/background-work.ts";
 import type { LogRecord } from "../client/settings.ts";
@@ -29,9 +29,9 @@ export interface RecipeHost {
   readonly log: ((record: LogRecord) => void) | undefined;
   /** The limits of the member. */
   readonly maxTxnOps: number;
+  readonly maxRequestBytes: number;
   readonly minKeepAliveTtlMs: number;
   readonly maxDataBytes: number | undefined;
-  /** Whether the server is etcd, which cannot run queues. */
   readonly isEtcd?: boolean;
   /** For reads that a `minRevision` makes safe at any level. Undefined if only the default may be used. */
   readonly cheapestConsistency: "eventual" | undefined;
@@ -47,6 +47,8 @@ export interface RecipeHost {
   clusterId(): string;
   /** Returns whether this client keeps the lease alive. */
   keepsAlive(lease: LeaseId): boolean;
+  /** Shows that the application's thread is not hung, even though it has not returned to the event loop. */
+  heartbeat(): void;
   /** Returns the ID for a recipe's lease, if the lease should end with this process. */
   readonly newLeaseId?: () => LeaseId | undefined;
   /** Shared by the clients whose declarations replace each other. By default, each client has its own. */
@@ -61,7 +63,7 @@ export interface ScopedResource {
 }
 
 export interface ScopeOptions {
-  readonly operatorCalls: OperatorCalls;
+  readonly internalCalls: InternalCalls;
   readonly parent?: Scope;
   readonly leasePool?: LeasePool;
   /** The whole prefix that the client adds to keys. */
@@ -76,7 +78,7 @@ export class Scope implements WorkControl {
   readonly host: RecipeHost;
   readonly leasePool: LeasePool;
   /** They address the whole store, even in a namespace. */
-  readonly operatorCalls: OperatorCalls;
+  readonly internalCalls: InternalCalls;
   /** The client that addresses the whole store with the same identity: `client`, unless that is a namespace. */
   readonly rootClient: Primitives;
   readonly namespace: string;
@@ -97,12 +99,12 @@ export class Scope implements WorkControl {
    * therefore be created per request and need not be closed. It also passes its parent's
    * `leasePool`, which a client with another identity must not share.
    */
-  constructor(client: Primitives, host: RecipeHost, { operatorCalls, parent, leasePool, namespace = "", user }: ScopeOptions) {
+  constructor(client: Primitives, host: RecipeHost, { internalCalls, parent, leasePool, namespace = "", user }: ScopeOptions) {
     this.namespace = namespace;
-    this.operatorCalls = operatorCalls;
+    this.internalCalls = internalCalls;
     this.leasePool = leasePool ?? new LeasePool(client, host.clock);
     this.#parent = parent;
-    this.rootClient = parent?.operatorCalls === operatorCalls ? parent.rootClient : client;
+    this.rootClient = parent?.internalCalls === internalCalls ? parent.rootClient : client;
     this.#user = user ?? (parent && parent.#user);
     this.#declarations = (parent === undefined ? host.declarations : parent.#declarations) ?? new Map();
     this.client = client;

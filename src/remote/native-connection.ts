@@ -178,6 +178,8 @@ function toRequestBody(call: ToNode): Request {
       return { read_txn: call.txn };
     case "listing":
       return { listing: call.query };
+    case "lookup":
+      return { lookup: { key: call.key, query: call.query, wait_ms: call.waitMs } };
     case "range":
       return { range: toRangeBody(call) };
     case "watch":

@@ -32,7 +32,7 @@ import { createOperations } from "../client/operations.ts";
 import type { ClientSettings } from "../client/settings.ts";
 import { REMOTE_WATCHES_MAX, REMOTE_CLOSE_DRAIN_MS, DNS_INITIAL_LOOKUP_MS_MAX } from "./limits.ts";
 import type { RecipeHost } from "../recipes/scope.ts";
-import { LocalOperatorCalls } from "../client/data/local-operator-calls.ts";
+import { LocalInternalCalls } from "../client/data/local-internal-calls.ts";
 import type { Calls } from "../client/calls/calls.ts";
 import { traceOperations } from "../client/traced-operations.ts";
 import type { Tracing } from "../host/tracing.ts";
@@ -219,7 +219,9 @@ class RemotePort implements NodePort, RouterListener {
       log: this.#settings.hasLog ? this.#settings.log : undefined,
       declarations: this.#host.declarations,
       keepsAlive: (lease) => heldLeases.has(lease),
+      heartbeat: () => heldLeases.onPost(),
       maxTxnOps: context.settings.maxTxnOps,
+      maxRequestBytes: context.settings.maxRequestBytes,
       minKeepAliveTtlMs: context.settings.minKeepAliveTtlMs,
       maxDataBytes: context.settings.maxDataBytes,
       tracing,
@@ -228,7 +230,7 @@ class RemotePort implements NodePort, RouterListener {
       clusterId: () => this.#router.clusterId,
       keepAliveFor: (pending) => void this.#keepAliveFor(pending),
     };
-    const scope = addRecipes(client, host, { operatorCalls: new LocalOperatorCalls(context) });
+    const scope = addRecipes(client, host, { internalCalls: new LocalInternalCalls(context) });
     return client as RemoteClient;
   }
 

@@ -386,6 +386,8 @@ export const WEB_SOCKET_PING_INTERVAL_MS = 30_000;
 
 /** Maximum number of calls per stream: those in flight, plus as many scans and snapshots that are between pages. */
 export const RELAYED_CALLS_MAX: number = 2 * REMOTE_STREAM_CALLS_MAX;
+/** Maximum number of long polls per stream, which have a limit of their own. Beyond it, the client polls. */
+export const RELAYED_WAITS_MAX = 8_192;
 /** Memory charged to the budget for each relayed call, excluding its payload. */
 export const RELAYED_CALL_OVERHEAD_BYTES = 1_024;
 /** Largest read response that is queued on a congested stream. A larger one is dropped and read again later. */

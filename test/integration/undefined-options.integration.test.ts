@@ -230,15 +230,14 @@ test("an engine and its calls ignore undefined options", async () => {
     schema: undefined,
     defaults: undefined,
     maxBacklog: undefined,
-    maxStoreBytes: undefined,
+    globalConcurrency: undefined,
+    rateLimit: undefined,
     keepCompleted: undefined,
     keepFailed: undefined,
   };
   const work: Undefined<WorkOptions> = {
     id: undefined,
     concurrency: undefined,
-    globalConcurrency: undefined,
-    rateLimit: undefined,
     ttlMs: undefined,
     maxAppLagMs: undefined,
     onError: undefined,

@@ -6,6 +6,7 @@ import { EngineError, invalidArgument, invalidValue, noSpaceError, overLimitErro
 import { RETRY_AFTER_QUEUE_MS, RETRY_AFTER_RESOURCE_MS } from "../../host/limits.ts";
 import { authError, isAuthRejection } from "./auth-errors.ts";
 import { limitError } from "./limit-errors.ts";
+import { queueError } from "./queue-errors.ts";
 
 /** Translates an error thrown while packing a command. */
 export function packingError(error: unknown): unknown {
@@ -99,19 +100,13 @@ export function rejectionError(rejection: Rejection): EngineError {
       return invalidArgument("txn", `transactions can be nested at most ${max} levels deep`);
     case "duplicateKey":
       return invalidArgument("txn", "duplicate key: a transaction may write each key only once");
-    case "moveKeyExists":
-      return new EngineError(
-        "ALREADY_EXISTS",
-        "cannot move keys: a destination key exists, or two keys have the same destination",
-        {
-          resource: "key",
-          id: "",
-        },
-      );
-    case "moveKeyBytes":
-      return invalidArgument("move", `a source key is shorter than strip, or a destination key would exceed ${max} bytes`);
-    case "aborted":
-      return new EngineError("REJECTED", "transaction reached an abort operation", { reason: "aborted", tag: max });
+    case "maxBacklog":
+    case "queueShare":
+    case "storeCrowded":
+    case "claimLost":
+    case "jobActive":
+    case "queueHasWorkers":
+      return queueError(code, rejection);
     case "quotaFull":
       return noSpaceError("quota", rejection.used ?? max, max);
     case "keysFull":

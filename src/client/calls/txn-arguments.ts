@@ -3,8 +3,9 @@
  * once, so mutating them later has no effect.
  */
 import { types } from "node:util";
-import { KEY_BYTES_MAX, MOVE_KEYS_MAX, MOVE_VALUE_BYTES_MAX, TTL_MS_MAX, TXN_DEPTH_MAX } from "../../core/limits.ts";
+import { KEY_BYTES_MAX, TTL_MS_MAX, TXN_DEPTH_MAX } from "../../core/limits.ts";
 import { canonicalLease } from "../../core/kv/table/lease-id.ts";
+import { readQueueCommand } from "../../core/kv/queues/queue-command.ts";
 import type { RangeRequest } from "../../core/kv/commands/range-request.ts";
 import type { KeyInterval } from "../../core/bytes.ts";
 import type { CompareResult, CompareTarget, TxnCommand, TxnCompare, TxnCommandOp } from "../../core/kv/commands/txn-command.ts";
@@ -25,7 +26,6 @@ const COMPARE_FIELDS: ReadonlySet<string> = new Set([
   "value",
   "lease",
   "count",
-  "storeBytes",
 ]);
 const RANGE_FIELDS = [
   "limit",
@@ -45,19 +45,15 @@ const KNOWN_OPS: Readonly<Record<string, ReadonlySet<string>>> = {
   put: new Set(["put", "value", "lease", "ttlMs", "ignoreLease", "ignoreValue", "prevKv"]),
   increment: new Set(["increment", "by", "lease", "ttlMs"]),
   delete: new Set(["delete", "prevKv"]),
-  move: new Set(["move", "limit", "strip", "to", "value"]),
-  abort: new Set(["abort"]),
+  job: new Set(["job", "id"]),
   txn: new Set(["txn"]),
 };
-const OP_KINDS = ["put", "get", "delete", "range", "txn", "increment", "move", "abort"];
-const OP_KIND_ERROR = "must have exactly one of get, range, put, increment, delete, move, abort and txn";
+const OP_KINDS = ["put", "get", "delete", "range", "txn", "increment", "job"];
+const OP_KIND_ERROR = "must have exactly one of get, range, put, increment, delete and txn, or come from Queue.addOp()";
 const MATCHES: Readonly<Record<string, CompareResult>> = { not: "not", lessThan: "less", greaterThan: "greater" };
 
-/** The functions of a transaction's abort operations, indexed by tag. */
-export type Aborts = (() => Error)[];
-
-/** Appends to `aborts`. Throws INVALID_ARGUMENT. */
-export function toTxnCommand(input: unknown, aborts: Aborts = [], depth = 1): TxnCommand {
+/** Throws INVALID_ARGUMENT. */
+export function toTxnCommand(input: unknown, depth = 1): TxnCommand {
   if (depth > TXN_DEPTH_MAX) throw invalidArgument("txn", `transactions can be nested at most ${TXN_DEPTH_MAX} levels deep`);
   if (typeof input !== "object" || input === null)
     throw invalidArgument("txn", `must be { compare, success, failure }, got ${describeValue(input)}`);
@@ -67,8 +63,8 @@ export function toTxnCommand(input: unknown, aborts: Aborts = [], depth = 1): Tx
   for (const item of checkArray(compare, "compare")) addCompare(item, comparisons);
   return {
     compare: comparisons,
-    success: toOps(success, "success", aborts, depth),
-    failure: toOps(failure, "failure", aborts, depth),
+    success: toOps(success, "success", depth),
+    failure: toOps(failure, "failure", depth),
   };
 }
 
@@ -79,10 +75,10 @@ function checkArray(input: unknown, argument: string): readonly unknown[] {
 }
 
 /** Rejects sparse arrays. */
-function toOps(input: unknown, argument: string, aborts: Aborts, depth: number): readonly TxnCommandOp[] {
+function toOps(input: unknown, argument: string, depth: number): readonly TxnCommandOp[] {
   const list = checkArray(input, argument);
   const ops: TxnCommandOp[] = [];
-  for (let i = 0; i < list.length; i++) ops.push(toOp(list[i], aborts, depth));
+  for (let i = 0; i < list.length; i++) ops.push(toOp(list[i], depth));
   return ops;
 }
 
@@ -153,7 +149,7 @@ function parseLeaseOperand(operand: unknown): string | undefined {
   return lease;
 }
 
-function toOp(input: unknown, aborts: Aborts, depth: number): TxnCommandOp {
+function toOp(input: unknown, depth: number): TxnCommandOp {
   if (typeof input !== "object" || input === null) throw invalidArgument("op", `must be an object, got ${describeValue(input)}`);
   const op = input as Record<string, unknown>;
   let kind: string | undefined;
@@ -173,19 +169,15 @@ function toOp(input: unknown, aborts: Aborts, depth: number): TxnCommandOp {
       return toPut(op);
     case "increment":
       return toIncrement(op);
-    case "move":
-      return toMove(op);
-    case "abort":
-      if (typeof op["abort"] !== "function")
-        throw invalidArgument("abort", `must be a function that returns an error, got ${describeValue(op["abort"])}`);
-      return { kind: "abort", tag: aborts.push(op["abort"] as () => Error) - 1 };
+    case "job":
+      return toQueueOp(op["job"]);
     case "delete": {
       const target = op["delete"] as Target;
       const prevKv = parseFlag(op, "prevKv");
       return { kind: "delete", where: isKey(target) ? toOwnKey(target) : toInterval(target), prevKv };
     }
     default:
-      return { kind: "txn", txn: toTxnCommand(op["txn"], aborts, depth + 1) };
+      return { kind: "txn", txn: toTxnCommand(op["txn"], depth + 1) };
   }
 }
 
@@ -213,15 +205,12 @@ function toIncrement(op: Readonly<Record<string, unknown>>): TxnCommandOp {
   return { kind: "increment", key: toOwnKey(op["increment"]), by: by ?? 1, lease, ttlMs: parseTtl(op) };
 }
 
-function toMove(op: Readonly<Record<string, unknown>>): TxnCommandOp {
-  for (const name of ["limit", "strip", "to"]) if (op[name] === undefined) throw invalidArgument(`move.${name}`, "is required");
-  const { limit, strip } = op as { readonly limit: number; readonly strip: number };
-  checkNumber(limit, "move.limit", { min: 1, max: MOVE_KEYS_MAX });
-  checkNumber(strip, "move.strip", { min: 0, max: KEY_BYTES_MAX });
-  const value = op["value"] === undefined ? undefined : toBytes(op["value"] as Value, "move.value");
-  if (value !== undefined && value.length > MOVE_VALUE_BYTES_MAX)
-    throw invalidArgument("move.value", `must be at most ${MOVE_VALUE_BYTES_MAX} bytes, got ${value.length}`);
-  return { kind: "move", source: toInterval(op["move"] as KeyRange), limit, strip, to: toOwnKey(op["to"]), value };
+function toQueueOp(job: unknown): TxnCommandOp {
+  const { key, command: packed } = (job ?? {}) as { readonly key?: unknown; readonly command?: unknown };
+  const command = types.isUint8Array(packed) ? readQueueCommand(packed) : undefined;
+  if (command === undefined || !types.isUint8Array(key))
+    throw invalidArgument("op", "must be passed as Queue.addOp() returned it");
+  return { kind: "queue", key, command };
 }
 
 function toPut(op: Readonly<Record<string, unknown>>): TxnCommandOp {

@@ -4,16 +4,18 @@ import { isReadOnly, type TxnCommand, type TxnCommandOp } from "../../core/kv/co
 import { isWideTxn } from "../../core/kv/commands/wide-commands.ts";
 import type { OpResultReader } from "../../core/kv/results/txn-result.ts";
 import { ResultReader } from "../../core/kv/results/result.ts";
-import { EngineError } from "../../errors.ts";
+import type { EngineError } from "../../errors.ts";
 import { txnPermissions } from "../../core/kv/commands/command-permissions.ts";
 import { rejectWithCallerStack } from "../../host/caller-stack.ts";
 import { withDeniedKeys } from "../calls/auth-errors.ts";
+import { withQueueName } from "../calls/queue-errors.ts";
+import { decodeText } from "../../host/text.ts";
 import type { SenderContext } from "../calls/client-context.ts";
 import { writeResultTooLargeError, packingError } from "../calls/rejection-errors.ts";
 import type { WriteWaiter } from "../calls/call-sender.ts";
 import type { CallOptions } from "../kv.ts";
 import { createKeyMeta, createKeyValue } from "../decoded-kv.ts";
-import { toTxnCommand, type Aborts } from "../calls/txn-arguments.ts";
+import { toTxnCommand } from "../calls/txn-arguments.ts";
 
 /** An untyped transaction result. The public type is more precise. */
 interface AnyTxnResult {
@@ -26,13 +28,7 @@ interface AnyTxnResult {
 export function runTransaction(context: SenderContext, input: unknown, options?: CallOptions): Promise<AnyTxnResult> {
   try {
     const call = options === undefined ? undefined : context.checkCall(options);
-    const aborts: Aborts = [];
-    const txn = toTxnCommand(input, aborts);
-    const result = send(context, txn, call?.timeoutMs ?? context.settings.timeoutMs, call?.signal);
-    if (aborts.length === 0) return result;
-    return result.catch((error: unknown) => {
-      throw (EngineError.is(error, "REJECTED") ? aborts[error.details.tag ?? -1]?.() : undefined) ?? error;
-    });
+    return send(context, toTxnCommand(input), call?.timeoutMs ?? context.settings.timeoutMs, call?.signal);
   } catch (error) {
     return Promise.reject(packingError(error) as Error);
   }
@@ -61,7 +57,7 @@ function send(
     return waiter.promise;
   }
   return context.command(
-    { signal, timeoutMs, enrichError: (error) => withDeniedKeys(error, () => txnPermissions(txn)) },
+    { signal, timeoutMs, enrichError: (error) => enrichTxnError(error, txn) },
     (batch) => batch.txn(packed, isWideTxn(txn)),
     (result) => readTxnResult(txn, result, calls.maxResultBytes),
   );
@@ -80,12 +76,22 @@ class TxnWaiter implements WriteWaiter {
   }
 
   reject(error: EngineError): void {
-    this.#resolve(rejectWithCallerStack(withDeniedKeys(error, () => txnPermissions(this.#txn))));
+    this.#resolve(rejectWithCallerStack(enrichTxnError(error, this.#txn)));
   }
 
   onResult(reader: ResultReader): void {
     this.#resolve(readTxnResult(this.#txn, reader, this.#maxResultBytes));
   }
+}
+
+function enrichTxnError(error: EngineError, txn: TxnCommand): EngineError {
+  return withDeniedKeys(withQueueName(error, queuesAddedTo(txn)), () => txnPermissions(txn));
+}
+
+function queuesAddedTo({ success, failure }: TxnCommand): Uint8Array[] {
+  return [...success, ...failure].flatMap((op) =>
+    op.kind === "txn" ? queuesAddedTo(op.txn) : op.kind === "queue" && op.command.kind === "add" ? [op.key] : [],
+  );
 }
 
 let capturedResolve!: (result: AnyTxnResult | PromiseLike<never>) => void;
@@ -129,10 +135,8 @@ function readOpResults(ops: readonly TxnCommandOp[], reader: OpResultReader): re
         return reader.number;
       case "delete":
         return { deleted: reader.number, revision, prevKvs: reader.kvs().map(createKeyValue) };
-      case "move":
-        return { kvs: reader.kvs().map(createKeyValue), more: reader.more, revision };
-      case "abort":
-        return undefined;
+      case "queue":
+        return { id: op.command.kind === "add" ? decodeText(op.command.id) : undefined, added: reader.succeeded };
       case "range": {
         const createKv = op.request.keysOnly ? createKeyMeta : createKeyValue;
         return { kvs: reader.kvs().map(createKv), more: reader.more, count: reader.number, revision };

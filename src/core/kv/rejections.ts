@@ -68,9 +68,12 @@ export const REJECTION_CODES = [
   "operationsLimit",
   "maxUserLeases",
   "maxUserSessions",
-  "moveKeyExists",
-  "moveKeyBytes",
-  "aborted",
+  "maxBacklog",
+  "queueShare",
+  "storeCrowded",
+  "claimLost",
+  "jobActive",
+  "queueHasWorkers",
 ] as const;
 
 export type RejectionCode = (typeof REJECTION_CODES)[number];
@@ -79,7 +82,7 @@ export type RejectionCode = (typeof REJECTION_CODES)[number];
  *
  * `max` is the limit that was exceeded, or 0 if the code has none. It is the oldest readable
  * revision for "compacted", the current revision for "future", and the revision at which the
- * command was first applied for "resultNotCached". For "aborted", it is the abort operation's tag.
+ * command was first applied for "resultNotCached". For "queueShare" and "storeCrowded", it is the size that the queue may have.
  * `lease` is the lease that was not found or already exists.
  */
 export interface Rejection {
@@ -120,7 +123,6 @@ export class CommandError extends Error {
 
 const FIXED_LIMITS: Partial<Record<RejectionCode, number>> = {
   keyBytes: KEY_BYTES_MAX,
-  moveKeyBytes: KEY_BYTES_MAX,
   requestBytes: COMMAND_BYTES_MAX,
   ttlMs: TTL_MS_MAX,
   maxLeases: LEASES_MAX,

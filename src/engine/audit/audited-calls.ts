@@ -10,6 +10,8 @@ import type { Caller } from "../../core/kv/auth/caller.ts";
 import type { RequiredPermission } from "../../core/kv/auth/authorizer.ts";
 import * as command from "../../core/kv/commands/command.ts";
 import { commandPermissions, txnPermissions } from "../../core/kv/commands/command-permissions.ts";
+import { readQueueCommand, type QueueCommand } from "../../core/kv/queues/queue-command.ts";
+import { decodeText } from "../../host/text.ts";
 import { readTxn } from "../../core/kv/commands/txn-codec.ts";
 import { ResultReader } from "../../core/kv/results/result.ts";
 import { FEATURE_LEVEL } from "../../core/feature-levels.ts";
@@ -64,6 +66,16 @@ const AUTH_CHANGE_NAMES: Readonly<Record<AuthChange["kind"], string>> = {
   revokeIssuerToken: "LogOut",
 };
 
+const QUEUE_NAMES: Readonly<Record<QueueCommand["kind"], string>> = {
+  add: "JobAdd",
+  retry: "JobRetry",
+  remove: "JobRemove",
+  register: "WorkerRegister",
+  exchange: "WorkerExchange",
+  configure: "QueueConfigure",
+  delete: "QueueDelete",
+};
+
 const CLUSTER_NAMES: Readonly<Record<ClusterChange["what"], string>> = {
   add: "MemberAdd",
   remove: "MemberRemove",
@@ -81,6 +93,7 @@ const REQUEST_NAMES: Readonly<Partial<Record<ToNode["kind"], string>>> = {
   range: "Range",
   readTxn: "Txn",
   listing: "Inspect",
+  lookup: "Lookup",
   lease: "LeaseTimeToLive",
   leases: "LeaseLeases",
   members: "MemberList",
@@ -212,6 +225,7 @@ function describeCommand(reader: command.CommandReader): CallDescription {
   const { op } = reader;
   const change = op === command.OP_AUTH ? readAuthChange(reader.value()) : undefined;
   if (change !== undefined) return describeChange(change);
+  if (op === command.OP_QUEUE) return describeQueueCommand(reader);
   const operation = COMMAND_NAMES[op];
   if (operation === undefined)
     return { operation: op === command.OP_LEASE_RENEW ? "LeaseKeepAlive" : "Session", isRoutine: true };
@@ -227,6 +241,20 @@ function describeCommand(reader: command.CommandReader): CallDescription {
   const about = (reader.flags & command.FLAG_COMMAND_LEASE) === 0 ? undefined : { lease: reader.lease! };
   if (op === command.OP_COMPARE_AND_SWAP) return { operation, keys, about, writtenKeys: { success: keys, failure: [] } };
   return { operation, keys, about };
+}
+
+/** Records which jobs a command names, but never their payloads, results or errors. */
+function describeQueueCommand(reader: command.CommandReader): CallDescription {
+  const queueCommand = readQueueCommand(reader.value());
+  const keys = toAuditKeys(commandPermissions(reader));
+  if (queueCommand === undefined) return { operation: "Queue", keys };
+  const about =
+    "id" in queueCommand
+      ? { job: decodeText(queueCommand.id) ?? "" }
+      : "lease" in queueCommand
+        ? { lease: queueCommand.lease }
+        : undefined;
+  return { operation: QUEUE_NAMES[queueCommand.kind], keys, about };
 }
 
 /** Copies fields explicitly so that no hash or digest can leak. */

@@ -50,7 +50,12 @@ export function applyRateLimits(
   else if (call.kind === "read")
     excess = call.modRevisions === undefined ? rateLimiter.chargeEach(caller, required) : rateLimiter.charge(caller, required);
   // Later pages of a scan are part of the operation that started it.
-  else if (call.kind === "readTxn" || call.kind === "listing" || (call.kind === "range" && call.pinned === 0))
+  else if (
+    call.kind === "readTxn" ||
+    call.kind === "listing" ||
+    call.kind === "lookup" ||
+    (call.kind === "range" && call.pinned === 0)
+  )
     excess = rateLimiter.charge(caller, required);
   if (excess !== undefined) throw limitError(excess);
   return call;

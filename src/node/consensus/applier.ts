@@ -84,6 +84,8 @@ export class Applier implements PolledComponent {
   #stateGeneration = 0;
   /** The entry being applied. */
   #current: { readonly entry: Entry; readonly awaitedBatch: BatchHeader | undefined } | undefined;
+  /** The state's `supersededBytes` before that entry. */
+  #supersededBefore = 0;
   #term = 0;
   /** Whether the state has been notified that it has caught up. */
   #isCaughtUp = false;
@@ -192,13 +194,14 @@ export class Applier implements PolledComponent {
     const call = header === undefined ? undefined : this.#options.callOf(header);
     const { index, term } = entry;
     const stateEntry = { index, term, clockMs: entry.clockMs, commands, count, session, callers, featureLevel, wallMs };
+    this.#supersededBefore = this.#state.supersededBytes ?? 0;
     this.#state.begin(stateEntry, call, call === undefined ? undefined : this.#options.getDelivery(header!));
     this.#current = { entry, awaitedBatch: call === undefined ? undefined : header };
   }
 
   #finish({ entry, awaitedBatch }: { readonly entry: Entry; readonly awaitedBatch: BatchHeader | undefined }): void {
     this.#current = undefined;
-    this.#options.copyLag?.onApplied(entry.record.byteLength);
+    this.#options.copyLag?.onApplied(entry.record.byteLength + (this.#state.supersededBytes ?? 0) - this.#supersededBefore);
     assert(this.#state.appliedIndex === entry.index, "the applied index must match the entry just applied");
     if (awaitedBatch !== undefined) this.#options.onResults(awaitedBatch, this.#state.results());
     if (entry.kind === "configuration") this.#options.onConfiguration();

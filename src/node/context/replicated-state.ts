@@ -116,6 +116,10 @@ export interface ReplicatedState extends PendingCalls {
   isCallerBehind?(call: CallId): boolean;
   /** Returns the lease clock reading of the next expiry, which takes an entry carrying that reading. */
   nextExpiry?(): number | undefined;
+  /** Like nextExpiry(), for work that may be late, such as promoting a delayed job. Infinity if there is none. */
+  nextUpkeepAt?(): number;
+  /** A running total of the data that applied entries have superseded beyond their own size. */
+  readonly supersededBytes?: number;
   /**
    * Does a slice of memory maintenance between entries. Returns true when there is nothing left to
    * do for now.
@@ -127,18 +131,15 @@ export interface ReplicatedState extends PendingCalls {
   readonly keys: number;
   /** Number of active watches. */
   readonly watches?: number;
-  /**
-   * Returns how many of a batch's commands can grow the state. With `countsMoves`, every move counts as growth. Safe on arbitrary
-   * bytes.
-   */
-  growth(record: Uint8Array, commands: number, countsMoves?: boolean): "none" | "some" | "all";
+  /** Returns how many of a batch's commands can grow the state. Safe on arbitrary bytes. */
+  growth(record: Uint8Array, commands: number): "none" | "some" | "all";
   /** Returns an upper bound on what a batch adds to the state. Safe on arbitrary bytes. */
   growthCost(record: Uint8Array, commands: number): GrowthCost;
   /**
    * Returns a copy of the batch with every growing command replaced by a rejection that all members
    * understand. Absent if the state has no such rejections.
    */
-  withoutGrowth?(record: Uint8Array, commands: number, rejection: SpaceRejection, countsMoves: boolean): Uint8Array;
+  withoutGrowth?(record: Uint8Array, commands: number, rejection: SpaceRejection): Uint8Array;
   /**
    * Builds a batch that frees `bytes` of history, or as much as is allowed. Undefined if there is
    * nothing to free.

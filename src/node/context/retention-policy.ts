@@ -1,4 +1,5 @@
 /** How much history a leader retains. */
+import { DATA_BYTES_MAX } from "../../core/limits.ts";
 import type { NodeOptions } from "./node-options.ts";
 
 export interface RetentionPolicy {
@@ -12,12 +13,21 @@ export interface RetentionPolicy {
   readonly maxRevisions: number;
   /** Logical bytes (docs/formats.md). */
   readonly maxBytes: number;
+  /** The storage quota, which determines how many jobs and rate-limit counters are retained. */
+  readonly quotaBytes?: number | undefined;
 }
 
 /** Returns the retention policy from a node's options. */
 export function toRetentionPolicy(options: NodeOptions): RetentionPolicy {
   const { historyMs, minHistoryRevisions, maxHistoryRevisions, maxHistoryBytes } = options;
-  return { ageMs: historyMs, minRevisions: minHistoryRevisions, maxRevisions: maxHistoryRevisions, maxBytes: maxHistoryBytes };
+  const quotaBytes = Math.min(options.maxDataBytes, DATA_BYTES_MAX);
+  return {
+    ageMs: historyMs,
+    minRevisions: minHistoryRevisions,
+    maxRevisions: maxHistoryRevisions,
+    maxBytes: maxHistoryBytes,
+    quotaBytes,
+  };
 }
 
 /** Returns whether history is removed only by manual compaction. */

@@ -7,7 +7,7 @@
  * starts with one sample of the state that it finds. Until that sample is old enough, history is
  * retained longer than configured, never shorter.
  *
- * The revision and byte limits are part of the state. The leader sets them through the log, and
+ * The revision and byte limits are part of the state, like the storage quota. The leader sets them through the log, and
  * they are enforced at every entry.
  */
 import { CommandBatch } from "../../core/kv/commands/command.ts";
@@ -53,7 +53,7 @@ export class AutoCompactor {
    */
   dueAt(machine: KvMachine): number {
     const { ageMs, minRevisions } = this.policy;
-    if (this.#limitsDiffer(machine)) return 0;
+    if (this.#limitsDiffer(machine) || this.#quotaDiffers(machine)) return 0;
     const { readableFrom, revision } = machine;
     if (ageMs === Number.POSITIVE_INFINITY || revision - minRevisions <= readableFrom) return Number.POSITIVE_INFINITY;
     const lastSample = this.#samples.at(-1)!;
@@ -84,6 +84,7 @@ export class AutoCompactor {
     const { ageMs, minRevisions, maxRevisions, maxBytes } = this.policy;
     const batch = new CommandBatch(128);
     if (this.#limitsDiffer(machine)) batch.limitHistory({ maxRevisions, maxBytes });
+    if (this.#quotaDiffers(machine)) batch.setStorageQuota(this.policy.quotaBytes!);
     if (clockMs >= this.#samples.at(-1)!.clockMs + this.#sampleIntervalMs) this.#addSample(clockMs, machine.revision);
     let expiredRevision = 0;
     for (const sample of this.#samples) {
@@ -98,6 +99,10 @@ export class AutoCompactor {
   /** Returns whether the state's limits differ from this policy. */
   #limitsDiffer({ history }: KvMachine): boolean {
     return history.maxRevisions !== this.policy.maxRevisions || history.maxBytes !== this.policy.maxBytes;
+  }
+
+  #quotaDiffers({ unversioned }: KvMachine): boolean {
+    return this.policy.quotaBytes !== undefined && unversioned.quotaBytes !== this.policy.quotaBytes;
   }
 
   #addSample(clockMs: number, revision: number): void {

@@ -34,6 +34,7 @@ import { isManualOnly, toRetentionPolicy } from "../context/retention-policy.ts"
 import { AutoCompactor } from "./auto-compaction.ts";
 import { KeepAliveManager } from "../../protocol/leases/lease-keep-alive.ts";
 import { LeaseQueries } from "./lease-queries.ts";
+import { Lookups } from "./lookups/lookups.ts";
 import { MaintenanceCalls } from "./maintenance-calls.ts";
 import { MachineRestorer, type NodeMachine } from "../persistence/node-machine.ts";
 import { RangeReads } from "./range-reads.ts";
@@ -81,6 +82,7 @@ export class KvState implements ReplicatedState {
   readonly #watches: NodeWatches;
   readonly #ranges: RangeReads;
   readonly #leases: LeaseQueries;
+  readonly #lookups: Lookups;
   readonly #keepAlives: KeepAliveManager;
   readonly #authSubscribers: AuthSubscribers;
   readonly #maintenance: MaintenanceCalls;
@@ -124,6 +126,7 @@ export class KvState implements ReplicatedState {
       maxResponseBytes,
       unread: this.#ranges.unread,
     });
+    this.#lookups = new Lookups({ machine: machine.kv, now: () => clock.now(), post, unread: this.#ranges.unread });
     this.#keepAlives = new KeepAliveManager({ clock, write: (write) => host.write(write), post });
     this.#authSubscribers = new AuthSubscribers(host, machine);
     this.#maintenance = new MaintenanceCalls({
@@ -166,6 +169,9 @@ export class KvState implements ReplicatedState {
       range: addRead,
       readTxn: addRead,
       listing: addRead,
+      lookup: (call, now) => {
+        if (!rejectIfDiverged(call)) this.#host.read(call, now, () => this.#lookups.add(call, now));
+      },
       consumed: ({ reader, bytes }) => this.#ranges.unread.onConsumed(reader, bytes),
       lease: addLeaseQuery,
       leases: addLeaseQuery,
@@ -242,6 +248,14 @@ export class KvState implements ReplicatedState {
     return this.#machine.kv.nextDue();
   }
 
+  nextUpkeepAt(): number {
+    return this.#machine.kv.nextUpkeepAt();
+  }
+
+  get supersededBytes(): number {
+    return this.#machine.kv.unversioned.supersededBytes;
+  }
+
   maintain(): boolean {
     return this.#machine.kv.maintain(MAINTENANCE_SLICE_RECORDS);
   }
@@ -264,16 +278,16 @@ export class KvState implements ReplicatedState {
     return this.#machine.table.keys;
   }
 
-  growth(record: Uint8Array, commands: number, countsMoves?: boolean): "none" | "some" | "all" {
-    return classifyGrowth(record, commands, countsMoves);
+  growth(record: Uint8Array, commands: number): "none" | "some" | "all" {
+    return classifyGrowth(record, commands);
   }
 
   growthCost(record: Uint8Array, commands: number): GrowthCost {
     return growthCost(record, commands, this.#machine.kv);
   }
 
-  withoutGrowth(record: Uint8Array, commands: number, rejection: SpaceRejection, countsMoves: boolean): Uint8Array {
-    return rejectGrowth(record, commands, rejection, countsMoves);
+  withoutGrowth(record: Uint8Array, commands: number, rejection: SpaceRejection): Uint8Array {
+    return rejectGrowth(record, commands, rejection);
   }
 
   autoCompaction(clockMs: number): StateBatch | undefined {
@@ -316,6 +330,7 @@ export class KvState implements ReplicatedState {
     this.#machine = machine;
     this.#ranges.replace(machine.kv);
     this.#leases.replace(machine.kv);
+    this.#lookups.replace(machine.kv);
     this.#maintenance.replace(machine.kv);
     this.#watches.replace(machine.kv);
     this.#compactor.reset(machine.kv);
@@ -329,6 +344,7 @@ export class KvState implements ReplicatedState {
     if (isTrusted) return;
     this.#ranges.failAll(createError);
     this.#leases.failAll(createError);
+    this.#lookups.failAll(createError);
     this.#maintenance.failAll(createError);
     this.#keepAlives.markAllLost();
   }
@@ -433,6 +449,7 @@ export class KvState implements ReplicatedState {
     this.#authSubscribers.cancel(call);
     this.#ranges.cancel(call);
     this.#leases.cancel(call);
+    this.#lookups.cancel(call);
     this.#maintenance.cancel(call);
   }
 
@@ -441,10 +458,11 @@ export class KvState implements ReplicatedState {
     if (this.#createDivergedError !== undefined) return this.#maintenance.step(now);
     const hasMoreEvents = this.#watches.pump(now);
     const hasMoreReads = this.#ranges.step(() => this.#clock.now());
+    const hasMoreLookups = this.#lookups.step(now);
     const hasRenewals = this.#keepAlives.pump(now);
     const hasMoreMaintenance = this.#maintenance.step(now);
     if (this.#maintenance.snapshots > 0 || this.#ranges.pinned > 0) this.#pinnedHistory.poll(this.#machine.kv, now);
-    return this.#leases.step() || hasMoreMaintenance || hasRenewals || hasMoreReads || hasMoreEvents;
+    return this.#leases.step() || hasMoreMaintenance || hasRenewals || hasMoreReads || hasMoreLookups || hasMoreEvents;
   }
 
   expire(now: number): number {
@@ -453,7 +471,7 @@ export class KvState implements ReplicatedState {
 
   deadline(): number {
     if (this.#createDivergedError !== undefined) return this.#maintenance.deadline;
-    return Math.min(this.#watches.deadline, this.#keepAlives.nextAt, this.#maintenance.deadline);
+    return Math.min(this.#watches.deadline, this.#keepAlives.nextAt, this.#maintenance.deadline, this.#lookups.deadline);
   }
 
   get expireAt(): number {
@@ -463,6 +481,7 @@ export class KvState implements ReplicatedState {
   failAll(createError: (mayHaveApplied: boolean) => EngineError): void {
     this.#ranges.failAll(createError);
     this.#leases.failAll(createError);
+    this.#lookups.failAll(createError);
     this.#maintenance.failAll(createError);
     this.#keepAlives.stop();
   }

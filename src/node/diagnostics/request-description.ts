@@ -29,6 +29,7 @@ const OPERATIONS: Readonly<Record<number, string>> = {
   [command.OP_SESSION_OPEN]: "sessionOpen",
   [command.OP_SESSION_CLOSE]: "sessionClose",
   [command.OP_AUTH]: "auth",
+  [command.OP_QUEUE]: "queue",
 };
 
 export function countCalls(call: TracedCall): number {

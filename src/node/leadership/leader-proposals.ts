@@ -1,6 +1,6 @@
 /**
  * Proposals that a leader makes on its own: an entry carrying the lease clock reading when a lease
- * is due to expire, and the compactions that enforce history retention. No caller waits for either.
+ * is due to expire or a queue has work, and the compactions that enforce history retention. No caller waits for either.
  */
 import { assert } from "../../core/assert.ts";
 import { writeBatchHeader } from "../../core/batch.ts";
@@ -35,14 +35,8 @@ export class LeaderProposals implements PolledComponent {
    */
   #proposeExpiry(raft: Raft): void {
     const { state } = this.#context;
-    const dueAt = state.nextExpiry?.();
-    if (
-      dueAt === undefined ||
-      dueAt > raft.leaseClock() ||
-      raft.lastIndex > state.appliedIndex ||
-      this.#expiryEntryIndex === raft.lastIndex + 1
-    )
-      return;
+    if (raft.lastIndex > state.appliedIndex || this.#expiryEntryIndex === raft.lastIndex + 1) return;
+    if (this.#nextDueAt() > raft.leaseClock()) return;
     if (raft.propose(new Uint8Array(ENTRY_HEADER_BYTES), "empty") !== undefined) this.#expiryEntryIndex = raft.lastIndex;
   }
 
@@ -61,11 +55,16 @@ export class LeaderProposals implements PolledComponent {
     if (entry !== undefined) this.#compactionEntry = entry;
   }
 
+  #nextDueAt(): number {
+    const { state } = this.#context;
+    return Math.min(state.nextExpiry?.() ?? Number.POSITIVE_INFINITY, state.nextUpkeepAt?.() ?? Number.POSITIVE_INFINITY);
+  }
+
   deadline(raft: Raft, now: number): number {
     const { state, phase } = this.#context;
     // Applying the in-flight entries will trigger another check.
     if (phase !== "open" || raft.lastIndex > state.appliedIndex) return Number.POSITIVE_INFINITY;
-    const dueAt = Math.min(state.nextExpiry?.() ?? Number.POSITIVE_INFINITY, state.autoCompactionAt ?? Number.POSITIVE_INFINITY);
+    const dueAt = Math.min(this.#nextDueAt(), state.autoCompactionAt ?? Number.POSITIVE_INFINITY);
     return dueAt < Number.POSITIVE_INFINITY ? now + Math.max(1, dueAt - raft.leaseClock()) : dueAt;
   }
 }

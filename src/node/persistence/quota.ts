@@ -19,7 +19,6 @@ import type { Raft } from "../../core/raft/raft.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import type { PolledComponent } from "../context/node-component.ts";
 import {
-  QUOTA_MOVE_FACTOR,
   QUOTA_RESUME_FRACTION,
   QUOTA_COMPACT_ABOVE_FRACTION,
   QUOTA_COMPACT_TARGET_FRACTION,
@@ -100,7 +99,7 @@ export class Quota implements PolledComponent {
     }
     const exceedsBytes = this.#projectedBytes + cost > options.maxDataBytes;
     if (!exceedsBytes && keys <= options.maxKeys && this.#exceeded === undefined && !isDiskFull) return "none";
-    const growth = state.growth(record, commands, this.#countsMoves);
+    const growth = state.growth(record, commands);
     if (growth !== "none" && (exceedsBytes || keys > options.maxKeys))
       this.#exceeded ??= exceedsBytes
         ? { of: "quota", neededFree: resumeThreshold(cost, options.maxDataBytes) }
@@ -114,7 +113,7 @@ export class Quota implements PolledComponent {
    */
   withoutGrowth(record: Uint8Array, commands: number): Uint8Array | undefined {
     const rejection = this.rejection ?? this.#describeExcess("quota");
-    return this.#context.state.withoutGrowth?.(record, commands, rejection, this.#countsMoves);
+    return this.#context.state.withoutGrowth?.(record, commands, rejection);
   }
 
   /** Records a batch that this leader has proposed. */
@@ -147,12 +146,6 @@ export class Quota implements PolledComponent {
     const neededBytes = exceeded?.of === "quota" ? exceeded.neededFree : 0;
     if (raft.role === "leader" && this.#projectedBytes + neededBytes > options.maxDataBytes * QUOTA_COMPACT_ABOVE_FRACTION)
       this.#compact(raft, neededBytes);
-  }
-
-  /** Whether the moves that are admitted over quota have used up their allowance. */
-  get #countsMoves(): boolean {
-    const { state, options } = this.#context;
-    return state.usedBytes >= options.maxDataBytes * QUOTA_MOVE_FACTOR;
   }
 
   /** Logical bytes, including in-flight entries. */

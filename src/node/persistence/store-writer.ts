@@ -11,8 +11,8 @@
  *      target, between entries, and copies the part of the state that is not addressable by
  *      revision (the preamble).
  *   2. Once the log is durable locally through the target, the writer deletes the compacted
- *      records, then puts the events since the last batch, the changed pages, and the header. The
- *      batch takes effect only when its last part is written.
+ *      records, then puts the events since the last batch, the changed unversioned records and
+ *      pages, and the header. The batch takes effect only when its last part is written.
  *   3. Once the log after the last referenced state is large enough, the writer syncs the store,
  *      the log references it, and the earlier log is discarded.
  *
@@ -36,12 +36,14 @@ import type { StateStore, Storage } from "../../storage/storage.ts";
 import { STORE_PAGE_BYTES, RECORD_TAG, type StoreProgress } from "./stored-state.ts";
 import type { CheckpointLag } from "./checkpoint-lag.ts";
 import { SubRevisions } from "./sub-revisions.ts";
+import { unversionedPositionOf, writeUnversioned, type UnversionedPosition } from "./unversioned-batch.ts";
 import {
   CHECKPOINT_LOG_BYTES_MIN,
   STORE_BATCH_LOG_BYTES,
   STORE_BATCHES_PER_CHECKPOINT,
   STORE_PREAMBLE_COST_FACTOR,
   STORE_PREAMBLE_SLICE_BYTES,
+  STORE_SUPERSEDED_FACTOR,
   STORE_ITERATION_RECORDS_MAX,
   STORE_ITERATION_PAGES_MAX,
 } from "../limits.ts";
@@ -73,6 +75,7 @@ interface StoreTarget {
   readonly endEvent: number;
   readonly revision: number;
   readonly compactRevision: number;
+  readonly unversioned: UnversionedPosition;
   readonly preamble: { read(maxBytes: number): Uint8Array | undefined; cancel(): void };
   readonly pin: Pin;
   readonly logBytes: number;
@@ -143,7 +146,9 @@ export class StoreWriter {
     )
       return false;
     const fileBytes = storage.diskBytes - storage.reserveBytes;
-    if (kv.compactRevision <= stored.compactRevision || 2 * kv.usedBytes > fileBytes) return false;
+    const hasGarbage =
+      kv.compactRevision > stored.compactRevision || kv.unversioned.supersededBytes > stored.unversioned.supersededBytes;
+    if (!hasGarbage || 2 * kv.usedBytes > fileBytes) return false;
     this.#reclaimIndex = Number.POSITIVE_INFINITY;
     storage.releaseReserveAndRoll().then(
       () => {
@@ -192,7 +197,9 @@ export class StoreWriter {
       Math.min(STORE_BATCH_LOG_BYTES, minLogBytes / STORE_BATCHES_PER_CHECKPOINT),
       STORE_PREAMBLE_COST_FACTOR * this.#stored.preamble.length,
     );
-    return logBytes - this.#logBytesAtLastBatch > thresholdBytes;
+    // A short command can supersede many records, which stay in memory until the next batch.
+    const supersededBytes = kv.unversioned.supersededBytes - this.#stored.unversioned.supersededBytes;
+    return logBytes - this.#logBytesAtLastBatch > thresholdBytes || supersededBytes > STORE_SUPERSEDED_FACTOR * thresholdBytes;
   }
 
   #createTarget(): StoreTarget | undefined {
@@ -205,6 +212,7 @@ export class StoreWriter {
       endEvent: kv.table.endEvent,
       revision: kv.revision,
       compactRevision: kv.compactRevision,
+      unversioned: unversionedPositionOf(kv.unversioned),
       preamble: readSnapshot(kv).onlyPreamble(),
       pin: kv.holdHistory(),
       logBytes: storage.logBytes,
@@ -265,7 +273,7 @@ export class StoreWriter {
   /** Resolves when the batch is complete. */
   async #write(target: StoreTarget): Promise<StateStore> {
     const { kv, storage } = this.#options;
-    const { meta, endEvent, revision, compactRevision, pin } = target;
+    const { meta, endEvent, revision, compactRevision, unversioned, pin } = target;
     const previous = this.#stored;
     assert(compactRevision <= revision, "history is not compacted beyond the current revision");
     assert(revision >= (previous?.revision ?? 0), "a store's revision never decreases");
@@ -292,6 +300,8 @@ export class StoreWriter {
         batch.beginEvents(previous.endEvent, endEvent);
       }
       while (this.#continueIf(batch.writeEvents(compactRevision))) await this.#flush(store, batch, previous === undefined);
+      const records = writeUnversioned(batch.parts, kv.unversioned.table, previous?.unversioned, unversioned);
+      while (this.#continueIf(batch.advance(records))) await this.#flush(store, batch, previous === undefined);
       const pageBytes = Math.max(preamble.length, previous?.preamble.length ?? 0);
       for (let pageNumber = 0; pageNumber * STORE_PAGE_BYTES < pageBytes; pageNumber++) {
         batch.writePage(pageNumber, preamble, previous?.preamble);
@@ -309,6 +319,7 @@ export class StoreWriter {
         endEvent,
         revision,
         compactRevision,
+        unversioned,
         appliedIndex: meta.lastIncludedIndex,
         pin,
       };
@@ -445,6 +456,12 @@ class Batch {
       const isCompacted = revision <= compactRevision && (table.version(ref) === 0 || this.#skipped.has(ref));
       if (!isCompacted) this.#put(ref, this.#subRevision);
     }
+    return true;
+  }
+
+  advance(records: Iterator<void>): boolean {
+    for (let remaining = STORE_ITERATION_RECORDS_MAX; remaining > 0 && !this.parts.isFull; remaining--)
+      if (records.next().done === true) return false;
     return true;
   }
 

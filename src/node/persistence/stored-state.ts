@@ -4,6 +4,7 @@
  *
  *   "r" revision, sub     a put or deletion in the portable stream format. `sub` is its
  *                         position within the revision.
+ *   "u" sequence, 0       an unversioned record in the same format
  *   "p" number, 0         a page of the stream. A snapshot stores the whole stream in pages.
  *                         Other stores keep only the part before the first record.
  *   "header"              the entry after which the state was captured, and whether it is a
@@ -26,6 +27,7 @@ import type { StateStore } from "../../storage/storage.ts";
 import { assert } from "../../core/assert.ts";
 import type { NodeOptions } from "../context/node-options.ts";
 import { SubRevisions } from "./sub-revisions.ts";
+import { UNVERSIONED_TAG, unversionedPositionOf, type UnversionedPosition } from "./unversioned-batch.ts";
 
 /** Returns whether the node stores its data as records. */
 export function usesStore({ directory, store }: NodeOptions): boolean {
@@ -46,6 +48,7 @@ export interface StoreProgress {
   readonly endEvent: number;
   readonly revision: number;
   readonly compactRevision: number;
+  readonly unversioned: UnversionedPosition;
   /** Index of the last entry in the last complete batch. */
   readonly appliedIndex: number;
   /** Pins the history after the stored compact revision in memory. */
@@ -69,7 +72,10 @@ export async function loadStoredState(
   const table = createTable({ hashSeed: { low: random.uint32(), high: random.uint32() } });
   const loader = new StoreLoader(store, table, onProgress);
   await loader.loadPages();
-  if (!header.isSnapshot) await loader.loadRecords();
+  if (!header.isSnapshot) {
+    await loader.loadRecords();
+    await loader.loadUnversioned();
+  }
   const { lastIncludedIndex: index, lastIncludedTerm: term } = header.meta;
   const kv = loader.restorer.finish({ index, term });
   if (kv instanceof SnapshotFault) throw corruptStoreError(store, `${kv.reason} at the end`);
@@ -83,6 +89,7 @@ export async function loadStoredState(
     endEvent: table.endEvent,
     revision,
     compactRevision,
+    unversioned: unversionedPositionOf(kv.unversioned),
     appliedIndex: index,
     pin: kv.holdHistory(),
   };
@@ -150,6 +157,15 @@ class StoreLoader {
       });
       if (runEnd > runFrom) this.#feed(buffer.subarray(runFrom, runEnd));
       this.#onProgress(Math.min(1, revision / this.#revision));
+    }
+  }
+
+  async loadUnversioned(): Promise<void> {
+    const readPage = this.#store.read({ start: numberKey(UNVERSIONED_TAG, 0, 0), end: numberKey(UNVERSIONED_TAG + 1, 0, 0) });
+    for (let page = await readPage(); page !== undefined; page = await readPage(page)) {
+      const buffer = page;
+      this.#forEachRecord(buffer, (_key, offset, end) => this.#feed(buffer.subarray(offset, end)));
+      this.#onProgress(1);
     }
   }
 

@@ -67,6 +67,7 @@ export const SHARED_CALLS: { readonly [K in CallKind]?: Shape } = {
   watch: { call: "number", interval: INTERVAL, progressMs: "number", creditBytes: "number" },
   watchCredit: { watches: "array", bytes: "array" },
   listing: { ...READ, query: "bytes" },
+  lookup: { ...READ, key: "bytes", query: "bytes", waitMs: "number" },
   watchProgress: { watch: "number" },
   cancel: { call: "number" },
   members: UNARY,

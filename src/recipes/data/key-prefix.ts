@@ -49,14 +49,8 @@ export class KeyPrefix {
   #prefixPart(input: unknown, depth: number): unknown {
     if (typeof input !== "object" || input === null) return input;
     const part: Record<string, unknown> = { ...input };
-    for (const field of ["key", "get", "put", "increment", "to"]) if (field in part) part[field] = this.key(part[field] as Key);
+    for (const field of ["key", "get", "put", "increment"]) if (field in part) part[field] = this.key(part[field] as Key);
     if ("range" in part) part["range"] = this.range(part["range"] as KeyRange);
-    if ("move" in part) {
-      part["move"] = this.range(part["move"] as KeyRange);
-      const { strip } = part;
-      // A negative `strip` is left unchanged, so that the client still rejects it.
-      if (typeof strip === "number" && strip >= 0) part["strip"] = strip + this.#bytes.length;
-    }
     if ("delete" in part) part["delete"] = this.target(part["delete"] as Target);
     if ("txn" in part) part["txn"] = this.txn(part["txn"] as Txn, depth + 1);
     return part;
@@ -98,7 +92,7 @@ export class KeyPrefix {
     if ("get" in op) return this.kv(result as KeyValue | undefined);
     if ("put" in op) return this.putResult(result as PutResult);
     if ("delete" in op) return this.deleteResult(result as DeleteResult);
-    if ("range" in op || "move" in op) return this.rangeResult(result as RangeResult);
+    if ("range" in op) return this.rangeResult(result as RangeResult);
     return "txn" in op ? this.txnResult(op.txn, result as TxnResult) : result;
   }
 

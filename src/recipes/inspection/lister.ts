@@ -3,7 +3,7 @@ import { mapKey, mapKeyToBytes } from "../../core/bytes.ts";
 import { AFTER_ALL_KEYS, prefixSpan, type Span } from "../../core/key-spans.ts";
 import { KEY_BYTES_MAX, LISTING_ITEMS_MAX } from "../../core/limits.ts";
 import { toBytes } from "../../client/calls/arguments.ts";
-import type { ListingReadOptions } from "../../client/operator-calls.ts";
+import type { ListingReadOptions } from "../../client/internal-calls.ts";
 import type { ListingOptions } from "../../client/inspection.ts";
 import { decodeCursor, encodeCursor } from "../../client/cursor.ts";
 import type { Key } from "../../client/kv.ts";
@@ -91,7 +91,7 @@ export class Lister {
     const first = start === this.root && start !== "" ? `${start}\0` : start;
     const bounds = { start: first, end: end === AFTER_ALL_KEYS ? undefined : end, revision: query.revision ?? 0 };
     const bounded = { ...query, ...bounds } as ListingQuery;
-    const result = await this.scope.operatorCalls.list(bounded, options).catch(async (error: unknown) => {
+    const result = await this.scope.internalCalls.list(bounded, options).catch(async (error: unknown) => {
       const { signal, timeoutMs } = options;
       const scanned =
         EngineError.is(error, "UNSUPPORTED") && (await scanListing(this.scope.rootClient, bounded, { signal, timeoutMs }));

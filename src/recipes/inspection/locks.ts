@@ -143,7 +143,7 @@ export async function forceRelease(lister: Lister, name: string, options: ForceR
   // Revoking the lease or deleting the key would admit the next holder while a partitioned one still relies on the lock.
   const drained = await mapInBatches(holders, INSPECT_CONCURRENT_READS, ({ suffix, lease, token: createRevision }) => {
     const key = mapKeyToBytes(lister.encode(`${name}/${suffix}`, "name"));
-    return lister.scope.operatorCalls.drainLease({ key, createRevision, lease }, call);
+    return lister.scope.internalCalls.drainLease({ key, createRevision, lease }, call);
   });
   return drained.includes(true);
 }

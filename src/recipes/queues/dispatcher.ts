@@ -1,195 +1,234 @@
-/** Claims jobs for one worker session, and promotes delayed jobs when they are due. One write is in flight at a time. */
+/**
+ * Talks to the queue for one worker session. Each exchange settles the runs that have ended since the last one, and claims
+ * jobs for the free slots. Few are in flight at a time, so a busy worker batches by itself.
+ */
 import { EngineError } from "../../errors.ts";
-import type { Comparison, Op } from "../../client/transaction.ts";
-import { OUTAGE_RETRY_DELAY_MS, QUEUE_CLAIM_JOBS_MAX, QUEUE_PAGE_JOBS } from "../limits.ts";
-import { isLeaseMissing } from "../recipe-errors.ts";
-import { claimShare } from "./claim-share.ts";
-import { textOf } from "./job-records.ts";
-import { idOfSlot } from "./queue-keys.ts";
-import type { WorkerSession } from "./worker-session.ts";
+import {
+  QUEUE_CLAIM_BYTES_MAX,
+  QUEUE_CLAIM_BYTES_MIN,
+  QUEUE_EXCHANGE_JOBS_MAX,
+  QUEUE_EXCHANGES_IN_FLIGHT_MAX,
+} from "../../core/limits.ts";
+import { Cancellation } from "../../host/cancellation.ts";
+import {
+  CLAIM_FIXED_BYTES,
+  type Claim,
+  type ExchangeResult,
+  type Settlement,
+  type SettlementResult,
+} from "../../client/queue-calls.ts";
+import type { WorkerStats } from "../../client/queue.ts";
+import {
+  QUEUE_PIPELINE_CONCURRENCY_MIN,
+  QUEUE_REQUEST_MARGIN_BYTES,
+  QUEUE_SETTLEMENT_BYTES_MAX,
+  QUEUE_WAIT_MS,
+} from "../limits.ts";
+import { closedError, isLeaseMissing, isOutage } from "../recipe-errors.ts";
+import type { QueueContext } from "./queue-options.ts";
+import { SuspectIsolation } from "./suspect-isolation.ts";
 
-const NEVER = Number.POSITIVE_INFINITY;
+/** The size of a settlement without its byte arrays. */
+const SETTLEMENT_FIXED_BYTES = 29;
+
+export interface DispatcherHost {
+  readonly queue: QueueContext;
+  /** The ID of the session's lease. */
+  readonly id: string;
+  /** The number of jobs that the worker is running, and of those that it could claim. */
+  readonly running: number;
+  readonly freeSlots: number;
+  readonly stopping: Cancellation;
+  count(counter: keyof WorkerStats): void;
+  start(claims: readonly Claim[]): void;
+  /** Has step() and waitForJobs() called again. */
+  notify(): void;
+  abandon(reason: string): void;
+}
+
+interface PendingSettlement {
+  readonly settlement: Settlement;
+  readonly resolve: (result: SettlementResult) => void;
+}
+
+/** Returns how many bytes of results and errors fit into one request. */
+export function maxSettlementBytes({ scope }: QueueContext): number {
+  const { maxRequestBytes } = scope.host;
+  return Math.min(QUEUE_SETTLEMENT_BYTES_MAX, Math.max(maxRequestBytes / 2, maxRequestBytes - QUEUE_REQUEST_MARGIN_BYTES));
+}
 
 export class Dispatcher {
-  readonly #session: WorkerSession;
-  readonly #key: string;
-  /** The revision of this worker's last write. No decision is made until the view includes it. */
-  #minRevision = 1;
-  /** Backoff after a write that had no effect. It is not retried until the view changes or `until` passes. */
-  #futile = { revision: 0, until: 0 };
-  /** Set while this worker leaves claimable jobs to the workers ahead of it. */
-  #deferred: { readonly since: number; readonly claimEvents: number } | undefined;
-  #registerAt = 0;
-  #isClaimUncertain = false;
-  #rateKeys = 0;
-  /** Set while the store has no space for rate limit keys. */
-  #isPaced = false;
+  readonly isolation: SuspectIsolation;
+  isRegistered = false;
+  readonly #host: DispatcherHost;
+  readonly #maxInFlight: number;
+  readonly #maxJobs: number;
+  #pending: PendingSettlement[] = [];
+  #serial = 0;
+  /** The highest fencing token that this worker has accepted. */
+  #lastToken = 0;
+  #isClosing = false;
+  /** Set if an exchange may have claimed jobs that this worker never received. */
+  #isInDoubt = false;
+  /** The writes in flight, and the slots that they may fill. */
+  #inFlight = 0;
+  #claiming = 0;
+  /** Resolves once the last exchange has been handled. */
+  #lastExchange: Promise<void> | undefined;
+  /** The error of an exchange, which the next step throws. */
+  #failure: { readonly error: unknown } | undefined;
+  /** Whether the last exchange left jobs behind, and whether the member has reported some since. */
+  #hasMore = false;
+  #isWoken = false;
+  /** The average size of the last claims. Asking for no more bytes than needed lets exchanges share log entries. */
+  #claimBytes = 0;
+  /** Cancels the long poll for jobs. */
+  #waiting: Cancellation | undefined;
 
-  constructor(session: WorkerSession) {
-    this.#session = session;
-    this.#key = session.queue.keys.workers + session.id;
+  constructor(host: DispatcherHost, concurrency: number) {
+    this.#host = host;
+    this.#maxInFlight = concurrency < QUEUE_PIPELINE_CONCURRENCY_MIN ? 1 : QUEUE_EXCHANGES_IN_FLIGHT_MAX;
+    this.#maxJobs = Math.min(QUEUE_EXCHANGE_JOBS_MAX, Math.ceil(concurrency / this.#maxInFlight));
+    this.isolation = new SuspectIsolation(host.queue.scope.host);
   }
 
-  /** Returns the delay until the next step. */
-  async step(): Promise<number> {
-    const { view, clock, id } = this.#session;
-    if (this.#isClaimUncertain) await this.#recoverClaim();
-    if (view.revision < this.#minRevision) return NEVER;
-    if (view.revision === this.#futile.revision && clock.now() < this.#futile.until) return this.#futile.until - clock.now();
-    if (!view.workers.has(id) && clock.now() >= this.#registerAt && (await this.#register())) return 0;
-    const { nextDueAt } = view;
-    const promoteInMs =
-      nextDueAt === NEVER ? NEVER : nextDueAt + view.positionOf(id) * this.#session.takeoverMs - clock.wallNow();
-    const { count, delayMs } = this.#planClaim();
-    // The promotion and the claim are sent together, so that the claim already sees the due jobs.
-    if (promoteInMs <= 0 || count > 0) {
-      const outcomes = await Promise.allSettled([promoteInMs <= 0 && this.#promote(), count > 0 && this.#claim(count)]);
-      for (const outcome of outcomes) if (outcome.status === "rejected") throw outcome.reason;
-      return 0;
+  /** Whether the queue knows of no claim that this worker does not. */
+  get isSettled(): boolean {
+    return this.#inFlight === 0 && !this.#isInDoubt;
+  }
+
+  /** Resolves once the queue has recorded how a run ended. Never rejects, and never settles if the session is lost. */
+  settle(settlement: Settlement): Promise<SettlementResult> {
+    this.#host.notify();
+    return new Promise((resolve) => this.#pending.push({ settlement, resolve }));
+  }
+
+  /** Sends the next write, if there is one. Returns the delay until the next step. `hasJobs` is whether any run is unsettled. */
+  async step(hasJobs: boolean): Promise<number> {
+    const host = this.#host;
+    const isStopping = host.stopping.isCancelled();
+    const mustRegister = this.#isInDoubt || (isStopping ? hasJobs && !this.#isClosing : !this.isRegistered);
+    const plan = isStopping ? "nothing" : this.isolation.plan(host.running + this.#claiming);
+    if (plan === "nothing" || host.freeSlots === 0) this.#waiting?.cancel(() => closedError("wait"));
+    const isExclusive = mustRegister || this.#failure !== undefined || plan === "suspect";
+    if (this.#inFlight >= (isExclusive ? 1 : this.#maxInFlight)) return Number.POSITIVE_INFINITY;
+    if (this.#failure !== undefined) {
+      const { error } = this.#failure;
+      this.#failure = undefined;
+      throw error;
     }
-    return Math.min(promoteInMs, delayMs);
+    if (mustRegister) return await this.#register(isStopping).then(() => 0);
+    const freeSlots = Math.max(0, host.freeSlots - this.#claiming);
+    const maxJobs = plan === "nothing" ? 0 : Math.min(freeSlots, plan === "suspect" ? 1 : this.#maxJobs);
+    const expectsJobs = plan === "suspect" || this.#hasMore || this.#isWoken;
+    if (this.#pending.length === 0 && (maxJobs === 0 || !expectsJobs)) return this.isolation.delayMs;
+    this.#lastExchange = this.#exchange(maxJobs, plan === "suspect" && maxJobs > 0, this.#lastExchange);
+    return this.#inFlight < this.#maxInFlight ? 0 : Number.POSITIVE_INFINITY;
   }
 
-  /** Resolves with false if the store is full. The worker then runs without a key, so that it can drain the queue. */
-  async #register(): Promise<boolean> {
-    const { queue, lease, worker, clock } = this.#session;
+  /** Waits until the member wakes this worker, if it is idle. Returns the delay until the next call. */
+  async waitForJobs(): Promise<number> {
+    const { queue, id: lease, running, freeSlots: capacity, stopping } = this.#host;
+    if (!this.isRegistered || this.#inFlight > 0 || this.#hasMore || this.#isWoken || capacity === 0)
+      return Number.POSITIVE_INFINITY;
+    if (stopping.isCancelled() || this.isolation.plan(running) !== "jobs") return Number.POSITIVE_INFINITY;
+    const waiting = (this.#waiting = new Cancellation());
+    const undo = waiting.cancelWith(stopping);
+    const query = { kind: "claimable", lease, capacity, wantsSuspect: !this.isolation.hasSuspects } as const;
     try {
-      this.#minRevision = (await queue.scope.client.put(this.#key, String(worker.options.concurrency), { lease })).revision;
-      return true;
+      if (await queue.calls.poll(queue, query, { waitMs: QUEUE_WAIT_MS, signal: waiting.signal })) this.#isWoken = true;
+      this.#host.notify();
     } catch (error) {
-      // The lease is gone, so other workers are already requeuing this worker's jobs. Abandon the session now, since its next
-      // keep-alive may be seconds away.
-      if (isLeaseMissing(error)) this.#session.abandon("its lease expired or was revoked");
-      if (!EngineError.is(error, "NO_SPACE")) throw error;
-      this.#registerAt = clock.now() + OUTAGE_RETRY_DELAY_MS;
-      return false;
+      if (!waiting.isCancelled()) throw error;
+    } finally {
+      undo();
+      this.#waiting = undefined;
     }
+    return 0;
   }
 
-  async #promote(): Promise<void> {
-    const { queue, clock } = this.#session;
-    const success = [queue.keys.promote(Math.floor(clock.wallNow()), QUEUE_PAGE_JOBS)] as const;
-    await this.#write(async () => {
-      const result = await queue.scope.client.txn({ success });
-      return result.succeeded && result.results[0].kvs.length > 0 ? result.revision : undefined;
-    });
-  }
-
-  /** `send` resolves with the revision, or with undefined if nothing was written. */
-  async #write(send: () => Promise<number | undefined>): Promise<void> {
-    const { view, clock } = this.#session;
-    const decidedAt = view.revision;
-    const revision = await send();
-    if (revision === undefined) this.#futile = { revision: decidedAt, until: clock.now() + OUTAGE_RETRY_DELAY_MS };
-    else this.#minRevision = Math.max(this.#minRevision, revision);
-  }
-
-  #planClaim(): { readonly count: number; readonly delayMs: number } {
-    const { view, worker, clock, id, running, queue, takeoverMs } = this.#session;
-    const { concurrency, rateLimit } = worker.options;
-    const owned = view.owned.get(id) ?? 0;
-    const maxBatch =
-      rateLimit === undefined ? QUEUE_CLAIM_JOBS_MAX : Math.min(QUEUE_CLAIM_JOBS_MAX, queue.scope.host.maxTxnOps - 1);
-    // `2 * concurrency - owned` limits the number of finished jobs whose outcome is still being recorded.
-    const free = Math.min(concurrency - worker.active, 2 * concurrency - owned, maxBatch);
-    const { mine, claimable, ahead } = claimShare(view, id, Math.max(0, owned - running), worker.options);
-    if (free <= 0 || mine > 0 || claimable === 0) {
-      this.#deferred = undefined;
-      return { count: Math.min(free, mine), delayMs: NEVER };
-    }
-    if (this.#deferred?.claimEvents !== view.claimEvents) this.#deferred = { since: clock.now(), claimEvents: view.claimEvents };
-    const delayMs = this.#deferred.since + Math.max(1, ahead) * takeoverMs - clock.now();
-    return { count: delayMs > 0 ? 0 : Math.min(free, claimable), delayMs };
-  }
-
-  async #claim(wanted: number): Promise<void> {
-    const session = this.#session;
-    const { queue, worker, clock, view } = session;
-    const { keys } = queue;
-    const { globalConcurrency, rateLimit } = worker.options;
-    const epoch = view.workers.get(session.id)?.modRevision ?? 0;
-    const isPaced = this.#isPaced;
-    if (isPaced && !(await this.#pace())) return;
-    this.#isPaced = false;
-    const count = isPaced ? 1 : wanted;
-    const compare: Comparison[] = [
-      { key: this.#key, modRevision: epoch },
-      { key: keys.paused, exists: false },
-    ];
-    const rateKeys: Op[] = [];
-    if (globalConcurrency !== undefined)
-      compare.push({ range: { prefix: keys.active }, count: { lessThan: globalConcurrency - count + 1 } });
-    if (rateLimit !== undefined) {
-      // A sliding window: each claim leaves a key that expires by the cluster's clock.
-      compare.push({ range: { prefix: keys.rate }, count: { lessThan: rateLimit.max - count + 1 } });
-      compare.push({ range: { prefix: keys.ready }, count: { greaterThan: count - 1 } });
-      for (let i = 0; i < count && !isPaced; i++)
-        rateKeys.push({ put: `${keys.rate}${session.id}-${this.#rateKeys++}`, value: "", ttlMs: rateLimit.windowMs });
-    }
-    // Completions go first, because they free capacity.
-    session.batcher.flush();
-    const sentAt = clock.now();
+  async #register(isClosing: boolean): Promise<void> {
+    const { queue, id: lease } = this.#host;
+    const registration = { lease, serial: ++this.#serial, lastToken: this.#lastToken, isClosing };
     try {
-      await this.#write(async () => {
-        const result = await queue.scope.client.txn({ compare, success: [keys.claim(session.id, count), ...rateKeys] });
-        const pointers = result.succeeded ? result.results[0].kvs : [];
-        session.claimLatencyMs = Math.min(clock.now() - sentAt, 2 * session.claimLatencyMs + session.takeoverMs / 8);
-        worker.count("claims");
-        if (pointers.length === 0) worker.count("wastedClaims");
-        for (const pointer of pointers) session.start(pointer);
-        return pointers.length === 0 ? undefined : result.revision;
-      });
+      await queue.calls.run(queue, { kind: "register", settings: queue.unsavedSettings, ...registration });
     } catch (error) {
-      this.#isClaimUncertain = EngineError.is(error) && error.mayHaveApplied;
-      this.#isPaced = rateKeys.length > 0 && EngineError.is(error, "NO_SPACE");
-      if (!this.#isPaced) throw error;
+      this.#abandonIfExpired(error);
+      throw error;
     }
+    queue.unsavedSettings = undefined;
+    this.isRegistered = true;
+    this.#isClosing = isClosing;
+    this.#isInDoubt = false;
+    this.#host.notify();
   }
 
-  /**
-   * Enforces the rate limit when the store is full and only leases can still be created. All
-   * workers compete for one lease ID, whose TTL is the interval between two claims. Resolves with
-   * whether this worker acquired it.
-   */
-  async #pace(): Promise<boolean> {
-    const { queue, worker, stopping, clock } = this.#session;
-    const { max, windowMs } = worker.options.rateLimit!;
-    const ttlMs = Math.ceil(windowMs / max);
-    const hash = Buffer.from(queue.name).reduce((sum, byte) => (sum * 31 + byte) >>> 0, 0);
+  /** Handles its result after that of the `previous` exchange. Never rejects. */
+  async #exchange(maxJobs: number, wantsSuspect: boolean, previous: Promise<void> | undefined): Promise<void> {
+    const host = this.#host;
+    const { queue, id: lease } = host;
+    const pending = this.#takePending();
+    const settlements = pending.map(({ settlement }) => settlement);
+    const maxBytes = Math.min(
+      QUEUE_CLAIM_BYTES_MAX,
+      Math.max(QUEUE_CLAIM_BYTES_MIN, Math.ceil(1.25 * maxJobs * this.#claimBytes)),
+    );
+    const isOvertaking = this.#inFlight++ > 0;
+    this.#claiming += maxJobs;
+    this.#isWoken &&= maxJobs === 0;
     try {
-      await queue.scope.client.lease({ id: `71756575${hash.toString(16).padStart(8, "0")}`, ttlMs, keepAlive: false });
-      return true;
+      const sent = queue.calls.exchange(queue, { lease, serial: ++this.#serial, settlements, maxJobs, maxBytes, wantsSuspect });
+      const result = await (isOvertaking ? sent.finally(() => previous) : sent);
+      for (const [at, { resolve }] of pending.entries()) resolve(result.settled[at]!);
+      this.#onResult(result, wantsSuspect);
     } catch (error) {
-      if (!EngineError.is(error, "ALREADY_EXISTS")) throw error;
-      await stopping.sleep(clock, ttlMs / 2);
-      return false;
+      // Their tokens make the settlements safe to repeat.
+      this.#pending = [...pending, ...this.#pending];
+      this.#failure = { error };
+      this.#isInDoubt ||= maxJobs > 0 && EngineError.is(error) && error.mayHaveApplied;
+      this.#abandonIfExpired(error);
+      // Their jobs would otherwise stay active for as long as this worker lives.
+      if (pending.length > 0 && !isOutage(error)) host.abandon(`the outcome of a job could not be recorded: ${String(error)}`);
     }
+    this.#inFlight--;
+    this.#claiming -= maxJobs;
+    host.notify();
   }
 
-  /**
-   * A claim whose response was lost may have been applied, or may still be. Rewriting the worker's
-   * key fences the claim, after which the active pointers show which jobs it acquired.
-   */
-  async #recoverClaim(): Promise<void> {
-    const session = this.#session;
-    const { keys, scope } = session.queue;
-    const known = new Set(Array.from(session.attempts.keys(), ({ job }) => `${job.token}/${job.id}`));
-    try {
-      const result = await scope.client.txn({
-        success: [
-          { put: this.#key, value: String(session.worker.options.concurrency), lease: session.lease },
-          { range: { prefix: keys.active } },
-        ],
-      });
-      this.#minRevision = result.revision;
-      for (const pointer of result.succeeded ? result.results[1].kvs : []) {
-        const claim = `${pointer.modRevision}/${idOfSlot(pointer.key.slice(keys.active.length))}`;
-        if (textOf(pointer) === session.id && !known.has(claim)) session.start(pointer);
-      }
-    } catch (error) {
-      if (!EngineError.is(error, "NO_SPACE")) throw error;
-      session.abandon("the response to a claim was lost, and the store is full");
-    }
-    this.#isClaimUncertain = false;
+  #onResult({ settled, claims, hasMore, hasSuspects }: ExchangeResult, wantsSuspect: boolean): void {
+    const host = this.#host;
+    this.#hasMore = hasMore;
+    this.isolation.hasSuspects = hasSuspects;
+    // The next registration requeues these claims together with the earlier ones that are in doubt.
+    if (this.#isInDoubt) return;
+    if (wantsSuspect) this.isolation.onClaimed(claims[0]);
+    // A claim that accompanies a settlement costs nothing.
+    if (claims.length > 0 || settled.length === 0) host.count("claims");
+    if (claims.length === 0 && settled.length === 0) host.count("wastedClaims");
+    if (claims.length === 0) return;
+    this.#lastToken = claims.at(-1)!.token;
+    this.#claimBytes = claims.reduce((sum, claim) => sum + sizeOf(claim), 0) / claims.length;
+    host.start(claims);
   }
+
+  /** The queue is already requeuing this worker's jobs, and the next keep-alive may be seconds away. */
+  #abandonIfExpired(error: unknown): void {
+    if (isLeaseMissing(error)) this.#host.abandon("its lease expired or was revoked");
+  }
+
+  #takePending(): PendingSettlement[] {
+    let spareBytes = maxSettlementBytes(this.#host.queue);
+    let count = 0;
+    for (const { settlement } of this.#pending) {
+      spareBytes -= SETTLEMENT_FIXED_BYTES + settlement.id.length + settlement.value.length + settlement.stack.length;
+      if (count === QUEUE_EXCHANGE_JOBS_MAX || (spareBytes < 0 && count > 0)) break;
+      count++;
+    }
+    return this.#pending.splice(0, count);
+  }
+}
+
+/** A payload that did not fit counts as the largest that could. */
+function sizeOf({ id, options, payload }: Claim): number {
+  return CLAIM_FIXED_BYTES + id.length + options.length + (payload?.length ?? QUEUE_CLAIM_BYTES_MAX);
 }

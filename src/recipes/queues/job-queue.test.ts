@@ -3,7 +3,7 @@ import { test } from "node:test";
 import type { DocumentSchema } from "../../client/collection.ts";
 import type { Queue } from "../../client/queue.ts";
 import { EngineError } from "../../errors.ts";
-import { numberedJobs, openCluster, until, untilAborted, untilCount } from "../test/queue-fixture.ts";
+import { numberedJobs, openCluster, until, untilAborted, untilCount, workerLeases } from "../test/queue-fixture.ts";
 
 const NUMBER: DocumentSchema<number> = {
   "~standard": {
@@ -44,17 +44,17 @@ test("jobs run by priority, in FIFO order within one, and not before their delay
   }
 });
 
-test("more delayed jobs than a worker keeps in memory all run when they are due", async (context) => {
+test("more delayed jobs than one step promotes all run when they are due", async (context) => {
   const cluster = await openCluster(context);
   const queue = cluster.engine("n1").queue<number>("q");
   queue.work({ concurrency: 50 }, ({ data, addedAt }) => assert.ok(cluster.clock.now().getTime() >= addedAt.getTime() + data));
   await untilCount(cluster, queue, "workers", 1);
   await queue.addBulk(
-    numberedJobs(300)
+    numberedJobs(900)
       .map(({ data }) => 1_600 - 100 * (data % 6))
       .map((data) => ({ data, delayMs: data, maxAttempts: 1 })),
   );
-  await untilCount(cluster, queue, "completed", 300);
+  await untilCount(cluster, queue, "completed", 900);
 });
 
 test("an ID deduplicates a job until the job is removed", async (context) => {
@@ -133,8 +133,11 @@ test("a job is added atomically with the caller's write, and completes atomicall
   await engine.txn({ compare: [{ key: "order", exists: true }], success: [queue.addOp("never")] });
   const op = queue.addOp("first");
   await engine.txn({ success: [{ put: "order", value: "1" }, op, queue.addOp("second")] });
-  assert.equal((await engine.txn({ success: [op] })).results[0]!.succeeded, false);
-  await assert.rejects(engine.txn({ success: [{ put: "order", value: "2" }, queue.addOp("third")] }), { code: "OVERLOADED" });
+  assert.equal((await engine.txn({ success: [op] })).results[0]!.added, false);
+  await assert.rejects(engine.txn({ success: [{ put: "order", value: "2" }, queue.addOp("third")] }), {
+    code: "OVERLOADED",
+    message: /backlog of queue q is full: it has 2 jobs/,
+  });
   assert.equal((await engine.get("order"))?.text(), "1");
   queue.work(({ attempt }, { stage }) => {
     stage({ compare: [{ key: "order", exists: attempt !== 2 }], success: [{ increment: "n" }] });
@@ -143,8 +146,7 @@ test("a job is added atomically with the caller's write, and completes atomicall
   await queue.waitForResult((await queue.add("last", { priority: 1 }).catch(() => op)).id);
   const { errors } = (await queue.get(op.id))!;
   assert.match(errors[1]!.message, /comparison passed to stage\(\) did not hold/);
-  const [counter, state] = await engine.getMany(["n", `${queue.prefix}state/${op.id}`]);
-  assert.deepEqual([counter!.createRevision, counter!.version], [state!.modRevision, Number(counter!.text())]);
+  assert.equal((await engine.get("n"))?.text(), String((await queue.counts()).completed));
 });
 
 test("a paused queue accepts jobs but runs none until it is resumed", async (context) => {
@@ -209,7 +211,7 @@ test("a queue's schedule takes the options of the schedule and of its jobs in on
     assert.throws(() => queue.schedule("s", "@daily", null, options as never), { code: "INVALID_ARGUMENT" });
 });
 
-test("an invalid payload is rejected on add, and one that is stored fails only its own job", async (context) => {
+test("an invalid payload is rejected on add, and one that is not JSON fails only its own job", async (context) => {
   const engine = (await openCluster(context)).engine("n1");
   const queue = engine.queue("q", { schema: NUMBER });
   await assert.rejects(queue.add("1" as never), { code: "INVALID_VALUE" });
@@ -217,20 +219,100 @@ test("an invalid payload is rejected on add, and one that is stored fails only i
   await assert.rejects(engine.queue("q").add(1n), { code: "INVALID_VALUE" });
   await assert.rejects(engine.queue("q").add("x".repeat(1 << 20)), { code: "INVALID_ARGUMENT" });
   assert.throws(() => engine.queue("a/b"), { code: "INVALID_ARGUMENT" });
-  await engine.queue("q").addBulk([
-    { data: "old", id: "old" },
-    { data: 1, id: "garbage" },
-    { data: 2, id: "good" },
-  ]);
-  await engine.put(`${queue.prefix}data/garbage`, Uint8Array.of(0xff));
-  queue.work({ concurrency: 3 }, ({ data }) => data * 2);
+  const garbage = engine.queue("q").addOp(123_456, { id: "garbage" });
+  const { command } = garbage.job as { readonly command: Uint8Array };
+  command[Buffer.from(command).indexOf("123456")] = 0xff;
+  await engine.txn({ success: [garbage, queue.addOp(2, { id: "good" })] });
+  queue.work({ concurrency: 3, onError: () => {} }, ({ data }) => data * 2);
   assert.equal(await queue.waitForResult("good"), 4);
-  await assert.rejects(queue.waitForResult("old"), /not a number/);
-  await assert.rejects(queue.waitForResult("garbage"), /not a job record/);
-  assert.equal((await queue.get("old"))?.attemptsMade, 1);
+  await assert.rejects(queue.waitForResult("garbage"), /not JSON/);
+  assert.equal((await queue.get("garbage"))?.attemptsMade, 1);
 });
 
-test("finished jobs are removed by count and by age, and leave no keys", async (context) => {
+test("a worker whose schema rejects a job leaves it to a newer worker, and fails it after about an hour", async (context) => {
+  const cluster = await openCluster(context);
+  const engine = cluster.engine("n1");
+  const errors: unknown[] = [];
+  const newer = engine.queue("q", { defaults: { maxAttempts: 1 } });
+  engine.queue("q", { schema: NUMBER }).work({ id: "old", ttlMs: 600_000, onError: (error) => errors.push(error) }, () => "old");
+  const { id } = await newer.add("text");
+  await cluster.clock.advance(5_000);
+  assert.deepEqual([(await newer.get(id))?.state, errors.length], ["delayed", 1]);
+  const worker = newer.work(({ attempt }) => attempt);
+  assert.equal(await newer.waitForResult(id), 1);
+  await worker.close();
+  const startedAt = cluster.clock.now().getTime();
+  await assert.rejects(newer.waitForResult((await newer.add("text")).id), /not a number/);
+  const minutes = (cluster.clock.now().getTime() - startedAt) / 60_000;
+  assert.ok(minutes > 50 && minutes < 70, String(minutes));
+});
+
+test("a handler whose result cannot be stored runs once, and completes with a warning", async (context) => {
+  const warnings: string[] = [];
+  const cluster = await openCluster(context, { nodes: 1, engine: { log: ({ message }) => void warnings.push(message) } });
+  const queue = cluster.engine("n1").queue<number>("q");
+  const cycle: Record<string, unknown> = {};
+  const results = [Object.assign(cycle, { cycle }), { id: 17n }, "x".repeat(70_000)];
+  const added = await queue.addBulk(numberedJobs(results.length));
+  let runs = 0;
+  queue.work(({ data }) => (runs++, results[data]));
+  for (const { id } of added) assert.equal(await queue.waitForResult(id), undefined);
+  assert.deepEqual([runs, warnings.filter((text) => text.includes("completed without a result")).length], [3, 3]);
+});
+
+test("payloads of any size reach their handlers, and a completed job keeps all but a large payload", async (context) => {
+  const cluster = await openCluster(context);
+  const queue = (await cluster.connect()).queue<string>("q");
+  const sizes = [0, 1_022, 1_023, 6_000, 200, 70_000, 70_000, 200_000, (1 << 20) - 2, 5];
+  const added = await queue.addBulk(sizes.map((size) => ({ data: "x".repeat(size), priority: 3 })));
+  const before = (await queue.list()).jobs;
+  assert.deepEqual(
+    before.map(({ data }) => (data as string).length),
+    sizes,
+  );
+  queue.work({ concurrency: 20 }, ({ data }) => data.length);
+  assert.deepEqual(await Promise.all(added.map(({ id }) => queue.waitForResult(id))), sizes);
+  for (const [at, { id, addedAt, data }] of before.entries()) {
+    const after = (await queue.get(id))!;
+    assert.deepEqual([after.addedAt, after.priority, after.data], [addedAt, 3, sizes[at]! <= 1_022 ? data : undefined]);
+  }
+});
+
+test("jobs create no revision, and a job that is not retained frees its ID at once but delivers its result", async (context) => {
+  const cluster = await openCluster(context, { nodes: 3 });
+  const engine = cluster.engine("n2");
+  const queue = engine.queue<number>("q", { keepCompleted: { maxCount: 0 } });
+  const { revision } = await engine.maintenance.status();
+  queue.work(({ data }) => cluster.clock.sleep(50).then(() => data));
+  for (let round = 0; round < 5; round++) {
+    assert.equal((await queue.add(round, { id: "same" })).added, true);
+    assert.equal(await queue.waitForResult("same"), round);
+  }
+  assert.deepEqual([(await queue.counts()).completed, (await engine.maintenance.status()).revision], [0, revision]);
+});
+
+test("settings are stored with the queue, and deleting the queue removes them with its jobs", async (context) => {
+  const cluster = await openCluster(context);
+  const engine = cluster.engine("n1");
+  const other = (await cluster.connect()).queue("q");
+  const defaults = await other.getSettings();
+  await engine.queue("q", { maxBacklog: 600, keepFailed: { maxCount: 7 } }).addBulk(numberedJobs(600));
+  await assert.rejects(other.add(null), { code: "OVERLOADED" });
+  await other.configure({ maxBacklog: Number.POSITIVE_INFINITY });
+  await other.add(null);
+  const keepFailed = { ...defaults.keepFailed, maxCount: 7 };
+  assert.deepEqual(await other.getSettings(), { ...defaults, maxBacklog: Number.POSITIVE_INFINITY, keepFailed });
+  await other.pause();
+  const worker = other.work(() => {});
+  await untilCount(cluster, other, "workers", 1);
+  await assert.rejects(other.delete(), { code: "REJECTED", message: /queue q has workers/ });
+  await worker.close();
+  await other.delete();
+  assert.deepEqual([await other.getSettings(), (await engine.inspect.queues()).queues], [defaults, []]);
+  assert.throws(() => other.work({ globalConcurrency: 1 } as never, () => {}), /pass it to queue\(name, options\)/);
+});
+
+test("finished jobs are removed by count and by age, and leave nothing behind", async (context) => {
   const cluster = await openCluster(context, {
     nodes: 1,
     engine: { limits: { maxTxnOps: 16 }, allowConsistencyOverride: false },
@@ -241,11 +323,15 @@ test("finished jobs are removed by count and by age, and leave no keys", async (
     keepFailed: { maxAgeMs: 4_000 },
   });
   await queue.addBulk([{ data: "x".repeat(2_000), maxAttempts: 1 }, { data: "y".repeat(2_000) }, ...numberedJobs(30)]);
-  queue.work({ concurrency: 20 }, ({ maxAttempts }) => assert.notEqual(maxAttempts, 1));
+  const worker = queue.work({ concurrency: 20 }, ({ maxAttempts }) => assert.notEqual(maxAttempts, 1));
   await untilCount(cluster, queue, "failed", 1);
-  await cluster.clock.advance(1_000);
+  await untilCount(cluster, queue, "waiting", 0);
+  await worker.close();
   assert.deepEqual((await queue.list({ state: "completed" })).jobs.length, 5);
-  await until(cluster, async () => (await engine.count({ prefix: queue.prefix })) === 1);
+  await untilCount(cluster, queue, "completed", 0);
+  await untilCount(cluster, queue, "failed", 0);
+  await queue.delete();
+  assert.equal((await engine.maintenance.status()).dataBytes, 0);
 });
 
 test("by default, a backlog is rejected before it takes the space that locks need", async (context) => {
@@ -257,7 +343,7 @@ test("by default, a backlog is rejected before it takes the space that locks nee
     outcomes.map(({ status }) => status === "fulfilled"),
     [true, true, true, false, false],
   );
-  const isFull = (error: unknown): boolean => EngineError.is(error, "OVERLOADED") && error.details.limit === "maxStoreBytes";
+  const isFull = (error: unknown): boolean => EngineError.is(error, "OVERLOADED") && error.details.limit === "queueBytes";
   const fill = (queue: Queue, bytes: number): Promise<void> =>
     assert.rejects(async () => {
       for (;;) await queue.addBulk(numberedJobs(bytes < 1_000 ? 50 : 1).map(() => ({ data: "x".repeat(bytes) })));
@@ -266,19 +352,44 @@ test("by default, a backlog is rejected before it takes the space that locks nee
   assert.ok((await small.remove((await small.list({ state: "waiting" })).jobs[0]!.id)) && (await small.add(0)).added);
   for (const client of [remote, cluster.engine("n1").namespace("app/")])
     for (const name of ["a", "b", "c"]) for (const bytes of [60_000, 9_000, 2_000, 500, 1]) await fill(client.queue(name), bytes);
-  await assert.rejects(remote.txn({ success: [remote.queue("new").addOp("x".repeat(500))] }), isFull);
+  await assert.rejects(remote.txn({ success: [remote.queue("a").addOp("x".repeat(500))] }), isFull);
   assert.ok(await remote.tryLock("locks/a"));
   await remote.put("other", "x".repeat(100_000));
   remote.queue("runaway", { keepCompleted: { maxCount: 0 } }).work({ concurrency: 100 }, () => {});
   await until(cluster, () =>
     remote
-      .queue("new")
+      .queue("a")
       .add(null)
       .then(
         () => true,
         () => false,
       ),
   );
+});
+
+test("a store that keys have filled says so when it rejects a job", async (context) => {
+  const engine = (await openCluster(context, { nodes: 1, engine: { limits: { maxDataBytes: 1 << 20 } } })).engine("n1");
+  for (let key = 0; key < 9; key++) await engine.put(`filler/${key}`, "x".repeat(100_000));
+  await assert.rejects(engine.queue("q").add("x".repeat(20_000)), { message: /other data takes most of the storage quota/ });
+});
+
+test("retained results give way to other queues' results, to new jobs and to keys", async (context) => {
+  const cluster = await openCluster(context, { nodes: 1, engine: { limits: { maxDataBytes: 4 << 20 } } });
+  const engine = cluster.engine("n1");
+  const run = async (name: string, jobs: number, resultBytes: number): Promise<Queue> => {
+    const queue = engine.queue(name);
+    const last = (await queue.addBulk(numberedJobs(jobs))).at(-1)!;
+    await using _worker = queue.work({ concurrency: 10 }, () => "x".repeat(resultBytes));
+    await queue.waitForResult(last.id);
+    return queue;
+  };
+  const hog = await run("hog", 150, 40_000);
+  const small = await run("small", 200, 10);
+  await run("hog", 150, 40_000);
+  const [hogKept, smallKept] = [(await hog.counts()).completed, (await small.counts()).completed];
+  assert.ok(hogKept >= 2 && hogKept <= 6 && smallKept === 200, `${hogKept} and ${smallKept}`);
+  for (let key = 0; key < 37; key++) await engine.put(`filler/${key}`, "x".repeat(100_000));
+  await untilCount(cluster, hog, "completed", 0);
 });
 
 test("the errors of a full backlog do not take the space that locks need", async (context) => {
@@ -302,7 +413,7 @@ for (const limit of ["quota", "prefix limit"]) {
   test(`a worker that starts in a store that is at its ${limit} drains the queue`, async (context) => {
     const cluster = await openCluster(context, { nodes: 1, engine: { limits: { maxDataBytes: 1 << 18 }, history: "forever" } });
     const engine = cluster.engine("n1");
-    const queue = engine.queue("q");
+    const queue = engine.queue("q", { rateLimit: { max: 5, windowMs: 500 } });
     await queue.addBulk(numberedJobs(12).map(({ data }) => ({ data, delayMs: data % 2 })));
     if (limit === "quota")
       await assert.rejects(
@@ -317,12 +428,14 @@ for (const limit of ["quota", "prefix limit"]) {
     const errors: unknown[] = [];
     const options = {
       concurrency: 2,
-      rateLimit: { max: 5, windowMs: 500 },
       onError: (error: unknown) => errors.push(String(error)),
     };
     for (const _ of [1, 2])
       queue.work(options, () => assert.notEqual(starts.push(cluster.clock.now().getTime()), 1, "first run"));
-    await until(cluster, async () => (await engine.count({ prefix: `${queue.prefix}data/` })) === 0);
+    await until(cluster, async () => {
+      const { waiting, delayed, active } = await queue.counts();
+      return waiting + delayed + active === 0;
+    });
     assert.deepEqual([starts.length, errors.length], [13, 1], String(errors));
     assert.ok(
       starts.every((at, i) => i < 5 || at - starts[i - 5]! >= 480),
@@ -342,22 +455,22 @@ test("permissions on a queue's prefix suffice, and other queues stay closed", as
   await engine.auth.enable();
   const ann = engine.as("ann");
   const queue = ann.queue("mail");
-  const lease = await engine.lease({ ttlMs: 1_000, keepAlive: false });
-  const orphan = await queue.add("orphan");
-  const strip = `${prefix}run/wait/ready/`.length;
-  await ann.txn({
-    success: [{ move: { prefix: `${prefix}run/wait/ready/` }, limit: 1, strip, to: `${prefix}run/active/`, value: lease.id }],
-  });
-  queue.work(
-    { rateLimit: { max: 10, windowMs: 100 } },
-    ({ data }, { stage }) => data === "escape" && stage({ success: [{ put: "other", value: "" }] }),
-  );
-  await queue.waitForResult(orphan.id);
+  queue.work(({ data }, { stage }) => data === "escape" && stage({ success: [{ put: "other", value: "" }] }));
+  await queue.waitForResult((await queue.add("stay")).id);
   await assert.rejects(queue.waitForResult((await queue.add("escape", { maxAttempts: 1 })).id), /permission/i);
-  await assert.rejects(ann.queue("mail2").add(null), { code: "PERMISSION_DENIED" });
-  await assert.rejects(ann.txn({ success: [{ move: { prefix }, limit: 1, strip: 0, to: "other" }] }), {
-    code: "PERMISSION_DENIED",
-  });
+  const closed = ann.queue("mail2");
+  await engine.queue("mail2").add(null);
+  for (const call of [() => closed.add(null), () => closed.counts(), () => closed.list(), () => closed.pause()])
+    await assert.rejects(call(), { code: "PERMISSION_DENIED" });
+  await assert.rejects(ann.txn({ success: [closed.addOp(null)] }), { code: "PERMISSION_DENIED" });
+  assert.deepEqual(
+    (await ann.inspect.queues()).queues.map(({ name }) => name),
+    ["mail"],
+  );
+  await engine.auth.addUser({ name: "bob", roles: [] });
+  const [lease] = await workerLeases(engine);
+  await assert.rejects(engine.as("bob").leases.revoke(lease!), { code: "PERMISSION_DENIED" });
+  await ann.leases.revoke(lease!);
 });
 
 test("a full backlog fails the attempt or the occurrence that adds to it", async (context) => {
@@ -377,19 +490,6 @@ test("a full backlog fails the attempt or the occurrence that adds to it", async
 test("a schedule whose name leaves no space for the time in its jobs' IDs is rejected", async (context) => {
   const queue = (await openCluster(context)).engine("n1").queue("q");
   assert.throws(() => queue.schedule("n".repeat(232), { everyMs: 100 }, null), { code: "INVALID_ARGUMENT" });
-});
-
-test("a value that is not text among a queue's keys does not stop its workers", async (context) => {
-  const cluster = await openCluster(context);
-  const engine = cluster.engine("n1");
-  const queue = engine.queue("q");
-  for (const key of ["run/workers/x", "run/active/x", "completed/000000000000x"])
-    await engine.put(queue.prefix + key, Uint8Array.of(0xff));
-  queue.work(() => "done");
-  assert.equal(await queue.waitForResult((await queue.add(null)).id, { timeoutMs: 1_000 }), "done");
-  await cluster.clock.advance(500);
-  const { active, completed } = await queue.counts();
-  assert.deepEqual([active, completed], [0, 1]);
 });
 
 test("an add that is in flight when its node fails reports that it may have been applied", async (context) => {

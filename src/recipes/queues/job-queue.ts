@@ -1,11 +1,10 @@
-/** Implements Queue. docs/decisions/067-build-queues-from-moving-pointers.md explains the design. */
-import { EngineError } from "../../errors.ts";
+/** Implements Queue. docs/decisions/139-keep-jobs-and-rate-limits-outside-the-history.md explains the design. */
+import { invalidArgument } from "../../errors.ts";
 import type { Client } from "../../client/client.ts";
 import type { Recurrence, Schedule, ScheduleOptions } from "../../client/task.ts";
 import type { CallOptions } from "../../client/kv.ts";
 import type {
   AddOptions,
-  AddResult,
   JobInfo,
   JobPage,
   JobPolicy,
@@ -14,20 +13,30 @@ import type {
   QueueCounts,
   QueueHandler,
   QueueOptions,
+  QueueSettings,
   QueueWorker,
   WorkOptions,
 } from "../../client/queue.ts";
-import type { TxnOp } from "../../client/transaction.ts";
+import type { QueueCommand } from "../../client/queue-calls.ts";
+import type { AddResult, JobOp } from "../../client/transaction.ts";
+import { checkOptions } from "../../client/validation.ts";
 import { OUTAGE_RETRY_DELAY_MS, QUEUE_NAME_LENGTH_MAX } from "../limits.ts";
 import { Cancellation } from "../../host/cancellation.ts";
 import { withOptions, type CallbackLast } from "../callback-last.ts";
 import { isOutage } from "../recipe-errors.ts";
 import type { Scope } from "../scope.ts";
-import { isBacklogFull } from "./backlog-limits.ts";
-import { JobStore } from "./job-store.ts";
+import { isBacklogFull, toJobInfo } from "./job-records.ts";
+import { listJobs, toJobId, waitForResult } from "./job-store.ts";
 import { Producer } from "./producer.ts";
-import { readCounts } from "./queue-counts.ts";
-import { checkName, createQueueContext, splitScheduleOptions, type QueueContext } from "./queue-options.ts";
+import {
+  checkName,
+  createQueueContext,
+  fromStoredSettings,
+  KNOWN_CALL,
+  splitScheduleOptions,
+  toStoredSettings,
+  type QueueContext,
+} from "./queue-options.ts";
 import { Worker } from "./worker.ts";
 import { inSpan } from "../../host/tracing.ts";
 import { startSendSpan } from "./queue-spans.ts";
@@ -37,14 +46,14 @@ export class JobQueue implements Queue {
   readonly prefix: string;
   readonly #queue: QueueContext;
   readonly #producer: Producer;
-  readonly #store: JobStore;
+  readonly #declaredSettings: QueueContext["unsavedSettings"];
 
   constructor(scope: Scope, name: string, options: QueueOptions = {}) {
     this.#queue = createQueueContext(scope, name, options);
     this.#producer = new Producer(this.#queue);
-    this.#store = new JobStore(this.#queue);
+    this.#declaredSettings = this.#queue.unsavedSettings;
     this.name = name;
-    this.prefix = this.#queue.keys.prefix;
+    this.prefix = this.#queue.prefix;
   }
 
   add(data: unknown, options: AddOptions & CallOptions = {}, thirdArgument?: unknown): Promise<AddResult> {
@@ -55,7 +64,7 @@ export class JobQueue implements Queue {
     return inSpan(startSendSpan(this.#queue), () => this.#producer.addBulk(jobs, options));
   }
 
-  addOp(data: unknown, options: AddOptions = {}): TxnOp & { readonly id: string } {
+  addOp(data: unknown, options: AddOptions = {}): JobOp {
     return this.#producer.addOp(data, options);
   }
 
@@ -88,49 +97,60 @@ export class JobQueue implements Queue {
   }
 
   async get(id: string, options?: CallOptions): Promise<JobInfo | undefined> {
-    this.#checkSupported();
-    return await this.#store.get(id, options);
+    const found = await this.#queue.calls.getJob(this.#queue, toJobId(id), checkCall(options));
+    return found && toJobInfo(found);
   }
 
-  async waitForResult(id: string, options: CallOptions = {}): Promise<unknown> {
-    this.#checkSupported();
-    return await this.#store.waitForResult(id, options);
+  waitForResult(id: string, options: CallOptions = {}): Promise<unknown> {
+    return waitForResult(this.#queue, id, options);
   }
 
   async counts(options?: CallOptions): Promise<QueueCounts> {
-    this.#checkSupported();
-    return await readCounts(this.#queue.scope.client, this.#queue.keys, options);
+    return await this.#queue.calls.counts(this.#queue, checkCall(options));
   }
 
-  async list(options: ListJobsOptions = {}): Promise<JobPage> {
-    this.#checkSupported();
-    return await this.#store.list(options);
+  list(options: ListJobsOptions = {}): Promise<JobPage> {
+    return listJobs(this.#queue, options);
   }
 
   async retry(id: string, options?: CallOptions): Promise<boolean> {
-    this.#checkSupported();
-    return await this.#store.retry(id, options);
+    return await this.#run({ kind: "retry", id: toJobId(id) }, options);
   }
 
   async remove(id: string, options?: CallOptions): Promise<boolean> {
-    this.#checkSupported();
-    return await this.#store.remove(id, options);
+    return await this.#run({ kind: "remove", id: toJobId(id) }, options);
   }
 
   async pause(options?: CallOptions): Promise<void> {
-    this.#checkSupported();
-    await this.#queue.scope.client.put(this.#queue.keys.paused, "", options);
+    await this.#run({ kind: "configure", settings: { paused: 1 } }, options);
   }
 
   async resume(options?: CallOptions): Promise<void> {
-    this.#checkSupported();
-    await this.#queue.scope.client.delete(this.#queue.keys.paused, options);
+    await this.#run({ kind: "configure", settings: { paused: 0 } }, options);
   }
 
-  /** For the calls that use only operations that etcd has. Adding and claiming jobs fails there by itself. */
-  #checkSupported(): void {
-    if (this.#queue.scope.host.isEtcd !== true) return;
-    const details = { feature: "queues", server: "etcd" };
-    throw new EngineError("UNSUPPORTED", "etcd does not support queues: they require a d-engine server", details);
+  async configure(settings: QueueSettings, options?: CallOptions): Promise<void> {
+    if (settings === undefined) throw invalidArgument("settings", "is required");
+    // Sending the unsaved settings later would undo this change.
+    await this.#run({ kind: "configure", settings: { ...this.#queue.unsavedSettings, ...toStoredSettings(settings) } }, options);
+    this.#queue.unsavedSettings = undefined;
   }
+
+  async getSettings(options?: CallOptions): Promise<QueueSettings> {
+    return fromStoredSettings(await this.#queue.calls.settings(this.#queue, checkCall(options)));
+  }
+
+  async delete(options?: CallOptions): Promise<void> {
+    while (!(await this.#run({ kind: "delete" }, options)));
+    this.#queue.unsavedSettings = this.#declaredSettings;
+  }
+
+  #run(command: QueueCommand, options: CallOptions | undefined): Promise<boolean> {
+    return this.#queue.calls.run(this.#queue, command, checkCall(options));
+  }
+}
+
+function checkCall(options: CallOptions | undefined): CallOptions | undefined {
+  checkOptions(options, KNOWN_CALL, "options");
+  return options;
 }

@@ -1,91 +1,105 @@
-/** The two JSON records of a job. Whoever may write a queue's keys can store anything, so parsing never throws. */
-import type { ValueIssue } from "../../errors.ts";
+/**
+ * The parts of a job that only clients interpret: its options, payload, result and errors, all JSON. Whoever may write
+ * to a queue can store anything, so parsing never throws.
+ */
+import { EngineError, type ValueIssue } from "../../errors.ts";
+import { mapKey } from "../../core/bytes.ts";
 import { withJitter } from "../../host/backoff.ts";
+import { dateOf } from "../../host/clock.ts";
 import type { Random } from "../../host/random.ts";
-import type { KeyValue } from "../../client/kv.ts";
-import type { JobError, JobPolicy } from "../../client/queue.ts";
+import { decodeJson, decodeText } from "../../host/text.ts";
+import { toBytes } from "../../client/calls/arguments.ts";
 import type { SchemaResult } from "../../client/collection.ts";
-import { QUEUE_BACKOFF_DEFAULT, QUEUE_ERRORS_MAX } from "../limits.ts";
+import { decodeErrors, listOf, STATES_OF_LISTS, type FoundJob } from "../../client/queue-calls.ts";
+import type { Backoff, JobError, JobInfo, JobPolicy } from "../../client/queue.ts";
+import { QUEUE_BACKOFF_DEFAULT } from "../limits.ts";
 import { parseStoredError, stackOf, toStoredError } from "../supervision/error-serializer.ts";
-import type { FinishedState } from "./queue-keys.ts";
 import { checkPolicy } from "./queue-options.ts";
 
-/** Written once, when the job is added. */
-export interface JobRecord extends Omit<JobPolicy, "priority"> {
-  readonly rank: string;
-  readonly addedAt: number;
-  readonly dueAt?: number | undefined;
+export interface JobOptions extends Pick<JobPolicy, "backoff" | "attemptTimeoutMs"> {
   /** The W3C trace context of the producer. */
   readonly traceparent?: unknown;
-  readonly data?: unknown;
 }
 
-type StoredJobError = Omit<JobError, "failedAt"> & { readonly failedAt: number };
+export const NO_BYTES: Uint8Array = new Uint8Array(0);
+const NO_OPTIONS: JobOptions = {};
 
-/** Absent until the job's first run ends. */
-export interface StateRecord {
-  readonly attemptsMade: number;
-  readonly stalls: number;
-  readonly errors: readonly StoredJobError[];
-  /** When the next attempt is due. */
-  readonly dueAt?: number | undefined;
-  readonly finished?: FinishedState | undefined;
-  readonly finishedAt?: number | undefined;
-  readonly result?: unknown;
+/** No bytes stand for undefined. Throws if the value cannot be encoded. */
+export function encodeValue(value: unknown): Uint8Array {
+  const json = JSON.stringify(value) as string | undefined;
+  return json === undefined ? NO_BYTES : toBytes(json, "value");
 }
 
-const INITIAL_STATE: StateRecord = { attemptsMade: 0, stalls: 0, errors: [] };
-
-/** Returns the value of one of a queue's other keys, or "" if it is not text. */
-export function textOf(kv: KeyValue): string {
+/** Returns undefined if the bytes are not JSON. */
+export function decodeValue(bytes: Uint8Array): { readonly value: unknown } | undefined {
   try {
-    return kv.text();
-  } catch {
-    return "";
-  }
-}
-
-/** Returns undefined if the record is missing or malformed. */
-export function parseJob(kv: KeyValue | undefined): JobRecord | undefined {
-  try {
-    const record = kv?.json() as JobRecord | undefined;
-    if (typeof record?.rank !== "string") return undefined;
-    checkPolicy(record);
-    return record;
+    return { value: bytes.length === 0 ? undefined : JSON.parse(decodeText(bytes) ?? "") };
   } catch {
     return undefined;
   }
 }
 
-export function parseState(kv: KeyValue | undefined): StateRecord {
+export function decodeId(bytes: Uint8Array): string {
+  for (let at = 0; at < bytes.length; at++) if (bytes[at]! > 0x7f) return Buffer.from(bytes).toString();
+  return mapKey(bytes);
+}
+
+export function encodeOptions(options: JobOptions): Uint8Array {
+  const { backoff, attemptTimeoutMs, traceparent } = options;
+  return (backoff ?? attemptTimeoutMs ?? traceparent) === undefined ? NO_BYTES : encodeValue(options);
+}
+
+/** Invalid options are ignored. */
+export function decodeOptions(bytes: Uint8Array): JobOptions {
+  const options = bytes.length === 0 ? undefined : decodeJson(bytes);
   try {
-    const state = kv?.json() as StateRecord | undefined;
-    const isValid = Number.isInteger(state?.attemptsMade) && Number.isInteger(state?.stalls) && Array.isArray(state?.errors);
-    return isValid ? { ...state!, errors: parseErrors(state!.errors) } : INITIAL_STATE;
+    if (options !== undefined) checkPolicy(options);
+    return options ?? NO_OPTIONS;
   } catch {
-    return INITIAL_STATE;
+    return NO_OPTIONS;
   }
 }
 
-export function withError({ errors }: StateRecord, error: unknown, failedAt: number): readonly StoredJobError[] {
-  const earlier = errors.slice(1 - QUEUE_ERRORS_MAX).map((entry) => ({ ...entry, stack: undefined }));
-  return [...earlier, { ...toStoredError(error), stack: stackOf(error), failedAt }];
+export function encodeError(error: unknown): { readonly value: Uint8Array; readonly stack: Uint8Array } {
+  return { value: encodeValue(toStoredError(error)), stack: encodeValue(stackOf(error)) };
 }
 
-function parseErrors(errors: readonly StoredJobError[]): StoredJobError[] {
-  return errors
-    .slice(-QUEUE_ERRORS_MAX)
-    .filter((error) => typeof error?.message === "string")
-    .map((error) => ({ ...parseStoredError(error), ...(error.stack && { stack: stackOf(error) }), failedAt: error.failedAt }));
+export function stallError(id: string, message: string, token?: number): EngineError {
+  return new EngineError("LOST", message, { resource: "job", name: id, ...(token !== undefined && { token }) });
 }
 
-/** Returns the delay after this many failed attempts. */
-export function retryDelayMs({ backoff = {} }: JobRecord, attemptsMade: number, random: Random): number {
+export function toJobInfo({ id: idBytes, record, payload }: FoundJob): JobInfo {
+  const { priority, attemptsMade, stalls } = record;
+  const id = decodeId(idBytes);
+  const state = STATES_OF_LISTS[listOf(record)]!;
+  const stack = stackOf({ stack: decodeValue(record.stack)?.value });
+  const errors = decodeErrors(record.errors).map(({ failedAt, error }, at, all): JobError => {
+    const stored =
+      error.length === 0 ? toStoredError(stallError(id, "its worker died or lost its lease")) : decodeValue(error)?.value;
+    return { ...parseStoredError(stored), ...(stack && at === all.length - 1 && { stack }), failedAt: dateOf(failedAt) };
+  });
+  return {
+    id,
+    state,
+    data: decodeValue(payload)?.value,
+    priority,
+    addedAt: dateOf(record.addedAt),
+    dueAt: state === "delayed" ? dateOf(record.rank) : undefined,
+    finishedAt: state === "completed" || state === "failed" ? dateOf(record.finishedAt) : undefined,
+    attemptsMade,
+    stalls,
+    errors,
+    result: decodeValue(record.result)?.value,
+  };
+}
+
+/** Returns the delay after this many failures. */
+export function retryDelayMs(failures: number, random: Random, backoff: Backoff = {}): number {
   const defaults = QUEUE_BACKOFF_DEFAULT;
   const { delayMs = defaults.delayMs, factor = defaults.factor, jitter = defaults.jitter } = backoff;
   const { maxDelayMs = Math.max(delayMs, defaults.maxDelayMs) } = backoff;
   if (delayMs === 0) return 0;
-  return Math.ceil(withJitter(Math.min(maxDelayMs, delayMs * factor ** (attemptsMade - 1)), random, 1 - jitter, 1));
+  return Math.ceil(withJitter(Math.min(maxDelayMs, delayMs * factor ** (failures - 1)), random, 1 - jitter, 1));
 }
 
 export function issuesOf({ issues = [] }: SchemaResult): ValueIssue[] {
@@ -93,4 +107,12 @@ export function issuesOf({ issues = [] }: SchemaResult): ValueIssue[] {
     message,
     path: Array.from(path, (step) => (typeof step === "object" ? step.key : step)),
   }));
+}
+
+/**
+ * Returns whether the error reports a full backlog. Unlike other OVERLOADED errors, it may never clear if the caller waits for it
+ * while holding a job.
+ */
+export function isBacklogFull(error: unknown): boolean {
+  return EngineError.is(error, "OVERLOADED") && ["maxBacklog", "queueBytes", "storeBytes"].includes(error.details.limit);
 }

@@ -1,52 +1,45 @@
 /** Validates new jobs and adds them. */
 import { EngineError, invalidArgument, invalidValue, messageOf, withOverallTimeout } from "../../errors.ts";
+import { JOB_PAYLOAD_BYTES_MAX } from "../../core/limits.ts";
 import { randomId } from "../../host/random.ts";
+import { toBytes } from "../../client/calls/arguments.ts";
 import type { CallOptions } from "../../client/kv.ts";
 import { checkOptions, checkTimeout, describeValue } from "../../client/validation.ts";
 import type { SchemaResult } from "../../client/collection.ts";
-import type { AddOptions, AddResult } from "../../client/queue.ts";
-import type { Comparison, Op, TxnOp } from "../../client/transaction.ts";
-import { QUEUE_JOB_BYTES_MAX, QUEUE_PAGE_JOBS, QUEUE_SMALL_JOB_BYTES_MAX } from "../limits.ts";
+import type { NewJob, QueueCommand } from "../../client/queue-calls.ts";
+import type { AddOptions } from "../../client/queue.ts";
+import type { AddResult, JobOp } from "../../client/transaction.ts";
+import { QUEUE_ATTEMPTS_DEFAULT, QUEUE_BULK, QUEUE_STALLS_MAX_DEFAULT } from "../limits.ts";
 import type { RecipeHost } from "../scope.ts";
-import { backlogGuards } from "./backlog-limits.ts";
-import { issuesOf, type JobRecord } from "./job-records.ts";
-import { createRank, DELAYED_VALUE, READY_VALUE } from "./queue-keys.ts";
-import { checkAddOptions, checkNotNamed, KNOWN_ADD, type QueueContext } from "./queue-options.ts";
-import { JobBatcher } from "./job-batcher.ts";
+import { decodeValue, encodeOptions, encodeValue, issuesOf } from "./job-records.ts";
+import { checkAddOptions, checkNotNamed, KNOWN_ADD, KNOWN_CALL, type QueueContext } from "./queue-options.ts";
 
-/** Resolution of the timestamp that orders jobs. The sub-millisecond part serves as a counter. */
-const ORDERS_PER_MS = 1_024;
+/** Counts are stored as u32, and no job reaches more. */
+const COUNT_MAX = 0xffff_ffff;
 
-/** One per client, shared by its namespaces and Queue objects. */
-interface Sequence {
+/** Generates IDs. One per client, shared by its namespaces and Queue objects. */
+interface IdSequence {
   readonly producer: string;
   count: number;
-  /** Never decreases, so a clock that is set back does not reorder this client's jobs. */
-  order: number;
 }
 
-const sequences = new WeakMap<RecipeHost, Sequence>();
+const sequences = new WeakMap<RecipeHost, IdSequence>();
 
-interface NewJob {
+interface PreparedJob {
   readonly id: string;
-  /** False if the ID was generated, and is therefore unique. */
-  readonly mayExist: boolean;
-  readonly bytes: number;
-  readonly puts: readonly Op[];
+  readonly command: QueueCommand & NewJob;
   /** Set if the schema is asynchronous. Rejects with INVALID_VALUE. */
   readonly validation: Promise<void> | undefined;
 }
 
 export class Producer {
   readonly #queue: QueueContext;
-  readonly #batcher: JobBatcher;
-  readonly #sequence: Sequence;
+  readonly #sequence: IdSequence;
 
   constructor(queue: QueueContext) {
     const { host } = queue.scope;
     this.#queue = queue;
-    this.#batcher = new JobBatcher(queue);
-    this.#sequence = sequences.get(host) ?? { producer: randomId(host.random), count: 0, order: 0 };
+    this.#sequence = sequences.get(host) ?? { producer: randomId(host.random), count: 0 };
     sequences.set(host, this.#sequence);
   }
 
@@ -61,7 +54,7 @@ export class Producer {
     inputs: readonly (AddOptions & { readonly data: unknown })[],
     options: CallOptions,
   ): Promise<readonly AddResult[]> {
-    checkOptions(options, new Set(["signal", "timeoutMs"]), "options");
+    checkOptions(options, KNOWN_CALL, "options");
     const { signal, timeoutMs } = options;
     checkTimeout(timeoutMs);
     const { clock } = this.#queue.scope.host;
@@ -77,8 +70,8 @@ export class Producer {
     const results: AddResult[] = [];
     while (results.length < jobs.length) {
       let bytes = 0;
-      const page = jobs.slice(results.length, results.length + QUEUE_PAGE_JOBS);
-      const fitting = page.filter((job) => (bytes += job.bytes) <= QUEUE_JOB_BYTES_MAX);
+      const page = jobs.slice(results.length, results.length + QUEUE_BULK.maxJobs);
+      const fitting = page.filter(({ command }) => (bytes += command.payload.length) <= QUEUE_BULK.maxBytes);
       const call = { signal, timeoutMs: timeoutMs && Math.max(0, Math.ceil(startedAt + timeoutMs - clock.now())) };
       const outcomes = await Promise.allSettled(fitting.map((job) => this.#send(job, call)));
       for (const outcome of outcomes) if (outcome.status === "fulfilled") results.push(outcome.value);
@@ -92,11 +85,10 @@ export class Producer {
     return results;
   }
 
-  addOp(data: unknown, options: AddOptions): TxnOp & { readonly id: string } {
-    const job = this.#prepare(data, options);
-    if (job.validation !== undefined) throw invalidArgument("schema", "must be synchronous for addOp(); use add() instead");
-    // Not enumerable, because a transaction rejects unknown fields.
-    return Object.defineProperty(this.#toOp(job), "id", { value: job.id }) as TxnOp & { readonly id: string };
+  addOp(data: unknown, options: AddOptions): JobOp {
+    const { id, command, validation } = this.#prepare(data, options);
+    if (validation !== undefined) throw invalidArgument("schema", "must be synchronous for addOp(); use add() instead");
+    return this.#queue.calls.toOp(this.#queue, id, command);
   }
 
   /** Throws what add() would reject with for this payload, except that an asynchronous schema is not awaited. */
@@ -104,71 +96,48 @@ export class Producer {
     this.#prepare(data, { id });
   }
 
-  async #send(job: NewJob, { signal, timeoutMs }: CallOptions): Promise<AddResult> {
-    const { id, bytes, puts } = job;
-    // A merged transaction has the default timeout, and no signal.
-    if (bytes <= QUEUE_SMALL_JOB_BYTES_MAX && signal === undefined && timeoutMs === undefined) {
-      const write = { compare: job.mayExist ? this.#isAbsent(id) : [], success: puts, bytes, isNewJob: true };
-      if (await this.#batcher.submit(write)) return { id, added: true };
-    }
-    this.#batcher.flush();
-    return { id, added: (await this.#queue.scope.client.txn(this.#toOp(job).txn, { signal, timeoutMs })).succeeded };
+  #send({ id, command }: PreparedJob, options: CallOptions): Promise<AddResult> {
+    const queue = this.#queue;
+    return queue.calls.run(queue, command, options).then((added) => {
+      queue.unsavedSettings = undefined;
+      return { id, added };
+    });
   }
 
-  #isAbsent(id: string): Comparison[] {
-    const { data, state } = this.#queue.keys;
-    return [
-      { key: data + id, exists: false },
-      { key: state + id, exists: false },
-    ];
-  }
-
-  #toOp({ id, bytes, puts }: NewJob): TxnOp {
-    return { txn: { compare: this.#isAbsent(id), success: [...backlogGuards(this.#queue, bytes), ...puts] } };
-  }
-
-  #prepare(data: unknown, options: AddOptions, known?: ReadonlySet<string>): NewJob {
+  #prepare(data: unknown, options: AddOptions, known?: ReadonlySet<string>): PreparedJob {
     checkAddOptions(options, known);
-    const { keys, defaults, scope } = this.#queue;
+    const { prefix, defaults, scope, unsavedSettings } = this.#queue;
     const sequence = this.#sequence;
     // The random suffix keeps anyone who may choose IDs from taking this one first.
-    const id = options.id ?? `${sequence.producer}-${(++sequence.count).toString(36)}-${scope.host.random.uint32().toString(36)}`;
-    const json = toJson(data, keys.data + id);
-    const addedAt = Math.floor(scope.host.clock.wallNow());
-    const delayMs = Math.ceil(options.delayMs ?? 0);
-    sequence.order = Math.max(sequence.order + 1, addedAt * ORDERS_PER_MS);
-    const header: JobRecord = {
-      rank: createRank(options.priority ?? defaults.priority ?? 0, sequence.order + delayMs * ORDERS_PER_MS),
-      addedAt,
-      dueAt: delayMs === 0 ? undefined : addedAt + delayMs,
-      maxAttempts: options.maxAttempts ?? defaults.maxAttempts,
-      backoff: options.backoff ?? defaults.backoff,
-      attemptTimeoutMs: options.attemptTimeoutMs ?? defaults.attemptTimeoutMs,
-      maxStalls: options.maxStalls ?? defaults.maxStalls,
-      traceparent: scope.host.tracing?.activeTraceparent(),
-    };
-    const value = json === undefined ? JSON.stringify(header) : `${JSON.stringify(header).slice(0, -1)},"data":${json}}`;
-    const bytes = Buffer.byteLength(value);
-    if (bytes > QUEUE_JOB_BYTES_MAX)
-      throw invalidArgument("data", `a job may take ${QUEUE_JOB_BYTES_MAX} bytes, got ${bytes}: store the payload elsewhere`);
-    const slot = header.rank + id;
-    const puts: Op[] = [
-      { put: keys.data + id, value },
-      header.dueAt === undefined
-        ? { put: keys.ready + slot, value: READY_VALUE }
-        : { put: keys.delayed(header.dueAt, slot), value: DELAYED_VALUE },
-    ];
-    return { id, mayExist: options.id !== undefined, bytes, puts, validation: this.#validate(json, id) };
+    const id =
+      options.id ?? `${sequence.producer}-${(++sequence.count).toString(36)}-${(scope.host.random.uint32() >>> 2).toString(36)}`;
+    const payload = toPayload(data, prefix, id);
+    const command = {
+      kind: "add",
+      settings: unsavedSettings,
+      id: toBytes(id, "id"),
+      options: encodeOptions({
+        backoff: options.backoff ?? defaults.backoff,
+        attemptTimeoutMs: options.attemptTimeoutMs ?? defaults.attemptTimeoutMs,
+        traceparent: scope.host.tracing?.activeTraceparent(),
+      }),
+      payload,
+      priority: options.priority ?? defaults.priority ?? 0,
+      delayMs: Math.ceil(options.delayMs ?? 0),
+      maxAttempts: Math.min(COUNT_MAX, options.maxAttempts ?? defaults.maxAttempts ?? QUEUE_ATTEMPTS_DEFAULT),
+      maxStalls: Math.min(COUNT_MAX, options.maxStalls ?? defaults.maxStalls ?? QUEUE_STALLS_MAX_DEFAULT),
+    } as const;
+    return { id, command, validation: this.#validate(payload, id) };
   }
 
   /** Validates what a worker will read, so that a payload that does not survive JSON is rejected now. */
-  #validate(json: string | undefined, id: string): Promise<void> | undefined {
-    const { schema, keys } = this.#queue;
+  #validate(payload: Uint8Array, id: string): Promise<void> | undefined {
+    const { schema, prefix } = this.#queue;
     if (schema === undefined) return undefined;
     const check = (result: SchemaResult): void => {
-      if (result.issues !== undefined) throw invalidValue(keys.data + id, issuesOf(result));
+      if (result.issues !== undefined) throw invalidValue(prefix + id, issuesOf(result));
     };
-    const result = schema["~standard"].validate(json === undefined ? undefined : JSON.parse(json));
+    const result = schema["~standard"].validate(decodeValue(payload)!.value);
     if (!("then" in result)) {
       check(result);
       return undefined;
@@ -180,13 +149,19 @@ export class Producer {
   }
 }
 
-function toJson(data: unknown, key: string): string | undefined {
+function toPayload(data: unknown, prefix: string, id: string): Uint8Array {
   // JSON.stringify() would drop it silently.
   if (typeof data === "function")
     throw invalidArgument("data", "must be a JSON value, got a function; pass a handler to work() instead");
+  let payload: Uint8Array;
   try {
-    return JSON.stringify(data);
+    payload = encodeValue(data);
   } catch (error) {
-    throw invalidValue(key, [{ message: `cannot be encoded as JSON: ${messageOf(error)}` }]);
+    throw invalidValue(prefix + id, [{ message: `cannot be encoded as JSON: ${messageOf(error)}` }]);
   }
+  if (payload.length <= JOB_PAYLOAD_BYTES_MAX) return payload;
+  throw invalidArgument(
+    "data",
+    `a job may take ${JOB_PAYLOAD_BYTES_MAX} bytes, got ${payload.length}: store the payload elsewhere`,
+  );
 }

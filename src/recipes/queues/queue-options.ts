@@ -1,72 +1,113 @@
 /** Validates the options of queues, jobs and workers, and applies defaults. All functions throw INVALID_ARGUMENT. */
 import { invalidArgument } from "../../errors.ts";
+import { JOB_DELAY_MS_MAX, JOB_PRIORITY_MAX, OWNER_KEY_BYTES_MAX } from "../../core/limits.ts";
+import { toBytes } from "../../client/calls/arguments.ts";
 import { checkLeaseTiming, checkNumber, checkOptions, describeValue } from "../../client/validation.ts";
 import type { DocumentSchema } from "../../client/collection.ts";
-import type { AddOptions, JobPolicy, QueueOptions, Retention, WorkOptions } from "../../client/queue.ts";
-import {
-  LOCK_TTL_MS_DEFAULT,
-  QUEUE_BACKLOG_MAX,
-  QUEUE_STORE_QUOTA_FRACTION,
-  QUEUE_CONCURRENCY_MAX,
-  QUEUE_DELAY_MS_MAX,
-  QUEUE_KEEP_COMPLETED,
-  QUEUE_KEEP_FAILED,
-  QUEUE_NAME_LENGTH_MAX,
-  QUEUE_PRIORITY_MAX,
-  QUEUE_QUOTA_BYTES_ASSUMED,
-} from "../limits.ts";
+import { DEFAULT_SETTINGS, type QueueAddress, type QueueCalls, type StoredSettings } from "../../client/queue-calls.ts";
+import type { AddOptions, JobPolicy, QueueOptions, QueueSettings, Retention, WorkOptions } from "../../client/queue.ts";
+import { LOCK_TTL_MS_DEFAULT, QUEUE_CONCURRENCY_MAX, QUEUE_NAME_LENGTH_MAX } from "../limits.ts";
 import type { RecipeHost, Scope } from "../scope.ts";
-import { QueueKeys, type FinishedState } from "./queue-keys.ts";
 import type { ScheduleOptions } from "../../client/task.ts";
 import { SCHEDULE_OPTIONS } from "../tasks/schedule.ts";
 
+export const QUEUES_PREFIX = "__d-engine/queues/";
+
+const KNOWN_SETTINGS: ReadonlySet<string> = new Set([
+  "globalConcurrency",
+  "rateLimit",
+  "maxBacklog",
+  "keepCompleted",
+  "keepFailed",
+]);
+const KNOWN_QUEUE: ReadonlySet<string> = new Set(["schema", "defaults", ...KNOWN_SETTINGS]);
 const POLICY_OPTIONS = ["priority", "maxAttempts", "backoff", "attemptTimeoutMs", "maxStalls"];
 const KNOWN_POLICY: ReadonlySet<string> = new Set(POLICY_OPTIONS);
+export const KNOWN_CALL: ReadonlySet<string> = new Set(["signal", "timeoutMs"]);
 const KNOWN_JOB: ReadonlySet<string> = new Set([...POLICY_OPTIONS, "id", "delayMs"]);
-export const KNOWN_ADD: ReadonlySet<string> = new Set([...KNOWN_JOB, "signal", "timeoutMs"]);
+export const KNOWN_ADD: ReadonlySet<string> = new Set([...KNOWN_JOB, ...KNOWN_CALL]);
 const KNOWN_BACKOFF: ReadonlySet<string> = new Set(["delayMs", "factor", "maxDelayMs", "jitter"]);
-const DURATION = { min: 0, max: QUEUE_DELAY_MS_MAX, integer: false };
+const DURATION = { min: 0, max: JOB_DELAY_MS_MAX, integer: false };
 const UNLIMITED = { min: 0, max: Number.POSITIVE_INFINITY, integer: false };
 
 /** State shared by the components of one Queue object. */
-export interface QueueContext {
+export interface QueueContext extends QueueAddress {
   readonly scope: Scope;
-  readonly name: string;
-  readonly keys: QueueKeys;
+  readonly calls: QueueCalls;
+  /** Without the namespace. */
+  readonly prefix: string;
   readonly schema: DocumentSchema | undefined;
   readonly defaults: JobPolicy;
-  readonly maxBacklog: number;
-  readonly maxStoreBytes: number;
-  readonly retention: Readonly<Record<FinishedState, { readonly maxCount: number; readonly maxAgeMs: number }>>;
+  /** The settings in the options. They accompany each add or registration until one of those has succeeded. */
+  unsavedSettings: Partial<StoredSettings> | undefined;
 }
 
 export function createQueueContext(scope: Scope, name: string, options: QueueOptions): QueueContext {
   checkName(name, "name");
   if (name.includes("/")) throw invalidArgument("name", `must not contain a slash, got ${describeValue(name)}`);
-  checkOptions(options, new Set(["schema", "defaults", "maxBacklog", "maxStoreBytes", "keepCompleted", "keepFailed"]), "options");
-  const { schema, defaults = {}, maxBacklog = QUEUE_BACKLOG_MAX } = options;
-  const { maxStoreBytes = Math.ceil((scope.host.maxDataBytes ?? QUEUE_QUOTA_BYTES_ASSUMED) * QUEUE_STORE_QUOTA_FRACTION) } =
-    options;
+  checkOptions(options, KNOWN_QUEUE, "options");
+  const { schema, defaults = {}, ...settings } = options;
   if (schema !== undefined && typeof schema?.["~standard"]?.validate !== "function")
     throw invalidArgument("schema", "must be a Standard Schema, such as one from zod, valibot or arktype");
   checkPolicyOptions(defaults, "defaults");
-  checkNumber(maxBacklog, "maxBacklog", { min: 1 });
-  checkNumber(maxStoreBytes, "maxStoreBytes", { min: 1 });
-  const retention = {
-    completed: toRetention(options.keepCompleted, QUEUE_KEEP_COMPLETED, "keepCompleted"),
-    failed: toRetention(options.keepFailed, QUEUE_KEEP_FAILED, "keepFailed"),
-  };
-  return { scope, name, keys: new QueueKeys(name), schema, defaults: { ...defaults }, maxBacklog, maxStoreBytes, retention };
+  const prefix = `${QUEUES_PREFIX}${name}/`;
+  const key = new Uint8Array(toBytes(scope.namespace + prefix, "name"));
+  if (key.length > OWNER_KEY_BYTES_MAX)
+    throw invalidArgument(
+      "name",
+      `must be at most ${OWNER_KEY_BYTES_MAX} bytes with its namespace and prefix, got ${key.length}`,
+    );
+  const calls = scope.internalCalls.queues;
+  return { scope, calls, name, prefix, key, schema, defaults: { ...defaults }, unsavedSettings: toStoredSettings(settings) };
 }
 
-type Limits = QueueContext["retention"][FinishedState];
+/** Returns undefined if no setting is given. */
+export function toStoredSettings(settings: QueueSettings): Partial<StoredSettings> | undefined {
+  checkOptions(settings, KNOWN_SETTINGS, "settings");
+  const { globalConcurrency, rateLimit, maxBacklog, keepCompleted, keepFailed } = settings;
+  checkOptions(rateLimit, new Set(["max", "windowMs"]), "rateLimit");
+  if (rateLimit !== undefined && (rateLimit.max === undefined || rateLimit.windowMs === undefined))
+    throw invalidArgument("rateLimit", "must have max and windowMs");
+  checkNumber(rateLimit?.windowMs, "rateLimit.windowMs", { min: 1, max: JOB_DELAY_MS_MAX });
+  const { completedMaxCount, completedMaxAgeMs, failedMaxCount, failedMaxAgeMs } = DEFAULT_SETTINGS;
+  const completed = toRetention(keepCompleted, "keepCompleted", completedMaxCount, completedMaxAgeMs);
+  const failed = toRetention(keepFailed, "keepFailed", failedMaxCount, failedMaxAgeMs);
+  const stored = Object.entries({
+    globalConcurrency: toLimit(globalConcurrency, "globalConcurrency"),
+    rateMax: toLimit(rateLimit?.max, "rateLimit.max"),
+    rateWindowMs: rateLimit?.windowMs,
+    maxBacklog: toLimit(maxBacklog, "maxBacklog"),
+    completedMaxCount: completed?.maxCount,
+    completedMaxAgeMs: completed?.maxAgeMs,
+    failedMaxCount: failed?.maxCount,
+    failedMaxAgeMs: failed?.maxAgeMs,
+  }).filter(([, value]) => value !== undefined);
+  return stored.length === 0 ? undefined : Object.fromEntries(stored);
+}
 
-function toRetention(retention: Retention | undefined, defaults: Limits, argument: string): Limits {
+export function fromStoredSettings(stored: StoredSettings): QueueSettings {
+  return {
+    globalConcurrency: stored.globalConcurrency,
+    rateLimit: { max: stored.rateMax, windowMs: stored.rateWindowMs },
+    maxBacklog: stored.maxBacklog,
+    keepCompleted: { maxCount: stored.completedMaxCount, maxAgeMs: stored.completedMaxAgeMs },
+    keepFailed: { maxCount: stored.failedMaxCount, maxAgeMs: stored.failedMaxAgeMs },
+  };
+}
+
+function toLimit(limit: number | undefined, argument: string): number | undefined {
+  if (limit !== Number.POSITIVE_INFINITY) checkNumber(limit, argument, { min: 1 });
+  return limit;
+}
+
+function toRetention(retention: Retention | undefined, argument: string, count: number, ageMs: number): Retention | undefined {
   checkOptions(retention, new Set(["maxCount", "maxAgeMs"]), argument);
-  const { maxCount = defaults.maxCount, maxAgeMs = defaults.maxAgeMs } = retention ?? {};
+  if (retention === undefined) return undefined;
+  const { maxCount = count, maxAgeMs = ageMs } = retention;
   checkNumber(maxCount, `${argument}.maxCount`, UNLIMITED);
   checkNumber(maxAgeMs, `${argument}.maxAgeMs`, UNLIMITED);
-  return { maxCount, maxAgeMs };
+  const toCount = (value: number): number => (value > Number.MAX_SAFE_INTEGER ? Number.POSITIVE_INFINITY : Math.floor(value));
+  return { maxCount: toCount(maxCount), maxAgeMs: toCount(maxAgeMs) };
 }
 
 export function checkName(name: string, argument: string, maxLength: number = QUEUE_NAME_LENGTH_MAX): void {
@@ -90,9 +131,9 @@ function checkPolicyOptions(policy: JobPolicy, argument: string): void {
 }
 
 export function checkPolicy({ priority, maxAttempts, backoff, attemptTimeoutMs, maxStalls }: JobPolicy): void {
-  if (priority !== undefined) checkNumber(priority, "priority", { min: -QUEUE_PRIORITY_MAX, max: QUEUE_PRIORITY_MAX });
+  if (priority !== undefined) checkNumber(priority, "priority", { min: -JOB_PRIORITY_MAX, max: JOB_PRIORITY_MAX });
   checkNumber(maxAttempts, "maxAttempts", { min: 1 });
-  checkNumber(attemptTimeoutMs, "attemptTimeoutMs", { min: 1, max: QUEUE_DELAY_MS_MAX });
+  checkNumber(attemptTimeoutMs, "attemptTimeoutMs", { min: 1, max: JOB_DELAY_MS_MAX });
   checkNumber(maxStalls, "maxStalls", { min: 0 });
   if (backoff === undefined) return;
   checkOptions(backoff, KNOWN_BACKOFF, "backoff");
@@ -121,17 +162,12 @@ export function checkNotNamed(options: AddOptions, thirdArgument: unknown): void
 }
 
 export function checkWorkOptions(options: WorkOptions, host: RecipeHost): void {
-  const known = ["id", "concurrency", "globalConcurrency", "rateLimit", "ttlMs", "maxAppLagMs", "onError", "signal"];
-  checkOptions(options, new Set(known), "options");
-  const { rateLimit, id, ttlMs = LOCK_TTL_MS_DEFAULT, maxAppLagMs } = options;
+  const misplaced = ["globalConcurrency", "rateLimit"].find((name) => Object.hasOwn(Object(options) as object, name));
+  if (misplaced !== undefined)
+    throw invalidArgument(misplaced, "applies to all workers, so pass it to queue(name, options) instead of work()");
+  checkOptions(options, new Set(["id", "concurrency", "ttlMs", "maxAppLagMs", "onError", "signal"]), "options");
+  const { id, ttlMs = LOCK_TTL_MS_DEFAULT, maxAppLagMs } = options;
   checkNumber(options.concurrency, "concurrency", { min: 1, max: QUEUE_CONCURRENCY_MAX });
-  checkNumber(options.globalConcurrency, "globalConcurrency", { min: 1 });
   checkLeaseTiming({ ttlMs, maxAppLagMs }, host.minKeepAliveTtlMs);
   if (id !== undefined) checkName(id, "id");
-  if (rateLimit === undefined) return;
-  checkOptions(rateLimit, new Set(["max", "windowMs"]), "rateLimit");
-  if (rateLimit.max === undefined || rateLimit.windowMs === undefined)
-    throw invalidArgument("rateLimit", "must have max and windowMs");
-  checkNumber(rateLimit.max, "rateLimit.max", { min: 1, max: QUEUE_CONCURRENCY_MAX });
-  checkNumber(rateLimit.windowMs, "rateLimit.windowMs", { min: 1, max: QUEUE_DELAY_MS_MAX });
 }

@@ -1,15 +1,16 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { numberedJobs, openCluster, until, untilAborted, untilCount } from "../test/queue-fixture.ts";
+import { numberedJobs, openCluster, until, untilAborted, untilCount, workerLeases } from "../test/queue-fixture.ts";
 
 test("the concurrency and rate limits hold across the cluster", async (context) => {
   const cluster = await openCluster(context, { nodes: 3 });
   const starts: number[] = [];
   let [running, maxRunning] = [0, 0];
   const queues = cluster.engines.map((engine) => engine.queue("q"));
+  await queues[0]!.configure({ globalConcurrency: 4, rateLimit: { max: 10, windowMs: 1_000 } });
   await queues[0]!.addBulk(numberedJobs(35));
   for (const queue of queues) {
-    queue.work({ concurrency: 3, globalConcurrency: 4, rateLimit: { max: 10, windowMs: 1_000 } }, async () => {
+    queue.work({ concurrency: 3 }, async () => {
       starts.push(cluster.clock.now().getTime());
       maxRunning = Math.max(maxRunning, ++running);
       await cluster.clock.sleep(100);
@@ -22,7 +23,7 @@ test("the concurrency and rate limits hold across the cluster", async (context) 
   assert.ok(Math.min(...windows) >= 980 && Math.max(...windows) < 1_300, String(windows));
 });
 
-test("idle workers send nothing, one job causes one claim, and 32 busy workers waste few claims", async (context) => {
+test("idle workers write nothing, one job causes at most one claim per member, and 32 busy workers waste few claims", async (context) => {
   const cluster = await openCluster(context, { nodes: 3 });
   const leader = await cluster.leader();
   const queue = leader.queue("q");
@@ -33,12 +34,11 @@ test("idle workers send nothing, one job causes one claim, and 32 busy workers w
   await untilCount(cluster, queue, "workers", 32);
   const { commitIndex } = await leader.maintenance.status();
   await cluster.clock.advance(3_000);
-  // While a lease exists, the leader logs its clock every so often.
-  assert.ok((await leader.maintenance.status()).commitIndex - commitIndex < 32);
+  assert.equal((await leader.maintenance.status()).commitIndex, commitIndex);
   for (let job = 0; job < 5; job++) await queue.waitForResult((await queue.add(job)).id);
-  assert.equal(total("claims"), 5);
-  await queue.addBulk(numberedJobs(195));
-  await untilCount(cluster, queue, "completed", 200);
+  assert.ok(total("claims") <= 5 * 3, String(total("claims")));
+  await queue.addBulk(numberedJobs(595));
+  await untilCount(cluster, queue, "completed", 600);
   assert.ok(total("wastedClaims") <= 0.05 * total("claims"), `${total("wastedClaims")} of ${total("claims")}`);
   assert.ok(workers.every(({ stats }) => stats.completed > 0));
 });
@@ -75,20 +75,78 @@ test("a partitioned worker's job is aborted before it is requeued once, with a h
   assert.deepEqual([requeues, (await queue.get(id))?.stalls, (await engine.get("n"))?.text()], [1, 1, "1"]);
 });
 
-test("a job that keeps crashing its worker ends up failed", async (context) => {
+test("a job that keeps crashing its worker ends up failed, and is reported", async (context) => {
   const cluster = await openCluster(context);
   const { id } = await cluster.engine("n1").queue("q").add(null, { maxStalls: 2 });
   let runs = 0;
+  const errors: string[] = [];
   for (let engine = cluster.engine("n1"); ; engine = await cluster.restart("n1")) {
     const before = runs;
     const queue = engine.queue("q");
-    queue.work({ ttlMs: 1_000, onError: () => {} }, () => new Promise(() => void runs++));
+    queue.work({ ttlMs: 1_000, onError: (error) => errors.push(String(error)) }, () => new Promise(() => void runs++));
     await until(cluster, async () => runs > before || (await queue.counts()).failed === 1);
     if (runs === before) break;
     await cluster.crash("n1");
   }
   assert.equal(runs, 3);
+  assert.match(errors.at(-1)!, /3 times so far\), so the job has failed/);
   await assert.rejects(cluster.engine("n1").queue("q").waitForResult(id), /its worker died/);
+});
+
+for (const crashAfterMs of [500, 35_000]) {
+  test(`a job that crashes its process after ${crashAfterMs} ms does not take its neighbors with it`, async (context) => {
+    const cluster = await openCluster(context);
+    const names = ["images", "mail"];
+    for (const name of names) await cluster.engine("n1").queue(name).addBulk(numberedJobs(3));
+    let crashes = 0;
+    for (let engine = cluster.engine("n1"); ; engine = await cluster.restart("n1"), crashes++) {
+      let hasCrashed = false;
+      const queues = names.map((name) => engine.queue<number>(name));
+      for (const queue of queues) {
+        queue.work({ concurrency: 10, onError: () => {} }, async ({ data }) => {
+          const isPoison = queue.name === "images" && data === 1;
+          await cluster.clock.sleep(isPoison ? crashAfterMs : 1.2 * crashAfterMs);
+          if (isPoison) await new Promise(() => (hasCrashed = true));
+        });
+      }
+      const countFinished = async (): Promise<number> =>
+        (await Promise.all(queues.map((queue) => queue.counts()))).reduce(
+          (sum, { completed, failed }) => sum + completed + failed,
+          0,
+        );
+      await until(cluster, async () => hasCrashed || (await countFinished()) === 6);
+      if (!hasCrashed) break;
+      await cluster.crash("n1");
+    }
+    const counts = await Promise.all(names.map((name) => cluster.engine("n1").queue(name).counts()));
+    assert.deepEqual([crashes, ...counts.map(({ failed }) => failed)], [4, 1, 0]);
+  });
+}
+
+test("a job that close() interrupts uses no stall, even if its handler ignores the signal", async (context) => {
+  const cluster = await openCluster(context);
+  const queue = cluster.engine("n1").queue("q");
+  const { id } = await queue.add(null, { maxStalls: 0, maxAttempts: 1 });
+  const client = await cluster.connect();
+  const worker = client.queue("q").work({ onError: () => {} }, () => new Promise(() => {}));
+  await until(cluster, () => worker.active === 1);
+  await client.close({ graceMs: 0 });
+  queue.work(({ attempt }) => attempt);
+  assert.deepEqual([await queue.waitForResult(id), (await queue.get(id))?.stalls], [1, 0]);
+});
+
+test("more callers wait for results than a connection has slots for calls", async (context) => {
+  const cluster = await openCluster(context);
+  const client = await cluster.connect();
+  const queue = client.queue<number>("q");
+  const results = Promise.all((await queue.addBulk(numberedJobs(700))).map(({ id }) => queue.waitForResult(id)));
+  await cluster.clock.advance(100);
+  assert.equal(await client.get("key", { timeoutMs: 100 }), undefined);
+  queue.work({ concurrency: 50 }, ({ data }) => data);
+  assert.deepEqual(
+    await results,
+    numberedJobs(700).map(({ data }) => data),
+  );
 });
 
 test("jobs whose claim was applied but whose response was lost are run by the same worker, once", async (context) => {
@@ -103,8 +161,9 @@ test("jobs whose claim was applied but whose response was lost are run by the sa
   await queue.addBulk(numberedJobs(3));
   await cluster.clock.advance(100);
   cluster.link("n1", "c1", "cut");
-  await cluster.clock.advance(3_000);
+  await cluster.clock.advance(200);
   assert.deepEqual([(await queue.counts()).active, runs], [3, []]);
+  await cluster.clock.advance(3_000);
   cluster.heal();
   await untilCount(cluster, queue, "completed", 3);
   assert.deepEqual(runs, [0, 1, 2]);
@@ -152,7 +211,7 @@ test("a worker whose lease is revoked aborts its jobs without waiting for its ne
   (await cluster.connect()).queue("q").work((_job, { signal }) => untilAborted(signals[signals.push(signal) - 1]!));
   await queue.add(null);
   await until(cluster, () => signals.length === 1);
-  await engine.leases.revoke((await engine.range({ prefix: `${queue.prefix}run/workers/` })).kvs[0]!.lease!);
+  await engine.leases.revoke((await workerLeases(engine))[0]!);
   await cluster.clock.advance(50);
   assert.equal(signals[0]!.aborted, true);
 });

@@ -5,10 +5,7 @@ import { ABORT_WAIT_MS } from "../../client/limits.ts";
 import { LOCK_TTL_MS_DEFAULT, QUEUE_METRICS_QUEUES_MAX } from "../limits.ts";
 import { checkCallback } from "../locks/lock-request.ts";
 import { Supervisor } from "../supervision/supervisor.ts";
-import { Dispatcher } from "./dispatcher.ts";
-import { OrphanSweeper } from "./orphan-sweeper.ts";
 import { checkWorkOptions, type QueueContext } from "./queue-options.ts";
-import { RetentionSweeper } from "./retention-sweeper.ts";
 import { WorkerSession, type SessionHost } from "./worker-session.ts";
 
 type Counters = Record<keyof WorkerStats, number>;
@@ -19,9 +16,10 @@ function createCounters(): Counters {
 
 export class Worker extends Supervisor implements QueueWorker, SessionHost {
   readonly queue: QueueContext;
-  readonly options: SessionHost["options"];
+  readonly concurrency: number;
   readonly handler: QueueHandler;
   active = 0;
+  readonly #options: WorkOptions;
   readonly #counters = createCounters();
   /** The totals of all of the client's workers for this queue, if it has metrics. */
   readonly #totals: Counters;
@@ -35,7 +33,8 @@ export class Worker extends Supervisor implements QueueWorker, SessionHost {
     super(scope, "queue", name, options);
     const { queueStats } = scope.host;
     this.queue = queue;
-    this.options = { ...options, concurrency: options.concurrency ?? 1 };
+    this.#options = { ...options };
+    this.concurrency = options.concurrency ?? 1;
     this.handler = (job, context) => this.call(() => handler(job, context));
     this.#totals = queueStats?.get(name) ?? createCounters();
     if (queueStats !== undefined && (queueStats.has(name) || queueStats.size < QUEUE_METRICS_QUEUES_MAX))
@@ -62,49 +61,38 @@ export class Worker extends Supervisor implements QueueWorker, SessionHost {
   }
 
   protected async runSession(): Promise<never> {
-    const { scope, keys } = this.queue;
-    const { ttlMs = LOCK_TTL_MS_DEFAULT, maxAppLagMs } = this.options;
+    const { queue } = this;
+    const { scope } = queue;
+    const { ttlMs = LOCK_TTL_MS_DEFAULT, maxAppLagMs } = this.#options;
     const { stopping, aborting } = this.shutdown;
     const { signal } = stopping;
     // Fails if the server cannot run queues or the user may not read this one.
-    await scope.client.txn({ compare: [{ range: { prefix: keys.workers }, count: 0 }] }, { signal });
-    const session = new WorkerSession(
-      this,
-      await scope.client.lease({ id: scope.host.newLeaseId?.(), ttlMs, maxAppLagMs, signal }),
-    );
-    this.#session = session;
+    await queue.calls.counts(queue, { signal });
+    const lease = await scope.client.lease({ id: scope.host.newLeaseId?.(), ttlMs, maxAppLagMs, signal });
+    const session = (this.#session = new WorkerSession(this, lease));
     const undoStop = session.stopping.cancelWith(stopping);
     const undoAbort = aborting.onCancel(() => session.abortAttempts(aborting.reason!));
-    const [dispatcher, sweeper, retention] = [new Dispatcher(session), new OrphanSweeper(session), new RetentionSweeper(session)];
-    void session.repeat(() => session.view.follow(session.stopping, () => session.notify()).then(() => 0));
-    void session.repeat(() => sweeper.step());
-    void session.repeat(() => retention.step());
-    const dispatched = session.repeat(() => dispatcher.step());
+    session.run();
     await session.stopping.wait();
+    const isDrained = await this.#drain(session);
+    session.end();
     // Handlers that ignore their signals may still be running, so their jobs wait for the lease to expire.
-    if (await this.#drain(session, dispatched)) await session.lease.close();
-    session.lease.abandon();
+    if (isDrained) await lease.close();
+    lease.abandon();
     undoStop();
     undoAbort();
     throw session.stopping.reason!;
   }
 
   /** Waits for the session's jobs, and resolves with whether all of them have ended. */
-  async #drain(session: WorkerSession, dispatched: Promise<void>): Promise<boolean> {
-    const { scope, keys } = this.queue;
-    const drained = dispatched.then(async () => {
-      if (session.attempts.size === 0) return;
-      // Advertise zero capacity, so that other workers skip this one. If the put fails, they take over after a delay.
-      if (!session.lost.isCancelled()) scope.client.put(keys.workers + session.id, "0", { lease: session.lease }).catch(() => {});
-      await Promise.all(session.attempts.values());
-    });
+  async #drain({ drained, lost, stopping }: WorkerSession): Promise<boolean> {
     const deadline = new Cancellation();
     const waitBriefly = (): void =>
-      void deadline.onCancel(deadline.cancelAfter(session.clock, ABORT_WAIT_MS, () => session.lost.reason!));
-    deadline.onCancel(session.lost.onCancel(waitBriefly));
+      void deadline.onCancel(deadline.cancelAfter(this.scope.host.clock, ABORT_WAIT_MS, () => lost.reason!));
+    deadline.onCancel(lost.onCancel(waitBriefly));
     deadline.onCancel(deadline.cancelWith(this.shutdown.ended));
-    const isDrained = await Promise.race([drained.then(() => true), deadline.wait().then(() => false)]);
-    deadline.cancelWith(session.stopping);
-    return isDrained;
+    await Promise.race([drained.wait(), deadline.wait()]);
+    deadline.cancelWith(stopping);
+    return drained.isCancelled();
   }
 }

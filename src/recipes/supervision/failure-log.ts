@@ -28,6 +28,15 @@ export class FailureLog {
     if (this.#log !== undefined) this.#log({ level: "error", message, fields: { ...context, count, ...(stack && { stack }) } });
     else emitProcessWarning(Object.assign(new Error(message, { cause: error }), { name: "DEngineWarning", detail: stack }));
   }
+
+  /** `event` continues a sentence that starts with the subject. */
+  warn(event: string, context: ErrorContext): void {
+    const count = this.#limiter.record(event, this.#clock.now());
+    if (count === 0) return;
+    const message = `${describeSubject(context)} ${event}${count > 1 ? ` (${count} times since the last report)` : ""}`;
+    if (this.#log !== undefined) this.#log({ level: "warn", message, fields: { ...context, count } });
+    else emitProcessWarning(Object.assign(new Error(message), { name: "DEngineWarning" }));
+  }
 }
 
 export function describeSubject({ kind, name, jobId, item }: ErrorContext): string {

@@ -153,6 +153,12 @@ export abstract class Supervisor implements BackgroundWork {
     invokeCallback(() => onError(error, context), writeBoth);
   }
 
+  /** Logs something that is not a failure, and therefore does not go to `onError`. */
+  warn(event: string, subject: Pick<ErrorContext, "jobId">): void {
+    const { clock, log } = this.scope.host;
+    (this.#failureLog ??= new FailureLog(clock, log)).warn(event, { kind: this.kind, name: this.name, ...subject });
+  }
+
   async #supervise(): Promise<void> {
     const { stopping } = this.shutdown;
     // A presence key runs no function, and exists already.

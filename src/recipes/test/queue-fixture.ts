@@ -1,6 +1,7 @@
 /** Helpers for queue tests in virtual time. */
 import assert from "node:assert/strict";
 import type { TestContext } from "node:test";
+import type { Client } from "../../client/client.ts";
 import type { Queue, QueueCounts } from "../../client/queue.ts";
 import { createTestCluster, type TestCluster, type TestClusterOptions } from "../../testing/test-cluster.ts";
 
@@ -36,4 +37,9 @@ export function numberedJobs(count: number): { readonly data: number }[] {
 
 export function untilAborted(signal: AbortSignal): Promise<void> {
   return new Promise((resolve) => signal.addEventListener("abort", () => resolve()));
+}
+
+/** Returns the IDs of all leases, which in these tests belong to workers. */
+export async function workerLeases(client: Pick<Client, "inspect">): Promise<string[]> {
+  return (await client.inspect.leases()).leases.map(({ id }) => id);
 }

@@ -47,24 +47,26 @@ export class SoakQueue {
 
   start(replica: Replica, isAwake: () => boolean): void {
     const { engine, process, random, owner } = replica;
-    const queue = engine.queue<number>("soak", { defaults: NEVER_GIVE_UP, keepCompleted: { maxCount: 20 } });
+    const queue = engine.queue<number>("soak", {
+      defaults: NEVER_GIVE_UP,
+      keepCompleted: { maxCount: 20 },
+      globalConcurrency: GLOBAL_CONCURRENCY,
+      rateLimit: RATE_LIMIT,
+    });
     const sleep = (ms: number): Promise<void> => new Promise((resolve) => void process.applicationClock.setTimer(ms, resolve));
     const onError = (error: unknown, { jobId }: ErrorContext): void =>
       this.#checker.check(jobId !== undefined || isOutage(error), "error", String(error));
-    queue.work(
-      { concurrency: 2, globalConcurrency: GLOBAL_CONCURRENCY, rateLimit: RATE_LIMIT, onError },
-      async ({ id, data }, context) => {
-        const { signal, token } = context;
-        const run = { id, isOwner: () => isAwake() && !signal.aborted };
-        this.#onStarted(run, context);
-        this.#claims.push({ token, addedAt: data, startedAt: process.machine.scheduler.now });
-        context.stage({ success: [{ increment: COMPLETIONS + id }] });
-        // Deliberately ignores the signal.
-        await sleep(random.below(random.chance(0.06) ? 30_000 : 400));
-        this.#runs.delete(run);
-        if (random.chance(0.1)) throw new Error("the handler failed");
-      },
-    );
+    queue.work({ concurrency: 2, onError }, async ({ id, data }, context) => {
+      const { signal, token } = context;
+      const run = { id, isOwner: () => isAwake() && !signal.aborted };
+      this.#onStarted(run, context);
+      this.#claims.push({ token, addedAt: data, startedAt: process.machine.scheduler.now });
+      context.stage({ success: [{ increment: COMPLETIONS + id }] });
+      // Deliberately ignores the signal.
+      await sleep(random.below(random.chance(0.06) ? 30_000 : 400));
+      this.#runs.delete(run);
+      if (random.chance(0.1)) throw new Error("the handler failed");
+    });
     const add = async (id: string): Promise<void> => {
       const options = { id, priority: random.below(3), delayMs: random.chance(0.2) ? random.below(3_000) : 0 };
       const { now } = process.machine.scheduler;

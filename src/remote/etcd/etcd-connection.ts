@@ -17,7 +17,7 @@ import { readEtcdAuth } from "./etcd-auth.ts";
 import { EtcdCalls, type EtcdConnection } from "./etcd-calls.ts";
 import { translateEtcdError, isEtcdBusy, isEtcdUnreachable, type FailedEtcdCall } from "./etcd-errors.ts";
 import { readEtcdKeys, readEtcdLease, readEtcdLeases, readEtcdRange, readEtcdTxn } from "./etcd-reads.ts";
-import { unsupportedByEtcd } from "./etcd-requests.ts";
+import { unsupportedByEtcd, unversionedUnsupported } from "./etcd-requests.ts";
 import { changeEtcdMember, readEtcdStatus, type EtcdMembers, type EtcdStatus } from "./etcd-status.ts";
 import { EtcdWatch } from "./etcd-watch.ts";
 import { readSingleCommand, writeToEtcd } from "./etcd-writes.ts";
@@ -219,6 +219,8 @@ class EtcdMemberConnection extends ConnectionEmitter implements MemberConnection
         return readEtcdAuth(etcd, call);
       case "listing":
         throw unsupportedByEtcd("inspect", "only inspect.children() and inspect.locks() work against it");
+      case "lookup":
+        throw unversionedUnsupported();
       case "revisions":
       case "revisionAt":
         throw unsupportedByEtcd("timestamps", "specify a revision instead of a time");

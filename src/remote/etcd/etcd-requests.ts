@@ -24,6 +24,10 @@ const SORTS = ["key", "version", "createRevision", "modRevision", "value"];
 const ORDERS = ["none", "ascending", "descending"];
 
 /** `feature` is what the caller requested, and `advice` the alternative. */
+export function unversionedUnsupported(): EngineError {
+  return unsupportedByEtcd("queues and rate limiters", "they require a d-engine server");
+}
+
 export function unsupportedByEtcd(feature: string, advice: string): EngineError {
   return new EngineError("UNSUPPORTED", `etcd does not support ${feature}: ${advice}`, { feature, server: "etcd" });
 }
@@ -92,15 +96,13 @@ function toEtcdOp(op: TxnCommandOp): MessageInit<"etcdserverpb.RequestOp"> {
       return { request_txn: toEtcdTxn(op.txn) };
     case "increment":
       throw incrementUnsupported();
-    case "move":
-    case "abort":
-      throw unsupportedByEtcd(`the ${op.kind} operation`, "it requires a d-engine server, and so do queues");
+    case "queue":
+      throw unversionedUnsupported();
   }
 }
 
 function toEtcdCompare({ where, target, result, number, value, lease }: TxnCompare): MessageInit<"etcdserverpb.Compare"> {
-  if (target === "count" || target === "storeBytes")
-    throw unsupportedByEtcd(`the ${target} comparison`, "it requires a d-engine server, and so do queues");
+  if (target === "count") throw unsupportedByEtcd(`the ${target} comparison`, "it requires a d-engine server");
   const operand = {
     version: { version: number },
     createRevision: { create_revision: number },

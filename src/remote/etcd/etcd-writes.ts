@@ -9,7 +9,14 @@ import { FEATURE_LEVEL } from "../../core/feature-levels.ts";
 import { GrpcStatus, RpcError } from "../../rpc/grpc/status.ts";
 import { changeEtcdAuth } from "./etcd-auth.ts";
 import type { EtcdCalls } from "./etcd-calls.ts";
-import { toEtcdKeys, unsupportedByEtcd, toEtcdPut, toEtcdTxn, incrementUnsupported } from "./etcd-requests.ts";
+import {
+  toEtcdKeys,
+  unsupportedByEtcd,
+  toEtcdPut,
+  toEtcdTxn,
+  incrementUnsupported,
+  unversionedUnsupported,
+} from "./etcd-requests.ts";
 import { packEtcdTxn, revisionOfResponse, toUnpackedKv, type WithResponseHeader } from "./etcd-results.ts";
 
 /** Returns the batch's only command. With etcd, each command gets its own batch. */
@@ -41,6 +48,8 @@ export async function writeToEtcd(etcd: EtcdCalls, reader: command.CommandReader
       return etcd.connection.channel.withTokenRetry(() => renew(etcd, reader.value()));
     case command.OP_AUTH:
       return changeEtcdAuth(etcd, reader.value());
+    case command.OP_QUEUE:
+      throw unversionedUnsupported();
     default:
       throw incrementUnsupported();
   }

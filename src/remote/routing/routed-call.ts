@@ -22,6 +22,7 @@ export function isTokenRejection(response: FromNode): boolean {
 const RESPONSE_KINDS: Readonly<Partial<Record<UnaryNodeCall["kind"], FromNode["kind"]>>> = {
   write: "written",
   readTxn: "written",
+  lookup: "listing",
   moveLeader: "leaderMoved",
   changeMember: "memberChanged",
 };

@@ -9,7 +9,7 @@
  * The next connection reauthenticates.
  */
 import { assert, InvariantError } from "../../core/assert.ts";
-import type { UnaryNodeCall } from "../../protocol/call-table.ts";
+import { isWaitingCall, type UnaryNodeCall } from "../../protocol/call-table.ts";
 import { REMOTE_REQUEST_WAIT_MS_MAX } from "../../wire/limits.ts";
 import { EngineError, fromWire, toWire, asEngineError } from "../../errors.ts";
 import type { Timer } from "../../host/clock.ts";
@@ -67,6 +67,7 @@ export class Router implements ConnectionConsumer {
   #pendingWriteBytes = 0;
   #inFlightBytes = 0;
   #inFlightChanges = 0;
+  #inFlightWaits = 0;
   #timer: Timer | undefined;
   #reopenTimer: Timer | undefined;
   #timerAt = Number.POSITIVE_INFINITY;
@@ -100,7 +101,7 @@ export class Router implements ConnectionConsumer {
     return this.#calls.size > 0;
   }
 
-  /** Whether the application waits for a response. Lease renewals do not count. */
+  /** Whether the application waits for a response. Lease renewals and long polls do not count. */
   get isAwaited(): boolean {
     return this.#calls.size > this.#internalCalls;
   }
@@ -188,7 +189,7 @@ export class Router implements ConnectionConsumer {
     const rejection = this.#checkAdmission(routed);
     if (rejection !== undefined) return reply(routed.toFailure(rejection));
     this.#calls.set(call.call, routed);
-    if (call.call >= INTERNAL_CALL_ID_FIRST) this.#internalCalls++;
+    if (isInternal(call)) this.#internalCalls++;
     this.#pendingWriteBytes += writeBytesOf(routed);
     if (call.kind === "snapshot" && call.snapshot === 0) this.#snapshots.add(call.call);
     this.#deadlines.add(routed);
@@ -242,7 +243,7 @@ export class Router implements ConnectionConsumer {
     if (this.#calls.size === 0) return this.#onIdle?.();
     if (connection === undefined || connection.isDraining === true || this.#isTokenRejected) return;
     for (const routed of this.#queuedOthers) {
-      if (this.#inFlight.size - this.#inFlightChanges >= ROUTER_IN_FLIGHT_CALLS_MAX) break;
+      if (this.#inFlight.size - this.#inFlightChanges - this.#inFlightWaits >= ROUTER_IN_FLIGHT_CALLS_MAX) break;
       if (this.#resetRecovery.admits(routed)) this.#send(routed, connection);
     }
     // A change that waits here for a leader can still fail with the guarantee that it was not
@@ -308,6 +309,7 @@ export class Router implements ConnectionConsumer {
     this.#resetRecovery.onSent(routed);
     this.#inFlightBytes += writeBytesOf(routed);
     if (routed.isChange) this.#inFlightChanges++;
+    if (isWaitingCall(routed.call)) this.#inFlightWaits++;
     const call = { ...routed.call, timeoutMs: Math.max(0, Math.ceil(routed.timeoutAt - this.#options.clock.now())) };
     // The old connection may have reported a newer revision while this one was being dialed.
     if (connection.revision < this.revision && "minRevision" in call)
@@ -320,13 +322,14 @@ export class Router implements ConnectionConsumer {
     if (!this.#inFlight.delete(routed)) return;
     this.#inFlightBytes -= writeBytesOf(routed);
     if (routed.isChange) this.#inFlightChanges--;
+    if (isWaitingCall(routed.call)) this.#inFlightWaits--;
   }
 
   #remove(routed: RoutedCall, results?: Uint8Array): void {
     if (routed.sequence !== undefined) this.#session.settle(routed.sequence, results);
     this.#dequeue(routed);
     if (!this.#calls.delete(routed.call.call)) return;
-    if (routed.call.call >= INTERNAL_CALL_ID_FIRST) this.#internalCalls--;
+    if (isInternal(routed.call)) this.#internalCalls--;
     this.#resetRecovery.forget(routed);
     this.#deadlines.remove(routed);
     this.#pendingWriteBytes -= writeBytesOf(routed);
@@ -502,4 +505,8 @@ export class Router implements ConnectionConsumer {
 
 function writeBytesOf({ call }: RoutedCall): number {
   return call.kind === "write" ? call.record.length : 0;
+}
+
+function isInternal(call: UnaryNodeCall): boolean {
+  return call.call >= INTERNAL_CALL_ID_FIRST || isWaitingCall(call);
 }

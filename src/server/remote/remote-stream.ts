@@ -7,7 +7,7 @@ import type { EngineInternals } from "../../engine/engine-internals.ts";
 import { REQUIRES_USER } from "../../core/kv/auth/authorizer.ts";
 import { EngineError, invalidArgument, toWire } from "../../errors.ts";
 import type { CallId, FromNode, MembersState, NodeStatus } from "../../protocol/messages.ts";
-import { getResponseBytes, isLongLivedCall, type UnaryNodeCall } from "../../protocol/call-table.ts";
+import { getResponseBytes, isLongLivedCall, isWaitingCall, type UnaryNodeCall } from "../../protocol/call-table.ts";
 import { ByteBudget } from "../../host/byte-budget.ts";
 import { assert } from "../../core/assert.ts";
 import { RETRY_AFTER_CALLS_MS, RETRY_AFTER_QUEUE_MS } from "../../host/limits.ts";
@@ -24,6 +24,7 @@ import { UserCalls } from "../../engine/auth/user-calls.ts";
 import { reserveForCall, RESERVED_CALLS } from "../../client/calls/reserved-capacity.ts";
 import {
   RELAYED_CALLS_MAX,
+  RELAYED_WAITS_MAX,
   RELAYED_CALL_OVERHEAD_BYTES,
   QUEUED_RESPONSE_BYTES_MAX,
   REMOTE_WRITE_QUEUE_HIGH_WATER_BYTES,
@@ -75,6 +76,8 @@ export class RemoteStream implements WatchTransport {
   readonly #limits: MemberLimits;
   /** Both maps are keyed by the client's IDs. */
   readonly #calls = new Map<CallId, RelayedCall>();
+  /** The long polls among them. */
+  readonly #waits = new Set<RelayedCall>();
   readonly #watches = new Map<CallId, RelayedWatch>();
   /** Waiting for the stream to become writable. Only the first deferred read may be in flight on the node. */
   readonly #blockedWatches = new Set<RelayedWatch>();
@@ -199,11 +202,17 @@ export class RemoteStream implements WatchTransport {
   #relay(request: RemoteRequest): void {
     const call = parseRemoteCall(request, this.#limits);
     // The node enforces its own limit on write bytes.
-    const requestBytes = (request.read?.keys ?? request.range?.txn ?? request.read_txn ?? request.listing)?.length ?? 0;
+    const requestBytes =
+      call.kind === "lookup"
+        ? call.key.length + call.query.length
+        : ((request.read?.keys ?? request.range?.txn ?? request.read_txn ?? request.listing)?.length ?? 0);
     // Calls with reserved capacity bypass the budget, which other clients' reads may have
     // exhausted.
     const bytes = reserveForCall(call) === RESERVED_CALLS.none ? RELAYED_CALL_OVERHEAD_BYTES + requestBytes : 0;
-    if (this.#calls.size >= RELAYED_CALLS_MAX || !this.#options.budget.reserveFairly(bytes)) {
+    const isFull = isWaitingCall(call)
+      ? this.#waits.size >= RELAYED_WAITS_MAX
+      : this.#calls.size - this.#waits.size >= RELAYED_CALLS_MAX;
+    if (isFull || !this.#options.budget.reserveFairly(bytes)) {
       const details = { limit: "remoteCalls", max: RELAYED_CALLS_MAX, retryAfterMs: RETRY_AFTER_CALLS_MS };
       throw new EngineError("OVERLOADED", "too many remote calls in flight on this member", details);
     }
@@ -215,6 +224,7 @@ export class RemoteStream implements WatchTransport {
         : undefined;
     const relayed = { call, bytes, id: 0, isDeferred: false, resultBytes: 0, span };
     this.#calls.set(call.call, relayed);
+    if (isWaitingCall(call)) this.#waits.add(relayed);
     if (call.kind === "write" && call.isUrgent !== true) this.#queueWrite(relayed, call.record);
     else this.#submit(relayed).catch(this.#terminate);
   }
@@ -293,7 +303,7 @@ export class RemoteStream implements WatchTransport {
 
   #onResponse(relayed: RelayedCall, response: FromNode): void {
     const { call } = relayed;
-    const isRead = call.kind === "read" || call.kind === "range" || call.kind === "readTxn" || call.kind === "listing";
+    const isRead = call.kind === "read" || call.kind === "range" || call.kind === "readTxn" || response.kind === "listing";
     if (
       isRead &&
       this.#isCongested &&
@@ -359,6 +369,7 @@ export class RemoteStream implements WatchTransport {
 
   #removeCall(relayed: RelayedCall): void {
     assert(this.#calls.delete(relayed.call.call), "a call releases its resources once");
+    this.#waits.delete(relayed);
     endSpan(relayed);
     this.#options.budget.release(relayed.bytes);
     if (relayed.call.kind !== "write") return;

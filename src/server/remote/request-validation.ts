@@ -11,10 +11,18 @@ import * as command from "../../core/kv/commands/command.ts";
 import { checkTxn } from "../../core/kv/commands/txn-validation.ts";
 import { readTxn } from "../../core/kv/commands/txn-codec.ts";
 import { isReadOnly, type TxnCommand } from "../../core/kv/commands/txn-command.ts";
-import { isWideTxn } from "../../core/kv/commands/wide-commands.ts";
+import { isWideQueueCommand, isWideTxn } from "../../core/kv/commands/wide-commands.ts";
+import { readQueueCommand } from "../../core/kv/queues/queue-command.ts";
+import { isOwnerKey } from "../../core/kv/unversioned/record-format.ts";
 import { CLIENT_SESSION_POSITION, truncateBounds } from "../../core/kv/limit-checks.ts";
 import { PointReadDecoder } from "../../core/kv/reads/point-reads.ts";
-import { POINT_READS_MAX, REVISION_LOOKUPS_MAX, WALL_MS_MAX, LISTING_QUERY_BYTES_MAX } from "../../core/limits.ts";
+import {
+  POINT_READS_MAX,
+  REVISION_LOOKUPS_MAX,
+  WALL_MS_MAX,
+  LISTING_QUERY_BYTES_MAX,
+  LOOKUP_QUERY_BYTES_MAX,
+} from "../../core/limits.ts";
 import { limitForCode, type RejectionCode } from "../../core/kv/rejections.ts";
 import { canonicalLease } from "../../core/kv/table/lease-id.ts";
 import { FEATURE_LEVEL } from "../../core/feature-levels.ts";
@@ -39,6 +47,7 @@ const CLIENT_OPS: ReadonlySet<number> = new Set([
   command.OP_COMPARE_AND_SWAP,
   command.OP_INCREMENT,
   command.OP_TXN,
+  command.OP_QUEUE,
   command.OP_COMPACT,
   command.OP_LEASE_GRANT,
   command.OP_LEASE_RENEW,
@@ -74,6 +83,12 @@ export function parseRemoteCall(request: RemoteRequest, limits: MemberLimits): U
     // The node validates the query.
     ensure(request.listing.length <= LISTING_QUERY_BYTES_MAX, `listing exceeds ${LISTING_QUERY_BYTES_MAX} bytes`);
     return { kind: "listing", ...readCommon, query: new Uint8Array(request.listing) };
+  }
+  if (request.lookup !== undefined) {
+    const { key, query, wait_ms: waitMs } = request.lookup;
+    ensure(isOwnerKey(key), "lookup key is not the prefix of a queue or a rate limiter");
+    ensure(query.length <= LOOKUP_QUERY_BYTES_MAX, `lookup exceeds ${LOOKUP_QUERY_BYTES_MAX} bytes`);
+    return { kind: "lookup", ...readCommon, key: new Uint8Array(key), query: new Uint8Array(query), waitMs };
   }
   if (request.leases !== undefined) return { kind: "leases", ...readCommon };
   if (request.members !== undefined) return { kind: "members", ...common };
@@ -158,6 +173,11 @@ function checkNextCommand(reader: command.CommandReader, position: number, limit
   const change = reader.op === command.OP_AUTH ? readAuthChange(reader.value()) : undefined;
   ensure(change === undefined || !isTokenChange(change), "only members may send this auth change");
   if (reader.op === command.OP_TXN) return isWideTxn(parseTxn(reader.value(), limits));
+  if (reader.op === command.OP_QUEUE) {
+    const queueCommand = readQueueCommand(reader.value());
+    if (queueCommand === undefined) throw commandRejection("malformed");
+    return isWideQueueCommand(queueCommand);
+  }
   if (reader.op === command.OP_SESSION_CLOSE) checkSessionOwner(reader.word(1));
   if (reader.op === command.OP_SESSION_OPEN) {
     checkSessionOwner(position);

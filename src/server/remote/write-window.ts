@@ -4,7 +4,8 @@
  * result has to be dropped later.
  */
 import { BATCH_PREFIX_BYTES } from "../../core/batch.ts";
-import { CommandReader, FLAG_PREV_KV, OP_TXN } from "../../core/kv/commands/command.ts";
+import { CommandReader, FLAG_PREV_KV, OP_QUEUE, OP_TXN } from "../../core/kv/commands/command.ts";
+import { queueCommandKind } from "../../core/kv/queues/queue-command.ts";
 import { RESULT_BYTES_GUARANTEED } from "../../core/limits.ts";
 import { FEATURE_LEVEL } from "../../core/feature-levels.ts";
 import { ByteBudget } from "../../host/byte-budget.ts";
@@ -64,6 +65,10 @@ export function estimateResultBytes(record: Uint8Array): number {
   reader.open(record.subarray(BATCH_PREFIX_BYTES), FEATURE_LEVEL);
   let bytes = 0;
   while (reader.next() !== "end")
-    if (reader.op === OP_TXN || (reader.flags & FLAG_PREV_KV) !== 0) bytes += RESULT_BYTES_GUARANTEED;
+    if (reader.op === OP_TXN || (reader.flags & FLAG_PREV_KV) !== 0 || isExchange(reader)) bytes += RESULT_BYTES_GUARANTEED;
   return bytes;
+}
+
+function isExchange(reader: CommandReader): boolean {
+  return reader.op === OP_QUEUE && queueCommandKind(reader.value()) === "exchange";
 }

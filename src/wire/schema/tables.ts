@@ -403,7 +403,9 @@ export const PROTO_MESSAGES = {
     revision_at: [24, "uint64", "call"],
     diagnostics: [31, "uint64", "call"],
     listing: [28, "bytes", "call"],
+    lookup: [37, "message d_engine.remote.Lookup", "call"],
   },
+  "d_engine.remote.Lookup": { key: [1, "bytes"], query: [2, "bytes"], wait_ms: [3, "uint32"] },
   "d_engine.remote.Freshness": {
     consistency: [1, "enum d_engine.remote.Freshness.Consistency"],
     min_revision: [2, "uint64"],

@@ -2,10 +2,11 @@
 import type { KeyInterval } from "../../bytes.ts";
 import { readAuthChange } from "../auth/auth-change.ts";
 import { REQUIRES_ADMIN, REQUIRES_NOTHING, REQUIRES_USER, type RequiredPermission } from "../auth/authorizer.ts";
+import { queueCommandKind, readQueueCommand, type QueueCommand } from "../queues/queue-command.ts";
 import * as command from "./command.ts";
 import { leaseIdAt, LEASE_ID_BYTES } from "./lease-commands.ts";
 import { readTxn } from "./txn-codec.ts";
-import { destinationOf, hasOp, type TxnCommand, type TxnCommandOp } from "./txn-command.ts";
+import { hasOp, type TxnCommand, type TxnCommandOp } from "./txn-command.ts";
 
 /** Returns the permissions that a write requires. `isRead` means that it reveals the previous data. */
 export function writePermissions(
@@ -39,6 +40,10 @@ export function commandPermissions(reader: command.CommandReader): readonly Requ
     case command.OP_TXN: {
       const txn = readTxn(reader.value());
       return typeof txn === "string" ? REQUIRES_ADMIN : txnPermissions(txn);
+    }
+    case command.OP_QUEUE: {
+      const queueCommand = readQueueCommand(reader.value());
+      return queueCommand === undefined ? REQUIRES_ADMIN : queuePermissions(reader.key(), queueCommand);
     }
     case command.OP_LEASE_DRAIN:
       return [
@@ -88,11 +93,8 @@ function addOpPermissions(op: TxnCommandOp, required: RequiredPermission[]): unk
       return required.push({ kind: "read", where: op.key });
     case "range":
       return required.push({ kind: "read", where: op.request.interval });
-    case "move":
-      // Which keys move depends on the data, so both intervals are required as a whole.
-      return required.push(...writePermissions(op.source, true), ...writePermissions(destinationOf(op), true));
-    case "abort":
-      return required.push(...REQUIRES_USER);
+    case "queue":
+      return required.push(...queuePermissions(op.key, op.command));
     case "txn":
       // Even an empty nested transaction goes through the log, so it requires authentication.
       required.push(...REQUIRES_USER);
@@ -100,9 +102,15 @@ function addOpPermissions(op: TxnCommandOp, required: RequiredPermission[]): unk
   }
 }
 
+/** A queue is authorized like the key that is its prefix. Only a claim reveals jobs. */
+export function queuePermissions(prefix: Uint8Array, queueCommand: QueueCommand): readonly RequiredPermission[] {
+  return writePermissions(prefix, queueCommand.kind === "exchange", "lease" in queueCommand ? queueCommand.lease : undefined);
+}
+
 /** Returns whether the command counts toward operation limits. Deletions and renewals never do. */
 export function isRateLimitedCommand(reader: command.CommandReader): boolean {
   const { op } = reader;
+  if (op === command.OP_QUEUE) return !["remove", "delete"].includes(queueCommandKind(reader.value()) ?? "");
   if (op !== command.OP_TXN)
     return (
       op === command.OP_PUT || op === command.OP_COMPARE_AND_SWAP || op === command.OP_INCREMENT || op === command.OP_LEASE_GRANT
@@ -115,6 +123,6 @@ export function isRateLimitedCommand(reader: command.CommandReader): boolean {
 export function isDeleteOnlyTxn(txn: TxnCommand): boolean {
   return (
     hasOp(txn, ({ kind }) => kind === "delete") &&
-    !hasOp(txn, ({ kind }) => kind === "put" || kind === "increment" || kind === "move")
+    !hasOp(txn, ({ kind }) => kind === "put" || kind === "increment" || kind === "queue")
   );
 }

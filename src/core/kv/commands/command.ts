@@ -13,7 +13,7 @@
  * that applies it. Applying can therefore reject a command, but always produces a result. The
  * limits that it enforces are constants, because members with different settings would diverge.
  */
-import { KEY_BYTES_MAX, COMMAND_BYTES_MAX, NARROW_RESULT_BYTES, REQUEST_BYTES_MAX } from "../../limits.ts";
+import { KEY_BYTES_MAX, COMMAND_BYTES_MAX, NARROW_RESULT_BYTES, OWNER_KEY_BYTES_MAX, REQUEST_BYTES_MAX } from "../../limits.ts";
 import { isTtl, areValidSessionParams } from "../limit-checks.ts";
 import { featureLevelOf } from "../../feature-levels.ts";
 import { type RejectionCode, limitForCode, CommandError } from "../rejections.ts";
@@ -61,6 +61,10 @@ export const OP_AUTH = 16;
  * if `key` is attached to the lease and has the create revision in `value`, as f64.
  */
 export const OP_LEASE_DRAIN = 17;
+/** `value` is the leader's storage quota in bytes, as f64 (unversioned/space-budget.ts). */
+export const OP_STORAGE_QUOTA = 18;
+/** `key` is a queue's prefix, and `value` a command for it (queues/queue-command.ts). */
+export const OP_QUEUE = 19;
 
 export const FLAG_PREV_KV = 1;
 /**
@@ -112,7 +116,8 @@ function checkCommand(shape: Readonly<CommandShape>, featureLevel: number): Reje
   if (op === OP_SESSION_OPEN || op === OP_SESSION_CLOSE) return checkSessionCommand(shape);
   if (op === OP_TXN || op === OP_COMPACT || op === OP_HISTORY_LIMITS || op === OP_NO_SPACE || op === OP_FREE_HISTORY)
     return checkValueCommand(shape);
-  if (op === OP_AUTH) return checkValueCommand(shape);
+  if (op === OP_AUTH || op === OP_STORAGE_QUOTA) return checkValueCommand(shape);
+  if (op === OP_QUEUE) return checkOwnerCommand(shape);
   if (op === OP_LEASE_DRAIN) return checkLeaseDrain(shape);
   const knownFlags = op === OP_INCREMENT ? FLAG_TTL | FLAG_COMMAND_LEASE : KNOWN_FLAGS[op];
   if (knownFlags === undefined || op === 0 || (flags & ~knownFlags) !== 0) return "unsupported";
@@ -144,7 +149,14 @@ function checkValueCommand(shape: Readonly<CommandShape>): RejectionCode | undef
   if (keyBytes > 0 || expectedBytes > 0) return "malformed";
   if (op === OP_TXN || op === OP_AUTH) return undefined;
   if (op === OP_NO_SPACE) return valueBytes >= NO_SPACE_BYTES ? undefined : "malformed";
-  return valueBytes === (op === OP_COMPACT || op === OP_FREE_HISTORY ? 8 : 16) ? undefined : "malformed";
+  return valueBytes === (op === OP_HISTORY_LIMITS ? 16 : 8) ? undefined : "malformed";
+}
+
+/** Validates a command for the owner of unversioned records. Its value is validated when it is decoded. */
+function checkOwnerCommand({ flags, length, keyBytes, expectedBytes }: Readonly<CommandShape>): RejectionCode | undefined {
+  if (flags !== 0) return "unsupported";
+  if (length > COMMAND_BYTES_MAX) return "requestBytes";
+  return keyBytes === 0 || keyBytes > OWNER_KEY_BYTES_MAX || expectedBytes > 0 ? "malformed" : undefined;
 }
 
 function checkSessionCommand({
@@ -340,6 +352,16 @@ export class CommandBatch {
   txn(packed: Uint8Array, isWide = false): void {
     this.#appendValue(OP_TXN, packed);
     this.isWide ||= isWide;
+  }
+
+  /** Adds a command that packQueueCommand() has packed. `isWide` is the result of isWideQueueCommand(). */
+  queue(prefix: Uint8Array, packed: Uint8Array, isWide = false): void {
+    this.#append(OP_QUEUE, 0, prefix, packed, EMPTY_BYTES, undefined, undefined);
+    this.isWide ||= isWide;
+  }
+
+  setStorageQuota(bytes: number): void {
+    this.#appendValue(OP_STORAGE_QUOTA, packNumbers(bytes));
   }
 
   changeAuth(change: AuthChange): void {
@@ -620,6 +642,11 @@ export class CommandReader implements CommandShape {
   txn(reader: TxnSource): TxnCommand | RejectionCode {
     const at = this.#keyOffset + this.keyBytes;
     return reader.read(this.#bytes, this.#view, at, at + this.valueBytes);
+  }
+
+  /** Decodes the value in place. */
+  decodeValue<T>(decode: (view: DataView, at: number, length: number) => T): T {
+    return decode(this.#view, this.#keyOffset + this.keyBytes, this.valueBytes);
   }
 
   /** Returns the 32-bit word at the given 0-based position in the value. */

@@ -5,9 +5,6 @@
  * A command's size alone is not enough: a transaction can put many keys, and a put that keeps the
  * current value adds that value to history again. The input is scanned in place, without decoding,
  * and is untrusted. Malformed bytes are charged by their length.
- *
- * The cost of a move is only an estimate, because its keys are not known yet. KEPT_BYTES_MAX bounds
- * the error.
  */
 import { BATCH_PREFIX_BYTES } from "../../batch.ts";
 import {
@@ -18,20 +15,23 @@ import {
   OP_COMPARE_AND_SWAP,
   OP_INCREMENT,
   OP_PUT,
+  OP_QUEUE,
   OP_TXN,
 } from "./command.ts";
-import { MOVE_KEYS_MAX, TXN_DEPTH_MAX } from "../../limits.ts";
+import { TXN_DEPTH_MAX, UNVERSIONED_RECORD_OVERHEAD_BYTES } from "../../limits.ts";
 import { GROWTH_OVERHEAD_BYTES } from "./no-space.ts";
 import {
   COMPARE_HEADER_BYTES,
   KIND_INCREMENT,
-  KIND_MOVE,
   KIND_PUT,
+  KIND_QUEUE,
   KIND_TXN,
-  MOVE_BODY_BYTES,
   OP_HEADER_BYTES,
   TXN_HEADER_BYTES,
 } from "./txn-codec.ts";
+
+/** What a job takes beyond the length of its command. It is an estimate: the budgets of queues are enforced at apply time. */
+const JOB_OVERHEAD_BYTES = 2 * UNVERSIONED_RECORD_OVERHEAD_BYTES;
 
 /** The growth in logical bytes and in keys. */
 export interface GrowthCost {
@@ -66,6 +66,8 @@ export function growthCost(record: Uint8Array, count: number, data: ValueSizeSou
         const key = { at: at + COMMAND_HEADER_BYTES + optionBytes(flags), bytes: view.getUint32(at + 8, true) };
         cost.bytes += keptValueBytes(context, key, at + length);
       }
+    } else if (op === OP_QUEUE) {
+      cost.bytes += JOB_OVERHEAD_BYTES;
     } else if (op === OP_TXN) {
       addTxn(context, at + COMMAND_HEADER_BYTES, at + length, 1, cost);
     }
@@ -135,10 +137,8 @@ function addOps(context: ScanContext, from: number, end: number, count: number, 
         const key = { at: at + OP_HEADER_BYTES + 8 + optionBytes(flags), bytes: view.getUint32(at + OP_HEADER_BYTES, true) };
         cost.bytes += keptValueBytes(context, key, at + length);
       }
-    } else if (kind === KIND_MOVE && length >= OP_HEADER_BYTES + MOVE_BODY_BYTES) {
-      // Each key leaves a tombstone and a new record.
-      const keys = Math.min(view.getUint32(at + OP_HEADER_BYTES + 12, true), MOVE_KEYS_MAX);
-      cost.bytes += keys * (2 * GROWTH_OVERHEAD_BYTES + length);
+    } else if (kind === KIND_QUEUE) {
+      cost.bytes += JOB_OVERHEAD_BYTES;
     } else if (kind === KIND_TXN) addTxn(context, at + OP_HEADER_BYTES, at + length, depth + 1, cost);
     at += length;
   }

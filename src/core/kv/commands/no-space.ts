@@ -18,12 +18,13 @@ import {
   OP_INCREMENT,
   OP_NO_SPACE,
   OP_PUT,
+  OP_QUEUE,
   OP_TXN,
 } from "./command.ts";
 import type { LimitExcess, LimitSubject, RejectionCode } from "../rejections.ts";
 import { readTxn } from "./txn-codec.ts";
 import { hasOp, type TxnCommandOp } from "./txn-command.ts";
-import { MOVE_EXEMPT_GROWTH_BYTES } from "../../limits.ts";
+import { queueCommandKind } from "../queues/queue-command.ts";
 import { EVENT_BYTES, RECORD_OVERHEAD_BYTES } from "../table/logical-bytes.ts";
 import { ByteWriter, mapKeyToBytes } from "../../bytes.ts";
 import { asciiJson, parseAsciiJson } from "../../ascii-json.ts";
@@ -57,9 +58,9 @@ export function shortageOf(code: RejectionCode): Shortage | undefined {
 
 /**
  * Returns whether none, some or all of a batch's commands can grow the data. The commands start at
- * offset BATCH_PREFIX_BYTES of the record. Small moves are exempt, unless `countsMoves` is set.
+ * offset BATCH_PREFIX_BYTES of the record.
  */
-export function classifyGrowth(record: Uint8Array, count: number, countsMoves = false): "none" | "some" | "all" {
+export function classifyGrowth(record: Uint8Array, count: number): "none" | "some" | "all" {
   const view = new DataView(record.buffer, record.byteOffset, record.byteLength);
   let growing = 0;
   let others = 0;
@@ -67,7 +68,7 @@ export function classifyGrowth(record: Uint8Array, count: number, countsMoves = 
   for (let remaining = count; remaining > 0; remaining--) {
     const length = lengthAt(view, at);
     if (length === 0) break;
-    if (canGrow(view, at, countsMoves)) growing++;
+    if (canGrow(view, at)) growing++;
     else others++;
     at += length;
   }
@@ -79,12 +80,7 @@ export function classifyGrowth(record: Uint8Array, count: number, countsMoves = 
  * Returns a copy of the batch with each growing command replaced by its rejection. The batch header
  * and the callers are unchanged.
  */
-export function rejectGrowth(
-  record: Uint8Array,
-  count: number,
-  rejection: SpaceRejection,
-  countsMoves = false,
-): Uint8Array<ArrayBuffer> {
+export function rejectGrowth(record: Uint8Array, count: number, rejection: SpaceRejection): Uint8Array<ArrayBuffer> {
   const view = new DataView(record.buffer, record.byteOffset, record.byteLength);
   // A stub can be larger than the command that it replaces, so reserve one per command. `count`
   // comes from the sender, so cap it at what the record can hold.
@@ -98,7 +94,7 @@ export function rejectGrowth(
   for (let remaining = count; remaining > 0; remaining--) {
     const length = lengthAt(view, readOffset);
     if (length === 0) break;
-    if (canGrow(view, readOffset, countsMoves)) {
+    if (canGrow(view, readOffset)) {
       writeStub(outView, writeOffset, rejection);
       writeOffset += STUB_BYTES;
     } else {
@@ -172,19 +168,16 @@ function lengthAt(view: DataView, at: number): number {
   return length < COMMAND_HEADER_BYTES || length > remaining ? 0 : length;
 }
 
-function canGrow(view: DataView, at: number, countsMoves: boolean): boolean {
+function canGrow(view: DataView, at: number): boolean {
   const op = view.getUint8(at + 4);
-  if (op !== OP_TXN) return op === OP_PUT || op === OP_COMPARE_AND_SWAP || op === OP_INCREMENT;
-  const bytes = new Uint8Array(view.buffer, view.byteOffset + at, view.getUint32(at, true));
-  const txn = readTxn(bytes.subarray(COMMAND_HEADER_BYTES));
-  return typeof txn !== "string" && hasOp(txn, (each) => isGrowingOp(each, countsMoves));
+  if (op !== OP_TXN && op !== OP_QUEUE) return op === OP_PUT || op === OP_COMPARE_AND_SWAP || op === OP_INCREMENT;
+  const body = new Uint8Array(view.buffer, view.byteOffset + at, view.getUint32(at, true)).subarray(COMMAND_HEADER_BYTES);
+  // The other commands of a queue are admitted, so that a full store can be drained. The state machine bounds their growth.
+  if (op === OP_QUEUE) return queueCommandKind(body.subarray(view.getUint32(at + 8, true))) === "add";
+  const txn = readTxn(body);
+  return typeof txn !== "string" && hasOp(txn, isGrowingOp);
 }
 
-/**
- * A move adds no keys, so one that only renames small marker keys is exempt. Otherwise a full store
- * could not be drained.
- */
-function isGrowingOp(op: TxnCommandOp, countsMoves: boolean): boolean {
-  if (op.kind === "move") return countsMoves || op.value === undefined || op.to.length > op.strip + MOVE_EXEMPT_GROWTH_BYTES;
-  return op.kind === "put" || op.kind === "increment";
+function isGrowingOp(op: TxnCommandOp): boolean {
+  return op.kind === "put" || op.kind === "increment" || (op.kind === "queue" && op.command.kind === "add");
 }

@@ -16,8 +16,7 @@
  *            | f64 minMod | f64 maxMod | f64 minCreate | f64 maxCreate | start | end
  *   txn      txn
  *   increment  like put, with the amount as an f64 value
- *   move     u32 keyBytes | u32 endBytes | u32 toBytes | u32 limit | u32 strip | start | end | to | value
- *   abort    u32 tag
+ *   queue    u32 keyBytes | key | command (queues/queue-command.ts)
  *
  * This file checks only that the bytes are well formed. checkTxn() decides whether the transaction
  * may be applied.
@@ -35,6 +34,7 @@ import {
   FLAG_TTL,
 } from "./command.ts";
 import { canonicalLease, leaseFromWords, leaseHigh, leaseLow } from "../table/lease-id.ts";
+import { packQueueCommand, readQueueCommandAt } from "../queues/queue-command.ts";
 import type { RangeRequest } from "./range-request.ts";
 import { checkTxn } from "./txn-validation.ts";
 import {
@@ -45,12 +45,11 @@ import {
   type TxnCompare,
   type TxnCommandOp,
   type TxnIncrement,
-  type TxnMove,
   type TxnPut,
 } from "./txn-command.ts";
 
 /** A value's position in its list is its encoding, so these lists are append-only. */
-const TARGETS: readonly CompareTarget[] = ["version", "createRevision", "modRevision", "value", "lease", "count", "storeBytes"];
+const TARGETS: readonly CompareTarget[] = ["version", "createRevision", "modRevision", "value", "lease", "count"];
 const RESULTS: readonly CompareResult[] = ["equal", "not", "less", "greater"];
 const SORTS: readonly RangeRequest["sortBy"][] = ["key", "version", "createRevision", "modRevision", "value"];
 const ORDERS: readonly RangeRequest["order"][] = ["ascending", "descending"];
@@ -62,8 +61,7 @@ export const KIND_GET = 3;
 export const KIND_RANGE = 4;
 export const KIND_TXN = 5;
 export const KIND_INCREMENT = 6;
-export const KIND_MOVE = 7;
-const KIND_ABORT = 8;
+export const KIND_QUEUE = 7;
 
 /** Set on comparisons, deletions and ranges that target an interval rather than a single key. */
 const FLAG_INTERVAL = 2;
@@ -75,7 +73,6 @@ export const TXN_HEADER_BYTES = 12;
 export const COMPARE_HEADER_BYTES = 24;
 export const OP_HEADER_BYTES = 8;
 const RANGE_BODY_BYTES = 56;
-export const MOVE_BODY_BYTES = 20;
 
 const EMPTY_BYTES = new Uint8Array(0);
 const EMPTY_VIEW = new DataView(EMPTY_BYTES.buffer);
@@ -169,12 +166,10 @@ function writeOp(writer: ByteWriter, op: TxnCommandOp): void {
     case "range":
       writeRange(writer, op.request);
       break;
-    case "move":
-      writeMove(writer, op);
-      break;
-    case "abort":
-      writer.u32(KIND_ABORT);
-      writer.u32(op.tag);
+    case "queue":
+      writer.u32(KIND_QUEUE);
+      writer.bytes(op.key);
+      writer.raw(packQueueCommand(op.command));
       break;
     case "txn":
       writer.u32(KIND_TXN);
@@ -196,13 +191,6 @@ function writePutHeader(writer: ByteWriter, op: TxnPut | TxnIncrement, ownFlags:
     writer.u32(leaseLow(lease));
   }
   writer.raw(op.key);
-}
-
-function writeMove(writer: ByteWriter, { source: { start, end }, to, limit, strip, value }: TxnMove): void {
-  const flags = FLAG_INTERVAL | (end === undefined ? FLAG_NO_END : 0) | (value === undefined ? FLAG_IGNORE_VALUE : 0);
-  writer.u32(KIND_MOVE | (flags << 8));
-  for (const word of [start.length, end?.length ?? 0, to.length, limit, strip]) writer.u32(word);
-  for (const bytes of [start, end, to, value]) if (bytes !== undefined) writer.raw(bytes);
 }
 
 function writeRange(writer: ByteWriter, request: RangeRequest): void {
@@ -369,11 +357,8 @@ export class TxnReader {
       }
       case KIND_RANGE:
         return this.#range(at, bodyAt, end, flags);
-      case KIND_MOVE:
-        return this.#move(bodyAt, end, flags);
-      case KIND_ABORT:
-        if (flags !== 0 || end - bodyAt !== 4) return undefined;
-        return { kind: "abort", tag: this.#view.getUint32(bodyAt, true) };
+      case KIND_QUEUE:
+        return flags === 0 ? this.#queue(bodyAt, end) : undefined;
       case KIND_TXN: {
         if (flags !== 0) return undefined;
         this.#at = bodyAt;
@@ -427,26 +412,11 @@ export class TxnReader {
     return where === undefined ? undefined : { kind: "delete", where, prevKv: (flags & FLAG_PREV_KV) !== 0 };
   }
 
-  #move(bodyAt: number, end: number, flags: number): TxnMove | undefined {
-    const view = this.#view;
-    const keyAt = bodyAt + MOVE_BODY_BYTES;
-    if (keyAt > end) return undefined;
-    const keyBytes = view.getUint32(bodyAt, true);
-    const endBytes = view.getUint32(bodyAt + 4, true);
-    const toAt = keyAt + keyBytes + endBytes;
-    const valueAt = toAt + view.getUint32(bodyAt + 8, true);
-    const keepsValue = (flags & FLAG_IGNORE_VALUE) !== 0;
-    if (valueAt > end || (keepsValue && valueAt < end)) return undefined;
-    const source = this.#where(flags & ~FLAG_IGNORE_VALUE, keyAt, keyBytes, endBytes);
-    if (source === undefined || isOneKey(source)) return undefined;
-    return {
-      kind: "move",
-      source,
-      limit: view.getUint32(bodyAt + 12, true),
-      strip: view.getUint32(bodyAt + 16, true),
-      to: this.#bytes.subarray(toAt, valueAt),
-      value: keepsValue ? undefined : this.#bytes.subarray(valueAt, end),
-    };
+  #queue(bodyAt: number, end: number): TxnCommandOp | undefined {
+    const keyAt = bodyAt + 4;
+    const commandAt = keyAt > end ? keyAt : keyAt + this.#view.getUint32(bodyAt, true);
+    const command = commandAt > end ? undefined : readQueueCommandAt(this.#view, commandAt, end - commandAt);
+    return command && { kind: "queue", key: this.#bytes.subarray(keyAt, commandAt), command };
   }
 
   #range(at: number, bodyAt: number, end: number, flags: number): TxnCommandOp | undefined {

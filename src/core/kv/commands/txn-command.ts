@@ -5,10 +5,11 @@
  * The byte arrays are views into memory owned by the caller or by the encoded command.
  */
 import type { RangeRequest } from "./range-request.ts";
-import { prefixEnd, type KeyInterval } from "../../bytes.ts";
+import type { KeyInterval } from "../../bytes.ts";
+import type { QueueCommand } from "../queues/queue-command.ts";
 
-/** The field of a key that a comparison tests, the number of live keys, or the logical size of all live keys in the store. */
-export type CompareTarget = "version" | "createRevision" | "modRevision" | "value" | "lease" | "count" | "storeBytes";
+/** The field of a key that a comparison tests, or the number of live keys. */
+export type CompareTarget = "version" | "createRevision" | "modRevision" | "value" | "lease" | "count";
 export type CompareResult = "equal" | "not" | "less" | "greater";
 
 /**
@@ -21,7 +22,7 @@ export interface TxnCompare {
   readonly where: Uint8Array | KeyInterval;
   readonly target: CompareTarget;
   readonly result: CompareResult;
-  /** The operand if `target` is the version, a revision, the count or the size of the store. */
+  /** The operand if `target` is the version, a revision or the count. */
   readonly number: number;
   /** The operand if `target` is the value. Compared lexicographically as unsigned bytes. */
   readonly value: Uint8Array;
@@ -73,21 +74,12 @@ export interface TxnRange {
   readonly request: RangeRequest;
 }
 
-/** Renames the lowest `limit` keys of `source` by replacing their first `strip` bytes with `to`. The new keys have no lease. */
-export interface TxnMove {
-  readonly kind: "move";
-  readonly source: KeyInterval;
-  readonly limit: number;
-  readonly strip: number;
-  readonly to: Uint8Array;
-  /** If undefined, each key keeps its value. */
-  readonly value: Uint8Array | undefined;
-}
-
-/** Rejects the whole transaction if it is on the chosen path. The rejection carries `tag`. */
-export interface TxnAbort {
-  readonly kind: "abort";
-  readonly tag: number;
+/** Adds or settles a job (isTxnQueueCommand). If its queue rejects it, the whole transaction is rejected. */
+export interface TxnQueueOp {
+  readonly kind: "queue";
+  /** The queue's prefix. */
+  readonly key: Uint8Array;
+  readonly command: QueueCommand;
 }
 
 /** A nested transaction. */
@@ -96,7 +88,7 @@ export interface TxnNested {
   readonly txn: TxnCommand;
 }
 
-export type TxnCommandOp = TxnPut | TxnIncrement | TxnDelete | TxnGet | TxnRange | TxnMove | TxnAbort | TxnNested;
+export type TxnCommandOp = TxnPut | TxnIncrement | TxnDelete | TxnGet | TxnRange | TxnQueueOp | TxnNested;
 
 /** Runs the operations of `success` if every comparison holds, else those of `failure`. */
 export interface TxnCommand {
@@ -135,12 +127,6 @@ export function oldestReadRevision({ success, failure }: TxnCommand, readableFro
 /** Returns whether the target is a single key rather than an interval. */
 export function isOneKey(where: Uint8Array | KeyInterval): where is Uint8Array {
   return "length" in where;
-}
-
-/** Returns the interval of all keys that a move could create. */
-export function destinationOf({ to }: TxnMove): KeyInterval {
-  // A Buffer's slice() would not copy.
-  return { start: to, end: prefixEnd(new Uint8Array(to)) };
 }
 
 /** Returns whether any operation in either branch, at any depth, satisfies the predicate. */

@@ -5,34 +5,19 @@
  *
  * The duplicate-key rule: no path through the nested transactions may put a key twice, or both put
  * and delete it, in either order. The two branches of a transaction are mutually exclusive, so they
- * may write the same keys. Deletions may overlap. An increment counts as a put. The source and
- * the destination of a move may overlap neither each other nor any other write.
+ * may write the same keys. Deletions may overlap. An increment counts as a put.
  */
 import { isCount } from "../../count.ts";
 import { compareBytes, singleKeyInterval, type KeyInterval } from "../../bytes.ts";
-import {
-  COMMAND_BYTES_MAX,
-  KEY_BYTES_MAX,
-  MOVE_KEYS_MAX,
-  MOVE_VALUE_BYTES_MAX,
-  TXN_DEPTH_MAX,
-  TXN_OPS_CEILING,
-} from "../../limits.ts";
+import { COMMAND_BYTES_MAX, KEY_BYTES_MAX, TXN_DEPTH_MAX, TXN_OPS_CEILING } from "../../limits.ts";
 import { isTtl } from "../limit-checks.ts";
 import type { RejectionCode } from "../rejections.ts";
 import { hashKey } from "../table/key-hash.ts";
 import { canonicalLease } from "../table/lease-id.ts";
+import { isTxnQueueCommand } from "../queues/queue-command.ts";
+import { isOwnerKey } from "../unversioned/record-format.ts";
 import type { RangeRequest } from "./range-request.ts";
-import {
-  destinationOf,
-  isOneKey,
-  type TxnMove,
-  type TxnCommand,
-  type TxnCompare,
-  type TxnCommandOp,
-  type TxnIncrement,
-  type TxnPut,
-} from "./txn-command.ts";
+import { isOneKey, type TxnCommand, type TxnCompare, type TxnCommandOp, type TxnIncrement, type TxnPut } from "./txn-command.ts";
 
 /**
  * Returns the reason for rejecting a transaction, or undefined if it is valid. `maxOps` limits the
@@ -61,7 +46,7 @@ function hasDuplicateKey(ops: readonly TxnCommandOp[]): boolean {
 function writesDistinctKeys(ops: readonly TxnCommandOp[]): boolean {
   const hashes = new Set<number>();
   for (const op of ops) {
-    if (op.kind === "move" || op.kind === "txn") return false;
+    if (op.kind === "txn") return false;
     const key = op.kind === "put" || op.kind === "increment" ? op.key : op.kind === "delete" ? op.where : undefined;
     if (key === undefined) continue;
     if (!isOneKey(key)) return false;
@@ -135,21 +120,11 @@ function checkOp(op: TxnCommandOp, opsRemaining: number, depth: number, counts: 
       return isValidKey(op.key) ? undefined : "keyBytes";
     case "range":
       return isValidRange(op.request) ? checkWhere(op.request.interval) : "malformed";
-    case "move":
-      counts.puts++;
-      counts.deletions++;
-      return checkMove(op);
-    case "abort":
-      return undefined;
+    case "queue":
+      return isOwnerKey(op.key) && isTxnQueueCommand(op.command) ? undefined : "malformed";
     case "txn":
       return checkBranches(op.txn, opsRemaining, depth + 1, counts);
   }
-}
-
-function checkMove({ source, limit, strip, to, value }: TxnMove): RejectionCode | undefined {
-  if (limit < 1 || limit > MOVE_KEYS_MAX || strip > KEY_BYTES_MAX || (value?.length ?? 0) > MOVE_VALUE_BYTES_MAX)
-    return "malformed";
-  return isValidKey(to) ? checkWhere(source) : "keyBytes";
 }
 
 function checkPut(op: TxnPut): RejectionCode | undefined {
@@ -193,8 +168,6 @@ interface BranchDeletion {
 interface Writes {
   readonly puts: readonly BranchPut[];
   readonly deletions: readonly BranchDeletion[];
-  /** The sources and destinations of moves. */
-  readonly moved: readonly BranchDeletion[];
 }
 
 /**
@@ -207,23 +180,18 @@ interface Writes {
 function collectWrites(ops: readonly TxnCommandOp[]): Writes | undefined {
   const puts: BranchPut[] = [];
   const deletions: BranchDeletion[] = [];
-  const moved: BranchDeletion[] = [];
   for (let opIndex = 0; opIndex < ops.length; opIndex++) {
     const op = ops[opIndex]!;
     if (op.kind === "put" || op.kind === "increment") {
       puts.push({ key: op.key, opIndex });
     } else if (op.kind === "delete") {
       deletions.push({ interval: isOneKey(op.where) ? singleKeyInterval(op.where) : op.where, opIndex });
-    } else if (op.kind === "move") {
-      if (isNonEmpty(op.source)) moved.push({ interval: op.source, opIndex });
-      moved.push({ interval: destinationOf(op), opIndex });
     } else if (op.kind === "txn") {
       const success = collectWrites(op.txn.success);
       const failure = collectWrites(op.txn.failure);
       if (success === undefined || failure === undefined) return undefined;
       for (const key of uniqueKeys([...success.puts, ...failure.puts])) puts.push({ key, opIndex });
       for (const interval of mergeIntervals([...success.deletions, ...failure.deletions])) deletions.push({ interval, opIndex });
-      for (const interval of mergeIntervals([...success.moved, ...failure.moved])) moved.push({ interval, opIndex });
     }
   }
   if (puts.length > 1) {
@@ -235,34 +203,11 @@ function collectWrites(ops: readonly TxnCommandOp[]): Writes | undefined {
   for (const deletion of deletions) {
     if (overlapsPut(deletion, puts)) return undefined;
   }
-  if (moved.length > 0 && (moved.some((move) => overlapsPut(move, puts)) || overlapsMove(moved, deletions))) return undefined;
-  return { puts, deletions, moved };
+  return { puts, deletions };
 }
 
-/** Returns whether a move's interval overlaps another one, or a deletion from another operation. Sorts `moved`. */
-function overlapsMove(moved: BranchDeletion[], deletions: readonly BranchDeletion[]): boolean {
-  moved.sort((left, right) => compareBytes(left.interval.start, right.interval.start));
-  if (moved.some(({ interval }, at) => at > 0 && endsAfter(moved[at - 1]!.interval, interval.start))) return true;
-  return deletions.some(({ interval, opIndex }) => {
-    if (!isNonEmpty(interval)) return false;
-    let low = 0;
-    for (let high = moved.length; low < high;) {
-      const middle = (low + high) >>> 1;
-      if (endsAfter(moved[middle]!.interval, interval.start)) high = middle;
-      else low = middle + 1;
-    }
-    for (; low < moved.length && endsAfter(interval, moved[low]!.interval.start); low++)
-      if (moved[low]!.opIndex !== opIndex) return true;
-    return false;
-  });
-}
-
-function endsAfter({ end }: KeyInterval, key: Uint8Array): boolean {
-  return end === undefined || compareBytes(key, end) < 0;
-}
-
-function isNonEmpty(interval: KeyInterval): boolean {
-  return endsAfter(interval, interval.start);
+function isNonEmpty({ start, end }: KeyInterval): boolean {
+  return end === undefined || compareBytes(start, end) < 0;
 }
 
 function byKey(left: BranchPut, right: BranchPut): number {

@@ -9,6 +9,8 @@ import {
   WIDE_WINDOW_WRITES_MAX,
   WIDE_WINDOW_BYTES,
 } from "../../limits.ts";
+import { EXCHANGE_FIXED_BYTES } from "../queues/exchange-result.ts";
+import type { QueueCommand } from "../queues/queue-command.ts";
 import { KV_HEADER_BYTES } from "../table/packed-kv.ts";
 import { isOneKey, type TxnCommand, type TxnCommandOp } from "./txn-command.ts";
 
@@ -34,6 +36,11 @@ export class WideWindow {
   }
 }
 
+export function isWideQueueCommand(command: QueueCommand): boolean {
+  if (command.kind !== "exchange") return false;
+  return EXCHANGE_FIXED_BYTES + command.settlements.length + (command.maxJobs === 0 ? 0 : command.maxBytes) > NARROW_RESULT_BYTES;
+}
+
 export function isWideTxn(txn: TxnCommand): boolean {
   return estimateTxnBytes(txn) > NARROW_RESULT_BYTES;
 }
@@ -51,12 +58,8 @@ function estimateOpsBytes(ops: readonly TxnCommandOp[]): number {
 function estimateKvBytes(op: TxnCommandOp): number {
   switch (op.kind) {
     case "increment":
-    case "abort":
+    case "queue":
       return 0;
-    case "move":
-      // The quota cannot charge for kept values in advance, so treat the move as wide to limit how many are in flight.
-      if (op.value === undefined) return Number.POSITIVE_INFINITY;
-      return op.limit * (KV_BYTES + op.to.length + RANGE_KEY_SUFFIX_BYTES);
     case "get":
       return KV_BYTES + op.key.length;
     case "put":

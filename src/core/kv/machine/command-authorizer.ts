@@ -2,13 +2,14 @@
  * Authorizes commands at apply time. If only the server checked, a write could wait in a queue
  * while its permission was revoked and still be applied.
  *
- * Using a lease requires write permission on all of its keys. A lease can have a million keys, so
+ * Using a lease requires write permission on all of its keys, and on the queue of its worker. A lease can have a million keys, so
  * they are checked in slices.
  */
 import type { Caller } from "../auth/caller.ts";
 import { requiresAuthorization, authorize, REQUIRES_ADMIN, type Denial, type RequiredPermission } from "../auth/authorizer.ts";
 import { commandPermissions } from "../commands/command-permissions.ts";
 import { OP_LEASE_RENEW, type CommandReader } from "../commands/command.ts";
+import type { QueueMachine } from "../queues/queue-machine.ts";
 import type { MvccStore } from "../state/mvcc-store.ts";
 import type { RecordRef } from "../table/table.ts";
 
@@ -28,14 +29,16 @@ export class CommandAuthorizer {
    */
   deniedLeases: ReadonlySet<string> = NONE_DENIED;
   readonly #data: MvccStore;
+  readonly #queues: QueueMachine;
   #caller: Caller | undefined = undefined;
   #leases = NO_LEASES;
   #leaseIndex = 0;
   #keys: Iterator<RecordRef> | undefined = undefined;
   #denied: Set<string> | undefined = undefined;
 
-  constructor(data: MvccStore) {
+  constructor(data: MvccStore, queues: QueueMachine) {
     this.#data = data;
+    this.#queues = queues;
   }
 
   get isInProgress(): boolean {
@@ -71,6 +74,11 @@ export class CommandAuthorizer {
     let remaining = budget;
     for (; remaining > 0 && this.isInProgress; remaining--) {
       const permission = this.#leases[this.#leaseIndex]!;
+      if (this.#keys === undefined && permission.id !== "" && this.#isQueueDenied(permission.id)) {
+        this.#deny(permission);
+        this.#leaseIndex++;
+        continue;
+      }
       if (this.#keys === undefined && (permission.id === "" || leaseWriters.has(permission.id, caller))) {
         this.#leaseIndex++;
         continue;
@@ -92,6 +100,11 @@ export class CommandAuthorizer {
       this.#leaseIndex++;
     }
     return remaining;
+  }
+
+  #isQueueDenied(lease: string): boolean {
+    const where = this.#queues.queueOfLease(lease);
+    return where !== undefined && authorize(this.#data.authStore, this.#caller!, [{ kind: "write", where }]) !== undefined;
   }
 
   /**

@@ -4,6 +4,7 @@
  */
 import type { Caller } from "../auth/caller.ts";
 import { CommandReader } from "../commands/command.ts";
+import { QueueMachine } from "../queues/queue-machine.ts";
 import type { RejectionCode } from "../rejections.ts";
 import { ResultWriter } from "../results/result.ts";
 import type { MvccStore } from "../state/mvcc-store.ts";
@@ -17,6 +18,7 @@ export class CommandContext implements WritePosition {
   readonly results: ResultWriter = new ResultWriter();
   readonly sessions: SessionDeduplicator;
   readonly writer: KeyWriter;
+  readonly queues: QueueMachine;
   /** The revision of the last completed command. */
   revision = 1;
   /** The lease clock reading. */
@@ -35,6 +37,7 @@ export class CommandContext implements WritePosition {
     this.data = data;
     this.sessions = new SessionDeduplicator(data.sessions, this.results);
     this.writer = new KeyWriter(data, this);
+    this.queues = new QueueMachine(this);
   }
 
   /** The oldest readable revision, or 1 if nothing has been compacted. */

@@ -1,6 +1,6 @@
 /**
  * Applies one log entry at a time, in slices. It first expires the leases that are due at the entry's
- * clock reading, each at its own revision. Each command is then deduplicated (session-deduplicator.ts),
+ * clock reading, each at its own revision, and does the due upkeep of unversioned records. Each command is then deduplicated (session-deduplicator.ts),
  * authorized (command-authorizer.ts) and executed (key-commands.ts, control-commands.ts, txn.ts).
  *
  * A command that touches many keys stays in progress across slices. The revision advances only when
@@ -25,14 +25,23 @@ import {
   OP_LEASE_REVOKE,
   OP_NO_SPACE,
   OP_PUT,
+  OP_QUEUE,
   OP_SESSION_CLOSE,
   OP_SESSION_OPEN,
+  OP_STORAGE_QUOTA,
   OP_TXN,
 } from "../commands/command.ts";
 import { LEASE_ID_BYTES } from "../commands/lease-commands.ts";
 import { checkTxn } from "../commands/txn-validation.ts";
 import { TxnReader } from "../commands/txn-codec.ts";
-import { COMMANDS_MAX, EXPIRED_KEYS_MAX, KEPT_BYTES_MAX, TXN_OPS_CEILING, TXN_COPY_BYTES_PER_RECORD_LOG2 } from "../../limits.ts";
+import {
+  COMMANDS_MAX,
+  EXPIRED_KEYS_MAX,
+  KEPT_BYTES_MAX,
+  TXN_OPS_CEILING,
+  TXN_COPY_BYTES_PER_RECORD_LOG2,
+  UPKEEP_WRITES_MAX,
+} from "../../limits.ts";
 import type { Pins } from "../table/pins.ts";
 import type { CommandContext } from "./command-context.ts";
 import { CommandAuthorizer } from "./command-authorizer.ts";
@@ -53,6 +62,7 @@ import { beginDeleteRange, continueDeleteRange, deleteKey, increment, put } from
 import { LeaseChanges } from "./lease-changes.ts";
 import { TxnGrowth } from "./txn-growth.ts";
 import { TxnExecutor } from "./txn.ts";
+import { applyQueueCommand, runUpkeepStep, setStorageQuota, unversionedCost } from "./unversioned-commands.ts";
 
 /**
  * A committed entry. `commands` is undefined if it has none, in which case it still advances the
@@ -96,12 +106,16 @@ export class EntryApplier {
   #commandsDone = 0;
   #expiryDone = false;
   #expiredKeys = 0;
+  /** The sequence number at which this entry's upkeep ends. */
+  #upkeepEnd = 0;
+  /** The cost of the unversioned writes that the slice budget has not been charged for yet, in records. */
+  #unchargedCost = 0;
 
   constructor(context: CommandContext, pins: Pins, onAuthChanged: AuthChangeListener) {
     this.#context = context;
     this.#pins = pins;
     this.#onAuthChanged = onAuthChanged;
-    this.#authorizer = new CommandAuthorizer(context.data);
+    this.#authorizer = new CommandAuthorizer(context.data, context.queues);
     this.#leaseChanges = new LeaseChanges(context.data);
   }
 
@@ -122,6 +136,7 @@ export class EntryApplier {
     this.#commandsDone = 0;
     this.#expiryDone = false;
     this.#expiredKeys = 0;
+    this.#upkeepEnd = context.data.unversioned.sequence + UPKEEP_WRITES_MAX;
     this.#callers.open(entry.callers);
     context.index = entry.index;
     context.clockMs = Math.max(context.clockMs, entry.clockMs);
@@ -140,7 +155,10 @@ export class EntryApplier {
     assert(entry !== undefined, "begin() must be called before step()");
     let budget = Math.max(1, maxRecords);
     while (budget > 0) {
-      if (this.#leaseChanges.isRemoving) {
+      if (this.#unchargedCost > 0) {
+        budget -= this.#unchargedCost;
+        this.#unchargedCost = 0;
+      } else if (this.#leaseChanges.isRemoving) {
         budget = this.#removeLease(budget);
       } else if (this.#leaseChanges.isRenewing) {
         budget = this.#renewLeases(budget);
@@ -185,10 +203,18 @@ export class EntryApplier {
   }
 
   #beginExpiry(): void {
-    const { data, clockMs } = this.#context;
+    const context = this.#context;
+    const { data, clockMs } = context;
     const id = this.#expiredKeys < EXPIRED_KEYS_MAX ? data.leases.due(clockMs) : undefined;
-    if (id === undefined) this.#expiryDone = true;
-    else this.#leaseChanges.beginRemoval(id, "expiry");
+    if (id !== undefined) return this.#beginRemoval(id, "expiry");
+    const cost = unversionedCost(context);
+    this.#expiryDone = data.unversioned.sequence >= this.#upkeepEnd || !runUpkeepStep(context);
+    this.#unchargedCost = unversionedCost(context) - cost;
+  }
+
+  #beginRemoval(id: string, cause: "expiry" | "revocation"): void {
+    this.#leaseChanges.beginRemoval(id, cause);
+    this.#context.queues.onLeaseRemoved(id);
   }
 
   /** Deletes keys of the lease being removed, all at the same revision. */
@@ -267,6 +293,14 @@ export class EntryApplier {
         return deleteKey(context);
       case OP_TXN:
         return this.#beginTxn();
+      case OP_QUEUE: {
+        const cost = unversionedCost(context);
+        applyQueueCommand(context);
+        this.#unchargedCost = unversionedCost(context) - cost;
+        return;
+      }
+      case OP_STORAGE_QUOTA:
+        return setStorageQuota(context);
       case OP_INCREMENT:
         return increment(context);
       case OP_COMPACT:
@@ -304,7 +338,7 @@ export class EntryApplier {
   #beginRevocation(): void {
     const context = this.#context;
     const id = context.commands.lease!;
-    if (context.data.leases.has(id)) this.#leaseChanges.beginRemoval(id, "revocation");
+    if (context.data.leases.has(id)) this.#beginRemoval(id, "revocation");
     else context.reject("leaseNotFound", id);
   }
 
@@ -321,17 +355,15 @@ export class EntryApplier {
       revision: context.revision,
       readableFrom: context.readableFrom,
       writer: context.writer,
+      queues: context.queues,
+      user: localUserOf(context.caller),
       maxKeptBytes: KEPT_BYTES_MAX - context.keptBytes,
       results: context.wantsResult ? results.beginTxn() : undefined,
       resultsEnd: results.maxBytes,
       inlineEnd: results.inlineEnd,
       isNewest: undefined,
     };
-    this.#txn = new TxnExecutor(
-      txnContext,
-      txn,
-      data.usageCounters.isActive ? new TxnGrowth(data, localUserOf(context.caller)) : undefined,
-    );
+    this.#txn = new TxnExecutor(txnContext, txn, data.usageCounters.isActive ? new TxnGrowth(data, txnContext.user) : undefined);
   }
 
   #runTxn(executor: TxnExecutor, initialBudget: number): number {

@@ -68,11 +68,6 @@ class CommandGenerator {
   }
 
   op(depth: number): TxnCommandOp {
-    if (this.#draw(40) === 0) return { kind: "abort", tag: this.#draw(3) };
-    if (this.#draw(6) === 0) {
-      const value = this.pick([undefined, text("moved")]);
-      return { kind: "move", source: this.interval(), limit: 1 + this.#draw(3), strip: this.#draw(3), to: this.key(), value };
-    }
     const choice = this.#draw(depth > 2 ? 9 : 11);
     if (choice < 5) {
       const keep = this.#draw(6);

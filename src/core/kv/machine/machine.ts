@@ -35,12 +35,15 @@ import type { LeaseColumns, LeaseTable } from "../state/lease-table.ts";
 import type { StorageUsage } from "../state/usage-counters.ts";
 import type { SnapshotView } from "../state/snapshot-view.ts";
 import { MvccStore } from "../state/mvcc-store.ts";
-import { Pins, type Pin } from "../table/pins.ts";
+import { combinePins, Pins, type Pin } from "../table/pins.ts";
 import type { Table } from "../table/table.ts";
 import { CommandContext } from "./command-context.ts";
 import type { AuthChangeListener } from "./control-commands.ts";
 import { EntryApplier, type MachineEntry } from "./entry-applier.ts";
 import { ReadOnlyTxn } from "./read-only-txn.ts";
+import { nextUpkeepAt } from "./unversioned-commands.ts";
+import type { QueueMachine } from "../queues/queue-machine.ts";
+import type { UnversionedStore } from "../unversioned/unversioned-store.ts";
 import type { ReservedPrefixes } from "../state/reserved-prefixes.ts";
 
 export type { Pin } from "../table/pins.ts";
@@ -126,17 +129,31 @@ export class KvMachine {
     return this.data.ledger.historyBytes;
   }
 
-  /** Logical size of live keys and history, which counts against quotas. Identical on all members. */
+  /** Logical size of live keys, history and unversioned records, which counts against quotas. Identical on all members. */
   get usedBytes(): number {
-    return this.data.liveBytes + this.data.ledger.historyBytes;
+    return this.data.liveBytes + this.data.ledger.historyBytes + this.data.unversioned.bytes;
   }
 
   /**
-   * Logical size of the compacted history still in this member's memory, because it is pinned or
-   * has not been freed yet.
+   * Logical size of the compacted history and the superseded unversioned records still in this member's memory, because
+   * they are pinned or have not been freed yet.
    */
   get retainedBytes(): number {
+    return this.#retainedHistoryBytes + (this.data.unversioned.table?.historyBytes ?? 0);
+  }
+
+  get #retainedHistoryBytes(): number {
     return Math.max(0, this.table.historyBytes - this.data.ledger.historyBytes);
+  }
+
+  /** For reading only. While an entry is being applied, it holds a part of that entry's changes. */
+  get unversioned(): UnversionedStore {
+    return this.data.unversioned;
+  }
+
+  /** For reading between entries, and for setting the listener. */
+  get queues(): QueueMachine {
+    return this.#context.queues;
   }
 
   /** Returns the size of the key's current value, or 0 if it has none. */
@@ -263,6 +280,11 @@ export class KvMachine {
    */
   nextDue(): number | undefined {
     return this.data.leases.nextDue;
+  }
+
+  /** Like nextDue(), for the upkeep of unversioned records, such as promoting a delayed job. Infinity if there is none. */
+  nextUpkeepAt(): number {
+    return nextUpkeepAt(this.#context);
   }
 
   /** Starts applying an entry. It must follow the previous entry, which must be finished. */
@@ -423,11 +445,11 @@ export class KvMachine {
   }
 
   /**
-   * Keeps current and future history in memory until the pin is released. Needed by a record store
-   * whose writes lag behind the data.
+   * Keeps current and future history and unversioned records in memory until the pin is released. Needed by a record
+   * store whose writes lag behind the data.
    */
   holdHistory(): Pin {
-    return this.#pins.acquire(this.compactRevision);
+    return combinePins(this.#pins.acquire(this.compactRevision), this.data.unversioned.pin());
   }
 
   /**
@@ -436,7 +458,7 @@ export class KvMachine {
    * (HistoryLedger.forcedFreeRevision).
    */
   forcedFreeRevision(limits: HistoryLimits): number {
-    if (this.retainedBytes <= limits.maxBytes) return Math.max(0, this.compactRevision - limits.maxRevisions);
+    if (this.#retainedHistoryBytes <= limits.maxBytes) return Math.max(0, this.compactRevision - limits.maxRevisions);
     return this.data.ledger.forcedFreeRevision(limits);
   }
 
@@ -465,7 +487,8 @@ export class KvMachine {
       authStore: this.data.authStore.copy(),
       authors: this.data.authors.copy(),
       times: this.data.times.copy(),
-      pin: this.#pins.acquire(this.compactRevision),
+      unversioned: this.data.unversioned.view(),
+      pin: this.holdHistory(),
     };
   }
 
@@ -483,7 +506,8 @@ export class KvMachine {
     const freeThrough = Math.min(this.compactRevision, this.#pins.lowestRevision, this.#oldestNeededRevision());
     this.#freedRevision = Math.max(this.#freedRevision, freeThrough);
     this.data.ledger.forget(this.#freedRevision);
-    return this.table.compact(this.#freedRevision, Math.max(1, maxRecords));
+    const isDone = this.data.unversioned.maintain(Math.max(1, maxRecords));
+    return this.table.compact(this.#freedRevision, Math.max(1, maxRecords)) && isDone;
   }
 
   #publish(): void {

@@ -17,9 +17,8 @@ import {
   type UsageCounter,
 } from "../state/usage-counters.ts";
 import type { MvccStore } from "../state/mvcc-store.ts";
-import type { MovedKey } from "./txn-move.ts";
 
-/** Call put(), move() and delete() for each operation on the chosen path, then step() until `isDone`. */
+/** Call put(), add() and delete() for each operation on the chosen path, then step() until `isDone`. */
 export class TxnGrowth {
   isDone = false;
   readonly #data: MvccStore;
@@ -37,18 +36,10 @@ export class TxnGrowth {
 
   /** A path never writes a key twice, so each put is measured against the data before the transaction. */
   put({ key, value, ignoreValue }: Pick<TxnPut, "key" | "value" | "ignoreValue">): void {
-    if (ignoreValue) return;
-    const { keys, bytes } = this.#data.growthOf(key, value.length);
-    this.#add(key, keys, bytes);
+    if (!ignoreValue) this.add(key, this.#data.growthOf(key, value.length));
   }
 
-  /** A move is net zero for a counter that covers both of its keys, except for the change in size. */
-  move({ from, to, valueBytes }: MovedKey): void {
-    this.#add(to, 1, to.length + valueBytes);
-    this.#deleted.push(from);
-  }
-
-  #add(key: Uint8Array, keys: number, bytes: number): void {
+  add(key: Uint8Array, { keys, bytes }: StorageUsage): void {
     for (const counter of this.#data.usageCounters.forKey(key)) {
       if (!limitAppliesTo(counter, this.#user)) continue;
       const growth = this.#growths.get(counter);

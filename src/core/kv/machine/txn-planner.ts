@@ -33,7 +33,6 @@ export class TxnPlanner {
   keys = 0;
   readonly #table: Table;
   readonly #revision: number;
-  readonly #storeBytes: number;
   readonly #isNewest: (() => boolean) | undefined;
   /** Stack of undecided transactions. The last one is being evaluated. */
   readonly #undecided: PlannedTxn[];
@@ -47,20 +46,11 @@ export class TxnPlanner {
 
   /**
    * `isNewest` returns whether the newest records are the ones at `revision`. It is undefined if nothing is
-   * written during planning. `storeBytes` is the logical size of all live keys.
+   * written during planning.
    */
-  constructor(
-    table: Table,
-    txn: TxnCommand,
-    {
-      revision,
-      storeBytes,
-      isNewest,
-    }: { readonly revision: number; readonly storeBytes: number; readonly isNewest: (() => boolean) | undefined },
-  ) {
+  constructor(table: Table, txn: TxnCommand, revision: number, isNewest: (() => boolean) | undefined) {
     this.#table = table;
     this.#revision = revision;
-    this.#storeBytes = storeBytes;
     this.#isNewest = isNewest;
     this.root = createPlan(txn);
     this.#undecided = [this.root];
@@ -112,7 +102,6 @@ export class TxnPlanner {
   /** Evaluates a comparison. Returns undefined if it checked one key of an interval and more may follow. */
   #evaluate(compare: TxnCompare): boolean | undefined {
     const table = this.#table;
-    if (compare.target === "storeBytes") return this.#holds(compare, 0);
     if (isOneKey(compare.where)) return this.#holds(compare, this.#asOf(table.find(compare.where)));
     if (compare.target === "count") return this.#evaluateCount(compare, compare.where);
     if (this.#cursor === undefined) {
@@ -164,8 +153,6 @@ export class TxnPlanner {
         return matchesResult(result, compareLeases(ref === 0 ? undefined : table.lease(ref), compare.lease));
       case "count":
         return matchesResult(result, (ref === 0 ? 0 : 1) - compare.number);
-      case "storeBytes":
-        return matchesResult(result, this.#storeBytes - compare.number);
       case "version":
         return matchesResult(result, (ref === 0 ? 0 : table.version(ref)) - compare.number);
       case "createRevision":

@@ -633,14 +633,6 @@ test("at the key limit, only writes that add a key are rejected", () => {
   Object.defineProperty(table, "keys", { value: KEYS_MAX });
   assert.equal(apply(machine, (batch) => batch.put(bytesOf("new"), bytesOf(""))).rejection?.code, "maxKeys");
   assert.equal(run(machine, { success: [put("a", "1"), put("new")] }).rejection?.code, "maxKeys");
-  const move: TxnCommandOp = {
-    kind: "move",
-    source: intervalOf("b", "c"),
-    limit: 1,
-    strip: 0,
-    to: bytesOf("moved/"),
-    value: undefined,
-  };
-  const { rejection, revision } = run(machine, { success: [put("a", "1"), move] });
+  const { rejection, revision } = run(machine, { success: [put("a", "1")] });
   assert.deepEqual([rejection, revision], [undefined, 3]);
 });

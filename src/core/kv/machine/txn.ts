@@ -20,19 +20,21 @@ import { RangeReader } from "../reads/range-reader.ts";
 import type { RangeRequest } from "../commands/range-request.ts";
 import type { MvccStore } from "../state/mvcc-store.ts";
 import type { RecordRef, Table } from "../table/table.ts";
-import { KIND_DELETE, KIND_GET, KIND_INCREMENT, KIND_MOVE, KIND_PUT, KIND_RANGE, KIND_TXN } from "../commands/txn-codec.ts";
+import { KIND_DELETE, KIND_GET, KIND_INCREMENT, KIND_PUT, KIND_QUEUE, KIND_RANGE, KIND_TXN } from "../commands/txn-codec.ts";
 import {
   isOneKey,
   type TxnCommand,
   type TxnDelete,
   type TxnCommandOp,
   type TxnIncrement,
-  type TxnMove,
   type TxnPut,
+  type TxnQueueOp,
 } from "../commands/txn-command.ts";
 import type { KeyWriter, PreviousSink } from "./key-writer.ts";
 import type { TxnGrowth } from "./txn-growth.ts";
-import { planMove, type MovePlan } from "./txn-move.ts";
+import type { QueueMachine } from "../queues/queue-machine.ts";
+import { TAG_QUEUE } from "../queues/queue-records.ts";
+import { recordKey } from "../unversioned/record-format.ts";
 import { TxnPlanner, type PlannedTxn } from "./txn-planner.ts";
 import { TxnScanCost } from "./txn-scan-cost.ts";
 import { OP_RESULT_MORE, OP_RESULT_SUCCEEDED, closeOpResult, openOpResult } from "../results/txn-result.ts";
@@ -47,6 +49,9 @@ export interface TxnContext {
   readonly readableFrom: number;
   /** Performs the writes. Undefined for a read-only transaction. */
   readonly writer: KeyWriter | undefined;
+  /** Applies the operations of queues, as this user of the auth store. Undefined for a read-only transaction. */
+  readonly queues?: QueueMachine | undefined;
+  readonly user?: string | undefined;
   /** Limit on the total size of the values that the puts keep. */
   readonly maxKeptBytes: number;
   /**
@@ -69,7 +74,7 @@ export interface TxnRejection {
   readonly code: RejectionCode;
   /**
    * For "compacted" the first readable revision, for "future" the current one, for "maxUserLeases"
-   * the user's limit, for "aborted" the tag. It is undefined for all other codes, which have a fixed limit.
+   * the user's limit, and a queue's limit for its codes. It is undefined for all other codes, which have a fixed limit.
    */
   readonly max: number | undefined;
   readonly lease: string | undefined;
@@ -95,7 +100,7 @@ const NO_FRAMES: TxnFrame[] = [];
 /** Call step() until `isDone` is true. */
 export class TxnExecutor implements PreviousSink {
   rejection: TxnRejection | undefined = undefined;
-  /** Whether the transaction has written anything and therefore creates a revision. */
+  /** Whether the transaction has written a key and therefore creates a revision. */
   changed = false;
   /** Whether the results exceeded the size limit, in which case all of them are omitted. */
   truncated = false;
@@ -118,9 +123,6 @@ export class TxnExecutor implements PreviousSink {
   #bytes = 0;
   #plannedKeptBytes = 0;
   #leases: Omit<NewLease, "kind">[] | undefined = undefined;
-  /** The keys of each move on the path, selected in the "check" phase. */
-  #moves: Map<TxnMove, MovePlan> | undefined = undefined;
-  #movedKeys = 0;
   /** The extra cost of the current operation, in records. */
   #extraCost = 0;
   #resultItems = 0;
@@ -139,7 +141,7 @@ export class TxnExecutor implements PreviousSink {
     this.#growth = growth;
     this.#context = context;
     const { data, revision, isNewest } = context;
-    this.#planner = new TxnPlanner(data.table, txn, { revision, storeBytes: data.liveBytes, isNewest });
+    this.#planner = new TxnPlanner(data.table, txn, revision, isNewest);
     this.#results = context.results;
     this.#resultsStart = context.results?.length ?? 0;
   }
@@ -300,48 +302,25 @@ export class TxnExecutor implements PreviousSink {
     if (op.kind === "put" || op.kind === "increment") this.#checkWrite(op);
     else if (op.kind === "range") this.#checkRange(op.request);
     else if (op.kind === "delete") this.#growth?.delete(op.where);
-    else if (op.kind === "move") this.#checkMove(op);
-    else if (op.kind === "abort") this.#reject("aborted", undefined, op.tag);
+    else if (op.kind === "queue") this.#checkQueueOp(op);
   }
 
-  #checkMove(op: TxnMove): void {
-    const plan = planMove(this.#context.data, op, this.#context.maxKeptBytes - this.#plannedKeptBytes);
-    if (typeof plan === "string") return this.#reject(plan);
-    this.#movedKeys += plan.keys.length;
-    if (this.#movedKeys > TXN_KEYS_MAX) return this.#reject("txnKeys");
-    (this.#moves ??= new Map()).set(op, plan);
-    this.#plannedKeptBytes += plan.copiedBytes;
-    this.#bytes += plan.copiedBytes;
-    this.#extraCost += plan.keys.length + (plan.copiedBytes >>> TXN_COPY_BYTES_PER_RECORD_LOG2);
-    if (this.#growth !== undefined) for (const moved of plan.keys) this.#growth.move(moved);
+  /** Each job is checked against its queue as it was before the transaction, whose size bounds the error. */
+  #checkQueueOp({ key, command }: TxnQueueOp): void {
+    const queues = this.#context.queues!;
+    const rejection = queues.checkInTxn(key, command);
+    if (rejection !== undefined) return this.#reject(rejection.code, rejection.lease, rejection.max);
+    const growth = this.#growth && queues.growthOf(key, command);
+    if (growth !== undefined) this.#growth!.add(recordKey(key, TAG_QUEUE), growth);
   }
 
-  /** Unlike a put, a move is credited with the keys that it deletes. */
-  #measureMove(op: TxnMove): void {
-    const { data } = this.#context;
-    const { keys } = this.#moves!.get(op)!;
-    for (const { from, to, valueBytes } of keys)
-      this.#bytes += Math.max(0, to.length - from.length + data.growthOf(from, valueBytes).bytes);
-    this.#extraCost += keys.length;
-  }
-
-  #move(op: TxnMove): void {
-    const { data } = this.#context;
-    const revision = this.#context.revision + 1;
-    const { keys, more, copiedBytes } = this.#moves!.get(op)!;
-    this.#openResult(KIND_MOVE);
-    for (const { from, to } of keys) {
-      const ref = data.live(from);
-      // Copy a kept value, because the deletion would invalidate a view of it.
-      const value = op.value ?? data.table.value(ref).slice();
-      data.delete(ref, revision, "request");
-      data.put(to, value, revision, undefined);
-      if (this.#results !== undefined) this.#addResultKv(data.live(to));
-    }
-    this.changed ||= keys.length > 0;
-    this.keptBytes += copiedBytes;
-    this.#extraCost += 2 * keys.length + (copiedBytes >>> TXN_COPY_BYTES_PER_RECORD_LOG2);
-    this.#closeResult(more ? OP_RESULT_MORE : 0, keys.length);
+  #runQueueOp({ key, command }: TxnQueueOp): void {
+    const { queues, user, data } = this.#context;
+    const { sequence } = data.unversioned;
+    const succeeded = queues!.run(key, command, user);
+    this.#extraCost += data.unversioned.sequence - sequence;
+    this.#openResult(KIND_QUEUE);
+    this.#closeResult(succeeded ? OP_RESULT_SUCCEEDED : 0, 0);
   }
 
   #checkRange(request: RangeRequest): void {
@@ -376,7 +355,6 @@ export class TxnExecutor implements PreviousSink {
 
   /** Computes how much the operation grows the data, without crediting the transaction's own deletions. */
   #measure(op: TxnCommandOp): void {
-    if (op.kind === "move") return this.#measureMove(op);
     if ((op.kind !== "put" && op.kind !== "increment") || !this.#prepare(op)) return;
     const { key, value } = this.#writer;
     const { keys, bytes } = this.#context.data.growthOf(key, value.length);
@@ -395,9 +373,8 @@ export class TxnExecutor implements PreviousSink {
         return this.#get(op.key);
       case "range":
         return this.#beginRange(op.request);
-      case "move":
-        return this.#move(op);
-      case "abort":
+      case "queue":
+        return this.#runQueueOp(op);
       case "txn":
     }
   }

@@ -12,6 +12,8 @@
  *   lease renewal    u32 leases | f64 ttlMs ...    in request order; 0: lease not found
  *   transaction      the results of its operations (txn-result.ts);
  *                    a flag reports whether its comparisons held
+ *   queue            for an exchange, its result (queues/exchange-result.ts);
+ *                    a flag reports whether the command had an effect
  *   session open     u32 id, high word | u32 id, low word
  *   rejected         f64 max | u32 lease, high word | u32 lease, low word
  *     out of space   f64 max | f64 used
@@ -59,7 +61,7 @@ export const FLAG_RESULT_OMITS = 8;
 
 /** Returns only the outcome of a result whose values are too large or no longer in history. */
 export function withoutKvs(result: Uint8Array): Uint8Array {
-  const isDeletion = result[5] !== OP_PUT && result[5] !== OP_TXN;
+  const isDeletion = result[5] === OP_DELETE_KEY || result[5] === OP_DELETE_RANGE;
   const truncated = new Uint8Array(RESULT_HEADER_BYTES + (isDeletion ? DELETION_BYTES : 0));
   truncated.set(result.subarray(0, truncated.length));
   const view = new DataView(truncated.buffer);
@@ -285,6 +287,14 @@ export class ResultWriter {
     this.#writer.length = this.#start;
   }
 
+  /** Writes a result whose body the command has encoded. The body is omitted if it exceeds the size limit. */
+  withBody(op: number, revision: number, succeeded: boolean, body: ByteWriter): void {
+    this.#open(op, 0);
+    this.#truncated = this.#writer.length + body.length > this.maxBytes;
+    if (body.length > 0 && !this.#truncated) this.#writer.raw(body.written());
+    this.#close(revision, succeeded ? FLAG_SUCCEEDED : 0);
+  }
+
   /** Writes a success result with no body. */
   done(op: number, revision: number): void {
     this.#open(op, 0);
@@ -433,6 +443,11 @@ export class ResultReader {
   /** Returns a view of the current result. */
   bytes(): Uint8Array {
     return this.#bytes.subarray(this.#resultOffset, this.#at);
+  }
+
+  /** Returns a view of what ResultWriter.withBody() wrote. */
+  body(): Uint8Array {
+    return this.#bytes.subarray(this.#bodyOffset, this.#at);
   }
 
   /** Returns the per-operation results of a transaction that was applied and not truncated. */

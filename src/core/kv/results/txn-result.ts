@@ -6,7 +6,7 @@
  *   result   u8 kind | u8 flags | u16 0 | u32 items | f64 revision | f64 number | item ...
  *
  * Items are key-value pairs: the previous ones for a put or a deletion, and the matching ones for a
- * get or a range, and the new ones for a move. The items of a nested transaction are results. `number` is the number of keys
+ * get or a range. The items of a nested transaction are results. `number` is the number of keys
  * that a deletion removed, the total number of keys in a range, or the new value after an
  * increment. `revision` is the store's revision after the operation: the old revision until the
  * transaction's first change, and the new one from then on.
@@ -16,9 +16,9 @@ import { decodeKv, decodeKvs, type UnpackedKv } from "../table/packed-kv.ts";
 import { KIND_TXN } from "../commands/txn-codec.ts";
 
 export const OP_RESULT_HEADER_BYTES = 24;
-/** For a range or a move: more key-value pairs match than the limit allows. */
+/** For a range: more key-value pairs match than the limit allows. */
 export const OP_RESULT_MORE = 1;
-/** For a nested transaction: every comparison held. */
+/** For a nested transaction: every comparison held. For a queue's operation: it had an effect. */
 export const OP_RESULT_SUCCEEDED = 2;
 
 /** Starts a result and returns its offset. closeOpResult() fills in the header. */

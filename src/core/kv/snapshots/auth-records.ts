@@ -1,5 +1,5 @@
 /**
- * Users, roles, authors, timestamps and session owners in the portable snapshot stream (snapshots/format.ts),
+ * Users, roles, authors, timestamps, session owners and unversioned scalars in the portable snapshot stream (snapshots/format.ts),
  * each stored as one JSON record.
  */
 import { mapKeyToBytes, type ByteWriter } from "../../bytes.ts";
@@ -8,13 +8,22 @@ import { asciiJson, parsedFields, parseAsciiJson } from "../../ascii-json.ts";
 import { isSessionOwner } from "../auth/caller.ts";
 import type { SnapshotView } from "../state/snapshot-view.ts";
 import type { MvccStore } from "../state/mvcc-store.ts";
+import { scalarsText } from "../unversioned/unversioned-store.ts";
 import { TAG_AUTH } from "./format.ts";
 
 /** Yields the JSON of every such record. */
-export function* authRecordTexts({ authStore, authors, times, sessions }: SnapshotView): Generator<string, undefined> {
+export function* authRecordTexts({
+  authStore,
+  authors,
+  times,
+  sessions,
+  unversioned,
+}: SnapshotView): Generator<string, undefined> {
   yield* authStore;
   for (const page of authors) yield page();
   yield* times;
+  const scalars = scalarsText(unversioned);
+  if (scalars !== undefined) yield scalars;
   for (const { high, low, owner } of sessions.sessions) if (owner !== "") yield asciiJson({ owner, high, low });
 }
 
@@ -25,9 +34,10 @@ export function writeAuthRecord(writer: ByteWriter, text: string): void {
 }
 
 /** Restores one JSON record. Returns false if it is invalid. */
-export function restoreAuthRecord({ authStore, authors, times, sessions }: MvccStore, json: Uint8Array): boolean {
+export function restoreAuthRecord({ authStore, authors, times, sessions, unversioned }: MvccStore, json: Uint8Array): boolean {
   const parsed = parseAsciiJson(json);
-  const { page, owner, high, low, timeOffset, times: runs } = parsedFields(parsed);
+  const { page, owner, high, low, timeOffset, times: runs, sequence } = parsedFields(parsed);
+  if (sequence !== undefined) return unversioned.restoreScalars(parsed);
   if (timeOffset !== undefined || runs !== undefined) return times.restore(parsed);
   if (owner === undefined) return page === undefined ? authStore.restore(parsed) : authors.restore(parsed);
   return isSessionOwner(owner) && isCount(high) && isCount(low) && sessions.setOwner(high, low, owner);

@@ -10,10 +10,14 @@
  * With `bumpRevision`, the revision is increased by that amount, and the history
  * before it is removed. This helps a client that saw more of the old cluster than the backup
  * holds: the revisions that it has seen are reported as compacted, so it never sees different events under
- * the same numbers.
+ * the same numbers. The sequence advances with it, so that the fencing tokens of jobs do not repeat either.
+ *
+ * Unless the cluster was sealed, its workers are removed and their jobs requeued, because the backup may lack settlements
+ * that those workers will not repeat.
  */
 import { AuthStore, RESTORE_REVISION_STEP } from "../auth/auth-store.ts";
 import { parseAsciiJson } from "../../ascii-json.ts";
+import { SEQUENCE_BUMP_MIN, SEQUENCE_BUMP_PER_REVISION, SEQUENCE_BUMPED_MAX } from "../../limits.ts";
 import { leaseDeadline } from "../state/lease-table.ts";
 import type { SnapshotView } from "../state/snapshot-view.ts";
 
@@ -27,6 +31,18 @@ function withoutTokens([head, ...rest]: readonly string[]): readonly string[] {
 }
 
 /**
+ * A restore chooses a revision far above that of every earlier cluster (backup/restore/revision-claim.ts). A sequence
+ * that is proportional to it is therefore above theirs too, and needs no reservation of its own.
+ */
+function bumpSequence(sequence: number, revision: number, bumpRevision: number): number {
+  const bumped = Math.max(
+    sequence + Math.max(SEQUENCE_BUMP_MIN, bumpRevision * SEQUENCE_BUMP_PER_REVISION),
+    (revision + bumpRevision) * SEQUENCE_BUMP_PER_REVISION,
+  );
+  return Math.max(sequence, Math.min(bumped, SEQUENCE_BUMPED_MAX));
+}
+
+/**
  * Creates the bootstrap state. It is deterministic, so members that bootstrap from the same backup
  * start with the same state.
  */
@@ -35,7 +51,7 @@ export function createBootstrapState(
   bumpRevision: number,
   sealedMs?: number,
 ): SnapshotView {
-  const { leases, clockMs } = source;
+  const { leases, clockMs, unversioned } = source;
   const dueMs =
     sealedMs === undefined
       ? leases.ttlMs.map((ttlMs) => leaseDeadline(clockMs, ttlMs))
@@ -45,6 +61,12 @@ export function createBootstrapState(
     leases: { ...leases, dueMs },
     sessions: { sessions: [], results: [] },
     authStore: withoutTokens(source.authStore),
+    unversioned: {
+      ...unversioned,
+      sequence: bumpRevision === 0 ? unversioned.sequence : bumpSequence(unversioned.sequence, source.revision, bumpRevision),
+      windowOffsetMs: unversioned.windowOffsetMs + (unversioned.table === undefined ? 0 : Math.floor(sealedMs ?? 0)),
+      hasStaleWorkers: unversioned.hasStaleWorkers || (sealedMs === undefined && unversioned.table !== undefined),
+    },
   };
   if (bumpRevision === 0) return state;
   const revision = source.revision + bumpRevision;

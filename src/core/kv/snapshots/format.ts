@@ -15,12 +15,14 @@
  *            | u32 bytes | bytes
  *            the cached results of all sessions, oldest first
  *   auth     u8 8 | u8 0 | u16 0 | u32 bytes | JSON
- *            users, roles, authors, timestamps and session owners (auth-records.ts)
+ *            users, roles, authors, timestamps, session owners and the unversioned scalars (auth-records.ts)
  *   base     u8 2 | kv
  *            the live keys at the compact revision, in key order
  *   put      u8 3 | kv
  *            puts and deletes are the events after the compact revision, in order
  *   delete   u8 4 | u8 cause | u16 0 | f64 revision | u32 keyBytes | key
+ *   record   u8 9 | kv
+ *            the unversioned records, in key order. Their revisions are sequence numbers.
  *   end      u8 5 | u8 0 | u16 0 | f64 bases | f64 events
  *            | u32 CRC-32 of everything before this record
  *
@@ -42,6 +44,7 @@ export const TAG_END = 5;
 export const TAG_SESSION = 6;
 export const TAG_RESULT = 7;
 export const TAG_AUTH = 8;
+export const TAG_UNVERSIONED = 9;
 
 export const LEASE_RECORD_BYTES = 26;
 export const DELETE_HEADER_BYTES = 16;

@@ -33,9 +33,12 @@ import {
   TAG_LEASE,
   TAG_PUT,
   TAG_SESSION,
+  TAG_UNVERSIONED,
 } from "./format.ts";
 import { CAUSES } from "../table/event-queue.ts";
 import type { DeletionCause, Table } from "../table/table.ts";
+import { isQueueRecord } from "../queues/queue-records.ts";
+import { HEADER_BYTES, isOwnerKey, headerOf, splitRecordKey } from "../unversioned/record-format.ts";
 import { readLeaseOwner, restoreAuthRecord } from "./auth-records.ts";
 
 export { SnapshotSerializer } from "./snapshot-serializer.ts";
@@ -190,7 +193,8 @@ export class SnapshotRestorer {
       case TAG_LEASE:
         return LEASE_RECORD_BYTES;
       case TAG_BASE:
-      case TAG_PUT: {
+      case TAG_PUT:
+      case TAG_UNVERSIONED: {
         const kvBytes = packedKvBytes(this.#bytes, at + 1);
         return kvBytes === 0 ? 0 : kvBytes + 1;
       }
@@ -257,7 +261,7 @@ export class SnapshotRestorer {
         if (this.#sessionsRemaining > 0 || this.#baseCount > 0 || this.#events > 0) return "order";
         return restoreCachedResult(this.#data!.sessions, this.#bytes, this.#view, at) ? undefined : "session";
       case TAG_AUTH: {
-        if (this.#baseCount > 0 || this.#events > 0) return "order";
+        if (this.#baseCount > 0 || this.#events > 0 || this.#data!.unversioned.table !== undefined) return "order";
         const json = this.#bytes.subarray(at + AUTH_HEADER_BYTES, at + this.#recordBytes(at));
         if (this.#leasesRemaining > 0) {
           const owner = readLeaseOwner(json);
@@ -274,6 +278,8 @@ export class SnapshotRestorer {
         return this.addPut(decodeKv(this.#bytes, at + 1));
       case TAG_DELETE:
         return this.#readDelete(at);
+      case TAG_UNVERSIONED:
+        return this.addUnversioned(decodeKv(this.#bytes, at + 1));
       default:
         return this.#readEnd(at);
     }
@@ -285,7 +291,7 @@ export class SnapshotRestorer {
     this.#hasAuthChanges = false;
     const { usageCounters } = this.#data!;
     usageCounters.sync();
-    if (usageCounters.isCounting) usageCounters.count(Number.POSITIVE_INFINITY);
+    while (usageCounters.isCounting) usageCounters.count(Number.POSITIVE_INFINITY);
   }
 
   #readLease(at: number): SnapshotFaultReason | undefined {
@@ -307,7 +313,7 @@ export class SnapshotRestorer {
     return this.#data !== undefined && this.#pending.length === 0;
   }
 
-  /** addBase(), addPut() and addDeletion() take a decoded record, and return why it is invalid, if it is. */
+  /** The add methods take a decoded record, and return why it is invalid, if it is. */
   addBase(kv: UnpackedKv): SnapshotFaultReason | undefined {
     this.#syncUsageCounters();
     if (!isValidKv(kv)) return "malformed";
@@ -340,6 +346,14 @@ export class SnapshotRestorer {
     data!.put(kv.key, kv.value, kv.modRevision, kv.lease);
     this.#events++;
     return undefined;
+  }
+
+  addUnversioned(kv: UnpackedKv): SnapshotFaultReason | undefined {
+    this.#syncUsageCounters();
+    const { key, value, createRevision, modRevision, version } = kv;
+    if (![createRevision, modRevision, version].every(isCount) || createRevision > modRevision || version < 1) return "malformed";
+    if (!isUnversionedRecord(key, value)) return "malformed";
+    return this.#data!.unversioned.restore(kv) ? undefined : "order";
   }
 
   #readDelete(at: number): SnapshotFaultReason | undefined {
@@ -397,6 +411,13 @@ export class SnapshotRestorer {
     this.#fault ??= new SnapshotFault(reason, this.#offset);
     this.#pending.length = 0;
   }
+}
+
+function isUnversionedRecord(key: Uint8Array, value: Uint8Array): boolean {
+  const { owner, tag, name } = splitRecordKey(key);
+  if (!isOwnerKey(owner) || value.length < HEADER_BYTES) return false;
+  const { list, rank, tiebreak } = headerOf(value);
+  return isCount(list) && !Number.isNaN(rank) && isCount(tiebreak) && isQueueRecord(tag, name, value);
 }
 
 function isValidTime(ms: number): boolean {

@@ -20,18 +20,21 @@ import {
   TAG_END,
   TAG_LEASE,
   TAG_PUT,
+  TAG_UNVERSIONED,
 } from "./format.ts";
-import type { TableCursor } from "../table/table.ts";
+import type { RecordRef, TableCursor } from "../table/table.ts";
+import { recordsOf } from "../unversioned/unversioned-store.ts";
 import { authRecordTexts, leaseOwnerText, writeAuthRecord } from "./auth-records.ts";
 import { SNAPSHOT_SLICE_RECORDS_MAX } from "../../limits.ts";
 
-type Phase = "header" | "leases" | "sessions" | "results" | "auth" | "base" | "events" | "end" | "done";
+type Phase = "header" | "leases" | "sessions" | "results" | "auth" | "base" | "events" | "unversioned" | "end" | "done";
 
 /** Created by readSnapshot(). Call read() until it returns undefined, or cancel(). */
 export class SnapshotSerializer {
   readonly #source: SnapshotView;
   readonly #isHashed: boolean;
   readonly #cursor: TableCursor;
+  readonly #unversioned: Iterator<RecordRef, undefined>;
   readonly #authTexts: Iterator<string, undefined>;
   readonly #writer: ByteWriter = new ByteWriter(65_536);
   #phase: Phase = "header";
@@ -57,6 +60,7 @@ export class SnapshotSerializer {
     this.#source = source;
     this.#authTexts = authRecordTexts(source);
     this.#cursor = source.table.cursor({ start: new Uint8Array(0), end: undefined }, "ascending", source.compactRevision);
+    this.#unversioned = recordsOf(source.unversioned);
     this.#event = source.table.seekEvent(source.compactRevision + 1);
   }
 
@@ -138,6 +142,9 @@ export class SnapshotSerializer {
           break;
         case "events":
           this.#writeNextEvent();
+          break;
+        case "unversioned":
+          this.#writeNextUnversioned();
           break;
         case "end":
           this.#crc = crc32(writer.written(digested), this.#crc);
@@ -221,7 +228,7 @@ export class SnapshotSerializer {
     const { table, revision } = this.#source;
     const ref = this.#event < table.endEvent ? table.event(this.#event) : 0;
     if (ref === 0 || table.revision(ref) > revision) {
-      this.#phase = "end";
+      this.#phase = "unversioned";
       return;
     }
     const start = writer.length;
@@ -238,6 +245,17 @@ export class SnapshotSerializer {
     }
     this.#event++;
     this.#events++;
+    if (this.#isHashed) this.#recordsCrc = crc32(writer.written(start), this.#recordsCrc);
+  }
+
+  #writeNextUnversioned(): void {
+    const writer = this.#writer;
+    const ref = this.#unversioned.next().value;
+    if (ref === undefined) this.#phase = "end";
+    if (ref === undefined || ref === 0) return;
+    const start = writer.length;
+    writer.u8(TAG_UNVERSIONED);
+    writeKv(writer, this.#source.unversioned.table!, ref, false);
     if (this.#isHashed) this.#recordsCrc = crc32(writer.written(start), this.#recordsCrc);
   }
 

@@ -110,6 +110,11 @@ export class LeaseTable {
     return this.#kinds[slot] === LEASE_IMPLICIT;
   }
 
+  isImplicit(id: string): boolean {
+    const slot = this.#shard(id).get(id);
+    return slot !== undefined && this.isImplicitAt(slot);
+  }
+
   isDraining(id: string): boolean {
     const slot = this.#shard(id).get(id);
     return slot !== undefined && this.#kinds[slot] === LEASE_DRAINING;

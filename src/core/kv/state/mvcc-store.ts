@@ -18,6 +18,8 @@ import type { UserQuota } from "../auth/user-quota.ts";
 import type { LimitExcess } from "../rejections.ts";
 import { findLimitExcess, limitAppliesTo, UsageCounters, type StorageUsage } from "./usage-counters.ts";
 import { ReservedPrefixes } from "./reserved-prefixes.ts";
+import { SpaceBudget } from "../unversioned/space-budget.ts";
+import { UnversionedStore } from "../unversioned/unversioned-store.ts";
 
 const EMPTY_BYTES = new Uint8Array(0);
 
@@ -33,6 +35,8 @@ export class MvccStore {
   readonly ledger: HistoryLedger;
   readonly usageCounters: UsageCounters;
   readonly reservedPrefixes: ReservedPrefixes;
+  readonly unversioned: UnversionedStore;
+  readonly budget: SpaceBudget;
   /** Logical size of the live keys (docs/formats.md). */
   #liveByteCount: number = 0;
   /** Reused for every record. The table copies what it needs from them. */
@@ -43,7 +47,9 @@ export class MvccStore {
 
   constructor(table: Table, limits: HistoryLimits, compactRevision: number) {
     this.table = table;
-    this.usageCounters = new UsageCounters(this.authStore, table);
+    this.usageCounters = new UsageCounters(this.authStore, () => [table, this.unversioned.table]);
+    this.unversioned = new UnversionedStore({ hashSeed: table.hashSeed }, this.usageCounters);
+    this.budget = new SpaceBudget(this.unversioned, this);
     this.reservedPrefixes = new ReservedPrefixes(table);
     this.ledger = new HistoryLedger(limits, compactRevision);
     this.#putRecord = { key: EMPTY_BYTES, value: EMPTY_BYTES, revision: 0, lease: undefined };
@@ -92,9 +98,12 @@ export class MvccStore {
    * is a user in the auth store.
    */
   checkUsageLimits(key: Uint8Array, valueBytes: number, user: string | undefined): LimitExcess | undefined {
+    return this.checkUsageGrowth(key, this.growthOf(key, valueBytes), user);
+  }
+
+  /** Like checkUsageLimits(), for any growth that is charged to this key. */
+  checkUsageGrowth(key: Uint8Array, growth: StorageUsage, user: string | undefined): LimitExcess | undefined {
     const counters = this.usageCounters.forKey(key).filter((counter) => limitAppliesTo(counter, user));
-    if (counters.length === 0) return undefined;
-    const growth = this.growthOf(key, valueBytes);
     // Sort by slot. The index's order differs between members, but all must cache the same rejection.
     const [first] = counters
       .filter((counter) => findLimitExcess(counter, growth))

@@ -3,6 +3,7 @@ import type { LeaseColumns } from "./lease-table.ts";
 import type { Pin } from "../table/pins.ts";
 import type { SessionsCopy } from "./session-table.ts";
 import type { Table } from "../table/table.ts";
+import type { UnversionedView } from "../unversioned/unversioned-store.ts";
 
 /** The point-in-time view of a state machine from which a snapshot is written. */
 export interface SnapshotView {
@@ -18,6 +19,7 @@ export interface SnapshotView {
   readonly authors: readonly (() => string)[];
   /** The result of RevisionTimes.copy(). */
   readonly times: readonly string[];
-  /** Pins the compact revision. */
+  readonly unversioned: UnversionedView;
+  /** Pins the compact revision and the unversioned records. */
   readonly pin: Pin;
 }

@@ -1,5 +1,5 @@
 /**
- * Tracks the number and size of the live keys under each key or byte limit. A prefix limit counts
+ * Tracks the number and size of the live keys and unversioned records under each key or byte limit. A prefix limit counts
  * the keys under the prefix, and a user limit counts the keys that the user may write. The counters
  * derive solely from the data and the auth store, so they are identical on all members and are not
  * stored in snapshots.
@@ -35,12 +35,12 @@ export interface UsageCounter extends StorageUsage {
 
 /** Iterates over the live keys in a set of spans, visiting each key once. */
 export class SpanIterator {
-  readonly #table: Table;
+  readonly table: Table;
   readonly #spans: Span[];
   #cursor: TableCursor | undefined = undefined;
 
   constructor(table: Table, spans: readonly Span[]) {
-    this.#table = table;
+    this.table = table;
     this.#spans = mergeSpans(spans);
   }
 
@@ -50,7 +50,7 @@ export class SpanIterator {
 
   /** Returns the next record, or 0 at the end of a span. */
   next(): RecordRef {
-    this.#cursor ??= this.#table.cursor(spanToInterval(this.#spans.pop()!), "ascending");
+    this.#cursor ??= this.table.cursor(spanToInterval(this.#spans.pop()!), "ascending");
     const ref = this.#cursor.next();
     if (ref === 0) this.#cursor = undefined;
     return ref;
@@ -62,19 +62,20 @@ export class UsageCounters {
   /** While false, only sync() needs to be called. */
   isActive = false;
   readonly #authStore: AuthStore;
-  readonly #table: Table;
+  readonly #getTables: () => readonly (Table | undefined)[];
   /** Keyed by the limit's slot. */
   readonly #counters = new Map<number, UsageCounter>();
   readonly #index = new IntervalIndex<Set<UsageCounter>>();
-  #iterator: SpanIterator | undefined = undefined;
+  /** One for each table that is still being counted. */
+  #iterators: SpanIterator[] = [];
 
-  constructor(authStore: AuthStore, table: Table) {
+  constructor(authStore: AuthStore, getTables: () => readonly (Table | undefined)[]) {
     this.#authStore = authStore;
-    this.#table = table;
+    this.#getTables = getTables;
   }
 
   get isCounting(): boolean {
-    return this.#iterator !== undefined;
+    return this.#iterators.length > 0;
   }
 
   /** Returns undefined if the limit covers neither keys nor bytes, or if counting is still in progress. */
@@ -94,14 +95,14 @@ export class UsageCounters {
     const spans: Span[] = [];
     for (const limit of limits.all())
       if (limitsStorage(limit) && !this.#counters.has(limit.slot)) spans.push(...this.#add(limit));
-    if (spans.length > 0) this.#iterator = new SpanIterator(this.#table, spans);
+    if (spans.length > 0) this.#iterators = this.#getTables().flatMap((table) => (table ? [new SpanIterator(table, spans)] : []));
     this.isActive = this.#counters.size > 0;
   }
 
   /** Counts up to `budget` keys and returns the remaining budget. */
   count(budget: number): number {
-    const iterator = this.#iterator!;
-    const table = this.#table;
+    const iterator = this.#iterators.at(-1)!;
+    const { table } = iterator;
     let remaining = budget;
     for (; remaining > 0 && !iterator.isDone; remaining--) {
       const ref = iterator.next();
@@ -111,8 +112,8 @@ export class UsageCounters {
       remaining -= matches.length >>> 3;
     }
     if (!iterator.isDone) return 0;
-    this.#iterator = undefined;
-    for (const counter of this.#counters.values()) counter.isCounted = true;
+    this.#iterators.pop();
+    if (!this.isCounting) for (const counter of this.#counters.values()) counter.isCounted = true;
     return remaining;
   }
 

@@ -55,6 +55,8 @@ export class KeyTree {
   #bytes: Uint8Array = new Uint8Array(0);
   #from = 0;
   #length = 0;
+  /** Its reference if it is in a slab, otherwise 0. */
+  #keyRef = 0;
   /** The eight bytes of the search key that start at `#prefixAt`. */
   #prefixAt = 0;
   #searchHigh = 0;
@@ -208,9 +210,11 @@ export class KeyTree {
     const slab = ref >>> SLAB_UNITS_LOG2;
     const at = (ref & SLAB_UNITS_MASK) << 1;
     this.#seek(this.#slabs.bytes[slab]!, at * 4 + KEY_HEADER_BYTES, this.#slabs.words[slab]![at + KEY_BYTES]!);
+    this.#keyRef = ref;
   }
 
   #seek(bytes: Uint8Array, from: number, length: number): void {
+    this.#keyRef = 0;
     this.#bytes = bytes;
     this.#from = from;
     this.#length = length;
@@ -269,7 +273,14 @@ export class KeyTree {
     const bytes = this.#slabs.bytes[ref >>> SLAB_UNITS_LOG2]!;
     const from = (ref & SLAB_UNITS_MASK) * 8 + KEY_HEADER_BYTES;
     const commonLength = Math.min(shared, this.#length);
-    for (let i = 0; i < commonLength; i++) {
+    let i = 0;
+    // A key that is itself in a slab is aligned, so its equal words can be skipped.
+    if (this.#keyRef !== 0) {
+      const searchWords = this.#slabs.words[this.#keyRef >>> SLAB_UNITS_LOG2]!;
+      const words = this.#slabs.words[ref >>> SLAB_UNITS_LOG2]!;
+      while (i + 4 <= commonLength && searchWords[(this.#from + i) >>> 2] === words[(from + i) >>> 2]) i += 4;
+    }
+    for (; i < commonLength; i++) {
       const difference = this.#bytes[this.#from + i]! - bytes[from + i]!;
       if (difference !== 0) return difference;
     }

@@ -19,7 +19,7 @@
 import { copyFromSlab, copyIntoSlab } from "./word-copy.ts";
 import { EVENT_BYTES, RECORD_OVERHEAD_BYTES } from "./logical-bytes.ts";
 import { assert } from "../../assert.ts";
-import type { DeletionCause, NewRecord, RecordRef, RestoredRecord, Table, TableCursor } from "./table.ts";
+import type { DeletionCause, HashSeed, NewRecord, RecordRef, RestoredRecord, Table, TableCursor } from "./table.ts";
 import type { KeyInterval } from "../../bytes.ts";
 import { EventQueue, CAUSES } from "./event-queue.ts";
 import { hashKey } from "./key-hash.ts";
@@ -70,11 +70,7 @@ const UNLINKED_PER_EVENT = 3;
 const SLABS_PER_PUT = 2;
 
 export interface TableOptions {
-  /**
-   * 64 random bits that must be kept secret from clients, who could otherwise choose keys with
-   * colliding hashes. The seed does not affect any result.
-   */
-  readonly hashSeed: { readonly low: number; readonly high: number };
+  readonly hashSeed: HashSeed;
   /**
    * A reduced memory limit, for tests. Defaults to 32,768 slabs. A slab is 1 MiB, or more if it
    * holds one large value.
@@ -117,6 +113,10 @@ export class PackedTable implements Table {
     this.#tree = new KeyTree(this.#slabs);
   }
 
+  get hashSeed(): HashSeed {
+    return { low: this.#seedLow, high: this.#seedHigh };
+  }
+
   get keys(): number {
     return this.#liveKeys;
   }
@@ -155,6 +155,40 @@ export class PackedTable implements Table {
     return keyRef === 0 ? 0 : this.#word(keyRef, KEY_HEAD);
   }
 
+  /** Like put() for the key of `previous`, which must be its live record, but without a lookup or a lease. */
+  replace(previous: RecordRef, value: Uint8Array, revision: number): RecordRef {
+    const keyRef = this.#keyOfLive(previous, revision);
+    const ref = this.#allocateRecord(value, undefined, 0, revision, this.createRevision(previous), this.version(previous) + 1);
+    this.#supersede(keyRef, previous, ref);
+    this.#dataBytes += value.length + RECORD_OVERHEAD_BYTES;
+    this.#historyBytes += EVENT_BYTES;
+    this.#events.push(ref);
+    return ref;
+  }
+
+  /** Like delete() for the key of `previous`, which must be its live record. */
+  remove(previous: RecordRef, revision: number, cause: DeletionCause): RecordRef {
+    const keyRef = this.#keyOfLive(previous, revision);
+    const keyBytes = this.#word(keyRef, KEY_BYTES);
+    const ref = this.#allocateRecord(NO_VALUE, undefined, CAUSES.indexOf(cause) + 1, revision, 0, 0);
+    this.#supersede(keyRef, previous, ref);
+    this.#liveKeys--;
+    this.#tree.markDeleted(keyRef, revision);
+    this.#dataBytes += keyBytes + RECORD_OVERHEAD_BYTES;
+    this.#historyBytes += keyBytes + RECORD_OVERHEAD_BYTES + EVENT_BYTES;
+    this.#events.push(ref);
+    return ref;
+  }
+
+  /** slabView() and valueOffset() locate the value of a record without a lease, at less cost than value(). */
+  slabView(ref: RecordRef): DataView {
+    return this.#slabs.views[ref >>> SLAB_UNITS_LOG2]!;
+  }
+
+  valueOffset(ref: RecordRef): number {
+    return (ref & SLAB_UNITS_MASK) * 8 + RECORD_HEADER_BYTES;
+  }
+
   put(record: NewRecord): RecordRef {
     const { key, value, revision } = record;
     this.#checkWrite(key, revision);
@@ -175,19 +209,7 @@ export class PackedTable implements Table {
   }
 
   delete(record: { readonly key: Uint8Array; readonly revision: number; readonly cause: DeletionCause }): RecordRef {
-    const { key, revision } = record;
-    this.#checkWrite(key, revision);
-    const keyRef = this.#index.find(key, hashKey(key, 0, key.length, this.#seedLow, this.#seedHigh));
-    const previous = keyRef === 0 ? 0 : this.#word(keyRef, KEY_HEAD);
-    assert(previous !== 0 && this.#isPut(previous), "a deleted key must be live");
-    const ref = this.#allocateRecord(NO_VALUE, undefined, CAUSES.indexOf(record.cause) + 1, revision, 0, 0);
-    this.#supersede(keyRef, previous, ref);
-    this.#liveKeys--;
-    this.#tree.markDeleted(keyRef, revision);
-    this.#dataBytes += key.length + RECORD_OVERHEAD_BYTES;
-    this.#historyBytes += key.length + RECORD_OVERHEAD_BYTES + EVENT_BYTES;
-    this.#events.push(ref);
-    return ref;
+    return this.remove(this.find(record.key), record.revision, record.cause);
   }
 
   /**
@@ -375,6 +397,15 @@ export class PackedTable implements Table {
     assert(key.length > 0, "a key must not be empty");
     assert(revision >= this.#lastRevision && revision < REVISION_LIMIT, "revisions must not decrease");
     this.#lastRevision = revision;
+  }
+
+  #keyOfLive(ref: RecordRef, revision: number): number {
+    assert(ref !== 0 && this.#isPut(ref), "a deleted or replaced key must be live");
+    const keyRef = this.#word(ref, RECORD_KEY);
+    assert(this.#word(keyRef, KEY_HEAD) === ref, "only a key's newest record can be superseded");
+    assert(revision >= this.#lastRevision && revision < REVISION_LIMIT, "revisions must not decrease");
+    this.#lastRevision = revision;
+    return keyRef;
   }
 
   /** Writes a record that nothing references yet. Its key reference is left unset. */

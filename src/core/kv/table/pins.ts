@@ -12,6 +12,17 @@ export interface Pin {
   release(): void;
 }
 
+/** Returns a pin at the revision of the first that releases both. */
+export function combinePins(first: Pin, second: Pin): Pin {
+  return {
+    revision: first.revision,
+    release: () => {
+      first.release();
+      second.release();
+    },
+  };
+}
+
 /** All pins of one machine. */
 export class Pins {
   readonly #pins = new Set<Pin>();

@@ -40,6 +40,7 @@ const POOL_BYTES_MIN: number = 4 * SLAB_BYTES;
 
 const NO_WORDS = new Uint32Array(0);
 const NO_BYTES = new Uint8Array(0);
+const NO_VIEW = new DataView(NO_BYTES.buffer);
 
 /**
  * Returns the smallest size class that fits this many units. There is one class per size up to 16
@@ -65,6 +66,7 @@ export class SlabAllocator {
    */
   readonly words: Uint32Array[] = [NO_WORDS];
   readonly bytes: Uint8Array[] = [NO_BYTES];
+  readonly views: DataView[] = [NO_VIEW];
   /** Total size of all buffers, including pooled ones. */
   memoryBytes = 0;
 
@@ -224,6 +226,7 @@ export class SlabAllocator {
     const buffer = new SharedArrayBuffer(bytes);
     this.words[slab] = new Uint32Array(buffer);
     this.bytes[slab] = new Uint8Array(buffer);
+    this.views[slab] = new DataView(buffer);
     if (slab === this.#sizeClass.length) {
       for (const column of [
         this.#sizeClass,
@@ -244,6 +247,7 @@ export class SlabAllocator {
     this.memoryBytes -= this.bytes[slab]!.length;
     this.words[slab] = NO_WORDS;
     this.bytes[slab] = NO_BYTES;
+    this.views[slab] = NO_VIEW;
     this.#freeSlabNumbers.push(slab);
     this.#notify(slab, undefined);
   }

@@ -21,6 +21,15 @@ export interface NewRecord {
   readonly lease: string | undefined;
 }
 
+/**
+ * 64 random bits that must be kept secret from clients, who could otherwise choose keys with
+ * colliding hashes. The seed does not affect any result.
+ */
+export interface HashSeed {
+  readonly low: number;
+  readonly high: number;
+}
+
 export type RestoredRecord = NewRecord & { readonly createRevision: number; readonly version: number };
 
 /** Iterates over the newest records of an interval in key order. The table may change between calls. */
@@ -34,6 +43,7 @@ export interface TableCursor {
  * simple table.
  */
 export interface Table {
+  readonly hashSeed: HashSeed;
   /** The number of live keys. */
   readonly keys: number;
   /** The logical size (docs/formats.md). Identical on all members that hold the same records. */

@@ -44,19 +44,7 @@ export interface ModelIncrement {
   readonly ttlMs?: number;
 }
 
-interface ModelMove {
-  readonly op: "move";
-  readonly start: string;
-  readonly end: string | undefined;
-  readonly limit: number;
-  readonly strip: number;
-  readonly to: string;
-  readonly value: string | undefined;
-}
-
 export type ModelOp =
-  | ModelMove
-  | { readonly op: "abort"; readonly tag: number }
   | ModelIncrement
   | {
       readonly op: "put";
@@ -102,40 +90,17 @@ export function writesTwice(txn: ModelTxn): boolean {
     const puts = writes.filter((write) => write.op === "put");
     const deletions = writes.filter((write) => write.op === "delete");
     if (new Set(puts.map(({ key }) => key)).size < puts.length) return true;
-    // Keys are Latin-1, so U+0100 sorts after every suffix.
-    const moved = writes.flatMap((write) => (write.op === "move" ? [write, { start: write.to, end: `${write.to}\u0100` }] : []));
-    const overlap = (a: ModelWhere, b: ModelWhere): boolean =>
-      a !== b && [a.start, b.start].some((key) => covers(a, key) && covers(b, key));
-    if (moved.some((interval) => [...moved, ...deletions].some((other) => overlap(interval, other)))) return true;
-    return puts.some(({ key }) => [...moved, ...deletions].some((interval) => covers(interval, key)));
+    return puts.some(({ key }) => deletions.some((interval) => covers(interval, key)));
   });
 }
 
-/** Returns all keys in the source of a move, in order, each with its destination. */
-function moveCandidates(move: ModelMove, state: ReadonlyMap<string, ModelKv>): { from: ModelKv; to: string }[] {
-  return [...state.values()]
-    .filter(({ key }) => covers(move, key))
-    .sort((left, right) => (left.key < right.key ? -1 : 1))
-    .map((from) => ({ from, to: move.to + from.key.slice(move.strip) }));
-}
-
-function checkMove(move: ModelMove, state: ReadonlyMap<string, ModelKv>): string | undefined {
-  const taken = new Set(state.keys());
-  for (const { from, to } of moveCandidates(move, state).slice(0, move.limit)) {
-    if (from.key.length < move.strip) return "moveKeyBytes";
-    if (taken.has(to)) return "moveKeyExists";
-    taken.add(to);
-  }
-  return undefined;
-}
-
-type Write = ModelOp & { readonly op: "put" | "delete" | "move" };
+type Write = ModelOp & { readonly op: "put" | "delete" };
 
 function writePaths(txn: ModelTxn): Write[][] {
   return [txn.success, txn.failure].flatMap((ops) => {
     let paths: Write[][] = [[]];
     for (const op of ops) {
-      if (op.op === "put" || op.op === "delete" || op.op === "move") paths = paths.map((path) => [...path, op]);
+      if (op.op === "put" || op.op === "delete") paths = paths.map((path) => [...path, op]);
       else if (op.op === "increment") paths = paths.map((path) => [...path, { op: "put", key: op.key, value: "" }]);
       else if (op.op === "txn") paths = paths.flatMap((path) => writePaths(op.txn).map((inner) => [...path, ...inner]));
     }
@@ -187,16 +152,12 @@ function targetValue(kv: ModelKv | undefined, target: CompareTarget): number | b
   }
 }
 
-function storeBytes(state: ReadonlyMap<string, ModelKv>): number {
-  return [...state.values()].reduce((sum, { key, value }) => sum + 64 + key.length + value.length, 0);
-}
-
 function holds(compare: ModelCompare, state: ReadonlyMap<string, ModelKv>): boolean {
   const matches = [...state.values()].filter(({ key }) => covers(compare, key));
   const holdsFor = (kv: ModelKv | undefined): boolean => {
     const { target, result } = compare;
     if (target === "value" && kv === undefined) return false;
-    const aggregate = target === "count" ? matches.length : target === "storeBytes" ? storeBytes(state) : undefined;
+    const aggregate = target === "count" ? matches.length : undefined;
     const left = target === "value" ? kv!.value : (aggregate ?? targetValue(kv, target));
     const right =
       target === "value"
@@ -247,9 +208,6 @@ export function runTxn(model: Model, txn: ModelTxn, leaseId: string): ModelTxnRe
   // Put errors are reported first, regardless of operation order.
   const implicitLeases: string[] = [];
   for (const write of flattenOps(path)) {
-    if (write.op === "abort") return reject("aborted", write.tag);
-    const moveRejection = write.op === "move" ? checkMove(write, state) : undefined;
-    if (moveRejection !== undefined) return reject(moveRejection);
     if (write.op !== "put" && write.op !== "increment") continue;
     const op = toPut(write, state);
     if (typeof op === "string") return reject(op);
@@ -307,21 +265,6 @@ export function runTxn(model: Model, txn: ModelTxn, leaseId: string): ModelTxnRe
           addResult("delete", { number: deleted.length, kvs: op.prevKv === true ? deleted : [] });
           break;
         }
-        case "move": {
-          const candidates = moveCandidates(op, state);
-          const kvs = candidates.slice(0, op.limit).map(({ from, to }) => {
-            const put = { value: op.value ?? from.value, lease: undefined };
-            const kv = { key: to, ...put, createRevision: revision + 1, modRevision: revision + 1, version: 1 };
-            workingState.delete(from.key);
-            workingState.set(to, kv);
-            changes.push({ key: from.key, put: undefined, cause: "request" }, { key: to, put, cause: undefined });
-            return kv;
-          });
-          addResult("move", { number: kvs.length, flag: candidates.length > op.limit, kvs });
-          break;
-        }
-        case "abort":
-          break;
         case "get": {
           const kv = workingState.get(op.key);
           addResult("get", { number: kv === undefined ? 0 : 1, kvs: kv === undefined ? [] : [kv] });

@@ -117,15 +117,12 @@ function evaluateComparesLate(run: object): void {
   replace(run, "enter", (original) => (frame) => {
     const { plan, nested } = frame as { readonly plan: LatePlan; readonly nested: number };
     const { context, phase } = run as {
-      readonly context: { readonly data: { readonly table: Table; readonly liveBytes: number } };
+      readonly context: { readonly data: { readonly table: Table } };
       readonly phase: string;
     };
     if (phase === "run") {
-      const planner = new TxnPlanner(context.data.table, plan.nested[nested]!.txn, {
-        revision: (run as { readonly revision: number }).revision,
-        storeBytes: context.data.liveBytes,
-        isNewest: undefined,
-      });
+      const { revision } = run as { readonly revision: number };
+      const planner = new TxnPlanner(context.data.table, plan.nested[nested]!.txn, revision, undefined);
       planner.step(1_000);
       plan.nested[nested] = planner.root as LatePlan;
     }

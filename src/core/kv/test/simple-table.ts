@@ -40,6 +40,7 @@ export function createSimpleTable(): Table {
 
 /** Members are protected rather than private so that mutants can be subclasses. */
 export class SimpleTable implements Table {
+  readonly hashSeed: Table["hashSeed"] = { low: 1, high: 2 };
   protected nextRef = 1;
   protected readonly records: Map<RecordRef, SimpleRecord> = new Map();
   /** Each key's records, oldest first, keyed by Latin-1 string. */

@@ -47,13 +47,6 @@ export function toTxnCommand(txn: ModelTxn): TxnCommand {
         return { kind: "increment", key: bytesOf(op.key), by: op.by, lease: op.lease, ttlMs: op.ttlMs };
       case "delete":
         return { kind: "delete", where: where(op), prevKv: op.prevKv ?? false };
-      case "move": {
-        const { limit, strip } = op;
-        const value = op.value === undefined ? undefined : bytesOf(op.value);
-        return { kind: "move", source: intervalOf(op.start, op.end), limit, strip, to: bytesOf(op.to), value };
-      }
-      case "abort":
-        return { kind: "abort", tag: op.tag };
       case "get":
         return { kind: "get", key: bytesOf(op.key) };
       case "range": {
@@ -79,7 +72,7 @@ export function appendTxn(batch: CommandBatch, txn: ModelTxn): void {
   }
 }
 
-const KINDS = ["", "put", "delete", "get", "range", "txn", "increment", "move"];
+const KINDS = ["", "put", "delete", "get", "range", "txn", "increment"];
 
 /** Converts a result's responses to the model's form. */
 export function toModelResults(results: ResultReader, convertKv: (kv: UnpackedKv) => ModelKv): ModelOpResult[] {
@@ -128,7 +121,6 @@ const compare: fc.Arbitrary<ModelCompare> = fc
         "value" as const,
         "lease" as const,
         "count" as const,
-        "storeBytes" as const,
       ),
       result: fc.constantFrom("equal" as const, "not" as const, "less" as const, "greater" as const),
       number: fc.oneof(fc.integer({ min: -1, max: 3 }), fc.integer({ min: 0, max: 30 })),
@@ -137,7 +129,7 @@ const compare: fc.Arbitrary<ModelCompare> = fc
     }),
   )
   // A key takes about 66 bytes, so this puts the operand among the sizes that the store reaches.
-  .map(([target, rest]) => ({ ...target, ...rest, number: rest.number * (rest.target === "storeBytes" ? 66 : 1) }));
+  .map(([target, rest]) => ({ ...target, ...rest }));
 
 const bound: fc.Arbitrary<number | undefined> = fc.option(fc.integer({ min: 0, max: 30 }), { nil: undefined, freq: 1 });
 
@@ -178,18 +170,6 @@ export const increment: fc.Arbitrary<ModelIncrement> = fc.oneof(
   fc.record({ op: fc.constant("increment" as const), key, by, lease }),
 );
 
-const move: fc.Arbitrary<ModelOp> = fc
-  .tuple(
-    fc.oneof(bounds, fc.constantFrom({ start: "a", end: "b" }, { start: "a", end: "c" }, { start: "c", end: undefined })),
-    fc.record({
-      limit: fc.integer({ min: 1, max: 3 }),
-      strip: fc.constantFrom(0, 1, 1, 2),
-      to: fc.constantFrom("a", "b", "c", "d", "\xff"),
-      value: fc.option(value, { nil: undefined, freq: 2 }),
-    }),
-  )
-  .map(([source, rest]) => ({ op: "move" as const, ...source, ...rest }));
-
 const write: fc.Arbitrary<ModelOp> = fc.oneof(
   { weight: 1, arbitrary: increment },
   { weight: 2, arbitrary: fc.record({ op: fc.constant("put" as const), key, value, ttlMs }) },
@@ -216,8 +196,6 @@ const { txn: anyTxn } = fc.letrec<{ txn: ModelTxn; ops: ModelOp[] }>((tie) => ({
       { depthSize: "small", withCrossShrink: true },
       { weight: 16, arbitrary: write },
       { weight: 12, arbitrary: read },
-      { weight: 3, arbitrary: move },
-      { weight: 1, arbitrary: fc.record({ op: fc.constant("abort" as const), tag: fc.nat(3) }) },
       { weight: 8, arbitrary: tie("txn").map((nested) => ({ op: "txn" as const, txn: nested })) },
     ),
     { maxLength: 4, depthIdentifier: "txn" },
@@ -227,8 +205,6 @@ const { txn: anyTxn } = fc.letrec<{ txn: ModelTxn; ops: ModelOp[] }>((tie) => ({
 
 export const txn: fc.Arbitrary<ModelTxn> = fc.oneof(
   { weight: 5, arbitrary: anyTxn },
-  // Among other writes, most moves overlap one.
-  { weight: 1, arbitrary: fc.tuple(move, read).map((success) => ({ compare: [], success, failure: [] })) },
   // A nested comparison rarely concerns a key that the transaction has already written.
   {
     weight: 1,

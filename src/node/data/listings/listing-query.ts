@@ -24,6 +24,7 @@ function hasValidFields(query: ListingQuery): boolean {
       return isText(query.suffix);
     case "locks":
     case "leases":
+    case "queues":
       return true;
     default:
       return false;

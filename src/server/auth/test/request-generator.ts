@@ -32,6 +32,8 @@ export interface GeneratedRequest {
 }
 
 const EMPTY = new Uint8Array(0);
+const NEW_JOB = { id: Uint8Array.of(1), options: EMPTY, payload: EMPTY, priority: 0, delayMs: 0, maxAttempts: 1, maxStalls: 0 };
+const ADD_JOB = { kind: "add", ...NEW_JOB } as const;
 const KV = "etcdserverpb.KV";
 const ENGINE = "d_engine.client.RaftClientService";
 const ELECTION = "v3electionpb.Election";
@@ -141,11 +143,10 @@ export class RequestGenerator {
         }),
         () => ({ kind: "increment", key: this.#key(BOTH), by: 1, ...noExpiry }),
         () => ({ kind: "delete", where: this.#target(written), prevKv }),
-        () => ({ kind: "move", source: this.#interval(BOTH), to: this.#prefix(BOTH, ""), limit: 1, strip: 0, value: undefined }),
-        () => this.#withAccess("user", { kind: "abort", tag: 0 } as const),
+        () => ({ kind: "queue", key: this.#key(WRITE), command: ADD_JOB }),
         () => this.#withAccess("user", { kind: "txn", txn: this.#txn(depth + 1, false) } as const),
       ];
-      return this.#oneOf(...kinds.slice(0, isReadOnly ? 2 : depth < 3 ? 8 : 7));
+      return this.#oneOf(...kinds.slice(0, isReadOnly ? 2 : depth < 3 ? 7 : 6));
     };
     const equal = { target: "version", result: "equal", number: 0, value: EMPTY, lease: undefined } as const;
     return {

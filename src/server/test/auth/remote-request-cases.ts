@@ -8,6 +8,7 @@ import type { PROTO_MESSAGES } from "../../../wire/schema/tables.ts";
 import { BATCH_PREFIX_BYTES } from "../../../core/batch.ts";
 import type * as command from "../../../core/kv/commands/command.ts";
 import { CommandBatch, NO_SPACE_BYTES, OP_NO_SPACE } from "../../../core/kv/commands/command.ts";
+import { packQueueCommand } from "../../../core/kv/queues/queue-command.ts";
 import { packTxn } from "../../../core/kv/commands/txn-codec.ts";
 import type { TxnCommand, TxnCommandOp } from "../../../core/kv/commands/txn-command.ts";
 import { CLIENT_SESSION_POSITION } from "../../../core/kv/limit-checks.ts";
@@ -82,6 +83,16 @@ function noSpace(): Request {
   return request;
 }
 
+const EXCHANGE = {
+  kind: "exchange",
+  lease: EMPTY_LEASE,
+  serial: 1,
+  settlements: [],
+  maxJobs: 0,
+  maxBytes: 0,
+  wantsSuspect: false,
+} as const;
+
 const COMMANDS: Cases<keyof typeof command & `OP_${string}`> = {
   OP_PUT: [
     ["write", write((batch) => batch.put(key, key)), reseed],
@@ -139,6 +150,11 @@ const COMMANDS: Cases<keyof typeof command & `OP_${string}`> = {
     ["any user", write((batch) => batch.changeAuth({ kind: "logIn", digest: "0".repeat(43) })), onlyMembers],
   ],
   OP_HISTORY_LIMITS: [["any user", write((batch) => batch.limitHistory({ maxRevisions: 1, maxBytes: 1 })), onlyMembers]],
+  OP_STORAGE_QUOTA: [["any user", write((batch) => batch.setStorageQuota(1)), onlyMembers]],
+  OP_QUEUE: [
+    ["write", write((batch) => batch.queue(key, packQueueCommand({ kind: "retry", id: key })))],
+    ["read and write", write((batch) => batch.queue(key, packQueueCommand(EXCHANGE))), { served: "leaseNotFound" }],
+  ],
   OP_FREE_HISTORY: [["any user", write((batch) => batch.freeHistory(2)), onlyMembers]],
   OP_NO_SPACE: [["any user", noSpace(), onlyMembers]],
 };
@@ -171,6 +187,7 @@ const REQUESTS: Cases<Exclude<RequestKind, "write">> = {
     ["any user", { lease: { id: SECRET_LEASE } }],
   ],
   listing: [["any user", { listing: bytes('{"kind":"search","text":"-","prefixBytes":0,"start":"","limit":1,"revision":0}') }]],
+  lookup: [["read", { lookup: { key, query: bytes('{"kind":"counts"}') } }]],
   leases: [["root", { leases: true }]],
   members: [["any user", { members: true }]],
   accounts: [

@@ -1,17 +1,20 @@
-/** Sends listings and the command that drains a lease. See the OperatorCalls interface. */
+/** Sends listings and the command that drains a lease. See the InternalCalls interface. */
 import { EngineError } from "../../errors.ts";
 import { decodeJson, encodeJson } from "../../host/text.ts";
 import { ANY_STALENESS } from "../../protocol/messages.ts";
 import type { ListingQuery, ListingResult } from "../../core/listings.ts";
 import type { SenderContext } from "../calls/client-context.ts";
 import type { CallOptions } from "../kv.ts";
-import type { LeasedKey, OperatorCalls, ListingReadOptions } from "../operator-calls.ts";
+import type { LeasedKey, InternalCalls, ListingReadOptions } from "../internal-calls.ts";
+import { LocalQueueCalls } from "./local-queue-calls.ts";
 
-export class LocalOperatorCalls implements OperatorCalls {
+export class LocalInternalCalls implements InternalCalls {
+  readonly queues: LocalQueueCalls;
   readonly #context: SenderContext;
 
   constructor(context: SenderContext) {
     this.#context = context;
+    this.queues = new LocalQueueCalls(context);
   }
 
   async list<Query extends ListingQuery>(query: Query, options: ListingReadOptions): Promise<ListingResult<Query["kind"]>> {

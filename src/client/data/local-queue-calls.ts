@@ -1,0 +1,91 @@
+/** Sends the commands and lookups of queues. See the QueueCalls interface. */
+import { mapKey } from "../../core/bytes.ts";
+import { queuePermissions } from "../../core/kv/commands/command-permissions.ts";
+import { isWideQueueCommand } from "../../core/kv/commands/wide-commands.ts";
+import { readExchangeResult, type ExchangeResult } from "../../core/kv/queues/exchange-result.ts";
+import { packQueueCommand, type Exchange, type QueueCommand } from "../../core/kv/queues/queue-command.ts";
+import { decodeFoundJobs, type FoundJob, type FoundJobs, type QueueLookup } from "../../core/kv/queues/queue-lookups.ts";
+import type { StoredSettings } from "../../core/kv/queues/queue-settings.ts";
+import type { ResultReader } from "../../core/kv/results/result.ts";
+import { EngineError } from "../../errors.ts";
+import { decodeJson } from "../../host/text.ts";
+import { withDeniedKeys } from "../calls/auth-errors.ts";
+import type { SenderContext } from "../calls/client-context.ts";
+import { withQueueName } from "../calls/queue-errors.ts";
+import type { CallOptions } from "../kv.ts";
+import type { QueueAddress, QueueCalls, WaitOptions } from "../queue-calls.ts";
+import type { QueueCounts } from "../queue.ts";
+import type { JobOp } from "../transaction.ts";
+import { lookUp, malformedLookupError } from "./lookups.ts";
+
+const readSucceeded = (result: ResultReader): boolean => result.succeeded;
+
+export class LocalQueueCalls implements QueueCalls {
+  readonly #context: SenderContext;
+
+  constructor(context: SenderContext) {
+    this.#context = context;
+  }
+
+  run(queue: QueueAddress, command: QueueCommand, options?: CallOptions): Promise<boolean> {
+    return this.#send(queue, command, options, readSucceeded);
+  }
+
+  exchange(queue: QueueAddress, exchange: Exchange): Promise<ExchangeResult> {
+    return this.#send(queue, { kind: "exchange", ...exchange }, undefined, (reader) => {
+      const result = reader.truncated ? undefined : readExchangeResult(reader.body());
+      if (result?.settled.length === exchange.settlements.length) return result;
+      const details = { limit: "responseBytes", max: exchange.maxBytes, retryAfterMs: 0 };
+      throw new EngineError("OVERLOADED", "the claimed jobs could not be returned", details, { mayHaveApplied: true });
+    });
+  }
+
+  toOp({ key }: QueueAddress, id: string, command: QueueCommand): JobOp {
+    return { id, job: { key, command: packQueueCommand(command).slice() } };
+  }
+
+  async counts({ key }: QueueAddress, options?: CallOptions): Promise<QueueCounts> {
+    return (decodeJson(await lookUp(this.#context, key, { kind: "counts" }, options)) as QueueCounts) ?? malformedLookupError();
+  }
+
+  async settings({ key }: QueueAddress, options?: CallOptions): Promise<StoredSettings> {
+    const stored = decodeJson(await lookUp(this.#context, key, { kind: "settings" }, options)) ?? malformedLookupError();
+    const settings = Object.entries(stored).map(([name, value]: [string, unknown]) => [name, value ?? Number.POSITIVE_INFINITY]);
+    return Object.fromEntries(settings) as StoredSettings;
+  }
+
+  async getJob({ key }: QueueAddress, id: Uint8Array, options?: CallOptions | WaitOptions): Promise<FoundJob | undefined> {
+    const result = await lookUp(this.#context, key, { kind: "job", id: mapKey(id) }, options);
+    return (decodeFoundJobs(result) ?? malformedLookupError()).jobs[0];
+  }
+
+  async listJobs({ key }: QueueAddress, query: Parameters<QueueCalls["listJobs"]>[1], options: CallOptions): Promise<FoundJobs> {
+    return decodeFoundJobs(await lookUp(this.#context, key, { kind: "jobs", ...query }, options)) ?? malformedLookupError();
+  }
+
+  async poll({ key }: QueueAddress, query: QueueLookup, options: WaitOptions): Promise<boolean> {
+    const result = decodeJson(await lookUp(this.#context, key, query, options));
+    return Array.isArray(result) ? result[0] === true : malformedLookupError();
+  }
+
+  #send<T>(
+    { key }: QueueAddress,
+    command: QueueCommand,
+    options: CallOptions | undefined,
+    read: (result: ResultReader) => T,
+  ): Promise<T> {
+    const context = this.#context;
+    try {
+      const signal = options?.signal;
+      const enrichError = (error: EngineError): EngineError =>
+        withDeniedKeys(withQueueName(error, [key]), () => queuePermissions(key, command));
+      return context.command(
+        { signal, timeoutMs: context.timeout(options?.timeoutMs, signal), enrichError },
+        (batch) => batch.queue(key, packQueueCommand(command), isWideQueueCommand(command)),
+        read,
+      );
+    } catch (error) {
+      return Promise.reject(error as Error);
+    }
+  }
+}

@@ -1,0 +1,58 @@
+/** The commands that change unversioned records outside a transaction, and the work on them that time makes due. */
+import { TXN_COPY_BYTES_PER_RECORD_LOG2 } from "../../limits.ts";
+import { localUserOf } from "../auth/caller.ts";
+import { OP_QUEUE, OP_STORAGE_QUOTA } from "../commands/command.ts";
+import { expireClaims } from "../queues/claim-log.ts";
+import { readQueueCommandAt } from "../queues/queue-command.ts";
+import { isOwnerKey, WALL_TIMERS, WINDOW_TIMERS } from "../unversioned/record-format.ts";
+import { isQuota } from "../unversioned/unversioned-store.ts";
+import type { CommandContext } from "./command-context.ts";
+
+export function applyQueueCommand(context: CommandContext): void {
+  const { commands, queues, results } = context;
+  const owner = commands.key();
+  const command = commands.decodeValue(readQueueCommandAt);
+  if (command === undefined || !isOwnerKey(owner)) return context.reject("malformed");
+  const rejection = queues.check(owner, command);
+  if (rejection !== undefined) return context.reject(rejection.code, rejection.lease, rejection.max);
+  const user = localUserOf(context.caller);
+  const excess = queues.checkUsageLimits(owner, command, user);
+  if (excess !== undefined) {
+    if (context.wantsRejection) results.rejectNoSpace(context.revision, excess);
+    return;
+  }
+  const succeeded = queues.run(owner, command, user);
+  if (context.wantsResult) results.withBody(OP_QUEUE, context.revision, succeeded, queues.result);
+}
+
+export function setStorageQuota(context: CommandContext): void {
+  const bytes = context.commands.number(0);
+  if (!isQuota(bytes)) return context.reject("malformed");
+  context.data.unversioned.quotaBytes = bytes;
+  context.complete(OP_STORAGE_QUOTA);
+}
+
+/** Returns a number that grows with the cost of unversioned writes, in records. */
+export function unversionedCost({ data: { unversioned } }: CommandContext): number {
+  return unversioned.sequence + Math.floor(unversioned.writtenBytes / 2 ** TXN_COPY_BYTES_PER_RECORD_LOG2);
+}
+
+/** Returns the lease clock reading at which runUpkeepStep() has work, or Infinity. */
+export function nextUpkeepAt({ data: { unversioned, times }, queues }: CommandContext): number {
+  if (unversioned.bytes === 0 && !unversioned.hasStaleWorkers) return Number.POSITIVE_INFINITY;
+  if (queues.upkeep.isPending) return 0;
+  return Math.min(
+    unversioned.firstRank(WALL_TIMERS) - (times.offsetMs ?? 0),
+    unversioned.firstRank(WINDOW_TIMERS) - unversioned.windowOffsetMs,
+  );
+}
+
+/** Does one bounded step of the work that is due at the current entry. Returns false if there is none. */
+export function runUpkeepStep({ data: { unversioned }, queues: { store, upkeep } }: CommandContext): boolean {
+  if (unversioned.bytes === 0 && !unversioned.hasStaleWorkers) return false;
+  if (upkeep.step()) return true;
+  if (unversioned.firstRank(WINDOW_TIMERS) <= store.windowMs) expireClaims(store, unversioned.seek(WINDOW_TIMERS));
+  else if (unversioned.firstRank(WALL_TIMERS) <= store.wallMs) upkeep.onTimer(unversioned.seek(WALL_TIMERS));
+  else return false;
+  return true;
+}

@@ -1,0 +1,105 @@
+/**
+ * What all unversioned records share. Numbers are little-endian.
+ *
+ *   key     owner | u8 0xff | u8 tag | name
+ *   value   u8 type | u8 flags | u16 0 | u32 extraBytes | f64 list | f64 rank | f64 tiebreak | body
+ *
+ * The owner is the prefix of a queue or a rate limiter. It is authorized and limited like a key, so permissions and
+ * quotas on a namespace cover its records. It never contains 0xff, so no name can reach another owner's records.
+ *
+ * A record is in at most one list, at the position in its header (list-index.ts). `extraBytes` is the size of other
+ * records that are charged to its list and type.
+ */
+import { ByteWriter } from "../../bytes.ts";
+import { OWNER_KEY_BYTES_MAX, UNVERSIONED_RECORD_OVERHEAD_BYTES } from "../../limits.ts";
+import type { ListPosition } from "./list-index.ts";
+
+export const HEADER_BYTES = 32;
+const SEPARATOR = 0xff;
+
+export const TYPE_QUEUE = 1;
+export const TYPE_WORKER = 2;
+export const TYPE_PAYLOAD = 3;
+export const TYPE_UNFINISHED_JOB = 4;
+export const TYPE_COMPLETED_JOB = 5;
+export const TYPE_FAILED_JOB = 6;
+export const TYPE_RETAINED_SIZE = 7;
+export const TYPE_CLAIM_LOG = 8;
+
+/** The lists that all owners share. */
+export const NO_LIST = 0;
+/** Ranked by when their owner has work, on the cluster's wall clock and on the window clock. */
+export const WALL_TIMERS = 1;
+export const WINDOW_TIMERS = 2;
+/** Ranked by lease ID. */
+export const LIVE_WORKERS = 3;
+export const DEAD_WORKERS = 4;
+/** Queues, ranked by the size of their completed jobs, and of their failed ones. */
+export const COMPLETED_SIZES = 5;
+export const FAILED_SIZES = 6;
+/** An owner's ID is a multiple of this, and its own lists follow that ID. The shared lists are those of ID 0. */
+export const LISTS_PER_OWNER = 16;
+
+export interface RecordHeader extends ListPosition {
+  readonly type: number;
+  readonly flags: number;
+  readonly extraBytes: number;
+}
+
+const keyWriter = new ByteWriter();
+const valueWriter = new ByteWriter();
+
+export function isOwnerKey(key: Uint8Array): boolean {
+  if (key.length === 0 || key.length > OWNER_KEY_BYTES_MAX) return false;
+  for (let at = 0; at < key.length; at++) if (key[at] === SEPARATOR) return false;
+  return true;
+}
+
+/** Returns a record's key, which is valid until the next call. */
+export function recordKey(owner: Uint8Array, tag: number, name?: Uint8Array): Uint8Array {
+  keyWriter.length = 0;
+  keyWriter.raw(owner);
+  keyWriter.u8(SEPARATOR);
+  keyWriter.u8(tag);
+  if (name !== undefined) keyWriter.raw(name);
+  return keyWriter.written();
+}
+
+/** Returns views of the parts of a record's key. */
+export function splitRecordKey(key: Uint8Array): { owner: Uint8Array; tag: number | undefined; name: Uint8Array } {
+  const found = key.indexOf(SEPARATOR);
+  const at = found < 0 ? key.length : found;
+  return { owner: key.subarray(0, at), tag: key[at + 1], name: key.subarray(at + 2) };
+}
+
+/** Starts a record's value in a shared buffer, which the next call reuses. */
+export function beginRecord({ type, flags, extraBytes, list, rank, tiebreak }: RecordHeader): ByteWriter {
+  valueWriter.length = 0;
+  valueWriter.u32(type | (flags << 8));
+  valueWriter.u32(extraBytes);
+  valueWriter.f64(list);
+  valueWriter.f64(rank);
+  valueWriter.f64(tiebreak);
+  return valueWriter;
+}
+
+export function readHeader(view: DataView, at: number): RecordHeader {
+  return {
+    type: view.getUint8(at),
+    flags: view.getUint8(at + 1),
+    extraBytes: view.getUint32(at + 4, true),
+    list: view.getFloat64(at + 8, true),
+    rank: view.getFloat64(at + 16, true),
+    tiebreak: view.getFloat64(at + 24, true),
+  };
+}
+
+/** `value` must be at least as long as a header. */
+export function headerOf(value: Uint8Array): RecordHeader {
+  return readHeader(new DataView(value.buffer, value.byteOffset, HEADER_BYTES), 0);
+}
+
+/** Returns a record's logical size, which counts against the storage quota. */
+export function recordBytes(keyBytes: number, valueBytes: number): number {
+  return UNVERSIONED_RECORD_OVERHEAD_BYTES + keyBytes + valueBytes;
+}

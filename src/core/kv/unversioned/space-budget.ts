@@ -1,0 +1,56 @@
+/**
+ * Divides the storage quota, so that no queue or rate limiter can take the space of keys, locks or its neighbors
+ * (decision 139). Every member computes the same budgets, from the leader's quota.
+ */
+import { QUOTA_SHARES } from "../../limits.ts";
+import * as format from "./record-format.ts";
+import type { UnversionedStore } from "./unversioned-store.ts";
+
+/** What the budgets need to know about the keys. */
+export interface LiveKeys {
+  readonly liveBytes: number;
+}
+
+export class SpaceBudget {
+  readonly #store: UnversionedStore;
+  readonly #keys: LiveKeys;
+
+  constructor(store: UnversionedStore, keys: LiveKeys) {
+    this.#store = store;
+    this.#keys = keys;
+  }
+
+  /** The bytes that the store may still grow by before only keys may grow it. Negative if it is crowded. */
+  get headroomBytes(): number {
+    return this.#share(QUOTA_SHARES.total) - this.#keys.liveBytes - this.#store.bytes;
+  }
+
+  /** The unused part of the space that all queues share for their unfinished jobs and their own records. */
+  get freeQueueBytes(): number {
+    const store = this.#store;
+    const ownRecords = store.bytesOfType(format.TYPE_QUEUE) + store.bytesOfType(format.TYPE_WORKER);
+    return this.#share(QUOTA_SHARES.unfinishedJobs) - store.bytesOfType(format.TYPE_UNFINISHED_JOB) - ownRecords;
+  }
+
+  /**
+   * Returns the size that one queue's unfinished jobs may have after they grow by `growthBytes`: twice the space that
+   * would remain free. A runaway queue thus stops at two thirds of the space, and leaves the rest to the others. This
+   * is the dynamic threshold of shared-memory switches (Choudhury and Hahne, 1998).
+   */
+  maxQueueBytes(growthBytes: number): number {
+    return Math.max(0, 2 * (Math.min(this.freeQueueBytes, this.headroomBytes) - growthBytes));
+  }
+
+  /** Completed jobs are expendable, so they also give way to other data. */
+  get hasExcessCompletedJobs(): boolean {
+    return this.#store.bytesOfType(format.TYPE_COMPLETED_JOB) > this.#share(QUOTA_SHARES.completedJobs) || this.headroomBytes < 0;
+  }
+
+  get hasExcessFailedJobs(): boolean {
+    return this.#store.bytesOfType(format.TYPE_FAILED_JOB) > this.#share(QUOTA_SHARES.failedJobs);
+  }
+
+  #share(fraction: number): number {
+    return Math.floor(this.#store.quotaBytes * fraction);
+  }
+}

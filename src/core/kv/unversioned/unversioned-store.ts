@@ -1,0 +1,242 @@
+/**
+ * The replicated state that has no history: jobs and rate-limit counters (decision 139). Changing it creates no revision.
+ *
+ * The records are stored in a second table, in which a private *sequence* takes the place of the revision. It advances
+ * with every write, and everything before it is compacted unless it is pinned. Snapshots and the record store therefore
+ * read a consistent state while writes continue, as they do for keys.
+ */
+import { parsedFields } from "../../ascii-json.ts";
+import { assert } from "../../assert.ts";
+import { ByteReader } from "../../byte-reader.ts";
+import { isCount } from "../../count.ts";
+import { DATA_BYTES_MAX, QUOTA_BYTES_ASSUMED, SEQUENCE_MAX } from "../../limits.ts";
+import type { UnpackedKv } from "../table/packed-kv.ts";
+import { createTable, type PackedTable, type TableOptions } from "../table/packed-table.ts";
+import { Pins, type Pin } from "../table/pins.ts";
+import type { RecordRef, Table } from "../table/table.ts";
+import { ListIndex } from "./list-index.ts";
+import { LISTS_PER_OWNER, LIVE_WORKERS, NO_LIST, readHeader, recordBytes, headerOf, type RecordHeader } from "./record-format.ts";
+
+/** The state besides the records. */
+export interface UnversionedScalars {
+  /** The number of the last write. Fencing tokens and the IDs of owners derive from it. */
+  readonly sequence: number;
+  /** The leader's storage quota, of which queues and rate limiters get a share. */
+  readonly quotaBytes: number;
+  /** The window clock minus the lease clock: the time that the cluster has spent scaled to zero. */
+  readonly windowOffsetMs: number;
+  /** Set by a restore until the workers of the old cluster have been removed. */
+  readonly hasStaleWorkers: boolean;
+}
+
+/** The state at one sequence number. `table` is undefined if no record has been written. */
+export interface UnversionedView extends UnversionedScalars {
+  readonly table: Table | undefined;
+}
+
+/** Is notified of each change in the number of records and in the size of their keys and values. */
+export interface UsageRecorder {
+  readonly isActive: boolean;
+  record(key: Uint8Array, keys: number, bytes: number): void;
+}
+
+interface ListTotals {
+  count: number;
+  bytes: number;
+}
+
+export class UnversionedStore implements UnversionedScalars {
+  sequence = 0;
+  quotaBytes: number = QUOTA_BYTES_ASSUMED;
+  windowOffsetMs = 0;
+  hasStaleWorkers = false;
+  /** The logical size of all records. */
+  bytes = 0;
+  /** The size of all values that this object has written, and of all records that it has superseded. Not replicated state. */
+  writtenBytes = 0;
+  supersededBytes = 0;
+  /** Created by the first write, because most machines never need it. */
+  table: PackedTable | undefined = undefined;
+  readonly #options: TableOptions;
+  readonly #usage: UsageRecorder;
+  readonly #index = new ListIndex();
+  readonly #pins = new Pins();
+  readonly #reader = new ByteReader();
+  /** Only for lists that are not empty. */
+  readonly #lists = new Map<number, ListTotals>();
+  readonly #bytesByType = new Float64Array(256);
+
+  constructor(options: TableOptions, usage: UsageRecorder) {
+    this.#options = options;
+    this.#usage = usage;
+  }
+
+  /** Returns the key's record, or 0 if it has none. A reference, like a view, is valid until its record changes. */
+  find(key: Uint8Array): RecordRef {
+    const ref = this.table === undefined ? 0 : this.table.find(key);
+    return ref !== 0 && this.table!.version(ref) > 0 ? ref : 0;
+  }
+
+  key(ref: RecordRef): Uint8Array {
+    return this.table!.key(ref);
+  }
+
+  value(ref: RecordRef): Uint8Array {
+    return this.table!.value(ref);
+  }
+
+  header(ref: RecordRef): RecordHeader {
+    return readHeader(this.table!.slabView(ref), this.table!.valueOffset(ref));
+  }
+
+  /** Returns a reader of the record's value, which the next call reuses. */
+  read(ref: RecordRef): ByteReader {
+    const table = this.table!;
+    return this.#reader.openAt(table.slabView(ref), table.valueOffset(ref), table.valueBytes(ref));
+  }
+
+  /** Returns the list's first record at or after this position, or 0 if there is none. */
+  seek(list: number, rank?: number, tiebreak?: number): RecordRef {
+    return this.#lists.has(list) ? this.#index.seek(list, rank, tiebreak) : 0;
+  }
+
+  last(list: number): RecordRef {
+    return this.#index.last(list);
+  }
+
+  /** Returns the rank of the list's first record, or Infinity if it is empty. */
+  firstRank(list: number): number {
+    const ref = this.seek(list);
+    return ref === 0 ? Number.POSITIVE_INFINITY : this.header(ref).rank;
+  }
+
+  countOf(list: number): number {
+    return this.#lists.get(list)?.count ?? 0;
+  }
+
+  /** bytesOf() and bytesOfType() return logical sizes, including the records' `extraBytes`. */
+  bytesOf(list: number): number {
+    return this.#lists.get(list)?.bytes ?? 0;
+  }
+
+  bytesOfType(type: number): number {
+    return this.#bytesByType[type]!;
+  }
+
+  /** Returns an ID for a new owner of lists. */
+  createOwnerId(): number {
+    this.sequence += LISTS_PER_OWNER - (this.sequence % LISTS_PER_OWNER);
+    return this.sequence;
+  }
+
+  /** Writes a record, at `sequence + 1`. Its value starts with a header (record-format.ts), whose position must be free. */
+  put(key: Uint8Array, value: Uint8Array): void {
+    const table = (this.table ??= createTable(this.#options));
+    const ref = table.put({ key, value, revision: ++this.sequence, lease: undefined });
+    const previous = table.previous(ref);
+    this.#onWritten(ref, previous !== 0 && table.version(previous) > 0 ? previous : 0);
+  }
+
+  /** Like put(), for the key of an existing record. */
+  replace(ref: RecordRef, value: Uint8Array): void {
+    this.#onWritten(this.table!.replace(ref, value, ++this.sequence), ref);
+  }
+
+  delete(ref: RecordRef): void {
+    this.#unlink(ref);
+    this.table!.remove(ref, ++this.sequence, "request");
+  }
+
+  /** Inserts a record of a snapshot, which the caller has validated by itself. Returns false if it conflicts with the state. */
+  restore({ key, value, modRevision: revision, createRevision, version }: UnpackedKv): boolean {
+    const table = (this.table ??= createTable(this.#options));
+    if (revision > this.sequence || table.find(key) !== 0) return false;
+    // Later writes take their tiebreaks and list IDs from the sequence, and must not collide with this record's.
+    const { list, tiebreak } = headerOf(value);
+    if (list !== LIVE_WORKERS && Math.max(list - (list % LISTS_PER_OWNER), tiebreak) > this.sequence) return false;
+    return this.#link(table.restore({ key, value, revision, createRevision, version, lease: undefined }));
+  }
+
+  /** Restores the parsed result of scalarsText(). Returns false if it is invalid. */
+  restoreScalars(parsed: unknown): boolean {
+    const { sequence, quotaBytes, windowOffsetMs, hasStaleWorkers } = parsedFields(parsed);
+    if (!isCount(sequence) || sequence > SEQUENCE_MAX || this.table !== undefined) return false;
+    if (!isQuota(quotaBytes) || !isCount(windowOffsetMs) || typeof hasStaleWorkers !== "boolean") return false;
+    Object.assign(this, { sequence, quotaBytes, windowOffsetMs, hasStaleWorkers });
+    return true;
+  }
+
+  /** Returns the current state, which stays readable for as long as a pin() of the same moment is held. */
+  view(): UnversionedView {
+    const { table, sequence, quotaBytes, windowOffsetMs, hasStaleWorkers } = this;
+    return { table, sequence, quotaBytes, windowOffsetMs, hasStaleWorkers };
+  }
+
+  /** Keeps the current records, and all that are written later, in memory until the pin is released. */
+  pin(): Pin {
+    return this.#pins.acquire(this.sequence);
+  }
+
+  /** Frees superseded records that are not pinned. Returns true when nothing more can be freed for now. */
+  maintain(maxRecords: number): boolean {
+    const { table } = this;
+    if (table === undefined || table.firstEvent === table.endEvent) return true;
+    table.publish(this.sequence);
+    return table.compact(Math.min(this.sequence, this.#pins.lowestRevision), maxRecords);
+  }
+
+  #onWritten(ref: RecordRef, previous: RecordRef): void {
+    this.writtenBytes += this.table!.valueBytes(ref);
+    if (previous !== 0) this.#unlink(previous);
+    const isLinked = this.#link(ref);
+    assert(isLinked, "no two records have the same position");
+  }
+
+  #link(ref: RecordRef): boolean {
+    const header = this.header(ref);
+    this.#account(ref, header, 1);
+    return header.list === NO_LIST || this.#index.insert(header, ref);
+  }
+
+  #unlink(ref: RecordRef): void {
+    const header = this.header(ref);
+    this.#account(ref, header, -1);
+    if (header.list !== NO_LIST) this.#index.remove(header);
+  }
+
+  #account(ref: RecordRef, { type, list, extraBytes }: RecordHeader, sign: 1 | -1): void {
+    const keyBytes = this.table!.keyBytes(ref);
+    const valueBytes = this.table!.valueBytes(ref);
+    const bytes = recordBytes(keyBytes, valueBytes);
+    this.bytes += sign * bytes;
+    if (sign < 0) this.supersededBytes += bytes;
+    this.#bytesByType[type]! += sign * (bytes + extraBytes);
+    if (this.#usage.isActive) this.#usage.record(this.key(ref), sign, sign * (keyBytes + valueBytes));
+    if (list === NO_LIST) return;
+    let totals = this.#lists.get(list);
+    if (totals === undefined) this.#lists.set(list, (totals = { count: 0, bytes: 0 }));
+    totals.count += sign;
+    totals.bytes += sign * (bytes + extraBytes);
+    if (totals.count === 0) this.#lists.delete(list);
+  }
+}
+
+/** Yields a pinned view's records in key order. It yields 0 for each newer key, so that every step takes a short time. */
+export function* recordsOf({ table, sequence }: Pick<UnversionedView, "table" | "sequence">): Generator<RecordRef, undefined> {
+  if (table === undefined) return;
+  const cursor = table.cursor({ start: new Uint8Array(0), end: undefined }, "ascending", sequence);
+  for (let newest = cursor.next(); newest !== 0; newest = cursor.next()) {
+    const ref = table.asOf(newest, sequence);
+    yield ref !== 0 && table.version(ref) > 0 ? ref : 0;
+  }
+}
+
+export function isQuota(bytes: unknown): bytes is number {
+  return isCount(bytes) && bytes > 0 && bytes <= DATA_BYTES_MAX;
+}
+
+/** Returns the snapshot record of the scalars, as JSON, or undefined if they have their initial values. */
+export function scalarsText({ sequence, quotaBytes, windowOffsetMs, hasStaleWorkers }: UnversionedScalars): string | undefined {
+  if (sequence === 0 && quotaBytes === QUOTA_BYTES_ASSUMED) return undefined;
+  return JSON.stringify({ sequence, quotaBytes, windowOffsetMs, hasStaleWorkers });
+}

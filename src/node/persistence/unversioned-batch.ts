@@ -1,0 +1,66 @@
+/**
+ * Writes the unversioned records to a record store, each under its sequence number. A record that is written and
+ * superseded between two batches never reaches the store, which is the fate of most jobs.
+ */
+import { TAG_UNVERSIONED } from "../../core/kv/snapshots/format.ts";
+import { KV_HEADER_BYTES, packKv } from "../../core/kv/table/packed-kv.ts";
+import type { RecordRef, Table } from "../../core/kv/table/table.ts";
+import { recordsOf, type UnversionedStore } from "../../core/kv/unversioned/unversioned-store.ts";
+import { NUMBER_KEY_BYTES, writeNumberKey } from "../../storage/records/record-index.ts";
+import type { PartWriter } from "../../storage/records/store-format.ts";
+
+/** "u" in ASCII. */
+export const UNVERSIONED_TAG = 117;
+
+/** A state of the unversioned records, which must be pinned. */
+export interface UnversionedPosition {
+  readonly sequence: number;
+  /** The position after the last event of that state. */
+  readonly endEvent: number;
+  readonly supersededBytes: number;
+}
+
+export function unversionedPositionOf({ sequence, table, supersededBytes }: UnversionedStore): UnversionedPosition {
+  return { sequence, endEvent: table?.endEvent ?? 0, supersededBytes };
+}
+
+/** Takes a store from `stored`, which is undefined for a new one, to `target`. Yields after each record that it visits. */
+export function* writeUnversioned(
+  parts: PartWriter,
+  table: Table | undefined,
+  stored: UnversionedPosition | undefined,
+  target: UnversionedPosition,
+): Generator<void> {
+  if (table === undefined) return;
+  if (stored === undefined) {
+    for (const ref of recordsOf({ table, sequence: target.sequence })) yield ref === 0 ? undefined : put(parts, table, ref);
+    return;
+  }
+  // One flag for each sequence number since the last batch.
+  const isSuperseded = new Uint8Array(target.sequence - stored.sequence + 1);
+  for (let at = stored.endEvent; at < target.endEvent; at++) {
+    const previous = table.previous(table.event(at));
+    if (previous !== 0 && table.version(previous) > 0) {
+      const sequence = table.revision(previous);
+      if (sequence > stored.sequence) isSuperseded[sequence - stored.sequence] = 1;
+      else writeKey(parts, parts.beginDelete(NUMBER_KEY_BYTES), sequence);
+    }
+    yield;
+  }
+  for (let at = stored.endEvent; at < target.endEvent; at++) {
+    const ref = table.event(at);
+    if (table.version(ref) > 0 && isSuperseded[table.revision(ref) - stored.sequence] === 0) put(parts, table, ref);
+    yield;
+  }
+}
+
+function put(parts: PartWriter, table: Table, ref: RecordRef): void {
+  const offset = parts.beginPut(NUMBER_KEY_BYTES, 1 + KV_HEADER_BYTES + table.keyBytes(ref) + table.valueBytes(ref));
+  writeKey(parts, offset, table.revision(ref));
+  parts.bytes[offset + NUMBER_KEY_BYTES] = TAG_UNVERSIONED;
+  packKv(parts.view, offset + NUMBER_KEY_BYTES + 1, table, ref);
+}
+
+function writeKey(parts: PartWriter, offset: number, sequence: number): void {
+  writeNumberKey(parts.view, offset, { tag: UNVERSIONED_TAG, high: sequence, low: 0 });
+}
