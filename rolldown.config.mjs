@@ -54,7 +54,7 @@ const CHUNKS = {
     "client/client-core",
     "client/operations",
     "client/traced-operations",
-    "client/data/local-operator-calls",
+    "client/data/local-internal-calls",
     "core/key-spans",
     "recipes/recipe-names",
     "recipes/recipes",

@@ -39,6 +39,7 @@ import { measureInspection } from "./inspection.ts";
 import { measureTombstones } from "./tombstones.ts";
 import { measureLocks } from "./locks.ts";
 import { measureBacklog, measureQueues } from "./queues.ts";
+import { measureSustainedLoad } from "./sustained-load.ts";
 import { availability } from "./availability.ts";
 import { measureLocksAgainstRedis } from "./redis-locks.ts";
 import { measureAuthentication } from "./authentication.ts";
@@ -506,6 +507,7 @@ const sections: Readonly<Record<string, () => Promise<void>>> = {
   redis: () => measureLocksAgainstRedis(context),
   queues: () => measureQueues(context),
   backlog: () => measureBacklog(context),
+  sustained: () => measureSustainedLoad(context),
   store: compareStores,
   keys: measureManyKeys,
   increment: () => measureIncrements(context),

@@ -156,7 +156,9 @@ async function compare({ quick, print, goals }: BenchContext, sides: Readonly<Re
   const scale = quick ? 1 : 2;
   const onQueue = (run: (queue: BenchQueue) => Promise<number>) => async (side: Side) => {
     const queue = side.createQueue();
-    return await run(queue).finally(() => queue.destroy());
+    const rate = await run(queue);
+    await queue.destroy();
+    return rate;
   };
   const workloads: readonly [name: string, embedded: number, remote: number, run: (side: Side) => Promise<number>][] = [
     ["jobs processed, concurrency 100", 3, 2, onQueue((queue) => processed(queue, 100, 10_000 * scale))],

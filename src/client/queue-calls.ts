@@ -10,7 +10,7 @@ import type { JobOp } from "./transaction.ts";
 export { CLAIM_FIXED_BYTES, type Claim, type ExchangeResult, type SettlementResult } from "../core/kv/queues/exchange-result.ts";
 export type { NewJob, QueueCommand, RunOutcome, Settlement } from "../core/kv/queues/queue-command.ts";
 export type { FoundJob, JobPosition } from "../core/kv/queues/queue-lookups.ts";
-export { decodeErrors, isSuspect, listOf } from "../core/kv/queues/queue-records.ts";
+export { decodeErrors, listOf } from "../core/kv/queues/queue-records.ts";
 export { DEFAULT_SETTINGS, type StoredSettings } from "../core/kv/queues/queue-settings.ts";
 
 /** The state of the jobs in each of a queue's lists (core/kv/queues/queue-records.ts). */
@@ -23,7 +23,7 @@ export interface QueueAddress {
 }
 
 /** A long poll. It times out `waitMs` later than other calls. */
-export interface WaitOptions {
+export interface LongPollOptions {
   readonly waitMs: number;
   readonly signal: AbortSignal;
 }
@@ -38,7 +38,7 @@ export interface QueueCalls {
   toOp(queue: QueueAddress, id: string, command: QueueCommand): JobOp;
   counts(queue: QueueAddress, options?: CallOptions): Promise<QueueCounts>;
   settings(queue: QueueAddress, options?: CallOptions): Promise<StoredSettings>;
-  getJob(queue: QueueAddress, id: Uint8Array, options?: CallOptions | WaitOptions): Promise<FoundJob | undefined>;
+  getJob(queue: QueueAddress, id: Uint8Array, options?: CallOptions | LongPollOptions): Promise<FoundJob | undefined>;
   listJobs(
     queue: QueueAddress,
     query: { readonly lists: readonly number[]; readonly after: JobPosition | undefined; readonly limit: number },
@@ -48,6 +48,6 @@ export interface QueueCalls {
   poll(
     queue: QueueAddress,
     query: QueueLookup & { readonly kind: "worker" | "claimable" },
-    options: WaitOptions,
+    options: LongPollOptions,
   ): Promise<boolean>;
 }

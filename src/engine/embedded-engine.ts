@@ -12,7 +12,7 @@ import type { Random } from "../host/random.ts";
 import type { FromNode, NodePort, Opened } from "../protocol/messages.ts";
 import { createAuditLog } from "./audit/audit-writer.ts";
 import type { EngineCloseOptions, Engine } from "./engine.ts";
-import type { EngineSettings } from "./options/engine-options.ts";
+import type { EngineSettings } from "./options/resolve-options.ts";
 import { ClientAddresses } from "./client-addresses.ts";
 import { exposeInternals, internalsOf } from "./engine-internals.ts";
 import { engineMetrics } from "./metrics/engine-metrics.ts";

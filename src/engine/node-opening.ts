@@ -2,7 +2,7 @@
 import { EngineError, fromWire } from "../errors.ts";
 import { emitProcessWarning } from "../host/node-process.ts";
 import type { FromNode, NodePort, Opened } from "../protocol/messages.ts";
-import type { EngineSettings } from "./options/engine-options.ts";
+import type { EngineSettings } from "./options/resolve-options.ts";
 import { callLogger } from "../client/settings.ts";
 
 /** Receives a node's messages on behalf of a client. */

@@ -9,7 +9,8 @@ import type { OpenStateMachine } from "../node/context/state-machine.ts";
 import { openNodeThread } from "../node/threads/thread-port.ts";
 import type { Engine } from "./engine.ts";
 import { EmbeddedEngine, openEmbeddedEngine } from "./embedded-engine.ts";
-import { resolveOptions, type EngineOptions, type ResolvedOptions } from "./options/engine-options.ts";
+import type { EngineOptions } from "./options/engine-options.ts";
+import { resolveOptions, type ResolvedOptions } from "./options/resolve-options.ts";
 
 /** Like Engine.open with `exclusive`. */
 export async function openEngine(options: EngineOptions): Promise<Engine> {

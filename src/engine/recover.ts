@@ -23,7 +23,7 @@ import { openStorage } from "../storage/thread/disk-client.ts";
 import { openInlineDisk } from "../storage/thread/disk-thread.ts";
 import { throwIfCallAborted } from "../client/calls/client-context.ts";
 import { checkOptions, checkSignal } from "../client/validation.ts";
-import { resolveDirectory } from "./options/engine-options.ts";
+import { resolveDirectory } from "./options/resolve-options.ts";
 import type { Revision } from "../client/kv.ts";
 import { readMemberIdentity } from "./member-identity.ts";
 import type { RecoverOptions, RecoverResult } from "./restore-options.ts";

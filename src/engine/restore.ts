@@ -21,7 +21,7 @@ import { MEMBER_NAME_LENGTH_MAX } from "../core/limits.ts";
 import { checkNumber, checkOptions, checkSignal } from "../client/validation.ts";
 import { checkBootstrap, checkMemberName } from "./options/bootstrap.ts";
 import { abortedError, throwIfCallAborted } from "../client/calls/client-context.ts";
-import { resolveDirectory } from "./options/engine-options.ts";
+import { resolveDirectory } from "./options/resolve-options.ts";
 import type { LoadedSnapshotFile } from "../snapshot-file/snapshot-reader.ts";
 import type { SnapshotInput } from "../snapshot-file/snapshot-input.ts";
 import type { Revision } from "../client/kv.ts";

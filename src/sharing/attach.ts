@@ -3,7 +3,7 @@ import { CALL_BATCH_BYTES_MAX } from "../client/limits.ts";
 import type { LogRecord } from "../client/settings.ts";
 import { EmbeddedEngine, openEmbeddedEngine } from "../engine/embedded-engine.ts";
 import { internalsOf, type EngineInternals } from "../engine/engine-internals.ts";
-import type { EngineSettings } from "../engine/options/engine-options.ts";
+import type { EngineSettings } from "../engine/options/resolve-options.ts";
 import { createNodeClock } from "../host/node-clock.ts";
 import { digestOption } from "../protocol/processes/option-digest.ts";
 import { openProcessConnection } from "../remote/local/process-connection.ts";

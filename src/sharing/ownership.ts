@@ -8,7 +8,7 @@ import { assert } from "../core/assert.ts";
 import type { EmbeddedEngine } from "../engine/embedded-engine.ts";
 import { internalsOf } from "../engine/engine-internals.ts";
 import { openResolvedEngine } from "../engine/open-engine.ts";
-import type { ResolvedOptions } from "../engine/options/engine-options.ts";
+import type { ResolvedOptions } from "../engine/options/resolve-options.ts";
 import { EngineError } from "../errors.ts";
 import { createNodeClock } from "../host/node-clock.ts";
 import { retireDeadListener } from "../host/node-private-socket.ts";

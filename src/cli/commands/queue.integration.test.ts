@@ -23,7 +23,7 @@ test("the CLI and the metrics show a queue, and the CLI administers it", { timeo
   };
   await expectOutput(["queue", "add", "mail", '{"to":"ann"}', "--id", "a", "--max-attempts", "1"], /^a\n$/);
   await expectOutput(["queue", "add", "mail", "1", "--id", "a"], /already exists/);
-  await expectOutput(["queue", "add", "mail", "{"], /not valid JSON/, EXIT.usage);
+  await expectOutput(["queue", "add", "mail", "{"], /must be valid JSON/, EXIT.usage);
   await expectOutput(["queue", "add", 'mail"2', "2", "--delay", "1h", "--priority=-1"], /^\w+-1-\w+\n$/);
   await expectOutput(["queue", "add", "inner", "3", "--namespace", "app/"], /\n/);
   assert.equal((await engine.namespace("app/").queue("inner").counts()).waiting, 1);
@@ -39,6 +39,11 @@ test("the CLI and the metrics show a queue, and the CLI administers it", { timeo
   await expectOutput(["queue", "list-jobs", "mail"], /\na +failed /);
   await expectOutput(["queue", "list-jobs", "mail", "lost"], /must be one of/, EXIT.usage);
   await expectOutput(["queue", "get", "mail", "a"], /state +failed.*data +\{"to":"ann"\}.*no mailbox/s);
+  await expectOutput(["queue", "configure", "mail", '{"globalConcurrency":7,"maxBacklog":null}'], /globalConcurrency +7\n/);
+  assert.equal((await queue.getSettings()).maxBacklog, Number.POSITIVE_INFINITY);
+  await expectOutput(["queue", "configure", "mail", '{"concurrency":7}'], /unknown option concurrency/, EXIT.usage);
+  await expectOutput(["queue", "delete", "inner", "--namespace", "app/"], /queue inner deleted/);
+  assert.equal((await engine.namespace("app/").queue("inner").counts()).waiting, 0);
   await expectOutput(["status"], /history +from revision 1, about \d+ s old/);
 
   const scrape = async (): Promise<string> => (await fetch(`http://${address}/metrics`)).text();

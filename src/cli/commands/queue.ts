@@ -70,7 +70,7 @@ function describeJob(job: JobInfo): string {
   const rows = [
     ["id", job.id],
     ["state", job.state],
-    ["priority", job.priority ?? ""],
+    ["priority", job.priority],
     ["added", formatTime(job.addedAt)],
     ["due", formatTime(job.dueAt)],
     ["finished", formatTime(job.finishedAt)],
@@ -107,15 +107,15 @@ const add = recipeCommand("queue add <queue> <json>")
       priority: Number(line.text("priority") ?? 0),
       maxAttempts: line.number("max-attempts"),
     };
-    const json = await queueOf(client, line).add(parsePayload(line.positional("json")), options);
+    const json = await queueOf(client, line).add(parseJson(line.positional("json"), "the payload"), options);
     return { json, text: `${escapeControlChars(json.id)}${json.added ? "" : " (already exists)"}\n` };
   });
 
-function parsePayload(text: string): unknown {
+function parseJson(text: string, what: string, reviver?: (key: string, value: unknown) => unknown): unknown {
   try {
-    return JSON.parse(text);
+    return JSON.parse(text, reviver);
   } catch (error) {
-    throw usageError(`the payload is not valid JSON: ${messageOf(error)}`);
+    throw usageError(`${what} must be valid JSON: ${messageOf(error)}`);
   }
 }
 
@@ -154,6 +154,25 @@ const remove = recipeCommand("queue remove <queue> <id>")
     return { json: { removed: 1 }, text: "removed 1 job\n" };
   });
 
+const configure = recipeCommand("queue configure <queue> [json]")
+  .description("Change the settings of QUEUE that are in JSON, and show all of them.")
+  .notes(`null removes a limit. For example: d-engine queue configure mail '{"globalConcurrency":20,"maxBacklog":null}'`)
+  .runs(async (client, line) => {
+    const queue = queueOf(client, line);
+    const text = line.optionalPositional("json");
+    if (text !== undefined) await queue.configure(parseJson(text, "the settings", (_, value) => value ?? Infinity) as object);
+    const json = await queue.getSettings();
+    return { json, text: formatRows(Object.entries(json).map(([name, value]) => [name, JSON.stringify(value)])) };
+  });
+
+const deleteQueue = recipeCommand("queue delete <queue>")
+  .description("Remove all jobs and settings of a queue that has no workers.")
+  .runs(async (client, line) => {
+    const queue = queueOf(client, line);
+    await queue.delete();
+    return { json: { name: queue.name }, text: `queue ${escapeControlChars(queue.name)} deleted\n` };
+  });
+
 function pauseCommand(action: "pause" | "resume", summary: string): CliCommand {
   return recipeCommand(`queue ${action} <queue>`)
     .description(summary)
@@ -178,6 +197,8 @@ export const queueCommands: readonly CliCommand[] = [
   add,
   retry,
   remove,
+  configure,
+  deleteQueue,
   pauseCommand("pause", "Stop all workers from claiming jobs. Active jobs continue."),
   pauseCommand("resume", "Allow workers to claim jobs again."),
 ];

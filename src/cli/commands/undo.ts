@@ -50,7 +50,7 @@ const revert: CliCommand = defineCommand("revert", CLIENT_OPTIONS)
   .description(
     "Preview and restore the earlier values of a prefix, as new writes. Exits with status 1 if a key changed meanwhile.",
   )
-  .notes("Leased keys, such as locks, and the keys of queues and schedules are skipped.")
+  .notes("Leased keys, such as locks, and the keys of schedules are skipped. Jobs are not keys.")
   .addOptions(RANGE_OPTIONS)
   .option("--to <when>", 'A revision, an ISO 8601 time, or a time such as "10 minutes ago"')
   .option("--from <file|url>", "Read the earlier state from a snapshot or a continuous backup. With --to now, its last state")

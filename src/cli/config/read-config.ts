@@ -8,7 +8,7 @@
 import { existsSync, readdirSync } from "node:fs";
 import path from "node:path";
 import { readMemberIdentity, hasJoined, isRemoved } from "../../engine/member-identity.ts";
-import { resolveOptions } from "../../engine/options/engine-options.ts";
+import { resolveOptions } from "../../engine/options/resolve-options.ts";
 import type { Config, Notice } from "../../engine/settings/setting.ts";
 import { resolveServeOptions } from "../../server/serve-options.ts";
 import { SELF_SIGNED_DIRECTORY } from "../certificates/self-signed-certificate.ts";

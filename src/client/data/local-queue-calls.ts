@@ -13,7 +13,7 @@ import { withDeniedKeys } from "../calls/auth-errors.ts";
 import type { SenderContext } from "../calls/client-context.ts";
 import { withQueueName } from "../calls/queue-errors.ts";
 import type { CallOptions } from "../kv.ts";
-import type { QueueAddress, QueueCalls, WaitOptions } from "../queue-calls.ts";
+import type { QueueAddress, QueueCalls, LongPollOptions } from "../queue-calls.ts";
 import type { QueueCounts } from "../queue.ts";
 import type { JobOp } from "../transaction.ts";
 import { lookUp, malformedLookupError } from "./lookups.ts";
@@ -54,7 +54,7 @@ export class LocalQueueCalls implements QueueCalls {
     return Object.fromEntries(settings) as StoredSettings;
   }
 
-  async getJob({ key }: QueueAddress, id: Uint8Array, options?: CallOptions | WaitOptions): Promise<FoundJob | undefined> {
+  async getJob({ key }: QueueAddress, id: Uint8Array, options?: CallOptions | LongPollOptions): Promise<FoundJob | undefined> {
     const result = await lookUp(this.#context, key, { kind: "job", id: mapKey(id) }, options);
     return (decodeFoundJobs(result) ?? malformedLookupError()).jobs[0];
   }
@@ -63,7 +63,7 @@ export class LocalQueueCalls implements QueueCalls {
     return decodeFoundJobs(await lookUp(this.#context, key, { kind: "jobs", ...query }, options)) ?? malformedLookupError();
   }
 
-  async poll({ key }: QueueAddress, query: QueueLookup, options: WaitOptions): Promise<boolean> {
+  async poll({ key }: QueueAddress, query: QueueLookup, options: LongPollOptions): Promise<boolean> {
     const result = decodeJson(await lookUp(this.#context, key, query, options));
     return Array.isArray(result) ? result[0] === true : malformedLookupError();
   }

@@ -94,7 +94,7 @@ export const KEY_WRITES: DashboardHandlers<"put" | "delete" | "restore" | "delet
     });
     if (old === undefined) throw invalidArgument("revision", "the key did not exist at that revision");
     if (findSkipReason(key, old, await client.get(key, { signal })) !== undefined)
-      throw invalidArgument("key", "cannot be reverted, because it has or had a lease, or belongs to a schedule or a queue");
+      throw invalidArgument("key", "cannot be reverted, because it has or had a lease, or belongs to a schedule");
     await writeIfUnchanged(params, context, { put: key, value: old.value });
   },
 

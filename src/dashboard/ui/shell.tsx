@@ -101,7 +101,7 @@ export function Shell({ connectionError }: { connectionError: Error | undefined 
   );
 }
 
-/** Any client can write the keys of locks and queues, so a screen may receive data that it cannot show. */
+/** Any client can write the keys of locks and schedules, so a screen may receive data that it cannot show. */
 function ErrorBoundary({ children }: Children) {
   const [error, reset] = useErrorBoundary();
   return error ? (

@@ -11,7 +11,7 @@ import { lockDataDirectory } from "../../storage/data-directory-lock.ts";
 import type { PeerRequester } from "../../transport/peer-requester.ts";
 import { withJoinKeyCertificate } from "../certificates/runtime-certificate.ts";
 import type { EmbeddedEngine } from "../embedded-engine.ts";
-import type { ResolvedOptions } from "../options/engine-options.ts";
+import type { ResolvedOptions } from "../options/resolve-options.ts";
 import { discoverCluster, type DiscoveryHost } from "./cluster-discovery.ts";
 import { Ledger } from "./ledger.ts";
 import { callLogger } from "../../client/settings.ts";

@@ -1,7 +1,8 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { chooseMachineAddress } from "./discovery-options.ts";
-import { resolveOptions, type EngineOptions } from "./engine-options.ts";
+import type { EngineOptions } from "./engine-options.ts";
+import { resolveOptions } from "./resolve-options.ts";
 
 const replica = { dataDir: "data", discovery: "dns:app.local", peer: { joinKey: "k".repeat(32) } };
 

@@ -8,7 +8,7 @@ import { CALL_OPTIONS, ClientContext } from "../../client/calls/client-context.t
 import { Calls } from "../../client/calls/calls.ts";
 import { postOrFail } from "../../client/calls/post-messages.ts";
 import type { Bytes, CallOptions } from "../../client/kv.ts";
-import type { EngineSettings } from "../options/engine-options.ts";
+import type { EngineSettings } from "../options/resolve-options.ts";
 import { StatusTracker } from "../../client/cluster/status-tracker.ts";
 import { openNodeClient, type NodeListener } from "../node-opening.ts";
 import { NodeClient } from "../node-client.ts";

@@ -9,7 +9,7 @@ import { createNodeClock } from "../../host/node-clock.ts";
 import type { StateMachineModule, NodeOptions } from "../../node/context/node-options.ts";
 import type { OpenStateMachine } from "../../node/context/state-machine.ts";
 import { checkOptions, describeValue } from "../../client/validation.ts";
-import { resolveOptions, type ResolvedOptions } from "../options/engine-options.ts";
+import { resolveOptions, type ResolvedOptions } from "../options/resolve-options.ts";
 import { openEmbeddedRaftNode } from "./embedded-raft-node.ts";
 import { openNode } from "../open-engine.ts";
 import type { RaftNode, RaftNodeOptions } from "./raft-node.ts";

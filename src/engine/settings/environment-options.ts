@@ -3,7 +3,7 @@ import { EngineError, invalidArgument } from "../../errors.ts";
 import { closestMatch } from "../../host/closest-match.ts";
 import { emitProcessWarning } from "../../host/node-process.ts";
 import { VARIABLE_TYPOS_MAX } from "../limits.ts";
-import { resolveDirectory } from "../options/engine-options.ts";
+import { resolveDirectory } from "../options/resolve-options.ts";
 import type { OpenOptions } from "../options/open-options.ts";
 import { parseMemberOptions } from "./member-options.ts";
 import { MEMBER_SETTINGS } from "./member-settings.ts";

@@ -1,5 +1,6 @@
 /** Implements distribute(): applies the list of items, then joins the distribution again whenever a session ends. */
 import { EngineError } from "../../errors.ts";
+import { CALL_OPTIONS } from "../../client/calls/client-context.ts";
 import { checkLeaseTiming, checkNumber, checkOptions } from "../../client/validation.ts";
 import type { DistributeOptions, DistributionStatus, Distributor, ItemHandler, ItemOwner } from "../../client/distribution.ts";
 import type { CallOptions } from "../../client/kv.ts";
@@ -11,7 +12,7 @@ import { toWaitOptions } from "../locks/locks.ts";
 import { BACKGROUND_OPTIONS, Supervisor } from "../supervision/supervisor.ts";
 import type { Scope } from "../scope.ts";
 import { usageSourcesOf, type UsageSample } from "../usage.ts";
-import { applyList, ItemSet, KNOWN_CALL, toItems } from "./item-set.ts";
+import { applyList, ItemSet, toItems } from "./item-set.ts";
 import { ReplicaSession, type ReplicaSettings } from "./replica-session.ts";
 
 const KNOWN_OPTIONS: ReadonlySet<string> = new Set([
@@ -87,7 +88,7 @@ export class ItemDistributor extends Supervisor implements Distributor {
   /** The list must not overtake a later add() or remove(). */
   async #awaitList(options: CallOptions): Promise<void> {
     if (this.#isListApplied || this.shutdown.stopping.isCancelled()) return;
-    checkOptions(options, KNOWN_CALL, "options");
+    checkOptions(options, CALL_OPTIONS, "options");
     const { timeoutMs, signal } = toWaitOptions(options, Number.POSITIVE_INFINITY);
     const message = `the items of ${this.name} were not stored within ${timeoutMs} ms`;
     const waiting = new Cancellation();

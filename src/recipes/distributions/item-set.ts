@@ -1,5 +1,6 @@
 /** Reads and changes a distribution's items. See the Distribution interface. */
 import { EngineError, invalidArgument } from "../../errors.ts";
+import { CALL_OPTIONS } from "../../client/calls/client-context.ts";
 import { checkOptions, describeValue } from "../../client/validation.ts";
 import type { Distribution, DistributionStatus, ItemOwner } from "../../client/distribution.ts";
 import type { CallOptions } from "../../client/kv.ts";
@@ -9,8 +10,6 @@ import { checkName } from "../queues/queue-options.ts";
 import type { Scope } from "../scope.ts";
 import { itemsByReplica } from "./assignment.ts";
 import { DistributionKeys, itemOf } from "./distribution-keys.ts";
-
-export const KNOWN_CALL: ReadonlySet<string> = new Set(["signal", "timeoutMs"]);
 
 export class ItemSet implements Distribution {
   readonly name: string;
@@ -28,7 +27,7 @@ export class ItemSet implements Distribution {
   }
 
   async add(items: string | readonly string[], options: CallOptions = {}): Promise<void> {
-    checkOptions(options, KNOWN_CALL, "options");
+    checkOptions(options, CALL_OPTIONS, "options");
     const added = toItems(typeof items === "string" ? [items] : items);
     const prefix = this.#keys.items;
     // Concurrent calls can exceed the limit, which is harmless.
@@ -38,20 +37,20 @@ export class ItemSet implements Distribution {
   }
 
   async remove(items: string | readonly string[], options: CallOptions = {}): Promise<void> {
-    checkOptions(options, KNOWN_CALL, "options");
+    checkOptions(options, CALL_OPTIONS, "options");
     const removed = toItems(typeof items === "string" ? [items] : items);
     await writeItems(this.#scope, removed, (item) => [{ delete: this.#keys.items + item }], options);
   }
 
   async ownerOf(item: string, options: CallOptions = {}): Promise<ItemOwner | undefined> {
-    checkOptions(options, KNOWN_CALL, "options");
+    checkOptions(options, CALL_OPTIONS, "options");
     checkName(item, "item");
     const kv = await this.#scope.client.get(this.#keys.owners + item, options);
     return kv?.lease === undefined ? undefined : { owner: kv.text(), token: kv.createRevision };
   }
 
   async status(options: CallOptions = {}): Promise<DistributionStatus> {
-    checkOptions(options, KNOWN_CALL, "options");
+    checkOptions(options, CALL_OPTIONS, "options");
     const kvs = [];
     for await (const kv of this.#scope.client.scan({ prefix: this.prefix }, options)) kvs.push(kv);
     const state = this.#keys.parse(kvs);

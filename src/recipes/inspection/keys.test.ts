@@ -100,7 +100,6 @@ test("a queue that the user may read only in part is left out of the listing", a
   const [engine] = sim.engines;
   for (const name of ["partial", "whole"]) await sim.wait(engine.queue(name).add(1));
   const [partial, whole] = (await sim.wait(engine.inspect.queues())).queues;
-  const { kvs } = await sim.wait(engine.range({ prefix: partial!.prefix }));
-  const reader = await createReader(sim, { prefix: kvs[0]!.key }, { prefix: whole!.prefix });
+  const reader = await createReader(sim, { prefix: `${partial!.prefix}j` }, { prefix: whole!.prefix });
   assert.deepEqual((await sim.wait(reader.inspect.queues())).queues, [whole]);
 });

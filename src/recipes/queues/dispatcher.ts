@@ -178,7 +178,8 @@ export class Dispatcher {
     this.#isWoken &&= maxJobs === 0;
     try {
       const sent = queue.calls.exchange(queue, { lease, serial: ++this.#serial, settlements, maxJobs, maxBytes, wantsSuspect });
-      const result = await (isOvertaking ? sent.finally(() => previous) : sent);
+      if (isOvertaking) await Promise.allSettled([sent, previous]);
+      const result = await sent;
       for (const [at, { resolve }] of pending.entries()) resolve(result.settled[at]!);
       this.#onResult(result, wantsSuspect);
     } catch (error) {

@@ -19,6 +19,7 @@ import type {
 } from "../../client/queue.ts";
 import type { QueueCommand } from "../../client/queue-calls.ts";
 import type { AddResult, JobOp } from "../../client/transaction.ts";
+import { CALL_OPTIONS } from "../../client/calls/client-context.ts";
 import { checkOptions } from "../../client/validation.ts";
 import { OUTAGE_RETRY_DELAY_MS, QUEUE_NAME_LENGTH_MAX } from "../limits.ts";
 import { Cancellation } from "../../host/cancellation.ts";
@@ -26,13 +27,12 @@ import { withOptions, type CallbackLast } from "../callback-last.ts";
 import { isOutage } from "../recipe-errors.ts";
 import type { Scope } from "../scope.ts";
 import { isBacklogFull, toJobInfo } from "./job-records.ts";
-import { listJobs, toJobId, waitForResult } from "./job-store.ts";
+import { listJobPage, toJobId, waitForResult } from "./job-store.ts";
 import { Producer } from "./producer.ts";
 import {
   checkName,
   createQueueContext,
   fromStoredSettings,
-  KNOWN_CALL,
   splitScheduleOptions,
   toStoredSettings,
   type QueueContext,
@@ -110,7 +110,7 @@ export class JobQueue implements Queue {
   }
 
   list(options: ListJobsOptions = {}): Promise<JobPage> {
-    return listJobs(this.#queue, options);
+    return listJobPage(this.#queue, options);
   }
 
   async retry(id: string, options?: CallOptions): Promise<boolean> {
@@ -151,6 +151,6 @@ export class JobQueue implements Queue {
 }
 
 function checkCall(options: CallOptions | undefined): CallOptions | undefined {
-  checkOptions(options, KNOWN_CALL, "options");
+  checkOptions(options, CALL_OPTIONS, "options");
   return options;
 }

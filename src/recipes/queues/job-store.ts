@@ -8,11 +8,12 @@ import type { CallOptions } from "../../client/kv.ts";
 import { listOf, STATES_OF_LISTS, type JobPosition } from "../../client/queue-calls.ts";
 import type { JobInfo, JobPage, JobState, ListJobsOptions } from "../../client/queue.ts";
 import { describeStoredError } from "../../client/stored-error.ts";
+import { CALL_OPTIONS } from "../../client/calls/client-context.ts";
 import { checkChoice, checkNumber, checkOptions, checkSignal, checkTimeout } from "../../client/validation.ts";
 import { OUTAGE_RETRY_DELAY_MS, QUEUE_LIST_JOBS_DEFAULT, QUEUE_WAIT_MS } from "../limits.ts";
 import { closedError, isOutage } from "../recipe-errors.ts";
 import { toJobInfo } from "./job-records.ts";
-import { checkName, KNOWN_CALL, type QueueContext } from "./queue-options.ts";
+import { checkName, type QueueContext } from "./queue-options.ts";
 
 export const JOB_STATES: readonly JobState[] = [...new Set(STATES_OF_LISTS)];
 
@@ -21,8 +22,8 @@ export function toJobId(id: string): Uint8Array {
   return toBytes(id, "id");
 }
 
-export async function listJobs(queue: QueueContext, options: ListJobsOptions): Promise<JobPage> {
-  checkOptions(options, new Set(["state", "limit", "cursor", ...KNOWN_CALL]), "options");
+export async function listJobPage(queue: QueueContext, options: ListJobsOptions): Promise<JobPage> {
+  checkOptions(options, new Set(["state", "limit", "cursor", ...CALL_OPTIONS]), "options");
   const { state: only, limit = QUEUE_LIST_JOBS_DEFAULT, cursor, ...call } = options;
   checkChoice(only, "state", JOB_STATES);
   checkNumber(limit, "limit", { min: 1, max: JOB_PAGE_JOBS_MAX });
@@ -44,7 +45,7 @@ function parseCursor(cursor: string, lists: readonly number[]): JobPosition {
 export async function waitForResult(queue: QueueContext, id: string, options: CallOptions): Promise<unknown> {
   const { scope, name } = queue;
   const idBytes = toJobId(id);
-  checkOptions(options, KNOWN_CALL, "options");
+  checkOptions(options, CALL_OPTIONS, "options");
   const { signal, timeoutMs = Number.POSITIVE_INFINITY } = options;
   checkSignal(signal);
   checkTimeout(timeoutMs);

@@ -4,6 +4,7 @@ import { JOB_PAYLOAD_BYTES_MAX } from "../../core/limits.ts";
 import { randomId } from "../../host/random.ts";
 import { toBytes } from "../../client/calls/arguments.ts";
 import type { CallOptions } from "../../client/kv.ts";
+import { CALL_OPTIONS } from "../../client/calls/client-context.ts";
 import { checkOptions, checkTimeout, describeValue } from "../../client/validation.ts";
 import type { SchemaResult } from "../../client/collection.ts";
 import type { NewJob, QueueCommand } from "../../client/queue-calls.ts";
@@ -12,7 +13,7 @@ import type { AddResult, JobOp } from "../../client/transaction.ts";
 import { QUEUE_ATTEMPTS_DEFAULT, QUEUE_BULK, QUEUE_STALLS_MAX_DEFAULT } from "../limits.ts";
 import type { RecipeHost } from "../scope.ts";
 import { decodeValue, encodeOptions, encodeValue, issuesOf } from "./job-records.ts";
-import { checkAddOptions, checkNotNamed, KNOWN_ADD, KNOWN_CALL, type QueueContext } from "./queue-options.ts";
+import { checkAddOptions, checkNotNamed, KNOWN_ADD, type QueueContext } from "./queue-options.ts";
 
 /** Counts are stored as u32, and no job reaches more. */
 const COUNT_MAX = 0xffff_ffff;
@@ -54,7 +55,7 @@ export class Producer {
     inputs: readonly (AddOptions & { readonly data: unknown })[],
     options: CallOptions,
   ): Promise<readonly AddResult[]> {
-    checkOptions(options, KNOWN_CALL, "options");
+    checkOptions(options, CALL_OPTIONS, "options");
     const { signal, timeoutMs } = options;
     checkTimeout(timeoutMs);
     const { clock } = this.#queue.scope.host;

@@ -2,6 +2,7 @@
 import { invalidArgument } from "../../errors.ts";
 import { JOB_DELAY_MS_MAX, JOB_PRIORITY_MAX, OWNER_KEY_BYTES_MAX } from "../../core/limits.ts";
 import { toBytes } from "../../client/calls/arguments.ts";
+import { CALL_OPTIONS } from "../../client/calls/client-context.ts";
 import { checkLeaseTiming, checkNumber, checkOptions, describeValue } from "../../client/validation.ts";
 import type { DocumentSchema } from "../../client/collection.ts";
 import { DEFAULT_SETTINGS, type QueueAddress, type QueueCalls, type StoredSettings } from "../../client/queue-calls.ts";
@@ -23,9 +24,8 @@ const KNOWN_SETTINGS: ReadonlySet<string> = new Set([
 const KNOWN_QUEUE: ReadonlySet<string> = new Set(["schema", "defaults", ...KNOWN_SETTINGS]);
 const POLICY_OPTIONS = ["priority", "maxAttempts", "backoff", "attemptTimeoutMs", "maxStalls"];
 const KNOWN_POLICY: ReadonlySet<string> = new Set(POLICY_OPTIONS);
-export const KNOWN_CALL: ReadonlySet<string> = new Set(["signal", "timeoutMs"]);
 const KNOWN_JOB: ReadonlySet<string> = new Set([...POLICY_OPTIONS, "id", "delayMs"]);
-export const KNOWN_ADD: ReadonlySet<string> = new Set([...KNOWN_JOB, ...KNOWN_CALL]);
+export const KNOWN_ADD: ReadonlySet<string> = new Set([...KNOWN_JOB, ...CALL_OPTIONS]);
 const KNOWN_BACKOFF: ReadonlySet<string> = new Set(["delayMs", "factor", "maxDelayMs", "jitter"]);
 const DURATION = { min: 0, max: JOB_DELAY_MS_MAX, integer: false };
 const UNLIMITED = { min: 0, max: Number.POSITIVE_INFINITY, integer: false };

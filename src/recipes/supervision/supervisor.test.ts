@@ -140,13 +140,14 @@ test("a short outage is not reported, and a long one is", async (context) => {
 test("a recipe whose keys are deleted reports the loss and resumes", async (context) => {
   const cluster = await openCluster(context);
   for (const [kind, start] of Object.entries(RECIPES)) {
+    // A worker has no keys.
+    if (kind === "queue") continue;
     const client = cluster.engine("n1").namespace(`${kind}/`);
     const options = collectCodes();
     const signals: AbortSignal[] = [];
     const work = await start(client, options, (signal) => untilAborted(signals[signals.push(signal) - 1]!));
     await until(cluster, () => signals.length === 1);
     await client.delete({ all: true });
-    if (kind === "queue") await client.queue("w").add(null);
     await until(cluster, () => signals.length === 2);
     assert.deepEqual([signals[0]!.aborted, options.codes, work.state], [true, ["LOST"], "running"], kind);
     await work.close({ graceMs: 0 });

@@ -17,7 +17,7 @@ export interface GuardedWrite {
 
 /**
  * Returns why a key must not be rewritten, given its versions. Restoring a leased key would resurrect a lock
- * without a holder, and restoring the state of a queue or a schedule would run its jobs again.
+ * without a holder, and restoring the state of a schedule would repeat its runs.
  */
 export function findSkipReason(
   key: Uint8Array,

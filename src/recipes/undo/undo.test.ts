@@ -59,7 +59,7 @@ test("revert neither resurrects nor releases a lock, and leaves queues alone", a
   assert.deepEqual(changes, []);
   assert.deepEqual(
     skipped.map(({ reason }) => reason),
-    ["reserved", "reserved", "leased", "leased"],
+    ["leased", "leased"],
   );
   await held.close();
 });

@@ -6,12 +6,8 @@
 import type { Engine } from "../../engine/engine.ts";
 import type { EngineState } from "../../client/cluster.ts";
 import { openEmbeddedEngine } from "../../engine/embedded-engine.ts";
-import {
-  resolveOptions,
-  type EngineOptions,
-  type EngineSettings,
-  type ResolvedOptions,
-} from "../../engine/options/engine-options.ts";
+import type { EngineOptions } from "../../engine/options/engine-options.ts";
+import { resolveOptions, type EngineSettings, type ResolvedOptions } from "../../engine/options/resolve-options.ts";
 import { EngineError } from "../../errors.ts";
 import type { Clock } from "../../host/clock.ts";
 import type { NodePort } from "../../protocol/messages.ts";

@@ -61,7 +61,7 @@ export interface Settlement {
  * nothing, so tokens ascend in the order in which the worker has asked for them. If it does not learn the outcome of an
  * exchange, it registers again. That fences the exchange, and requeues the jobs whose tokens are above `lastToken`.
  */
-export interface Registration {
+export interface WorkerRegistration {
   readonly lease: string;
   readonly serial: number;
   readonly lastToken: number;
@@ -83,7 +83,7 @@ export interface Exchange {
 
 export type QueueCommand = { readonly settings?: Partial<StoredSettings> | undefined } & (
   | ({ readonly kind: "add" } & NewJob)
-  | ({ readonly kind: "register" } & Registration)
+  | ({ readonly kind: "register" } & WorkerRegistration)
   | ({ readonly kind: "exchange" } & Exchange)
   | { readonly kind: "retry" | "remove"; readonly id: Uint8Array }
   /** "delete" removes a bounded number of jobs, and the queue once it has none. */
@@ -137,7 +137,7 @@ export function packQueueCommand(command: QueueCommand): Uint8Array {
   return writer.written();
 }
 
-function writeWorker(writer: ByteWriter, { lease, serial }: Registration | Exchange): void {
+function writeWorker(writer: ByteWriter, { lease, serial }: WorkerRegistration | Exchange): void {
   writer.u32(leaseHigh(lease));
   writer.u32(leaseLow(lease));
   writer.f64(serial);

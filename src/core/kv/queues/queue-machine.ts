@@ -26,7 +26,7 @@ import {
   writeClaim,
   type SettlementResult,
 } from "./exchange-result.ts";
-import type { Exchange, NewJob, QueueCommand, Registration, Settlement } from "./queue-command.ts";
+import type { Exchange, NewJob, QueueCommand, WorkerRegistration, Settlement } from "./queue-command.ts";
 import * as records from "./queue-records.ts";
 import type { JobRecord, WorkerRecord } from "./queue-records.ts";
 import { DEFAULT_SETTINGS, includesSettings } from "./queue-settings.ts";
@@ -243,7 +243,7 @@ export class QueueMachine {
     return true;
   }
 
-  #register(queue: StoredQueue, { lease, serial, lastToken, isClosing }: Registration): void {
+  #register(queue: StoredQueue, { lease, serial, lastToken, isClosing }: WorkerRegistration): void {
     const { store } = this;
     const previous = store.findLiveWorker(queue.owner, lease);
     if (previous !== undefined && serial <= previous.serial) return;

@@ -9,7 +9,7 @@ import { areValidSessionParams } from "../limit-checks.ts";
 import {
   FLAG_BODY_CACHED,
   FLAG_BODY_DROPPED,
-  SEQUENCE_MAX,
+  SESSION_SEQUENCE_MAX,
   type CachedResult,
   type Session,
   type SessionTable,
@@ -60,7 +60,10 @@ export function restoreSession(table: SessionTable, view: DataView, at: number):
   const dueMs = view.getFloat64(at + 24, true);
   const acked = view.getFloat64(at + 32, true);
   if (view.getUint32(at, true) !== TAG_SESSION || !areValidSessionParams({ window, lifeMs })) return false;
-  if (!(dueMs >= 0 && dueMs <= Number.MAX_SAFE_INTEGER) || !(Number.isSafeInteger(acked) && acked >= 0 && acked < SEQUENCE_MAX))
+  if (
+    !(dueMs >= 0 && dueMs <= Number.MAX_SAFE_INTEGER) ||
+    !(Number.isSafeInteger(acked) && acked >= 0 && acked < SESSION_SEQUENCE_MAX)
+  )
     return false;
   const session = table.restore({ high, low, window, lifeMs, dueMs, acked });
   if (session === undefined) return false;

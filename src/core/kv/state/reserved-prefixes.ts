@@ -1,6 +1,6 @@
 /**
  * The prefixes that end with the reserved segment `__d-engine/`, under which recipes keep their state. Namespaces
- * and task names put that segment anywhere in the key space, so without this index, listing schedules or queues would
+ * and task names put that segment anywhere in the key space, so without this index, listing schedules would
  * visit every key. It is derived from the keys, is not replicated, and may contain prefixes that no longer have any.
  */
 import { mapKey, mapKeyToBytes, prefixEnd } from "../../bytes.ts";

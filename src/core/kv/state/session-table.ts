@@ -45,7 +45,7 @@ export const FLAG_BODY_DROPPED = 128;
  * The highest valid sequence number, chosen so that the numbers of the remaining commands in its
  * batch are still safe integers.
  */
-export const SEQUENCE_MAX: number = Number.MAX_SAFE_INTEGER - COMMANDS_MAX;
+export const SESSION_SEQUENCE_MAX: number = Number.MAX_SAFE_INTEGER - COMMANDS_MAX;
 const NO_BYTES = new Uint8Array(0);
 
 /** The immutable body of a cached result, as a node in the list of all such bodies. */
@@ -186,7 +186,7 @@ export class SessionTable {
   begin({ high, low, sequence, acked }: BatchSession, clockMs: number): number {
     const session = this.#find(high, low);
     if (session === undefined) return SESSION_NOT_FOUND;
-    if (!(acked >= 0 && acked < sequence && sequence <= SEQUENCE_MAX)) return SESSION_MALFORMED;
+    if (!(acked >= 0 && acked < sequence && sequence <= SESSION_SEQUENCE_MAX)) return SESSION_MALFORMED;
     if (!Number.isSafeInteger(sequence) || !Number.isSafeInteger(acked)) return SESSION_MALFORMED;
     session.dueMs = leaseDeadline(clockMs, session.lifeMs);
     if (acked > session.acked) this.#acknowledge(session, acked);

@@ -82,7 +82,7 @@ export function DeletePrefixDialog({ prefix }: { prefix: ByteString }) {
           {managed > 0
             ? `This includes ${examined < count ? "at least " : ""}${plural(managed, "key")}`
             : "This may include keys"}{" "}
-          of leases, locks, schedules or queues. Deleting those can break mutual exclusion or lose jobs, and cannot be reverted.
+          of leases, locks or schedules. Deleting those can break mutual exclusion, and cannot be reverted.
         </Notice>
       )}
     </Dialog>
@@ -118,7 +118,7 @@ export function RevertDialog({ prefix, revision }: { prefix: ByteString; revisio
           )
         }
       </Loaded>
-      {skipped > 0 && <p class="muted">Left alone: {plural(skipped, "key")} of leases, locks, schedules or queues.</p>}
+      {skipped > 0 && <p class="muted">Left alone: {plural(skipped, "key")} of leases, locks or schedules.</p>}
     </Dialog>
   );
 }
