@@ -27,6 +27,16 @@ export function logClaims(store: QueueStore, queue: StoredQueue, claims: number)
   writeBuckets(store, queue, buckets);
 }
 
+/** Applies a queue's new rate limit to the claims that were logged under a window of `previousWindowMs`. */
+export function adaptClaimLog(store: QueueStore, queue: StoredQueue, previousWindowMs: number): void {
+  const { rateMax, rateWindowMs } = queue.settings;
+  const buckets = readBuckets(store, queue)
+    .map(({ expiresAt, claims }) => ({ expiresAt: leaseDeadline(expiresAt, rateWindowMs - previousWindowMs), claims }))
+    .filter(({ expiresAt }) => expiresAt > store.windowMs);
+  if (buckets.length > 0 && rateMax !== Number.POSITIVE_INFINITY) writeBuckets(store, queue, buckets);
+  else store.deleteIfPresent(recordKey(queue.owner, TAG_CLAIM_LOG));
+}
+
 /** Removes the expired buckets of a log whose timer is due. */
 export function expireClaims(store: QueueStore, ref: RecordRef): void {
   const queue = store.queueOf(ref);
