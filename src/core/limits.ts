@@ -304,6 +304,8 @@ export const QUEUE_CLAIM_BYTES_MAX = 131_072;
 export const QUEUE_UPKEEP_STEP_JOBS = 128;
 /** An existing queue admits this many workers even if the store is full, so that it can be drained. */
 export const QUEUE_WORKERS_GUARANTEED = 64;
+/** That guarantee ends once all workers together take this fraction of the quota, because anyone can create many queues. */
+export const QUEUE_WORKERS_GUARANTEED_SHARE: number = 1 / 64;
 /** Default limit on a queue's waiting and delayed jobs. */
 export const QUEUE_BACKLOG_DEFAULT = 1_000_000;
 /** Completed jobs are kept long enough for their results to be read and for retried adds to be deduplicated. */

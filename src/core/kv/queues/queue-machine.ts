@@ -18,7 +18,7 @@ import type { StorageUsage } from "../state/usage-counters.ts";
 import { leaseHigh, leaseLow } from "../table/lease-id.ts";
 import type { RecordRef } from "../table/table.ts";
 import { HEADER_BYTES, LIVE_WORKERS, recordBytes, recordKey, splitRecordKey } from "../unversioned/record-format.ts";
-import { claimAllowance, logClaims } from "./claim-log.ts";
+import { adaptClaimLog, claimAllowance, logClaims } from "./claim-log.ts";
 import {
   beginExchangeResult,
   CLAIM_FIXED_BYTES,
@@ -122,8 +122,10 @@ export class QueueMachine {
     if (queue === undefined) return kind === "delete";
     const isReconfigured = settings !== undefined && !includesSettings(queue.settings, settings);
     if (isReconfigured) {
+      const { rateWindowMs } = queue.settings;
       queue.settings = { ...queue.settings, ...settings };
       store.saveQueue(queue);
+      adaptClaimLog(store, queue, rateWindowMs);
     }
     const succeeded = this.#runOn(queue, command);
     // A new job needs nothing else, and is by far the most frequent command.
@@ -202,11 +204,12 @@ export class QueueMachine {
     const { store } = this;
     if (store.findLiveWorker(owner, lease) !== undefined) return undefined;
     const key = store.workerKey(owner, lease);
-    const bytes = recordBytes(key.length, 0);
+    const bytes = recordBytes(key.length, records.WORKER_BYTES);
     if (store.records.hasStaleWorkers || !store.isLeaseLive(lease) || store.records.find(key) !== 0) return leaseNotFound(lease);
     if (store.findWorkerOfLease(lease) !== 0) return { code: "leaseExists", lease, max: undefined };
     const workers = queue === undefined ? 0 : store.countWorkers(queue);
-    return queue !== undefined && workers < QUEUE_WORKERS_GUARANTEED ? undefined : this.#checkSpace(workers * bytes, bytes);
+    const isGuaranteed = queue !== undefined && workers < QUEUE_WORKERS_GUARANTEED && store.data.budget.admitsWorker(bytes);
+    return isGuaranteed ? undefined : this.#checkSpace(workers * bytes, bytes);
   }
 
   /** A job that its queue no longer retains counts as absent, even if its timer has not removed it yet. */
@@ -336,7 +339,9 @@ export class QueueMachine {
 
   #finish(queue: StoredQueue, ref: RecordRef, job: JobRecord, list: number): void {
     const { store } = this;
-    const isRetained = maxRetained(queue, list) > 0 && this.#isWithinUsageLimits(ref, job.result.length - job.extraBytes);
+    const growthBytes = job.result.length - job.extraBytes;
+    const fits = growthBytes <= 0 || (store.data.budget.admitsResult(growthBytes) && this.#isWithinUsageLimits(ref, growthBytes));
+    const isRetained = fits && maxRetained(queue, list) > 0;
     if (list === records.COMPLETED && job.extraBytes > 0 && isRetained) {
       store.deletePayload(queue, ref);
       job.extraBytes = 0;

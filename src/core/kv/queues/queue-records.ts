@@ -219,6 +219,8 @@ export function encodeWorker({ list, rank, tiebreak, id, serial, isClosing }: Wo
   return writer.written();
 }
 
+export const WORKER_BYTES: number = format.HEADER_BYTES + 2 * 8;
+
 export function decodeWorker(reader: ByteReader): WorkerRecord | undefined {
   const { flags, list, rank, tiebreak } = openRecord(reader);
   const worker = { list, rank, tiebreak, id: reader.f64(), serial: reader.f64(), isClosing: flags === FLAG_CLOSING };

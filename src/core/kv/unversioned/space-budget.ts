@@ -2,7 +2,7 @@
  * Divides the storage quota, so that no queue or rate limiter can take the space of keys, locks or its neighbors
  * (decision 139). Every member computes the same budgets, from the leader's quota.
  */
-import { QUOTA_SHARES } from "../../limits.ts";
+import { QUEUE_WORKERS_GUARANTEED_SHARE, QUOTA_SHARES } from "../../limits.ts";
 import * as format from "./record-format.ts";
 import type { UnversionedStore } from "./unversioned-store.ts";
 
@@ -41,9 +41,22 @@ export class SpaceBudget {
     return Math.max(0, 2 * (Math.min(this.freeQueueBytes, this.headroomBytes) - growthBytes));
   }
 
-  /** Completed jobs are expendable, so they also give way to other data. */
+  /** Returns whether there is space for a worker that its queue needs, which even a full store has. */
+  admitsWorker(bytes: number): boolean {
+    const reservedBytes = this.#share(QUEUE_WORKERS_GUARANTEED_SHARE) - this.#store.bytesOfType(format.TYPE_WORKER);
+    return reservedBytes > 0 || bytes <= this.headroomBytes;
+  }
+
+  /** Returns whether a result can be retained. An entry can complete more jobs than it evicts, so eviction alone is no limit. */
+  admitsResult(bytes: number): boolean {
+    const freeBytes = 2 * this.#share(QUOTA_SHARES.completedJobs) - this.#store.bytesOfType(format.TYPE_COMPLETED_JOB);
+    return bytes <= Math.min(freeBytes, this.headroomBytes);
+  }
+
+  /** Completed jobs are expendable, so they also give way to other data: they keep no more space than remains free. */
   get hasExcessCompletedJobs(): boolean {
-    return this.#store.bytesOfType(format.TYPE_COMPLETED_JOB) > this.#share(QUOTA_SHARES.completedJobs) || this.headroomBytes < 0;
+    const maxBytes = Math.min(this.#share(QUOTA_SHARES.completedJobs), this.headroomBytes);
+    return this.#store.bytesOfType(format.TYPE_COMPLETED_JOB) > maxBytes;
   }
 
   get hasExcessFailedJobs(): boolean {
