@@ -6,6 +6,8 @@ import { BATCH_PREFIX_BYTES } from "../../core/batch.ts";
 import { CommandBatch } from "../../core/kv/commands/command.ts";
 import { packTxn } from "../../core/kv/commands/txn-codec.ts";
 import type { TxnCommandOp } from "../../core/kv/commands/txn-command.ts";
+import { packQueueCommand } from "../../core/kv/queues/queue-command.ts";
+import { addCommand, exchangeCommand, registerCommand, settlementOf } from "../../core/kv/queues/test/queue-commands.ts";
 import { until } from "../../host/test/until.ts";
 import { bytes, startServed } from "../test/wire.ts";
 import { SimRandom } from "../../testing/simulated/sim-random.ts";
@@ -18,6 +20,7 @@ type Request = MessageInit<"d_engine.remote.Request">;
 
 const MUTATIONS = Number(process.env["D_ENGINE_CONNECT_SEEDS"] ?? 4) * 1_000;
 const KEY = bytes("k");
+const WORKER = "000000000000000b";
 const ALL = { start: KEY, end: undefined };
 const READ = { keys: Uint8Array.of(1, 0, 0, 0, ...KEY) };
 const DELETE: TxnCommandOp = { kind: "delete", where: KEY, prevKv: true };
@@ -131,6 +134,23 @@ test("corrupted requests never crash the member", async (context) => {
       batch.revokeLease("a"),
     ]),
     write((batch) => batch.txn(txnOf(RANGE, DELETE)), { low: (5 << 16) + 1, sequence: 2, acked: 1 }),
+    write((batch) => {
+      batch.grantLease(WORKER, 50);
+      const settlements = [settlementOf({ id: KEY, token: 20 })];
+      for (const command of [
+        addCommand("k"),
+        registerCommand(WORKER),
+        exchangeCommand(WORKER, { serial: 1, maxJobs: 2, settlements }),
+      ])
+        batch.queue(KEY, packQueueCommand(command));
+    }),
+    write((batch) => batch.txn(txnOf({ kind: "queue", key: KEY, command: { ...addCommand("t"), settings: { rateMax: 3 } } }))),
+    ...[
+      { kind: "job", id: "k" },
+      { kind: "jobs", lists: [0, 3], after: [0, 0, 1], limit: 9 },
+      { kind: "claimable", lease: WORKER, capacity: 1, wantsSuspect: true },
+      { kind: "worker", lease: WORKER },
+    ].map((query) => ({ lookup: { key: KEY, query: bytes(JSON.stringify(query)), wait_ms: 50 }, timeout_ms: 1_100 })),
     openSessionRequest(4),
     { read: { ...READ, revision: 2 }, freshness: { consistency: 2, min_revision: 1, max_staleness_ms: 5 } },
     { read_txn: txnOf(RANGE, { kind: "get", key: KEY }) },

@@ -11,7 +11,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { BATCH_PREFIX_BYTES, type BatchSession } from "../../batch.ts";
 import { FEATURE_LEVEL } from "../../feature-levels.ts";
-import { CommandBatch, COMMAND_HEADER_BYTES, OP_INCREMENT } from "../commands/command.ts";
+import { CommandBatch, COMMAND_HEADER_BYTES, OP_QUEUE } from "../commands/command.ts";
 import { classifyGrowth, rejectGrowth } from "../commands/no-space.ts";
 import { growthCost } from "../commands/growth-cost.ts";
 import { KvMachine, type MachineEntry } from "./machine.ts";
@@ -20,6 +20,10 @@ import { SnapshotRestorer } from "../snapshots/snapshot-restorer.ts";
 import { createTable } from "../table/packed-table.ts";
 import { packTxn } from "../commands/txn-codec.ts";
 import type { TxnCommand, TxnCommandOp } from "../commands/txn-command.ts";
+import { packQueueCommand, type QueueCommand } from "../queues/queue-command.ts";
+import { exchangeCommand, QueueCommandGenerator, registerCommand } from "../queues/test/queue-commands.ts";
+import { ACTIVE } from "../queues/queue-records.ts";
+import { decodeFoundJobs, listJobs } from "../queues/queue-lookups.ts";
 import type { RangeRequest } from "../commands/range-request.ts";
 
 const SEEDS = 150;
@@ -40,13 +44,19 @@ function createDraw(seed: number): Draw {
 
 const KEYS = ["a", "b", "c", "ab", "b\0", "\u00ff"];
 const LEASES = ["1", "2", "8000000000000000", "10000", "20000", "30001"];
+const QUEUE = text("q/");
+const WORKER_LEASE = "0000000000000001";
 const NUMBERS = [0, -0, 1, 2, 20, -1, 0.5, Number.NaN, Number.POSITIVE_INFINITY, 2 ** 53, 2 ** 53 - 1, 1e308, 3_000];
 
 class CommandGenerator {
   readonly #draw: Draw;
   readonly #sessions: readonly BatchSession[];
+  readonly #machine: KvMachine;
+  readonly #queueCommands: QueueCommandGenerator;
 
-  constructor(draw: Draw, sessions: readonly BatchSession[]) {
+  constructor(draw: Draw, sessions: readonly BatchSession[], machine: KvMachine) {
+    this.#machine = machine;
+    this.#queueCommands = new QueueCommandGenerator({ below: draw }, 8);
     this.#draw = draw;
     this.#sessions = sessions;
   }
@@ -67,7 +77,19 @@ class CommandGenerator {
     return { start: text(this.pick(["", ...KEYS])), end: this.#draw(2) === 0 ? undefined : this.key() };
   }
 
+  /** A transaction rejects most kinds of command, so it usually gets one that it accepts. */
+  queueCommand(isInTxn: boolean): QueueCommand {
+    const { store } = this.#machine.queues;
+    const { jobs } = decodeFoundJobs(listJobs(store, store.findQueue(QUEUE), { kind: "jobs", lists: [ACTIVE], limit: 5 }))!;
+    const claims = jobs.map(({ id, record }) => ({ id, token: record.tiebreak }));
+    if (!isInTxn || this.#draw(8) === 0)
+      return this.#queueCommands.command({ lease: WORKER_LEASE, serial: this.#machine.appliedIndex + this.#draw(3), claims });
+    if (claims.length === 0 || this.#draw(2) === 0) return this.#queueCommands.add();
+    return exchangeCommand(WORKER_LEASE, { settlements: [this.#queueCommands.settlement(this.pick(claims))] });
+  }
+
   op(depth: number): TxnCommandOp {
+    if (this.#draw(5) === 0) return { kind: "queue", key: QUEUE, command: this.queueCommand(true) };
     const choice = this.#draw(depth > 2 ? 9 : 11);
     if (choice < 5) {
       const keep = this.#draw(6);
@@ -116,7 +138,13 @@ class CommandGenerator {
   }
 
   command(batch: CommandBatch): void {
-    switch (this.#draw(16)) {
+    if (this.#draw(3) === 0) return batch.queue(QUEUE, packQueueCommand(this.queueCommand(false)));
+    switch (this.#draw(18)) {
+      case 16:
+      case 17:
+        if (this.#draw(8) === 0) return batch.setStorageQuota(this.pick([20_000, 100_000, 1e9]));
+        batch.grantLease(WORKER_LEASE, 1 + this.#draw(200));
+        return batch.queue(QUEUE, packQueueCommand(registerCommand(WORKER_LEASE)));
       case 0:
       case 1:
         return batch.put(this.key(), this.value(), { prevKv: this.#draw(2) === 0 });
@@ -157,9 +185,9 @@ class CommandGenerator {
 }
 
 /** Creates a possibly corrupt batch. Its commands follow the prefix. */
-function randomRecord(draw: Draw, sessions: readonly BatchSession[]): { record: Uint8Array; count: number } {
+function randomRecord(draw: Draw, sessions: readonly BatchSession[], machine: KvMachine): { record: Uint8Array; count: number } {
   const batch = new CommandBatch(64, undefined, FEATURE_LEVEL);
-  const generator = new CommandGenerator(draw, sessions);
+  const generator = new CommandGenerator(draw, sessions, machine);
   const commands = 1 + draw(8);
   for (let remaining = commands; remaining > 0; remaining--) generator.command(batch);
   let { count } = batch;
@@ -183,7 +211,7 @@ function corrupt(record: Uint8Array, draw: Draw): Uint8Array {
       return record;
     case 2:
       // Corrupt the first command's header: its kind, flags or lengths.
-      record[BATCH_PREFIX_BYTES + draw(Math.min(length, COMMAND_HEADER_BYTES))] = draw(OP_INCREMENT + 3);
+      record[BATCH_PREFIX_BYTES + draw(Math.min(length, COMMAND_HEADER_BYTES))] = draw(OP_QUEUE + 3);
       return record;
     case 3:
       if (length < 16) return record;
@@ -232,6 +260,7 @@ function replicatedState(machine: KvMachine): unknown {
     historyBytes: machine.historyBytes,
     freeing: [1, 500, 1e9].map((bytes) => machine.revisionToFree(bytes)),
     nextExpiry: machine.nextDue(),
+    nextUpkeep: machine.nextUpkeepAt(),
     leases: machine.leases,
     keys: machine.table.keys,
     clockMs: machine.clockMs,
@@ -264,7 +293,7 @@ test("arbitrary entries are applied safely, and members that work differently do
     let clockMs = 0;
     let pin = busy.pin();
     for (let index = 1; index <= ENTRIES; index++) {
-      const { record, count } = randomRecord(draw, sessions);
+      const { record, count } = randomRecord(draw, sessions, quiet);
       clockMs += draw(20);
       const commands = record.subarray(BATCH_PREFIX_BYTES);
       const session =

@@ -57,6 +57,45 @@ describe("the packed table matches the simple one", () => {
   });
 });
 
+test("replace() and remove() have the effects of put() and delete()", () => {
+  const [byKey, byRef] = [create(), create()];
+  const describeTable = (table: PackedTable, key: Uint8Array, revision: number): unknown => {
+    const chain = [];
+    for (let ref = table.find(key); ref !== 0; ref = table.previous(ref))
+      chain.push([
+        table.revision(ref),
+        table.createRevision(ref),
+        table.version(ref),
+        table.value(ref),
+        table.deletionCause(ref),
+      ]);
+    const event = table.event(table.seekEvent(revision));
+    return [chain, table.key(event), table.keys, table.count(ALL), table.dataBytes, table.historyBytes];
+  };
+  for (let revision = 2; revision < 2_000; revision++) {
+    const key = testKey((revision * revision) % 37);
+    const value = new Uint8Array((revision * 7) % 90).fill(revision);
+    const ref = byRef.find(key);
+    if (ref === 0 || byRef.version(ref) === 0)
+      for (const table of [byKey, byRef]) table.put({ key, value, revision, lease: undefined });
+    else if (revision % 5 === 0) {
+      byKey.delete({ key, revision, cause: "expiry" });
+      byRef.remove(ref, revision, "expiry");
+    } else {
+      byKey.put({ key, value, revision, lease: undefined });
+      const written = byRef.replace(ref, value, revision);
+      const { buffer, byteOffset } = byRef.slabView(written);
+      assert.deepEqual(new Uint8Array(buffer, byteOffset + byRef.valueOffset(written), value.length), value);
+      assert.throws(() => byRef.remove(ref, revision, "request"), /newest record/);
+    }
+    assert.deepEqual(describeTable(byRef, key, revision), describeTable(byKey, key, revision));
+    for (const table of revision % 50 === 0 ? [byKey, byRef] : []) {
+      table.publish(revision);
+      while (!table.compact(revision - 10, 100));
+    }
+  }
+});
+
 describe("mutants: the property rejects", () => {
   const assertRejected = (mutant: new () => Table): void => {
     const options = {
