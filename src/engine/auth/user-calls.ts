@@ -9,7 +9,7 @@ import { withCaller, type CommandBatch } from "../../core/kv/commands/command.ts
 import { asEngineError, EngineError } from "../../errors.ts";
 import { TIMER_MS_MAX, type Clock } from "../../host/clock.ts";
 import type { CallId, FromNode, ToNode } from "../../protocol/messages.ts";
-import { isLongLivedCall } from "../../protocol/call-table.ts";
+import { isLongLivedCall, isWaitingCall } from "../../protocol/call-table.ts";
 import type { AuditLog } from "../audit/audit-log.ts";
 import { rejectWithCallerStack } from "../../host/caller-stack.ts";
 import { authError } from "../../client/calls/auth-errors.ts";
@@ -61,6 +61,8 @@ export class UserCalls extends CallSender implements WatchPermissions {
   /** Keeps writes and snapshot chunks in order. Settles once all waiting ones have been sent. */
   #lastOrdered: Promise<unknown> | undefined;
   readonly #cancelCallbacks = new Set<(error: EngineError) => void>();
+  /** For each long poll, stops tracking its permissions. */
+  readonly #trackedWaits = new Map<CallId, () => void>();
   #isClosed = false;
   /** The batch into which the caller packs its command. */
   #batch: CommandBatch | undefined;
@@ -148,7 +150,9 @@ export class UserCalls extends CallSender implements WatchPermissions {
   #request<K extends FromNode["kind"]>({ call, request: message, required, timeoutMs, isWrite }: UserRequest): InFlightCall<K> {
     const send = (): InFlightCall<K>["reply"] => {
       const { reply } = this.#calls.requestWithId<K>(call, timeoutMs, () => this.#prepareRequest(message, required), isWrite);
-      return isWrite ? reply : reply.then((response) => this.#authorizeResponse(message, required, response));
+      if (isWrite) return reply;
+      const authorized = reply.then((response) => this.#authorizeResponse(message, required, response));
+      return isWaitingCall(message) ? this.#endOnDenial(call, required, authorized) : authorized;
     };
     const mustCatchUp = requiresCatchUp(message);
     const isOrdered = message.kind === "snapshot" || message.kind === "write";
@@ -172,6 +176,24 @@ export class UserCalls extends CallSender implements WatchPermissions {
       if (isOrdered) this.#lastOrdered = Promise.all([previous, sent]);
     });
     return { call, reply };
+  }
+
+  /** Like a watch, a long poll ends as soon as its caller loses the permission. */
+  #endOnDenial<T>(call: CallId, required: readonly RequiredPermission[], reply: Promise<T>): Promise<T> {
+    return new Promise((resolve, reject) => {
+      const untrack = this.#authCache.track(this.caller, required, (error) => {
+        this.#untrackWait(call);
+        this.#calls.cancel(call);
+        reject(error);
+      });
+      this.#trackedWaits.set(call, untrack);
+      void reply.then(resolve, reject).finally(() => this.#untrackWait(call));
+    });
+  }
+
+  #untrackWait(call: CallId): void {
+    this.#trackedWaits.get(call)?.();
+    this.#trackedWaits.delete(call);
   }
 
   /** Returns the call as it is sent to the node. Throws OVERLOADED if it exceeds a limit. */
@@ -228,6 +250,7 @@ export class UserCalls extends CallSender implements WatchPermissions {
     this.#auditedCalls.get(call)?.onCancel();
     this.#auditedCalls.delete(call);
     this.#awaitingAuthorization.delete(call);
+    this.#untrackWait(call);
     this.#calls.cancel(call);
   }
 

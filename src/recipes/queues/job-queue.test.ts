@@ -444,6 +444,31 @@ for (const limit of ["quota", "prefix limit"]) {
   });
 }
 
+test("a permission on a single key does not allow a queue there, whose jobs would escape the user's limits", async (context) => {
+  const engine = (await openCluster(context)).engine("n1");
+  await engine.auth.addRole({ name: "key" });
+  await engine.auth.grantPermission("key", { access: "readwrite", target: engine.queue("q").prefix });
+  await engine.auth.addUser({ name: "ann", roles: ["key"] });
+  const queue = engine.as("ann").queue("q");
+  await assert.rejects(queue.add(null), { code: "PERMISSION_DENIED" });
+  await assert.rejects(engine.as("ann").txn({ success: [queue.addOp(null)] }), { code: "PERMISSION_DENIED" });
+});
+
+test("a wait for a result ends when its permission is revoked", async (context) => {
+  const cluster = await openCluster(context);
+  const engine = cluster.engine("n1");
+  const { id } = await engine.queue("q").add(null);
+  await engine.auth.addRole({ name: "q" });
+  await engine.auth.grantPermission("q", { access: "read", target: { prefix: engine.queue("q").prefix } });
+  await engine.auth.addUser({ name: "ann", roles: ["q"] });
+  const denied = assert.rejects(engine.as("ann").queue("q").waitForResult(id, { timeoutMs: 1_000 }), {
+    code: "PERMISSION_DENIED",
+  });
+  await cluster.clock.advance(100);
+  await engine.auth.revokeRole("ann", "q");
+  await denied;
+});
+
 test("permissions on a queue's prefix suffice, and other queues stay closed", async (context) => {
   const cluster = await openCluster(context);
   const engine = cluster.engine("n1");

@@ -1,5 +1,5 @@
 /** Derives the permissions that commands and transactions require (auth/authorizer.ts). */
-import type { KeyInterval } from "../../bytes.ts";
+import { prefixEnd, type KeyInterval } from "../../bytes.ts";
 import { readAuthChange } from "../auth/auth-change.ts";
 import { REQUIRES_ADMIN, REQUIRES_NOTHING, REQUIRES_USER, type RequiredPermission } from "../auth/authorizer.ts";
 import { queueCommandKind, readQueueCommand, type QueueCommand } from "../queues/queue-command.ts";
@@ -102,9 +102,10 @@ function addOpPermissions(op: TxnCommandOp, required: RequiredPermission[]): unk
   }
 }
 
-/** A queue is authorized like the key that is its prefix. Only a claim reveals jobs. */
+/** Changing a queue requires permission on its whole prefix, so that the user's limits cover its records. Only a claim reveals jobs. */
 export function queuePermissions(prefix: Uint8Array, queueCommand: QueueCommand): readonly RequiredPermission[] {
-  return writePermissions(prefix, queueCommand.kind === "exchange", "lease" in queueCommand ? queueCommand.lease : undefined);
+  const where = { start: prefix, end: prefixEnd(prefix) };
+  return writePermissions(where, queueCommand.kind === "exchange", "lease" in queueCommand ? queueCommand.lease : undefined);
 }
 
 /** Returns whether the command counts toward operation limits. Deletions and renewals never do. */

@@ -143,7 +143,7 @@ export class RequestGenerator {
         }),
         () => ({ kind: "increment", key: this.#key(BOTH), by: 1, ...noExpiry }),
         () => ({ kind: "delete", where: this.#target(written), prevKv }),
-        () => ({ kind: "queue", key: this.#key(WRITE), command: ADD_JOB }),
+        () => ({ kind: "queue", key: this.#prefix(WRITE, ""), command: ADD_JOB }),
         () => this.#withAccess("user", { kind: "txn", txn: this.#txn(depth + 1, false) } as const),
       ];
       return this.#oneOf(...kinds.slice(0, isReadOnly ? 2 : depth < 3 ? 7 : 6));
