@@ -138,9 +138,11 @@ export class QueueWaits implements QueueListener {
       if (expected >= ready + suspects) return;
       const { lease, capacity, wantsSuspect } = wait.query;
       if (expected >= ready && !wantsSuspect) continue;
+      this.#end(wait);
+      // Anyone who may read the queue can wait, but only its workers may make the others wait for their claims.
+      if (machine.store.findLiveWorker(owner, lease) === undefined) continue;
       woken.set(lease, { capacity, until: now + WORKER_WAKE_MS });
       expected += capacity;
-      this.#end(wait);
     }
   }
 
