@@ -89,7 +89,7 @@ export class Dispatcher {
     this.#host = host;
     this.#maxInFlight = concurrency < QUEUE_PIPELINE_CONCURRENCY_MIN ? 1 : QUEUE_EXCHANGES_IN_FLIGHT_MAX;
     this.#maxJobs = Math.min(QUEUE_EXCHANGE_JOBS_MAX, Math.ceil(concurrency / this.#maxInFlight));
-    this.isolation = new SuspectIsolation(host.queue.scope.host);
+    this.isolation = new SuspectIsolation(host.queue.scope.host, concurrency);
   }
 
   /** Whether the queue knows of no claim that this worker does not. */

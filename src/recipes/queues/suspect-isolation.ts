@@ -20,11 +20,13 @@ export class SuspectIsolation {
   /** Whether the queue had a suspect to claim at the last exchange. */
   hasSuspects = false;
   readonly #host: RecipeHost;
+  readonly #concurrency: number;
   #suspect: Claim | undefined;
   #waitUntil = 0;
 
-  constructor(host: RecipeHost) {
+  constructor(host: RecipeHost, concurrency: number) {
     this.#host = host;
+    this.#concurrency = concurrency;
   }
 
   /** The delay after which plan() may decide otherwise. */
@@ -41,7 +43,8 @@ export class SuspectIsolation {
   /** Returns what a worker with this many running jobs may claim now. */
   plan(running: number): "jobs" | "suspect" | "nothing" {
     const host = this.#host;
-    if (this.hasSuspects && !turns.has(host)) {
+    // A worker without a free slot would keep the turn for as long as its jobs run.
+    if (this.hasSuspects && !turns.has(host) && running < this.#concurrency) {
       turns.set(host, this);
       this.#waitUntil = host.clock.now() + QUEUE_ISOLATION_MS;
     }

@@ -215,3 +215,23 @@ test("a worker whose lease is revoked aborts its jobs without waiting for its ne
   await cluster.clock.advance(50);
   assert.equal(signals[0]!.aborted, true);
 });
+
+test("a worker without a free slot does not keep the other workers of its client from running suspects", async (context) => {
+  const cluster = await openCluster(context);
+  const engine = cluster.engine("n1");
+  const crashing = await cluster.connect();
+  for (const name of ["busy", "other"]) {
+    await engine.queue(name).add("suspect", { id: "suspect", maxStalls: 1 });
+    crashing.queue(name).work({ ttlMs: 2_000, onError: () => {} }, () => new Promise(() => {}));
+    await untilCount(cluster, engine.queue(name), "active", 1);
+  }
+  cluster.partition(["n1"], ["c1"]);
+  await untilCount(cluster, engine.queue("other"), "waiting", 1);
+  await untilCount(cluster, engine.queue("busy"), "waiting", 1);
+  await engine.queue("busy").add("long");
+  engine.queue("busy").work((_job, { signal }) => untilAborted(signal));
+  await untilCount(cluster, engine.queue("busy"), "active", 1);
+  engine.queue("other").work({ onError: () => {} }, () => "ran");
+  assert.equal(await engine.queue("other").waitForResult("suspect", { timeoutMs: 60_000 }), "ran");
+  cluster.heal();
+});
