@@ -14,6 +14,7 @@ import { ResultReader } from "../../core/kv/results/result.ts";
 import type { Caller } from "../../core/kv/auth/caller.ts";
 import { EngineError, fromWire, overLimitError } from "../../errors.ts";
 import type { Clock, Timer } from "../../host/clock.ts";
+import { isWaitingCall } from "../../protocol/call-table.ts";
 import type { CallId, FromNode, ToNode } from "../../protocol/messages.ts";
 import { getUnreadBytes } from "../../protocol/call-table.ts";
 import { CallSender, type InFlightCall, type Freshness, type ReadWaiter, type WriteWaiter } from "./call-sender.ts";
@@ -29,12 +30,16 @@ import {
 
 interface PendingCall {
   readonly isWrite: boolean;
+  /** A long poll does not keep the process alive. */
+  readonly isWaiting: boolean;
   readonly timeoutMs: number;
   /** When to abandon the call, on the #responsiveMs clock. The node should have responded well before. */
   readonly deadline: number;
   fail(error: EngineError): void;
   succeed(message: FromNode): void;
 }
+
+type CallHandlers = Pick<PendingCall, "isWrite" | "fail" | "succeed"> & Partial<Pick<PendingCall, "isWaiting">>;
 
 export interface CallsOptions {
   readonly clock: Clock;
@@ -86,6 +91,7 @@ export class Calls extends CallSender {
   /** Response bytes consumed since the last acknowledgment to the node. */
   #unackedBytes = 0;
   #sweepTimer: Timer | undefined;
+  #isSweepUnref = false;
   #sweptAt = 0;
   /**
    * Time for which this thread has been responsive. A blocked period counts as at most two sweeps;
@@ -217,6 +223,7 @@ export class Calls extends CallSender {
       this.#pendingCount++;
       this.#addBatch(call, timeoutMs, 1, {
         isWrite,
+        isWaiting: isWaitingCall(request),
         fail: (error) => resolve(rejectWithCallerStack(error)),
         succeed: (message) => resolve(message as FromNode & { readonly kind: K }),
       });
@@ -478,11 +485,12 @@ export class Calls extends CallSender {
   }
 
   /** Registers a call whose response `count` callers await. */
-  #addBatch(call: CallId, timeoutMs: number, count: number, handlers: Pick<PendingCall, "isWrite" | "fail" | "succeed">): void {
-    const { isWrite, fail, succeed } = handlers;
-    if (this.#sweepTimer === undefined) this.#armSweep();
+  #addBatch(call: CallId, timeoutMs: number, count: number, handlers: CallHandlers): void {
+    const { isWrite, isWaiting = false, fail, succeed } = handlers;
+    if (this.#sweepTimer === undefined || (this.#isSweepUnref && !isWaiting)) this.#armSweep(isWaiting);
     this.#calls.set(call, {
       isWrite,
+      isWaiting,
       timeoutMs,
       deadline: this.#responsiveMs + timeoutMs + CALL_TIMEOUT_GRACE_MS,
       fail: (error) => {
@@ -501,16 +509,21 @@ export class Calls extends CallSender {
     });
   }
 
-  #armSweep(): void {
+  #armSweep(isUnref: boolean): void {
+    this.#sweepTimer?.cancel();
+    this.#isSweepUnref = isUnref;
     this.#sweptAt = this.#options.clock.now();
     this.#sweepTimer = this.#options.clock.setTimer(CALL_SWEEP_INTERVAL_MS, () => this.#failOverdueCalls());
+    if (isUnref) this.#sweepTimer.unref?.();
   }
 
   /** Fails overdue calls, so that callers do not wait on a hung node thread. */
   #failOverdueCalls(): void {
     this.#sweepTimer = undefined;
     this.#responsiveMs += Math.min(this.#options.clock.now() - this.#sweptAt, 2 * CALL_SWEEP_INTERVAL_MS);
+    let areAllWaiting = true;
     for (const [id, call] of this.#calls) {
+      areAllWaiting &&= call.isWaiting;
       if (call.deadline > this.#responsiveMs) continue;
       this.#calls.delete(id);
       const { timeoutMs, isWrite } = call;
@@ -523,7 +536,7 @@ export class Calls extends CallSender {
         ),
       );
     }
-    if (this.#calls.size > 0) this.#armSweep();
+    if (this.#calls.size > 0) this.#armSweep(areAllWaiting);
   }
 }
 
