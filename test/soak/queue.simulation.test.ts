@@ -11,9 +11,9 @@ const MUTANTS: readonly { readonly name: string; readonly violates: SoakGuarante
     violates: "job lost",
     edits: [
       {
-        file: "recipes/queues/claimed-job.ts",
-        find: 'this.#finish("failed", state) : this.#requeue(state, undefined);',
-        replace: 'this.#finish("failed", state) : [{ delete: this.#pointer }];',
+        file: "core/kv/queues/queue-upkeep.ts",
+        find: "store.requeue(queue, ref, job, 0);",
+        replace: "store.deleteJob(queue, ref);",
       },
     ],
   },
@@ -29,26 +29,69 @@ const MUTANTS: readonly { readonly name: string; readonly violates: SoakGuarante
     ],
   },
   {
-    name: "a former owner completes a job",
-    violates: "job completed twice",
+    name: "a settlement is accepted without its claim",
+    violates: "burst once",
     edits: [
-      { file: "recipes/queues/attempt.ts", find: "if (reason !== undefined) return;", replace: "" },
-      { file: "recipes/queues/claimed-job.ts", find: "modRevision: this.token };", replace: "modRevision: { not: -1 } };" },
+      {
+        file: "core/kv/queues/queue-machine.ts",
+        find: "rank === worker.id && tiebreak === token ? ref : 0;",
+        replace: "rank === worker.id && tiebreak === token ? ref : ref;",
+      },
+    ],
+  },
+  {
+    name: "a worker does not fence an exchange in doubt",
+    violates: "burst finished",
+    edits: [
+      {
+        file: "recipes/queues/dispatcher.ts",
+        find: "this.#isInDoubt ||= maxJobs > 0 &&",
+        replace: "this.#isInDoubt ||= false &&",
+      },
+    ],
+  },
+  {
+    name: "the newest job of a priority is claimed first",
+    violates: "burst order",
+    edits: [
+      {
+        file: "core/kv/queues/queue-store.ts",
+        find: "job.tiebreak = job.order;",
+        replace: "job.tiebreak = job.order;\njob.rank -= job.order / 1e9;",
+      },
+    ],
+  },
+  {
+    name: "a new job wakes no worker",
+    violates: "burst wakeup",
+    edits: [
+      {
+        file: "core/kv/queues/queue-machine.ts",
+        find: "!isReconfigured) store.listener?.onQueueChanged(queue.prefix, undefined);",
+        replace: "!isReconfigured) return succeeded;",
+      },
     ],
   },
   {
     name: "the global concurrency limit is off by one",
     violates: "job concurrency",
     edits: [
-      { file: "recipes/queues/claim-share.ts", find: "- view.active.size));", replace: "+ 1 - view.active.size));" },
-      { file: "recipes/queues/dispatcher.ts", find: "globalConcurrency - count + 1", replace: "globalConcurrency - count + 2" },
+      {
+        file: "core/kv/queues/queue-machine.ts",
+        find: "globalConcurrency - store.count",
+        replace: "globalConcurrency + 1 - store.count",
+      },
     ],
   },
   {
     name: "the rate limit's window is too short",
     violates: "job rate",
     edits: [
-      { file: "recipes/queues/dispatcher.ts", find: "ttlMs: rateLimit.windowMs", replace: "ttlMs: rateLimit.windowMs / 2" },
+      {
+        file: "core/kv/queues/claim-log.ts",
+        find: "leaseDeadline(store.windowMs, rateWindowMs)",
+        replace: "leaseDeadline(store.windowMs, rateWindowMs / 2)",
+      },
     ],
   },
 ];

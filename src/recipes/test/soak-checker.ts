@@ -4,6 +4,8 @@ import type { LockContext } from "../../client/lock.ts";
 
 type QueueGuarantee = "job lost" | "job owner" | "job completed twice" | "job concurrency" | "job rate";
 
+export const BURST_GUARANTEES = ["burst finished", "burst once", "burst order", "burst wakeup"] as const;
+
 export const COORDINATION_GUARANTEES = [
   "item owner",
   "item unowned",
@@ -26,6 +28,7 @@ export type SoakGuarantee =
   | "rate limit"
   | "rate limit progress"
   | QueueGuarantee
+  | (typeof BURST_GUARANTEES)[number]
   | (typeof COORDINATION_GUARANTEES)[number];
 
 export interface SoakHolder {

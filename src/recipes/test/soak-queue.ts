@@ -15,9 +15,9 @@ const RATE_WINDOW_MS_MIN = 0.97 * RATE_LIMIT.windowMs;
 const COMPLETIONS = "completions/";
 /** A clock step can delay a job beyond one quiet period, and a backlog beyond the next. */
 const QUIET_PERIODS_MAX = 3;
-const NEVER_GIVE_UP = { maxAttempts: 1_000, maxStalls: 1_000, backoff: { delayMs: 500, factor: 1 } };
+export const NEVER_GIVE_UP = { maxAttempts: 1_000, maxStalls: 1_000, backoff: { delayMs: 500, factor: 1 } };
 
-interface Replica {
+export interface QueueReplica {
   readonly engine: Client;
   readonly process: SimProcess;
   readonly random: SimRandom;
@@ -45,7 +45,7 @@ export class SoakQueue {
     this.#checker = checker;
   }
 
-  start(replica: Replica, isAwake: () => boolean): void {
+  start(replica: QueueReplica, isAwake: () => boolean): void {
     const { engine, process, random, owner } = replica;
     const queue = engine.queue<number>("soak", {
       defaults: NEVER_GIVE_UP,

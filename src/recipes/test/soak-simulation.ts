@@ -4,10 +4,12 @@
  * run.
  */
 import { SimCluster, type SimNode } from "../../testing/simulated/sim-cluster.ts";
+import { HEALTHY_LINK } from "../../testing/simulated/sim-network.ts";
 import { WALL_EPOCH_MS } from "../../testing/simulated/sim-process.ts";
 import type { SimRandom } from "../../testing/simulated/sim-random.ts";
 import type { KeyValue } from "../../client/kv.ts";
-import { COORDINATION_GUARANTEES, SoakChecker, type SoakGuarantee } from "./soak-checker.ts";
+import { SoakBursts } from "./soak-bursts.ts";
+import { BURST_GUARANTEES, COORDINATION_GUARANTEES, SoakChecker, type SoakGuarantee } from "./soak-checker.ts";
 import { SoakCoordination } from "./soak-coordination.ts";
 import { SoakQueue } from "./soak-queue.ts";
 import { SoakRateLimiter } from "./soak-rate-limiter.ts";
@@ -15,6 +17,9 @@ import { SOAK_SCHEDULE_INTERVAL_MS, SOAK_VIEW_RANGE, SoakReplica } from "./soak-
 
 export const SOAK_FAULTS = ["kill", "power cut", "partition", "pause", "suspension", "clock step"] as const;
 const FAULT_MS_MAX = 25_000;
+/** Longer than a call's timeout. */
+const DROP_RESPONSES_MS = 7_000;
+const DROP_RESPONSES_ROUNDS = 3;
 const STEP_MS_MAX = 25_000;
 const QUIET_MS = 35_000;
 const SAMPLE_MS = 1_000;
@@ -39,15 +44,21 @@ export async function simulate({ seed, hours, stopOn }: SoakOptions): Promise<So
 }
 
 interface Workloads {
-  /** Plain locks, elections, jobs, presence, views and the queue. */
+  /** Plain locks, elections, jobs, presence, views and a queue with limits. */
   readonly basic: boolean;
+  readonly bursts: boolean;
   readonly coordination: boolean;
 }
 
 /** A run that looks for one violation omits the workloads that cannot cause it, which halves its cost. */
 function workloadsFor(stopOn: SoakGuarantee | undefined): Workloads {
   const isCoordination = COORDINATION_GUARANTEES.some((guarantee) => guarantee === stopOn);
-  return { basic: !isCoordination, coordination: isCoordination || stopOn === undefined };
+  const isBurst = BURST_GUARANTEES.some((guarantee) => guarantee === stopOn);
+  return {
+    basic: !isCoordination && !isBurst,
+    bursts: isBurst || stopOn === undefined,
+    coordination: isCoordination || stopOn === undefined,
+  };
 }
 
 const textOf = (kvs: Iterable<KeyValue>): string => Array.from(kvs, (kv) => `${kv.key}=${kv.text()}@${kv.modRevision}`).join(" ");
@@ -58,6 +69,7 @@ class SoakSimulation {
   readonly #workloads: Workloads;
   readonly #checker = new SoakChecker();
   readonly #queue = new SoakQueue(this.#checker);
+  readonly #bursts = new SoakBursts(this.#checker);
   readonly #limiter = new SoakRateLimiter(this.#checker);
   readonly #coordination = new SoakCoordination(this.#checker);
   readonly #replicas = new Map<SimNode, SoakReplica>();
@@ -76,6 +88,7 @@ class SoakSimulation {
       const dependencies = { engine, owner, process: node.process!, random: this.#random.split(owner), checker: this.#checker };
       if (workloads.coordination)
         this.#coordination.start({ ...dependencies, random: this.#random.split(`coordination/${owner}`) });
+      if (workloads.bursts) this.#bursts.start({ ...dependencies, random: this.#random.split(`bursts/${owner}`) });
       if (!workloads.basic) return;
       this.#limiter.start({ ...dependencies, random: this.#random.split(`limiter/${owner}`) });
       const replica = new SoakReplica(dependencies);
@@ -88,7 +101,9 @@ class SoakSimulation {
     const { nodes, scheduler } = this.#cluster;
     for (const node of nodes) this.#cluster.start(node);
     await this.#runQuietPeriod();
+    let round = 0;
     while (scheduler.now < durationMs && !this.#checker.violations.some(({ guarantee }) => guarantee === (stopOn ?? guarantee))) {
+      if (this.#workloads.bursts && round++ % DROP_RESPONSES_ROUNDS === 0) await this.#dropResponses();
       const repairs: (() => void)[] = [];
       for (const node of this.#random.shuffle(nodes).slice(0, 1 + this.#random.below(3))) {
         repairs.push(this.#injectFault(node));
@@ -104,6 +119,26 @@ class SoakSimulation {
     }
     for (const node of nodes) this.#cluster.kill(node);
     return this.#checker;
+  }
+
+  /** Cuts the links to a busy worker in one direction, so that its exchanges are applied, but time out. */
+  async #dropResponses(): Promise<void> {
+    const { nodes, network, scheduler } = this.#cluster;
+    const bursts = this.#bursts;
+    const deadline = scheduler.now + FAULT_MS_MAX;
+    bursts.lastWorker = undefined;
+    bursts.isFlooding = true;
+    await scheduler.run(() => bursts.lastWorker !== undefined || scheduler.now > deadline);
+    bursts.isFlooding = false;
+    const victim = nodes.find(({ process }) => process === bursts.lastWorker);
+    if (victim === undefined) return;
+    this.#checker.count("responses dropped");
+    for (const { name } of nodes)
+      if (name !== victim.name) network.setLinkFaults(name, victim.name, { ...HEALTHY_LINK, cut: true });
+    await this.#advance(DROP_RESPONSES_MS);
+    network.heal();
+    // The other faults could hide a job that is stuck, by ending its worker.
+    await this.#runQuietPeriod();
   }
 
   /** Injects the next fault and returns a function that heals it. */
@@ -153,6 +188,8 @@ class SoakSimulation {
     await this.#advance(QUIET_MS);
     const when = `at ${Math.round(this.#cluster.scheduler.now)} ms`;
     if (this.#workloads.coordination) this.#coordination.check(when);
+    const engine = this.#cluster.nodes[0]!.engine!;
+    if (this.#workloads.bursts) await this.#runUntil(this.#bursts.check(engine, this.#cluster.scheduler.now));
     if (!this.#workloads.basic) return;
     for (const counter of PROGRESS_COUNTERS)
       checker.check(checker.counts[counter] !== before[counter], "progress", `no ${counter} ${when}`);
@@ -163,9 +200,13 @@ class SoakSimulation {
     )
       checker.checkReported(WALL_EPOCH_MS + this.#uncheckedOccurrenceMs);
     this.#limiter.check(when);
+    const queueChecked = this.#queue.check(engine, when);
+    await this.#runUntil(Promise.all([this.#checkPresence(when), this.#checkViews(), queueChecked]));
+  }
+
+  async #runUntil(checks: Promise<unknown>): Promise<void> {
     let isDone = false;
-    const queueChecked = this.#queue.check(this.#cluster.nodes[0]!.engine!, when);
-    const checked = Promise.all([this.#checkPresence(when), this.#checkViews(), queueChecked]).finally(() => (isDone = true));
+    const checked = checks.finally(() => (isDone = true));
     await Promise.all([checked, this.#cluster.scheduler.run(() => isDone)]);
   }
 
