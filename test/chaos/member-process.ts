@@ -19,6 +19,7 @@ import type {
   WatchNotification,
   SnapshotNotification,
 } from "./member-protocol.ts";
+import { runQueueLoadCommand } from "./queue-load.ts";
 
 /** Log messages that report snapshot progress. */
 const SNAPSHOT_LOG_MESSAGES: Readonly<Record<string, SnapshotNotification>> = {
@@ -110,6 +111,9 @@ async function execute(command: MemberCommand): Promise<unknown> {
       await watches.get(command.watch)?.close();
       watches.delete(command.watch);
       return undefined;
+    case "startQueueLoad":
+    case "stopProducer":
+      return runQueueLoadCommand(engine, command);
     case "leader": {
       const { term } = await engine.waitReady({ timeoutMs: 30_000 });
       return { isLeader: engine.isLeader(), term } satisfies Leadership;

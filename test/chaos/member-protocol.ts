@@ -4,6 +4,7 @@ import type { OperationBody } from "../simulation/checkers/history.ts";
 import type { WatchedBatch } from "../simulation/checkers/watch-checker.ts";
 import type { FaultySetup } from "../support/faulty/worker.ts";
 import type { CommonCommand, NodeProcess } from "../support/process-cluster.ts";
+import type { QueueLoadCommand } from "./queue-load.ts";
 
 /** The JSON argument of member-process.ts. */
 export interface MemberOptions {
@@ -55,6 +56,7 @@ export type MemberCommand =
   | { readonly kind: "unfollow"; readonly watch: number }
   /** Leaves the cluster permanently and closes the engine. */
   | { readonly kind: "leave" }
+  | QueueLoadCommand
   | CommonCommand;
 
 /** A member's watch notifications. `compactRevision` is set if the watch ended with COMPACTED. */
