@@ -310,7 +310,7 @@ export class TxnExecutor implements PreviousSink {
     const queues = this.#context.queues!;
     const rejection = queues.checkInTxn(key, command);
     if (rejection !== undefined) return this.#reject(rejection.code, rejection.lease, rejection.max);
-    const growth = this.#growth && queues.growthOf(key, command);
+    const growth = this.#growth && queues.growthOf(key, command, true);
     if (growth !== undefined) this.#growth!.add(recordKey(key, TAG_QUEUE), growth);
   }
 

@@ -70,7 +70,7 @@ export class QueueMachine {
     const queue = store.findQueue(owner);
     switch (command.kind) {
       case "add":
-        return this.#checkAdd(owner, queue, command);
+        return this.#checkAdd(owner, queue, command, false);
       case "register":
         return this.#checkRegistration(owner, queue, command.lease);
       case "exchange":
@@ -90,8 +90,9 @@ export class QueueMachine {
 
   /** Like check(), for a transaction, whose other writes must not be applied unless its settlement is. */
   checkInTxn(owner: Uint8Array, command: QueueCommand): QueueRejection | undefined {
-    if (command.kind !== "exchange") return this.check(owner, command);
     const queue = this.store.findQueue(owner);
+    if (command.kind === "add") return this.#checkAdd(owner, queue, command, true);
+    if (command.kind !== "exchange") return this.check(owner, command);
     const worker = this.store.findLiveWorker(owner, command.lease);
     return queue && worker && this.#findClaimed(queue, worker, command.settlements[0]!) !== 0
       ? undefined
@@ -99,15 +100,15 @@ export class QueueMachine {
   }
 
   /** Returns what the command adds to the usage under user and prefix limits, if it can be rejected for that. */
-  growthOf(owner: Uint8Array, command: QueueCommand): StorageUsage | undefined {
-    if (command.kind === "add") return this.#exists(owner, command.id) ? undefined : growthOfJob(owner, command);
+  growthOf(owner: Uint8Array, command: QueueCommand, isInTxn: boolean): StorageUsage | undefined {
+    if (command.kind === "add") return this.#isDuplicate(owner, command, isInTxn) ? undefined : growthOfJob(owner, command);
     const createsQueue = command.settings !== undefined || command.kind === "register";
     return createsQueue && this.store.findQueue(owner) === undefined ? { keys: 1, bytes: owner.length } : undefined;
   }
 
   checkUsageLimits(owner: Uint8Array, command: QueueCommand, user: string | undefined): LimitExcess | undefined {
     const { data } = this.store;
-    const growth = data.usageCounters.isActive ? this.growthOf(owner, command) : undefined;
+    const growth = data.usageCounters.isActive ? this.growthOf(owner, command, false) : undefined;
     return growth && data.checkUsageGrowth(recordKey(owner, records.TAG_QUEUE), growth, user);
   }
 
@@ -179,7 +180,12 @@ export class QueueMachine {
     }
   }
 
-  #checkAdd(owner: Uint8Array, queue: StoredQueue | undefined, command: QueueCommand & NewJob): QueueRejection | undefined {
+  #checkAdd(
+    owner: Uint8Array,
+    queue: StoredQueue | undefined,
+    command: QueueCommand & NewJob,
+    isInTxn: boolean,
+  ): QueueRejection | undefined {
     const { store } = this;
     const maxBacklog = command.settings?.maxBacklog ?? (queue?.settings ?? DEFAULT_SETTINGS).maxBacklog;
     let backlog = 0;
@@ -190,7 +196,7 @@ export class QueueMachine {
         ? rejection("maxBacklog", maxBacklog)
         : this.#checkSpace(queue === undefined ? 0 : store.unfinishedBytes(queue), bytes + keys * recordBytes(0, 0));
     // A duplicate adds nothing, so retrying an add succeeds even if the queue has filled up since.
-    return found === undefined || this.#exists(owner, command.id) ? undefined : found;
+    return found === undefined || this.#isDuplicate(owner, command, isInTxn) ? undefined : found;
   }
 
   #checkSpace(usedBytes: number, growthBytes: number): QueueRejection | undefined {
@@ -212,11 +218,17 @@ export class QueueMachine {
     return isGuaranteed ? undefined : this.#checkSpace(workers * bytes, bytes);
   }
 
-  /** A job that its queue no longer retains counts as absent, even if its timer has not removed it yet. */
-  #exists(owner: Uint8Array, id: Uint8Array): boolean {
+  /**
+   * Returns whether the ID is certain to be taken when the add runs. A job that its queue no longer retains counts as absent,
+   * even if its timer has not removed it yet. A transaction's earlier operations may remove any job that has been claimed.
+   */
+  #isDuplicate(owner: Uint8Array, { id, settings }: QueueCommand & NewJob, isInTxn: boolean): boolean {
     const ref = this.store.findJob(owner, id);
     const queue = ref === 0 ? undefined : this.store.findQueue(owner);
-    return queue !== undefined && !this.upkeep.isExpired(queue, this.store.job(ref));
+    if (queue === undefined) return false;
+    const job = this.store.job(ref);
+    if (isInTxn) return records.listOf(job) < records.ACTIVE;
+    return !this.upkeep.isExpired({ ...queue, settings: { ...queue.settings, ...settings } }, job);
   }
 
   #add(queue: StoredQueue, { id, options, payload, priority, delayMs, maxAttempts, maxStalls }: NewJob): boolean {
