@@ -262,6 +262,11 @@ export const QUOTA_SHARES: Readonly<Record<"total" | "unfinishedJobs" | "complet
 };
 /** An entry starts no further step of upkeep after this many writes, which take a few milliseconds. */
 export const UPKEEP_WRITES_MAX = 1_000;
+/**
+ * An entry claims no further job once it has superseded this many bytes of records, which stay in memory until it ends.
+ * Otherwise, short commands that claim and release the same large jobs could exhaust the memory.
+ */
+export const ENTRY_SUPERSEDED_BYTES_MAX: number = 16 << 20;
 /** A restore advances the sequence by this much per revision that it skips. A queue writes several records per job. */
 export const SEQUENCE_BUMP_PER_REVISION = 1_000;
 /** A restore advances the sequence by at least this much, which is months of writes at the highest throughput. */

@@ -7,6 +7,7 @@
  */
 import { ByteWriter } from "../../bytes.ts";
 import {
+  ENTRY_SUPERSEDED_BYTES_MAX,
   JOB_INLINE_PAYLOAD_BYTES_MAX,
   QUEUE_EXCHANGE_JOBS_MAX,
   QUEUE_EXCHANGES_IN_FLIGHT_MAX,
@@ -58,10 +59,16 @@ export class QueueMachine {
   readonly result: ByteWriter = new ByteWriter();
   /** The user of the current command, if it is one of the auth store. */
   #user: string | undefined = undefined;
+  /** The value of `supersededBytes` at which the current entry stops claiming. Only its growth is the same on all members. */
+  #claimsEndBytes = 0;
 
   constructor(environment: QueueEnvironment) {
     this.store = new QueueStore(environment);
     this.upkeep = new QueueUpkeep(this.store);
+  }
+
+  beginEntry(): void {
+    this.#claimsEndBytes = this.store.records.supersededBytes + ENTRY_SUPERSEDED_BYTES_MAX;
   }
 
   /** Returns why the command must not run, apart from user and prefix limits. */
@@ -281,7 +288,8 @@ export class QueueMachine {
       settlements.map((settlement) => this.#settle(queue, worker, settlement)),
     );
     this.upkeep.trim(queue, 2 * settlements.length);
-    if (exchange.serial > worker.serial && !worker.isClosing) this.#claim(queue, worker, exchange);
+    const mayClaim = !worker.isClosing && this.store.records.supersededBytes < this.#claimsEndBytes;
+    if (mayClaim && exchange.serial > worker.serial) this.#claim(queue, worker, exchange);
     endExchangeResult(result, this.countClaimable(queue, records.READY) > 0, this.countClaimable(queue, records.SUSPECT) > 0);
   }
 
