@@ -183,6 +183,11 @@ export function decodeJob(reader: ByteReader): JobRecord | undefined {
   return reader.close() ? job : undefined;
 }
 
+/** Returns the `order` of a well-formed job without decoding the rest. */
+export function orderOfJob(value: Uint8Array): number {
+  return new DataView(value.buffer, value.byteOffset).getFloat64(format.HEADER_BYTES, true);
+}
+
 function typeOfJob(job: Pick<JobRecord, "list">): number {
   const list = listOf(job);
   return list === COMPLETED ? format.TYPE_COMPLETED_JOB : list === FAILED ? format.TYPE_FAILED_JOB : format.TYPE_UNFINISHED_JOB;

@@ -132,10 +132,16 @@ export class QueueStore {
       job.tiebreak = sequence;
       return;
     }
-    job.order ||= sequence;
     job.list = id + (records.isSuspect(job) ? records.SUSPECT : records.READY);
     job.rank = job.priority;
+    if (job.order === 0 || this.#isOrderTaken(job)) job.order = sequence;
     job.tiebreak = job.order;
+  }
+
+  /** Only a corrupt snapshot gives two jobs the same order, and a restore would need a set of all jobs to detect that. */
+  #isOrderTaken({ list, rank, order }: JobRecord): boolean {
+    const ref = this.records.seek(list, rank, order);
+    return ref !== 0 && this.records.header(ref).tiebreak === order;
   }
 
   requeue(queue: StoredQueue, ref: RecordRef, job: JobRecord, delayMs: number): void {

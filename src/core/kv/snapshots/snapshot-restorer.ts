@@ -37,6 +37,7 @@ import {
 } from "./format.ts";
 import { CAUSES } from "../table/event-queue.ts";
 import type { DeletionCause, Table } from "../table/table.ts";
+import { QueueRecordChecker } from "../queues/queue-record-checker.ts";
 import { isQueueRecord } from "../queues/queue-records.ts";
 import { HEADER_BYTES, isOwnerKey, headerOf, splitRecordKey } from "../unversioned/record-format.ts";
 import { readLeaseOwner, restoreAuthRecord } from "./auth-records.ts";
@@ -78,6 +79,7 @@ const EMPTY_BYTES = new Uint8Array(0);
 export class SnapshotRestorer {
   readonly #table: Table;
   readonly #isFromRecordStore: boolean;
+  readonly #queueRecords = new QueueRecordChecker();
   #data: MvccStore | undefined = undefined;
   #fault: SnapshotFault | undefined = undefined;
   /** The bytes received so far of an incomplete record. */
@@ -353,7 +355,7 @@ export class SnapshotRestorer {
     const { key, value, createRevision, modRevision, version } = kv;
     if (![createRevision, modRevision, version].every(isCount) || createRevision > modRevision || version < 1) return "malformed";
     if (!isUnversionedRecord(key, value)) return "malformed";
-    return this.#data!.unversioned.restore(kv) ? undefined : "order";
+    return this.#queueRecords.accepts(kv) && this.#data!.unversioned.restore(kv) ? undefined : "order";
   }
 
   #readDelete(at: number): SnapshotFaultReason | undefined {
