@@ -288,6 +288,7 @@ export class QueueMachine {
       settlements.map((settlement) => this.#settle(queue, worker, settlement)),
     );
     this.upkeep.trim(queue, 2 * settlements.length);
+    this.upkeep.trimToUsageLimits(queue, QUEUE_UPKEEP_STEP_JOBS + settlements.length, this.#user);
     const mayClaim = !worker.isClosing && this.store.records.supersededBytes < this.#claimsEndBytes;
     if (mayClaim && exchange.serial > worker.serial) this.#claim(queue, worker, exchange);
     endExchangeResult(result, this.countClaimable(queue, records.READY) > 0, this.countClaimable(queue, records.SUSPECT) > 0);

@@ -3,7 +3,8 @@
  * dead workers. Each step is bounded by a replicated count, so all members do the same work at the same entry.
  */
 import { mapKey } from "../../bytes.ts";
-import { QUEUE_UPKEEP_STEP_JOBS, RETENTION_SLACK_MS } from "../../limits.ts";
+import { QUEUE_UPKEEP_STEP_JOBS, QUOTA_SHARES, RETENTION_SLACK_MS } from "../../limits.ts";
+import { limitAppliesTo } from "../state/usage-counters.ts";
 import type { RecordRef } from "../table/table.ts";
 import * as format from "../unversioned/record-format.ts";
 import * as records from "./queue-records.ts";
@@ -13,10 +14,10 @@ import type { QueueStore, StoredQueue } from "./queue-store.ts";
 const NEVER = Number.POSITIVE_INFINITY;
 const EMPTY = new Uint8Array(0);
 
-/** The two lists of finished jobs, each with the shared list that ranks the queues by its size. */
+/** The two lists of finished jobs, each with the shared list that ranks the queues by its size, and its share of the space. */
 const FINISHED = [
-  { list: records.COMPLETED, sizes: format.COMPLETED_SIZES, tag: records.TAG_COMPLETED_SIZE },
-  { list: records.FAILED, sizes: format.FAILED_SIZES, tag: records.TAG_FAILED_SIZE },
+  { list: records.COMPLETED, sizes: format.COMPLETED_SIZES, tag: records.TAG_COMPLETED_SIZE, share: QUOTA_SHARES.completedJobs },
+  { list: records.FAILED, sizes: format.FAILED_SIZES, tag: records.TAG_FAILED_SIZE, share: QUOTA_SHARES.failedJobs },
 ] as const;
 
 /** Returns how many finished jobs a list retains. */
@@ -100,6 +101,24 @@ export class QueueUpkeep {
         if (ref === 0 || (store.count(queue, list) <= max && !this.isExpired(queue, store.job(ref)))) break;
         store.deleteJob(queue, ref);
       }
+    }
+  }
+
+  /**
+   * Like trim(), for the user and prefix limits that cover the queue. Finished jobs get the same share of those as of the
+   * quota, or they would block new jobs, keys and locks until they expire. The newest job is always kept.
+   */
+  trimToUsageLimits(queue: StoredQueue, maxJobs: number, user: string | undefined): void {
+    const store = this.#store;
+    const { usageCounters } = store.data;
+    if (!usageCounters.isActive) return;
+    const counters = usageCounters.forKey(format.recordKey(queue.owner, records.TAG_QUEUE));
+    const limits = counters.filter((counter) => limitAppliesTo(counter, user)).map(({ limit }) => limit.values);
+    for (const { list, share } of FINISHED) {
+      const isExceeded = ({ maxKeys = Infinity, maxBytes = Infinity }): boolean =>
+        store.count(queue, list) > share * maxKeys || store.records.bytesOf(queue.id + list) > share * maxBytes;
+      for (let i = 0; i < maxJobs && store.count(queue, list) > 1 && limits.some(isExceeded); i++)
+        store.deleteJob(queue, store.records.seek(queue.id + list));
     }
   }
 
