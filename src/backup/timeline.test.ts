@@ -4,7 +4,7 @@ import { Timeline } from "./timeline.ts";
 
 test("a timeline with a limit keeps its oldest and newest increments, in whatever order they are listed", () => {
   const timeline = new Timeline("0123456789abcdef", 1, 8);
-  const fields = { kind: "log", fingerprint: "", revision: 1, timeMs: 0, keyId: "plain" } as const;
+  const fields = { kind: "log", fingerprint: "", revision: 1, sequence: 0, timeMs: 0, keyId: "plain" } as const;
   for (let at = 0; at < 1_000; at++) {
     const last = (at * 377) % 1_000;
     timeline.add({ ...fields, first: last, last, id: String(last) }, 0, true, 1);

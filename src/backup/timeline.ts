@@ -17,9 +17,10 @@ export interface UploadHeader {
   readonly last: number;
   /** Identifies the entry at `last` (fingerprintOf). */
   readonly fingerprint: string;
-  /** The revision after that entry. */
+  /** The revision after that entry, and the sequence of the unversioned records. */
   readonly revision: number;
-  /** For an increment, that revision's timestamp. For a base, the time at which it was taken. */
+  readonly sequence: number;
+  /** For an increment, the timestamp of the last write to either. For a base, the time at which it was taken. */
   readonly timeMs: number;
   readonly keyId: string;
   /** Random, so that the parts of different attempts are never mixed. */
@@ -34,11 +35,13 @@ export interface Upload extends UploadHeader {
   bytes: number;
 }
 
+type DataVersion = Pick<UploadHeader, "revision" | "sequence">;
+
 /** A base, followed by its increments. */
 export type Chain = [Upload, ...Upload[]];
 
 const NAME =
-  /^([0-9a-f]{16})\/([1-9]\d{0,8})\/(base|log)_(\d{16})-(\d{16})_([0-9a-f]{8})_r([1-9]\d{0,15})_t(0|[1-9]\d{0,14})_(plain|[0-9a-f]{8})_([0-9a-f]{12})_(0|[1-9]\d{0,5})(_end)?$/;
+  /^([0-9a-f]{16})\/([1-9]\d{0,8})\/(base|log)_(\d{16})-(\d{16})_([0-9a-f]{8})_r([1-9]\d{0,15})(?:_s([1-9]\d{0,15}))?_t(0|[1-9]\d{0,14})_(plain|[0-9a-f]{8})_([0-9a-f]{12})_(0|[1-9]\d{0,5})(_end)?$/;
 
 /**
  * Distinguishes entries that have the same index in different histories, such as before and after a disk
@@ -48,6 +51,11 @@ export function fingerprintOf(clockMs: number): string {
   const bytes = new Uint8Array(8);
   new DataView(bytes.buffer).setFloat64(0, clockMs, true);
   return crc32(bytes).toString(16).padStart(8, "0");
+}
+
+/** Returns whether no key and no unversioned record was written between two points of one history. */
+export function hasSameData(a: DataVersion, b: DataVersion): boolean {
+  return a.revision === b.revision && a.sequence === b.sequence;
 }
 
 export function isComplete({ parts, partCount }: Upload): boolean {
@@ -85,12 +93,13 @@ export class Timeline {
   }
 
   objectName(
-    { kind, first, last, fingerprint, revision, timeMs, keyId, id }: UploadHeader,
+    { kind, first, last, fingerprint, revision, sequence, timeMs, keyId, id }: UploadHeader,
     part: number,
     isLast: boolean,
   ): string {
     const range = [first, last].map((index) => String(index).padStart(16, "0")).join("-");
-    return `${this.prefix}${kind}_${range}_${fingerprint}_r${revision}_t${timeMs}_${keyId}_${id}_${part}${isLast ? "_end" : ""}`;
+    const state = sequence === 0 ? `r${revision}` : `r${revision}_s${sequence}`;
+    return `${this.prefix}${kind}_${range}_${fingerprint}_${state}_t${timeMs}_${keyId}_${id}_${part}${isLast ? "_end" : ""}`;
   }
 
   /** Returns the names of an upload's stored parts, in order. */
@@ -101,13 +110,14 @@ export class Timeline {
   /** Records a stored part, and returns its upload. */
   add(header: UploadHeader, part: number, isLast: boolean, bytes: number): Upload {
     const uploads = header.kind === "base" ? this.#bases : this.#increments;
-    const { kind, first, last, fingerprint, revision, timeMs, keyId, id } = header;
+    const { kind, first, last, fingerprint, revision, sequence, timeMs, keyId, id } = header;
     const upload = uploads.get(id) ?? {
       kind,
       first,
       last,
       fingerprint,
       revision,
+      sequence,
       timeMs,
       keyId,
       id,
@@ -172,9 +182,9 @@ export class Timeline {
 
   /** Returns the bases of an idle period that were renewed by `horizonMs`. The first of the period may end a gap, so it stays. */
   renewedBases(keyId: string, horizonMs: number): readonly Upload[] {
-    return this.bases(keyId).filter(({ revision }, at, bases) => {
-      const next = bases[at + 1];
-      return bases[at - 1]?.revision === revision && next?.revision === revision && next.timeMs <= horizonMs;
+    return this.bases(keyId).filter((base, at, bases) => {
+      const [previous, next] = [bases[at - 1], bases[at + 1]];
+      return previous && next && hasSameData(previous, base) && hasSameData(next, base) && next.timeMs <= horizonMs;
     });
   }
 
@@ -205,14 +215,16 @@ export function addObject(
   { name, bytes }: ListedObject,
   select: (clusterId: string, branch: number) => Timeline | undefined,
 ): void {
-  const [, clusterId, branch, kind, first, last, fingerprint, revision, timeMs, keyId, id, part, end] = NAME.exec(name) ?? [];
-  if (clusterId === undefined || !Number.isSafeInteger(Number(revision)) || !Number.isSafeInteger(Number(last))) return;
+  const [, clusterId, branch, kind, first, last, fingerprint, revision, sequence = "0", timeMs, keyId, id, part, end] =
+    NAME.exec(name) ?? [];
+  if (clusterId === undefined || ![revision, sequence, last].every((text) => Number.isSafeInteger(Number(text)))) return;
   const header: UploadHeader = {
     kind: kind === "base" ? "base" : "log",
     first: Number(first),
     last: Number(last),
     fingerprint: fingerprint!,
     revision: Number(revision),
+    sequence: Number(sequence),
     timeMs: Number(timeMs),
     keyId: keyId!,
     id: id!,
@@ -221,7 +233,7 @@ export function addObject(
 }
 
 /** Returns the upload with the highest value of a field. */
-export function highestBy(uploads: readonly Upload[], field: "last" | "revision" | "timeMs"): Upload | undefined {
+export function highestBy(uploads: readonly Upload[], field: "last" | "revision" | "sequence" | "timeMs"): Upload | undefined {
   return uploads.reduce<Upload | undefined>(
     (best, upload) => (best === undefined || upload[field] > best[field] ? upload : best),
     undefined,

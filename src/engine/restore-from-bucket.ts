@@ -43,8 +43,9 @@ export async function restoreFromBucket(options: BucketRestoreOptions): Promise<
     const bumpRevision = revision - kv.revision;
     // Lease and session IDs derive from the log index, so it also skips the entries that were not restored.
     const index = kv.appliedIndex + Math.min(bumpRevision, BACKUP_INDEX_BUMP_MAX);
-    const backup = { kv, digest, description: { revision: kv.revision, index, clockMs: kv.clockMs, featureLevel } };
-    const timeMs = kv.timeOf(kv.revision);
+    const description = { revision: kv.revision, index, clockMs: kv.clockMs, featureLevel };
+    const backup = { kv, digest, description, isReserved: margin > 0 };
+    const timeMs = kv.lastWriteAtMs;
     const source = {
       timeline: plan.timeline.id,
       revision: kv.revision,

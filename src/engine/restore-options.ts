@@ -48,9 +48,9 @@ export interface RestoreResult {
  */
 export interface BucketRestoreOptions extends Pick<RestoreOptions, "dataDir" | "bootstrap" | "name" | "bumpRevision" | "signal"> {
   readonly from: BackupLocation;
-  /** The revision to restore. Defaults to the newest. */
+  /** The revision to restore, with the jobs as they were when it was written. Defaults to the newest state. */
   readonly toRevision?: Revision | undefined;
-  /** Restores the last revision at or before this time: a Date, ISO 8601, or text such as "10 minutes ago". It must not be in the future. */
+  /** Restores the keys and jobs as they were at this time: a Date, ISO 8601, or text such as "10 minutes ago". It must not be in the future. */
   readonly toTime?: Date | string | undefined;
   /** The timeline to restore, if the bucket has several that could be meant. */
   readonly timeline?: string | undefined;
@@ -61,7 +61,7 @@ export interface BucketRestoreOptions extends Pick<RestoreOptions, "dataDir" | "
 }
 
 export interface BucketRestoreResult extends Pick<RestoreResult, "revision" | "keys"> {
-  /** What was restored: the revision in the old cluster with its timestamp, and the base and increments that it took. */
+  /** What was restored: the revision in the old cluster, the time of the last write to a key or job, and the base and increments that it took. */
   readonly source: {
     readonly timeline: string;
     readonly revision: Revision;

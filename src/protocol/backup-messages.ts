@@ -8,7 +8,9 @@ export interface BackupPosition {
   readonly index: number;
   readonly clockMs: number;
   readonly revision: number;
-  /** The revision's timestamp, or the current time if it has none. */
+  /** The sequence of the unversioned records. */
+  readonly sequence: number;
+  /** The timestamp of the last write, or the current time if it has none. */
   readonly timeMs: number;
   readonly featureLevel: number;
 }
@@ -18,6 +20,7 @@ export interface BackupCursor {
   readonly index: number;
   readonly fingerprint: string;
   readonly revision: number;
+  readonly sequence: number;
 }
 
 /** The uploader's progress. Every member keeps the latest, and a new leader continues from it. */
@@ -26,6 +29,8 @@ export interface BackupReport {
   readonly keyId: string;
   readonly branch: number;
   readonly cursor: BackupCursor | undefined;
+  /** The sequence that goes with the status's `restorableRevision`. */
+  readonly restorableSequence: number | undefined;
   readonly status: EncodedBackupStatus;
 }
 

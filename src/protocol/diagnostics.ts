@@ -9,6 +9,8 @@ export interface BackupStatus {
   readonly timeline: string;
   /** The newest revision that can be restored. Undefined until the first base is stored, and from the loss of an object until the next. */
   readonly restorableRevision: number | undefined;
+  /** Every key and job that was written before this time can be restored. Jobs change no revision, so only this covers them. */
+  readonly restorableAt: Date | undefined;
   /** When the backup last advanced. In an idle cluster, that is when its base was renewed. */
   readonly lastSuccessAt: Date | undefined;
   /** Why the backup is failing, or undefined if it is not. */

@@ -583,6 +583,8 @@ export type Opened = FromNode & { readonly kind: "opened" };
 export interface SnapshotDescription {
   readonly clusterId: string;
   readonly revision: number;
+  /** The sequence of the unversioned records. */
+  readonly sequence: number;
   /** The snapshot has no events at or below this revision. */
   readonly compactRevision: number;
   /** The index of the last log entry that the snapshot includes. */

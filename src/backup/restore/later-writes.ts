@@ -4,7 +4,7 @@
  */
 import type { BackupTarget } from "../../client/backup-access.ts";
 import { dateOf } from "../../host/clock.ts";
-import type { Timeline, Upload } from "../timeline.ts";
+import { hasSameData, type Timeline, type Upload } from "../timeline.ts";
 import { backupNotFoundError, type BackupReader } from "./backup-reader.ts";
 import { replayPlan } from "./replay.ts";
 import { finishedUploads, type RestorePlan } from "./restore-plan.ts";
@@ -23,11 +23,13 @@ export async function checkNoLaterWrites(
   if (next === undefined) return;
   const [base] = next.bases(reader.options.codec.keyId);
   if (base !== undefined && base.timeMs > toTimeMs) {
-    if (base.revision === end.revision) return;
+    if (hasSameData(base, end)) return;
     const { kv } = await replayPlan(reader, { timeline: next, chain: [base] }, {});
     const writtenAtMs = kv.lastWriteTimeAt(toTimeMs);
+    const { firstWriteAtMs, lastWriteAtMs } = kv.unversioned;
+    const hasRecordWrites = firstWriteAtMs > 0 && firstWriteAtMs <= toTimeMs && lastWriteAtMs > end.timeMs;
     // Timestamps begin later in an unrelated cluster, and once the history has been compacted.
-    if (writtenAtMs === undefined ? kv.readableFrom <= 2 : writtenAtMs <= end.timeMs) return;
+    if (!hasRecordWrites && (writtenAtMs === undefined ? kv.readableFrom <= 2 : writtenAtMs <= end.timeMs)) return;
   }
   const later = base === undefined ? "" : `restore to ${dateOf(base.timeMs).toISOString()} or later, or `;
   throw backupNotFoundError(
@@ -40,8 +42,12 @@ export async function checkNoLaterWrites(
 function findNextTimeline(timelines: readonly Timeline[], end: Upload): Timeline | undefined {
   let next: { readonly timeline: Timeline; readonly timeMs: number } | undefined;
   for (const timeline of timelines)
-    for (const { revision, timeMs } of finishedUploads(timeline))
-      if (revision > end.revision && timeMs > end.timeMs && timeMs < (next?.timeMs ?? Number.POSITIVE_INFINITY))
+    for (const { revision, sequence, timeMs } of finishedUploads(timeline))
+      if (
+        (revision > end.revision || sequence > end.sequence) &&
+        timeMs > end.timeMs &&
+        timeMs < (next?.timeMs ?? Number.POSITIVE_INFINITY)
+      )
         next = { timeline, timeMs };
   return next?.timeline;
 }

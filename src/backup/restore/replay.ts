@@ -13,7 +13,7 @@ import { EngineError } from "../../errors.ts";
 import { readCommands } from "../../node/consensus/applier.ts";
 import { BACKUP_REPLAY_SLICE_BYTES, BACKUP_REPLAY_SLICE_RECORDS } from "../limits.ts";
 import { corruptObjectError } from "../object-codec.ts";
-import { fingerprintOf, type Upload } from "../timeline.ts";
+import { fingerprintOf, hasSameData, type Upload } from "../timeline.ts";
 import type { BackupReader, DownloadedPart } from "./backup-reader.ts";
 import type { RestorePlan } from "./restore-plan.ts";
 import type { BackupTarget } from "../../client/backup-access.ts";
@@ -74,12 +74,17 @@ export class Replay {
     const { name, upload, isLast } = part;
     await (upload.kind === "base" ? this.#addBase(part) : this.#addEntries(part));
     if (!isLast || this.#isAtTarget) return;
-    const { appliedIndex, revision, clockMs } = this.kv!;
-    if (appliedIndex !== upload.last || revision !== upload.revision || fingerprintOf(clockMs) !== upload.fingerprint)
+    const { appliedIndex, revision, unversioned, clockMs } = this.kv!;
+    const { sequence } = unversioned;
+    if (
+      appliedIndex !== upload.last ||
+      !hasSameData({ revision, sequence }, upload) ||
+      fingerprintOf(clockMs) !== upload.fingerprint
+    )
       throw corruptObjectError(
         name,
-        `revision ${upload.revision} at entry ${upload.last}`,
-        `revision ${revision} at entry ${appliedIndex}`,
+        `revision ${upload.revision} and sequence ${upload.sequence} at entry ${upload.last}`,
+        `revision ${revision} and sequence ${sequence} at entry ${appliedIndex}`,
       );
   }
 

@@ -32,15 +32,18 @@ export function planRestore(url: string, timelines: readonly Timeline[], keyId: 
   const { toRevision, toTimeMs } = target;
   const goal =
     toTimeMs === undefined ? `revision ${toRevision ?? newestOf(timeline, "revision")}` : dateOf(toTimeMs).toISOString();
-  const describe = ({ revision, timeMs }: Upload): string =>
-    toTimeMs === undefined ? String(revision) : `${revision} (${dateOf(timeMs).toISOString()})`;
+  // Only a time identifies the state of jobs.
+  const describe = ({ revision, sequence, timeMs }: Upload): string =>
+    toTimeMs === undefined && sequence === 0 ? String(revision) : `${revision} (${dateOf(timeMs).toISOString()})`;
   const ranges = timeline.chains(keyId).map((each) => `${describe(each[0])} to ${describe(each.at(-1)!)}`);
   const advice = ranges.length === 0 ? "it has no complete base" : `its restorable revisions are ${ranges.join(", ")}`;
   const reason = "it is outside the backup, or behind a gap or a missing object";
   throw backupNotFoundError(timeline.id, `cannot restore ${goal} from timeline ${timeline.id} because ${reason}; ${advice}`);
 }
 
-function newestOf(timeline: Timeline, field: "revision" | "timeMs"): number {
+type OrderField = Parameters<typeof highestBy>[1];
+
+function newestOf(timeline: Timeline, field: OrderField): number {
   return highestBy(finishedUploads(timeline), field)?.[field] ?? 0;
 }
 
@@ -54,25 +57,37 @@ function chooseTimeline(url: string, all: readonly Timeline[], { timeline: id, t
   );
   const covering = started.filter((timeline) => value !== undefined && newestOf(timeline, field) >= value);
   const candidates = [covering, started, timelines].find((list) => list.length > 0)!;
-  // The successor of a sealed cluster ties with it in revision until its first write.
+  // The successor of a sealed cluster ties with it in revision and sequence until its first write.
   const newestFirst = candidates.toSorted((a, b) => newestOf(b, "timeMs") - newestOf(a, "timeMs"));
-  const best = (by: "revision" | "timeMs"): Timeline => newestFirst.reduce((a, b) => (newestOf(b, by) > newestOf(a, by) ? b : a));
-  // A restored cluster is ahead in both. One that started empty by mistake is newer only in time, and must not win silently.
-  if (covering.length <= 1 && best("revision") === best("timeMs")) return best("revision");
+  const best = (by: OrderField): Timeline => newestFirst.reduce((a, b) => (newestOf(b, by) > newestOf(a, by) ? b : a));
+  // A restored cluster is ahead in all three. One that started empty by mistake is newer only in time, and must not win silently.
+  const newest = best("timeMs");
+  if (covering.length <= 1 && best("revision") === newest && best("sequence") === newest) return newest;
   const choices = candidates.map((timeline) => `${timeline.id} (through revision ${newestOf(timeline, "revision")})`);
   throw invalidArgument("timeline", `${url} has several timelines that could be meant; choose one of ${choices.join(", ")}`);
 }
 
 function findChain(timeline: Timeline, keyId: string, { toRevision, toTimeMs }: BackupTarget): Chain | undefined {
-  const newest = newestOf(timeline, "revision");
-  const base = timeline
-    .bases(keyId)
-    .findLast(({ revision, timeMs }) => (toTimeMs === undefined ? revision <= (toRevision ?? newest) : timeMs <= toTimeMs));
+  const bases = timeline.bases(keyId);
+  if (toRevision !== undefined) return findChainToRevision(timeline, bases, toRevision);
+  const base = bases.findLast(({ timeMs }) => timeMs <= (toTimeMs ?? timeMs));
   if (base === undefined) return undefined;
   const chain = timeline.chainFrom(base);
-  const end = chain.findIndex(({ revision, timeMs }) =>
-    toRevision === undefined ? timeMs > (toTimeMs ?? timeMs) : revision >= toRevision,
-  );
+  const tip = chain.at(-1)!;
+  if (toTimeMs === undefined) return tip.last >= newestOf(timeline, "last") ? chain : undefined;
+  const end = chain.findIndex(({ timeMs }) => timeMs > toTimeMs);
   if (end >= 0) return chain.slice(0, end + 1) as Chain;
-  return toRevision === undefined && chain.at(-1)!.revision >= newest ? chain : undefined;
+  // The bases of an idle cluster have no increments between them, so their log indexes do not show a gap.
+  const hasAllWrites = tip.revision >= newestOf(timeline, "revision") && tip.sequence >= newestOf(timeline, "sequence");
+  return hasAllWrites || tip.timeMs === toTimeMs ? chain : undefined;
+}
+
+/** Jobs change while a revision is current, so it stands for its first moment, or else the earliest that the backup has. */
+function findChainToRevision(timeline: Timeline, bases: readonly Upload[], toRevision: number): Chain | undefined {
+  const before = bases.findLast(({ revision }) => revision < toRevision);
+  const chain = before === undefined ? [] : timeline.chainFrom(before);
+  const end = chain.findIndex(({ revision }) => revision >= toRevision);
+  if (end >= 0) return chain.slice(0, end + 1) as Chain;
+  const base = bases.find(({ revision }) => revision === toRevision);
+  return base && [base];
 }

@@ -1,6 +1,7 @@
 /**
  * Reserves the revision at which a restored cluster starts, above every timeline and every earlier restore in
- * the bucket, so that no two clusters issue the same fencing token.
+ * the bucket, so that no two clusters issue the same fencing token. Its sequence is proportional to that revision
+ * (bootstrap-state.ts), so the claim covers the tokens of jobs too.
  *
  * A restore writes a claim and then lists the claims. Of two concurrent restores, at least one sees the other
  * and moves on, even on a server that ignores conditional writes. The members of one new cluster restore
@@ -8,6 +9,7 @@
  */
 import { createHash } from "node:crypto";
 import { assert } from "../../core/assert.ts";
+import { SEQUENCE_BUMP_PER_REVISION } from "../../core/limits.ts";
 import { EngineError, invalidArgument } from "../../errors.ts";
 import { withJitter } from "../../host/backoff.ts";
 import { randomId } from "../../host/random.ts";
@@ -37,11 +39,11 @@ export async function claimRevision(
   const [cluster, member] = [request.cluster, request.member].map((text) =>
     createHash("sha256").update(text).digest("hex").slice(0, 16),
   );
-  const uploaded =
-    highestBy(
-      readTimelines(objects).flatMap(({ uploads }) => uploads),
-      "revision",
-    )?.revision ?? 0;
+  const uploads = readTimelines(objects).flatMap((timeline) => timeline.uploads);
+  const uploaded = Math.max(
+    highestBy(uploads, "revision")?.revision ?? 0,
+    Math.ceil((highestBy(uploads, "sequence")?.sequence ?? 0) / SEQUENCE_BUMP_PER_REVISION),
+  );
   let claims = readClaims(objects);
   const isContested = (revision: number, own?: string): boolean =>
     claims.some((claim) => {

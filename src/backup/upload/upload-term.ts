@@ -40,6 +40,7 @@ import type { BackupPolicy } from "../options.ts";
 import {
   addObject,
   fingerprintOf,
+  hasSameData,
   highestBy,
   Timeline,
   type Chain,
@@ -117,7 +118,8 @@ export class UploadTerm {
   #prunedBy: Upload | undefined;
   /** Uploads that this member gave up before their last part. */
   readonly #abandoned: Upload[] = [];
-  #progress: Pick<BackupReport["status"], "restorableRevision" | "lastSuccessAtMs">;
+  #progress: Pick<BackupReport["status"], "restorableRevision" | "restorableAtMs" | "lastSuccessAtMs">;
+  #restorableSequence: number | undefined;
   #loggedAt = Number.NEGATIVE_INFINITY;
 
   /** `previous` is the last report of this member or an earlier leader. */
@@ -131,7 +133,9 @@ export class UploadTerm {
     const report = isContinued ? previous : undefined;
     this.#cursor = report?.cursor;
     this.#timeline = this.#createTimeline(report?.branch ?? 1);
-    this.#progress = { restorableRevision: report?.status.restorableRevision, lastSuccessAtMs: report?.status.lastSuccessAtMs };
+    const { restorableRevision, restorableAtMs, lastSuccessAtMs } = report?.status ?? {};
+    this.#progress = { restorableRevision, restorableAtMs, lastSuccessAtMs };
+    this.#restorableSequence = report?.restorableSequence;
     const createLoop = (): Loop => ({ wakeup: new Wakeup(context.clock), error: undefined });
     [this.#increments, this.#bases, this.#checks, this.#pruning] = [createLoop(), createLoop(), createLoop(), createLoop()];
     void this.#run(this.#increments, () => this.#stepIncrements());
@@ -142,8 +146,10 @@ export class UploadTerm {
 
   /** Called periodically with the node's current position. */
   onPosition(position: BackupPosition): void {
-    if (position.revision > this.#position.revision && this.#pruning.error === undefined) this.#pruning.wakeup.notify();
+    if (!hasSameData(position, this.#position) && this.#pruning.error === undefined) this.#pruning.wakeup.notify();
     this.#position = position;
+    if (this.#isRestorable(position))
+      this.#progress = { ...this.#progress, restorableAtMs: Math.floor(this.#context.clock.wallNow()) };
     this.#report();
   }
 
@@ -214,7 +220,7 @@ export class UploadTerm {
     const dueAt = clock.now() + policy.intervalMs;
     const position = await this.#currentPosition();
     if (position.index <= cursor.index) return policy.intervalMs;
-    const { index: last, revision, timeMs, featureLevel } = position;
+    const { index: last, revision, sequence, timeMs, featureLevel } = position;
     try {
       if (await this.#canDefer(cursor, position)) return policy.intervalMs;
       const header = {
@@ -223,6 +229,7 @@ export class UploadTerm {
         last,
         fingerprint: fingerprintOf(position.clockMs),
         revision,
+        sequence,
         timeMs,
       } as const;
       const metadata = (): ObjectMetadata => ({ featureLevel, writtenBy: VERSION, follows: cursor.fingerprint });
@@ -237,7 +244,7 @@ export class UploadTerm {
 
   /** Returns whether the entries after the cursor change nothing that a restore keeps, as in an idle cluster that renews leases. */
   async #canDefer(cursor: BackupCursor, position: BackupPosition): Promise<boolean> {
-    if (position.revision !== cursor.revision || this.#flushIndex > cursor.index) return false;
+    if (!hasSameData(position, cursor) || this.#flushIndex > cursor.index) return false;
     let { bytes } = this.#deferred;
     for await (const records of this.#context.source.entries(
       Math.max(cursor.index, this.#deferred.through) + 1,
@@ -374,7 +381,9 @@ export class UploadTerm {
     this.#rebuildChain();
     const tip = this.#chain?.at(-1);
     this.#moveCursor(
-      tip === undefined ? cursorAt(position) : { index: tip.last, fingerprint: tip.fingerprint, revision: tip.revision },
+      tip === undefined
+        ? cursorAt(position)
+        : { index: tip.last, fingerprint: tip.fingerprint, revision: tip.revision, sequence: tip.sequence },
     );
   }
 
@@ -397,10 +406,10 @@ export class UploadTerm {
     const { source, clock } = this.#context;
     const snapshot = await source.openSnapshot();
     try {
-      const { index: last, clockMs, revision, featureLevel } = snapshot.description;
-      // No revision in the base may be later than its time, which a restore to a time relies on.
+      const { index: last, clockMs, revision, sequence, featureLevel } = snapshot.description;
+      // No write in the base may be later than its time, which a restore to a time relies on.
       const timeMs = Math.max((await this.#currentPosition()).timeMs, Math.floor(clock.wallNow()));
-      const header = { kind: "base", first: 0, last, fingerprint: fingerprintOf(clockMs), revision, timeMs } as const;
+      const header = { kind: "base", first: 0, last, fingerprint: fingerprintOf(clockMs), revision, sequence, timeMs } as const;
       const metadata = (): ObjectMetadata => ({ featureLevel, writtenBy: VERSION, stateHash: snapshot.stateHash });
       const base = await this.#upload(this.#bases, header, snapshot.chunks, metadata);
       [this.#isBaseRequested, this.#hasUploadedBase] = [false, true];
@@ -506,9 +515,17 @@ export class UploadTerm {
   }
 
   #onChainChanged(lastSuccessAtMs: number | undefined): void {
-    this.#progress = { restorableRevision: this.#chain?.at(-1)?.revision, lastSuccessAtMs };
+    const tip = this.#chain?.at(-1);
+    const restorableAtMs = tip && Math.max(tip.timeMs, this.#isRestorable(tip) ? (this.#progress.restorableAtMs ?? 0) : 0);
+    this.#progress = { restorableRevision: tip?.revision, restorableAtMs, lastSuccessAtMs };
+    this.#restorableSequence = tip?.sequence;
     for (const wake of this.#flushWaiters.splice(0)) wake();
     this.#report();
+  }
+
+  /** Returns whether this is the data that was last reported as restorable. */
+  #isRestorable({ revision, sequence }: BackupPosition | Upload): boolean {
+    return revision === this.#progress.restorableRevision && sequence === this.#restorableSequence;
   }
 
   #setError(loop: Loop, error: string | undefined): void {
@@ -530,7 +547,14 @@ export class UploadTerm {
     const { source, bucket, codec } = this.#context;
     const { id: timeline, branch } = this.#timeline;
     const status = { url: bucket.url, isEncrypted: codec.keyId !== NO_KEY_ID, timeline, ...this.#progress, error: this.#error };
-    source.report({ term: this.term, keyId: codec.keyId, branch, cursor: this.#cursor, status });
+    source.report({
+      term: this.term,
+      keyId: codec.keyId,
+      branch,
+      cursor: this.#cursor,
+      restorableSequence: this.#restorableSequence,
+      status,
+    });
   }
 
   #log(level: LogRecord["level"], message: string, fields: LogRecord["fields"] = {}): void {
@@ -542,6 +566,6 @@ export class UploadTerm {
   }
 }
 
-function cursorAt({ index, clockMs, revision }: BackupPosition): BackupCursor {
-  return { index, fingerprint: fingerprintOf(clockMs), revision };
+function cursorAt({ index, clockMs, revision, sequence }: BackupPosition): BackupCursor {
+  return { index, fingerprint: fingerprintOf(clockMs), revision, sequence };
 }

@@ -24,9 +24,10 @@ function featureLevelRows(levels: ProtoMessage<"etcdserverpb.FeatureLevels"> | u
   ];
 }
 
-function formatBackup({ url, restorableRevision, lastSuccessAt }: BackupStatus): string {
+function formatBackup({ url, restorableRevision, restorableAt, lastSuccessAt }: BackupStatus): string {
   if (restorableRevision === undefined) return `${url}, nothing restorable yet`;
-  return `${url}, restorable through revision ${restorableRevision}, last success ${new Date(lastSuccessAt ?? 0).toISOString()}`;
+  const through = `revision ${restorableRevision} and ${new Date(restorableAt ?? 0).toISOString()}`;
+  return `${url}, restorable through ${through}, last success ${new Date(lastSuccessAt ?? 0).toISOString()}`;
 }
 
 /** Resolves to undefined if the user may not read all keys. */

@@ -60,7 +60,8 @@ export class PredecessorReader {
       if (!EngineError.is(error, "NOT_FOUND")) throw error;
     }
     if (!(state !== undefined && state.kv.appliedIndex >= sealedIndex)) return undefined;
-    const sealedMs = state.kv.nextDue() === undefined ? 0 : await measureAge(this.#reader!, objects, state.clockId);
+    const isTimed = state.kv.nextDue() !== undefined || state.kv.unversioned.bytes > 0;
+    const sealedMs = isTimed ? await measureAge(this.#reader!, objects, state.clockId) : 0;
     return { ...toStartingState(state, 0), sealedMs };
   }
 
@@ -82,7 +83,8 @@ export class PredecessorReader {
       lastWriteAtMs: copy?.timeMs || undefined,
       recoveredAtMs: Math.floor(clock.wallNow()),
     };
-    return { ...toStartingState(state, Math.max(reserved, generation.revision + margin) - state.kv.revision), recovery };
+    const bumpRevision = Math.max(reserved, generation.revision + margin) - state.kv.revision;
+    return { ...toStartingState(state, bumpRevision), isReserved: true, recovery };
   }
 
   /** Returns whether a survivor has offered the most recent copy, and has not finished uploading it. */

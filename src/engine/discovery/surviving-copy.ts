@@ -83,6 +83,7 @@ async function uploadBase(reader: BackupReader, timeline: Timeline, member: Surv
     last: offer.index,
     fingerprint: offer.fingerprint,
     revision,
+    sequence: member.kv.unversioned.sequence,
     timeMs: Math.max(offer.timeMs, Math.floor(clock.wallNow())),
     keyId: codec.keyId,
     id: randomId(random).slice(4),

@@ -189,6 +189,7 @@ export class MaintenanceCalls {
     const { revision, compactRevision, appliedIndex: index, clockMs } = this.#machine;
     const description = {
       revision,
+      sequence: this.#machine.unversioned.sequence,
       compactRevision,
       index,
       clockMs,

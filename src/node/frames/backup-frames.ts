@@ -12,12 +12,18 @@ export function encodeBackupReport(report: BackupReport): readonly Uint8Array[] 
 
 /** Returns undefined for malformed input. */
 export function decodeBackupReport(frame: Uint8Array): BackupReport | undefined {
-  const { term, keyId, branch, cursor, status } = (decodeJson(frame.subarray(1)) ?? {}) as Partial<BackupReport>;
-  const { url, isEncrypted, timeline, restorableRevision, lastSuccessAtMs, error } = status ?? {};
+  const { term, keyId, branch, cursor, restorableSequence, status } = (decodeJson(frame.subarray(1)) ??
+    {}) as Partial<BackupReport>;
+  const { url, isEncrypted, timeline, restorableRevision, restorableAtMs, lastSuccessAtMs, error } = status ?? {};
   if (!isCount(term) || typeof keyId !== "string" || !isCount(branch) || branch === 0) return undefined;
-  if (cursor !== undefined && !(isCount(cursor?.index) && isCount(cursor.revision) && typeof cursor.fingerprint === "string"))
+  if (
+    cursor !== undefined &&
+    !([cursor?.index, cursor?.revision, cursor?.sequence].every(isCount) && typeof cursor.fingerprint === "string")
+  )
     return undefined;
   if (typeof url !== "string" || typeof isEncrypted !== "boolean" || typeof timeline !== "string") return undefined;
-  if (!isCount(restorableRevision ?? 0) || !isCount(lastSuccessAtMs ?? 0) || typeof (error ?? "") !== "string") return undefined;
-  return { term, keyId, branch, cursor, status: { url, isEncrypted, timeline, restorableRevision, lastSuccessAtMs, error } };
+  const counts = [restorableRevision, restorableSequence, restorableAtMs, lastSuccessAtMs];
+  if (!counts.every((count) => isCount(count ?? 0)) || typeof (error ?? "") !== "string") return undefined;
+  const progress = { restorableRevision, restorableAtMs, lastSuccessAtMs };
+  return { term, keyId, branch, cursor, restorableSequence, status: { url, isEncrypted, timeline, ...progress, error } };
 }

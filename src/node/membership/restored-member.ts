@@ -9,6 +9,7 @@
  */
 import { SnapshotStreamWriter } from "../../storage/snapshot-stream.ts";
 import { readBootstrapSnapshot } from "../../core/kv/snapshots/snapshot-serializer.ts";
+import type { Succession } from "../../core/kv/snapshots/bootstrap-state.ts";
 import type { KvMachine } from "../../core/kv/machine/machine.ts";
 import type { SnapshotMeta } from "../../core/raft/message.ts";
 import { invalidArgument } from "../../errors.ts";
@@ -21,13 +22,11 @@ import { encodeIdentity, createIdentity } from "./identity.ts";
 import type { RestoredBackup } from "../context/node-context.ts";
 
 /** A new member's initial state, from a backup or a survivor (disaster-recovery.ts). */
-export interface InitialState {
+export interface InitialState extends Succession {
   readonly kv: KvMachine;
   /** Identifies the state. All members of a new cluster must start from the same one. */
   readonly digest: string;
   readonly description: Pick<SnapshotDescription, "revision" | "index" | "clockMs" | "featureLevel">;
-  /** Present if this is the final state of a sealed cluster: a lower bound of the time since. */
-  readonly sealedMs?: number | undefined;
   /** See RestoredBackup. */
   readonly lostCluster?: string | undefined;
 }
@@ -90,7 +89,7 @@ export async function writeRestoredMember(options: RestoredMemberOptions): Promi
 const NO_MEMBERS = { incoming: [], outgoing: [], learners: [], learnersNext: [], members: [] };
 
 async function writeSnapshot({ storage, backup, bumpRevision, pause }: RestoredMemberOptions, meta: SnapshotMeta): Promise<void> {
-  const reader = readBootstrapSnapshot(backup.kv, bumpRevision, backup.sealedMs);
+  const reader = readBootstrapSnapshot(backup.kv, bumpRevision, backup);
   const writer = new SnapshotStreamWriter(storage, meta);
   try {
     await writer.writeAll(reader, pause);

@@ -53,15 +53,22 @@ export class BackupFeed implements PolledComponent {
     return backup === undefined ? { backupWarning: `backup is failing: ${error}` } : { backup: { ...backup, error } };
   }
 
-  /** Returns the age of the oldest write that the backup lacks. It is underestimated if that revision has been compacted. */
+  /**
+   * Returns the age of the oldest write that the backup lacks. It is underestimated if that revision has been compacted.
+   * Unversioned records have no timestamps, so they count from when the backup last had all of them.
+   */
   lag(): { readonly backupLagMs?: number } {
     const { state, environment } = this.#context;
     const status = this.#report?.status;
     // A failing backup that has no base lacks every write.
     const restorable = status?.restorableRevision ?? (status?.error === undefined ? undefined : 1);
     if (restorable === undefined || state.kv === undefined) return {};
-    const timeMs = state.kv.timeOf(Math.max(restorable + 1, state.kv.readableFrom));
-    return { backupLagMs: timeMs === undefined ? 0 : Math.max(0, Math.round(environment.clock.wallNow() - timeMs)) };
+    const { unversioned, readableFrom } = state.kv;
+    const nowMs = environment.clock.wallNow();
+    const keysMs = state.kv.timeOf(Math.max(restorable + 1, readableFrom)) ?? nowMs;
+    const lacksRecords = unversioned.sequence > (this.#report?.restorableSequence ?? 0);
+    const recordsMs = (lacksRecords && (status?.restorableAtMs ?? unversioned.firstWriteAtMs)) || nowMs;
+    return { backupLagMs: Math.max(0, Math.round(nowMs - Math.min(keysMs, recordsMs))) };
   }
 
   onPositionCall({ call }: Call<"backupPosition">, now: number): void {
@@ -88,9 +95,10 @@ export class BackupFeed implements PolledComponent {
     if (kv === undefined || raft.role !== "leader" || raft.termAt(kv.appliedIndex) !== raft.term) return undefined;
     if (identity.phase !== "active" || identity.isDiverged === true) return undefined;
     const { appliedIndex: index, clockMs, revision } = kv;
-    const timeMs = kv.timeOf(revision) ?? Math.max(0, Math.floor(environment.clock.wallNow()));
+    const timeMs = kv.lastWriteAtMs ?? Math.max(0, Math.floor(environment.clock.wallNow()));
     const { featureLevel } = raft.configurationAt(index);
-    return { clusterId: identity.clusterId, term: raft.term, index, clockMs, revision, timeMs, featureLevel };
+    const { sequence } = kv.unversioned;
+    return { clusterId: identity.clusterId, term: raft.term, index, clockMs, revision, sequence, timeMs, featureLevel };
   }
 
   #respond(call: CallId, position: BackupPosition | undefined): void {

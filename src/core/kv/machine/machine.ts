@@ -75,6 +75,8 @@ export interface KvMachineOptions {
 export class KvMachine {
   readonly table: Table;
   onAuthChanged: AuthChangeListener | undefined = undefined;
+  /** Called after each entry, before the next can start. */
+  onApplied: (() => void) | undefined = undefined;
   protected readonly data: MvccStore;
   readonly #context: CommandContext;
   readonly #applier: EntryApplier;
@@ -86,6 +88,8 @@ export class KvMachine {
   #freedRevision: number;
   #appliedIndex: number;
   #appliedTerm: number;
+  /** The sequence before the current entry. */
+  #sequenceBefore = 0;
 
   constructor(options: KvMachineOptions) {
     const { state, applied } = options;
@@ -245,6 +249,11 @@ export class KvMachine {
     return revision === undefined ? undefined : (times.timeOf(revision) ?? 0);
   }
 
+  /** The timestamp of the last write to a key or an unversioned record, or undefined if it has none. */
+  get lastWriteAtMs(): number | undefined {
+    return Math.max(this.timeOf(this.revision) ?? 0, this.data.unversioned.lastWriteAtMs) || undefined;
+  }
+
   /** The earliest time for which revisionAt() returns a revision. */
   get oldestTimeMs(): number | undefined {
     return this.timeOf(this.readableFrom) ?? this.data.times.firstTimeMs;
@@ -290,6 +299,7 @@ export class KvMachine {
   /** Starts applying an entry. It must follow the previous entry, which must be finished. */
   begin(entry: MachineEntry, wantResults: boolean): void {
     assert(entry.index > this.#appliedIndex, "entries must be applied in index order");
+    this.#sequenceBefore = this.data.unversioned.sequence;
     this.#applier.begin(entry, wantResults);
   }
 
@@ -302,9 +312,12 @@ export class KvMachine {
     if (finished) {
       this.#appliedIndex = entry!.index;
       this.#appliedTerm = entry!.term;
-      this.data.times.compact(this.readableFrom, revision, clockMs);
+      const { times, unversioned } = this.data;
+      times.compact(this.readableFrom, revision, clockMs);
+      if (unversioned.sequence !== this.#sequenceBefore) unversioned.recordWriteTime(times.timeAt(clockMs) ?? 0);
     }
     if (this.#publishedRevision !== this.#context.revision) this.#publish();
+    if (finished) this.onApplied?.();
     return finished;
   }
 

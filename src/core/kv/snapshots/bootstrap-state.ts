@@ -10,10 +10,10 @@
  * With `bumpRevision`, the revision is increased by that amount, and the history
  * before it is removed. This helps a client that saw more of the old cluster than the backup
  * holds: the revisions that it has seen are reported as compacted, so it never sees different events under
- * the same numbers. The sequence advances with it, so that the fencing tokens of jobs do not repeat either.
+ * the same numbers.
  *
- * Unless the cluster was sealed, its workers are removed and their jobs requeued, because the backup may lack settlements
- * that those workers will not repeat.
+ * Unless the cluster was sealed, the sequence is advanced, so that the fencing tokens of jobs do not repeat. Its workers are
+ * removed and their jobs requeued, because the backup may lack settlements that those workers will not repeat.
  */
 import { AuthStore, RESTORE_REVISION_STEP } from "../auth/auth-store.ts";
 import { parseAsciiJson } from "../../ascii-json.ts";
@@ -30,15 +30,24 @@ function withoutTokens([head, ...rest]: readonly string[]): readonly string[] {
   return [...authStore.copy(), ...rest];
 }
 
+/** How a new cluster relates to the one whose state it starts with. */
+export interface Succession {
+  /** Present if this is the final state of a sealed cluster: a lower bound of the time since. */
+  readonly sealedMs?: number | undefined;
+  /** Whether the new revision has been reserved, above the revisions and sequences of all earlier clusters (revision-claim.ts). */
+  readonly isReserved?: boolean | undefined;
+}
+
 /**
- * A restore chooses a revision far above that of every earlier cluster (backup/restore/revision-claim.ts). A sequence
- * that is proportional to it is therefore above theirs too, and needs no reservation of its own.
+ * A reserved revision determines the sequence by itself. If the restored sequence counted too, a restore of an older
+ * point could start among the tokens of an earlier restore of a newer one.
  */
-function bumpSequence(sequence: number, revision: number, bumpRevision: number): number {
-  const bumped = Math.max(
-    sequence + Math.max(SEQUENCE_BUMP_MIN, bumpRevision * SEQUENCE_BUMP_PER_REVISION),
-    (revision + bumpRevision) * SEQUENCE_BUMP_PER_REVISION,
-  );
+function bumpSequence(sequence: number, revision: number, bumpRevision: number, isReserved: boolean): number {
+  const proportional = (revision + bumpRevision) * SEQUENCE_BUMP_PER_REVISION;
+  // A huge revision must not use up the sequence, which later restores have to advance too.
+  if (proportional > SEQUENCE_BUMPED_MAX) return Math.max(sequence, Math.min(sequence + SEQUENCE_BUMP_MIN, SEQUENCE_BUMPED_MAX));
+  if (isReserved && proportional > sequence) return proportional;
+  const bumped = Math.max(proportional, sequence + Math.max(SEQUENCE_BUMP_MIN, bumpRevision * SEQUENCE_BUMP_PER_REVISION));
   return Math.max(sequence, Math.min(bumped, SEQUENCE_BUMPED_MAX));
 }
 
@@ -49,9 +58,10 @@ function bumpSequence(sequence: number, revision: number, bumpRevision: number):
 export function createBootstrapState(
   source: Omit<SnapshotView, "sessions">,
   bumpRevision: number,
-  sealedMs?: number,
+  { sealedMs, isReserved = false }: Succession = {},
 ): SnapshotView {
   const { leases, clockMs, unversioned } = source;
+  const keepsSequence = bumpRevision === 0 && (sealedMs !== undefined || unversioned.sequence === 0);
   const dueMs =
     sealedMs === undefined
       ? leases.ttlMs.map((ttlMs) => leaseDeadline(clockMs, ttlMs))
@@ -63,7 +73,10 @@ export function createBootstrapState(
     authStore: withoutTokens(source.authStore),
     unversioned: {
       ...unversioned,
-      sequence: bumpRevision === 0 ? unversioned.sequence : bumpSequence(unversioned.sequence, source.revision, bumpRevision),
+      sequence: keepsSequence
+        ? unversioned.sequence
+        : bumpSequence(unversioned.sequence, source.revision, bumpRevision, isReserved),
+      firstWriteAtMs: 0,
       windowOffsetMs: unversioned.windowOffsetMs + (unversioned.table === undefined ? 0 : Math.floor(sealedMs ?? 0)),
       hasStaleWorkers: unversioned.hasStaleWorkers || (sealedMs === undefined && unversioned.table !== undefined),
     },

@@ -9,7 +9,7 @@ import { parsedFields } from "../../ascii-json.ts";
 import { assert } from "../../assert.ts";
 import { ByteReader } from "../../byte-reader.ts";
 import { isCount } from "../../count.ts";
-import { DATA_BYTES_MAX, QUOTA_BYTES_ASSUMED, SEQUENCE_MAX } from "../../limits.ts";
+import { DATA_BYTES_MAX, QUOTA_BYTES_ASSUMED, SEQUENCE_MAX, WALL_MS_MAX } from "../../limits.ts";
 import type { UnpackedKv } from "../table/packed-kv.ts";
 import { createTable, type PackedTable, type TableOptions } from "../table/packed-table.ts";
 import { Pins, type Pin } from "../table/pins.ts";
@@ -27,6 +27,9 @@ export interface UnversionedScalars {
   readonly windowOffsetMs: number;
   /** Set by a restore until the workers of the old cluster have been removed. */
   readonly hasStaleWorkers: boolean;
+  /** The timestamps of this cluster's first write, and of the last write, or 0. Backups are restored and pruned by them. */
+  readonly firstWriteAtMs: number;
+  readonly lastWriteAtMs: number;
 }
 
 /** The state at one sequence number. `table` is undefined if no record has been written. */
@@ -50,6 +53,8 @@ export class UnversionedStore implements UnversionedScalars {
   quotaBytes: number = QUOTA_BYTES_ASSUMED;
   windowOffsetMs = 0;
   hasStaleWorkers = false;
+  firstWriteAtMs = 0;
+  lastWriteAtMs = 0;
   /** The logical size of all records. */
   bytes = 0;
   /** The size of all values that this object has written, and of all records that it has superseded. Not replicated state. */
@@ -147,6 +152,12 @@ export class UnversionedStore implements UnversionedScalars {
     this.table!.remove(ref, ++this.sequence, "request");
   }
 
+  /** Called after an entry that has advanced the sequence. */
+  recordWriteTime(timeMs: number): void {
+    this.firstWriteAtMs ||= timeMs;
+    this.lastWriteAtMs = timeMs;
+  }
+
   /** Inserts a record of a snapshot, which the caller has validated by itself. Returns false if it conflicts with the state. */
   restore({ key, value, modRevision: revision, createRevision, version }: UnpackedKv): boolean {
     const table = (this.table ??= createTable(this.#options));
@@ -159,17 +170,17 @@ export class UnversionedStore implements UnversionedScalars {
 
   /** Restores the parsed result of scalarsText(). Returns false if it is invalid. */
   restoreScalars(parsed: unknown): boolean {
-    const { sequence, quotaBytes, windowOffsetMs, hasStaleWorkers } = parsedFields(parsed);
+    const { sequence, quotaBytes, windowOffsetMs, hasStaleWorkers, firstWriteAtMs, lastWriteAtMs } = parsedFields(parsed);
     if (!isCount(sequence) || sequence > SEQUENCE_MAX || this.table !== undefined) return false;
     if (!isQuota(quotaBytes) || !isCount(windowOffsetMs) || typeof hasStaleWorkers !== "boolean") return false;
-    Object.assign(this, { sequence, quotaBytes, windowOffsetMs, hasStaleWorkers });
+    if (!isTimestamp(firstWriteAtMs) || !isTimestamp(lastWriteAtMs)) return false;
+    Object.assign(this, { sequence, quotaBytes, windowOffsetMs, hasStaleWorkers, firstWriteAtMs, lastWriteAtMs });
     return true;
   }
 
   /** Returns the current state, which stays readable for as long as a pin() of the same moment is held. */
   view(): UnversionedView {
-    const { table, sequence, quotaBytes, windowOffsetMs, hasStaleWorkers } = this;
-    return { table, sequence, quotaBytes, windowOffsetMs, hasStaleWorkers };
+    return { table: this.table, ...scalarsOf(this) };
   }
 
   /** Keeps the current records, and all that are written later, in memory until the pin is released. */
@@ -236,7 +247,15 @@ export function isQuota(bytes: unknown): bytes is number {
 }
 
 /** Returns the snapshot record of the scalars, as JSON, or undefined if they have their initial values. */
-export function scalarsText({ sequence, quotaBytes, windowOffsetMs, hasStaleWorkers }: UnversionedScalars): string | undefined {
-  if (sequence === 0 && quotaBytes === QUOTA_BYTES_ASSUMED) return undefined;
-  return JSON.stringify({ sequence, quotaBytes, windowOffsetMs, hasStaleWorkers });
+export function scalarsText(state: UnversionedScalars): string | undefined {
+  return state.sequence === 0 && state.quotaBytes === QUOTA_BYTES_ASSUMED ? undefined : JSON.stringify(scalarsOf(state));
+}
+
+export function scalarsOf(state: UnversionedScalars): UnversionedScalars {
+  const { sequence, quotaBytes, windowOffsetMs, hasStaleWorkers, firstWriteAtMs, lastWriteAtMs } = state;
+  return { sequence, quotaBytes, windowOffsetMs, hasStaleWorkers, firstWriteAtMs, lastWriteAtMs };
+}
+
+function isTimestamp(timeMs: unknown): boolean {
+  return isCount(timeMs) && timeMs <= 2 * WALL_MS_MAX;
 }
