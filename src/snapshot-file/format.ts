@@ -21,7 +21,7 @@ export const REVISION_SEPARATOR = 0x5f;
 export const TOMBSTONE_MARK = 0x74;
 
 /** The version of the extra bucket, stored in its description. */
-export const SNAPSHOT_FILE_VERSION = 2;
+export const SNAPSHOT_FILE_VERSION = 3;
 /** "dbak", the start of the files that development builds wrote. They are incompatible rather than corrupt. */
 export const DEVELOPMENT_MAGIC = 0x6b_61_62_64;
 
@@ -30,6 +30,11 @@ export const EXTRA_BUCKET = "d-engine";
 export const EXTRA_KEYS = { causes: "causes/", description: "description", records: "records/", digest: "sha256" } as const;
 /** The buckets that the extra bucket's digest covers, in the order in which they are hashed. */
 export const DIGESTED_BUCKETS = ["auth", "authRoles", "authUsers", "key", "lease"] as const;
+
+/** The bucket of the unversioned records. etcd never changes them, so they have a digest of their own. */
+export const UNVERSIONED_BUCKET = "d-engine-unversioned";
+/** Its keys, in order. The one that ends in a slash is followed by the record's number, as a big-endian u32. */
+export const UNVERSIONED_KEYS = { header: "header", record: "r/", digest: "sha256" } as const;
 
 /** The position in this list is the type of a permission in etcd. */
 export const ETCD_ACCESS_TYPES = ["read", "write", "readwrite"] as const;

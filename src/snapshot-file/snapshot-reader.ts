@@ -14,9 +14,10 @@ import { SNAPSHOT_MAGIC, SNAPSHOT_VERSION, TAG_LEASE } from "../core/kv/snapshot
 import { SnapshotFault, SnapshotRestorer } from "../core/kv/snapshots/snapshot-restorer.ts";
 import { LEASE_GRANTED } from "../core/kv/state/lease-table.ts";
 import { CAUSES } from "../core/kv/table/event-queue.ts";
-import type { UnpackedKv } from "../core/kv/table/packed-kv.ts";
+import { decodeKv, packedKvBytes, type UnpackedKv } from "../core/kv/table/packed-kv.ts";
 import { createTable, type PackedTable } from "../core/kv/table/packed-table.ts";
 import { PLACEHOLDER_LEASE, PLACEHOLDER_VALUE } from "../core/kv/table/placeholder.ts";
+import { headerOf, TYPE_COMPLETED_JOB, TYPE_FAILED_JOB, TYPE_UNFINISHED_JOB } from "../core/kv/unversioned/record-format.ts";
 import { AUTH_STORE_BYTES_MAX, COMMAND_BYTES_MAX, KEY_BYTES_MAX, KEYS_MAX, LEASES_MAX } from "../core/limits.ts";
 import { EngineError } from "../errors.ts";
 import { createHash } from "../host/node-builtins.ts";
@@ -44,6 +45,8 @@ import {
   REVISION_SEPARATOR,
   TOMBSTONE_MARK,
   SNAPSHOT_FILE_VERSION,
+  UNVERSIONED_BUCKET,
+  UNVERSIONED_KEYS,
 } from "./format.ts";
 import {
   BBOLT_PAGE_BYTES_MAX,
@@ -52,6 +55,7 @@ import {
   SNAPSHOT_WARNINGS_MAX,
   SNAPSHOT_DESCRIPTION_BYTES_MAX,
 } from "./limits.ts";
+import { readUnversionedHeader } from "./unversioned-bucket.ts";
 
 export interface SnapshotFileOptions {
   readonly random: Random;
@@ -65,6 +69,8 @@ export interface LoadedSnapshotFile {
   /** `clusterId` is empty unless the extra bucket is trusted. */
   readonly description: SnapshotDescription;
   readonly keys: number;
+  /** The jobs of all queues, including the finished ones that they retain. */
+  readonly jobs: number;
   readonly bytes: number;
   /** Identifies the contents regardless of the page layout, which differs between the members that etcdutl restores. */
   readonly digest: string;
@@ -79,6 +85,7 @@ export interface LoadedSnapshotFile {
 
 type StoredDescription = SnapshotDescription & { readonly version: number };
 
+const JOB_TYPES: readonly number[] = [TYPE_UNFINISHED_JOB, TYPE_COMPLETED_JOB, TYPE_FAILED_JOB];
 const EMPTY = new Uint8Array(0);
 /** Far above any real log index, and far below the 48 bits that lease IDs have for it. */
 const INHERITED_INDEX_MAX = 2 ** 40;
@@ -107,6 +114,10 @@ class SnapshotLoader {
   #hasEtcdRun = false;
   #storedDigest: string | undefined;
   #storedDescription: StoredDescription | undefined;
+  readonly #unversionedHash = createHash("sha256");
+  /** The values of the unversioned bucket that are not records. */
+  readonly #unversioned: { header: Uint8Array; digest: Uint8Array } = { header: EMPTY, digest: EMPTY };
+  #jobs = 0;
 
   constructor(file: RandomAccessFile, options: SnapshotFileOptions) {
     this.#file = file;
@@ -177,7 +188,7 @@ class SnapshotLoader {
   }
 
   async #indexFile(): Promise<void> {
-    const buckets = [EXTRA_BUCKET, ...DIGESTED_BUCKETS, "meta"];
+    const buckets = [EXTRA_BUCKET, ...DIGESTED_BUCKETS, "meta", UNVERSIONED_BUCKET];
     for (const leaf of this.#database.findBuckets(buckets)) if (this.#isStepDone(leaf.bytes.length)) await this.#options.pause();
     if (!this.#database.has("meta")) throw corruptSnapshotError(32, "an etcd database", "one without a meta bucket");
     for (const bucket of buckets) {
@@ -186,7 +197,8 @@ class SnapshotLoader {
       for (const leaf of this.#database.leaves(bucket)) {
         if (leaf.count > 0) {
           extents.push({ offset: leaf.offset, length: leaf.valueEnd(leaf.count - 1) });
-          this.#indexLeaf(bucket, leaf);
+          if (bucket === UNVERSIONED_BUCKET) this.#indexUnversionedLeaf(leaf);
+          else this.#indexLeaf(bucket, leaf);
         }
         if (this.#isStepDone(leaf.bytes.length)) await this.#options.pause();
       }
@@ -202,6 +214,33 @@ class SnapshotLoader {
       hashedFrom = leaf.valueEnd(index);
     }
     this.#hash.update(leaf.bytes.subarray(hashedFrom, leaf.valueEnd(leaf.count - 1)));
+  }
+
+  #indexUnversionedLeaf(leaf: BboltLeaf): void {
+    for (let index = 0; index < leaf.count; index++) {
+      this.#offset = leaf.offsetOf(index);
+      const name = entryName(leaf, index);
+      if (name === UNVERSIONED_KEYS.header || name === UNVERSIONED_KEYS.digest)
+        this.#unversioned[name === UNVERSIONED_KEYS.header ? "header" : "digest"] = new Uint8Array(
+          leaf.value(index).subarray(0, SNAPSHOT_DESCRIPTION_BYTES_MAX),
+        );
+      if (name !== UNVERSIONED_KEYS.digest)
+        this.#unversionedHash.update(leaf.bytes.subarray(leaf.keyStart(index), leaf.valueEnd(index)));
+    }
+  }
+
+  /** Adds the unversioned bucket to the main digest, and returns its scalars. A file is rejected rather than restored without its jobs. */
+  #verifyUnversioned(): object | undefined {
+    if (!this.#database.has(UNVERSIONED_BUCKET)) {
+      if ((this.#storedDescription?.sequence ?? 0) > 0)
+        throw this.#corrupt(`the jobs in bucket ${UNVERSIONED_BUCKET}`, "no such bucket");
+      return undefined;
+    }
+    const digest = this.#unversionedHash.digest();
+    const scalars = digest.equals(this.#unversioned.digest) ? readUnversionedHeader(this.#unversioned.header) : undefined;
+    if (scalars === undefined) throw this.#corrupt(`the jobs in bucket ${UNVERSIONED_BUCKET}`, "a wrong digest or header");
+    this.#hash.update(digest);
+    return scalars;
   }
 
   /** Returns whether the digest covers the entry. */
@@ -253,6 +292,7 @@ class SnapshotLoader {
   }
 
   async #build(): Promise<Omit<LoadedSnapshotFile, "fileDigest" | "bytes" | "warnings">> {
+    const scalars = this.#verifyUnversioned();
     const contentDigest = this.#hash.digest("hex");
     const revision = Math.max(this.#lastRevision, this.#compactedAt);
     const stored = this.#storedDescription;
@@ -271,6 +311,7 @@ class SnapshotLoader {
       : {
           clusterId: "",
           revision,
+          sequence: 0,
           compactRevision: this.#lastChange < this.#compactedAt ? revision : Math.max(0, this.#compactedAt - 1),
           // Lease IDs are derived from the log index, and leases that d-engine created may have survived in etcd.
           index: stored !== undefined && stored.index < INHERITED_INDEX_MAX ? stored.index : 1,
@@ -278,12 +319,12 @@ class SnapshotLoader {
           featureLevel: FEATURE_LEVEL,
           writtenBy: "etcd",
         };
-    let kv = await this.#buildState(description, isTrusted, contentDigest);
+    let kv = await this.#buildState(description, isTrusted, contentDigest, scalars);
     if (kv === undefined && !isTrusted) {
       // etcd tolerates gaps between revisions, and a transaction can put and delete the same key.
       this.#warn(`the history at byte ${this.#offset} has a gap or a conflicting change, so only the latest revision is kept`);
       description = { ...description, compactRevision: revision };
-      kv = await this.#buildState(description, false, contentDigest);
+      kv = await this.#buildState(description, false, contentDigest, scalars);
     }
     if (kv === undefined) throw this.#corrupt("a consistent history", "a gap or a conflicting change");
     if (
@@ -292,11 +333,14 @@ class SnapshotLoader {
       kv.clockMs !== description.clockMs
     )
       throw this.#corrupt("a description that matches the data", "the description of a different state");
+    if (!isTrusted && this.#jobs > 0)
+      this.#warn(`etcd does not run jobs, so the ${this.#jobs} jobs are restored as they were when d-engine wrote the file`);
     const identity = `${contentDigest} ${isTrusted} ${revision} ${description.compactRevision} ${description.featureLevel}`;
     return {
       kv,
-      description,
+      description: { ...description, sequence: kv.unversioned.sequence },
       keys: kv.table.keys,
+      jobs: this.#jobs,
       digest: createHash("sha256").update(identity).digest("hex"),
       isFromEtcd: !hasExtra || this.#hasEtcdRun,
       bumpedBy: revision - description.revision,
@@ -320,12 +364,22 @@ class SnapshotLoader {
   }
 
   /** Returns undefined if the history after the compact revision cannot be replayed. */
-  async #buildState(description: SnapshotDescription, isTrusted: boolean, contentDigest: string): Promise<KvMachine | undefined> {
+  async #buildState(
+    description: SnapshotDescription,
+    isTrusted: boolean,
+    contentDigest: string,
+    scalars: object | undefined,
+  ): Promise<KvMachine | undefined> {
     const table = this.#createTable();
     const restorer = new SnapshotRestorer({ table, isStored: true });
     const causes = new ByteWriter();
     if (isTrusted) await this.#loadExtraBucket(restorer, causes);
     else await this.#loadLeasesAndAuth(restorer, description, contentDigest);
+    if (!isTrusted && scalars !== undefined) {
+      const writer = new ByteWriter();
+      writeAuthRecord(writer, asciiJson(scalars));
+      this.#feed(restorer, writer.written(), "a valid header of the jobs");
+    }
     if (!restorer.isBetweenRecords) throw this.#corrupt("complete records in the extra bucket", "a partial one");
     await this.#loadBase(restorer, table, description.compactRevision);
     const causeCodes = causes.written();
@@ -337,8 +391,21 @@ class SnapshotLoader {
       if (kv.version > 0) return restorer.addPut(kv) === undefined;
       return restorer.addDeletion(kv.key, kv.modRevision, CAUSES[causeCodes[deletions++] ?? 0]) === undefined;
     });
+    if (isComplete) await this.#loadUnversioned(restorer);
     const kv = isComplete ? restorer.finish({ index: description.index, term: 1 }) : undefined;
     return kv instanceof SnapshotFault ? undefined : kv;
+  }
+
+  async #loadUnversioned(restorer: SnapshotRestorer): Promise<void> {
+    this.#jobs = 0;
+    await this.#visit(UNVERSIONED_BUCKET, (leaf, index) => {
+      if (!entryName(leaf, index).startsWith(UNVERSIONED_KEYS.record)) return;
+      const packed = leaf.value(index);
+      const record = packed.length > 0 && packedKvBytes(packed, 0) === packed.length ? decodeKv(packed, 0) : undefined;
+      if (record === undefined || restorer.addUnversioned(record) !== undefined)
+        throw this.#corrupt("a record of a queue or rate limiter", "an invalid one");
+      if (JOB_TYPES.includes(headerOf(record.value).type)) this.#jobs++;
+    });
   }
 
   #revisionOf(leaf: BboltLeaf, index: number): number {
@@ -501,6 +568,7 @@ function readDescription(value: unknown): StoredDescription | undefined {
     version = 1,
     clusterId,
     revision,
+    sequence = 0,
     compactRevision,
     index,
     clockMs,
@@ -509,8 +577,8 @@ function readDescription(value: unknown): StoredDescription | undefined {
   } = value as Partial<StoredDescription>;
   if (typeof clusterId !== "string" || !/^[0-9a-f]{16}$/.test(clusterId)) return undefined;
   if (!isCount(revision) || revision < 1 || !isCount(compactRevision) || compactRevision > revision) return undefined;
-  if (!isCount(version) || !isCount(index) || index < 1) return undefined;
+  if (!isCount(version) || !isCount(sequence) || !isCount(index) || index < 1) return undefined;
   if (typeof clockMs !== "number" || !(clockMs >= 0 && clockMs <= Number.MAX_SAFE_INTEGER)) return undefined;
   if (!isFeatureLevel(featureLevel) || typeof writtenBy !== "string") return undefined;
-  return { version, clusterId, revision, compactRevision, index, clockMs, featureLevel, writtenBy };
+  return { version, clusterId, revision, sequence, compactRevision, index, clockMs, featureLevel, writtenBy };
 }

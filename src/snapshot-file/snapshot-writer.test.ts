@@ -15,7 +15,16 @@ test("a slice of the key scan visits fewer keys when their histories are long", 
   apply(machine, (batch) => batch.compact(keys + 2));
   const view = machine.copy();
   const { revision, compactRevision, clockMs } = machine;
-  const description = { clusterId: "", revision, compactRevision, index: 1, clockMs, featureLevel: 2, writtenBy: "" };
+  const description = {
+    clusterId: "",
+    revision,
+    sequence: 0,
+    compactRevision,
+    index: 1,
+    clockMs,
+    featureLevel: 2,
+    writtenBy: "",
+  };
   const writer = new SnapshotFileWriter(view, description);
   context.after(() => writer.cancel());
   let visited = 0;

@@ -28,6 +28,7 @@ import {
   SNAPSHOT_FILE_VERSION,
 } from "./format.ts";
 import { ETCD_LEASE_TTL_SECONDS_MAX, EXTRA_CHUNK_BYTES, SNAPSHOT_PLAN_STEP_ENTRIES } from "./limits.ts";
+import { unversionedBucket } from "./unversioned-bucket.ts";
 
 const RADIX = 2_048;
 /** A pass of the sort does far less work per entry than the other steps. */
@@ -90,10 +91,15 @@ function* writeDatabase(database: BboltWriter, source: SnapshotView, description
     yield;
   }
   const digested = [...(yield* authBuckets(source)), yield* keyBucket(source, refs), yield* leaseBucket(source)];
+  const unversioned =
+    source.unversioned.sequence === 0
+      ? []
+      : [yield* unversionedBucket(source.unversioned, description, (itsDigest) => hash.update(itsDigest))];
   const digest = new Uint8Array(FILE_DIGEST_BYTES);
   const extraBucket = listBucket(EXTRA_BUCKET, [...extra, [Buffer.from(EXTRA_KEYS.digest), digest]]);
   yield* database.write([
     ...digested.map((bucket) => ({ ...bucket, onWritten: (data: Uint8Array) => void hash.update(data) })),
+    ...unversioned,
     ...["alarm", "cluster", "members", "members_removed"].map((name) => listBucket(name, [])),
     metaBucket(source),
     {

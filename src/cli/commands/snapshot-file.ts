@@ -49,7 +49,7 @@ export const snapshotStatus: CliCommand = resultCommand("snapshot status <file>"
     const backup = await withPath(line.positional("file"), (file) =>
       inspectSnapshotFile(file, io.signal, line.flag("skip-hash-check")),
     );
-    const { bytes, fileDigest: digest, keys } = backup;
+    const { bytes, fileDigest: digest, keys, jobs } = backup;
     const { clusterId } = backup.description;
     const revision = backup.description.revision + backup.bumpedBy;
     const verified = digest !== undefined;
@@ -57,11 +57,12 @@ export const snapshotStatus: CliCommand = resultCommand("snapshot status <file>"
     const rows = [
       ["revision", String(revision)],
       ["keys", String(keys)],
+      ...(jobs === 0 ? [] : [["jobs", String(jobs)]]),
       ["size", formatSize(bytes)],
       ["cluster", clusterId || "etcd"],
       ["verified", verified ? "yes" : "no"],
     ];
-    return { json: { revision, keys, bytes, clusterId, digest, verified }, text: formatTable(rows) };
+    return { json: { revision, keys, jobs, bytes, clusterId, digest, verified }, text: formatTable(rows) };
   });
 
 const IGNORED_ETCDUTL_FLAGS = [

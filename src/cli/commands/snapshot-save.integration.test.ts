@@ -23,7 +23,7 @@ test("a backup file can be inspected and restored, and a server can start from i
 
   const status = await run(["snapshot", "status", file, "-o", "json"]);
   const { digest, ...fields } = JSON.parse(status.stdout) as Readonly<Record<string, unknown>>;
-  assert.deepEqual(fields, { revision: 3, keys: 2, bytes: readFileSync(file).byteLength, clusterId, verified: true });
+  assert.deepEqual(fields, { revision: 3, keys: 2, jobs: 0, bytes: readFileSync(file).byteLength, clusterId, verified: true });
   assert.match(String(digest), /^[0-9a-f]{64}$/);
   assert.match(
     (await run(["snapshot", "status", file])).stdout,
