@@ -16,7 +16,7 @@ const join = (parts: readonly Uint8Array[]): Uint8Array => new Uint8Array(Buffer
 const number = fc.integer({ min: 0, max: Number.MAX_SAFE_INTEGER });
 
 test("data check and repair frames round-trip", () => {
-  const hashes = fc.record({ term: number, round: number, revision: number, hash: fc.option(number, { nil: undefined }) });
+  const hashes = fc.record({ term: number, round: number, index: number, hash: fc.option(number, { nil: undefined }) });
   fc.assert(fc.property(hashes, (hash) => assert.deepEqual(decodeDataHash(join(encodeDataHash(hash))), { ...hash })));
   fc.assert(fc.property(number, (index) => assert.equal(decodeSnapshotRequest(join(encodeSnapshotRequest(index))), index)));
   const repaired = { bootId: 3, request: 4 };

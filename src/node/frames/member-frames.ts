@@ -44,12 +44,13 @@ export type RepairedFrame = Omit<ChangeRejectedFrame, "reason">;
 export interface DataHashFrame {
   readonly term: number;
   readonly round: number;
-  readonly revision: number;
+  /** The log entry after which the state is hashed. */
+  readonly index: number;
   readonly hash: number | undefined;
 }
 
 /** Only hashes computed with the same algorithm are compared. */
-const HASH_VERSION = 1;
+const HASH_VERSION = 2;
 
 export function encodeChangeMember({ bootId, request, change }: ChangeMemberFrame): readonly Uint8Array[] {
   return encodeJsonFrame(FRAME_CHANGE_MEMBER, { bootId, request, ...change });
@@ -96,9 +97,9 @@ export function encodeDataHash(report: DataHashFrame): readonly Uint8Array[] {
 }
 
 export function decodeDataHash(frame: Uint8Array): DataHashFrame | undefined {
-  const { version, term, round, revision, hash } = decodeJsonFrame(frame);
-  if (version !== HASH_VERSION || !isCount(term) || !isCount(round) || !isCount(revision)) return undefined;
-  return hash === undefined || isCount(hash) ? { term, round, revision, hash } : undefined;
+  const { version, term, round, index, hash } = decodeJsonFrame(frame);
+  if (version !== HASH_VERSION || !isCount(term) || !isCount(round) || !isCount(index)) return undefined;
+  return hash === undefined || isCount(hash) ? { term, round, index, hash } : undefined;
 }
 
 /** Requests the leader's full state as of entry `index` or later. */

@@ -12,7 +12,13 @@ import { CorruptionCheck } from "./corruption-check.ts";
 
 /** The leader of a cluster with these members. */
 function fakeLeader(...ids: readonly string[]): Raft {
-  return { role: "leader", id: "a", term: 1, configuration: { members: ids.map((id) => ({ id })) } } as unknown as Raft;
+  return {
+    role: "leader",
+    id: "a",
+    term: 1,
+    lastIndex: 1,
+    configuration: { members: ids.map((id) => ({ id })) },
+  } as unknown as Raft;
 }
 
 function apply(kv: KvMachine, build: (batch: CommandBatch) => void): void {
@@ -34,7 +40,7 @@ test("a member left alone after a check started retains no history for it", () =
   write();
   const environment = { clock: { now: () => 0 } };
   const context = {
-    state: { kv, revision: kv.revision },
+    state: { kv },
     environment,
     options: { corruptionCheckMs: 10 },
     identity: {},

@@ -2,9 +2,10 @@
  * Detects and repairs members whose data has diverged. All members apply the same log, so
  * divergence can only come from memory or disk corruption, or from a bug.
  *
- *   1. Every ten minutes the leader announces its current revision to all members.
- *   2. Each member hashes its data at that revision, using a tenth of its thread's time, and
- *      broadcasts the hash.
+ *   1. Every ten minutes the leader announces the index of its last log entry to all members.
+ *   2. Each member pins its keys and unversioned records when it has applied that entry, hashes them using a tenth
+ *      of its thread's time, and broadcasts the hash. The announcement is sent before any later entry, so a member
+ *      is rarely past it. If it is, it skips the round.
  *   3. Each member compares its hash with the one shared by a majority of voters.
  *
  * A diverged member serves nothing from its data, but keeps voting and replicating the log, which
@@ -12,7 +13,7 @@
  * leader's full state, like a member that has fallen too far behind the log.
  */
 import { assert } from "../../core/assert.ts";
-import type { KvHasher } from "../../core/kv/reads/kv-hasher.ts";
+import { StateHasher } from "../../core/kv/reads/state-hasher.ts";
 import type { MemberId } from "../../core/raft/configuration.ts";
 import { tallyVotes } from "../../core/raft/quorum.ts";
 import type { Raft } from "../../core/raft/raft.ts";
@@ -39,14 +40,14 @@ export interface CorruptionCheckOptions {
 export class CorruptionCheck implements PolledComponent {
   readonly #context: NodeContext;
   readonly #options: CorruptionCheckOptions;
-  #round: Omit<DataHashFrame, "hash"> = { term: 0, round: 0, revision: 0 };
+  #round: Omit<DataHashFrame, "hash"> = { term: 0, round: 0, index: 0 };
   /** This round's hashes, by member. */
   readonly #hashes = new Map<MemberId, number>();
   /** Peers whose data diverges from the majority's. Replaced with a new array on every change. */
   divergedMembers: readonly MemberId[] = [];
-  /** Whether this member has yet to compute its hash for this round. */
-  #isHashPending = false;
-  #hasher: KvHasher | undefined;
+  #hasher: StateHasher | undefined;
+  /** The revision of the state that was hashed last. */
+  #revision = 0;
   #nextSliceAt = 0;
   /** The term in which this member is leader, and when it starts its next round. */
   #leaderTerm = 0;
@@ -71,7 +72,7 @@ export class CorruptionCheck implements PolledComponent {
     // All other members have been removed. The hash would otherwise pin history forever.
     if (isSingleMember(raft)) return this.#abandonRound();
     if (raft.role === "leader") this.#maybeStartRound(raft, now);
-    if (this.#isHashPending && now >= this.#nextSliceAt) this.#hashSlice(raft);
+    if (this.#hasher !== undefined && now >= this.#nextSliceAt) this.#hashSlice(raft, this.#hasher);
     if (this.#context.identity.isDiverged === true && now >= this.#repairRetryAt) this.#pollRepair(raft, now);
   }
 
@@ -79,7 +80,7 @@ export class CorruptionCheck implements PolledComponent {
     const needsRepair = this.#context.identity.isDiverged === true && (raft.role === "leader" || raft.needsSnapshot);
     return Math.min(
       raft.role === "leader" ? this.#nextCheckAt : Number.POSITIVE_INFINITY,
-      this.#isHashPending && this.#canHash() ? this.#nextSliceAt : Number.POSITIVE_INFINITY,
+      this.#hasher !== undefined ? this.#nextSliceAt : Number.POSITIVE_INFINITY,
       needsRepair ? this.#repairRetryAt : Number.POSITIVE_INFINITY,
     );
   }
@@ -92,15 +93,22 @@ export class CorruptionCheck implements PolledComponent {
     }
     if (now < this.#nextCheckAt) return;
     this.#nextCheckAt = now + intervalMs;
-    this.#startRound({ term: raft.term, round: this.#round.round + 1, revision: this.#context.state.revision });
+    this.#startRound({ term: raft.term, round: this.#round.round + 1, index: raft.lastIndex });
     this.#broadcast(raft, undefined);
   }
 
-  #startRound({ term, round, revision }: Omit<DataHashFrame, "hash">): void {
+  #startRound({ term, round, index }: Omit<DataHashFrame, "hash">): void {
     this.#abandonRound();
-    this.#round = { term, round, revision };
+    this.#round = { term, round, index };
     this.#hashes.clear();
-    this.#isHashPending = true;
+    const { kv } = this.#context.state;
+    if (kv === undefined) return;
+    kv.onApplied = () => {
+      if (kv.appliedIndex < index) return;
+      kv.onApplied = undefined;
+      if (kv.appliedIndex === index && !kv.applying) this.#hasher = new StateHasher(kv);
+    };
+    kv.onApplied();
   }
 
   #broadcast(raft: Raft, hash: number | undefined): void {
@@ -120,20 +128,8 @@ export class CorruptionCheck implements PolledComponent {
     this.#compareHashes(raft);
   }
 
-  /** Returns whether this member has applied the round's revision. */
-  #canHash(): boolean {
-    return this.#context.state.revision >= this.#round.revision;
-  }
-
-  #hashSlice(raft: Raft): void {
-    const { kv } = this.#context.state;
-    if (kv === undefined || !this.#canHash()) return;
-    if (this.#hasher === undefined) {
-      const hasherOrRejection = kv.hash(this.#round.revision);
-      if ("rejected" in hasherOrRejection) return this.#abandonRound();
-      this.#hasher = hasherOrRejection;
-    }
-    const reader = this.#hasher;
+  #hashSlice(raft: Raft, reader: StateHasher): void {
+    const kv = this.#context.state.kv!;
     const { clock } = this.#context.environment;
     const startedAt = clock.now();
     const isDone = reader.step(CORRUPTION_CHECK_SLICE_RECORDS);
@@ -141,7 +137,7 @@ export class CorruptionCheck implements PolledComponent {
     this.#nextSliceAt = endedAt + Math.min(CORRUPTION_CHECK_PAUSE_MS_MAX, (endedAt - startedAt) * CORRUPTION_CHECK_PAUSE_FACTOR);
     if (isDone) {
       this.#hasher = undefined;
-      this.#isHashPending = false;
+      this.#revision = reader.revision;
       this.#hashes.set(raft.id, reader.hash);
       this.#broadcast(raft, reader.hash);
       this.#compareHashes(raft);
@@ -153,7 +149,8 @@ export class CorruptionCheck implements PolledComponent {
   #abandonRound(): void {
     this.#hasher?.cancel();
     this.#hasher = undefined;
-    this.#isHashPending = false;
+    const { kv } = this.#context.state;
+    if (kv !== undefined) kv.onApplied = undefined;
   }
 
   /** Called when a snapshot has replaced the state, which invalidates the hash that this member reported. */
@@ -172,7 +169,7 @@ export class CorruptionCheck implements PolledComponent {
       this.#setDiverged([...this.#hashes].flatMap(([id, hash]) => (id === raft.id || hash === majorityHash ? [] : [id])));
     const localHash = this.#hashes.get(raft.id);
     if (localHash === undefined) return;
-    const fields = { name: identity.name, revision: this.#round.revision, hash: localHash };
+    const fields = { name: identity.name, revision: this.#revision, index: this.#round.index, hash: localHash };
     if (majorityHash !== undefined) {
       if (localHash !== majorityHash && identity.isDiverged !== true)
         log("error", "this member's data has diverged from the majority's", fields);
