@@ -2,6 +2,7 @@
 import assert from "node:assert/strict";
 import { execFile, execFileSync } from "node:child_process";
 import { copyFileSync, cpSync, createReadStream, existsSync, readFileSync, statSync, writeFileSync } from "node:fs";
+import { writeFile } from "node:fs/promises";
 import path from "node:path";
 import { test as nodeTest, type TestContext } from "node:test";
 import { promisify } from "node:util";
@@ -277,6 +278,25 @@ test("the extra bucket is trusted after a stay in etcd only if nothing has chang
       await engine.put("other", "", { ttlMs: 60_000 });
       assert.notEqual((await engine.get("other"))?.lease, lease);
     }
+  }
+});
+
+test("etcd serves a snapshot that has jobs, and they come back after it has changed the keys and defragmented", async (context) => {
+  await using source = await Engine.open({ dataDir: "memory:", thread: "inline" });
+  await source.put("key", "1");
+  await source.queue("q").addBulk(Array.from({ length: 2_000 }, (_, at) => ({ id: `job ${at}`, data: "x".repeat(at * 3) })));
+  const file = newPath();
+  await writeFile(file, source.maintenance.snapshot());
+  await run(ETCDUTL, ["snapshot", "status", file]);
+  for (const change of ["get key", "put new 1"]) {
+    const etcd = await start(context, ETCD, ETCDUTL, file);
+    await etcd.ctl(change, "defrag");
+    const dataDir = newPath();
+    const { warnings } = await Engine.restore({ from: await etcd.save(), dataDir });
+    assert.equal(/2000 jobs are restored/.test(String(warnings)), change !== "get key");
+    await using engine = await Engine.open({ dataDir, thread: "inline" });
+    assert.equal((await engine.queue("q").counts()).waiting, 2_000);
+    assert.equal((await engine.queue("q").get("job 1999"))?.data, "x".repeat(5_997));
   }
 });
 

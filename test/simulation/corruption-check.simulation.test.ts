@@ -4,6 +4,7 @@ import { test } from "node:test";
 import type { Engine } from "../../src/engine/engine.ts";
 import { internalsOf } from "../../src/engine/engine-internals.ts";
 import type { Table } from "../../src/core/kv/table/table.ts";
+import { recordsOf } from "../../src/core/kv/unversioned/unversioned-store.ts";
 import { CORRUPTION_CHECKS } from "./profiles.ts";
 import { SimCluster, type SimNode } from "../../src/testing/simulated/sim-cluster.ts";
 import { buildSimulator } from "./mutants/mutant-bundle.ts";
@@ -113,6 +114,35 @@ test("a diverged member is detected, serves none of its data, and is repaired on
   assert.deepEqual((await fixture.callOn(follower, (engine) => engine.maintenance.status())).alarms, []);
   await fixture.callOn(other, (engine) => engine.cluster.repair(follower.engine!.memberId));
 });
+
+for (const isBusy of [false, true]) {
+  test(`a member whose jobs differ is detected and repaired at an unchanged revision, in ${isBusy ? "a busy" : "an idle"} cluster`, async () => {
+    const fixture = new CheckedCluster();
+    await fixture.start();
+    const { cluster, leader, follower } = fixture;
+    await fixture.callOn(leader, (engine) => engine.queue("parked").add("the payload", { id: "job" }));
+    const produce = async (engine: Engine): Promise<void> => {
+      const queue = engine.queue("busy", { keepCompleted: { maxCount: 5 } });
+      queue.work(() => {});
+      for (;;) await queue.add({});
+    };
+    if (isBusy) leader.process!.deliver(() => void produce(leader.engine!));
+    await cluster.scheduler.advance(CHECK_MS);
+    assert.ok(cluster.nodes.every(({ engine }) => engine?.state.kind === "ready"));
+    const findPayload = (): Buffer | undefined => {
+      const { unversioned } = cluster.inspect(follower)!.machine!;
+      const values = [...recordsOf(unversioned)].flatMap((ref) => (ref === 0 ? [] : [unversioned.value(ref)]));
+      return values.map(({ buffer, byteOffset, length }) => Buffer.from(buffer, byteOffset, length)).find((value) => value.includes("the payload"));
+    };
+    const value = findPayload()!;
+    value.write("our", value.indexOf("the payload"));
+    await fixture.waitUntil(() => follower.engine?.state.kind === "corrupt");
+    await fixture.callOn(leader, (engine) => engine.cluster.repair(follower.engine!.memberId));
+    await cluster.scheduler.advance(CHECK_MS + 100);
+    assert.deepEqual([follower.engine?.state.kind, findPayload() !== undefined], ["ready", true]);
+    assert.equal(cluster.inspect(follower)!.machine!.revision, 51);
+  });
+}
 
 test("a diverged leader transfers leadership and is repaired while others write", async () => {
   const fixture = new CheckedCluster();

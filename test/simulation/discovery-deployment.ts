@@ -6,6 +6,7 @@ import assert from "node:assert/strict";
 import type { Bucket } from "../../src/backup/buckets/bucket.ts";
 import { ObjectCodec } from "../../src/backup/object-codec.ts";
 import { Uploader } from "../../src/backup/upload/uploader.ts";
+import type { KvMachine } from "../../src/core/kv/machine/machine.ts";
 import type { Raft } from "../../src/core/raft/raft.ts";
 import { BOOTSTRAP_REQUEST_FILE } from "../../src/engine/discovery/bootstrap-request.ts";
 import { discoverCluster } from "../../src/engine/discovery/cluster-discovery.ts";
@@ -56,6 +57,7 @@ export interface SimReplica {
   engine: EmbeddedEngine | undefined;
   openError: Error | undefined;
   raft: () => Raft | undefined;
+  machine: () => KvMachine | undefined;
   closeError?: Error;
   isStopping: boolean;
   /** When the last of its acknowledged writes was issued. */
@@ -104,6 +106,8 @@ export class SimDeployment {
   dropsJoinRequests = false;
   /** Suspends the load. */
   isIdle = false;
+  /** Starts another load on each replica. */
+  onOpened: ((replica: SimReplica, engine: EmbeddedEngine) => void) | undefined;
   readonly #options: DeploymentOptions;
   readonly #tokens = new Set<number>();
   /** The cluster that acknowledged each key. */
@@ -145,6 +149,7 @@ export class SimDeployment {
       engine: undefined,
       openError: undefined,
       raft: () => undefined,
+      machine: () => undefined,
       isStopping: false,
       wroteAt: Number.NEGATIVE_INFINITY,
       requestsLeft: Number.POSITIVE_INFINITY,
@@ -275,7 +280,10 @@ export class SimDeployment {
       clock: process.clock,
       clockOrigin: `${name} ${this.replicas.indexOf(replica)}`,
       random: random.split("node"),
-      observe: (getInternals) => (replica.raft = () => getInternals().raft),
+      observe: (getInternals) => {
+        replica.raft = () => getInternals().raft;
+        replica.machine = () => getInternals().machine;
+      },
       openStorage: ({ isCorrupt }) => openStorage({ port: disk.open(process), inlineHost: disk.tailHost(process), isCorrupt }),
       createTransport: (hello, events) => {
         const transport = this.network.open({ process, address: `${name}:${PORT}`, hello, events, hints });
@@ -336,6 +344,7 @@ export class SimDeployment {
     const { process } = replica;
     const { clusterId } = engine;
     if (!this.clusters.includes(clusterId)) this.clusters.push(clusterId);
+    this.onOpened?.(replica, engine);
     const prefix = `k/${this.replicas.indexOf(replica)}/`;
     const serve = async (request: () => Promise<unknown>): Promise<void> => {
       const isSuperseded = this.clusters.at(-1) !== clusterId && !this.#abandoned.has(clusterId);

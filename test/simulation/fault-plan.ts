@@ -114,6 +114,8 @@ export interface SwarmPlan {
   readonly operatorEveryMs: number | undefined;
   /** If set, the members back up to a bucket with faults. */
   readonly backup?: BackupPolicy;
+  /** If set, the clients use nothing but queues, and the revision never changes. */
+  readonly hasOnlyQueues?: boolean;
   readonly workload: WorkloadOptions;
   /** With a small credit, the node serves slow readers from history. */
   readonly watchCreditBytes: number;

@@ -400,6 +400,12 @@ export const CORRUPTION_CHECKS: SwarmProfile = {
   faults: { isolateLeader: 2, partition: 1, crash: 1, crashLeader: 1, kill: 2, pause: 1 },
 };
 
+/** Only queues, under each seed's own faults, with frequent snapshots and corruption checks. */
+export const QUEUES: SwarmProfile = { hasOnlyQueues: true, faultsMs: 6_000, corruptionCheckMs: 500, minSnapshotLogBytes: 8 << 10, segmentBytes: 8 << 10, maxDataBytes: 1 << 30 };
+
+/** The same, with a continuous backup to a faulty bucket. Its bases are rare, so that they cannot make up for missing increments. */
+export const BACKED_UP_QUEUES: SwarmProfile = { ...QUEUES, faults: BACKUPS.faults!, backup: { intervalMs: 200, baseIntervalMs: 3_600_000, retentionMs: Number.POSITIVE_INFINITY } };
+
 /** Transactions only. */
 const QUIET: WorkloadOptions = { ...CROWDED, clientsPerNode: 0 };
 
@@ -565,6 +571,8 @@ export const PROFILES: Readonly<Record<string, SwarmProfile>> = {
   permissionChanges: PERMISSION_CHANGES,
   calmPermissions: CALM_PERMISSIONS,
   stalePermissions: STALE_PERMISSIONS,
+  queues: QUEUES,
+  backedUpQueues: BACKED_UP_QUEUES,
   backups: BACKUPS,
   prunedBackups: PRUNED_BACKUPS,
 };

@@ -11,18 +11,16 @@ import type { BackupTarget } from "../../src/client/backup-access.ts";
 import { EmbeddedEngine } from "../../src/engine/embedded-engine.ts";
 import { internalsOf } from "../../src/engine/engine-internals.ts";
 import { EngineError } from "../../src/errors.ts";
-import type { Clock } from "../../src/host/clock.ts";
 import { startBackedUpCluster } from "./backup-fixture.ts";
+import { IMMEDIATE_CLOCK } from "./checkers/backup-checker.ts";
 import { SimDeployment, type ReplicaStart, type SimReplica } from "./discovery-deployment.ts";
 import type { SimBucket } from "./sim-bucket.ts";
 
 type Damage = (bucket: SimBucket) => void;
 
 const DAY_MS = 86_400_000;
-/** A restore needs its clock only to yield. */
-const IMMEDIATE_CLOCK: Clock = { now: () => 0, wallNow: () => 0, setTimer: () => ({ cancel() {} }), defer: (run) => run() };
 
-function namesOf({ objects }: SimBucket, kind: "base" | "log"): readonly string[] {
+export function namesOf({ objects }: SimBucket, kind: "base" | "log"): readonly string[] {
   return [...objects.keys()].filter((name) => name.includes(`/${kind}_`));
 }
 
@@ -55,7 +53,7 @@ async function deploy(seed: number, count = 1): Promise<SimDeployment> {
 }
 
 /** Returns in the very event in which Engine.open resolves. */
-async function wake(deployment: SimDeployment, options: ReplicaStart & { wallOffsetMs?: number } = {}): Promise<SimReplica> {
+export async function wake(deployment: SimDeployment, options: ReplicaStart & { wallOffsetMs?: number } = {}): Promise<SimReplica> {
   const { wallOffsetMs = 0, ...start } = options;
   const replica = deployment.start(start);
   replica.process.machine.wallOffsetMs = wallOffsetMs;
@@ -65,7 +63,7 @@ async function wake(deployment: SimDeployment, options: ReplicaStart & { wallOff
   return replica;
 }
 
-async function call<T>(deployment: SimDeployment, replica: SimReplica, use: (engine: EmbeddedEngine) => Promise<T>): Promise<T> {
+export async function call<T>(deployment: SimDeployment, replica: SimReplica, use: (engine: EmbeddedEngine) => Promise<T>): Promise<T> {
   let result: Promise<T> | undefined;
   let isSettled = false;
   const onSettled = (): void => void (isSettled = true);

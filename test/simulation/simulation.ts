@@ -14,6 +14,7 @@ import { checkLinearizability } from "./checkers/linearizability.ts";
 import { PERMISSION_KEY_PREFIX } from "./checkers/permission-checker.ts";
 import { ProgressChecker } from "./checkers/progress-checker.ts";
 import { PermissionWorkload } from "./workloads/permission-workload.ts";
+import { QueueWorkload } from "./workloads/queue-workload.ts";
 import { Nemesis } from "./nemesis.ts";
 import { Operator } from "./operator.ts";
 import { Removals } from "./removals.ts";
@@ -91,6 +92,7 @@ class Simulation {
   readonly #transactions: TxnWorkload;
   readonly #permissions: PermissionWorkload | undefined;
   readonly #backup: BackupChecker | undefined;
+  readonly #queues: QueueWorkload | undefined;
   readonly #nemesis: Nemesis;
   readonly #operator: Operator;
   readonly #removals: Removals;
@@ -170,6 +172,7 @@ class Simulation {
       wasDiskFull: () => (this.#nemesis.counts.fullDisk ?? 0) + (this.#nemesis.counts.fullMajority ?? 0) > 0,
     };
     this.#backup = plan.backup && new BackupChecker(this.#cluster, plan.backup);
+    this.#queues = plan.hasOnlyQueues === true ? new QueueWorkload(random.split("queues"), () => scheduler.now) : undefined;
     this.#nemesis = new Nemesis(this.#cluster, plan);
     this.#operator = new Operator(this.#cluster, observer.elections.leaders, (error) => this.onRejection(error));
     this.#removals = new Removals(this.#cluster, (error) => this.onRejection(error));
@@ -181,9 +184,8 @@ class Simulation {
     this.#cluster.onOpened = (node, engine) => {
       if (node.process === undefined) return;
       const workloadNode = { name: node.name, boot: node.boot, process: node.process, client: engine };
-      this.#workload.attach(workloadNode);
-      this.#leases.attach(workloadNode);
-      this.#transactions.attach(workloadNode);
+      if (this.#queues !== undefined) this.#queues.attach(node.process, engine);
+      else for (const workload of [this.#workload, this.#leases, this.#transactions]) workload.attach(workloadNode);
       this.#permissions?.attach(node, engine);
       this.#backup?.attach(node);
     };
@@ -229,6 +231,7 @@ class Simulation {
     await this.#recover();
     await this.#settle();
     this.#check();
+    if (this.#queues !== undefined) await this.#checkQueues(this.#queues);
     if (this.#backup !== undefined) {
       const { reported } = this.#backup;
       await this.#waitUntil("the last revision is restorable", () => reported.has(this.#cluster.observer.model.revision));
@@ -240,7 +243,7 @@ class Simulation {
       simulatedMs: scheduler.now,
       events: scheduler.events,
       traceHash: scheduler.traceHash,
-      operations: this.#workload.counts,
+      operations: { ...this.#workload.counts, succeeded: this.#workload.counts.succeeded + (this.#queues?.acknowledged.size ?? 0) },
       revisions: this.#cluster.observer.model.revision,
       faults: {
         ...this.#nemesis.counts,
@@ -257,6 +260,17 @@ class Simulation {
   }
 
   #isCrossChecked = true;
+
+  async #checkQueues(queues: QueueWorkload): Promise<void> {
+    const machines = this.#healthy().map((node) => this.#cluster.inspect(node)!.machine!);
+    await this.#waitUntil("no entry is being applied", () => machines.every(({ applying }) => !applying));
+    for (const machine of machines) queues.check(machine);
+    const backup = this.#backup;
+    if (backup === undefined) return;
+    const { sequence } = machines[0]!.unversioned;
+    await this.#waitUntil("the last job is restorable", () => backup.reportedSequence >= sequence);
+    queues.check(await backup.restoreNewest());
+  }
 
   async #waitUntil(description: string, condition: () => boolean): Promise<void> {
     const { scheduler } = this.#cluster;
@@ -288,7 +302,8 @@ class Simulation {
       await this.#waitUntil("all members are voters", () =>
         this.#healthy().every((node) => this.#cluster.inspect(node)?.raft?.isVoter() === true),
       );
-    const waiting = new Set(this.#healthy());
+    // A put would change the revision. Jobs show progress too, because they all have to run.
+    const waiting = new Set(this.#queues === undefined ? this.#healthy() : []);
     for (const node of waiting) this.#finalWrite(node, () => waiting.delete(node));
     await this.#waitUntil("every member accepts a write", () => waiting.size === 0);
     await this.#waitUntil("every member knows the others' client addresses", this.#operator.stop(this.#healthy()));
@@ -328,7 +343,13 @@ class Simulation {
     this.#workload.stop();
     this.#leases.stop();
     const { scheduler } = this.#cluster;
+    const queues = this.#queues;
+    if (queues !== undefined) {
+      await scheduler.advance(2_000);
+      queues.isIdle = true;
+    }
     await scheduler.advance(this.#plan.workload.timeoutMs + 3_000);
+    await this.#waitUntil("every acknowledged job has run", () => (queues?.pending.length ?? 0) === 0);
     const applied = (): readonly number[] => this.#healthy().map((node) => this.#cluster.inspect(node)?.appliedIndex ?? 0);
     // Keys keep expiring for a while, each at its own index.
     await this.#waitUntil("all members have the same applied index", () => new Set(applied()).size === 1);
@@ -416,6 +437,7 @@ class Simulation {
     const [unexpected] = this.#workload.unexpected;
     const failure = this.#rejection ?? unexpected;
     if (failure !== undefined) throw failure;
+    this.#queues?.throwIfViolated();
     for (const node of this.#cluster.nodes) {
       const state = node.engine?.state;
       if (state?.kind === "ready" && this.#nemesis.mustBeRejected.has(node.name))

@@ -11,6 +11,7 @@ import { verifyTimeline } from "../../../src/backup/restore/verify.ts";
 import { readTimelines, type Timeline } from "../../../src/backup/timeline.ts";
 import { Uploader } from "../../../src/backup/upload/uploader.ts";
 import type { CallSender } from "../../../src/client/calls/call-sender.ts";
+import type { KvMachine } from "../../../src/core/kv/machine/machine.ts";
 import { internalsOf } from "../../../src/engine/engine-internals.ts";
 import type { Clock } from "../../../src/host/clock.ts";
 import type { SimNode } from "../../../src/testing/simulated/sim-cluster.ts";
@@ -22,12 +23,14 @@ const codec = new ObjectCodec("0123456789abcdef0123456789abcdef");
 /** Each sampled revision costs a restore. */
 const SAMPLES_MAX = 20;
 /** A restore needs its clock only to yield. */
-const IMMEDIATE_CLOCK: Clock = { now: () => 0, wallNow: () => 0, setTimer: () => ({ cancel() {} }), defer: (run) => run() };
+export const IMMEDIATE_CLOCK: Clock = { now: () => 0, wallNow: () => 0, setTimer: () => ({ cancel() {} }), defer: (run) => run() };
 
 export class BackupChecker {
   readonly bucket: SimBucket;
   /** Every revision that was reported as restorable. */
   readonly reported: Set<number> = new Set();
+  /** The highest sequence that was reported as restorable. */
+  reportedSequence = 0;
   readonly #cluster: ObservedCluster;
   readonly #policy: BackupPolicy;
 
@@ -47,6 +50,7 @@ export class BackupChecker {
       send: (message) => {
         const revision = message.kind === "backupReport" ? message.report.status.restorableRevision : undefined;
         if (revision !== undefined) this.reported.add(revision);
+        if (message.kind === "backupReport") this.reportedSequence = Math.max(this.reportedSequence, message.report.restorableSequence ?? 0);
         calls.send(message);
       },
     };
@@ -77,15 +81,19 @@ export class BackupChecker {
     this.#cluster.scheduler.after(durationMs, () => set(0, 5, false));
   }
 
+  #createReader(): BackupReader {
+    return new BackupReader({ bucket: this.bucket.open(), codec, clock: IMMEDIATE_CLOCK, random: this.#cluster.random.split("restore") });
+  }
+
+  async restoreNewest(): Promise<KvMachine> {
+    const reader = this.#createReader();
+    return (await replayPlan(reader, planRestore("bucket", readTimelines(await reader.list()), codec.keyId, {}), {})).kv;
+  }
+
   /** Checks the reported revisions that the retention period covers. Rejects with CheckFailure. */
   async check(): Promise<void> {
     const { model } = this.#cluster.observer;
-    const reader = new BackupReader({
-      bucket: this.bucket.open(),
-      codec,
-      clock: IMMEDIATE_CLOCK,
-      random: this.#cluster.random.split("restore"),
-    });
+    const reader = this.#createReader();
     const timelines = readTimelines(await reader.list());
     if (timelines.length !== 1) throw new CheckFailure("backup", `the bucket has ${timelines.length} timelines`);
     // The margin covers the difference between a member's clock and the scheduler's.
