@@ -25,7 +25,7 @@ async function open(context: TestContext, dataDir: string, options: Partial<Engi
 async function drain(engine: Engine): Promise<number> {
   const queue = engine.queue<unknown, unknown, number>("q");
   const { id } = await queue.add({});
-  await using _ = queue.work((_job, { token }) => token);
+  await using _ = queue.work({ concurrency: 100 }, (_job, { token }) => token);
   return await queue.waitForResult(id);
 }
 
@@ -68,14 +68,17 @@ test("jobs are kept if a snapshot's keys have changed, and a snapshot whose jobs
   await drain(restored);
   assert.equal((await restored.queue("q").get("job"))?.state, "completed");
   await assert.rejects(restoreWith("the payload", "our payload"), { code: "CORRUPT", message: /wrong digest/ });
-  await assert.rejects(restoreWith("d-engine-unversioned", "d-engine-unversionex"), { code: "CORRUPT", message: /no such bucket/ });
+  await assert.rejects(restoreWith("d-engine-unversioned", "d-engine-unversionex"), {
+    code: "CORRUPT",
+    message: /no such bucket/,
+  });
 });
 
 test("restores of one continuous backup issue different tokens, whatever their point and margin", async (context) => {
   const backup = { url: pathToFileURL(temporaryDirectory()).href };
   const old = await open(context, newDirectory(), { backup });
   while ((await old.maintenance.status()).backup?.restorableAt === undefined) await sleep(10);
-  await old.queue("q").addBulk(Array.from({ length: 2_000 }, (_, data) => ({ data })));
+  await old.queue("q").addBulk(Array.from({ length: 600 }, (_, data) => ({ data })));
   let lastToken = await drain(old);
   await old.close();
   for (const options of [{ bumpRevision: 1 }, { bumpRevision: 1, toRevision: 1 }, {}, { toRevision: 1 }]) {

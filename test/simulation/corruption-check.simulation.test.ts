@@ -124,7 +124,10 @@ for (const isBusy of [false, true]) {
     const produce = async (engine: Engine): Promise<void> => {
       const queue = engine.queue("busy", { keepCompleted: { maxCount: 5 } });
       queue.work(() => {});
-      for (;;) await queue.add({});
+      for (;;) {
+        await queue.add({});
+        await new Promise<void>((resolve) => leader.process!.applicationClock.setTimer(20, resolve));
+      }
     };
     if (isBusy) leader.process!.deliver(() => void produce(leader.engine!));
     await cluster.scheduler.advance(CHECK_MS);
@@ -132,7 +135,9 @@ for (const isBusy of [false, true]) {
     const findPayload = (): Buffer | undefined => {
       const { unversioned } = cluster.inspect(follower)!.machine!;
       const values = [...recordsOf(unversioned)].flatMap((ref) => (ref === 0 ? [] : [unversioned.value(ref)]));
-      return values.map(({ buffer, byteOffset, length }) => Buffer.from(buffer, byteOffset, length)).find((value) => value.includes("the payload"));
+      return values
+        .map(({ buffer, byteOffset, length }) => Buffer.from(buffer, byteOffset, length))
+        .find((value) => value.includes("the payload"));
     };
     const value = findPayload()!;
     value.write("our", value.indexOf("the payload"));

@@ -401,10 +401,21 @@ export const CORRUPTION_CHECKS: SwarmProfile = {
 };
 
 /** Only queues, under each seed's own faults, with frequent snapshots and corruption checks. */
-export const QUEUES: SwarmProfile = { hasOnlyQueues: true, faultsMs: 6_000, corruptionCheckMs: 500, minSnapshotLogBytes: 8 << 10, segmentBytes: 8 << 10, maxDataBytes: 1 << 30 };
+export const QUEUES: SwarmProfile = {
+  hasOnlyQueues: true,
+  faultsMs: 6_000,
+  corruptionCheckMs: 500,
+  minSnapshotLogBytes: 8 << 10,
+  segmentBytes: 8 << 10,
+  maxDataBytes: 1 << 30,
+};
 
 /** The same, with a continuous backup to a faulty bucket. Its bases are rare, so that they cannot make up for missing increments. */
-export const BACKED_UP_QUEUES: SwarmProfile = { ...QUEUES, faults: BACKUPS.faults!, backup: { intervalMs: 200, baseIntervalMs: 3_600_000, retentionMs: Number.POSITIVE_INFINITY } };
+export const BACKED_UP_QUEUES: SwarmProfile = {
+  ...QUEUES,
+  faults: BACKUPS.faults!,
+  backup: { intervalMs: 200, baseIntervalMs: 3_600_000, retentionMs: Number.POSITIVE_INFINITY },
+};
 
 /** Transactions only. */
 const QUIET: WorkloadOptions = { ...CROWDED, clientsPerNode: 0 };

@@ -24,7 +24,10 @@ function createDeployment(seed: number): SimDeployment {
 
 async function deployWorkload(seed: number, count: number): Promise<{ deployment: SimDeployment; workload: QueueWorkload }> {
   const deployment = createDeployment(seed);
-  const workload = new QueueWorkload(deployment.random.split("queues"), () => deployment.leader?.process.machine.wallNow() ?? Number.POSITIVE_INFINITY);
+  const workload = new QueueWorkload(
+    deployment.random.split("queues"),
+    () => deployment.leader?.process.machine.wallNow() ?? Number.POSITIVE_INFINITY,
+  );
   deployment.onOpened = ({ process }, engine) => workload.attach(process, engine);
   await deployment.scaleTo(count);
   await deployment.scheduler.advance(5_000);
@@ -35,7 +38,11 @@ async function deployWorkload(seed: number, count: number): Promise<{ deployment
 async function drain(deployment: SimDeployment, workload: QueueWorkload): Promise<void> {
   workload.isIdle = true;
   await deployment.scheduler.advance(1_000);
-  await deployment.until("no acknowledged job is lost", () => workload.pending.length === 0 && !deployment.leader.machine()!.applying, 40_000);
+  await deployment.until(
+    "no acknowledged job is lost",
+    () => workload.pending.length === 0 && !deployment.leader.machine()!.applying,
+    40_000,
+  );
   workload.throwIfViolated();
   workload.check(deployment.leader.machine()!);
   workload.isIdle = false;
@@ -111,7 +118,15 @@ export const SCENARIOS: Readonly<Record<string, (seed: number) => Promise<void>>
   "a busy queue is backed up, verified and pruned, and idle workers upload nothing": async (seed) => {
     const { deployment, workload } = await deployWorkload(seed, 1);
     const [first] = namesOf(deployment.bucket, "base");
-    await deployment.scheduler.advance(130_000);
+    for (let round = 0; round < 13; round++) {
+      for (const [isIdle, durationMs] of [
+        [true, 9_000],
+        [false, 1_000],
+      ] as const) {
+        workload.isIdle = isIdle;
+        await deployment.scheduler.advance(durationMs);
+      }
+    }
     assert.ok(!deployment.bucket.objects.has(first!), "nothing was pruned");
     assert.ok((await verifyTimeline(readerOf(deployment), undefined)).hashesCompared >= 2);
     await drain(deployment, workload);
@@ -120,7 +135,10 @@ export const SCENARIOS: Readonly<Record<string, (seed: number) => Promise<void>>
     workload.check(await restore(deployment, {}));
     const increments = new Set(namesOf(deployment.bucket, "log"));
     await deployment.scheduler.advance(100_000);
-    assert.deepEqual(namesOf(deployment.bucket, "log").filter((name) => !increments.has(name)), []);
+    assert.deepEqual(
+      namesOf(deployment.bucket, "log").filter((name) => !increments.has(name)),
+      [],
+    );
     const { lagMs, restorableAtMs } = await inspectBackup(deployment);
     assert.ok(lagMs === 0 && deployment.leader.process.machine.wallNow() - restorableAtMs < 2_000, "an idle backup lags");
   },
@@ -140,6 +158,7 @@ export const SCENARIOS: Readonly<Record<string, (seed: number) => Promise<void>>
   "a time restores its jobs, a revision those of its first moment, and a gap is not skipped": async (seed) => {
     const deployment = createDeployment(seed);
     await deployment.scaleTo(1);
+    await deployment.scheduler.advance(3_000);
     await addJob(deployment);
     const { revision } = await call(deployment, deployment.leader, (engine) => engine.put("key", ""));
     const times: number[] = [];

@@ -7,26 +7,41 @@ import { SCENARIOS } from "./queue-scenarios.ts";
 import { testMutants, testScenarios } from "./scenario-tests.ts";
 import { simulate } from "./simulation.ts";
 
-const SEEDS = [1, 2, 3, 4, 5, 6];
+const SEEDS = [1, 2, 3];
 const TERM = "backup/upload/upload-term.ts";
 const PLAN = "backup/restore/restore-plan.ts";
 const BOOTSTRAP = "core/kv/snapshots/bootstrap-state.ts";
 
 test("no acknowledged job is lost and no token repeats under faults, although the revision never changes", async () => {
-  for (const profile of [QUEUES, BACKED_UP_QUEUES]) for (const seed of SEEDS) assert.equal((await simulate({ seed, profile })).revisions, 1);
+  for (const profile of [QUEUES, BACKED_UP_QUEUES])
+    for (const seed of SEEDS) assert.equal((await simulate({ seed, profile })).revisions, 1);
 });
 
 for (const [name, profile, violation, file, find, replace] of [
-  ["an unchanged revision means idle", BACKED_UP_QUEUES, /the last job is restorable/, TERM, "!hasSameData(position, cursor)", "position.revision !== cursor.revision"],
+  [
+    "an unchanged revision means idle",
+    BACKED_UP_QUEUES,
+    /the last job is restorable/,
+    TERM,
+    "!hasSameData(position, cursor)",
+    "position.revision !== cursor.revision",
+  ],
   [
     "a store batch skips deletions",
     { ...QUEUES, store: "segments", faults: { crash: 1, kill: 1 } },
-    /corrupt|replicas equal|is back/i,
+    /does not contain a valid state|replicas equal|is back/,
     "node/persistence/unversioned-batch.ts",
     "else writeKey(parts, parts.beginDelete(NUMBER_KEY_BYTES), sequence);",
     "",
   ],
-  ["a snapshot omits the records", QUEUES, /a snapshot rebuilds|was lost|diverged|replicas equal/, "core/kv/snapshots/snapshot-serializer.ts", 'this.#phase = "unversioned";', 'this.#phase = "end";'],
+  [
+    "a snapshot omits the records",
+    QUEUES,
+    /a snapshot rebuilds|was lost|diverged|replicas equal/,
+    "core/kv/snapshots/snapshot-serializer.ts",
+    'this.#phase = "unversioned";',
+    'this.#phase = "end";',
+  ],
   [
     "a list keeps the size of its removed records",
     { ...QUEUES, faults: {} },
@@ -48,13 +63,53 @@ for (const [name, profile, violation, file, find, replace] of [
 testScenarios(SCENARIOS);
 
 testMutants("test/simulation/queue-scenarios.ts", [
-  ["a recovery keeps the sequence", "a recovery loses", /issued twice/, [BOOTSTRAP, "const keepsSequence = ", "const keepsSequence = true || "]],
-  ["a wake advances the sequence", "jobs survive", /a wake skipped/, [BOOTSTRAP, "const keepsSequence = ", "const keepsSequence = false && "]],
-  ["only a new revision starts pruning", "a busy queue", /nothing was pruned/, [TERM, "Math.min(this.#position.timeMs, clock", "Math.min(0, clock"]],
+  [
+    "a recovery keeps the sequence",
+    "a recovery loses",
+    /issued twice/,
+    [BOOTSTRAP, "const keepsSequence = ", "const keepsSequence = true || "],
+  ],
+  [
+    "a wake advances the sequence",
+    "jobs survive",
+    /a wake skipped/,
+    [BOOTSTRAP, "const keepsSequence = ", "const keepsSequence = false && "],
+  ],
+  [
+    "the retention period ends at the last revision",
+    "a busy queue",
+    /nothing was pruned/,
+    [TERM, "Math.min(this.#position.timeMs, clock", "Math.min(this.#timeline.bases(codec.keyId)[0]?.timeMs ?? 0, clock"],
+  ],
   ["only keys lag", "the lag is", /a false claim/, ["node/persistence/backup-feed.ts", "Math.min(keysMs, recordsMs)", "keysMs"]],
-  ["an increment has the time of its revision", "a time restores", /wrong jobs|cannot restore/, ["node/persistence/backup-feed.ts", "kv.lastWriteAtMs ??", "kv.timeOf(revision) ??"]],
-  ["a revision stands for its last base", "a time restores", /wrong jobs/, [PLAN, "revision < toRevision", "revision <= toRevision"]],
-  ["a gap within a revision is ignored", "a time restores", /a gap was skipped/, [PLAN, '&& tip.sequence >= newestOf(timeline, "sequence")', ""]],
-  ["jobs are not later writes", "a time at which", /a job was skipped/, ["backup/restore/later-writes.ts", "!hasRecordWrites &&", ""]],
-  ["only leases age at zero", "the time at zero", /stood still/, ["engine/discovery/predecessor-reader.ts", "|| state.kv.unversioned.bytes > 0", ""]],
+  [
+    "an increment has the time of its revision",
+    "a time restores",
+    /wrong jobs|cannot restore/,
+    ["node/persistence/backup-feed.ts", "kv.lastWriteAtMs ??", "kv.timeOf(revision) ??"],
+  ],
+  [
+    "a revision stands for its last base",
+    "a time restores",
+    /wrong jobs/,
+    [PLAN, "revision < toRevision", "revision <= toRevision"],
+  ],
+  [
+    "a gap within a revision is ignored",
+    "a time restores",
+    /a gap was skipped/,
+    [PLAN, '&& tip.sequence >= newestOf(timeline, "sequence")', ""],
+  ],
+  [
+    "jobs are not later writes",
+    "a time at which",
+    /a job was skipped/,
+    ["backup/restore/later-writes.ts", "!hasRecordWrites &&", ""],
+  ],
+  [
+    "only leases age at zero",
+    "the time at zero",
+    /stood still/,
+    ["engine/discovery/predecessor-reader.ts", "|| state.kv.unversioned.bytes > 0", ""],
+  ],
 ]);

@@ -53,7 +53,10 @@ async function deploy(seed: number, count = 1): Promise<SimDeployment> {
 }
 
 /** Returns in the very event in which Engine.open resolves. */
-export async function wake(deployment: SimDeployment, options: ReplicaStart & { wallOffsetMs?: number } = {}): Promise<SimReplica> {
+export async function wake(
+  deployment: SimDeployment,
+  options: ReplicaStart & { wallOffsetMs?: number } = {},
+): Promise<SimReplica> {
   const { wallOffsetMs = 0, ...start } = options;
   const replica = deployment.start(start);
   replica.process.machine.wallOffsetMs = wallOffsetMs;
@@ -63,7 +66,11 @@ export async function wake(deployment: SimDeployment, options: ReplicaStart & { 
   return replica;
 }
 
-export async function call<T>(deployment: SimDeployment, replica: SimReplica, use: (engine: EmbeddedEngine) => Promise<T>): Promise<T> {
+export async function call<T>(
+  deployment: SimDeployment,
+  replica: SimReplica,
+  use: (engine: EmbeddedEngine) => Promise<T>,
+): Promise<T> {
   let result: Promise<T> | undefined;
   let isSettled = false;
   const onSettled = (): void => void (isSettled = true);

@@ -243,7 +243,10 @@ class Simulation {
       simulatedMs: scheduler.now,
       events: scheduler.events,
       traceHash: scheduler.traceHash,
-      operations: { ...this.#workload.counts, succeeded: this.#workload.counts.succeeded + (this.#queues?.acknowledged.size ?? 0) },
+      operations: {
+        ...this.#workload.counts,
+        succeeded: this.#workload.counts.succeeded + (this.#queues?.acknowledged.size ?? 0),
+      },
       revisions: this.#cluster.observer.model.revision,
       faults: {
         ...this.#nemesis.counts,

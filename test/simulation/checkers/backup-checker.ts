@@ -23,7 +23,12 @@ const codec = new ObjectCodec("0123456789abcdef0123456789abcdef");
 /** Each sampled revision costs a restore. */
 const SAMPLES_MAX = 20;
 /** A restore needs its clock only to yield. */
-export const IMMEDIATE_CLOCK: Clock = { now: () => 0, wallNow: () => 0, setTimer: () => ({ cancel() {} }), defer: (run) => run() };
+export const IMMEDIATE_CLOCK: Clock = {
+  now: () => 0,
+  wallNow: () => 0,
+  setTimer: () => ({ cancel() {} }),
+  defer: (run) => run(),
+};
 
 export class BackupChecker {
   readonly bucket: SimBucket;
@@ -50,7 +55,8 @@ export class BackupChecker {
       send: (message) => {
         const revision = message.kind === "backupReport" ? message.report.status.restorableRevision : undefined;
         if (revision !== undefined) this.reported.add(revision);
-        if (message.kind === "backupReport") this.reportedSequence = Math.max(this.reportedSequence, message.report.restorableSequence ?? 0);
+        if (message.kind === "backupReport")
+          this.reportedSequence = Math.max(this.reportedSequence, message.report.restorableSequence ?? 0);
         calls.send(message);
       },
     };
@@ -82,7 +88,12 @@ export class BackupChecker {
   }
 
   #createReader(): BackupReader {
-    return new BackupReader({ bucket: this.bucket.open(), codec, clock: IMMEDIATE_CLOCK, random: this.#cluster.random.split("restore") });
+    return new BackupReader({
+      bucket: this.bucket.open(),
+      codec,
+      clock: IMMEDIATE_CLOCK,
+      random: this.#cluster.random.split("restore"),
+    });
   }
 
   async restoreNewest(): Promise<KvMachine> {

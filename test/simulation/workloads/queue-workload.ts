@@ -59,7 +59,10 @@ export class QueueWorkload {
     const sleep = (maxMs: number): Promise<void> =>
       new Promise((resolve) => process.applicationClock.setTimer(this.#random.between(1, maxMs), resolve));
     const run = async (): Promise<void> => {
-      const options = { keepCompleted: { maxCount: 10 }, defaults: { maxAttempts: 100, maxStalls: 100, backoff: { delayMs: 20, factor: 1 } } };
+      const options = {
+        keepCompleted: { maxCount: 10 },
+        defaults: { maxAttempts: 100, maxStalls: 100, backoff: { delayMs: 20, factor: 1 } },
+      };
       const [drained, parked] = [client.queue<JobData>("run", options), client.queue<JobData>("parked")];
       drained.work({ concurrency: 4, ttlMs: 2_000, onError: () => {} }, async ({ id, data }, { token }) => {
         this.#onToken(token, data.floor);
@@ -69,7 +72,7 @@ export class QueueWorkload {
       });
       const step = async (): Promise<void> => {
         const kept = [...this.acknowledged.keys()].filter((id) => id.startsWith("parked"));
-        if (kept.length > 30) {
+        if (kept.length > 12) {
           const id = this.#random.pick(kept);
           this.acknowledged.delete(id);
           await parked.remove(id);
@@ -79,10 +82,14 @@ export class QueueWorkload {
         const queue = this.#random.chance(0.3) ? parked : drained;
         const id = `${queue.name}-${++this.#count}`;
         const data = { floor: this.#highestToken, padding: "x".repeat(this.#random.chance(0.1) ? 1_500 : 20) };
-        await queue.add(data, { id, priority: this.#random.below(3), delayMs: this.#random.chance(0.2) ? this.#random.below(500) : 0 });
+        await queue.add(data, {
+          id,
+          priority: this.#random.below(3),
+          delayMs: this.#random.chance(0.2) ? this.#random.below(500) : 0,
+        });
         this.acknowledged.set(id, this.#now());
       };
-      for (let isOpen = true; isOpen; await sleep(100))
+      for (let isOpen = true; isOpen; await sleep(200))
         if (!this.isIdle)
           await step().catch((error: Error) => {
             if (!EngineError.is(error)) throw error;
@@ -95,7 +102,9 @@ export class QueueWorkload {
   /** Throws unless the state has every parked job and no removed one, and an index that equals a rebuilt one. */
   check(kv: KvMachine): void {
     const { unversioned } = kv;
-    const keys = [...recordsOf(unversioned)].flatMap((ref) => (ref === 0 ? [] : [Buffer.from(unversioned.key(ref)).toString("latin1")]));
+    const keys = [...recordsOf(unversioned)].flatMap((ref) =>
+      ref === 0 ? [] : [Buffer.from(unversioned.key(ref)).toString("latin1")],
+    );
     const stored = new Set(keys.map((key) => /parked-\d+$/.exec(key)?.[0]));
     const lost = [...this.acknowledged.keys()].find((id) => id.startsWith("parked") && !stored.has(id));
     if (lost !== undefined) throw new CheckFailure("jobs", `the acknowledged job ${lost} was lost`);
