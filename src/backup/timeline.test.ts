@@ -1,5 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { planRestore } from "./restore/restore-plan.ts";
 import { Timeline } from "./timeline.ts";
 
 test("a timeline with a limit keeps its oldest and newest increments, in whatever order they are listed", () => {
@@ -16,4 +17,28 @@ test("a timeline with a limit keeps its oldest and newest increments, in whateve
     timeline.forgottenFrom,
     kept.findIndex((last, at) => last !== at),
   );
+});
+
+/** Returns a timeline at revision 1 with a base for each sequence, one millisecond apart. */
+function withBases(clusterId: string, fromMs: number, sequences: readonly number[]): Timeline {
+  const timeline = new Timeline(clusterId, 1);
+  const fields = { kind: "base", first: 0, fingerprint: "", revision: 1, keyId: "plain" } as const;
+  for (const [at, sequence] of sequences.entries())
+    timeline.add({ ...fields, last: at + 1, sequence, timeMs: fromMs + at, id: String(at) }, 0, true, 1);
+  return timeline;
+}
+
+test("bases between which only jobs have changed are not pruned as those of an idle cluster", () => {
+  const renewed = withBases("0123456789abcdef", 0, [5, 6, 7, 7, 7]).renewedBases("plain", 100);
+  assert.deepEqual(
+    renewed.map(({ last }) => last),
+    [4],
+  );
+});
+
+test("a cluster that started empty by mistake does not silently supersede one that has only jobs", () => {
+  const old = withBases("0123456789abcdef", 0, [5]);
+  assert.throws(() => planRestore("bucket", [old, withBases("fedcba9876543210", 10, [0])], "plain", {}), /several timelines/);
+  const woken = withBases("fedcba9876543210", 10, [5]);
+  assert.equal(planRestore("bucket", [old, woken], "plain", {}).timeline, woken);
 });

@@ -116,7 +116,7 @@ test("a diverged member is detected, serves none of its data, and is repaired on
 });
 
 for (const isBusy of [false, true]) {
-  test(`a member whose jobs differ is detected and repaired at an unchanged revision, in ${isBusy ? "a busy" : "an idle"} cluster`, async () => {
+  test(`a member whose jobs differ is detected and repaired at an unchanged revision ${isBusy ? "while busy" : "while idle"}`, async () => {
     const fixture = new CheckedCluster();
     await fixture.start();
     const { cluster, leader, follower } = fixture;
