@@ -20,7 +20,8 @@ test("no acknowledged job is lost and no token repeats under faults, although th
 for (const [name, profile, violation, file, find, replace] of [
   [
     "an unchanged revision means idle",
-    BACKED_UP_QUEUES,
+    // A log that is discarded often would force new bases.
+    { ...BACKED_UP_QUEUES, minSnapshotLogBytes: 8 << 20 },
     /the last job is restorable/,
     TERM,
     "!hasSameData(position, cursor)",
