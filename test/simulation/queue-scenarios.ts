@@ -168,6 +168,11 @@ export const SCENARIOS: Readonly<Record<string, (seed: number) => Promise<void>>
       await deployment.scheduler.advance(waitMs);
     }
     assert.equal(namesOf(deployment.bucket, "base").length, 2);
+    const tip = readTimelines(await readerOf(deployment).list())[0]!
+      .chains(NO_KEY_ID)
+      .at(-1)!
+      .at(-1)!;
+    assert.ok(Math.abs(tip.timeMs - times.at(-1)!) < 100, "an increment has a stale time");
     for (const [at, toTimeMs] of times.entries()) assert.equal(await restoreJobs(deployment, { toTimeMs }), at + 2, "wrong jobs");
     assert.equal(await restoreJobs(deployment, { toRevision: revision }), 1, "wrong jobs");
     deployment.bucket.objects.delete(namesOf(deployment.bucket, "log").at(-2)!);

@@ -86,7 +86,7 @@ testMutants("test/simulation/queue-scenarios.ts", [
   [
     "an increment has the time of its revision",
     "a time restores",
-    /wrong jobs|cannot restore/,
+    /stale time/,
     ["node/persistence/backup-feed.ts", "kv.lastWriteAtMs ??", "kv.timeOf(revision) ??"],
   ],
   [
