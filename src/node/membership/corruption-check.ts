@@ -13,7 +13,7 @@
  * leader's full state, like a member that has fallen too far behind the log.
  */
 import { assert } from "../../core/assert.ts";
-import { StateHasher } from "../../core/kv/reads/state-hasher.ts";
+import { StateHasher } from "../../core/kv/machine/state-hasher.ts";
 import type { MemberId } from "../../core/raft/configuration.ts";
 import { tallyVotes } from "../../core/raft/quorum.ts";
 import type { Raft } from "../../core/raft/raft.ts";

@@ -9,7 +9,7 @@
  */
 import { SnapshotStreamWriter } from "../../storage/snapshot-stream.ts";
 import { readBootstrapSnapshot } from "../../core/kv/snapshots/snapshot-serializer.ts";
-import type { Succession } from "../../core/kv/snapshots/bootstrap-state.ts";
+import type { StateOrigin } from "../../core/kv/snapshots/bootstrap-state.ts";
 import type { KvMachine } from "../../core/kv/machine/machine.ts";
 import type { SnapshotMeta } from "../../core/raft/message.ts";
 import { invalidArgument } from "../../errors.ts";
@@ -22,7 +22,7 @@ import { encodeIdentity, createIdentity } from "./identity.ts";
 import type { RestoredBackup } from "../context/node-context.ts";
 
 /** A new member's initial state, from a backup or a survivor (disaster-recovery.ts). */
-export interface InitialState extends Succession {
+export interface InitialState extends StateOrigin {
   readonly kv: KvMachine;
   /** Identifies the state. All members of a new cluster must start from the same one. */
   readonly digest: string;

@@ -31,7 +31,7 @@ function withoutTokens([head, ...rest]: readonly string[]): readonly string[] {
 }
 
 /** How a new cluster relates to the one whose state it starts with. */
-export interface Succession {
+export interface StateOrigin {
   /** Present if this is the final state of a sealed cluster: a lower bound of the time since. */
   readonly sealedMs?: number | undefined;
   /** Whether the new revision has been reserved, above the revisions and sequences of all earlier clusters (revision-claim.ts). */
@@ -58,7 +58,7 @@ function bumpSequence(sequence: number, revision: number, bumpRevision: number, 
 export function createBootstrapState(
   source: Omit<SnapshotView, "sessions">,
   bumpRevision: number,
-  { sealedMs, isReserved = false }: Succession = {},
+  { sealedMs, isReserved = false }: StateOrigin = {},
 ): SnapshotView {
   const { leases, clockMs, unversioned } = source;
   const keepsSequence = bumpRevision === 0 && (sealedMs !== undefined || unversioned.sequence === 0);

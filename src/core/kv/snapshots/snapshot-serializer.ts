@@ -4,7 +4,7 @@
  * compact revision is pinned so that the base and all later events stay readable.
  */
 import type { KvMachine } from "../machine/machine.ts";
-import { createBootstrapState, type Succession } from "./bootstrap-state.ts";
+import { createBootstrapState, type StateOrigin } from "./bootstrap-state.ts";
 import type { SnapshotView } from "../state/snapshot-view.ts";
 import { mapKeyToBytes, ByteWriter } from "../../bytes.ts";
 import { crc32 } from "../../checksum.ts";
@@ -279,8 +279,8 @@ export function readSnapshot(machine: Pick<KvMachine, "copy">): SnapshotSerializ
  * Starts reading the bootstrap state for a new cluster (bootstrap-state.ts). Must be called between
  * entries.
  */
-export function readBootstrapSnapshot(machine: KvMachine, bumpRevision: number, succession?: Succession): SnapshotSerializer {
-  return new SnapshotSerializer(createBootstrapState(machine.copy(), bumpRevision, succession), false);
+export function readBootstrapSnapshot(machine: KvMachine, bumpRevision: number, origin?: StateOrigin): SnapshotSerializer {
+  return new SnapshotSerializer(createBootstrapState(machine.copy(), bumpRevision, origin), false);
 }
 
 /**

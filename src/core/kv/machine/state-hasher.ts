@@ -5,9 +5,9 @@
 import { assert } from "../../assert.ts";
 import { mapKeyToBytes } from "../../bytes.ts";
 import { crc32 } from "../../checksum.ts";
-import type { KvMachine } from "../machine/machine.ts";
+import type { KvMachine } from "./machine.ts";
 import { scalarsText } from "../unversioned/unversioned-store.ts";
-import { KvHasher } from "./kv-hasher.ts";
+import { KvHasher } from "../reads/kv-hasher.ts";
 
 /** Call step() until it returns true and then read `hash`, or cancel(). */
 export class StateHasher {
