@@ -14,7 +14,7 @@ export interface ErrorDetails {
   };
   TIMEOUT: {
     readonly timeoutMs: number;
-    readonly waitedFor: "leader" | "quorum" | "queue" | "lock" | "job" | "function" | "connection";
+    readonly waitedFor: "leader" | "quorum" | "queue" | "lock" | "job" | "rateLimit" | "function" | "connection";
     readonly holder?: string;
   };
   ABORTED: { readonly reason: unknown };

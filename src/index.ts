@@ -208,7 +208,7 @@ export type {
   RevertPlan,
   RevertSource,
 } from "./client/undo.ts";
-export type { ConsumeOptions, RateLimiter, RateLimiterOptions, RateLimitResult, RateLimitWindow } from "./client/rate-limit.ts";
+export type { ConsumeOptions, RateLimiter, RateLimiterOptions, RateLimitResult, RateLimitWindow, TokenBucket, TokenBucketOptions } from "./client/rate-limit.ts";
 export { type Watch, type WatchBatch, type WatchEvent, type WatchOptions } from "./client/watch.ts";
 export type {
   DistributeOptions,
@@ -234,6 +234,7 @@ export type {
   LockKind,
   LockWaiter,
   QueueInfo,
+  RateLimiterInfo,
   ScheduleInfo,
   SearchMatch,
   SearchOptions,

@@ -1,28 +1,29 @@
 /** d-engine/express-rate-limit: a store for express-rate-limit. */
-import type { ClientRateLimitInfo, Store } from "express-rate-limit";
+import type { ClientRateLimitInfo, Options, Store } from "express-rate-limit";
 import type { Client } from "../client/client.ts";
 import type { RateLimitWindow } from "../client/rate-limit.ts";
-import { HitCounter, type RateLimitStoreOptions } from "./hit-counter.ts";
+import { UNKNOWN_LIMIT_EXACT_HITS } from "../recipes/limits.ts";
+import { describeLimit, HitCounters, type Hit, type RateLimitStoreOptions } from "./hit-counter.ts";
 
 export type { RateLimitStoreOptions } from "./hit-counter.ts";
 
 /**
- * Creates a store that all replicas share. Each middleware needs its own store, with its own `name`.
+ * Creates a store that all replicas share. Each middleware of express-rate-limit or express-slow-down needs its own.
  *
  * @example
  * app.use(rateLimit({ limit: 100, windowMs: 60_000, store: createExpressStore(engine, { name: "api" }) }));
  */
 export function createExpressStore(client: Client, options?: RateLimitStoreOptions): Store {
-  const counter = new HitCounter(client, "express-rate-limit", options);
-  let hit = { windowMs: 60_000, maxHits: Number.POSITIVE_INFINITY };
+  const counters = new HitCounters(client, "express-rate-limit", options);
+  let counter = counters.shared();
+  let hit = describeHit({ windowMs: 60_000, limit: () => 0, requestPropertyName: "rateLimit" });
   return {
-    prefix: `${counter.name}/`,
-    init({ windowMs, limit, skipFailedRequests, skipSuccessfulRequests }) {
-      // With either option, the middleware may decrement the count for a denied request. The denied hit must therefore be
-      // written, or the decrement would refund another request's hit. Every hit is also written if `limit` is a function, whose
-      // value is unknown here.
-      const countsEveryHit = skipFailedRequests || skipSuccessfulRequests || typeof limit !== "number";
-      hit = { windowMs, maxHits: countsEveryHit ? Number.POSITIVE_INFINITY : limit };
+    get prefix() {
+      return `${counter.name}/`;
+    },
+    init(settings) {
+      if (options?.name === undefined) counter = counters.separate(describeLimit(settings.limit, settings.windowMs));
+      hit = describeHit(settings);
     },
     increment: async (key) => toInfo(await counter.hit(toKey(key), hit)),
     async get(key) {
@@ -33,6 +34,15 @@ export function createExpressStore(client: Client, options?: RateLimitStoreOptio
     resetKey: async (key) => void (await counter.reset(toKey(key))),
     resetAll: async () => void (await counter.resetAll()),
   };
+}
+
+function describeHit({ windowMs, limit, requestPropertyName }: Pick<Options, "windowMs" | "limit" | "requestPropertyName">): Hit {
+  // express-slow-down sets a limit of 0, and serves each request after a delay that grows with the count.
+  const isSlowDown = limit === 0 && requestPropertyName !== "rateLimit";
+  if (typeof limit === "number" && !isSlowDown) return { windowMs, max: limit };
+  const unknown = { windowMs, max: Number.POSITIVE_INFINITY, batchesFrom: UNKNOWN_LIMIT_EXACT_HITS };
+  // It cannot deny, and would delay a request with the highest count for weeks.
+  return isSlowDown ? { ...unknown, deniedCount: 1 } : unknown;
 }
 
 /** The middleware passes on whatever `keyGenerator` returns, such as a numeric user ID. */

@@ -1,7 +1,7 @@
 /** d-engine/nestjs-throttler: storage for @nestjs/throttler. */
 import type { ThrottlerStorage } from "@nestjs/throttler";
 import type { Client } from "../client/client.ts";
-import { HitCounter, type RateLimitStoreOptions } from "./hit-counter.ts";
+import { HitCounters, type HitCounter, type RateLimitStoreOptions } from "./hit-counter.ts";
 
 export type { RateLimitStoreOptions } from "./hit-counter.ts";
 
@@ -15,16 +15,21 @@ export type { RateLimitStoreOptions } from "./hit-counter.ts";
  * });
  */
 export function createThrottlerStorage(client: Client, options?: RateLimitStoreOptions): ThrottlerStorage {
-  const counter = new HitCounter(client, "nestjs-throttler", options);
+  const counters = new HitCounters(client, "nestjs-throttler", options);
+  // Bounded by the application's configuration. The guard hashes the route into the key, so routes cannot be separated.
+  const throttlers = new Map<string, HitCounter>();
   return {
-    async increment(tracked, windowMs, limit, blockMs, throttler) {
-      const key = `${throttler} ${tracked}`;
-      // The first hit over the limit is written, so that exactly one replica starts the block.
-      const hit = await counter.hit(key, { windowMs, maxHits: blockMs > 0 ? limit + 1 : limit });
-      const isBlocked = hit.used > limit;
-      const { resetAfterMs } = isBlocked && hit.isWritten ? await counter.set(key, hit.used, blockMs) : hit;
-      const seconds = Math.ceil(resetAfterMs / 1_000);
-      return { totalHits: hit.used, timeToExpire: seconds, isBlocked, timeToBlockExpire: isBlocked ? seconds : 0 };
+    async increment(key, windowMs, max, blockMs, throttler) {
+      if (!throttlers.has(throttler)) throttlers.set(throttler, counters.shared(throttler));
+      const hit = { windowMs, max, penalty: blockMs > 0 ? "block" : "none", blockMs } as const;
+      const { used, resetAfterMs, blockedMs } = await throttlers.get(throttler)!.hit(key, hit);
+      const isBlocked = blockedMs > 0 || used > max;
+      return {
+        totalHits: used,
+        timeToExpire: Math.ceil(resetAfterMs / 1_000),
+        isBlocked,
+        timeToBlockExpire: isBlocked ? Math.ceil((blockedMs || resetAfterMs) / 1_000) : 0,
+      };
     },
   };
 }

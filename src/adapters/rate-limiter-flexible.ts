@@ -4,8 +4,8 @@ import { RateLimiterRes, type IRateLimiterStoreOptions, type RateLimiterStoreAbs
 import untypedStoreBase from "rate-limiter-flexible/lib/RateLimiterStoreAbstract.js";
 import type { Client } from "../client/client.ts";
 import type { RateLimitWindow } from "../client/rate-limit.ts";
-import { RATE_LIMIT_WINDOW_MS_MAX } from "../recipes/limits.ts";
-import { HitCounter, type RateLimitStoreOptions } from "./hit-counter.ts";
+import { RATE_LIMIT_WINDOW_MS_MAX } from "../core/limits.ts";
+import { describeLimit, HitCounters, type HitCounter, type RateLimitStoreOptions } from "./hit-counter.ts";
 
 export type { RateLimitStoreOptions } from "./hit-counter.ts";
 
@@ -16,7 +16,7 @@ export type FlexibleLimiterSettings = Omit<IRateLimiterStoreOptions, "storeClien
 const StoreBase: typeof RateLimiterStoreAbstract = untypedStoreBase as typeof RateLimiterStoreAbstract;
 
 /**
- * A limiter that all replicas share. Limiters with the same `keyPrefix` share their counters.
+ * A limiter that all replicas share. Limiters that are given the same `keyPrefix` share their counters.
  *
  * @example
  * const limiter = new RateLimiterDEngine({ storeClient: engine, keyPrefix: "logins", points: 5, duration: 60 });
@@ -27,8 +27,10 @@ export class RateLimiterDEngine extends StoreBase {
 
   constructor(settings: FlexibleLimiterSettings) {
     super(settings);
-    const { storeClient, name, maxKeys, timeoutMs, inMemoryBlockOnConsumed = 0 } = settings;
-    this.#counter = new HitCounter(storeClient, "rate-limiter-flexible", { name, maxKeys, timeoutMs });
+    const { storeClient, name, maxKeys, ifFull, timeoutMs, keyPrefix, inMemoryBlockOnConsumed = 0 } = settings;
+    const counters = new HitCounters(storeClient, "rate-limiter-flexible", { name, maxKeys, ifFull, timeoutMs });
+    const isAnonymous = name === undefined && keyPrefix === undefined;
+    this.#counter = isAnonymous ? counters.separate(describeLimit(this.points, this.duration * 1_000)) : counters.shared(keyPrefix || undefined);
     this.#memoryBlockThreshold = inMemoryBlockOnConsumed;
   }
 
@@ -47,13 +49,14 @@ export class RateLimiterDEngine extends StoreBase {
     // A duration of 0 means forever.
     const windowMs = durationMs > 0 ? durationMs : RATE_LIMIT_WINDOW_MS_MAX;
     if (replacesWindow) return this.#counter.set(key, points, windowMs);
-    if (points <= 0) return (await this.#counter.refund(key, 0 - points)) ?? { used: 0, resetAfterMs: 0 };
     // The library acts when the count crosses a threshold, so the hit that crosses the highest threshold must still be written.
     // Early releases of version 11 have no `blockOnConsumed`.
     const { blockOnConsumed = 0 } = this as { readonly blockOnConsumed?: number };
-    const threshold = Math.max(this.points, blockOnConsumed - 1, this.#memoryBlockThreshold - 1);
-    const maxHits = options?.isPenalty === true ? Number.POSITIVE_INFINITY : threshold + points;
-    return this.#counter.hit(key, { windowMs, maxHits, cost: points });
+    const threshold = Math.max(this.points + 1, blockOnConsumed, this.#memoryBlockThreshold);
+    const batchesFrom = options?.isPenalty === true ? Number.POSITIVE_INFINITY : threshold;
+    // A count that has just crossed a threshold would make the library store a block, for which a full limiter has no capacity.
+    const deniedCount = threshold + Math.max(1, points);
+    return this.#counter.hit(key, { windowMs, max: this.points, cost: points, batchesFrom, deniedCount });
   }
 
   protected _get(key: string | number): Promise<RateLimitWindow | undefined> {

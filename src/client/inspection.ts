@@ -40,6 +40,8 @@ export interface Inspection {
   schedules(options?: ListingOptions): Promise<InspectionPage & { readonly schedules: readonly ScheduleInfo[] }>;
   /** Lists the queues that have any keys, in all namespaces. `prefix` applies to the queue's key prefix. */
   queues(options?: ListingOptions): Promise<InspectionPage & { readonly queues: readonly QueueInfo[] }>;
+  /** Lists the rate limiters that are counting any keys, in all namespaces. `prefix` applies to the limiter's prefix. */
+  rateLimiters(options?: ListingOptions): Promise<InspectionPage & { readonly limiters: readonly RateLimiterInfo[] }>;
 }
 
 /** Against etcd, only pausing and resuming work. In a namespace, names are relative to it. */
@@ -223,6 +225,14 @@ export interface ScheduleInfo {
   readonly consecutiveFailures: number;
   /** The number of runs by outcome since the schedule was created. */
   readonly totals: Readonly<Record<Exclude<TaskRun["outcome"], "running">, number>>;
+}
+
+export interface RateLimiterInfo {
+  readonly name: string;
+  /** The namespace that it lives in, or "". */
+  readonly namespace: string;
+  /** The number of keys that it is counting. An expired key is included for up to two seconds. */
+  readonly keys: number;
 }
 
 export interface QueueInfo extends QueueCounts {

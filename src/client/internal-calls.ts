@@ -1,6 +1,7 @@
 /** The calls behind recipes that the public primitives cannot express. Not part of the public API. */
 import type { ListingQuery, ListingResult } from "../core/listings.ts";
 import type { CallOptions, LeaseId } from "./kv.ts";
+import type { LimiterCalls } from "./limiter-calls.ts";
 import type { QueueCalls } from "./queue-calls.ts";
 
 export interface ListingReadOptions extends CallOptions {
@@ -17,6 +18,7 @@ export interface LeasedKey {
 
 export interface InternalCalls {
   readonly queues: QueueCalls;
+  readonly limiters: LimiterCalls;
   list<Query extends ListingQuery>(query: Query, options: ListingReadOptions): Promise<ListingResult<Query["kind"]>>;
   /** Stops all renewals of the key's lease. Resolves with false, and does nothing, if the key has been deleted since. */
   drainLease(key: LeasedKey, options: CallOptions): Promise<boolean>;

@@ -254,11 +254,12 @@ export const QUOTA_BYTES_ASSUMED: number = 2 ** 30;
  * Fractions of the storage quota. Unversioned records grow the live data only up to `total`, so the last eighth is always
  * left to keys and locks. At 1 GiB, completed jobs have space for the default of 1,000 with results of the largest size.
  */
-export const QUOTA_SHARES: Readonly<Record<"total" | "unfinishedJobs" | "completedJobs" | "failedJobs", number>> = {
+export const QUOTA_SHARES: Readonly<Record<"total" | "unfinishedJobs" | "completedJobs" | "failedJobs" | "counters", number>> = {
   total: 7 / 8,
   unfinishedJobs: 5 / 8,
   completedJobs: 1 / 16,
   failedJobs: 1 / 8,
+  counters: 1 / 8,
 };
 /** An entry starts no further step of upkeep after this many writes, which take a few milliseconds. */
 export const UPKEEP_WRITES_MAX = 1_000;
@@ -323,6 +324,21 @@ export const RETENTION_SLACK_MS = 1_000;
 export const SUSPECT_STALLS = 2;
 /** Buckets per window of a queue's rate limit. Merging claims costs at most one bucket's share of the rate. */
 export const CLAIM_LOG_BUCKETS_MAX = 64;
+
+// Rate limiters. All of these are replicated.
+
+/** An idle owner removes its expired entries this much later, so that one log entry removes many. */
+export const EXPIRY_SLACK_MS = 1_000;
+/** The number of entries that one step of upkeep removes, before other owners get their turn. */
+export const EXPIRY_STEP_ENTRIES = 128;
+/** Clients store a longer key as its hash, so that whoever chooses the keys cannot choose their size. */
+export const RATE_LIMIT_KEY_BYTES_MAX = 128;
+/** Maximum length of a window, a block or a wait: about ten years. */
+export const RATE_LIMIT_WINDOW_MS_MAX: number = 3_660 * 86_400_000;
+/** Maximum number of keys that one command resets, or one lookup returns, which takes about a millisecond. */
+export const RATE_LIMIT_PAGE_KEYS = 1_000;
+/** When a new key should be retried if other data, and not its limiter's own keys, has taken the space. */
+export const RATE_LIMIT_FULL_RETRY_MS = 1_000;
 
 // Usage limits
 

@@ -29,8 +29,9 @@ export type ListingQuery = ListingBounds &
     /** The queues of locks. With `isExact`, only that of the lock whose keys start with `start`. */
     | { readonly kind: "locks"; readonly isExact: boolean }
     | { readonly kind: "leases" }
-    /** The job queues, whose prefixes count as their keys. */
+    /** The job queues and the rate limiters, whose prefixes count as their keys. */
     | { readonly kind: "queues" }
+    | { readonly kind: "limiters" }
     /** The prefixes that end with the reserved segment and `suffix`, and have a key. */
     | { readonly kind: "reserved"; readonly suffix: string }
   );
@@ -77,6 +78,7 @@ export interface ListingItems {
     readonly keys: readonly string[];
   };
   readonly queues: { readonly prefix: string; readonly counts: JobCounts };
+  readonly limiters: { readonly prefix: string; readonly keys: number };
   readonly reserved: string;
 }
 

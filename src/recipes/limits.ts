@@ -126,29 +126,19 @@ export const USAGE_METRICS_NAMES_MAX = 100;
 
 // Rate limiters
 
-/** Maximum amount in one window. With its offset and the window's end, it must fit in a safe integer. */
-export const RATE_LIMIT_AMOUNT_MAX = 800_000_000;
-/** Maximum length of a window: about ten years. */
-export const RATE_LIMIT_WINDOW_MS_MAX: number = 3_660 * DAY_MS;
-/** A longer key is stored as its hash, so that whoever chooses the keys cannot choose their size. */
-export const RATE_LIMIT_KEY_BYTES_MAX = 128;
-/**
- * Maximum number of open windows of all limiters in a namespace. Each holds a lease, so it is below
- * USER_LEASES_MAX, which leaves leases for locks.
- */
-export const RATE_LIMIT_KEYS_MAX = 200_000;
-/**
- * Storage quota required per open window. A window takes less than 512 bytes, so limiters use at
- * most an eighth of the quota.
- */
-export const RATE_LIMIT_QUOTA_BYTES_PER_KEY = 4_096;
-/** Maximum number of exhausted keys that a client remembers. Forgetting one costs a write that changes nothing. */
-export const RATE_LIMIT_EXHAUSTED_KEYS_MAX = 100_000;
-/**
- * How long a limiter checks with a read before writing, after it reaches `maxKeys` or finds an
- * exhausted window that should have expired.
- */
+/** Maximum length of a limiter's name. It has space for a store's name and a route. */
+export const RATE_LIMIT_NAME_LENGTH_MAX = 512;
+/** Maximum number of exhausted keys, and of keys with unwritten hits, that a client remembers. Forgetting one costs a write. */
+export const RATE_LIMIT_REMEMBERED_KEYS_MAX = 100_000;
+/** How long a client checks with a read before it writes, after it has found a limiter full. */
 export const RATE_LIMIT_RECHECK_MS = 1_000;
+/** A store writes its denied hits once they reach this number, and that fraction of the stored count. */
+export const DENIED_HITS_BATCH_MIN = 32;
+export const DENIED_HITS_BATCH_FRACTION: number = 1 / 32;
+/** If denied hits extend a window, a store writes once the stored end is early by this fraction of the extension. */
+export const DENIED_HITS_EXTENSION_LAG: number = 1 / 8;
+/** A store that cannot know its limit writes this many hits per key and window, and counts further ones in batches. */
+export const UNKNOWN_LIMIT_EXACT_HITS = 1_000;
 /** Maximum number of limiters in the metrics, which bounds the cost and the cardinality of a scrape. */
 export const RATE_LIMIT_METRICS_LIMITERS_MAX = 100;
 

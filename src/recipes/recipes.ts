@@ -7,6 +7,7 @@ import type { Client, Primitives, Recipes } from "../client/client.ts";
 import type { DistributeOptions, ItemHandler } from "../client/distribution.ts";
 import type { Recurrence, ScheduleContext, ScheduleOptions, SingletonOptions } from "../client/task.ts";
 import type { LockContext, Lock, LockOptions } from "../client/lock.ts";
+import type { RateLimiterOptions, TokenBucketOptions } from "../client/rate-limit.ts";
 import { withOptions, type CallbackLast } from "./callback-last.ts";
 import { DocumentCollection } from "./data/document-collection.ts";
 import { RangeCache } from "./data/range-cache.ts";
@@ -22,6 +23,7 @@ import { NamedElection } from "./locks/election.ts";
 import { acquireLock, parseLockOptions, tryLock, withLock } from "./locks/locks.ts";
 import { NamedSemaphore } from "./locks/semaphore.ts";
 import { JobQueue } from "./queues/job-queue.ts";
+import { BucketLimiter } from "./rate-limits/bucket-limiter.ts";
 import { WindowLimiter } from "./rate-limits/window-limiter.ts";
 import { Scope, type RecipeHost, type ScopeOptions } from "./scope.ts";
 import { WORK_CONTROL } from "../client/work-control.ts";
@@ -82,7 +84,8 @@ function createRecipes(scope: Scope): Recipes {
       new ItemDistributor(scope, name, items, ...withOptions(rest)),
     distribution: (name) => new ItemSet(scope, name),
     queue: (name, ...rest) => new JobQueue(scope, name, optionsOrCallback(...rest)) as never,
-    rateLimiter: (name, options) => new WindowLimiter(scope, name, options),
+    rateLimiter: (name: string, options: RateLimiterOptions | TokenBucketOptions) =>
+      (options?.algorithm === "tokenBucket" ? new BucketLimiter(scope, name, options) : new WindowLimiter(scope, name, options)) as never,
     register: (key, value, ...rest) => registerKey(scope, key, value, optionsOrCallback(...rest)),
   };
 }

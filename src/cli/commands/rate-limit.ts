@@ -1,17 +1,17 @@
 /** Commands that inspect and reset rate limiters. */
 import type { Client } from "../../client/client.ts";
-import type { RateLimiter, RateLimitWindow } from "../../client/rate-limit.ts";
-import { decodeWindow, limiterPrefix, RATE_LIMITS_PREFIX } from "../../recipes/rate-limits/window-codec.ts";
+import type { RateLimitWindow } from "../../client/rate-limit.ts";
+import type { WindowLimiter } from "../../recipes/rate-limits/window-limiter.ts";
 import { type CommandLine, parseInteger } from "../command-line.ts";
 import type { CliCommand } from "../command.ts";
 import { EXIT, ExitError, usageError } from "../exit.ts";
 import { CLI_RATE_LIMIT_KEYS_DEFAULT } from "../limits.ts";
 import { formatRows, recipeCommand } from "../result-command.ts";
-import { PAGE_OPTIONS, readNamePage, pageOf, pageWarning } from "../paging.ts";
+import { PAGE_OPTIONS, pageOf, pageWarning } from "../paging.ts";
 
 /** The limit itself is not stored, and these commands do not depend on it. */
-function limiterOf(client: Client, line: CommandLine): RateLimiter {
-  return client.rateLimiter(line.positional("limiter"), { max: 0, windowMs: 1 });
+function limiterOf(client: Client, line: CommandLine): WindowLimiter {
+  return client.rateLimiter(line.positional("limiter"), { max: 0, windowMs: 1 }) as WindowLimiter;
 }
 
 function noWindow(key: string): ExitError {
@@ -24,30 +24,22 @@ function formatWindows(windows: readonly (RateLimitWindow & { readonly key: stri
 }
 
 const list = recipeCommand("rate-limit list")
-  .description("Show how many keys of each rate limiter have an open window.")
+  .description("Show how many keys each rate limiter is counting.")
   .addOptions(PAGE_OPTIONS)
   .runs(async (client, line, signal) => {
-    const page = await readNamePage(client, RATE_LIMITS_PREFIX, pageOf(line, signal));
-    const limiters = await Promise.all(
-      page.names.map(async (name) => ({ name, keys: await client.count({ prefix: limiterPrefix(name) }) })),
-    );
-    return {
-      json: { limiters, cursor: page.cursor },
-      warning: pageWarning(page),
-      text: formatRows([["LIMITER", "KEYS"], ...limiters.map((limiter) => [limiter.name, limiter.keys])]),
-    };
+    const json = await client.inspect.rateLimiters(pageOf(line, signal));
+    const rows = json.limiters.map(({ name, namespace, keys }) => [namespace === "" ? name : `${name} (in ${namespace})`, keys]);
+    return { json, warning: pageWarning(json), text: formatRows([["LIMITER", "KEYS"], ...rows]) };
   });
 
 const top = recipeCommand("rate-limit top <limiter>")
   .description("List the keys of LIMITER that have consumed the most in their current window.")
   .notes("A long key is shown as # and its hash, which the other commands accept.")
   .option("--limit <n>", `Maximum number of keys. Default: ${CLI_RATE_LIMIT_KEYS_DEFAULT}`, parseInteger)
-  .runs(async (client, line) => {
-    const prefix = limiterPrefix(limiterOf(client, line).name);
-    const windows = [];
-    for await (const kv of client.scan({ prefix }))
-      windows.push({ key: kv.key.slice(prefix.length), ...decodeWindow(kv, Date.now()) });
-    const json = windows.sort((a, b) => b.used - a.used).slice(0, line.number("limit") ?? CLI_RATE_LIMIT_KEYS_DEFAULT);
+  .runs(async (client, line, signal) => {
+    const windows = new Map<string, RateLimitWindow & { readonly key: string }>();
+    for await (const window of limiterOf(client, line).listKeys({ signal })) windows.set(window.key, window);
+    const json = [...windows.values()].sort((a, b) => b.used - a.used).slice(0, line.number("limit") ?? CLI_RATE_LIMIT_KEYS_DEFAULT);
     return { json, text: formatWindows(json) };
   });
 

@@ -6,15 +6,18 @@ import type { ListingQuery, ListingResult } from "../../core/listings.ts";
 import type { SenderContext } from "../calls/client-context.ts";
 import type { CallOptions } from "../kv.ts";
 import type { LeasedKey, InternalCalls, ListingReadOptions } from "../internal-calls.ts";
+import { LocalLimiterCalls } from "./local-limiter-calls.ts";
 import { LocalQueueCalls } from "./local-queue-calls.ts";
 
 export class LocalInternalCalls implements InternalCalls {
   readonly queues: LocalQueueCalls;
+  readonly limiters: LocalLimiterCalls;
   readonly #context: SenderContext;
 
   constructor(context: SenderContext) {
     this.#context = context;
     this.queues = new LocalQueueCalls(context);
+    this.limiters = new LocalLimiterCalls(context);
   }
 
   async list<Query extends ListingQuery>(query: Query, options: ListingReadOptions): Promise<ListingResult<Query["kind"]>> {

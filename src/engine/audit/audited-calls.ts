@@ -10,6 +10,7 @@ import type { Caller } from "../../core/kv/auth/caller.ts";
 import type { RequiredPermission } from "../../core/kv/auth/authorizer.ts";
 import * as command from "../../core/kv/commands/command.ts";
 import { commandPermissions, txnPermissions } from "../../core/kv/commands/command-permissions.ts";
+import { limiterCommandKind, type LimiterCommand } from "../../core/kv/rate-limits/limiter-command.ts";
 import { readQueueCommand, type QueueCommand } from "../../core/kv/queues/queue-command.ts";
 import { decodeText } from "../../host/text.ts";
 import { readTxn } from "../../core/kv/commands/txn-codec.ts";
@@ -74,6 +75,17 @@ const QUEUE_NAMES: Readonly<Record<QueueCommand["kind"], string>> = {
   exchange: "WorkerExchange",
   configure: "QueueConfigure",
   delete: "QueueDelete",
+};
+
+const LIMITER_NAMES: Readonly<Record<LimiterCommand["kind"], string>> = {
+  consume: "RateLimitConsume",
+  take: "RateLimitConsume",
+  count: "RateLimitConsume",
+  refund: "RateLimitRefund",
+  get: "RateLimitGet",
+  set: "RateLimitSet",
+  reset: "RateLimitReset",
+  resetAll: "RateLimitResetAll",
 };
 
 const CLUSTER_NAMES: Readonly<Record<ClusterChange["what"], string>> = {
@@ -226,6 +238,7 @@ function describeCommand(reader: command.CommandReader): CallDescription {
   const change = op === command.OP_AUTH ? readAuthChange(reader.value()) : undefined;
   if (change !== undefined) return describeChange(change);
   if (op === command.OP_QUEUE) return describeQueueCommand(reader);
+  if (op === command.OP_RATE_LIMIT) return describeLimiterCommand(reader);
   const operation = COMMAND_NAMES[op];
   if (operation === undefined)
     return { operation: op === command.OP_LEASE_RENEW ? "LeaseKeepAlive" : "Session", isRoutine: true };
@@ -255,6 +268,12 @@ function describeQueueCommand(reader: command.CommandReader): CallDescription {
         ? { lease: queueCommand.lease }
         : undefined;
   return { operation: QUEUE_NAMES[queueCommand.kind], keys, about };
+}
+
+/** Records the limiter but not its key, which is often an address or an API token. */
+function describeLimiterCommand(reader: command.CommandReader): CallDescription {
+  const kind = limiterCommandKind(reader.value());
+  return { operation: kind === undefined ? "RateLimit" : LIMITER_NAMES[kind], keys: toAuditKeys(commandPermissions(reader)) };
 }
 
 /** Copies fields explicitly so that no hash or digest can leak. */

@@ -207,7 +207,7 @@ export class UserCalls extends CallSender implements WatchPermissions {
       return { ...call, limitsFor: user === undefined ? undefined : { user } };
     }
     if (call.kind === "range" && call.pin) return { ...call, quota: getUserQuota(authCache.authStore, caller, "maxScans") };
-    if (call.kind === "listing") return { ...call, caller };
+    if (call.kind === "listing" || call.kind === "lookup") return { ...call, caller };
     if (call.kind !== "write") return call;
     const isAuthChange = call.isAuthChange === true && authCache.isAdmin(caller);
     return { ...call, record: withCaller(call.record, call.commands, caller), isAuthChange };

@@ -1,34 +1,27 @@
-/** Metrics of the rate limiters outside namespaces, and of those that this engine has used. */
-import type { Primitives } from "../../client/client.ts";
+/** Metrics of the cluster's rate limiters, and of the requests that this engine has made to them. */
+import { Lister } from "../../recipes/inspection/lister.ts";
+import { readRateLimiters } from "../../recipes/inspection/rate-limiters.ts";
 import { RATE_LIMIT_METRICS_LIMITERS_MAX } from "../../recipes/limits.ts";
-import { readRecipeNames } from "../../recipes/recipe-names.ts";
 import { limiterMemoryOf } from "../../recipes/rate-limits/limiter-memory.ts";
-import { limiterPrefix, RATE_LIMITS_PREFIX } from "../../recipes/rate-limits/window-codec.ts";
 import type { Scope } from "../../recipes/scope.ts";
-import { escapeLabel, metric } from "./prometheus-format.ts";
 import { localReadOptions } from "./local-read-options.ts";
+import { escapeLabel, metric } from "./prometheus-format.ts";
 
-/** Never rejects. Returns nothing if there are no limiters, and omits gauges that cannot be read. */
-export async function rateLimitMetrics({ client, host }: Scope): Promise<string> {
-  const read = localReadOptions(host);
-  const { totals } = limiterMemoryOf(host);
-  const clients = new Map<string, Primitives>(Array.from(totals, ([name, total]) => [name, total.client]));
-  for (const name of await readRecipeNames(client, RATE_LIMITS_PREFIX, RATE_LIMIT_METRICS_LIMITERS_MAX, read).catch(() => []))
-    clients.set(name, client);
-  if (clients.size === 0) return "";
-  const reads = Array.from(clients, async ([name, owner]) => ({
-    labels: { limiter: escapeLabel(name) },
-    value: await owner.count({ prefix: limiterPrefix(name) }, read),
-  }));
-  const keys = (await Promise.allSettled(reads)).flatMap((outcome) => (outcome.status === "fulfilled" ? [outcome.value] : []));
-  const requests = [...totals].flatMap(([name, total]) =>
-    (["allowed", "denied", "overloaded"] as const).map((outcome) => ({
-      labels: { limiter: escapeLabel(name), outcome },
-      value: total[outcome],
-    })),
+/** Never rejects. Returns nothing if there are no limiters, and omits the gauge if it cannot be read. */
+export async function rateLimitMetrics(scope: Scope): Promise<string> {
+  const listing = { prefix: "", limit: RATE_LIMIT_METRICS_LIMITERS_MAX, read: localReadOptions(scope.host) };
+  const page = await readRateLimiters(new Lister(scope, ""), listing).catch(() => undefined);
+  const keys = (page?.limiters ?? []).map((limiter) => ({ labels: labelsOf(limiter), value: limiter.keys }));
+  const requests = [...limiterMemoryOf(scope.host).totals.values()].flatMap((totals) =>
+    (["allowed", "denied", "full"] as const).map((outcome) => ({ labels: { ...labelsOf(totals), outcome }, value: totals[outcome] })),
   );
+  if (keys.length + requests.length === 0) return "";
   return (
-    metric("gauge", "d_engine_rate_limit_keys", "The number of keys with an open window.", keys) +
+    metric("gauge", "d_engine_rate_limit_keys", "The number of keys that a limiter is counting.", keys) +
     metric("counter", "d_engine_rate_limit_requests_total", "Total number of requests that this engine has decided.", requests)
   );
+}
+
+function labelsOf({ name, namespace }: { readonly name: string; readonly namespace: string }): Record<string, string> {
+  return { limiter: escapeLabel(name), ...(namespace === "" ? {} : { prefix: escapeLabel(namespace) }) };
 }

@@ -30,6 +30,7 @@ const OPERATIONS: Readonly<Record<number, string>> = {
   [command.OP_SESSION_CLOSE]: "sessionClose",
   [command.OP_AUTH]: "auth",
   [command.OP_QUEUE]: "queue",
+  [command.OP_RATE_LIMIT]: "rateLimit",
 };
 
 export function countCalls(call: TracedCall): number {

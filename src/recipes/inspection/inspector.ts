@@ -4,6 +4,7 @@ import type { Scope } from "../scope.ts";
 import { readChildren, search } from "./keys.ts";
 import { forceRelease, readLeases, readLocks } from "./locks.ts";
 import { readQueues } from "./queues.ts";
+import { readRateLimiters } from "./rate-limiters.ts";
 import { readSchedules, runSchedule, setPaused } from "./schedules.ts";
 import { parseListOptions, Lister } from "./lister.ts";
 
@@ -16,6 +17,7 @@ export function createInspector(scope: Scope, namespace: string): Inspection & A
     leases: (options) => readLeases(lister, options),
     schedules: (options) => readSchedules(lister, parseListOptions("schedules", options)),
     queues: (options) => readQueues(lister, parseListOptions("queues", options)),
+    rateLimiters: (options) => readRateLimiters(lister, parseListOptions("limiters", options)),
     forceRelease: (name, options) => forceRelease(lister, name, options),
     runSchedule: (name, options) => runSchedule(lister, name, options),
     pauseSchedule: (name, options) => setPaused(lister, name, true, options),

@@ -19,6 +19,7 @@ export function createLazyInspection(scope: Scope, namespace: string): { readonl
     leases: async (...args) => (await load()).leases(...args),
     schedules: async (...args) => (await load()).schedules(...args),
     queues: async (...args) => (await load()).queues(...args),
+    rateLimiters: async (...args) => (await load()).rateLimiters(...args),
   };
   const admin: Admin = {
     forceRelease: async (...args) => (await load()).forceRelease(...args),

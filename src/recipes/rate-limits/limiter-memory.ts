@@ -1,16 +1,29 @@
 /**
  * State shared by the rate limiters of one client and its namespaces. It outlives the limiter objects, so a limiter can be
- * created per request.
+ * created per request. Limiters are identified by their prefixes in the whole store.
  */
-import type { Primitives } from "../../client/client.ts";
-import type { RateLimitWindow } from "../../client/rate-limit.ts";
-import { RATE_LIMIT_EXHAUSTED_KEYS_MAX, RATE_LIMIT_METRICS_LIMITERS_MAX, RATE_LIMIT_RECHECK_MS } from "../limits.ts";
+import { RATE_LIMIT_KEY_BYTES_MAX } from "../../core/limits.ts";
+import { LogRateLimiter } from "../../host/log-rate-limiter.ts";
+import { RATE_LIMIT_METRICS_LIMITERS_MAX, RATE_LIMIT_REMEMBERED_KEYS_MAX } from "../limits.ts";
 import type { RecipeHost } from "../scope.ts";
+import { shortened } from "./limiter-keys.ts";
 
-export type LimiterOutcome = "allowed" | "denied" | "overloaded";
+export type RequestOutcome = "allowed" | "denied" | "full";
 
-interface LimiterTotals extends Record<LimiterOutcome, number> {
-  readonly client: Primitives;
+export interface LimiterTotals extends Record<RequestOutcome, number> {
+  readonly name: string;
+  readonly namespace: string;
+}
+
+/** The hits on one window that a store has not written. Times are on the local clock. */
+export interface UnwrittenHits {
+  windowId: number;
+  cost: number;
+  /** Until when their penalty holds the window open. */
+  heldUntil: number;
+  /** The stored count, and a time before which the stored window does not expire, as last seen. */
+  storedUsed: number;
+  storedUntil: number;
 }
 
 const memories = new WeakMap<RecipeHost, LimiterMemory>();
@@ -21,40 +34,51 @@ export function limiterMemoryOf(host: RecipeHost): LimiterMemory {
 }
 
 export class LimiterMemory {
-  /** For the metrics, by limiter name. */
+  /** For the metrics. */
   readonly totals: Map<string, LimiterTotals> = new Map();
   /**
-   * Until when each key is presumed to be exhausted. This only chooses between a read and a write,
-   * so an entry that is stale, missing or from another namespace never changes a result.
+   * Until when a key is presumed to be exhausted, and a limiter to be full. These only choose between a read and a write, so an
+   * entry that is stale or missing never changes a result.
    */
-  readonly #exhaustedUntil = new Map<string, number>();
+  readonly exhaustedUntil: RecentMap<number> = new RecentMap();
+  readonly fullUntil: RecentMap<number> = new RecentMap();
+  readonly unwritten: RecentMap<UnwrittenHits> = new RecentMap();
+  readonly warnings: LogRateLimiter = new LogRateLimiter();
 
-  count(client: Primitives, name: string, outcome: LimiterOutcome): void {
-    if (!this.totals.has(name) && this.totals.size < RATE_LIMIT_METRICS_LIMITERS_MAX)
-      this.totals.set(name, { client, allowed: 0, denied: 0, overloaded: 0 });
-    const totals = this.totals.get(name);
-    if (totals !== undefined) totals[outcome]++;
+  /** Beyond the limit of the metrics, it returns totals that are not reported. */
+  totalsOf(prefix: string, name: string, namespace: string): LimiterTotals {
+    const totals = this.totals.get(prefix) ?? { name, namespace, allowed: 0, denied: 0, full: 0 };
+    if (this.totals.size < RATE_LIMIT_METRICS_LIMITERS_MAX) this.totals.set(prefix, totals);
+    return totals;
+  }
+}
+
+/** Keeps at least the last half of RATE_LIMIT_REMEMBERED_KEYS_MAX entries that were set. */
+class RecentMap<Value> {
+  #current = new Map<string, Value>();
+  #previous = new Map<string, Value>();
+
+  /** The key has two parts, which an empty map need not concatenate. */
+  get(prefix: string, key = ""): Value | undefined {
+    if (this.#current.size + this.#previous.size === 0) return undefined;
+    const name = join(prefix, key);
+    return this.#current.get(name) ?? this.#previous.get(name);
   }
 
-  isExhausted(key: string, now: number): boolean {
-    return now < (this.#exhaustedUntil.get(key) ?? now);
+  set(prefix: string, key: string, value: Value): void {
+    if (this.#current.size >= RATE_LIMIT_REMEMBERED_KEYS_MAX / 2) [this.#previous, this.#current] = [this.#current, new Map()];
+    this.#current.set(join(prefix, key), value);
   }
 
-  markExhausted(key: string, { resetAfterMs }: RateLimitWindow, now: number): void {
-    if (this.#exhaustedUntil.size >= RATE_LIMIT_EXHAUSTED_KEYS_MAX) this.#exhaustedUntil.clear();
-    this.#exhaustedUntil.set(key, now + (resetAfterMs > 1 ? resetAfterMs : RATE_LIMIT_RECHECK_MS));
+  delete(prefix: string, key = ""): void {
+    if (this.#current.size + this.#previous.size === 0) return;
+    const name = join(prefix, key);
+    this.#current.delete(name);
+    this.#previous.delete(name);
   }
+}
 
-  /** Returns whether the limiter recently had no capacity for another key. Its name has no slash, so it cannot equal a key. */
-  isFull(name: string, now: number): boolean {
-    return this.isExhausted(name, now);
-  }
-
-  markFull(name: string, now: number): void {
-    this.markExhausted(name, { used: 0, resetAfterMs: RATE_LIMIT_RECHECK_MS }, now);
-  }
-
-  forget(key: string): void {
-    this.#exhaustedUntil.delete(key);
-  }
+/** No prefix contains a lone surrogate, so different parts never give the same name. */
+function join(prefix: string, key: string): string {
+  return `${prefix}\uDC00${key.length > RATE_LIMIT_KEY_BYTES_MAX ? shortened(key) : key}`;
 }

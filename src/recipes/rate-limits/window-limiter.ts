@@ -1,191 +1,180 @@
-/** Implements RateLimiter. docs/decisions/073-keep-a-rate-limit-window-in-one-expiring-counter.md explains the design. */
-import { EngineError, invalidArgument } from "../../errors.ts";
-import type { CallOptions, KeyValue } from "../../client/kv.ts";
-import type {
-  ConsumeOptions,
-  RateLimiter,
-  RateLimiterOptions,
-  RateLimitResult,
-  RateLimitWindow,
-} from "../../client/rate-limit.ts";
-import type { Comparison } from "../../client/transaction.ts";
-import { checkNumber, checkOptions, describeValue } from "../../client/validation.ts";
-import {
-  RATE_LIMIT_AMOUNT_MAX,
-  RATE_LIMIT_KEYS_MAX,
-  RATE_LIMIT_QUOTA_BYTES_PER_KEY,
-  RATE_LIMIT_RECHECK_MS,
-  RATE_LIMIT_WINDOW_MS_MAX,
-} from "../limits.ts";
-import { checkName } from "../queues/queue-options.ts";
+/**
+ * Implements RateLimiter, and the hit counting that other libraries expect of their stores (decision 75).
+ *
+ * Those count denied hits too. Once a key's stored count has passed every threshold that its library acts on, a further hit
+ * only reads that count, and is added to it locally. Such hits are written with the next write for their key, or in batches.
+ */
+import { CALL_OPTIONS } from "../../client/calls/client-context.ts";
+import type { CallOptions } from "../../client/kv.ts";
+import { extensionMs, type Consume, type Count, type LimiterResult } from "../../client/limiter-calls.ts";
+import type { ConsumeOptions, RateLimiter, RateLimiterOptions, RateLimitWindow } from "../../client/rate-limit.ts";
+import { checkChoice, checkNumber, checkOptions } from "../../client/validation.ts";
+import { RATE_LIMIT_WINDOW_MS_MAX } from "../../core/limits.ts";
+import { invalidArgument } from "../../errors.ts";
+import { DENIED_HITS_BATCH_FRACTION, DENIED_HITS_BATCH_MIN, DENIED_HITS_EXTENSION_LAG } from "../limits.ts";
 import type { Scope } from "../scope.ts";
-import { limiterMemoryOf, type LimiterMemory } from "./limiter-memory.ts";
-import {
-  AMOUNT_UNIT,
-  decodeWindow,
-  encodeAmount,
-  encodeWindow,
-  limiterPrefix,
-  RATE_LIMITS_PREFIX,
-  windowKey,
-  withoutRounding,
-} from "./window-codec.ts";
+import { BaseLimiter, DURATION, LIMITER_OPTIONS } from "./base-limiter.ts";
+import { encodeKey } from "./limiter-keys.ts";
+import type { UnwrittenHits } from "./limiter-memory.ts";
 
-const LIMITER_OPTIONS: ReadonlySet<string> = new Set(["max", "windowMs", "maxKeys"]);
-const CONSUME_OPTIONS: ReadonlySet<string> = new Set(["cost", "max", "windowMs", "signal", "timeoutMs"]);
-const AMOUNT = { min: 0, max: RATE_LIMIT_AMOUNT_MAX };
-const DURATION = { min: 1, max: RATE_LIMIT_WINDOW_MS_MAX };
-
-interface Request {
-  readonly key: string;
-  readonly cost: number;
-  readonly max: number;
-  readonly windowMs: number;
+/** Its numbers must be valid for a Count. */
+export interface CountedHit extends Pick<Count, "cost" | "max" | "windowMs" | "penalty" | "blockMs" | "restartsIfUnused"> {
+  /** From this stored count on, no replica's decision depends on further hits. */
+  readonly batchesFrom: number;
 }
 
-export class WindowLimiter implements RateLimiter {
-  readonly name: string;
-  readonly #scope: Scope;
-  readonly #memory: LimiterMemory;
-  readonly #prefix: string;
-  readonly #max: number;
-  readonly #windowMs: number;
-  readonly #maxKeys: number;
-  readonly #maxTotalKeys: number;
-  readonly #hasCapacity: readonly Comparison[];
-
+export class WindowLimiter extends BaseLimiter implements RateLimiter {
   constructor(scope: Scope, name: string, options: RateLimiterOptions) {
-    checkName(name, "name");
-    if (name.includes("/")) throw invalidArgument("name", `must not contain a slash, got ${describeValue(name)}`);
     checkOptions(options, LIMITER_OPTIONS, "options");
-    if (options?.max === undefined || options.windowMs === undefined)
-      throw invalidArgument("options", "must have max and windowMs");
-    checkNumber(options.max, "max", AMOUNT);
-    checkNumber(options.windowMs, "windowMs", DURATION);
-    checkNumber(options.maxKeys, "maxKeys", { min: 1, max: RATE_LIMIT_KEYS_MAX });
-    const { maxDataBytes = Number.POSITIVE_INFINITY } = scope.host;
-    this.name = name;
-    this.#scope = scope;
-    this.#memory = limiterMemoryOf(scope.host);
-    this.#prefix = limiterPrefix(name);
-    this.#max = options.max;
-    this.#windowMs = options.windowMs;
-    this.#maxTotalKeys = Math.min(RATE_LIMIT_KEYS_MAX, Math.ceil(maxDataBytes / RATE_LIMIT_QUOTA_BYTES_PER_KEY));
-    this.#maxKeys = options.maxKeys ?? Math.ceil(this.#maxTotalKeys / 2);
-    this.#hasCapacity = [
-      { range: { prefix: this.#prefix }, count: { lessThan: this.#maxKeys } },
-      { range: { prefix: RATE_LIMITS_PREFIX }, count: { lessThan: this.#maxTotalKeys } },
-    ];
+    checkChoice<string>(options?.algorithm, "algorithm", ["fixedWindow", "tokenBucket"]);
+    super(scope, name, options, 0);
   }
 
-  async consume(key: string, options: ConsumeOptions = {}): Promise<RateLimitResult> {
-    checkOptions(options, CONSUME_OPTIONS, "options");
-    const { cost = 1, max = this.#max, windowMs = this.#windowMs, ...call } = options;
-    checkNumber(cost, "cost", { min: 1 });
-    checkNumber(max, "max", AMOUNT);
-    checkNumber(windowMs, "windowMs", DURATION);
-    const request = { key: windowKey(this.#prefix, key), cost, max, windowMs };
-    const { client, host } = this.#scope;
-    const now = host.clock.now();
-    const isFull = this.#memory.isFull(this.name, now);
-    if (cost > max || isFull || this.#memory.isExhausted(request.key, now)) {
-      // A read-only transaction is linearizable regardless of the client's default, so it cannot miss a reset.
-      const get = [{ get: request.key }] as const;
-      const read = await client.txn({ compare: isFull ? this.#hasCapacity : [], success: get, failure: get }, call);
-      const window = this.#decode(read.results[0]);
-      if ((window?.used ?? 0) + cost > max) return this.#finish(request, false, window ?? { used: 0, resetAfterMs: windowMs });
-      if (!read.succeeded && window === undefined) throw this.#overloaded();
-      if (call.timeoutMs !== undefined) call.timeoutMs = Math.max(0, call.timeoutMs - (host.clock.now() - now));
-    }
-    return this.#write(request, call);
+  protected createHit(key: Uint8Array, { cost = 1, max = this.max, windowMs = this.windowMs }: ConsumeOptions): Consume {
+    return { kind: "consume", key, maxKeys: this.maxKeys, cost, max, windowMs };
   }
 
-  async #write(request: Request, call: CallOptions): Promise<RateLimitResult> {
-    const { key, cost, max, windowMs } = request;
-    const { client, host } = this.#scope;
-    const fits = { key, value: { lessThan: encodeAmount(max - cost + 1) } };
-    const value = encodeWindow({ used: cost, resetAfterMs: windowMs }, host.clock.wallNow());
-    const { results } = await client.txn(
-      {
-        compare: [{ key, exists: true }],
-        success: [{ txn: { compare: [fits], success: [{ increment: key, by: cost * AMOUNT_UNIT }] } }, { get: key }],
-        failure: [{ txn: { compare: this.#hasCapacity, success: [{ put: key, value, ttlMs: windowMs }] } }, { get: key }],
-      },
-      call,
-    );
-    const window = this.#decode(results[1]);
-    if (window !== undefined) return this.#finish(request, results[0].succeeded, window);
-    throw this.#overloaded();
-  }
-
-  #finish({ key, cost, max, windowMs }: Request, allowed: boolean, window: RateLimitWindow): RateLimitResult {
-    const { client, host } = this.#scope;
-    const { used } = window;
-    const resetAfterMs = withoutRounding(window.resetAfterMs, windowMs);
-    if (cost <= max && used + cost > max) this.#memory.markExhausted(key, window, host.clock.now());
-    else if (allowed) this.#memory.forget(key);
-    this.#memory.count(client, this.name, allowed ? "allowed" : "denied");
-    return { allowed, remaining: Math.max(0, max - used), retryAfterMs: allowed ? 0 : resetAfterMs, used, resetAfterMs };
-  }
-
-  #overloaded(): EngineError {
-    this.#memory.count(this.#scope.client, this.name, "overloaded");
-    this.#memory.markFull(this.name, this.#scope.host.clock.now());
-    return new EngineError(
-      "OVERLOADED",
-      `rate limiter ${describeValue(this.name)} cannot open a window for another key (maxKeys is ${this.#maxKeys}, and all ` +
-        `limiters share ${this.#maxTotalKeys}); retry when windows have ended, or use a shorter window or coarser keys`,
-      { limit: "maxKeys", max: Math.min(this.#maxKeys, this.#maxTotalKeys), retryAfterMs: RATE_LIMIT_RECHECK_MS },
-    );
-  }
-
-  #decode(kv: KeyValue | undefined): RateLimitWindow | undefined {
-    return kv && decodeWindow(kv, this.#scope.host.clock.wallNow());
-  }
-
-  async get(key: string, options?: CallOptions): Promise<RateLimitWindow | undefined> {
-    return this.#decode(await this.#scope.client.get(windowKey(this.#prefix, key), options));
-  }
-
-  async refund(name: string, amount = 1, options?: CallOptions): Promise<RateLimitWindow | undefined> {
-    checkNumber(amount, "amount", { min: 0 });
-    const key = windowKey(this.#prefix, name);
-    // If less than `refunded` has been consumed, retry with the consumed amount, which decreases in every iteration.
-    for (let refunded = Math.min(amount, RATE_LIMIT_AMOUNT_MAX); ;) {
-      const isTooMuch = { key, value: { lessThan: encodeAmount(refunded) } };
-      const subtract = { compare: [isTooMuch], failure: [{ increment: key, by: 0 - refunded * AMOUNT_UNIT }] };
-      const outcome = await this.#scope.client.txn(
-        { compare: [{ key, exists: true }], success: [{ txn: subtract }, { get: key }] },
-        options,
-      );
-      if (!outcome.succeeded) return undefined;
-      const window = this.#decode(outcome.results[1])!;
-      if (!outcome.results[0].succeeded) return window;
-      refunded = window.used;
-    }
-  }
-
-  async set(name: string, window: RateLimitWindow, options?: CallOptions): Promise<void> {
-    if (window?.used === undefined || window.resetAfterMs === undefined)
-      throw invalidArgument("window", "must have used and resetAfterMs");
-    checkNumber(window.used, "window.used", AMOUNT);
+  async set(key: string, window: RateLimitWindow, options: CallOptions = {}): Promise<void> {
+    if (window?.used === undefined || window.resetAfterMs === undefined) throw invalidArgument("window", "must have used and resetAfterMs");
+    checkNumber(window.used, "window.used", { min: 0 });
     checkNumber(window.resetAfterMs, "window.resetAfterMs", DURATION);
-    const { client, host } = this.#scope;
-    const key = windowKey(this.#prefix, name);
-    const put = { put: key, value: encodeWindow(window, host.clock.wallNow()), ttlMs: window.resetAfterMs };
-    const outcome = await client.txn(
-      { compare: [{ key, exists: true }], success: [put], failure: [{ txn: { compare: this.#hasCapacity, success: [put] } }] },
-      options,
-    );
-    if (!outcome.succeeded && !outcome.results[0].succeeded) throw this.#overloaded();
-    if (window.used >= this.#max) this.#memory.markExhausted(key, window, host.clock.now());
+    checkOptions(options, CALL_OPTIONS, "options");
+    await this.setHits(key, window, options);
   }
 
-  async reset(key: string, options?: CallOptions): Promise<boolean> {
-    return (await this.#scope.client.delete(windowKey(this.#prefix, key), options)).deleted > 0;
+  /** Like set(), without validation. The count may be negative. */
+  async setHits(key: string, { used, resetAfterMs: windowMs }: RateLimitWindow, options: CallOptions): Promise<void> {
+    const command = { kind: "set", key: encodeKey(key), maxKeys: this.maxKeys, used, windowMs } as const;
+    const result = await this.calls.run(this.owner, command, options, (stored) => stored);
+    if (result.outcome === "full") throw this.fullError(result);
+    if (used >= this.max) this.memory.exhaustedUntil.set(this.prefix, key, this.scope.host.clock.now() + windowMs);
   }
 
-  async resetAll(options?: CallOptions): Promise<number> {
-    return (await this.#scope.client.delete({ prefix: this.#prefix }, options)).deleted;
+  /** Counts a hit, whatever the limit. The result includes this client's unwritten hits. */
+  async countHit(key: string, hit: CountedHit, options: CallOptions): Promise<LimiterResult> {
+    const result =
+      this.memory.unwritten.get(this.prefix, key) === undefined && !this.isPresumedFull()
+        ? await this.#writeHit(key, hit, options)
+        : await this.#readAndCount(key, hit, options);
+    if (result.outcome === "full") this.onFull();
+    else this.countRequest(result.used > hit.max || result.waitMs > 0 ? "denied" : "allowed");
+    return result;
   }
+
+  /** Like get(), but includes this client's unwritten hits. */
+  async getHits(key: string, options: CallOptions): Promise<RateLimitWindow | undefined> {
+    return this.#withUnwritten(key, await this.#readStored(key, options));
+  }
+
+  /** Takes back one hit. An unwritten one goes first, so that the refund of a denied hit does not cancel an allowed one. */
+  async refundHit(key: string, options: CallOptions): Promise<RateLimitWindow | undefined> {
+    if (this.memory.unwritten.get(this.prefix, key) === undefined && !this.isPresumedFull()) return await this.refund(key, 1, options);
+    const startedAt = this.scope.host.clock.now();
+    const stored = await this.#readStored(key, options);
+    const unwritten = this.memory.unwritten.get(this.prefix, key);
+    if (unwritten !== undefined && unwritten.cost > 0) unwritten.cost--;
+    else if (stored.windowId !== 0) {
+      const command = { kind: "refund", key: encodeKey(key), amount: 1 } as const;
+      const refunded = await this.calls.run(this.owner, command, this.remaining(options, startedAt), (result) => result);
+      this.#reconcile(key, refunded, startedAt);
+      return this.#withUnwritten(key, refunded);
+    }
+    return this.#withUnwritten(key, stored);
+  }
+
+  async #readAndCount(key: string, hit: CountedHit, options: CallOptions): Promise<LimiterResult> {
+    const { clock } = this.scope.host;
+    const startedAt = clock.now();
+    const stored = await this.#readStored(key, options);
+    if (stored.outcome === "full") return stored;
+    const unwritten = this.memory.unwritten.get(this.prefix, key);
+    if (unwritten === undefined || !canDefer(hit, stored, unwritten)) return await this.#writeHit(key, hit, this.remaining(options, startedAt));
+    unwritten.cost += hit.cost;
+    const extendedMs = extensionMs(hit, stored.used + unwritten.cost);
+    if (extendedMs > 0) unwritten.heldUntil = clock.now() + extendedMs;
+    return { ...stored, ...this.#withUnwritten(key, stored) };
+  }
+
+  #writeHit(key: string, hit: CountedHit, options: CallOptions): Promise<LimiterResult> {
+    const { cost, max, windowMs, penalty, blockMs, restartsIfUnused } = hit;
+    const unwritten = this.memory.unwritten.get(this.prefix, key);
+    const sentAt = this.scope.host.clock.now();
+    const command: Count = {
+      kind: "count",
+      key: encodeKey(key),
+      maxKeys: this.maxKeys,
+      cost,
+      max,
+      windowMs,
+      penalty,
+      blockMs,
+      restartsIfUnused,
+      batchId: unwritten?.windowId ?? 0,
+      batchCost: Math.min(unwritten?.cost ?? 0, Number.MAX_SAFE_INTEGER),
+      batchHoldMs: unwritten === undefined ? 0 : remainingHoldMs(unwritten, sentAt),
+    };
+    if (unwritten !== undefined) unwritten.cost = unwritten.heldUntil = 0;
+    return this.calls.run(this.owner, command, options, (stored) => {
+      const current = this.#reconcile(key, stored, sentAt);
+      if (stored.outcome === "done" && isPastThresholds(hit, stored)) this.memory.unwritten.set(this.prefix, key, current ?? noHits(stored, sentAt));
+      else if (current?.cost === 0) this.memory.unwritten.delete(this.prefix, key);
+      return stored;
+    });
+  }
+
+  async #readStored(key: string, options: CallOptions): Promise<LimiterResult> {
+    const sentAt = this.scope.host.clock.now();
+    const stored = await this.read(key, options);
+    this.#reconcile(key, stored, sentAt);
+    return stored;
+  }
+
+  /** Updates the key's unwritten hits from its stored state, and returns them unless their window has ended. */
+  #reconcile(key: string, stored: LimiterResult, sentAt: number): UnwrittenHits | undefined {
+    const unwritten = this.memory.unwritten.get(this.prefix, key);
+    if (unwritten === undefined) return undefined;
+    if (stored.windowId === 0 || stored.windowId !== unwritten.windowId) {
+      const now = this.scope.host.clock.now();
+      // A window that has gone before its time was reset. One that has expired lives on here for as long as it is held.
+      if (now < unwritten.storedUntil || now >= unwritten.heldUntil) return void this.memory.unwritten.delete(this.prefix, key);
+      unwritten.cost += unwritten.storedUsed;
+    }
+    unwritten.windowId = stored.windowId;
+    unwritten.storedUsed = stored.used;
+    unwritten.storedUntil = storedUntil(stored, sentAt);
+    return unwritten;
+  }
+
+  #withUnwritten(key: string, { windowId, used, resetAfterMs }: LimiterResult): RateLimitWindow | undefined {
+    const unwritten = this.memory.unwritten.get(this.prefix, key);
+    if (unwritten === undefined) return windowId === 0 ? undefined : { used, resetAfterMs };
+    const heldMs = remainingHoldMs(unwritten, this.scope.host.clock.now());
+    return { used: used + unwritten.cost, resetAfterMs: Math.max(resetAfterMs, heldMs) };
+  }
+}
+
+/** Returns whether every replica denies the key's next hit by its stored state alone. */
+function isPastThresholds({ penalty, batchesFrom }: CountedHit, { windowId, used, waitMs }: LimiterResult): boolean {
+  return windowId !== 0 && (penalty === "block" ? waitMs > 0 : used >= batchesFrom);
+}
+
+function canDefer(hit: CountedHit, stored: LimiterResult, unwritten: UnwrittenHits): boolean {
+  if (hit.cost < 0 || !isPastThresholds(hit, stored)) return false;
+  if (unwritten.cost >= Math.max(DENIED_HITS_BATCH_MIN * hit.cost, stored.used * DENIED_HITS_BATCH_FRACTION)) return false;
+  const extendedMs = extensionMs(hit, stored.used + unwritten.cost + hit.cost);
+  const lagMs = extendedMs - stored.resetAfterMs;
+  return extendedMs === 0 || (lagMs >= 0 && lagMs <= extendedMs * DENIED_HITS_EXTENSION_LAG);
+}
+
+function noHits(stored: LimiterResult, sentAt: number): UnwrittenHits {
+  return { windowId: stored.windowId, cost: 0, heldUntil: 0, storedUsed: stored.used, storedUntil: storedUntil(stored, sentAt) };
+}
+
+/** Allows for a cluster whose clock runs a little faster than this one. */
+function storedUntil({ resetAfterMs }: LimiterResult, sentAt: number): number {
+  return sentAt + Math.floor(resetAfterMs * 0.99) - 1;
+}
+
+function remainingHoldMs({ heldUntil }: UnwrittenHits, now: number): number {
+  return heldUntil === 0 ? 0 : Math.min(Math.max(0, Math.floor(heldUntil - now)), RATE_LIMIT_WINDOW_MS_MAX);
 }

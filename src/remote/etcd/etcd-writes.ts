@@ -49,6 +49,7 @@ export async function writeToEtcd(etcd: EtcdCalls, reader: command.CommandReader
     case command.OP_AUTH:
       return changeEtcdAuth(etcd, reader.value());
     case command.OP_QUEUE:
+    case command.OP_RATE_LIMIT:
       throw unversionedUnsupported();
     default:
       throw incrementUnsupported();

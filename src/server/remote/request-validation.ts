@@ -13,6 +13,7 @@ import { readTxn } from "../../core/kv/commands/txn-codec.ts";
 import { isReadOnly, type TxnCommand } from "../../core/kv/commands/txn-command.ts";
 import { isWideQueueCommand, isWideTxn } from "../../core/kv/commands/wide-commands.ts";
 import { readQueueCommand } from "../../core/kv/queues/queue-command.ts";
+import { readLimiterCommandAt } from "../../core/kv/rate-limits/limiter-command.ts";
 import { isOwnerKey } from "../../core/kv/unversioned/record-format.ts";
 import { CLIENT_SESSION_POSITION, truncateBounds } from "../../core/kv/limit-checks.ts";
 import { PointReadDecoder } from "../../core/kv/reads/point-reads.ts";
@@ -48,6 +49,7 @@ const CLIENT_OPS: ReadonlySet<number> = new Set([
   command.OP_INCREMENT,
   command.OP_TXN,
   command.OP_QUEUE,
+  command.OP_RATE_LIMIT,
   command.OP_COMPACT,
   command.OP_LEASE_GRANT,
   command.OP_LEASE_RENEW,
@@ -178,6 +180,8 @@ function checkNextCommand(reader: command.CommandReader, position: number, limit
     if (queueCommand === undefined) throw commandRejection("malformed");
     return isWideQueueCommand(queueCommand);
   }
+  if (reader.op === command.OP_RATE_LIMIT && reader.decodeValue(readLimiterCommandAt) === undefined)
+    throw commandRejection("malformed");
   if (reader.op === command.OP_SESSION_CLOSE) checkSessionOwner(reader.word(1));
   if (reader.op === command.OP_SESSION_OPEN) {
     checkSessionOwner(position);

@@ -3,6 +3,7 @@ import { prefixEnd, type KeyInterval } from "../../bytes.ts";
 import { readAuthChange } from "../auth/auth-change.ts";
 import { REQUIRES_ADMIN, REQUIRES_NOTHING, REQUIRES_USER, type RequiredPermission } from "../auth/authorizer.ts";
 import { queueCommandKind, readQueueCommand, type QueueCommand } from "../queues/queue-command.ts";
+import { limiterCommandKind, type LimiterCommand } from "../rate-limits/limiter-command.ts";
 import * as command from "./command.ts";
 import { leaseIdAt, LEASE_ID_BYTES } from "./lease-commands.ts";
 import { readTxn } from "./txn-codec.ts";
@@ -45,6 +46,8 @@ export function commandPermissions(reader: command.CommandReader): readonly Requ
       const queueCommand = readQueueCommand(reader.value());
       return queueCommand === undefined ? REQUIRES_ADMIN : queuePermissions(reader.key(), queueCommand);
     }
+    case command.OP_RATE_LIMIT:
+      return limiterPermissions(reader.key(), limiterCommandKind(reader.value()));
     case command.OP_LEASE_DRAIN:
       return [
         { kind: "write", where: reader.key() },
@@ -108,10 +111,20 @@ export function queuePermissions(prefix: Uint8Array, queueCommand: QueueCommand)
   return writePermissions(where, queueCommand.kind === "exchange", "lease" in queueCommand ? queueCommand.lease : undefined);
 }
 
+/** A rate limiter is authorized like the key that is its prefix. All commands but resets reveal a counter. */
+export function limiterPermissions(prefix: Uint8Array, kind: LimiterCommand["kind"] | undefined): readonly RequiredPermission[] {
+  return writePermissions(prefix, !isReset(kind), undefined);
+}
+
+function isReset(kind: LimiterCommand["kind"] | undefined): boolean {
+  return kind === "reset" || kind === "resetAll";
+}
+
 /** Returns whether the command counts toward operation limits. Deletions and renewals never do. */
 export function isRateLimitedCommand(reader: command.CommandReader): boolean {
   const { op } = reader;
   if (op === command.OP_QUEUE) return !["remove", "delete"].includes(queueCommandKind(reader.value()) ?? "");
+  if (op === command.OP_RATE_LIMIT) return !isReset(limiterCommandKind(reader.value()));
   if (op !== command.OP_TXN)
     return (
       op === command.OP_PUT || op === command.OP_COMPARE_AND_SWAP || op === command.OP_INCREMENT || op === command.OP_LEASE_GRANT

@@ -65,6 +65,8 @@ export const OP_LEASE_DRAIN = 17;
 export const OP_STORAGE_QUOTA = 18;
 /** `key` is a queue's prefix, and `value` a command for it (queues/queue-command.ts). */
 export const OP_QUEUE = 19;
+/** `key` is a rate limiter's prefix, and `value` a command for it (rate-limits/limiter-command.ts). */
+export const OP_RATE_LIMIT = 20;
 
 export const FLAG_PREV_KV = 1;
 /**
@@ -117,7 +119,7 @@ function checkCommand(shape: Readonly<CommandShape>, featureLevel: number): Reje
   if (op === OP_TXN || op === OP_COMPACT || op === OP_HISTORY_LIMITS || op === OP_NO_SPACE || op === OP_FREE_HISTORY)
     return checkValueCommand(shape);
   if (op === OP_AUTH || op === OP_STORAGE_QUOTA) return checkValueCommand(shape);
-  if (op === OP_QUEUE) return checkOwnerCommand(shape);
+  if (op === OP_QUEUE || op === OP_RATE_LIMIT) return checkOwnerCommand(shape);
   if (op === OP_LEASE_DRAIN) return checkLeaseDrain(shape);
   const knownFlags = op === OP_INCREMENT ? FLAG_TTL | FLAG_COMMAND_LEASE : KNOWN_FLAGS[op];
   if (knownFlags === undefined || op === 0 || (flags & ~knownFlags) !== 0) return "unsupported";
@@ -358,6 +360,11 @@ export class CommandBatch {
   queue(prefix: Uint8Array, packed: Uint8Array, isWide = false): void {
     this.#append(OP_QUEUE, 0, prefix, packed, EMPTY_BYTES, undefined, undefined);
     this.isWide ||= isWide;
+  }
+
+  /** Adds a command that packLimiterCommand() has packed. */
+  rateLimit(prefix: Uint8Array, packed: Uint8Array): void {
+    this.#append(OP_RATE_LIMIT, 0, prefix, packed, EMPTY_BYTES, undefined, undefined);
   }
 
   setStorageQuota(bytes: number): void {

@@ -16,6 +16,7 @@ import {
   OP_INCREMENT,
   OP_PUT,
   OP_QUEUE,
+  OP_RATE_LIMIT,
   OP_TXN,
 } from "./command.ts";
 import { TXN_DEPTH_MAX, UNVERSIONED_RECORD_OVERHEAD_BYTES } from "../../limits.ts";
@@ -68,6 +69,8 @@ export function growthCost(record: Uint8Array, count: number, data: ValueSizeSou
       }
     } else if (op === OP_QUEUE) {
       cost.bytes += JOB_OVERHEAD_BYTES;
+    } else if (op === OP_RATE_LIMIT) {
+      cost.bytes += UNVERSIONED_RECORD_OVERHEAD_BYTES;
     } else if (op === OP_TXN) {
       addTxn(context, at + COMMAND_HEADER_BYTES, at + length, 1, cost);
     }

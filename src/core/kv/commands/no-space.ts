@@ -170,6 +170,7 @@ function lengthAt(view: DataView, at: number): number {
 
 function canGrow(view: DataView, at: number): boolean {
   const op = view.getUint8(at + 4);
+  // OP_RATE_LIMIT is always admitted, so that a full store fails no request. The state machine denies new keys instead.
   if (op !== OP_TXN && op !== OP_QUEUE) return op === OP_PUT || op === OP_COMPARE_AND_SWAP || op === OP_INCREMENT;
   const body = new Uint8Array(view.buffer, view.byteOffset + at, view.getUint32(at, true)).subarray(COMMAND_HEADER_BYTES);
   // The other commands of a queue are admitted, so that a full store can be drained. The state machine bounds their growth.

@@ -5,6 +5,7 @@
 import type { Caller } from "../auth/caller.ts";
 import { CommandReader } from "../commands/command.ts";
 import { QueueMachine } from "../queues/queue-machine.ts";
+import { LimiterMachine } from "../rate-limits/limiter-machine.ts";
 import type { RejectionCode } from "../rejections.ts";
 import { ResultWriter } from "../results/result.ts";
 import type { MvccStore } from "../state/mvcc-store.ts";
@@ -19,6 +20,7 @@ export class CommandContext implements WritePosition {
   readonly sessions: SessionDeduplicator;
   readonly writer: KeyWriter;
   readonly queues: QueueMachine;
+  readonly limiters: LimiterMachine;
   /** The revision of the last completed command. */
   revision = 1;
   /** The lease clock reading. */
@@ -38,6 +40,7 @@ export class CommandContext implements WritePosition {
     this.sessions = new SessionDeduplicator(data.sessions, this.results);
     this.writer = new KeyWriter(data, this);
     this.queues = new QueueMachine(this);
+    this.limiters = new LimiterMachine(data);
   }
 
   /** The oldest readable revision, or 1 if nothing has been compacted. */

@@ -26,6 +26,7 @@ import {
   OP_NO_SPACE,
   OP_PUT,
   OP_QUEUE,
+  OP_RATE_LIMIT,
   OP_SESSION_CLOSE,
   OP_SESSION_OPEN,
   OP_STORAGE_QUOTA,
@@ -62,7 +63,7 @@ import { beginDeleteRange, continueDeleteRange, deleteKey, increment, put } from
 import { LeaseChanges } from "./lease-changes.ts";
 import { TxnGrowth } from "./txn-growth.ts";
 import { TxnExecutor } from "./txn.ts";
-import { applyQueueCommand, runUpkeepStep, setStorageQuota, unversionedCost } from "./unversioned-commands.ts";
+import { applyLimiterCommand, applyQueueCommand, runUpkeepStep, setStorageQuota, unversionedCost } from "./unversioned-commands.ts";
 
 /**
  * A committed entry. `commands` is undefined if it has none, in which case it still advances the
@@ -294,9 +295,11 @@ export class EntryApplier {
         return deleteKey(context);
       case OP_TXN:
         return this.#beginTxn();
-      case OP_QUEUE: {
+      case OP_QUEUE:
+      case OP_RATE_LIMIT: {
         const cost = unversionedCost(context);
-        applyQueueCommand(context);
+        if (context.commands.op === OP_QUEUE) applyQueueCommand(context);
+        else applyLimiterCommand(context);
         this.#unchargedCost = unversionedCost(context) - cost;
         return;
       }

@@ -43,6 +43,7 @@ import { EntryApplier, type MachineEntry } from "./entry-applier.ts";
 import { ReadOnlyTxn } from "./read-only-txn.ts";
 import { nextUpkeepAt } from "./unversioned-commands.ts";
 import type { QueueMachine } from "../queues/queue-machine.ts";
+import type { LimiterMachine } from "../rate-limits/limiter-machine.ts";
 import type { UnversionedStore } from "../unversioned/unversioned-store.ts";
 import type { ReservedPrefixes } from "../state/reserved-prefixes.ts";
 
@@ -158,6 +159,11 @@ export class KvMachine {
   /** For reading between entries, and for setting the listener. */
   get queues(): QueueMachine {
     return this.#context.queues;
+  }
+
+  /** For reading between entries. */
+  get limiters(): LimiterMachine {
+    return this.#context.limiters;
   }
 
   /** Returns the size of the key's current value, or 0 if it has none. */

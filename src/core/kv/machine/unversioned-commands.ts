@@ -1,10 +1,12 @@
 /** The commands that change unversioned records outside a transaction, and the work on them that time makes due. */
 import { TXN_COPY_BYTES_PER_RECORD_LOG2 } from "../../limits.ts";
 import { localUserOf } from "../auth/caller.ts";
-import { OP_QUEUE, OP_STORAGE_QUOTA } from "../commands/command.ts";
+import { OP_QUEUE, OP_RATE_LIMIT, OP_STORAGE_QUOTA } from "../commands/command.ts";
 import { expireClaims } from "../queues/claim-log.ts";
 import { readQueueCommandAt } from "../queues/queue-command.ts";
-import { isOwnerKey, WALL_TIMERS, WINDOW_TIMERS } from "../unversioned/record-format.ts";
+import { readLimiterCommandAt } from "../rate-limits/limiter-command.ts";
+import { packLimiterResult } from "../rate-limits/limiter-result.ts";
+import { isOwnerKey, TYPE_LIMITER, WALL_TIMERS, WINDOW_TIMERS } from "../unversioned/record-format.ts";
 import { isQuota } from "../unversioned/unversioned-store.ts";
 import type { CommandContext } from "./command-context.ts";
 
@@ -23,6 +25,15 @@ export function applyQueueCommand(context: CommandContext): void {
   }
   const succeeded = queues.run(owner, command, user);
   if (context.wantsResult) results.withBody(OP_QUEUE, context.revision, succeeded, queues.result);
+}
+
+export function applyLimiterCommand(context: CommandContext): void {
+  const { commands, limiters, results } = context;
+  const owner = commands.key();
+  const command = commands.decodeValue(readLimiterCommandAt);
+  if (command === undefined || !isOwnerKey(owner)) return context.reject("malformed");
+  const result = limiters.run(owner, command, context.queues.store.windowMs, localUserOf(context.caller));
+  if (context.wantsResult) results.withBody(OP_RATE_LIMIT, context.revision, true, packLimiterResult(result));
 }
 
 export function setStorageQuota(context: CommandContext): void {
@@ -48,11 +59,14 @@ export function nextUpkeepAt({ data: { unversioned, times }, queues }: CommandCo
 }
 
 /** Does one bounded step of the work that is due at the current entry. Returns false if there is none. */
-export function runUpkeepStep({ data: { unversioned }, queues: { store, upkeep } }: CommandContext): boolean {
+export function runUpkeepStep({ data: { unversioned }, queues: { store, upkeep }, limiters }: CommandContext): boolean {
   if (unversioned.bytes === 0 && !unversioned.hasStaleWorkers) return false;
   if (upkeep.step()) return true;
-  if (unversioned.firstRank(WINDOW_TIMERS) <= store.windowMs) expireClaims(store, unversioned.seek(WINDOW_TIMERS));
-  else if (unversioned.firstRank(WALL_TIMERS) <= store.wallMs) upkeep.onTimer(unversioned.seek(WALL_TIMERS));
+  if (unversioned.firstRank(WINDOW_TIMERS) <= store.windowMs) {
+    const due = unversioned.seek(WINDOW_TIMERS);
+    if (unversioned.header(due).type === TYPE_LIMITER) limiters.counters.onTimer(due, store.windowMs);
+    else expireClaims(store, due);
+  } else if (unversioned.firstRank(WALL_TIMERS) <= store.wallMs) upkeep.onTimer(unversioned.seek(WALL_TIMERS));
   else return false;
   return true;
 }

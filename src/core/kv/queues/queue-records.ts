@@ -128,7 +128,7 @@ export function encodeQueue({ id, dueAt, settings }: QueueRecord): Uint8Array {
 
 /** The decoders take a reader of the whole value, and return undefined if it is malformed. */
 export function decodeQueue(reader: ByteReader): QueueRecord | undefined {
-  const { rank: dueAt, tiebreak: id } = openRecord(reader);
+  const { rank: dueAt, tiebreak: id } = format.openRecord(reader);
   const settings = { ...DEFAULT_SETTINGS, ...readSettings(reader) };
   return reader.close() ? { id, dueAt, settings } : undefined;
 }
@@ -158,7 +158,7 @@ export function encodeJob(job: JobRecord): Uint8Array {
 export const JOB_FIXED_BYTES: number = format.HEADER_BYTES + 4 * 8 + 10 * 4;
 
 export function decodeJob(reader: ByteReader): JobRecord | undefined {
-  const { flags, extraBytes, list, rank, tiebreak } = openRecord(reader);
+  const { flags, extraBytes, list, rank, tiebreak } = format.openRecord(reader);
   const job = {
     list,
     rank,
@@ -227,7 +227,7 @@ export function encodeWorker({ list, rank, tiebreak, id, serial, isClosing }: Wo
 export const WORKER_BYTES: number = format.HEADER_BYTES + 2 * 8;
 
 export function decodeWorker(reader: ByteReader): WorkerRecord | undefined {
-  const { flags, list, rank, tiebreak } = openRecord(reader);
+  const { flags, list, rank, tiebreak } = format.openRecord(reader);
   const worker = { list, rank, tiebreak, id: reader.f64(), serial: reader.f64(), isClosing: flags === FLAG_CLOSING };
   return reader.close() ? worker : undefined;
 }
@@ -243,7 +243,7 @@ export function encodeClaimLog(queueId: number, dueAt: number, buckets: readonly
 
 export function decodeClaimLog(reader: ByteReader): ClaimBucket[] | undefined {
   const buckets: ClaimBucket[] = [];
-  for (openRecord(reader); reader.hasMore;) buckets.push({ expiresAt: reader.f64(), claims: reader.f64() });
+  for (format.openRecord(reader); reader.hasMore;) buckets.push({ expiresAt: reader.f64(), claims: reader.f64() });
   return reader.close() ? buckets : undefined;
 }
 
@@ -253,18 +253,6 @@ export function encodeRetainedSize(list: number, sizeClass: number, queueId: num
 
 function beginPlain(type: number, list: number, rank: number, tiebreak: number): ByteWriter {
   return format.beginRecord({ type, flags: 0, extraBytes: 0, list, rank, tiebreak });
-}
-
-function openRecord(reader: ByteReader): format.RecordHeader {
-  const word = reader.u32();
-  return {
-    type: word & 0xff,
-    flags: word >>> 8,
-    extraBytes: reader.u32(),
-    list: reader.f64(),
-    rank: reader.f64(),
-    tiebreak: reader.f64(),
-  };
 }
 
 /** Returns whether a snapshot's record is a queue's, and has the type, the list and the body that its tag calls for. */

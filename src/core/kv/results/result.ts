@@ -14,6 +14,7 @@
  *                    a flag reports whether its comparisons held
  *   queue            for an exchange, its result (queues/exchange-result.ts);
  *                    a flag reports whether the command had an effect
+ *   rate limit       its result (rate-limits/limiter-result.ts)
  *   session open     u32 id, high word | u32 id, low word
  *   rejected         f64 max | u32 lease, high word | u32 lease, low word
  *     out of space   f64 max | f64 used
@@ -448,6 +449,11 @@ export class ResultReader {
   /** Returns a view of what ResultWriter.withBody() wrote. */
   body(): Uint8Array {
     return this.#bytes.subarray(this.#bodyOffset, this.#at);
+  }
+
+  /** Decodes what ResultWriter.withBody() wrote, in place. */
+  decodeBody<T>(decode: (view: DataView, at: number, length: number) => T): T {
+    return decode(this.#view, this.#bodyOffset, this.#at - this.#bodyOffset);
   }
 
   /** Returns the per-operation results of a transaction that was applied and not truncated. */

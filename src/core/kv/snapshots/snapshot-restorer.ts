@@ -39,6 +39,7 @@ import { CAUSES } from "../table/event-queue.ts";
 import type { DeletionCause, Table } from "../table/table.ts";
 import { QueueRecordChecker } from "../queues/queue-record-checker.ts";
 import { isQueueRecord } from "../queues/queue-records.ts";
+import { isLimiterRecord } from "../rate-limits/counter-records.ts";
 import { HEADER_BYTES, isOwnerKey, headerOf, splitRecordKey } from "../unversioned/record-format.ts";
 import { readLeaseOwner, restoreAuthRecord } from "./auth-records.ts";
 
@@ -419,7 +420,8 @@ function isUnversionedRecord(key: Uint8Array, value: Uint8Array): boolean {
   const { owner, tag, name } = splitRecordKey(key);
   if (!isOwnerKey(owner) || value.length < HEADER_BYTES) return false;
   const { list, rank, tiebreak } = headerOf(value);
-  return isCount(list) && !Number.isNaN(rank) && isCount(tiebreak) && isQueueRecord(tag, name, value);
+  if (!isCount(list) || Number.isNaN(rank) || !isCount(tiebreak)) return false;
+  return isQueueRecord(tag, name, value) || isLimiterRecord(tag, name, value);
 }
 
 function isValidTime(ms: number): boolean {

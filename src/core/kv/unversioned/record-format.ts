@@ -10,6 +10,7 @@
  * A record is in at most one list, at the position in its header (list-index.ts). `extraBytes` is the size of other
  * records that are charged to its list and type.
  */
+import type { ByteReader } from "../../byte-reader.ts";
 import { ByteWriter } from "../../bytes.ts";
 import { OWNER_KEY_BYTES_MAX, UNVERSIONED_RECORD_OVERHEAD_BYTES } from "../../limits.ts";
 import type { ListPosition } from "./list-index.ts";
@@ -25,6 +26,8 @@ export const TYPE_COMPLETED_JOB = 5;
 export const TYPE_FAILED_JOB = 6;
 export const TYPE_RETAINED_SIZE = 7;
 export const TYPE_CLAIM_LOG = 8;
+export const TYPE_LIMITER = 9;
+export const TYPE_COUNTER = 10;
 
 /** The lists that all owners share. */
 export const NO_LIST = 0;
@@ -91,6 +94,19 @@ export function readHeader(view: DataView, at: number): RecordHeader {
     list: view.getFloat64(at + 8, true),
     rank: view.getFloat64(at + 16, true),
     tiebreak: view.getFloat64(at + 24, true),
+  };
+}
+
+/** Reads the header at the start of a record's value. */
+export function openRecord(reader: ByteReader): RecordHeader {
+  const word = reader.u32();
+  return {
+    type: word & 0xff,
+    flags: word >>> 8,
+    extraBytes: reader.u32(),
+    list: reader.f64(),
+    rank: reader.f64(),
+    tiebreak: reader.f64(),
   };
 }
 

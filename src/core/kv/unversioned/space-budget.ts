@@ -41,6 +41,16 @@ export class SpaceBudget {
     return Math.max(0, 2 * (Math.min(this.freeQueueBytes, this.headroomBytes) - growthBytes));
   }
 
+  /**
+   * Returns the size that one limiter's counters may have after they grow by `growthBytes`: the space that would remain free
+   * for all limiters. A flooded limiter thus takes half of what the others have left.
+   */
+  maxLimiterBytes(growthBytes: number): number {
+    const store = this.#store;
+    const usedBytes = store.bytesOfType(format.TYPE_COUNTER) + store.bytesOfType(format.TYPE_LIMITER);
+    return Math.min(this.#share(QUOTA_SHARES.counters) - usedBytes, this.headroomBytes) - growthBytes;
+  }
+
   /** Returns whether there is space for a worker that its queue needs, which even a full store has. */
   admitsWorker(bytes: number): boolean {
     const reservedBytes = this.#share(QUEUE_WORKERS_GUARANTEED_SHARE) - this.#store.bytesOfType(format.TYPE_WORKER);

@@ -25,6 +25,7 @@ function hasValidFields(query: ListingQuery): boolean {
     case "locks":
     case "leases":
     case "queues":
+    case "limiters":
       return true;
     default:
       return false;

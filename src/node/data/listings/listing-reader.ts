@@ -15,7 +15,7 @@ import { LISTING_QUIET_SLICES, LISTING_SLICE_RECORDS } from "../../limits.ts";
 import { listLeases, listLocks, listReserved } from "./coordination-listings.ts";
 import { listChildren, searchKeys } from "./key-listings.ts";
 import type { ListingPage } from "./listing-page.ts";
-import { listQueues } from "./queue-listing.ts";
+import { listLimiters, listQueues } from "./owner-listings.ts";
 import { VisibleKeys, type Sliced } from "./visible-keys.ts";
 
 export interface ListingReaderOptions {
@@ -108,6 +108,8 @@ export class ListingReader {
         return listLeases(state, query);
       case "queues":
         return listQueues(machine, keys, query);
+      case "limiters":
+        return listLimiters(machine, keys, query);
       case "reserved":
         return listReserved(state, query);
     }

@@ -3,10 +3,13 @@
  * versions, so each lookup is served in one step between two entries. One that waits is parked until its queue changes.
  */
 import { mapKeyToBytes } from "../../../core/bytes.ts";
+import { localUserOf } from "../../../core/kv/auth/caller.ts";
 import type { KvMachine } from "../../../core/kv/machine/machine.ts";
 import { countJobs, encodeFoundJob, isQueueLookup, listJobs, type QueueLookup } from "../../../core/kv/queues/queue-lookups.ts";
 import { COMPLETED, listOf, READY, SUSPECT } from "../../../core/kv/queues/queue-records.ts";
 import { DEFAULT_SETTINGS } from "../../../core/kv/queues/queue-settings.ts";
+import { isLimiterLookup, listCounters, previewedCommand, type LimiterLookup } from "../../../core/kv/rate-limits/limiter-lookups.ts";
+import { packLimiterResult } from "../../../core/kv/rate-limits/limiter-result.ts";
 import { isOwnerKey } from "../../../core/kv/unversioned/record-format.ts";
 import { invalidArgument, overLimitError, toWire, type EngineError } from "../../../errors.ts";
 import { RETRY_AFTER_RESOURCE_MS } from "../../../host/limits.ts";
@@ -20,7 +23,7 @@ import { QueueWaits } from "./queue-waits.ts";
 
 interface PendingLookup {
   readonly call: Call<"lookup">;
-  readonly query: QueueLookup;
+  readonly query: QueueLookup | LimiterLookup;
   readonly deadline: number;
   /** 0 if the lookup does not wait, or has waited. */
   readonly waitUntil: number;
@@ -31,6 +34,8 @@ interface PendingLookup {
 export interface LookupsOptions {
   readonly machine: KvMachine;
   now(): number;
+  /** The lease clock, which is ahead of the last applied entry. */
+  clockMs(): number;
   post(message: FromNode): void;
   /** Backpressure: responses wait until their thread has consumed earlier ones. */
   readonly unread: UnreadResponses;
@@ -60,7 +65,7 @@ export class Lookups {
   /** Queues a call that may now read the state. */
   add(call: Call<"lookup">, now: number): void {
     const query = decodeJson(call.query) as QueueLookup | undefined;
-    if (query === undefined || !isOwnerKey(call.key) || !isQueueLookup(query))
+    if (query === undefined || !isOwnerKey(call.key) || !(isLimiterLookup(query) || isQueueLookup(query)))
       return this.#fail(call.call, invalidArgument("query", "is malformed, or needs a newer version on this member"));
     const waitMs = Math.min(call.waitMs, call.timeoutMs - LOOKUP_WAIT_MARGIN_MS);
     this.#pending.set(call.call, { call, query, deadline: now + call.timeoutMs, waitUntil: waitMs > 0 ? now + waitMs : 0 });
@@ -112,7 +117,17 @@ export class Lookups {
     return true;
   }
 
-  #read({ key, waitMs }: Call<"lookup">, query: QueueLookup): Uint8Array {
+  #readLimiter({ key, caller }: Call<"lookup">, query: LimiterLookup): Uint8Array {
+    const machine = this.#machine;
+    const nowMs = Math.floor(Math.max(machine.clockMs, this.#options.clockMs())) + machine.unversioned.windowOffsetMs;
+    if (query.kind === "counters") return encodeJson(listCounters(machine, key, query.after, nowMs));
+    const result = machine.limiters.preview(key, previewedCommand(query.command)!, nowMs, localUserOf(caller));
+    return packLimiterResult(result).written().slice();
+  }
+
+  #read(call: Call<"lookup">, query: QueueLookup | LimiterLookup): Uint8Array {
+    if (query.kind === "preview" || query.kind === "counters") return this.#readLimiter(call, query);
+    const { key, waitMs } = call;
     const { queues } = this.#machine;
     const { store } = queues;
     const queue = store.findQueue(key);

@@ -9,6 +9,7 @@ import { BATCH_PREFIX_BYTES } from "../../../core/batch.ts";
 import type * as command from "../../../core/kv/commands/command.ts";
 import { CommandBatch, NO_SPACE_BYTES, OP_NO_SPACE } from "../../../core/kv/commands/command.ts";
 import { packQueueCommand } from "../../../core/kv/queues/queue-command.ts";
+import { packLimiterCommand } from "../../../core/kv/rate-limits/limiter-command.ts";
 import { packTxn } from "../../../core/kv/commands/txn-codec.ts";
 import type { TxnCommand, TxnCommandOp } from "../../../core/kv/commands/txn-command.ts";
 import { CLIENT_SESSION_POSITION } from "../../../core/kv/limit-checks.ts";
@@ -154,6 +155,10 @@ const COMMANDS: Cases<keyof typeof command & `OP_${string}`> = {
   OP_QUEUE: [
     ["write", write((batch) => batch.queue(key, packQueueCommand({ kind: "retry", id: key })))],
     ["read and write", write((batch) => batch.queue(key, packQueueCommand(EXCHANGE))), { served: "leaseNotFound" }],
+  ],
+  OP_RATE_LIMIT: [
+    ["write", write((batch) => batch.rateLimit(key, packLimiterCommand({ kind: "reset", key })))],
+    ["read and write", write((batch) => batch.rateLimit(key, packLimiterCommand({ kind: "refund", key, amount: 1 })))],
   ],
   OP_FREE_HISTORY: [["any user", write((batch) => batch.freeHistory(2)), onlyMembers]],
   OP_NO_SPACE: [["any user", noSpace(), onlyMembers]],

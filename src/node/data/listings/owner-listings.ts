@@ -1,4 +1,4 @@
-/** Lists the job queues. It visits one record of each, and reads their current counts, whatever the listing's revision. */
+/** Lists the job queues and the rate limiters. It reads their current counts, whatever the listing's revision. */
 import { mapKey, mapKeyToBytes } from "../../../core/bytes.ts";
 import { prefixSpan } from "../../../core/key-spans.ts";
 import type { KvMachine } from "../../../core/kv/machine/machine.ts";
@@ -9,12 +9,29 @@ import { SEEK_COST } from "./key-listings.ts";
 import { ITEM_OVERHEAD_BYTES, ListingPage } from "./listing-page.ts";
 import type { Sliced, VisibleKeys } from "./visible-keys.ts";
 
-export function* listQueues(
-  { unversioned, queues: { store } }: KvMachine,
+export function listQueues(machine: KvMachine, keys: VisibleKeys, query: ListingQuery): Sliced<ListingPage<ListingItems["queues"]>> {
+  const { store } = machine.queues;
+  return listOwners(machine, keys, query, (owner, prefix) => {
+    const queue = store.findQueue(owner);
+    return queue && { prefix, counts: countJobs(store, queue) };
+  });
+}
+
+export function listLimiters(machine: KvMachine, keys: VisibleKeys, query: ListingQuery): Sliced<ListingPage<ListingItems["limiters"]>> {
+  return listOwners(machine, keys, query, (owner, prefix) => {
+    const count = machine.unversioned.countOf(machine.limiters.counters.listOf(owner));
+    return count === 0 ? undefined : { prefix, keys: count };
+  });
+}
+
+/** Visits one record of each owner. `describe` returns undefined for an owner of another kind. */
+function* listOwners<Item>(
+  { unversioned }: KvMachine,
   keys: VisibleKeys,
   query: ListingQuery,
-): Sliced<ListingPage<ListingItems["queues"]>> {
-  const page = new ListingPage<ListingItems["queues"]>(query.limit);
+  describe: (owner: Uint8Array, prefix: string) => Item | undefined,
+): Sliced<ListingPage<Item>> {
+  const page = new ListingPage<Item>(query.limit);
   for (let position = query.from ?? ""; unversioned.table !== undefined; yield 2 * SEEK_COST) {
     const span = keys.spanAfter(position);
     if (span === undefined) break;
@@ -23,8 +40,7 @@ export function* listQueues(
     if (ref === 0) break;
     const { owner } = splitRecordKey(unversioned.key(ref));
     const prefix = mapKey(owner);
-    const queue = keys.has(prefix) ? store.findQueue(owner) : undefined;
-    const item = queue && { prefix, counts: countJobs(store, queue) };
+    const item = keys.has(prefix) ? describe(owner, prefix) : undefined;
     // All of an owner's records start with its prefix and this byte.
     if (item !== undefined && !page.add(`${prefix}\xff`, item, prefix.length + ITEM_OVERHEAD_BYTES)) break;
     position = prefixSpan(`${prefix}\xff`)[1];

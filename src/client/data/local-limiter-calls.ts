@@ -1,0 +1,47 @@
+/** Sends the commands and lookups of rate limiters. See the LimiterCalls interface. */
+import { mapKey } from "../../core/bytes.ts";
+import { limiterPermissions } from "../../core/kv/commands/command-permissions.ts";
+import { packLimiterCommand, type CounterCommand, type LimiterCommand } from "../../core/kv/rate-limits/limiter-command.ts";
+import type { CounterPage, CounterPosition } from "../../core/kv/rate-limits/limiter-lookups.ts";
+import { readLimiterResultAt, type LimiterResult } from "../../core/kv/rate-limits/limiter-result.ts";
+import { EngineError } from "../../errors.ts";
+import { decodeJson } from "../../host/text.ts";
+import { withDeniedKeys } from "../calls/auth-errors.ts";
+import type { SenderContext } from "../calls/client-context.ts";
+import type { CallOptions } from "../kv.ts";
+import type { LimiterCalls } from "../limiter-calls.ts";
+import { lookUp, malformedLookupError } from "./lookups.ts";
+
+export class LocalLimiterCalls implements LimiterCalls {
+  readonly #context: SenderContext;
+
+  constructor(context: SenderContext) {
+    this.#context = context;
+  }
+
+  run<T>(prefix: Uint8Array, command: LimiterCommand, { signal, timeoutMs }: CallOptions, read: (result: LimiterResult) => T): Promise<T> {
+    const context = this.#context;
+    const enrichError = (error: EngineError): EngineError => withDeniedKeys(error, () => limiterPermissions(prefix, command.kind));
+    return context.command(
+      { signal, timeoutMs: context.timeout(timeoutMs, signal), enrichError },
+      (batch) => batch.rateLimit(prefix, packLimiterCommand(command)),
+      (reader) => read(reader.decodeBody(readLimiterResultAt) ?? missingResultError()),
+    );
+  }
+
+  async preview(prefix: Uint8Array, command: CounterCommand, { signal, timeoutMs }: CallOptions): Promise<LimiterResult> {
+    const query = { kind: "preview", command: mapKey(packLimiterCommand(command)) };
+    const bytes = await lookUp(this.#context, prefix, query, { signal, timeoutMs });
+    return readLimiterResultAt(new DataView(bytes.buffer), bytes.byteOffset, bytes.length) ?? malformedLookupError();
+  }
+
+  async listCounters(prefix: Uint8Array, after: CounterPosition | undefined, options: CallOptions): Promise<CounterPage> {
+    const page = decodeJson(await lookUp(this.#context, prefix, { kind: "counters", after }, options)) as CounterPage | undefined;
+    return Array.isArray(page?.counters) ? page : malformedLookupError();
+  }
+}
+
+function missingResultError(): never {
+  const details = { limit: "responseBytes", max: 0, retryAfterMs: 0 };
+  throw new EngineError("OVERLOADED", "the rate limiter's result could not be returned", details, { mayHaveApplied: true });
+}

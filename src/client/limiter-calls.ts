@@ -1,0 +1,18 @@
+/** The commands and lookups that the rate limiters are built on. Not part of the public API. */
+import type { CounterCommand, LimiterCommand } from "../core/kv/rate-limits/limiter-command.ts";
+import type { CounterPage, CounterPosition } from "../core/kv/rate-limits/limiter-lookups.ts";
+import type { LimiterResult } from "../core/kv/rate-limits/limiter-result.ts";
+import type { CallOptions } from "./kv.ts";
+
+export { extensionMs } from "../core/kv/rate-limits/counter-rules.ts";
+export type { Consume, Count, Penalty, Take } from "../core/kv/rate-limits/limiter-command.ts";
+export type { CounterPosition, LimiterResult };
+
+/** `prefix` is the limiter's, in the whole store. Lookups are linearizable. */
+export interface LimiterCalls {
+  /** Resolves with what `read` returns, which saves the most frequent call a promise. May throw instead of rejecting. */
+  run<T>(prefix: Uint8Array, command: LimiterCommand, options: CallOptions, read: (result: LimiterResult) => T): Promise<T>;
+  /** Resolves with the result that the command would have, and writes nothing. */
+  preview(prefix: Uint8Array, command: CounterCommand, options: CallOptions): Promise<LimiterResult>;
+  listCounters(prefix: Uint8Array, after: CounterPosition | undefined, options: CallOptions): Promise<CounterPage>;
+}

@@ -1,0 +1,118 @@
+/**
+ * Records that end at a deadline. Each owner has one record in a shared list of timers, at (when it has work, its ID), for
+ * as long as it has entries. These are in the owner's own list, at (deadline, a sequence number).
+ *
+ * An entry past its deadline counts as absent, so the timer may be late. It removes many entries at a time.
+ */
+import { isCount } from "../../count.ts";
+import { EXPIRY_SLACK_MS, EXPIRY_STEP_ENTRIES } from "../../limits.ts";
+import type { RecordRef } from "../table/table.ts";
+import * as format from "./record-format.ts";
+import type { UnversionedStore } from "./unversioned-store.ts";
+
+/** The tags and types of one kind of owner and entry, and the list of timers whose clock their deadlines refer to. */
+export interface EntryKind {
+  readonly ownerTag: number;
+  readonly ownerType: number;
+  readonly entryTag: number;
+  readonly entryType: number;
+  readonly timers: number;
+}
+
+/** The list of entries, relative to the owner's ID. It is none of a queue's. */
+const ENTRIES = 8;
+
+export class ExpiringEntries {
+  readonly #records: UnversionedStore;
+  readonly #kind: EntryKind;
+
+  constructor(records: UnversionedStore, kind: EntryKind) {
+    this.#records = records;
+    this.#kind = kind;
+  }
+
+  /** Returns the entry, even if it has expired, or 0. */
+  find(owner: Uint8Array, name: Uint8Array): RecordRef {
+    return this.#records.find(format.recordKey(owner, this.#kind.entryTag, name));
+  }
+
+  /** Returns the list of the owner's entries, or NO_LIST if it has none. */
+  listOf(owner: Uint8Array): number {
+    const ref = this.#findOwner(owner);
+    return ref === 0 ? format.NO_LIST : this.#records.header(ref).tiebreak + ENTRIES;
+  }
+
+  /**
+   * Creates or updates the owner's record, so that its timer covers this deadline, and returns its list. Must be called
+   * before an entry is created, or its deadline is brought forward.
+   */
+  schedule(owner: Uint8Array, deadline: number): number {
+    const records = this.#records;
+    const ref = this.#findOwner(owner);
+    const header = ref === 0 ? undefined : records.header(ref);
+    const id = header?.tiebreak ?? records.createOwnerId();
+    // Deadlines that keep coming forward, as when windows end at midnight, would otherwise rewrite the owner each time.
+    if (header === undefined || header.rank > deadline + 2 * EXPIRY_SLACK_MS)
+      records.put(format.recordKey(owner, this.#kind.ownerTag), this.#encodeOwner(id, deadline + EXPIRY_SLACK_MS));
+    return id + ENTRIES;
+  }
+
+  delete(owner: Uint8Array, ref: RecordRef): void {
+    this.#records.delete(ref);
+    this.#deleteIfEmpty(this.#findOwner(owner));
+  }
+
+  /** Deletes up to `maxEntries` entries whose deadlines are not after `throughMs`. Returns how many were live at `nowMs`. */
+  deleteFirst(owner: Uint8Array, maxEntries: number, throughMs: number, nowMs: number): number {
+    const live = this.#deleteFirst(this.listOf(owner), maxEntries, throughMs, nowMs);
+    this.#deleteIfEmpty(this.#findOwner(owner));
+    return live;
+  }
+
+  /** Handles an owner whose timer is due. */
+  onTimer(ref: RecordRef, nowMs: number): void {
+    const id = this.#records.header(ref).tiebreak;
+    this.#deleteFirst(id + ENTRIES, EXPIRY_STEP_ENTRIES, nowMs, nowMs);
+    if (this.#deleteIfEmpty(ref)) return;
+    const first = this.#records.firstRank(id + ENTRIES);
+    // An owner with more work goes behind the others that are due.
+    this.#records.replace(ref, this.#encodeOwner(id, first <= nowMs ? nowMs : first + EXPIRY_SLACK_MS));
+  }
+
+  #deleteFirst(list: number, maxEntries: number, throughMs: number, nowMs: number): number {
+    const records = this.#records;
+    let live = 0;
+    for (let i = 0, ref; i < maxEntries && (ref = records.seek(list)) !== 0; i++) {
+      const deadline = records.header(ref).rank;
+      if (deadline > throughMs) break;
+      if (deadline > nowMs) live++;
+      records.delete(ref);
+    }
+    return live;
+  }
+
+  #deleteIfEmpty(ownerRef: RecordRef): boolean {
+    const isEmpty = ownerRef !== 0 && this.#records.countOf(this.#records.header(ownerRef).tiebreak + ENTRIES) === 0;
+    if (isEmpty) this.#records.delete(ownerRef);
+    return isEmpty;
+  }
+
+  #findOwner(owner: Uint8Array): RecordRef {
+    return this.#records.find(format.recordKey(owner, this.#kind.ownerTag));
+  }
+
+  #encodeOwner(id: number, dueAt: number): Uint8Array {
+    const { ownerType: type, timers: list } = this.#kind;
+    return format.beginRecord({ type, flags: 0, extraBytes: 0, list, rank: dueAt, tiebreak: id }).written();
+  }
+}
+
+/** Returns which record of this kind a snapshot's record is, if its header is valid. The caller checks an entry's body. */
+export function classifyRecord(kind: EntryKind, tag: number | undefined, name: Uint8Array, value: Uint8Array): "owner" | "entry" | undefined {
+  const { type, extraBytes, list, rank, tiebreak } = format.headerOf(value);
+  if (extraBytes !== 0 || !isCount(rank) || tiebreak === 0) return undefined;
+  if (tag === kind.entryTag && type === kind.entryType)
+    return list > format.LISTS_PER_OWNER && list % format.LISTS_PER_OWNER === ENTRIES ? "entry" : undefined;
+  const isBare = name.length === 0 && value.length === format.HEADER_BYTES && tiebreak % format.LISTS_PER_OWNER === 0;
+  return tag === kind.ownerTag && type === kind.ownerType && list === kind.timers && isBare ? "owner" : undefined;
+}
