@@ -20,8 +20,6 @@ export interface ClientSettings {
   readonly maxPendingCalls: number;
   readonly maxRequestBytes: number;
   readonly maxTxnOps: number;
-  /** The storage quota, if the member reports it. */
-  readonly maxDataBytes?: number | undefined;
   /** Maximum size of one log entry's results on this node. */
   readonly maxResponseBytes: number;
   readonly maxWatches: number;

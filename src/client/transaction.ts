@@ -41,8 +41,6 @@ export type Comparison = ({ readonly key: Key } | { readonly range: KeyRange }) 
   readonly modRevision?: Match<Revision>;
   readonly value?: Match<Value>;
   readonly lease?: Match<LeaseId>;
-  /** The number of keys in the range. It takes logarithmic time. */
-  readonly count?: Match<number>;
 };
 
 export interface GetOp {

@@ -166,7 +166,6 @@ export class EmbeddedEngine extends NodeClient implements Engine {
       maxTxnOps: settings.maxTxnOps,
       maxRequestBytes: settings.maxRequestBytes,
       minKeepAliveTtlMs: settings.minKeepAliveTtlMs,
-      maxDataBytes: settings.maxDataBytes,
       cheapestConsistency: settings.allowConsistencyOverride ? "eventual" : undefined,
       tracing,
       queueStats: new Map(),

@@ -123,7 +123,13 @@ export type ToNode =
    * Reads the unversioned records of the owner `key`, and responds with a "listing". `query` is JSON
    * (queue-lookups.ts, limiter-lookups.ts). The node may wait up to `waitMs` for the query's condition.
    */
-  | (ReadCall & { readonly kind: "lookup"; readonly key: Uint8Array; readonly query: Uint8Array; readonly waitMs: number; readonly caller?: Caller | undefined })
+  | (ReadCall & {
+      readonly kind: "lookup";
+      readonly key: Uint8Array;
+      readonly query: Uint8Array;
+      readonly waitMs: number;
+      readonly caller?: Caller | undefined;
+    })
   /** Packed queries for a custom state machine (user-machine/opaque-commands.ts). */
   | (ReadCall & {
       readonly kind: "query";

@@ -31,7 +31,6 @@ export interface RecipeHost {
   readonly maxTxnOps: number;
   readonly maxRequestBytes: number;
   readonly minKeepAliveTtlMs: number;
-  readonly maxDataBytes: number | undefined;
   readonly isEtcd?: boolean;
   /** For reads that a `minRevision` makes safe at any level. Undefined if only the default may be used. */
   readonly cheapestConsistency: "eventual" | undefined;

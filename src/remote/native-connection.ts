@@ -100,8 +100,6 @@ class NativeConnection extends ConnectionEmitter implements MemberConnection, Ca
         const { maxMessageBytes, maxRequestBytes, maxTxnOps, maxResponseBytes, minKeepAliveTtlMs } = response.limits;
         this.limits = { maxMessageBytes, maxRequestBytes, maxTxnOps, maxResponseBytes, minKeepAliveTtlMs };
         checkTypes("number", [...Object.values(this.limits), response.leaderlessMs]);
-        const { maxDataBytes } = response.limits;
-        if (typeof maxDataBytes === "number") this.limits = { ...this.limits, maxDataBytes };
         this.leaderlessMs = response.leaderlessMs;
         this.user = response.user ?? "";
         this.#onHandshake();

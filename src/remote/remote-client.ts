@@ -223,7 +223,6 @@ class RemotePort implements NodePort, RouterListener {
       maxTxnOps: context.settings.maxTxnOps,
       maxRequestBytes: context.settings.maxRequestBytes,
       minKeepAliveTtlMs: context.settings.minKeepAliveTtlMs,
-      maxDataBytes: context.settings.maxDataBytes,
       tracing,
       isEtcd: protocol === "etcd",
       cheapestConsistency: "eventual",

@@ -110,8 +110,8 @@ export async function openOwner(
   standby?: StandbyThread,
 ): Promise<EmbeddedEngine> {
   const { node, settings } = resolved;
-  const { maxRequestBytes, maxTxnOps, maxResponseBytes, minKeepAliveTtlMs, maxDataBytes } = settings;
-  const limits = { maxRequestBytes, maxTxnOps, maxResponseBytes, minKeepAliveTtlMs, maxDataBytes };
+  const { maxRequestBytes, maxTxnOps, maxResponseBytes, minKeepAliveTtlMs } = settings;
+  const limits = { maxRequestBytes, maxTxnOps, maxResponseBytes, minKeepAliveTtlMs };
   const description = { pid: process.pid, nodeId: randomId(createNodeRandom()), version: VERSION, options, limits };
   const waitForDirMs = Math.max(node.waitForDirMs ?? 0, existsSync(`${directory}/${NODE_SOCKET}`) ? DEAD_OWNER_WAIT_MS : 0);
   retireDeadListener(`${directory}/${NODE_SOCKET}`);

@@ -22,8 +22,6 @@ export interface MemberLimits {
   readonly maxTxnOps: number;
   readonly maxResponseBytes: number;
   readonly minKeepAliveTtlMs: number;
-  /** The storage quota. etcd does not report it. */
-  readonly maxDataBytes?: number | undefined;
 }
 
 /** Any message from a member. */

@@ -18,15 +18,7 @@ import { createRangeRequest } from "./range-request.ts";
 
 const EMPTY = new Uint8Array(0);
 const KNOWN_TXN: ReadonlySet<string> = new Set(["compare", "success", "failure"]);
-const COMPARE_FIELDS: ReadonlySet<string> = new Set([
-  "exists",
-  "version",
-  "createRevision",
-  "modRevision",
-  "value",
-  "lease",
-  "count",
-]);
+const COMPARE_FIELDS: ReadonlySet<string> = new Set(["exists", "version", "createRevision", "modRevision", "value", "lease"]);
 const RANGE_FIELDS = [
   "limit",
   "sortBy",

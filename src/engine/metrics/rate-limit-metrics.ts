@@ -13,7 +13,10 @@ export async function rateLimitMetrics(scope: Scope): Promise<string> {
   const page = await readRateLimiters(new Lister(scope, ""), listing).catch(() => undefined);
   const keys = (page?.limiters ?? []).map((limiter) => ({ labels: labelsOf(limiter), value: limiter.keys }));
   const requests = [...limiterMemoryOf(scope.host).totals.values()].flatMap((totals) =>
-    (["allowed", "denied", "full"] as const).map((outcome) => ({ labels: { ...labelsOf(totals), outcome }, value: totals[outcome] })),
+    (["allowed", "denied", "full"] as const).map((outcome) => ({
+      labels: { ...labelsOf(totals), outcome },
+      value: totals[outcome],
+    })),
   );
   if (keys.length + requests.length === 0) return "";
   return (

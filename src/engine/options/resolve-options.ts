@@ -273,7 +273,6 @@ export function resolveOptions(input: EngineOptions): ResolvedOptions {
       maxPendingCalls,
       maxRequestBytes,
       maxTxnOps,
-      maxDataBytes,
       maxResponseBytes: memory.maxResponseBytes,
       minKeepAliveTtlMs: Math.ceil(3 * heartbeatMs),
       log,

@@ -105,7 +105,7 @@ describe("connect() to a real etcd", { concurrency: 4, skip: skipWithout() }, ()
         () => client.put("a", "2", { ttlMs: 5_000 }),
         () => client.txn({ success: [{ put: "a", value: "2" }], failure: [{ increment: "b" }] }),
         () => client.txn({ success: [client.queue("q").addOp(1)] }),
-        () => client.txn({ compare: [{ range: { prefix: "a" }, count: 1 }] }),
+        () => client.rateLimiter("a", { max: 1, windowMs: 1 }).get("key"),
         () => client.rateLimiter("r", { max: 1, windowMs: 60_000 }).consume("a"),
         () => client.queue("q").add(1),
         ...(["counts", "pause", "resume"] as const).map((method) => () => client.queue("q")[method]()),
@@ -118,7 +118,7 @@ describe("connect() to a real etcd", { concurrency: 4, skip: skipWithout() }, ()
       ]) {
         await assert.rejects(call(), { code: "UNSUPPORTED", mayHaveApplied: false });
       }
-      await assert.rejects(client.rateLimiter("r", { max: 1, windowMs: 60_000 }).consume("a"), /rate limiters require/);
+      await assert.rejects(client.rateLimiter("r", { max: 1, windowMs: 60_000 }).consume("a"), /queues and rate limiters/);
       for (const end of ["", "\0", "a"]) assert.equal((await client.delete({ start: "a", end })).revision, revision);
       assert.deepEqual([await client.leases.list(), (await client.range({ all: true }, { maxModRevision: 0 })).kvs], [[], []]);
       const many = await client.getMany(Array.from({ length: 257 }, (_, i) => (i % 2 === 0 ? "a" : "b")));

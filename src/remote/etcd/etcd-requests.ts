@@ -102,7 +102,6 @@ function toEtcdOp(op: TxnCommandOp): MessageInit<"etcdserverpb.RequestOp"> {
 }
 
 function toEtcdCompare({ where, target, result, number, value, lease }: TxnCompare): MessageInit<"etcdserverpb.Compare"> {
-  if (target === "count") throw unsupportedByEtcd(`the ${target} comparison`, "it requires a d-engine server");
   const operand = {
     version: { version: number },
     createRevision: { create_revision: number },

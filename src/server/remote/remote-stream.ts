@@ -108,14 +108,13 @@ export class RemoteStream implements WatchTransport {
     this.#stopAuthTracking = this.#userCalls.track(REQUIRES_USER, (error) => {
       if (error.code === "UNAUTHENTICATED") this.#fail(STREAM_CALL_ID, error);
     });
-    const { maxRequestBytes, maxTxnOps, maxResponseBytes, minKeepAliveTtlMs, maxDataBytes } = options.engine.context.settings;
+    const { maxRequestBytes, maxTxnOps, maxResponseBytes, minKeepAliveTtlMs } = options.engine.context.settings;
     this.#limits = {
       maxMessageBytes: options.maxMessageBytes,
       maxRequestBytes,
       maxTxnOps,
       maxResponseBytes,
       minKeepAliveTtlMs,
-      maxDataBytes,
     };
   }
 

@@ -49,7 +49,7 @@ import {
 } from "./txn-command.ts";
 
 /** A value's position in its list is its encoding, so these lists are append-only. */
-const TARGETS: readonly CompareTarget[] = ["version", "createRevision", "modRevision", "value", "lease", "count"];
+const TARGETS: readonly CompareTarget[] = ["version", "createRevision", "modRevision", "value", "lease"];
 const RESULTS: readonly CompareResult[] = ["equal", "not", "less", "greater"];
 const SORTS: readonly RangeRequest["sortBy"][] = ["key", "version", "createRevision", "modRevision", "value"];
 const ORDERS: readonly RangeRequest["order"][] = ["ascending", "descending"];

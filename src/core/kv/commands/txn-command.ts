@@ -9,7 +9,7 @@ import type { KeyInterval } from "../../bytes.ts";
 import type { QueueCommand } from "../queues/queue-command.ts";
 
 /** The field of a key that a comparison tests, or the number of live keys. */
-export type CompareTarget = "version" | "createRevision" | "modRevision" | "value" | "lease" | "count";
+export type CompareTarget = "version" | "createRevision" | "modRevision" | "value" | "lease";
 export type CompareResult = "equal" | "not" | "less" | "greater";
 
 /**
@@ -22,7 +22,7 @@ export interface TxnCompare {
   readonly where: Uint8Array | KeyInterval;
   readonly target: CompareTarget;
   readonly result: CompareResult;
-  /** The operand if `target` is the version, a revision or the count. */
+  /** The operand if `target` is the version or a revision. */
   readonly number: number;
   /** The operand if `target` is the value. Compared lexicographically as unsigned bytes. */
   readonly value: Uint8Array;

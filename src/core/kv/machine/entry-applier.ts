@@ -63,7 +63,13 @@ import { beginDeleteRange, continueDeleteRange, deleteKey, increment, put } from
 import { LeaseChanges } from "./lease-changes.ts";
 import { TxnGrowth } from "./txn-growth.ts";
 import { TxnExecutor } from "./txn.ts";
-import { applyLimiterCommand, applyQueueCommand, runUpkeepStep, setStorageQuota, unversionedCost } from "./unversioned-commands.ts";
+import {
+  applyLimiterCommand,
+  applyQueueCommand,
+  runUpkeepStep,
+  setStorageQuota,
+  unversionedCost,
+} from "./unversioned-commands.ts";
 
 /**
  * A committed entry. `commands` is undefined if it has none, in which case it still advances the

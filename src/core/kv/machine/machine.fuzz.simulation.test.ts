@@ -124,7 +124,7 @@ class CommandGenerator {
     const ops = (): TxnCommandOp[] => Array.from({ length: this.#draw(4) }, () => this.op(depth));
     const compare = Array.from({ length: this.#draw(2) }, () => ({
       where: this.#draw(2) === 0 ? this.key() : this.interval(),
-      target: this.pick(["version", "value", "lease", "modRevision", "count"] as const),
+      target: this.pick(["version", "value", "lease", "modRevision"] as const),
       result: this.pick(["equal", "not", "less", "greater"] as const),
       number: this.#draw(5),
       value: this.value(),

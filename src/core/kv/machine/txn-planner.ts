@@ -3,7 +3,7 @@
  * single revision. Nested transactions are evaluated only along the chosen path, and against the
  * same state: the one before the transaction.
  */
-import { compareBytes, commonPrefixLength, type KeyInterval } from "../../bytes.ts";
+import { compareBytes, commonPrefixLength } from "../../bytes.ts";
 import { leaseHigh, leaseLow } from "../table/lease-id.ts";
 import type { RecordRef, Table, TableCursor } from "../table/table.ts";
 import { isOneKey, type CompareResult, type TxnCommand, type TxnCompare, type TxnCommandOp } from "../commands/txn-command.ts";
@@ -33,25 +33,18 @@ export class TxnPlanner {
   keys = 0;
   readonly #table: Table;
   readonly #revision: number;
-  readonly #isNewest: (() => boolean) | undefined;
   /** Stack of undecided transactions. The last one is being evaluated. */
   readonly #undecided: PlannedTxn[];
   #compareIndex = 0;
   /** Set while the comparison at `#compareIndex` is partway through scanning an interval. */
   #cursor: TableCursor | undefined = undefined;
   #hasMatchedKey = false;
-  #countedKeys = 0;
   /** The number of value bytes that the last comparison examined. */
   #comparedBytes = 0;
 
-  /**
-   * `isNewest` returns whether the newest records are the ones at `revision`. It is undefined if nothing is
-   * written during planning.
-   */
-  constructor(table: Table, txn: TxnCommand, revision: number, isNewest: (() => boolean) | undefined) {
+  constructor(table: Table, txn: TxnCommand, revision: number) {
     this.#table = table;
     this.#revision = revision;
-    this.#isNewest = isNewest;
     this.root = createPlan(txn);
     this.#undecided = [this.root];
   }
@@ -103,7 +96,6 @@ export class TxnPlanner {
   #evaluate(compare: TxnCompare): boolean | undefined {
     const table = this.#table;
     if (isOneKey(compare.where)) return this.#holds(compare, this.#asOf(table.find(compare.where)));
-    if (compare.target === "count") return this.#evaluateCount(compare, compare.where);
     if (this.#cursor === undefined) {
       this.#cursor = table.cursor(compare.where, "ascending", this.#revision);
       this.#hasMatchedKey = false;
@@ -115,21 +107,6 @@ export class TxnPlanner {
     if (ref === 0) return undefined;
     this.#hasMatchedKey = true;
     return this.#holds(compare, ref) ? undefined : false;
-  }
-
-  /**
-   * The index counts only the newest records. If a write has been applied since the read's revision, the keys are scanned
-   * instead.
-   */
-  #evaluateCount({ result, number }: TxnCompare, interval: KeyInterval): boolean | undefined {
-    if (this.#cursor === undefined) {
-      if (this.#isNewest?.() !== false) return matchesResult(result, this.#table.count(interval) - number);
-      this.#cursor = this.#table.cursor(interval, "ascending", this.#revision);
-      this.#countedKeys = 0;
-    }
-    const newest = this.#cursor.next();
-    if (this.#asOf(newest) !== 0) this.#countedKeys++;
-    return newest === 0 || this.#countedKeys > number ? matchesResult(result, this.#countedKeys - number) : undefined;
   }
 
   /** Returns the live record as of the revision, or 0 if there is none. */
@@ -151,8 +128,6 @@ export class TxnPlanner {
       }
       case "lease":
         return matchesResult(result, compareLeases(ref === 0 ? undefined : table.lease(ref), compare.lease));
-      case "count":
-        return matchesResult(result, (ref === 0 ? 0 : 1) - compare.number);
       case "version":
         return matchesResult(result, (ref === 0 ? 0 : table.version(ref)) - compare.number);
       case "createRevision":

@@ -147,15 +147,12 @@ test("reads spend no slices on keys deleted before their revision, and see those
   const machine = create(5_000);
   apply(machine, (batch) => batch.deleteRange(intervalOf("k", "k998")));
   const first = machine.range(range({ order: "ascending" }));
-  const comparisons = (["version", "count"] as const).map((target) => {
-    const compare = { where: ALL, target, result: "greater", number: 0, value: bytesOf(""), lease: undefined } as const;
-    return machine.readTxn(packTxn({ compare: [compare], success: [], failure: [] }, 10_000).slice());
-  });
+  const compare = { where: ALL, target: "version", result: "greater", number: 0, value: bytesOf(""), lease: undefined } as const;
+  const comparison = machine.readTxn(packTxn({ compare: [compare], success: [], failure: [] }, 10_000).slice());
   const hasher = machine.hash();
   apply(machine, (batch) => batch.deleteRange(ALL));
   const count = machine.range(range({ countOnly: true, revision: machine.revision - 1 }));
-  for (const read of [first, count, hasher, ...comparisons])
-    assert.ok(typeof read === "object" && "step" in read && read.step(10));
+  for (const read of [first, count, hasher, comparison]) assert.ok(typeof read === "object" && "step" in read && read.step(10));
   assert.deepEqual(
     [first.result(), count.result()].map((result) => "count" in result && [result.returned, result.count]),
     [

@@ -140,8 +140,8 @@ export class TxnExecutor implements PreviousSink {
   constructor(context: TxnContext, txn: TxnCommand, growth?: TxnGrowth) {
     this.#growth = growth;
     this.#context = context;
-    const { data, revision, isNewest } = context;
-    this.#planner = new TxnPlanner(data.table, txn, revision, isNewest);
+    const { data, revision } = context;
+    this.#planner = new TxnPlanner(data.table, txn, revision);
     this.#results = context.results;
     this.#resultsStart = context.results?.length ?? 0;
   }

@@ -157,8 +157,7 @@ function holds(compare: ModelCompare, state: ReadonlyMap<string, ModelKv>): bool
   const holdsFor = (kv: ModelKv | undefined): boolean => {
     const { target, result } = compare;
     if (target === "value" && kv === undefined) return false;
-    const aggregate = target === "count" ? matches.length : undefined;
-    const left = target === "value" ? kv!.value : (aggregate ?? targetValue(kv, target));
+    const left = target === "value" ? kv!.value : targetValue(kv, target);
     const right =
       target === "value"
         ? compare.value

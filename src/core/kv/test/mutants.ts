@@ -122,7 +122,7 @@ function evaluateComparesLate(run: object): void {
     };
     if (phase === "run") {
       const { revision } = run as { readonly revision: number };
-      const planner = new TxnPlanner(context.data.table, plan.nested[nested]!.txn, revision, undefined);
+      const planner = new TxnPlanner(context.data.table, plan.nested[nested]!.txn, revision);
       planner.step(1_000);
       plan.nested[nested] = planner.root as LatePlan;
     }

@@ -120,7 +120,6 @@ const compare: fc.Arbitrary<ModelCompare> = fc
         "modRevision" as const,
         "value" as const,
         "lease" as const,
-        "count" as const,
       ),
       result: fc.constantFrom("equal" as const, "not" as const, "less" as const, "greater" as const),
       number: fc.oneof(fc.integer({ min: -1, max: 3 }), fc.integer({ min: 0, max: 30 })),
@@ -128,7 +127,6 @@ const compare: fc.Arbitrary<ModelCompare> = fc
       lease: fc.option(lease, { nil: undefined }),
     }),
   )
-  // A key takes about 66 bytes, so this puts the operand among the sizes that the store reaches.
   .map(([target, rest]) => ({ ...target, ...rest }));
 
 const bound: fc.Arbitrary<number | undefined> = fc.option(fc.integer({ min: 0, max: 30 }), { nil: undefined, freq: 1 });

@@ -152,7 +152,7 @@ export class RequestGenerator {
     return {
       compare: this.#listOf(() => ({
         ...equal,
-        target: this.#random.pick(["version", "count"] as const),
+        target: this.#random.pick(["version", "modRevision"] as const),
         where: this.#target(READ),
       })),
       success: this.#listOf(op),
