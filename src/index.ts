@@ -208,7 +208,15 @@ export type {
   RevertPlan,
   RevertSource,
 } from "./client/undo.ts";
-export type { ConsumeOptions, RateLimiter, RateLimiterOptions, RateLimitResult, RateLimitWindow, TokenBucket, TokenBucketOptions } from "./client/rate-limit.ts";
+export type {
+  ConsumeOptions,
+  RateLimiter,
+  RateLimiterOptions,
+  RateLimitResult,
+  RateLimitWindow,
+  TokenBucket,
+  TokenBucketOptions,
+} from "./client/rate-limit.ts";
 export { type Watch, type WatchBatch, type WatchEvent, type WatchOptions } from "./client/watch.ts";
 export type {
   DistributeOptions,

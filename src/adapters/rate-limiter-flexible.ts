@@ -30,7 +30,9 @@ export class RateLimiterDEngine extends StoreBase {
     const { storeClient, name, maxKeys, ifFull, timeoutMs, keyPrefix, inMemoryBlockOnConsumed = 0 } = settings;
     const counters = new HitCounters(storeClient, "rate-limiter-flexible", { name, maxKeys, ifFull, timeoutMs });
     const isAnonymous = name === undefined && keyPrefix === undefined;
-    this.#counter = isAnonymous ? counters.separate(describeLimit(this.points, this.duration * 1_000)) : counters.shared(keyPrefix || undefined);
+    this.#counter = isAnonymous
+      ? counters.separate(describeLimit(this.points, this.duration * 1_000))
+      : counters.shared(keyPrefix || undefined);
     this.#memoryBlockThreshold = inMemoryBlockOnConsumed;
   }
 

@@ -85,7 +85,9 @@ function createRecipes(scope: Scope): Recipes {
     distribution: (name) => new ItemSet(scope, name),
     queue: (name, ...rest) => new JobQueue(scope, name, optionsOrCallback(...rest)) as never,
     rateLimiter: (name: string, options: RateLimiterOptions | TokenBucketOptions) =>
-      (options?.algorithm === "tokenBucket" ? new BucketLimiter(scope, name, options) : new WindowLimiter(scope, name, options)) as never,
+      (options?.algorithm === "tokenBucket"
+        ? new BucketLimiter(scope, name, options)
+        : new WindowLimiter(scope, name, options)) as never,
     register: (key, value, ...rest) => registerKey(scope, key, value, optionsOrCallback(...rest)),
   };
 }

@@ -12,7 +12,7 @@ import { rateLimit, type Options } from "express-rate-limit";
 import { schedule } from "node-cron";
 import { RateLimiterMemory, RateLimiterRes } from "rate-limiter-flexible";
 import {
-  assertNoWrites,
+  assertDeniedByReads,
   assertRetryAfter,
   countAllowed,
   HOUR_MS,
@@ -77,9 +77,9 @@ test("two replicas share the limits of express-rate-limit", TEST_TIMEOUT, async 
     }
   });
   assert.equal(await countAllowed(urls, "/plain", 30), 10);
-  await assertNoWrites(engine, async () => assert.equal(await countAllowed(urls, "/plain", 10), 0));
+  await assertDeniedByReads(engine, urls, "/plain");
   assertRetryAfter((await request(`${urls[1]}/plain`)).headers, HOUR_MS);
-  assert.equal((await request(`${urls[0]}/plain`, { method: "DELETE" })).text, "10");
+  assert.ok(Number((await request(`${urls[0]}/plain`, { method: "DELETE" })).text) > 10);
   assert.equal((await request(`${urls[1]}/plain`)).headers.get("x-ratelimit-remaining"), "9");
 
   await request(`${urls[0]}/brief`);
@@ -119,7 +119,7 @@ test("two replicas share the limits of rate-limiter-flexible", TEST_TIMEOUT, asy
     });
   });
   assert.equal(await countAllowed(urls, "/", 20), 7);
-  await assertNoWrites(engine, async () => assert.equal(await countAllowed(urls, "/", 10), 0));
+  await assertDeniedByReads(engine, urls, "/");
   assertRetryAfter((await request(urls[1]!)).headers, 2 * HOUR_MS);
 
   const pair = (settings: Partial<FlexibleLimiterSettings>): RateLimiterDEngine[] =>

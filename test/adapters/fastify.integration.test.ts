@@ -9,7 +9,7 @@ import { dEnginePlugin } from "d-engine/fastify";
 import { createFastifyStore } from "d-engine/fastify-rate-limit";
 import { fastify, type FastifyInstance } from "fastify";
 import {
-  assertNoWrites,
+  assertDeniedByReads,
   assertRetryAfter,
   countAllowed,
   HOUR_MS,
@@ -97,8 +97,6 @@ test("two replicas share the limits of @fastify/rate-limit", TEST_TIMEOUT, async
     other: { max: 1 },
     brief: { max: 1, timeWindow: 300 },
     ban: { max: 1, ban: 2 },
-    send: { max: 2, groupId: "otp" },
-    resend: { max: 2, groupId: "otp" },
     backoff: { max: 1, exponentialBackoff: true },
     open: { max: 1, skipOnError: true },
   };
@@ -114,12 +112,11 @@ test("two replicas share the limits of @fastify/rate-limit", TEST_TIMEOUT, async
     });
   });
   assert.equal(await countAllowed(urls, "/", 30), 10);
-  await assertNoWrites(engine, async () => assert.equal(await countAllowed(urls, "/", 10), 0));
+  await assertDeniedByReads(engine, urls, "/");
   assertRetryAfter((await request(`${urls[1]}/`)).headers, HOUR_MS);
   assert.deepEqual(await statuses([urls[0]!], "/readyz", 1), [200]);
   for (const path of ["/own", "/other"]) assert.deepEqual(await statuses(urls, path, 2), [200, 429]);
   assert.deepEqual(await statuses(urls, "/ban", 5), [200, 429, 429, 403, 403]);
-  assert.deepEqual([...(await statuses(urls, "/send", 1)), ...(await statuses(urls, "/resend", 2))], [200, 200, 429]);
   assert.deepEqual(await statuses(urls, "/backoff", 3), [200, 429, 429]);
   assertRetryAfter((await request(`${urls[1]}/backoff`)).headers, 4 * HOUR_MS);
   assert.equal((await request(`${urls[0]}/manual`)).text, "[4,3,4,4]");

@@ -31,7 +31,7 @@ import {
 import { createThrottlerStorage } from "d-engine/nestjs-throttler";
 import { z } from "zod";
 import {
-  assertNoWrites,
+  assertDeniedByReads,
   assertRetryAfter,
   countAllowed,
   HOUR_MS,
@@ -290,7 +290,7 @@ test("two replicas share the limits of @nestjs/throttler", TEST_TIMEOUT, async (
   }
   assert.equal((await request(`${urls[0]}/plain`)).headers.get("x-ratelimit-remaining"), "9");
   assert.equal(await countAllowed(urls, "/plain", 30), 9);
-  await assertNoWrites(engine, async () => assert.equal(await countAllowed(urls, "/plain", 10), 0));
+  await assertDeniedByReads(engine, urls, "/plain");
   for (const [path, waitMs] of [
     ["/blocking", 2 * HOUR_MS],
     ["/unblocked", HOUR_MS],

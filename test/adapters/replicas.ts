@@ -56,10 +56,11 @@ export async function countAllowed(urls: readonly string[], path: string, count:
   return responses.filter(({ status }) => status === 200).length;
 }
 
-export async function assertNoWrites(engine: Engine, action: () => Promise<unknown>): Promise<void> {
-  const { revision } = await engine.range({ all: true });
-  await action();
-  assert.equal((await engine.range({ all: true })).revision, revision);
+/** Sends requests one after another, which must be denied without a log entry each. The leader logs its clock now and then. */
+export async function assertDeniedByReads(engine: Engine, urls: readonly string[], path: string): Promise<void> {
+  const { appliedIndex } = await engine.maintenance.status();
+  assert.deepEqual(new Set(await statuses(urls, path, 16)), new Set([429]));
+  assert.ok((await engine.maintenance.status()).appliedIndex - appliedIndex < 8);
 }
 
 export function assertRetryAfter(headers: Headers, windowMs: number): void {

@@ -250,7 +250,7 @@ test("an engine and its calls ignore undefined options", async () => {
   const listJobs: Undefined<ListJobsOptions> = { ...page, state: undefined };
   assert.equal((await queue.list(listJobs)).jobs.length, 1);
   await worker.close({ graceMs: undefined });
-  const limit: Undefined<RateLimiterOptions> = { maxKeys: undefined };
+  const limit: Undefined<RateLimiterOptions> = { algorithm: undefined, maxKeys: undefined, ifFull: undefined };
   const consume: Undefined<ConsumeOptions> = { ...call, cost: undefined, max: undefined, windowMs: undefined };
   assert.ok((await engine.rateLimiter("r", { ...limit, max: 1, windowMs: 1_000 }).consume("a", consume)).allowed);
   const exportOptions: Undefined<ExportOptions> = { ...call, revision: undefined };
@@ -477,7 +477,7 @@ test("connect() ignores undefined options", async () => {
 test("the adapters ignore undefined options", async () => {
   await using engine = await Engine.open({ dataDir: "memory:", thread: "inline" });
   const open = () => engine.namespace("app/");
-  const store: Undefined<RateLimitStoreOptions> = { name: undefined, maxKeys: undefined, timeoutMs: undefined };
+  const store: Undefined<RateLimitStoreOptions> = { name: undefined, maxKeys: undefined, ifFull: undefined, timeoutMs: undefined };
   assert.equal((await createExpressStore(engine, store).increment("a")).totalHits, 1);
   const plugin: Undefined<DEnginePluginOptions> = { healthPath: undefined, graceMs: undefined, backgroundWork: undefined };
   const app = fastify();

@@ -25,10 +25,10 @@ test("the CLI and the metrics show a rate limiter, and the CLI resets it", { tim
   const scrape = async (): Promise<string> => (await fetch(`http://${address}/metrics`)).text();
   const metrics = await scrape();
   assert.match(metrics, /^d_engine_rate_limit_keys\{limiter="logins"\} 2$/m);
-  assert.match(metrics, /^d_engine_rate_limit_keys\{limiter="inner"\} 1$/m);
+  assert.match(metrics, /^d_engine_rate_limit_keys\{limiter="inner",prefix="app\/"\} 1$/m);
   assert.match(metrics, /^d_engine_rate_limit_requests_total\{limiter="logins",outcome="denied"\} 1$/m);
 
-  await expectOutput(["list"], /^LIMITER +KEYS\nlogins +2\n$/);
+  await expectOutput(["list"], /^LIMITER +KEYS\nlogins +2\ninner \(in app\/\) +1\n$/);
   await expectOutput(["list", "--namespace", "app/"], /\ninner +1\n$/);
   await expectOutput(["top", "logins", "--limit", "1"], /IN\nbob +2 +3\d{3} s\n$/);
   const [hash] = /#\S+/.exec(await expectOutput(["top", "logins"], /\nbob .*\n#/))!;

@@ -39,7 +39,9 @@ const top = recipeCommand("rate-limit top <limiter>")
   .runs(async (client, line, signal) => {
     const windows = new Map<string, RateLimitWindow & { readonly key: string }>();
     for await (const window of limiterOf(client, line).listKeys({ signal })) windows.set(window.key, window);
-    const json = [...windows.values()].sort((a, b) => b.used - a.used).slice(0, line.number("limit") ?? CLI_RATE_LIMIT_KEYS_DEFAULT);
+    const json = [...windows.values()]
+      .sort((a, b) => b.used - a.used)
+      .slice(0, line.number("limit") ?? CLI_RATE_LIMIT_KEYS_DEFAULT);
     return { json, text: formatWindows(json) };
   });
 

@@ -19,9 +19,15 @@ export class LocalLimiterCalls implements LimiterCalls {
     this.#context = context;
   }
 
-  run<T>(prefix: Uint8Array, command: LimiterCommand, { signal, timeoutMs }: CallOptions, read: (result: LimiterResult) => T): Promise<T> {
+  run<T>(
+    prefix: Uint8Array,
+    command: LimiterCommand,
+    { signal, timeoutMs }: CallOptions,
+    read: (result: LimiterResult) => T,
+  ): Promise<T> {
     const context = this.#context;
-    const enrichError = (error: EngineError): EngineError => withDeniedKeys(error, () => limiterPermissions(prefix, command.kind));
+    const enrichError = (error: EngineError): EngineError =>
+      withDeniedKeys(error, () => limiterPermissions(prefix, command.kind));
     return context.command(
       { signal, timeoutMs: context.timeout(timeoutMs, signal), enrichError },
       (batch) => batch.rateLimit(prefix, packLimiterCommand(command)),

@@ -126,7 +126,13 @@ export class KvState implements ReplicatedState {
       maxResponseBytes,
       unread: this.#ranges.unread,
     });
-    this.#lookups = new Lookups({ machine: machine.kv, now: () => clock.now(), clockMs: () => host.leaseClock(), post, unread: this.#ranges.unread });
+    this.#lookups = new Lookups({
+      machine: machine.kv,
+      now: () => clock.now(),
+      clockMs: () => host.leaseClock(),
+      post,
+      unread: this.#ranges.unread,
+    });
     this.#keepAlives = new KeepAliveManager({ clock, write: (write) => host.write(write), post });
     this.#authSubscribers = new AuthSubscribers(host, machine);
     this.#maintenance = new MaintenanceCalls({

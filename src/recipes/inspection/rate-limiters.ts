@@ -3,7 +3,10 @@ import type { Inspection, RateLimiterInfo } from "../../client/inspection.ts";
 import { RATE_LIMITS_PREFIX } from "../rate-limits/limiter-keys.ts";
 import { cursorOf, type ListRequest, type Lister } from "./lister.ts";
 
-export async function readRateLimiters(lister: Lister, { prefix, from, limit, read }: ListRequest): ReturnType<Inspection["rateLimiters"]> {
+export async function readRateLimiters(
+  lister: Lister,
+  { prefix, from, limit, read }: ListRequest,
+): ReturnType<Inspection["rateLimiters"]> {
   const page = await lister.list(lister.spanOf(prefix), { kind: "limiters", from, limit }, read);
   const limiters = page.items.flatMap(({ prefix: owner, keys }): RateLimiterInfo[] => {
     const path = lister.decodeName(owner) ?? "";

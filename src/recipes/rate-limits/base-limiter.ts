@@ -39,7 +39,8 @@ export abstract class BaseLimiter {
   /** `minMax` is the lowest `max` that the algorithm accepts. */
   constructor(scope: Scope, name: string, options: Omit<RateLimiterOptions, "algorithm">, minMax: number) {
     checkName(name, "name", RATE_LIMIT_NAME_LENGTH_MAX);
-    if (options?.max === undefined || options.windowMs === undefined) throw invalidArgument("options", "must have max and windowMs");
+    if (options?.max === undefined || options.windowMs === undefined)
+      throw invalidArgument("options", "must have max and windowMs");
     this.#maxRange = { min: minMax };
     checkNumber(options.max, "max", this.#maxRange);
     checkNumber(options.windowMs, "windowMs", DURATION);
@@ -48,7 +49,10 @@ export abstract class BaseLimiter {
     this.prefix = `${scope.namespace}${RATE_LIMITS_PREFIX}${name}/`;
     this.owner = new Uint8Array(toBytes(this.prefix, "name"));
     if (this.owner.length > OWNER_KEY_BYTES_MAX)
-      throw invalidArgument("name", `must be at most ${OWNER_KEY_BYTES_MAX} bytes with its namespace and prefix, got ${this.owner.length}`);
+      throw invalidArgument(
+        "name",
+        `must be at most ${OWNER_KEY_BYTES_MAX} bytes with its namespace and prefix, got ${this.owner.length}`,
+      );
     this.name = name;
     this.allowsIfFull = options.ifFull === "allow";
     this.scope = scope;

@@ -26,7 +26,10 @@ export class BucketLimiter extends BaseLimiter implements TokenBucket {
     this.checkConsumeOptions(options);
     const { signal, timeoutMs = this.scope.host.timeoutMs } = options;
     checkTimeout(timeoutMs);
-    const hit = { ...this.createHit(encodeKey(key), options), maxWaitMs: Math.min(Math.floor(timeoutMs), RATE_LIMIT_WINDOW_MS_MAX) };
+    const hit = {
+      ...this.createHit(encodeKey(key), options),
+      maxWaitMs: Math.min(Math.floor(timeoutMs), RATE_LIMIT_WINDOW_MS_MAX),
+    };
     if (hit.cost > hit.maxBurst) throw invalidArgument("cost", `must be at most maxBurst (${hit.maxBurst}), got ${hit.cost}`);
     const result = await this.decide(key, hit, options, (decided) => decided);
     if (result.outcome === "full" && !this.allowsIfFull) throw this.fullError(result);

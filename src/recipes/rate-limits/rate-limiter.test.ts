@@ -2,12 +2,13 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { Client } from "../../client/client.ts";
 import type { RateLimiter } from "../../client/rate-limit.ts";
-import { EngineError } from "../../errors.ts";
-import { RATE_LIMIT_AMOUNT_MAX, RATE_LIMIT_WINDOW_MS_MAX } from "../limits.ts";
+import { RATE_LIMIT_PAGE_KEYS, RATE_LIMIT_WINDOW_MS_MAX } from "../../core/limits.ts";
 import { openCluster } from "../test/queue-fixture.ts";
-import { RATE_LIMITS_PREFIX } from "./window-codec.ts";
+import { RATE_LIMITS_PREFIX } from "./limiter-keys.ts";
+import type { WindowLimiter } from "./window-limiter.ts";
 
 const LIMIT = { max: 10, windowMs: 5_000 };
+const BUCKET = { algorithm: "tokenBucket", max: 1, windowMs: 1_000 } as const;
 
 async function logLength(client: Client): Promise<number> {
   return (await client.maintenance.status()).appliedIndex;
@@ -28,9 +29,10 @@ test("concurrent requests on all replicas and a remote client get exactly the li
       assert.deepEqual([allowed, remaining], [false, 0]);
       assert.ok(retryAfterMs > 500 && retryAfterMs <= 1_000, String(retryAfterMs));
     }
-    await cluster.clock.advance(1_500);
-    assert.equal(await cluster.engine("n1").count({ all: true }), 0);
+    await cluster.clock.advance(3_000);
+    assert.deepEqual((await cluster.engine("n1").inspect.rateLimiters()).limiters, []);
   }
+  assert.equal((await cluster.engine("n1").maintenance.status()).revision, 1, "hits create no revision");
 });
 
 test("a request takes one call, and a key that is over its limit costs no log entry", async (context) => {
@@ -90,49 +92,159 @@ test("costs, refunds, blocks and resets take effect on all replicas at once", as
 
 test("the largest limit and windows of every magnitude are stored accurately", async (context) => {
   const engine = (await openCluster(context)).engine("n1");
-  const limiter = engine.rateLimiter("api", { max: RATE_LIMIT_AMOUNT_MAX, windowMs: 1 });
+  const limiter = engine.rateLimiter("api", { max: Number.MAX_SAFE_INTEGER, windowMs: 1 });
   for (const windowMs of [1_000, 100_000, 100_001, 900_000, 86_400_000, RATE_LIMIT_WINDOW_MS_MAX]) {
     const consume = (cost: number) => limiter.consume(String(windowMs), { cost, windowMs });
-    assert.equal((await consume(RATE_LIMIT_AMOUNT_MAX - 1)).remaining, 1);
+    assert.equal((await consume(Number.MAX_SAFE_INTEGER - 1)).remaining, 1);
     assert.equal((await consume(1)).allowed, true);
     const { retryAfterMs } = await consume(1);
     assert.ok(retryAfterMs <= windowMs && retryAfterMs > windowMs - 100, `${retryAfterMs} of ${windowMs}`);
   }
 });
 
-test("a flood of long keys on many limiters is bounded, stops writing, and leaves space for locks", async (context) => {
-  const cluster = await openCluster(context, { nodes: 1, engine: { limits: { maxDataBytes: 1 << 20 } } });
+test("a flood of long keys fills only its own limiter, stops writing, and leaves space for locks", async (context) => {
+  const warnings: string[] = [];
+  const log = ({ message }: { readonly message: string }): void => void warnings.push(message);
+  const cluster = await openCluster(context, { nodes: 1, engine: { limits: { maxDataBytes: 1 << 20 }, log } });
   const engine = cluster.engine("n1");
+  await cluster.clock.advance(2_000);
   const limiters = ["a", "b", "c"].map((name) => engine.rateLimiter(name, LIMIT));
   const keyOf = (at: number): string => "k".repeat(10_000) + at;
   const flood = async (limiter: number): Promise<number> => {
-    const outcomes = await Promise.allSettled(Array.from({ length: 300 }, (_, at) => limiters[limiter]!.consume(keyOf(at))));
-    for (const outcome of outcomes) assert.ok(outcome.status === "fulfilled" || EngineError.is(outcome.reason, "OVERLOADED"));
-    return outcomes.filter(({ status }) => status === "fulfilled").length;
+    const results = await Promise.all(Array.from({ length: 300 }, (_, at) => limiters[limiter]!.consume(keyOf(at))));
+    for (const { allowed, isFull, retryAfterMs } of results) assert.ok(allowed ? !isFull : isFull && retryAfterMs > 4_000);
+    return results.filter(({ allowed }) => allowed).length;
   };
-  assert.deepEqual([await flood(0), await flood(1), await flood(2)], [128, 128, 0]);
+  // An eighth of the quota holds about 440 of these keys, and each limiter takes half of what is left.
+  const counts = [await flood(0), await flood(1), await flood(2)];
+  assert.deepEqual(
+    counts.map((count) => Math.round(count / 55)),
+    [4, 2, 1],
+    String(counts),
+  );
   const before = await logLength(engine);
-  for (let at = 0; at < 20; at++) await assert.rejects(limiters[0]!.consume(`new${at}`), { code: "OVERLOADED" });
+  for (let at = 0; at < 20; at++) assert.equal((await limiters[0]!.consume(`new${at}`)).allowed, false);
   assert.ok((await logLength(engine)) - before <= 1);
   await assert.rejects(limiters[0]!.set("new", { used: 1, resetAfterMs: 1 }), { code: "OVERLOADED" });
   assert.equal((await limiters[0]!.consume(keyOf(0))).remaining, 8);
-  assert.ok((await engine.range({ all: true })).kvs.every(({ key }) => key.length < 100));
+  assert.equal(warnings.filter((message) => /rate limiter "a" .* denies new keys/.test(message)).length, 1);
   await engine.withLock("locks/a", () => {});
-  await cluster.clock.advance(6_000);
-  assert.equal(await flood(2), 128);
+  await cluster.clock.advance(8_000);
+  assert.equal(await flood(2), counts[0]);
+});
+
+test("in a full store, counted keys are still served and new ones are denied without an error", async (context) => {
+  const cluster = await openCluster(context, { nodes: 1, engine: { limits: { maxDataBytes: 1 << 20 } } });
+  const engine = cluster.engine("n1");
+  const limiter = engine.rateLimiter("api", { ...LIMIT, windowMs: 600_000 });
+  await cluster.clock.advance(2_000);
+  await limiter.consume("ann");
+  await assert.rejects(
+    async () => {
+      for (let at = 0; at < 200; at++) await engine.put(`filler/${at}`, "x".repeat(10_000));
+    },
+    { code: "NO_SPACE" },
+  );
+  assert.deepEqual([(await limiter.consume("ann")).used, (await limiter.consume("bob")).isFull], [2, true]);
 });
 
 test("a full limiter stops writing even if it is created per request, and admits a key as soon as there is capacity", async (context) => {
   const engine = (await openCluster(context)).engine("n1");
-  const open = (): RateLimiter => engine.rateLimiter("api", { ...LIMIT, maxKeys: 1 });
+  const open = (ifFull?: "allow"): RateLimiter => engine.rateLimiter("api", { ...LIMIT, maxKeys: 1, ifFull });
   const limiter = open();
   await limiter.consume("ann");
-  await assert.rejects(limiter.consume("bob"), { code: "OVERLOADED" });
+  assert.equal((await limiter.consume("bob")).allowed, false);
   const before = await logLength(engine);
-  for (let at = 0; at < 20; at++) await assert.rejects(open().consume(`new${at}`), { code: "OVERLOADED" });
+  for (let at = 0; at < 20; at++) assert.equal((await open().consume(`new${at}`)).allowed, false);
+  const { allowed, isFull, retryAfterMs } = await open("allow").consume("bob");
+  assert.deepEqual([allowed, isFull, retryAfterMs], [true, true, 0]);
   assert.ok((await logLength(engine)) - before <= 1);
   await limiter.reset("ann");
   assert.ok((await limiter.consume("bob")).allowed);
+});
+
+test("a limiter is full at its user's limit or its prefix's, and then stops writing", async (context) => {
+  const engine = (await openCluster(context)).engine("n1");
+  await engine.auth.addRole({ name: "app", permissions: [{ access: "readwrite", target: { prefix: "app/" } }] });
+  await engine.auth.addUser({ name: "app", roles: ["app"] });
+  await engine.auth.setLimits({ user: "app" }, { maxKeys: 3 });
+  await engine.auth.setLimits({ prefix: "team/" }, { maxKeys: 3 });
+  for (const client of [engine.as("app").namespace("app/"), engine.namespace("team/")]) {
+    const limiter = client.rateLimiter("api", LIMIT);
+    const before = await logLength(engine);
+    let allowed = 0;
+    for (let at = 0; at < 20; at++) allowed += Number((await limiter.consume(String(at))).allowed);
+    assert.equal(allowed, 2, "the limiter's own record is the third");
+    assert.ok((await logLength(engine)) - before <= 5);
+  }
+});
+
+test("resetAll() and the list of keys cover more keys than one command or lookup may", async (context) => {
+  const engine = (await openCluster(context)).engine("n1");
+  const limiter = engine.rateLimiter("a/b", LIMIT) as WindowLimiter;
+  const keys = RATE_LIMIT_PAGE_KEYS + 10;
+  await Promise.all(Array.from({ length: keys }, (_, at) => limiter.consume(`é${at}`)));
+  assert.deepEqual((await engine.inspect.rateLimiters()).limiters, [{ name: "a/b", namespace: "", keys }]);
+  const listed = new Set<string>();
+  for await (const { key } of limiter.listKeys({})) listed.add(key);
+  assert.deepEqual([listed.size, listed.has("é7")], [keys, true]);
+  assert.equal(await limiter.resetAll(), keys);
+  assert.deepEqual((await engine.inspect.rateLimiters()).limiters, []);
+});
+
+test("a token bucket allows a burst, refills continuously, and denies without writing", async (context) => {
+  const cluster = await openCluster(context);
+  const engine = cluster.engine("n1");
+  const bucket = engine.rateLimiter("api", { ...BUCKET, maxBurst: 3 });
+  assert.equal((await bucket.consume("ann", { cost: 4 })).allowed, false);
+  for (const remaining of [2, 1, 0]) assert.equal((await bucket.consume("ann")).remaining, remaining);
+  const before = await logLength(engine);
+  for (let at = 0; at < 20; at++) assert.equal((await bucket.consume("ann")).allowed, false);
+  assert.ok((await logLength(engine)) - before <= 2);
+  const { retryAfterMs } = await bucket.consume("ann");
+  assert.ok(retryAfterMs > 500 && retryAfterMs <= 1_000, String(retryAfterMs));
+  await cluster.clock.advance(retryAfterMs + 10);
+  assert.deepEqual([(await bucket.consume("ann")).allowed, (await bucket.consume("ann")).allowed], [true, false]);
+  assert.equal((await bucket.refund("ann", 2))?.used, 1);
+  await cluster.clock.advance(1_100);
+  assert.equal(await bucket.get("ann"), undefined);
+});
+
+test("callers on all replicas wait for evenly spaced turns, in order, with one write each", async (context) => {
+  const cluster = await openCluster(context, { nodes: 3 });
+  const before = await logLength(await cluster.leader());
+  const turns: { readonly caller: number; readonly at: number }[] = [];
+  const waits = [];
+  for (let caller = 0; caller < 6; caller++) {
+    const bucket = cluster.engines[caller % 3]!.rateLimiter("api", BUCKET);
+    waits.push(bucket.wait("host", { timeoutMs: 60_000 }).then(() => turns.push({ caller, at: cluster.clock.now().getTime() })));
+    await cluster.clock.advance(50);
+  }
+  await Promise.all(waits);
+  assert.deepEqual(
+    turns.map(({ caller, at }) => [caller, Math.round((at - turns[0]!.at) / 100)]),
+    [0, 1, 2, 3, 4, 5].map((caller) => [caller, caller * 10]),
+  );
+  assert.ok((await logLength(await cluster.leader())) - before <= 6 + 8);
+});
+
+test("a wait that would time out reserves nothing, and one that is aborted or closed leaves its turn unused", async (context) => {
+  const cluster = await openCluster(context);
+  const remote = await cluster.connect();
+  const options = { ...BUCKET, windowMs: 60_000, maxKeys: 1 };
+  const bucket = remote.rateLimiter("api", options);
+  await bucket.wait("host");
+  await assert.rejects(bucket.wait("host"), { code: "TIMEOUT", mayHaveApplied: false });
+  await assert.rejects(bucket.wait("host", { cost: 2 }), { code: "INVALID_ARGUMENT" });
+  await assert.rejects(bucket.wait("other"), { code: "OVERLOADED" });
+  assert.equal((await bucket.get("host"))?.used, 1);
+  const controller = new AbortController();
+  const aborted = assert.rejects(bucket.wait("host", { timeoutMs: Infinity, signal: controller.signal }), { code: "ABORTED" });
+  const closed = assert.rejects(bucket.wait("host", { timeoutMs: Infinity }), { code: "CLOSED" });
+  await cluster.clock.advance(1_000);
+  controller.abort();
+  await Promise.all([aborted, remote.close(), closed]);
+  assert.equal((await cluster.engine("n1").rateLimiter("api", options).get("host"))?.used, 3);
 });
 
 test("a replica with eventual reads does not deny a key that has been reset", async (context) => {
@@ -149,8 +261,8 @@ test("a replica with eventual reads does not deny a key that has been reset", as
 test("a limiter works in a namespace with the documented permissions", async (context) => {
   const engine = (await openCluster(context)).engine("n1");
   const permissions = [
-    { access: "read", target: { prefix: `app/${RATE_LIMITS_PREFIX}` } },
-    { access: "write", target: { prefix: `app/${RATE_LIMITS_PREFIX}api/` } },
+    { access: "readwrite", target: { prefix: `app/${RATE_LIMITS_PREFIX}api/` } },
+    { access: "read", target: { prefix: `app/${RATE_LIMITS_PREFIX}other/` } },
   ] as const;
   await engine.auth.addRole({ name: "app", permissions });
   await engine.auth.addUser({ name: "app", roles: ["app"] });
@@ -160,18 +272,27 @@ test("a limiter works in a namespace with the documented permissions", async (co
   assert.ok((await engine.rateLimiter("api", { ...LIMIT, max: 1 }).consume("ann")).allowed);
   assert.equal(await limiter.resetAll(), 1);
   await assert.rejects(client.rateLimiter("other", LIMIT).consume("ann"), { code: "PERMISSION_DENIED" });
+  assert.equal(await client.rateLimiter("other", LIMIT).get("ann"), undefined);
+  await assert.rejects(client.rateLimiter("third", LIMIT).get("ann"), { code: "PERMISSION_DENIED" });
+  assert.deepEqual((await engine.as("app").inspect.rateLimiters()).limiters, []);
 });
 
-test("any string is a key, and invalid arguments and foreign values are rejected", async (context) => {
+test("any string is a key, and invalid arguments are rejected", async (context) => {
   const engine = (await openCluster(context)).engine("n1");
   const limiter = engine.rateLimiter("api", LIMIT);
   for (const key of ["", "\0", "a/b", "\uD800", "\uD801", "\uFFFD"]) assert.equal((await limiter.consume(key)).used, 1);
   const invalid = { code: "INVALID_ARGUMENT" };
   for (const options of [undefined, { max: 1 }, { max: -1, windowMs: 1 }, { ...LIMIT, maxKeys: 0 }, { ...LIMIT, limit: 1 }])
     assert.throws(() => engine.rateLimiter("api", options as never), invalid);
-  assert.throws(() => engine.rateLimiter("a/b", LIMIT), invalid);
+  for (const options of [
+    { algorithm: "leaky" },
+    { maxBurst: 1 },
+    { ifFull: "evict" },
+    { ...BUCKET, max: 0 },
+    { ...BUCKET, maxBurst: 0 },
+  ])
+    assert.throws(() => engine.rateLimiter("api", { ...LIMIT, ...options } as never), invalid);
+  assert.throws(() => engine.rateLimiter("", LIMIT), invalid);
   await assert.rejects(limiter.consume(undefined as never), invalid);
   for (const cost of [0, -1, 0.5, Number.NaN]) await assert.rejects(limiter.consume("a", { cost }), invalid);
-  await engine.put(`${RATE_LIMITS_PREFIX}api/foreign`, "text");
-  await assert.rejects(limiter.consume("foreign"), { code: "INVALID_VALUE" });
 });

@@ -26,7 +26,7 @@ export interface CountedHit extends Pick<Count, "cost" | "max" | "windowMs" | "p
 export class WindowLimiter extends BaseLimiter implements RateLimiter {
   constructor(scope: Scope, name: string, options: RateLimiterOptions) {
     checkOptions(options, LIMITER_OPTIONS, "options");
-    checkChoice<string>(options?.algorithm, "algorithm", ["fixedWindow", "tokenBucket"]);
+    checkChoice(options?.algorithm, "algorithm", ["fixedWindow", "tokenBucket"]);
     super(scope, name, options, 0);
   }
 
@@ -35,7 +35,8 @@ export class WindowLimiter extends BaseLimiter implements RateLimiter {
   }
 
   async set(key: string, window: RateLimitWindow, options: CallOptions = {}): Promise<void> {
-    if (window?.used === undefined || window.resetAfterMs === undefined) throw invalidArgument("window", "must have used and resetAfterMs");
+    if (window?.used === undefined || window.resetAfterMs === undefined)
+      throw invalidArgument("window", "must have used and resetAfterMs");
     checkNumber(window.used, "window.used", { min: 0 });
     checkNumber(window.resetAfterMs, "window.resetAfterMs", DURATION);
     checkOptions(options, CALL_OPTIONS, "options");
@@ -68,7 +69,8 @@ export class WindowLimiter extends BaseLimiter implements RateLimiter {
 
   /** Takes back one hit. An unwritten one goes first, so that the refund of a denied hit does not cancel an allowed one. */
   async refundHit(key: string, options: CallOptions): Promise<RateLimitWindow | undefined> {
-    if (this.memory.unwritten.get(this.prefix, key) === undefined && !this.isPresumedFull()) return await this.refund(key, 1, options);
+    if (this.memory.unwritten.get(this.prefix, key) === undefined && !this.isPresumedFull())
+      return await this.refund(key, 1, options);
     const startedAt = this.scope.host.clock.now();
     const stored = await this.#readStored(key, options);
     const unwritten = this.memory.unwritten.get(this.prefix, key);
@@ -88,7 +90,8 @@ export class WindowLimiter extends BaseLimiter implements RateLimiter {
     const stored = await this.#readStored(key, options);
     if (stored.outcome === "full") return stored;
     const unwritten = this.memory.unwritten.get(this.prefix, key);
-    if (unwritten === undefined || !canDefer(hit, stored, unwritten)) return await this.#writeHit(key, hit, this.remaining(options, startedAt));
+    if (unwritten === undefined || !canDefer(hit, stored, unwritten))
+      return await this.#writeHit(key, hit, this.remaining(options, startedAt));
     unwritten.cost += hit.cost;
     const extendedMs = extensionMs(hit, stored.used + unwritten.cost);
     if (extendedMs > 0) unwritten.heldUntil = clock.now() + extendedMs;
@@ -116,7 +119,8 @@ export class WindowLimiter extends BaseLimiter implements RateLimiter {
     if (unwritten !== undefined) unwritten.cost = unwritten.heldUntil = 0;
     return this.calls.run(this.owner, command, options, (stored) => {
       const current = this.#reconcile(key, stored, sentAt);
-      if (stored.outcome === "done" && isPastThresholds(hit, stored)) this.memory.unwritten.set(this.prefix, key, current ?? noHits(stored, sentAt));
+      if (stored.outcome === "done" && isPastThresholds(hit, stored))
+        this.memory.unwritten.set(this.prefix, key, current ?? noHits(stored, sentAt));
       else if (current?.cost === 0) this.memory.unwritten.delete(this.prefix, key);
       return stored;
     });

@@ -1,4 +1,4 @@
-/** The rate limiter's part of a simulated day: all replicas together ask for more than the limit of one key. */
+/** The rate limiter's part of a simulated day: all replicas together ask a window and a bucket for more than they allow. */
 import { EngineError } from "../../errors.ts";
 import type { SimProcess } from "../../testing/simulated/sim-process.ts";
 import type { SimRandom } from "../../testing/simulated/sim-random.ts";
@@ -8,6 +8,10 @@ import type { SoakChecker } from "./soak-checker.ts";
 const LIMIT = { max: 5, windowMs: 12_000 };
 /** The leader's clock may run 2% fast, and is rounded. */
 const WINDOW_MS_MIN = 0.97 * LIMIT.windowMs;
+
+const BUCKET = { algorithm: "tokenBucket", max: 1, windowMs: 5_000, maxBurst: 3 } as const;
+/** The number of recent takes among which every span is checked. */
+const TAKES_CHECKED = 30;
 
 /** An allowed request. It took effect between these two times. */
 interface Grant {
@@ -21,6 +25,7 @@ interface Grant {
 export class SoakRateLimiter {
   readonly #checker: SoakChecker;
   #grants: Grant[] = [];
+  #takes: Pick<Grant, "sentAt" | "allowedAt">[] = [];
   #hasAllowed = false;
 
   constructor(checker: SoakChecker) {
@@ -44,10 +49,16 @@ export class SoakRateLimiter {
       this.#checker.count(allowed ? "requests allowed" : "requests denied");
       if (allowed) this.#onAllowed({ sentAt, allowedAt: scheduler.now, cost, opensWindow: used === cost });
     };
+    const bucket = engine.rateLimiter("soak-bucket", BUCKET);
+    const take = async (): Promise<void> => {
+      const sentAt = scheduler.now;
+      if ((await bucket.consume("key")).allowed) this.#onTaken({ sentAt, allowedAt: scheduler.now });
+    };
     const onError = (error: unknown): void =>
       this.#checker.check(EngineError.is(error) && (error.isRetryable || error.mayHaveApplied), "error", String(error));
     const burst = (): void => {
       for (let count = random.below(3); count >= 0; count--) consume(1 + random.below(2)).catch(onError);
+      take().catch(onError);
       process.applicationClock.setTimer(random.below(20_000), burst);
     };
     burst();
@@ -68,6 +79,16 @@ export class SoakRateLimiter {
     check(grants, 2 * LIMIT.max);
     for (const first of grants.filter(({ opensWindow }) => opensWindow))
       check([first, ...grants.filter((other) => other !== first && other.sentAt > first.allowedAt)], LIMIT.max);
+  }
+
+  /** The tokens that were certainly taken within a span are at most a full bucket and what that span has added. */
+  #onTaken(take: Pick<Grant, "sentAt" | "allowedAt">): void {
+    this.#takes = [...this.#takes.slice(-TAKES_CHECKED), take];
+    for (const { sentAt } of this.#takes) {
+      const taken = this.#takes.filter((other) => other.sentAt >= sentAt).length;
+      const max = BUCKET.maxBurst + (take.allowedAt - sentAt + 1) / (0.97 * BUCKET.windowMs);
+      this.#checker.check(taken <= max, "rate limit", `${taken} tokens instead of ${max} at ${Math.round(take.allowedAt)} ms`);
+    }
   }
 
   /** Called at the end of each quiet period. */

@@ -32,7 +32,7 @@ export interface Window {
   readonly id: number;
   readonly used: number;
   readonly endsAt: number;
-  /** A block can outlast its window. */
+  /** 0 unless the key is blocked. It starts afresh when its block ends, be that before or after its window. */
   readonly blockedUntil: number;
 }
 
@@ -54,7 +54,7 @@ export type Counter = Window | Bucket;
 
 /** Returns the time from which the counter is the same as none. A bucket is forgiven what it would owe after ten years. */
 export function deadlineOf(counter: Counter): number {
-  if (counter.kind === "window") return Math.max(counter.endsAt, counter.blockedUntil);
+  if (counter.kind === "window") return counter.blockedUntil || counter.endsAt;
   return counter.updatedAt + Math.min(Math.ceil(counter.debt / counter.max), RATE_LIMIT_WINDOW_MS_MAX);
 }
 
@@ -96,7 +96,8 @@ export function isLimiterRecord(tag: number | undefined, name: Uint8Array, value
 }
 
 function hasValidNumbers(counter: Counter): boolean {
-  if (counter.kind === "window") return Number.isSafeInteger(counter.used) && isCount(counter.endsAt) && isCount(counter.blockedUntil);
+  if (counter.kind === "window")
+    return Number.isSafeInteger(counter.used) && isCount(counter.endsAt) && isCount(counter.blockedUntil);
   const { debt, updatedAt, max, windowMs } = counter;
   const isRate = isCount(max) && max > 0 && isCount(windowMs) && windowMs > 0;
   return isRate && isCount(updatedAt) && debt >= 0 && debt <= DEBT_MAX;

@@ -63,7 +63,8 @@ function count(counter: Counter | undefined, command: Count, nowMs: number): Win
   if (extendedMs > 0) endsAt = nowMs + extendedMs;
   else if (endsAt <= nowMs || (command.restartsIfUnused && before === 0)) endsAt = nowMs + command.windowMs;
   let blockedUntil = counter?.kind === "window" ? counter.blockedUntil : 0;
-  if (command.penalty === "block" && used > command.max && blockedUntil <= nowMs) blockedUntil = nowMs + command.blockMs;
+  if (command.penalty === "block" && used > command.max && blockedUntil === 0 && command.blockMs > 0)
+    blockedUntil = nowMs + command.blockMs;
   return createWindow(open?.id ?? 0, used, endsAt, blockedUntil);
 }
 

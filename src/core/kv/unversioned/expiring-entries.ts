@@ -108,7 +108,12 @@ export class ExpiringEntries {
 }
 
 /** Returns which record of this kind a snapshot's record is, if its header is valid. The caller checks an entry's body. */
-export function classifyRecord(kind: EntryKind, tag: number | undefined, name: Uint8Array, value: Uint8Array): "owner" | "entry" | undefined {
+export function classifyRecord(
+  kind: EntryKind,
+  tag: number | undefined,
+  name: Uint8Array,
+  value: Uint8Array,
+): "owner" | "entry" | undefined {
   const { type, extraBytes, list, rank, tiebreak } = format.headerOf(value);
   if (extraBytes !== 0 || !isCount(rank) || tiebreak === 0) return undefined;
   if (tag === kind.entryTag && type === kind.entryType)

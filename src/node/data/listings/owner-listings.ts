@@ -9,7 +9,11 @@ import { SEEK_COST } from "./key-listings.ts";
 import { ITEM_OVERHEAD_BYTES, ListingPage } from "./listing-page.ts";
 import type { Sliced, VisibleKeys } from "./visible-keys.ts";
 
-export function listQueues(machine: KvMachine, keys: VisibleKeys, query: ListingQuery): Sliced<ListingPage<ListingItems["queues"]>> {
+export function listQueues(
+  machine: KvMachine,
+  keys: VisibleKeys,
+  query: ListingQuery,
+): Sliced<ListingPage<ListingItems["queues"]>> {
   const { store } = machine.queues;
   return listOwners(machine, keys, query, (owner, prefix) => {
     const queue = store.findQueue(owner);
@@ -17,7 +21,11 @@ export function listQueues(machine: KvMachine, keys: VisibleKeys, query: Listing
   });
 }
 
-export function listLimiters(machine: KvMachine, keys: VisibleKeys, query: ListingQuery): Sliced<ListingPage<ListingItems["limiters"]>> {
+export function listLimiters(
+  machine: KvMachine,
+  keys: VisibleKeys,
+  query: ListingQuery,
+): Sliced<ListingPage<ListingItems["limiters"]>> {
   return listOwners(machine, keys, query, (owner, prefix) => {
     const count = machine.unversioned.countOf(machine.limiters.counters.listOf(owner));
     return count === 0 ? undefined : { prefix, keys: count };

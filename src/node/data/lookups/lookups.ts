@@ -8,7 +8,12 @@ import type { KvMachine } from "../../../core/kv/machine/machine.ts";
 import { countJobs, encodeFoundJob, isQueueLookup, listJobs, type QueueLookup } from "../../../core/kv/queues/queue-lookups.ts";
 import { COMPLETED, listOf, READY, SUSPECT } from "../../../core/kv/queues/queue-records.ts";
 import { DEFAULT_SETTINGS } from "../../../core/kv/queues/queue-settings.ts";
-import { isLimiterLookup, listCounters, previewedCommand, type LimiterLookup } from "../../../core/kv/rate-limits/limiter-lookups.ts";
+import {
+  isLimiterLookup,
+  listCounters,
+  previewedCommand,
+  type LimiterLookup,
+} from "../../../core/kv/rate-limits/limiter-lookups.ts";
 import { packLimiterResult } from "../../../core/kv/rate-limits/limiter-result.ts";
 import { isOwnerKey } from "../../../core/kv/unversioned/record-format.ts";
 import { invalidArgument, overLimitError, toWire, type EngineError } from "../../../errors.ts";
