@@ -41,6 +41,7 @@ compose     micromamba
 rust        cargo   $peer_sources/rust
 s3          micromamba
 minio       micromamba
+redis       micromamba
 tinyproxy   apt-get
 dnsmasq     apt-get
 chromium    apt-get
@@ -79,6 +80,14 @@ install_s3() {
 install_minio() {
   micromamba create --yes --quiet --prefix "$PWD/conda" --override-channels --channel conda-forge minio-server=2025.01.20
   provide "S3_MINIO=$PWD/conda/bin/minio"
+}
+
+install_redis() {
+  micromamba create --yes --quiet --prefix "$PWD/conda" --override-channels --channel conda-forge redis-server=8.8
+  # Their peer dependencies resolve to the repository's own. One of them does not declare support for its NestJS.
+  npm install --prefix . --ignore-scripts --legacy-peer-deps --no-audit --no-fund \
+    rate-limit-redis@6.0.1 express-slow-down@3.1.1 express-rate-limit@8.7.6 @nest-lab/throttler-storage-redis@1.2.0
+  provide "REDIS_SERVER=$PWD/conda/bin/redis-server" "REDIS_STORES=$PWD"
 }
 
 install_tinyproxy() {
