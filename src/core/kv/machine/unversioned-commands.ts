@@ -45,7 +45,7 @@ export function setStorageQuota(context: CommandContext): void {
 
 /** Returns a number that grows with the cost of unversioned writes, in records. */
 export function unversionedCost({ data: { unversioned } }: CommandContext): number {
-  return unversioned.sequence + Math.floor(unversioned.writtenBytes / 2 ** TXN_COPY_BYTES_PER_RECORD_LOG2);
+  return unversioned.sequence + Math.floor(unversioned.writtenBytes / (1 << TXN_COPY_BYTES_PER_RECORD_LOG2));
 }
 
 /** Returns the lease clock reading at which runUpkeepStep() has work, or Infinity. */

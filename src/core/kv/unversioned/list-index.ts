@@ -51,6 +51,13 @@ export class ListIndex {
     return true;
   }
 
+  /** Gives an existing position another record. */
+  update({ list, rank, tiebreak }: ListPosition, ref: RecordRef): void {
+    const isFound = this.#locate(list, rank, tiebreak);
+    assert(isFound, "a record's position must be in the index");
+    this.#chunks[this.#chunk]!.entries[this.#offset + 3] = ref;
+  }
+
   remove({ list, rank, tiebreak }: ListPosition): void {
     const isFound = this.#locate(list, rank, tiebreak);
     assert(isFound, "a record's position must be in the index");

@@ -198,8 +198,16 @@ export class UnversionedStore implements UnversionedScalars {
 
   #onWritten(ref: RecordRef, previous: RecordRef): void {
     this.writtenBytes += this.table!.valueBytes(ref);
-    if (previous !== 0) this.#unlink(previous);
-    const isLinked = this.#link(ref);
+    const header = this.header(ref);
+    const before = previous === 0 ? undefined : this.header(previous);
+    // Accounting for the new record first keeps the totals of a list with one record.
+    this.#account(ref, header, 1);
+    if (before !== undefined) this.#account(previous, before, -1);
+    const isListed = before !== undefined && before.list !== NO_LIST;
+    if (isListed && before.list === header.list && before.rank === header.rank && before.tiebreak === header.tiebreak)
+      return this.#index.update(header, ref);
+    if (isListed) this.#index.remove(before);
+    const isLinked = header.list === NO_LIST || this.#index.insert(header, ref);
     assert(isLinked, "no two records have the same position");
   }
 
