@@ -477,7 +477,12 @@ test("connect() ignores undefined options", async () => {
 test("the adapters ignore undefined options", async () => {
   await using engine = await Engine.open({ dataDir: "memory:", thread: "inline" });
   const open = () => engine.namespace("app/");
-  const store: Undefined<RateLimitStoreOptions> = { name: undefined, maxKeys: undefined, ifFull: undefined, timeoutMs: undefined };
+  const store: Undefined<RateLimitStoreOptions> = {
+    name: undefined,
+    maxKeys: undefined,
+    ifFull: undefined,
+    timeoutMs: undefined,
+  };
   assert.equal((await createExpressStore(engine, store).increment("a")).totalHits, 1);
   const plugin: Undefined<DEnginePluginOptions> = { healthPath: undefined, graceMs: undefined, backgroundWork: undefined };
   const app = fastify();
