@@ -214,7 +214,7 @@ export type {
   RateLimiterOptions,
   RateLimitResult,
   RateLimitWindow,
-  TokenBucket,
+  TokenBucketLimiter,
   TokenBucketOptions,
 } from "./client/rate-limit.ts";
 export { type Watch, type WatchBatch, type WatchEvent, type WatchOptions } from "./client/watch.ts";

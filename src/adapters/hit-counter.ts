@@ -1,10 +1,9 @@
 /** The hit counter behind all rate-limit stores. Their libraries expect a hit count and enforce the limit themselves. */
 import type { Client } from "../client/client.ts";
 import type { CallOptions } from "../client/kv.ts";
-import type { Penalty } from "../client/limiter-calls.ts";
+import { RATE_LIMIT_WINDOW_MS_MAX, type Penalty } from "../client/limiter-calls.ts";
 import type { RateLimitWindow } from "../client/rate-limit.ts";
 import { checkOptions, checkTimeout } from "../client/validation.ts";
-import { RATE_LIMIT_WINDOW_MS_MAX } from "../core/limits.ts";
 import { shortened } from "../recipes/rate-limits/limiter-keys.ts";
 import type { WindowLimiter } from "../recipes/rate-limits/window-limiter.ts";
 import { checkClient } from "./client-argument.ts";

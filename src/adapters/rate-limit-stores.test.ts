@@ -59,6 +59,7 @@ test("the refund of a denied hit does not cancel an allowed one, and neither is 
   const engine = (await openCluster(context)).engine("n1");
   const app = await openFastify(engine);
   const check = app.createRateLimit({ max: 2 });
+  // oxlint-disable-next-line oxc/no-async-endpoint-handlers -- Fastify awaits its handlers
   app.get("/", { config: { rateLimit: false } }, async (request) => {
     const result = await check(request);
     if (result.isAllowed || !result.isExceeded) return "served";

@@ -4,7 +4,7 @@ import { RateLimiterRes, type IRateLimiterStoreOptions, type RateLimiterStoreAbs
 import untypedStoreBase from "rate-limiter-flexible/lib/RateLimiterStoreAbstract.js";
 import type { Client } from "../client/client.ts";
 import type { RateLimitWindow } from "../client/rate-limit.ts";
-import { RATE_LIMIT_WINDOW_MS_MAX } from "../core/limits.ts";
+import { RATE_LIMIT_WINDOW_MS_MAX } from "../client/limiter-calls.ts";
 import { describeLimit, HitCounters, type HitCounter, type RateLimitStoreOptions } from "./hit-counter.ts";
 
 export type { RateLimitStoreOptions } from "./hit-counter.ts";

@@ -25,7 +25,7 @@ import type { Election, LockContext, Lock, LockOptions, Semaphore, SemaphoreOpti
 import type { Collection, CollectionOptions } from "./collection.ts";
 import type { DistributeOptions, Distribution, Distributor, ItemHandler } from "./distribution.ts";
 import type { Queue, QueueOptions } from "./queue.ts";
-import type { RateLimiter, RateLimiterOptions, TokenBucket, TokenBucketOptions } from "./rate-limit.ts";
+import type { RateLimiter, RateLimiterOptions, TokenBucketLimiter, TokenBucketOptions } from "./rate-limit.ts";
 import type {
   ExportOptions,
   ImportOptions,
@@ -233,7 +233,7 @@ export interface Recipes {
    * Returns the rate limiter `name`, whose prefix is `__d-engine/rate-limits/name/`. Sends no
    * request and does not need to be closed. Does not work against etcd.
    */
-  rateLimiter(name: string, options: TokenBucketOptions): TokenBucket;
+  rateLimiter(name: string, options: TokenBucketOptions): TokenBucketLimiter;
   rateLimiter(name: string, options: RateLimiterOptions): RateLimiter;
 }
 

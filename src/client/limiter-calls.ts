@@ -5,6 +5,7 @@ import type { LimiterResult } from "../core/kv/rate-limits/limiter-result.ts";
 import type { CallOptions } from "./kv.ts";
 
 export { extensionMs } from "../core/kv/rate-limits/counter-rules.ts";
+export { RATE_LIMIT_WINDOW_MS_MAX } from "../core/limits.ts";
 export type { Consume, Count, Penalty, Take } from "../core/kv/rate-limits/limiter-command.ts";
 export type { CounterPosition, LimiterResult };
 

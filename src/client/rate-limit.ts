@@ -89,7 +89,7 @@ export interface RateLimiter {
  * const github = client.rateLimiter("github", { algorithm: "tokenBucket", max: 10, windowMs: 1_000, maxBurst: 1 });
  * await github.wait("api", { timeoutMs: 60_000 });
  */
-export interface TokenBucket extends Omit<RateLimiter, "set"> {
+export interface TokenBucketLimiter extends Omit<RateLimiter, "set"> {
   /**
    * Reserves tokens with one write, and resolves when they are due. Callers on all replicas get their turns in the order of
    * those writes. If the turn is more than `timeoutMs` away, it rejects with TIMEOUT at once and reserves nothing. If `signal`

@@ -1,6 +1,6 @@
-/** Implements TokenBucket. */
+/** Implements TokenBucketLimiter. */
 import type { Take } from "../../client/limiter-calls.ts";
-import type { ConsumeOptions, TokenBucket, TokenBucketOptions } from "../../client/rate-limit.ts";
+import type { ConsumeOptions, TokenBucketLimiter, TokenBucketOptions } from "../../client/rate-limit.ts";
 import { checkNumber, checkOptions, checkTimeout, describeValue } from "../../client/validation.ts";
 import { RATE_LIMIT_WINDOW_MS_MAX } from "../../core/limits.ts";
 import { EngineError, invalidArgument } from "../../errors.ts";
@@ -12,7 +12,7 @@ import { encodeKey } from "./limiter-keys.ts";
 
 const BUCKET_OPTIONS: ReadonlySet<string> = new Set([...LIMITER_OPTIONS, "maxBurst"]);
 
-export class BucketLimiter extends BaseLimiter implements TokenBucket {
+export class BucketLimiter extends BaseLimiter implements TokenBucketLimiter {
   readonly #maxBurst: number | undefined;
 
   constructor(scope: Scope, name: string, options: TokenBucketOptions) {

@@ -140,7 +140,10 @@ export class WindowLimiter extends BaseLimiter implements RateLimiter {
     if (stored.windowId === 0 || stored.windowId !== unwritten.windowId) {
       const now = this.scope.host.clock.now();
       // A window that has gone before its time was reset. One that has expired lives on here for as long as it is held.
-      if (now < unwritten.storedUntil || now >= unwritten.heldUntil) return void this.memory.unwritten.delete(this.prefix, key);
+      if (now < unwritten.storedUntil || now >= unwritten.heldUntil) {
+        this.memory.unwritten.delete(this.prefix, key);
+        return undefined;
+      }
       unwritten.cost += unwritten.storedUsed;
     }
     unwritten.windowId = stored.windowId;

@@ -10,10 +10,10 @@
 import { ByteReader } from "../../byte-reader.ts";
 import { isCount } from "../../count.ts";
 import { RATE_LIMIT_KEY_BYTES_MAX, RATE_LIMIT_WINDOW_MS_MAX } from "../../limits.ts";
-import { classifyRecord, type EntryKind } from "../unversioned/expiring-entries.ts";
+import { classifyRecord, type ExpiringKind } from "../unversioned/expiring-entries.ts";
 import * as format from "../unversioned/record-format.ts";
 
-export const COUNTERS: EntryKind = {
+export const COUNTERS: ExpiringKind = {
   ownerTag: 0x6c,
   ownerType: format.TYPE_LIMITER,
   entryTag: 0x6b,
@@ -26,7 +26,7 @@ const FLAG_BUCKET = 1;
 /** The size of the larger kind of counter. */
 export const COUNTER_VALUE_BYTES: number = format.HEADER_BYTES + 4 * 8;
 
-export interface Window {
+export interface WindowCounter {
   readonly kind: "window";
   /** 0 until the window is stored. */
   readonly id: number;
@@ -40,7 +40,7 @@ export interface Window {
  * The state of the generic cell rate algorithm (GCRA). Its theoretical arrival time is `updatedAt + debt / max`, which is
  * kept as a fraction, so that no rounding error accumulates.
  */
-export interface Bucket {
+export interface BucketCounter {
   readonly kind: "bucket";
   readonly id: number;
   /** The missing and reserved tokens, times `windowMs`. It falls by `max` per millisecond. */
@@ -50,7 +50,7 @@ export interface Bucket {
   readonly windowMs: number;
 }
 
-export type Counter = Window | Bucket;
+export type Counter = WindowCounter | BucketCounter;
 
 /** Returns the time from which the counter is the same as none. A bucket is forgiven what it would owe after ten years. */
 export function deadlineOf(counter: Counter): number {
@@ -59,7 +59,7 @@ export function deadlineOf(counter: Counter): number {
 }
 
 /** Returns a view that is valid until the next record is encoded. */
-export function encodeCounter(counter: Counter, list: number, id: number): Uint8Array {
+export function encodeCounterRecord(counter: Counter, list: number, id: number): Uint8Array {
   const flags = counter.kind === "bucket" ? FLAG_BUCKET : 0;
   const rank = deadlineOf(counter);
   const writer = format.beginRecord({ type: format.TYPE_COUNTER, flags, extraBytes: 0, list, rank, tiebreak: id });
@@ -77,7 +77,7 @@ export function encodeCounter(counter: Counter, list: number, id: number): Uint8
 }
 
 /** Takes a reader of the whole value, and returns undefined if its length is wrong. */
-export function decodeCounter(reader: ByteReader): Counter | undefined {
+export function decodeCounterRecord(reader: ByteReader): Counter | undefined {
   const { flags, tiebreak: id } = format.openRecord(reader);
   const counter: Counter =
     flags === FLAG_BUCKET
@@ -90,7 +90,7 @@ export function decodeCounter(reader: ByteReader): Counter | undefined {
 export function isLimiterRecord(tag: number | undefined, name: Uint8Array, value: Uint8Array): boolean {
   const role = classifyRecord(COUNTERS, tag, name, value);
   if (role !== "entry") return role === "owner";
-  const counter = decodeCounter(new ByteReader().open(value));
+  const counter = decodeCounterRecord(new ByteReader().open(value));
   if (counter === undefined || name.length > RATE_LIMIT_KEY_BYTES_MAX) return false;
   return hasValidNumbers(counter) && deadlineOf(counter) === format.headerOf(value).rank;
 }

@@ -1,6 +1,6 @@
 /** What each command does to one key's counter. These functions are pure, so a member can also preview a command. */
 import { RATE_LIMIT_WINDOW_MS_MAX } from "../../limits.ts";
-import { DEBT_MAX, deadlineOf, type Bucket, type Counter, type Window } from "./counter-records.ts";
+import { DEBT_MAX, deadlineOf, type BucketCounter, type Counter, type WindowCounter } from "./counter-records.ts";
 import type { Consume, Count, CounterCommand, Take } from "./limiter-command.ts";
 import type { LimiterOutcome, LimiterResult } from "./limiter-result.ts";
 
@@ -53,7 +53,7 @@ function consume(counter: Counter | undefined, { cost, max, windowMs }: Consume,
   return { outcome: "done", counter: createWindow(open?.id ?? 0, used, endsAt, open?.blockedUntil ?? 0), waitMs: 0 };
 }
 
-function count(counter: Counter | undefined, command: Count, nowMs: number): Window {
+function count(counter: Counter | undefined, command: Count, nowMs: number): WindowCounter {
   const open = openWindow(counter, nowMs);
   const hasBatch = command.batchId === (open?.id ?? 0);
   const before = (open?.used ?? 0) + (hasBatch ? command.batchCost : 0);
@@ -89,14 +89,14 @@ function done(counter: Counter | undefined, nowMs: number): Decision {
   return { outcome: "done", counter, waitMs: counter?.kind === "window" ? Math.max(0, counter.blockedUntil - nowMs) : 0 };
 }
 
-function openWindow(counter: Counter | undefined, nowMs: number): Window | undefined {
+function openWindow(counter: Counter | undefined, nowMs: number): WindowCounter | undefined {
   return counter?.kind === "window" && counter.endsAt > nowMs ? counter : undefined;
 }
 
-function createWindow(id: number, used: number, endsAt: number, blockedUntil: number): Window {
+function createWindow(id: number, used: number, endsAt: number, blockedUntil: number): WindowCounter {
   return { kind: "window", id, used, endsAt, blockedUntil };
 }
 
-function debtAt({ debt, updatedAt, max }: Bucket, nowMs: number): number {
+function debtAt({ debt, updatedAt, max }: BucketCounter, nowMs: number): number {
   return Math.max(0, debt - Math.max(0, nowMs - updatedAt) * max);
 }

@@ -10,7 +10,14 @@ import type { RecordRef } from "../table/table.ts";
 import { ExpiringEntries } from "../unversioned/expiring-entries.ts";
 import { HEADER_BYTES, NO_LIST, recordBytes, recordKey } from "../unversioned/record-format.ts";
 import type { UnversionedStore } from "../unversioned/unversioned-store.ts";
-import { COUNTER_VALUE_BYTES, COUNTERS, deadlineOf, decodeCounter, encodeCounter, type Counter } from "./counter-records.ts";
+import {
+  COUNTER_VALUE_BYTES,
+  COUNTERS,
+  deadlineOf,
+  decodeCounterRecord,
+  encodeCounterRecord,
+  type Counter,
+} from "./counter-records.ts";
 import { decide, toResult } from "./counter-rules.ts";
 import type { CounterCommand, LimiterCommand } from "./limiter-command.ts";
 import type { LimiterOutcome, LimiterResult } from "./limiter-result.ts";
@@ -59,7 +66,7 @@ export class LimiterMachine {
   }
 
   liveCounter(ref: RecordRef, nowMs: number): Counter | undefined {
-    const counter = ref === 0 ? undefined : decodeCounter(this.#records.read(ref));
+    const counter = ref === 0 ? undefined : decodeCounterRecord(this.#records.read(ref));
     return counter !== undefined && deadlineOf(counter) > nowMs ? counter : undefined;
   }
 
@@ -70,7 +77,7 @@ export class LimiterMachine {
     const header = ref === 0 ? undefined : records.header(ref);
     const scheduled = header === undefined || deadline < header.rank ? this.counters.schedule(owner, deadline) : NO_LIST;
     const id = counter.id || records.sequence + 1;
-    const value = encodeCounter(counter, header?.list ?? scheduled, id);
+    const value = encodeCounterRecord(counter, header?.list ?? scheduled, id);
     if (ref === 0) records.put(recordKey(owner, COUNTERS.entryTag, key), value);
     else records.replace(ref, value);
     return id;

@@ -11,7 +11,7 @@ import * as format from "./record-format.ts";
 import type { UnversionedStore } from "./unversioned-store.ts";
 
 /** The tags and types of one kind of owner and entry, and the list of timers whose clock their deadlines refer to. */
-export interface EntryKind {
+export interface ExpiringKind {
   readonly ownerTag: number;
   readonly ownerType: number;
   readonly entryTag: number;
@@ -24,9 +24,9 @@ const ENTRIES = 8;
 
 export class ExpiringEntries {
   readonly #records: UnversionedStore;
-  readonly #kind: EntryKind;
+  readonly #kind: ExpiringKind;
 
-  constructor(records: UnversionedStore, kind: EntryKind) {
+  constructor(records: UnversionedStore, kind: ExpiringKind) {
     this.#records = records;
     this.#kind = kind;
   }
@@ -109,7 +109,7 @@ export class ExpiringEntries {
 
 /** Returns which record of this kind a snapshot's record is, if its header is valid. The caller checks an entry's body. */
 export function classifyRecord(
-  kind: EntryKind,
+  kind: ExpiringKind,
   tag: number | undefined,
   name: Uint8Array,
   value: Uint8Array,
