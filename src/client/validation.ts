@@ -115,3 +115,6 @@ export function checkLeaseTiming(
 export function alreadyIteratedError(argument: "scan" | "snapshot" | "watch"): EngineError {
   return new EngineError("INVALID_ARGUMENT", `a ${argument} can be iterated only once`, { argument, reason: "already iterated" });
 }
+
+/** Options accepted by every call. */
+export const CALL_OPTIONS: ReadonlySet<string> = new Set(["signal", "timeoutMs"]);

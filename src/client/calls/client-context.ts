@@ -10,15 +10,13 @@ import { EngineError, invalidArgument, withOverallTimeout } from "../../errors.t
 import type { Clock, Timer } from "../../host/clock.ts";
 import { removeSharedAbortListener, addSharedAbortListener } from "../../host/abort-listeners.ts";
 import { rejectWithCallerStack } from "../../host/caller-stack.ts";
-import { checkChoice, checkNumber, checkOptions, checkSignal, checkTimeout } from "../validation.ts";
+import { CALL_OPTIONS, checkChoice, checkNumber, checkOptions, checkSignal, checkTimeout } from "../validation.ts";
 import { packingError, rejectionError } from "./rejection-errors.ts";
 import type { Calls } from "./calls.ts";
 import type { CallOptions, ReadOptions } from "../kv.ts";
 import type { CallSender, Freshness } from "./call-sender.ts";
 import type { ClientSettings } from "../settings.ts";
 
-/** Options accepted by every call. */
-export const CALL_OPTIONS: ReadonlySet<string> = new Set(["signal", "timeoutMs"]);
 /** Options accepted by every read. */
 export const READ_OPTIONS: readonly string[] = [...CALL_OPTIONS, "consistency", "revision", "minRevision", "maxStalenessMs"];
 

@@ -3,12 +3,12 @@ import { REVISION_LOOKUPS_MAX } from "../../core/limits.ts";
 import { EngineError } from "../../errors.ts";
 import { decodeText } from "../../host/text.ts";
 import { toTargetInterval } from "../calls/arguments.ts";
-import { CALL_OPTIONS, type SenderContext } from "../calls/client-context.ts";
+import type { SenderContext } from "../calls/client-context.ts";
 import type { Primitives } from "../client.ts";
 import type { Bytes, CallOptions, KeyRange, Revision, Scan, Target } from "../kv.ts";
 import { HISTORY_BUFFER_BYTES_MAX, HISTORY_OPEN_ATTEMPTS_MAX } from "../limits.ts";
 import type { KeyHistoryOptions, KeyVersion } from "../undo.ts";
-import { checkNumber, checkOptions, isKey } from "../validation.ts";
+import { CALL_OPTIONS, checkNumber, checkOptions, isKey } from "../validation.ts";
 import type { Watch } from "../watch.ts";
 import { describeRevisions } from "./timestamps.ts";
 

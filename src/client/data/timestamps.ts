@@ -3,9 +3,9 @@ import { EngineError } from "../../errors.ts";
 import { dateOf } from "../../host/clock.ts";
 import { parseTime } from "../../host/time-text.ts";
 import { ReadBatch } from "../../core/kv/reads/point-reads.ts";
-import { CALL_OPTIONS, type SenderContext } from "../calls/client-context.ts";
+import type { SenderContext } from "../calls/client-context.ts";
 import type { CallOptions, Revision } from "../kv.ts";
-import { checkNumber, checkOptions } from "../validation.ts";
+import { CALL_OPTIONS, checkNumber, checkOptions } from "../validation.ts";
 
 /** What is known about a revision besides its changes. */
 export interface RevisionInfo {

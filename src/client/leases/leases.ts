@@ -5,9 +5,9 @@ import { EngineError, invalidArgument, withOverallTimeout, overLimitError } from
 import { randomLeaseId, type Random } from "../../host/random.ts";
 import { LeaseDeadline, readClocks, type ClockReading } from "../../protocol/leases/lease-deadline.ts";
 import { RETRY_AFTER_RESOURCE_MS } from "../../host/limits.ts";
-import { checkLeaseTiming, checkFlag, checkOptions } from "../validation.ts";
+import { CALL_OPTIONS, checkLeaseTiming, checkFlag, checkOptions } from "../validation.ts";
 import { toLeaseId } from "../calls/arguments.ts";
-import { CALL_OPTIONS, type SenderContext } from "../calls/client-context.ts";
+import type { SenderContext } from "../calls/client-context.ts";
 import type { CallOptions, LeaseId } from "../kv.ts";
 import type { Lease, LeaseInfo, LeaseOptions, Leases } from "../lease.ts";
 import type { Caller } from "../../core/kv/auth/caller.ts";

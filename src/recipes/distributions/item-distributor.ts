@@ -1,7 +1,6 @@
 /** Implements distribute(): applies the list of items, then joins the distribution again whenever a session ends. */
 import { EngineError } from "../../errors.ts";
-import { CALL_OPTIONS } from "../../client/calls/client-context.ts";
-import { checkLeaseTiming, checkNumber, checkOptions } from "../../client/validation.ts";
+import { CALL_OPTIONS, checkLeaseTiming, checkNumber, checkOptions } from "../../client/validation.ts";
 import type { DistributeOptions, DistributionStatus, Distributor, ItemHandler, ItemOwner } from "../../client/distribution.ts";
 import type { CallOptions } from "../../client/kv.ts";
 import type { LeaseOptions } from "../../client/lease.ts";

@@ -1,7 +1,6 @@
 /** Reads and changes a distribution's items. See the Distribution interface. */
 import { EngineError, invalidArgument } from "../../errors.ts";
-import { CALL_OPTIONS } from "../../client/calls/client-context.ts";
-import { checkOptions, describeValue } from "../../client/validation.ts";
+import { CALL_OPTIONS, checkOptions, describeValue } from "../../client/validation.ts";
 import type { Distribution, DistributionStatus, ItemOwner } from "../../client/distribution.ts";
 import type { CallOptions } from "../../client/kv.ts";
 import type { Op } from "../../client/transaction.ts";

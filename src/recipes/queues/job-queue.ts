@@ -19,8 +19,7 @@ import type {
 } from "../../client/queue.ts";
 import type { QueueCommand } from "../../client/queue-calls.ts";
 import type { AddResult, JobOp } from "../../client/transaction.ts";
-import { CALL_OPTIONS } from "../../client/calls/client-context.ts";
-import { checkOptions } from "../../client/validation.ts";
+import { CALL_OPTIONS, checkOptions } from "../../client/validation.ts";
 import { OUTAGE_RETRY_DELAY_MS, QUEUE_NAME_LENGTH_MAX } from "../limits.ts";
 import { Cancellation } from "../../host/cancellation.ts";
 import { withOptions, type CallbackLast } from "../callback-last.ts";

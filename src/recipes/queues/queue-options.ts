@@ -2,8 +2,7 @@
 import { invalidArgument } from "../../errors.ts";
 import { JOB_DELAY_MS_MAX, JOB_PRIORITY_MAX, OWNER_KEY_BYTES_MAX } from "../../core/limits.ts";
 import { toBytes } from "../../client/calls/arguments.ts";
-import { CALL_OPTIONS } from "../../client/calls/client-context.ts";
-import { checkLeaseTiming, checkNumber, checkOptions, describeValue } from "../../client/validation.ts";
+import { CALL_OPTIONS, checkLeaseTiming, checkNumber, checkOptions, describeValue } from "../../client/validation.ts";
 import type { DocumentSchema } from "../../client/collection.ts";
 import { DEFAULT_SETTINGS, type QueueAddress, type QueueCalls, type StoredSettings } from "../../client/queue-calls.ts";
 import type { AddOptions, JobPolicy, QueueOptions, QueueSettings, Retention, WorkOptions } from "../../client/queue.ts";

@@ -1,10 +1,9 @@
 /** What fixed windows and token buckets share. The state machine decides each request (core/kv/rate-limits). */
 import { toBytes } from "../../client/calls/arguments.ts";
-import { CALL_OPTIONS } from "../../client/calls/client-context.ts";
 import type { CallOptions } from "../../client/kv.ts";
 import type { Consume, CounterPosition, LimiterCalls, LimiterResult, Take } from "../../client/limiter-calls.ts";
 import type { ConsumeOptions, RateLimiterOptions, RateLimitResult, RateLimitWindow } from "../../client/rate-limit.ts";
-import { checkChoice, checkNumber, checkOptions, describeValue } from "../../client/validation.ts";
+import { CALL_OPTIONS, checkChoice, checkNumber, checkOptions, describeValue } from "../../client/validation.ts";
 import { mapKeyToBytes } from "../../core/bytes.ts";
 import { OWNER_KEY_BYTES_MAX, RATE_LIMIT_WINDOW_MS_MAX } from "../../core/limits.ts";
 import { invalidArgument, overLimitError, type EngineError } from "../../errors.ts";

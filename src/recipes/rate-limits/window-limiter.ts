@@ -4,11 +4,10 @@
  * Those count denied hits too. Once a key's stored count has passed every threshold that its library acts on, a further hit
  * only reads that count, and is added to it locally. Such hits are written with the next write for their key, or in batches.
  */
-import { CALL_OPTIONS } from "../../client/calls/client-context.ts";
 import type { CallOptions } from "../../client/kv.ts";
 import { extensionMs, type Consume, type Count, type LimiterResult } from "../../client/limiter-calls.ts";
 import type { ConsumeOptions, RateLimiter, RateLimiterOptions, RateLimitWindow } from "../../client/rate-limit.ts";
-import { checkChoice, checkNumber, checkOptions } from "../../client/validation.ts";
+import { CALL_OPTIONS, checkChoice, checkNumber, checkOptions } from "../../client/validation.ts";
 import { RATE_LIMIT_WINDOW_MS_MAX } from "../../core/limits.ts";
 import { invalidArgument } from "../../errors.ts";
 import { DENIED_HITS_BATCH_FRACTION, DENIED_HITS_BATCH_MIN, DENIED_HITS_EXTENSION_LAG } from "../limits.ts";

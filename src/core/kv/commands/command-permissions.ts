@@ -111,9 +111,9 @@ export function queuePermissions(prefix: Uint8Array, queueCommand: QueueCommand)
   return writePermissions(where, queueCommand.kind === "exchange", "lease" in queueCommand ? queueCommand.lease : undefined);
 }
 
-/** A rate limiter is authorized like the key that is its prefix. All commands but resets reveal a counter. */
+/** A rate limiter is authorized like a queue. All commands but resets reveal a counter. */
 export function limiterPermissions(prefix: Uint8Array, kind: LimiterCommand["kind"] | undefined): readonly RequiredPermission[] {
-  return writePermissions(prefix, !isReset(kind), undefined);
+  return writePermissions({ start: prefix, end: prefixEnd(prefix) }, !isReset(kind), undefined);
 }
 
 function isReset(kind: LimiterCommand["kind"] | undefined): boolean {

@@ -4,7 +4,7 @@
  *   key     owner | u8 0xff | u8 tag | name
  *   value   u8 type | u8 flags | u16 0 | u32 extraBytes | f64 list | f64 rank | f64 tiebreak | body
  *
- * The owner is the prefix of a queue or a rate limiter. It is authorized and limited like a key, so permissions and
+ * The owner is the prefix of a queue or a rate limiter. It is a part of the key space, so permissions and
  * quotas on a namespace cover its records. It never contains 0xff, so no name can reach another owner's records.
  *
  * A record is in at most one list, at the position in its header (list-index.ts). `extraBytes` is the size of other

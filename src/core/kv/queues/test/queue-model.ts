@@ -90,7 +90,9 @@ export class QueueModel {
       case "add": {
         const backlog = [...this.jobs.values()].filter(({ state }) => MODEL_STATES.indexOf(state) <= 2).length;
         const isFull = backlog >= (command.settings?.maxBacklog ?? this.settings.maxBacklog);
-        return isFull && !this.#has(mapKey(command.id)) ? "maxBacklog" : undefined;
+        const id = mapKey(command.id);
+        const isExempt = this.#has(id) && (!isInTxn || MODEL_STATES.indexOf(this.jobs.get(id)!.state) <= 2);
+        return isFull && !isExempt ? "maxBacklog" : undefined;
       }
       case "exchange":
         if (isInTxn) return this.#findClaimed(command.lease, command.settlements[0]!) ? undefined : "claimLost";
