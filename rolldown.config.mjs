@@ -150,7 +150,14 @@ export default [
     external,
     makeAbsoluteExternalsRelative: false,
     plugins: [keepCommonJs],
-    output: { ...shared, format: "cjs", strict: true, entryFileNames: "[name].cjs", chunkFileNames: "[name]-[hash].cjs" },
+    output: {
+      ...shared,
+      format: "cjs",
+      codeSplitting,
+      strict: true,
+      entryFileNames: "[name].cjs",
+      chunkFileNames: "[name]-[hash].cjs",
+    },
   },
   // Each worker is self-contained, because an application's bundler copies it as a single file.
   ...Object.entries(ENTRY_POINTS.workers).map(([name, source]) => ({

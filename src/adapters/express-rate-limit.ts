@@ -3,9 +3,10 @@ import type { ClientRateLimitInfo, Options, Store } from "express-rate-limit";
 import type { Client } from "../client/client.ts";
 import type { RateLimitWindow } from "../client/rate-limit.ts";
 import { UNKNOWN_LIMIT_EXACT_HITS } from "../recipes/limits.ts";
-import { describeLimit, HitCounters, type Hit, type RateLimitStoreOptions } from "./hit-counter.ts";
+import { describeLimit, HitCounters, type Hit } from "./hit-counter.ts";
+import type { RateLimitStoreOptions } from "./rate-limit-store-options.ts";
 
-export type { RateLimitStoreOptions } from "./hit-counter.ts";
+export type { RateLimitStoreOptions } from "./rate-limit-store-options.ts";
 
 /**
  * Creates a store that all replicas share. Each middleware of express-rate-limit or express-slow-down needs its own.

@@ -2,9 +2,10 @@
 import type { FastifyRateLimitStore, FastifyRateLimitStoreCtor } from "@fastify/rate-limit";
 import type { Client } from "../client/client.ts";
 import type { RateLimitWindow } from "../client/rate-limit.ts";
-import { describeLimit, HitCounters, type HitCounter, type RateLimitStoreOptions } from "./hit-counter.ts";
+import { describeLimit, HitCounters, type HitCounter } from "./hit-counter.ts";
+import type { RateLimitStoreOptions } from "./rate-limit-store-options.ts";
 
-export type { RateLimitStoreOptions } from "./hit-counter.ts";
+export type { RateLimitStoreOptions } from "./rate-limit-store-options.ts";
 
 /** The settings that the plugin passes to the store's constructor and to child(). The plugin's type declarations omit them. */
 interface LimitSettings {

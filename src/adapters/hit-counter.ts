@@ -7,20 +7,7 @@ import { checkOptions, checkTimeout } from "../client/validation.ts";
 import { shortened } from "../recipes/rate-limits/limiter-keys.ts";
 import type { WindowLimiter } from "../recipes/rate-limits/window-limiter.ts";
 import { checkClient } from "./client-argument.ts";
-
-export interface RateLimitStoreOptions {
-  /**
-   * The name of the underlying rate limiter, and the prefix of those of its routes, throttlers or key prefixes. Stores with
-   * the same name share their counters. By default, a store is named after its library and its limit.
-   */
-  readonly name?: string | undefined;
-  /** Maximum number of keys that each of its limiters counts at a time. See RateLimiterOptions. */
-  readonly maxKeys?: number | undefined;
-  /** What happens to a new key while its limiter is full. Defaults to "deny". See RateLimiterOptions. */
-  readonly ifFull?: "deny" | "allow" | undefined;
-  /** Timeout of each call. Defaults to the client's. */
-  readonly timeoutMs?: number | undefined;
-}
+import type { RateLimitStoreOptions } from "./rate-limit-store-options.ts";
 
 /** The libraries accept fractions and Infinity, which are rounded and capped here. */
 export interface Hit {

@@ -1,9 +1,10 @@
 /** d-engine/nestjs-throttler: storage for @nestjs/throttler. */
 import type { ThrottlerStorage } from "@nestjs/throttler";
 import type { Client } from "../client/client.ts";
-import { HitCounters, type HitCounter, type RateLimitStoreOptions } from "./hit-counter.ts";
+import { HitCounters, type HitCounter } from "./hit-counter.ts";
+import type { RateLimitStoreOptions } from "./rate-limit-store-options.ts";
 
-export type { RateLimitStoreOptions } from "./hit-counter.ts";
+export type { RateLimitStoreOptions } from "./rate-limit-store-options.ts";
 
 /**
  * Creates storage that all replicas share.

@@ -5,9 +5,10 @@ import untypedStoreBase from "rate-limiter-flexible/lib/RateLimiterStoreAbstract
 import type { Client } from "../client/client.ts";
 import type { RateLimitWindow } from "../client/rate-limit.ts";
 import { RATE_LIMIT_WINDOW_MS_MAX } from "../client/limiter-calls.ts";
-import { describeLimit, HitCounters, type HitCounter, type RateLimitStoreOptions } from "./hit-counter.ts";
+import { describeLimit, HitCounters, type HitCounter } from "./hit-counter.ts";
+import type { RateLimitStoreOptions } from "./rate-limit-store-options.ts";
 
-export type { RateLimitStoreOptions } from "./hit-counter.ts";
+export type { RateLimitStoreOptions } from "./rate-limit-store-options.ts";
 
 /** The library's options, with a d-engine client as `storeClient`. */
 export type FlexibleLimiterSettings = Omit<IRateLimiterStoreOptions, "storeClient"> &

@@ -17,7 +17,6 @@ import { ClientAddresses } from "./client-addresses.ts";
 import { exposeInternals, internalsOf } from "./engine-internals.ts";
 import { engineMetrics } from "./metrics/engine-metrics.ts";
 import { gauge } from "./metrics/prometheus-format.ts";
-import { rateLimitMetrics } from "./metrics/rate-limit-metrics.ts";
 import { usageMetrics } from "./metrics/usage-metrics.ts";
 import { NodeClient } from "./node-client.ts";
 import { openNodeClient } from "./node-opening.ts";
@@ -228,7 +227,6 @@ export class EmbeddedEngine extends NodeClient implements Engine {
     const parts = await Promise.all([
       engineMetrics(context.calls, status, reads, this.#authCache.audit),
       lazyCoordinationMetrics(this.#scope),
-      rateLimitMetrics(this.#scope),
     ]);
     parts.push(usageMetrics(this.#scope.host));
     if (runsNode !== undefined)

@@ -46,6 +46,7 @@ import {
   type KeyHistoryOptions,
   type RevertOptions,
   type RateLimiterOptions,
+  type TokenBucketOptions,
   type LeaseOptions,
   type LockOptions,
   type OpenOptions,
@@ -253,6 +254,8 @@ test("an engine and its calls ignore undefined options", async () => {
   const limit: Undefined<RateLimiterOptions> = { algorithm: undefined, maxKeys: undefined, ifFull: undefined };
   const consume: Undefined<ConsumeOptions> = { ...call, cost: undefined, max: undefined, windowMs: undefined };
   assert.ok((await engine.rateLimiter("r", { ...limit, max: 1, windowMs: 1_000 }).consume("a", consume)).allowed);
+  const bucket: Undefined<TokenBucketOptions> = { maxBurst: undefined, maxKeys: undefined, ifFull: undefined };
+  await engine.rateLimiter("b", { ...bucket, algorithm: "tokenBucket", max: 1, windowMs: 1_000 }).wait("a");
   const exportOptions: Undefined<ExportOptions> = { ...call, revision: undefined };
   const importOptions: Undefined<ImportOptions> = { ...call, ifExists: undefined, dryRun: undefined };
   assert.equal((await engine.import(engine.export({ all: true }, exportOptions), importOptions)).created, 0);

@@ -1,5 +1,5 @@
 /**
- * Metrics of locks, tasks and queues. Most describe the whole cluster and come from the local state, so every member
+ * Metrics of locks, tasks, queues and rate limiters. Most describe the whole cluster and come from the local state, so every member
  * reports them, whichever process runs the tasks and even without a quorum. The rest count this engine's own calls.
  */
 import type { TaskRun, LockInfo, LockKind, ScheduleInfo } from "../../client/inspection.ts";
@@ -12,6 +12,7 @@ import { QUEUE_METRICS_QUEUES_MAX } from "../../recipes/limits.ts";
 import type { RecipeHost, Scope } from "../../recipes/scope.ts";
 import { METRICS_TASKS_MAX, METRICS_LOCKS_MAX, METRICS_NAMED_TASKS_MAX } from "../limits.ts";
 import { localReadOptions } from "./local-read-options.ts";
+import { rateLimitMetrics } from "./rate-limit-metrics.ts";
 import { escapeLabel, histogram, metric, type MetricSample, type MetricType } from "./prometheus-format.ts";
 
 const LOCK_KINDS: readonly LockKind[] = ["lock", "election", "semaphore", "singleton", "schedule"];
@@ -27,6 +28,7 @@ export async function coordinationMetrics(scope: Scope): Promise<string> {
     ),
     logs.then((all) => taskMetrics(lister, all)),
     queueMetrics(lister, listing(QUEUE_METRICS_QUEUES_MAX)),
+    rateLimitMetrics(scope),
   ]);
   return parts.map((part) => (part.status === "fulfilled" ? part.value : "")).join("") + localMetrics(scope.host);
 }

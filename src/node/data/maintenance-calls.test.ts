@@ -59,7 +59,7 @@ test("a snapshot chunk is read on demand, and the snapshot's revision stays read
   assert.deepEqual(posted.pop(), {
     kind: "snapshot",
     call: 1,
-    description: { revision, compactRevision, index, clockMs, featureLevel: 1, writtenBy: VERSION },
+    description: { revision, sequence: 0, compactRevision, index, clockMs, featureLevel: 1, writtenBy: VERSION },
     bytes: new Uint8Array(0),
     last: false,
   });
