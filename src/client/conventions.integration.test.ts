@@ -21,6 +21,7 @@ for (const tenant of ["before/", "mine/", "next/"]) {
   const client = engine.namespace(tenant);
   for (const name of NAMES) {
     await client.put(`docs/${name}`, "1");
+    await client.put(`${name}/key`, "1");
     await client.lock(`locks/${name}`);
     await client.queue("q").add(1, { id: name });
     for (const queue of ["x", "y"]) await client.namespace(`${name}/`).queue(queue).add(1);
