@@ -31,7 +31,7 @@ export const ENTRY_POINTS = {
   /** CommonJS modules that load a dependency lazily. */
   loaders: {
     "load-aws-credentials": "src/backup/buckets/load-aws-credentials.cts",
-    "load-croner": "src/recipes/tasks/load-croner.cts",
+    "load-croner": "src/host/load-croner.cts",
     "load-opentelemetry": "src/host/load-opentelemetry.cts",
     "load-ws": "src/server/http/load-ws.cts",
   },

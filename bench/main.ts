@@ -38,6 +38,7 @@ import { measureDashboard } from "./dashboard.ts";
 import { measureInspection } from "./inspection.ts";
 import { measureTombstones } from "./tombstones.ts";
 import { measureLocks } from "./locks.ts";
+import { measureJobGroups } from "./job-groups.ts";
 import { measureBacklog, measureQueues } from "./queues.ts";
 import { measureSustainedLoad } from "./sustained-load.ts";
 import { availability } from "./availability.ts";
@@ -507,6 +508,7 @@ const sections: Readonly<Record<string, () => Promise<void>>> = {
   redis: () => measureLocksAgainstRedis(context),
   queues: () => measureQueues(context),
   backlog: () => measureBacklog(context),
+  groups: () => measureJobGroups(context),
   sustained: () => measureSustainedLoad(context),
   store: compareStores,
   keys: measureManyKeys,

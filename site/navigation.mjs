@@ -16,6 +16,8 @@ const SECTIONS = [
       "guides/locks",
       "guides/tasks",
       "queues",
+      ["guides/job-groups", "Job groups"],
+      ["guides/controlling-jobs", "Controlling jobs"],
       ["guides/distribution", "Distributing work"],
       ["guides/background-work", "Closing and errors"],
       "guides/rate-limiting",

@@ -144,6 +144,14 @@ groups:
           summary: "The queue {{ $labels.queue }} has jobs that have exhausted their attempts."
           description: "Inspect them with `d-engine queue`, and retry or remove them."
 
+      - alert: DEngineQueueIsBehind
+        expr: max by (job, prefix, queue) (d_engine_queue_oldest_waiting_job_age_seconds{job=~".*d-engine.*"} and d_engine_queue_paused{job=~".*d-engine.*"} == 0) > 900
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "A job of the queue {{ $labels.queue }} has been waiting for more than 15 minutes."
+          description: "Add workers or raise its limits. `d-engine queue list-groups` shows whether a group is paused or at its limit."
+
       - alert: DEngineQueueHasNoWorkers
         expr: max by (job, prefix, queue) (d_engine_queue_jobs{job=~".*d-engine.*", state="waiting"} and ignoring (state) d_engine_queue_workers{job=~".*d-engine.*"} == 0) > 0
         for: 5m

@@ -1,20 +1,47 @@
 /** The commands and lookups that the queue recipe is built on. Not part of the public API. */
 import type { ExchangeResult } from "../core/kv/queues/exchange-result.ts";
 import type { Exchange, QueueCommand } from "../core/kv/queues/queue-command.ts";
-import type { FoundJob, FoundJobs, JobPosition, QueueLookup } from "../core/kv/queues/queue-lookups.ts";
+import type { FoundJob, FoundJobs, QueueLookup, WorkerState } from "../core/kv/queues/queue-lookups.ts";
+import type { QueueListing, QueueListingItems } from "../core/kv/queues/queue-listings.ts";
+import type { JobCounts } from "../core/listings.ts";
 import type { StoredSettings } from "../core/kv/queues/queue-settings.ts";
+import { dateOf } from "../host/clock.ts";
 import type { CallOptions } from "./kv.ts";
-import type { JobState, QueueCounts } from "./queue.ts";
-import type { JobOp } from "./transaction.ts";
+import type { JobState, QueueActivity, QueueCounts } from "./queue.ts";
+import type { AddResult, JobOp } from "./transaction.ts";
 
 export { CLAIM_FIXED_BYTES, type Claim, type ExchangeResult, type SettlementResult } from "../core/kv/queues/exchange-result.ts";
-export type { NewJob, QueueCommand, RunOutcome, Settlement } from "../core/kv/queues/queue-command.ts";
+export {
+  KEY_MODES,
+  packScheduleDefinition,
+  type JobTemplate,
+  type NewJob,
+  type QueueCommand,
+  type RunOutcome,
+  type Settlement,
+} from "../core/kv/queues/queue-command.ts";
 export type { FoundJob, JobPosition } from "../core/kv/queues/queue-lookups.ts";
-export { decodeErrors, listOf } from "../core/kv/queues/queue-records.ts";
+export type { QueueListingItems } from "../core/kv/queues/queue-listings.ts";
+export { CANCELING, decodeErrors, listOf } from "../core/kv/queues/queue-records.ts";
 export { DEFAULT_SETTINGS, type StoredSettings } from "../core/kv/queues/queue-settings.ts";
 
 /** The state of the jobs in each of a queue's lists (core/kv/queues/queue-records.ts). */
-export const STATES_OF_LISTS: readonly JobState[] = ["waiting", "waiting", "delayed", "active", "completed", "failed"];
+export const STATES_OF_LISTS: readonly JobState[] = [
+  "waiting",
+  "waiting",
+  "waiting",
+  "delayed",
+  "delayed",
+  "active",
+  "active",
+  "completed",
+  "failed",
+  "canceled",
+];
+
+export function toQueueCounts({ waitingSince, ...counts }: JobCounts): QueueCounts {
+  return waitingSince === undefined ? counts : { ...counts, oldestWaitingAt: dateOf(waitingSince) };
+}
 
 /** A queue, and its prefix in the whole store. */
 export interface QueueAddress {
@@ -32,22 +59,39 @@ export interface LongPollOptions {
 export interface QueueCalls {
   /** Resolves with whether the command had an effect. */
   run(queue: QueueAddress, command: QueueCommand, options?: CallOptions): Promise<boolean>;
+  add(queue: QueueAddress, id: string, command: QueueCommand, options?: CallOptions): Promise<AddResult>;
   /** Rejects with `mayHaveApplied` if the result is lost. */
   exchange(queue: QueueAddress, exchange: Exchange): Promise<ExchangeResult>;
   /** Returns an operation for a transaction, whose result says whether the command had an effect. */
   toOp(queue: QueueAddress, id: string, command: QueueCommand): JobOp;
   counts(queue: QueueAddress, options?: CallOptions): Promise<QueueCounts>;
   settings(queue: QueueAddress, options?: CallOptions): Promise<StoredSettings>;
-  getJob(queue: QueueAddress, id: Uint8Array, options?: CallOptions | LongPollOptions): Promise<FoundJob | undefined>;
+  getJob(
+    queue: QueueAddress,
+    id: Uint8Array,
+    options?: CallOptions | LongPollOptions,
+    version?: number,
+  ): Promise<FoundJob | undefined>;
   listJobs(
     queue: QueueAddress,
-    query: { readonly lists: readonly number[]; readonly after: JobPosition | undefined; readonly limit: number },
+    query: Omit<QueueLookup & { readonly kind: "jobs" }, "kind">,
     options: CallOptions,
   ): Promise<FoundJobs>;
-  /** Resolves with whether the worker is alive, or whether it should claim. */
-  poll(
+  list<Kind extends keyof QueueListingItems>(
     queue: QueueAddress,
-    query: QueueLookup & { readonly kind: "worker" | "claimable" },
+    query: { readonly kind: Kind; readonly from: string; readonly limit: number },
+    options: CallOptions,
+  ): Promise<QueueListing<Kind>>;
+  activity(queue: QueueAddress, options?: CallOptions): Promise<QueueActivity>;
+  /** Resolves with whether the worker should claim. */
+  waitForJobs(
+    queue: QueueAddress,
+    query: QueueLookup & { readonly kind: "claimable" },
     options: LongPollOptions,
   ): Promise<boolean>;
+  waitForWorker(
+    queue: QueueAddress,
+    query: QueueLookup & { readonly kind: "worker" },
+    options: LongPollOptions,
+  ): Promise<WorkerState>;
 }

@@ -2,7 +2,7 @@
 import type { BackgroundOptions, BackgroundWork } from "./background-work.ts";
 import type { StoredError } from "./stored-error.ts";
 import type { DocumentSchema } from "./collection.ts";
-import type { Recurrence, Schedule, ScheduleOptions } from "./task.ts";
+import type { Recurrence, RecurrenceOptions } from "./task.ts";
 import type { CallOptions } from "./kv.ts";
 import type { HoldOptions } from "./lock.ts";
 import type { AddResult, Comparison, JobOp, Op } from "./transaction.ts";
@@ -45,6 +45,37 @@ export interface AddOptions extends JobPolicy {
   readonly id?: string | undefined;
   /** The job does not start until this long after it is added, by the cluster's clock. Defaults to 0. */
   readonly delayMs?: number | undefined;
+  /**
+   * Up to 256 characters, such as a tenant's ID. Groups take turns, and each has limits of its own. A group's jobs start in the
+   * order in which they became due, and the `priority` of its first job decides its turn.
+   */
+  readonly group?: string | undefined;
+  /**
+   * Ignores the add while an unfinished job has this key. A job can have one of `unique`, `throttle` and `debounce`. Their
+   * keys have up to 256 characters, and are separate from each other and from IDs.
+   */
+  readonly unique?: { readonly key: string } | undefined;
+  /** Ignores the add if a job with this key was added within the last `windowMs`. */
+  readonly throttle?: { readonly key: string; readonly windowMs: number } | undefined;
+  /**
+   * Runs the newest payload once no job with this key has been added for `delayMs`, or `maxWaitMs` after the first one was.
+   * `maxWaitMs` defaults to ten times `delayMs`, and may be Infinity. An add during a run or a backoff leaves one successor,
+   * which starts after that job has finished.
+   */
+  readonly debounce?: { readonly key: string; readonly delayMs: number; readonly maxWaitMs?: number | undefined } | undefined;
+}
+
+/** At most `max` jobs start in any `windowMs`. */
+export interface JobRateLimit {
+  readonly max: number;
+  readonly windowMs: number;
+}
+
+/** The limits of one group, across all workers. One that is omitted is the queue's `groupConcurrency` or `groupRateLimit`. */
+export interface GroupSettings {
+  /** At 1, the group is strictly FIFO: a job that is waiting for a retry or is snoozed holds back the later ones. */
+  readonly concurrency?: number | undefined;
+  readonly rateLimit?: JobRateLimit | undefined;
 }
 
 /** A finished job is removed when it exceeds either limit. Both may be Infinity. */
@@ -58,12 +89,15 @@ export interface QueueSettings {
   /** Maximum number of active jobs across all workers. Unlimited by default. */
   readonly globalConcurrency?: number | undefined;
   /** At most `max` jobs are claimed in any `windowMs`, across all workers. Unlimited by default. */
-  readonly rateLimit?: { readonly max: number; readonly windowMs: number } | undefined;
+  readonly rateLimit?: JobRateLimit | undefined;
+  /** The limits of each group that has none of its own. See GroupSettings. Both are unlimited by default. */
+  readonly groupConcurrency?: number | undefined;
+  readonly groupRateLimit?: JobRateLimit | undefined;
   /** Maximum number of waiting and delayed jobs. Defaults to 1,000,000. */
   readonly maxBacklog?: number | undefined;
   /** Defaults to 1,000 jobs and one day. */
   readonly keepCompleted?: Retention | undefined;
-  /** Defaults to 10,000 jobs and seven days. */
+  /** Defaults to 10,000 jobs and seven days. Canceled jobs are retained in the same way, and counted separately. */
   readonly keepFailed?: Retention | undefined;
 }
 
@@ -81,11 +115,13 @@ export interface QueueOptions<In = unknown, Out = In> extends QueueSettings {
   readonly defaults?: JobPolicy | undefined;
 }
 
-export type JobState = "waiting" | "delayed" | "active" | "completed" | "failed";
+export type JobState = "waiting" | "delayed" | "active" | "completed" | "failed" | "canceled";
 
 export interface JobError extends StoredError {
   /** Kept only for the latest error. */
   readonly stack?: string | undefined;
+  /** When the run started, and when it failed. */
+  readonly startedAt: Date;
   readonly failedAt: Date;
 }
 
@@ -98,12 +134,22 @@ export interface QueueJob<Data = unknown> {
   /** The number of this attempt, from 1 to `maxAttempts`. A run that was interrupted does not count. */
   readonly attempt: number;
   readonly maxAttempts: number;
+  readonly group: string | undefined;
+  /** The last progress that an earlier run has stored, which serves as a checkpoint. */
+  readonly progress: unknown;
+  /** The time of the occurrence, if a schedule has added the job. */
+  readonly scheduledAt: Date | undefined;
+}
+
+/** What snooze() returns, so that a handler with a typed result can return it. */
+export interface Snoozed {
+  readonly snoozedForMs: number;
 }
 
 /** Safe to destructure. */
 export interface QueueJobContext {
   /**
-   * Aborts when this attempt no longer owns the job: with LOST if the worker lost it, with
+   * Aborts when this attempt no longer owns the job: with LOST if the worker lost it, with ABORTED if it is canceled, with
    * TIMEOUT after `attemptTimeoutMs`, and with CLOSED if a closing worker stops waiting. From then on,
    * the handler's result and writes are discarded.
    */
@@ -123,6 +169,20 @@ export interface QueueJobContext {
   stage(writes: { readonly compare?: readonly Comparison[]; readonly success?: readonly Op[] }): void;
   /** If this attempt fails, the job fails without using its remaining attempts. */
   disableRetries(): void;
+  /**
+   * Stores JSON of at most 4 KiB as the job's progress, or throws INVALID_VALUE. Calls are coalesced, and need not be awaited.
+   * The promise resolves once this value or a later one is durable, and rejects if the attempt no longer owns the job.
+   * While the queue is out of space, progress is dropped with a warning.
+   */
+  setProgress(progress: unknown): Promise<void>;
+  /**
+   * When the handler returns, the job runs again after `delayMs` instead of completing. That uses no attempt. The
+   * handler's result and staged writes are discarded.
+   *
+   * @example
+   * if (response.status === 429) return snooze(60_000);
+   */
+  snooze(delayMs: number): Snoozed;
 }
 
 /**
@@ -132,7 +192,7 @@ export interface QueueJobContext {
 export type QueueHandler<Data = unknown, Result = unknown> = (
   job: QueueJob<Data>,
   context: QueueJobContext,
-) => Result | PromiseLike<Result>;
+) => Result | Snoozed | PromiseLike<Result | Snoozed>;
 
 /** `ttlMs` is how long the jobs of a dead worker wait before they are requeued. */
 export interface WorkOptions extends Pick<HoldOptions, "ttlMs" | "maxAppLagMs">, BackgroundOptions {
@@ -151,6 +211,7 @@ export interface WorkerStats {
   /** Failed attempts that will be retried. */
   readonly retried: number;
   readonly failed: number;
+  readonly canceled: number;
   /** Jobs of dead workers that this worker has taken over. */
   readonly stalled: number;
   /** The number of claim requests, and how many of them returned no job. */
@@ -163,6 +224,9 @@ export interface QueueWorker extends BackgroundWork {
   /** The number of jobs that the worker is running. */
   readonly active: number;
   readonly stats: WorkerStats;
+  readonly concurrency: number;
+  /** Takes effect at once. Running jobs are not interrupted. Throws INVALID_ARGUMENT. */
+  setConcurrency(concurrency: number): void;
 }
 
 /** A stored job. */
@@ -175,7 +239,18 @@ export interface JobInfo<Result = unknown> {
   readonly addedAt: Date;
   /** Set while the job is delayed. */
   readonly dueAt: Date | undefined;
+  /** When its latest run started. */
+  readonly startedAt: Date | undefined;
   readonly finishedAt: Date | undefined;
+  /** The duration of the run that finished it. */
+  readonly durationMs: number | undefined;
+  readonly group: string | undefined;
+  /** Its `unique`, `throttle` or `debounce` key. */
+  readonly key: string | undefined;
+  /** Whether it has been canceled, and is still active until its handler ends. */
+  readonly isCanceling: boolean;
+  readonly progress: unknown;
+  readonly maxAttempts: number;
   /** The number of attempts that have ended. */
   readonly attemptsMade: number;
   /** How many times a worker died while running the job. */
@@ -189,11 +264,80 @@ export interface JobInfo<Result = unknown> {
 export interface QueueCounts extends Readonly<Record<JobState, number>> {
   readonly workers: number;
   readonly isPaused: boolean;
+  /** When the oldest waiting job became due. Absent if none is waiting. */
+  readonly oldestWaitingAt?: Date;
+}
+
+export interface GroupInfo {
+  readonly name: string;
+  /** Without its delayed jobs. */
+  readonly waiting: number;
+  /** The jobs that count toward `concurrency`. */
+  readonly running: number;
+  /** The limits in effect. */
+  readonly concurrency: number;
+  readonly rateLimit: JobRateLimit;
+  readonly isPaused: boolean;
+  /** Undefined unless a pause ends by itself. */
+  readonly resumesAt: Date | undefined;
+}
+
+export interface WorkerInfo {
+  /** The ID of its lease. */
+  readonly id: string;
+  /** By default, its host name and process ID. */
+  readonly owner: string;
+  readonly concurrency: number | undefined;
+  readonly active: number;
+  readonly startedAt: Date;
+  /** A dead worker is listed until its jobs have been requeued. */
+  readonly state: "running" | "closing" | "dead";
+}
+
+/** Its jobs have this policy and group. */
+export interface JobScheduleOptions extends RecurrenceOptions, JobPolicy, Pick<AddOptions, "group">, CallOptions {}
+
+export interface JobScheduleInfo {
+  readonly name: string;
+  readonly when: Recurrence;
+  readonly timeZone: string | undefined;
+  readonly ifMissed: "latest" | "skip" | "all";
+  readonly ifOverlapping: "skip" | "allow";
+  readonly data: unknown;
+  readonly group: string | undefined;
+  readonly nextAt: Date | undefined;
+  readonly lastJobId: string | undefined;
+  /** How many times it has skipped one or more occurrences, and why it last did. "full" means that the queue was. */
+  readonly skipped: number;
+  readonly lastSkipReason: "missed" | "overlap" | "full" | undefined;
+}
+
+/** The runs of about the last hour, as the member that responds has seen them since it started. */
+export interface QueueActivity {
+  readonly intervalMs: number;
+  /** Oldest first. Intervals without a run are omitted. */
+  readonly intervals: readonly {
+    readonly startedAt: Date;
+    /** The number of runs that started, and how long they had waited in total. */
+    readonly started: number;
+    readonly waitedMs: number;
+    readonly completed: number;
+    /** Includes the attempts that are retried. */
+    readonly failed: number;
+  }[];
+}
+
+/** `timeoutMs` applies to each batch of jobs. */
+export interface BulkOptions<Result = unknown> extends CallOptions {
+  /** Selects jobs. By default, all are selected. */
+  readonly where?: ((job: JobInfo<Result>) => boolean) | undefined;
 }
 
 export interface ListJobsOptions extends PageOptions {
-  /** Defaults to all states, in the order waiting, delayed, active, completed, failed. */
+  /** Defaults to all states, in the order waiting, delayed, active, completed, failed, canceled. */
   readonly state?: JobState | undefined;
+  /** "newest" reverses the order within each state. Defaults to "oldest". */
+  readonly order?: "oldest" | "newest" | undefined;
 }
 
 export interface JobPage<Result = unknown> extends Page {
@@ -225,18 +369,24 @@ export interface Queue<In = unknown, Out = In, Result = unknown> {
    * the whole transaction rejects with OVERLOADED. The schema must be synchronous.
    */
   addOp(data: In, options?: AddOptions): JobOp;
-  /** Adds one job per occurrence, on one of the replicas that make this call. See Client.schedule(). */
-  schedule(name: string, when: Recurrence, data: In, options?: ScheduleOptions & JobPolicy): Schedule;
   /** Starts a worker. Throws INVALID_ARGUMENT or CLOSED; later errors go to `onError`. */
   work(handler: QueueHandler<Out, Result>): QueueWorker;
   work(options: WorkOptions | undefined, handler: QueueHandler<Out, Result>): QueueWorker;
 
   get(id: string, options?: CallOptions): Promise<JobInfo<Result> | undefined>;
   /**
-   * Resolves with the job's result. Rejects with REJECTED if the job fails, and with NOT_FOUND if it
+   * Resolves with the job's result. Rejects with REJECTED if the job fails or is canceled, and with NOT_FOUND if it
    * does not exist or is removed. Waits indefinitely unless `timeoutMs` is set.
    */
   waitForResult(id: string, options?: CallOptions): Promise<Result>;
+  /**
+   * Yields the job now and whenever it changes, such as with its progress, and ends after it has finished. A slow consumer
+   * skips to the latest state. Throws NOT_FOUND if the job does not exist or is removed.
+   *
+   * @example
+   * for await (const { state, progress } of exports.watchJob(id)) console.log(state, progress);
+   */
+  watchJob(id: string, options?: Pick<CallOptions, "signal">): AsyncIterable<JobInfo<Result>>;
   counts(options?: CallOptions): Promise<QueueCounts>;
   /**
    * Returns one page. Within a state, unfinished jobs are in the order in which they run, and finished ones oldest first.
@@ -244,8 +394,22 @@ export interface Queue<In = unknown, Out = In, Result = unknown> {
    * A page of large jobs may be shorter.
    */
   list(options?: ListJobsOptions): Promise<JobPage<Result>>;
-  /** Requeues a failed job at the back, with all of its attempts. Resolves with false if there is no failed job with this ID. */
+  /**
+   * Cancels an unfinished job, or resolves with false. If it is active, its handler's signal aborts, and it is canceled once
+   * the handler ends, whatever that returns. Its staged writes are discarded.
+   */
+  cancel(id: string, options?: CallOptions): Promise<boolean>;
+  /** Makes a delayed job due now, or resolves with false. A debounced job still waits for its predecessor. */
+  promote(id: string, options?: CallOptions): Promise<boolean>;
+  /**
+   * Requeues a failed or canceled job at the back, with all of its attempts, or resolves with false. Rejects with REJECTED if a
+   * newer job has taken its `unique` or `debounce` key.
+   */
   retry(id: string, options?: CallOptions): Promise<boolean>;
+  /** Retries the failed jobs, oldest first, and resolves with their number. It is not atomic. */
+  retryAll(options?: BulkOptions<Result> & { readonly state?: "failed" | "canceled" | undefined }): Promise<number>;
+  /** Removes the jobs in this state, and resolves with their number. It is not atomic, and skips a job that leaves the state. */
+  removeAll(options: BulkOptions<Result> & { readonly state: Exclude<JobState, "active"> }): Promise<number>;
   /** Resolves with false if the job does not exist. Rejects with REJECTED if it is active. */
   remove(id: string, options?: CallOptions): Promise<boolean>;
   /** No job is claimed anywhere until resume(). Active jobs continue, and jobs can still be added. */
@@ -256,8 +420,35 @@ export interface Queue<In = unknown, Out = In, Result = unknown> {
   /** Returns the stored settings, or their defaults. */
   getSettings(options?: CallOptions): Promise<QueueSettings>;
   /**
-   * Removes all jobs and settings. Rejects with REJECTED while the queue has a worker. It is not atomic, and `timeoutMs`
+   * Removes all jobs, groups, schedules and settings. Rejects with REJECTED while the queue has a worker. It is not atomic, and `timeoutMs`
    * applies to each batch of jobs.
    */
   delete(options?: CallOptions): Promise<void>;
+  /** Returns a page of workers. */
+  listWorkers(options?: PageOptions): Promise<Page & { readonly workers: readonly WorkerInfo[] }>;
+  getActivity(options?: CallOptions): Promise<QueueActivity>;
+
+  /** Replaces a group's own limits. `{}` removes them. */
+  configureGroup(group: string, settings: GroupSettings, options?: CallOptions): Promise<void>;
+  /** None of the group's jobs starts for `forMs`, or by default until resumeGroup(). It replaces an earlier pause. */
+  pauseGroup(group: string, options?: CallOptions & { readonly forMs?: number | undefined }): Promise<void>;
+  resumeGroup(group: string, options?: CallOptions): Promise<void>;
+  /** Returns a page of groups, by name. A group is stored only while it has due jobs, limits of its own, a pause or a rate window. */
+  listGroups(options?: PageOptions): Promise<Page & { readonly groups: readonly GroupInfo[] }>;
+
+  /**
+   * Stores a schedule, with which the cluster adds a job per occurrence, with the ID `name@time`. Resolves with false if an
+   * identical one exists, so every replica may call it at startup. A change takes effect at once, and keeps the next occurrence
+   * unless it changes the times. `data` is limited to 64 KiB. By default, an occurrence is skipped while the previous job is
+   * unfinished, so jobs do not pile up without a worker.
+   *
+   * @example
+   * await reports.upsertSchedule(customer.id, "0 9 * * 1", { customer: customer.id }, { timeZone: customer.timeZone });
+   */
+  upsertSchedule(name: string, when: Recurrence, data: In, options?: JobScheduleOptions): Promise<boolean>;
+  /** Resolves with false if it does not exist. Its jobs remain. */
+  removeSchedule(name: string, options?: CallOptions): Promise<boolean>;
+  getSchedule(name: string, options?: CallOptions): Promise<JobScheduleInfo | undefined>;
+  /** Returns a page of schedules, by name. */
+  listSchedules(options?: PageOptions): Promise<Page & { readonly schedules: readonly JobScheduleInfo[] }>;
 }

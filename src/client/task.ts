@@ -63,7 +63,7 @@ export interface SkippedRun {
  */
 export type Recurrence = string | { readonly everyMs: number };
 
-export interface ScheduleOptions extends TaskOptions {
+export interface RecurrenceOptions {
   /** The time zone of a cron expression, such as "Europe/Berlin". Defaults to "UTC", regardless of the system time zone. */
   readonly timeZone?: string | undefined;
   /**
@@ -78,9 +78,12 @@ export interface ScheduleOptions extends TaskOptions {
   readonly misfireGraceMs?: number | undefined;
   /**
    * Policy for an occurrence that falls due during a run. Defaults to "skip"; "allow" permits up to
-   * 100 concurrent runs.
+   * 100 concurrent runs. For a queue's schedule, a run lasts from when its job is added until it finishes, and "allow" has no limit.
    */
   readonly ifOverlapping?: "skip" | "allow" | undefined;
+}
+
+export interface ScheduleOptions extends TaskOptions, RecurrenceOptions {
   /** Called for each skipped occurrence, on the replica that owns the schedule at the time. */
   readonly onSkipped?: ((skipped: SkippedRun) => unknown) | undefined;
 }

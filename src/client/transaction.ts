@@ -96,8 +96,9 @@ export interface JobOp {
 }
 
 export interface AddResult {
+  /** The ID of the new job, or of the one that made it unnecessary. */
   readonly id: string;
-  /** False if a job with this ID already existed. */
+  /** False if a job had this ID or this `unique` or `throttle` key, or if a debounced job has taken the new payload. */
   readonly added: boolean;
 }
 

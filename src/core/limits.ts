@@ -265,7 +265,8 @@ export const QUOTA_SHARES: Readonly<Record<"total" | "unfinishedJobs" | "complet
 export const UPKEEP_WRITES_MAX = 1_000;
 /**
  * An entry claims no further job once it has superseded this many bytes of records, which stay in memory until it ends.
- * Otherwise, short commands that claim and release the same large jobs could exhaust the memory.
+ * It also rejects reports of progress and administrative commands once it has written as much. Otherwise, short commands that
+ * claim and release the same large jobs could exhaust the memory.
  */
 export const ENTRY_SUPERSEDED_BYTES_MAX: number = 16 << 20;
 /** A restore advances the sequence by this much per revision that it skips. A queue writes several records per job. */
@@ -293,6 +294,19 @@ export const JOB_RESULT_BYTES_MAX = 65_536;
 export const JOB_ERROR_BYTES_MAX = 16_384;
 /** The number of errors that are stored with a job. Its record is rewritten for each claim. */
 export const JOB_ERRORS_MAX = 5;
+/** Maximum size of a job's progress. Each report rewrites the job's record. */
+export const JOB_PROGRESS_BYTES_MAX = 4_096;
+/** Maximum size of a schedule's payload, which is rewritten for each occurrence, and of its timetable. */
+export const SCHEDULE_PAYLOAD_BYTES_MAX = 65_536;
+export const SCHEDULE_TIMETABLE_BYTES_MAX = 1_024;
+/** A job's ID is the name of its schedule followed by an at sign and a time. */
+export const SCHEDULE_NAME_BYTES_MAX: number = JOB_ID_BYTES_MAX - 32;
+/** Maximum size of a worker's description of itself. Its record is rewritten for each claim. */
+export const WORKER_INFO_BYTES_MAX = 512;
+/** The number of priorities, and of groups, that are searched for the oldest waiting job. Not replicated. */
+export const OLDEST_JOB_SEEKS_MAX = 200;
+/** Maximum number of canceled runs in the report to one worker. It exceeds what a worker of the highest concurrency has. Not replicated. */
+export const CANCELED_RUNS_REPORTED_MAX = 20_000;
 export const JOB_PRIORITY_MAX = 8_000_000;
 /** Maximum delay, backoff and rate limit window: about ten years. */
 export const JOB_DELAY_MS_MAX: number = 3_660 * 86_400_000;
@@ -303,7 +317,7 @@ export const JOB_PAGE_BYTES_MAX: number = 2 << 20;
 export const QUEUE_EXCHANGE_JOBS_MAX = 256;
 /** A worker's exchanges in flight, and thus those whose claims it can miss. With two, it runs one batch while the next commits. */
 export const QUEUE_EXCHANGES_IN_FLIGHT_MAX = 2;
-/** The size of the claims in one result. The minimum holds any job with an inline payload. Sessions cache these results. */
+/** The size of the claims in one result. The minimum holds any job without its payload and progress. Sessions cache these results. */
 export const QUEUE_CLAIM_BYTES_MIN = 2_400;
 export const QUEUE_CLAIM_BYTES_MAX = 131_072;
 /** The number of jobs that one step of upkeep promotes, removes or requeues, before other queues get their turn. */

@@ -56,8 +56,11 @@ export interface JobCounts {
   readonly active: number;
   readonly completed: number;
   readonly failed: number;
+  readonly canceled: number;
   readonly workers: number;
   readonly isPaused: boolean;
+  /** When the oldest waiting job began to wait, on the cluster's wall clock. Absent if none waits. */
+  readonly waitingSince?: number | undefined;
 }
 
 export interface ListingItems {

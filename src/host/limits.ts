@@ -132,3 +132,22 @@ export const PIPE_PUBLISH_RETRY_MS = 100;
 
 /** Certificates are backdated by this much to tolerate clock skew. */
 export const CERTIFICATE_BACKDATE_MS = 300_000;
+
+// Timetables
+
+/** Default misfire grace period with ifMissed: "skip". It leaves time to claim an occurrence that is on time. */
+export const SCHEDULE_SKIP_GRACE_MS = 1_000;
+/**
+ * Smallest allowed everyMs. Each occurrence takes two replicated writes, one to claim it and one to
+ * confirm it.
+ */
+export const SCHEDULE_INTERVAL_MS_MIN = 10;
+/** Largest allowed everyMs: about ten years. */
+export const SCHEDULE_INTERVAL_MS_MAX: number = 3_660 * 86_400_000;
+/**
+ * Number of parsed cron expressions that a process caches. In a larger cache, entries would be promoted to V8's old generation
+ * before they are evicted.
+ */
+export const CRON_CACHE_ENTRIES_MAX = 64;
+/** Number of time zone formatters that a process caches. It exceeds the number of IANA zones. */
+export const TIME_ZONE_CACHE_ENTRIES_MAX = 1_024;

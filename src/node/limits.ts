@@ -620,3 +620,12 @@ export const LOOKUP_WAIT_SCAN_MS = 250;
  * is the delay that a hung worker adds.
  */
 export const WORKER_WAKE_MS = 100;
+/** A member counts the runs of the most recently active queues, for the last hour of their activity. That takes up to 5 MB. */
+export const ACTIVITY_INTERVAL_MS = 10_000;
+export const ACTIVITY_INTERVALS_MAX = 360;
+export const ACTIVITY_QUEUES_MAX = 200;
+/** Limits on the stored schedules that a leader advances with one entry. Parsing a cron expression takes up to a millisecond. */
+export const SCHEDULE_STEPS_MAX = 128;
+export const SCHEDULE_PLANNING_MS_MAX = 2;
+/** When a leader tries again to parse a timetable that it does not understand, as a later leader may. */
+export const SCHEDULE_REPLAN_MS = 600_000;

@@ -1,5 +1,4 @@
 /** Limits and timeouts of src/recipes. */
-import { DAY_MS } from "../host/time-units.ts";
 
 // Views and collections
 
@@ -166,22 +165,6 @@ export const SCHEDULE_CLOCK_SKEW_MS_MAX = 60_000;
  * runs cannot pile up.
  */
 export const SCHEDULE_CONCURRENT_RUNS_MAX = 100;
-/** Default misfire grace period with ifMissed: "skip". It leaves time to claim an occurrence that is on time. */
-export const SCHEDULE_SKIP_GRACE_MS = 1_000;
-/**
- * Smallest allowed everyMs. Each occurrence takes two replicated writes, one to claim it and one to
- * confirm it.
- */
-export const SCHEDULE_INTERVAL_MS_MIN = 10;
-/** Largest allowed everyMs: about ten years. */
-export const SCHEDULE_INTERVAL_MS_MAX: number = 3_660 * DAY_MS;
-/**
- * Number of parsed cron expressions that a process caches. In a larger cache, entries would be promoted to V8's old generation
- * before they are evicted.
- */
-export const CRON_CACHE_ENTRIES_MAX = 64;
-/** Number of time zone formatters that a process caches. It exceeds the number of IANA zones. */
-export const TIME_ZONE_CACHE_ENTRIES_MAX = 1_024;
 
 // Queues. The limits that the state machine enforces are in core/limits.ts.
 
@@ -197,6 +180,10 @@ export const QUEUE_BACKOFF_DEFAULT = { delayMs: 1_000, factor: 2, maxDelayMs: 3_
 export const QUEUE_DEFERRAL_BACKOFF = { delayMs: 1_000, factor: 2, maxDelayMs: 60_000, jitter: 0.25 };
 /** Such a job fails after this many delays, which take about an hour: longer than a rolling deployment. */
 export const QUEUE_DEFERRALS_MAX = 72;
+/** A debounced job waits at most this many times its delay by default, so that steady adds cannot keep it from running. */
+export const DEBOUNCE_WAIT_FACTOR_DEFAULT = 10;
+/** The part of a process's name that its workers register, which fits their description even if JSON escapes all of it. */
+export const WORKER_OWNER_LENGTH_MAX = 75;
 /** Upper limit of a worker's `concurrency`. */
 export const QUEUE_CONCURRENCY_MAX = 100_000;
 /** From this concurrency on, a worker pipelines its exchanges. Smaller batches would gain less than their extra syncs cost. */

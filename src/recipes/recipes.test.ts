@@ -17,9 +17,8 @@ test("a recipe that runs in the background throws at the call for the options th
       assert.throws(() => client.schedule("s", { everyMs: 1_000 }, options, nothing), expected);
       assert.throws(() => client.distribute("d", ["a"], options, nothing), expected);
       assert.throws(() => client.queue("q").work(options, nothing), expected);
-      assert.throws(() => client.queue("q").schedule("s", { everyMs: 1_000 }, null, options), expected);
     }
-    assert.throws(() => client.queue("q").schedule("s", { everyMs: 1_000 }, 1n), { code: "INVALID_VALUE" });
+    await assert.rejects(client.queue("q").upsertSchedule("s", { everyMs: 1_000 }, 1n), { code: "INVALID_VALUE" });
   }
   await cluster.clock.advance(2_000);
   assert.equal(await remote.count({ all: true }), 0);

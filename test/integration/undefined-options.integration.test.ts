@@ -225,13 +225,23 @@ test("an engine and its calls ignore undefined options", async () => {
     attemptTimeoutMs: undefined,
     maxStalls: undefined,
   };
-  const add: Undefined<AddOptions> = { ...policy, id: undefined, delayMs: undefined };
+  const add: Undefined<AddOptions> = {
+    ...policy,
+    id: undefined,
+    delayMs: undefined,
+    group: undefined,
+    unique: undefined,
+    throttle: undefined,
+    debounce: undefined,
+  };
   const keepFailed: Undefined<Retention> = { maxCount: undefined, maxAgeMs: undefined };
   const queueOptions: Undefined<QueueOptions> = {
     schema: undefined,
     defaults: undefined,
     maxBacklog: undefined,
     globalConcurrency: undefined,
+    groupConcurrency: undefined,
+    groupRateLimit: undefined,
     rateLimit: undefined,
     keepCompleted: undefined,
     keepFailed: undefined,
@@ -248,7 +258,7 @@ test("an engine and its calls ignore undefined options", async () => {
   const queue = engine.queue("q", { ...queueOptions, keepFailed, defaults: { ...policy, backoff } });
   const worker = queue.work(work, () => 1);
   assert.equal(await queue.waitForResult((await queue.add(0, add)).id, call), 1);
-  const listJobs: Undefined<ListJobsOptions> = { ...page, state: undefined };
+  const listJobs: Undefined<ListJobsOptions> = { ...page, state: undefined, order: undefined };
   assert.equal((await queue.list(listJobs)).jobs.length, 1);
   await worker.close({ graceMs: undefined });
   const limit: Undefined<RateLimiterOptions> = { algorithm: undefined, maxKeys: undefined, ifFull: undefined };

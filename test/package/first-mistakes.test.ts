@@ -27,7 +27,7 @@ test("a queue rejects a handler that is passed to anything but work()", async ()
   const handler = (): void => {};
   const expected = { code: "INVALID_ARGUMENT", message: /got a function/ };
   assert.throws(() => Reflect.apply(engine.queue, engine, ["q", {}, handler]), expected);
-  assert.throws(() => engine.queue("q").schedule("s", "* * * * *", handler), expected);
+  await assert.rejects(engine.queue("q").upsertSchedule("s", "* * * * *", handler), expected);
   await assert.rejects(engine.queue("q").add(handler), expected);
 });
 

@@ -93,17 +93,31 @@ test("large payloads and full batches pass through connect()", { timeout: 120_00
   );
 });
 
-test("locks does not list the workers of a queue, but lists its schedules", { timeout: 120_000 }, async (context) => {
+test("the CLI cancels and promotes jobs, and manages groups and schedules", { timeout: 120_000 }, async (context) => {
   const { engine, address } = await open(context);
-  for (const client of [engine, engine.namespace("app/")]) {
-    const queue = client.queue("mail");
-    queue.work(() => {});
-    queue.schedule("workers", { everyMs: 100 }, null);
-    await until(async () => (await queue.counts()).completed > 0);
-  }
+  const expectOutput = async (words: readonly string[], text: RegExp, code: number = EXIT.ok): Promise<void> => {
+    const result = await run(["queue", ...words, "--endpoints", address, "--timeout", "30s"]);
+    assert.match(result.stdout + result.stderr, text);
+    assert.equal(result.code, code);
+  };
+  await expectOutput(["add", "q", "1", "--id", "a", "--group", "acme", "--debounce", "k", "--delay", "1h"], /^a\n$/);
+  await expectOutput(["add", "q", "2", "--group", "acme", "--debounce", "k", "--delay", "1h"], /^a \(already exists/);
+  await expectOutput(["promote", "q", "a"], /promoted 1 job/);
+  await expectOutput(["configure-group", "q", "acme", '{"concurrency":3}'], /group acme configured/);
+  await expectOutput(["pause-group", "q", "acme", "--for", "1h"], /group acme paused/);
+  await expectOutput(["list-groups", "q"], /acme +1 +0 +3 +until /);
+  await expectOutput(["cancel", "q", "a"], /canceled 1 job/);
+  await expectOutput(["cancel", "q", "a"], /unfinished job "a" not found/, EXIT.negative);
+  await expectOutput(["get", "q", "a"], /state +canceled.*group +acme.*data +2/s);
+  await expectOutput(["remove", "q", "--all", "canceled"], /removed 1 job/);
+  await expectOutput(["upsert-schedule", "q", "daily", "0 9 * * *", "{}", "--time-zone", "Asia/Tokyo"], /daily stored/);
+  await expectOutput(["list-schedules", "q"], /daily +0 9 \* \* \* \(Asia\/Tokyo\) +\S+T00:00:00/);
+  await expectOutput(["remove-schedule", "q", "daily"], /daily removed/);
+  await expectOutput(["upsert-schedule", "q", "often", "100ms", "{}"], /often stored/);
+  const queue = engine.queue("q");
+  queue.work({ concurrency: 4 }, () => {});
+  await until(async () => (await queue.counts()).completed > 0);
+  await expectOutput(["list-workers", "q"], /running +\d +4 /);
   const { stdout } = await run(["lock-holder", "list", "-o", "json", "--endpoints", address, "--timeout", "30s"]);
-  assert.deepEqual(
-    (JSON.parse(stdout) as { locks: { name: string }[] }).locks.map(({ name }) => name),
-    ["__d-engine/queues/mail/schedules/workers", "app/__d-engine/queues/mail/schedules/workers"],
-  );
+  assert.deepEqual((JSON.parse(stdout) as { locks: unknown[] }).locks, []);
 });

@@ -1,8 +1,6 @@
 /** Commands that inspect and administer job queues. */
 import { describeStoredError } from "../../client/stored-error.ts";
-import type { Client } from "../../client/client.ts";
-import type { JobInfo, JobState, Queue } from "../../client/queue.ts";
-import { messageOf } from "../../errors.ts";
+import type { JobInfo, JobState } from "../../client/queue.ts";
 import { JOB_STATES } from "../../recipes/queues/job-store.ts";
 import { type CommandLine, parseInteger } from "../command-line.ts";
 import type { CliCommand } from "../command.ts";
@@ -11,17 +9,12 @@ import { EXIT, ExitError, usageError } from "../exit.ts";
 import { escapeControlChars } from "../output.ts";
 import { formatRows, recipeCommand } from "../result-command.ts";
 import { PAGE_OPTIONS, pageOf, pageWarning } from "../paging.ts";
-
-function queueOf(client: Client, line: CommandLine): Queue {
-  return client.queue(line.positional("queue"));
-}
+import { formatTime, parseJson, parseSettings, queueOf } from "./queue-arguments.ts";
+import { groupCommands } from "./queue-groups.ts";
+import { jobScheduleCommands } from "./queue-schedules.ts";
 
 function notFound(what: string, line: CommandLine): ExitError {
   return new ExitError(EXIT.negative, `${what} ${JSON.stringify(line.positional("id"))} not found`);
-}
-
-function formatTime(time: Date | undefined): string {
-  return time?.toISOString() ?? "";
 }
 
 const list = recipeCommand("queue list [queue]")
@@ -47,11 +40,16 @@ const list = recipeCommand("queue list [queue]")
   });
 
 const jobs = recipeCommand("queue list-jobs <queue> [state]")
-  .description("List the jobs of QUEUE, or only those in STATE: waiting, delayed, active, completed or failed.")
+  .description("List the jobs of QUEUE, or only those in STATE: waiting, delayed, active, completed, failed or canceled.")
+  .option("--newest", "List the newest jobs first")
   .addOptions(PAGE_OPTIONS)
   .runs(async (client, line, signal) => {
     const state = line.optionalPositional("state") as JobState | undefined;
-    const page = await queueOf(client, line).list({ ...pageOf(line, signal), state });
+    const page = await queueOf(client, line).list({
+      ...pageOf(line, signal),
+      state,
+      order: line.flag("newest") ? "newest" : "oldest",
+    });
     const rows = page.jobs.map((job) => [
       job.id,
       job.state,
@@ -69,11 +67,16 @@ const jobs = recipeCommand("queue list-jobs <queue> [state]")
 function describeJob(job: JobInfo): string {
   const rows = [
     ["id", job.id],
-    ["state", job.state],
+    ["state", job.isCanceling ? "active, being canceled" : job.state],
     ["priority", job.priority],
     ["added", formatTime(job.addedAt)],
     ["due", formatTime(job.dueAt)],
+    ["started", formatTime(job.startedAt)],
     ["finished", formatTime(job.finishedAt)],
+    ["duration", job.durationMs === undefined ? "" : `${job.durationMs} ms`],
+    ["group", job.group ?? ""],
+    ["key", job.key ?? ""],
+    ["progress", JSON.stringify(job.progress) ?? ""],
     ["attempts", job.attemptsMade],
     ["stalls", job.stalls],
     ["data", JSON.stringify(job.data) ?? ""],
@@ -96,14 +99,25 @@ const add = recipeCommand("queue add <queue> <json>")
   .notes("The payload is validated only when a worker runs it.")
   .option("--id <id>", "Job ID. Nothing is added if a job with this ID exists")
   .option("--delay <time>", "Delay before the job can run, such as 30s")
+  .option("--group <name>", "Group of the job, such as a tenant")
+  .option("--unique <key>", "Add nothing while an unfinished job has this key")
+  .option("--throttle <key>", "Add nothing if a job with this key was added within --window")
+  .option("--window <time>", "Window of --throttle")
+  .option("--debounce <key>", "Replace the payload of a job with this key that has not started, and delay it by --delay")
   .option("--priority <n>", "Lower numbers run first. Default: 0")
   .option("--max-attempts <n>", "Maximum number of attempts. Default: 3", parseInteger)
   .runs(async (client, line) => {
     const delay = line.text("delay");
     const delayMs = delay === undefined ? 0 : parseDurationMs(delay, "--delay");
+    const [unique, throttle, debounce] = ["unique", "throttle", "debounce"].map((name) => line.text(name));
     const options = {
       id: line.text("id"),
-      delayMs,
+      delayMs: debounce === undefined ? delayMs : undefined,
+      group: line.text("group"),
+      unique: unique === undefined ? undefined : { key: unique },
+      throttle:
+        throttle === undefined ? undefined : { key: throttle, windowMs: parseDurationMs(line.text("window") ?? "", "--window") },
+      debounce: debounce === undefined ? undefined : { key: debounce, delayMs },
       priority: Number(line.text("priority") ?? 0),
       maxAttempts: line.number("max-attempts"),
     };
@@ -111,47 +125,54 @@ const add = recipeCommand("queue add <queue> <json>")
     return { json, text: `${escapeControlChars(json.id)}${json.added ? "" : " (already exists)"}\n` };
   });
 
-function parseJson(text: string, what: string, reviver?: (key: string, value: unknown) => unknown): unknown {
-  try {
-    return JSON.parse(text, reviver);
-  } catch (error) {
-    throw usageError(`${what} must be valid JSON: ${messageOf(error)}`);
-  }
-}
-
 const retry = recipeCommand("queue retry <queue> [id]")
-  .description("Requeue a failed job, or all of them.")
+  .description("Requeue a failed or canceled job, or all failed jobs.")
   .option("--all", "Retry all failed jobs")
   .runs(async (client, line) => {
     const queue = queueOf(client, line);
     const id = line.optionalPositional("id");
     if ((id === undefined) !== line.flag("all")) throw usageError("specify either ID or --all");
     if (id !== undefined && !(await queue.retry(id))) throw notFound("failed job", line);
-    const retried = id === undefined ? await retryAll(queue) : 1;
+    const retried = id === undefined ? await queue.retryAll() : 1;
     return { json: { retried }, text: `retried ${retried} ${retried === 1 ? "job" : "jobs"}\n` };
   });
 
-/**
- * Retries at most as many jobs as had failed at the start. Retried jobs may fail again, so the loop might otherwise never end.
- */
-async function retryAll(queue: Queue): Promise<number> {
-  let retried = 0;
-  let cursor: string | undefined;
-  for (let remaining = (await queue.counts()).failed; remaining > 0;) {
-    const page = await queue.list({ state: "failed", cursor });
-    retried += (await Promise.all(page.jobs.slice(0, remaining).map(({ id }) => queue.retry(id)))).filter(Boolean).length;
-    remaining -= page.jobs.length;
-    cursor = page.cursor;
-    if (cursor === undefined) break;
-  }
-  return retried;
+const remove = recipeCommand("queue remove <queue> [id]")
+  .description("Remove a job that is not active, or all jobs in a state.")
+  .option("--all <state>", "Remove all jobs in STATE")
+  .runs(async (client, line) => {
+    const queue = queueOf(client, line);
+    const [id, state] = [line.optionalPositional("id"), line.text("all") as "failed" | undefined];
+    if ((id === undefined) === (state === undefined)) throw usageError("specify either ID or --all");
+    if (id !== undefined && !(await queue.remove(id))) throw notFound("job", line);
+    const removed = state === undefined ? 1 : await queue.removeAll({ state });
+    return { json: { removed }, text: `removed ${removed} ${removed === 1 ? "job" : "jobs"}\n` };
+  });
+
+function jobCommand(action: "cancel" | "promote", summary: string, wanted: string, done: string): CliCommand {
+  return recipeCommand(`queue ${action} <queue> <id>`)
+    .description(summary)
+    .runs(async (client, line) => {
+      if (!(await queueOf(client, line)[action](line.positional("id")))) throw notFound(wanted, line);
+      return { json: { [done]: 1 }, text: `${done} 1 job\n` };
+    });
 }
 
-const remove = recipeCommand("queue remove <queue> <id>")
-  .description("Remove a job that is not active.")
-  .runs(async (client, line) => {
-    if (!(await queueOf(client, line).remove(line.positional("id")))) throw notFound("job", line);
-    return { json: { removed: 1 }, text: "removed 1 job\n" };
+const workers = recipeCommand("queue list-workers <queue>")
+  .description("List the workers of QUEUE.")
+  .addOptions(PAGE_OPTIONS)
+  .runs(async (client, line, signal) => {
+    const page = await queueOf(client, line).listWorkers(pageOf(line, signal));
+    const rows = page.workers.map((each) => [
+      each.id,
+      each.owner,
+      each.state,
+      each.active,
+      each.concurrency ?? "",
+      formatTime(each.startedAt),
+    ]);
+    const text = formatRows([["LEASE", "OWNER", "STATE", "ACTIVE", "CONCURRENCY", "STARTED"], ...rows]);
+    return { json: page, text, warning: pageWarning(page) };
   });
 
 const configure = recipeCommand("queue configure <queue> [json]")
@@ -160,13 +181,13 @@ const configure = recipeCommand("queue configure <queue> [json]")
   .runs(async (client, line) => {
     const queue = queueOf(client, line);
     const text = line.optionalPositional("json");
-    if (text !== undefined) await queue.configure(parseJson(text, "the settings", (_, value) => value ?? Infinity) as object);
+    if (text !== undefined) await queue.configure(parseSettings(text));
     const json = await queue.getSettings();
     return { json, text: formatRows(Object.entries(json).map(([name, value]) => [name, JSON.stringify(value)])) };
   });
 
 const deleteQueue = recipeCommand("queue delete <queue>")
-  .description("Remove all jobs and settings of a queue that has no workers.")
+  .description("Remove all jobs, groups, schedules and settings of a queue that has no workers.")
   .runs(async (client, line) => {
     const queue = queueOf(client, line);
     await queue.delete();
@@ -197,6 +218,11 @@ export const queueCommands: readonly CliCommand[] = [
   add,
   retry,
   remove,
+  jobCommand("cancel", "Cancel an unfinished job. If it is active, its handler is aborted.", "unfinished job", "canceled"),
+  jobCommand("promote", "Make a delayed job due now.", "delayed job", "promoted"),
+  workers,
+  ...groupCommands,
+  ...jobScheduleCommands,
   configure,
   deleteQueue,
   pauseCommand("pause", "Stop all workers from claiming jobs. Active jobs continue."),

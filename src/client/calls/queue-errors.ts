@@ -6,7 +6,16 @@ import { decodeText } from "../../host/text.ts";
 
 const UNNAMED = "the queue";
 
-type QueueRejectionCode = "maxBacklog" | "queueShare" | "storeCrowded" | "claimLost" | "jobActive" | "queueHasWorkers";
+type QueueRejectionCode =
+  | "maxBacklog"
+  | "queueShare"
+  | "storeCrowded"
+  | "claimLost"
+  | "jobActive"
+  | "queueHasWorkers"
+  | "jobCanceled"
+  | "jobSuperseded"
+  | "entryFull";
 
 export function queueError(code: QueueRejectionCode, { max }: Rejection): EngineError {
   const full = (reason: string, limit: string): EngineError =>
@@ -24,10 +33,20 @@ export function queueError(code: QueueRejectionCode, { max }: Rejection): Engine
         `its jobs may take only ${max} bytes, because other data takes most of the storage quota; delete keys or raise limits.maxDataBytes`,
         "storeBytes",
       );
+    case "entryFull":
+      return overLimitError("too many large jobs were changed at once: retry the call", "entryBytes", max, 0);
     case "claimLost":
       return new EngineError("REJECTED", `this attempt no longer owns its job of ${UNNAMED}`, { reason: "claimLost" });
     case "jobActive":
-      return new EngineError("REJECTED", `the job of ${UNNAMED} is active: wait until it has ended`, { reason: "active" });
+      return new EngineError("REJECTED", `the job of ${UNNAMED} is active: cancel it, or wait until it has ended`, {
+        reason: "active",
+      });
+    case "jobCanceled":
+      return new EngineError("REJECTED", `the job of ${UNNAMED} has been canceled`, { reason: "jobCanceled" });
+    case "jobSuperseded":
+      return new EngineError("REJECTED", `a newer job of ${UNNAMED} has taken this job's key: add a new job instead`, {
+        reason: "superseded",
+      });
     case "queueHasWorkers":
       return new EngineError("REJECTED", `${UNNAMED} has workers: close them first`, { reason: "hasWorkers" });
   }

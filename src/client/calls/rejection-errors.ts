@@ -106,6 +106,9 @@ export function rejectionError(rejection: Rejection): EngineError {
     case "claimLost":
     case "jobActive":
     case "queueHasWorkers":
+    case "jobCanceled":
+    case "jobSuperseded":
+    case "entryFull":
       return queueError(code, rejection);
     case "quotaFull":
       return noSpaceError("quota", rejection.used ?? max, max);

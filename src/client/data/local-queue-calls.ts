@@ -4,18 +4,26 @@ import { queuePermissions } from "../../core/kv/commands/command-permissions.ts"
 import { isWideQueueCommand } from "../../core/kv/commands/wide-commands.ts";
 import { readExchangeResult, type ExchangeResult } from "../../core/kv/queues/exchange-result.ts";
 import { packQueueCommand, type Exchange, type QueueCommand } from "../../core/kv/queues/queue-command.ts";
-import { decodeFoundJobs, type FoundJob, type FoundJobs, type QueueLookup } from "../../core/kv/queues/queue-lookups.ts";
+import {
+  decodeFoundJobs,
+  type FoundJob,
+  type FoundJobs,
+  type QueueLookup,
+  type WorkerState,
+} from "../../core/kv/queues/queue-lookups.ts";
+import type { QueueListing, QueueListingItems } from "../../core/kv/queues/queue-listings.ts";
 import type { StoredSettings } from "../../core/kv/queues/queue-settings.ts";
 import type { ResultReader } from "../../core/kv/results/result.ts";
 import { EngineError } from "../../errors.ts";
-import { decodeJson } from "../../host/text.ts";
+import { dateOf } from "../../host/clock.ts";
+import { decodeJson, decodeText } from "../../host/text.ts";
 import { withDeniedKeys } from "../calls/auth-errors.ts";
 import type { SenderContext } from "../calls/client-context.ts";
 import { withQueueName } from "../calls/queue-errors.ts";
 import type { CallOptions } from "../kv.ts";
-import type { QueueAddress, QueueCalls, LongPollOptions } from "../queue-calls.ts";
-import type { QueueCounts } from "../queue.ts";
-import type { JobOp } from "../transaction.ts";
+import { toQueueCounts, type LongPollOptions, type QueueAddress, type QueueCalls } from "../queue-calls.ts";
+import type { QueueActivity, QueueCounts } from "../queue.ts";
+import type { AddResult, JobOp } from "../transaction.ts";
 import { lookUp, malformedLookupError } from "./lookups.ts";
 
 const readSucceeded = (result: ResultReader): boolean => result.succeeded;
@@ -29,6 +37,12 @@ export class LocalQueueCalls implements QueueCalls {
 
   run(queue: QueueAddress, command: QueueCommand, options?: CallOptions): Promise<boolean> {
     return this.#send(queue, command, options, readSucceeded);
+  }
+
+  add(queue: QueueAddress, id: string, command: QueueCommand, options?: CallOptions): Promise<AddResult> {
+    return this.#send(queue, command, options, (result) => {
+      return result.succeeded ? { id, added: true } : { id: decodeText(result.body()) || id, added: false };
+    });
   }
 
   exchange(queue: QueueAddress, exchange: Exchange): Promise<ExchangeResult> {
@@ -45,17 +59,22 @@ export class LocalQueueCalls implements QueueCalls {
   }
 
   async counts({ key }: QueueAddress, options?: CallOptions): Promise<QueueCounts> {
-    return (decodeJson(await lookUp(this.#context, key, { kind: "counts" }, options)) as QueueCounts) ?? malformedLookupError();
+    return toQueueCounts(await this.#lookUpJson(key, { kind: "counts" }, options));
   }
 
   async settings({ key }: QueueAddress, options?: CallOptions): Promise<StoredSettings> {
-    const stored = decodeJson(await lookUp(this.#context, key, { kind: "settings" }, options)) ?? malformedLookupError();
+    const stored = await this.#lookUpJson<object>(key, { kind: "settings" }, options);
     const settings = Object.entries(stored).map(([name, value]: [string, unknown]) => [name, value ?? Number.POSITIVE_INFINITY]);
     return Object.fromEntries(settings) as StoredSettings;
   }
 
-  async getJob({ key }: QueueAddress, id: Uint8Array, options?: CallOptions | LongPollOptions): Promise<FoundJob | undefined> {
-    const result = await lookUp(this.#context, key, { kind: "job", id: mapKey(id) }, options);
+  async getJob(
+    { key }: QueueAddress,
+    id: Uint8Array,
+    options?: CallOptions | LongPollOptions,
+    version?: number,
+  ): Promise<FoundJob | undefined> {
+    const result = await lookUp(this.#context, key, { kind: "job", id: mapKey(id), version }, options);
     return (decodeFoundJobs(result) ?? malformedLookupError()).jobs[0];
   }
 
@@ -63,9 +82,29 @@ export class LocalQueueCalls implements QueueCalls {
     return decodeFoundJobs(await lookUp(this.#context, key, { kind: "jobs", ...query }, options)) ?? malformedLookupError();
   }
 
-  async poll({ key }: QueueAddress, query: QueueLookup, options: LongPollOptions): Promise<boolean> {
-    const result = decodeJson(await lookUp(this.#context, key, query, options));
-    return Array.isArray(result) ? result[0] === true : malformedLookupError();
+  list<Kind extends keyof QueueListingItems>(
+    { key }: QueueAddress,
+    query: { readonly kind: Kind },
+    options: CallOptions,
+  ): Promise<QueueListing<Kind>> {
+    return this.#lookUpJson(key, query, options);
+  }
+
+  async activity({ key }: QueueAddress, options?: CallOptions): Promise<QueueActivity> {
+    const { intervalMs, intervals } = await this.#lookUpJson<QueueActivity>(key, { kind: "activity" }, options);
+    return { intervalMs, intervals: intervals.map((each) => ({ ...each, startedAt: dateOf(Number(each.startedAt)) })) };
+  }
+
+  async waitForJobs({ key }: QueueAddress, query: QueueLookup, options: LongPollOptions): Promise<boolean> {
+    return (await this.#lookUpJson<unknown[]>(key, query, options))[0] === true;
+  }
+
+  waitForWorker({ key }: QueueAddress, query: QueueLookup, options: LongPollOptions): Promise<WorkerState> {
+    return this.#lookUpJson(key, query, options);
+  }
+
+  async #lookUpJson<T>(key: Uint8Array, query: object, options: CallOptions | LongPollOptions | undefined): Promise<T> {
+    return (decodeJson(await lookUp(this.#context, key, query, options)) as T | undefined) ?? malformedLookupError();
   }
 
   #send<T>(

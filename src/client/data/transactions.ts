@@ -136,7 +136,10 @@ function readOpResults(ops: readonly TxnCommandOp[], reader: OpResultReader): re
       case "delete":
         return { deleted: reader.number, revision, prevKvs: reader.kvs().map(createKeyValue) };
       case "queue":
-        return { id: op.command.kind === "add" ? decodeText(op.command.id) : undefined, added: reader.succeeded };
+        return {
+          id: op.command.kind === "add" ? decodeText(reader.kv()?.key ?? op.command.id) : undefined,
+          added: reader.succeeded,
+        };
       case "range": {
         const createKv = op.request.keysOnly ? createKeyMeta : createKeyValue;
         return { kvs: reader.kvs().map(createKv), more: reader.more, count: reader.number, revision };

@@ -74,6 +74,9 @@ export const REJECTION_CODES = [
   "claimLost",
   "jobActive",
   "queueHasWorkers",
+  "jobCanceled",
+  "jobSuperseded",
+  "entryFull",
 ] as const;
 
 export type RejectionCode = (typeof REJECTION_CODES)[number];

@@ -75,6 +75,14 @@ const QUEUE_NAMES: Readonly<Record<QueueCommand["kind"], string>> = {
   exchange: "WorkerExchange",
   configure: "QueueConfigure",
   delete: "QueueDelete",
+  progress: "JobProgress",
+  cancel: "JobCancel",
+  promote: "JobPromote",
+  configureGroup: "GroupConfigure",
+  pauseGroup: "GroupPause",
+  upsertSchedule: "ScheduleUpsert",
+  removeSchedule: "ScheduleRemove",
+  advanceSchedule: "ScheduleAdvance",
 };
 
 const LIMITER_NAMES: Readonly<Record<LimiterCommand["kind"], string>> = {
@@ -266,7 +274,9 @@ function describeQueueCommand(reader: command.CommandReader): CallDescription {
       ? { job: decodeText(queueCommand.id) ?? "" }
       : "lease" in queueCommand
         ? { lease: queueCommand.lease }
-        : undefined;
+        : "name" in queueCommand
+          ? { name: decodeText(queueCommand.name) ?? "" }
+          : undefined;
   return { operation: QUEUE_NAMES[queueCommand.kind], keys, about };
 }
 

@@ -27,7 +27,7 @@ export async function coordinationMetrics(scope: Scope): Promise<string> {
       lockMetrics((await readLockPage(lister, listing(METRICS_LOCKS_MAX), { logs: all })).locks, scope.host),
     ),
     logs.then((all) => taskMetrics(lister, all)),
-    queueMetrics(lister, listing(QUEUE_METRICS_QUEUES_MAX)),
+    queueMetrics(lister, listing(QUEUE_METRICS_QUEUES_MAX), scope.host.clock.wallNow()),
     rateLimitMetrics(scope),
   ]);
   return parts.map((part) => (part.status === "fulfilled" ? part.value : "")).join("") + localMetrics(scope.host);
@@ -120,21 +120,26 @@ function toSeconds(ms: Date | number | undefined): number | undefined {
   return ms === undefined ? undefined : Number(ms) / 1e3;
 }
 
-async function queueMetrics(lister: Lister, listing: ListRequest): Promise<string> {
+async function queueMetrics(lister: Lister, listing: ListRequest, now: number): Promise<string> {
   const queues = (await readQueues(lister, listing)).queues.map((counts) => {
     const { name, namespace } = counts;
     return { counts, labels: { queue: escapeLabel(name), ...(namespace === "" ? {} : { prefix: escapeLabel(namespace) }) } };
   });
   const gaugeOf = (field: "workers" | "isPaused"): MetricSample[] =>
     queues.map(({ counts, labels }) => ({ labels, value: Number(counts[field]) }));
+  const ages = queues.map(({ counts, labels }) => ({
+    labels,
+    value: Math.max(0, now - (counts.oldestWaitingAt?.getTime() ?? now)) / 1_000,
+  }));
   const jobs = queues.flatMap(({ counts, labels }) =>
-    (["waiting", "delayed", "active", "completed", "failed"] as const).map((state) => ({
+    (["waiting", "delayed", "active", "completed", "failed", "canceled"] as const).map((state) => ({
       labels: { ...labels, state },
       value: counts[state],
     })),
   );
   return [
     metricIfAny("gauge", "queue_jobs", "The number of jobs in each state.", jobs),
+    metricIfAny("gauge", "queue_oldest_waiting_job_age_seconds", "How long the oldest waiting job has been due, or 0.", ages),
     metricIfAny("gauge", "queue_workers", "The number of workers in the cluster.", gaugeOf("workers")),
     metricIfAny("gauge", "queue_paused", "1 if the queue is paused, otherwise 0.", gaugeOf("isPaused")),
   ].join("");
@@ -143,7 +148,7 @@ async function queueMetrics(lister: Lister, listing: ListRequest): Promise<strin
 function localMetrics({ queueStats = new Map<string, never>(), lockTimes }: RecipeHost): string {
   const totals = [...queueStats].map(([name, counters]) => ({ queue: escapeLabel(name), counters }));
   const runs = totals.flatMap(({ queue, counters }) =>
-    (["completed", "retried", "failed", "stalled"] as const).map((outcome) => ({
+    (["completed", "retried", "failed", "canceled", "stalled"] as const).map((outcome) => ({
       labels: { queue, outcome },
       value: counters[outcome],
     })),

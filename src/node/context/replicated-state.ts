@@ -146,12 +146,12 @@ export interface ReplicatedState extends PendingCalls {
    */
   compaction?(bytes: number): StateBatch | undefined;
   /**
-   * Builds the batch with which a leader enforces history retention by age or count. Undefined if
+   * Builds the batch with which a leader enforces history retention, or advances stored schedules. Undefined if
    * nothing is due at this lease clock reading.
    */
-  autoCompaction?(clockMs: number): StateBatch | undefined;
-  /** The lease clock reading at which autoCompaction() will next have something to propose, absent other changes. */
-  readonly autoCompactionAt?: number;
+  leaderBatch?(clockMs: number): StateBatch | undefined;
+  /** The lease clock reading at which leaderBatch() will next have something to propose, absent other changes. */
+  readonly leaderBatchAt?: number;
   /** Undefined for a state without history. */
   readonly oldestRevisionAgeMs?: number;
   /** The key-value data, if this state has any. Only key-value data can be kept in a record store. */

@@ -31,6 +31,7 @@ import {
 import type { Call, UnaryNodeCall } from "../../protocol/call-table.ts";
 import { PinnedHistoryLimiter } from "./pinned-history.ts";
 import { isManualOnly, toRetentionPolicy } from "../context/retention-policy.ts";
+import { planSchedules, schedulesDueAt } from "./schedule-planner.ts";
 import { AutoCompactor } from "./auto-compaction.ts";
 import { KeepAliveManager } from "../../protocol/leases/lease-keep-alive.ts";
 import { LeaseQueries } from "./lease-queries.ts";
@@ -296,16 +297,17 @@ export class KvState implements ReplicatedState {
     return rejectGrowth(record, commands, rejection);
   }
 
-  autoCompaction(clockMs: number): StateBatch | undefined {
-    return this.#compactor.nextBatch(this.#machine.kv, clockMs);
+  leaderBatch(clockMs: number): StateBatch | undefined {
+    const { kv } = this.#machine;
+    return this.#compactor.nextBatch(kv, clockMs) ?? planSchedules(kv, clockMs, this.#clock);
   }
 
   get oldestRevisionAgeMs(): number {
     return this.#compactor.oldestRevisionAgeMs(this.#machine.kv);
   }
 
-  get autoCompactionAt(): number {
-    return this.#compactor.dueAt(this.#machine.kv);
+  get leaderBatchAt(): number {
+    return Math.min(this.#compactor.dueAt(this.#machine.kv), schedulesDueAt(this.#machine.kv));
   }
 
   compaction(bytes: number): StateBatch | undefined {

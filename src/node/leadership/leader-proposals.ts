@@ -1,6 +1,7 @@
 /**
  * Proposals that a leader makes on its own: an entry carrying the lease clock reading when a lease
- * is due to expire or a queue has work, and the compactions that enforce history retention. No caller waits for either.
+ * is due to expire or a queue has work, the compactions that enforce history retention, and the steps of stored
+ * schedules. No caller waits for them.
  */
 import { assert } from "../../core/assert.ts";
 import { writeBatchHeader } from "../../core/batch.ts";
@@ -12,7 +13,7 @@ import type { PolledComponent } from "../context/node-component.ts";
 export class LeaderProposals implements PolledComponent {
   readonly #context: NodeContext;
   #expiryEntryIndex = 0;
-  #compactionEntry = { index: 0, term: 0 };
+  #batchEntry = { index: 0, term: 0 };
 
   constructor(context: NodeContext) {
     this.#context = context;
@@ -26,7 +27,7 @@ export class LeaderProposals implements PolledComponent {
     assert(raft.role === "leader", "only a leader expires leases and compacts history");
     if (!raft.ready || this.#context.phase !== "open") return;
     this.#proposeExpiry(raft);
-    this.#proposeCompaction(raft);
+    this.#proposeBatch(raft);
   }
 
   /**
@@ -41,18 +42,18 @@ export class LeaderProposals implements PolledComponent {
   }
 
   /**
-   * Compacts history according to the age and limits in this node's options. At most one such entry
+   * Compacts history according to the age and limits in this node's options, or advances schedules. At most one such entry
    * is in flight.
    */
-  #proposeCompaction(raft: Raft): void {
+  #proposeBatch(raft: Raft): void {
     const { state, identity, bootId } = this.#context;
-    if (this.#compactionEntry.term === raft.term && state.appliedIndex < this.#compactionEntry.index) return;
-    const batch = state.autoCompaction?.(raft.leaseClock());
+    if (this.#batchEntry.term === raft.term && state.appliedIndex < this.#batchEntry.index) return;
+    const batch = state.leaderBatch?.(raft.leaseClock());
     if (batch === undefined) return;
     // Sequence 0 means that no call is waiting for this batch.
     writeBatchHeader(batch.record, { origin: identity.memberId, bootId, sequence: 0, commands: batch.commands });
     const entry = raft.propose(batch.record, "command");
-    if (entry !== undefined) this.#compactionEntry = entry;
+    if (entry !== undefined) this.#batchEntry = entry;
   }
 
   #nextDueAt(): number {
@@ -64,7 +65,7 @@ export class LeaderProposals implements PolledComponent {
     const { state, phase } = this.#context;
     // Applying the in-flight entries will trigger another check.
     if (phase !== "open" || raft.lastIndex > state.appliedIndex) return Number.POSITIVE_INFINITY;
-    const dueAt = Math.min(this.#nextDueAt(), state.autoCompactionAt ?? Number.POSITIVE_INFINITY);
+    const dueAt = Math.min(this.#nextDueAt(), state.leaderBatchAt ?? Number.POSITIVE_INFINITY);
     return dueAt < Number.POSITIVE_INFINITY ? now + Math.max(1, dueAt - raft.leaseClock()) : dueAt;
   }
 }

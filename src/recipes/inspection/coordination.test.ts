@@ -113,7 +113,7 @@ test("a schedule's last failure stays visible after many successes, and once no 
   assert.deepEqual([listed.length, listed.at(-1), lastFailure!.error?.message], [11, lastFailure, "disk full"]);
   assert.ok(Math.abs(lastFailure!.durationMs! - 300) < 10);
   await assert.rejects(sim.wait(sim.engines[1].admin.runSchedule("jobs/report")), { code: "REJECTED" });
-  sim.engines[0].namespace("app/").queue("q").schedule("nightly", "0 3 * * *", null);
+  sim.engines[0].namespace("app/").schedule("nightly", "0 3 * * *", () => {});
   await sim.advance(500);
   assert.equal((await sim.wait(sim.engines[1].inspect.schedules({ prefix: "app/" }))).schedules[0]!.cron, "0 3 * * *");
   const reader = await createReader(sim, { prefix: "other/" });

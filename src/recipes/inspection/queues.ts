@@ -1,5 +1,6 @@
 /** Implements inspect.queues(). */
 import type { Inspection, QueueInfo } from "../../client/inspection.ts";
+import { toQueueCounts } from "../../client/queue-calls.ts";
 import { QUEUES_PREFIX } from "../queues/queue-options.ts";
 import { cursorOf, type ListRequest, type Lister } from "./lister.ts";
 
@@ -10,7 +11,9 @@ export async function readQueues(lister: Lister, { prefix, from, limit, read }: 
     const at = path.lastIndexOf(QUEUES_PREFIX, path.length - QUEUES_PREFIX.length - 1);
     const name = path.slice(at + QUEUES_PREFIX.length, -1);
     // Only a client that does not use queue() can have created a queue with any other prefix.
-    return at < 0 || !/^[^/]+$/.test(name) ? [] : [{ name, prefix: path, namespace: path.slice(0, at), ...item.counts }];
+    return at < 0 || !/^[^/]+$/.test(name)
+      ? []
+      : [{ name, prefix: path, namespace: path.slice(0, at), ...toQueueCounts(item.counts) }];
   });
   return { queues, cursor: cursorOf("queues", page.next), isIncomplete: false };
 }

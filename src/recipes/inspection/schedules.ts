@@ -6,7 +6,7 @@ import { EngineError } from "../../errors.ts";
 import { dateOf } from "../../host/clock.ts";
 import { pausedKey, runLogKey, runRequestKey } from "../tasks/task-keys.ts";
 import { parseRunLog, withLostRuns } from "../tasks/run-log-state.ts";
-import { parseTimetableOrEmpty } from "../tasks/timetable.ts";
+import { parseTimetableOrEmpty } from "../../host/timetable.ts";
 import { INSPECT_CONCURRENT_READS, SCHEDULE_RUN_REQUEST_TTL_MS } from "../limits.ts";
 import { requireNonEmptyString } from "../locks/lock-request.ts";
 import { readLock } from "./locks.ts";

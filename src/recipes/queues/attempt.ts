@@ -1,6 +1,6 @@
 /** Runs a handler for one claimed job and records the outcome. */
 import { EngineError, invalidArgument, invalidValue, messageOf } from "../../errors.ts";
-import { JOB_ERROR_BYTES_MAX, JOB_RESULT_BYTES_MAX } from "../../core/limits.ts";
+import { JOB_ERROR_BYTES_MAX, JOB_PROGRESS_BYTES_MAX, JOB_RESULT_BYTES_MAX } from "../../core/limits.ts";
 import { Cancellation } from "../../host/cancellation.ts";
 import { dateOf, withUnrefTimers } from "../../host/clock.ts";
 import { inSpan } from "../../host/tracing.ts";
@@ -8,13 +8,14 @@ import type { Lease } from "../../client/lease.ts";
 import type { Claim, RunOutcome, Settlement, SettlementResult } from "../../client/queue-calls.ts";
 import type { QueueHandler, QueueJobContext, WorkerStats } from "../../client/queue.ts";
 import type { Comparison, Op } from "../../client/transaction.ts";
-import { checkOptions } from "../../client/validation.ts";
+import { checkNumber, checkOptions } from "../../client/validation.ts";
 import { OUTAGE_RETRY_DELAY_MS, QUEUE_DEFERRAL_BACKOFF, QUEUE_DEFERRALS_MAX } from "../limits.ts";
 import { isCausedByAbort, isLeaseMissing, isOutage } from "../recipe-errors.ts";
 import type { Supervisor } from "../supervision/supervisor.ts";
 import { maxSettlementBytes } from "./dispatcher.ts";
 import * as records from "./job-records.ts";
-import type { QueueContext } from "./queue-options.ts";
+import { ProgressReporter } from "./progress-reporter.ts";
+import { DURATION, type QueueContext } from "./queue-options.ts";
 import { startProcessSpan } from "./queue-spans.ts";
 
 const KNOWN_TXN: ReadonlySet<string> = new Set(["compare", "success"]);
@@ -50,15 +51,22 @@ type HandlerOutcome =
   | { readonly kind: "threw" | "mismatch"; readonly error: unknown }
   | { readonly kind: "skipped" };
 
+interface RunInput {
+  readonly payload: Uint8Array;
+  readonly progress: Uint8Array;
+}
+
 export class Attempt {
   readonly claim: Claim;
   readonly id: string;
-  /** Canceled with LOST, TIMEOUT or CLOSED. */
+  /** Canceled with LOST, TIMEOUT, ABORTED or CLOSED. */
   readonly cancellation: Cancellation = new Cancellation();
   readonly #session: AttemptSession;
   readonly #worker: AttemptWorker;
   readonly #options: records.JobOptions;
   #staged: { readonly compare: Comparison[]; readonly success: Op[] } | undefined;
+  #progress: ProgressReporter | undefined;
+  #snoozeMs: number | undefined;
   #mayRetry = true;
   #hasEnded = false;
 
@@ -78,19 +86,21 @@ export class Attempt {
     try {
       if (claim.wasStalled && !isExhausted) this.#reportStall("");
       if (!isExhausted && !this.cancellation.isCancelled())
-        outcome = await this.#invoke(claim.payload ?? (await this.#readPayload()));
+        outcome = await this.#invoke(claim.payload === undefined ? await this.#readInput() : (claim as RunInput));
     } finally {
       this.#hasEnded = true;
       this.#worker.queue.scope.host.heartbeat();
       this.#session.onHandlerEnded(this);
     }
+    if (this.#progress !== undefined) await this.#progress.flushed;
     // A handler that was told to stop may return without having done its work.
     const { reason } = this.cancellation;
     if (reason !== undefined && outcome.kind === "threw" && !isCausedByAbort(reason, outcome.error)) this.#report(outcome.error);
     if (reason?.code === "TIMEOUT") return await this.#fail(reason);
-    if (reason !== undefined) return reason.code === "CLOSED" ? void (await this.#settle("release")) : undefined;
+    if (reason !== undefined) return reason.code === "LOST" ? undefined : void (await this.#settle("release"));
     switch (outcome.kind) {
       case "returned":
+        if (this.#snoozeMs !== undefined) return void (await this.#settle("release", this.#snoozeMs));
         return await this.#complete(this.#encodeResult(outcome.result));
       case "threw":
         return await this.#fail(outcome.error);
@@ -109,6 +119,11 @@ export class Attempt {
     this.#report(reason);
   }
 
+  /** Aborts the handler of a job that the queue has canceled. Any settlement then ends the job as canceled. */
+  markCanceled(): void {
+    this.cancellation.cancel(() => new EngineError("ABORTED", `job ${this.id} has been canceled`, { reason: "jobCanceled" }));
+  }
+
   #report(error: unknown): void {
     this.#worker.report(error, { jobId: this.id });
   }
@@ -119,14 +134,14 @@ export class Attempt {
     this.#report(records.stallError(this.id, `its worker died or lost its lease (${stalls} times so far)${consequence}`, token));
   }
 
-  async #readPayload(): Promise<Uint8Array> {
+  async #readInput(): Promise<RunInput> {
     const { queue } = this.#worker;
     const found = await this.#retry(() => queue.calls.getJob(queue, this.claim.id));
-    if (found?.record.tiebreak === this.claim.token) return found.payload;
+    if (found?.record.tiebreak === this.claim.token) return { payload: found.payload, progress: found.record.progress };
     throw records.stallError(this.id, "its claim ended before it started", this.claim.token);
   }
 
-  async #invoke(payload: Uint8Array): Promise<HandlerOutcome> {
+  async #invoke({ payload, progress }: RunInput): Promise<HandlerOutcome> {
     const { id, claim } = this;
     const { queue, handler } = this.#worker;
     try {
@@ -141,7 +156,17 @@ export class Attempt {
       this.#throwIfLost();
       const { priority, addedAt, attemptsMade, maxAttempts } = claim;
       const data = (validation ?? decoded).value;
-      const job = { id, data, priority, addedAt: dateOf(addedAt), attempt: attemptsMade + 1, maxAttempts };
+      const job = {
+        id,
+        data,
+        priority,
+        addedAt: dateOf(addedAt),
+        attempt: attemptsMade + 1,
+        maxAttempts,
+        group: records.decodeName(claim.group),
+        progress: progress.length === 0 ? undefined : records.decodeValue(progress)?.value,
+        scheduledAt: records.scheduledAtOf(id, this.#options),
+      };
       const span = startProcessSpan(queue, job, this.#options.traceparent);
       const call = (): unknown => handler(job, this.#createContext());
       const isPlain = span === undefined && this.#options.attemptTimeoutMs === undefined;
@@ -192,7 +217,8 @@ export class Attempt {
     } catch (error) {
       if (this.#session.lost.isCancelled()) return;
       // An earlier try may have completed the job, in which case there is no failure to report.
-      if ((await this.#settleFailure(error)) !== "lost") this.#report(error);
+      const settled = await this.#settleFailure(error);
+      if (settled !== "lost" && settled !== "canceled") this.#report(error);
     }
   }
 
@@ -247,6 +273,36 @@ export class Attempt {
     }
   }
 
+  #setProgress(progress: unknown): Promise<void> {
+    const { queue } = this.#worker;
+    let value: Uint8Array;
+    try {
+      value = records.encodeValue(progress);
+      if (value.length > JOB_PROGRESS_BYTES_MAX) throw new Error(`it exceeds ${JOB_PROGRESS_BYTES_MAX} bytes`);
+    } catch (error) {
+      throw invalidValue(queue.prefix + this.id, [{ message: `the progress cannot be stored as JSON: ${messageOf(error)}` }]);
+    }
+    // A timer that outlives its handler must not crash the process.
+    if (this.#hasEnded) return Promise.resolve();
+    return (this.#progress ??= new ProgressReporter((latest) => this.#sendProgress(latest))).report(value);
+  }
+
+  async #sendProgress(value: Uint8Array): Promise<void> {
+    const { queue } = this.#worker;
+    const { id, token } = this.claim;
+    this.#throwIfLost();
+    try {
+      if (await this.#retry(() => queue.calls.run(queue, { kind: "progress", lease: this.#session.lease.id, id, token, value })))
+        return;
+      this.#worker.warn("dropped its progress, because the queue is out of space", { jobId: this.id });
+    } catch (error) {
+      const reason = EngineError.is(error, "REJECTED") ? error.details.reason : undefined;
+      if (reason === "jobCanceled") this.markCanceled();
+      else if (reason === "claimLost") this.markLost(records.stallError(this.id, "its claim has ended", token));
+      throw this.cancellation.reason ?? error;
+    }
+  }
+
   #throwIfLost(): void {
     this.cancellation.throwIfCancelled();
     this.#session.lease.throwIfLost();
@@ -258,6 +314,12 @@ export class Attempt {
       token: this.claim.token,
       throwIfLost: () => this.#throwIfLost(),
       disableRetries: () => void (this.#mayRetry = false),
+      setProgress: (progress: unknown) => this.#setProgress(progress),
+      snooze: (delayMs: number) => {
+        checkNumber(delayMs ?? Number.NaN, "delayMs", DURATION);
+        this.#snoozeMs = Math.ceil(delayMs);
+        return { snoozedForMs: delayMs };
+      },
       stage: (writes: Parameters<QueueJobContext["stage"]>[0]) => {
         this.cancellation.throwIfCancelled();
         if (this.#hasEnded) throw invalidArgument("stage", "must be called before the handler returns");

@@ -10,6 +10,7 @@ import {
   QUEUE_EXCHANGES_IN_FLIGHT_MAX,
 } from "../../core/limits.ts";
 import { Cancellation } from "../../host/cancellation.ts";
+import { processName } from "../../host/node-process.ts";
 import {
   CLAIM_FIXED_BYTES,
   type Claim,
@@ -23,8 +24,10 @@ import {
   QUEUE_REQUEST_MARGIN_BYTES,
   QUEUE_SETTLEMENT_BYTES_MAX,
   QUEUE_WAIT_MS,
+  WORKER_OWNER_LENGTH_MAX,
 } from "../limits.ts";
 import { closedError, isLeaseMissing, isOutage } from "../recipe-errors.ts";
+import { encodeValue } from "./job-records.ts";
 import type { QueueContext } from "./queue-options.ts";
 import { SuspectIsolation } from "./suspect-isolation.ts";
 
@@ -38,6 +41,7 @@ export interface DispatcherHost {
   /** The number of jobs that the worker is running, and of those that it could claim. */
   readonly running: number;
   readonly freeSlots: number;
+  readonly concurrency: number;
   readonly stopping: Cancellation;
   count(counter: keyof WorkerStats): void;
   start(claims: readonly Claim[]): void;
@@ -61,13 +65,12 @@ export class Dispatcher {
   readonly isolation: SuspectIsolation;
   isRegistered = false;
   readonly #host: DispatcherHost;
-  readonly #maxInFlight: number;
-  readonly #maxJobs: number;
   #pending: PendingSettlement[] = [];
   #serial = 0;
   /** The highest fencing token that this worker has accepted. */
   #lastToken = 0;
   #isClosing = false;
+  #registeredConcurrency = 0;
   /** Set if an exchange may have claimed jobs that this worker never received. */
   #isInDoubt = false;
   /** The writes in flight, and the slots that they may fill. */
@@ -85,11 +88,17 @@ export class Dispatcher {
   /** Cancels the long poll for jobs. */
   #waiting: Cancellation | undefined;
 
-  constructor(host: DispatcherHost, concurrency: number) {
+  constructor(host: DispatcherHost) {
     this.#host = host;
-    this.#maxInFlight = concurrency < QUEUE_PIPELINE_CONCURRENCY_MIN ? 1 : QUEUE_EXCHANGES_IN_FLIGHT_MAX;
-    this.#maxJobs = Math.min(QUEUE_EXCHANGE_JOBS_MAX, Math.ceil(concurrency / this.#maxInFlight));
-    this.isolation = new SuspectIsolation(host.queue.scope.host, concurrency);
+    this.isolation = new SuspectIsolation(host.queue.scope.host, host);
+  }
+
+  get #maxInFlight(): number {
+    return this.#host.concurrency < QUEUE_PIPELINE_CONCURRENCY_MIN ? 1 : QUEUE_EXCHANGES_IN_FLIGHT_MAX;
+  }
+
+  get #maxJobs(): number {
+    return Math.min(QUEUE_EXCHANGE_JOBS_MAX, Math.ceil(this.#host.concurrency / this.#maxInFlight));
   }
 
   /** Whether the queue knows of no claim that this worker does not. */
@@ -107,7 +116,8 @@ export class Dispatcher {
   async step(hasJobs: boolean): Promise<number> {
     const host = this.#host;
     const isStopping = host.stopping.isCancelled();
-    const mustRegister = this.#isInDoubt || (isStopping ? hasJobs && !this.#isClosing : !this.isRegistered);
+    const mustRegister =
+      this.#isInDoubt || (isStopping ? hasJobs && !this.#isClosing : this.#registeredConcurrency !== host.concurrency);
     const plan = isStopping ? "nothing" : this.isolation.plan(host.running + this.#claiming);
     if (plan === "nothing" || host.freeSlots === 0) this.#waiting?.cancel(() => closedError("wait"));
     const isExclusive = mustRegister || this.#failure !== undefined || plan === "suspect";
@@ -136,7 +146,7 @@ export class Dispatcher {
     const undo = waiting.cancelWith(stopping);
     const query = { kind: "claimable", lease, capacity, wantsSuspect: !this.isolation.hasSuspects } as const;
     try {
-      if (await queue.calls.poll(queue, query, { waitMs: QUEUE_WAIT_MS, signal: waiting.signal })) this.#isWoken = true;
+      if (await queue.calls.waitForJobs(queue, query, { waitMs: QUEUE_WAIT_MS, signal: waiting.signal })) this.#isWoken = true;
       this.#host.notify();
     } catch (error) {
       if (!waiting.isCancelled()) throw error;
@@ -148,8 +158,9 @@ export class Dispatcher {
   }
 
   async #register(isClosing: boolean): Promise<void> {
-    const { queue, id: lease } = this.#host;
-    const registration = { lease, serial: ++this.#serial, lastToken: this.#lastToken, isClosing };
+    const { queue, id: lease, concurrency } = this.#host;
+    const info = encodeValue({ owner: processName().slice(0, WORKER_OWNER_LENGTH_MAX), concurrency });
+    const registration = { lease, serial: ++this.#serial, lastToken: this.#lastToken, isClosing, info };
     try {
       await queue.calls.run(queue, { kind: "register", settings: queue.unsavedSettings, ...registration });
     } catch (error) {
@@ -158,6 +169,7 @@ export class Dispatcher {
     }
     queue.unsavedSettings = undefined;
     this.isRegistered = true;
+    this.#registeredConcurrency = concurrency;
     this.#isClosing = isClosing;
     this.#isInDoubt = false;
     this.#host.notify();
@@ -230,6 +242,8 @@ export class Dispatcher {
 }
 
 /** A payload that did not fit counts as the largest that could. */
-function sizeOf({ id, options, payload }: Claim): number {
-  return CLAIM_FIXED_BYTES + id.length + options.length + (payload?.length ?? QUEUE_CLAIM_BYTES_MAX);
+function sizeOf({ id, group, options, payload, progress }: Claim): number {
+  return (
+    CLAIM_FIXED_BYTES + id.length + group.length + options.length + progress.length + (payload?.length ?? QUEUE_CLAIM_BYTES_MAX)
+  );
 }

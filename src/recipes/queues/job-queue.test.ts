@@ -82,6 +82,7 @@ test("an ID deduplicates a job until the job is removed", async (context) => {
     completed: 0,
     failed: 0,
     workers: 1,
+    canceled: 0,
     isPaused: false,
   });
   await queue.add(5, { id: "a" });
@@ -188,27 +189,6 @@ test("list() pages through the jobs of all states, and its last page has no curs
   const { cursor } = await queue.list({ limit: 1 });
   for (const options of [{ state: "completed", cursor }, { state: "lost" }, "waiting"])
     await assert.rejects(queue.list(options as never), { code: "INVALID_ARGUMENT" });
-});
-
-test("a schedule adds one job per occurrence, however many replicas run it", async (context) => {
-  const cluster = await openCluster(context);
-  const queues = [cluster.engine("n1"), await cluster.connect()].map((client) => client.queue("q"));
-  for (const queue of queues) queue.schedule("tick", { everyMs: 1_000 }, "data");
-  await untilCount(cluster, queues[0]!, "waiting", 3);
-  const times = (await queues[0]!.list({ state: "waiting" })).jobs.map(({ id }) => Date.parse(id.slice("tick@".length)));
-  assert.deepEqual(times, [times[0], times[0]! + 1_000, times[0]! + 2_000]);
-});
-
-test("a queue's schedule takes the options of the schedule and of its jobs in one object", async (context) => {
-  const cluster = await openCluster(context);
-  const queue = cluster.engine("n1").queue("q");
-  const daily = queue.schedule("daily", "0 12 * * *", null, { timeZone: "Asia/Tokyo", priority: 7 });
-  assert.equal(daily.nextAt?.getUTCHours(), 3);
-  queue.schedule("tick", { everyMs: 1_000 }, null, { ifMissed: "all", priority: 7 });
-  await untilCount(cluster, queue, "waiting", 1);
-  assert.equal((await queue.list({ state: "waiting" })).jobs[0]!.priority, 7);
-  for (const options of [{ delayMs: 1 }, { priority: 0.5 }, { ifMissed: "some" }])
-    assert.throws(() => queue.schedule("s", "@daily", null, options as never), { code: "INVALID_ARGUMENT" });
 });
 
 test("an invalid payload is rejected on add, and one that is not JSON fails only its own job", async (context) => {
@@ -498,7 +478,7 @@ test("permissions on a queue's prefix suffice, and other queues stay closed", as
   await ann.leases.revoke(lease!);
 });
 
-test("a full backlog fails the attempt or the occurrence that adds to it", async (context) => {
+test("a full backlog fails the attempt that adds to it", async (context) => {
   const cluster = await openCluster(context);
   const queue = cluster.engine("n1").queue("q");
   const full = cluster.engine("n1").queue("full", { maxBacklog: 1 });
@@ -506,15 +486,6 @@ test("a full backlog fails the attempt or the occurrence that adds to it", async
   queue.work((_job, { stage }) => stage({ success: [full.addOp(null)] }));
   const { id } = await queue.add(null, { maxAttempts: 1 });
   await assert.rejects(queue.waitForResult(id, { timeoutMs: 1_000 }), /failed: the backlog of queue full is full/);
-  const errors: unknown[] = [];
-  full.schedule("tick", { everyMs: 100 }, null, { onError: (error) => void errors.push(error) });
-  await cluster.clock.advance(300);
-  assert.match(String(errors[0]), /the backlog of queue full is full/);
-});
-
-test("a schedule whose name leaves no space for the time in its jobs' IDs is rejected", async (context) => {
-  const queue = (await openCluster(context)).engine("n1").queue("q");
-  assert.throws(() => queue.schedule("n".repeat(232), { everyMs: 100 }, null), { code: "INVALID_ARGUMENT" });
 });
 
 test("an add that is in flight when its node fails reports that it may have been applied", async (context) => {

@@ -1,15 +1,24 @@
 /** Implements Queue. docs/decisions/139-keep-jobs-and-rate-limits-outside-the-history.md explains the design. */
 import { invalidArgument } from "../../errors.ts";
-import type { Client } from "../../client/client.ts";
-import type { Recurrence, Schedule, ScheduleOptions } from "../../client/task.ts";
+import { mapKey } from "../../core/bytes.ts";
+import { JOB_DELAY_MS_MAX, SCHEDULE_PAYLOAD_BYTES_MAX, SCHEDULE_TIMETABLE_BYTES_MAX } from "../../core/limits.ts";
+import { inSpan } from "../../host/tracing.ts";
+import { toBytes } from "../../client/calls/arguments.ts";
+import type { PageOptions } from "../../client/common-types.ts";
 import type { CallOptions } from "../../client/kv.ts";
+import { packScheduleDefinition, type QueueCommand } from "../../client/queue-calls.ts";
 import type {
   AddOptions,
+  BulkOptions,
+  GroupSettings,
   JobInfo,
   JobPage,
-  JobPolicy,
+  JobScheduleInfo,
+  JobScheduleOptions,
+  JobState,
   ListJobsOptions,
   Queue,
+  QueueActivity,
   QueueCounts,
   QueueHandler,
   QueueOptions,
@@ -17,28 +26,34 @@ import type {
   QueueWorker,
   WorkOptions,
 } from "../../client/queue.ts";
-import type { QueueCommand } from "../../client/queue-calls.ts";
+import type { Recurrence } from "../../client/task.ts";
 import type { AddResult, JobOp } from "../../client/transaction.ts";
-import { CALL_OPTIONS, checkOptions } from "../../client/validation.ts";
-import { OUTAGE_RETRY_DELAY_MS, QUEUE_NAME_LENGTH_MAX } from "../limits.ts";
-import { Cancellation } from "../../host/cancellation.ts";
+import { CALL_OPTIONS, checkChoice, checkNumber, checkOptions } from "../../client/validation.ts";
 import { withOptions, type CallbackLast } from "../callback-last.ts";
-import { isOutage } from "../recipe-errors.ts";
+import { QUEUE_NAME_LENGTH_MAX } from "../limits.ts";
 import type { Scope } from "../scope.ts";
-import { isBacklogFull, toJobInfo } from "./job-records.ts";
-import { listJobPage, toJobId, waitForResult } from "./job-store.ts";
+import { parseRecurrence, RECURRENCE_OPTIONS } from "../tasks/recurrence.ts";
+import { encodeValue, toJobInfo } from "./job-records.ts";
+import { changeAll, JOB_STATES, listJobPage, listsOf, toJobId } from "./job-store.ts";
+import { waitForResult, watchJob } from "./job-waits.ts";
 import { Producer } from "./producer.ts";
 import {
   checkName,
+  checkRateLimit,
   createQueueContext,
   fromStoredSettings,
-  splitScheduleOptions,
+  POLICY_OPTIONS,
+  toLimit,
   toStoredSettings,
   type QueueContext,
 } from "./queue-options.ts";
-import { Worker } from "./worker.ts";
-import { inSpan } from "../../host/tracing.ts";
+import { readQueuePage, toGroupInfo, toJobScheduleInfo, toWorkerInfo } from "./queue-pages.ts";
 import { startSendSpan } from "./queue-spans.ts";
+import { Worker } from "./worker.ts";
+
+const KNOWN_BULK: ReadonlySet<string> = new Set(["state", "where", ...CALL_OPTIONS]);
+const KNOWN_SCHEDULE: ReadonlySet<string> = new Set([...RECURRENCE_OPTIONS, ...POLICY_OPTIONS, "group", ...CALL_OPTIONS]);
+const ALL_LISTS = 0xffff_ffff;
 
 export class JobQueue implements Queue {
   readonly name: string;
@@ -67,30 +82,6 @@ export class JobQueue implements Queue {
     return this.#producer.addOp(data, options);
   }
 
-  schedule(name: string, when: Recurrence, data: unknown, options: ScheduleOptions & JobPolicy = {}): Schedule {
-    const { scope } = this.#queue;
-    checkName(name, "name", QUEUE_NAME_LENGTH_MAX - "@YYYY-MM-DDThh:mm:ss.sssZ".length);
-    const { schedule, policy } = splitScheduleOptions(options);
-    this.#producer.checkPayload(data, name);
-    return (scope.client as Client).schedule(
-      `${this.prefix}schedules/${name}`,
-      when,
-      schedule,
-      async ({ scheduledAt, signal }) => {
-        // The ID makes the retries idempotent.
-        const id = `${name}@${scheduledAt.toISOString()}`;
-        for (;;) {
-          try {
-            return await this.add(data, { ...policy, id });
-          } catch (error) {
-            if (!isOutage(error) || isBacklogFull(error) || signal.aborted) throw error;
-          }
-          await new Cancellation().sleep(scope.host.clock, OUTAGE_RETRY_DELAY_MS);
-        }
-      },
-    );
-  }
-
   work(...rest: CallbackLast<WorkOptions, QueueHandler>): QueueWorker {
     return new Worker(this.#queue, ...withOptions(rest));
   }
@@ -102,6 +93,10 @@ export class JobQueue implements Queue {
 
   waitForResult(id: string, options: CallOptions = {}): Promise<unknown> {
     return waitForResult(this.#queue, id, options);
+  }
+
+  watchJob(id: string, options: Pick<CallOptions, "signal"> = {}): AsyncIterable<JobInfo> {
+    return watchJob(this.#queue, id, options);
   }
 
   async counts(options?: CallOptions): Promise<QueueCounts> {
@@ -117,7 +112,32 @@ export class JobQueue implements Queue {
   }
 
   async remove(id: string, options?: CallOptions): Promise<boolean> {
-    return await this.#run({ kind: "remove", id: toJobId(id) }, options);
+    return await this.#run({ kind: "remove", id: toJobId(id), lists: ALL_LISTS }, options);
+  }
+
+  async retryAll(options: BulkOptions & { readonly state?: JobState | undefined } = {}): Promise<number> {
+    checkOptions(options, KNOWN_BULK, "options");
+    checkChoice(options.state, "state", ["failed", "canceled"]);
+    return await changeAll(this.#queue, options.state ?? "failed", options, (id) => ({ kind: "retry", id }));
+  }
+
+  async removeAll(options: BulkOptions & { readonly state: JobState }): Promise<number> {
+    checkOptions(options, KNOWN_BULK, "options");
+    checkChoice(
+      options?.state ?? "",
+      "state",
+      JOB_STATES.filter((state) => state !== "active"),
+    );
+    const lists = listsOf(options.state).reduce((mask, list) => mask | (1 << list), 0);
+    return await changeAll(this.#queue, options.state, options, (id) => ({ kind: "remove", id, lists }));
+  }
+
+  async cancel(id: string, options?: CallOptions): Promise<boolean> {
+    return await this.#run({ kind: "cancel", id: toJobId(id) }, options);
+  }
+
+  async promote(id: string, options?: CallOptions): Promise<boolean> {
+    return await this.#run({ kind: "promote", id: toJobId(id) }, options);
   }
 
   async pause(options?: CallOptions): Promise<void> {
@@ -130,9 +150,7 @@ export class JobQueue implements Queue {
 
   async configure(settings: QueueSettings, options?: CallOptions): Promise<void> {
     if (settings === undefined) throw invalidArgument("settings", "is required");
-    // Sending the unsaved settings later would undo this change.
-    await this.#run({ kind: "configure", settings: { ...this.#queue.unsavedSettings, ...toStoredSettings(settings) } }, options);
-    this.#queue.unsavedSettings = undefined;
+    await this.#runWithSettings({ kind: "configure", settings: toStoredSettings(settings) ?? {} }, options);
   }
 
   async getSettings(options?: CallOptions): Promise<QueueSettings> {
@@ -144,9 +162,87 @@ export class JobQueue implements Queue {
     this.#queue.unsavedSettings = this.#declaredSettings;
   }
 
+  async listWorkers(options: PageOptions = {}): ReturnType<Queue["listWorkers"]> {
+    const { items, cursor } = await readQueuePage(this.#queue, "workers", options);
+    return { workers: items.map(toWorkerInfo), cursor };
+  }
+
+  async getActivity(options?: CallOptions): Promise<QueueActivity> {
+    return await this.#queue.calls.activity(this.#queue, checkCall(options));
+  }
+
+  async configureGroup(group: string, settings: GroupSettings, options?: CallOptions): Promise<void> {
+    if (settings === undefined) throw invalidArgument("settings", "is required");
+    checkOptions(settings, new Set(["concurrency", "rateLimit"]), "settings");
+    const { concurrency, rateLimit } = settings;
+    checkRateLimit(rateLimit, "rateLimit");
+    const limits = {
+      ...(toLimit(concurrency, "concurrency") && { concurrency: concurrency! }),
+      ...(rateLimit && { rateMax: rateLimit.max, rateWindowMs: rateLimit.windowMs }),
+    };
+    await this.#run({ kind: "configureGroup", name: toName(group, "group"), limits }, options);
+  }
+
+  async pauseGroup(group: string, options: CallOptions & { readonly forMs?: number | undefined } = {}): Promise<void> {
+    checkOptions(options, new Set(["forMs", ...CALL_OPTIONS]), "options");
+    const { forMs = Number.POSITIVE_INFINITY, ...call } = options;
+    if (forMs !== Number.POSITIVE_INFINITY) checkNumber(forMs, "forMs", { min: 0, max: JOB_DELAY_MS_MAX, integer: false });
+    await this.#run({ kind: "pauseGroup", name: toName(group, "group"), forMs: Math.ceil(forMs) }, call);
+  }
+
+  async resumeGroup(group: string, options?: CallOptions): Promise<void> {
+    await this.#run({ kind: "pauseGroup", name: toName(group, "group"), forMs: 0 }, options);
+  }
+
+  async listGroups(options: PageOptions = {}): ReturnType<Queue["listGroups"]> {
+    const { items, cursor } = await readQueuePage(this.#queue, "groups", options);
+    return { groups: items.map(toGroupInfo), cursor };
+  }
+
+  async upsertSchedule(name: string, when: Recurrence, data: unknown, options: JobScheduleOptions = {}): Promise<boolean> {
+    checkName(name, "name", QUEUE_NAME_LENGTH_MAX - "@YYYY-MM-DDThh:mm:ss.sssZ".length);
+    checkOptions(options, KNOWN_SCHEDULE, "options");
+    const { timeZone, ifMissed, misfireGraceMs, ifOverlapping, signal, timeoutMs, ...policy } = options;
+    const recurrence = parseRecurrence(when, { timeZone, ifMissed, misfireGraceMs, ifOverlapping });
+    const timetable = encodeValue({ ...recurrence.timetable, ...recurrence.misfires });
+    if (timetable.length > SCHEDULE_TIMETABLE_BYTES_MAX) throw invalidArgument("when", "is too long");
+    const job = await this.#producer.toTemplate(name, data, policy);
+    if (job.payload.length > SCHEDULE_PAYLOAD_BYTES_MAX)
+      throw invalidArgument("data", `may take ${SCHEDULE_PAYLOAD_BYTES_MAX} bytes in a schedule, got ${job.payload.length}`);
+    const definition = packScheduleDefinition({ timetable, allowsOverlap: recurrence.allowsOverlap, job });
+    return await this.#runWithSettings({ kind: "upsertSchedule", name: toName(name, "name"), definition }, { signal, timeoutMs });
+  }
+
+  async removeSchedule(name: string, options?: CallOptions): Promise<boolean> {
+    return await this.#run({ kind: "removeSchedule", name: toName(name, "name") }, options);
+  }
+
+  async getSchedule(name: string, options: CallOptions = {}): Promise<JobScheduleInfo | undefined> {
+    const from = mapKey(toName(name, "name"));
+    const { items } = await this.#queue.calls.list(this.#queue, { kind: "schedules", from, limit: 1 }, checkCall(options)!);
+    return items[0]?.name === from ? toJobScheduleInfo(items[0]) : undefined;
+  }
+
+  async listSchedules(options: PageOptions = {}): ReturnType<Queue["listSchedules"]> {
+    const { items, cursor } = await readQueuePage(this.#queue, "schedules", options);
+    return { schedules: items.map(toJobScheduleInfo), cursor };
+  }
+
+  /** Also stores the settings in the queue's options. Sending them later could undo this command's. */
+  async #runWithSettings(command: QueueCommand, options: CallOptions | undefined): Promise<boolean> {
+    const result = await this.#run({ ...command, settings: { ...this.#queue.unsavedSettings, ...command.settings } }, options);
+    this.#queue.unsavedSettings = undefined;
+    return result;
+  }
+
   #run(command: QueueCommand, options: CallOptions | undefined): Promise<boolean> {
     return this.#queue.calls.run(this.#queue, command, checkCall(options));
   }
+}
+
+function toName(name: string, argument: string): Uint8Array {
+  checkName(name, argument);
+  return toBytes(name, argument);
 }
 
 function checkCall(options: CallOptions | undefined): CallOptions | undefined {

@@ -10,7 +10,7 @@ import type { Random } from "../../host/random.ts";
 import { decodeJson, decodeText } from "../../host/text.ts";
 import { toBytes } from "../../client/calls/arguments.ts";
 import type { SchemaResult } from "../../client/collection.ts";
-import { decodeErrors, listOf, STATES_OF_LISTS, type FoundJob } from "../../client/queue-calls.ts";
+import { CANCELING, decodeErrors, listOf, STATES_OF_LISTS, type FoundJob } from "../../client/queue-calls.ts";
 import type { Backoff, JobError, JobInfo, JobPolicy } from "../../client/queue.ts";
 import { QUEUE_BACKOFF_DEFAULT } from "../limits.ts";
 import { parseStoredError, stackOf, toStoredError } from "../supervision/error-serializer.ts";
@@ -19,6 +19,8 @@ import { checkPolicy } from "./queue-options.ts";
 export interface JobOptions extends Pick<JobPolicy, "backoff" | "attemptTimeoutMs"> {
   /** The W3C trace context of the producer. */
   readonly traceparent?: unknown;
+  /** Set if the job's ID ends with the time of an occurrence. */
+  readonly isScheduled?: unknown;
 }
 
 export const NO_BYTES: Uint8Array = new Uint8Array(0);
@@ -44,9 +46,20 @@ export function decodeId(bytes: Uint8Array): string {
   return mapKey(bytes);
 }
 
+/** No bytes stand for undefined. */
+export function decodeName(bytes: Uint8Array): string | undefined {
+  return bytes.length === 0 ? undefined : decodeId(bytes);
+}
+
+/** Returns the time of the occurrence that has added the job. */
+export function scheduledAtOf(id: string, { isScheduled }: JobOptions): Date | undefined {
+  const time = isScheduled === true ? Date.parse(id.slice(id.lastIndexOf("@") + 1)) : Number.NaN;
+  return Number.isNaN(time) ? undefined : dateOf(time);
+}
+
 export function encodeOptions(options: JobOptions): Uint8Array {
-  const { backoff, attemptTimeoutMs, traceparent } = options;
-  return (backoff ?? attemptTimeoutMs ?? traceparent) === undefined ? NO_BYTES : encodeValue(options);
+  const { backoff, attemptTimeoutMs, traceparent, isScheduled } = options;
+  return (backoff ?? attemptTimeoutMs ?? traceparent ?? isScheduled) === undefined ? NO_BYTES : encodeValue(options);
 }
 
 /** Invalid options are ignored. */
@@ -69,14 +82,20 @@ export function stallError(id: string, message: string, token?: number): EngineE
 }
 
 export function toJobInfo({ id: idBytes, record, payload }: FoundJob): JobInfo {
-  const { priority, attemptsMade, stalls } = record;
+  const { priority, attemptsMade, stalls, startedAt, finishedAt } = record;
   const id = decodeId(idBytes);
   const state = STATES_OF_LISTS[listOf(record)]!;
+  const isFinished = listOf(record) > CANCELING;
   const stack = stackOf({ stack: decodeValue(record.stack)?.value });
-  const errors = decodeErrors(record.errors).map(({ failedAt, error }, at, all): JobError => {
+  const errors = decodeErrors(record.errors).map(({ startedAt, failedAt, error }, at, all): JobError => {
     const stored =
       error.length === 0 ? toStoredError(stallError(id, "its worker died or lost its lease")) : decodeValue(error)?.value;
-    return { ...parseStoredError(stored), ...(stack && at === all.length - 1 && { stack }), failedAt: dateOf(failedAt) };
+    return {
+      ...parseStoredError(stored),
+      ...(stack && at === all.length - 1 && { stack }),
+      startedAt: dateOf(startedAt),
+      failedAt: dateOf(failedAt),
+    };
   });
   return {
     id,
@@ -85,7 +104,14 @@ export function toJobInfo({ id: idBytes, record, payload }: FoundJob): JobInfo {
     priority,
     addedAt: dateOf(record.addedAt),
     dueAt: state === "delayed" ? dateOf(record.rank) : undefined,
-    finishedAt: state === "completed" || state === "failed" ? dateOf(record.finishedAt) : undefined,
+    startedAt: startedAt === 0 ? undefined : dateOf(startedAt),
+    finishedAt: isFinished ? dateOf(finishedAt) : undefined,
+    durationMs: isFinished && startedAt > 0 && startedAt >= record.readyAt ? Math.max(0, finishedAt - startedAt) : undefined,
+    group: decodeName(record.group),
+    key: decodeName(record.key.subarray(1)),
+    isCanceling: listOf(record) === CANCELING,
+    progress: decodeValue(record.progress)?.value,
+    maxAttempts: record.maxAttempts,
     attemptsMade,
     stalls,
     errors,

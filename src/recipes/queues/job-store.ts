@@ -1,16 +1,13 @@
-/** Reads stored jobs. See the Queue interface. */
+/** Lists stored jobs, and changes them in bulk. See the Queue interface. */
 import { EngineError } from "../../errors.ts";
 import { JOB_PAGE_JOBS_MAX } from "../../core/limits.ts";
-import { Cancellation } from "../../host/cancellation.ts";
 import { toBytes } from "../../client/calls/arguments.ts";
 import { invalidCursor } from "../../client/cursor.ts";
-import type { CallOptions } from "../../client/kv.ts";
-import { listOf, STATES_OF_LISTS, type JobPosition } from "../../client/queue-calls.ts";
-import type { JobInfo, JobPage, JobState, ListJobsOptions } from "../../client/queue.ts";
-import { describeStoredError } from "../../client/stored-error.ts";
-import { CALL_OPTIONS, checkChoice, checkNumber, checkOptions, checkSignal, checkTimeout } from "../../client/validation.ts";
-import { OUTAGE_RETRY_DELAY_MS, QUEUE_LIST_JOBS_DEFAULT, QUEUE_WAIT_MS } from "../limits.ts";
-import { closedError, isOutage } from "../recipe-errors.ts";
+import { listOf, STATES_OF_LISTS, type JobPosition, type QueueCommand } from "../../client/queue-calls.ts";
+import type { BulkOptions, JobInfo, JobPage, JobState, ListJobsOptions } from "../../client/queue.ts";
+import { CALL_OPTIONS, checkChoice, checkNumber, checkOptions } from "../../client/validation.ts";
+import { QUEUE_LIST_JOBS_DEFAULT } from "../limits.ts";
+import { checkCallback } from "../locks/lock-request.ts";
 import { toJobInfo } from "./job-records.ts";
 import { checkName, type QueueContext } from "./queue-options.ts";
 
@@ -21,15 +18,23 @@ export function toJobId(id: string): Uint8Array {
   return toBytes(id, "id");
 }
 
+export function listsOf(state: JobState): number[] {
+  return STATES_OF_LISTS.flatMap((each, list) => (each === state ? [list] : []));
+}
+
 export async function listJobPage(queue: QueueContext, options: ListJobsOptions): Promise<JobPage> {
-  checkOptions(options, new Set(["state", "limit", "cursor", ...CALL_OPTIONS]), "options");
-  const { state: only, limit = QUEUE_LIST_JOBS_DEFAULT, cursor, ...call } = options;
+  checkOptions(options, new Set(["state", "order", "limit", "cursor", ...CALL_OPTIONS]), "options");
+  const { state: only, order, limit = QUEUE_LIST_JOBS_DEFAULT, cursor, ...call } = options;
   checkChoice(only, "state", JOB_STATES);
+  checkChoice(order, "order", ["oldest", "newest"]);
   checkNumber(limit, "limit", { min: 1, max: JOB_PAGE_JOBS_MAX });
-  const all = STATES_OF_LISTS.flatMap((state, list) => (only === undefined || state === only ? [list] : []));
+  const isReversed = order === "newest";
+  const all = (only === undefined ? JOB_STATES : [only]).flatMap((state) =>
+    isReversed ? listsOf(state).toReversed() : listsOf(state),
+  );
   const after = cursor === undefined ? undefined : parseCursor(cursor, all);
-  const lists = all.filter((list) => list >= (after?.[0] ?? 0));
-  const { jobs, hasMore } = await queue.calls.listJobs(queue, { lists, after, limit }, call);
+  const lists = after === undefined ? all : all.slice(all.indexOf(after[0]));
+  const { jobs, hasMore } = await queue.calls.listJobs(queue, { lists, after, limit, isReversed }, call);
   const last = hasMore ? jobs.at(-1)?.record : undefined;
   return { jobs: jobs.map(toJobInfo), cursor: last && `jobs.${listOf(last)}.${last.rank}.${last.tiebreak}` };
 }
@@ -41,49 +46,32 @@ function parseCursor(cursor: string, lists: readonly number[]): JobPosition {
   return [Number(list), Number(rank), Number(tiebreak)];
 }
 
-export async function waitForResult(queue: QueueContext, id: string, options: CallOptions): Promise<unknown> {
-  const { scope, name } = queue;
-  const idBytes = toJobId(id);
-  checkOptions(options, CALL_OPTIONS, "options");
-  const { signal, timeoutMs = Number.POSITIVE_INFINITY } = options;
-  checkSignal(signal);
-  checkTimeout(timeoutMs);
-  const waiting = new Cancellation();
-  const resource = { close: async () => waiting.cancel(() => closedError("client")) };
-  scope.register(resource);
-  waiting.onCancel(waiting.cancelOnAbort(signal));
-  waiting.onCancel(
-    waiting.cancelAfter(scope.host.clock, timeoutMs, () => {
-      return new EngineError("TIMEOUT", `job ${id} did not finish within ${timeoutMs} ms`, { timeoutMs, waitedFor: "job" });
-    }),
-  );
-  const finished = waiting.race(waitUntilFinished(queue, idBytes, waiting));
-  scope.host.keepAliveFor?.(finished);
-  const job = await finished.finally(() => {
-    waiting.cancel(() => closedError("wait"));
-    scope.unregister(resource);
-  });
-  if (job === undefined) {
-    const message = `job ${id} of queue ${name} not found: it was never added, or has been removed or is no longer retained`;
-    throw new EngineError("NOT_FOUND", message, { resource: "job", id });
+/**
+ * Applies a command to the selected jobs of one state, and returns how many it changed. It visits at most as many jobs as
+ * there were at the start, because retried jobs may fail again.
+ */
+export async function changeAll(
+  queue: QueueContext,
+  state: JobState,
+  options: BulkOptions,
+  toCommand: (id: Uint8Array) => QueueCommand,
+): Promise<number> {
+  const { where, signal, timeoutMs } = options;
+  if (where !== undefined) checkCallback(where, "where");
+  const call = { signal, timeoutMs };
+  const change = ({ id }: JobInfo): Promise<boolean> =>
+    queue.calls.run(queue, toCommand(toBytes(id, "id")), call).catch((error: unknown) => {
+      if (EngineError.is(error, "REJECTED") && error.details.reason === "superseded") return false;
+      throw error;
+    });
+  let changed = 0;
+  let cursor: string | undefined;
+  for (let remaining = (await queue.calls.counts(queue, call))[state]; remaining > 0;) {
+    const page = await listJobPage(queue, { ...call, state, cursor, limit: Math.min(remaining, JOB_PAGE_JOBS_MAX) });
+    const selected = where === undefined ? page.jobs : page.jobs.filter((job) => where(job));
+    changed += (await Promise.all(selected.map(change))).filter(Boolean).length;
+    cursor = page.cursor;
+    remaining = cursor === undefined ? 0 : remaining - page.jobs.length;
   }
-  if (job.state === "completed") return job.result;
-  const cause = job.errors.at(-1);
-  const message = `job ${id} of queue ${name} failed${cause === undefined ? "" : `: ${describeStoredError(cause)}`}`;
-  throw new EngineError("REJECTED", message, { reason: "jobFailed" }, { cause });
-}
-
-/** Resolves with undefined if the job does not exist. */
-async function waitUntilFinished(queue: QueueContext, id: Uint8Array, waiting: Cancellation): Promise<JobInfo | undefined> {
-  for (;;) {
-    try {
-      const found = await queue.calls.getJob(queue, id, { waitMs: QUEUE_WAIT_MS, signal: waiting.signal });
-      const job = found && toJobInfo(found);
-      if (job === undefined || job.finishedAt !== undefined) return job;
-    } catch (error) {
-      waiting.throwIfCancelled();
-      if (!isOutage(error)) throw error;
-      await waiting.sleep(queue.scope.host.clock, OUTAGE_RETRY_DELAY_MS);
-    }
-  }
+  return changed;
 }

@@ -6,13 +6,13 @@ import { toBytes } from "../../client/calls/arguments.ts";
 import type { CallOptions } from "../../client/kv.ts";
 import { CALL_OPTIONS, checkOptions, checkTimeout, describeValue } from "../../client/validation.ts";
 import type { SchemaResult } from "../../client/collection.ts";
-import type { NewJob, QueueCommand } from "../../client/queue-calls.ts";
-import type { AddOptions } from "../../client/queue.ts";
+import type { JobTemplate, NewJob, QueueCommand } from "../../client/queue-calls.ts";
+import type { AddOptions, JobPolicy } from "../../client/queue.ts";
 import type { AddResult, JobOp } from "../../client/transaction.ts";
 import { QUEUE_ATTEMPTS_DEFAULT, QUEUE_BULK, QUEUE_STALLS_MAX_DEFAULT } from "../limits.ts";
 import type { RecipeHost } from "../scope.ts";
-import { decodeValue, encodeOptions, encodeValue, issuesOf } from "./job-records.ts";
-import { checkAddOptions, checkNotNamed, KNOWN_ADD, type QueueContext } from "./queue-options.ts";
+import { decodeValue, encodeOptions, encodeValue, issuesOf, NO_BYTES, type JobOptions } from "./job-records.ts";
+import { checkAddOptions, checkNotNamed, KNOWN_ADD, toKeyArguments, type QueueContext } from "./queue-options.ts";
 
 /** Counts are stored as u32, and no job reaches more. */
 const COUNT_MAX = 0xffff_ffff;
@@ -91,22 +91,32 @@ export class Producer {
     return this.#queue.calls.toOp(this.#queue, id, command);
   }
 
-  /** Throws what add() would reject with for this payload, except that an asynchronous schema is not awaited. */
-  checkPayload(data: unknown, id: string): void {
-    this.#prepare(data, { id });
+  /** Validates the job of a schedule. It has no trace context, which would make every upsert differ. */
+  async toTemplate(name: string, data: unknown, options: JobPolicy & Pick<AddOptions, "group">): Promise<JobTemplate> {
+    const { command, validation } = this.#prepare(data, { ...options, id: name });
+    await validation;
+    return { ...command, options: encodeOptions({ ...this.#toJobOptions(options), isScheduled: true }) };
+  }
+
+  #toJobOptions({ backoff, attemptTimeoutMs }: JobPolicy, traceparent?: string): JobOptions {
+    const { defaults } = this.#queue;
+    return { backoff: backoff ?? defaults.backoff, attemptTimeoutMs: attemptTimeoutMs ?? defaults.attemptTimeoutMs, traceparent };
   }
 
   #send({ id, command }: PreparedJob, options: CallOptions): Promise<AddResult> {
     const queue = this.#queue;
-    return queue.calls.run(queue, command, options).then((added) => {
+    const added = queue.calls.add(queue, id, command, options);
+    if (command.settings === undefined) return added;
+    return added.then((result) => {
       queue.unsavedSettings = undefined;
-      return { id, added };
+      return result;
     });
   }
 
   #prepare(data: unknown, options: AddOptions, known?: ReadonlySet<string>): PreparedJob {
     checkAddOptions(options, known);
     const { prefix, defaults, scope, unsavedSettings } = this.#queue;
+    const { key, keyMs, delayMs = options.delayMs ?? 0 } = toKeyArguments(options);
     const sequence = this.#sequence;
     // The random suffix keeps anyone who may choose IDs from taking this one first.
     const id =
@@ -116,14 +126,13 @@ export class Producer {
       kind: "add",
       settings: unsavedSettings,
       id: toBytes(id, "id"),
-      options: encodeOptions({
-        backoff: options.backoff ?? defaults.backoff,
-        attemptTimeoutMs: options.attemptTimeoutMs ?? defaults.attemptTimeoutMs,
-        traceparent: scope.host.tracing?.activeTraceparent(),
-      }),
+      options: encodeOptions(this.#toJobOptions(options, scope.host.tracing?.activeTraceparent())),
+      group: options.group === undefined ? NO_BYTES : toBytes(options.group, "group"),
+      key,
+      keyMs,
       payload,
       priority: options.priority ?? defaults.priority ?? 0,
-      delayMs: Math.ceil(options.delayMs ?? 0),
+      delayMs: Math.ceil(delayMs),
       maxAttempts: Math.min(COUNT_MAX, options.maxAttempts ?? defaults.maxAttempts ?? QUEUE_ATTEMPTS_DEFAULT),
       maxStalls: Math.min(COUNT_MAX, options.maxStalls ?? defaults.maxStalls ?? QUEUE_STALLS_MAX_DEFAULT),
     } as const;

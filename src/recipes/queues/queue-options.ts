@@ -4,29 +4,43 @@ import { JOB_DELAY_MS_MAX, JOB_PRIORITY_MAX, OWNER_KEY_BYTES_MAX } from "../../c
 import { toBytes } from "../../client/calls/arguments.ts";
 import { CALL_OPTIONS, checkLeaseTiming, checkNumber, checkOptions, describeValue } from "../../client/validation.ts";
 import type { DocumentSchema } from "../../client/collection.ts";
-import { DEFAULT_SETTINGS, type QueueAddress, type QueueCalls, type StoredSettings } from "../../client/queue-calls.ts";
-import type { AddOptions, JobPolicy, QueueOptions, QueueSettings, Retention, WorkOptions } from "../../client/queue.ts";
-import { LOCK_TTL_MS_DEFAULT, QUEUE_CONCURRENCY_MAX, QUEUE_NAME_LENGTH_MAX } from "../limits.ts";
+import {
+  DEFAULT_SETTINGS,
+  KEY_MODES,
+  type QueueAddress,
+  type QueueCalls,
+  type StoredSettings,
+} from "../../client/queue-calls.ts";
+import type {
+  AddOptions,
+  JobPolicy,
+  JobRateLimit,
+  QueueOptions,
+  QueueSettings,
+  Retention,
+  WorkOptions,
+} from "../../client/queue.ts";
+import { DEBOUNCE_WAIT_FACTOR_DEFAULT, LOCK_TTL_MS_DEFAULT, QUEUE_CONCURRENCY_MAX, QUEUE_NAME_LENGTH_MAX } from "../limits.ts";
 import type { RecipeHost, Scope } from "../scope.ts";
-import type { ScheduleOptions } from "../../client/task.ts";
-import { SCHEDULE_OPTIONS } from "../tasks/schedule.ts";
 
 export const QUEUES_PREFIX = "__d-engine/queues/";
 
 const KNOWN_SETTINGS: ReadonlySet<string> = new Set([
   "globalConcurrency",
   "rateLimit",
+  "groupConcurrency",
+  "groupRateLimit",
   "maxBacklog",
   "keepCompleted",
   "keepFailed",
 ]);
 const KNOWN_QUEUE: ReadonlySet<string> = new Set(["schema", "defaults", ...KNOWN_SETTINGS]);
-const POLICY_OPTIONS = ["priority", "maxAttempts", "backoff", "attemptTimeoutMs", "maxStalls"];
+export const POLICY_OPTIONS: readonly string[] = ["priority", "maxAttempts", "backoff", "attemptTimeoutMs", "maxStalls"];
 const KNOWN_POLICY: ReadonlySet<string> = new Set(POLICY_OPTIONS);
-const KNOWN_JOB: ReadonlySet<string> = new Set([...POLICY_OPTIONS, "id", "delayMs"]);
+const KNOWN_JOB: ReadonlySet<string> = new Set([...POLICY_OPTIONS, "id", "delayMs", "group", ...KEY_MODES]);
 export const KNOWN_ADD: ReadonlySet<string> = new Set([...KNOWN_JOB, ...CALL_OPTIONS]);
 const KNOWN_BACKOFF: ReadonlySet<string> = new Set(["delayMs", "factor", "maxDelayMs", "jitter"]);
-const DURATION = { min: 0, max: JOB_DELAY_MS_MAX, integer: false };
+export const DURATION: { min: number; max: number; integer: boolean } = { min: 0, max: JOB_DELAY_MS_MAX, integer: false };
 const UNLIMITED = { min: 0, max: Number.POSITIVE_INFINITY, integer: false };
 
 /** State shared by the components of one Queue object. */
@@ -63,18 +77,19 @@ export function createQueueContext(scope: Scope, name: string, options: QueueOpt
 /** Returns undefined if no setting is given. */
 export function toStoredSettings(settings: QueueSettings): Partial<StoredSettings> | undefined {
   checkOptions(settings, KNOWN_SETTINGS, "settings");
-  const { globalConcurrency, rateLimit, maxBacklog, keepCompleted, keepFailed } = settings;
-  checkOptions(rateLimit, new Set(["max", "windowMs"]), "rateLimit");
-  if (rateLimit !== undefined && (rateLimit.max === undefined || rateLimit.windowMs === undefined))
-    throw invalidArgument("rateLimit", "must have max and windowMs");
-  checkNumber(rateLimit?.windowMs, "rateLimit.windowMs", { min: 1, max: JOB_DELAY_MS_MAX });
+  const { globalConcurrency, rateLimit, groupConcurrency, groupRateLimit, maxBacklog, keepCompleted, keepFailed } = settings;
+  checkRateLimit(rateLimit, "rateLimit");
+  checkRateLimit(groupRateLimit, "groupRateLimit");
   const { completedMaxCount, completedMaxAgeMs, failedMaxCount, failedMaxAgeMs } = DEFAULT_SETTINGS;
   const completed = toRetention(keepCompleted, "keepCompleted", completedMaxCount, completedMaxAgeMs);
   const failed = toRetention(keepFailed, "keepFailed", failedMaxCount, failedMaxAgeMs);
   const stored = Object.entries({
     globalConcurrency: toLimit(globalConcurrency, "globalConcurrency"),
-    rateMax: toLimit(rateLimit?.max, "rateLimit.max"),
+    rateMax: rateLimit?.max,
     rateWindowMs: rateLimit?.windowMs,
+    groupConcurrency: toLimit(groupConcurrency, "groupConcurrency"),
+    groupRateMax: groupRateLimit?.max,
+    groupRateWindowMs: groupRateLimit?.windowMs,
     maxBacklog: toLimit(maxBacklog, "maxBacklog"),
     completedMaxCount: completed?.maxCount,
     completedMaxAgeMs: completed?.maxAgeMs,
@@ -88,13 +103,24 @@ export function fromStoredSettings(stored: StoredSettings): QueueSettings {
   return {
     globalConcurrency: stored.globalConcurrency,
     rateLimit: { max: stored.rateMax, windowMs: stored.rateWindowMs },
+    groupConcurrency: stored.groupConcurrency,
+    groupRateLimit: { max: stored.groupRateMax, windowMs: stored.groupRateWindowMs },
     maxBacklog: stored.maxBacklog,
     keepCompleted: { maxCount: stored.completedMaxCount, maxAgeMs: stored.completedMaxAgeMs },
     keepFailed: { maxCount: stored.failedMaxCount, maxAgeMs: stored.failedMaxAgeMs },
   };
 }
 
-function toLimit(limit: number | undefined, argument: string): number | undefined {
+export function checkRateLimit(rateLimit: JobRateLimit | undefined, argument: string): void {
+  checkOptions(rateLimit, new Set(["max", "windowMs"]), argument);
+  if (rateLimit === undefined) return;
+  if (rateLimit.max === undefined || rateLimit.windowMs === undefined)
+    throw invalidArgument(argument, "must have max and windowMs");
+  toLimit(rateLimit.max, `${argument}.max`);
+  checkNumber(rateLimit.windowMs, `${argument}.windowMs`, { min: 1, max: JOB_DELAY_MS_MAX });
+}
+
+export function toLimit(limit: number | undefined, argument: string): number | undefined {
   if (limit !== Number.POSITIVE_INFINITY) checkNumber(limit, argument, { min: 1 });
   return limit;
 }
@@ -112,16 +138,6 @@ function toRetention(retention: Retention | undefined, argument: string, count: 
 export function checkName(name: string, argument: string, maxLength: number = QUEUE_NAME_LENGTH_MAX): void {
   const isValid = typeof name === "string" && name !== "" && name.length <= maxLength && !/\p{Surrogate}/u.test(name);
   if (!isValid) throw invalidArgument(argument, `must be a string of 1 to ${maxLength} characters, got ${describeValue(name)}`);
-}
-
-/** Separates the options of Queue.schedule() into those of the schedule and those of its jobs. */
-export function splitScheduleOptions(options: ScheduleOptions & JobPolicy): { schedule: ScheduleOptions; policy: JobPolicy } {
-  checkOptions(options, new Set([...SCHEDULE_OPTIONS, ...POLICY_OPTIONS]), "options");
-  const pick = (known: ReadonlySet<string>): object =>
-    Object.fromEntries(Object.entries(options).filter(([name]) => known.has(name)));
-  const policy = pick(KNOWN_POLICY);
-  checkPolicy(policy);
-  return { schedule: pick(SCHEDULE_OPTIONS), policy };
 }
 
 function checkPolicyOptions(policy: JobPolicy, argument: string): void {
@@ -147,6 +163,43 @@ export function checkAddOptions(options: AddOptions, known: ReadonlySet<string> 
   checkPolicy(options);
   if (options.id !== undefined) checkName(options.id, "id");
   checkNumber(options.delayMs, "delayMs", DURATION);
+  if (options.group !== undefined) checkName(options.group, "group");
+}
+
+export interface KeyArguments {
+  readonly key: Uint8Array;
+  readonly keyMs: number;
+  readonly delayMs?: number | undefined;
+}
+
+const NO_KEY: KeyArguments = { key: new Uint8Array(0), keyMs: 0 };
+const KNOWN_OF_MODES = {
+  unique: new Set(["key"]),
+  throttle: new Set(["key", "windowMs"]),
+  debounce: new Set(["key", "delayMs", "maxWaitMs"]),
+};
+
+/** Converts the option `unique`, `throttle` or `debounce` to the arguments of a command. */
+export function toKeyArguments(options: AddOptions): KeyArguments {
+  const { unique, throttle, debounce } = options;
+  if (unique === undefined && throttle === undefined && debounce === undefined) return NO_KEY;
+  const [mode, other] = KEY_MODES.filter((each) => options[each] !== undefined);
+  if (other !== undefined) throw invalidArgument(other, `cannot be combined with ${mode}`);
+  checkOptions(options[mode!], KNOWN_OF_MODES[mode!], mode!);
+  checkName(options[mode!]?.key as string, `${mode}.key`);
+  const key = Uint8Array.of(KEY_MODES.indexOf(mode!), ...toBytes(options[mode!]!.key, "key"));
+  if (throttle !== undefined)
+    checkNumber(throttle.windowMs ?? Number.NaN, "throttle.windowMs", { min: 1, max: JOB_DELAY_MS_MAX });
+  if (debounce === undefined) return { key, keyMs: throttle?.windowMs ?? 0 };
+  if (options.delayMs !== undefined) throw invalidArgument("delayMs", "cannot be combined with debounce, which has its own");
+  checkNumber(debounce.delayMs ?? Number.NaN, "debounce.delayMs", DURATION);
+  const { delayMs, maxWaitMs = DEBOUNCE_WAIT_FACTOR_DEFAULT * delayMs } = debounce;
+  checkNumber(maxWaitMs, "debounce.maxWaitMs", { ...UNLIMITED, min: delayMs });
+  return { key, keyMs: Math.min(JOB_DELAY_MS_MAX, Math.ceil(maxWaitMs)), delayMs };
+}
+
+export function checkConcurrency(concurrency: number | undefined): void {
+  checkNumber(concurrency, "concurrency", { min: 1, max: QUEUE_CONCURRENCY_MAX });
 }
 
 /** Explains the mistake of calling add(name, data, options) as in BullMQ, which could store the name as the payload. */
@@ -161,12 +214,12 @@ export function checkNotNamed(options: AddOptions, thirdArgument: unknown): void
 }
 
 export function checkWorkOptions(options: WorkOptions, host: RecipeHost): void {
-  const misplaced = ["globalConcurrency", "rateLimit"].find((name) => Object.hasOwn(Object(options) as object, name));
+  const misplaced = [...KNOWN_SETTINGS].find((name) => Object.hasOwn(Object(options) as object, name));
   if (misplaced !== undefined)
     throw invalidArgument(misplaced, "applies to all workers, so pass it to queue(name, options) instead of work()");
   checkOptions(options, new Set(["id", "concurrency", "ttlMs", "maxAppLagMs", "onError", "signal"]), "options");
   const { id, ttlMs = LOCK_TTL_MS_DEFAULT, maxAppLagMs } = options;
-  checkNumber(options.concurrency, "concurrency", { min: 1, max: QUEUE_CONCURRENCY_MAX });
+  checkConcurrency(options.concurrency);
   checkLeaseTiming({ ttlMs, maxAppLagMs }, host.minKeepAliveTtlMs);
   if (id !== undefined) checkName(id, "id");
 }

@@ -20,13 +20,13 @@ export class SuspectIsolation {
   /** Whether the queue had a suspect to claim at the last exchange. */
   hasSuspects = false;
   readonly #host: RecipeHost;
-  readonly #concurrency: number;
+  readonly #worker: { readonly concurrency: number };
   #suspect: Claim | undefined;
   #waitUntil = 0;
 
-  constructor(host: RecipeHost, concurrency: number) {
+  constructor(host: RecipeHost, worker: { readonly concurrency: number }) {
     this.#host = host;
-    this.#concurrency = concurrency;
+    this.#worker = worker;
   }
 
   /** The delay after which plan() may decide otherwise. */
@@ -44,7 +44,7 @@ export class SuspectIsolation {
   plan(running: number): "jobs" | "suspect" | "nothing" {
     const host = this.#host;
     // A worker without a free slot would keep the turn for as long as its jobs run.
-    if (this.hasSuspects && !turns.has(host) && running < this.#concurrency) {
+    if (this.hasSuspects && !turns.has(host) && running < this.#worker.concurrency) {
       turns.set(host, this);
       this.#waitUntil = host.clock.now() + QUEUE_ISOLATION_MS;
     }

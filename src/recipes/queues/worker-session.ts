@@ -42,6 +42,8 @@ export class WorkerSession implements DispatcherHost, AttemptSession {
   /** In claim order. */
   readonly #unstarted: Attempt[] = [];
   readonly #wakeups: Wakeup[] = [];
+  /** The runs that were canceled at the last poll, which can overtake the response with their claims. */
+  #canceled = { tokens: new Set<number>(), version: 0 };
 
   constructor(worker: SessionHost, lease: Lease) {
     this.id = lease.id;
@@ -49,7 +51,7 @@ export class WorkerSession implements DispatcherHost, AttemptSession {
     this.queue = worker.queue;
     this.lease = lease;
     this.#clock = worker.queue.scope.host.clock;
-    this.#dispatcher = new Dispatcher(this, worker.concurrency);
+    this.#dispatcher = new Dispatcher(this);
     this.lost.cancelOnAbort(lease.signal, (reason) => reason as EngineError);
     this.lost.onCancel(() => {
       for (const attempt of this.#running) attempt.markLost(this.lost.reason!);
@@ -61,6 +63,10 @@ export class WorkerSession implements DispatcherHost, AttemptSession {
     this.#ended.cancelWith(this.lost);
     this.#ended.cancelWith(this.drained);
     this.#ended.onCancel(() => this.notify());
+  }
+
+  get concurrency(): number {
+    return this.worker.concurrency;
   }
 
   get running(): number {
@@ -110,6 +116,7 @@ export class WorkerSession implements DispatcherHost, AttemptSession {
       this.#attempts.add(attempt);
       this.#running.add(attempt);
       this.#unstarted.push(attempt);
+      if (this.#canceled.tokens.has(claim.token)) attempt.markCanceled();
     }
     this.worker.onActiveChanged(claims.length);
     if (!isStarting) this.#startSome();
@@ -174,15 +181,17 @@ export class WorkerSession implements DispatcherHost, AttemptSession {
     if (isDrained) this.drained.cancelWith(this.stopping);
   }
 
-  /** Notices at once if the lease is revoked, or a restore has removed the worker. */
+  /** Notices at once if a job is canceled, the lease is revoked, or a restore has removed the worker. */
   async #watchRegistration(): Promise<number> {
     const { queue, id: lease } = this;
     if (!this.#dispatcher.isRegistered) return Number.POSITIVE_INFINITY;
-    const isAlive = await queue.calls.poll(
+    const { isAlive, canceled, version } = await queue.calls.waitForWorker(
       queue,
-      { kind: "worker", lease },
+      { kind: "worker", lease, version: this.#canceled.version },
       { waitMs: QUEUE_WAIT_MS, signal: this.#ended.signal },
     );
+    this.#canceled = { tokens: new Set(canceled), version };
+    for (const attempt of this.#running) if (this.#canceled.tokens.has(attempt.claim.token)) attempt.markCanceled();
     if (!isAlive && !this.#ended.isCancelled()) this.abandon("its lease expired or was revoked");
     return 0;
   }

@@ -5,18 +5,18 @@ import { ABORT_WAIT_MS } from "../../client/limits.ts";
 import { LOCK_TTL_MS_DEFAULT, QUEUE_METRICS_QUEUES_MAX } from "../limits.ts";
 import { checkCallback } from "../locks/lock-request.ts";
 import { Supervisor } from "../supervision/supervisor.ts";
-import { checkWorkOptions, type QueueContext } from "./queue-options.ts";
+import { checkConcurrency, checkWorkOptions, type QueueContext } from "./queue-options.ts";
 import { WorkerSession, type SessionHost } from "./worker-session.ts";
 
 type Counters = Record<keyof WorkerStats, number>;
 
 function createCounters(): Counters {
-  return { completed: 0, retried: 0, failed: 0, stalled: 0, claims: 0, wastedClaims: 0 };
+  return { completed: 0, retried: 0, failed: 0, canceled: 0, stalled: 0, claims: 0, wastedClaims: 0 };
 }
 
 export class Worker extends Supervisor implements QueueWorker, SessionHost {
   readonly queue: QueueContext;
-  readonly concurrency: number;
+  concurrency: number;
   readonly handler: QueueHandler;
   active = 0;
   readonly #options: WorkOptions;
@@ -48,6 +48,12 @@ export class Worker extends Supervisor implements QueueWorker, SessionHost {
 
   get stats(): WorkerStats {
     return { ...this.#counters };
+  }
+
+  setConcurrency(concurrency: number): void {
+    checkConcurrency(concurrency ?? Number.NaN);
+    this.concurrency = concurrency;
+    this.#session?.notify();
   }
 
   count(counter: keyof WorkerStats): void {

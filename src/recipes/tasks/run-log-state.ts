@@ -5,7 +5,7 @@ import type { StoredError } from "../../client/stored-error.ts";
 import { parseStoredError } from "../supervision/error-serializer.ts";
 import { decodeJson } from "../../host/text.ts";
 import { TASK_LOG_BYTES_MAX, TASK_LOGGED_CRON_LENGTH_MAX, TASK_LOGGED_RUNS } from "../limits.ts";
-import type { Timetable } from "./timetable.ts";
+import type { Timetable } from "../../host/timetable.ts";
 
 export interface LoggedRun {
   readonly scheduledAt: number;

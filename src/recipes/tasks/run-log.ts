@@ -13,7 +13,7 @@ import { toStoredError } from "../supervision/error-serializer.ts";
 import { runLogKey } from "./task-keys.ts";
 import type { RunResult } from "./run-group.ts";
 import { createRunLogState, parseRunLog, withLostRuns, withRun, type LoggedRun, type RunLogState } from "./run-log-state.ts";
-import type { Timetable } from "./timetable.ts";
+import type { Timetable } from "../../host/timetable.ts";
 
 const SKIP_REASONS: Readonly<Record<SkippedRun["reason"], string>> = {
   missed: "missed: no replica could start it in time",

@@ -10,7 +10,7 @@ import { isOutage } from "../recipe-errors.ts";
 import { OUTAGE_RETRY_DELAY_MS } from "../limits.ts";
 import type { RecipeHost } from "../scope.ts";
 import type { RunGroup } from "./run-group.ts";
-import type { Timetable } from "./timetable.ts";
+import type { Timetable } from "../../host/timetable.ts";
 import { pausedKey } from "./task-keys.ts";
 import { RunLog } from "./run-log.ts";
 

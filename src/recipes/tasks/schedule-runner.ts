@@ -11,16 +11,20 @@ import { closedError, invokeCallback } from "../recipe-errors.ts";
 import type { Scope } from "../scope.ts";
 import type { RunGroup } from "./run-group.ts";
 import { ScheduleRecord, type ScheduleOrigin } from "./schedule-record.ts";
-import { lastOccurrenceIn, parseTimetableOrEmpty, type NextOccurrence, type Timetable } from "./timetable.ts";
+import {
+  lastOccurrenceIn,
+  occurrenceToRun,
+  type MisfirePolicy,
+  parseTimetableOrEmpty,
+  type NextOccurrence,
+  type Timetable,
+} from "../../host/timetable.ts";
 import { pollWallClock } from "./wall-clock-poller.ts";
 import { RESTART_DELAY_MS, SCHEDULE_CLOCK_POLL_MS, SCHEDULE_SKIP_REPORTS_MAX, SCHEDULE_CLOCK_SKEW_MS_MAX } from "../limits.ts";
 import { runRequestKey } from "./task-keys.ts";
 
-export interface SchedulePlan extends ScheduleOrigin {
+export interface SchedulePlan extends ScheduleOrigin, MisfirePolicy {
   readonly nextOccurrence: NextOccurrence;
-  /** Whether to run every occurrence within the grace period, rather than only the latest. */
-  readonly runsAllMissed: boolean;
-  readonly misfireGraceMs: number;
   readonly maxRuns: number;
   readonly onSkipped: ScheduleOptions["onSkipped"];
   readonly work: (context: ScheduleContext) => unknown;
@@ -125,8 +129,7 @@ export class ScheduleRunner {
       await this.#group.cancellation.race(Promise.race(this.#group.runs));
     if (this.#group.hasEnded()) return;
     // A single claim skips all occurrences that can no longer run.
-    const until = runsAllMissed ? Math.max(first, now - misfireGraceMs) : now;
-    const last = lastOccurrenceIn(nextOccurrence, claimed, until);
+    const last = occurrenceToRun(nextOccurrence, claimed, now, this.#plan);
     if (!(await this.#record.write({ claimed: last, confirmed: claimed }))) return;
     if (this.#record.isPaused) return void (await this.#record.write({ claimed: last, confirmed: last }));
     this.#skipAll({ after: claimed, until: last - 1 }, "missed");

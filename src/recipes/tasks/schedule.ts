@@ -1,23 +1,17 @@
 /** A task whose function runs on a schedule. See the Recipes and Schedule interfaces. */
 import { dateOf, type Clock } from "../../host/clock.ts";
-import { checkChoice, checkNumber, checkOptions } from "../../client/validation.ts";
+import { checkOptions } from "../../client/validation.ts";
 import type { Recurrence, Schedule, ScheduleOptions } from "../../client/task.ts";
 import { checkCallback } from "../locks/lock-request.ts";
 import type { RecipeHost, Scope } from "../scope.ts";
 import { ExclusiveTask, TASK_OPTIONS } from "./exclusive-task.ts";
-import { SCHEDULE_CONCURRENT_RUNS_MAX, SCHEDULE_MOVE_LEAD_MS, SCHEDULE_SKIP_GRACE_MS } from "../limits.ts";
+import { SCHEDULE_CONCURRENT_RUNS_MAX, SCHEDULE_MOVE_LEAD_MS } from "../limits.ts";
 import { ScheduleRunner, type SchedulePlan } from "./schedule-runner.ts";
-import { parseTimetable, toTimetable, type NextOccurrence } from "./timetable.ts";
+import { toMisfirePolicy, type NextOccurrence } from "../../host/timetable.ts";
+import { parseRecurrence, RECURRENCE_OPTIONS } from "./recurrence.ts";
 import { traceRuns } from "./run-span.ts";
 
-export const SCHEDULE_OPTIONS: ReadonlySet<string> = new Set([
-  ...TASK_OPTIONS,
-  "timeZone",
-  "ifMissed",
-  "misfireGraceMs",
-  "ifOverlapping",
-  "onSkipped",
-]);
+const SCHEDULE_OPTIONS: ReadonlySet<string> = new Set([...TASK_OPTIONS, ...RECURRENCE_OPTIONS, "onSkipped"]);
 
 export class ScheduledTask extends ExclusiveTask implements Schedule {
   readonly #clock: Clock;
@@ -49,25 +43,17 @@ function isImminent(nextOccurrence: NextOccurrence, now: number): boolean {
 
 function createPlan(when: Recurrence, options: ScheduleOptions, work: SchedulePlan["work"], host: RecipeHost): SchedulePlan {
   checkOptions(options, SCHEDULE_OPTIONS, "options");
-  const { ifMissed = "latest", ifOverlapping = "skip", onSkipped } = options;
-  checkChoice(ifMissed, "ifMissed", ["latest", "skip", "all"]);
-  const { misfireGraceMs = ifMissed === "skip" ? SCHEDULE_SKIP_GRACE_MS : Number.POSITIVE_INFINITY } = options;
-  checkNumber(misfireGraceMs, "misfireGraceMs", { min: 1, max: Number.POSITIVE_INFINITY, integer: false });
-  checkChoice(ifOverlapping, "ifOverlapping", ["skip", "allow"]);
+  const { onSkipped } = options;
   if (onSkipped !== undefined) checkCallback(onSkipped, "onSkipped");
   checkCallback(work, "fn");
-  const maxRuns = ifOverlapping === "allow" ? SCHEDULE_CONCURRENT_RUNS_MAX : 1;
-  const timetable = toTimetable(when, options.timeZone);
-  const nextOccurrence = parseTimetable(timetable);
-  const { cron, everyMs, timeZone = "UTC" } = timetable;
+  const { timetable, misfires, nextOccurrence, allowsOverlap } = parseRecurrence(when, options);
   return {
     nextOccurrence,
-    timetable: cron === undefined ? { everyMs } : { cron: cron.trim().replaceAll(/\s+/g, " "), timeZone },
+    timetable,
     since: Math.floor(host.clock.wallNow()),
     clusterId: host.clusterId(),
-    runsAllMissed: ifMissed === "all",
-    misfireGraceMs,
-    maxRuns,
+    ...toMisfirePolicy(misfires),
+    maxRuns: allowsOverlap ? SCHEDULE_CONCURRENT_RUNS_MAX : 1,
     onSkipped,
     work,
   };

@@ -3,6 +3,7 @@
  * range of keys. Wide commands end their batch, and a node limits how many are in flight (node/consensus/write-backpressure.ts).
  */
 import {
+  JOB_ID_BYTES_MAX,
   NARROW_RESULT_BYTES,
   VALUE_INLINE_BYTES,
   RANGE_KEY_SUFFIX_BYTES,
@@ -58,8 +59,9 @@ function estimateOpsBytes(ops: readonly TxnCommandOp[]): number {
 function estimateKvBytes(op: TxnCommandOp): number {
   switch (op.kind) {
     case "increment":
-    case "queue":
       return 0;
+    case "queue":
+      return op.command.kind === "add" && op.command.key.length > 0 ? KV_BYTES + JOB_ID_BYTES_MAX : 0;
     case "get":
       return KV_BYTES + op.key.length;
     case "put":

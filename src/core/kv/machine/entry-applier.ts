@@ -150,7 +150,7 @@ export class EntryApplier {
     if (entry.wallMs !== undefined) context.data.times.mark(entry.wallMs, context.clockMs, context.revision);
     context.wantsResult = wantsResults;
     context.keptBytes = 0;
-    context.queues.beginEntry();
+    context.queues.admission.beginEntry();
     context.results.beginEntry();
     context.sessions.beginEntry(entry.session, context.clockMs, wantsResults);
     if (entry.commands !== undefined) context.commands.open(entry.commands, entry.featureLevel);

@@ -14,7 +14,7 @@ import { TXN_KEYS_MAX, TXN_COPY_BYTES_PER_RECORD_LOG2 } from "../../limits.ts";
 import type { LimitExcess, RejectionCode } from "../rejections.ts";
 import { LEASE_IMPLICIT, type NewLease } from "../state/lease-table.ts";
 import { RECORD_OVERHEAD_BYTES } from "../table/logical-bytes.ts";
-import { isOmitted, writeResultKv } from "../table/packed-kv.ts";
+import { isOmitted, writeResultKv, writeUnpackedKv } from "../table/packed-kv.ts";
 import type { Pins } from "../table/pins.ts";
 import { RangeReader } from "../reads/range-reader.ts";
 import type { RangeRequest } from "../commands/range-request.ts";
@@ -308,9 +308,9 @@ export class TxnExecutor implements PreviousSink {
   /** Each job is checked against its queue as it was before the transaction, whose size bounds the error. */
   #checkQueueOp({ key, command }: TxnQueueOp): void {
     const queues = this.#context.queues!;
-    const rejection = queues.checkInTxn(key, command);
+    const rejection = queues.admission.checkInTxn(key, command);
     if (rejection !== undefined) return this.#reject(rejection.code, rejection.lease, rejection.max);
-    const growth = this.#growth && queues.growthOf(key, command, true);
+    const growth = this.#growth && queues.admission.growthOf(key, command, true);
     if (growth !== undefined) this.#growth!.add(recordKey(key, TAG_QUEUE), growth);
   }
 
@@ -320,6 +320,11 @@ export class TxnExecutor implements PreviousSink {
     const succeeded = queues!.run(key, command, user);
     this.#extraCost += data.unversioned.sequence - sequence;
     this.#openResult(KIND_QUEUE);
+    if (command.kind === "add" && queues!.result.length > 0 && this.#results !== undefined && !this.truncated) {
+      const kv = { key: queues!.result.written(), value: new Uint8Array(0), createRevision: 0, modRevision: 0, version: 0 };
+      writeUnpackedKv(this.#results, { ...kv, lease: undefined });
+      this.#resultItems++;
+    }
     this.#closeResult(succeeded ? OP_RESULT_SUCCEEDED : 0, 0);
   }
 

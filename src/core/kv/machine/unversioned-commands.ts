@@ -15,10 +15,10 @@ export function applyQueueCommand(context: CommandContext): void {
   const owner = commands.key();
   const command = commands.decodeValue(readQueueCommandAt);
   if (command === undefined || !isOwnerKey(owner)) return context.reject("malformed");
-  const rejection = queues.check(owner, command);
+  const rejection = queues.admission.check(owner, command);
   if (rejection !== undefined) return context.reject(rejection.code, rejection.lease, rejection.max);
   const user = localUserOf(context.caller);
-  const excess = queues.checkUsageLimits(owner, command, user);
+  const excess = queues.admission.checkUsageLimits(owner, command, user);
   if (excess !== undefined) {
     if (context.wantsRejection) results.rejectNoSpace(context.revision, excess);
     return;

@@ -3,25 +3,36 @@
  *
  *   result   u8 hasMore | u8 hasSuspects | u32 settlements | u8 state of the job ... | claim ...
  *   claim    bytes id | f64 token | f64 addedAt | f64 priority | u32 attemptsMade | u32 maxAttempts | u32 stalls
- *            | u32 maxStalls | u32 deferrals | u8 wasStalled | bytes options | u8 omitsPayload | bytes payload
+ *            | u32 maxStalls | u32 deferrals | u8 wasStalled | bytes group | bytes options | u8 omitsPayload
+ *            | bytes payload | bytes progress
  */
 import { ByteReader } from "../../byte-reader.ts";
 import type { ByteWriter } from "../../bytes.ts";
 import type { JobRecord } from "./queue-records.ts";
 
 /** What a settlement did to its job. "lost" means that the claim was no longer valid, so nothing changed. */
-export type SettlementResult = "lost" | "completed" | "retried" | "failed" | "released";
+export type SettlementResult = "lost" | "completed" | "retried" | "failed" | "released" | "canceled";
 
 export interface Claim extends Readonly<
   Pick<
     JobRecord,
-    "addedAt" | "priority" | "attemptsMade" | "maxAttempts" | "stalls" | "maxStalls" | "deferrals" | "wasStalled" | "options"
+    | "addedAt"
+    | "priority"
+    | "attemptsMade"
+    | "maxAttempts"
+    | "stalls"
+    | "maxStalls"
+    | "deferrals"
+    | "wasStalled"
+    | "group"
+    | "options"
   >
 > {
   readonly id: Uint8Array;
   readonly token: number;
-  /** Undefined if it did not fit, and must be looked up. */
+  /** Undefined if it did not fit together with the progress. Both must then be looked up. */
   readonly payload: Uint8Array | undefined;
+  readonly progress: Uint8Array;
 }
 
 export interface ExchangeResult {
@@ -34,9 +45,9 @@ export interface ExchangeResult {
 
 /** The size of a result without its settlements and claims, and of a claim without its byte arrays. */
 export const EXCHANGE_FIXED_BYTES = 6;
-export const CLAIM_FIXED_BYTES = 58;
+export const CLAIM_FIXED_BYTES = 66;
 
-const RESULTS: readonly SettlementResult[] = ["lost", "completed", "retried", "failed", "released"];
+const RESULTS: readonly SettlementResult[] = ["lost", "completed", "retried", "failed", "released", "canceled"];
 const EMPTY = new Uint8Array(0);
 const reader = new ByteReader();
 
@@ -61,9 +72,11 @@ export function writeClaim(writer: ByteWriter, id: Uint8Array, job: JobRecord, p
   writer.u32(job.maxStalls);
   writer.u32(job.deferrals);
   writer.u8(Number(job.wasStalled));
+  writer.bytes(job.group);
   writer.bytes(job.options);
   writer.u8(Number(payload === undefined));
   writer.bytes(payload ?? EMPTY);
+  writer.bytes(payload === undefined ? EMPTY : job.progress);
 }
 
 export function endExchangeResult(writer: ByteWriter, hasMore: boolean, hasSuspects: boolean): void {
@@ -89,8 +102,10 @@ export function readExchangeResult(bytes: Uint8Array): ExchangeResult | undefine
       maxStalls: reader.u32(),
       deferrals: reader.u32(),
       wasStalled: reader.flag(),
+      group: reader.bytes(),
       options: reader.bytes(),
       payload: readPayload(),
+      progress: reader.bytes(),
     });
   }
   return reader.close() ? { hasMore, hasSuspects, settled, claims } : undefined;

@@ -2,21 +2,25 @@
  * The records of a queue (unversioned/record-format.ts), by the tag in their key. `bytes` is a u32 length followed by
  * that many bytes.
  *
- *   q        the queue: its settings. It is in WALL_TIMERS, at (when it has work, its ID).
- *   j ID     a job: f64 order | f64 addedAt | f64 finishedAt | f64 priority | u32 attemptsMade | u32 maxAttempts
- *            | u32 stalls | u32 maxStalls | u32 deferrals | bytes options | bytes payload | bytes errors | bytes stack
- *            | bytes result. `errors` is a sequence of f64 failedAt | bytes error, where no bytes mean a stall.
+ *   q        the queue: its settings | f64 turn | u8 isRefreshing | bytes refreshFrom. It is in WALL_TIMERS, at (when it has work, its ID).
+ *   j ID     a job: f64 order | f64 addedAt | f64 readyAt | f64 startedAt | f64 finishedAt | f64 priority | u32 attemptsMade
+ *            | u32 maxAttempts | u32 stalls | u32 maxStalls | u32 deferrals | bytes group | bytes key | bytes options
+ *            | bytes payload | bytes progress | bytes errors | bytes stack | bytes result.
+ *            `errors` is a sequence of f64 startedAt | f64 failedAt | bytes error, where no bytes mean a stall.
  *   p ID     a payload that is too large to be rewritten with its job
- *   w LEASE  a worker: f64 ID | f64 serial of its last registration or claim
+ *   w LEASE  a worker: f64 ID | f64 serial of its last registration or claim | f64 startedAt | bytes info
  *   r        the recent claims, for the rate limit: a sequence of f64 expiresAt | f64 claims
- *   c, f     no body. Their rank is the binary logarithm of the size of the completed jobs, or of the failed ones.
+ *   c, f     no body. Their rank is the binary logarithm of the size of the completed jobs, or of the failed and canceled ones.
+ *   t        no body. Its rank is that of the queue's first schedule.
+ *   g, k, s  groups, deduplication keys and schedules (job-groups.ts, deduplication-keys.ts, stored-schedules.ts)
  *
  * A job's list is its state:
  *
- *   ready, suspect      (priority, order)
- *   delayed             (due time, sequence)
- *   active              (worker's ID, fencing token)
- *   completed, failed   (0, sequence)
+ *   ready, suspect                  (priority, order)
+ *   grouped                         (group's ID, order)
+ *   blocked, delayed                (due time, sequence)
+ *   active, canceling               (worker's ID, fencing token)
+ *   completed, failed, canceled     (0, sequence)
  */
 import { ByteReader } from "../../byte-reader.ts";
 import { ByteWriter } from "../../bytes.ts";
@@ -26,7 +30,9 @@ import {
   JOB_ID_BYTES_MAX,
   JOB_INLINE_PAYLOAD_BYTES_MAX,
   JOB_OPTIONS_BYTES_MAX,
+  JOB_PROGRESS_BYTES_MAX,
   SUSPECT_STALLS,
+  WORKER_INFO_BYTES_MAX,
 } from "../../limits.ts";
 import * as format from "../unversioned/record-format.ts";
 import { DEFAULT_SETTINGS, readSettings, writeSettings, type StoredSettings } from "./queue-settings.ts";
@@ -38,17 +44,36 @@ export const TAG_WORKER = 0x77;
 export const TAG_CLAIM_LOG = 0x72;
 export const TAG_COMPLETED_SIZE = 0x63;
 export const TAG_FAILED_SIZE = 0x66;
+export const TAG_SCHEDULE_TIMER = 0x74;
+export const TAG_GROUP = 0x67;
+export const TAG_KEY = 0x6b;
+export const TAG_SCHEDULE = 0x73;
 
 /** A queue's lists, relative to its ID. */
 export const READY = 0;
 /** Waiting jobs that may have crashed their workers, and therefore run alone. */
 export const SUSPECT = 1;
-export const DELAYED = 2;
-export const ACTIVE = 3;
-export const COMPLETED = 4;
-export const FAILED = 5;
+/** Waiting jobs that belong to a group. */
+export const GROUPED = 2;
+/** Debounced jobs that wait for their predecessors to finish. */
+export const BLOCKED = 3;
+export const DELAYED = 4;
+export const ACTIVE = 5;
+/** Canceled jobs whose runs have not ended yet. */
+export const CANCELING = 6;
+export const COMPLETED = 7;
+export const FAILED = 8;
+export const CANCELED = 9;
+/** The groups whose first job may be claimed, at (its priority, sequence), and those whose first job is also a suspect. */
+export const READY_GROUPS = 10;
+export const SUSPECT_GROUPS = 11;
+/** All other groups, and the deduplication keys, at (when they change by themselves, sequence). */
+export const IDLE_GROUPS = 12;
+export const KEYS = 13;
+export const SCHEDULES = 14;
 
 const FLAG_WAS_STALLED = 1;
+const FLAG_HOLDS_SLOT = 2;
 const FLAG_CLOSING = 1;
 
 export interface QueueRecord {
@@ -56,6 +81,10 @@ export interface QueueRecord {
   /** No job becomes due or expires before this time on the cluster's wall clock. */
   dueAt: number;
   settings: StoredSettings;
+  /** The position of the jobs without a group among the groups that take turns. */
+  turn: number;
+  /** While a change of the groups' default limits is being applied, the name of the next group. */
+  refreshFrom: Uint8Array | undefined;
 }
 
 /** The byte arrays are views, which must not outlive the command. */
@@ -67,9 +96,14 @@ export interface JobRecord {
   extraBytes: number;
   /** Whether the last run ended with the worker's lease, which no worker has reported yet. */
   wasStalled: boolean;
+  /** Whether the job counts toward the concurrency of its group. */
+  holdsSlot: boolean;
   /** The sequence number at which the job first became due, or 0. It keeps this position when it is retried. */
   order: number;
   readonly addedAt: number;
+  /** When it last began to wait for a worker, and when it was last claimed. Each is 0 until then. */
+  readyAt: number;
+  startedAt: number;
   finishedAt: number;
   readonly priority: number;
   attemptsMade: number;
@@ -77,8 +111,12 @@ export interface JobRecord {
   stalls: number;
   readonly maxStalls: number;
   deferrals: number;
+  /** The name of its group and of its deduplication key. Either may be empty. */
+  readonly group: Uint8Array;
+  readonly key: Uint8Array;
   readonly options: Uint8Array;
   payload: Uint8Array;
+  progress: Uint8Array;
   errors: Uint8Array;
   stack: Uint8Array;
   result: Uint8Array;
@@ -91,9 +129,12 @@ export interface WorkerRecord {
   readonly id: number;
   readonly serial: number;
   readonly isClosing: boolean;
+  readonly startedAt: number;
+  readonly info: Uint8Array;
 }
 
 export interface JobErrorEntry {
+  readonly startedAt: number;
   readonly failedAt: number;
   readonly error: Uint8Array;
 }
@@ -120,9 +161,12 @@ export function incremented(counter: number): number {
 }
 
 /** The encoders return a view that is valid until the next record is encoded. */
-export function encodeQueue({ id, dueAt, settings }: QueueRecord): Uint8Array {
+export function encodeQueue({ id, dueAt, settings, turn, refreshFrom }: QueueRecord): Uint8Array {
   const writer = beginPlain(format.TYPE_QUEUE, format.WALL_TIMERS, dueAt, id);
   writeSettings(writer, settings);
+  writer.f64(turn);
+  writer.u8(Number(refreshFrom !== undefined));
+  writer.bytes(refreshFrom ?? new Uint8Array(0));
   return writer.written();
 }
 
@@ -130,15 +174,18 @@ export function encodeQueue({ id, dueAt, settings }: QueueRecord): Uint8Array {
 export function decodeQueue(reader: ByteReader): QueueRecord | undefined {
   const { rank: dueAt, tiebreak: id } = format.openRecord(reader);
   const settings = { ...DEFAULT_SETTINGS, ...readSettings(reader) };
-  return reader.close() ? { id, dueAt, settings } : undefined;
+  const [turn, isRefreshing, from] = [reader.f64(), reader.flag(), reader.bytes(JOB_ID_BYTES_MAX + 1)];
+  return reader.close() ? { id, dueAt, settings, turn, refreshFrom: isRefreshing ? new Uint8Array(from) : undefined } : undefined;
 }
 
 export function encodeJob(job: JobRecord): Uint8Array {
   const { list, rank, tiebreak, extraBytes } = job;
-  const flags = job.wasStalled ? FLAG_WAS_STALLED : 0;
+  const flags = (job.wasStalled ? FLAG_WAS_STALLED : 0) | (job.holdsSlot ? FLAG_HOLDS_SLOT : 0);
   const writer = format.beginRecord({ type: typeOfJob(job), flags, extraBytes, list, rank, tiebreak });
   writer.f64(job.order);
   writer.f64(job.addedAt);
+  writer.f64(job.readyAt);
+  writer.f64(job.startedAt);
   writer.f64(job.finishedAt);
   writer.f64(job.priority);
   writer.u32(job.attemptsMade);
@@ -146,8 +193,11 @@ export function encodeJob(job: JobRecord): Uint8Array {
   writer.u32(job.stalls);
   writer.u32(job.maxStalls);
   writer.u32(job.deferrals);
+  writer.bytes(job.group);
+  writer.bytes(job.key);
   writer.bytes(job.options);
   writer.bytes(job.payload);
+  writer.bytes(job.progress);
   writer.bytes(job.errors);
   writer.bytes(job.stack);
   writer.bytes(job.result);
@@ -155,7 +205,7 @@ export function encodeJob(job: JobRecord): Uint8Array {
 }
 
 /** The size of a job's value without its byte arrays. */
-export const JOB_FIXED_BYTES: number = format.HEADER_BYTES + 4 * 8 + 10 * 4;
+export const JOB_FIXED_BYTES: number = format.HEADER_BYTES + 6 * 8 + 13 * 4;
 
 export function decodeJob(reader: ByteReader): JobRecord | undefined {
   const { flags, extraBytes, list, rank, tiebreak } = format.openRecord(reader);
@@ -164,9 +214,12 @@ export function decodeJob(reader: ByteReader): JobRecord | undefined {
     rank,
     tiebreak,
     extraBytes,
-    wasStalled: flags === FLAG_WAS_STALLED,
+    wasStalled: (flags & FLAG_WAS_STALLED) !== 0,
+    holdsSlot: (flags & FLAG_HOLDS_SLOT) !== 0,
     order: reader.f64(),
     addedAt: reader.f64(),
+    readyAt: reader.f64(),
+    startedAt: reader.f64(),
     finishedAt: reader.f64(),
     priority: reader.f64(),
     attemptsMade: reader.u32(),
@@ -174,8 +227,11 @@ export function decodeJob(reader: ByteReader): JobRecord | undefined {
     stalls: reader.u32(),
     maxStalls: reader.u32(),
     deferrals: reader.u32(),
+    group: reader.bytes(JOB_ID_BYTES_MAX),
+    key: reader.bytes(JOB_ID_BYTES_MAX + 1),
     options: reader.bytes(JOB_OPTIONS_BYTES_MAX),
     payload: reader.bytes(JOB_INLINE_PAYLOAD_BYTES_MAX),
+    progress: reader.bytes(JOB_PROGRESS_BYTES_MAX),
     errors: reader.bytes(),
     stack: reader.bytes(),
     result: reader.bytes(),
@@ -183,27 +239,23 @@ export function decodeJob(reader: ByteReader): JobRecord | undefined {
   return reader.close() ? job : undefined;
 }
 
-/** Returns the `order` of a well-formed job without decoding the rest. */
-export function orderOfJob(value: Uint8Array): number {
-  return new DataView(value.buffer, value.byteOffset).getFloat64(format.HEADER_BYTES, true);
-}
-
-function typeOfJob(job: Pick<JobRecord, "list">): number {
+export function typeOfJob(job: Pick<JobRecord, "list">): number {
   const list = listOf(job);
-  return list === COMPLETED ? format.TYPE_COMPLETED_JOB : list === FAILED ? format.TYPE_FAILED_JOB : format.TYPE_UNFINISHED_JOB;
+  return list === COMPLETED ? format.TYPE_COMPLETED_JOB : list > COMPLETED ? format.TYPE_FAILED_JOB : format.TYPE_UNFINISHED_JOB;
 }
 
 export function decodeErrors(errors: Uint8Array): JobErrorEntry[] {
   const entries: JobErrorEntry[] = [];
   const reader = new ByteReader().open(errors);
-  while (reader.hasMore) entries.push({ failedAt: reader.f64(), error: reader.bytes() });
+  while (reader.hasMore) entries.push({ startedAt: reader.f64(), failedAt: reader.f64(), error: reader.bytes() });
   return entries;
 }
 
 /** Returns the errors with one more, and without the oldest if there would be too many. */
 export function appendError(errors: Uint8Array, entry: JobErrorEntry): Uint8Array {
-  const writer = new ByteWriter(errors.length + entry.error.length + 12);
-  for (const { failedAt, error } of [...decodeErrors(errors), entry].slice(-JOB_ERRORS_MAX)) {
+  const writer = new ByteWriter(errors.length + entry.error.length + 20);
+  for (const { startedAt, failedAt, error } of [...decodeErrors(errors), entry].slice(-JOB_ERRORS_MAX)) {
+    writer.f64(startedAt);
     writer.f64(failedAt);
     writer.bytes(error);
   }
@@ -216,75 +268,69 @@ export function encodePayload(payload: Uint8Array): Uint8Array {
   return writer.written();
 }
 
-export function encodeWorker({ list, rank, tiebreak, id, serial, isClosing }: WorkerRecord): Uint8Array {
+export function encodeWorker({ list, rank, tiebreak, id, serial, isClosing, startedAt, info }: WorkerRecord): Uint8Array {
   const flags = isClosing ? FLAG_CLOSING : 0;
   const writer = format.beginRecord({ type: format.TYPE_WORKER, flags, extraBytes: 0, list, rank, tiebreak });
   writer.f64(id);
   writer.f64(serial);
+  writer.f64(startedAt);
+  writer.bytes(info);
   return writer.written();
 }
 
-export const WORKER_BYTES: number = format.HEADER_BYTES + 2 * 8;
+/** The size of a worker's value without its description. */
+export const WORKER_BYTES: number = format.HEADER_BYTES + 3 * 8 + 4;
 
 export function decodeWorker(reader: ByteReader): WorkerRecord | undefined {
   const { flags, list, rank, tiebreak } = format.openRecord(reader);
-  const worker = { list, rank, tiebreak, id: reader.f64(), serial: reader.f64(), isClosing: flags === FLAG_CLOSING };
+  const worker = {
+    list,
+    rank,
+    tiebreak,
+    id: reader.f64(),
+    serial: reader.f64(),
+    startedAt: reader.f64(),
+    info: reader.bytes(WORKER_INFO_BYTES_MAX),
+    isClosing: flags === FLAG_CLOSING,
+  };
   return reader.close() ? worker : undefined;
 }
 
 export function encodeClaimLog(queueId: number, dueAt: number, buckets: readonly ClaimBucket[]): Uint8Array {
   const writer = beginPlain(format.TYPE_CLAIM_LOG, format.WINDOW_TIMERS, dueAt, queueId);
+  writeBuckets(writer, buckets);
+  return writer.written();
+}
+
+export function writeBuckets(writer: ByteWriter, buckets: readonly ClaimBucket[]): void {
   for (const { expiresAt, claims } of buckets) {
     writer.f64(expiresAt);
     writer.f64(claims);
   }
-  return writer.written();
+}
+
+/** Reads to the end of the input. */
+export function readBuckets(reader: ByteReader): ClaimBucket[] {
+  const buckets: ClaimBucket[] = [];
+  while (reader.hasMore) {
+    const [expiresAt, claims] = [reader.f64(), reader.f64()];
+    reader.check(isCount(expiresAt) && isCount(claims));
+    buckets.push({ expiresAt, claims });
+  }
+  return buckets;
 }
 
 export function decodeClaimLog(reader: ByteReader): ClaimBucket[] | undefined {
-  const buckets: ClaimBucket[] = [];
-  for (format.openRecord(reader); reader.hasMore;) buckets.push({ expiresAt: reader.f64(), claims: reader.f64() });
+  format.openRecord(reader);
+  const buckets = readBuckets(reader);
   return reader.close() ? buckets : undefined;
 }
 
-export function encodeRetainedSize(list: number, sizeClass: number, queueId: number): Uint8Array {
-  return beginPlain(format.TYPE_RETAINED_SIZE, list, sizeClass, queueId).written();
+/** Encodes a record that only ranks its queue in a shared list. */
+export function encodeRanking(list: number, rank: number, queueId: number): Uint8Array {
+  return beginPlain(format.TYPE_RANKING, list, rank, queueId).written();
 }
 
-function beginPlain(type: number, list: number, rank: number, tiebreak: number): ByteWriter {
+export function beginPlain(type: number, list: number, rank: number, tiebreak: number): ByteWriter {
   return format.beginRecord({ type, flags: 0, extraBytes: 0, list, rank, tiebreak });
-}
-
-/** Returns whether a snapshot's record is a queue's, and has the type, the list and the body that its tag calls for. */
-export function isQueueRecord(tag: number | undefined, name: Uint8Array, value: Uint8Array): boolean {
-  const { type, list, tiebreak } = format.headerOf(value);
-  const reader = new ByteReader().open(value);
-  const isSingleton = name.length === 0 && tiebreak > 0 && tiebreak % format.LISTS_PER_OWNER === 0;
-  const hasId = name.length > 0 && name.length <= JOB_ID_BYTES_MAX;
-  switch (tag) {
-    case TAG_QUEUE:
-      return isSingleton && type === format.TYPE_QUEUE && list === format.WALL_TIMERS && decodeQueue(reader) !== undefined;
-    case TAG_JOB: {
-      const job = decodeJob(reader);
-      if (job === undefined || !hasId || type !== typeOfJob(job) || list < format.LISTS_PER_OWNER) return false;
-      return listOf(job) <= FAILED && [job.order, job.addedAt, job.finishedAt, Math.abs(job.priority)].every(isCount);
-    }
-    case TAG_PAYLOAD:
-      return hasId && type === format.TYPE_PAYLOAD && list === format.NO_LIST;
-    case TAG_WORKER: {
-      const isListed = list === format.LIVE_WORKERS || list === format.DEAD_WORKERS;
-      return hasId && type === format.TYPE_WORKER && isListed && isCount(decodeWorker(reader)?.id);
-    }
-    case TAG_CLAIM_LOG: {
-      const isValid = decodeClaimLog(reader)?.every(({ expiresAt, claims }) => isCount(expiresAt) && isCount(claims));
-      return isSingleton && type === format.TYPE_CLAIM_LOG && list === format.WINDOW_TIMERS && isValid === true;
-    }
-    case TAG_COMPLETED_SIZE:
-    case TAG_FAILED_SIZE: {
-      const sizes = tag === TAG_COMPLETED_SIZE ? format.COMPLETED_SIZES : format.FAILED_SIZES;
-      return isSingleton && type === format.TYPE_RETAINED_SIZE && list === sizes;
-    }
-    default:
-      return false;
-  }
 }

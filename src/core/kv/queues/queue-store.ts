@@ -21,14 +21,27 @@ export interface StoredQueue extends QueueRecord {
   readonly prefix: string;
 }
 
+/** Counts of runs. `failed` includes the attempts that are retried, and `waitedMs` is the total wait of those that started. */
+export interface QueueActivity {
+  started: number;
+  waitedMs: number;
+  completed: number;
+  failed: number;
+}
+
 /** Lets a node wake its waiting callers. It is called in the middle of an entry, and must not touch the state. */
 export interface QueueListener {
   /** `lease` is set if a worker's own command caused the change, or if that worker has ended. */
   onQueueChanged(prefix: string, lease: string | undefined): void;
   /** `job` is undefined if it was removed before it finished. It is reported even if it is not retained. */
   onJobEnded(prefix: string, id: Uint8Array, job: JobRecord | undefined): void;
-  /** onJobEnded() need not be called for a queue for which this returns false. */
+  /** The job's record has been rewritten. */
+  onJobChanged(prefix: string, id: Uint8Array): void;
+  /** onJobEnded() and onJobChanged() need not be called for a queue for which this returns false. */
   awaitsJobs(prefix: string): boolean;
+  /** An active job has been canceled. */
+  onRunCanceled(prefix: string): void;
+  onActivity(prefix: string, wallMs: number, activity: QueueActivity): void;
 }
 
 export class QueueStore {
@@ -70,7 +83,13 @@ export class QueueStore {
     const found = this.findQueue(owner);
     if (found !== undefined) return found;
     const id = this.records.createOwnerId();
-    const queue = this.#remember(owner, { id, dueAt: Number.POSITIVE_INFINITY, settings: DEFAULT_SETTINGS });
+    const queue = this.#remember(owner, {
+      id,
+      dueAt: Number.POSITIVE_INFINITY,
+      settings: DEFAULT_SETTINGS,
+      turn: 0,
+      refreshFrom: undefined,
+    });
     this.saveQueue(queue);
     return queue;
   }
@@ -90,16 +109,26 @@ export class QueueStore {
     if (ref !== 0) this.records.delete(ref);
   }
 
-  /** Returns the number of jobs in one of the queue's lists. */
-  count({ id }: StoredQueue, list: number): number {
-    return this.records.countOf(id + list);
+  /** Ranks the queue in a shared list, or takes it out of that list if `rank` is undefined. */
+  setRanking({ id, owner }: StoredQueue, tag: number, list: number, rank: number | undefined): void {
+    const key = recordKey(owner, tag);
+    const ref = this.records.find(key);
+    if (rank === (ref === 0 ? undefined : this.records.header(ref).rank)) return;
+    if (rank === undefined) this.records.delete(ref);
+    else this.records.put(key, records.encodeRanking(list, rank, id));
   }
 
-  /** Returns the logical size of the queue's unfinished jobs. */
-  unfinishedBytes({ id }: StoredQueue): number {
-    let bytes = 0;
-    for (let list = records.READY; list <= records.ACTIVE; list++) bytes += this.records.bytesOf(id + list);
-    return bytes;
+  /** Returns the number of records in the queue's lists from `list` to `lastList`. */
+  count({ id }: StoredQueue, list: number, lastList: number = list): number {
+    return this.records.countOf(id + list, id + lastList);
+  }
+
+  /** Returns the logical size of the queue's unfinished jobs, groups, deduplication keys and schedules. */
+  usedBytes({ id }: StoredQueue): number {
+    const { records: all } = this;
+    return (
+      all.bytesOf(id + records.READY, id + records.CANCELING) + all.bytesOf(id + records.READY_GROUPS, id + records.SCHEDULES)
+    );
   }
 
   findJob(owner: Uint8Array, id: Uint8Array): RecordRef {
@@ -110,8 +139,20 @@ export class QueueStore {
     return records.decodeJob(this.records.read(ref))!;
   }
 
-  jobId({ owner }: StoredQueue, ref: RecordRef): Uint8Array {
+  /** Returns a job's ID, or the name of another of the queue's records. */
+  nameOf({ owner }: StoredQueue, ref: RecordRef): Uint8Array {
     return this.records.key(ref).subarray(owner.length + 2);
+  }
+
+  /** Returns the queue's first record with this tag whose name is not before `from`, or 0. */
+  firstNamed({ owner }: StoredQueue, tag: number, from: Uint8Array): RecordRef {
+    const start = recordKey(owner, tag, from);
+    return this.records.firstWithPrefix(start.subarray(0, owner.length + 2), start);
+  }
+
+  isUnfinished({ owner }: StoredQueue, id: Uint8Array): boolean {
+    const ref = this.findJob(owner, id);
+    return ref !== 0 && records.listOf(this.records.header(ref)) < records.COMPLETED;
   }
 
   payload({ owner }: StoredQueue, id: Uint8Array, job: JobRecord): Uint8Array {
@@ -119,38 +160,18 @@ export class QueueStore {
     return ref === 0 ? job.payload : this.records.value(ref).subarray(HEADER_BYTES);
   }
 
-  saveJob(ref: RecordRef, job: JobRecord): void {
+  putJob({ owner, prefix }: StoredQueue, id: Uint8Array, job: JobRecord): void {
+    this.records.put(recordKey(owner, records.TAG_JOB, id), records.encodeJob(job));
+    if (job.key.length > 0) this.listener?.onJobChanged(prefix, id);
+  }
+
+  saveJob(queue: StoredQueue, ref: RecordRef, job: JobRecord): void {
     this.records.replace(ref, records.encodeJob(job));
-  }
-
-  /** Sets the position of a job that waits for `delayMs`, and then for a worker. Call it right before the job is written. */
-  enqueue({ id }: StoredQueue, job: JobRecord, delayMs: number): void {
-    const sequence = this.records.sequence + 1;
-    if (delayMs > 0) {
-      job.list = id + records.DELAYED;
-      job.rank = this.wallMs + delayMs;
-      job.tiebreak = sequence;
-      return;
-    }
-    job.list = id + (records.isSuspect(job) ? records.SUSPECT : records.READY);
-    job.rank = job.priority;
-    if (job.order === 0 || this.#isOrderTaken(job)) job.order = sequence;
-    job.tiebreak = job.order;
-  }
-
-  /** Only a corrupt snapshot gives two jobs the same order, and a restore would need a set of all jobs to detect that. */
-  #isOrderTaken({ list, rank, order }: JobRecord): boolean {
-    const ref = this.records.seek(list, rank, order);
-    return ref !== 0 && this.records.header(ref).tiebreak === order;
-  }
-
-  requeue(queue: StoredQueue, ref: RecordRef, job: JobRecord, delayMs: number): void {
-    this.enqueue(queue, job, delayMs);
-    this.saveJob(ref, job);
+    if (this.listener?.awaitsJobs(queue.prefix) === true) this.listener.onJobChanged(queue.prefix, this.nameOf(queue, ref));
   }
 
   reportEnd(queue: StoredQueue, ref: RecordRef, job: JobRecord | undefined): void {
-    if (this.listener?.awaitsJobs(queue.prefix) === true) this.listener.onJobEnded(queue.prefix, this.jobId(queue, ref), job);
+    if (this.listener?.awaitsJobs(queue.prefix) === true) this.listener.onJobEnded(queue.prefix, this.nameOf(queue, ref), job);
   }
 
   deleteJob(queue: StoredQueue, ref: RecordRef): void {
@@ -159,7 +180,7 @@ export class QueueStore {
   }
 
   deletePayload(queue: StoredQueue, ref: RecordRef): void {
-    this.deleteIfPresent(recordKey(queue.owner, records.TAG_PAYLOAD, this.jobId(queue, ref)));
+    this.deleteIfPresent(recordKey(queue.owner, records.TAG_PAYLOAD, this.nameOf(queue, ref)));
   }
 
   /** Counts dead workers too, until their jobs have been requeued. */
@@ -199,13 +220,30 @@ export class QueueStore {
     return header?.rank === high && header.tiebreak === low ? ref : 0;
   }
 
-  /** Returns the worker's first active job whose token is at least `token`, or 0. */
-  firstJobOf({ id }: StoredQueue, worker: WorkerRecord, token = 0): RecordRef {
-    const ref = this.records.seek(id + records.ACTIVE, worker.id, token);
+  /** Returns the job if this claim of the worker is still valid, or 0. */
+  findClaimed(
+    queue: StoredQueue,
+    worker: WorkerRecord,
+    { id, token }: { readonly id: Uint8Array; readonly token: number },
+  ): RecordRef {
+    const ref = this.findJob(queue.owner, id);
+    if (ref === 0) return 0;
+    const { list, rank, tiebreak } = this.records.header(ref);
+    const isActive = list === queue.id + records.ACTIVE || list === queue.id + records.CANCELING;
+    return isActive && rank === worker.id && tiebreak === token ? ref : 0;
+  }
+
+  /** Returns one of the worker's jobs whose token is at least `token`, or 0. */
+  anyJobOf(queue: StoredQueue, worker: WorkerRecord, token = 0): RecordRef {
+    return this.firstJobOf(queue, records.ACTIVE, worker, token) || this.firstJobOf(queue, records.CANCELING, worker, token);
+  }
+
+  firstJobOf({ id }: StoredQueue, list: number, worker: WorkerRecord, token: number): RecordRef {
+    const ref = this.records.seek(id + list, worker.id, token);
     return ref !== 0 && this.records.header(ref).rank === worker.id ? ref : 0;
   }
 
-  #remember(owner: Uint8Array, { id, dueAt, settings }: QueueRecord): StoredQueue {
-    return (this.#lastQueue = { id, dueAt, settings, owner: new Uint8Array(owner), prefix: mapKey(owner) });
+  #remember(owner: Uint8Array, { id, dueAt, settings, turn, refreshFrom }: QueueRecord): StoredQueue {
+    return (this.#lastQueue = { id, dueAt, settings, turn, refreshFrom, owner: new Uint8Array(owner), prefix: mapKey(owner) });
   }
 }

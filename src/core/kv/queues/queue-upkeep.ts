@@ -1,5 +1,5 @@
 /**
- * The work on queues that no command asks for: promoting delayed jobs, enforcing retention, and requeuing the jobs of
+ * The work on queues that no command asks for: promoting delayed jobs, ending pauses and windows, enforcing retention, and requeuing the jobs of
  * dead workers. Each step is bounded by a replicated count, so all members do the same work at the same entry.
  */
 import { mapKey } from "../../bytes.ts";
@@ -7,34 +7,20 @@ import { QUEUE_UPKEEP_STEP_JOBS, QUOTA_SHARES, RETENTION_SLACK_MS } from "../../
 import { limitAppliesTo } from "../state/usage-counters.ts";
 import type { RecordRef } from "../table/table.ts";
 import * as format from "../unversioned/record-format.ts";
+import { maxAgeMs, maxRetained, type JobTransitions } from "./job-transitions.ts";
 import * as records from "./queue-records.ts";
 import { DEFAULT_SETTINGS, includesSettings } from "./queue-settings.ts";
 import type { QueueStore, StoredQueue } from "./queue-store.ts";
 
-const NEVER = Number.POSITIVE_INFINITY;
 const EMPTY = new Uint8Array(0);
-
-/** The two lists of finished jobs, each with the shared list that ranks the queues by its size, and its share of the space. */
-const FINISHED = [
-  { list: records.COMPLETED, sizes: format.COMPLETED_SIZES, tag: records.TAG_COMPLETED_SIZE, share: QUOTA_SHARES.completedJobs },
-  { list: records.FAILED, sizes: format.FAILED_SIZES, tag: records.TAG_FAILED_SIZE, share: QUOTA_SHARES.failedJobs },
-] as const;
-
-/** Returns how many finished jobs a list retains. */
-export function maxRetained(queue: StoredQueue, list: number): number {
-  const { completedMaxCount, failedMaxCount } = queue.settings;
-  return maxAgeMs(queue, list) === 0 ? 0 : list === records.COMPLETED ? completedMaxCount : failedMaxCount;
-}
-
-function maxAgeMs({ settings }: StoredQueue, list: number): number {
-  return list === records.COMPLETED ? settings.completedMaxAgeMs : settings.failedMaxAgeMs;
-}
 
 export class QueueUpkeep {
   readonly #store: QueueStore;
+  readonly #jobs: JobTransitions;
 
-  constructor(store: QueueStore) {
+  constructor(store: QueueStore, jobs: JobTransitions) {
     this.#store = store;
+    this.#jobs = jobs;
   }
 
   /** Whether step() has work that does not depend on time. */
@@ -67,8 +53,10 @@ export class QueueUpkeep {
     const { wallMs } = store;
     for (let i = 0; i < QUEUE_UPKEEP_STEP_JOBS && store.records.firstRank(queue.id + records.DELAYED) <= wallMs; i++) {
       const due = store.records.seek(queue.id + records.DELAYED);
-      store.requeue(queue, due, store.job(due), 0);
+      this.#jobs.requeue(queue, due, store.job(due), 0);
     }
+    this.#jobs.groups.upkeep(queue);
+    this.#jobs.keys.upkeep(queue);
     this.trim(queue, QUEUE_UPKEEP_STEP_JOBS);
     // A queue with more work goes behind the others that are due.
     queue.dueAt = Math.max(wallMs, this.#nextDueAt(queue));
@@ -83,7 +71,7 @@ export class QueueUpkeep {
     const worker = store.worker(ref);
     const queue = store.queueOf(ref);
     const lease = mapKey(format.splitRecordKey(all.key(ref)).name);
-    if (queue === undefined || store.firstJobOf(queue, worker) === 0) all.delete(ref);
+    if (queue === undefined || store.anyJobOf(queue, worker) === 0) all.delete(ref);
     else {
       const position = { list: format.DEAD_WORKERS, rank: 0, tiebreak: all.sequence + 1 };
       all.replace(ref, records.encodeWorker({ ...worker, ...position, isClosing: worker.isClosing || isBlameless }));
@@ -94,12 +82,12 @@ export class QueueUpkeep {
   /** Removes up to `maxJobs` finished jobs of each kind that exceed the queue's retention. */
   trim(queue: StoredQueue, maxJobs: number): void {
     const store = this.#store;
-    for (const { list } of FINISHED) {
+    for (let list = records.COMPLETED; list <= records.CANCELED; list++) {
       const max = maxRetained(queue, list);
-      for (let i = 0; i < maxJobs; i++) {
-        const ref = store.records.seek(queue.id + list);
-        if (ref === 0 || (store.count(queue, list) <= max && !this.isExpired(queue, store.job(ref)))) break;
-        store.deleteJob(queue, ref);
+      for (let i = 0, ref; i < maxJobs && (ref = store.records.seek(queue.id + list)) !== 0; i++) {
+        const job = store.job(ref);
+        if (store.count(queue, list) <= max && !this.#jobs.isExpired(queue, job)) break;
+        this.#jobs.delete(queue, ref, job);
       }
     }
   }
@@ -114,27 +102,33 @@ export class QueueUpkeep {
     if (!usageCounters.isActive) return;
     const counters = usageCounters.forKey(format.recordKey(queue.owner, records.TAG_QUEUE));
     const limits = counters.filter((counter) => limitAppliesTo(counter, user)).map(({ limit }) => limit.values);
-    for (const { list, share } of FINISHED) {
+    for (let list = records.COMPLETED; list <= records.CANCELED; list++) {
+      const share = list === records.FAILED ? QUOTA_SHARES.failedJobs : QUOTA_SHARES.completedJobs;
       const isExceeded = ({ maxKeys = Infinity, maxBytes = Infinity }): boolean =>
         store.count(queue, list) > share * maxKeys || store.records.bytesOf(queue.id + list) > share * maxBytes;
       for (let i = 0; i < maxJobs && store.count(queue, list) > 1 && limits.some(isExceeded); i++)
-        store.deleteJob(queue, store.records.seek(queue.id + list));
+        this.#jobs.delete(queue, store.records.seek(queue.id + list));
     }
   }
 
-  /** Returns whether the job has finished, and is older than the queue retains. */
-  isExpired(queue: StoredQueue, job: records.JobRecord): boolean {
-    const list = records.listOf(job);
-    return list >= records.COMPLETED && job.finishedAt + maxAgeMs(queue, list) <= this.#store.wallMs;
-  }
-
-  /** Must follow every change to a queue's jobs, workers or settings. It removes the queue if nothing of it is left. */
+  /** Must follow every change to a queue. It removes the queue if nothing of it is left. */
   afterChange(queue: StoredQueue, lease: string | undefined): void {
     const store = this.#store;
-    let jobs = 0;
-    for (let list = records.READY; list <= records.FAILED; list++) jobs += store.count(queue, list);
-    for (const finished of FINISHED) this.#updateSize(queue, finished);
-    if (jobs === 0 && includesSettings(queue.settings, DEFAULT_SETTINGS) && store.countWorkers(queue) === 0)
+    const { id } = queue;
+    store.setRanking(
+      queue,
+      records.TAG_COMPLETED_SIZE,
+      format.COMPLETED_SIZES,
+      sizeClass(store.records.bytesOf(id + records.COMPLETED)),
+    );
+    store.setRanking(
+      queue,
+      records.TAG_FAILED_SIZE,
+      format.FAILED_SIZES,
+      sizeClass(store.records.bytesOf(id + records.FAILED, id + records.CANCELED)),
+    );
+    const isEmpty = store.count(queue, records.READY, records.SCHEDULES) === 0;
+    if (isEmpty && includesSettings(queue.settings, DEFAULT_SETTINGS) && store.countWorkers(queue) === 0)
       store.deleteQueue(queue);
     else this.schedule(queue, this.#nextDueAt(queue));
     store.listener?.onQueueChanged(queue.prefix, lease);
@@ -149,24 +143,16 @@ export class QueueUpkeep {
 
   #nextDueAt(queue: StoredQueue): number {
     const store = this.#store;
-    let dueAt = store.records.firstRank(queue.id + records.DELAYED);
-    for (const { list } of FINISHED) {
-      const ref = store.records.seek(queue.id + list);
+    const { records: all } = store;
+    const keysDueAt = all.firstRank(queue.id + records.KEYS) + RETENTION_SLACK_MS;
+    let dueAt = Math.min(all.firstRank(queue.id + records.DELAYED), this.#jobs.groups.dueAt(queue), keysDueAt);
+    for (let list = records.COMPLETED; list <= records.CANCELED; list++) {
+      const ref = all.seek(queue.id + list);
+      if (ref === 0) continue;
       if (store.count(queue, list) > maxRetained(queue, list)) return 0;
-      dueAt = Math.min(dueAt, ref === 0 ? NEVER : store.job(ref).finishedAt + maxAgeMs(queue, list) + RETENTION_SLACK_MS);
+      dueAt = Math.min(dueAt, store.job(ref).finishedAt + maxAgeMs(queue, list) + RETENTION_SLACK_MS);
     }
     return dueAt;
-  }
-
-  #updateSize({ id, owner }: StoredQueue, { list, sizes, tag }: (typeof FINISHED)[number]): void {
-    const { records: all } = this.#store;
-    const bytes = all.bytesOf(id + list);
-    const key = format.recordKey(owner, tag);
-    const ref = all.find(key);
-    const sizeClass = 32 - Math.clz32(Math.min(bytes, 0xffff_ffff));
-    if (sizeClass === (ref === 0 ? 0 : all.header(ref).rank)) return;
-    if (bytes === 0) all.delete(ref);
-    else all.put(key, records.encodeRetainedSize(sizes, sizeClass, id));
   }
 
   /** If finished jobs exceed their share of the quota, returns the size record of about the largest queue. Otherwise returns 0. */
@@ -179,10 +165,11 @@ export class QueueUpkeep {
   #evict(sizeRef: RecordRef): void {
     const store = this.#store;
     const queue = store.queueOf(sizeRef);
-    const list = store.records.header(sizeRef).list === format.COMPLETED_SIZES ? records.COMPLETED : records.FAILED;
-    const oldest = queue === undefined ? 0 : store.records.seek(queue.id + list);
+    const oldestOf = (list: number): RecordRef => (queue === undefined ? 0 : store.records.seek(queue.id + list));
+    const isCompleted = store.records.header(sizeRef).list === format.COMPLETED_SIZES;
+    const oldest = isCompleted ? oldestOf(records.COMPLETED) : oldestOf(records.CANCELED) || oldestOf(records.FAILED);
     if (oldest === 0) return store.records.delete(sizeRef);
-    store.deleteJob(queue!, oldest);
+    this.#jobs.delete(queue!, oldest);
     this.afterChange(queue!, undefined);
   }
 
@@ -192,7 +179,7 @@ export class QueueUpkeep {
     const queue = store.queueOf(workerRef);
     if (queue === undefined) return store.records.delete(workerRef);
     for (let i = 0; i < QUEUE_UPKEEP_STEP_JOBS; i++) {
-      const ref = store.firstJobOf(queue, worker);
+      const ref = store.anyJobOf(queue, worker);
       if (ref === 0) {
         store.records.delete(workerRef);
         break;
@@ -202,11 +189,15 @@ export class QueueUpkeep {
       if (!worker.isClosing) {
         job.stalls = records.incremented(job.stalls);
         job.wasStalled = true;
-        job.errors = records.appendError(job.errors, { failedAt: store.wallMs, error: EMPTY });
+        job.errors = records.appendError(job.errors, { startedAt: job.startedAt, failedAt: store.wallMs, error: EMPTY });
         job.stack = EMPTY;
       }
-      store.requeue(queue, ref, job, 0);
+      this.#jobs.requeue(queue, ref, job, 0);
     }
     this.afterChange(queue, undefined);
   }
+}
+
+function sizeClass(bytes: number): number | undefined {
+  return bytes === 0 ? undefined : 32 - Math.clz32(Math.min(bytes, 0xffff_ffff));
 }

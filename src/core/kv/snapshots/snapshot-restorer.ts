@@ -37,8 +37,7 @@ import {
 } from "./format.ts";
 import { CAUSES } from "../table/event-queue.ts";
 import type { DeletionCause, Table } from "../table/table.ts";
-import { QueueRecordChecker } from "../queues/queue-record-checker.ts";
-import { isQueueRecord } from "../queues/queue-records.ts";
+import { isQueueRecord, QueueRecordChecker } from "../queues/record-validation.ts";
 import { isLimiterRecord } from "../rate-limits/counter-records.ts";
 import { HEADER_BYTES, isOwnerKey, headerOf, splitRecordKey } from "../unversioned/record-format.ts";
 import { readLeaseOwner, restoreAuthRecord } from "./auth-records.ts";

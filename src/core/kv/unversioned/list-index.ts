@@ -76,9 +76,19 @@ export class ListIndex {
     return chunk !== undefined && this.#offset < chunk.length ? refAt(chunk, this.#offset, list) : 0;
   }
 
-  /** Returns the list's last record, or 0 if it is empty. */
-  last(list: number): RecordRef {
-    this.#locate(list + 1, -Infinity, -Infinity);
+  /** Returns the number of the list's records with this rank. It takes one step per chunk of them. */
+  countRank(list: number, rank: number): number {
+    this.#locate(list, rank, -Infinity);
+    const [first, start] = [this.#chunk, this.#offset];
+    this.#locate(list, rank, Infinity);
+    let length = this.#offset - start;
+    for (let at = first; at < this.#chunk; at++) length += this.#chunks[at]!.length;
+    return length / STRIDE;
+  }
+
+  /** Returns the list's last record before this position, or 0 if there is none. */
+  last(list: number, rank: number = Infinity, tiebreak: number = Infinity): RecordRef {
+    this.#locate(list, rank, tiebreak);
     if (this.#offset > 0) return refAt(this.#chunks[this.#chunk]!, this.#offset - STRIDE, list);
     const previous = this.#chunk > 0 ? this.#chunks[this.#chunk - 1]! : undefined;
     return previous === undefined ? 0 : refAt(previous, previous.length - STRIDE, list);

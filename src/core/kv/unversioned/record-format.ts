@@ -24,10 +24,12 @@ export const TYPE_PAYLOAD = 3;
 export const TYPE_UNFINISHED_JOB = 4;
 export const TYPE_COMPLETED_JOB = 5;
 export const TYPE_FAILED_JOB = 6;
-export const TYPE_RETAINED_SIZE = 7;
+export const TYPE_RANKING = 7;
 export const TYPE_CLAIM_LOG = 8;
 export const TYPE_LIMITER = 9;
 export const TYPE_COUNTER = 10;
+/** A group, a deduplication key or a schedule. */
+export const TYPE_QUEUE_METADATA = 11;
 
 /** The lists that all owners share. */
 export const NO_LIST = 0;
@@ -40,6 +42,8 @@ export const DEAD_WORKERS = 4;
 /** Queues, ranked by the size of their completed jobs, and of their failed ones. */
 export const COMPLETED_SIZES = 5;
 export const FAILED_SIZES = 6;
+/** Queues, ranked by when the first of their schedules is due. The leader acts on them, because it evaluates cron expressions. */
+export const SCHEDULE_TIMERS = 7;
 /** An owner's ID is a multiple of this, and its own lists follow that ID. The shared lists are those of ID 0. */
 export const LISTS_PER_OWNER = 16;
 

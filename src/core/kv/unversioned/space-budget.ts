@@ -28,7 +28,10 @@ export class SpaceBudget {
   /** The unused part of the space that all queues share for their unfinished jobs and their own records. */
   get freeQueueBytes(): number {
     const store = this.#store;
-    const ownRecords = store.bytesOfType(format.TYPE_QUEUE) + store.bytesOfType(format.TYPE_WORKER);
+    const ownRecords =
+      store.bytesOfType(format.TYPE_QUEUE) +
+      store.bytesOfType(format.TYPE_WORKER) +
+      store.bytesOfType(format.TYPE_QUEUE_METADATA);
     return this.#share(QUOTA_SHARES.unfinishedJobs) - store.bytesOfType(format.TYPE_UNFINISHED_JOB) - ownRecords;
   }
 

@@ -8,6 +8,7 @@
 import { parsedFields } from "../../ascii-json.ts";
 import { assert } from "../../assert.ts";
 import { ByteReader } from "../../byte-reader.ts";
+import { prefixEnd } from "../../bytes.ts";
 import { isCount } from "../../count.ts";
 import { DATA_BYTES_MAX, QUOTA_BYTES_ASSUMED, SEQUENCE_MAX, WALL_MS_MAX } from "../../limits.ts";
 import type { UnpackedKv } from "../table/packed-kv.ts";
@@ -43,10 +44,11 @@ export interface UsageRecorder {
   record(key: Uint8Array, keys: number, bytes: number): void;
 }
 
-interface ListTotals {
-  count: number;
-  bytes: number;
-}
+/** The number of records in each of an owner's lists, then the size of each, then the number in all of them. */
+type ListTotals = Float64Array;
+
+const ALL_LISTS = 2 * LISTS_PER_OWNER;
+const NO_TOTALS: ListTotals = new Float64Array(ALL_LISTS + 1);
 
 export class UnversionedStore implements UnversionedScalars {
   sequence = 0;
@@ -67,8 +69,10 @@ export class UnversionedStore implements UnversionedScalars {
   readonly #index = new ListIndex();
   readonly #pins = new Pins();
   readonly #reader = new ByteReader();
-  /** Only for lists that are not empty. */
-  readonly #lists = new Map<number, ListTotals>();
+  /** By owner ID, and only for owners that have a record in a list. */
+  readonly #totals = new Map<number, ListTotals>();
+  /** All zero. Replacing an owner's only record would otherwise allocate. */
+  #spareTotals: ListTotals | undefined = undefined;
   readonly #bytesByType = new Float64Array(256);
 
   constructor(options: TableOptions, usage: UsageRecorder) {
@@ -102,11 +106,26 @@ export class UnversionedStore implements UnversionedScalars {
 
   /** Returns the list's first record at or after this position, or 0 if there is none. */
   seek(list: number, rank?: number, tiebreak?: number): RecordRef {
-    return this.#lists.has(list) ? this.#index.seek(list, rank, tiebreak) : 0;
+    return this.countOf(list) > 0 ? this.#index.seek(list, rank, tiebreak) : 0;
   }
 
-  last(list: number): RecordRef {
-    return this.#index.last(list);
+  /** Returns the list's last record before this position, or 0 if there is none. */
+  last(list: number, rank?: number, tiebreak?: number): RecordRef {
+    return this.#index.last(list, rank, tiebreak);
+  }
+
+  countRank(list: number, rank: number): number {
+    return this.#index.countRank(list, rank);
+  }
+
+  /** Returns the sequence number at which the record was written. */
+  sequenceOf(ref: RecordRef): number {
+    return this.table!.revision(ref);
+  }
+
+  /** Returns the first record whose key starts with `prefix` and is not before `from`, or 0. */
+  firstWithPrefix(prefix: Uint8Array, from: Uint8Array): RecordRef {
+    return this.table?.cursor({ start: from, end: prefixEnd(prefix) }, "ascending").next() ?? 0;
   }
 
   /** Returns the rank of the list's first record, or Infinity if it is empty. */
@@ -115,13 +134,14 @@ export class UnversionedStore implements UnversionedScalars {
     return ref === 0 ? Number.POSITIVE_INFINITY : this.header(ref).rank;
   }
 
-  countOf(list: number): number {
-    return this.#lists.get(list)?.count ?? 0;
+  /** countOf() and bytesOf() cover the lists from `list` to `lastList`, which must have one owner. */
+  countOf(list: number, lastList: number = list): number {
+    return this.#sum(list, lastList, 0);
   }
 
   /** bytesOf() and bytesOfType() return logical sizes, including the records' `extraBytes`. */
-  bytesOf(list: number): number {
-    return this.#lists.get(list)?.bytes ?? 0;
+  bytesOf(list: number, lastList: number = list): number {
+    return this.#sum(list, lastList, LISTS_PER_OWNER);
   }
 
   bytesOfType(type: number): number {
@@ -164,7 +184,7 @@ export class UnversionedStore implements UnversionedScalars {
     if (revision > this.sequence || table.find(key) !== 0) return false;
     // Later writes take their tiebreaks and list IDs from the sequence, and must not collide with this record's.
     const { list, tiebreak } = headerOf(value);
-    if (list !== LIVE_WORKERS && Math.max(list - (list % LISTS_PER_OWNER), tiebreak) > this.sequence) return false;
+    if (list !== LIVE_WORKERS && Math.max(ownerIdOf(list), tiebreak) > this.sequence) return false;
     return this.#link(table.restore({ key, value, revision, createRevision, version, lease: undefined }));
   }
 
@@ -194,6 +214,14 @@ export class UnversionedStore implements UnversionedScalars {
     if (table === undefined || table.firstEvent === table.endEvent) return true;
     table.publish(this.sequence);
     return table.compact(Math.min(this.sequence, this.#pins.lowestRevision), maxRecords);
+  }
+
+  #sum(list: number, lastList: number, offset: number): number {
+    const id = ownerIdOf(list);
+    const totals = this.#totals.get(id) ?? NO_TOTALS;
+    let sum = 0;
+    for (let at = list - id; at <= lastList - id; at++) sum += totals[offset + at]!;
+    return sum;
   }
 
   #onWritten(ref: RecordRef, previous: RecordRef): void {
@@ -232,11 +260,15 @@ export class UnversionedStore implements UnversionedScalars {
     this.#bytesByType[type]! += sign * (bytes + extraBytes);
     if (this.#usage.isActive) this.#usage.record(this.key(ref), sign, sign * (keyBytes + valueBytes));
     if (list === NO_LIST) return;
-    let totals = this.#lists.get(list);
-    if (totals === undefined) this.#lists.set(list, (totals = { count: 0, bytes: 0 }));
-    totals.count += sign;
-    totals.bytes += sign * (bytes + extraBytes);
-    if (totals.count === 0) this.#lists.delete(list);
+    const id = ownerIdOf(list);
+    let totals = this.#totals.get(id);
+    if (totals === undefined) this.#totals.set(id, (totals = this.#spareTotals ?? new Float64Array(ALL_LISTS + 1)));
+    if (totals === this.#spareTotals) this.#spareTotals = undefined;
+    totals[list - id]! += sign;
+    totals[LISTS_PER_OWNER + list - id]! += sign * (bytes + extraBytes);
+    if ((totals[ALL_LISTS]! += sign) > 0) return;
+    this.#totals.delete(id);
+    this.#spareTotals = totals;
   }
 }
 
@@ -248,6 +280,10 @@ export function* recordsOf({ table, sequence }: Pick<UnversionedView, "table" | 
     const ref = table.asOf(newest, sequence);
     yield ref !== 0 && table.version(ref) > 0 ? ref : 0;
   }
+}
+
+function ownerIdOf(list: number): number {
+  return Math.floor(list / LISTS_PER_OWNER) * LISTS_PER_OWNER;
 }
 
 export function isQuota(bytes: unknown): bytes is number {

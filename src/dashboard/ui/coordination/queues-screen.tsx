@@ -1,6 +1,6 @@
 /** Job queues, and the jobs of one of them. */
 import { describeStoredError } from "../../../client/stored-error.ts";
-import type { QueueInfo } from "../../../client/inspection.ts";
+import type { QueueInfo as Info } from "../../../client/inspection.ts";
 import { ActionButton, Pager } from "../components/controls.tsx";
 import {
   Badge,
@@ -22,6 +22,8 @@ import { call } from "../state/api.ts";
 import { useCall } from "../state/query.ts";
 import { linkTo, route } from "../state/route.ts";
 import { coversPrefix, useSession } from "../state/session.ts";
+
+type QueueInfo = Omit<Info, "oldestWaitingAt">;
 
 const STATES = ["waiting", "delayed", "active", "completed", "failed"] as const;
 const TIME_COLUMNS = { waiting: "Added", delayed: "Due", active: "Added", completed: "Finished", failed: "Failed" };

@@ -2,10 +2,18 @@
  * Serves reads of unversioned records, after reads.ts has established that they may be served. Such records have no past
  * versions, so each lookup is served in one step between two entries. One that waits is parked until its queue changes.
  */
-import { mapKeyToBytes } from "../../../core/bytes.ts";
+import { mapKey, mapKeyToBytes } from "../../../core/bytes.ts";
 import { localUserOf } from "../../../core/kv/auth/caller.ts";
 import type { KvMachine } from "../../../core/kv/machine/machine.ts";
-import { countJobs, encodeFoundJob, isQueueLookup, listJobs, type QueueLookup } from "../../../core/kv/queues/queue-lookups.ts";
+import {
+  countJobs,
+  encodeFoundJob,
+  isQueueLookup,
+  listJobs,
+  readWorkerState,
+  type QueueLookup,
+} from "../../../core/kv/queues/queue-lookups.ts";
+import { listNamedRecords } from "../../../core/kv/queues/queue-listings.ts";
 import { COMPLETED, listOf, READY, SUSPECT } from "../../../core/kv/queues/queue-records.ts";
 import { DEFAULT_SETTINGS } from "../../../core/kv/queues/queue-settings.ts";
 import {
@@ -24,7 +32,7 @@ import type { CallId, FromNode } from "../../../protocol/messages.ts";
 import { LOOKUP_ITERATION_MS_MAX, LOOKUP_WAIT_MARGIN_MS, LOOKUP_WAITS_MAX } from "../../limits.ts";
 import { queueTimeoutError } from "../../shutdown.ts";
 import type { UnreadResponses } from "../unread-responses.ts";
-import { QueueWaits } from "./queue-waits.ts";
+import { hasWorkerChanged, QueueWaits } from "./queue-waits.ts";
 
 interface PendingLookup {
   readonly call: Call<"lookup">;
@@ -108,10 +116,11 @@ export class Lookups {
   #park({ call, query, waitUntil }: PendingLookup): boolean {
     const { store } = this.#machine.queues;
     if (waitUntil === 0 || (query.kind !== "job" && query.kind !== "worker" && query.kind !== "claimable")) return false;
-    if (query.kind === "worker" && store.findLiveWorker(call.key, query.lease) === undefined) return false;
+    if (query.kind === "worker" && hasWorkerChanged(store, call.key, query)) return false;
     if (query.kind === "job") {
       const ref = store.findJob(call.key, mapKeyToBytes(query.id));
       if (ref === 0 || listOf(store.records.header(ref)) >= COMPLETED) return false;
+      if (query.version !== undefined && query.version !== store.records.sequenceOf(ref)) return false;
     }
     if (this.#waits.count < LOOKUP_WAITS_MAX) this.#waits.add({ call, query, waitUntil });
     else
@@ -145,12 +154,23 @@ export class Lookups {
         const id = mapKeyToBytes(query.id);
         const ref = queue === undefined ? 0 : store.findJob(key, id);
         const job = ref === 0 ? undefined : store.job(ref);
-        return encodeFoundJob(id, job, job?.extraBytes && waitMs === 0 ? store.payload(queue!, id, job) : undefined);
+        return encodeFoundJob(
+          id,
+          job,
+          ref && store.records.sequenceOf(ref),
+          job?.extraBytes && waitMs === 0 ? store.payload(queue!, id, job) : undefined,
+        );
       }
       case "jobs":
         return listJobs(store, queue, query);
       case "worker":
-        return encodeJson([store.findLiveWorker(key, query.lease) !== undefined]);
+        return encodeJson(readWorkerState(store, key, query.lease));
+      case "groups":
+      case "schedules":
+      case "workers":
+        return encodeJson(listNamedRecords(queues, queue, query));
+      case "activity":
+        return encodeJson(this.#waits.activity.read(mapKey(key)));
       case "claimable": {
         const lists = query.wantsSuspect ? [READY, SUSPECT] : [READY];
         return encodeJson([queue !== undefined && lists.some((list) => queues.countClaimable(queue, list) > 0)]);

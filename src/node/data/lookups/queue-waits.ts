@@ -6,13 +6,14 @@
  * causes at most one claim on each.
  */
 import { mapKey } from "../../../core/bytes.ts";
-import { encodeFoundJob, type QueueLookup } from "../../../core/kv/queues/queue-lookups.ts";
+import { encodeFoundJob, readWorkerState, type QueueLookup } from "../../../core/kv/queues/queue-lookups.ts";
 import type { QueueMachine } from "../../../core/kv/queues/queue-machine.ts";
 import { READY, SUSPECT, type JobRecord } from "../../../core/kv/queues/queue-records.ts";
-import type { QueueListener } from "../../../core/kv/queues/queue-store.ts";
+import type { QueueActivity, QueueListener, QueueStore } from "../../../core/kv/queues/queue-store.ts";
 import type { Call } from "../../../protocol/call-table.ts";
 import type { CallId } from "../../../protocol/messages.ts";
 import { LOOKUP_WAIT_SCAN_MS, WORKER_WAKE_MS } from "../../limits.ts";
+import { ActivityLog } from "./activity-log.ts";
 
 export interface QueueWait {
   readonly call: Call<"lookup">;
@@ -27,7 +28,7 @@ interface WaitingQueue {
   readonly owner: Uint8Array;
   /** Idle workers, in FIFO order. */
   readonly claimers: Set<ClaimWait>;
-  /** The waits for the end of a job, by its ID, and for the end of a worker, by its lease. */
+  /** The waits for a job, by its ID, and for a worker, by its lease. */
   readonly jobs: Map<string, Set<QueueWait>>;
   readonly workers: Map<string, Set<QueueWait>>;
   /** The workers whose claims are expected, by lease. */
@@ -37,6 +38,7 @@ interface WaitingQueue {
 export class QueueWaits implements QueueListener {
   /** When step() next has work, unless an entry is applied first. */
   deadline: number = Number.POSITIVE_INFINITY;
+  readonly activity: ActivityLog = new ActivityLog();
   /** Ends a wait. Without a result, the lookup is served from the current state. */
   readonly #finish: (wait: QueueWait, result?: Uint8Array) => void;
   readonly #waits = new Map<CallId, QueueWait>();
@@ -44,6 +46,8 @@ export class QueueWaits implements QueueListener {
   /** The queues whose idle workers must be considered. Those with woken workers stay here. */
   readonly #changed = new Set<WaitingQueue>();
   readonly #changedWorkers = new Set<QueueWait>();
+  /** The queues in which runs have been canceled. */
+  readonly #canceling = new Set<WaitingQueue>();
   #scanAt = Number.POSITIVE_INFINITY;
 
   constructor(finish: (wait: QueueWait, result?: Uint8Array) => void) {
@@ -83,7 +87,8 @@ export class QueueWaits implements QueueListener {
   /** Removes all waits, and returns them. */
   clear(): QueueWait[] {
     const waits = [...this.#waits.values()];
-    for (const collection of [this.#waits, this.#queues, this.#changed, this.#changedWorkers]) collection.clear();
+    for (const collection of [this.#waits, this.#queues, this.#changed, this.#changedWorkers, this.#canceling])
+      collection.clear();
     this.deadline = this.#scanAt = Number.POSITIVE_INFINITY;
     return waits;
   }
@@ -108,11 +113,29 @@ export class QueueWaits implements QueueListener {
     for (const wait of waits) this.#end(wait, result);
   }
 
+  onJobChanged(prefix: string, id: Uint8Array): void {
+    for (const wait of this.#queues.get(prefix)?.jobs.get(mapKey(id)) ?? []) if ("version" in wait.query) this.#end(wait);
+  }
+
+  onRunCanceled(prefix: string): void {
+    const queue = this.#queues.get(prefix);
+    if (queue !== undefined) this.#canceling.add(queue);
+  }
+
+  onActivity(prefix: string, wallMs: number, activity: QueueActivity): void {
+    this.activity.record(prefix, wallMs, activity);
+  }
+
   /** Ends the waits whose conditions hold or whose time is up. Must be called between entries. */
   step(machine: QueueMachine, now: number): void {
     for (const wait of this.#changedWorkers)
       if (wait.query.kind === "worker" && !machine.store.findLiveWorker(wait.call.key, wait.query.lease)) this.#end(wait);
     this.#changedWorkers.clear();
+    for (const { workers } of this.#canceling) {
+      for (const wait of [...workers.values()].flatMap((waits) => [...waits]))
+        if (wait.query.kind === "worker" && hasWorkerChanged(machine.store, wait.call.key, wait.query)) this.#end(wait);
+    }
+    this.#canceling.clear();
     if (now >= this.#scanAt) this.#endExpired(now);
     this.deadline = this.#scanAt;
     for (const queue of this.#changed) {
@@ -177,6 +200,15 @@ export class QueueWaits implements QueueListener {
   #dropIfUnused({ owner, claimers, jobs, workers }: WaitingQueue): void {
     if (claimers.size + jobs.size + workers.size === 0) this.#queues.delete(mapKey(owner));
   }
+}
+
+export function hasWorkerChanged(
+  store: QueueStore,
+  owner: Uint8Array,
+  query: QueueLookup & { readonly kind: "worker" },
+): boolean {
+  const { isAlive, version } = readWorkerState(store, owner, query.lease);
+  return !isAlive || version > query.version;
 }
 
 function subjectOf({ jobs, workers }: WaitingQueue, query: QueueWait["query"]): [WaitingQueue["jobs"], string] {

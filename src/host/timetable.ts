@@ -9,19 +9,17 @@
  *     before and after it also match. Such a task is periodic and keeps its cadence.
  */
 import type { CronDate, CronPattern } from "croner";
-import { invalidArgument, messageOf } from "../../errors.ts";
-import { dateOf } from "../../host/clock.ts";
-import { checkNumber, describeValue } from "../../client/validation.ts";
-import type { Recurrence } from "../../client/task.ts";
-import { requireNonEmptyString } from "../locks/lock-request.ts";
-import loadCroner from "./load-croner.cts";
+import { invalidArgument, messageOf } from "../errors.ts";
+import { dateOf } from "./clock.ts";
 import {
-  SCHEDULE_INTERVAL_MS_MIN,
-  SCHEDULE_INTERVAL_MS_MAX,
   CRON_CACHE_ENTRIES_MAX,
+  SCHEDULE_INTERVAL_MS_MAX,
+  SCHEDULE_INTERVAL_MS_MIN,
+  SCHEDULE_SKIP_GRACE_MS,
   TIME_ZONE_CACHE_ENTRIES_MAX,
-} from "../limits.ts";
-import { HOUR_MS, DAY_MS } from "../../host/time-units.ts";
+} from "./limits.ts";
+import loadCroner from "./load-croner.cts";
+import { HOUR_MS, DAY_MS } from "./time-units.ts";
 
 /** No time zone sets its clocks back by more than this. */
 const DST_SHIFT_MS_MAX = 3 * HOUR_MS;
@@ -39,14 +37,26 @@ export interface Timetable {
   readonly timeZone?: string | undefined;
 }
 
-/** Checks only the shape of `when`. Throws INVALID_ARGUMENT. */
-export function toTimetable(when: Recurrence, timeZone: string | undefined): Timetable {
-  if (typeof when === "string") return { cron: when, timeZone };
-  if (when?.everyMs !== undefined && Object.keys(when).length === 1) return { everyMs: when.everyMs, timeZone };
-  throw invalidArgument(
-    "when",
-    'must be a cron expression such as "0 3 * * *", or { everyMs }; options are an argument of their own',
-  );
+export interface StoredTimetable extends Timetable {
+  readonly ifMissed?: "latest" | "skip" | "all" | undefined;
+  readonly misfireGraceMs?: number | undefined;
+}
+
+export interface MisfirePolicy {
+  /** Whether to run every occurrence within the grace period, rather than only the latest. */
+  readonly runsAllMissed: boolean;
+  readonly misfireGraceMs: number;
+}
+
+export function toMisfirePolicy({ ifMissed, misfireGraceMs }: StoredTimetable): MisfirePolicy {
+  const byDefault = ifMissed === "skip" ? SCHEDULE_SKIP_GRACE_MS : Number.POSITIVE_INFINITY;
+  return { runsAllMissed: ifMissed === "all", misfireGraceMs: typeof misfireGraceMs === "number" ? misfireGraceMs : byDefault };
+}
+
+/** Returns which occurrence in (after, now] to run next, if it is within the grace period. Those before it are skipped. */
+export function occurrenceToRun(nextOccurrence: NextOccurrence, after: number, now: number, policy: MisfirePolicy): number {
+  const until = policy.runsAllMissed ? Math.max(nextOccurrence(after), Math.min(now, now - policy.misfireGraceMs)) : now;
+  return lastOccurrenceIn(nextOccurrence, after, until);
 }
 
 /** Throws INVALID_ARGUMENT. */
@@ -55,7 +65,9 @@ export function parseTimetable({ cron, everyMs, timeZone }: Timetable): NextOccu
   if (cron !== undefined || everyMs === undefined)
     throw invalidArgument("timetable", "must have exactly one of cron and everyMs");
   if (timeZone !== undefined) throw invalidArgument("timeZone", "applies only to a cron expression, not to everyMs");
-  checkNumber(everyMs, "everyMs", { min: SCHEDULE_INTERVAL_MS_MIN, max: SCHEDULE_INTERVAL_MS_MAX });
+  const [min, max] = [SCHEDULE_INTERVAL_MS_MIN, SCHEDULE_INTERVAL_MS_MAX];
+  if (!Number.isInteger(everyMs) || everyMs < min || everyMs > max)
+    throw invalidArgument("everyMs", `must be an integer from ${min} to ${max}, got ${String(everyMs)}`);
   return (after) => (Math.floor(after / everyMs) + 1) * everyMs;
 }
 
@@ -128,7 +140,7 @@ const CRON_OPTIONS = { domAndDow: false, legacyMode: true } as const;
 let everyYear: number[] | undefined;
 
 function parseCron(expression: string): LocalTimes {
-  requireNonEmptyString(expression, "when");
+  if (typeof expression !== "string" || expression === "") throw invalidArgument("when", "must be a non-empty string");
   const croner = (
     loadCroner as unknown as () => { readonly CronDate: typeof CronDate; readonly CronPattern: typeof CronPattern }
   )();
@@ -151,7 +163,7 @@ function parseCron(expression: string): LocalTimes {
   } catch (error) {
     throw invalidArgument(
       "when",
-      `${describeValue(expression)} is not a valid cron expression such as "0 3 * * *": ${messageOf(error)}`,
+      `${JSON.stringify(expression)} is not a valid cron expression such as "0 3 * * *": ${messageOf(error)}`,
     );
   }
 }
@@ -161,7 +173,7 @@ function createOffsetLookup(timeZone: string): OffsetAt {
   try {
     format = new Intl.DateTimeFormat("en-US", { timeZone, timeZoneName: "longOffset" });
   } catch {
-    throw invalidArgument("timeZone", `must be an IANA time zone such as "Europe/Berlin", got ${describeValue(timeZone)}`);
+    throw invalidArgument("timeZone", `must be an IANA time zone such as "Europe/Berlin", got ${JSON.stringify(timeZone)}`);
   }
   return (instant) => {
     const [, sign = "+", hours = 0, minutes = 0] = /GMT(.)(\d\d):(\d\d)/.exec(format.format(instant)) ?? [];
