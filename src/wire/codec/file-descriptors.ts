@@ -13,6 +13,7 @@ type OneofInit = MessageInit<"google.protobuf.OneofDescriptorProto">;
 const LABEL_OPTIONAL = 1;
 const LABEL_REPEATED = 3;
 const TYPES: Readonly<Record<ScalarKind, number>> = {
+  double: 1,
   int64: 3,
   uint64: 4,
   int32: 5,

@@ -259,6 +259,9 @@ function scalarFromJson(key: string, type: FieldType, json: unknown, depth: numb
     case "bool":
       if (typeof json !== "boolean") throw new MalformedMessage(`${key}: expected true or false`);
       return json;
+    case "double":
+      if (typeof json !== "number") throw new MalformedMessage(`${key}: expected a number`);
+      return json;
     case "enum": {
       if (typeof json === "number" && Number.isInteger(json)) return json | 0;
       const values = ENUMS[type.name]!;

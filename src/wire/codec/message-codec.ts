@@ -5,7 +5,7 @@
  * (fast-decoders.ts, kv-responses.ts, watch-responses.ts), which a test checks against this one.
  */
 import { MalformedMessage } from "./malformed-message.ts";
-import { ProtoReader, WIRE_BYTES, WIRE_VARINT } from "./proto-reader.ts";
+import { ProtoReader, WIRE_BYTES, WIRE_FIXED64, WIRE_VARINT } from "./proto-reader.ts";
 import { ProtoWriter } from "./proto-writer.ts";
 import { TooManyFields } from "./request-limits.ts";
 import {
@@ -48,6 +48,12 @@ interface MessageLayout {
 }
 
 const EMPTY = new Uint8Array(0);
+const WIRE_TYPES: Readonly<Partial<Record<ScalarKind, number>>> = {
+  bytes: WIRE_BYTES,
+  string: WIRE_BYTES,
+  message: WIRE_BYTES,
+  double: WIRE_FIXED64,
+};
 const layouts = new Map<string, MessageLayout>();
 
 function getLayout(name: string): MessageLayout {
@@ -69,7 +75,7 @@ function getLayout(name: string): MessageLayout {
           oneof === undefined
             ? []
             : rows.filter(([other, { 2: otherOneof }]) => otherOneof === oneof && other !== field).map(([other]) => other),
-        wireType: kind === "bytes" || kind === "string" || kind === "message" ? WIRE_BYTES : WIRE_VARINT,
+        wireType: WIRE_TYPES[kind] ?? WIRE_VARINT,
         defaultValue: defaultValueFor(kind, isId),
         typeName,
       };
@@ -182,6 +188,8 @@ function decodeScalar(field: Field, reader: ProtoReader): unknown {
       return reader.text();
     case "bool":
       return reader.bool();
+    case "double":
+      return reader.double();
     case "uint32":
       return reader.uint32();
     case "int64":
@@ -245,6 +253,8 @@ function encodeScalar(field: Field, value: unknown, writer: ProtoWriter): void {
       return writer.text(value as string);
     case "bool":
       return writer.varint(value === true ? 1 : 0);
+    case "double":
+      return writer.double(value as number);
     default:
       return writer.int64(value as number);
   }

@@ -80,6 +80,11 @@ export class ProtoReader {
     return this.#high < 0x200000 ? this.#high * 4_294_967_296 + this.#low : Number.MAX_SAFE_INTEGER;
   }
 
+  double(): number {
+    this.#advance(8);
+    return new DataView(this.bytes.buffer, this.bytes.byteOffset + this.offset - 8, 8).getFloat64(0, true);
+  }
+
   /** Reads 64 bits as 16 hex digits. */
   id(): string {
     this.#varint();

@@ -43,6 +43,11 @@ export class ProtoWriter {
     this.#varint64(high >>> 0, value - high * 4_294_967_296);
   }
 
+  double(value: number): void {
+    this.#reserve(8);
+    this.#buffer.writeDoubleLE(value, (this.#start -= 8));
+  }
+
   /** Writes 16 hex digits as a varint. */
   id(id: string): void {
     this.#varint64(Number.parseInt(id.slice(0, -8), 16), Number.parseInt(id.slice(-8), 16));

@@ -3,7 +3,7 @@
  * table rows, so the codecs, JSON mapping, reflection and handlers always agree on its fields.
  *
  * A field is [number, type, oneof?]. The type is a scalar ("bytes", "string", "bool", "int32",
- * "uint32", "int64", "uint64"), "enum NAME" or "message NAME", optionally prefixed with "repeated "
+ * "uint32", "int64", "uint64", "double"), "enum NAME" or "message NAME", optionally prefixed with "repeated "
  * or "optional ". "int64 id" and "uint64 id" are opaque 64-bit values, represented as 16 lowercase
  * hex digits, or NO_ID if the field is absent. The .proto files mark them with
  * `jstype = JS_STRING`. All other 64-bit integers are numbers.
@@ -87,7 +87,7 @@ export interface FieldType {
   readonly isId: boolean;
 }
 
-export type ScalarKind = "bytes" | "string" | "bool" | "int32" | "uint32" | "int64" | "uint64" | "enum" | "message";
+export type ScalarKind = "bytes" | "string" | "bool" | "int32" | "uint32" | "int64" | "uint64" | "double" | "enum" | "message";
 
 /** Parses the type in a field's row. */
 export function fieldTypeOf(row: FieldRow): FieldType {

@@ -54,6 +54,8 @@ function valueArbitrary(type: FieldType, depth: number): fc.Arbitrary<unknown> {
       return fc.oneof(fc.maxSafeInteger(), fc.integer({ min: -3, max: 300 }));
     case "uint64":
       return fc.oneof(fc.maxSafeNat(), fc.nat({ max: 300 }));
+    case "double":
+      return fc.integer().map((eighths) => eighths / 8);
     case "enum":
       return fc.constantFrom(...Object.values(ENUMS[type.name]!));
     case "message":
