@@ -1,4 +1,4 @@
-/** Starts and stops the commands that `lock` and `watch` run. */
+/** Starts and stops the commands that `lock`, `watch` and `queue work` run. */
 import { spawnSync, type ChildProcess, type SpawnOptions } from "node:child_process";
 import path from "node:path";
 import spawn from "cross-spawn";

@@ -247,3 +247,8 @@ export const TASKKILL_TIMEOUT_MS = 10_000;
 
 /** The width of the help. It is fixed, because the notes of commands are wrapped by hand. */
 export const HELP_COLUMNS = 150;
+
+/** The time between SIGTERM and SIGKILL for a job's program. By default, a lost job may run elsewhere after a second. */
+export const JOB_KILL_DELAY_MS = 500;
+/** How much of a failed program's stderr is stored. It fits into the message of a stored error. */
+export const JOB_STDERR_TAIL_BYTES = 400;

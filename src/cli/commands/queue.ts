@@ -12,6 +12,7 @@ import { PAGE_OPTIONS, pageOf, pageWarning } from "../paging.ts";
 import { formatTime, parseJson, parseSettings, queueOf } from "./queue-arguments.ts";
 import { groupCommands } from "./queue-groups.ts";
 import { jobScheduleCommands } from "./queue-schedules.ts";
+import { workCommand } from "./queue-work.ts";
 
 function notFound(what: string, line: CommandLine): ExitError {
   return new ExitError(EXIT.negative, `${what} ${JSON.stringify(line.positional("id"))} not found`);
@@ -216,6 +217,7 @@ export const queueCommands: readonly CliCommand[] = [
   jobs,
   get,
   add,
+  workCommand,
   retry,
   remove,
   jobCommand("cancel", "Cancel an unfinished job. If it is active, its handler is aborted.", "unfinished job", "canceled"),
