@@ -31,7 +31,7 @@ const LAYERS = {
   "dashboard/ui": "core host client dashboard",
   dashboard: "errors.ts version.ts thread-files.ts core core/kv host client doctor recipes engine wire",
   server:
-    "dashboard snapshot-file errors.ts version.ts thread-files.ts core core/raft core/kv host rpc protocol client engine wire",
+    "dashboard snapshot-file errors.ts version.ts thread-files.ts core core/raft core/kv host rpc protocol client recipes engine wire",
   sharing: "errors.ts version.ts thread-files.ts core core/kv host storage protocol node client recipes engine wire remote",
   "index.ts": "errors.ts core/raft storage client backup engine remote sharing",
   "raft.ts": "storage node engine",

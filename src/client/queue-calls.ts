@@ -92,6 +92,6 @@ export interface QueueCalls {
   waitForWorker(
     queue: QueueAddress,
     query: QueueLookup & { readonly kind: "worker" },
-    options: LongPollOptions,
+    options: CallOptions | LongPollOptions,
   ): Promise<WorkerState>;
 }

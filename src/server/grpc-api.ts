@@ -10,6 +10,7 @@ import { leaseService } from "./services/lease.ts";
 import { lockService } from "./services/lock.ts";
 import { maintenanceService } from "./services/maintenance.ts";
 import { clusterManagementService, raftClientService } from "./services/d-engine-client.ts";
+import { queueServices } from "./queues/queue-services.ts";
 import { reflectionService } from "./services/reflection.ts";
 import { remoteService } from "./services/remote.ts";
 import { watchService } from "./services/watch.ts";
@@ -47,6 +48,7 @@ export function createMethods(context: ServiceContext, authenticator: Authentica
         handler: (input, call) => guard.serve(input, call as CallContext),
       };
     });
+  const queues = queueServices(context);
   return [
     ...bindService("etcdserverpb.KV", kvService(context)),
     ...bindService("etcdserverpb.Watch", watchService(context)),
@@ -62,6 +64,8 @@ export function createMethods(context: ServiceContext, authenticator: Authentica
     ...bindService("grpc.reflection.v1.ServerReflection", reflectionService(), "grpc.reflection.v1alpha.ServerReflection"),
     ...bindService("d_engine.client.RaftClientService", raftClientService(context)),
     ...bindService("d_engine.server.cluster.ClusterManagementService", clusterManagementService(context)),
+    ...bindService("d_engine.queues.Queues", queues),
+    ...bindService("d_engine.queues.RateLimiters", queues),
     ...bindService("d_engine.remote.Remote", remoteService(context, maxMessageBytes)),
   ];
 }

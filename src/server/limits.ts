@@ -509,3 +509,21 @@ export const TOKEN_RSA_BITS_MIN = 2_048;
  * password check, which hides whether one was run.
  */
 export const BACKLOG_FAILURE_MS = 1_000;
+
+// Queues and rate limiters
+
+/** The longest poll for a job. Proxies commonly close a connection that has been idle for a minute. */
+export const CLAIM_WAIT_MS_MAX = 55_000;
+/**
+ * The TTL of a claim. The default lets short jobs do without heartbeats. The maximum limits how long a job waits after
+ * its worker has died.
+ */
+export const CLAIM_TTL_MS = { min: 1_000, default: 30_000, max: 3_600_000 };
+/** How many times in a row a poll tries to claim, if it loses races or finds jobs that must fail, before it checks its deadline. */
+export const CLAIM_TRIES_MAX = 8;
+/** The memory charged for a poll: its call, its client and its names. */
+export const CLAIM_POLL_BYTES = 16_384;
+/** Maximum number of queues that a thread remembers as having suspects. Forgetting one delays its suspects by one claim. */
+export const SUSPECT_QUEUES_MAX = 1_000;
+/** Maximum length of a rate limiter's key, and of an error's message or stack trace, of which only the start is stored. */
+export const QUEUE_API_TEXT_LENGTH_MAX = 65_536;

@@ -15,6 +15,7 @@ import { READ_KEYS_MAX } from "../wire/limits.ts";
 import { checkPutRequest, checkRangeRequest } from "./services/kv-requests.ts";
 import { candidateInterval } from "./services/lock-queue.ts";
 import { parseTxnRequest } from "./services/txn.ts";
+import { queueRule } from "./queues/queue-services.ts";
 import type { AuthorizationMode, Rule } from "./auth/rule.ts";
 import { REMOTE_STREAM_AUTH_GRACE_MS } from "./limits.ts";
 
@@ -60,6 +61,8 @@ const LEADER_KEY: Rule<{ readonly leader?: { readonly key: Uint8Array } | undefi
     return writePermissions(leader.key, true);
   },
 };
+
+const WORKER = queueRule("read", "write");
 
 export const RULES: Rules = {
   "etcdserverpb.KV": {
@@ -191,6 +194,19 @@ export const RULES: Rules = {
     FinishUpgrade: admin("linearizable"),
     ChangeMember: admin("linearizable"),
   },
+  // The caller's own client authorizes each step again, and counts it against the caller's limits.
+  "d_engine.queues.Queues": {
+    Add: queueRule("write"),
+    GetJob: queueRule("read"),
+    Cancel: queueRule("write"),
+    Claim: { ...WORKER, mode: "continuous" },
+    Heartbeat: WORKER,
+    SetProgress: WORKER,
+    Complete: WORKER,
+    Fail: WORKER,
+    Snooze: WORKER,
+  },
+  "d_engine.queues.RateLimiters": { Consume: anyUser("write") },
   "d_engine.remote.Remote": {
     // Each request on the stream is authorized by protocol/call-permissions.ts. The grace period lets
     // the client receive responses to in-flight writes, such as the one that enabled auth.

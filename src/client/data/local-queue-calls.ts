@@ -99,7 +99,7 @@ export class LocalQueueCalls implements QueueCalls {
     return (await this.#lookUpJson<unknown[]>(key, query, options))[0] === true;
   }
 
-  waitForWorker({ key }: QueueAddress, query: QueueLookup, options: LongPollOptions): Promise<WorkerState> {
+  waitForWorker({ key }: QueueAddress, query: QueueLookup, options: CallOptions | LongPollOptions): Promise<WorkerState> {
     return this.#lookUpJson(key, query, options);
   }
 

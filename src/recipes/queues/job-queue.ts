@@ -70,6 +70,11 @@ export class JobQueue implements Queue {
     this.prefix = this.#queue.prefix;
   }
 
+  /** For the server, whose workers are in other processes. */
+  static contextOf(queue: JobQueue): QueueContext {
+    return queue.#queue;
+  }
+
   add(data: unknown, options: AddOptions & CallOptions = {}, thirdArgument?: unknown): Promise<AddResult> {
     return inSpan(startSendSpan(this.#queue), () => this.#producer.add(data, options, thirdArgument));
   }

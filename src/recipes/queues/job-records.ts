@@ -26,8 +26,18 @@ export interface JobOptions extends Pick<JobPolicy, "backoff" | "attemptTimeoutM
 export const NO_BYTES: Uint8Array = new Uint8Array(0);
 const NO_OPTIONS: JobOptions = {};
 
+/** A value that is already JSON, and is stored as it is. */
+export class EncodedValue {
+  readonly bytes: Uint8Array;
+
+  constructor(bytes: Uint8Array) {
+    this.bytes = bytes;
+  }
+}
+
 /** No bytes stand for undefined. Throws if the value cannot be encoded. */
 export function encodeValue(value: unknown): Uint8Array {
+  if (value instanceof EncodedValue) return value.bytes;
   const json = JSON.stringify(value) as string | undefined;
   return json === undefined ? NO_BYTES : toBytes(json, "value");
 }

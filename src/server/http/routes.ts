@@ -16,10 +16,12 @@ import type { Metrics } from "../metrics.ts";
 import type { DashboardPolicy, MetricsAccess } from "../serve-options.ts";
 import { logIn, logOut } from "./browser-login.ts";
 import { DashboardRoutes } from "./dashboard-routes.ts";
-import { GuardedCall, type AdmittedRequest } from "./guarded-call.ts";
+import { GuardedCall } from "./guarded-call.ts";
 import { TEXT_HEADERS, JSON_TYPE, type HttpCall } from "./http-call.ts";
 import { deleteKeys, getKey, isList, isWatch, listKeys, requiredKeyPermissions, putKey, watchKeys } from "./kv-routes.ts";
 import { serveChecks, serveHealth, serveVersion } from "./probes.ts";
+import type { Route } from "./route.ts";
+import { createQueueRoutes } from "./queue-routes.ts";
 import { HTTP_LIST_CONCURRENT_PAGES_MAX } from "../limits.ts";
 import { Total } from "../call-counters.ts";
 
@@ -31,21 +33,6 @@ export interface RouteDependencies {
   readonly metrics: Metrics;
   readonly metricsAccess: MetricsAccess;
   readonly dashboard: DashboardPolicy;
-}
-
-/** An entry in the routing table. */
-export interface Route {
-  /** The name in the audit log. */
-  readonly operation: string;
-  readonly path: RegExp;
-  /** GET also matches HEAD. */
-  readonly method: "GET" | "PUT" | "POST" | "DELETE";
-  /** Selects among routes with the same path and method. The first match wins. */
-  readonly when?: (call: HttpCall) => boolean;
-  readonly rule: Rule<HttpCall>;
-  /** Whether the metrics listeners also serve this route. */
-  readonly isMonitoring?: true;
-  handle(admitted: AdmittedRequest): Promise<void> | void;
 }
 
 const KV_PATH = /^\/kv(?:\/|$)/;
@@ -100,6 +87,7 @@ function createRouteTable(dependencies: RouteDependencies): readonly Route[] {
     { operation: "Range", path: KV_PATH, method: "GET", rule: read, handle: (request) => getKey(backend, request) },
     { operation: "Put", path: KV_PATH, method: "PUT", rule: write, handle: (request) => putKey(backend, request) },
     { operation: "DeleteRange", path: KV_PATH, method: "DELETE", rule: write, handle: (request) => deleteKeys(backend, request) },
+    ...createQueueRoutes(methods),
     {
       operation: "Authenticate",
       path: /^\/login$/,

@@ -42,6 +42,8 @@ export const SECRET_LEASE: string = idOf(1);
 export const CANDIDATE_LEASE: string = idOf(2);
 /** A lease with no keys. */
 export const EMPTY_LEASE: string = idOf(3);
+/** A well-formed handle of a claim that does not exist. */
+export const ENDED_CLAIM: string = `${idOf(4)}-1-0-0-ag`;
 
 /** A request's required permissions, and its behavior when served. */
 export interface Expectation {
@@ -114,6 +116,7 @@ export class SeededServer extends AuthFixture {
     );
     await Promise.all([KEY, `s/${SECRETS.key}`].map((key) => this.put(key, 1, SECRETS.value)));
     await this.mustCall(call("Election.Campaign", { name: bytes("s/e"), lease: CANDIDATE_LEASE, value: bytes(SECRETS.value) }));
+    await this.engine.namespace("s/").queue("q").add(SECRETS.value, { id: "j" });
     // A repeated campaign writes nothing, but observers must get an event.
     await this.put("s/e/2", 2, SECRETS.value);
   }
@@ -127,7 +130,17 @@ export class SeededServer extends AuthFixture {
       this.mustCall(call("Lease.LeaseLeases")),
       this.mustCall(call("Cluster.MemberList", { linearizable: true })),
     ]);
-    return [data.header!.revision, data.kvs, first.outcome, auth.enabled, auth.authRevision, leases.leases, members.members];
+    const jobs = await Promise.all([this.engine, this.engine.namespace("s/")].map((client) => client.queue("q").counts()));
+    return [
+      jobs,
+      data.header!.revision,
+      data.kvs,
+      first.outcome,
+      auth.enabled,
+      auth.authRevision,
+      leases.leases,
+      members.members,
+    ];
   }
 
   /** Makes each attempt as each user, and throws with a list of all failures. */

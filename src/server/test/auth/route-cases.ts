@@ -5,13 +5,15 @@ import { until } from "../../../host/test/until.ts";
 import type { HttpCall } from "../../http/http-call.ts";
 import { getServerRoutes } from "../../server-routes.ts";
 import { passwordOf } from "./auth-fixture.ts";
-import { KEY, reseed, type Attempt, type Expectation, type SeededServer, type Reply } from "./permission-matrix.ts";
+import { ENDED_CLAIM, KEY, reseed, type Attempt, type Expectation, type SeededServer, type Reply } from "./permission-matrix.ts";
 import { DENIED, OK } from "./outcomes.ts";
 
 const reveals = { reveals: true };
 const LOGIN = JSON.stringify({ name: "plain", password: passwordOf("plain") });
+const RUN = `POST /v1/queues/q/claims/${ENDED_CLAIM}`;
+const ended = { served: "409" };
 
-/** Each request is a method and a path. */
+/** Each request is a method, a path and an optional body. */
 const CASES: readonly (readonly [required: Expectation["required"], request: string, extra?: Omit<Expectation, "required">])[] = [
   ["read", `GET /kv/${KEY}`, reveals],
   ["read", `GET /kv/${KEY}?json&consistency=eventual`, reveals],
@@ -26,6 +28,18 @@ const CASES: readonly (readonly [required: Expectation["required"], request: str
   ["write", `DELETE /kv/${KEY}`, reseed],
   ["write", "DELETE /kv/s/?prefix", reseed],
   ["root", "DELETE /kv/?prefix", reseed],
+  ["write", 'POST /v1/queues/q/jobs?namespace=s/ {"data":1}'],
+  ["root", 'POST /v1/queues/q/jobs {"data":1}'],
+  ["read", "GET /v1/queues/q/jobs/j?namespace=s/", reveals],
+  ["write", "POST /v1/queues/q/jobs/none/cancel?namespace=s/"],
+  ["read and write", 'POST /v1/queues/empty/claims?namespace=s/ {"waitMs":0}'],
+  ["read and write", `${RUN}/heartbeat?namespace=s/`, ended],
+  ["read and write", `${RUN}/progress?namespace=s/ {"progress":1}`, ended],
+  ["read and write", `${RUN}/complete?namespace=s/`, ended],
+  ["read and write", `${RUN}/fail?namespace=s/`, ended],
+  ["read and write", `${RUN}/snooze?namespace=s/ {"delayMs":1}`, ended],
+  ["read and write", 'POST /v1/rate-limiters/l/consume?namespace=s/ {"key":"k","max":100,"windowMs":1000}'],
+  ["nothing", "GET /v1/openapi.json"],
   ["nothing", "GET /"],
   ["read", "POST /?call=export", reveals],
   ["nothing", "POST /login"],
@@ -48,7 +62,7 @@ export const ROUTE_REQUESTS: readonly { readonly method: string; readonly path: 
 );
 
 async function send(server: SeededServer, request: string, token: string | undefined): Promise<Reply> {
-  const [method, path] = request.split(" ") as [string, string];
+  const [method, path, body] = request.split(" ") as [string, string, string?];
   const isDashboardCall = path.startsWith("/?call=");
   const headers = {
     ...(token !== undefined && { authorization: token }),
@@ -57,7 +71,7 @@ async function send(server: SeededServer, request: string, token: string | undef
   const response = await new Promise<IncomingMessage>((resolve, reject) => {
     httpRequest(`http://${server.address}${path}`, { method, headers, agent: false }, resolve)
       .on("error", reject)
-      .end(path === "/login" ? LOGIN : isDashboardCall ? JSON.stringify({ prefix: "s/" }) : undefined);
+      .end(path === "/login" ? LOGIN : isDashboardCall ? JSON.stringify({ prefix: "s/" }) : body);
   });
   let received = response.rawHeaders.join("\n");
   response.on("data", (chunk: Buffer) => (received += chunk.toString())).on("error", () => {});

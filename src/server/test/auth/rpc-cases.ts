@@ -9,6 +9,7 @@ import {
   CANDIDATE_LEASE,
   EMPTY_LEASE,
   SECRET_LEASE,
+  ENDED_CLAIM,
   KEY,
   reseed,
   type Expectation,
@@ -53,6 +54,10 @@ async function removeLearners({ engine }: SeededServer): Promise<void> {
   const { members } = await engine.members();
   for (const { id, role } of members) if (role === "learner") await engine.cluster.remove(id);
 }
+
+const QUEUE = { namespace: "s/", queue: "q" };
+const RUN = { ...QUEUE, claim: ENDED_CLAIM };
+const ended = { served: /^FAILED_PRECONDITION claim: / };
 
 const GRANT_SPARE = call("Auth.UserGrantRole", { user: "spare", role: "spare" });
 
@@ -183,6 +188,20 @@ export const RPC_CASES: Cases = {
   "ClusterManagementService.GetClusterMetadata": [["any user", {}]],
   "ClusterManagementService.FinishUpgrade": [["root", {}]],
   "ClusterManagementService.ChangeMember": [["root", { change: "remove", id: UNKNOWN_MEMBER_ID }, noMember]],
+
+  "Queues.Add": [
+    ["write", { ...QUEUE, data: "1" }],
+    ["root", { queue: "q", data: "1" }],
+  ],
+  "Queues.GetJob": [["read", { ...QUEUE, id: "j" }, reveals]],
+  "Queues.Cancel": [["write", { ...QUEUE, id: "none" }]],
+  "Queues.Claim": [["read and write", { ...QUEUE, queue: "empty", wait_ms: 0 }]],
+  "Queues.Heartbeat": [["read and write", RUN, ended]],
+  "Queues.SetProgress": [["read and write", { ...RUN, progress: "1" }, ended]],
+  "Queues.Complete": [["read and write", RUN, ended]],
+  "Queues.Fail": [["read and write", RUN, ended]],
+  "Queues.Snooze": [["read and write", { ...RUN, delay_ms: 1 }, ended]],
+  "RateLimiters.Consume": [["read and write", { namespace: "s/", name: "l", key: "k", max: 100, window_ms: 1_000 }]],
 
   "Health.Check": [["nothing", {}]],
   "Health.Watch": [["nothing", {}]],
