@@ -29,6 +29,7 @@ go-clients  go      $peer_sources/go
 grpc-go     go      $peer_sources/grpc-go
 python      python3
 py-suites   python3
+openapi     python3
 java        mvn     $peer_sources/java
 h2spec      go
 etcd-3.6    go
@@ -236,6 +237,12 @@ install_py-suites() {
   python_suite etcd3==0.12.0 'protobuf<3.21' tenacity==6.1.0 hypothesis==6.112.0 mock==5.1.0
   python_suite etcd3gw==2.8.0 oslotest==5.0.0
   provide "ETCD_PYTHON_SUITES=$PWD"
+}
+
+install_openapi() {
+  python3 -m venv venv
+  venv/bin/pip install --no-compile schemathesis==4.32.5
+  provide "SCHEMATHESIS=$PWD/venv/bin/schemathesis"
 }
 
 install_java() {

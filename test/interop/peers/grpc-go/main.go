@@ -2,6 +2,7 @@
 //
 //	peer serve            serves test.Interop on a free port and prints the port
 //	peer call PORT [gzip] calls test.Interop on that port and prints one line for each case: "ok NAME" or "failed NAME: why"
+//	peer queues ADDRESS   makes the calls on stdin to d-engine's queue services; see queues.go
 package main
 
 import (
@@ -239,6 +240,8 @@ func call(port string, compressed bool) {
 func main() {
 	if os.Args[1] == "serve" {
 		serve()
+	} else if os.Args[1] == "queues" {
+		queues(os.Args[2])
 	} else {
 		call(os.Args[2], len(os.Args) > 3)
 	}
