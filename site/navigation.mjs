@@ -18,6 +18,7 @@ const SECTIONS = [
       "queues",
       ["guides/job-groups", "Job groups"],
       ["guides/controlling-jobs", "Controlling jobs"],
+      ["guides/other-languages", "Other languages"],
       ["guides/distribution", "Distributing work"],
       ["guides/background-work", "Closing and errors"],
       "guides/rate-limiting",
