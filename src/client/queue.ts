@@ -410,8 +410,8 @@ export interface Queue<In = unknown, Out = In, Result = unknown> {
   retryAll(options?: BulkOptions<Result> & { readonly state?: "failed" | "canceled" | undefined }): Promise<number>;
   /** Removes the jobs in this state, and resolves with their number. It is not atomic, and skips a job that leaves the state. */
   removeAll(options: BulkOptions<Result> & { readonly state: Exclude<JobState, "active"> }): Promise<number>;
-  /** Resolves with false if the job does not exist. Rejects with REJECTED if it is active. */
-  remove(id: string, options?: CallOptions): Promise<boolean>;
+  /** Resolves with false if the job does not exist, or is not in the given `state`. Rejects with REJECTED if it is active. */
+  remove(id: string, options?: CallOptions & { readonly state?: Exclude<JobState, "active"> | undefined }): Promise<boolean>;
   /** No job is claimed anywhere until resume(). Active jobs continue, and jobs can still be added. */
   pause(options?: CallOptions): Promise<void>;
   resume(options?: CallOptions): Promise<void>;

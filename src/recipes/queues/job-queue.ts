@@ -52,6 +52,7 @@ import { startSendSpan } from "./queue-spans.ts";
 import { Worker } from "./worker.ts";
 
 const KNOWN_BULK: ReadonlySet<string> = new Set(["state", "where", ...CALL_OPTIONS]);
+const KNOWN_REMOVE: ReadonlySet<string> = new Set(["state", ...CALL_OPTIONS]);
 const KNOWN_SCHEDULE: ReadonlySet<string> = new Set([...RECURRENCE_OPTIONS, ...POLICY_OPTIONS, "group", ...CALL_OPTIONS]);
 const ALL_LISTS = 0xffff_ffff;
 
@@ -116,8 +117,13 @@ export class JobQueue implements Queue {
     return await this.#run({ kind: "retry", id: toJobId(id) }, options);
   }
 
-  async remove(id: string, options?: CallOptions): Promise<boolean> {
-    return await this.#run({ kind: "remove", id: toJobId(id), lists: ALL_LISTS }, options);
+  async remove(id: string, options: CallOptions & { readonly state?: JobState | undefined } = {}): Promise<boolean> {
+    checkOptions(options, KNOWN_REMOVE, "options");
+    const { state, ...call } = options;
+    return await this.#run(
+      { kind: "remove", id: toJobId(id), lists: state === undefined ? ALL_LISTS : toRemovableLists(state) },
+      call,
+    );
   }
 
   async retryAll(options: BulkOptions & { readonly state?: JobState | undefined } = {}): Promise<number> {
@@ -128,12 +134,7 @@ export class JobQueue implements Queue {
 
   async removeAll(options: BulkOptions & { readonly state: JobState }): Promise<number> {
     checkOptions(options, KNOWN_BULK, "options");
-    checkChoice(
-      options?.state ?? "",
-      "state",
-      JOB_STATES.filter((state) => state !== "active"),
-    );
-    const lists = listsOf(options.state).reduce((mask, list) => mask | (1 << list), 0);
+    const lists = toRemovableLists(options?.state ?? "");
     return await changeAll(this.#queue, options.state, options, (id) => ({ kind: "remove", id, lists }));
   }
 
@@ -243,6 +244,16 @@ export class JobQueue implements Queue {
   #run(command: QueueCommand, options: CallOptions | undefined): Promise<boolean> {
     return this.#queue.calls.run(this.#queue, command, checkCall(options));
   }
+}
+
+/** Returns a bit mask. */
+function toRemovableLists(state: JobState): number {
+  checkChoice(
+    state,
+    "state",
+    JOB_STATES.filter((each) => each !== "active"),
+  );
+  return listsOf(state).reduce((mask, list) => mask | (1 << list), 0);
 }
 
 function toName(name: string, argument: string): Uint8Array {
