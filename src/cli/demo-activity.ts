@@ -1,4 +1,5 @@
 /** The workload of `dev --demo`: each member acts as one replica of a small online shop, through the public API. */
+import { randomUUID } from "node:crypto";
 import { once } from "node:events";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Engine } from "../index.ts";
@@ -10,7 +11,7 @@ const OPERATORS = ["ann", "ravi", "deploy-bot"];
 const QUEUE_OPTIONS = {
   maxBacklog: 1_000,
   keepCompleted: { maxCount: 200 },
-  keepFailed: { maxCount: 20 },
+  keepFailed: { maxCount: 100 },
   defaults: { maxAttempts: 2 },
 };
 
@@ -41,7 +42,20 @@ export async function seedDemo(engine: Engine): Promise<void> {
       .as(name)
       .put("config/checkout", JSON.stringify({ currency: "EUR", guestCheckout: true, payments, maxItems: 50 }));
   }
-  await engine.queue("emails", QUEUE_OPTIONS).add({ template: "receipt", to: "orders@closed.example" }, { maxAttempts: 1 });
+  await engine.queue("emails", QUEUE_OPTIONS).addBulk(
+    ["closed", "full", "closed", "slow", "closed"].map((domain, at) => ({
+      id: `receipt-${1_001 + at}`,
+      data: { template: "receipt", to: `orders@${domain}.example` },
+      group: TENANTS[at],
+    })),
+  );
+  const exports = engine.queue("exports", { ...QUEUE_OPTIONS, groupConcurrency: 1 });
+  await exports.add({ pages: 600 }, { id: "yearly-orders" });
+  await exports.configureGroup("acme", { concurrency: 2, rateLimit: { max: 10, windowMs: 60_000 } });
+  await exports.pauseGroup("foxglove", { forMs: 600_000 });
+  await exports.upsertSchedule("stock-levels", { everyMs: 30_000 }, { pages: 5 });
+  for (const group of TENANTS.slice(0, 3))
+    await exports.upsertSchedule(`weekly-${group}`, "0 9 * * 1", { pages: 40 }, { group, timeZone: "Europe/Berlin" });
   await engine
     .queue("reminders", QUEUE_OPTIONS)
     .addBulk(TENANTS.map((tenant) => ({ data: { tenant }, delayMs: between(1, 24) * 3_600_000 })));
@@ -73,10 +87,25 @@ function runReplica(engine: Engine, signal: AbortSignal): void {
   };
 
   const emails = engine.queue<{ template: string; to: string }>("emails", QUEUE_OPTIONS);
-  emails.work({ onError }, async ({ data }, attempt) => {
-    await work(200, 1_500, attempt);
-    if (data.to.endsWith("closed.example")) throw new Error("SMTP 550: mailbox unavailable");
+  emails.work({ onError, concurrency: 2 }, async ({ data: { to }, attempt }, run) => {
+    await work(200, 1_500, run);
+    if (to.endsWith("closed.example")) throw new Error(`SMTP 550: mailbox ${to} is unavailable`);
+    if (to.endsWith("full.example")) throw new RangeError(`message ${randomUUID()} exceeds the quota by ${between(1, 900)} KiB`);
+    if (to.endsWith("slow.example") || (attempt === 1 && Math.random() < 0.1))
+      throw new Error("delivery failed", { cause: new Error(`connect ETIMEDOUT 192.0.2.${between(1, 254)}:587`) });
+    return { messageId: randomUUID() };
   });
+  const exports = engine.queue<{ pages: number }>("exports", QUEUE_OPTIONS);
+  exports.work({ onError, concurrency: 2 }, async ({ id, data: { pages } }, run) => {
+    for (let done = 0; done < pages; done++) {
+      await run.setProgress({ done, total: pages });
+      await work(500, 1_000, run);
+    }
+    await run.setProgress({ done: pages, total: pages });
+    return { file: `${id}.csv`, rows: 500 * pages };
+  });
+  const searchIndex = engine.queue("search-index", QUEUE_OPTIONS);
+  searchIndex.work({ onError }, (_job, run) => work(50, 300, run));
   const thumbnails = engine.queue("thumbnails", QUEUE_OPTIONS);
   thumbnails.work({ onError }, (_job, attempt) => work(1_000, 3_000, attempt));
 
@@ -107,7 +136,15 @@ function runReplica(engine: Engine, signal: AbortSignal): void {
   });
   void repeat(3_000, async () => {
     await engine.put(`carts/${between(1_000, 9_999)}`, JSON.stringify({ items: [pick(PRODUCTS)] }), { ttlMs: 20_000 });
-    await emails.add({ template: "receipt", to: `orders@${Math.random() < 0.05 ? "closed" : pick(TENANTS)}.example` });
+    const [group, product] = [pick(TENANTS), pick(PRODUCTS)];
+    const domain = Math.random() < 0.1 ? pick(["closed", "closed", "full", "slow"]) : group;
+    await emails.add({ template: "receipt", to: `orders@${domain}.example` }, { group });
+    await searchIndex.add({ product, stock: between(0, 99) }, { debounce: { key: product, delayMs: 8_000 } });
+  });
+  void repeat(10_000, async () => {
+    const { id } = await exports.add({ pages: between(10, 30) }, { group: pick(TENANTS) });
+    await work(1_000, 4_000, { signal });
+    if (Math.random() < 0.3) await exports.cancel(id);
   });
   void repeat(20_000, () => thumbnails.addBulk(PRODUCTS.map((product) => ({ data: { image: `${product}.jpg`, width: 320 } }))));
   void repeat(60_000, () =>

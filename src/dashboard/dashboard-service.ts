@@ -10,6 +10,7 @@ import { COORDINATION_READS, COORDINATION_WRITES } from "./calls/coordination.ts
 import { CallParams, type DashboardHandlers, type HandlerContext } from "./calls/handler.ts";
 import { HISTORY_READS, HISTORY_WRITES } from "./calls/history.ts";
 import { KEY_READS, KEY_WRITES } from "./calls/keys.ts";
+import { QUEUE_READS, QUEUE_WRITES } from "./calls/queues.ts";
 import { DASHBOARD_BULK_CALLS_MAX, DASHBOARD_CALL_TIMEOUT_MS, DASHBOARD_CALLS_MAX, DASHBOARD_USER_CALLS_MAX } from "./limits.ts";
 import { CALL_CONTENT_TYPE, type DashboardCalls, type DashboardReads, type DashboardWrites } from "./protocol.ts";
 import { SECURITY_HEADERS, serveStaticFile, type DashboardExchange } from "./static-files.ts";
@@ -26,8 +27,14 @@ const READS: DashboardHandlers<keyof DashboardReads> = {
   ...KEY_READS,
   ...HISTORY_READS,
   ...COORDINATION_READS,
+  ...QUEUE_READS,
 };
-const WRITES: DashboardHandlers<keyof DashboardWrites> = { ...KEY_WRITES, ...HISTORY_WRITES, ...COORDINATION_WRITES };
+const WRITES: DashboardHandlers<keyof DashboardWrites> = {
+  ...KEY_WRITES,
+  ...HISTORY_WRITES,
+  ...COORDINATION_WRITES,
+  ...QUEUE_WRITES,
+};
 
 type Handler = (params: CallParams<string>, context: HandlerContext) => Promise<unknown>;
 const HANDLERS: ReadonlyMap<string, Handler> = new Map(Object.entries({ ...READS, ...WRITES }));
@@ -36,6 +43,9 @@ const BULK_CALLS: ReadonlySet<string> = new Set<keyof DashboardCalls>([
   "history",
   "changes",
   "jobs",
+  "failures",
+  "previewJobs",
+  "changeJobs",
   "summarize",
   "export",
   "previewImport",

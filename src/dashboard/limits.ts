@@ -15,8 +15,12 @@ export const DASHBOARD_CALL_TIMEOUT_MS = 60_000;
 
 /** Entries in one page of a directory, and rows in a preview, a key's history or one poll of the live feed. */
 export const DASHBOARD_PAGE_ROWS = 200;
-/** Jobs in one page. A payload can have 1 MiB, and is read whole. */
+/** Jobs in one page, and in the preview of a bulk action. A search stops once it has at least as many. */
 export const DASHBOARD_PAGE_JOBS = 20;
+/** Pages of DASHBOARD_PAGE_ROWS jobs that one call examines. That covers the failed jobs that a queue retains by default. */
+export const DASHBOARD_SCAN_PAGES_MAX = 50;
+/** Characters of an error by which failures are grouped. */
+export const DASHBOARD_ERROR_PATTERN_LENGTH_MAX = 200;
 /** Bytes of a value or a payload that a list shows. */
 export const DASHBOARD_EXCERPT_BYTES = 1_000;
 /** Maximum size of the two values for which the preview of a revert shows a diff. */
@@ -38,6 +42,8 @@ export const DASHBOARD_REVERT_BYTES_MAX: number = 16 << 20;
 
 /** Revisions that the live feed shows when it opens. */
 export const DASHBOARD_FEED_INITIAL_REVISIONS = 50;
+/** Internal changes that one poll of the live feed skips before it marks a gap. */
+export const DASHBOARD_FEED_HIDDEN_MAX = 2_000;
 /** Key ranges that the live feed follows for a user who may read only parts of a prefix. Each takes a watch. */
 export const DASHBOARD_FEED_SPANS_MAX = 32;
 /** Permitted key ranges that are sent to the page. Beyond that it offers every action, and the server denies some. */

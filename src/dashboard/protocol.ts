@@ -7,7 +7,7 @@
 import type { Members } from "../client/cluster.ts";
 import type { Diagnostics } from "../client/diagnostics.ts";
 import type { Child, Inspection, LeaseSummary, SearchMatch } from "../client/inspection.ts";
-import type { JobInfo, JobState } from "../client/queue.ts";
+import type { JobInfo, JobScheduleInfo, JobState, Queue, QueueActivity, QueueCounts, QueueSettings } from "../client/queue.ts";
 import type { ImportResult, KeyVersion, RevertChange } from "../client/undo.ts";
 import type { Span } from "../core/key-spans.ts";
 import type { Finding } from "../doctor/diagnose.ts";
@@ -24,7 +24,11 @@ type Inspected<Name extends keyof Inspection> = Awaited<ReturnType<Inspection[Na
 type NoParams = Record<never, never>;
 /** An empty prefix selects all keys. Without a revision, the current one is read. */
 type PrefixAt = { prefix: ByteString; revision?: number | undefined };
-type QueueName = { name: string; namespace: string };
+type Paged = { cursor?: string | undefined };
+export type QueueName = { name: string; namespace: string };
+/** `text` is sought in a job's ID, key, group, payload and errors. `error` is the pattern of a FailureGroup. */
+export type JobFilter = Partial<Record<"text" | "group" | "error", string | undefined>> & { state?: JobState | undefined };
+export type JobAction = "retry" | "promote" | "cancel" | "remove";
 
 export interface DashboardSession {
   readonly member: string;
@@ -72,6 +76,36 @@ export interface RevertPreview {
   readonly digest: string;
 }
 
+/** Its values are the start of their JSON, and `error` describes the last one. */
+export interface JobSummary extends Omit<JobInfo, "data" | "result" | "progress" | "errors"> {
+  readonly data: string;
+  readonly progress: string;
+  /** From 0 to 1, if the progress is `{ done, total }` or `{ percent }`. */
+  readonly fraction: number | undefined;
+  readonly error: string;
+}
+
+export interface JobDetails extends JobSummary, Pick<JobInfo, "errors"> {
+  /** Changes when the job finishes, is retried or is replaced. */
+  readonly fingerprint: string;
+  /** Omitted if the caller knows the fingerprint. */
+  readonly values: { readonly data: Base64; readonly result: Base64 } | undefined;
+}
+
+/** The failed jobs whose errors differ only in IDs and numbers. */
+export interface FailureGroup {
+  readonly pattern: string;
+  count: number;
+  firstAt: Date | undefined;
+  readonly latest: JobSummary;
+}
+
+/** How many jobs a call has examined, and where to continue if there are more. */
+export interface JobScan {
+  readonly examined: number;
+  readonly cursor: string | undefined;
+}
+
 /** Each call's parameters and result. */
 export interface DashboardReads {
   session: [NoParams, DashboardSession];
@@ -89,7 +123,10 @@ export interface DashboardReads {
   history: [{ key: ByteString }, { versions: KeyChange[]; more: boolean }];
   revisionAt: [{ time: string }, { revision: number }];
   timeOf: [{ revision: number }, { time: Date | undefined }];
-  changes: [{ prefix: ByteString; after?: number | undefined }, { changes: KeyChange[]; revision: number; isPartial: boolean }];
+  changes: [
+    { prefix: ByteString; internal: boolean; after?: number | undefined },
+    { changes: KeyChange[]; revision: number; hidden: number; isPartial: boolean },
+  ];
   summarize: [PrefixAt, PrefixSummary];
   export: [PrefixAt & { start?: ByteString | undefined }, { lines: string; next: ByteString | undefined }];
   previewImport: [{ lines: Base64; overwrite: boolean }, ImportResult];
@@ -98,13 +135,23 @@ export interface DashboardReads {
   leases: [NoParams, { leases: (Omit<LeaseSummary, "keys"> & { keys: ByteString[] })[]; cursor: string | undefined }];
   schedules: [{ prefix: string }, Inspected<"schedules">];
   queues: [NoParams, Inspected<"queues">];
-  jobs: [
-    QueueName & { state: JobState; cursor?: string | undefined },
-    { jobs: (Omit<JobInfo, "data" | "result"> & { data: string; result: string })[]; cursor: string | undefined },
+  queue: [QueueName, { prefix: string; counts: QueueCounts; settings: QueueSettings }];
+  activity: [QueueName, QueueActivity];
+  /** `exact` is the job, in any state, whose ID is `text`. */
+  jobs: [QueueName & JobFilter & Paged, JobScan & { jobs: JobSummary[]; exact: JobSummary | undefined }];
+  job: [QueueName & { id: string; fingerprint?: string | undefined }, { job: JobDetails | undefined }];
+  failures: [QueueName & Paged, JobScan & { groups: FailureGroup[]; more: boolean }];
+  /** `selection` has the fingerprints of all matches. */
+  previewJobs: [QueueName & JobFilter & Paged, JobScan & { count: number; sample: JobSummary[]; selection: Base64 }];
+  groups: [QueueName & Paged, Awaited<ReturnType<Queue["listGroups"]>>];
+  workers: [QueueName & Paged, Awaited<ReturnType<Queue["listWorkers"]>>];
+  jobSchedules: [
+    QueueName & Paged,
+    { schedules: (Omit<JobScheduleInfo, "data"> & { data: string })[]; cursor: string | undefined },
   ];
 }
 
-/** `modRevision`, `revision`, `digest` and `token` say what the user saw. A call rejects with REJECTED if that has changed. */
+/** `modRevision`, `revision`, `digest`, `token` and `fingerprint` say what the user saw. A call rejects with REJECTED if that has changed. */
 export interface DashboardWrites {
   put: [{ key: ByteString; value: Base64; modRevision: number }, void];
   delete: [{ key: ByteString; modRevision: number }, void];
@@ -116,7 +163,20 @@ export interface DashboardWrites {
   runSchedule: [{ name: string }, void];
   pauseSchedule: [{ name: string; isPaused: boolean }, void];
   pauseQueue: [QueueName & { isPaused: boolean }, void];
-  retryJob: [QueueName & { id: string }, void];
+  /** Without `forMs`, until it is resumed. 0 resumes it. */
+  pauseGroup: [QueueName & { group: string; forMs?: number | undefined }, void];
+  /** Replaces the limits of the queue, or of one group. */
+  setLimits: [
+    QueueName & { group?: string | undefined } & Partial<Record<"concurrency" | "max" | "windowMs", number | undefined>>,
+    void,
+  ];
+  removeJobSchedule: [QueueName & { schedule: string }, void];
+  changeJob: [QueueName & { id: string; action: JobAction; fingerprint: string }, void];
+  /** Skips the selected jobs that have changed. `error` says why it stopped after changing some. */
+  changeJobs: [
+    QueueName & Paged & { state: JobState; action: JobAction; selection: Base64 },
+    { changed: number; error?: string },
+  ];
 }
 
 export interface DashboardCalls extends DashboardReads, DashboardWrites {}

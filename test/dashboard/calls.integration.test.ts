@@ -11,7 +11,9 @@ import { dashboard, type DashboardGrant } from "d-engine/dashboard";
 import {
   DASHBOARD_BODY_BYTES_MAX,
   DASHBOARD_BULK_CALLS_MAX,
+  DASHBOARD_PAGE_JOBS,
   DASHBOARD_PAGE_ROWS,
+  DASHBOARD_SCAN_PAGES_MAX,
   DASHBOARD_USER_CALLS_MAX,
 } from "../../src/dashboard/limits.ts";
 import {
@@ -64,7 +66,7 @@ const READS: ParamsOf<DashboardReads> = {
   history: { key: "z/key" },
   revisionAt: { time: "now" },
   timeOf: { revision: 2 },
-  changes: { prefix: "" },
+  changes: { prefix: "", internal: true },
   summarize: { prefix: "" },
   export: { prefix: "" },
   previewImport: LINES,
@@ -73,7 +75,15 @@ const READS: ParamsOf<DashboardReads> = {
   leases: {},
   schedules: { prefix: "" },
   queues: {},
-  jobs: { ...QUEUE, state: "waiting" },
+  queue: QUEUE,
+  activity: QUEUE,
+  jobs: { ...QUEUE, state: "waiting", text: "e" },
+  job: { ...QUEUE, id: "1" },
+  failures: QUEUE,
+  previewJobs: { ...QUEUE, state: "waiting" },
+  groups: QUEUE,
+  workers: QUEUE,
+  jobSchedules: QUEUE,
 };
 const WRITES: ParamsOf<DashboardWrites> = {
   put: { key: "z/new", value: "", modRevision: 0 },
@@ -86,7 +96,11 @@ const WRITES: ParamsOf<DashboardWrites> = {
   runSchedule: { name: "z/job" },
   pauseSchedule: { name: "z/job", isPaused: true },
   pauseQueue: { ...QUEUE, isPaused: true },
-  retryJob: { ...QUEUE, id: "1" },
+  pauseGroup: { ...QUEUE, group: "a", forMs: 1 },
+  setLimits: { ...QUEUE, group: "a", concurrency: 1, max: 1, windowMs: 1 },
+  removeJobSchedule: { ...QUEUE, schedule: "a" },
+  changeJob: { ...QUEUE, id: "1", action: "remove", fingerprint: "" },
+  changeJobs: { ...QUEUE, state: "waiting", action: "remove", selection: "AAAA" },
 };
 const ANN: DashboardGrant = { user: "ann", access: "write" };
 
@@ -96,7 +110,8 @@ test("no call reveals or changes what its user may not access", async (context) 
   await engine.put("z/key", "secret");
   await engine.lock("z/secret");
   await engine.put("a/1", "mine");
-  for (const name of ["mail", "secret"]) await engine.namespace("z/").queue(name).add("secret");
+  for (const name of ["mail", "secret"]) await engine.namespace("z/").queue(name).add("secret", { id: "1", group: "secret" });
+  await engine.namespace("z/").queue("mail").upsertSchedule("secret", "0 0 29 2 *", 1);
   engine.schedule("z/job", "0 0 29 2 *", { owner: "secret" }, () => {});
   await until(async () => (await engine.inspect.schedules()).schedules.length === 1);
   const [ann, root] = await Promise.all(
@@ -111,14 +126,16 @@ test("no call reveals or changes what its user may not access", async (context) 
   };
   assert.equal(
     await findLeaks(root),
-    "children search get history changes summarize export previewRevert locks leases schedules queues jobs",
+    "children search get history changes summarize export previewRevert locks leases schedules queues jobs job previewJobs groups jobSchedules",
   );
   assert.equal(await findLeaks(ann), "");
+  for (const [name, params] of Object.entries(READS))
+    if ("namespace" in params) assert.equal((await post(url, name, params, ann)).status, 403, name);
   assert.deepEqual((await call(url, "children", { prefix: "", sizes: true }, ann)).children, [
     { key: "a/", kind: "directory", keys: 1, bytes: 7 },
   ]);
   assert.deepEqual(
-    (await call(url, "changes", { prefix: "" }, ann)).changes.map(({ key }) => key),
+    (await call(url, "changes", { prefix: "", internal: true }, ann)).changes.map(({ key }) => key),
     ["a/1"],
   );
   for (const [name, params] of Object.entries({ ...READS, ...WRITES }))
@@ -126,6 +143,11 @@ test("no call reveals or changes what its user may not access", async (context) 
   for (const [name, params] of Object.entries({ ...WRITES, diagnostics: READS.diagnostics, previewImport: LINES }))
     // A lock that the user cannot see appears to have no holder.
     assert.equal((await post(url, name, params, ann)).status, name === "forceRelease" ? 409 : 403, name);
+  await engine.auth.grantPermission("team", { access: "read", target: { prefix: "z/" } });
+  const reader = { authorization: await fetchAuthToken(address, "ann") };
+  const { selection } = await call(url, "previewJobs", READS.previewJobs, reader);
+  assert.equal((await post(url, "changeJobs", { ...WRITES.changeJobs, selection }, reader)).status, 403);
+  assert.equal((await post(url, "changeJob", { ...WRITES.changeJob, fingerprint: selection }, reader)).status, 403);
   assert.match((await send(`${url}metrics`)).body, /^d_engine_dashboard_calls_total [1-9]/m);
 });
 
@@ -183,6 +205,8 @@ for (const [name, start] of Object.entries(APPLICATIONS)) {
     await call(url, "session", {}, { host: "shop.example", origin: "http://shop.example" });
     await call(url, "session", {}, { host: "tls.example", origin: "https://tls.example" });
     await until(() => readFileSync(to, "utf8").includes('"user":"ann","address":"127.0.0.1","operation":"Txn"'));
+    await call(url, "pauseQueue", WRITES.pauseQueue);
+    await until(() => /"user":"ann".*queues\/mail/.test(readFileSync(to, "utf8")));
     assert.match((await post(url, "put", { value: "a".repeat(DASHBOARD_BODY_BYTES_MAX) })).body, /exceeds/);
   });
 }
@@ -280,7 +304,7 @@ test("history and the live feed are bounded, and say what they omit", async (con
   assert.equal((await call(url, "history", { key: "cold" })).versions.length, 1);
   const { revision } = await engine.delete("cold");
   const poll = async (prefix: string, after: number): Promise<unknown> => {
-    const feed = await call(url, "changes", { prefix, after });
+    const feed = await call(url, "changes", { prefix, after, internal: false });
     return [feed.changes.length, feed.isPartial];
   };
   assert.deepEqual(await poll("", 1), [DASHBOARD_PAGE_ROWS, true]);
@@ -291,13 +315,75 @@ test("history and the live feed are bounded, and say what they omit", async (con
   assert.deepEqual(await poll("c", 1), [1, true]);
 });
 
+test("the live feed hides internal keys unless asked, and they do not displace others", async (context) => {
+  const engine = await openMemoryEngine(context);
+  const url = await listen(context, dashboard(engine));
+  await Promise.all(Array.from({ length: DASHBOARD_PAGE_ROWS }, (_, at) => engine.put(`team/__d-engine/${at}`, "")));
+  for (const key of ["locks/a/1f.held", "mine/last-run"]) await engine.put(key, "");
+  const { changes, hidden, isPartial } = await call(url, "changes", { prefix: "", after: 1, internal: false });
+  assert.deepEqual([changes.map(({ key }) => key), hidden, isPartial], [["mine/last-run"], DASHBOARD_PAGE_ROWS + 1, false]);
+  assert.equal((await call(url, "changes", { prefix: "locks/", after: 1, internal: true })).changes.length, 1);
+});
+
+test("a scan of jobs is bounded, and says where to continue", async (context) => {
+  const engine = await openMemoryEngine(context);
+  const url = await listen(context, dashboard(engine, { authorize: () => ANN }));
+  const queue = engine.namespace("z/").queue("mail");
+  const max = DASHBOARD_SCAN_PAGES_MAX * DASHBOARD_PAGE_ROWS;
+  await queue.add("Needle", { id: "oldest" });
+  await queue.addBulk(Array.from({ length: max }, (_, data) => ({ data })));
+  const { jobs } = await call(url, "jobs", QUEUE);
+  assert.deepEqual([jobs.length, jobs[0]!.data], [DASHBOARD_PAGE_JOBS, String(max - 1)]);
+  const { examined, cursor, jobs: found } = await call(url, "jobs", { ...QUEUE, text: "needle" });
+  assert.deepEqual([examined, found], [max, []]);
+  assert.equal((await call(url, "jobs", { ...QUEUE, text: "needle", cursor })).jobs[0]!.id, "oldest");
+  assert.equal((await call(url, "jobs", { ...QUEUE, text: "oldest", state: "failed" })).exact?.state, "waiting");
+  const { count, selection } = await call(url, "previewJobs", { ...QUEUE, state: "waiting" });
+  await queue.add("late");
+  assert.deepEqual([count, await call(url, "changeJobs", { ...WRITES.changeJobs, selection })], [max, { changed: max }]);
+  assert.deepEqual(
+    (await queue.list()).jobs.map(({ data }) => data),
+    ["Needle", "late"],
+  );
+});
+
+test("failures are grouped by error, and an action on jobs applies only to what was previewed", async (context) => {
+  const engine = await openMemoryEngine(context);
+  const url = await listen(context, dashboard(engine, { authorize: () => ANN }));
+  const queue = engine.namespace("z/").queue<string>("mail", { defaults: { maxAttempts: 1 } });
+  const fail = async (messages: Readonly<Record<string, string>>): Promise<void> => {
+    await using _worker = queue.work({ onError: () => {} }, ({ data }) => Promise.reject(new Error(data)));
+    for (const [id, message] of Object.entries(messages)) {
+      await queue.add(message, { id });
+      await assert.rejects(queue.waitForResult(id));
+    }
+  };
+  await fail({ a: "no user 17", b: "no user 9f1c-ab", c: "no user ann@example.com", d: "no user d", e: "disk full" });
+  const { groups } = await call(url, "failures", QUEUE);
+  assert.deepEqual(
+    groups.map(({ pattern, count, latest }) => `${pattern}: ${count}, ${latest.id}`),
+    ["no user *: 4, d", "disk full: 1, e"],
+  );
+  const { selection } = await call(url, "previewJobs", { ...QUEUE, state: "failed", error: "no user *" });
+  const { fingerprint } = (await call(url, "job", { ...QUEUE, id: "b" })).job!;
+  await queue.remove("b");
+  await fail({ b: "no user 2", late: "no user 3" });
+  assert.equal((await post(url, "changeJob", { ...QUEUE, id: "b", action: "remove", fingerprint })).status, 409);
+  assert.deepEqual(await call(url, "changeJobs", { ...QUEUE, state: "failed", action: "retry", selection }), { changed: 3 });
+  assert.deepEqual(
+    (await queue.list({ state: "waiting" })).jobs.map(({ id }) => id),
+    ["a", "c", "d"],
+  );
+  assert.equal((await post(url, "changeJobs", { ...QUEUE, state: "failed", action: "delete", selection })).status, 400);
+});
+
 test("the live feed marks the gap that a concurrent compaction leaves", async (context) => {
   const engine = await openMemoryEngine(context);
   const url = await listen(context, dashboard(engine));
   for (let round = 0; round < 36; round++) {
     const { revision: after } = await engine.put("key", "");
     for (const value of ["1", "2", "3"]) await engine.put("key", value);
-    const polled = post(url, "changes", { prefix: "", after });
+    const polled = post(url, "changes", { prefix: "", after, internal: false });
     for (let delay = round % 12; delay > 0; delay--) await setImmediate();
     await engine.maintenance.compact(after + 2);
     const { body } = await polled;

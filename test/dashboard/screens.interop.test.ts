@@ -17,6 +17,14 @@ const SCREENS: readonly (readonly [name: string, route: string, text: string | R
   ["runs", "schedules?name=tasks/exchange-rates", "responded with status 503"],
   ["queues", "queues", "thumbnails"],
   ["jobs", "queues?name=emails&state=failed", "SMTP 550"],
+  ["failures", "queues?name=emails&tab=failures", "SMTP *: mailbox * is unavailable"],
+  ["failed-job", "queues?name=emails&job=receipt-1004", "ETIMEDOUT"],
+  ["active-job", "queues?name=exports&job=yearly-orders", /^\s*\d+%$/],
+  ["debounced", "queues?name=search-index&state=delayed", "stock"],
+  ["groups", "queues?name=exports&tab=groups", "10 per 1 min"],
+  ["job-schedules", "queues?name=exports&tab=schedules", "Europe/Berlin"],
+  ["workers", "queues?name=exports&tab=workers", /^lease /],
+  ["all-jobs", "queues?name=exports", "yearly-orders"],
   ["cluster", "cluster", "3 of 3 members up"],
 ];
 
@@ -32,7 +40,8 @@ test("the demo fills every screen, and each is accessible", { skip }, async (con
   }
   await dashboard.sees(/^[1-9][\d.]*\/s$/);
   await dashboard.page.setViewportSize({ width: 390, height: 820 });
-  for (const [name, route, text] of SCREENS.filter(([each]) => ["history", "locks", "jobs", "cluster"].includes(each))) {
+  const narrow = new Set(["history", "locks", "queues", "jobs", "failures", "failed-job", "groups", "cluster"]);
+  for (const [name, route, text] of SCREENS.filter(([each]) => narrow.has(each))) {
     await dashboard.go(route);
     await dashboard.sees(text);
     await dashboard.audit(`narrow-${name}`);

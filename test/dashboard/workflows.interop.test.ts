@@ -4,6 +4,7 @@ import { once } from "node:events";
 import { buffer } from "node:stream/consumers";
 import { test, type TestContext } from "node:test";
 import { connect, type Client } from "d-engine";
+import type { Locator } from "playwright-core";
 import { startServer } from "../../src/cli/test/processes.ts";
 import { until } from "../../src/host/test/until.ts";
 import { fetchAuthToken, startWithUsers } from "../../src/server/test/http-users.ts";
@@ -196,7 +197,8 @@ test("locks, schedules and queues can be controlled, and their data is never mar
   await dashboard.sees(markup, dashboard.row(id));
   await dashboard.click("Pause");
   await dashboard.sees(/^paused$/);
-  await dashboard.click("Retry");
+  await dashboard.click("Retry all");
+  await dashboard.confirm("Retry 1 job");
   await dashboard.sees("No failed jobs");
   assert.equal(runs, 1);
   await dashboard.click("Resume");
@@ -205,11 +207,125 @@ test("locks, schedules and queues can be controlled, and their data is never mar
   await dashboard.go("changes?prefix=page/");
   await dashboard.sees("Waiting for changes");
   await client.put(`page/${markup}`, markup);
+  await client.put("page/__d-engine/state", "1");
+  await dashboard.sees("Hidden: 1 change");
+  assert.equal(await dashboard.button("page/__d-engine/state").count(), 0);
+  await dashboard.page.getByLabel("Show internal keys").check();
+  await dashboard.sees("page/__d-engine/state");
   await dashboard.click(`page/${markup}`);
   await dashboard.sees(markup, dashboard.page.locator("ins"));
   assert.equal(await dashboard.page.locator("b").count(), 0);
   await assert.rejects(dashboard.page.evaluate("document.body.innerHTML = 'text'"), /TrustedHTML/);
 });
+
+test("a job is found, followed, canceled, retried and removed, with the keyboard", { skip }, async (context) => {
+  const [dashboard, client] = await openServer(context);
+  const { page } = dashboard;
+  const queue = client.queue("exports");
+  await queue.add({ customer: "Needle" }, { id: "report", delayMs: 3_600_000 });
+  await queue.add("other", { delayMs: 3_600_000 });
+  let report: ((progress: unknown) => Promise<void>) | undefined;
+  queue.work(({ progress }, { signal, setProgress }) => {
+    report = setProgress;
+    return progress === undefined ? once(signal, "abort") : "report.csv";
+  });
+  const press = (name: string, scope?: Locator): Promise<void> => dashboard.button(name, scope).first().press("Enter");
+  await dashboard.go("queues");
+  await press("exports");
+  await dashboard.sees('"other"');
+  await page.keyboard.type("/needle\n");
+  await page.getByText('"other"').waitFor({ state: "detached" });
+  await press("report");
+  await dashboard.sees('"Needle"');
+  assert.equal(await page.evaluate("document.activeElement.tagName"), "MAIN");
+  await press("Promote job");
+  await until(() => report !== undefined);
+  await report!({ done: 1, total: 4 });
+  await dashboard.sees("25%");
+  await report!({ percent: 60 });
+  await dashboard.sees("60%");
+  await press("Cancel job");
+  await press("Cancel job", dashboard.dialog);
+  await dashboard.sees(/^canceled$/);
+  await press("Retry job");
+  await dashboard.sees("report.csv");
+  await dashboard.audit("completed-job");
+  await press("Remove job");
+  await dashboard.confirm("Remove job");
+  await dashboard.sees("No such job");
+});
+
+test(
+  "groups, schedules and failures can be controlled, and hostile text does not break the layout",
+  { skip },
+  async (context) => {
+    const [dashboard, client] = await openServer(context);
+    const { page, dialog } = dashboard;
+    const hostile = `<b>\u202Ez${"\u0301".repeat(40)}&#?${"W".repeat(150)}`;
+    const queue = client.queue(hostile, { defaults: { maxAttempts: 1 } });
+    queue.work({ onError: () => {} }, async (_job, { setProgress }) => {
+      await setProgress({ done: 1e300, total: 1, note: hostile });
+      throw new Error(hostile.repeat(20));
+    });
+    await queue.configureGroup(hostile, { concurrency: 3 });
+    await queue.upsertSchedule(hostile, "0 0 29 2 *", hostile, { group: hostile });
+    await queue.add({ [hostile]: hostile.repeat(2_000) }, { id: hostile, group: hostile, unique: { key: hostile } });
+    await assert.rejects(queue.waitForResult(hostile));
+    const go = (params: Record<string, string>): Promise<void> =>
+      dashboard.go(`queues?${String(new URLSearchParams({ name: hostile, ...params }))}`);
+    const views = {
+      queues: [{ name: "" }, "running"],
+      jobs: [{ group: hostile }, "1 of 1"],
+      job: [{ job: hostile }, "Only the start is shown"],
+      schedules: [{ tab: "schedules" }, "0 0 29 2 *"],
+      groups: [{ tab: "groups" }, "idle"],
+      failures: [{ tab: "failures" }, "Retry all"],
+    } as const;
+    for (const width of [390, 1360]) {
+      await page.setViewportSize({ width, height: 820 });
+      for (const [name, [params, text]] of Object.entries(views)) {
+        await go(params);
+        await dashboard.sees(text);
+        if (width > 390) await dashboard.audit(`hostile-${name}`);
+        const isWide =
+          "[...document.querySelectorAll('html, .scroll, .card')].some((each) => each.scrollWidth > each.clientWidth)";
+        assert.deepEqual([await page.evaluate(isWide), await page.locator("b").count()], [false, 0], `${name} at ${width}`);
+      }
+    }
+
+    await dashboard.click("Remove all");
+    await dashboard.sees("Remove 1 job");
+    await queue.add(1, { id: "late" });
+    await assert.rejects(queue.waitForResult("late"));
+    await dashboard.audit("bulk-remove");
+    await dashboard.confirm("Remove 1 job");
+    assert.deepEqual(
+      (await queue.list()).jobs.map(({ id }) => id),
+      ["late"],
+    );
+
+    await go({ tab: "groups" });
+    await dashboard.click("Pause", dashboard.row("idle"));
+    await dialog.getByLabel("Minutes").fill("90");
+    await dashboard.confirm("Pause");
+    await dashboard.sees("resumes in 1 h");
+    await dashboard.click("Limits", dashboard.row("paused"));
+    await dialog.getByLabel("Jobs per window").fill("7");
+    await dashboard.audit("limits");
+    await dashboard.confirm("Save");
+    await dashboard.click("Resume");
+    await dashboard.sees("7 per 1 s", dashboard.row("idle"));
+    assert.equal((await queue.listGroups()).groups[0]!.concurrency, 3);
+    await dashboard.click("Limits");
+    await dialog.getByLabel("Jobs at a time").fill("5");
+    await dashboard.confirm("Save");
+    await dashboard.sees("5 at a time");
+    await dashboard.click("schedules");
+    await dashboard.click("Remove");
+    await dashboard.confirm("Remove");
+    await dashboard.sees("No schedules");
+  },
+);
 
 test("with auth, the page requires a login and offers only what the user may do", { skip }, async (context) => {
   const { address, engine } = await startWithUsers(context);
@@ -247,6 +363,12 @@ for (const [name, start] of Object.entries(APPLICATIONS)) {
     await readOnly.go("keys?key=greeting");
     for (const text of ["hello", "read-only"]) await readOnly.sees(text);
     assert.equal(await readOnly.page.getByRole("button", { name: /Edit|Delete|Import|New key/ }).count(), 0);
+    await engine.queue("mail").add("payload", { id: "1", group: "acme" });
+    for (const [view, text] of Object.entries({ "state=waiting": "payload", "job=1": "Timeline", "tab=groups": "Rate limit" })) {
+      await readOnly.go(`queues?name=mail&${view}`);
+      await readOnly.sees(text);
+      assert.equal(await readOnly.page.getByRole("button", { name: /Pause|Limits|Cancel|Remove/ }).count(), 0);
+    }
 
     const url = await start(context, engine, { authorize: () => ({ user: "ann", access: "write" }) });
     const dashboard = await DashboardPage.open(context, url);

@@ -1,11 +1,13 @@
 /** The calls that read the MVCC history and revert to it. */
 import { createHash } from "node:crypto";
 import type { KeyVersion, RevertPlan } from "../../client/undo.ts";
-import { mapKey } from "../../core/bytes.ts";
+import { mapKey, mapKeyToBytes } from "../../core/bytes.ts";
 import { clipSpan, prefixSpan } from "../../core/key-spans.ts";
+import { STAMP_SUFFIX } from "../../core/recipe-keys.ts";
 import { invalidArgument } from "../../errors.ts";
 import { parsePastTime } from "../../host/time-text.ts";
 import { REVERT_CHANGE_OVERHEAD_BYTES } from "../../recipes/limits.ts";
+import { findSkipReason } from "../../recipes/undo/guarded-writes.ts";
 import * as limits from "../limits.ts";
 import type { KeyChange } from "../protocol.ts";
 import { findViewerSpans } from "../viewer.ts";
@@ -42,22 +44,30 @@ export const HISTORY_READS: DashboardHandlers<"history" | "revisionAt" | "timeOf
     const { revision, compactRevision } = await client.maintenance.status({ signal });
     const after =
       params.optional("number", "after") ?? Math.max(compactRevision, revision - limits.DASHBOARD_FEED_INITIAL_REVISIONS);
+    const showsInternal = params.flag("internal");
     const changes: KeyChange[] = [];
+    let hidden = 0;
     let isPartial = spans.length > limits.DASHBOARD_FEED_SPANS_MAX;
     for (const span of after < revision ? spans.slice(0, limits.DASHBOARD_FEED_SPANS_MAX) : []) {
       for await (const version of client.history(spanToKeyRange(span), { fromRevision: after + 1, signal })) {
         if (version.revision > revision) break;
-        if (changes.length === limits.DASHBOARD_PAGE_ROWS) {
+        if (changes.length === limits.DASHBOARD_PAGE_ROWS || hidden === limits.DASHBOARD_FEED_HIDDEN_MAX) {
           isPartial = true;
           break;
         }
-        changes.push(toKeyChange(version, limits.DASHBOARD_EXCERPT_BYTES));
+        if (!showsInternal && isInternal(version)) hidden++;
+        else changes.push(toKeyChange(version, limits.DASHBOARD_EXCERPT_BYTES));
       }
     }
     // History silently starts later if a compaction has passed `after`, which may have happened since the first status.
     if (after < revision) isPartial ||= after < (await client.maintenance.status({ signal })).compactRevision;
     // Behind a load balancer, this member may lag behind the one that served the previous poll.
-    return { changes: changes.toSorted((a, b) => b.revision - a.revision), revision: Math.max(after, revision), isPartial };
+    return {
+      changes: changes.toSorted((a, b) => b.revision - a.revision),
+      revision: Math.max(after, revision),
+      hidden,
+      isPartial,
+    };
   },
 
   async previewRevert(params, context) {
@@ -85,6 +95,14 @@ export const HISTORY_WRITES: DashboardHandlers<"revert"> = {
     return { applied, conflicts: conflicts.length };
   },
 };
+
+const LOCK_STAMP = new RegExp(`/[\\da-f]{1,16}\\${STAMP_SUFFIX}$`);
+
+/** Returns whether the key holds a recipe's bookkeeping. */
+function isInternal({ key, value }: KeyVersion): boolean {
+  const name = toByteString(key);
+  return LOCK_STAMP.test(name) || findSkipReason(mapKeyToBytes(name), value && { value }) === "reserved";
+}
 
 function toKeyChange({ key, value, ...version }: KeyVersion, maxBytes?: number): KeyChange {
   return { ...version, key: toByteString(key), value: value && encodeBase64(value, maxBytes), bytes: value?.length ?? 0 };

@@ -2,6 +2,8 @@
 
 /** Pause between two polls. A hidden tab does not poll. */
 export const POLL_MS = 2_000;
+/** The same for the page of a job, which shows its progress. */
+export const JOB_POLL_MS = 1_000;
 /** The same for the user's permissions, which also reveals a lost connection on screens that do not poll. */
 export const SESSION_POLL_MS = 5_000;
 /** The same for the failing schedules on the cluster screen, which take several reads each. */
@@ -12,12 +14,16 @@ export const POLL_TIMEOUT_MS = 15_000;
 export const TOAST_MS = 6_000;
 /** Members keep an hour of samples. */
 export const CHART_HISTORY_MS = 3_600_000;
+/** A queue's intervals are merged into at most this many points, which smooths the longer ranges. */
+export const QUEUE_CHART_POINTS_MAX = 60;
 /** Rows of the live feed, and of the lists of events and slow requests. */
 export const LOG_ROWS_MAX = 200;
 /** Entries in the breakdown of a directory by size. */
 export const LARGEST_ENTRIES_SHOWN = 15;
 /** Levels of the tree that a deep link expands. Each takes a request. */
 export const TREE_REVEAL_DEPTH_MAX = 12;
+/** Characters of the name of a queue, job or group, beyond which its middle is left out. */
+export const NAME_LENGTH_MAX = 64;
 /** Lines and characters of a value that are shown. */
 export const SHOWN_LINES_MAX = 5_000;
 export const SHOWN_LENGTH_MAX = 300_000;

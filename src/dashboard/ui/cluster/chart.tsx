@@ -2,11 +2,18 @@
 import { useEffect, useRef, useState } from "preact/hooks";
 import uPlot from "uplot";
 import { formatTime } from "../formats/units.ts";
+import { CHART_HISTORY_MS } from "../limits.ts";
 
 /** A canvas cannot use the style sheet's variables, so these suit both themes. */
 const COLORS = ["#14a392", "#8b7cf0"];
 const AXIS = { stroke: "#7a8694", font: "11px Inter, system-ui, sans-serif", ticks: { show: false } };
 const HEIGHT = 150;
+
+export const WINDOWS_MS = new Map([
+  ["5m", 300_000],
+  ["15m", 900_000],
+  ["1h", CHART_HISTORY_MS],
+]);
 
 interface ChartProps {
   title: string;
@@ -16,9 +23,10 @@ interface ChartProps {
   format: (value: number) => string;
   /** The allowed distances between the ticks of the vertical axis. */
   steps?: number[];
+  colors?: readonly string[];
 }
 
-export function Chart({ title, timesMs, series, windowMs, format, steps }: ChartProps) {
+export function Chart({ title, timesMs, series, windowMs, format, steps, colors = COLORS }: ChartProps) {
   const container = useRef<HTMLDivElement>(null);
   const plot = useRef<uPlot>(null);
   const [hovered, setHovered] = useState<number>();
@@ -38,7 +46,7 @@ export function Chart({ title, timesMs, series, windowMs, format, steps }: Chart
       legend: { show: false },
       cursor: { y: false, drag: { x: false }, sync: { key: "cluster" } },
       scales: {
-        x: { range: (_, min, max) => [min === max ? min - 60_000 : min, max] },
+        x: { range: (_, min, max) => (min === max ? [(max || Date.now()) - 60_000, max || Date.now()] : [min, max]) },
         y: { range: (_, _min, max) => [0, 1.15 * max || 1] },
       },
       axes: [
@@ -63,10 +71,10 @@ export function Chart({ title, timesMs, series, windowMs, format, steps }: Chart
       series: [
         {},
         ...Object.keys(series).map((_, at) => ({
-          stroke: COLORS[at]!,
-          fill: `${COLORS[at]}14`,
+          stroke: colors[at]!,
+          fill: `${colors[at]}14`,
           width: 1.75,
-          points: { show: false, size: 4, fill: COLORS[at]!, filter: findIsolatedPoints },
+          points: { show: false, size: 4, fill: colors[at]!, filter: findIsolatedPoints },
         })),
       ],
       hooks: { setCursor: [({ cursor }) => setHovered(cursor.idx ?? undefined)] },
@@ -98,7 +106,7 @@ export function Chart({ title, timesMs, series, windowMs, format, steps }: Chart
           return (
             <div>
               <dt>
-                <i class="swatch" style={{ background: COLORS[at] }} /> {name}
+                <i class="swatch" style={{ background: colors[at] }} /> {name}
               </dt>
               <dd>{typeof value === "number" ? format(value) : "–"}</dd>
             </div>

@@ -1,5 +1,4 @@
 /** The cluster's health, members, load and recent events. */
-import type { ComponentChildren } from "preact";
 import {
   Badge,
   Card,
@@ -11,7 +10,7 @@ import {
   RelativeTime,
   Table,
   Tabs,
-  type Children,
+  Tile,
   type Tone,
   LinkButton,
 } from "../components/layout.tsx";
@@ -20,15 +19,10 @@ import { CHART_HISTORY_MS, TASKS_POLL_MS, LOG_ROWS_MAX, POLL_MS } from "../limit
 import { useCall } from "../state/query.ts";
 import { linkTo, route } from "../state/route.ts";
 import { useSession } from "../state/session.ts";
-import { Chart } from "./chart.tsx";
+import { Chart, WINDOWS_MS } from "./chart.tsx";
 import { listEntries, useCluster, type ClusterState } from "./diagnostics.ts";
 import { timeOf, toSeries, type MemberReport } from "./series.ts";
 
-const WINDOWS_MS = new Map([
-  ["5m", 300_000],
-  ["15m", 900_000],
-  ["1h", CHART_HISTORY_MS],
-]);
 const POWERS_OF_TWO = Array.from({ length: 36 }, (_, power) => 2 ** power);
 const ERROR_LABELS = {
   unreachable: "unreachable",
@@ -94,19 +88,6 @@ function Overview() {
         )}
       </Loaded>
     </>
-  );
-}
-
-function Tile({ name, value, tone, children }: Children & { name: string; value: ComponentChildren; tone?: Tone }) {
-  return (
-    <div class="card tile">
-      <dt>{name}</dt>
-      <dd class="figure">
-        {tone && <i class={`dot ${tone}`} />}
-        {value}
-      </dd>
-      <dd class="muted">{children}</dd>
-    </div>
   );
 }
 

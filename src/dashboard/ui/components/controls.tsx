@@ -55,11 +55,13 @@ interface DialogProps extends Children {
   title: string;
   /** The label of the button that runs `action`. It is disabled while there is no action. */
   confirm?: string;
+  /** The label of the button that closes the dialog, for when "Cancel" could be taken for the action. */
+  dismiss?: string;
   action?: Action | undefined | false;
   isDestructive?: boolean;
 }
 
-export function Dialog({ title, confirm, action, isDestructive, children }: DialogProps) {
+export function Dialog({ title, confirm, dismiss = "Cancel", action, isDestructive, children }: DialogProps) {
   const element = useRef<HTMLDialogElement>(null);
   const [error, setError] = useState<string>();
   const [isBusy, run] = useAction((message) =>
@@ -82,7 +84,7 @@ export function Dialog({ title, confirm, action, isDestructive, children }: Dial
         {children}
         {error && <Notice tone="bad">{toSentence(error)}</Notice>}
         <div class="row end">
-          <Button onClick={() => element.current!.close()}>{confirm ? "Cancel" : "Close"}</Button>
+          <Button onClick={() => element.current!.close()}>{confirm ? dismiss : "Close"}</Button>
           {confirm && (
             <button class={isDestructive ? "primary danger" : "primary"} disabled={!action} aria-busy={isBusy}>
               {confirm}

@@ -1,6 +1,6 @@
 /** The building blocks of every screen. */
 import type { ComponentChildren } from "preact";
-import { formatDuration, formatTime, toSentence } from "../formats/units.ts";
+import { formatCount, formatDuration, formatTime, toSentence } from "../formats/units.ts";
 import { hasCode } from "../state/api.ts";
 import { refresh, type Query } from "../state/query.ts";
 import { linkWith } from "../state/route.ts";
@@ -108,6 +108,19 @@ export function Table({ label, columns, children }: Children & { label: string; 
   );
 }
 
+export function Tile({ name, value, tone, children }: Children & { name: string; value: ComponentChildren; tone?: Tone }) {
+  return (
+    <div class="card tile">
+      <dt>{name}</dt>
+      <dd class="figure">
+        {tone && <i class={`dot ${tone}`} />}
+        {value}
+      </dd>
+      <dd class="muted">{children}</dd>
+    </div>
+  );
+}
+
 export const Footnote = ({ children }: Children) => <p class="footnote muted">{children}</p>;
 
 export function Facts({ facts }: { facts: Readonly<Record<string, ComponentChildren>> }) {
@@ -132,17 +145,19 @@ export function Tabs({
   param,
   options,
   current,
+  counts,
 }: {
   label: string;
   param: string;
   options: readonly string[];
   current: string;
+  counts?: Readonly<Record<string, unknown>>;
 }) {
   return (
     <nav class="tabs" aria-label={label}>
       {options.map((option) => (
         <a href={linkWith({ [param]: option, cursor: undefined })} aria-current={option === current}>
-          {option}
+          {option} {typeof counts?.[option] === "number" && <span class="count">{formatCount(counts[option])}</span>}
         </a>
       ))}
     </nav>

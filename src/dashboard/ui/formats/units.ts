@@ -7,7 +7,8 @@ const clock = new Intl.DateTimeFormat("en", { timeStyle: "medium", hourCycle: "h
 const dateAndClock = new Intl.DateTimeFormat("en", { dateStyle: "medium", timeStyle: "medium", hourCycle: "h23" });
 
 export const formatCount = (count: number) => counts.format(count);
-export const formatRate = (perSecond: number) => `${compact.format(perSecond)}/s`;
+export const formatCompact = (value: number) => compact.format(value);
+export const formatRate = (perSecond: number) => `${formatCompact(perSecond)}/s`;
 export const plural = (count: number, noun: string) => `${formatCount(count)} ${noun}${count === 1 ? "" : "s"}`;
 
 export function formatBytes(bytes: number): string {

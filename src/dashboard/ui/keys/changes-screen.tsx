@@ -2,13 +2,13 @@
 import { useState } from "preact/hooks";
 import type { VNode } from "preact";
 import { SearchBox } from "../components/controls.tsx";
-import { Card, Empty, Header, Loaded, Table, Button } from "../components/layout.tsx";
+import { Card, Empty, Header, Loaded, Table, Button, Footnote } from "../components/layout.tsx";
 import { parseKey, showExcerpt } from "../formats/bytes.ts";
-import { formatTime } from "../formats/units.ts";
+import { formatTime, plural } from "../formats/units.ts";
 import { LOG_ROWS_MAX, POLL_MS } from "../limits.ts";
 import { call } from "../state/api.ts";
 import { useQuery } from "../state/query.ts";
-import { route } from "../state/route.ts";
+import { linkWith, navigate, route } from "../state/route.ts";
 import { ChangeBadge } from "./key-panel.tsx";
 import { KeyLink } from "./links.tsx";
 
@@ -16,16 +16,18 @@ const COLUMNS = ["Time", "#Revision", "Change", "Key", "Value", "Author"];
 
 interface Feed {
   readonly revision: number;
+  readonly hidden: number;
   /** Rendered once, so that a poll costs only as much as its new rows. */
   readonly rows: readonly VNode[];
 }
 
 export function ChangesScreen() {
-  const prefix = parseKey(route.use().params.prefix ?? "");
+  const { params } = route.use();
+  const [prefix, internal] = [parseKey(params.prefix ?? ""), params.internal !== undefined];
   const [isPaused, setPaused] = useState(false);
   const load = async (signal: AbortSignal, feed: Feed | undefined): Promise<Feed> => {
     if (isPaused && feed) return feed;
-    const { changes, revision, isPartial } = await call("changes", { prefix, after: feed?.revision }, signal);
+    const { changes, revision, hidden, isPartial } = await call("changes", { prefix, internal, after: feed?.revision }, signal);
     if (revision === feed?.revision) return feed;
     const rows = changes.map((change) => (
       <tr key={`${change.revision} ${change.key}`}>
@@ -51,27 +53,42 @@ export function ChangesScreen() {
           </td>
         </tr>,
       );
-    return { revision, rows: [...rows, ...(feed?.rows ?? [])].slice(0, LOG_ROWS_MAX) };
+    return { revision, hidden: hidden + (feed?.hidden ?? 0), rows: [...rows, ...(feed?.rows ?? [])].slice(0, LOG_ROWS_MAX) };
   };
   return (
     <>
       <Header title="Live changes" about={isPaused ? "Paused" : "Writes and deletions as they happen, newest first"}>
+        <label class="row">
+          <input
+            type="checkbox"
+            checked={internal}
+            onChange={() => navigate(linkWith({ internal: internal ? undefined : "1" }))}
+          />
+          Show internal keys
+        </label>
         <SearchBox param="prefix" label="Filter by prefix" />
         <Button onClick={() => setPaused(!isPaused)}>{isPaused ? "Resume" : "Pause"}</Button>
       </Header>
       <Card>
-        <Loaded query={useQuery(prefix, load, isPaused ? undefined : POLL_MS)}>
-          {({ rows }) =>
-            rows.length === 0 ? (
-              <Empty icon="pulse" title="Waiting for changes">
-                The next write{prefix && " under this prefix"} will appear here.
-              </Empty>
-            ) : (
-              <Table label="Changes" columns={COLUMNS}>
-                {rows}
-              </Table>
-            )
-          }
+        <Loaded query={useQuery([prefix, internal], load, isPaused ? undefined : POLL_MS)}>
+          {({ rows, hidden }) => (
+            <>
+              {rows.length === 0 ? (
+                <Empty icon="pulse" title="Waiting for changes">
+                  The next write{prefix && " under this prefix"} will appear here.
+                </Empty>
+              ) : (
+                <Table label="Changes" columns={COLUMNS}>
+                  {rows}
+                </Table>
+              )}
+              {hidden > 0 && (
+                <Footnote>
+                  Hidden: {plural(hidden, "change")} to the internal keys of locks, schedules and other recipes.
+                </Footnote>
+              )}
+            </>
+          )}
         </Loaded>
       </Card>
     </>
