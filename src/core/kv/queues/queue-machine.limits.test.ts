@@ -3,24 +3,24 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { mapKey, mapKeyToBytes } from "../../bytes.ts";
 import { JOB_ERROR_BYTES_MAX, JOB_ERRORS_MAX, QUEUE_CLAIM_BYTES_MAX, UPKEEP_WRITES_MAX } from "../../limits.ts";
+import { packTxn } from "../commands/txn-codec.ts";
 import type { KvMachine } from "../machine/machine.ts";
 import type { UnpackedKv } from "../table/packed-kv.ts";
 import { apply, newMachine } from "../test/apply-helpers.ts";
-import { appendStep, LEASES, type Step } from "../test/queue-actions.ts";
-import { restoreEdited } from "../test/queue-fuzzer.ts";
 import { readExchangeResult, type Claim } from "./exchange-result.ts";
-import type { QueueCommand, Settlement } from "./queue-command.ts";
+import { packQueueCommand, type QueueCommand, type Settlement } from "./queue-command.ts";
 import { countJobs } from "./queue-lookups.ts";
 import type { StoredSettings } from "./queue-settings.ts";
+import { addCommand, registerCommand } from "./test/queue-commands.ts";
+import { restoreEdited } from "./test/queue-fuzzer.ts";
 
 const PREFIX = "q/";
-const LEASE = LEASES[0]!;
+const LEASE = "0000000000000001";
 const EMPTY = new Uint8Array(0);
 const DAY_MS = 86_400_000;
 
-function add(id: string, fields: Partial<QueueCommand & { kind: "add" }> = {}): QueueCommand {
-  const policy = { priority: 0, delayMs: 0, maxAttempts: 99, maxStalls: 99 };
-  return { kind: "add", id: mapKeyToBytes(id), options: EMPTY, payload: EMPTY, ...policy, ...fields };
+function add(id: string, job: Partial<QueueCommand & { kind: "add" }> = {}): QueueCommand {
+  return addCommand(id, { maxAttempts: 99, maxStalls: 99, ...job });
 }
 
 /** A queue with one worker. */
@@ -29,12 +29,12 @@ class TestQueue {
   #serial = 0;
 
   constructor(settings?: Partial<StoredSettings>) {
-    this.applySteps([{ do: "grant", lease: LEASE, ttlMs: 9 * DAY_MS }]);
+    apply(this.machine, (batch) => batch.grantLease(LEASE, 9 * DAY_MS));
     this.run([{ ...this.register(), settings }]);
   }
 
   register(): QueueCommand {
-    return { kind: "register", lease: LEASE, serial: ++this.#serial, lastToken: 0, isClosing: false };
+    return registerCommand(LEASE, { serial: ++this.#serial });
   }
 
   exchange(maxJobs: number, claims: readonly Claim[] = [], fields: Partial<Settlement> = {}): QueueCommand {
@@ -44,26 +44,24 @@ class TestQueue {
     return { kind: "exchange", lease: LEASE, serial: ++this.#serial, settlements, ...limits };
   }
 
-  /** Returns the rejection of each step, or "applied". */
-  applySteps(steps: readonly Step[], clockMs?: number): string[] {
-    const results = apply(this.machine, (batch) => steps.forEach((step) => appendStep(batch, step)), clockMs);
-    return steps.map(() => (results.next(), results.rejection?.code ?? "applied"));
-  }
-
+  /** Returns the rejection of each command, or "applied". */
   run(commands: readonly QueueCommand[], prefix = PREFIX): string[] {
-    return this.applySteps(commands.map((command) => ({ do: "queue", op: [prefix, command] })));
+    const results = apply(this.machine, (batch) => {
+      for (const command of commands) batch.queue(mapKeyToBytes(prefix), packQueueCommand(command));
+    });
+    return commands.map(() => (results.next(), results.rejection?.code ?? "applied"));
   }
 
   txn(...commands: readonly QueueCommand[]): string {
-    return this.applySteps([{ do: "txn", ops: commands.map((command) => [PREFIX, command]) }])[0]!;
+    const success = commands.map((command) => ({ kind: "queue", key: mapKeyToBytes(PREFIX), command }) as const);
+    const results = apply(this.machine, (batch) => batch.txn(packTxn({ compare: [], success, failure: [] })));
+    results.next();
+    return results.rejection?.code ?? "applied";
   }
 
   claim(maxJobs: number, clockMs?: number): readonly Claim[] {
-    const results = apply(
-      this.machine,
-      (batch) => appendStep(batch, { do: "queue", op: [PREFIX, this.exchange(maxJobs)] }),
-      clockMs,
-    );
+    const command = this.exchange(maxJobs);
+    const results = apply(this.machine, (batch) => batch.queue(mapKeyToBytes(PREFIX), packQueueCommand(command)), clockMs);
     results.next();
     return readExchangeResult(results.body())!.claims;
   }
@@ -86,14 +84,6 @@ test("shortening a rate limit's window, or removing the limit, takes effect at o
     queue.run(changes.map((settings) => ({ kind: "configure", settings })));
     assert.equal(queue.claim(9, 100).length, 2);
   }
-});
-
-test("lowering a rate limit wakes the workers as soon as it admits a claim", () => {
-  const queue = new TestQueue({ rateMax: 9, rateWindowMs: 1_000 });
-  queue.addMany(3);
-  for (const clockMs of [0, 500]) queue.claim(1, clockMs);
-  queue.run([{ kind: "configure", settings: { rateMax: 2 } }]);
-  assert.equal(queue.machine.nextUpkeepAt(), 1_000);
 });
 
 test("a rate limit holds when its log merges claims, and loses little of its rate", () => {
@@ -147,7 +137,7 @@ test("each entry does a bounded part of the upkeep, and a large queue does not h
   const drain = (): void => {
     while (machine.nextUpkeepAt() <= 20) {
       const { sequence } = machine.unversioned;
-      queue.applySteps([], 20);
+      apply(machine, () => {}, 20);
       assert.ok(machine.unversioned.sequence - sequence < 1.2 * UPKEEP_WRITES_MAX);
       assert.equal(queue.counts("other/").waiting, 1);
     }
@@ -155,7 +145,7 @@ test("each entry does a bounded part of the upkeep, and a large queue does not h
   drain();
   while (queue.claim(256).length > 0);
   assert.equal(queue.counts().active, jobs);
-  queue.applySteps([{ do: "revoke", lease: LEASE }]);
+  apply(machine, (batch) => batch.revokeLease(LEASE));
   drain();
   assert.deepEqual([queue.counts().waiting, queue.counts().workers], [jobs, 0]);
 });

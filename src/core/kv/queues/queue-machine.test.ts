@@ -66,17 +66,6 @@ for (const isTight of [false, true]) {
   });
 }
 
-test("a shorter rate window applies to the claims that were made under a longer one", () => {
-  const machine = openQueue();
-  addJobs(machine, 2);
-  run(machine, [{ kind: "configure", settings: { rateMax: 1, rateWindowMs: 3_600_000 } }]);
-  assert.equal(claim(machine).length, 1);
-  run(machine, [{ kind: "configure", settings: { rateWindowMs: 1_000 } }]);
-  assert.equal(claim(machine).length, 0);
-  apply(machine, () => {}, 1_000);
-  assert.equal(claim(machine).length, 1);
-});
-
 test("a lower rate limit wakes the workers as soon as it allows a claim", () => {
   const machine = openQueue();
   addJobs(machine, 3);

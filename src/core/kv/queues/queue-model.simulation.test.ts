@@ -1,7 +1,8 @@
 /** Long runs against the reference model, and the mutants that they must detect. D_ENGINE_QUEUE_SEEDS sets their number. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { buildSimulator, type Edit } from "../../../../test/simulation/mutants/mutant-bundle.ts";
+import { buildSimulator } from "../../../../test/simulation/mutants/mutant-bundle.ts";
+import { FUZZ_TARGETS, simulate as fuzz } from "./test/queue-fuzzer.ts";
 import { simulate } from "./test/queue-simulation.ts";
 
 const SEEDS = Number(process.env["D_ENGINE_QUEUE_SEEDS"] ?? 40);
@@ -22,89 +23,61 @@ test("queues agree with the reference model in long runs, which reach every outc
   for (const outcome of [...settled, ...rejected]) assert.ok(outcomes.has(outcome), outcome);
 });
 
-const MUTANTS: readonly { readonly name: string; readonly edits: readonly Edit[] }[] = [
-  {
-    name: "a retried job loses its position",
-    edits: [{ file: "core/kv/queues/queue-store.ts", find: "job.tiebreak = job.order;", replace: "job.tiebreak = sequence;" }],
-  },
-  {
-    name: "a settlement's token is not checked",
-    edits: [{ file: "core/kv/queues/queue-machine.ts", find: " && tiebreak === token ? ref", replace: " ? ref" }],
-  },
-  {
-    name: "an overtaken exchange claims jobs",
-    edits: [{ file: "core/kv/queues/queue-machine.ts", find: "exchange.serial > worker.serial && ", replace: "" }],
-  },
-  {
-    name: "a registration requeues a job that its worker has accepted",
-    edits: [{ file: "core/kv/queues/queue-machine.ts", find: "lastToken + 1", replace: "lastToken" }],
-  },
-  {
-    name: "a closing worker's jobs count a stall",
-    edits: [{ file: "core/kv/queues/queue-upkeep.ts", find: "if (!worker.isClosing) {", replace: "if (true) {" }],
-  },
-  {
-    name: "the global concurrency limit is off by one",
-    edits: [
-      {
-        file: "core/kv/queues/queue-machine.ts",
-        find: "globalConcurrency - store.count",
-        replace: "globalConcurrency + 1 - store.count",
-      },
-    ],
-  },
-  {
-    name: "the rate limit's window is too short",
-    edits: [
-      {
-        file: "core/kv/queues/claim-log.ts",
-        find: "(store.windowMs, rateWindowMs)",
-        replace: "(store.windowMs, rateWindowMs >> 1)",
-      },
-    ],
-  },
-  {
-    name: "the end of a rate window wakes no worker",
-    edits: [
-      {
-        file: "core/kv/queues/claim-log.ts",
-        find: "if (queue !== undefined) store.listener",
-        replace: "if (false) store.listener",
-      },
-    ],
-  },
-  {
-    name: "a delayed job sets no timer",
-    edits: [{ file: "core/kv/queues/queue-machine.ts", find: "else if (delayMs > 0) upkeep", replace: "else if (false) upkeep" }],
-  },
-  {
-    name: "a removed job leaves its payload behind",
-    edits: [
-      {
-        file: "core/kv/queues/queue-store.ts",
-        find: "extraBytes > 0) this.deletePayload",
-        replace: "extraBytes < 0) this.deletePayload",
-      },
-    ],
-  },
-  {
-    name: "a usage counter misses removed records",
-    edits: [
-      {
-        file: "core/kv/unversioned/unversioned-store.ts",
-        find: "if (this.#usage.isActive)",
-        replace: "if (this.#usage.isActive && sign > 0)",
-      },
-    ],
-  },
+for (const target of FUZZ_TARGETS) {
+  test(`queues survive many corrupt ${target}`, () => {
+    for (let seed = 1; seed <= 3 * SEEDS; seed++) assert.doesNotThrow(() => fuzz({ seed, steps: 300, target }), `seed ${seed}`);
+  });
+}
+
+/** `file` is relative to the queues' directory. */
+type Mutant = readonly [name: string, file: string, find: string, replace: string];
+
+// oxfmt-ignore
+const MODEL_MUTANTS: readonly Mutant[] = [
+  ["a retried job loses its position", "job-transitions.ts", "job.order === 0 || this.#isOrderTaken(queue, target, job)", "true"],
+  ["a settlement's token is not checked", "queue-store.ts", " && tiebreak === token ? ref", " ? ref"],
+  ["a transaction is applied although its claim is lost", "queue-admission.ts", 'if (ref === 0) return rejection("claimLost");', "if (ref === 0) return;"],
+  ["an overtaken exchange claims jobs", "queue-machine.ts", "exchange.serial > worker.serial && ", ""],
+  ["a registration requeues a job that its worker has accepted", "queue-machine.ts", "lastToken + 1", "lastToken"],
+  ["the end of a lease leaves its jobs active", "queue-machine.ts", "if (ref !== 0) this.upkeep.endWorker(ref, false);", ""],
+  ["a closing worker's jobs count a stall", "queue-upkeep.ts", "if (!worker.isClosing) {", "if (true) {"],
+  ["a restore counts against the jobs of the old workers", "queue-upkeep.ts", "endWorker(stale, true)", "endWorker(stale, false)"],
+  ["the global concurrency limit is off by one", "queue-machine.ts", "globalConcurrency - this", "globalConcurrency + 1 - this"],
+  ["the rate limit's window is too short", "claim-log.ts", "claims, rateWindowMs, store.windowMs", "claims, rateWindowMs >> 1, store.windowMs"],
+  ["the end of a rate window wakes no worker", "claim-log.ts", "store.listener?.onQueueChanged(queue.prefix, undefined);", ""],
+  ["a delayed job sets no timer", "queue-machine.ts", "if (job.delayMs > 0) upkeep", "if (false) upkeep"],
+  ["an idle leader logs its entry late", "../machine/unversioned-commands.ts", "(WALL_TIMERS) - (times", "(WALL_TIMERS) + 1 - (times"],
+  ["finished jobs never expire", "job-transitions.ts", "return list >= records.COMPLETED && job", "return false && job"],
+  ["a removed job leaves its payload behind", "queue-store.ts", "extraBytes > 0) this.deletePayload", "extraBytes < 0) this.deletePayload"],
+  ["new settings are cached but not stored", "queue-machine.ts", "this.store.saveQueue(queue);\n    adaptClaimLog", "adaptClaimLog"],
+  ["a snapshot does not pin its records", "../unversioned/unversioned-store.ts", "Math.min(this.sequence, this.#pins.lowestRevision)", "this.sequence"],
+  ["a usage counter misses removed records", "../unversioned/unversioned-store.ts", "if (this.#usage.isActive)", "if (this.#usage.isActive && sign > 0)"],
 ];
 
-for (const { name, edits } of MUTANTS) {
-  test(`the reference model detects that ${name}`, async (context) => {
-    const built = await buildSimulator<typeof simulate>(edits, "src/core/kv/queues/test/queue-simulation.ts");
-    context.after(() => built.close());
-    assert.throws(() => {
-      for (let seed = 1; seed <= MUTANT_SEEDS_MAX; seed++) built.simulate({ seed, steps: STEPS, isTight: seed % 2 === 0 });
-    }, assert.AssertionError);
-  });
+// oxfmt-ignore
+const FUZZ_MUTANTS: readonly Mutant[] = [
+  ["a rejected command creates its queue", "../machine/unversioned-commands.ts", "const rejection = ", "queues.store.findOrCreateQueue(owner);\nconst rejection = "],
+  ["an exchange of an unknown worker is run", "queue-admission.ts", "queue !== undefined && store.findLiveWorker(owner, command.lease) ?", "true ?"],
+  ["a queue's budget is ignored", "queue-admission.ts", "usedBytes + growthBytes <= max", "true"],
+  ["the state depends on when memory is freed", "queue-machine.ts", "paused === 1 ? 0", "this.store.records.table!.historyBytes > 2_000 ? 0"],
+];
+
+for (const [checker, entry, mutants] of [
+  ["reference model", "queue-simulation.ts", MODEL_MUTANTS],
+  ["fuzzer", "queue-fuzzer.ts", FUZZ_MUTANTS],
+] as const) {
+  for (const [name, file, find, replace] of mutants) {
+    test(`the ${checker} detects that ${name}`, async (context) => {
+      const edit = { file: `core/kv/queues/${file}`, find, replace };
+      const built = await buildSimulator<typeof simulate & typeof fuzz>([edit], `src/core/kv/queues/test/${entry}`);
+      context.after(() => built.close());
+      const options = { steps: STEPS, target: "commands" };
+      assert.throws(
+        () => {
+          for (let seed = 1; seed <= MUTANT_SEEDS_MAX; seed++) built.simulate({ ...options, seed, isTight: seed % 2 === 0 });
+        },
+        checker === "fuzzer" ? Error : assert.AssertionError,
+      );
+    });
+  }
 }

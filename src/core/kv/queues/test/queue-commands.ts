@@ -1,12 +1,14 @@
 /** Builds queue commands for tests, and drives a state machine with them. */
 import assert from "node:assert/strict";
 import type { SimRandom } from "../../../../testing/simulated/sim-random.ts";
-import { mapKeyToBytes } from "../../../bytes.ts";
+import { mapKey, mapKeyToBytes } from "../../../bytes.ts";
 import { QUEUE_CLAIM_BYTES_MAX, QUEUE_CLAIM_BYTES_MIN } from "../../../limits.ts";
 import { KvMachine } from "../../machine/machine.ts";
 import { SnapshotRestorer } from "../../snapshots/snapshot-restorer.ts";
-import { readSnapshot } from "../../snapshots/snapshot-serializer.ts";
+import { readSnapshot, stateHash, type SnapshotSerializer } from "../../snapshots/snapshot-serializer.ts";
 import { createTable } from "../../table/packed-table.ts";
+import { NO_LIST } from "../../unversioned/record-format.ts";
+import { recordsOf } from "../../unversioned/unversioned-store.ts";
 import type { Exchange, NewJob, QueueCommand, WorkerRegistration, Settlement } from "../queue-command.ts";
 import type { StoredSettings } from "../queue-settings.ts";
 
@@ -15,11 +17,11 @@ const NONE = Number.POSITIVE_INFINITY;
 
 export function addCommand(id: string, job: Partial<NewJob> = {}): QueueCommand {
   const defaults = { options: EMPTY, payload: EMPTY, priority: 0, delayMs: 0, maxAttempts: 3, maxStalls: 3 };
-  return { kind: "add", id: mapKeyToBytes(id), ...defaults, ...job };
+  return { kind: "add", id: mapKeyToBytes(id), group: EMPTY, key: EMPTY, keyMs: 0, ...defaults, ...job };
 }
 
 export function registerCommand(lease: string, registration: Partial<WorkerRegistration> = {}): QueueCommand {
-  return { kind: "register", lease, serial: 0, lastToken: 0, isClosing: false, ...registration };
+  return { kind: "register", lease, serial: 0, lastToken: 0, isClosing: false, info: EMPTY, ...registration };
 }
 
 export function exchangeCommand(lease: string, exchange: Partial<Exchange>): QueueCommand {
@@ -54,7 +56,8 @@ export class QueueCommandGenerator {
     const choice = this.#random.below(40);
     if (choice < 13) return this.add();
     if (choice < 15) return { kind: "configure", settings: this.#settings() };
-    if (choice < 19) return { kind: choice < 18 ? "retry" : "remove", id: mapKeyToBytes(this.#id()) };
+    if (choice < 18) return { kind: "retry", id: mapKeyToBytes(this.#id()) };
+    if (choice < 19) return { kind: "remove", id: mapKeyToBytes(this.#id()), lists: 0xffff };
     if (choice < 20) return { kind: "delete" };
     if (choice < 23) {
       const lastToken = this.#pick([0, ...claims.map(({ token }) => token)]);
@@ -128,13 +131,35 @@ export class QueueCommandGenerator {
   }
 }
 
-/** Returns a machine that is restored from a snapshot of this one. */
-export function restoreCopy(machine: KvMachine, sliceBytes = 4_096): KvMachine {
+/** Returns a machine that is restored from a snapshot, which was started after the entry at `index`. */
+export function restoreSnapshot(reader: SnapshotSerializer, index: number, sliceBytes = 4_096): KvMachine {
   const restorer = new SnapshotRestorer({ table: createTable({ hashSeed: { low: sliceBytes, high: 3 } }) });
-  const reader = readSnapshot(machine);
   for (let slice = reader.read(sliceBytes); slice !== undefined; slice = reader.read(sliceBytes))
     assert.equal(restorer.write(slice), undefined, "an applied state can be restored");
-  const restored = restorer.finish({ index: machine.appliedIndex, term: machine.appliedTerm });
+  const restored = restorer.finish({ index, term: 1 });
   assert.ok(restored instanceof KvMachine);
   return restored;
+}
+
+export function restoreCopy(machine: KvMachine, sliceBytes?: number): KvMachine {
+  return restoreSnapshot(readSnapshot(machine), machine.appliedIndex, sliceBytes);
+}
+
+/** Returns the replicated state, and what a machine derives from it. */
+export function describeMachine(machine: KvMachine): unknown {
+  const { unversioned } = machine;
+  const lists = new Set([...recordsOf(unversioned)].map((ref) => (ref === 0 ? NO_LIST : unversioned.header(ref).list)));
+  lists.delete(NO_LIST);
+  const index = [...lists].map((list) => {
+    const keys: string[] = [];
+    for (let ref = unversioned.seek(list); ref !== 0;) {
+      const { rank, tiebreak } = unversioned.header(ref);
+      keys.push(mapKey(unversioned.key(ref)));
+      ref = unversioned.seek(list, rank, tiebreak + 1);
+    }
+    assert.equal(unversioned.countOf(list), keys.length);
+    return { keys, bytes: unversioned.bytesOf(list) };
+  });
+  const bytesByType = Array.from({ length: 16 }, (_, type) => unversioned.bytesOfType(type));
+  return { hash: stateHash(machine), bytes: unversioned.bytes, bytesByType, upkeepAt: machine.nextUpkeepAt(), index };
 }

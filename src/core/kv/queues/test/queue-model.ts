@@ -8,7 +8,10 @@ import type { QueueCommand, Settlement } from "../queue-command.ts";
 import { DEFAULT_SETTINGS, type StoredSettings } from "../queue-settings.ts";
 
 /** In the order of the stored lists. */
-export const MODEL_STATES = ["ready", "suspect", "delayed", "active", "completed", "failed"] as const;
+// oxfmt-ignore
+export const MODEL_STATES = [
+  "ready", "suspect", "grouped", "blocked", "delayed", "active", "canceling", "completed", "failed", "canceled",
+] as const;
 export type ModelState = (typeof MODEL_STATES)[number];
 
 export interface ModelJob {
@@ -88,10 +91,10 @@ export class QueueModel {
   check(command: QueueCommand, isInTxn: boolean): string | undefined {
     switch (command.kind) {
       case "add": {
-        const backlog = [...this.jobs.values()].filter(({ state }) => MODEL_STATES.indexOf(state) <= 2).length;
+        const backlog = [...this.jobs.values()].filter(({ state }) => MODEL_STATES.indexOf(state) <= 4).length;
         const isFull = backlog >= (command.settings?.maxBacklog ?? this.settings.maxBacklog);
         const id = mapKey(command.id);
-        const isExempt = this.#has(id) && (!isInTxn || MODEL_STATES.indexOf(this.jobs.get(id)!.state) <= 2);
+        const isExempt = this.#has(id) && (!isInTxn || MODEL_STATES.indexOf(this.jobs.get(id)!.state) <= 4);
         return isFull && !isExempt ? "maxBacklog" : undefined;
       }
       case "exchange":
@@ -146,7 +149,7 @@ export class QueueModel {
         this.jobs.clear();
         this.#configure(DEFAULT_SETTINGS);
         return true;
-      case "configure":
+      default:
         return true;
     }
   }
@@ -181,13 +184,14 @@ export class QueueModel {
     this.#roundingMs = Math.max(this.#roundingMs, Math.ceil(this.settings.rateWindowMs / 64));
   }
 
-  endWorker(lease: string): void {
+  endWorker(lease: string, isBlameless = false): void {
     const worker = this.workers.get(lease);
     if (worker === undefined) return;
     this.workers.delete(lease);
     for (const job of this.list("active")) {
       if (job.lease !== lease) continue;
-      if (!worker.isClosing) Object.assign(job, { stalls: job.stalls + 1, wasStalled: true, errors: [...job.errors, ""] });
+      if (!worker.isClosing && !isBlameless)
+        Object.assign(job, { stalls: job.stalls + 1, wasStalled: true, errors: [...job.errors, ""] });
       this.#enqueue(job, 0);
     }
   }

@@ -15,7 +15,7 @@ import { packTxn } from "../../commands/txn-codec.ts";
 import type { TxnCommandOp } from "../../commands/txn-command.ts";
 import type { KvMachine, MachineEntry } from "../../machine/machine.ts";
 import { ResultReader } from "../../results/result.ts";
-import { stateHash } from "../../snapshots/snapshot-serializer.ts";
+import { readBootstrapSnapshot, readSnapshot } from "../../snapshots/snapshot-serializer.ts";
 import { newMachine, nextEntry, type Build } from "../../test/apply-helpers.ts";
 import { recordsOf } from "../../unversioned/unversioned-store.ts";
 import { CLAIM_FIXED_BYTES, readExchangeResult } from "../exchange-result.ts";
@@ -23,7 +23,15 @@ import { packQueueCommand, type Exchange, type QueueCommand } from "../queue-com
 import { countJobs, decodeFoundJobs, listJobs, type FoundJob, type JobPosition } from "../queue-lookups.ts";
 import { decodeErrors, READY, SUSPECT } from "../queue-records.ts";
 import { DEFAULT_SETTINGS } from "../queue-settings.ts";
-import { exchangeCommand, QueueCommandGenerator, registerCommand, restoreCopy, type CommandHints } from "./queue-commands.ts";
+import {
+  describeMachine,
+  exchangeCommand,
+  QueueCommandGenerator,
+  registerCommand,
+  restoreCopy,
+  restoreSnapshot,
+  type CommandHints,
+} from "./queue-commands.ts";
 import { MODEL_STATES, QueueModel, type ModelJob, type ModelState } from "./queue-model.ts";
 
 export interface QueueSimulationOptions {
@@ -52,16 +60,17 @@ class QueueSimulation {
   readonly #options: QueueSimulationOptions;
   readonly #random: SimRandom;
   readonly #generator: QueueCommandGenerator;
-  readonly #machine = newMachine();
+  #machine = newMachine();
   #replica = newMachine();
   readonly #models = new Map(PREFIXES.map((prefix) => [prefix, new QueueModel()]));
-  /** The deadlines of the live leases. */
-  readonly #leases = new Map<string, number>();
+  readonly #leases = new Map<string, { readonly ttlMs: number; dueMs: number }>();
   /** The queues whose waiting workers the last entry would have woken. */
   readonly #notified = new Set<string>();
   /** The queues that have changed since they were last compared. */
   readonly #touched = new Set<string>();
   readonly #outcomes = new Map<string, number>();
+  /** A snapshot that is read later, and the entries since it was started. */
+  #snapshot: { readonly restore: () => KvMachine; readonly log: MachineEntry[] } | undefined;
   #session: BatchSession | undefined;
   #clockMs = 0;
   #wallOffsetMs = 1e12;
@@ -73,17 +82,24 @@ class QueueSimulation {
     this.#options = options;
     this.#random = new SimRandom(options.seed);
     this.#generator = new QueueCommandGenerator(this.#random, this.#random.pick([6, 40]));
+  }
+
+  #openSession(): void {
     this.#machine.queues.store.listener = {
       onQueueChanged: (prefix) => [this.#notified, this.#touched].forEach((prefixes) => prefixes.add(prefix)),
       onJobEnded: () => {},
+      onJobChanged: () => {},
+      onRunCanceled: () => {},
+      onActivity: () => {},
       awaitsJobs: () => true,
     };
+    const { session } = this.#apply((batch) => batch.openSession({ window: 64, lifeMs: 3_600_000 }));
+    this.#session = { ...session!, sequence: 0, acked: 0 };
   }
 
   run(): ReadonlyMap<string, number> {
     this.#passTime(0, 0);
-    const { session } = this.#apply((batch) => batch.openSession({ window: 64, lifeMs: 3_600_000 }));
-    this.#session = { ...session!, sequence: 0, acked: 0 };
+    this.#openSession();
     if (this.#options.isTight) this.#apply((batch) => batch.setStorageQuota(TIGHT_QUOTA_BYTES));
     for (let step = 0; step < this.#options.steps; step++) {
       if (this.#options.isTight && step === 100) this.#setLimits();
@@ -108,8 +124,21 @@ class QueueSimulation {
     if (choice < 28) return this.#startWorker(prefix, lease);
     if (choice < 36) return this.#runTxn();
     if (choice > 36) return this.#runCommand(prefix, this.#generator.command(this.#hints(prefix)));
+    if (random.chance(0.3)) return this.#recover();
     const value = new Uint8Array(random.pick([0, 0, 30_000, 50_000]));
     this.#apply((batch) => batch.put(mapKeyToBytes("filler"), value));
+  }
+
+  /** Starts a new cluster from a backup, which keeps the leases but not their workers. */
+  #recover(): void {
+    const restore = (from: KvMachine): KvMachine => restoreSnapshot(readBootstrapSnapshot(from, 1_000), from.appliedIndex);
+    [this.#machine, this.#replica, this.#snapshot] = [restore(this.#machine), restore(this.#replica), undefined];
+    for (const [id, lease] of this.#leases) {
+      lease.dueMs = this.#clockMs + lease.ttlMs;
+      for (const model of this.#models.values()) model.endWorker(id, true);
+    }
+    this.#openSession();
+    this.#passTime(0, 0);
   }
 
   #hints(prefix: string): CommandHints {
@@ -137,7 +166,7 @@ class QueueSimulation {
     this.#clockMs += ms;
     this.#wallOffsetMs += stepMs;
     const wallMs = this.#clockMs + this.#wallOffsetMs;
-    for (const [lease, dueMs] of this.#leases) if (dueMs <= this.#clockMs) this.#endLease(lease);
+    for (const [lease, { dueMs }] of this.#leases) if (dueMs <= this.#clockMs) this.#endLease(lease);
     for (const model of this.#models.values()) model.advance(this.#clockMs, wallMs);
     const { sequence } = this.#machine.unversioned;
     const isDue = Math.min(this.#machine.nextUpkeepAt(), this.#machine.nextDue() ?? Infinity) <= this.#clockMs;
@@ -159,7 +188,7 @@ class QueueSimulation {
   #startWorker(prefix: string, lease: string): void {
     if (!this.#leases.has(lease)) {
       const ttlMs = this.#random.pick([500, 3_000, 20_000]);
-      this.#leases.set(lease, this.#clockMs + ttlMs);
+      this.#leases.set(lease, { ttlMs, dueMs: this.#clockMs + ttlMs });
       this.#apply((batch) => batch.grantLease(lease, ttlMs));
     }
     this.#runCommand(prefix, registerCommand(lease, { serial: ++this.#serial, lastToken: this.#lastToken }));
@@ -278,6 +307,7 @@ class QueueSimulation {
     const result = new ResultReader(machine.results());
     result.next();
     if (this.#random.chance(0.3)) machine.maintain(1_000);
+    this.#snapshot?.log.push(entry);
     this.#replica.begin(entry, false);
     while (!this.#replica.step(1 + this.#random.below(3))) this.#replica.maintain(5);
     for (const prefix of idle) assert.ok(this.#notified.has(prefix) || !isClaimable(machine, prefix), "idle workers are woken");
@@ -332,7 +362,13 @@ class QueueSimulation {
     const machine = this.#machine;
     const expected = describeMachine(machine);
     assert.deepEqual(describeMachine(this.#replica), expected, "slices do not affect the state");
-    this.#replica = restoreCopy(this.#random.chance(0.5) ? machine : this.#replica, 1 + this.#random.below(5_000));
+    const snapshot = this.#random.chance(0.5) ? this.#snapshot : undefined;
+    this.#replica = snapshot?.restore() ?? restoreCopy(this.#replica, 1 + this.#random.below(5_000));
+    for (const entry of snapshot?.log ?? []) for (this.#replica.begin(entry, false); !this.#replica.step(1_000););
+    if (snapshot === this.#snapshot) {
+      const [reader, index] = [readSnapshot(machine), machine.appliedIndex];
+      this.#snapshot = { restore: () => restoreSnapshot(reader, index), log: [] };
+    }
     assert.deepEqual(describeMachine(this.#replica), expected, "a restored machine has the same state");
     const { unversioned } = machine;
     const usage = { keys: 0, bytes: 0 };
@@ -354,6 +390,8 @@ class QueueSimulation {
     for (const lease of LEASES) this.#revoke(lease);
     this.#finishUpkeep();
     for (const prefix of PREFIXES) this.#runCommand(prefix, { kind: "delete" });
+    // Reading the snapshot releases its records.
+    this.#snapshot?.restore();
     const { unversioned } = this.#machine;
     while (!this.#machine.maintain(1_000));
     const totals = Array.from({ length: 256 }, (_, at) => unversioned.bytesOfType(at) + unversioned.countOf(at));
@@ -380,26 +418,6 @@ function readList({ queues: { store } }: KvMachine, prefix: string, list: number
     if (!hasMore) return found;
     after = [list, jobs.at(-1)!.record.rank, jobs.at(-1)!.record.tiebreak];
   }
-}
-
-/** Returns the replicated state, and what a machine derives from it. */
-function describeMachine(machine: KvMachine): unknown {
-  const { unversioned, queues } = machine;
-  const lists = PREFIXES.flatMap((prefix) => {
-    const id = queues.store.findQueue(mapKeyToBytes(prefix))?.id;
-    return id === undefined ? [] : MODEL_STATES.map((_, list) => id + list);
-  });
-  const index = [1, 2, 3, 4, 5, 6, ...lists].map((list) => {
-    const keys: string[] = [];
-    for (let ref = unversioned.seek(list); ref !== 0;) {
-      const { rank, tiebreak } = unversioned.header(ref);
-      keys.push(mapKey(unversioned.key(ref)));
-      ref = unversioned.seek(list, rank, tiebreak + 1);
-    }
-    assert.equal(unversioned.countOf(list), keys.length);
-    return { keys, bytes: unversioned.bytesOf(list) };
-  });
-  return { hash: stateHash(machine), usedBytes: machine.usedBytes, upkeepAt: machine.nextUpkeepAt(), index };
 }
 
 /** A tight store may drop errors. */
