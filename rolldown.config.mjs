@@ -154,6 +154,7 @@ export default [
       ...shared,
       format: "cjs",
       codeSplitting,
+      minifyInternalExports: true,
       strict: true,
       entryFileNames: "[name].cjs",
       chunkFileNames: "[name]-[hash].cjs",

@@ -3,12 +3,12 @@ import type { BackupStatus, CertificateStatus } from "../protocol/diagnostics.ts
 export type { BackupStatus, CertificateStatus };
 import type { Bytes, Revision, ClusterId, CallOptions } from "./kv.ts";
 import type { MemberId } from "../core/raft/configuration.ts";
-import type { FeatureLevelState } from "../protocol/messages.ts";
+import type { FeatureLevelState } from "../protocol/public-types.ts";
 import type { Diagnostics, DiagnosticsOptions } from "./diagnostics.ts";
 import type { LimitStatus } from "./auth.ts";
 import type { AnyEngineError, EngineError } from "../errors.ts";
 
-export type { FeatureLevelState } from "../protocol/messages.ts";
+export type { FeatureLevelState } from "../protocol/public-types.ts";
 
 export interface Member {
   readonly id: MemberId;

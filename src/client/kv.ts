@@ -1,9 +1,9 @@
 /** Types for keys, values, key ranges and the results of key-value operations. */
-import type { Consistency } from "../protocol/messages.ts";
+import type { Consistency } from "../protocol/public-types.ts";
 import type { Lease } from "./lease.ts";
 import type { Bytes, LeaseId, CallOptions } from "./common-types.ts";
 
-export type { Consistency } from "../protocol/messages.ts";
+export type { Consistency } from "../protocol/public-types.ts";
 export type { Bytes, CallOptions, LeaseId } from "./common-types.ts";
 
 /** 1 to 32,768 bytes, sorted in byte order. A string is encoded as UTF-8, and must have no lone surrogate. */

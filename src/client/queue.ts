@@ -180,7 +180,7 @@ export interface QueueJobContext {
    * handler's result and staged writes are discarded.
    *
    * @example
-   * if (response.status === 429) return snooze(60_000);
+   * receipts.work(async (job, { snooze }) => ((await fetch(String(job.data))).status === 429 ? snooze(60_000) : "sent"));
    */
   snooze(delayMs: number): Snoozed;
 }
@@ -384,7 +384,7 @@ export interface Queue<In = unknown, Out = In, Result = unknown> {
    * skips to the latest state. Throws NOT_FOUND if the job does not exist or is removed.
    *
    * @example
-   * for await (const { state, progress } of exports.watchJob(id)) console.log(state, progress);
+   * for await (const { state, progress } of receipts.watchJob(order)) console.log(state, progress);
    */
   watchJob(id: string, options?: Pick<CallOptions, "signal">): AsyncIterable<JobInfo<Result>>;
   counts(options?: CallOptions): Promise<QueueCounts>;
@@ -443,7 +443,7 @@ export interface Queue<In = unknown, Out = In, Result = unknown> {
    * unfinished, so jobs do not pile up without a worker.
    *
    * @example
-   * await reports.upsertSchedule(customer.id, "0 9 * * 1", { customer: customer.id }, { timeZone: customer.timeZone });
+   * await receipts.upsertSchedule(user, "0 9 * * 1", { user }, { timeZone: "Europe/Berlin" });
    */
   upsertSchedule(name: string, when: Recurrence, data: In, options?: JobScheduleOptions): Promise<boolean>;
   /** Resolves with false if it does not exist. Its jobs remain. */

@@ -1,5 +1,5 @@
 /** The validated settings that embedded and remote clients have in common. */
-import type { Consistency } from "../protocol/messages.ts";
+import type { Consistency } from "../protocol/public-types.ts";
 
 export interface LogRecord {
   readonly level: "debug" | "info" | "warn" | "error";

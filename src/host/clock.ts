@@ -44,9 +44,9 @@ export const TIMER_MS_MAX = 2_147_483_647;
  * Converts a wallNow() reading to a Date. Simulated code must not reference Date, which also
  * exposes real time.
  */
-export function dateOf(wallMs: number): Date {
+export function dateOf(time: number | string): Date {
   // oxlint-disable-next-line no-restricted-globals -- this reads no clock
-  return new Date(wallMs);
+  return new Date(time);
 }
 
 /** Settles like `work`, or resolves with undefined if that takes longer than `ms`. The work is not canceled. */

@@ -23,11 +23,9 @@ import type { LatencyCounts } from "../core/latency-histogram.ts";
 import type { TlsConfig } from "../transport/peer-tls.ts";
 import type { PeerTraffic } from "../transport/transport.ts";
 import type { UsageLimit } from "../core/kv/auth/usage-limits.ts";
+import type { Consistency, FeatureLevelState } from "./public-types.ts";
 
-export type { EncodedCertificateStatus };
-
-/** How current a read must be. See docs/concepts/consistency.md. */
-export type Consistency = "linearizable" | "lease" | "eventual";
+export type { Consistency, EncodedCertificateStatus, FeatureLevelState };
 
 /** As `maxStalenessMs`, this accepts any local state, even before a restarted node has caught up. */
 export const ANY_STALENESS: number = Number.MAX_SAFE_INTEGER;
@@ -409,16 +407,6 @@ export interface LimitInspection extends UsageLimit {
   readonly held?: { readonly leases?: number; readonly sessions?: number };
   /** Filled in by the caller's thread, since the node does not know it. */
   readonly usage?: LimitUsage;
-}
-
-/** One member's view of the cluster's feature level. */
-export interface FeatureLevelState {
-  /** The cluster's current level. */
-  readonly cluster: number;
-  /** The highest level that any member is known to support. */
-  readonly newest: number;
-  /** Names of the members that do not support the newest level, or have not reported it yet. */
-  readonly heldBackBy: readonly string[];
 }
 
 export type FromNode =

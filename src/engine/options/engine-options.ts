@@ -2,7 +2,7 @@
 import type { BackupOptions } from "../../backup/options.ts";
 import type { AuditOptions } from "../audit/audit-options.ts";
 import type { PeerTlsOptions } from "../certificates/peer-certificate.ts";
-import type { Consistency } from "../../protocol/messages.ts";
+import type { Consistency } from "../../protocol/public-types.ts";
 import type { ModuleRef } from "../../storage/records/record-store.ts";
 import type { LogRecord } from "../../client/settings.ts";
 

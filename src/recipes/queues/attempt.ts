@@ -15,7 +15,7 @@ import type { Supervisor } from "../supervision/supervisor.ts";
 import { maxSettlementBytes } from "./dispatcher.ts";
 import * as records from "./job-records.ts";
 import { ProgressReporter } from "./progress-reporter.ts";
-import { DURATION, type QueueContext } from "./queue-options.ts";
+import { JOB_DELAY_RANGE, type QueueContext } from "./queue-options.ts";
 import { startProcessSpan } from "./queue-spans.ts";
 
 const KNOWN_TXN: ReadonlySet<string> = new Set(["compare", "success"]);
@@ -316,7 +316,7 @@ export class Attempt {
       disableRetries: () => void (this.#mayRetry = false),
       setProgress: (progress: unknown) => this.#setProgress(progress),
       snooze: (delayMs: number) => {
-        checkNumber(delayMs ?? Number.NaN, "delayMs", DURATION);
+        checkNumber(delayMs ?? Number.NaN, "delayMs", JOB_DELAY_RANGE);
         this.#snoozeMs = Math.ceil(delayMs);
         return { snoozedForMs: delayMs };
       },

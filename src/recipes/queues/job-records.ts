@@ -63,8 +63,8 @@ export function decodeName(bytes: Uint8Array): string | undefined {
 
 /** Returns the time of the occurrence that has added the job. */
 export function scheduledAtOf(id: string, { isScheduled }: JobOptions): Date | undefined {
-  const time = isScheduled === true ? Date.parse(id.slice(id.lastIndexOf("@") + 1)) : Number.NaN;
-  return Number.isNaN(time) ? undefined : dateOf(time);
+  const time = isScheduled === true ? dateOf(id.slice(id.lastIndexOf("@") + 1)) : undefined;
+  return Number.isNaN(time?.getTime()) ? undefined : time;
 }
 
 export function encodeOptions(options: JobOptions): Uint8Array {

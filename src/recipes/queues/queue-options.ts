@@ -40,7 +40,7 @@ const KNOWN_POLICY: ReadonlySet<string> = new Set(POLICY_OPTIONS);
 const KNOWN_JOB: ReadonlySet<string> = new Set([...POLICY_OPTIONS, "id", "delayMs", "group", ...KEY_MODES]);
 export const KNOWN_ADD: ReadonlySet<string> = new Set([...KNOWN_JOB, ...CALL_OPTIONS]);
 const KNOWN_BACKOFF: ReadonlySet<string> = new Set(["delayMs", "factor", "maxDelayMs", "jitter"]);
-export const DURATION: { min: number; max: number; integer: boolean } = { min: 0, max: JOB_DELAY_MS_MAX, integer: false };
+export const JOB_DELAY_RANGE: { min: number; max: number; integer: boolean } = { min: 0, max: JOB_DELAY_MS_MAX, integer: false };
 const UNLIMITED = { min: 0, max: Number.POSITIVE_INFINITY, integer: false };
 
 /** State shared by the components of one Queue object. */
@@ -152,8 +152,8 @@ export function checkPolicy({ priority, maxAttempts, backoff, attemptTimeoutMs, 
   checkNumber(maxStalls, "maxStalls", { min: 0 });
   if (backoff === undefined) return;
   checkOptions(backoff, KNOWN_BACKOFF, "backoff");
-  checkNumber(backoff.delayMs, "backoff.delayMs", DURATION);
-  checkNumber(backoff.maxDelayMs, "backoff.maxDelayMs", DURATION);
+  checkNumber(backoff.delayMs, "backoff.delayMs", JOB_DELAY_RANGE);
+  checkNumber(backoff.maxDelayMs, "backoff.maxDelayMs", JOB_DELAY_RANGE);
   checkNumber(backoff.factor, "backoff.factor", { min: 1, integer: false });
   checkNumber(backoff.jitter, "backoff.jitter", { min: 0, max: 1, integer: false });
 }
@@ -162,7 +162,7 @@ export function checkAddOptions(options: AddOptions, known: ReadonlySet<string> 
   checkOptions(options, known, "options");
   checkPolicy(options);
   if (options.id !== undefined) checkName(options.id, "id");
-  checkNumber(options.delayMs, "delayMs", DURATION);
+  checkNumber(options.delayMs, "delayMs", JOB_DELAY_RANGE);
   if (options.group !== undefined) checkName(options.group, "group");
 }
 
@@ -192,7 +192,7 @@ export function toKeyArguments(options: AddOptions): KeyArguments {
     checkNumber(throttle.windowMs ?? Number.NaN, "throttle.windowMs", { min: 1, max: JOB_DELAY_MS_MAX });
   if (debounce === undefined) return { key, keyMs: throttle?.windowMs ?? 0 };
   if (options.delayMs !== undefined) throw invalidArgument("delayMs", "cannot be combined with debounce, which has its own");
-  checkNumber(debounce.delayMs ?? Number.NaN, "debounce.delayMs", DURATION);
+  checkNumber(debounce.delayMs ?? Number.NaN, "debounce.delayMs", JOB_DELAY_RANGE);
   const { delayMs, maxWaitMs = DEBOUNCE_WAIT_FACTOR_DEFAULT * delayMs } = debounce;
   checkNumber(maxWaitMs, "debounce.maxWaitMs", { ...UNLIMITED, min: delayMs });
   return { key, keyMs: Math.min(JOB_DELAY_MS_MAX, Math.ceil(maxWaitMs)), delayMs };

@@ -1,0 +1,14 @@
+/** The types of messages that are also part of the API. They are apart, so that the package need not declare all messages. */
+
+/** How current a read must be. See docs/concepts/consistency.md. */
+export type Consistency = "linearizable" | "lease" | "eventual";
+
+/** One member's view of the cluster's feature level. */
+export interface FeatureLevelState {
+  /** The cluster's current level. */
+  readonly cluster: number;
+  /** The highest level that any member is known to support. */
+  readonly newest: number;
+  /** Names of the members that do not support the newest level, or have not reported it yet. */
+  readonly heldBackBy: readonly string[];
+}
