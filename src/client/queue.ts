@@ -52,7 +52,7 @@ export interface AddOptions extends JobPolicy {
   readonly group?: string | undefined;
   /**
    * Ignores the add while an unfinished job has this key. A job can have one of `unique`, `throttle` and `debounce`. Their
-   * keys have up to 256 characters, and are separate from each other and from IDs.
+   * keys have up to 256 characters, and are separate from each other and from IDs. Each group has its own.
    */
   readonly unique?: { readonly key: string } | undefined;
   /** Ignores the add if a job with this key was added within the last `windowMs`. */
@@ -60,7 +60,7 @@ export interface AddOptions extends JobPolicy {
   /**
    * Runs the newest payload once no job with this key has been added for `delayMs`, or `maxWaitMs` after the first one was.
    * `maxWaitMs` defaults to ten times `delayMs`, and may be Infinity. An add during a run or a backoff leaves one successor,
-   * which starts after that job has finished.
+   * which starts after that job has finished. It cannot be combined with `id` or `delayMs`.
    */
   readonly debounce?: { readonly key: string; readonly delayMs: number; readonly maxWaitMs?: number | undefined } | undefined;
 }
@@ -330,7 +330,7 @@ export interface QueueActivity {
 /** `timeoutMs` applies to each batch of jobs. */
 export interface BulkOptions<Result = unknown> extends CallOptions {
   /** Selects jobs. By default, all are selected. */
-  readonly where?: ((job: JobInfo<Result>) => boolean) | undefined;
+  readonly where?: ((job: JobInfo<Result>) => boolean | PromiseLike<boolean>) | undefined;
 }
 
 export interface ListJobsOptions extends PageOptions {
@@ -430,7 +430,7 @@ export interface Queue<In = unknown, Out = In, Result = unknown> {
 
   /** Replaces a group's own limits. `{}` removes them. */
   configureGroup(group: string, settings: GroupSettings, options?: CallOptions): Promise<void>;
-  /** None of the group's jobs starts for `forMs`, or by default until resumeGroup(). It replaces an earlier pause. */
+  /** None of the group's jobs starts for `forMs`, or by default until resumeGroup(). It never shortens an earlier pause. */
   pauseGroup(group: string, options?: CallOptions & { readonly forMs?: number | undefined }): Promise<void>;
   resumeGroup(group: string, options?: CallOptions): Promise<void>;
   /** Returns a page of groups, by name. A group is stored only while it has due jobs, limits of its own, a pause or a rate window. */

@@ -92,7 +92,7 @@ export interface RateLimiter {
 export interface TokenBucketLimiter extends Omit<RateLimiter, "set"> {
   /**
    * Reserves tokens with one write, and resolves when they are due. Callers on all replicas get their turns in the order of
-   * those writes. If the turn is more than `timeoutMs` away, it rejects with TIMEOUT at once and reserves nothing. If `signal`
+   * those writes. If the turn is more than `timeoutMs` away (by default, ten minutes), it rejects with TIMEOUT at once and reserves nothing. If `signal`
    * aborts or the client closes, the turn goes unused. Rejects with OVERLOADED if the limiter is full and denies the key.
    */
   wait(key: string, options?: ConsumeOptions): Promise<void>;

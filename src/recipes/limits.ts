@@ -131,6 +131,8 @@ export const RATE_LIMIT_NAME_LENGTH_MAX = 512;
 export const RATE_LIMIT_REMEMBERED_KEYS_MAX = 100_000;
 /** How long a client checks with a read before it writes, after it has found a limiter full. */
 export const RATE_LIMIT_RECHECK_MS = 1_000;
+/** How far away a turn of wait() may be by default. Busy workers queue up for minutes, and their jobs must not fail for that. */
+export const RATE_LIMIT_WAIT_MS_DEFAULT = 600_000;
 /** A store writes its denied hits once they reach this number, and that fraction of the stored count. */
 export const DENIED_HITS_BATCH_MIN = 32;
 export const DENIED_HITS_BATCH_FRACTION: number = 1 / 32;

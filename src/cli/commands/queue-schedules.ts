@@ -5,7 +5,7 @@ import { EXIT, ExitError } from "../exit.ts";
 import { escapeControlChars } from "../output.ts";
 import { PAGE_OPTIONS, pageOf, pageWarning } from "../paging.ts";
 import { formatRows, recipeCommand } from "../result-command.ts";
-import { formatTime, parseJson, queueOf } from "./queue-arguments.ts";
+import { formatTime, parsePayload, queueOf } from "./queue-arguments.ts";
 
 export const jobScheduleCommands: readonly CliCommand[] = [
   recipeCommand("queue list-schedules <queue>")
@@ -32,12 +32,7 @@ export const jobScheduleCommands: readonly CliCommand[] = [
       const [name, text] = [line.positional("name"), line.positional("when")];
       const when = /^@|\s/.test(text) ? text : { everyMs: parseDurationMs(text, "WHEN") };
       const options = { timeZone: line.text("time-zone"), group: line.text("group") };
-      const changed = await queueOf(client, line).upsertSchedule(
-        name,
-        when,
-        parseJson(line.positional("json"), "the payload"),
-        options,
-      );
+      const changed = await queueOf(client, line).upsertSchedule(name, when, parsePayload(line), options);
       return { json: { name, changed }, text: `schedule ${escapeControlChars(name)} ${changed ? "stored" : "unchanged"}\n` };
     }),
   recipeCommand("queue remove-schedule <queue> <name>")

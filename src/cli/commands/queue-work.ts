@@ -26,7 +26,7 @@ const HAS_PROCESS_GROUPS = process.platform !== "win32";
 export const workCommand: CliCommand = defineCommand("queue work <queue> [command...]", REQUEST_OPTIONS)
   .description("Run COMMAND for each job of QUEUE, until interrupted.")
   .notes(
-    "COMMAND reads the payload as JSON from stdin, and runs with D_ENGINE_JOB_ID, D_ENGINE_JOB_ATTEMPT and D_ENGINE_JOB_TOKEN set.",
+    "COMMAND reads the payload as JSON from stdin. D_ENGINE_JOB_ID, D_ENGINE_JOB_GROUP, D_ENGINE_JOB_ATTEMPT and D_ENGINE_JOB_TOKEN are set.",
     "Status 0 completes the job, with up to 64 KiB of stdout as its result: as JSON if it is valid, and otherwise as a string.",
     "Status 65 fails the job at once. Any other status fails the attempt, with the end of stderr as its error.",
     "If the job is canceled, times out or is lost, or --grace ends, COMMAND and its descendants receive SIGTERM, and SIGKILL",
@@ -55,6 +55,7 @@ export const workCommand: CliCommand = defineCommand("queue work <queue> [comman
       if (job.id.includes("\0")) throw new Error("its ID contains a NUL character, which an environment variable cannot hold");
       const variables = {
         D_ENGINE_JOB_ID: job.id,
+        D_ENGINE_JOB_GROUP: job.group ?? "",
         D_ENGINE_JOB_ATTEMPT: `${job.attempt}`,
         D_ENGINE_JOB_TOKEN: `${context.token}`,
       };

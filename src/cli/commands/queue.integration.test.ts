@@ -39,7 +39,10 @@ test("the CLI and the metrics show a queue, and the CLI administers it", { timeo
   await expectOutput(["queue", "list-jobs", "mail"], /\na +failed /);
   await expectOutput(["queue", "list-jobs", "mail", "lost"], /must be one of/, EXIT.usage);
   await expectOutput(["queue", "get", "mail", "a"], /state +failed.*data +\{"to":"ann"\}.*no mailbox/s);
-  await expectOutput(["queue", "configure", "mail", '{"globalConcurrency":7,"maxBacklog":null}'], /globalConcurrency +7\n/);
+  await expectOutput(
+    ["queue", "configure", "mail", '{"globalConcurrency":7,"maxBacklog":null,"rateLimit":null}'],
+    /globalConcurrency +7\n/,
+  );
   assert.equal((await queue.getSettings()).maxBacklog, Number.POSITIVE_INFINITY);
   await expectOutput(["queue", "configure", "mail", '{"concurrency":7}'], /unknown option concurrency/, EXIT.usage);
   await expectOutput(["queue", "delete", "inner", "--namespace", "app/"], /queue inner deleted/);
@@ -100,15 +103,20 @@ test("the CLI cancels and promotes jobs, and manages groups and schedules", { ti
     assert.match(result.stdout + result.stderr, text);
     assert.equal(result.code, code);
   };
-  await expectOutput(["add", "q", "1", "--id", "a", "--group", "acme", "--debounce", "k", "--delay", "1h"], /^a\n$/);
-  await expectOutput(["add", "q", "2", "--group", "acme", "--debounce", "k", "--delay", "1h"], /^a \(already exists/);
-  await expectOutput(["promote", "q", "a"], /promoted 1 job/);
+  const { id } = await engine.queue("q").add(1, { group: "acme", debounce: { key: "k", delayMs: 3_600_000 } });
+  await expectOutput(
+    ["add", "q", "2", "--group", "acme", "--debounce", "k", "--delay", "1h"],
+    new RegExp(`^${id} \\(already exists`),
+  );
+  await expectOutput(["promote", "q", id], /promoted 1 job/);
   await expectOutput(["configure-group", "q", "acme", '{"concurrency":3}'], /group acme configured/);
   await expectOutput(["pause-group", "q", "acme", "--for", "1h"], /group acme paused/);
   await expectOutput(["list-groups", "q"], /acme +1 +0 +3 +until /);
-  await expectOutput(["cancel", "q", "a"], /canceled 1 job/);
+  await expectOutput(["cancel", "q", id], /canceled 1 job/);
   await expectOutput(["cancel", "q", "a"], /unfinished job "a" not found/, EXIT.negative);
-  await expectOutput(["get", "q", "a"], /state +canceled.*group +acme.*data +2/s);
+  await expectOutput(["get", "q", id], /state +canceled.*group +acme.*data +2/s);
+  await expectOutput(["add", "big", "9007199254740993", "--id", "b"], /^b/);
+  assert.match(await (await fetch(`http://${address}/v1/queues/big/jobs/b`)).text(), /"data":9007199254740993/);
   await expectOutput(["remove", "q", "--all", "canceled"], /removed 1 job/);
   await expectOutput(["upsert-schedule", "q", "daily", "0 9 * * *", "{}", "--time-zone", "Asia/Tokyo"], /daily stored/);
   await expectOutput(["list-schedules", "q"], /daily +0 9 \* \* \* \(Asia\/Tokyo\) +\S+T00:00:00/);

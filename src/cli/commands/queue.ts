@@ -9,7 +9,7 @@ import { EXIT, ExitError, usageError } from "../exit.ts";
 import { escapeControlChars } from "../output.ts";
 import { formatRows, recipeCommand } from "../result-command.ts";
 import { PAGE_OPTIONS, pageOf, pageWarning } from "../paging.ts";
-import { formatTime, parseJson, parseSettings, queueOf } from "./queue-arguments.ts";
+import { formatTime, parsePayload, parseSettings, queueOf } from "./queue-arguments.ts";
 import { groupCommands } from "./queue-groups.ts";
 import { jobScheduleCommands } from "./queue-schedules.ts";
 import { workCommand } from "./queue-work.ts";
@@ -122,7 +122,7 @@ const add = recipeCommand("queue add <queue> <json>")
       priority: Number(line.text("priority") ?? 0),
       maxAttempts: line.number("max-attempts"),
     };
-    const json = await queueOf(client, line).add(parseJson(line.positional("json"), "the payload"), options);
+    const json = await queueOf(client, line).add(parsePayload(line), options);
     return { json, text: `${escapeControlChars(json.id)}${json.added ? "" : " (already exists)"}\n` };
   });
 

@@ -22,7 +22,7 @@ export function queueError(code: QueueRejectionCode, { max }: Rejection): Engine
     overLimitError(`the backlog of ${UNNAMED} is full: ${reason}`, limit, max, RETRY_AFTER_RESOURCE_MS);
   switch (code) {
     case "maxBacklog":
-      return full(`it has ${max} jobs; add workers, retry later or raise maxBacklog`, "maxBacklog");
+      return full(`it has reached ${max} jobs; add workers, retry later or raise maxBacklog`, "maxBacklog");
     case "queueShare":
       return full(
         `its jobs may take ${max} bytes, its share of the space for all queues; add workers, retry later or raise limits.maxDataBytes`,

@@ -1,5 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import type { AddResult } from "../../client/transaction.ts";
 import { openCluster, until, untilAborted, untilCount } from "../test/queue-fixture.ts";
 
 test("a unique key is taken until its job finishes, and only its own job frees it", async (context) => {
@@ -26,14 +27,22 @@ test("a unique key is taken until its job finishes, and only its own job frees i
 test("an add that is ignored for its ID does not take its key", async (context) => {
   const queue = (await openCluster(context)).engine("n1").queue("q");
   await queue.add(0, { id: "a" });
-  for (const options of [
-    { unique: { key: "k" } },
-    { throttle: { key: "k", windowMs: 1_000 } },
-    { debounce: { key: "k", delayMs: 1_000 } },
-  ]) {
+  for (const options of [{ unique: { key: "k" } }, { throttle: { key: "k", windowMs: 1_000 } }]) {
     assert.equal((await queue.add(1, { id: "a", ...options })).added, false);
     assert.equal((await queue.add(2, options)).added, true);
   }
+});
+
+test("each group has its own keys, however long both are", async (context) => {
+  const queue = (await openCluster(context)).engine("n1").queue("q");
+  const key = "€".repeat(256);
+  const add = (group?: string): Promise<AddResult> => queue.add(null, { group, debounce: { key, delayMs: 1_000 } });
+  const results = await Promise.all([add(key), add("b"), add(), add(key)]);
+  assert.deepEqual(
+    results.map(({ added }) => added),
+    [true, true, true, false],
+  );
+  assert.equal((await queue.get(results[0].id))!.key, key);
 });
 
 test("a throttle admits one job per window, even after that job has gone", async (context) => {
@@ -115,6 +124,7 @@ test("invalid groups and keys are rejected by name", async (context) => {
     [{ throttle: { key: "k" } }, /throttle\.windowMs/],
     [{ debounce: { key: "k" } }, /debounce\.delayMs/],
     [{ debounce: { key: "k", delayMs: 10, maxWaitMs: 5 } }, /debounce\.maxWaitMs/],
+    [{ debounce: { key: "k", delayMs: 10 }, id: "a" }, /cannot be combined/],
     [{ debounce: { key: "k", delayMs: 10 }, delayMs: 5 }, /cannot be combined/],
     [{ debounce: { key: "k", delayMs: 10 }, unique: { key: "k" } }, /cannot be combined/],
   ] as const)

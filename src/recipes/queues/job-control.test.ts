@@ -152,7 +152,7 @@ test("jobs are listed newest first, promoted, and retried and removed in bulk", 
   );
   assert.equal(await queue.retryAll(), 1_101);
   await untilCount(cluster, queue, "failed", 1_101);
-  assert.equal(await queue.removeAll({ state: "failed", where: ({ data }) => Number(data) >= 100 }), 1_000);
+  assert.equal(await queue.removeAll({ state: "failed", where: async ({ data }) => Number(data) >= 100 }), 1_000);
   const { id } = await queue.add(0, { delayMs: 86_400_000 });
   assert.equal(await queue.remove(id, { state: "failed" }), false);
   assert.deepEqual([await queue.promote(id), await queue.promote(id)], [true, false]);

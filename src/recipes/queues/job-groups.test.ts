@@ -136,6 +136,7 @@ test("a group's rate limit and pause outlast its jobs, and then it leaves nothin
   await cluster.clock.advance(11_000);
   assert.deepEqual((await queue.listGroups()).groups, []);
   await queue.pauseGroup("paused");
+  await queue.pauseGroup("paused", { forMs: 0 });
   const { id } = await queue.add(null, { group: "paused" });
   await assert.rejects(queue.waitForResult(id, { timeoutMs: 60_000 }), { code: "TIMEOUT" });
   await queue.resumeGroup("paused");

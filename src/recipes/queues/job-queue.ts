@@ -193,7 +193,7 @@ export class JobQueue implements Queue {
     checkOptions(options, new Set(["forMs", ...CALL_OPTIONS]), "options");
     const { forMs = Number.POSITIVE_INFINITY, ...call } = options;
     if (forMs !== Number.POSITIVE_INFINITY) checkNumber(forMs, "forMs", { min: 0, max: JOB_DELAY_MS_MAX, integer: false });
-    await this.#run({ kind: "pauseGroup", name: toName(group, "group"), forMs: Math.ceil(forMs) }, call);
+    await this.#run({ kind: "pauseGroup", name: toName(group, "group"), forMs: Math.max(1, Math.ceil(forMs)) }, call);
   }
 
   async resumeGroup(group: string, options?: CallOptions): Promise<void> {

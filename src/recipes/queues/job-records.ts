@@ -14,7 +14,7 @@ import { CANCELING, decodeErrors, listOf, STATES_OF_LISTS, type FoundJob } from 
 import type { Backoff, JobError, JobInfo, JobPolicy } from "../../client/queue.ts";
 import { QUEUE_BACKOFF_DEFAULT } from "../limits.ts";
 import { parseStoredError, stackOf, toStoredError } from "../supervision/error-serializer.ts";
-import { checkPolicy } from "./queue-options.ts";
+import { checkPolicy, KEY_GROUP_SEPARATOR } from "./queue-options.ts";
 
 export interface JobOptions extends Pick<JobPolicy, "backoff" | "attemptTimeoutMs"> {
   /** The W3C trace context of the producer. */
@@ -118,7 +118,9 @@ export function toJobInfo({ id: idBytes, record, payload }: FoundJob): JobInfo {
     finishedAt: isFinished ? dateOf(finishedAt) : undefined,
     durationMs: isFinished && startedAt > 0 && startedAt >= record.readyAt ? Math.max(0, finishedAt - startedAt) : undefined,
     group: decodeName(record.group),
-    key: decodeName(record.key.subarray(1)),
+    key: decodeName(
+      record.key.subarray(1, record.key.includes(KEY_GROUP_SEPARATOR) ? record.key.indexOf(KEY_GROUP_SEPARATOR) : undefined),
+    ),
     isCanceling: listOf(record) === CANCELING,
     progress: decodeValue(record.progress)?.value,
     maxAttempts: record.maxAttempts,

@@ -68,7 +68,8 @@ export async function changeAll(
   let cursor: string | undefined;
   for (let remaining = (await queue.calls.counts(queue, call))[state]; remaining > 0;) {
     const page = await listJobPage(queue, { ...call, state, cursor, limit: Math.min(remaining, JOB_PAGE_JOBS_MAX) });
-    const selected = where === undefined ? page.jobs : page.jobs.filter((job) => where(job));
+    const selected: JobInfo[] = [];
+    for (const job of page.jobs) if (where === undefined || (await where(job))) selected.push(job);
     changed += (await Promise.all(selected.map(change))).filter(Boolean).length;
     cursor = page.cursor;
     remaining = cursor === undefined ? 0 : remaining - page.jobs.length;

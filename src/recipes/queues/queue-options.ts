@@ -172,6 +172,7 @@ export interface KeyArguments {
   readonly delayMs?: number | undefined;
 }
 
+export const KEY_GROUP_SEPARATOR = 0xff;
 const NO_KEY: KeyArguments = { key: new Uint8Array(0), keyMs: 0 };
 const KNOWN_OF_MODES = {
   unique: new Set(["key"]),
@@ -187,11 +188,15 @@ export function toKeyArguments(options: AddOptions): KeyArguments {
   if (other !== undefined) throw invalidArgument(other, `cannot be combined with ${mode}`);
   checkOptions(options[mode!], KNOWN_OF_MODES[mode!], mode!);
   checkName(options[mode!]?.key as string, `${mode}.key`);
-  const key = Uint8Array.of(KEY_MODES.indexOf(mode!), ...toBytes(options[mode!]!.key, "key"));
+  // One tenant's key must not absorb another's job. No text contains the separator.
+  const scope = options.group === undefined ? [] : [KEY_GROUP_SEPARATOR, ...toBytes(options.group, "group")];
+  const key = Uint8Array.of(KEY_MODES.indexOf(mode!), ...toBytes(options[mode!]!.key, "key"), ...scope);
   if (throttle !== undefined)
     checkNumber(throttle.windowMs ?? Number.NaN, "throttle.windowMs", { min: 1, max: JOB_DELAY_MS_MAX });
   if (debounce === undefined) return { key, keyMs: throttle?.windowMs ?? 0 };
   if (options.delayMs !== undefined) throw invalidArgument("delayMs", "cannot be combined with debounce, which has its own");
+  if (options.id !== undefined)
+    throw invalidArgument("id", "cannot be combined with debounce, because it would drop newer payloads");
   checkNumber(debounce.delayMs ?? Number.NaN, "debounce.delayMs", JOB_DELAY_RANGE);
   const { delayMs, maxWaitMs = DEBOUNCE_WAIT_FACTOR_DEFAULT * delayMs } = debounce;
   checkNumber(maxWaitMs, "debounce.maxWaitMs", { ...UNLIMITED, min: delayMs });

@@ -5,6 +5,7 @@ import { checkNumber, checkOptions, checkTimeout, describeValue } from "../../cl
 import { RATE_LIMIT_WINDOW_MS_MAX } from "../../core/limits.ts";
 import { EngineError, invalidArgument } from "../../errors.ts";
 import { Cancellation } from "../../host/cancellation.ts";
+import { RATE_LIMIT_WAIT_MS_DEFAULT } from "../limits.ts";
 import { closedError } from "../recipe-errors.ts";
 import type { Scope } from "../scope.ts";
 import { BaseLimiter, LIMITER_OPTIONS, NO_OPTIONS } from "./base-limiter.ts";
@@ -24,7 +25,7 @@ export class BucketLimiter extends BaseLimiter implements TokenBucketLimiter {
 
   async wait(key: string, options: ConsumeOptions = NO_OPTIONS): Promise<void> {
     this.checkConsumeOptions(options);
-    const { signal, timeoutMs = this.scope.host.timeoutMs } = options;
+    const { signal, timeoutMs = RATE_LIMIT_WAIT_MS_DEFAULT } = options;
     checkTimeout(timeoutMs);
     const hit = {
       ...this.createHit(encodeKey(key), options),

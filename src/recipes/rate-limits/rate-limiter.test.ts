@@ -228,13 +228,24 @@ test("callers on all replicas wait for evenly spaced turns, in order, with one w
   assert.ok((await logLength(await cluster.leader())) - before <= 6 + 8);
 });
 
+test("callers that disagree on the algorithm still share the limit, and a wait outlasts the timeout of calls", async (context) => {
+  const engine = (await openCluster(context)).engine("n1");
+  const limit = { max: 2, windowMs: 60_000 };
+  const bucket = engine.rateLimiter("api", { ...BUCKET, ...limit });
+  const limiters = [engine.rateLimiter("api", limit), bucket];
+  let allowed = 0;
+  for (let i = 0; i < 10; i++) allowed += Number((await limiters[i % 2]!.consume("key")).allowed);
+  assert.equal(allowed, 2);
+  await bucket.wait("key");
+});
+
 test("a wait that would time out reserves nothing, and one that is aborted or closed leaves its turn unused", async (context) => {
   const cluster = await openCluster(context);
   const remote = await cluster.connect();
   const options = { ...BUCKET, windowMs: 60_000, maxKeys: 1 };
   const bucket = remote.rateLimiter("api", options);
   await bucket.wait("host");
-  await assert.rejects(bucket.wait("host"), { code: "TIMEOUT", mayHaveApplied: false });
+  await assert.rejects(bucket.wait("host", { timeoutMs: 5_000 }), { code: "TIMEOUT", mayHaveApplied: false });
   await assert.rejects(bucket.wait("host", { cost: 2 }), { code: "INVALID_ARGUMENT" });
   await assert.rejects(bucket.wait("other"), { code: "OVERLOADED" });
   assert.equal((await bucket.get("host"))?.used, 1);

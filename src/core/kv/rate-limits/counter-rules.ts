@@ -11,7 +11,8 @@ export interface Decision {
   readonly waitMs: number;
 }
 
-/** `counter` is undefined if the key has none, or it has expired. A hit replaces a counter of the other algorithm. */
+/** `counter` is undefined if the key has none, or it has expired. A hit converts a counter of the other algorithm, so
+ * that callers which disagree, as during a deployment, cannot reset it for each other. */
 export function decide(counter: Counter | undefined, command: CounterCommand, nowMs: number): Decision {
   switch (command.kind) {
     case "consume":
@@ -33,7 +34,7 @@ export function decide(counter: Counter | undefined, command: CounterCommand, no
 export function toResult({ outcome, counter, waitMs }: Decision, id: number, nowMs: number): LimiterResult {
   const endsAt = counter === undefined ? 0 : counter.kind === "window" ? counter.endsAt : deadlineOf(counter);
   if (counter === undefined || endsAt <= nowMs) return { outcome, windowId: 0, used: 0, resetAfterMs: 0, waitMs };
-  const used = counter.kind === "window" ? counter.used : Math.ceil(debtAt(counter, nowMs) / counter.windowMs);
+  const used = counter.kind === "window" ? counter.used : tokensOwed(counter, nowMs);
   return { outcome, windowId: id, used, resetAfterMs: endsAt - nowMs, waitMs };
 }
 
@@ -47,9 +48,10 @@ export function extensionMs({ penalty, max, windowMs }: Pick<Count, "penalty" | 
 
 function consume(counter: Counter | undefined, { cost, max, windowMs }: Consume, nowMs: number): Decision {
   const open = openWindow(counter, nowMs);
-  const used = (open?.used ?? 0) + cost;
+  const bucket = counter?.kind === "bucket" ? counter : undefined;
+  const used = (bucket === undefined ? (open?.used ?? 0) : tokensOwed(bucket, nowMs)) + cost;
   const endsAt = open?.endsAt ?? nowMs + windowMs;
-  if (used > max) return { outcome: "denied", counter, waitMs: endsAt - nowMs };
+  if (used > max) return { outcome: "denied", counter, waitMs: (bucket === undefined ? endsAt : deadlineOf(bucket)) - nowMs };
   return { outcome: "done", counter: createWindow(open?.id ?? 0, used, endsAt, open?.blockedUntil ?? 0), waitMs: 0 };
 }
 
@@ -71,7 +73,7 @@ function count(counter: Counter | undefined, command: Count, nowMs: number): Win
 function take(counter: Counter | undefined, { cost, max, windowMs, maxBurst, maxWaitMs }: Take, nowMs: number): Decision {
   if (cost > maxBurst) return { outcome: "denied", counter, waitMs: windowMs };
   const bucket = counter?.kind === "bucket" ? counter : undefined;
-  let owed = bucket === undefined ? 0 : debtAt(bucket, nowMs);
+  let owed = bucket === undefined ? Math.max(0, openWindow(counter, nowMs)?.used ?? 0) * windowMs : debtAt(bucket, nowMs);
   if (bucket !== undefined && bucket.windowMs !== windowMs) owed = Math.ceil((owed * windowMs) / bucket.windowMs);
   const debt = Math.min(owed + cost * windowMs, DEBT_MAX);
   const waitMs = Math.max(0, Math.ceil((debt - maxBurst * windowMs) / max));
@@ -95,6 +97,10 @@ function openWindow(counter: Counter | undefined, nowMs: number): WindowCounter 
 
 function createWindow(id: number, used: number, endsAt: number, blockedUntil: number): WindowCounter {
   return { kind: "window", id, used, endsAt, blockedUntil };
+}
+
+function tokensOwed(bucket: BucketCounter, nowMs: number): number {
+  return Math.ceil(debtAt(bucket, nowMs) / bucket.windowMs);
 }
 
 function debtAt({ debt, updatedAt, max }: BucketCounter, nowMs: number): number {

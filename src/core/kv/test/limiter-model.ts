@@ -74,8 +74,13 @@ export class LimiterModel {
     const open = window !== undefined && window.endsAt > nowMs ? window : undefined;
     if (command.kind === "take") return this.#take(counter, command);
     if (command.kind === "consume") {
-      const next = open ?? { used: 0, endsAt: nowMs + command.windowMs };
-      if (next.used + command.cost > command.max) return ["denied", counter, next.endsAt - nowMs];
+      const bucket = counter !== undefined && "max" in counter ? counter : undefined;
+      const next = open ?? {
+        used: bucket ? Math.ceil(bucket.missingParts / bucket.windowMs) : 0,
+        endsAt: nowMs + command.windowMs,
+      };
+      if (next.used + command.cost > command.max)
+        return ["denied", counter, (bucket ? this.#goneAt(bucket) : next.endsAt) - nowMs];
       return ["done", { ...next, used: next.used + command.cost }, 0];
     }
     let next = counter;
@@ -105,8 +110,9 @@ export class LimiterModel {
   #take(counter: ModelCounter | undefined, command: Take): [LimiterOutcome, ModelCounter | undefined, number] {
     const { cost, max, windowMs, maxBurst } = command;
     if (cost > maxBurst) return ["denied", counter, windowMs];
-    const missing =
-      counter !== undefined && "max" in counter ? Math.ceil((counter.missingParts * windowMs) / counter.windowMs) : 0;
+    let missing = 0;
+    if (counter !== undefined && "max" in counter) missing = Math.ceil((counter.missingParts * windowMs) / counter.windowMs);
+    else if (counter !== undefined && counter.endsAt > this.#nowMs) missing = Math.max(0, counter.used) * windowMs;
     const missingParts = missing + cost * windowMs;
     let waitMs = 0;
     while (missingParts - waitMs * max > maxBurst * windowMs) waitMs++;
