@@ -129,7 +129,7 @@ export const USAGE_METRICS_NAMES_MAX = 100;
 export const RATE_LIMIT_NAME_LENGTH_MAX = 512;
 /** Maximum number of exhausted keys, and of keys with unwritten hits, that a client remembers. Forgetting one costs a write. */
 export const RATE_LIMIT_REMEMBERED_KEYS_MAX = 100_000;
-/** How long a client checks with a read before it writes, after it has found a limiter full. */
+/** How long a client checks with a read before it writes, after it has found a limiter full or a key exhausted. */
 export const RATE_LIMIT_RECHECK_MS = 1_000;
 /** How far away a turn of wait() may be by default. Busy workers queue up for minutes, and their jobs must not fail for that. */
 export const RATE_LIMIT_WAIT_MS_DEFAULT = 600_000;

@@ -52,7 +52,8 @@ export const workCommand: CliCommand = defineCommand("queue work <queue> [comman
     const run = async (job: QueueJob, context: QueueJobContext): Promise<unknown> => {
       const [file = "", ...args] = line.rest;
       const input = `${JSON.stringify(job.data ?? null)}\n`;
-      if (job.id.includes("\0")) throw new Error("its ID contains a NUL character, which an environment variable cannot hold");
+      if (`${job.id}${job.group}`.includes("\0"))
+        throw new Error("its ID or group contains a NUL character, which an environment variable cannot hold");
       const variables = {
         D_ENGINE_JOB_ID: job.id,
         D_ENGINE_JOB_GROUP: job.group ?? "",

@@ -11,6 +11,7 @@ import { CommandReader } from "../../core/kv/commands/command.ts";
 import { withRejections } from "../../core/kv/commands/no-space.ts";
 import type { LimitExcess } from "../../core/kv/rejections.ts";
 import { FEATURE_LEVEL } from "../../core/feature-levels.ts";
+import { decodeJson } from "../../host/text.ts";
 import type { ToNode } from "../../protocol/messages.ts";
 import { limitError } from "../../client/calls/limit-errors.ts";
 import type { UserRateLimiter } from "./rate-limiter.ts";
@@ -53,10 +54,16 @@ export function applyRateLimits(
   else if (
     call.kind === "readTxn" ||
     call.kind === "listing" ||
-    call.kind === "lookup" ||
+    (call.kind === "lookup" && !isWorkerPoll(call.query)) ||
     (call.kind === "range" && call.pinned === 0)
   )
     excess = rateLimiter.charge(caller, required);
   if (excess !== undefined) throw limitError(excess);
   return call;
+}
+
+/** Such polls are exempt like keep-alives. Otherwise, many idle workers would leave no operations for their claims. */
+function isWorkerPoll(query: Uint8Array): boolean {
+  const { kind }: { readonly kind?: unknown } = decodeJson(query) ?? {};
+  return kind === "claimable" || kind === "worker";
 }

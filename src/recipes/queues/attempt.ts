@@ -92,9 +92,9 @@ export class Attempt {
       this.#worker.queue.scope.host.heartbeat();
       this.#session.onHandlerEnded(this);
     }
-    if (this.#progress !== undefined) await this.#progress.flushed;
     // A handler that was told to stop may return without having done its work.
     const { reason } = this.cancellation;
+    if (this.#progress !== undefined) await this.#progress.flushed;
     if (reason !== undefined && outcome.kind === "threw" && !isCausedByAbort(reason, outcome.error)) this.#report(outcome.error);
     if (reason?.code === "TIMEOUT") return await this.#fail(reason);
     if (reason !== undefined) return reason.code === "LOST" ? undefined : void (await this.#settle("release"));
@@ -283,7 +283,7 @@ export class Attempt {
       throw invalidValue(queue.prefix + this.id, [{ message: `the progress cannot be stored as JSON: ${messageOf(error)}` }]);
     }
     // A timer that outlives its handler must not crash the process.
-    if (this.#hasEnded) return Promise.resolve();
+    if (this.#hasEnded && !this.cancellation.isCancelled()) return Promise.resolve();
     return (this.#progress ??= new ProgressReporter((latest) => this.#sendProgress(latest))).report(value);
   }
 

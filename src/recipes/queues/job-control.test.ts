@@ -182,3 +182,26 @@ test("a worker's concurrency changes at run time, and is listed", async (context
   await Promise.all(ids.slice(0, 39).map((id) => queue.cancel(id)));
   assert.deepEqual(await listed(), [[2, 2]]);
 });
+
+test("progress neither outlives a timeout nor lets close() requeue a finished job, and a watch ends while it waits", async (context) => {
+  const cluster = await openCluster(context);
+  const queue = cluster.engine("n1").queue("q", { defaults: { maxAttempts: 1 } });
+  await queue.add(null, { id: "late", attemptTimeoutMs: 100 });
+  const watch = queue.watchJob("late")[Symbol.asyncIterator]();
+  await watch.next();
+  assert.deepEqual(
+    (await Promise.all([watch.next(), watch.return!()])).map(({ done }) => done),
+    [true, true],
+  );
+  let report!: (progress: unknown) => Promise<void>;
+  const worker = queue.work({ onError: () => {} }, ({ id }, { setProgress }) => {
+    report = setProgress;
+    if (id === "late") return new Promise(() => {});
+    void setProgress(100);
+    void cluster.clock.sleep(0).then(() => worker.close({ graceMs: 0 }));
+    return "done";
+  });
+  await untilCount(cluster, queue, "failed", 1);
+  await assert.rejects(report(1), { code: "TIMEOUT" });
+  assert.equal(await queue.waitForResult((await queue.add(null)).id, { timeoutMs: 10_000 }), "done");
+});

@@ -137,7 +137,7 @@ test("a job is added atomically with the caller's write, and completes atomicall
   assert.equal((await engine.txn({ success: [op] })).results[0]!.added, false);
   await assert.rejects(engine.txn({ success: [{ put: "order", value: "2" }, queue.addOp("third")] }), {
     code: "OVERLOADED",
-    message: /backlog of queue q is full: it has 2 jobs/,
+    message: /backlog of queue q is full: it has reached 2 jobs/,
   });
   assert.equal((await engine.get("order"))?.text(), "1");
   queue.work(({ attempt }, { stage }) => {

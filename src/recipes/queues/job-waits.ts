@@ -31,9 +31,32 @@ export async function waitForResult(queue: QueueContext, id: string, options: Ca
   throw new EngineError("REJECTED", message, { reason: "jobFailed" }, { cause });
 }
 
-export async function* watchJob(queue: QueueContext, id: string, options: Pick<CallOptions, "signal">): AsyncGenerator<JobInfo> {
+/** Unlike that of a generator, its return() also ends a pending next(). */
+export function watchJob(queue: QueueContext, id: string, options: Pick<CallOptions, "signal">): AsyncIterableIterator<JobInfo> {
+  const returned = new Cancellation();
+  const jobs = followJob(queue, id, options, returned);
+  const done = { done: true, value: undefined } as const;
+  return {
+    [Symbol.asyncIterator]() {
+      return this;
+    },
+    next: () => jobs.next().catch((error: unknown) => (returned.isCancelled() ? done : Promise.reject(error as Error))),
+    return: () => {
+      returned.cancel(() => closedError("wait"));
+      return jobs.return(undefined);
+    },
+  };
+}
+
+async function* followJob(
+  queue: QueueContext,
+  id: string,
+  options: Pick<CallOptions, "signal">,
+  returned: Cancellation,
+): AsyncGenerator<JobInfo> {
   checkOptions(options, new Set(["signal"]), "options");
   const wait = new JobWait(queue, id, options.signal);
+  wait.ended.cancelWith(returned);
   try {
     let found = await wait.hold(wait.read(0));
     // A job that is not retained may finish between two polls for changes. This one would still get its result.

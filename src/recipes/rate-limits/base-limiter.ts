@@ -167,10 +167,14 @@ export abstract class BaseLimiter {
     if (outcome === "full") return this.onFull();
     this.countRequest(outcome === "done" ? "allowed" : "denied");
     const { exhaustedUntil } = this.memory;
-    const isLastOfWindow = hit.kind === "consume" && used + hit.cost > hit.max;
-    const exhaustedMs = outcome === "denied" ? waitMs : isLastOfWindow ? resetAfterMs : 0;
-    if (exhaustedMs === 0) exhaustedUntil.delete(this.prefix, key);
-    else if (hit.cost <= capacityOf(hit)) exhaustedUntil.set(this.prefix, key, this.scope.host.clock.now() + exhaustedMs);
+    const now = this.scope.host.clock.now();
+    if (outcome === "denied") {
+      // A busy bucket refills within milliseconds, and is then exhausted again.
+      if (hit.cost <= capacityOf(hit)) exhaustedUntil.set(this.prefix, key, now + Math.max(waitMs, RATE_LIMIT_RECHECK_MS));
+    } else if (used + hit.cost > capacityOf(hit)) exhaustedUntil.set(this.prefix, key, now + resetAfterMs);
+    // A cheaper hit can succeed between denials, so the presumption lasts a little longer.
+    else if ((exhaustedUntil.get(this.prefix, key) ?? 0) > now + RATE_LIMIT_RECHECK_MS)
+      exhaustedUntil.set(this.prefix, key, now + RATE_LIMIT_RECHECK_MS);
   }
 
   protected countRequest(outcome: RequestOutcome): void {

@@ -228,6 +228,22 @@ test("callers on all replicas wait for evenly spaced turns, in order, with one w
   assert.ok((await logLength(await cluster.leader())) - before <= 6 + 8);
 });
 
+test("denials stay out of the log, even between the allowed hits of a busy bucket or of cheaper requests", async (context) => {
+  const cluster = await openCluster(context);
+  const engine = cluster.engine("n1");
+  const bucket = engine.rateLimiter("bucket", { ...BUCKET, max: 100, maxBurst: 1 });
+  const window = engine.rateLimiter("window", { max: 1_000, windowMs: 60_000 });
+  for (const hit of [() => bucket.consume("key"), (at: number) => window.consume("key", { cost: at % 2 === 0 ? 600 : 1 })]) {
+    const before = await logLength(engine);
+    let allowed = 0;
+    for (let at = 0; at < 100; at++) {
+      allowed += Number((await hit(at)).allowed);
+      await cluster.clock.advance(1);
+    }
+    assert.ok(allowed <= 60 && (await logLength(engine)) - before <= allowed + 5);
+  }
+});
+
 test("callers that disagree on the algorithm still share the limit, and a wait outlasts the timeout of calls", async (context) => {
   const engine = (await openCluster(context)).engine("n1");
   const limit = { max: 2, windowMs: 60_000 };

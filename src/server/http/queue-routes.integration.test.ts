@@ -2,6 +2,7 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import { connect } from "node:net";
 import { test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
 import { until } from "../../host/test/until.ts";
 import { EncodedValue } from "../../recipes/queues/job-records.ts";
 import { serve } from "../serve.ts";
@@ -211,6 +212,11 @@ void test("a user shares a namespace's queues and limiters with Node.js, within 
   await engine.auth.revokeRole("ann", "team");
   assert.equal((await poll).status, 403);
   await engine.auth.grantRole("ann", "team");
-  await engine.auth.setLimits({ user: "ann" }, { maxOperationsPerSecond: 1 });
+  await engine.auth.setLimits({ user: "ann" }, { maxOperationsPerSecond: 2 });
+  await team.queue("q").addBulk(Array.from({ length: 50 }, () => ({ data: 1 })));
   await until(async () => (await post("jobs?namespace=a/", { data: 1 })).status === 429);
+  await until(async () => {
+    const claims = await Promise.all(Array.from({ length: 12 }, () => post("claims?namespace=a/", { waitMs: 0 })));
+    return claims.some((claim) => claim["job"] !== undefined) || sleep(1_100, false);
+  });
 });

@@ -8,6 +8,7 @@ import { canonicalLease } from "../../core/kv/table/lease-id.ts";
 import { EngineError, invalidArgument, invalidValue } from "../../errors.ts";
 import { Cancellation } from "../../host/cancellation.ts";
 import { dateOf } from "../../host/clock.ts";
+import { LogRateLimiter } from "../../host/log-rate-limiter.ts";
 import { randomLeaseId } from "../../host/random.ts";
 import { decodeText } from "../../host/text.ts";
 import type { Claim, Settlement, SettlementResult } from "../../client/queue-calls.ts";
@@ -36,6 +37,7 @@ export interface ClaimHandle {
 type Ending = Pick<Settlement, "outcome"> & Partial<Settlement>;
 
 const HANDLE = /^(\w{16})-(\d{1,16})-(\d{1,16})-(\d{1,16})-([\w-]{2,})$/;
+const failureWarnings = new LogRateLimiter();
 const ignore = (): void => {};
 
 function formatHandle({ lease, token, retryDelayMs, timesOutAt, id }: ClaimHandle): string {
@@ -139,7 +141,7 @@ async function startRun(queue: QueueContext, lease: string, claim: Claim): Promi
   const retryDelayMs = records.retryDelayMs(attemptsMade + 1, random, backoff);
   const timesOutAt = attemptTimeoutMs === undefined ? 0 : Math.ceil(clock.wallNow() + attemptTimeoutMs);
   const run = { lease, token, retryDelayMs, timesOutAt, id: claim.id };
-  if (claim.stalls > claim.maxStalls) return void (await exchange(queue, run, { outcome: "giveUp" }));
+  if (claim.stalls > claim.maxStalls) return await giveUp(queue, run, { outcome: "giveUp" }, "its workers keep dying");
   let { payload, progress } = claim;
   if (payload === undefined) {
     const found = await queue.calls.getJob(queue, claim.id);
@@ -149,7 +151,7 @@ async function startRun(queue: QueueContext, lease: string, claim: Claim): Promi
   const data = toJsonField(payload);
   if (data === undefined && payload.length > 0) {
     const error = invalidValue(queue.prefix + id, [{ message: "the payload is not JSON" }]);
-    return void (await exchange(queue, run, toFailure(run, error, false)));
+    return await giveUp(queue, run, toFailure(run, error, false), "its payload is not JSON");
   }
   return {
     claim: formatHandle(run),
@@ -164,6 +166,16 @@ async function startRun(queue: QueueContext, lease: string, claim: Claim): Promi
     group: records.decodeName(claim.group),
     scheduledAt: records.scheduledAtOf(id, options),
   };
+}
+
+/** No worker learns of this failure, so it is logged. */
+async function giveUp(queue: QueueContext, run: ClaimHandle, ending: Ending, reason: string): Promise<undefined> {
+  await exchange(queue, run, ending);
+  const { clock, log } = queue.scope.host;
+  const message = `a job of queue ${queue.name} has failed, because ${reason}`;
+  const jobs = failureWarnings.record(message, clock.now());
+  if (jobs > 0) log?.({ level: "warn", message, fields: { jobId: records.decodeId(run.id), jobs } });
+  return undefined;
 }
 
 export function toFailure({ retryDelayMs: delayMs }: ClaimHandle, error: unknown, mayRetry: boolean): Ending {

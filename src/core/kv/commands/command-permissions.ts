@@ -120,10 +120,10 @@ function isReset(kind: LimiterCommand["kind"] | undefined): boolean {
   return kind === "reset" || kind === "resetAll";
 }
 
-/** Returns whether the command counts toward operation limits. Deletions and renewals never do. */
+/** Returns whether the command counts toward operation limits. Deletions, renewals and the registrations of workers never do. */
 export function isRateLimitedCommand(reader: command.CommandReader): boolean {
   const { op } = reader;
-  if (op === command.OP_QUEUE) return !["remove", "delete"].includes(queueCommandKind(reader.value()) ?? "");
+  if (op === command.OP_QUEUE) return !["remove", "delete", "register"].includes(queueCommandKind(reader.value()) ?? "");
   if (op === command.OP_RATE_LIMIT) return !isReset(limiterCommandKind(reader.value()));
   if (op !== command.OP_TXN)
     return (
