@@ -6,7 +6,7 @@ import { expireClaims } from "../queues/claim-log.ts";
 import { readQueueCommandAt } from "../queues/queue-command.ts";
 import { readLimiterCommandAt } from "../rate-limits/limiter-command.ts";
 import { packLimiterResult } from "../rate-limits/limiter-result.ts";
-import { isOwnerKey, TYPE_LIMITER, WALL_TIMERS, WINDOW_TIMERS } from "../unversioned/record-format.ts";
+import { isOwnerKey, TYPE_LIMITER, TYPE_RANKING, WALL_TIMERS, WINDOW_TIMERS } from "../unversioned/record-format.ts";
 import { isQuota } from "../unversioned/unversioned-store.ts";
 import type { CommandContext } from "./command-context.ts";
 
@@ -64,7 +64,9 @@ export function runUpkeepStep({ data: { unversioned }, queues: { store, upkeep }
   if (upkeep.step()) return true;
   if (unversioned.firstRank(WINDOW_TIMERS) <= store.windowMs) {
     const due = unversioned.seek(WINDOW_TIMERS);
-    if (unversioned.header(due).type === TYPE_LIMITER) limiters.counters.onTimer(due, store.windowMs);
+    const { type } = unversioned.header(due);
+    if (type === TYPE_LIMITER) limiters.counters.onTimer(due, store.windowMs);
+    else if (type === TYPE_RANKING) upkeep.onGroupTimer(due);
     else expireClaims(store, due);
   } else if (unversioned.firstRank(WALL_TIMERS) <= store.wallMs) upkeep.onTimer(unversioned.seek(WALL_TIMERS));
   else return false;

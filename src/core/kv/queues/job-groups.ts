@@ -12,7 +12,7 @@ import type { ByteReader } from "../../byte-reader.ts";
 import { isCount } from "../../count.ts";
 import { QUEUE_UPKEEP_STEP_JOBS } from "../../limits.ts";
 import type { RecordRef } from "../table/table.ts";
-import { HEADER_BYTES, openRecord, recordKey, TYPE_QUEUE_METADATA } from "../unversioned/record-format.ts";
+import { HEADER_BYTES, openRecord, recordKey, TYPE_QUEUE_METADATA, WINDOW_TIMERS } from "../unversioned/record-format.ts";
 import { adaptBuckets, appendClaims, countClaims } from "./claim-log.ts";
 import * as records from "./queue-records.ts";
 import { readGroupLimits, writeGroupLimits, type GroupLimits } from "./queue-settings.ts";
@@ -145,15 +145,19 @@ export class JobGroups {
     else all.put(recordKey(queue.owner, records.TAG_GROUP, group.name), writer.written());
   }
 
-  /** Returns when upkeep() has work, on the wall clock. */
-  dueAt(queue: StoredQueue): number {
-    const { records: all, wallMs, windowMs } = this.#store;
-    return queue.refreshFrom === undefined ? all.firstRank(queue.id + records.IDLE_GROUPS) - windowMs + wallMs : 0;
+  /** Brings the groups' timer forward if necessary. They have their own, so that a step of the wall clock cannot prolong a pause. */
+  schedule(queue: StoredQueue): void {
+    const { records: all } = this.#store;
+    const dueAt = this.#dueAt(queue);
+    if (dueAt === undefined) return;
+    const ref = all.find(recordKey(queue.owner, records.TAG_GROUP_TIMER));
+    if (ref === 0 || dueAt < all.header(ref).rank) this.#store.setRanking(queue, records.TAG_GROUP_TIMER, WINDOW_TIMERS, dueAt);
   }
 
   /** Moves a bounded number of groups whose pause or rate window has ended, or whose default limits have changed. */
   upkeep(queue: StoredQueue): void {
     const { records: all, windowMs } = this.#store;
+    const isRefreshing = queue.refreshFrom !== undefined;
     const idle = queue.id + records.IDLE_GROUPS;
     for (let i = 0; i < QUEUE_UPKEEP_STEP_JOBS && all.firstRank(idle) <= windowMs; i++)
       this.save(queue, this.at(queue, all.seek(idle)), "jobs");
@@ -163,6 +167,14 @@ export class JobGroups {
       queue.refreshFrom = group && Uint8Array.of(...group.name, 0);
       if (group !== undefined) this.save(queue, group, "fields");
     }
+    if (isRefreshing) this.#store.saveQueue(queue);
+    this.#store.setRanking(queue, records.TAG_GROUP_TIMER, WINDOW_TIMERS, this.#dueAt(queue));
+  }
+
+  /** Returns when upkeep() has work, if ever. A queue with more work goes behind the others that are due. */
+  #dueAt(queue: StoredQueue): number | undefined {
+    const dueAt = queue.refreshFrom === undefined ? this.#store.records.firstRank(queue.id + records.IDLE_GROUPS) : 0;
+    return dueAt === NEVER ? undefined : Math.max(dueAt, this.#store.windowMs);
   }
 
   #adaptLog(queue: StoredQueue, group: Group): GroupLimits {

@@ -82,7 +82,7 @@ export interface ScheduleDefinition {
   readonly job: JobTemplate;
 }
 
-/** Adds the job of the occurrence at `handledUntil` unless `jobId` is empty. It has no effect if the schedule has changed. */
+/** Adds the job of the occurrence at `handledUntil` unless `jobId` is empty. It has no effect if the schedule has changed, or is further ahead. */
 export interface ScheduleStep {
   readonly name: Uint8Array;
   readonly version: number;

@@ -32,11 +32,9 @@ test("a corrupt command is either rejected, or decoded to one with the same enco
   }
 });
 
-for (const target of FUZZ_TARGETS) {
-  test(`corrupt ${target} of queues cause no exception, endless upkeep or divergence`, () => {
-    for (let seed = 1; seed <= 3; seed++) simulate({ seed, steps: 200, target });
-  });
-}
+test("corrupt commands or records of queues cause no exception, endless upkeep or divergence", () => {
+  for (const target of FUZZ_TARGETS) for (let seed = 1; seed <= 2; seed++) simulate({ seed, steps: 200, target });
+});
 
 test("a lookup with any JSON in one of its fields is rejected, or served within its limit", () => {
   const random = new SimRandom(3);

@@ -2,11 +2,17 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { mapKey, mapKeyToBytes } from "../../bytes.ts";
-import { JOB_ERROR_BYTES_MAX, JOB_ERRORS_MAX, QUEUE_CLAIM_BYTES_MAX, UPKEEP_WRITES_MAX } from "../../limits.ts";
+import {
+  ENTRY_SUPERSEDED_BYTES_MAX,
+  JOB_ERROR_BYTES_MAX,
+  JOB_ERRORS_MAX,
+  QUEUE_CLAIM_BYTES_MAX,
+  UPKEEP_WRITES_MAX,
+} from "../../limits.ts";
 import { packTxn } from "../commands/txn-codec.ts";
 import type { KvMachine } from "../machine/machine.ts";
 import type { UnpackedKv } from "../table/packed-kv.ts";
-import { apply, newMachine } from "../test/apply-helpers.ts";
+import { apply, newMachine, nextEntry } from "../test/apply-helpers.ts";
 import { readExchangeResult, type Claim } from "./exchange-result.ts";
 import { packQueueCommand, type QueueCommand, type Settlement } from "./queue-command.ts";
 import { countJobs } from "./queue-lookups.ts";
@@ -148,6 +154,60 @@ test("each entry does a bounded part of the upkeep, and a large queue does not h
   apply(machine, (batch) => batch.revokeLease(LEASE));
   drain();
   assert.deepEqual([queue.counts().waiting, queue.counts().workers], [jobs, 0]);
+});
+
+test("a group's pause and rate window end on time although the wall clock has stepped back", () => {
+  const queue = new TestQueue({ groupRateMax: 1, groupRateWindowMs: 100 });
+  const { machine } = queue;
+  const setWallClock = (wallMs: number): void => {
+    for (machine.begin({ ...nextEntry(machine, () => {}), wallMs }, false); !machine.step(1_000););
+  };
+  const [paused, limited] = [mapKeyToBytes("paused"), mapKeyToBytes("limited")];
+  setWallClock(9 * DAY_MS);
+  queue.addMany(2, { group: limited });
+  queue.run([{ kind: "pauseGroup", name: paused, forMs: 100 }, add("job", { group: paused })]);
+  assert.equal(queue.claim(9).length, 1);
+  setWallClock(8 * DAY_MS);
+  assert.equal(machine.nextUpkeepAt(), 100);
+  assert.equal(queue.claim(9, 100).length, 2);
+});
+
+test("lower default limits hold at once, and higher ones reach more groups than one entry can update", () => {
+  const queue = new TestQueue();
+  const groups = 2 * UPKEEP_WRITES_MAX;
+  queue.run(Array.from({ length: 2 * groups }, (_, at) => add(String(at), { group: mapKeyToBytes(String(at % groups)) })));
+  queue.run([{ kind: "configure", settings: { groupConcurrency: 0 } }, queue.exchange(9)]);
+  assert.equal(queue.counts().active, 0);
+  for (const groupConcurrency of [1, 2]) {
+    queue.run([{ kind: "configure", settings: { groupConcurrency } }]);
+    while (queue.machine.nextUpkeepAt() <= 0) queue.run([]);
+    while (queue.claim(256).length > 0);
+    assert.equal(queue.counts().active, groupConcurrency * groups);
+  }
+});
+
+test("one entry cannot store progress without limit, and the next entry stores it again", () => {
+  const queue = new TestQueue();
+  queue.addMany(1);
+  const error = new Uint8Array(JOB_ERROR_BYTES_MAX);
+  for (let i = 0; i < JOB_ERRORS_MAX; i++) queue.run([queue.exchange(0, queue.claim(1), { outcome: "fail", value: error })]);
+  const { id, token } = queue.claim(1)[0]!;
+  const progress = { kind: "progress", lease: LEASE, id, token, value: EMPTY } as const;
+  const before = queue.machine.unversioned.writtenBytes;
+  const results = queue.run([...Array.from({ length: 400 }, () => progress), add("new")]);
+  assert.deepEqual([results[0], ...results.slice(-2)], ["applied", "entryFull", "applied"]);
+  assert.ok(queue.machine.unversioned.writtenBytes - before < 1.1 * ENTRY_SUPERSEDED_BYTES_MAX);
+  assert.deepEqual(queue.run([progress]), ["applied"]);
+});
+
+test("a stored job that holds a slot of no group is rejected", () => {
+  const queue = new TestQueue();
+  queue.addMany(1);
+  queue.claim(1);
+  const [FLAGS, HOLDS_SLOT] = [1, 2];
+  const edit = (kv: UnpackedKv): UnpackedKv =>
+    mapKey(kv.key) === "q/\xffj0" ? { ...kv, value: kv.value.with(FLAGS, HOLDS_SLOT) } : kv;
+  assert.ok(restoreEdited(queue.machine, (records) => records.map(edit)) === undefined);
 });
 
 /** Copies an f64 from one record's value to another's, and adds `by`. */

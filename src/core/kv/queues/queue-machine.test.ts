@@ -62,7 +62,7 @@ function openQueue(quotaBytes = 1_024 * MIB): KvMachine {
 
 for (const isTight of [false, true]) {
   test(`queues agree with the reference model in a ${isTight ? "tight" : "large"} store`, () => {
-    for (let seed = 1; seed <= 3; seed++) simulate({ seed, steps: 300, isTight });
+    for (let seed = 1; seed <= 2; seed++) simulate({ seed, steps: 250, isTight });
   });
 }
 

@@ -125,7 +125,7 @@ export class QueueMachine {
         return true;
       }
       case "upsertSchedule":
-        return this.#schedules.upsert(queue, command.name, command.definition);
+        return this.#schedules.upsert(queue, command.name, command.definition, this.#user);
       case "removeSchedule": {
         const ref = this.#schedules.refOf(queue.owner, command.name);
         if (ref !== 0) this.#schedules.remove(queue, ref);
@@ -157,7 +157,7 @@ export class QueueMachine {
     if (other !== undefined && other !== job.id) this.result.raw(other);
     if (job.delayMs > 0) upkeep.schedule(queue, store.records.firstRank(queue.id + records.DELAYED));
     if (modeOf(job.key) === "throttle") upkeep.schedule(queue, store.wallMs + job.keyMs + RETENTION_SLACK_MS);
-    if (job.group.length + job.key.length > 0) upkeep.schedule(queue, this.jobs.groups.dueAt(queue));
+    if (job.group.length + job.key.length > 0) this.jobs.groups.schedule(queue);
     return other === undefined;
   }
 
@@ -328,7 +328,7 @@ export class QueueMachine {
   #advanceSchedule(queue: StoredQueue, step: ScheduleStep): boolean {
     const { store, admission } = this;
     const schedule = this.#schedules.find(queue.owner, step.name);
-    if (schedule?.version !== step.version) return false;
+    if (schedule?.version !== step.version || step.handledUntil < schedule.handledUntil) return false;
     const { allowsOverlap, job } = decodeDefinition(schedule.definition)!;
     const add = { ...job, kind: "add", id: step.jobId, key: EMPTY, keyMs: 0, delayMs: 0 } as const;
     let skipReason: SkipReason;
@@ -336,7 +336,8 @@ export class QueueMachine {
       // An occurrence that was already due when the last job was added has been missed. It does not overlap that job.
       const overlaps = step.handledUntil > schedule.lastFiredAt && store.isUnfinished(queue, schedule.lastJob);
       if (overlaps && !allowsOverlap) skipReason = "overlap";
-      else if (admission.check(queue.owner, add) ?? admission.checkUsageLimits(queue.owner, add, this.#user)) skipReason = "full";
+      else if (admission.check(queue.owner, add) ?? admission.checkUsageLimits(queue.owner, add, schedule.user))
+        skipReason = "full";
       else this.jobs.add(queue, add);
     }
     this.#schedules.advance(queue, schedule, step, skipReason);

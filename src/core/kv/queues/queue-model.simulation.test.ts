@@ -20,7 +20,17 @@ test("queues agree with the reference model in long runs, which reach every outc
   }
   const settled = ["completed", "retried", "failed", "released", "lost", "claimed ready", "claimed suspect", "removed"];
   const rejected = ["maxBacklog", "queueShare", "storeCrowded", "keysLimit", "bytesLimit", "claimLost", "jobActive"];
-  for (const outcome of [...settled, ...rejected]) assert.ok(outcomes.has(outcome), outcome);
+  const controlled = [
+    "canceled",
+    "jobCanceled",
+    "jobSuperseded",
+    "promote",
+    "progress",
+    "claimed ready group",
+    "claimed suspect group",
+  ];
+  const absorbed = ["unique", "throttle", "debounce", "state blocked", "missed", "overlap", "full"];
+  for (const outcome of [...settled, ...rejected, ...controlled, ...absorbed]) assert.ok(outcomes.has(outcome), outcome);
 });
 
 for (const target of FUZZ_TARGETS) {
@@ -51,6 +61,26 @@ const MODEL_MUTANTS: readonly Mutant[] = [
   ["a removed job leaves its payload behind", "queue-store.ts", "extraBytes > 0) this.deletePayload", "extraBytes < 0) this.deletePayload"],
   ["new settings are cached but not stored", "queue-machine.ts", "this.store.saveQueue(queue);\n    adaptClaimLog", "adaptClaimLog"],
   ["a snapshot does not pin its records", "../unversioned/unversioned-store.ts", "Math.min(this.sequence, this.#pins.lowestRevision)", "this.sequence"],
+  ["a group keeps its turn after a claim", "job-groups.ts", 'change !== "back" && list', "list"],
+  ["jobs without a group never yield their turn", "queue-machine.ts", "queue.turn = store.records.sequence;", "{}"],
+  ["a later job overtakes one that backs off at concurrency 1", "job-transitions.ts", "concurrency !== 1", "concurrency !== 0"],
+  ["a group's concurrency is off by one", "job-groups.ts", "first !== 0 && group.running < limits", "first !== 0 && group.running <= limits"],
+  ["a group's rate limit is off by one", "job-groups.ts", "countClaims(buckets) < rateMax", "countClaims(buckets) <= rateMax"],
+  ["new default limits do not reach the groups", "queue-machine.ts", "queue.refreshFrom = EMPTY;", "{}"],
+  ["a removed job keeps its group's slot", "job-transitions.ts", "(queue, job, job.holdsSlot)", "(queue, job, false)"],
+  ["a debounced job overlaps its predecessor", "job-transitions.ts", "if (isBlocked) this.block", "if (false) this.block"],
+  ["a debounced job waits beyond its maximum", "job-transitions.ts", "old.addedAt + added.keyMs - store.wallMs", "added.keyMs"],
+  ["a debounced add replaces a job that backs off", "job-transitions.ts", "job?.startedAt === 0 &&", "job !== undefined &&"],
+  ["a superseded job can be retried", "job-transitions.ts", "holder !== undefined && equalBytes(holder, id)", "true"],
+  ["a canceled job keeps its throttle", "deduplication-keys.ts", '? end === "dropped" :', "? false :"],
+  ["a canceled run can complete", "queue-machine.ts", "records.listOf(job) === records.CANCELING", "false"],
+  ["a dead worker's canceled job runs again", "job-transitions.ts", "records.listOf(job) === records.CANCELING", "false"],
+  ["a canceled run commits its transaction", "queue-admission.ts", 'rejection("jobCanceled")', "undefined"],
+  ["a canceled run is not reported", "queue-machine.ts", "store.listener?.onRunCanceled(queue.prefix);", ""],
+  ["the end of a job is not reported", "job-transitions.ts", "store.reportEnd(queue, ref, job);", ""],
+  ["a replaced job is not reported", "queue-store.ts", "if (job.key.length > 0) this.listener", "if (false) this.listener"],
+  ["a stale step advances a schedule", "queue-machine.ts", "schedule?.version !== step.version", "schedule === undefined"],
+  ["the end of a group's pause sets no timer", "queue-upkeep.ts", "this.#jobs.groups.schedule(queue);", ""],
   ["a usage counter misses removed records", "../unversioned/unversioned-store.ts", "if (this.#usage.isActive)", "if (this.#usage.isActive && sign > 0)"],
 ];
 

@@ -12,6 +12,7 @@
  *   r        the recent claims, for the rate limit: a sequence of f64 expiresAt | f64 claims
  *   c, f     no body. Their rank is the binary logarithm of the size of the completed jobs, or of the failed and canceled ones.
  *   t        no body. Its rank is that of the queue's first schedule.
+ *   h        no body. It is in WINDOW_TIMERS, at (when a group has work, the ID minus 1). The ID itself is taken by `r`.
  *   g, k, s  groups, deduplication keys and schedules (job-groups.ts, deduplication-keys.ts, stored-schedules.ts)
  *
  * A job's list is its state:
@@ -46,6 +47,7 @@ export const TAG_COMPLETED_SIZE = 0x63;
 export const TAG_FAILED_SIZE = 0x66;
 export const TAG_SCHEDULE_TIMER = 0x74;
 export const TAG_GROUP = 0x67;
+export const TAG_GROUP_TIMER = 0x68;
 export const TAG_KEY = 0x6b;
 export const TAG_SCHEDULE = 0x73;
 
@@ -328,7 +330,7 @@ export function decodeClaimLog(reader: ByteReader): ClaimBucket[] | undefined {
 
 /** Encodes a record that only ranks its queue in a shared list. */
 export function encodeRanking(list: number, rank: number, queueId: number): Uint8Array {
-  return beginPlain(format.TYPE_RANKING, list, rank, queueId).written();
+  return beginPlain(format.TYPE_RANKING, list, rank, list === format.WINDOW_TIMERS ? queueId - 1 : queueId).written();
 }
 
 export function beginPlain(type: number, list: number, rank: number, tiebreak: number): ByteWriter {

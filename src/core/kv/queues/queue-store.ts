@@ -101,6 +101,7 @@ export class QueueStore {
   deleteQueue({ owner }: StoredQueue): void {
     this.#lastQueue = undefined;
     this.deleteIfPresent(recordKey(owner, records.TAG_CLAIM_LOG));
+    this.deleteIfPresent(recordKey(owner, records.TAG_GROUP_TIMER));
     this.deleteIfPresent(recordKey(owner, records.TAG_QUEUE));
   }
 

@@ -55,12 +55,18 @@ export class QueueUpkeep {
       const due = store.records.seek(queue.id + records.DELAYED);
       this.#jobs.requeue(queue, due, store.job(due), 0);
     }
-    this.#jobs.groups.upkeep(queue);
     this.#jobs.keys.upkeep(queue);
     this.trim(queue, QUEUE_UPKEEP_STEP_JOBS);
     // A queue with more work goes behind the others that are due.
     queue.dueAt = Math.max(wallMs, this.#nextDueAt(queue));
     store.saveQueue(queue);
+    this.afterChange(queue, undefined);
+  }
+
+  onGroupTimer(ref: RecordRef): void {
+    const queue = this.#store.queueOf(ref);
+    if (queue === undefined) return this.#store.records.delete(ref);
+    this.#jobs.groups.upkeep(queue);
     this.afterChange(queue, undefined);
   }
 
@@ -130,7 +136,10 @@ export class QueueUpkeep {
     const isEmpty = store.count(queue, records.READY, records.SCHEDULES) === 0;
     if (isEmpty && includesSettings(queue.settings, DEFAULT_SETTINGS) && store.countWorkers(queue) === 0)
       store.deleteQueue(queue);
-    else this.schedule(queue, this.#nextDueAt(queue));
+    else {
+      this.schedule(queue, this.#nextDueAt(queue));
+      this.#jobs.groups.schedule(queue);
+    }
     store.listener?.onQueueChanged(queue.prefix, lease);
   }
 
@@ -145,7 +154,7 @@ export class QueueUpkeep {
     const store = this.#store;
     const { records: all } = store;
     const keysDueAt = all.firstRank(queue.id + records.KEYS) + RETENTION_SLACK_MS;
-    let dueAt = Math.min(all.firstRank(queue.id + records.DELAYED), this.#jobs.groups.dueAt(queue), keysDueAt);
+    let dueAt = Math.min(all.firstRank(queue.id + records.DELAYED), keysDueAt);
     for (let list = records.COMPLETED; list <= records.CANCELED; list++) {
       const ref = all.seek(queue.id + list);
       if (ref === 0) continue;

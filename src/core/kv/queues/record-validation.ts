@@ -29,6 +29,7 @@ export function isQueueRecord(tag: number | undefined, name: Uint8Array, value: 
     case records.TAG_JOB: {
       const job = records.decodeJob(reader);
       if (job === undefined || own < 0 || own > records.CANCELED || type !== records.typeOfJob(job)) return false;
+      if (job.holdsSlot && job.group.length === 0) return false;
       if (own === records.GROUPED ? job.group.length === 0 : own < records.GROUPED && job.group.length > 0) return false;
       return [job.order, job.addedAt, job.readyAt, job.startedAt, job.finishedAt, Math.abs(job.priority)].every(isCount);
     }
@@ -46,6 +47,13 @@ export function isQueueRecord(tag: number | undefined, name: Uint8Array, value: 
       return isRanking(format.FAILED_SIZES);
     case records.TAG_SCHEDULE_TIMER:
       return isRanking(format.SCHEDULE_TIMERS);
+    case records.TAG_GROUP_TIMER:
+      return (
+        name.length === 0 &&
+        type === format.TYPE_RANKING &&
+        list === format.WINDOW_TIMERS &&
+        (tiebreak + 1) % format.LISTS_PER_OWNER === 0
+      );
     case records.TAG_GROUP:
       return isMetadata(records.READY_GROUPS, records.IDLE_GROUPS) && decodeGroup(reader) !== undefined;
     case records.TAG_KEY:
@@ -77,8 +85,9 @@ export class QueueRecordChecker {
       case format.TYPE_CLAIM_LOG:
       case format.TYPE_RANKING: {
         const owner = mapKey(format.splitRecordKey(key).owner);
-        if (!this.#owners.has(tiebreak)) this.#owners.set(tiebreak, owner);
-        return this.#owners.get(tiebreak) === owner;
+        const id = type === format.TYPE_RANKING && list === format.WINDOW_TIMERS ? tiebreak + 1 : tiebreak;
+        if (!this.#owners.has(id)) this.#owners.set(id, owner);
+        return id <= modRevision && this.#owners.get(id) === owner;
       }
       default:
         return true;

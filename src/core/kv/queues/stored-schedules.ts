@@ -3,11 +3,13 @@
  * leader does (node/data/schedule-planner.ts), and proposes each step as a command that is guarded by the schedule's version.
  *
  *   s NAME   f64 handledUntil | f64 lastFiredAt | f64 skipped | u8 why the last was skipped | bytes lastJob | definition
+ *            | the user who stored it, as a JSON string or null
  *
  * It is in SCHEDULES, at (its next occurrence on the wall clock, its version). A new timetable is due at once, to be planned.
  */
+import { asciiJson, parseAsciiJson } from "../../ascii-json.ts";
 import { ByteReader } from "../../byte-reader.ts";
-import { equalBytes } from "../../bytes.ts";
+import { equalBytes, mapKeyToBytes } from "../../bytes.ts";
 import { isCount } from "../../count.ts";
 import { JOB_ID_BYTES_MAX } from "../../limits.ts";
 import type { RecordRef } from "../table/table.ts";
@@ -20,8 +22,8 @@ import type { QueueStore, StoredQueue } from "./queue-store.ts";
 const SKIP_REASONS = [undefined, "missed", "overlap", "full"] as const;
 export type SkipReason = (typeof SKIP_REASONS)[number];
 
-/** The size of a schedule's value without its definition and the ID of its last job. */
-export const SCHEDULE_BYTES: number = HEADER_BYTES + 3 * 8 + 1 + 2 * 4;
+/** The size of a schedule's value without its definition, its user and the ID of its last job. */
+export const SCHEDULE_BYTES: number = HEADER_BYTES + 3 * 8 + 1 + 3 * 4;
 
 export interface ScheduleRecord {
   readonly dueAt: number;
@@ -36,14 +38,17 @@ export interface ScheduleRecord {
   readonly lastSkipReason: SkipReason;
   /** As it was encoded in its command. */
   readonly definition: Uint8Array;
+  /** Its jobs count toward the limits of this user, who last changed it. */
+  readonly user: string | undefined;
 }
 
 export function decodeSchedule(reader: ByteReader): ScheduleRecord | undefined {
   const { rank: dueAt, tiebreak: version } = openRecord(reader);
   const [handledUntil, lastFiredAt, skipped, reason] = [reader.f64(), reader.f64(), reader.f64(), reader.u8()];
-  const [lastJob, definition] = [reader.bytes(JOB_ID_BYTES_MAX), reader.bytes()];
+  const [lastJob, definition, name] = [reader.bytes(JOB_ID_BYTES_MAX), reader.bytes(), parseAsciiJson(reader.bytes())];
+  const user = typeof name === "string" ? name : undefined;
   if (!reader.close() || ![handledUntil, lastFiredAt, skipped].every(isCount) || !decodeDefinition(definition)) return undefined;
-  return { dueAt, version, handledUntil, lastFiredAt, lastJob, skipped, lastSkipReason: SKIP_REASONS[reason], definition };
+  return { dueAt, version, handledUntil, lastFiredAt, lastJob, skipped, lastSkipReason: SKIP_REASONS[reason], definition, user };
 }
 
 export function decodeDefinition(bytes: Uint8Array): ScheduleDefinition | undefined {
@@ -69,14 +74,14 @@ export class StoredSchedules {
   }
 
   /** Returns whether anything changed. A schedule whose timetable is unchanged keeps its next occurrence, even an overdue one. */
-  upsert(queue: StoredQueue, name: Uint8Array, definition: Uint8Array): boolean {
+  upsert(queue: StoredQueue, name: Uint8Array, definition: Uint8Array, user: string | undefined): boolean {
     const { wallMs } = this.#store;
     const old = this.find(queue.owner, name);
     if (old !== undefined && equalBytes(old.definition, definition)) return false;
     const keepsTimes = old && equalBytes(decodeDefinition(old.definition)!.timetable, decodeDefinition(definition)!.timetable);
     const history = old ?? { lastFiredAt: 0, lastJob: new Uint8Array(0), skipped: 0, lastSkipReason: undefined };
     const times = keepsTimes ? old : { dueAt: wallMs, handledUntil: Math.max(wallMs, old?.handledUntil ?? 0) };
-    this.#save(queue, name, { ...history, dueAt: times.dueAt, handledUntil: times.handledUntil, definition });
+    this.#save(queue, name, { ...history, dueAt: times.dueAt, handledUntil: times.handledUntil, definition, user });
     return true;
   }
 
@@ -107,6 +112,7 @@ export class StoredSchedules {
     writer.u8(SKIP_REASONS.indexOf(schedule.lastSkipReason));
     writer.bytes(schedule.lastJob);
     writer.bytes(schedule.definition);
+    writer.bytes(mapKeyToBytes(asciiJson(schedule.user ?? null)));
     records.put(recordKey(queue.owner, TAG_SCHEDULE, name), writer.written());
     this.#updateTimer(queue);
   }

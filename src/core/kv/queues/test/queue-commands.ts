@@ -7,13 +7,29 @@ import { KvMachine } from "../../machine/machine.ts";
 import { SnapshotRestorer } from "../../snapshots/snapshot-restorer.ts";
 import { readSnapshot, stateHash, type SnapshotSerializer } from "../../snapshots/snapshot-serializer.ts";
 import { createTable } from "../../table/packed-table.ts";
+import type { RecordRef } from "../../table/table.ts";
 import { NO_LIST } from "../../unversioned/record-format.ts";
 import { recordsOf } from "../../unversioned/unversioned-store.ts";
-import type { Exchange, NewJob, QueueCommand, WorkerRegistration, Settlement } from "../queue-command.ts";
+import {
+  packScheduleDefinition,
+  type Exchange,
+  type JobTemplate,
+  type NewJob,
+  type QueueCommand,
+  type ScheduleStep,
+  type Settlement,
+  type WorkerRegistration,
+} from "../queue-command.ts";
+import { SCHEDULES } from "../queue-records.ts";
 import type { StoredSettings } from "../queue-settings.ts";
 
 const EMPTY = new Uint8Array(0);
 const NONE = Number.POSITIVE_INFINITY;
+const GROUPS = ["a", "a", "b", "c"];
+/** Each starts with its mode. */
+const KEYS = ["", "", "", "", "", "\0k", "\x01k", "\x02k", "\x02k", "\x02l"];
+/** A log rounds no claim within a window this short. */
+const GROUP_WINDOWS_MS = [32, 64];
 
 export function addCommand(id: string, job: Partial<NewJob> = {}): QueueCommand {
   const defaults = { options: EMPTY, payload: EMPTY, priority: 0, delayMs: 0, maxAttempts: 3, maxStalls: 3 };
@@ -38,6 +54,10 @@ export interface CommandHints {
   readonly lease: string;
   readonly serial: number;
   readonly claims: readonly Pick<Settlement, "id" | "token">[];
+  readonly schedules?: readonly Pick<ScheduleStep, "name" | "version">[];
+  /** Jobs on which administrative commands may have an effect. */
+  readonly ids?: readonly Uint8Array[];
+  readonly wallMs?: number;
 }
 
 /** Generates valid commands. */
@@ -52,14 +72,21 @@ export class QueueCommandGenerator {
   }
 
   command(hints: CommandHints): QueueCommand {
-    const { lease, serial, claims } = hints;
-    const choice = this.#random.below(40);
-    if (choice < 13) return this.add();
-    if (choice < 15) return { kind: "configure", settings: this.#settings() };
-    if (choice < 18) return { kind: "retry", id: mapKeyToBytes(this.#id()) };
-    if (choice < 19) return { kind: "remove", id: mapKeyToBytes(this.#id()), lists: 0xffff };
-    if (choice < 20) return { kind: "delete" };
-    if (choice < 23) {
+    const { lease, serial, claims, ids = claims.map(({ id }) => id) } = hints;
+    const choice = this.#random.below(62);
+    const id = ids.length === 0 || this.#oneIn(5) ? mapKeyToBytes(this.#id()) : this.#pick(ids);
+    if (choice < 17) return this.add();
+    if (choice < 20) return { kind: "configure", settings: this.#settings() };
+    if (choice < 27) return { kind: this.#pick(["retry", "retry", "cancel", "cancel", "promote"]), id };
+    if (choice < 29) return { kind: "remove", id, lists: this.#pick([0xffff, 0xffff, this.#random.below(1 << 10)]) };
+    if (choice < 30 && this.#oneIn(2)) return { kind: "delete" };
+    if (choice < 32) return this.#groupCommand();
+    if (choice < 35) return this.#scheduleCommand(hints);
+    if (choice < 37 && claims.length > 0) {
+      const claim = this.settlement(this.#pick(claims));
+      return { kind: "progress", lease, id: claim.id, token: claim.token, value: this.#bytes([0, 9, 2_000]) };
+    }
+    if (choice < 38) {
       const lastToken = this.#pick([0, ...claims.map(({ token }) => token)]);
       return { ...registerCommand(lease, { serial, lastToken, isClosing: this.#oneIn(6) }), settings: this.#rareSettings() };
     }
@@ -74,11 +101,10 @@ export class QueueCommandGenerator {
 
   add(): QueueCommand {
     const command = addCommand(this.#id(), {
-      payload: this.#bytes([0, 3, 200, 1_024, 1_025, 3_000]),
-      priority: this.#pick([0, 0, 0, -1, 7]),
+      ...this.#template(),
+      key: mapKeyToBytes(this.#pick(KEYS)),
+      keyMs: this.#pick([0, 150, 3_000]),
       delayMs: this.#delayMs(),
-      maxAttempts: this.#pick([1, 2, 9]),
-      maxStalls: this.#pick([0, 1, 3]),
     });
     return { ...command, settings: this.#rareSettings() };
   }
@@ -93,12 +119,53 @@ export class QueueCommandGenerator {
     });
   }
 
+  #template(): JobTemplate {
+    return {
+      group: mapKeyToBytes(this.#oneIn(3) ? "" : this.#pick(GROUPS)),
+      options: this.#bytes([0, 2]),
+      payload: this.#bytes([0, 3, 3, 200, 1_024, 1_025, 3_000]),
+      priority: this.#pick([0, 0, 0, 0, 0, -1, 7]),
+      maxAttempts: this.#pick([1, 2, 9]),
+      maxStalls: this.#pick([0, 1, 3, 3]),
+    };
+  }
+
+  #groupCommand(): QueueCommand {
+    const name = mapKeyToBytes(this.#pick(GROUPS));
+    if (this.#oneIn(2)) return { kind: "pauseGroup", name, forMs: this.#pick([0, 0, 20, 500, 500, NONE]) };
+    const rate = { rateMax: this.#pick([1, 2, NONE]), rateWindowMs: this.#pick(GROUP_WINDOWS_MS) };
+    const concurrency = this.#pick([1, 1, 2, NONE]);
+    return { kind: "configureGroup", name, limits: this.#pick([{}, { concurrency }, rate, { concurrency, ...rate }]) };
+  }
+
+  #scheduleCommand({ schedules = [{ name: Uint8Array.of(1), version: 1 }], wallMs = 50 }: CommandHints): QueueCommand {
+    const name = Uint8Array.of(this.#pick([1, 2]));
+    if (this.#oneIn(10)) return { kind: "removeSchedule", name };
+    if (schedules.length === 0 || this.#oneIn(3)) {
+      // Only some templates are random, so that upserts repeat.
+      const job = this.#oneIn(2) ? this.#template() : (addCommand("") as JobTemplate);
+      const definition = packScheduleDefinition({
+        timetable: Uint8Array.of(this.#pick([1, 2])),
+        allowsOverlap: this.#oneIn(3),
+        job,
+      });
+      return { kind: "upsertSchedule", name, definition, settings: this.#rareSettings() };
+    }
+    const times = { handledUntil: Math.max(0, wallMs - this.#pick([0, 0, 50])), dueAt: wallMs + this.#pick([0, 100, NONE]) };
+    const jobId = mapKeyToBytes(this.#oneIn(5) ? "" : this.#id());
+    return { kind: "advanceSchedule", ...this.#pick(schedules), ...times, jobId, hasMissed: this.#oneIn(4) };
+  }
+
   #settings(): Partial<StoredSettings> {
     const choices: readonly Partial<StoredSettings>[] = [
       { paused: Number(this.#oneIn(3)) },
       { globalConcurrency: this.#pick([1, 3, NONE]) },
       { rateMax: this.#pick([1, 3, 8, NONE]), rateWindowMs: this.#pick([50, 1_000, 6_400]) },
       { rateMax: this.#pick([2, 5]), rateWindowMs: 6_400 },
+      { groupConcurrency: this.#pick([1, 2, NONE]) },
+      { groupConcurrency: 1 },
+      { groupRateMax: this.#pick([1, 2, NONE]), groupRateWindowMs: this.#pick(GROUP_WINDOWS_MS) },
+      { globalConcurrency: NONE, rateMax: NONE, paused: 0 },
       { maxBacklog: this.#pick([3, 50, NONE]) },
       { completedMaxCount: this.#pick([0, 2, NONE]), completedMaxAgeMs: this.#pick([0, 300, 5_000, NONE]) },
       { failedMaxCount: this.#pick([0, 2, NONE]), failedMaxAgeMs: this.#pick([0, 300, 5_000, NONE]) },
@@ -143,6 +210,29 @@ export function restoreSnapshot(reader: SnapshotSerializer, index: number, slice
 
 export function restoreCopy(machine: KvMachine, sliceBytes?: number): KvMachine {
   return restoreSnapshot(readSnapshot(machine), machine.appliedIndex, sliceBytes);
+}
+
+/** Returns the records in one of a queue's lists, with their names. */
+export function namedRecords(
+  { queues: { store } }: KvMachine,
+  prefix: string,
+  list: number,
+): { readonly name: Uint8Array; readonly ref: RecordRef }[] {
+  const queue = store.findQueue(mapKeyToBytes(prefix));
+  const found = [];
+  for (let ref = queue === undefined ? 0 : store.records.seek(queue.id + list); ref !== 0;) {
+    const { rank, tiebreak } = store.records.header(ref);
+    found.push({ name: store.nameOf(queue!, ref).slice(), ref });
+    ref = store.records.seek(queue!.id + list, rank, tiebreak + 1);
+  }
+  return found;
+}
+
+export function scheduleVersions(machine: KvMachine, prefix: string): Pick<ScheduleStep, "name" | "version">[] {
+  return namedRecords(machine, prefix, SCHEDULES).map(({ name, ref }) => ({
+    name,
+    version: machine.unversioned.header(ref).tiebreak,
+  }));
 }
 
 /** Returns the replicated state, and what a machine derives from it. */

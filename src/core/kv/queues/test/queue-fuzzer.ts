@@ -5,7 +5,7 @@
 import assert from "node:assert/strict";
 import { SimRandom } from "../../../../testing/simulated/sim-random.ts";
 import { BATCH_PREFIX_BYTES } from "../../../batch.ts";
-import { mapKeyToBytes } from "../../../bytes.ts";
+import { mapKey, mapKeyToBytes } from "../../../bytes.ts";
 import { QUOTA_SHARES } from "../../../limits.ts";
 import { COMMAND_HEADER_BYTES } from "../../commands/command.ts";
 import { growthCost } from "../../commands/growth-cost.ts";
@@ -25,7 +25,7 @@ import { isTxnQueueCommand, packQueueCommand } from "../queue-command.ts";
 import { listNamedRecords } from "../queue-listings.ts";
 import { countJobs, decodeFoundJobs, listJobs, readWorkerState } from "../queue-lookups.ts";
 import { CANCELED, decodeErrors } from "../queue-records.ts";
-import { describeMachine, QueueCommandGenerator, registerCommand, restoreCopy } from "./queue-commands.ts";
+import { describeMachine, QueueCommandGenerator, registerCommand, restoreCopy, scheduleVersions } from "./queue-commands.ts";
 
 export const FUZZ_TARGETS = ["commands", "records"] as const;
 export const EDGE_NUMBERS: readonly number[] = [
@@ -103,7 +103,9 @@ function corruptRecords(records: UnpackedKv[], random: SimRandom): UnpackedKv[] 
   if (records.length === 0) return records;
   const [at, other] = [random.below(records.length), random.pick(records)];
   const kv = records[at]!;
-  const choice = random.below(8);
+  const choice = random.below(9);
+  // The header's flags.
+  if (choice === 8) return records.with(at, { ...kv, value: kv.value.with(1, random.below(4)) });
   if (choice === 0) return records.toSpliced(at, 1);
   if (choice === 1) return records.with(at, { ...kv, key: corrupt(kv.key, random) });
   if (choice < 4) return records.with(at, { ...kv, value: corrupt(kv.value, random) });
@@ -182,7 +184,8 @@ class QueueFuzzer {
   #runCommand(): void {
     const [leader, random] = [this.#leader, this.#random];
     const { owner, lease } = QUEUES[Number(random.chance(0.2))]!;
-    const command = this.#generator.command({ lease, serial: leader.appliedIndex, claims: this.#claims.slice(-4) });
+    const hints = { lease, serial: leader.appliedIndex, claims: this.#claims.slice(-4), wallMs: this.#clockMs };
+    const command = this.#generator.command({ ...hints, schedules: scheduleVersions(leader, mapKey(owner)) });
     const mayCorrupt = this.#options.target === "commands";
     const [isCorrupt, isInTxn] = [mayCorrupt && random.chance(0.3), isTxnQueueCommand(command) && random.chance(0.2)];
     const build: Build = isInTxn

@@ -3,13 +3,14 @@
  * second machine works in other slices, and is replaced by a restored copy at random.
  *
  * The model leaves some things open, and adopts the machine's choice after checking its bounds: fencing tokens, the
- * rounding of the rate limit, when an expired job is removed, and with `isTight`, whatever depends on space.
+ * rounding of the rate limit, when an expired job or key is removed, the order of groups that become ready at once, and with
+ * `isTight`, whatever depends on space.
  */
 import assert from "node:assert/strict";
 import { SimRandom } from "../../../../testing/simulated/sim-random.ts";
 import type { BatchSession } from "../../../batch.ts";
 import { mapKey, mapKeyToBytes } from "../../../bytes.ts";
-import { JOB_ERRORS_MAX, QUEUE_CLAIM_BYTES_MIN, QUOTA_SHARES, RETENTION_SLACK_MS } from "../../../limits.ts";
+import { QUEUE_CLAIM_BYTES_MIN, QUOTA_SHARES } from "../../../limits.ts";
 import { createCaller } from "../../auth/caller.ts";
 import { packTxn } from "../../commands/txn-codec.ts";
 import type { TxnCommandOp } from "../../commands/txn-command.ts";
@@ -19,10 +20,10 @@ import { readBootstrapSnapshot, readSnapshot } from "../../snapshots/snapshot-se
 import { newMachine, nextEntry, type Build } from "../../test/apply-helpers.ts";
 import { recordsOf } from "../../unversioned/unversioned-store.ts";
 import { CLAIM_FIXED_BYTES, readExchangeResult } from "../exchange-result.ts";
-import { packQueueCommand, type Exchange, type QueueCommand } from "../queue-command.ts";
-import { countJobs, decodeFoundJobs, listJobs, type FoundJob, type JobPosition } from "../queue-lookups.ts";
-import { decodeErrors, READY, SUSPECT } from "../queue-records.ts";
+import { KEY_MODES, packQueueCommand, type Exchange, type QueueCommand, type ScheduleStep } from "../queue-command.ts";
+import { READY, SUSPECT } from "../queue-records.ts";
 import { DEFAULT_SETTINGS } from "../queue-settings.ts";
+import * as commands from "./queue-commands.ts";
 import {
   describeMachine,
   exchangeCommand,
@@ -30,9 +31,9 @@ import {
   registerCommand,
   restoreCopy,
   restoreSnapshot,
-  type CommandHints,
 } from "./queue-commands.ts";
-import { MODEL_STATES, QueueModel, type ModelJob, type ModelState } from "./queue-model.ts";
+import { QueueComparison, readSchedules } from "./queue-comparison.ts";
+import { isFinished, MODEL_STATES, QueueModel } from "./queue-model.ts";
 
 export interface QueueSimulationOptions {
   readonly seed: number;
@@ -50,6 +51,10 @@ const ANN = createCaller({ user: "ann" });
 const TIGHT_QUOTA_BYTES = 64_000;
 /** Stalls and the guaranteed workers are admitted without a check, and a transaction's jobs are checked one by one. */
 const UNCHECKED_BYTES_MAX = 4_000;
+/** With the generator's longest options and group. */
+const CLAIM_BYTES = CLAIM_FIXED_BYTES + 3;
+/** Longer than any delay or window, even after the wall clock has stepped back. */
+const DRAIN_MS = 200_000;
 
 /** Returns how often each kind of outcome has occurred. */
 export function simulate(options: QueueSimulationOptions): ReadonlyMap<string, number> {
@@ -63,6 +68,7 @@ class QueueSimulation {
   #machine = newMachine();
   #replica = newMachine();
   readonly #models = new Map(PREFIXES.map((prefix) => [prefix, new QueueModel()]));
+  readonly #comparisons = new Map<string, QueueComparison>();
   readonly #leases = new Map<string, { readonly ttlMs: number; dueMs: number }>();
   /** The queues whose waiting workers the last entry would have woken. */
   readonly #notified = new Set<string>();
@@ -74,6 +80,8 @@ class QueueSimulation {
   #session: BatchSession | undefined;
   #clockMs = 0;
   #wallOffsetMs = 1e12;
+  /** The versions that the last command could have seen. */
+  #schedules: readonly Pick<ScheduleStep, "name" | "version">[] = [];
   #serial = 0;
   #lastToken = 0;
   #committedTxns = 0;
@@ -81,19 +89,22 @@ class QueueSimulation {
   constructor(options: QueueSimulationOptions) {
     this.#options = options;
     this.#random = new SimRandom(options.seed);
-    this.#generator = new QueueCommandGenerator(this.#random, this.#random.pick([6, 40]));
+    this.#generator = new QueueCommandGenerator(this.#random, this.#random.pick([6, 15, 40]));
+    for (const [prefix, model] of this.#models)
+      this.#comparisons.set(prefix, new QueueComparison(prefix, model, options.isTight, (outcome) => this.#count(outcome)));
   }
 
   #openSession(): void {
+    const comparisons = this.#comparisons;
     this.#machine.queues.store.listener = {
       onQueueChanged: (prefix) => [this.#notified, this.#touched].forEach((prefixes) => prefixes.add(prefix)),
-      onJobEnded: () => {},
-      onJobChanged: () => {},
-      onRunCanceled: () => {},
+      onJobEnded: (prefix, id) => void comparisons.get(prefix)!.endedJobs.add(mapKey(id)),
+      onJobChanged: (prefix, id) => void comparisons.get(prefix)!.changedJobs.add(mapKey(id)),
+      onRunCanceled: (prefix) => void (comparisons.get(prefix)!.hasCanceledRun = true),
       onActivity: () => {},
       awaitsJobs: () => true,
     };
-    const { session } = this.#apply((batch) => batch.openSession({ window: 64, lifeMs: 3_600_000 }));
+    const { session } = this.#apply((batch) => batch.openSession({ window: 64, lifeMs: 86_400_000 }));
     this.#session = { ...session!, sequence: 0, acked: 0 };
   }
 
@@ -103,25 +114,23 @@ class QueueSimulation {
     if (this.#options.isTight) this.#apply((batch) => batch.setStorageQuota(TIGHT_QUOTA_BYTES));
     for (let step = 0; step < this.#options.steps; step++) {
       if (this.#options.isTight && step === 100) this.#setLimits();
-      const clockMs = this.#clockMs;
       this.#step();
-      this.#finishUpkeep();
-      for (const [prefix, model] of this.#models)
-        if (this.#touched.delete(prefix) || this.#clockMs > clockMs) this.#compare(prefix, model);
-      if (this.#random.chance(0.05)) this.#compareMachines();
+      this.#compare();
+      if (this.#random.chance(0.03)) this.#compareMachines();
     }
     this.#compareMachines();
-    this.#deleteAll();
+    this.#removeAll();
     return this.#outcomes;
   }
 
   #step(): void {
     const random = this.#random;
-    const [choice, prefix, lease] = [random.below(100), random.pick(PREFIXES), random.pick(LEASES)];
-    if (choice < 15) return this.#passTime(random.pick([1, 20, 100, 400, 1_500]), 0);
-    if (choice < 16) return this.#passTime(1, random.pick([-10_000, -50, 50, 10_000]));
-    if (choice < 18) return this.#revoke(lease);
-    if (choice < 28) return this.#startWorker(prefix, lease);
+    const [choice, prefix, lease] = [random.below(100), random.pick([...PREFIXES, "a/", "a/"]), random.pick(LEASES)];
+    if (choice < 12) return this.#passTime(random.pick([1, 20, 100, 400, 1_500]), 0);
+    if (choice < 14) return this.#passTime(1, random.pick([-10_000, -50, 50, 10_000]));
+    if (choice < 16) return this.#revoke(lease);
+    if (choice < (this.#models.get(prefix)!.workers.size === 0 ? 30 : 19)) return this.#startWorker(prefix, lease);
+    if (choice < 30) return this.#runCommand(prefix, this.#generator.command(this.#hints(prefix)));
     if (choice < 36) return this.#runTxn();
     if (choice > 36) return this.#runCommand(prefix, this.#generator.command(this.#hints(prefix)));
     if (random.chance(0.3)) return this.#recover();
@@ -133,21 +142,24 @@ class QueueSimulation {
   #recover(): void {
     const restore = (from: KvMachine): KvMachine => restoreSnapshot(readBootstrapSnapshot(from, 1_000), from.appliedIndex);
     [this.#machine, this.#replica, this.#snapshot] = [restore(this.#machine), restore(this.#replica), undefined];
-    for (const [id, lease] of this.#leases) {
-      lease.dueMs = this.#clockMs + lease.ttlMs;
-      for (const model of this.#models.values()) model.endWorker(id, true);
-    }
+    for (const lease of this.#leases.values()) lease.dueMs = this.#clockMs + lease.ttlMs;
+    this.#advanceModels([...this.#leases.keys()].sort(), true);
     this.#openSession();
     this.#passTime(0, 0);
   }
 
-  #hints(prefix: string): CommandHints {
+  #hints(prefix: string): commands.CommandHints {
     const random = this.#random;
     const model = this.#models.get(prefix)!;
     const lease = random.pick(model.workers.size > 0 && random.chance(0.95) ? [...model.workers.keys()] : LEASES);
-    const claims = model.list("active").filter((job) => job.lease === lease || random.chance(0.1));
+    const claims = model.running().filter((job) => job.lease === lease || random.chance(0.1));
+    const states = [[], ...MODEL_STATES.map((state) => model.list(state)).filter((jobs) => jobs.length > 0)];
+    if (random.chance(0.8)) this.#schedules = commands.scheduleVersions(this.#machine, prefix);
     return {
       lease,
+      ids: random.pick(states).map(({ id }) => mapKeyToBytes(id)),
+      wallMs: model.wallMs,
+      schedules: this.#schedules,
       serial: random.chance(0.15) ? Math.max(0, this.#serial - random.below(8)) : ++this.#serial,
       claims: claims.map(({ id, token }) => ({ id: mapKeyToBytes(id), token })),
     };
@@ -166,8 +178,8 @@ class QueueSimulation {
     this.#clockMs += ms;
     this.#wallOffsetMs += stepMs;
     const wallMs = this.#clockMs + this.#wallOffsetMs;
-    for (const [lease, { dueMs }] of this.#leases) if (dueMs <= this.#clockMs) this.#endLease(lease);
-    for (const model of this.#models.values()) model.advance(this.#clockMs, wallMs);
+    const expired = [...this.#leases].filter(([, { dueMs }]) => dueMs <= this.#clockMs);
+    this.#advanceModels(expired.sort(([a, x], [b, y]) => x.dueMs - y.dueMs || a.localeCompare(b)).map(([lease]) => lease));
     const { sequence } = this.#machine.unversioned;
     const isDue = Math.min(this.#machine.nextUpkeepAt(), this.#machine.nextDue() ?? Infinity) <= this.#clockMs;
     const isMark = ms === 0 || stepMs !== 0;
@@ -175,13 +187,17 @@ class QueueSimulation {
     assert.ok(isDue || isMark || this.#machine.unversioned.sequence === sequence, "the leader is told of all upkeep");
   }
 
-  #endLease(lease: string): void {
-    this.#leases.delete(lease);
-    for (const model of this.#models.values()) model.endWorker(lease);
+  /** Ends leases, and lets the models catch up with the clocks. */
+  #advanceModels(endedLeases: readonly string[], isBlameless = false): void {
+    for (const lease of isBlameless ? [] : endedLeases) this.#leases.delete(lease);
+    for (const [prefix, model] of this.#models) {
+      model.advance(this.#clockMs, this.#clockMs + this.#wallOffsetMs, endedLeases, isBlameless);
+      this.#touched.add(prefix);
+    }
   }
 
   #revoke(lease: string): void {
-    this.#endLease(lease);
+    this.#advanceModels([lease]);
     this.#apply((batch) => batch.revokeLease(lease));
   }
 
@@ -201,8 +217,19 @@ class QueueSimulation {
     assert.equal(this.#machine.revision, revision, "a queue creates no revision");
     const expected = command.kind === "register" ? this.#checkLease(model, command.lease) : model.check(command, false);
     if (this.#isRejected(result, expected, command.kind !== "exchange")) return;
-    if (command.kind === "exchange") this.#checkExchange(model, command, result.body());
-    else assert.equal(result.succeeded, model.run(command), `the result of ${command.kind}`);
+    if (command.kind === "exchange") return this.#checkExchange(model, command, result.body());
+    const hasSpace = !this.#options.isTight || this.#hadSpace(prefix, command, result.succeeded);
+    assert.equal(result.succeeded, model.run(command, hasSpace), `the result of ${command.kind}`);
+    if (command.kind === "add") assert.equal(mapKey(result.body()), model.absorbedBy, "the job that absorbed the add");
+    if (result.succeeded) this.#count(command.kind);
+    else if (command.kind === "add" && model.absorbedBy !== "") this.#count(KEY_MODES[command.key[0]!]!);
+  }
+
+  #hadSpace(prefix: string, command: QueueCommand, succeeded: boolean): boolean {
+    if (command.kind !== "advanceSchedule") return succeeded;
+    const name = mapKey(command.name);
+    const [before, after] = [this.#models.get(prefix)!.schedules.get(name), readSchedules(this.#machine, prefix).get(name)];
+    return after?.lastSkipReason !== "full" || after.skipped === before?.skipped;
   }
 
   #checkLease(model: QueueModel, lease: string): string | undefined {
@@ -224,25 +251,31 @@ class QueueSimulation {
       settlements.map((settlement) => model.settle(lease, settlement)),
     );
     for (const outcome of settled) this.#count(outcome);
-    const state = wantsSuspect ? "suspect" : "ready";
+    const line = wantsSuspect ? "suspect" : "ready";
     const worker = model.workers.get(lease)!;
     const wanted = serial > worker.serial && !worker.isClosing ? maxJobs : 0;
-    const { min, max } = model.countClaimable(state);
-    const jobs = model.list(state).slice(0, Math.min(wanted, max));
-    const fits = jobs.reduce((sum, { id, payload }) => sum + CLAIM_FIXED_BYTES + id.length + payload.length, 0) <= maxBytes;
-    assert.ok(claims.length <= jobs.length, "no more jobs are claimed than allowed");
-    assert.ok(claims.length >= Math.min(min, fits ? jobs.length : 1), "no fewer jobs are claimed than possible");
-    assert.ok(body.length <= 6 + settled.length + maxBytes, "the claims fit their size limit");
-    for (const [at, claim] of claims.entries()) {
-      const { id, payload, attemptsMade, stalls, deferrals, wasStalled } = jobs[at]!;
+    const spareBytes = 6 + settled.length + maxBytes - body.length;
+    assert.ok(claims.length <= wanted && spareBytes >= 0, "the claims fit their limits");
+    for (const claim of claims) {
+      assert.ok(model.countClaimable(line).max > 0, "no more jobs are claimed than allowed");
+      const job = model.groups.candidates(line).find(({ id }) => id === mapKey(claim.id));
+      assert.ok(job !== undefined, `it is the turn of ${mapKey(claim.id)}`);
       assert.deepEqual(
-        [mapKey(claim.id), claim.attemptsMade, claim.stalls, claim.deferrals, claim.wasStalled],
-        [id, attemptsMade, stalls, deferrals, wasStalled],
+        [mapKey(claim.group), claim.attemptsMade, claim.stalls, claim.deferrals, claim.wasStalled],
+        [job.group, job.attemptsMade, job.stalls, job.deferrals, job.wasStalled],
       );
-      assert.ok(claim.payload ? mapKey(claim.payload) === payload : maxBytes === QUEUE_CLAIM_BYTES_MIN && payload.length > 1_024);
+      if (claim.payload === undefined)
+        assert.ok(maxBytes === QUEUE_CLAIM_BYTES_MIN && job.payload.length + job.progress.length > 1_024);
+      else assert.deepEqual([mapKey(claim.payload), mapKey(claim.progress)], [job.payload, job.progress]);
       assert.ok(claim.token > this.#lastToken, "tokens ascend");
-      model.claim(jobs[at]!, exchange, (this.#lastToken = claim.token));
-      this.#count(`claimed ${state}`);
+      model.claim(job, exchange, (this.#lastToken = claim.token));
+      this.#count(`claimed ${line}${job.group === "" ? "" : " group"}`);
+    }
+    if (claims.length < wanted && model.countClaimable(line).min > 0) {
+      const sizes = model.groups
+        .candidates(line)
+        .map(({ id, payload, progress }) => id.length + payload.length + progress.length);
+      assert.ok(claims.length > 0 && CLAIM_BYTES + Math.max(...sizes) > spareBytes, "no fewer jobs are claimed than possible");
     }
     for (const [flag, bounds] of [
       [hasMore, model.countClaimable("ready")],
@@ -314,48 +347,17 @@ class QueueSimulation {
     return result;
   }
 
-  /** Logs empty entries, as a leader does. */
-  #finishUpkeep(): void {
+  /** Logs empty entries, as a leader does, and compares the queues that may have changed. */
+  #compare(): void {
     const { unversioned } = this.#machine;
-    while (this.#machine.nextUpkeepAt() <= this.#clockMs) {
+    for (let entries = 0; this.#machine.nextUpkeepAt() <= this.#clockMs; entries++) {
+      assert.ok(entries < 3, "the upkeep ends");
       const { sequence } = unversioned;
       this.#apply(() => {});
       assert.ok(unversioned.sequence > sequence, "upkeep that is due makes progress");
     }
-  }
-
-  #compare(prefix: string, model: QueueModel): void {
-    const { store } = this.#machine.queues;
-    const queue = store.findQueue(mapKeyToBytes(prefix));
-    assert.deepEqual(queue?.settings ?? DEFAULT_SETTINGS, model.settings);
-    assert.equal(countJobs(store, queue).workers, model.workers.size);
-    const { isTight } = this.#options;
-    for (const [list, state] of MODEL_STATES.entries()) {
-      const found = readList(this.#machine, prefix, list, this.#random.pick([2, 1_000]));
-      if (state === "active") found.sort((a, b) => a.record.tiebreak - b.record.tiebreak);
-      if (state === "completed" || state === "failed") this.#adoptRetention(model, state, found);
-      assert.deepEqual(
-        found.map((job) => describeStored(job, state, isTight)),
-        model.list(state).map((job) => describeModeled(job, isTight)),
-        `the ${state} jobs of ${prefix}`,
-      );
-      assert.equal(queue === undefined ? 0 : store.count(queue, list), found.length);
-    }
-  }
-
-  #adoptRetention(model: QueueModel, state: ModelState, found: readonly FoundJob[]): void {
-    const { maxCount, maxAgeMs } = model.retentionOf(state);
-    const ids = new Set(found.map(({ id }) => mapKey(id)));
-    const jobs = model.list(state);
-    for (const [at, job] of jobs.entries()) {
-      if (ids.has(job.id)) continue;
-      assert.ok(this.#options.isTight || at < jobs.length - maxCount || model.isExpired(job), `${job.id} is retained`);
-      model.jobs.delete(job.id);
-      this.#count("removed");
-    }
-    assert.ok(found.length <= maxCount, "no more jobs are retained than allowed");
-    const oldestMs = found[0]?.record.finishedAt ?? Number.POSITIVE_INFINITY;
-    assert.ok(oldestMs + maxAgeMs + RETENTION_SLACK_MS > model.wallMs, "expired jobs are removed in time");
+    for (const [prefix, comparison] of this.#comparisons)
+      if (this.#touched.delete(prefix)) comparison.compare(this.#machine, this.#random.pick([2, 1_000]));
   }
 
   #compareMachines(): void {
@@ -386,10 +388,48 @@ class QueueSimulation {
     assert.ok(unversioned.bytes <= unversioned.quotaBytes * QUOTA_SHARES.total + UNCHECKED_BYTES_MAX);
   }
 
-  #deleteAll(): void {
-    for (const lease of LEASES) this.#revoke(lease);
-    this.#finishUpkeep();
-    for (const prefix of PREFIXES) this.#runCommand(prefix, { kind: "delete" });
+  /** Lifts all limits, runs every job, and lets the results expire. */
+  #drain(prefix: string, model: QueueModel): void {
+    const run = (command: QueueCommand): void => {
+      this.#runCommand(prefix, command);
+      this.#compare();
+    };
+    const lease = LEASES[0]!;
+    run({ kind: "configure", settings: { ...DEFAULT_SETTINGS, completedMaxAgeMs: 100, failedMaxAgeMs: 100 } });
+    for (const name of model.schedules.keys()) run({ kind: "removeSchedule", name: mapKeyToBytes(name) });
+    for (const name of model.groups.describe().map((group) => mapKeyToBytes(group.name))) {
+      run({ kind: "configureGroup", name, limits: {} });
+      run({ kind: "pauseGroup", name, forMs: 0 });
+    }
+    for (let round = 0; [...model.jobs.values()].some((job) => !isFinished(job)); round++) {
+      assert.ok(round < 10, "no job is stranded");
+      this.#startWorker(prefix, lease);
+      for (const wantsSuspect of [false, true])
+        run(exchangeCommand(lease, { serial: ++this.#serial, maxJobs: 99, wantsSuspect }));
+      run(
+        exchangeCommand(lease, {
+          settlements: model.running().map(({ id, token }) => commands.settlementOf({ id: mapKeyToBytes(id), token })),
+        }),
+      );
+      this.#revoke(lease);
+      this.#passTime(DRAIN_MS, 0);
+      this.#compare();
+    }
+    this.#passTime(DRAIN_MS, 0);
+    this.#compare();
+    run({ kind: "configure", settings: DEFAULT_SETTINGS });
+  }
+
+  #removeAll(): void {
+    for (const lease of LEASES) {
+      this.#revoke(lease);
+      this.#compare();
+    }
+    // A tight store may not admit a worker.
+    for (const [prefix, model] of this.#models) {
+      if (this.#options.isTight || this.#random.chance(0.2)) this.#runCommand(prefix, { kind: "delete" });
+      else this.#drain(prefix, model);
+    }
     // Reading the snapshot releases its records.
     this.#snapshot?.restore();
     const { unversioned } = this.#machine;
@@ -407,31 +447,4 @@ class QueueSimulation {
 function isClaimable({ queues }: KvMachine, prefix: string): boolean {
   const queue = queues.store.findQueue(mapKeyToBytes(prefix));
   return queue !== undefined && queues.countClaimable(queue, READY) + queues.countClaimable(queue, SUSPECT) > 0;
-}
-
-function readList({ queues: { store } }: KvMachine, prefix: string, list: number, limit: number): FoundJob[] {
-  const queue = store.findQueue(mapKeyToBytes(prefix));
-  const found: FoundJob[] = [];
-  for (let after: JobPosition | undefined; ;) {
-    const { jobs, hasMore } = decodeFoundJobs(listJobs(store, queue, { kind: "jobs", lists: [list], after, limit }))!;
-    found.push(...jobs);
-    if (!hasMore) return found;
-    after = [list, jobs.at(-1)!.record.rank, jobs.at(-1)!.record.tiebreak];
-  }
-}
-
-/** A tight store may drop errors. */
-function describeStored({ id, record, payload }: FoundJob, state: ModelState, isTight: boolean): unknown[] {
-  const { addedAt, finishedAt, attemptsMade, stalls, deferrals, wasStalled } = record;
-  const errors = isTight ? [] : decodeErrors(record.errors).map(({ error }) => mapKey(error));
-  const detail = state === "delayed" ? record.rank : state === "active" ? record.tiebreak : mapKey(record.result);
-  return [mapKey(id), mapKey(payload), addedAt, finishedAt, attemptsMade, stalls, deferrals, wasStalled, errors, detail];
-}
-
-function describeModeled(job: ModelJob, isTight: boolean): unknown[] {
-  const { id, state, addedAt, finishedAt, attemptsMade, stalls, deferrals, wasStalled } = job;
-  const payload = state === "completed" && job.payload.length > 1_024 ? "" : job.payload;
-  const errors = isTight ? [] : job.errors.slice(-JOB_ERRORS_MAX);
-  const detail = state === "delayed" ? job.dueAt : state === "active" ? job.token : job.result;
-  return [id, payload, addedAt, finishedAt, attemptsMade, stalls, deferrals, wasStalled, errors, detail];
 }
