@@ -1,5 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import type { JobInfo } from "../../client/queue.ts";
 import type { EngineError } from "../../errors.ts";
 import { numberedJobs, openCluster, until, untilAborted, untilCount, workerLeases } from "../test/queue-fixture.ts";
 
@@ -204,4 +205,35 @@ test("progress neither outlives a timeout nor lets close() requeue a finished jo
   await untilCount(cluster, queue, "failed", 1);
   await assert.rejects(report(1), { code: "TIMEOUT" });
   assert.equal(await queue.waitForResult((await queue.add(null)).id, { timeoutMs: 10_000 }), "done");
+});
+
+test("a watched job shows the large payload that a debounced add has given it", async (context) => {
+  const cluster = await openCluster(context);
+  const queue = cluster.engine("n1").queue("q");
+  const debounce = { key: "k", delayMs: 60_000 };
+  const { id } = await queue.add("old", { debounce });
+  const watch = queue.watchJob(id)[Symbol.asyncIterator]();
+  await watch.next();
+  const data = "new".repeat(1_000);
+  await queue.add(data, { debounce });
+  assert.ok(((await watch.next()).value as JobInfo).data === data);
+  await watch.return!();
+});
+
+test("retryAll() repeats the retries that did not fit into a log entry", async (context) => {
+  const cluster = await openCluster(context);
+  const engine = cluster.engine("n1");
+  const [queue, other] = [engine.queue("q"), engine.queue("other")];
+  await queue.cancel((await queue.add(null)).id);
+  const { id } = await other.add("x".repeat(1_000));
+  const worker = other.work(async (_, { setProgress, snooze }) => (await setProgress("x".repeat(4_000)), snooze(60_000)));
+  await untilCount(cluster, other, "delayed", 1);
+  await worker.close();
+  let flood: Promise<PromiseSettledResult<boolean>[]> | undefined;
+  const where = (): boolean => {
+    flood = Promise.allSettled(Array.from({ length: 3_400 }, (_, at) => (at % 2 === 0 ? other.cancel(id) : other.retry(id))));
+    return true;
+  };
+  assert.equal(await queue.retryAll({ state: "canceled", where }), 1);
+  assert.equal((await flood!).at(-1)!.status, "rejected");
 });

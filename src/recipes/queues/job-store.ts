@@ -59,8 +59,10 @@ export async function changeAll(
   const { where, signal, timeoutMs } = options;
   if (where !== undefined) checkCallback(where, "where");
   const call = { signal, timeoutMs };
-  const change = ({ id }: JobInfo): Promise<boolean> =>
-    queue.calls.run(queue, toCommand(toBytes(id, "id")), call).catch((error: unknown) => {
+  const change = (job: JobInfo): Promise<boolean> =>
+    queue.calls.run(queue, toCommand(toBytes(job.id, "id")), call).catch((error: unknown) => {
+      // Each entry admits its first commands, so this makes progress.
+      if (EngineError.is(error, "OVERLOADED") && error.details.limit === "entryBytes") return change(job);
       if (EngineError.is(error, "REJECTED") && error.details.reason === "superseded") return false;
       throw error;
     });

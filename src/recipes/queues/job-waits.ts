@@ -62,16 +62,19 @@ async function* followJob(
     // A job that is not retained may finish between two polls for changes. This one would still get its result.
     const finished = isFinished(found) ? Promise.resolve(found) : wait.untilFinished();
     finished.catch(() => {});
+    const orFinished = (error: unknown): Promise<FoundJob> => {
+      if (EngineError.is(error, "NOT_FOUND")) return finished;
+      throw error;
+    };
+    const read = (waitMs: number, version?: number): Promise<FoundJob> => wait.hold(wait.read(waitMs, version).catch(orFinished));
     for (yield toJobInfo(found); !isFinished(found); yield toJobInfo(found)) {
-      const { version, payload } = found;
-      do {
-        found = await wait.hold(
-          wait
-            .read(QUEUE_WAIT_MS, version)
-            .catch((error: unknown) => (EngineError.is(error, "NOT_FOUND") ? finished : Promise.reject(error as Error))),
-        );
-      } while (found.version === version);
-      if (found.payload.length === 0) found = { ...found, payload };
+      const { version, payload, record } = found;
+      do found = await read(QUEUE_WAIT_MS, version);
+      while (found.version === version);
+      if (found.payload.length > 0) continue;
+      // A wait omits a large payload, which a debounced add can replace until the job starts.
+      if (record.key.length === 0 || record.startedAt > 0) found = { ...found, payload };
+      else if (found.record.extraBytes > 0) found = await read(0);
     }
   } finally {
     wait.close();

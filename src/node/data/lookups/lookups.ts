@@ -116,7 +116,7 @@ export class Lookups {
   #park({ call, query, waitUntil }: PendingLookup): boolean {
     const { store } = this.#machine.queues;
     if (waitUntil === 0 || (query.kind !== "job" && query.kind !== "worker" && query.kind !== "claimable")) return false;
-    if (query.kind === "worker" && hasWorkerChanged(store, call.key, query)) return false;
+    if (query.kind === "worker" && hasWorkerChanged(readWorkerState(store, call.key, query.lease), query)) return false;
     if (query.kind === "job") {
       const ref = store.findJob(call.key, mapKeyToBytes(query.id));
       if (ref === 0 || listOf(store.records.header(ref)) >= COMPLETED) return false;

@@ -6,10 +6,10 @@
  * causes at most one claim on each.
  */
 import { mapKey } from "../../../core/bytes.ts";
-import { encodeFoundJob, readWorkerState, type QueueLookup } from "../../../core/kv/queues/queue-lookups.ts";
+import { encodeFoundJob, readWorkerState, type QueueLookup, type WorkerState } from "../../../core/kv/queues/queue-lookups.ts";
 import type { QueueMachine } from "../../../core/kv/queues/queue-machine.ts";
 import { READY, SUSPECT, type JobRecord } from "../../../core/kv/queues/queue-records.ts";
-import type { QueueActivity, QueueListener, QueueStore } from "../../../core/kv/queues/queue-store.ts";
+import type { QueueActivity, QueueListener } from "../../../core/kv/queues/queue-store.ts";
 import type { Call } from "../../../protocol/call-table.ts";
 import type { CallId } from "../../../protocol/messages.ts";
 import { LOOKUP_WAIT_SCAN_MS, WORKER_WAKE_MS } from "../../limits.ts";
@@ -131,9 +131,12 @@ export class QueueWaits implements QueueListener {
     for (const wait of this.#changedWorkers)
       if (wait.query.kind === "worker" && !machine.store.findLiveWorker(wait.call.key, wait.query.lease)) this.#end(wait);
     this.#changedWorkers.clear();
-    for (const { workers } of this.#canceling) {
-      for (const wait of [...workers.values()].flatMap((waits) => [...waits]))
-        if (wait.query.kind === "worker" && hasWorkerChanged(machine.store, wait.call.key, wait.query)) this.#end(wait);
+    for (const { owner, workers } of this.#canceling) {
+      for (const [lease, waits] of workers) {
+        // Read once, because it takes a step per canceled run, and anyone who may read the queue can add waits.
+        const state = readWorkerState(machine.store, owner, lease);
+        for (const wait of waits) if (wait.query.kind === "worker" && hasWorkerChanged(state, wait.query)) this.#end(wait);
+      }
     }
     this.#canceling.clear();
     if (now >= this.#scanAt) this.#endExpired(now);
@@ -202,12 +205,7 @@ export class QueueWaits implements QueueListener {
   }
 }
 
-export function hasWorkerChanged(
-  store: QueueStore,
-  owner: Uint8Array,
-  query: QueueLookup & { readonly kind: "worker" },
-): boolean {
-  const { isAlive, version } = readWorkerState(store, owner, query.lease);
+export function hasWorkerChanged({ isAlive, version }: WorkerState, query: { readonly version: number }): boolean {
   return !isAlive || version > query.version;
 }
 
