@@ -203,11 +203,19 @@ function findTransition(from: number, to: number, offsetAt: OffsetAt): number {
   return high;
 }
 
-/** For a stored timetable, which this version may be unable to parse. */
+/** For a stored timetable, which this version may be unable to parse. Each result is a later valid time, or Infinity. */
 export function parseTimetableOrEmpty(timetable: Timetable): NextOccurrence {
+  const nextOccurrence = orUndefined(() => parseTimetable(timetable));
+  return (after) => {
+    const next = orUndefined(() => nextOccurrence?.(after)) ?? Number.NaN;
+    return next > after && !Number.isNaN(dateOf(next).getTime()) ? next : Number.POSITIVE_INFINITY;
+  };
+}
+
+function orUndefined<T>(compute: () => T): T | undefined {
   try {
-    return parseTimetable(timetable);
+    return compute();
   } catch {
-    return () => Number.POSITIVE_INFINITY;
+    return undefined;
   }
 }

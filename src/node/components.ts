@@ -143,7 +143,7 @@ export function createComponents(context: NodeContext, host: ComponentHost): Com
     monitor,
   ];
   const afterApplying: readonly NodeComponent[] = [
-    new LeaderProposals(context),
+    new LeaderProposals(context, () => quota.rejection?.of === "disk"),
     membership.addresses,
     quota,
     fullDisk,

@@ -147,11 +147,11 @@ export interface ReplicatedState extends PendingCalls {
   compaction?(bytes: number): StateBatch | undefined;
   /**
    * Builds the batch with which a leader enforces history retention, or advances stored schedules. Undefined if
-   * nothing is due at this lease clock reading.
+   * nothing is due at this lease clock reading. Schedules wait while the disk is full, because they would use up its reserve.
    */
-  leaderBatch?(clockMs: number): StateBatch | undefined;
+  leaderBatch?(clockMs: number, isDiskFull: boolean): StateBatch | undefined;
   /** The lease clock reading at which leaderBatch() will next have something to propose, absent other changes. */
-  readonly leaderBatchAt?: number;
+  leaderBatchAt?(isDiskFull: boolean): number;
   /** Undefined for a state without history. */
   readonly oldestRevisionAgeMs?: number;
   /** The key-value data, if this state has any. Only key-value data can be kept in a record store. */

@@ -297,17 +297,18 @@ export class KvState implements ReplicatedState {
     return rejectGrowth(record, commands, rejection);
   }
 
-  leaderBatch(clockMs: number): StateBatch | undefined {
+  leaderBatch(clockMs: number, isDiskFull: boolean): StateBatch | undefined {
     const { kv } = this.#machine;
-    return this.#compactor.nextBatch(kv, clockMs) ?? planSchedules(kv, clockMs, this.#clock);
+    return this.#compactor.nextBatch(kv, clockMs) ?? (isDiskFull ? undefined : planSchedules(kv, clockMs, this.#clock));
   }
 
   get oldestRevisionAgeMs(): number {
     return this.#compactor.oldestRevisionAgeMs(this.#machine.kv);
   }
 
-  get leaderBatchAt(): number {
-    return Math.min(this.#compactor.dueAt(this.#machine.kv), schedulesDueAt(this.#machine.kv));
+  leaderBatchAt(isDiskFull: boolean): number {
+    const { kv } = this.#machine;
+    return Math.min(this.#compactor.dueAt(kv), isDiskFull ? Number.POSITIVE_INFINITY : schedulesDueAt(kv));
   }
 
   compaction(bytes: number): StateBatch | undefined {

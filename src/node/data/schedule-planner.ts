@@ -17,7 +17,7 @@ export function schedulesDueAt({ unversioned, queues: { store } }: KvMachine): n
 }
 
 /** Returns the next steps of the queue whose schedules have been due the longest, if there is one. */
-export function planSchedules(machine: KvMachine, clockMs: number, clock: Clock): StateBatch | undefined {
+export function planSchedules(machine: KvMachine, clockMs: number, clock: Pick<Clock, "now">): StateBatch | undefined {
   const {
     unversioned,
     queues: { store },

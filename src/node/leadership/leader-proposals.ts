@@ -12,10 +12,12 @@ import type { PolledComponent } from "../context/node-component.ts";
 
 export class LeaderProposals implements PolledComponent {
   readonly #context: NodeContext;
+  readonly #isDiskFull: () => boolean;
   #expiryEntryIndex = 0;
   #batchEntry = { index: 0, term: 0 };
 
-  constructor(context: NodeContext) {
+  constructor(context: NodeContext, isDiskFull: () => boolean) {
+    this.#isDiskFull = isDiskFull;
     this.#context = context;
   }
 
@@ -25,7 +27,7 @@ export class LeaderProposals implements PolledComponent {
 
   poll(raft: Raft): void {
     assert(raft.role === "leader", "only a leader expires leases and compacts history");
-    if (!raft.ready || this.#context.phase !== "open") return;
+    if (!raft.ready || this.#context.phase !== "open" || raft.proposalRejection() !== undefined) return;
     this.#proposeExpiry(raft);
     this.#proposeBatch(raft);
   }
@@ -48,7 +50,7 @@ export class LeaderProposals implements PolledComponent {
   #proposeBatch(raft: Raft): void {
     const { state, identity, bootId } = this.#context;
     if (this.#batchEntry.term === raft.term && state.appliedIndex < this.#batchEntry.index) return;
-    const batch = state.leaderBatch?.(raft.leaseClock());
+    const batch = state.leaderBatch?.(raft.leaseClock(), this.#isDiskFull());
     if (batch === undefined) return;
     // Sequence 0 means that no call is waiting for this batch.
     writeBatchHeader(batch.record, { origin: identity.memberId, bootId, sequence: 0, commands: batch.commands });
@@ -63,9 +65,10 @@ export class LeaderProposals implements PolledComponent {
 
   deadline(raft: Raft, now: number): number {
     const { state, phase } = this.#context;
+    if (raft.proposalRejection() === "sealed") return Number.POSITIVE_INFINITY;
     // Applying the in-flight entries will trigger another check.
     if (phase !== "open" || raft.lastIndex > state.appliedIndex) return Number.POSITIVE_INFINITY;
-    const dueAt = Math.min(this.#nextDueAt(), state.leaderBatchAt ?? Number.POSITIVE_INFINITY);
+    const dueAt = Math.min(this.#nextDueAt(), state.leaderBatchAt?.(this.#isDiskFull()) ?? Number.POSITIVE_INFINITY);
     return dueAt < Number.POSITIVE_INFINITY ? now + Math.max(1, dueAt - raft.leaseClock()) : dueAt;
   }
 }

@@ -467,6 +467,17 @@ test("permissions on a queue's prefix suffice, and other queues stay closed", as
   await engine.queue("mail2").add(null);
   for (const call of [() => closed.add(null), () => closed.counts(), () => closed.list(), () => closed.pause()])
     await assert.rejects(call(), { code: "PERMISSION_DENIED" });
+  await engine.auth.grantPermission("mail", { access: "read", target: { prefix: engine.queue("read").prefix } });
+  for (const each of [closed, ann.queue("read")]) {
+    const changes = [
+      ...(["cancel", "promote", "pauseGroup", "resumeGroup", "removeSchedule"] as const).map((name) => () => each[name]("a")),
+      () => each.configureGroup("a", {}),
+      () => each.upsertSchedule("a", "@daily", null),
+    ];
+    for (const call of changes) await assert.rejects(call(), { code: "PERMISSION_DENIED" });
+  }
+  for (const name of ["listGroups", "listSchedules", "listWorkers", "getActivity"] as const)
+    await assert.rejects(closed[name](), { code: "PERMISSION_DENIED" });
   await assert.rejects(ann.txn({ success: [closed.addOp(null)] }), { code: "PERMISSION_DENIED" });
   assert.deepEqual(
     (await ann.inspect.queues()).queues.map(({ name }) => name),

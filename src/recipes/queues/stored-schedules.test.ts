@@ -99,3 +99,40 @@ test("more schedules than one entry advances all fire at the same time", async (
   await untilCount(cluster, queue, "waiting", 500);
   assert.equal(new Set((await queue.list({ limit: 500 })).jobs.map(({ id }) => id.split("@")[1])).size, 1);
 });
+
+test("schedules write nothing while the disk is full, and resume by themselves", async (context) => {
+  const cluster = await openCluster(context);
+  const engine = cluster.engine("n1");
+  const queue = engine.queue("q");
+  await queue.upsertSchedule("s", { everyMs: 100 }, null, { ifOverlapping: "allow" });
+  await cluster.clock.advance(2_000);
+  cluster.disk("n1", "full");
+  while (engine.state.kind !== "full") await engine.put("filler", "x".repeat(5_000)).catch(() => {});
+  await cluster.clock.advance(1_000);
+  const { lastIndex } = cluster.inspect("n1")!;
+  await cluster.clock.advance(10_000);
+  assert.equal(engine.state.kind, "full");
+  assert.ok(cluster.inspect("n1")!.lastIndex - lastIndex < 3);
+  await assert.rejects(queue.upsertSchedule("other", SECOND, null), { code: "NO_SPACE" });
+  const { waiting } = await queue.counts();
+  cluster.disk("n1", "ok");
+  await cluster.clock.advance(20_000);
+  assert.ok(cluster.inspect("n1")!.lastIndex - lastIndex > 20);
+  assert.ok((await queue.counts()).waiting > waiting);
+});
+
+test("the jobs of a schedule count toward the limits of the user who stored it", async (context) => {
+  const cluster = await openCluster(context);
+  const engine = cluster.engine("n1");
+  await engine.auth.addUser({ name: "root", roles: ["root"] });
+  await engine.auth.addRole({ name: "r" });
+  await engine.auth.grantPermission("r", { access: "readwrite", target: { prefix: engine.queue("q").prefix } });
+  await engine.auth.addUser({ name: "ann", roles: ["r"] });
+  await engine.auth.setLimits({ user: "ann" }, { maxKeys: 6 });
+  await engine.auth.enable();
+  const queue = engine.as("ann").queue("q");
+  await queue.upsertSchedule("s", SECOND, null, { ifOverlapping: "allow" });
+  await cluster.clock.advance(10_000);
+  assert.ok((await queue.counts()).waiting < 6);
+  assert.equal((await queue.getSchedule("s"))!.lastSkipReason, "full");
+});

@@ -107,6 +107,8 @@ function addOpPermissions(op: TxnCommandOp, required: RequiredPermission[]): unk
 
 /** Changing a queue requires permission on its whole prefix, so that the user's limits cover its records. Only a claim reveals jobs. */
 export function queuePermissions(prefix: Uint8Array, queueCommand: QueueCommand): readonly RequiredPermission[] {
+  // Only the leader has a reason to send it.
+  if (queueCommand.kind === "advanceSchedule") return REQUIRES_ADMIN;
   const where = { start: prefix, end: prefixEnd(prefix) };
   return writePermissions(where, queueCommand.kind === "exchange", "lease" in queueCommand ? queueCommand.lease : undefined);
 }

@@ -174,7 +174,10 @@ function canGrow(view: DataView, at: number): boolean {
   if (op !== OP_TXN && op !== OP_QUEUE) return op === OP_PUT || op === OP_COMPARE_AND_SWAP || op === OP_INCREMENT;
   const body = new Uint8Array(view.buffer, view.byteOffset + at, view.getUint32(at, true)).subarray(COMMAND_HEADER_BYTES);
   // The other commands of a queue are admitted, so that a full store can be drained. The state machine bounds their growth.
-  if (op === OP_QUEUE) return queueCommandKind(body.subarray(view.getUint32(at + 8, true))) === "add";
+  if (op === OP_QUEUE) {
+    const kind = queueCommandKind(body.subarray(view.getUint32(at + 8, true)));
+    return kind === "add" || kind === "upsertSchedule";
+  }
   const txn = readTxn(body);
   return typeof txn !== "string" && hasOp(txn, isGrowingOp);
 }
