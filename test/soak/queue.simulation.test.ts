@@ -12,7 +12,7 @@ const MUTANTS: readonly { readonly name: string; readonly violates: SoakGuarante
     edits: [
       {
         file: "core/kv/queues/queue-upkeep.ts",
-        find: "store.requeue(queue, ref, job, 0);",
+        find: "this.#jobs.requeue(queue, ref, job, 0);",
         replace: "store.deleteJob(queue, ref);",
       },
     ],
@@ -33,7 +33,7 @@ const MUTANTS: readonly { readonly name: string; readonly violates: SoakGuarante
     violates: "burst once",
     edits: [
       {
-        file: "core/kv/queues/queue-machine.ts",
+        file: "core/kv/queues/queue-store.ts",
         find: "rank === worker.id && tiebreak === token ? ref : 0;",
         replace: "rank === worker.id && tiebreak === token ? ref : ref;",
       },
@@ -55,7 +55,7 @@ const MUTANTS: readonly { readonly name: string; readonly violates: SoakGuarante
     violates: "burst order",
     edits: [
       {
-        file: "core/kv/queues/queue-store.ts",
+        file: "core/kv/queues/job-transitions.ts",
         find: "job.tiebreak = job.order;",
         replace: "job.tiebreak = job.order;\njob.rank -= job.order / 1e9;",
       },
@@ -67,8 +67,8 @@ const MUTANTS: readonly { readonly name: string; readonly violates: SoakGuarante
     edits: [
       {
         file: "core/kv/queues/queue-machine.ts",
-        find: "!isReconfigured) store.listener?.onQueueChanged(queue.prefix, undefined);",
-        replace: "!isReconfigured) return succeeded;",
+        find: "store.listener?.onQueueChanged(queue.prefix, undefined);",
+        replace: "return succeeded;",
       },
     ],
   },
@@ -78,8 +78,8 @@ const MUTANTS: readonly { readonly name: string; readonly violates: SoakGuarante
     edits: [
       {
         file: "core/kv/queues/queue-machine.ts",
-        find: "globalConcurrency - store.count",
-        replace: "globalConcurrency + 1 - store.count",
+        find: "globalConcurrency - this.store.count",
+        replace: "globalConcurrency + 1 - this.store.count",
       },
     ],
   },
@@ -89,10 +89,52 @@ const MUTANTS: readonly { readonly name: string; readonly violates: SoakGuarante
     edits: [
       {
         file: "core/kv/queues/claim-log.ts",
-        find: "leaseDeadline(store.windowMs, rateWindowMs)",
-        replace: "leaseDeadline(store.windowMs, rateWindowMs / 2)",
+        find: "leaseDeadline(nowMs, rateWindowMs)",
+        replace: "leaseDeadline(nowMs, rateWindowMs / 2)",
       },
     ],
+  },
+  {
+    name: "a later job of a group overtakes one that backs off",
+    violates: "group order",
+    edits: [{ file: "core/kv/queues/job-transitions.ts", find: "concurrency !== 1", replace: "concurrency !== 0" }],
+  },
+  {
+    name: "a group's concurrency limit is off by one",
+    violates: "group limit",
+    edits: [
+      {
+        file: "core/kv/queues/job-groups.ts",
+        find: "ownLimits.concurrency ?? settings.groupConcurrency",
+        replace: "1 + (ownLimits.concurrency ?? settings.groupConcurrency)",
+      },
+    ],
+  },
+  {
+    name: "a debounced add during a run is dropped",
+    violates: "debounce",
+    edits: [
+      {
+        file: "core/kv/queues/job-transitions.ts",
+        find: "if (isBlocked) this.block(queue, id, job, Math.min(delayMs, keyMs));",
+        replace: "if (isBlocked) return current;",
+      },
+    ],
+  },
+  {
+    name: "the cancellation of a running job is not stored",
+    violates: "cancellation",
+    edits: [{ file: "core/kv/queues/queue-machine.ts", find: "{ ...job, list: queue.id + records.CANCELING }", replace: "job" }],
+  },
+  {
+    name: "a job's progress is not stored",
+    violates: "checkpoint",
+    edits: [{ file: "core/kv/queues/queue-machine.ts", find: "job.progress = value;", replace: "" }],
+  },
+  {
+    name: "a schedule adds no job for a late occurrence",
+    violates: "stored schedule",
+    edits: [{ file: "node/data/schedule-planner.ts", find: "> policy.misfireGraceMs", replace: "> 1_000" }],
   },
 ];
 

@@ -6,6 +6,16 @@ type QueueGuarantee = "job lost" | "job owner" | "job completed twice" | "job co
 
 export const BURST_GUARANTEES = ["burst finished", "burst once", "burst order", "burst wakeup"] as const;
 
+export const TENANT_GUARANTEES = [
+  "group order",
+  "group limit",
+  "group progress",
+  "debounce",
+  "cancellation",
+  "checkpoint",
+  "stored schedule",
+] as const;
+
 export const COORDINATION_GUARANTEES = [
   "item owner",
   "item unowned",
@@ -29,6 +39,7 @@ export type SoakGuarantee =
   | "rate limit progress"
   | QueueGuarantee
   | (typeof BURST_GUARANTEES)[number]
+  | (typeof TENANT_GUARANTEES)[number]
   | (typeof COORDINATION_GUARANTEES)[number];
 
 export interface SoakHolder {

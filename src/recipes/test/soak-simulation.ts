@@ -9,11 +9,12 @@ import { WALL_EPOCH_MS } from "../../testing/simulated/sim-process.ts";
 import type { SimRandom } from "../../testing/simulated/sim-random.ts";
 import type { KeyValue } from "../../client/kv.ts";
 import { SoakBursts } from "./soak-bursts.ts";
-import { BURST_GUARANTEES, COORDINATION_GUARANTEES, SoakChecker, type SoakGuarantee } from "./soak-checker.ts";
+import { BURST_GUARANTEES, COORDINATION_GUARANTEES, SoakChecker, TENANT_GUARANTEES, type SoakGuarantee } from "./soak-checker.ts";
 import { SoakCoordination } from "./soak-coordination.ts";
 import { SoakQueue } from "./soak-queue.ts";
 import { SoakRateLimiter } from "./soak-rate-limiter.ts";
 import { SOAK_SCHEDULE_INTERVAL_MS, SOAK_VIEW_RANGE, SoakReplica } from "./soak-replica.ts";
+import { SoakTenants } from "./soak-tenants.ts";
 
 export const SOAK_FAULTS = ["kill", "power cut", "partition", "pause", "suspension", "clock step"] as const;
 const FAULT_MS_MAX = 25_000;
@@ -47,6 +48,7 @@ interface Workloads {
   /** Plain locks, elections, jobs, presence, views and a queue with limits. */
   readonly basic: boolean;
   readonly bursts: boolean;
+  readonly tenants: boolean;
   readonly coordination: boolean;
 }
 
@@ -54,8 +56,10 @@ interface Workloads {
 function workloadsFor(stopOn: SoakGuarantee | undefined): Workloads {
   const isCoordination = COORDINATION_GUARANTEES.some((guarantee) => guarantee === stopOn);
   const isBurst = BURST_GUARANTEES.some((guarantee) => guarantee === stopOn);
+  const isTenant = TENANT_GUARANTEES.some((guarantee) => guarantee === stopOn);
   return {
-    basic: !isCoordination && !isBurst,
+    basic: !isCoordination && !isBurst && !isTenant,
+    tenants: isTenant || stopOn === undefined,
     bursts: isBurst || stopOn === undefined,
     coordination: isCoordination || stopOn === undefined,
   };
@@ -70,6 +74,7 @@ class SoakSimulation {
   readonly #checker = new SoakChecker();
   readonly #queue = new SoakQueue(this.#checker);
   readonly #bursts = new SoakBursts(this.#checker);
+  readonly #tenants = new SoakTenants(this.#checker);
   readonly #limiter = new SoakRateLimiter(this.#checker);
   readonly #coordination = new SoakCoordination(this.#checker);
   readonly #replicas = new Map<SimNode, SoakReplica>();
@@ -89,6 +94,7 @@ class SoakSimulation {
       if (workloads.coordination)
         this.#coordination.start({ ...dependencies, random: this.#random.split(`coordination/${owner}`) });
       if (workloads.bursts) this.#bursts.start({ ...dependencies, random: this.#random.split(`bursts/${owner}`) });
+      if (workloads.tenants) this.#tenants.start({ ...dependencies, random: this.#random.split(`tenants/${owner}`) });
       if (!workloads.basic) return;
       this.#limiter.start({ ...dependencies, random: this.#random.split(`limiter/${owner}`) });
       const replica = new SoakReplica(dependencies);
@@ -190,6 +196,7 @@ class SoakSimulation {
     if (this.#workloads.coordination) this.#coordination.check(when);
     const engine = this.#cluster.nodes[0]!.engine!;
     if (this.#workloads.bursts) await this.#runUntil(this.#bursts.check(engine, this.#cluster.scheduler.now));
+    if (this.#workloads.tenants) await this.#runUntil(this.#tenants.check(engine, when));
     if (!this.#workloads.basic) return;
     for (const counter of PROGRESS_COUNTERS)
       checker.check(checker.counts[counter] !== before[counter], "progress", `no ${counter} ${when}`);
