@@ -3,7 +3,7 @@ import { CommandBatch } from "../../core/kv/commands/command.ts";
 import type { KvMachine } from "../../core/kv/machine/machine.ts";
 import { packQueueCommand, type ScheduleStep } from "../../core/kv/queues/queue-command.ts";
 import { SCHEDULES } from "../../core/kv/queues/queue-records.ts";
-import { decodeDefinition, decodeSchedule, type ScheduleRecord } from "../../core/kv/queues/stored-schedules.ts";
+import { decodeDefinition, decodeSchedule, type StoredSchedule } from "../../core/kv/queues/stored-schedules.ts";
 import { SCHEDULE_TIMERS } from "../../core/kv/unversioned/record-format.ts";
 import { dateOf, type Clock } from "../../host/clock.ts";
 import { decodeJson } from "../../host/text.ts";
@@ -40,7 +40,7 @@ export function planSchedules(machine: KvMachine, clockMs: number, clock: Pick<C
   return commands === 0 ? undefined : { record: batch.finish(), commands, bytes: 0 };
 }
 
-function planStep(name: Uint8Array, { definition, version, handledUntil }: ScheduleRecord, now: number): ScheduleStep {
+function planStep(name: Uint8Array, { definition, version, handledUntil }: StoredSchedule, now: number): ScheduleStep {
   const timetable: StoredTimetable = decodeJson(decodeDefinition(definition)!.timetable) ?? {};
   const nextOccurrence = parseTimetableOrEmpty(timetable);
   const dueAfter = (time: number): number => {

@@ -14,11 +14,11 @@ import { JOB_ID_BYTES_MAX, QUEUE_UPKEEP_STEP_JOBS } from "../../limits.ts";
 import type { RecordRef } from "../table/table.ts";
 import { HEADER_BYTES, openRecord, recordKey, TYPE_QUEUE_METADATA } from "../unversioned/record-format.ts";
 import { KEY_MODES, type KeyMode } from "./queue-command.ts";
-import { beginPlain, KEYS, TAG_KEY } from "./queue-records.ts";
+import { beginPlain, DEDUPLICATION_KEYS, TAG_KEY } from "./queue-records.ts";
 import type { QueueStore, StoredQueue } from "./queue-store.ts";
 
 /** The size of a key's value without its IDs. */
-export const KEY_BYTES: number = HEADER_BYTES + 2 * 4;
+export const DEDUPLICATION_KEY_BYTES: number = HEADER_BYTES + 2 * 4;
 
 const EMPTY = new Uint8Array(0);
 
@@ -64,7 +64,7 @@ export class DeduplicationKeys {
     expiresAt: number = Infinity,
   ): void {
     const { records } = this.#store;
-    const writer = beginPlain(TYPE_QUEUE_METADATA, id + KEYS, expiresAt, records.sequence + 1);
+    const writer = beginPlain(TYPE_QUEUE_METADATA, id + DEDUPLICATION_KEYS, expiresAt, records.sequence + 1);
     writer.bytes(job);
     writer.bytes(successor);
     records.put(recordKey(owner, TAG_KEY, name), writer.written());
@@ -98,8 +98,8 @@ export class DeduplicationKeys {
   /** Removes a bounded number of throttles whose windows have ended. */
   upkeep({ id }: StoredQueue): void {
     const { records, wallMs } = this.#store;
-    for (let i = 0; i < QUEUE_UPKEEP_STEP_JOBS && records.firstRank(id + KEYS) <= wallMs; i++)
-      records.delete(records.seek(id + KEYS));
+    for (let i = 0; i < QUEUE_UPKEEP_STEP_JOBS && records.firstRank(id + DEDUPLICATION_KEYS) <= wallMs; i++)
+      records.delete(records.seek(id + DEDUPLICATION_KEYS));
   }
 
   #refOf(owner: Uint8Array, name: Uint8Array): RecordRef {

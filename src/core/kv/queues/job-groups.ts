@@ -44,7 +44,7 @@ export interface Group extends GroupRecord {
   readonly name: Uint8Array;
 }
 
-export function decodeGroup(reader: ByteReader): GroupRecord | undefined {
+export function decodeJobGroup(reader: ByteReader): GroupRecord | undefined {
   const group = readGroup(reader, 0, new Uint8Array(0));
   return reader.close() && isCount(group.id) && group.pausedUntil >= 0 && isCount(group.loggedWindowMs) ? group : undefined;
 }

@@ -8,7 +8,7 @@ import { ENTRY_SUPERSEDED_BYTES_MAX, JOB_INLINE_PAYLOAD_BYTES_MAX, QUEUE_WORKERS
 import type { LimitExcess, RejectionCode } from "../rejections.ts";
 import type { StorageUsage } from "../state/usage-counters.ts";
 import { HEADER_BYTES, recordBytes, recordKey } from "../unversioned/record-format.ts";
-import { KEY_BYTES } from "./deduplication-keys.ts";
+import { DEDUPLICATION_KEY_BYTES } from "./deduplication-keys.ts";
 import { GROUP_BYTES } from "./job-groups.ts";
 import type { JobTransitions } from "./job-transitions.ts";
 import { createsQueue, type NewJob, type QueueCommand, type WorkerRegistration } from "./queue-command.ts";
@@ -193,7 +193,7 @@ function growthOfJob(owner: Uint8Array, { id, group, key, options, payload }: Ne
   let bytes = prefixBytes + id.length + records.JOB_FIXED_BYTES + options.length + payload.length;
   if (payload.length > JOB_INLINE_PAYLOAD_BYTES_MAX) [keys, bytes] = [keys + 1, bytes + prefixBytes + id.length + HEADER_BYTES];
   if (group.length > 0) [keys, bytes] = [keys + 1, bytes + prefixBytes + 2 * group.length + GROUP_BYTES];
-  if (key.length > 0) [keys, bytes] = [keys + 1, bytes + prefixBytes + 2 * key.length + KEY_BYTES + id.length];
+  if (key.length > 0) [keys, bytes] = [keys + 1, bytes + prefixBytes + 2 * key.length + DEDUPLICATION_KEY_BYTES + id.length];
   return { keys, bytes };
 }
 

@@ -34,7 +34,7 @@ import {
 import * as records from "./queue-records.ts";
 import type { JobRecord, WorkerRecord } from "./queue-records.ts";
 import { DEFAULT_SETTINGS, includesSettings, type StoredSettings } from "./queue-settings.ts";
-import { QueueStore, type QueueActivity, type QueueEnvironment, type StoredQueue } from "./queue-store.ts";
+import { QueueStore, type RunCounts, type QueueEnvironment, type StoredQueue } from "./queue-store.ts";
 import { QueueUpkeep } from "./queue-upkeep.ts";
 import { decodeDefinition, StoredSchedules, type SkipReason } from "./stored-schedules.ts";
 
@@ -228,7 +228,7 @@ export class QueueMachine {
     return slots <= 0 ? 0 : Math.max(0, Math.min(slots, claimAllowance(this.store, queue)));
   }
 
-  #claim(queue: StoredQueue, worker: WorkerRecord, exchange: Exchange, activity: QueueActivity): void {
+  #claim(queue: StoredQueue, worker: WorkerRecord, exchange: Exchange, activity: RunCounts): void {
     const { store, jobs, result } = this;
     const { lease, serial, maxJobs, maxBytes, wantsSuspect } = exchange;
     const list = wantsSuspect ? records.SUSPECT : records.READY;

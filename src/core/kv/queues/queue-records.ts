@@ -71,7 +71,7 @@ export const READY_GROUPS = 10;
 export const SUSPECT_GROUPS = 11;
 /** All other groups, and the deduplication keys, at (when they change by themselves, sequence). */
 export const IDLE_GROUPS = 12;
-export const KEYS = 13;
+export const DEDUPLICATION_KEYS = 13;
 export const SCHEDULES = 14;
 
 const FLAG_WAS_STALLED = 1;

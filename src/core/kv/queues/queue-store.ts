@@ -22,7 +22,7 @@ export interface StoredQueue extends QueueRecord {
 }
 
 /** Counts of runs. `failed` includes the attempts that are retried, and `waitedMs` is the total wait of those that started. */
-export interface QueueActivity {
+export interface RunCounts {
   started: number;
   waitedMs: number;
   completed: number;
@@ -41,7 +41,7 @@ export interface QueueListener {
   awaitsJobs(prefix: string): boolean;
   /** An active job has been canceled. */
   onRunCanceled(prefix: string): void;
-  onActivity(prefix: string, wallMs: number, activity: QueueActivity): void;
+  onActivity(prefix: string, wallMs: number, activity: RunCounts): void;
 }
 
 export class QueueStore {

@@ -153,7 +153,7 @@ export class QueueUpkeep {
   #nextDueAt(queue: StoredQueue): number {
     const store = this.#store;
     const { records: all } = store;
-    const keysDueAt = all.firstRank(queue.id + records.KEYS) + RETENTION_SLACK_MS;
+    const keysDueAt = all.firstRank(queue.id + records.DEDUPLICATION_KEYS) + RETENTION_SLACK_MS;
     let dueAt = Math.min(all.firstRank(queue.id + records.DELAYED), keysDueAt);
     for (let list = records.COMPLETED; list <= records.CANCELED; list++) {
       const ref = all.seek(queue.id + list);

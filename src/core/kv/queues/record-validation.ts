@@ -7,7 +7,7 @@ import { canonicalLease, leaseHigh, leaseLow } from "../table/lease-id.ts";
 import type { UnpackedKv } from "../table/packed-kv.ts";
 import * as format from "../unversioned/record-format.ts";
 import { decodeKey } from "./deduplication-keys.ts";
-import { decodeGroup } from "./job-groups.ts";
+import { decodeJobGroup } from "./job-groups.ts";
 import * as records from "./queue-records.ts";
 import { decodeSchedule } from "./stored-schedules.ts";
 
@@ -55,9 +55,9 @@ export function isQueueRecord(tag: number | undefined, name: Uint8Array, value: 
         (tiebreak + 1) % format.LISTS_PER_OWNER === 0
       );
     case records.TAG_GROUP:
-      return isMetadata(records.READY_GROUPS, records.IDLE_GROUPS) && decodeGroup(reader) !== undefined;
+      return isMetadata(records.READY_GROUPS, records.IDLE_GROUPS) && decodeJobGroup(reader) !== undefined;
     case records.TAG_KEY:
-      return isMetadata(records.KEYS) && decodeKey(reader) !== undefined;
+      return isMetadata(records.DEDUPLICATION_KEYS) && decodeKey(reader) !== undefined;
     case records.TAG_SCHEDULE:
       return isMetadata(records.SCHEDULES) && decodeSchedule(reader) !== undefined;
     default:

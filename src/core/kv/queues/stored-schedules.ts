@@ -25,7 +25,7 @@ export type SkipReason = (typeof SKIP_REASONS)[number];
 /** The size of a schedule's value without its definition, its user and the ID of its last job. */
 export const SCHEDULE_BYTES: number = HEADER_BYTES + 3 * 8 + 1 + 3 * 4;
 
-export interface ScheduleRecord {
+export interface StoredSchedule {
   readonly dueAt: number;
   readonly version: number;
   /** No occurrence up to this time adds a job any more. */
@@ -42,7 +42,7 @@ export interface ScheduleRecord {
   readonly user: string | undefined;
 }
 
-export function decodeSchedule(reader: ByteReader): ScheduleRecord | undefined {
+export function decodeSchedule(reader: ByteReader): StoredSchedule | undefined {
   const { rank: dueAt, tiebreak: version } = openRecord(reader);
   const [handledUntil, lastFiredAt, skipped, reason] = [reader.f64(), reader.f64(), reader.f64(), reader.u8()];
   const [lastJob, definition, name] = [reader.bytes(JOB_ID_BYTES_MAX), reader.bytes(), parseAsciiJson(reader.bytes())];
@@ -68,7 +68,7 @@ export class StoredSchedules {
     return this.#store.records.find(recordKey(owner, TAG_SCHEDULE, name));
   }
 
-  find(owner: Uint8Array, name: Uint8Array): ScheduleRecord | undefined {
+  find(owner: Uint8Array, name: Uint8Array): StoredSchedule | undefined {
     const ref = this.refOf(owner, name);
     return ref === 0 ? undefined : decodeSchedule(this.#store.records.read(ref));
   }
@@ -91,7 +91,7 @@ export class StoredSchedules {
   }
 
   /** Records a step. `skipReason` is why its occurrence added no job, if it had one. */
-  advance(queue: StoredQueue, schedule: ScheduleRecord, step: ScheduleStep, skipReason: SkipReason): void {
+  advance(queue: StoredQueue, schedule: StoredSchedule, step: ScheduleStep, skipReason: SkipReason): void {
     const { name, jobId, handledUntil, dueAt, hasMissed } = step;
     const reason = skipReason ?? (hasMissed ? "missed" : undefined);
     this.#save(queue, name, {
@@ -103,7 +103,7 @@ export class StoredSchedules {
     });
   }
 
-  #save(queue: StoredQueue, name: Uint8Array, schedule: Omit<ScheduleRecord, "version">): void {
+  #save(queue: StoredQueue, name: Uint8Array, schedule: Omit<StoredSchedule, "version">): void {
     const { records } = this.#store;
     const writer = beginPlain(TYPE_QUEUE_METADATA, queue.id + SCHEDULES, schedule.dueAt, records.sequence + 1);
     writer.f64(schedule.handledUntil);

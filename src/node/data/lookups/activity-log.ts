@@ -2,10 +2,10 @@
  * The recent runs of each queue, for charts. Every member applies all entries, so each counts for itself. The counts are
  * not replicated, and start again with the entries that a member replays.
  */
-import type { QueueActivity } from "../../../core/kv/queues/queue-store.ts";
+import type { RunCounts } from "../../../core/kv/queues/queue-store.ts";
 import { ACTIVITY_INTERVAL_MS, ACTIVITY_INTERVALS_MAX, ACTIVITY_QUEUES_MAX } from "../../limits.ts";
 
-export interface ActivityInterval extends QueueActivity {
+export interface ActivityInterval extends RunCounts {
   readonly startedAt: number;
 }
 
@@ -13,7 +13,7 @@ export class ActivityLog {
   /** By prefix, in the order of their last intervals. */
   readonly #queues = new Map<string, ActivityInterval[]>();
 
-  record(prefix: string, wallMs: number, { started, waitedMs, completed, failed }: QueueActivity): void {
+  record(prefix: string, wallMs: number, { started, waitedMs, completed, failed }: RunCounts): void {
     if (started + completed + failed === 0) return;
     const intervals = this.#queues.get(prefix) ?? [];
     const last = intervals.at(-1);

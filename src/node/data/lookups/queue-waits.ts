@@ -9,7 +9,7 @@ import { mapKey } from "../../../core/bytes.ts";
 import { encodeFoundJob, readWorkerState, type QueueLookup, type WorkerState } from "../../../core/kv/queues/queue-lookups.ts";
 import type { QueueMachine } from "../../../core/kv/queues/queue-machine.ts";
 import { READY, SUSPECT, type JobRecord } from "../../../core/kv/queues/queue-records.ts";
-import type { QueueActivity, QueueListener } from "../../../core/kv/queues/queue-store.ts";
+import type { RunCounts, QueueListener } from "../../../core/kv/queues/queue-store.ts";
 import type { Call } from "../../../protocol/call-table.ts";
 import type { CallId } from "../../../protocol/messages.ts";
 import { LOOKUP_WAIT_SCAN_MS, WORKER_WAKE_MS } from "../../limits.ts";
@@ -122,7 +122,7 @@ export class QueueWaits implements QueueListener {
     if (queue !== undefined) this.#canceling.add(queue);
   }
 
-  onActivity(prefix: string, wallMs: number, activity: QueueActivity): void {
+  onActivity(prefix: string, wallMs: number, activity: RunCounts): void {
     this.activity.record(prefix, wallMs, activity);
   }
 

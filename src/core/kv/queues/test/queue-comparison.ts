@@ -6,9 +6,9 @@ import type { KvMachine } from "../../machine/machine.ts";
 import { SCHEDULE_TIMERS, recordKey } from "../../unversioned/record-format.ts";
 import { listNamedRecords } from "../queue-listings.ts";
 import { countJobs, decodeFoundJobs, listJobs, type FoundJob, type JobPosition } from "../queue-lookups.ts";
-import { decodeErrors, KEYS, READY, SCHEDULES, SUSPECT, TAG_SCHEDULE_TIMER } from "../queue-records.ts";
+import { decodeErrors, DEDUPLICATION_KEYS, READY, SCHEDULES, SUSPECT, TAG_SCHEDULE_TIMER } from "../queue-records.ts";
 import { DEFAULT_SETTINGS } from "../queue-settings.ts";
-import { decodeSchedule, type ScheduleRecord } from "../stored-schedules.ts";
+import { decodeSchedule, type StoredSchedule } from "../stored-schedules.ts";
 import { namedRecords } from "./queue-commands.ts";
 import { isFinished, keyOf, MODEL_STATES, type ModelJob, type ModelState, type QueueModel } from "./queue-model.ts";
 
@@ -94,7 +94,7 @@ export class QueueComparison {
 
   #compareKeys(machine: KvMachine): void {
     const { throttles, wallMs } = this.#model;
-    const keys = namedRecords(machine, this.#prefix, KEYS).map(({ name }) => keyOf(name));
+    const keys = namedRecords(machine, this.#prefix, DEDUPLICATION_KEYS).map(({ name }) => keyOf(name));
     for (const [key, { until }] of throttles)
       if (until + (keys.includes(key) ? RETENTION_SLACK_MS : 0) <= wallMs) throttles.delete(key);
     assert.deepEqual(keys.sort(), this.#model.keys());
@@ -121,7 +121,7 @@ export class QueueComparison {
   }
 }
 
-export function readSchedules(machine: KvMachine, prefix: string): Map<string, ScheduleRecord> {
+export function readSchedules(machine: KvMachine, prefix: string): Map<string, StoredSchedule> {
   const found = namedRecords(machine, prefix, SCHEDULES);
   return new Map(found.map(({ name, ref }) => [mapKey(name), decodeSchedule(machine.unversioned.read(ref))!]));
 }
