@@ -283,6 +283,8 @@ export const LIST_INDEX_CHUNK_ENTRIES = 64;
 
 /** 256 UTF-16 code units, as UTF-8. */
 export const JOB_ID_BYTES_MAX = 768;
+/** A deduplication key with its mode, a separator and its group. */
+export const JOB_KEY_BYTES_MAX: number = 2 * JOB_ID_BYTES_MAX + 2;
 /** It leaves space for the rest of the command within the default request size. */
 export const JOB_PAYLOAD_BYTES_MAX: number = 1 << 20;
 /** A larger payload has a record of its own, so that a claim does not rewrite it. It is dropped when its job completes. */

@@ -1,12 +1,13 @@
 /** Implements Queue. docs/decisions/139-keep-jobs-and-rate-limits-outside-the-history.md explains the design. */
-import { invalidArgument } from "../../errors.ts";
+import { EngineError, invalidArgument } from "../../errors.ts";
 import { mapKey } from "../../core/bytes.ts";
+import { crc32 } from "../../core/checksum.ts";
 import { JOB_DELAY_MS_MAX, SCHEDULE_PAYLOAD_BYTES_MAX, SCHEDULE_TIMETABLE_BYTES_MAX } from "../../core/limits.ts";
 import { inSpan } from "../../host/tracing.ts";
 import { toBytes } from "../../client/calls/arguments.ts";
 import type { PageOptions } from "../../client/common-types.ts";
 import type { CallOptions } from "../../client/kv.ts";
-import { packScheduleDefinition, type QueueCommand } from "../../client/queue-calls.ts";
+import { packScheduleDefinition, type QueueCommand, type QueueListingItems } from "../../client/queue-calls.ts";
 import type {
   AddOptions,
   BulkOptions,
@@ -216,7 +217,15 @@ export class JobQueue implements Queue {
     if (job.payload.length > SCHEDULE_PAYLOAD_BYTES_MAX)
       throw invalidArgument("data", `may take ${SCHEDULE_PAYLOAD_BYTES_MAX} bytes in a schedule, got ${job.payload.length}`);
     const definition = packScheduleDefinition({ timetable, allowsOverlap: recurrence.allowsOverlap, job });
-    return await this.#runWithSettings({ kind: "upsertSchedule", name: toName(name, "name"), definition }, { signal, timeoutMs });
+    const call = { signal, timeoutMs };
+    try {
+      return await this.#runWithSettings({ kind: "upsertSchedule", name: toName(name, "name"), definition }, call);
+    } catch (error) {
+      // Replicas upsert at startup, and must still start in a full store.
+      if (EngineError.is(error, "NO_SPACE") && (await this.#findSchedule(name, call))?.checksum === crc32(definition))
+        return false;
+      throw error;
+    }
   }
 
   async removeSchedule(name: string, options?: CallOptions): Promise<boolean> {
@@ -224,9 +233,14 @@ export class JobQueue implements Queue {
   }
 
   async getSchedule(name: string, options: CallOptions = {}): Promise<JobScheduleInfo | undefined> {
+    const found = await this.#findSchedule(name, checkCall(options)!);
+    return found && toJobScheduleInfo(found);
+  }
+
+  async #findSchedule(name: string, options: CallOptions): Promise<QueueListingItems["schedules"] | undefined> {
     const from = mapKey(toName(name, "name"));
-    const { items } = await this.#queue.calls.list(this.#queue, { kind: "schedules", from, limit: 1 }, checkCall(options)!);
-    return items[0]?.name === from ? toJobScheduleInfo(items[0]) : undefined;
+    const { items } = await this.#queue.calls.list(this.#queue, { kind: "schedules", from, limit: 1 }, options);
+    return items.find((item) => item.name === from);
   }
 
   async listSchedules(options: PageOptions = {}): ReturnType<Queue["listSchedules"]> {

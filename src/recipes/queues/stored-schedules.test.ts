@@ -114,6 +114,7 @@ test("schedules write nothing while the disk is full, and resume by themselves",
   assert.equal(engine.state.kind, "full");
   assert.ok(cluster.inspect("n1")!.lastIndex - lastIndex < 3);
   await assert.rejects(queue.upsertSchedule("other", SECOND, null), { code: "NO_SPACE" });
+  assert.equal(await queue.upsertSchedule("s", { everyMs: 100 }, null, { ifOverlapping: "allow" }), false);
   const { waiting } = await queue.counts();
   cluster.disk("n1", "ok");
   await cluster.clock.advance(20_000);

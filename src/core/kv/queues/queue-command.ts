@@ -28,6 +28,7 @@ import {
   JOB_DELAY_MS_MAX,
   JOB_ERROR_BYTES_MAX,
   JOB_ID_BYTES_MAX,
+  JOB_KEY_BYTES_MAX,
   JOB_OPTIONS_BYTES_MAX,
   JOB_PAYLOAD_BYTES_MAX,
   JOB_PRIORITY_MAX,
@@ -152,7 +153,7 @@ export type QueueCommand = { readonly settings?: Partial<StoredSettings> | undef
   /** The job is removed only if the bit of its list is set in `lists`. */
   | { readonly kind: "remove"; readonly id: Uint8Array; readonly lists: number }
   | { readonly kind: "configureGroup"; readonly name: Uint8Array; readonly limits: Partial<GroupLimits> }
-  /** 0 ends a pause, and Infinity pauses until then. */
+  /** 0 ends a pause. Any other duration, which may be Infinity, can only prolong one. */
   | { readonly kind: "pauseGroup"; readonly name: Uint8Array; readonly forMs: number }
   /** `definition` is the result of packScheduleDefinition(). */
   | { readonly kind: "upsertSchedule"; readonly name: Uint8Array; readonly definition: Uint8Array }
@@ -293,7 +294,7 @@ function readCommand(): QueueCommand | undefined {
   switch (kind) {
     case "add": {
       const id = readId();
-      const [key, keyMs, delayMs] = [reader.bytes(JOB_ID_BYTES_MAX + 1), readDelay(), readDelay()];
+      const [key, keyMs, delayMs] = [reader.bytes(JOB_KEY_BYTES_MAX), readDelay(), readDelay()];
       reader.check(key.length === 0 || (key.length > 1 && key[0]! < KEY_MODES.length));
       const { group, options, payload, priority, maxAttempts, maxStalls } = readTemplate(reader, JOB_PAYLOAD_BYTES_MAX);
       return { kind, settings, id, key, keyMs, delayMs, group, options, payload, priority, maxAttempts, maxStalls };

@@ -1,5 +1,6 @@
 /** Pages of a queue's groups, schedules and workers, as JSON. Bytes are strings with one character each, and null is Infinity. */
 import { mapKey, mapKeyToBytes } from "../../bytes.ts";
+import { crc32 } from "../../checksum.ts";
 import { JOB_PAGE_BYTES_MAX } from "../../limits.ts";
 import type { RecordRef } from "../table/table.ts";
 import { LIVE_WORKERS } from "../unversioned/record-format.ts";
@@ -27,6 +28,8 @@ export interface QueueListingItems {
     readonly allowsOverlap: boolean;
     readonly group: string;
     readonly payload: string;
+    /** The CRC-32 of its definition. */
+    readonly checksum: number;
     readonly handledUntil: number;
     readonly lastJob: string;
     readonly skipped: number;
@@ -69,7 +72,7 @@ const describeSchedule: Describe<"schedules"> = ({ store }, _, ref) => {
     payload: mapKey(job.payload),
     lastJob: mapKey(lastJob),
   };
-  return { ...texts, allowsOverlap, handledUntil, skipped, lastSkipReason };
+  return { ...texts, allowsOverlap, checksum: crc32(definition), handledUntil, skipped, lastSkipReason };
 };
 
 const describeWorker: Describe<"workers"> = ({ store }, queue, ref) => {

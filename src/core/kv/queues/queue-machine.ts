@@ -120,7 +120,7 @@ export class QueueMachine {
       case "pauseGroup": {
         const group = this.jobs.groups.open(queue, command.name);
         if (command.kind === "configureGroup") group.ownLimits = command.limits;
-        else group.pausedUntil = command.forMs === 0 ? 0 : this.store.windowMs + command.forMs;
+        else group.pausedUntil = command.forMs === 0 ? 0 : Math.max(group.pausedUntil, this.store.windowMs + command.forMs);
         this.jobs.groups.save(queue, group, "fields");
         return true;
       }

@@ -2,7 +2,7 @@
 import { ByteReader } from "../../byte-reader.ts";
 import { mapKey } from "../../bytes.ts";
 import { isCount } from "../../count.ts";
-import { JOB_ID_BYTES_MAX } from "../../limits.ts";
+import { JOB_ID_BYTES_MAX, JOB_KEY_BYTES_MAX } from "../../limits.ts";
 import { canonicalLease, leaseHigh, leaseLow } from "../table/lease-id.ts";
 import type { UnpackedKv } from "../table/packed-kv.ts";
 import * as format from "../unversioned/record-format.ts";
@@ -17,7 +17,7 @@ export function isQueueRecord(tag: number | undefined, name: Uint8Array, value: 
   const { type, list, tiebreak } = header;
   const reader = new ByteReader().open(value);
   const isSingleton = name.length === 0 && tiebreak > 0 && tiebreak % format.LISTS_PER_OWNER === 0;
-  const hasName = name.length > 0 && name.length <= JOB_ID_BYTES_MAX + Number(tag === records.TAG_KEY);
+  const hasName = name.length > 0 && name.length <= (tag === records.TAG_KEY ? JOB_KEY_BYTES_MAX : JOB_ID_BYTES_MAX);
   const own = hasName && list >= format.LISTS_PER_OWNER ? records.listOf(header) : -1;
   const isRanking = (shared: number): boolean => isSingleton && type === format.TYPE_RANKING && list === shared;
   const isMetadata = (first: number, last = first): boolean => type === format.TYPE_QUEUE_METADATA && own >= first && own <= last;

@@ -254,7 +254,8 @@ export class QueueModel {
         this.groups.get(mapKey(command.name)).ownLimits = command.limits;
         return true;
       case "pauseGroup":
-        this.groups.get(mapKey(command.name)).pausedUntil = this.clockMs + command.forMs;
+        if (command.forMs === 0 || this.groups.get(mapKey(command.name)).pausedUntil < this.clockMs + command.forMs)
+          this.groups.get(mapKey(command.name)).pausedUntil = this.clockMs + command.forMs;
         return true;
       case "upsertSchedule":
         return this.#upsertSchedule(mapKey(command.name), command.definition);
