@@ -92,6 +92,7 @@ const SECTIONS = [
       "compatibility",
       "platforms",
       "formats",
+      "guarantee-tests",
       "glossary",
       "changelog",
       "security",

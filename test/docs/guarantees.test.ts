@@ -1,11 +1,13 @@
-/** Tests that every guarantee in docs/guarantees.md cites tests, and that they exist. */
+/** Tests that every guarantee in docs/guarantees.md has tests in docs/guarantee-tests.md, and that they exist. */
 import assert from "node:assert/strict";
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { test } from "node:test";
 import { ROOT, readText } from "../support/paths.ts";
 
-const page = readText("docs/guarantees.md");
+const guarantees = readText("docs/guarantees.md");
+const tests = readText("docs/guarantee-tests.md");
+const page = guarantees + tests;
 
 interface Citation {
   readonly file: string;
@@ -39,7 +41,9 @@ test("every test that the guarantees cite exists", () => {
 });
 
 test("every guarantee cites tests", () => {
-  for (const section of page.split(/^## /m).slice(1)) {
+  const titles = (text: string): unknown => text.match(/^## \d.*/gm);
+  assert.deepEqual(titles(tests), titles(guarantees));
+  for (const section of tests.split(/^## /m).slice(1)) {
     const title = section.slice(0, section.indexOf("\n"));
     if (/^\d/.test(title))
       assert.ok(
