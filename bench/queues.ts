@@ -1,5 +1,6 @@
 /** Compares queues with BullMQ, and rate limits with rate-limiter-flexible, on a real Redis. Payloads are 200 bytes and handlers are empty. */
 import { mkdtempSync } from "node:fs";
+import { setTimeout as sleep } from "node:timers/promises";
 import { Queue as BullQueue, Worker as BullWorker } from "bullmq";
 import { Engine, type Client } from "d-engine";
 import { connect } from "d-engine/client";
@@ -15,6 +16,8 @@ const PAYLOAD = { text: "x".repeat(189) };
 const BULK_JOBS = 1_000;
 /** The default retention of d-engine's queues, which BullMQ is given too. */
 const KEEP_COMPLETED = 1_000;
+const WARMUP_TURNS = 2;
+const SETTLE_MS = 200;
 const LIMITER_KEYS = 10_000;
 const LIMITER_MAX = 100_000_000;
 
@@ -170,11 +173,15 @@ async function compare({ quick, print, goals }: BenchContext, sides: Readonly<Re
   print(`\nPer second, beside BullMQ and rate-limiter-flexible on Redis ${redisVersion()} (appendfsync always, unless noted)`);
   for (const [name, embedded, remote, run] of workloads) {
     const rates = new Map(Object.keys(sides).map((side): [string, number[]] => [side, []]));
-    // The first round warms up the JIT compiler and is discarded.
-    for (let turn = 0; turn <= (quick ? 3 : 5); turn++) {
+    // The first rounds warm up the JIT compiler and are discarded.
+    for (let turn = -WARMUP_TURNS; turn < (quick ? 5 : 7); turn++) {
       for (const [side, values] of rates) {
+        // The sides without a goal take fewer turns.
+        if (side.includes(",") && turn >= 0 && turn % 3 > 0) continue;
         const rate = await run(sides[side]!);
-        if (turn > 0) values.push(rate);
+        if (turn >= 0) values.push(rate);
+        // Both products free a deleted queue in the background, which must not slow down the next side.
+        await sleep(SETTLE_MS);
       }
     }
     print(`  ${name}: ${Array.from(rates, ([side, values]) => `${side} ${round(median(values))}`).join("; ")}`);

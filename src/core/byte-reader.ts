@@ -70,6 +70,10 @@ export class ByteReader {
     return new Uint8Array(this.#view.buffer, this.#view.byteOffset + this.#at - length, length);
   }
 
+  skip(bytes: number): void {
+    this.#advance(bytes);
+  }
+
   #advance(bytes: number): boolean {
     if (this.#at + bytes > this.#end) return (this.#isValid = false);
     this.#at += bytes;

@@ -118,6 +118,8 @@ export function grown<T extends Uint8Array | Uint32Array | Float64Array>(array: 
 const EMPTY: Uint8Array<ArrayBuffer> = new Uint8Array(0);
 const EMPTY_VIEW: DataView = new DataView(EMPTY.buffer);
 
+const SCRATCH_VIEWS_MAX = 1_024;
+
 /**
  * A growable buffer that doubles when full. `length` is the number of bytes written. It is
  * unbounded, so the caller must limit what it writes.
@@ -128,9 +130,16 @@ export class ByteWriter {
   #buffer: Uint8Array<ArrayBuffer> = EMPTY;
   #view: DataView = EMPTY_VIEW;
 
-  /** Allocation is deferred until the first write. */
-  constructor(capacityBytes = 256) {
+  /** The views that written() has returned, by length. */
+  #views: (Uint8Array<ArrayBuffer> | undefined)[] | undefined;
+
+  /**
+   * Allocation is deferred until the first write. A scratch writer holds many short values in turn, and reuses its views,
+   * because creating one costs as much as the writing.
+   */
+  constructor(capacityBytes = 256, isScratch = false) {
     this.#capacityBytes = capacityBytes;
+    this.#views = isScratch ? [] : undefined;
   }
 
   /** Reserves capacity for `bytes` more bytes, so that the following writes need not grow the buffer. */
@@ -143,6 +152,7 @@ export class ByteWriter {
     if (this.length > 0) resized.set(this.#buffer.subarray(0, this.length));
     this.#buffer = resized;
     this.#view = new DataView(resized.buffer);
+    this.#views &&= Array.from({ length: SCRATCH_VIEWS_MAX });
   }
 
   u8(value: number): void {
@@ -193,7 +203,9 @@ export class ByteWriter {
 
   /** Returns a view of the bytes written since `from`. The view is valid until the next write. */
   written(from = 0): Uint8Array<ArrayBuffer> {
-    return this.#buffer.subarray(from, this.length);
+    const views = this.#views;
+    if (views === undefined || from > 0 || this.length >= views.length) return this.#buffer.subarray(from, this.length);
+    return (views[this.length] ??= this.#buffer.subarray(0, this.length));
   }
 
   /**

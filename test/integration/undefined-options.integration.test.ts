@@ -45,6 +45,9 @@ import {
   type ImportOptions,
   type KeyHistoryOptions,
   type RevertOptions,
+  type BulkOptions,
+  type JobScheduleOptions,
+  type RecurrenceOptions,
   type RateLimiterOptions,
   type TokenBucketOptions,
   type LeaseOptions,
@@ -258,6 +261,16 @@ test("an engine and its calls ignore undefined options", async () => {
   const queue = engine.queue("q", { ...queueOptions, keepFailed, defaults: { ...policy, backoff } });
   const worker = queue.work(work, () => 1);
   assert.equal(await queue.waitForResult((await queue.add(0, add)).id, call), 1);
+  const recurrence: Undefined<RecurrenceOptions> = {
+    timeZone: undefined,
+    ifMissed: undefined,
+    misfireGraceMs: undefined,
+    ifOverlapping: undefined,
+  };
+  const stored: Undefined<JobScheduleOptions> = { ...recurrence, ...policy, ...call, group: undefined };
+  assert.ok(await queue.upsertSchedule("s", "0 0 29 2 *", 0, stored));
+  const bulk: Undefined<BulkOptions> = { ...call, where: undefined };
+  assert.equal(await queue.retryAll(bulk), 0);
   const listJobs: Undefined<ListJobsOptions> = { ...page, state: undefined, order: undefined };
   assert.equal((await queue.list(listJobs)).jobs.length, 1);
   await worker.close({ graceMs: undefined });

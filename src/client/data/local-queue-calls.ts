@@ -46,12 +46,18 @@ export class LocalQueueCalls implements QueueCalls {
   }
 
   exchange(queue: QueueAddress, exchange: Exchange): Promise<ExchangeResult> {
-    return this.#send(queue, { kind: "exchange", ...exchange }, undefined, (reader) => {
-      const result = reader.truncated ? undefined : readExchangeResult(reader.body());
-      if (result?.settled.length === exchange.settlements.length) return result;
-      const details = { limit: "responseBytes", max: exchange.maxBytes, retryAfterMs: 0 };
-      throw new EngineError("OVERLOADED", "the claimed jobs could not be returned", details, { mayHaveApplied: true });
-    });
+    const { lease, serial, settlements, maxJobs, maxBytes, wantsSuspect } = exchange;
+    return this.#send(
+      queue,
+      { kind: "exchange", lease, serial, settlements, maxJobs, maxBytes, wantsSuspect },
+      undefined,
+      (reader) => {
+        const result = reader.truncated ? undefined : readExchangeResult(reader.body());
+        if (result?.settled.length === exchange.settlements.length) return result;
+        const details = { limit: "responseBytes", max: exchange.maxBytes, retryAfterMs: 0 };
+        throw new EngineError("OVERLOADED", "the claimed jobs could not be returned", details, { mayHaveApplied: true });
+      },
+    );
   }
 
   toOp({ key }: QueueAddress, id: string, command: QueueCommand): JobOp {

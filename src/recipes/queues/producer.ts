@@ -43,11 +43,14 @@ export class Producer {
     sequences.set(host, this.#sequence);
   }
 
-  async add(data: unknown, options: AddOptions & CallOptions, thirdArgument?: unknown): Promise<AddResult> {
-    if (typeof data === "string") checkNotNamed(options, thirdArgument);
-    const job = this.#prepare(data, options, KNOWN_ADD);
-    if (job.validation !== undefined) await job.validation;
-    return await this.#send(job, options);
+  add(data: unknown, options: AddOptions & CallOptions, thirdArgument?: unknown): Promise<AddResult> {
+    try {
+      if (typeof data === "string") checkNotNamed(options, thirdArgument);
+      const job = this.#prepare(data, options, KNOWN_ADD);
+      return job.validation?.then(() => this.#send(job, options)) ?? this.#send(job, options);
+    } catch (error) {
+      return Promise.reject(error as Error);
+    }
   }
 
   async addBulk(

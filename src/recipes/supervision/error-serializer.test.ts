@@ -22,7 +22,9 @@ test("jobs and runs store an error's name, code, causes and nested errors, and n
   queue.work({ onError }, fail);
   const { id } = await queue.add(null, { maxAttempts: 2 });
   await assert.rejects(queue.waitForResult(id), /fetch failed, caused by .*ECONNREFUSED/);
-  const errors = (await queue.get(id))!.errors.map(({ stack: _stack, failedAt: _failedAt, ...error }) => error);
+  const errors = (await queue.get(id))!.errors.map(
+    ({ stack: _stack, startedAt: _startedAt, failedAt: _failedAt, ...error }) => error,
+  );
   assert.deepEqual(errors, [expected, expected]);
 
   engine.schedule("s", { everyMs: 100 }, { onError }, fail);

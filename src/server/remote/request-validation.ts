@@ -12,7 +12,7 @@ import { checkTxn } from "../../core/kv/commands/txn-validation.ts";
 import { readTxn } from "../../core/kv/commands/txn-codec.ts";
 import { isReadOnly, type TxnCommand } from "../../core/kv/commands/txn-command.ts";
 import { isWideQueueCommand, isWideTxn } from "../../core/kv/commands/wide-commands.ts";
-import { readQueueCommand } from "../../core/kv/queues/queue-command.ts";
+import { readQueueCommandAt } from "../../core/kv/queues/queue-command.ts";
 import { readLimiterCommandAt } from "../../core/kv/rate-limits/limiter-command.ts";
 import { isOwnerKey } from "../../core/kv/unversioned/record-format.ts";
 import { CLIENT_SESSION_POSITION, truncateBounds } from "../../core/kv/limit-checks.ts";
@@ -176,7 +176,7 @@ function checkNextCommand(reader: command.CommandReader, position: number, limit
   ensure(change === undefined || !isTokenChange(change), "only members may send this auth change");
   if (reader.op === command.OP_TXN) return isWideTxn(parseTxn(reader.value(), limits));
   if (reader.op === command.OP_QUEUE) {
-    const queueCommand = readQueueCommand(reader.value());
+    const queueCommand = reader.decodeValue(readQueueCommandAt);
     if (queueCommand === undefined) throw commandRejection("malformed");
     return isWideQueueCommand(queueCommand);
   }

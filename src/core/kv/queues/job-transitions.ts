@@ -124,7 +124,8 @@ export class JobTransitions {
   }
 
   /** Deletes a job that is not active. */
-  delete(queue: StoredQueue, ref: RecordRef, job: JobRecord = this.#store.job(ref)): void {
+  delete(queue: StoredQueue, ref: RecordRef): void {
+    const job = this.#store.job(ref);
     const isUnfinished = records.listOf(job) < records.COMPLETED;
     if (isUnfinished) this.#store.reportEnd(queue, ref, undefined);
     this.#store.deleteJob(queue, ref);

@@ -171,12 +171,16 @@ const KINDS: readonly QueueCommand["kind"][] = [
 ];
 const OUTCOMES: readonly RunOutcome[] = ["complete", "fail", "giveUp", "release", "defer"];
 
-const scratch = new ByteWriter(1_024);
+const scratch = new ByteWriter(1_024, true);
 const reader = new ByteReader();
 
 /** Returns the kind of an encoded command without decoding it. */
 export function queueCommandKind(bytes: Uint8Array): QueueCommand["kind"] | undefined {
   return bytes.length === 0 ? undefined : KINDS[bytes[0]!];
+}
+
+export function queueCommandKindAt(view: DataView, at: number, length: number): QueueCommand["kind"] | undefined {
+  return length === 0 || at >= view.byteLength ? undefined : KINDS[view.getUint8(at)];
 }
 
 /** Encodes a command without validating it. The returned view is valid until the next call. */
@@ -294,7 +298,9 @@ function readCommand(): QueueCommand | undefined {
   switch (kind) {
     case "add": {
       const id = readId();
-      const [key, keyMs, delayMs] = [reader.bytes(JOB_KEY_BYTES_MAX), readDelay(), readDelay()];
+      const key = reader.bytes(JOB_KEY_BYTES_MAX);
+      const keyMs = readDelay();
+      const delayMs = readDelay();
       reader.check(key.length === 0 || (key.length > 1 && key[0]! < KEY_MODES.length));
       const { group, options, payload, priority, maxAttempts, maxStalls } = readTemplate(reader, JOB_PAYLOAD_BYTES_MAX);
       return { kind, settings, id, key, keyMs, delayMs, group, options, payload, priority, maxAttempts, maxStalls };
@@ -344,12 +350,12 @@ function readCommand(): QueueCommand | undefined {
 }
 
 function readTemplate(from: ByteReader, maxPayloadBytes: number): JobTemplate {
-  const [group, options, payload] = [
-    from.bytes(JOB_ID_BYTES_MAX),
-    from.bytes(JOB_OPTIONS_BYTES_MAX),
-    from.bytes(maxPayloadBytes),
-  ];
-  const [priority, maxAttempts, maxStalls] = [from.f64(), from.u32(), from.u32()];
+  const group = from.bytes(JOB_ID_BYTES_MAX);
+  const options = from.bytes(JOB_OPTIONS_BYTES_MAX);
+  const payload = from.bytes(maxPayloadBytes);
+  const priority = from.f64();
+  const maxAttempts = from.u32();
+  const maxStalls = from.u32();
   from.check(Number.isInteger(priority) && Math.abs(priority) <= JOB_PRIORITY_MAX && maxAttempts > 0);
   return { group, options, payload, priority: priority | 0, maxAttempts, maxStalls };
 }

@@ -165,7 +165,7 @@ export class QueueMachine {
     const { store, jobs } = this;
     const job = store.job(ref);
     const list = records.listOf(job);
-    if (command.kind === "remove" && (command.lists >>> list) % 2 === 1) jobs.delete(queue, ref, job);
+    if (command.kind === "remove" && (command.lists >>> list) % 2 === 1) jobs.delete(queue, ref);
     else if (command.kind === "retry" && list >= records.FAILED) jobs.retry(queue, ref, job);
     else if (command.kind === "promote" && list === records.DELAYED) jobs.requeue(queue, ref, job, 0);
     else if (command.kind === "promote" && list === records.BLOCKED) jobs.block(queue, command.id, job, 0);
@@ -205,7 +205,8 @@ export class QueueMachine {
   #exchange(queue: StoredQueue, exchange: Exchange): void {
     const { store, result } = this;
     const { settlements } = exchange;
-    const worker = store.findLiveWorker(queue.owner, exchange.lease)!;
+    const workerRef = store.records.find(store.workerKey(queue.owner, exchange.lease));
+    const worker = store.worker(workerRef);
     const activity = { started: 0, waitedMs: 0, completed: 0, failed: 0 };
     const settled = settlements.map((settlement) => this.#settle(queue, worker, settlement));
     for (const each of settled) {
@@ -217,6 +218,7 @@ export class QueueMachine {
     this.upkeep.trimToUsageLimits(queue, QUEUE_UPKEEP_STEP_JOBS + settlements.length, this.#user);
     if (exchange.serial > worker.serial && !worker.isClosing && this.admission.mayClaim)
       this.#claim(queue, worker, exchange, activity);
+    if (activity.started > 0) store.records.replace(workerRef, records.encodeWorker(worker, exchange.serial));
     endExchangeResult(result, this.countClaimable(queue, records.READY) > 0, this.countClaimable(queue, records.SUSPECT) > 0);
     store.listener?.onActivity(queue.prefix, store.wallMs, activity);
   }
@@ -230,7 +232,7 @@ export class QueueMachine {
 
   #claim(queue: StoredQueue, worker: WorkerRecord, exchange: Exchange, activity: RunCounts): void {
     const { store, jobs, result } = this;
-    const { lease, serial, maxJobs, maxBytes, wantsSuspect } = exchange;
+    const { maxJobs, maxBytes, wantsSuspect } = exchange;
     const list = wantsSuspect ? records.SUSPECT : records.READY;
     const count = Math.min(maxJobs, this.#allowance(queue));
     const { turn } = queue;
@@ -261,7 +263,6 @@ export class QueueMachine {
     if (activity.started === 0) return;
     if (queue.turn !== turn) store.saveQueue(queue);
     logClaims(store, queue, activity.started);
-    store.records.put(store.workerKey(queue.owner, lease), records.encodeWorker({ ...worker, serial }));
   }
 
   /** Returns the group if it precedes the first job without a group. Such jobs take turns like one more group. */

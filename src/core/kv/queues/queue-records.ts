@@ -242,6 +242,15 @@ export function decodeJob(reader: ByteReader): JobRecord | undefined {
   return reader.close() ? job : undefined;
 }
 
+/** Reads what retention needs of a well-formed job, which is much cheaper than decoding it. */
+export function readJobEnd(reader: ByteReader): { readonly finishedAt: number; readonly hasKey: boolean } {
+  reader.skip(format.HEADER_BYTES + 4 * 8);
+  const finishedAt = reader.f64();
+  reader.skip(8 + 5 * 4);
+  reader.skip(reader.u32());
+  return { finishedAt, hasKey: reader.u32() > 0 };
+}
+
 export function typeOfJob(job: Pick<JobRecord, "list">): number {
   const list = listOf(job);
   return list === COMPLETED ? format.TYPE_COMPLETED_JOB : list > COMPLETED ? format.TYPE_FAILED_JOB : format.TYPE_UNFINISHED_JOB;
@@ -271,7 +280,8 @@ export function encodePayload(payload: Uint8Array): Uint8Array {
   return writer.written();
 }
 
-export function encodeWorker({ list, rank, tiebreak, id, serial, isClosing, startedAt, info }: WorkerRecord): Uint8Array {
+export function encodeWorker(worker: WorkerRecord, serial: number = worker.serial): Uint8Array {
+  const { list, rank, tiebreak, id, isClosing, startedAt, info } = worker;
   const flags = isClosing ? FLAG_CLOSING : 0;
   const writer = format.beginRecord({ type: format.TYPE_WORKER, flags, extraBytes: 0, list, rank, tiebreak });
   writer.f64(id);

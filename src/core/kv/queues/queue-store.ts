@@ -1,5 +1,5 @@
 /** Finds and writes the records of queues (queue-records.ts). It knows nothing about commands or time limits. */
-import { equalBytes, mapKey, mapKeyToBytes, prefixEnd } from "../../bytes.ts";
+import { equalBytes, mapKey, prefixEnd } from "../../bytes.ts";
 import type { MvccStore } from "../state/mvcc-store.ts";
 import { leaseHigh, leaseLow } from "../table/lease-id.ts";
 import type { RecordRef } from "../table/table.ts";
@@ -43,6 +43,9 @@ export interface QueueListener {
   onRunCanceled(prefix: string): void;
   onActivity(prefix: string, wallMs: number, activity: RunCounts): void;
 }
+
+/** The 16 digits of a lease ID. */
+const LEASE_NAME = new Uint8Array(16);
 
 export class QueueStore {
   listener: QueueListener | undefined = undefined;
@@ -191,7 +194,8 @@ export class QueueStore {
   }
 
   workerKey(owner: Uint8Array, lease: string): Uint8Array {
-    return recordKey(owner, records.TAG_WORKER, mapKeyToBytes(lease));
+    for (let at = 0; at < LEASE_NAME.length; at++) LEASE_NAME[at] = lease.charCodeAt(at);
+    return recordKey(owner, records.TAG_WORKER, LEASE_NAME);
   }
 
   worker(ref: RecordRef): WorkerRecord {

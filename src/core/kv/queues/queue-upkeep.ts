@@ -91,9 +91,10 @@ export class QueueUpkeep {
     for (let list = records.COMPLETED; list <= records.CANCELED; list++) {
       const max = maxRetained(queue, list);
       for (let i = 0, ref; i < maxJobs && (ref = store.records.seek(queue.id + list)) !== 0; i++) {
-        const job = store.job(ref);
-        if (store.count(queue, list) <= max && !this.#jobs.isExpired(queue, job)) break;
-        this.#jobs.delete(queue, ref, job);
+        const { finishedAt, hasKey } = records.readJobEnd(store.records.read(ref));
+        if (store.count(queue, list) <= max && finishedAt + maxAgeMs(queue, list) > store.wallMs) break;
+        if (hasKey) this.#jobs.delete(queue, ref);
+        else store.deleteJob(queue, ref);
       }
     }
   }
@@ -159,7 +160,7 @@ export class QueueUpkeep {
       const ref = all.seek(queue.id + list);
       if (ref === 0) continue;
       if (store.count(queue, list) > maxRetained(queue, list)) return 0;
-      dueAt = Math.min(dueAt, store.job(ref).finishedAt + maxAgeMs(queue, list) + RETENTION_SLACK_MS);
+      dueAt = Math.min(dueAt, records.readJobEnd(all.read(ref)).finishedAt + maxAgeMs(queue, list) + RETENTION_SLACK_MS);
     }
     return dueAt;
   }

@@ -53,8 +53,8 @@ export interface RecordHeader extends ListPosition {
   readonly extraBytes: number;
 }
 
-const keyWriter = new ByteWriter();
-const valueWriter = new ByteWriter();
+const keyWriter = new ByteWriter(1_024, true);
+const valueWriter = new ByteWriter(1_024, true);
 
 export function isOwnerKey(key: Uint8Array): boolean {
   if (key.length === 0 || key.length > OWNER_KEY_BYTES_MAX) return false;
