@@ -163,12 +163,15 @@ async function compare({ quick, print, goals }: BenchContext, sides: Readonly<Re
     await queue.destroy();
     return rate;
   };
+  const kept = new Map<Side, BenchQueue>();
+  const keptQueue = (side: Side): BenchQueue => kept.get(side) ?? kept.set(side, side.createQueue()).get(side)!;
   const workloads: readonly [name: string, embedded: number, remote: number, run: (side: Side) => Promise<number>][] = [
     ["jobs processed, concurrency 100", 3, 2, onQueue((queue) => processed(queue, 100, 10_000 * scale))],
     ["jobs processed, 32 workers of concurrency 4", 2.5, 2, onQueue((queue) => processed(queue, 4, 10_000 * scale, 32))],
     ["jobs processed, concurrency 1", 0.9, 0.5, onQueue((queue) => processed(queue, 1, 800 * scale))],
-    ["jobs added, 100 callers", 2.2, 1.8, onQueue((queue) => added(queue, 0.5 * scale))],
     ["rate-limit hits, 100 callers, 10,000 keys", 1, 0.7, (side) => hits(side.createLimiter(), 0.5 * scale)],
+    // It runs last and keeps its jobs. Deleted ones would be freed during the next turn, which would then measure that too.
+    ["jobs added, 100 callers", 2.2, 1.8, (side) => added(keptQueue(side), 0.5 * scale)],
   ];
   print(`\nPer second, beside BullMQ and rate-limiter-flexible on Redis ${redisVersion()} (appendfsync always, unless noted)`);
   for (const [name, embedded, remote, run] of workloads) {
@@ -190,6 +193,7 @@ async function compare({ quick, print, goals }: BenchContext, sides: Readonly<Re
       goals.push(summarize(`${name}, ${side} vs. Redis`, ratios, { unit: "x", required, comparison: "atLeast" }));
     }
   }
+  for (const queue of kept.values()) await queue.destroy();
 }
 
 /** 32 workers on four connections drain a backlog, and then compete for jobs that arrive one at a time. */

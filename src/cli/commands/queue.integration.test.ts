@@ -24,7 +24,7 @@ test("the CLI and the metrics show a queue, and the CLI administers it", { timeo
   await expectOutput(["queue", "add", "mail", '{"to":"ann"}', "--id", "a", "--max-attempts", "1"], /^a\n$/);
   await expectOutput(["queue", "add", "mail", "1", "--id", "a"], /already exists/);
   await expectOutput(["queue", "add", "mail", "{"], /must be valid JSON/, EXIT.usage);
-  await expectOutput(["queue", "add", 'mail"2', "2", "--delay", "1h", "--priority=-1"], /^\w+-1-\w+\n$/);
+  await expectOutput(["queue", "add", 'mail"2', "2", "--delay", "1h", "--priority=-1"], /^\w+-0*1-\w+\n$/);
   await expectOutput(["queue", "add", "inner", "3", "--namespace", "app/"], /\n/);
   assert.equal((await engine.namespace("app/").queue("inner").counts()).waiting, 1);
   const queue = engine.queue("mail");

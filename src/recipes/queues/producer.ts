@@ -120,10 +120,7 @@ export class Producer {
     checkAddOptions(options, known);
     const { prefix, defaults, scope, unsavedSettings } = this.#queue;
     const { key, keyMs, delayMs = options.delayMs ?? 0 } = toKeyArguments(options);
-    const sequence = this.#sequence;
-    // The random suffix keeps anyone who may choose IDs from taking this one first.
-    const id =
-      options.id ?? `${sequence.producer}-${(++sequence.count).toString(36)}-${(scope.host.random.uint32() >>> 2).toString(36)}`;
+    const id = options.id ?? this.#nextId();
     const payload = toPayload(data, prefix, id);
     const command = {
       kind: "add",
@@ -140,6 +137,12 @@ export class Producer {
       maxStalls: Math.min(COUNT_MAX, options.maxStalls ?? defaults.maxStalls ?? QUEUE_STALLS_MAX_DEFAULT),
     } as const;
     return { id, command, validation: this.#validate(payload, id) };
+  }
+
+  /** The random suffix keeps anyone who may choose IDs from taking this one first. IDs that ascend are cheaper to index. */
+  #nextId(): string {
+    const count = (++this.#sequence.count).toString(36).padStart(5, "0");
+    return `${this.#sequence.producer}-${count}-${(this.#queue.scope.host.random.uint32() >>> 2).toString(36)}`;
   }
 
   /** Validates what a worker will read, so that a payload that does not survive JSON is rejected now. */
