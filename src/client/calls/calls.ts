@@ -24,6 +24,7 @@ import {
   BATCHED_COMMAND_BYTES_MAX,
   CALL_BATCH_BYTES_MAX,
   CALL_TIMEOUT_GRACE_MS,
+  PIPELINED_BATCH_JOBS,
   RESPONSE_ACK_BYTES,
   CALL_SWEEP_INTERVAL_MS,
 } from "../limits.ts";
@@ -83,6 +84,9 @@ export class Calls extends CallSender {
   #isolateAboveBytes = Number.POSITIVE_INFINITY;
   /** Initial batch capacity: slightly more than the last batch's size, so that it rarely grows. */
   #capacityBytes = 0;
+  /** The jobs in the open batch. */
+  #openJobs = 0;
+  readonly #writeBatchesInFlight = new Set<CallId>();
   #isFlushScheduled = false;
   /** When the first call since the last flush was issued. */
   #issuedAt = 0;
@@ -168,6 +172,16 @@ export class Calls extends CallSender {
     waiters.push(this.observeWrite === undefined ? waiter : this.observeWrite(batch, waiter, caller));
     this.#pendingCount++;
     this.flushSoon();
+  }
+
+  /**
+   * A run costs each thread several times as much as a put. With two batches in flight, the node applies one while this
+   * thread prepares the other. More would only add syncs.
+   */
+  override onJobsSettled(count: number): void {
+    if ((this.#openJobs += count) < PIPELINED_BATCH_JOBS) return;
+    this.#openJobs = 0;
+    if (this.#writeBatchesInFlight.size < 2) this.flush();
   }
 
   #isolateLast(): void {
@@ -371,6 +385,7 @@ export class Calls extends CallSender {
     const writes = this.#writes;
     this.#urgentWrites = undefined;
     this.#writes = undefined;
+    this.#openJobs = 0;
     if (urgent !== undefined) this.#sendWrites(urgent, true);
     if (writes !== undefined) this.#sendWrites(writes, false);
   }
@@ -378,12 +393,15 @@ export class Calls extends CallSender {
   #sendWrites({ batch, waiters, hasCaller, timeoutMs, isAuthChange }: OpenWriteBatch, isUrgent: boolean): void {
     if (waiters.length === 0) return;
     const call = this.#nextCallId++;
+    this.#writeBatchesInFlight.add(call);
     this.#addBatch(call, timeoutMs, waiters.length, {
       isWrite: true,
       fail: (error) => {
+        this.#writeBatchesInFlight.delete(call);
         for (const waiter of waiters) waiter.reject(waiters.length === 1 ? error : cloneError(error));
       },
       succeed: (message) => {
+        this.#writeBatchesInFlight.delete(call);
         const reader = new ResultReader((message as FromNode & { readonly kind: "written" }).results);
         // The node keeps the omitted values of the batch until its call is cancelled.
         let incompleteCount = 1;

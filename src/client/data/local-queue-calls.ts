@@ -124,11 +124,13 @@ export class LocalQueueCalls implements QueueCalls {
       const signal = options?.signal;
       const enrichError = (error: EngineError): EngineError =>
         withDeniedKeys(withQueueName(error, [key]), () => queuePermissions(key, command));
-      return context.command(
+      const result = context.command(
         { signal, timeoutMs: context.timeout(options?.timeoutMs, signal), enrichError },
         (batch) => batch.queue(key, packQueueCommand(command), isWideQueueCommand(command)),
         read,
       );
+      if (command.kind === "exchange") context.calls.onJobsSettled(command.settlements.length);
+      return result;
     } catch (error) {
       return Promise.reject(error as Error);
     }

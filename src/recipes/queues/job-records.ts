@@ -8,7 +8,6 @@ import { withJitter } from "../../host/backoff.ts";
 import { dateOf } from "../../host/clock.ts";
 import type { Random } from "../../host/random.ts";
 import { decodeJson, decodeText } from "../../host/text.ts";
-import { toBytes } from "../../client/calls/arguments.ts";
 import type { SchemaResult } from "../../client/collection.ts";
 import { CANCELING, decodeErrors, listOf, STATES_OF_LISTS, type FoundJob } from "../../client/queue-calls.ts";
 import type { Backoff, JobError, JobInfo, JobPolicy } from "../../client/queue.ts";
@@ -39,7 +38,7 @@ export class EncodedValue {
 export function encodeValue(value: unknown): Uint8Array {
   if (value instanceof EncodedValue) return value.bytes;
   const json = JSON.stringify(value) as string | undefined;
-  return json === undefined ? NO_BYTES : toBytes(json, "value");
+  return json === undefined ? NO_BYTES : Buffer.from(json);
 }
 
 /** Returns undefined if the bytes are not JSON. */
