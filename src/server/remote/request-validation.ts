@@ -12,7 +12,7 @@ import { checkTxn } from "../../core/kv/commands/txn-validation.ts";
 import { readTxn } from "../../core/kv/commands/txn-codec.ts";
 import { isReadOnly, type TxnCommand } from "../../core/kv/commands/txn-command.ts";
 import { isWideQueueCommand, isWideTxn } from "../../core/kv/commands/wide-commands.ts";
-import { readQueueCommandAt } from "../../core/kv/queues/queue-command.ts";
+import { queueCommandKindAt, readQueueCommandAt } from "../../core/kv/queues/queue-command.ts";
 import { readLimiterCommandAt } from "../../core/kv/rate-limits/limiter-command.ts";
 import { isOwnerKey } from "../../core/kv/unversioned/record-format.ts";
 import { CLIENT_SESSION_POSITION, truncateBounds } from "../../core/kv/limit-checks.ts";
@@ -175,7 +175,8 @@ function checkNextCommand(reader: command.CommandReader, position: number, limit
   const change = reader.op === command.OP_AUTH ? readAuthChange(reader.value()) : undefined;
   ensure(change === undefined || !isTokenChange(change), "only members may send this auth change");
   if (reader.op === command.OP_TXN) return isWideTxn(parseTxn(reader.value(), limits));
-  if (reader.op === command.OP_QUEUE) {
+  // An add is never wide, and a malformed one costs the state machine less than a valid one.
+  if (reader.op === command.OP_QUEUE && reader.decodeValue(queueCommandKindAt) !== "add") {
     const queueCommand = reader.decodeValue(readQueueCommandAt);
     if (queueCommand === undefined) throw commandRejection("malformed");
     return isWideQueueCommand(queueCommand);

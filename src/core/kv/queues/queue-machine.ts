@@ -70,10 +70,10 @@ export class QueueMachine {
     if (queue === undefined) return kind === "delete";
     const isReconfigured = settings !== undefined && !includesSettings(queue.settings, settings);
     if (isReconfigured) this.#reconfigure(queue, settings);
-    const finishedJobs = kind === "add" ? store.count(queue, records.COMPLETED, records.CANCELED) : -1;
+    const { supersededBytes } = store.records;
     const succeeded = this.#runOn(queue, command);
-    // A new job is by far the most frequent command, and needs nothing else unless it has replaced an expired one.
-    if (!isReconfigured && finishedJobs === store.count(queue, records.COMPLETED, records.CANCELED))
+    // A new job is by far the most frequent command, and needs nothing else unless it has replaced a record.
+    if (kind === "add" && !isReconfigured && supersededBytes === store.records.supersededBytes)
       store.listener?.onQueueChanged(queue.prefix, undefined);
     else this.upkeep.afterChange(queue, "lease" in command ? command.lease : undefined);
     return succeeded;
