@@ -13,17 +13,23 @@ const MIB = 2 ** 20;
 
 export async function measureSustainedLoad(context: BenchContext): Promise<void> {
   const total = context.quick ? 200_000 : 1_000_000;
-  await measureTenths(context, "jobs", total, (engine, count) => passJobs(engine.queue("jobs"), count));
-  await measureTenths(context, "hits", total, passHits);
+  const workloads = { jobs: (engine: Engine, count: number) => passJobs(engine.queue("jobs"), count), hits: passHits };
+  for (const [name, pass] of Object.entries(workloads)) {
+    // A tenth takes only seconds, so a single ratio would mostly measure the machine's noise.
+    const ratios: number[] = [];
+    while (ratios.length < 3) ratios.push(await measureTenths(context, name, total, pass));
+    context.goals.push(summarize(`${name}, last tenth vs. second`, ratios, { unit: "x", required: 0.9, comparison: "atLeast" }));
+  }
   await measureElections(context, total);
 }
 
+/** Returns the throughput of the last tenth relative to the second. */
 async function measureTenths(
-  { directoryPrefix, print, goals }: BenchContext,
+  { directoryPrefix, print }: BenchContext,
   name: string,
   total: number,
   pass: (engine: Engine, count: number) => Promise<unknown>,
-): Promise<void> {
+): Promise<number> {
   const dataDir = mkdtempSync(directoryPrefix);
   const engine = await Engine.open({ dataDir });
   try {
@@ -39,8 +45,7 @@ async function measureTenths(
     const row = (field: keyof (typeof tenths)[number]): string => tenths.map((tenth) => round(tenth[field])).join(" ");
     print(`\n${total.toLocaleString("en")} ${name}, by tenth; ${revisions} revisions`);
     print(`  per second: ${row("rate")}\n  memory, MiB: ${row("memory")}\n  disk, MiB: ${row("disk")}`);
-    const goal = { unit: "x", required: 0.9, comparison: "atLeast" } as const;
-    goals.push(summarize(`${name}, last tenth vs. second`, [tenths[9]!.rate / tenths[1]!.rate], goal));
+    return tenths[9]!.rate / tenths[1]!.rate;
   } finally {
     await engine.close();
   }
