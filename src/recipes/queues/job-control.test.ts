@@ -225,7 +225,7 @@ test("retryAll() repeats the retries that did not fit into a log entry", async (
   const engine = cluster.engine("n1");
   const [queue, other] = [engine.queue("q"), engine.queue("other")];
   await queue.cancel((await queue.add(null)).id);
-  const { id } = await other.add("x".repeat(1_000));
+  const { id } = await other.add("x".repeat(1_000), { id: "large" });
   const worker = other.work(async (_, { setProgress, snooze }) => (await setProgress("x".repeat(4_000)), snooze(60_000)));
   await untilCount(cluster, other, "delayed", 1);
   await worker.close();
