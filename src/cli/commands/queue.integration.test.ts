@@ -34,7 +34,10 @@ test("the CLI and the metrics show a queue, and the CLI administers it", { timeo
   await expectOutput(["queue", "pause", "mail"], /queue mail paused\n/);
   await expectOutput(["queue", "pause", "mial"], /queue mial paused, but it has no jobs or workers/);
   await expectOutput(["queue", "resume", "mial"], /queue mial resumed/);
-  await expectOutput(["queue", "list"], /mail"2 +0 +1 +0 +0 +0 +0 +no\nmail +0 +0 +0 +0 +1 +0 +yes\ninner \(in app\/\) +1 /);
+  await expectOutput(
+    ["queue", "list"],
+    /mail"2 +0 +1 +0 +0 +0 +0 +0 +no\nmail +0 +0 +0 +0 +1 +0 +0 +yes\ninner \(in app\/\) +1 /,
+  );
   await expectOutput(["queue", "list-jobs", "mail", "failed"], /\na +failed +\S+Z +1 +no mailbox\n$/);
   await expectOutput(["queue", "list-jobs", "mail"], /\na +failed /);
   await expectOutput(["queue", "list-jobs", "mail", "lost"], /must be one of/, EXIT.usage);
