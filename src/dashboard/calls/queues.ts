@@ -93,11 +93,11 @@ export const QUEUE_WRITES: DashboardHandlers<
   pauseQueue: (params, context) =>
     queueOf(params, context)[params.flag("isPaused") ? "pause" : "resume"]({ signal: context.signal }),
 
-  pauseGroup: (params, context) =>
-    queueOf(params, context).pauseGroup(params.text("group"), {
-      forMs: params.optional("number", "forMs"),
-      signal: context.signal,
-    }),
+  pauseGroup(params, context) {
+    const [queue, { signal }] = [queueOf(params, context), context];
+    const [group, forMs] = [params.text("group"), params.optional("number", "forMs")];
+    return forMs === 0 ? queue.resumeGroup(group, { signal }) : queue.pauseGroup(group, { forMs, signal });
+  },
 
   setLimits(params, context) {
     const [queue, { signal }] = [queueOf(params, context), context];
