@@ -10,7 +10,7 @@ export default {
     "test/**/*-process.ts",
     "test/support/faulty/*.ts",
     "test/{chaos,evidence}/main.ts",
-    "scripts/{bundle,check-layers,kubernetes-schema,schema,test-group}.mjs",
+    "scripts/{bundle,check-layers,check-mutants,kubernetes-schema,schema,test-group}.mjs",
     "examples/*.ts",
     "examples/{bank,bundle}/*.ts",
     "examples/service/{main,replica}.ts",

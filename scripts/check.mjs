@@ -51,6 +51,7 @@ const checks = {
   types: async () => ({ passed: await build(), output: "" }),
   lint: () => run([...tool("oxlint/bin/oxlint"), "--type-aware", "--deny-warnings"]),
   layers: () => run([process.execPath, path.join(root, "scripts/check-layers.mjs")]),
+  mutants: () => run([process.execPath, path.join(root, "scripts/check-mutants.mjs")]),
   format: () => run([...tool("oxfmt/bin/oxfmt"), "--check"]),
   "dead code": () => run([...tool("knip/bin/knip.js")]),
   api: async () =>

@@ -68,9 +68,9 @@ export const TXN_MUTANTS: readonly SimulatorMutant[] = [
     edits: [
       {
         file: "core/kv/machine/machine.ts",
-        find: "return this.table.compact(this.#freedRevision, Math.max(1, maxRecords));",
+        find: "return this.table.compact(this.#freedRevision, Math.max(1, maxRecords))",
         replace:
-          "return this.table.compact(Math.min(this.#freedRevision + 1, this.#publishedRevision - 1), Math.max(1, maxRecords));",
+          "return this.table.compact(Math.min(this.#freedRevision + 1, this.#publishedRevision - 1), Math.max(1, maxRecords))",
       },
     ],
     profile: HISTORICAL_READS,
