@@ -145,7 +145,7 @@ groups:
           description: "Inspect them with `d-engine queue`, and retry or remove them."
 
       - alert: DEngineQueueIsBehind
-        expr: max by (job, prefix, queue) (d_engine_queue_oldest_waiting_job_age_seconds{job=~".*d-engine.*"} and d_engine_queue_paused{job=~".*d-engine.*"} == 0) > 900
+        expr: max by (job, prefix, queue) (d_engine_queue_oldest_waiting_job_age_seconds{job=~".*d-engine.*"} and d_engine_queue_paused{job=~".*d-engine.*"} == 0) > 15 * 60
         for: 5m
         labels: { severity: warning }
         annotations:

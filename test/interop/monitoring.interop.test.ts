@@ -113,7 +113,7 @@ const SCENARIOS: Readonly<Record<string, (fixture: Fixture, context: TestContext
     fixture.client.schedule("nightly", { everyMs: 1_000 }, { onError: ignore }, work);
     const queue = fixture.client.queue("exports");
     const { id } = await queue.add(1, { maxAttempts: 1 });
-    await expectAlerts(fixture, "TaskFailing", "QueueHasNoWorkers");
+    await expectAlerts(fixture, "TaskFailing", "QueueHasNoWorkers", "QueueIsBehind");
     queue.work({ onError: ignore }, work);
     await expectAlerts(fixture, "QueueHasFailedJobs");
     isBroken = false;

@@ -27,7 +27,7 @@ export interface Prometheus {
 export async function startPrometheus(context: TestContext, program: string, targets: readonly string[]): Promise<Prometheus> {
   const cwd = temporaryDirectory();
   const rules = readText("deploy/prometheus/alerts.yml");
-  writeFileSync(path.join(cwd, "alerts.yml"), rules.replaceAll(/(?<=(?:for: |\[)\d+)m/g, "s"));
+  writeFileSync(path.join(cwd, "alerts.yml"), rules.replaceAll(/(?<=(?:for: |\[)\d+)m/g, "s").replaceAll(" * 60", ""));
   const config = {
     global: { scrape_interval: "500ms", evaluation_interval: "500ms" },
     rule_files: ["alerts.yml"],
