@@ -67,6 +67,7 @@ async function openNative(channel: Channel, options: DialOptions): Promise<Membe
         return channel.bytesReceived;
       },
       send: (request) => call.send(request),
+      flush: () => call.flush(),
       close: () => (isConnected ? channel.close() : call.cancel()),
     };
   };

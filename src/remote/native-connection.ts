@@ -26,6 +26,7 @@ export interface CallStream {
   /** Changes whenever anything is received, even part of a message. */
   readonly bytesReceived: number;
   send(request: Request): void;
+  flush?(): void;
   close(): void;
 }
 
@@ -81,6 +82,10 @@ class NativeConnection extends ConnectionEmitter implements MemberConnection, Ca
     // Fail locally, because the server would terminate the whole stream.
     const error = toWire(invalidArgument("request", `exceeds the server's maximum message size of ${maxMessageBytes} bytes`));
     queueMicrotask(() => this.emit({ kind: "failed", call: id!, error }));
+  }
+
+  flush(): void {
+    if (!this.isEnded) this.#stream.flush?.();
   }
 
   ping(): void {
@@ -147,6 +152,10 @@ function toRequest(call: ToNode): Request {
     return { id: call.watches[0], credit: call.bytes[0] };
   }
   if (call.kind === "watchProgress") return { id: call.watch, progress: true };
+  if (call.kind === "write") {
+    const write = { commands: call.record.subarray(BATCH_PREFIX_BYTES), session: readBatchSession(call.record) };
+    return { id: call.call, timeout_ms: toWireTimeoutMs(call), write };
+  }
   const id = "call" in call ? call.call : 0;
   return {
     id,
@@ -168,8 +177,6 @@ function toFreshness(call: ToNode): Request["freshness"] {
 
 function toRequestBody(call: ToNode): Request {
   switch (call.kind) {
-    case "write":
-      return { write: { commands: call.record.subarray(BATCH_PREFIX_BYTES), session: readBatchSession(call.record) } };
     case "read":
       return { read: { keys: call.reads, revision: call.revision, mod_revisions: call.modRevisions } };
     case "readTxn":

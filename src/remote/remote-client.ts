@@ -260,6 +260,7 @@ class RemotePort implements NodePort, RouterListener {
         this.#router.drain(REMOTE_CLOSE_DRAIN_MS, () => queueMicrotask(() => this.onResponse({ kind: "closed" })));
       }
     }
+    this.#router.flush();
     if (!this.#isRef) this.#updateKeepAlive();
   }
 

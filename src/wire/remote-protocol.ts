@@ -49,6 +49,7 @@ const EMPTY = new Uint8Array(0);
 
 /** `revision` is the member's latest applied revision. */
 export function packRemoteResponse(response: RemoteResponse, revision: number): MessageInit<"d_engine.remote.Response"> {
+  if (response.kind === "written") return { revision, written: response.call, packed: [response.results] };
   const fields: Record<string, unknown> = { ...response };
   const packed: Uint8Array[] = [];
   for (const name of PACKED_FIELDS.get(response.kind) ?? []) {
@@ -64,7 +65,8 @@ export function packRemoteResponse(response: RemoteResponse, revision: number): 
 }
 
 /** Throws if `fields` is not a JSON object. The result aliases the message's bytes. */
-export function unpackRemoteResponse({ fields, packed }: ProtoMessage<"d_engine.remote.Response">): RemoteResponse {
+export function unpackRemoteResponse({ fields, packed, written }: ProtoMessage<"d_engine.remote.Response">): RemoteResponse {
+  if (written !== undefined) return { kind: "written", call: written, results: packed[0] ?? EMPTY };
   const response = JSON.parse(fields) as RemoteResponse;
   PACKED_FIELDS.get(response.kind)?.forEach((name, i) => Reflect.set(response, name, packed[i] ?? EMPTY));
   if (response.kind === "leases")

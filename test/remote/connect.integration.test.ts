@@ -261,7 +261,8 @@ test("malformed server responses fail calls, not the process", async (context) =
   let fieldsFor = (_id: number): string => greeting.fields;
   const rpc = new RpcServer();
   rpc.add(clientMethod("d_engine.remote.Remote", "Calls"), async (call) => {
-    for await (const { id } of call) call.send({ revision: 1, fields: fieldsFor(id!), packed: [new Uint8Array(3)] });
+    for await (const { id } of call)
+      call.send({ revision: 1, fields: fieldsFor(id!), written: undefined, packed: [new Uint8Array(3)] });
   });
   const listener = createServer((socket) => rpc.accept(socket)).listen(0, "127.0.0.1");
   context.after(() => Promise.all([listener.close(), rpc.close({ graceMs: 0 })]));

@@ -20,21 +20,20 @@ const write = {
 
 test("a mailbox holds one write until it is taken, and a taken write does not change afterward", () => {
   const [sender, receiver] = createPair();
-  const other = { ...write, call: 7, record: new Uint8Array(MAILBOX_BYTES_MAX).fill(9) };
+  const other = { ...write, call: 7, record: new Uint8Array(MAILBOX_BYTES_MAX).fill(9), inSessions: true, isRelayed: true };
   assert.equal(sender.putWrite([write]), true);
   assert.equal(sender.putWrite([other]), false);
   const first = receiver.takeWrite();
   assert.equal(sender.putWrite([other]), true);
   const flags = { inSessions: false, isUrgent: false, isAuthChange: false, isWide: false, isRelayed: false };
-  assert.deepEqual(receiver.takeWrite(), [{ ...other, ...flags }]);
+  assert.deepEqual(receiver.takeWrite(), [{ ...flags, ...other }]);
   assert.deepEqual(first, [{ ...write, ...flags }]);
   assert.ok(first[0]!.record.buffer instanceof ArrayBuffer);
 });
 
 test("a mailbox rejects what it could not return intact", () => {
   const [sender] = createPair();
-  for (const flag of ["inSessions", "isUrgent", "isAuthChange", "isWide", "isRelayed"])
-    assert.equal(sender.putWrite([{ ...write, [flag]: true }]), false);
+  for (const flag of ["isUrgent", "isAuthChange", "isWide"]) assert.equal(sender.putWrite([{ ...write, [flag]: true }]), false);
   assert.equal(sender.putWrite([{ ...write, record: new Uint8Array(MAILBOX_BYTES_MAX + 1) }]), false);
   assert.equal(sender.putWrite([write, { kind: "cancel", call: 1 }]), false);
   assert.equal(sender.putWrite([{ kind: "cancel", call: 1 }]), false);

@@ -19,7 +19,9 @@ import { MAILBOX_BYTES_MAX } from "../limits.ts";
 export const MAILBOX_FILLED = 0;
 
 /** The flag occupies the first 8 bytes, followed by the numbers. */
-const NUMBERS = 5;
+const NUMBERS = 6;
+const IN_SESSIONS = 1;
+const IS_RELAYED = 2;
 const PAYLOAD_OFFSET = 8 + NUMBERS * 8;
 
 export function createMailboxMemory(): SharedArrayBuffer {
@@ -29,7 +31,7 @@ export function createMailboxMemory(): SharedArrayBuffer {
 /** One direction between two threads. Each creates its own instance over the same memory. */
 export class Mailbox {
   readonly #isFull: Int32Array;
-  /** The payload length, the call ID and, for a write, its command count, timeout and time of issue. */
+  /** The payload length, the call ID and, for a write, its command count, timeout, time of issue and flags. */
   readonly #numbers: Float64Array;
   readonly #bytes: Uint8Array;
 
@@ -48,10 +50,10 @@ export class Mailbox {
   putWrite(messages: readonly ToNode[]): boolean {
     const write = messages[0];
     if (messages.length !== 1 || write?.kind !== "write") return false;
-    if (write.inSessions === true || write.isUrgent === true || write.isAuthChange === true) return false;
-    if (write.isWide === true || write.isRelayed === true) return false;
+    if (write.isUrgent === true || write.isAuthChange === true || write.isWide === true) return false;
     if (write.issuedAt === undefined || this.isFull) return false;
     this.#numbers[4] = write.issuedAt;
+    this.#numbers[5] = (write.inSessions === true ? IN_SESSIONS : 0) | (write.isRelayed === true ? IS_RELAYED : 0);
     return this.#put(write.record, write.call, write.commands, write.timeoutMs);
   }
 
@@ -64,6 +66,7 @@ export class Mailbox {
     const commands = this.#numbers[2]!;
     const timeoutMs = this.#numbers[3]!;
     const issuedAt = this.#numbers[4]!;
+    const flags = this.#numbers[5]!;
     const record = this.#take();
     return [
       {
@@ -73,11 +76,11 @@ export class Mailbox {
         commands,
         timeoutMs,
         issuedAt,
-        inSessions: false,
+        inSessions: (flags & IN_SESSIONS) !== 0,
         isUrgent: false,
         isAuthChange: false,
         isWide: false,
-        isRelayed: false,
+        isRelayed: (flags & IS_RELAYED) !== 0,
       },
     ];
   }

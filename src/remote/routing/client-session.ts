@@ -53,7 +53,7 @@ export class ClientSession {
     const acked = (oldest?.first ?? this.#nextSequence) - 1;
     assert(acked < this.#nextSequence, "a session acknowledges only numbers that it has assigned");
     if (this.#nextSequence + commands - 1 > acked + CLIENT_SESSION.window) return "full";
-    writeBatchSession(record, { ...this.#id, sequence: this.#nextSequence, acked });
+    writeBatchSession(record, { high: this.#id.high, low: this.#id.low, sequence: this.#nextSequence, acked });
     const sequence = { first: this.#nextSequence, assignedAt: now };
     this.#nextSequence += commands;
     this.#pending.add(sequence);

@@ -34,6 +34,8 @@ export interface MemberConnection {
   listen(listener: MemberConnectionListener): void;
   /** Never throws, and never responds synchronously. */
   send(call: ToNode): void;
+  /** Transmits the calls that were sent, without waiting for the end of the event-loop iteration. */
+  flush?(): void;
   /** Elicits a response from the member. */
   ping(): void;
   close(): void;

@@ -118,6 +118,11 @@ export class Router implements ConnectionConsumer {
     }
   }
 
+  /** Calls are posted in batches, so there is nothing to gain by holding one back. */
+  flush(): void {
+    this.#connectionManager.connection?.flush?.();
+  }
+
   /** Timers and sockets drive the router, so a failed assertion must stop this client instead of propagating. */
   #onError(error: unknown): void {
     if (!(error instanceof InvariantError)) throw error;

@@ -116,6 +116,11 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
     if (!this.#isSettled && !this.#requestEnded) this.#write(this.method.encodeRequest(message), false);
   }
 
+  /** Writes the pending requests to the socket now, instead of at the end of the event-loop iteration. */
+  flush(): void {
+    this.#stream?.connection.flush();
+  }
+
   /** Half-closes the call. */
   end(): void {
     if (this.#requestEnded) return;

@@ -61,6 +61,7 @@ export interface StreamSender {
 export interface StreamConnection {
   readonly socket: Socket;
   readonly sender: StreamSender;
+  flush(): void;
   onLocalEnd(stream: Stream): void;
   onConsumed(stream: Stream, bytes: number): void;
   resetStream(stream: Stream, code: number): void;

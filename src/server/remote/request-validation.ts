@@ -69,7 +69,7 @@ const AUTH_OPS: ReadonlySet<number> = new Set([command.OP_AUTH, command.OP_SESSI
 export function parseRemoteCall(request: RemoteRequest, limits: MemberLimits): UnaryNodeCall {
   const { write, read, read_txn: txn, range, lease, hash, snapshot, move_leader: to, change } = request;
   const common = { call: request.id, timeoutMs: Math.min(request.timeout_ms, REMOTE_REQUEST_WAIT_MS_MAX) };
-  if (write !== undefined) return { kind: "write", ...common, ...parseWrite(write, limits) };
+  if (write !== undefined) return parseWrite(write, common, limits);
   const readCommon = { ...common, ...parseFreshness(request) };
   if (read !== undefined) return { kind: "read", ...readCommon, ...parseReadKeys(read) };
   if (range !== undefined) return { kind: "range", ...readCommon, ...parseRange(range, limits) };
@@ -138,8 +138,9 @@ export function parseRemoteWatch(watch: ProtoMessage<"d_engine.remote.Watch">, w
 
 function parseWrite(
   { commands: bytes, session }: ProtoMessage<"d_engine.remote.Write">,
+  { call, timeoutMs }: Pick<Call<"write">, "call" | "timeoutMs">,
   limits: MemberLimits,
-): Pick<Call<"write">, "record" | "commands" | "inSessions" | "isUrgent" | "isAuthChange" | "isWide" | "isRelayed"> {
+): Call<"write"> {
   const reader = new command.CommandReader();
   // Accept any feature level that this build supports. The state machine checks the cluster's level.
   reader.open(bytes, FEATURE_LEVEL);
@@ -161,7 +162,21 @@ function parseWrite(
     ensure(session.acked < session.sequence, "write sequence must be greater than the acknowledged sequence");
     writeBatchSession(record, session);
   }
-  return { record, commands, inSessions: session !== undefined, isUrgent, isAuthChange, isWide, isRelayed: true };
+  const inSessions = session !== undefined;
+  // `issuedAt` is set later, and adding a property to a copy of this object would be slow.
+  return {
+    kind: "write",
+    call,
+    timeoutMs,
+    issuedAt: 0,
+    record,
+    commands,
+    inSessions,
+    isUrgent,
+    isAuthChange,
+    isWide,
+    isRelayed: true,
+  };
 }
 
 /** Returns whether the command is wide. */

@@ -45,6 +45,9 @@ interface MessageLayout {
   readonly fields: readonly Field[];
   /** Sparse array of the fields, indexed by field number. */
   readonly byNumber: readonly (Field | undefined)[];
+  /** Has every field set to its default, so that all messages of a type share one shape. */
+  readonly empty: MessageObject;
+  readonly repeated: readonly Field[];
 }
 
 const EMPTY = new Uint8Array(0);
@@ -83,7 +86,8 @@ function getLayout(name: string): MessageLayout {
     fields.sort((a, b) => a.number - b.number);
     const byNumber: (Field | undefined)[] = [];
     for (const field of fields) byNumber[field.number] = field;
-    layout = { fields, byNumber };
+    const empty = Object.fromEntries(fields.map((field) => [field.name, field.explicit ? undefined : field.defaultValue]));
+    layout = { fields, byNumber, empty, repeated: fields.filter((field) => field.repeated) };
     layouts.set(name, layout);
   }
   return layout;
@@ -126,6 +130,7 @@ export function encodeProto<Name extends MessageName>(name: Name, message: Messa
 function decode(layout: MessageLayout, reader: ProtoReader, target: MessageObject | undefined, depth: number): MessageObject {
   if (depth > MESSAGE_NESTING_MAX) throw new MalformedMessage("messages nested too deeply");
   const message = target ?? createEmptyMessage(layout);
+  let mayHaveOneof = target !== undefined;
   while (reader.offset < reader.end) {
     countField();
     const tag = reader.tag();
@@ -142,7 +147,8 @@ function decode(layout: MessageLayout, reader: ProtoReader, target: MessageObjec
       }
       throw new MalformedMessage(`wrong wire type ${wireType} for field ${field.name}`);
     }
-    if (field.oneof !== undefined) for (const sibling of field.oneofSiblings) message[sibling] = undefined;
+    if (mayHaveOneof) for (const sibling of field.oneofSiblings) message[sibling] = undefined;
+    mayHaveOneof ||= field.oneof !== undefined;
     if (field.kind === "message") {
       const length = reader.length();
       const inner = new ProtoReader(reader.bytes, reader.offset, reader.offset + length);
@@ -201,11 +207,9 @@ function decodeScalar(field: Field, reader: ProtoReader): unknown {
   }
 }
 
-/** Returns a message with every field set to its default, so that all messages of a type share one shape. */
-function createEmptyMessage(layout: MessageLayout): MessageObject {
-  const message: MessageObject = {};
-  for (const { name, repeated, explicit, defaultValue } of layout.fields)
-    message[name] = repeated ? [] : explicit ? undefined : defaultValue;
+function createEmptyMessage({ empty, repeated }: MessageLayout): MessageObject {
+  const message = { ...empty };
+  for (const { name } of repeated) message[name] = [];
   return message;
 }
 

@@ -542,7 +542,12 @@ export const PROTO_MESSAGES = {
     peer_address: [4, "string"],
     promotable: [5, "bool"],
   },
-  "d_engine.remote.Response": { revision: [1, "uint64"], fields: [2, "string"], packed: [3, "repeated bytes"] },
+  "d_engine.remote.Response": {
+    revision: [1, "uint64"],
+    fields: [2, "string"],
+    packed: [3, "repeated bytes"],
+    written: [4, "optional uint64"],
+  },
   "grpc.health.v1.HealthCheckRequest": { service: [1, "string"] },
   "grpc.health.v1.HealthCheckResponse": { status: [1, "enum grpc.health.v1.HealthCheckResponse.ServingStatus"] },
   "grpc.reflection.v1.ServerReflectionRequest": {
