@@ -42,7 +42,7 @@ import { measureJobGroups } from "./job-groups.ts";
 import { measureBacklog, measureQueues } from "./queues.ts";
 import { measureSustainedLoad } from "./sustained-load.ts";
 import { availability } from "./availability.ts";
-import { measureLocksAgainstRedis } from "./redis-locks.ts";
+import { measureLocksAgainstRedis, measureLockWaits } from "./redis-locks.ts";
 import { measureAuthentication } from "./authentication.ts";
 import { measure, type Measurement } from "./measure.ts";
 import { goalsTable, isGoalMet, median, round, rowsTable, summarize, type Goal, type Row } from "./report.ts";
@@ -506,6 +506,7 @@ const sections: Readonly<Record<string, () => Promise<void>>> = {
   watch: () => compareWithPuts("Three nodes, durable, with watchers", watched),
   locks: () => measureLocks(context),
   redis: () => measureLocksAgainstRedis(context),
+  waits: () => measureLockWaits(context),
   queues: () => measureQueues(context),
   backlog: () => measureBacklog(context),
   groups: () => measureJobGroups(context),
