@@ -1,6 +1,6 @@
 /** The calls behind recipes that the public primitives cannot express. Not part of the public API. */
 import type { ListingQuery, ListingResult } from "../core/listings.ts";
-import type { CallOptions, LeaseId } from "./kv.ts";
+import type { CallOptions, LeaseId, Revision, Value } from "./kv.ts";
 import type { LimiterCalls } from "./limiter-calls.ts";
 import type { QueueCalls } from "./queue-calls.ts";
 
@@ -16,10 +16,21 @@ export interface LeasedKey {
   readonly lease: LeaseId;
 }
 
+/** Where a lock's candidate has joined its queue. */
+export interface Placement {
+  readonly revision: Revision;
+  /** The number of other keys in the queue, whether they are candidates or not. */
+  readonly keysAhead: number;
+}
+
 export interface InternalCalls {
   readonly queues: QueueCalls;
   readonly limiters: LimiterCalls;
   list<Query extends ListingQuery>(query: Query, options: ListingReadOptions): Promise<ListingResult<Query["kind"]>>;
+  /** Puts a key, and counts the others that have the same prefix up to its last slash. */
+  putCandidate(key: string, value: Value, lease: LeaseId, timeoutMs: number): Promise<Placement>;
+  /** Deletes a key if it has this create revision and lease, and resolves with whether it did. */
+  deleteCandidate(key: string, createRevision: Revision, lease: LeaseId, timeoutMs: number): Promise<boolean>;
   /** Stops all renewals of the key's lease. Resolves with false, and does nothing, if the key has been deleted since. */
   drainLease(key: LeasedKey, options: CallOptions): Promise<boolean>;
 }

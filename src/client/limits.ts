@@ -42,8 +42,8 @@ export const SHORT_KEY_LENGTH_MAX = 64;
  * the disk for too long.
  */
 export const CALL_BATCH_BYTES_MAX: number = 256 << 10;
-/** A batch that settles this many jobs takes longer to apply than to sync, so it is worth sending early. */
-export const PIPELINED_BATCH_JOBS = 50;
+/** A batch with this many jobs or locks takes longer to apply than to sync, so it is worth sending early. */
+export const PIPELINED_BATCH_WORK = 50;
 /**
  * A batch is also sealed once its commands exceed this size on average. Large commands gain nothing from
  * sharing an entry, and on a slow link each would wait for the others at every hop.

@@ -26,3 +26,15 @@ async function failedCall(reason: Error): Promise<never> {
   Error.captureStackTrace(reason);
   throw reason;
 }
+
+/** Creates an error without capturing a stack trace, which is most of its cost. */
+export function withoutStack<E extends Error>(create: () => E): E {
+  const { stackTraceLimit } = Error;
+  // Unlike an assignment, this does not throw if the intrinsics are frozen.
+  Reflect.set(Error, "stackTraceLimit", 0);
+  try {
+    return create();
+  } finally {
+    Reflect.set(Error, "stackTraceLimit", stackTraceLimit);
+  }
+}

@@ -20,8 +20,6 @@ export class ObservedLease {
   readonly settings: LeaseSettings;
   readonly grantedAt: number;
   isLost: boolean;
-  /** Whether the last lock that used this lease had to queue, which suggests that the next one will. */
-  wasContended = true;
   /** Not called if the lease was lost before it was set. */
   onLost: (() => void) | undefined;
 

@@ -67,15 +67,10 @@ export const LOCK_HOLDER_LOOKUP_TIMEOUT_MS = 1_000;
  */
 export const LOCK_OWNER_BYTES_MAX = 256;
 /**
- * A holder that has not read its signal starts watching its key after this delay, so that a short
- * hold needs no watch. The watch starts at the acquisition's revision and therefore misses nothing.
+ * A holder starts watching its key after this delay, so that a short hold needs no watch. The watch starts at the
+ * acquisition's revision and therefore misses nothing.
  */
 export const LOCK_WATCH_DELAY_MS = 10;
-/**
- * Number of a client's waiters for one lock that watch its queue: the next in line, and a successor, which is
- * then ready by the time the first acquires the lock.
- */
-export const LOCK_ACTIVE_WAITERS_MAX = 2;
 /**
  * withLock() reuses a lease for this long after its grant, and revokes an idle one within this time.
  * That amortizes the grant, but soon removes any key that someone else attached to the lease.
@@ -87,7 +82,7 @@ export const LEASE_POOL_IDLE_MAX = 1_024;
 export const LOCK_NAMES_MAX = 32;
 /** Maximum permits of a semaphore. An acquisition reads up to this many keys. */
 export const SEMAPHORE_PERMITS_MAX = 10_000;
-/** Number of keys fetched per read of a lock's queue. It also limits how many waiters a release wakes. */
+/** Number of keys fetched per read of a lock's queue. A client whose waiters are further back does not watch the whole queue. */
 export const LOCK_QUEUE_PAGE_KEYS = 16;
 /**
  * Default TTL of a lock or presence key, and thus the longest time for which a crashed holder

@@ -56,8 +56,8 @@ export abstract class CallSender {
   abstract beginWrite(timeoutMs: number, isUrgent?: boolean, isAuthChange?: boolean): CommandBatch;
   /** Registers the waiter for the command just packed into the batch from beginWrite(). */
   abstract finishWrite(waiter: WriteWaiter): void;
-  /** Declares how many jobs the last write settles. It may send the batch before the tick ends. */
-  onJobsSettled(_count: number): void {}
+  /** Declares how many jobs or locks the last write acquires or settles. It may send the batch before the tick ends. */
+  onCostlyWork(_count: number): void {}
   /** Reads one key, batched with the other reads of this tick. */
   abstract read(key: Uint8Array, options: Freshness, waiter: ReadWaiter): void;
   /** Sends an unbatched request, whose response has its own kind. */

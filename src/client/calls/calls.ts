@@ -24,7 +24,7 @@ import {
   BATCHED_COMMAND_BYTES_MAX,
   CALL_BATCH_BYTES_MAX,
   CALL_TIMEOUT_GRACE_MS,
-  PIPELINED_BATCH_JOBS,
+  PIPELINED_BATCH_WORK,
   RESPONSE_ACK_BYTES,
   CALL_SWEEP_INTERVAL_MS,
 } from "../limits.ts";
@@ -84,8 +84,8 @@ export class Calls extends CallSender {
   #isolateAboveBytes = Number.POSITIVE_INFINITY;
   /** Initial batch capacity: slightly more than the last batch's size, so that it rarely grows. */
   #capacityBytes = 0;
-  /** The jobs in the open batch. */
-  #openJobs = 0;
+  /** The jobs and locks in the open batch. */
+  #openWork = 0;
   readonly #writeBatchesInFlight = new Set<CallId>();
   #isFlushScheduled = false;
   /** When the first call since the last flush was issued. */
@@ -175,12 +175,12 @@ export class Calls extends CallSender {
   }
 
   /**
-   * A run costs each thread several times as much as a put. With two batches in flight, the node applies one while this
+   * A job or a lock costs each thread several times as much as a put. With two batches in flight, the node applies one while this
    * thread prepares the other. More would only add syncs.
    */
-  override onJobsSettled(count: number): void {
-    if ((this.#openJobs += count) < PIPELINED_BATCH_JOBS) return;
-    this.#openJobs = 0;
+  override onCostlyWork(count: number): void {
+    if ((this.#openWork += count) < PIPELINED_BATCH_WORK) return;
+    this.#openWork = 0;
     if (this.#writeBatchesInFlight.size < 2) this.flush();
   }
 
@@ -385,7 +385,7 @@ export class Calls extends CallSender {
     const writes = this.#writes;
     this.#urgentWrites = undefined;
     this.#writes = undefined;
-    this.#openJobs = 0;
+    this.#openWork = 0;
     if (urgent !== undefined) this.#sendWrites(urgent, true);
     if (writes !== undefined) this.#sendWrites(writes, false);
   }

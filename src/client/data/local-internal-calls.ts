@@ -1,13 +1,25 @@
-/** Sends listings and the command that drains a lease. See the InternalCalls interface. */
+/** Sends listings and the commands of locks. See the InternalCalls interface. */
+import { countingPutPermissions } from "../../core/kv/commands/command-permissions.ts";
+import type { ResultReader } from "../../core/kv/results/result.ts";
 import { EngineError } from "../../errors.ts";
 import { decodeJson, encodeJson } from "../../host/text.ts";
 import { ANY_STALENESS } from "../../protocol/messages.ts";
 import type { ListingQuery, ListingResult } from "../../core/listings.ts";
 import type { SenderContext } from "../calls/client-context.ts";
-import type { CallOptions } from "../kv.ts";
-import type { LeasedKey, InternalCalls, ListingReadOptions } from "../internal-calls.ts";
+import { toKey, toValue } from "../calls/arguments.ts";
+import { withDeniedKeys } from "../calls/auth-errors.ts";
+import type { CallOptions, LeaseId, Revision, Value } from "../kv.ts";
+import type { LeasedKey, InternalCalls, ListingReadOptions, Placement } from "../internal-calls.ts";
 import { LocalLimiterCalls } from "./local-limiter-calls.ts";
 import { LocalQueueCalls } from "./local-queue-calls.ts";
+
+function readWasDeleted({ deleted }: ResultReader): boolean {
+  return deleted > 0;
+}
+
+function readPlacement({ revision, counter }: ResultReader): Placement {
+  return { revision, keysAhead: counter };
+}
 
 export class LocalInternalCalls implements InternalCalls {
   readonly queues: LocalQueueCalls;
@@ -33,6 +45,28 @@ export class LocalInternalCalls implements InternalCalls {
       | undefined;
     if (Array.isArray(result?.items)) return result;
     throw new EngineError("UNSUPPORTED", "the member returned a malformed listing", { feature: "inspect", server: "member" });
+  }
+
+  putCandidate(key: string, value: Value, lease: LeaseId, timeoutMs: number): Promise<Placement> {
+    const enrichError = (error: EngineError): EngineError =>
+      withDeniedKeys(error, () => countingPutPermissions(Buffer.from(key), lease));
+    const placement = this.#context.command(
+      { signal: undefined, timeoutMs: Math.min(timeoutMs, Number.MAX_SAFE_INTEGER), enrichError },
+      (batch) => batch.countingPut(toKey(key), toValue(value), lease),
+      readPlacement,
+    );
+    this.#context.calls.onCostlyWork(1);
+    return placement;
+  }
+
+  deleteCandidate(key: string, createRevision: Revision, lease: LeaseId, timeoutMs: number): Promise<boolean> {
+    const wasHeld = this.#context.command(
+      { signal: undefined, timeoutMs },
+      (batch) => batch.deleteIfHeld(toKey(key), createRevision, lease),
+      readWasDeleted,
+    );
+    this.#context.calls.onCostlyWork(1);
+    return wasHeld;
   }
 
   async drainLease({ key, createRevision, lease }: LeasedKey, options: CallOptions): Promise<boolean> {

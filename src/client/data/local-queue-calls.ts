@@ -129,7 +129,7 @@ export class LocalQueueCalls implements QueueCalls {
         (batch) => batch.queue(key, packQueueCommand(command), isWideQueueCommand(command)),
         read,
       );
-      if (command.kind === "exchange") context.calls.onJobsSettled(command.settlements.length);
+      if (command.kind === "exchange") context.calls.onCostlyWork(command.settlements.length);
       return result;
     } catch (error) {
       return Promise.reject(error as Error);

@@ -137,6 +137,7 @@ export class Applier implements PolledComponent {
    * waiting for.
    */
   #expediteCommit(raft: Raft): void {
+    if (raft.isSoleMember) return;
     const { incoming, learners } = raft.configuration;
     for (const member of [...incoming, ...learners]) raft.awaitCommit(member, this.#state.appliedIndex);
     this.#options.wake();

@@ -12,11 +12,11 @@ import { isLeaseMissing, isOutage } from "../recipe-errors.ts";
 import { OUTAGE_RETRY_DELAY_MS, LOCK_HOLDER_LOOKUP_TIMEOUT_MS, LOCK_OWNER_BYTES_MAX } from "../limits.ts";
 import type { Scope } from "../scope.ts";
 import type { Candidate } from "./candidate.ts";
-import { joinLocalWaiters } from "./local-waiters.ts";
 import { readHolder } from "./lock-keys.ts";
 import { describeRequest, type LockRequest } from "./lock-request.ts";
 import { parseLockValue } from "./lock-values.ts";
-import { enqueue, enqueueWithLease, readPredecessors, waitForPredecessors, type Enqueued, type Predecessors } from "./queue.ts";
+import { enqueue, enqueueWithLease } from "./queue.ts";
+import { checkTurn, waitForTurn } from "./queue-follower.ts";
 
 export interface WaitOptions {
   /** May be Infinity. */
@@ -40,7 +40,7 @@ export class Acquisition {
   readonly #scope: Scope;
   readonly #request: LockRequest;
   readonly #waitOptions: WaitOptions;
-  #enqueuing: Promise<Enqueued> | undefined;
+  #enqueuing: Promise<Candidate> | undefined;
   #candidate: Candidate | undefined;
   #leaseId = "";
   #awaitedName: string;
@@ -66,9 +66,9 @@ export class Acquisition {
     if (signal !== undefined) return this.#runUntil(deadline, enqueuing);
     // If the lock is free, this is one call with its own timeout, so it needs no timer.
     const resume = (): Promise<Candidate | undefined> => this.#runUntil(deadline, enqueuing);
-    return enqueuing.then(({ candidate, predecessors }) => {
-      if (predecessors?.older.length !== 0 || this.cancellation.isCancelled() || candidate.isLost()) return resume();
-      return this.#hold(candidate, predecessors.revision);
+    return enqueuing.then((candidate) => {
+      if (candidate.mayBeBlocked || this.cancellation.isCancelled() || candidate.isLost()) return resume();
+      return this.#hold(candidate, candidate.token);
     }, resume);
   }
 
@@ -78,7 +78,7 @@ export class Acquisition {
   }
 
   /** `started` is the first attempt, if it was sent with an idle lease. */
-  async #runUntil(deadline: number, started: Promise<Enqueued> | undefined): Promise<Candidate | undefined> {
+  async #runUntil(deadline: number, started: Promise<Candidate> | undefined): Promise<Candidate | undefined> {
     const { clock } = this.#scope.host;
     const undoAbort = this.cancellation.cancelOnAbort(this.#waitOptions.signal);
     const undoTimer = this.cancellation.cancelAfter(clock, Math.max(0, deadline - clock.now()), () =>
@@ -102,11 +102,11 @@ export class Acquisition {
 
   /** Removes the key once it exists. Never rejects. */
   async dequeue(): Promise<void> {
-    const candidate = this.#candidate ?? (await this.#enqueuing?.catch(() => undefined))?.candidate;
+    const candidate = this.#candidate ?? (await this.#enqueuing?.catch(() => undefined));
     await candidate?.close();
   }
 
-  async #acquireWithRetry(started: Promise<Enqueued> | undefined): Promise<Candidate | undefined> {
+  async #acquireWithRetry(started: Promise<Candidate> | undefined): Promise<Candidate | undefined> {
     for (let enqueuing = started; ; enqueuing = undefined) {
       this.cancellation.throwIfCancelled();
       try {
@@ -131,7 +131,7 @@ export class Acquisition {
     return error.code === "LOST" || isOutage(error);
   }
 
-  #enqueue(): Promise<Enqueued> {
+  #enqueue(): Promise<Candidate> {
     const { client, host, leasePool } = this.#scope;
     const grantor = this.#waitOptions.isPooled === true ? leasePool.client : client;
     this.#candidate = undefined;
@@ -139,10 +139,10 @@ export class Acquisition {
     return (this.#enqueuing = enqueue(this.#scope, this.#request, grantor, this.#leaseId, this.#callTimeoutMs));
   }
 
-  async #attempt(enqueuing: Promise<Enqueued>): Promise<Candidate | undefined> {
-    const { candidate, predecessors } = await this.cancellation.race(enqueuing);
+  async #attempt(enqueuing: Promise<Candidate>): Promise<Candidate | undefined> {
+    const candidate = await this.cancellation.race(enqueuing);
     this.#candidate = candidate;
-    const revision = predecessors?.older.length === 0 ? predecessors.revision : await this.#waitForAll(candidate, predecessors);
+    const revision = candidate.mayBeBlocked ? await this.#waitForAll(candidate) : candidate.token;
     if (revision === undefined) return undefined;
     candidate.throwIfLost();
     return this.#hold(candidate, revision);
@@ -159,41 +159,19 @@ export class Acquisition {
    * A candidate joins all of its queues at one revision, so any two candidates have the same order
    * in every queue that they share, and cannot wait for each other.
    */
-  async #waitForAll(candidate: Candidate, initial: Predecessors | undefined): Promise<Revision | undefined> {
+  async #waitForAll(candidate: Candidate): Promise<Revision | undefined> {
+    const { isTry } = this.#waitOptions;
+    const onBlocked = (): void => void (this.hasWaited = true);
     let earliest = Number.POSITIVE_INFINITY;
     for (const name of this.#request.names) {
       this.#awaitedName = name;
-      const revision = await this.#wait(candidate, name, initial);
-      if (revision === undefined) return undefined;
+      const revision = await this.cancellation.race(
+        isTry === true ? checkTurn(this.#scope, candidate, name) : waitForTurn(this.#scope, candidate, name, onBlocked),
+      );
+      if (revision === undefined) return void (await candidate.close());
       earliest = Math.min(earliest, revision);
     }
     return earliest;
-  }
-
-  /** Resolves with the revision at which nothing blocks the candidate, or with undefined if a try fails. */
-  async #wait(candidate: Candidate, name: string, initial: Predecessors | undefined): Promise<Revision | undefined> {
-    const { client } = this.#scope;
-    const local = this.#waitOptions.isTry === true ? undefined : joinLocalWaiters(this.#scope, name, candidate.token);
-    try {
-      let ahead = initial;
-      if (local?.activated !== undefined) {
-        this.hasWaited = true;
-        await this.cancellation.race(candidate.cancellation.race(local.activated));
-        ahead = undefined;
-      }
-      for (;;) {
-        ahead ??= await this.cancellation.race(readPredecessors(client, candidate, name));
-        if (ahead.older.length === 0) return ahead.revision;
-        if (local === undefined) {
-          await candidate.close();
-          return undefined;
-        }
-        this.hasWaited = true;
-        ahead = await this.cancellation.race(waitForPredecessors(client, candidate, name, ahead));
-      }
-    } finally {
-      local?.leave();
-    }
   }
 
   /** Adds the holder to a TIMEOUT. If the lookup fails, the error blames the cluster. */

@@ -2,11 +2,13 @@
 import { EngineError, messageOf } from "../../errors.ts";
 import type { Clock, Timer } from "../../host/clock.ts";
 import type { Primitives } from "../../client/client.ts";
-import type { CallOptions, DeleteOptions, KeyValue, Revision } from "../../client/kv.ts";
+import type { Placement } from "../../client/internal-calls.ts";
+import type { CallOptions, Revision } from "../../client/kv.ts";
 import { LEASE_CLOSE_TIMEOUT_MS } from "../../client/limits.ts";
 import type { Lease } from "../../client/lease.ts";
 import type { Comparison, Op, Txn, TxnResult } from "../../client/transaction.ts";
 import type { WatchBatch } from "../../client/watch.ts";
+import { withoutStack } from "../../host/caller-stack.ts";
 import { Cancellation } from "../../host/cancellation.ts";
 import type { ObservedLease } from "../lease-pool.ts";
 import { LOCK_STAMP_DELAY_MS, LOCK_WATCH_DELAY_MS } from "../limits.ts";
@@ -20,7 +22,6 @@ import { formatStamp } from "./lock-stamp.ts";
 export const KEY_LOST_REASON = "its key was deleted or overwritten, or its lease expired or was revoked";
 const LEASE_LOST_REASON = "its lease was not renewed in time or was revoked";
 const RELEASED_REASON = "released by its holder";
-const FINISH_OPTIONS: DeleteOptions = { prevKv: true, timeoutMs: LEASE_CLOSE_TIMEOUT_MS };
 
 export class Candidate {
   readonly request: LockRequest;
@@ -28,6 +29,8 @@ export class Candidate {
   readonly key: string;
   /** The fencing token: the key's create revision. */
   readonly token: number;
+  /** How many keys may have blocked it when it joined the queue. */
+  readonly keysAhead: number;
   /** Canceled with LOST as soon as the candidate cannot rely on its key, including on release. */
   readonly cancellation: Cancellation = new Cancellation();
   readonly #scope: Scope;
@@ -49,7 +52,7 @@ export class Candidate {
   #isFinishing = false;
   #finishing: Promise<void> | undefined;
 
-  constructor(scope: Scope, request: LockRequest, observedLease: ObservedLease, key: string, createRevision: Revision) {
+  constructor(scope: Scope, request: LockRequest, observedLease: ObservedLease, key: string, placement: Placement) {
     this.#scope = scope;
     this.#client = scope.client;
     this.#clock = scope.host.clock;
@@ -57,9 +60,15 @@ export class Candidate {
     this.#lease = observedLease.lease;
     this.request = request;
     this.key = key;
-    this.token = createRevision;
+    this.token = placement.revision;
+    this.keysAhead = placement.keysAhead;
     observedLease.onLost = () => this.markLost(LEASE_LOST_REASON);
     if (observedLease.isLost) this.markLost(LEASE_LOST_REASON);
+  }
+
+  /** False if the candidate could acquire the lock as soon as it joined. */
+  get mayBeBlocked(): boolean {
+    return this.keysAhead >= this.request.permits;
   }
 
   /** Returns the key that this candidate has, or would have, in a queue. */
@@ -73,16 +82,14 @@ export class Candidate {
     this.#heldAtRevision = revision;
     this.#heldAt = this.#clock.now();
     this.#scope.host.lockTimes?.of(this.request.kind).wait.add(this.#heldAt - requestedAt);
-    this.#watchTimer = this.#clock.setTimer(LOCK_WATCH_DELAY_MS, () => this.watchKey());
+    this.#watchTimer = this.#clock.setTimer(LOCK_WATCH_DELAY_MS, () => this.#watchKeys());
     if (maxHoldMs === Number.POSITIVE_INFINITY) return;
     this.#holdDeadline = this.#clock.now() + maxHoldMs;
     this.#holdTimer = this.#clock.setTimer(maxHoldMs, () => this.onHoldTimeout());
   }
 
-  /** Starts watching the holder's key now, so that its deletion is noticed without delay. Idempotent. */
-  watchKey(): void {
-    if (this.#watchTimer === undefined) return;
-    this.#watchTimer.cancel();
+  /** Starts watching the holder's keys, from the revision at which it acquired the lock. */
+  #watchKeys(): void {
     this.#watchTimer = undefined;
     for (const name of this.request.names) this.#watchKeyIn(name);
     this.#stampLater();
@@ -180,25 +187,26 @@ export class Candidate {
     this.#isReleased = this.#isFinishing = true;
     this.#cancel(RELEASED_REASON);
     this.#finishing = this.#deleteKeys().then(
-      ({ prevKvs }) => this.#onDeleted(prevKvs),
+      (wasHeld) => this.#onDeleted(wasHeld),
       () => void this.#lease.close(),
     );
     return this.#finishing;
   }
 
-  #deleteKeys(): Promise<{ readonly prevKvs: readonly KeyValue[] }> {
+  /** Resolves with whether the keys were still this candidate's. */
+  #deleteKeys(): Promise<boolean> {
     const { names } = this.request;
-    if (names.length === 1) return this.#client.delete(this.key, FINISH_OPTIONS);
+    const { internalCalls, namespace } = this.#scope;
+    const { token } = this;
+    const { id } = this.#lease;
+    if (names.length === 1) return internalCalls.deleteCandidate(namespace + this.key, token, id, LEASE_CLOSE_TIMEOUT_MS);
     const success = names.map((name) => ({ delete: this.keyIn(name), prevKv: true }));
     return this.#client
       .txn({ success }, { timeoutMs: LEASE_CLOSE_TIMEOUT_MS })
-      .then(({ results }) => ({ prevKvs: results.flatMap(({ prevKvs }) => prevKvs) }));
+      .then(({ results }) => results.every(({ prevKvs: [kv] }) => kv?.createRevision === token && kv.lease === id));
   }
 
-  #onDeleted(deleted: readonly KeyValue[]): void {
-    const wasHeld =
-      deleted.length === this.request.names.length &&
-      deleted.every(({ createRevision, lease }) => createRevision === this.token && lease === this.#lease.id);
+  #onDeleted(wasHeld: boolean): void {
     if (!wasHeld || this.#isStamped || this.#scope.isClosed || !this.#scope.leasePool.offer(this.#observedLease))
       void this.#lease.close();
     if (!wasHeld) throw this.#lostError(KEY_LOST_REASON);
@@ -216,7 +224,8 @@ export class Candidate {
     this.#stampTimer?.cancel();
     this.#watchTimer?.cancel();
     this.#watchTimer = undefined;
-    this.cancellation.cancel(() => this.#lostError(reason));
+    // Every release aborts the signal, and a stack trace for its reason would cost a quarter as much as the whole lock.
+    this.cancellation.cancel(() => withoutStack(() => this.#lostError(reason)));
   }
 
   #ownershipComparisons(): Comparison[] {

@@ -20,7 +20,6 @@ export class HeldLock implements Lock {
   get signal(): AbortSignal {
     // Right after a pause, the signal must already be aborted even though no timer has fired yet.
     this.#candidate.isLost();
-    this.#candidate.watchKey();
     return this.#candidate.cancellation.signal;
   }
 

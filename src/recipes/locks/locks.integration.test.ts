@@ -23,14 +23,14 @@ test("acquiring a free lock and releasing it cost one round trip each, and a wai
   assert.equal(roundTrips(), 2);
 });
 
-test("acquiring and releasing 100 locks together takes two log entries", async (context) => {
+test("acquiring and releasing 100 locks together takes three log entries", async (context) => {
   const sim = await Replicas.open(context);
   const index = (): number => sim.inspect(sim.node("n1"))!.appliedIndex;
   const [a] = sim.engines;
   await sim.wait(a.put("opens", "the session"));
   const before = index();
   await sim.wait(Promise.all(Array.from({ length: 100 }, async (_, i) => (await a.lock(`own-${i}`)).release())));
-  assert.equal(index() - before, 2);
+  assert.equal(index() - before, 3, "two pipelined halves, and the releases");
 });
 
 test("a follower learns of a release without the delay that other commits have", async (context) => {

@@ -1,54 +1,22 @@
-/**
- * Enqueues a candidate for a lock and waits until the older ones no longer block it. All of them
- * block an exclusive candidate, only the exclusive ones block a shared one, and a semaphore's
- * candidate tolerates one fewer than its permits.
- *
- * No new key can be older than an existing one, so a waiter that knows all older candidates just
- * counts them off in a watch and takes over without another round trip. The same watch covers its
- * own key, so it cannot take over at a revision at which that key is gone. A waiter far back in the
- * queue watches one key ahead of it, then rereads the queue.
- */
+/** Puts a candidate's keys into the queues of its lock, and learns in the same round trip whether it must wait. */
 import { EngineError } from "../../errors.ts";
 import type { Primitives } from "../../client/client.ts";
-import type { KeyValue, LeaseId, RangeResult, Revision } from "../../client/kv.ts";
-import type { Lease } from "../../client/lease.ts";
-import type { Op, PutOp, TxnResult } from "../../client/transaction.ts";
-import type { WatchBatch } from "../../client/watch.ts";
+import type { Placement } from "../../client/internal-calls.ts";
+import type { LeaseId } from "../../client/kv.ts";
 import { ObservedLease } from "../lease-pool.ts";
 import { isLeaseMissing } from "../recipe-errors.ts";
 import type { Scope } from "../scope.ts";
-import { Candidate, KEY_LOST_REASON } from "./candidate.ts";
-import { departedSuffix, isCandidate, formatCandidateKey, candidateSuffix } from "./lock-keys.ts";
-import { LOCK_QUEUE_PAGE_KEYS } from "../limits.ts";
-import { withQueueRead } from "./local-waiters.ts";
+import { Candidate } from "./candidate.ts";
+import { formatCandidateKey } from "./lock-keys.ts";
 import type { LockRequest } from "./lock-request.ts";
-import { allSharedComparisons, parseLockValue } from "./lock-values.ts";
-
-/** The candidates that block another one, as of a revision. */
-export interface Predecessors {
-  /** Oldest first. Empty only if the candidate may acquire the lock. */
-  readonly older: readonly KeyValue[];
-  /** Whether the list includes all of them. */
-  readonly isComplete: boolean;
-  readonly revision: Revision;
-}
-
-const NO_PREDECESSORS: readonly KeyValue[] = [];
-
-export interface Enqueued {
-  readonly candidate: Candidate;
-  /** Undefined if the queue has not been read, or has too many keys for one read. */
-  readonly predecessors: Predecessors | undefined;
-}
+import { allSharedComparisons } from "./lock-values.ts";
 
 /** Puts a key with an idle lease. If the put fails, the lease is revoked. */
-export function enqueueWithLease(scope: Scope, request: LockRequest, idle: ObservedLease, timeoutMs: number): Promise<Enqueued> {
+export function enqueueWithLease(scope: Scope, request: LockRequest, idle: ObservedLease, timeoutMs: number): Promise<Candidate> {
   const { lease } = idle;
   const key = formatCandidateKey(request.names[0]!, lease.id);
-  const putKey = (readsQueue: boolean): Promise<TxnResult> =>
-    putCandidate(scope.client, request, { put: key, value: request.value, lease }, readsQueue, timeoutMs);
-  return (idle.wasContended ? withQueueRead(scope, request.names[0]!, putKey) : putKey(false)).then(
-    (result) => toEnqueued(scope, request, idle, key, result),
+  return putKeys(scope, request, key, lease.id, timeoutMs).then(
+    (placement) => new Candidate(scope, request, idle, key, placement),
     (error: unknown) => {
       void lease.close();
       throw error;
@@ -56,20 +24,17 @@ export function enqueueWithLease(scope: Scope, request: LockRequest, idle: Obser
   );
 }
 
-/** Grants a lease through `grantor`, puts its key and reads the queue, all in one round trip. */
+/** Grants a lease through `grantor` and puts its key, in one round trip. */
 export async function enqueue(
   scope: Scope,
   request: LockRequest,
   grantor: Primitives,
   id: LeaseId,
   timeoutMs: number,
-): Promise<Enqueued> {
+): Promise<Candidate> {
   const { ttlMs, maxAppLagMs } = request;
   const key = formatCandidateKey(request.names[0]!, id);
-  const putKey = (): Promise<TxnResult> =>
-    withQueueRead(scope, request.names[0]!, (readsQueue) =>
-      putCandidate(scope.client, request, { put: key, value: request.value, lease: id }, readsQueue, timeoutMs),
-    );
+  const putKey = (): Promise<Placement> => putKeys(scope, request, key, id, timeoutMs);
   const [granted, put] = await Promise.allSettled([grantor.lease({ id, ttlMs, maxAppLagMs, timeoutMs }), putKey()]);
   if (granted.status === "rejected") {
     // If only the response was lost, an orphaned key would block the lock for ttlMs.
@@ -78,127 +43,27 @@ export async function enqueue(
   }
   try {
     if (put.status === "rejected" && !isLeaseMissing(put.reason)) throw put.reason;
-    // Against etcd, the transaction can overtake the grant.
-    const result = put.status === "fulfilled" ? put.value : await putKey();
-    return toEnqueued(scope, request, new ObservedLease(granted.value, request, scope.host.clock.now()), key, result);
+    // Against etcd, the put can overtake the grant.
+    const placement = put.status === "fulfilled" ? put.value : await putKey();
+    return new Candidate(scope, request, new ObservedLease(granted.value, request, scope.host.clock.now()), key, placement);
   } catch (error) {
     await granted.value.close();
     throw error;
   }
 }
 
-/**
- * Succeeds if there are no other keys under the name. Otherwise, with `readsQueue`, also returns the
- * first of them, which saves a waiter one round trip. They are read before the put, so all are older.
- */
-function putCandidate(
-  client: Primitives,
-  { names, isShared, permits }: LockRequest,
-  put: PutOp & { readonly lease: Lease | LeaseId },
-  readsQueue: boolean,
-  timeoutMs: number,
-): Promise<TxnResult> {
-  if (names.length > 1) {
-    const id = typeof put.lease === "string" ? put.lease : put.lease.id;
-    const puts = names.map((name) => ({ ...put, put: formatCandidateKey(name, id) }));
-    const compare = names.map((name) => ({ range: { prefix: `${name}/` }, exists: false }));
-    return client.txn({ compare, success: puts, failure: puts }, { timeoutMs });
-  }
-  const range = { prefix: `${names[0]}/` };
-  const success = [put];
-  // Even a caller that would be dormant must learn whether it can join the current holders. Otherwise, a burst of callers
-  // would be admitted a few per round trip.
-  const reads: Op[] = readsQueue || permits > 1 ? [{ range, limit: readsQueue ? LOCK_QUEUE_PAGE_KEYS : 1 }] : [];
-  const failure = isShared ? [...reads, { txn: { compare: allSharedComparisons(range) } }, put] : [...reads, put];
-  return client.txn({ compare: [{ range, exists: false }], success, failure }, { timeoutMs });
-}
-
-function toEnqueued(scope: Scope, request: LockRequest, lease: ObservedLease, key: string, result: TxnResult): Enqueued {
-  const { succeeded, revision, results } = result;
-  const candidate = new Candidate(scope, request, lease, key, revision);
-  lease.wasContended = !succeeded;
-  const reads = results.slice(0, -request.names.length) as (RangeResult | TxnResult)[];
-  const page = reads.find((read) => "kvs" in read);
-  const areAllShared = reads.some((read) => "succeeded" in read && read.succeeded);
-  if (succeeded || areAllShared || (page !== undefined && page.count < request.permits))
-    return { candidate, predecessors: { older: NO_PREDECESSORS, isComplete: true, revision } };
-  if (page?.more !== false) return { candidate, predecessors: undefined };
-  return { candidate, predecessors: findPredecessors({ ...page, revision }, candidate, request.names[0]!) };
-}
-
-/** Returns the blocking candidates in a page. An empty list is conclusive only if `more` is false. */
-function findPredecessors(
-  { kvs, more, revision }: Pick<RangeResult, "kvs" | "more" | "revision">,
-  { request: { isShared, permits }, token }: Candidate,
-  name: string,
-): Predecessors {
-  const isBlocking = (kv: KeyValue): boolean => !isShared || !parseLockValue(kv.value).isShared;
-  const older = kvs.filter((kv) => kv.createRevision < token && isCandidate(name, kv) && isBlocking(kv));
-  if (older.length < permits) return { older: NO_PREDECESSORS, isComplete: !more, revision };
-  return { older: older.toSorted((a, b) => a.createRevision - b.createRevision), isComplete: !more, revision };
-}
-
-/** Reads the nearest candidates that block this one. Throws LOST if its own key is gone. */
-export async function readPredecessors(client: Primitives, candidate: Candidate, name: string): Promise<Predecessors> {
-  const { token, request } = candidate;
-  const range = { prefix: `${name}/` };
-  const isOwn = (kv: KeyValue): boolean => kv.createRevision === token && isCandidate(name, kv);
-  // The client may default to "eventual" reads. Any result that includes our own put is safe.
-  const options = { minRevision: token, maxCreateRevision: token };
-  const limit = LOCK_QUEUE_PAGE_KEYS + request.permits - 1;
-  const page = await client.range(range, { ...options, sortBy: "createRevision", order: "descending", limit });
-  const nearest = findPredecessors(page, candidate, name);
-  if (page.kvs.some(isOwn) && (nearest.isComplete || nearest.older.length > 0)) return nearest;
-  if (page.more) {
-    // The page is full of shared candidates or unrelated keys. Many keys may have one create
-    // revision, so they can only be paginated by key.
-    const scan = client.scan(range, options);
-    const { revision } = await scan.ready();
-    const kvs: KeyValue[] = [];
-    for await (const kv of scan) if (isCandidate(name, kv)) kvs.push(kv);
-    if (kvs.some(isOwn)) return findPredecessors({ kvs, more: false, revision }, candidate, name);
-  }
-  candidate.markLost(KEY_LOST_REASON);
-  throw candidate.cancellation.reason!;
-}
-
-/**
- * Waits for the queue to advance. Resolves with an empty list if the candidate may now acquire the lock, or
- * with undefined if it must reread the queue. Throws LOST.
- */
-export async function waitForPredecessors(
-  client: Primitives,
-  candidate: Candidate,
-  name: string,
-  predecessors: Predecessors,
-): Promise<Predecessors | undefined> {
-  const { permits } = candidate.request;
-  const { older, isComplete } = predecessors;
-  const ownSuffix = candidate.keyIn(name).slice(name.length + 1);
-  // A semaphore's candidate cannot know which of the older ones will leave.
-  const watchesAll = isComplete || permits > 1;
-  const awaited = new Set((watchesAll ? older : older.slice(0, 1)).map((kv) => candidateSuffix(name, kv)));
-  let { revision } = predecessors;
-  const haveEnoughDeparted = (batch: WatchBatch): boolean => {
-    if (batch.kind !== "events") return false;
-    revision = batch.revision;
-    for (const event of batch.events) {
-      const departed = departedSuffix(name, event);
-      if (departed === ownSuffix) candidate.markLost(KEY_LOST_REASON);
-      else if (departed !== undefined) awaited.delete(departed);
-    }
-    return awaited.size < permits && batch.more !== true;
-  };
-  const target = watchesAll ? { prefix: `${name}/` } : older[0]!.keyBytes;
-  try {
-    await candidate.cancellation.consumeWatch(
-      client.watch(target, { fromRevision: revision + 1, progressMs: 0 }),
-      haveEnoughDeparted,
-    );
-  } catch (error) {
-    if (EngineError.is(error, "COMPACTED")) return undefined;
-    throw error;
-  }
-  candidate.throwIfLost();
-  return isComplete && awaited.size < permits ? { older: [], isComplete, revision } : undefined;
+/** `key` is the one in the first queue. Shared locks and those with several names need a transaction, which does not count keys. */
+function putKeys(scope: Scope, request: LockRequest, key: string, lease: LeaseId, timeoutMs: number): Promise<Placement> {
+  const { names, isShared, value } = request;
+  if (names.length === 1 && !isShared) return scope.internalCalls.putCandidate(scope.namespace + key, value, lease, timeoutMs);
+  const puts = names.map((name) => ({ put: formatCandidateKey(name, lease), value, lease }));
+  const ranges = names.map((name) => ({ prefix: `${name}/` }));
+  const compare = ranges.map((range) => ({ range, exists: false }));
+  const mayJoin = isShared ? [{ txn: { compare: ranges.flatMap(allSharedComparisons) } }] : [];
+  return scope.client
+    .txn({ compare, success: puts, failure: [...mayJoin, ...puts] }, { timeoutMs })
+    .then(({ succeeded, revision, results: [first] }) => {
+      const isAdmitted = succeeded || (first !== undefined && "succeeded" in first && first.succeeded);
+      return { revision, keysAhead: isAdmitted ? 0 : 1 };
+    });
 }

@@ -81,7 +81,6 @@ export class ExclusiveTask extends Supervisor {
       // A replica that could not requeue keeps the task. If all of them passed it on, it would have no candidate left.
       if (this.#balancer.shouldPass(this.#balanced) && (await announceRequeue(acquisition))) return;
       this.#balancer.onAccepted(this.#balanced);
-      holder.watchKey();
       this.#group = new RunGroup({
         holder,
         supervisor: this,

@@ -30,10 +30,10 @@ export function readSingleCommand(record: Uint8Array): command.CommandReader {
 export async function writeToEtcd(etcd: EtcdCalls, reader: command.CommandReader): Promise<Uint8Array> {
   switch (reader.op) {
     case command.OP_PUT:
-      return put(etcd, reader);
+      return hasFlag(reader, command.FLAG_COUNT_SIBLINGS) ? countingPut(etcd, reader) : put(etcd, reader);
     case command.OP_DELETE_KEY:
     case command.OP_DELETE_RANGE:
-      return deleteKeys(etcd, reader);
+      return hasFlag(reader, command.FLAG_EXPECTED) ? deleteIfHeld(etcd, reader) : deleteKeys(etcd, reader);
     case command.OP_COMPARE_AND_SWAP:
       return packEtcdTxn(await etcd.request("KV", "Txn", toEtcdTxn(toCompareAndSwapTxn(reader))));
     case command.OP_TXN:
@@ -96,6 +96,26 @@ async function put(etcd: EtcdCalls, reader: command.CommandReader): Promise<Uint
   const response = await etcd.request("KV", "Put", toEtcdPut(toTxnPut(reader)));
   const results = new ResultWriter();
   results.putUnpacked(revisionOfResponse(response), response.prev_kv && toUnpackedKv(response.prev_kv));
+  return results.take();
+}
+
+async function countingPut(etcd: EtcdCalls, reader: command.CommandReader): Promise<Uint8Array> {
+  const count = { request_range: { ...toEtcdKeys(command.siblingsOf(reader.key())), count_only: true } };
+  const response = await etcd.request("KV", "Txn", { success: [{ request_put: toEtcdPut(toTxnPut(reader)) }, count] });
+  const results = new ResultWriter();
+  results.counter(reader.op, revisionOfResponse(response), response.responses[1]!.response_range!.count - 1);
+  return results.take();
+}
+
+async function deleteIfHeld(etcd: EtcdCalls, reader: command.CommandReader): Promise<Uint8Array> {
+  const where = reader.key();
+  const equal = { where, result: "equal", number: reader.number(0), value: reader.value(), lease: reader.lease } as const;
+  const compare = (["createRevision", "lease"] as const).map((target) => ({ ...equal, target }));
+  const txn = toEtcdTxn({ compare, success: [{ kind: "delete", where, prevKv: false }], failure: [] });
+  const response = await etcd.request("KV", "Txn", txn);
+  const results = new ResultWriter();
+  results.beginDelete(reader.op);
+  results.endDelete(revisionOfResponse(response), Number(response.succeeded));
   return results.take();
 }
 

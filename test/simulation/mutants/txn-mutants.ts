@@ -25,8 +25,8 @@ export const TXN_MUTANTS: readonly SimulatorMutant[] = [
     edits: [
       {
         file: "core/kv/machine/key-commands.ts",
-        find: "if (context.wantsResult) context.results.increment(context.revision, writer.sum);",
-        replace: `if (context.wantsResult) context.results.increment(context.revision, writer.sum);
+        find: "if (context.wantsResult) context.results.counter(OP_INCREMENT, context.revision, writer.sum);",
+        replace: `if (context.wantsResult) context.results.counter(OP_INCREMENT, context.revision, writer.sum);
           if (by % 20 === 0 && writer.prepareIncrement(by) === undefined) writer.apply(++context.revision);`,
       },
     ],

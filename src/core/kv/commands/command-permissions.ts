@@ -21,14 +21,20 @@ export function writePermissions(
   return required;
 }
 
+export function countingPutPermissions(key: Uint8Array, lease: string | undefined): readonly RequiredPermission[] {
+  return [{ kind: "read", where: command.siblingsOf(key) }, ...writePermissions(key, false, lease)];
+}
+
 /** Returns the permissions that the reader's current command requires. They alias its bytes. */
 export function commandPermissions(reader: command.CommandReader): readonly RequiredPermission[] {
   const { op, flags } = reader;
   const wantsPrevious = (flags & command.FLAG_PREV_KV) !== 0;
   const lease = (flags & command.FLAG_COMMAND_LEASE) === 0 ? undefined : reader.lease;
   switch (op) {
-    case command.OP_PUT:
     case command.OP_DELETE_KEY:
+      return writePermissions(reader.key(), flags !== 0);
+    case command.OP_PUT:
+      if ((flags & command.FLAG_COUNT_SIBLINGS) !== 0) return countingPutPermissions(reader.key(), lease);
       return writePermissions(reader.key(), wantsPrevious, lease);
     case command.OP_COMPARE_AND_SWAP:
     case command.OP_INCREMENT:

@@ -148,7 +148,7 @@ test("a command that the builder would reject is rejected at apply time, and lat
     { offset: 4, value: 0, code: "unsupported" },
     { offset: 4, value: 9, code: "malformed" },
     { offset: 4, value: 200, code: "unsupported" },
-    { offset: 5, value: 128, code: "unsupported" },
+    { offset: 5, value: 128, code: "malformed" },
     { offset: 5, value: 16, code: "unsupported" },
     { offset: 6, value: 1, code: "unsupported" },
     { offset: 8, value: 0, code: "malformed" },

@@ -20,7 +20,7 @@ import { type RejectionCode, limitForCode, CommandError } from "../rejections.ts
 import { BATCH_PREFIX_BYTES, writeCallerBytes } from "../../batch.ts";
 import { packAuthChange, type AuthChange } from "../auth/auth-change.ts";
 import { CallerRuns, type Caller } from "../auth/caller.ts";
-import { copyBytes, type KeyInterval } from "../../bytes.ts";
+import { copyBytes, prefixEnd, type KeyInterval } from "../../bytes.ts";
 import { hasNoPayload, isRenewal, packLeaseIds } from "./lease-commands.ts";
 import { canonicalLease, leaseFromWords, leaseHigh, leaseLow } from "../table/lease-id.ts";
 import type { TxnCommand } from "./txn-command.ts";
@@ -71,6 +71,7 @@ export const OP_RATE_LIMIT = 20;
 export const FLAG_PREV_KV = 1;
 /**
  * Compare-and-swap: the command has an expected value. Without this flag the key must be absent.
+ * Key deletion: it applies only if the key has the command's lease, and the create revision in `expected`, as f64.
  */
 export const FLAG_EXPECTED = 2;
 export const FLAG_TTL = 4;
@@ -82,6 +83,12 @@ export const FLAG_IGNORE_VALUE = 32;
 /** Put: the key keeps its lease, if it has one. */
 export const FLAG_IGNORE_LEASE = 64;
 
+/**
+ * Put: the result counts the other keys in siblingsOf(key). A lock's candidate thereby learns whether it must wait, at
+ * a fraction of the cost of a transaction. Only FLAG_COMMAND_LEASE accompanies it.
+ */
+export const FLAG_COUNT_SIBLINGS = 128;
+
 export const COMMAND_HEADER_BYTES = 20;
 /** Size of the numeric fields in the value of an OP_NO_SPACE. */
 export const NO_SPACE_BYTES = 24;
@@ -90,8 +97,8 @@ export const AMOUNT_BYTES = 8;
 
 const KNOWN_FLAGS: readonly number[] = [
   0,
-  FLAG_PREV_KV | FLAG_TTL | FLAG_COMMAND_LEASE | FLAG_IGNORE_VALUE | FLAG_IGNORE_LEASE,
-  FLAG_PREV_KV,
+  FLAG_PREV_KV | FLAG_TTL | FLAG_COMMAND_LEASE | FLAG_IGNORE_VALUE | FLAG_IGNORE_LEASE | FLAG_COUNT_SIBLINGS,
+  FLAG_PREV_KV | FLAG_EXPECTED | FLAG_COMMAND_LEASE,
   FLAG_PREV_KV | FLAG_NO_END,
   FLAG_EXPECTED | FLAG_TTL | FLAG_COMMAND_LEASE,
 ];
@@ -129,7 +136,7 @@ function checkCommand(shape: Readonly<CommandShape>, featureLevel: number): Reje
     if ((flags & FLAG_NO_END) !== 0 && shape.valueBytes > 0) return "malformed";
   } else {
     if (keyBytes === 0 || keyBytes > KEY_BYTES_MAX) return "keyBytes";
-    if (op === OP_DELETE_KEY && shape.valueBytes > 0) return "malformed";
+    if (op === OP_DELETE_KEY && !isValidDeletion(shape)) return "malformed";
     if (op === OP_INCREMENT && shape.valueBytes !== AMOUNT_BYTES) return "malformed";
   }
   if ((flags & FLAG_EXPECTED) === 0 && shape.expectedBytes > 0) return "malformed";
@@ -138,9 +145,15 @@ function checkCommand(shape: Readonly<CommandShape>, featureLevel: number): Reje
     if (!isTtl(shape.ttlMs)) return "ttlMs";
   }
   if ((flags & FLAG_COMMAND_LEASE) !== 0 && shape.lease === undefined) return "leaseId";
+  if ((flags & FLAG_COUNT_SIBLINGS) !== 0 && flags !== (FLAG_COUNT_SIBLINGS | FLAG_COMMAND_LEASE)) return "malformed";
   if ((flags & FLAG_IGNORE_VALUE) !== 0 && shape.valueBytes > 0) return "malformed";
   if ((flags & FLAG_IGNORE_LEASE) !== 0 && (flags & (FLAG_TTL | FLAG_COMMAND_LEASE)) !== 0) return "leaseAndTtl";
   return undefined;
+}
+
+function isValidDeletion({ flags, valueBytes, expectedBytes }: Readonly<CommandShape>): boolean {
+  const isConditional = flags === (FLAG_EXPECTED | FLAG_COMMAND_LEASE) && expectedBytes === 8;
+  return valueBytes === 0 && (isConditional || (flags & ~FLAG_PREV_KV) === 0);
 }
 
 /** Validates commands that carry only a value. A transaction's body is validated when it is decoded. */
@@ -203,6 +216,15 @@ export function isWideWrite({ op, flags, keyBytes }: Readonly<CommandShape>): bo
   return (flags & FLAG_PREV_KV) !== 0 && (op === OP_DELETE_RANGE || keyBytes > NARROW_RESULT_BYTES);
 }
 
+/** Returns the keys that have the same prefix as `key`, up to and including its last slash. Without a slash, that is all keys. */
+export function siblingsOf(key: Uint8Array): KeyInterval {
+  let length = key.length;
+  while (length > 0 && key[length - 1] !== 0x2f) length--;
+  const start = new Uint8Array(length);
+  for (let i = 0; i < length; i++) start[i] = key[i]!;
+  return { start, end: prefixEnd(start) };
+}
+
 /** Options for a put. `ttlMs` and `lease` are mutually exclusive. */
 export interface PutCommandOptions {
   readonly ttlMs?: number | undefined;
@@ -224,7 +246,7 @@ const EMPTY_BYTES = new Uint8Array(0);
 const EMPTY_BUFFER = EMPTY_BYTES.buffer;
 const EMPTY_VIEW = new DataView(EMPTY_BYTES.buffer);
 const NO_OPTIONS: PutCommandOptions = {};
-/** Scratch buffer for the amount of an increment. */
+/** Scratch buffer for the amount of an increment, or an expected revision. */
 const amountBytes = new Uint8Array(AMOUNT_BYTES);
 const amountView = new DataView(amountBytes.buffer);
 
@@ -323,6 +345,11 @@ export class CommandBatch {
     this.#append(OP_PUT, flags, key, value, EMPTY_BYTES, options.ttlMs, options.lease);
   }
 
+  /** Adds a put with FLAG_COUNT_SIBLINGS. */
+  countingPut(key: Uint8Array, value: Uint8Array, lease: string): void {
+    this.#append(OP_PUT, FLAG_COUNT_SIBLINGS, key, value, EMPTY_BYTES, undefined, lease);
+  }
+
   /** Adds a range deletion. An interval whose end is not after its start is empty. */
   deleteRange(interval: KeyInterval, options: { readonly prevKv?: boolean | undefined } = NO_OPTIONS): void {
     const flags = (options.prevKv === true ? FLAG_PREV_KV : 0) | (interval.end === undefined ? FLAG_NO_END : 0);
@@ -331,6 +358,12 @@ export class CommandBatch {
 
   deleteKey(key: Uint8Array, options: { readonly prevKv?: boolean | undefined } = NO_OPTIONS): void {
     this.#append(OP_DELETE_KEY, options.prevKv === true ? FLAG_PREV_KV : 0, key, EMPTY_BYTES, EMPTY_BYTES, undefined, undefined);
+  }
+
+  /** Adds a deletion that applies only if the key still has this create revision and lease. */
+  deleteIfHeld(key: Uint8Array, createRevision: number, lease: string): void {
+    amountView.setFloat64(0, createRevision, true);
+    this.#append(OP_DELETE_KEY, FLAG_EXPECTED, key, EMPTY_BYTES, amountBytes, undefined, lease);
   }
 
   /** Adds a compare-and-swap. If `expected` is undefined, the key must be absent. */

@@ -11,6 +11,7 @@ import type { BatchSession } from "../../batch.ts";
 import { localUserOf, CallerReader, type Caller } from "../auth/caller.ts";
 import { denialToRejectionCode } from "../auth/authorizer.ts";
 import {
+  FLAG_COUNT_SIBLINGS,
   FLAG_PREV_KV,
   OP_AUTH,
   OP_COMPACT,
@@ -270,7 +271,7 @@ export class EntryApplier {
     if (entry.session !== undefined) {
       // Every member encodes the result for the session to cache, even if no local caller is
       // waiting. For a plain put, the revision is enough.
-      const isPlain = commands.op === OP_PUT && (commands.flags & FLAG_PREV_KV) === 0;
+      const isPlain = commands.op === OP_PUT && (commands.flags & (FLAG_PREV_KV | FLAG_COUNT_SIBLINGS)) === 0;
       if (!sessions.begin(commands, context.command, isPlain, context.revision)) return true;
       if (!isPlain) context.wantsResult ||= sessions.isInProgress;
     }

@@ -7,6 +7,7 @@ import { equalBytes } from "../../bytes.ts";
 import { localUserOf } from "../auth/caller.ts";
 import {
   FLAG_COMMAND_LEASE,
+  FLAG_COUNT_SIBLINGS,
   FLAG_EXPECTED,
   FLAG_IGNORE_LEASE,
   FLAG_IGNORE_VALUE,
@@ -15,7 +16,9 @@ import {
   FLAG_TTL,
   OP_DELETE_KEY,
   OP_DELETE_RANGE,
+  OP_INCREMENT,
   OP_PUT,
+  siblingsOf,
 } from "../commands/command.ts";
 import { KEPT_BYTES_MAX } from "../../limits.ts";
 import type { CommandContext } from "./command-context.ts";
@@ -46,7 +49,9 @@ export function put(context: CommandContext): void {
   const previous = writer.apply(context.revision + 1);
   context.revision++;
   if (!context.wantsResult) return;
-  if (isPut) results.put(context.revision, context.data.table, (flags & FLAG_PREV_KV) === 0 ? 0 : previous);
+  if ((flags & FLAG_COUNT_SIBLINGS) !== 0)
+    results.counter(OP_PUT, context.revision, context.data.table.count(siblingsOf(writer.key)) - 1);
+  else if (isPut) results.put(context.revision, context.data.table, (flags & FLAG_PREV_KV) === 0 ? 0 : previous);
   else results.compareAndSwap(commands.op, context.revision, true);
 }
 
@@ -59,12 +64,20 @@ export function increment(context: CommandContext): void {
   if (!admitWrite(context)) return;
   writer.apply(context.revision + 1);
   context.revision++;
-  if (context.wantsResult) context.results.increment(context.revision, writer.sum);
+  if (context.wantsResult) context.results.counter(OP_INCREMENT, context.revision, writer.sum);
 }
 
 export function deleteKey(context: CommandContext): void {
   if (context.wantsResult) context.results.beginDelete(OP_DELETE_KEY);
-  endDelete(context, context.writer.deleteKey(context.commands.key(), context.revision + 1, getPreviousSink(context)));
+  const key = context.commands.key();
+  const applies = (context.commands.flags & FLAG_EXPECTED) === 0 || isHeld(context, key);
+  endDelete(context, applies ? context.writer.deleteKey(key, context.revision + 1, getPreviousSink(context)) : 0);
+}
+
+function isHeld({ commands, data }: CommandContext, key: Uint8Array): boolean {
+  const ref = data.live(key);
+  // The command has no value, so this number is its expected revision.
+  return ref !== 0 && data.table.createRevision(ref) === commands.number(0) && data.table.lease(ref) === commands.lease;
 }
 
 /** Starts a range deletion. Call continueDeleteRange() while the writer is deleting. */

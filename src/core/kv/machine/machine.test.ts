@@ -267,3 +267,35 @@ test("an empty state machine can start at a later log index", () => {
   const machine = new KvMachine({ table: createSimpleTable(), applied: { index: 7, term: 2, clockMs: 5 } });
   assert.deepEqual([machine.appliedIndex, machine.appliedTerm, machine.clockMs, machine.revision], [7, 2, 5, 1]);
 });
+
+test("a counting put reports the other live keys up to its key's last slash", () => {
+  const machine = create();
+  for (const key of ["a", "a.", "a/", "a/1", "a/b/1", "a/gone", "a0"]) apply(machine, put(key));
+  apply(machine, (batch) => (batch.deleteKey(bytesOf("a/gone")), batch.grantLease("1", 60_000)));
+  const counts = ["a/2", "a/2", "a/b/2", "b/1"].map((key) => {
+    const results = apply(machine, (batch) => batch.countingPut(bytesOf(key), bytesOf(""), "1"));
+    results.next();
+    return results.counter;
+  });
+  assert.deepEqual(counts, [3, 3, 1, 0]);
+});
+
+test("a conditional deletion applies only to the key with its create revision and lease", () => {
+  const machine = create();
+  apply(machine, (batch) => (batch.grantLease("1", 60_000), batch.grantLease("2", 60_000)));
+  apply(machine, put("a", "", { lease: "1" }));
+  const { revision } = machine;
+  const attempts = [
+    [revision + 1, "1"],
+    [revision, "2"],
+    [revision, "1"],
+    [revision, "1"],
+  ] as const;
+  const deleted = attempts.map(([createRevision, lease]) => {
+    const results = apply(machine, (batch) => batch.deleteIfHeld(bytesOf("a"), createRevision, lease));
+    results.next();
+    return results.deleted;
+  });
+  assert.deepEqual(deleted, [0, 0, 1, 0]);
+  assert.equal(machine.revision, revision + 1);
+});

@@ -6,6 +6,7 @@
  *
  *   put              [previous kv]
  *   deletion         f64 deleted | u32 kvs | previous kv ...
+ *   counting put     f64 other keys
  *   compareAndSwap   no body; a flag reports success
  *   increment        f64 new value
  *   auth change      f64 index of the entry
@@ -219,8 +220,9 @@ export class ResultWriter {
     this.#close(revision, this.#kvCount > 0 ? FLAG_RESULT_PREV_KV : 0);
   }
 
-  increment(revision: number, counter: number): void {
-    this.#open(OP_INCREMENT, 0);
+  /** The result of an increment, or of a put that counts its siblings. */
+  counter(op: number, revision: number, counter: number): void {
+    this.#open(op, 0);
     this.#writer.f64(counter);
     this.#close(revision, 0);
   }
@@ -467,9 +469,10 @@ export class ResultReader {
     return { high: this.#view.getUint32(this.#bodyOffset, true), low: this.#view.getUint32(this.#bodyOffset + 4, true) };
   }
 
-  /** The counter's value after an increment. */
+  /** The counter's value after an increment, or the siblings that a put has counted. */
   get counter(): number {
-    return this.op === OP_INCREMENT && this.rejection === undefined ? this.#view.getFloat64(this.#bodyOffset, true) : 0;
+    const hasCounter = this.op === OP_INCREMENT || (this.op === OP_PUT && this.#at - this.#bodyOffset === 8);
+    return hasCounter && this.rejection === undefined ? this.#view.getFloat64(this.#bodyOffset, true) : 0;
   }
 
   /** The index of the entry that changed the auth store. */

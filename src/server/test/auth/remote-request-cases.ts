@@ -103,8 +103,10 @@ const COMMANDS: Cases<keyof typeof command & `OP_${string}`> = {
       write((batch) => batch.put(bytes("o/k"), key, { lease: SECRET_LEASE })),
       { undo: ({ engine }) => engine.delete("o/k") },
     ],
+    ["read and write", write((batch) => batch.countingPut(key, key, "bad")), { served: "leaseNotFound" }],
   ],
   OP_DELETE_KEY: [
+    ["read and write", write((batch) => batch.deleteIfHeld(key, 1, SECRET_LEASE))],
     ["write", write((batch) => batch.deleteKey(key)), reseed],
     ["read and write", write((batch) => batch.deleteKey(key, { prevKv: true })), revealsAndChanges],
   ],
