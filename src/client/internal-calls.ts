@@ -3,6 +3,7 @@ import type { ListingQuery, ListingResult } from "../core/listings.ts";
 import type { CallOptions, LeaseId, Revision, Value } from "./kv.ts";
 import type { LimiterCalls } from "./limiter-calls.ts";
 import type { QueueCalls } from "./queue-calls.ts";
+import type { WebSessionCalls } from "./web-session-calls.ts";
 
 export interface ListingReadOptions extends CallOptions {
   /** "eventual" accepts any local state. Defaults to a linearizable read. */
@@ -26,6 +27,7 @@ export interface Placement {
 export interface InternalCalls {
   readonly queues: QueueCalls;
   readonly limiters: LimiterCalls;
+  readonly webSessions: WebSessionCalls;
   list<Query extends ListingQuery>(query: Query, options: ListingReadOptions): Promise<ListingResult<Query["kind"]>>;
   /** Puts a key, and counts the others that have the same prefix up to its last slash. */
   putCandidate(key: string, value: Value, lease: LeaseId, timeoutMs: number): Promise<Placement>;

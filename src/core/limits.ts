@@ -254,12 +254,15 @@ export const QUOTA_BYTES_ASSUMED: number = 2 ** 30;
  * Fractions of the storage quota. Unversioned records grow the live data only up to `total`, so the last eighth is always
  * left to keys and locks. At 1 GiB, completed jobs have space for the default of 1,000 with results of the largest size.
  */
-export const QUOTA_SHARES: Readonly<Record<"total" | "unfinishedJobs" | "completedJobs" | "failedJobs" | "counters", number>> = {
+export const QUOTA_SHARES: Readonly<
+  Record<"total" | "unfinishedJobs" | "completedJobs" | "failedJobs" | "counters" | "webSessions", number>
+> = {
   total: 7 / 8,
   unfinishedJobs: 5 / 8,
   completedJobs: 1 / 16,
   failedJobs: 1 / 8,
   counters: 1 / 8,
+  webSessions: 1 / 8,
 };
 /** An entry starts no further step of upkeep after this many writes, which take a few milliseconds. */
 export const UPKEEP_WRITES_MAX = 1_000;
@@ -355,6 +358,19 @@ export const RATE_LIMIT_WINDOW_MS_MAX: number = 3_660 * 86_400_000;
 export const RATE_LIMIT_PAGE_KEYS = 1_000;
 /** When a new key should be retried if other data, and not its limiter's own keys, has taken the space. */
 export const RATE_LIMIT_FULL_RETRY_MS = 1_000;
+
+/** Maximum size of a web session's data, and of its cookie. Every request reads both, and a touch copies them. */
+export const WEB_SESSION_BYTES_MAX: number = 64 << 10;
+/** About ten years, which is longer than browsers keep a cookie. */
+export const WEB_SESSION_TTL_MS_MAX: number = 3_660 * 86_400_000;
+/** A touch writes only if it moves the deadline by the TTL divided by this. An idle session can end that much early. */
+export const WEB_SESSION_TOUCHES_PER_TTL = 10;
+/** The part of the space available to a store up to which it accepts new sessions, and up to which existing ones may grow. */
+export const WEB_SESSION_STORE_SHARES: Readonly<Record<"new" | "existing", number>> = { new: 2 / 3, existing: 7 / 8 };
+/** Maximum number of sessions per lookup, which keeps a response within a few MiB. */
+export const WEB_SESSION_LOOKUP_MAX = 32;
+/** Maximum number of sessions that one command removes, which takes about a millisecond. */
+export const WEB_SESSION_CLEAR_MAX = 1_000;
 
 // Usage limits
 

@@ -29,9 +29,10 @@ export type ListingQuery = ListingBounds &
     /** The queues of locks. With `isExact`, only that of the lock whose keys start with `start`. */
     | { readonly kind: "locks"; readonly isExact: boolean }
     | { readonly kind: "leases" }
-    /** The job queues and the rate limiters, whose prefixes count as their keys. */
+    /** The job queues, rate limiters and stores of web sessions, whose prefixes count as their keys. */
     | { readonly kind: "queues" }
     | { readonly kind: "limiters" }
+    | { readonly kind: "webSessions" }
     /** The prefixes that end with the reserved segment and `suffix`, and have a key. */
     | { readonly kind: "reserved"; readonly suffix: string }
   );
@@ -82,6 +83,7 @@ export interface ListingItems {
   };
   readonly queues: { readonly prefix: string; readonly counts: JobCounts };
   readonly limiters: { readonly prefix: string; readonly keys: number };
+  readonly webSessions: { readonly prefix: string; readonly sessions: number; readonly bytes: number; readonly maxBytes: number };
   readonly reserved: string;
 }
 

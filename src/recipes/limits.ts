@@ -245,3 +245,6 @@ export const INSPECT_BLOCKERS_MAX = 1_000;
 export const INSPECT_CONCURRENT_READS = 32;
 /** Keys that are scanned for locks if the server cannot find them itself. */
 export const INSPECT_SCANNED_KEYS_MAX = 100_000;
+
+/** Maximum number of session stores in the metrics. Each adds three series. */
+export const WEB_SESSION_METRICS_STORES_MAX = 100;

@@ -16,7 +16,7 @@ import type { LogRecord } from "../client/settings.ts";
 import { closedError } from "./recipe-errors.ts";
 import { declare, type Declarations, type Declared } from "./declarations.ts";
 import { Shutdown } from "../client/shutdown.ts";
-import type { WorkControl } from "../client/work-control.ts";
+import { workControlOf, type WorkControl } from "../client/work-control.ts";
 import type { Tracing } from "../host/tracing.ts";
 
 /** A recipe's dependencies other than its client. A namespace shares its parent's. */
@@ -69,6 +69,11 @@ export interface ScopeOptions {
   readonly namespace?: string;
   /** Set for a client with another identity than its parent, whose background work it must not replace. */
   readonly user?: string;
+}
+
+/** Returns a client's scope, for the recipes that only an adapter or the CLI exposes. */
+export function scopeOf(client: Primitives): Scope {
+  return workControlOf(client) as Scope;
 }
 
 /** One per client. */

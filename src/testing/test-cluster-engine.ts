@@ -12,7 +12,16 @@ import { WORK_CONTROL } from "../client/work-control.ts";
 import type { TimeDriver } from "./simulated/time-driver.ts";
 
 /** Parts of an engine whose methods are wrapped like the engine's own. */
-const SERVICES: ReadonlySet<string | symbol> = new Set(["leases", "maintenance", "cluster", "auth", "inspect", "admin"]);
+const SERVICES: ReadonlySet<string | symbol> = new Set([
+  "leases",
+  "maintenance",
+  "cluster",
+  "auth",
+  "inspect",
+  "admin",
+  "internalCalls",
+  "webSessions",
+]);
 /** Lease and collection methods that return synchronously, even after a crash. */
 const SYNC_METHODS: ReadonlySet<string | symbol> = new Set(["remainingMs", "throwIfLost", "abandon", "key", "deleteOp", "addOp"]);
 /** View methods that also return synchronously after a crash, because a view keeps its last state. */

@@ -29,6 +29,7 @@ import { queueCommands } from "./queue.ts";
 import { rateLimitCommands } from "./rate-limit.ts";
 import { recover, survivorInspect } from "./recover.ts";
 import { roleCommands } from "./role.ts";
+import { sessionStoreCommands } from "./session-store.ts";
 import { backupList, backupVerify } from "./backup.ts";
 import { snapshotSave } from "./snapshot-save.ts";
 import { snapshotRestore, snapshotStatus } from "./snapshot-file.ts";
@@ -59,6 +60,7 @@ export const promptCommands: readonly CliCommand[] = [
   ...distributionCommands,
   ...queueCommands,
   ...rateLimitCommands,
+  ...sessionStoreCommands,
   bootstrap,
   ...memberCommands,
   endpointStatus,

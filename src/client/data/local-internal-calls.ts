@@ -12,6 +12,7 @@ import type { CallOptions, LeaseId, Revision, Value } from "../kv.ts";
 import type { LeasedKey, InternalCalls, ListingReadOptions, Placement } from "../internal-calls.ts";
 import { LocalLimiterCalls } from "./local-limiter-calls.ts";
 import { LocalQueueCalls } from "./local-queue-calls.ts";
+import { LocalWebSessionCalls } from "./local-web-session-calls.ts";
 
 function readWasDeleted({ deleted }: ResultReader): boolean {
   return deleted > 0;
@@ -24,12 +25,14 @@ function readPlacement({ revision, counter }: ResultReader): Placement {
 export class LocalInternalCalls implements InternalCalls {
   readonly queues: LocalQueueCalls;
   readonly limiters: LocalLimiterCalls;
+  readonly webSessions: LocalWebSessionCalls;
   readonly #context: SenderContext;
 
   constructor(context: SenderContext) {
     this.#context = context;
     this.queues = new LocalQueueCalls(context);
     this.limiters = new LocalLimiterCalls(context);
+    this.webSessions = new LocalWebSessionCalls(context);
   }
 
   async list<Query extends ListingQuery>(query: Query, options: ListingReadOptions): Promise<ListingResult<Query["kind"]>> {

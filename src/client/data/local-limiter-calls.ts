@@ -4,13 +4,13 @@ import { limiterPermissions } from "../../core/kv/commands/command-permissions.t
 import { packLimiterCommand, type CounterCommand, type LimiterCommand } from "../../core/kv/rate-limits/limiter-command.ts";
 import type { CounterPage, CounterPosition } from "../../core/kv/rate-limits/limiter-lookups.ts";
 import { readLimiterResultAt, type LimiterResult } from "../../core/kv/rate-limits/limiter-result.ts";
-import { EngineError } from "../../errors.ts";
+import type { EngineError } from "../../errors.ts";
 import { decodeJson } from "../../host/text.ts";
 import { withDeniedKeys } from "../calls/auth-errors.ts";
 import type { SenderContext } from "../calls/client-context.ts";
 import type { CallOptions } from "../kv.ts";
 import type { LimiterCalls } from "../limiter-calls.ts";
-import { lookUp, malformedLookupError } from "./lookups.ts";
+import { lookUp, malformedLookupError, missingResultError } from "./lookups.ts";
 
 export class LocalLimiterCalls implements LimiterCalls {
   readonly #context: SenderContext;
@@ -31,7 +31,7 @@ export class LocalLimiterCalls implements LimiterCalls {
     return context.command(
       { signal, timeoutMs: context.timeout(timeoutMs, signal), enrichError },
       (batch) => batch.rateLimit(prefix, packLimiterCommand(command)),
-      (reader) => read(reader.decodeBody(readLimiterResultAt) ?? missingResultError()),
+      (reader) => read(reader.decodeBody(readLimiterResultAt) ?? missingResultError("the rate limiter's")),
     );
   }
 
@@ -45,9 +45,4 @@ export class LocalLimiterCalls implements LimiterCalls {
     const page = decodeJson(await lookUp(this.#context, prefix, { kind: "counters", after }, options)) as CounterPage | undefined;
     return Array.isArray(page?.counters) ? page : malformedLookupError();
   }
-}
-
-function missingResultError(): never {
-  const details = { limit: "responseBytes", max: 0, retryAfterMs: 0 };
-  throw new EngineError("OVERLOADED", "the rate limiter's result could not be returned", details, { mayHaveApplied: true });
 }

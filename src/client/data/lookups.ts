@@ -45,3 +45,8 @@ export async function lookUp(
 export function malformedLookupError(): never {
   throw new EngineError("UNSUPPORTED", "the member returned a malformed result", { feature: "lookup", server: "member" });
 }
+
+export function missingResultError(whose: string): never {
+  const details = { limit: "responseBytes", max: 0, retryAfterMs: 0 };
+  throw new EngineError("OVERLOADED", `${whose} result could not be returned`, details, { mayHaveApplied: true });
+}

@@ -11,6 +11,7 @@ import type { RequiredPermission } from "../../core/kv/auth/authorizer.ts";
 import * as command from "../../core/kv/commands/command.ts";
 import { commandPermissions, txnPermissions } from "../../core/kv/commands/command-permissions.ts";
 import { limiterCommandKind, type LimiterCommand } from "../../core/kv/rate-limits/limiter-command.ts";
+import { webSessionCommandKind } from "../../core/kv/web-sessions/web-session-command.ts";
 import { readQueueCommand, type QueueCommand } from "../../core/kv/queues/queue-command.ts";
 import { decodeText } from "../../host/text.ts";
 import { readTxn } from "../../core/kv/commands/txn-codec.ts";
@@ -247,6 +248,7 @@ function describeCommand(reader: command.CommandReader): CallDescription {
   if (change !== undefined) return describeChange(change);
   if (op === command.OP_QUEUE) return describeQueueCommand(reader);
   if (op === command.OP_RATE_LIMIT) return describeLimiterCommand(reader);
+  if (op === command.OP_WEB_SESSION) return describeWebSessionCommand(reader);
   const operation = COMMAND_NAMES[op];
   if (operation === undefined)
     return { operation: op === command.OP_LEASE_RENEW ? "LeaseKeepAlive" : "Session", isRoutine: true };
@@ -284,6 +286,15 @@ function describeQueueCommand(reader: command.CommandReader): CallDescription {
 function describeLimiterCommand(reader: command.CommandReader): CallDescription {
   const kind = limiterCommandKind(reader.value());
   return { operation: kind === undefined ? "RateLimit" : LIMITER_NAMES[kind], keys: toAuditKeys(commandPermissions(reader)) };
+}
+
+/** Records the store, but never a session's ID or contents. */
+function describeWebSessionCommand(reader: command.CommandReader): CallDescription {
+  const kind = webSessionCommandKind(reader.value()) ?? "";
+  return {
+    operation: `WebSession${kind.replace(/^./, (first) => first.toUpperCase())}`,
+    keys: toAuditKeys(commandPermissions(reader)),
+  };
 }
 
 /** Copies fields explicitly so that no hash or digest can leak. */

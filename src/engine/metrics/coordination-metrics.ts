@@ -8,11 +8,12 @@ import { readQueues } from "../../recipes/inspection/queues.ts";
 import { readRunLogs, type NamedRunLog } from "../../recipes/inspection/run-logs.ts";
 import { describeSchedules } from "../../recipes/inspection/schedules.ts";
 import { Lister, type ListRequest } from "../../recipes/inspection/lister.ts";
-import { QUEUE_METRICS_QUEUES_MAX } from "../../recipes/limits.ts";
+import { QUEUE_METRICS_QUEUES_MAX, WEB_SESSION_METRICS_STORES_MAX } from "../../recipes/limits.ts";
 import type { RecipeHost, Scope } from "../../recipes/scope.ts";
 import { METRICS_TASKS_MAX, METRICS_LOCKS_MAX, METRICS_NAMED_TASKS_MAX } from "../limits.ts";
 import { localReadOptions } from "./local-read-options.ts";
 import { rateLimitMetrics } from "./rate-limit-metrics.ts";
+import { webSessionMetrics } from "./web-session-metrics.ts";
 import { escapeLabel, histogram, metric, type MetricSample, type MetricType } from "./prometheus-format.ts";
 
 const LOCK_KINDS: readonly LockKind[] = ["lock", "election", "semaphore", "singleton", "schedule"];
@@ -29,6 +30,7 @@ export async function coordinationMetrics(scope: Scope): Promise<string> {
     logs.then((all) => taskMetrics(lister, all)),
     queueMetrics(lister, listing(QUEUE_METRICS_QUEUES_MAX), scope.host.clock.wallNow()),
     rateLimitMetrics(scope),
+    webSessionMetrics(lister, listing(WEB_SESSION_METRICS_STORES_MAX)),
   ]);
   return parts.map((part) => (part.status === "fulfilled" ? part.value : "")).join("") + localMetrics(scope.host);
 }

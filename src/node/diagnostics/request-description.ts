@@ -31,6 +31,7 @@ const OPERATIONS: Readonly<Record<number, string>> = {
   [command.OP_AUTH]: "auth",
   [command.OP_QUEUE]: "queue",
   [command.OP_RATE_LIMIT]: "rateLimit",
+  [command.OP_WEB_SESSION]: "webSession",
 };
 
 export function countCalls(call: TracedCall): number {

@@ -25,7 +25,7 @@ const ORDERS = ["none", "ascending", "descending"];
 
 /** `feature` is what the caller requested, and `advice` the alternative. */
 export function unversionedUnsupported(): EngineError {
-  return unsupportedByEtcd("queues and rate limiters", "they require a d-engine server");
+  return unsupportedByEtcd("session stores, queues and rate limiters", "they require a d-engine server");
 }
 
 export function unsupportedByEtcd(feature: string, advice: string): EngineError {

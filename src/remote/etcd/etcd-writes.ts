@@ -50,6 +50,7 @@ export async function writeToEtcd(etcd: EtcdCalls, reader: command.CommandReader
       return changeEtcdAuth(etcd, reader.value());
     case command.OP_QUEUE:
     case command.OP_RATE_LIMIT:
+    case command.OP_WEB_SESSION:
       throw unversionedUnsupported();
     default:
       throw incrementUnsupported();

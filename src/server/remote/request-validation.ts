@@ -14,6 +14,7 @@ import { isReadOnly, type TxnCommand } from "../../core/kv/commands/txn-command.
 import { isWideQueueCommand, isWideTxn } from "../../core/kv/commands/wide-commands.ts";
 import { queueCommandKindAt, readQueueCommandAt } from "../../core/kv/queues/queue-command.ts";
 import { readLimiterCommandAt } from "../../core/kv/rate-limits/limiter-command.ts";
+import { readWebSessionCommandAt } from "../../core/kv/web-sessions/web-session-command.ts";
 import { isOwnerKey } from "../../core/kv/unversioned/record-format.ts";
 import { CLIENT_SESSION_POSITION, truncateBounds } from "../../core/kv/limit-checks.ts";
 import { PointReadDecoder } from "../../core/kv/reads/point-reads.ts";
@@ -50,6 +51,7 @@ const CLIENT_OPS: ReadonlySet<number> = new Set([
   command.OP_TXN,
   command.OP_QUEUE,
   command.OP_RATE_LIMIT,
+  command.OP_WEB_SESSION,
   command.OP_COMPACT,
   command.OP_LEASE_GRANT,
   command.OP_LEASE_RENEW,
@@ -197,6 +199,8 @@ function checkNextCommand(reader: command.CommandReader, position: number, limit
     return isWideQueueCommand(queueCommand);
   }
   if (reader.op === command.OP_RATE_LIMIT && reader.decodeValue(readLimiterCommandAt) === undefined)
+    throw commandRejection("malformed");
+  if (reader.op === command.OP_WEB_SESSION && reader.decodeValue(readWebSessionCommandAt) === undefined)
     throw commandRejection("malformed");
   if (reader.op === command.OP_SESSION_CLOSE) checkSessionOwner(reader.word(1));
   if (reader.op === command.OP_SESSION_OPEN) {

@@ -4,6 +4,7 @@ import { readAuthChange } from "../auth/auth-change.ts";
 import { REQUIRES_ADMIN, REQUIRES_NOTHING, REQUIRES_USER, type RequiredPermission } from "../auth/authorizer.ts";
 import { queueCommandKind, readQueueCommand, type QueueCommand } from "../queues/queue-command.ts";
 import { limiterCommandKind, type LimiterCommand } from "../rate-limits/limiter-command.ts";
+import { webSessionCommandKind } from "../web-sessions/web-session-command.ts";
 import * as command from "./command.ts";
 import { leaseIdAt, LEASE_ID_BYTES } from "./lease-commands.ts";
 import { readTxn } from "./txn-codec.ts";
@@ -54,6 +55,8 @@ export function commandPermissions(reader: command.CommandReader): readonly Requ
     }
     case command.OP_RATE_LIMIT:
       return limiterPermissions(reader.key(), limiterCommandKind(reader.value()));
+    case command.OP_WEB_SESSION:
+      return webSessionPermissions(reader.key());
     case command.OP_LEASE_DRAIN:
       return [
         { kind: "write", where: reader.key() },
@@ -124,6 +127,11 @@ export function limiterPermissions(prefix: Uint8Array, kind: LimiterCommand["kin
   return writePermissions({ start: prefix, end: prefixEnd(prefix) }, !isReset(kind), undefined);
 }
 
+/** No command reveals a session. */
+export function webSessionPermissions(prefix: Uint8Array): readonly RequiredPermission[] {
+  return writePermissions({ start: prefix, end: prefixEnd(prefix) }, false);
+}
+
 function isReset(kind: LimiterCommand["kind"] | undefined): boolean {
   return kind === "reset" || kind === "resetAll";
 }
@@ -133,6 +141,7 @@ export function isRateLimitedCommand(reader: command.CommandReader): boolean {
   const { op } = reader;
   if (op === command.OP_QUEUE) return !["remove", "delete", "register"].includes(queueCommandKind(reader.value()) ?? "");
   if (op === command.OP_RATE_LIMIT) return !isReset(limiterCommandKind(reader.value()));
+  if (op === command.OP_WEB_SESSION) return !["destroy", "clear"].includes(webSessionCommandKind(reader.value()) ?? "");
   if (op !== command.OP_TXN)
     return (
       op === command.OP_PUT || op === command.OP_COMPARE_AND_SWAP || op === command.OP_INCREMENT || op === command.OP_LEASE_GRANT

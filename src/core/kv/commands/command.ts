@@ -67,6 +67,8 @@ export const OP_STORAGE_QUOTA = 18;
 export const OP_QUEUE = 19;
 /** `key` is a rate limiter's prefix, and `value` a command for it (rate-limits/limiter-command.ts). */
 export const OP_RATE_LIMIT = 20;
+/** `key` is the prefix of a store of web sessions, and `value` a command for it (web-sessions/web-session-command.ts). */
+export const OP_WEB_SESSION = 21;
 
 export const FLAG_PREV_KV = 1;
 /**
@@ -126,7 +128,7 @@ function checkCommand(shape: Readonly<CommandShape>, featureLevel: number): Reje
   if (op === OP_TXN || op === OP_COMPACT || op === OP_HISTORY_LIMITS || op === OP_NO_SPACE || op === OP_FREE_HISTORY)
     return checkValueCommand(shape);
   if (op === OP_AUTH || op === OP_STORAGE_QUOTA) return checkValueCommand(shape);
-  if (op === OP_QUEUE || op === OP_RATE_LIMIT) return checkOwnerCommand(shape);
+  if (op === OP_QUEUE || op === OP_RATE_LIMIT || op === OP_WEB_SESSION) return checkOwnerCommand(shape);
   if (op === OP_LEASE_DRAIN) return checkLeaseDrain(shape);
   const knownFlags = op === OP_INCREMENT ? FLAG_TTL | FLAG_COMMAND_LEASE : KNOWN_FLAGS[op];
   if (knownFlags === undefined || op === 0 || (flags & ~knownFlags) !== 0) return "unsupported";
@@ -398,6 +400,11 @@ export class CommandBatch {
   /** Adds a command that packLimiterCommand() has packed. */
   rateLimit(prefix: Uint8Array, packed: Uint8Array): void {
     this.#append(OP_RATE_LIMIT, 0, prefix, packed, EMPTY_BYTES, undefined, undefined);
+  }
+
+  /** Adds a command that packWebSessionCommand() has packed. */
+  webSession(prefix: Uint8Array, packed: Uint8Array): void {
+    this.#append(OP_WEB_SESSION, 0, prefix, packed, EMPTY_BYTES, undefined, undefined);
   }
 
   setStorageQuota(bytes: number): void {

@@ -18,6 +18,7 @@ import {
   OP_QUEUE,
   OP_RATE_LIMIT,
   OP_TXN,
+  OP_WEB_SESSION,
 } from "./command.ts";
 import { TXN_DEPTH_MAX, UNVERSIONED_RECORD_OVERHEAD_BYTES } from "../../limits.ts";
 import { GROWTH_OVERHEAD_BYTES } from "./no-space.ts";
@@ -69,7 +70,7 @@ export function growthCost(record: Uint8Array, count: number, data: ValueSizeSou
       }
     } else if (op === OP_QUEUE) {
       cost.bytes += JOB_OVERHEAD_BYTES;
-    } else if (op === OP_RATE_LIMIT) {
+    } else if (op === OP_RATE_LIMIT || op === OP_WEB_SESSION) {
       cost.bytes += UNVERSIONED_RECORD_OVERHEAD_BYTES;
     } else if (op === OP_TXN) {
       addTxn(context, at + COMMAND_HEADER_BYTES, at + length, 1, cost);

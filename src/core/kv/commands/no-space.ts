@@ -20,11 +20,13 @@ import {
   OP_PUT,
   OP_QUEUE,
   OP_TXN,
+  OP_WEB_SESSION,
 } from "./command.ts";
 import type { LimitExcess, LimitSubject, RejectionCode } from "../rejections.ts";
 import { readTxn } from "./txn-codec.ts";
 import { hasOp, type TxnCommandOp } from "./txn-command.ts";
 import { queueCommandKind } from "../queues/queue-command.ts";
+import { webSessionCommandKind } from "../web-sessions/web-session-command.ts";
 import { EVENT_BYTES, RECORD_OVERHEAD_BYTES } from "../table/logical-bytes.ts";
 import { ByteWriter, mapKeyToBytes } from "../../bytes.ts";
 import { asciiJson, parseAsciiJson } from "../../ascii-json.ts";
@@ -171,8 +173,12 @@ function lengthAt(view: DataView, at: number): number {
 function canGrow(view: DataView, at: number): boolean {
   const op = view.getUint8(at + 4);
   // OP_RATE_LIMIT is always admitted, so that a full store fails no request. The state machine denies new keys instead.
-  if (op !== OP_TXN && op !== OP_QUEUE) return op === OP_PUT || op === OP_COMPARE_AND_SWAP || op === OP_INCREMENT;
+  if (op !== OP_TXN && op !== OP_QUEUE && op !== OP_WEB_SESSION)
+    return op === OP_PUT || op === OP_COMPARE_AND_SWAP || op === OP_INCREMENT;
   const body = new Uint8Array(view.buffer, view.byteOffset + at, view.getUint32(at, true)).subarray(COMMAND_HEADER_BYTES);
+  // Users stay logged in, and can log out.
+  if (op === OP_WEB_SESSION)
+    return ["create", "update"].includes(webSessionCommandKind(body.subarray(view.getUint32(at + 8, true))) ?? "");
   // The other commands of a queue are admitted, so that a full store can be drained. The state machine bounds their growth.
   if (op === OP_QUEUE) {
     const kind = queueCommandKind(body.subarray(view.getUint32(at + 8, true)));

@@ -6,6 +6,7 @@ import type { Caller } from "../auth/caller.ts";
 import { CommandReader } from "../commands/command.ts";
 import { QueueMachine } from "../queues/queue-machine.ts";
 import { LimiterMachine } from "../rate-limits/limiter-machine.ts";
+import { WebSessionMachine } from "../web-sessions/web-session-machine.ts";
 import type { RejectionCode } from "../rejections.ts";
 import { ResultWriter } from "../results/result.ts";
 import type { MvccStore } from "../state/mvcc-store.ts";
@@ -21,6 +22,7 @@ export class CommandContext implements WritePosition {
   readonly writer: KeyWriter;
   readonly queues: QueueMachine;
   readonly limiters: LimiterMachine;
+  readonly webSessions: WebSessionMachine;
   /** The revision of the last completed command. */
   revision = 1;
   /** The lease clock reading. */
@@ -41,6 +43,7 @@ export class CommandContext implements WritePosition {
     this.writer = new KeyWriter(data, this);
     this.queues = new QueueMachine(this);
     this.limiters = new LimiterMachine(data);
+    this.webSessions = new WebSessionMachine(data);
   }
 
   /** The oldest readable revision, or 1 if nothing has been compacted. */

@@ -32,6 +32,7 @@ import {
   OP_SESSION_OPEN,
   OP_STORAGE_QUOTA,
   OP_TXN,
+  OP_WEB_SESSION,
 } from "../commands/command.ts";
 import { LEASE_ID_BYTES } from "../commands/lease-commands.ts";
 import { checkTxn } from "../commands/txn-validation.ts";
@@ -67,6 +68,7 @@ import { TxnExecutor } from "./txn.ts";
 import {
   applyLimiterCommand,
   applyQueueCommand,
+  applyWebSessionCommand,
   runUpkeepStep,
   setStorageQuota,
   unversionedCost,
@@ -303,10 +305,12 @@ export class EntryApplier {
       case OP_TXN:
         return this.#beginTxn();
       case OP_QUEUE:
-      case OP_RATE_LIMIT: {
+      case OP_RATE_LIMIT:
+      case OP_WEB_SESSION: {
         const cost = unversionedCost(context);
         if (context.commands.op === OP_QUEUE) applyQueueCommand(context);
-        else applyLimiterCommand(context);
+        else if (context.commands.op === OP_RATE_LIMIT) applyLimiterCommand(context);
+        else applyWebSessionCommand(context);
         this.#unchargedCost = unversionedCost(context) - cost;
         return;
       }

@@ -44,6 +44,7 @@ import { ReadOnlyTxn } from "./read-only-txn.ts";
 import { nextUpkeepAt } from "./unversioned-commands.ts";
 import type { QueueMachine } from "../queues/queue-machine.ts";
 import type { LimiterMachine } from "../rate-limits/limiter-machine.ts";
+import type { WebSessionMachine } from "../web-sessions/web-session-machine.ts";
 import type { UnversionedStore } from "../unversioned/unversioned-store.ts";
 import type { ReservedPrefixes } from "../state/reserved-prefixes.ts";
 
@@ -164,6 +165,11 @@ export class KvMachine {
   /** For reading between entries. */
   get limiters(): LimiterMachine {
     return this.#context.limiters;
+  }
+
+  /** For reading between entries. */
+  get webSessions(): WebSessionMachine {
+    return this.#context.webSessions;
   }
 
   /** Returns the size of the key's current value, or 0 if it has none. */

@@ -1,14 +1,25 @@
 /** The commands that change unversioned records outside a transaction, and the work on them that time makes due. */
+import { ByteWriter } from "../../bytes.ts";
 import { TXN_COPY_BYTES_PER_RECORD_LOG2 } from "../../limits.ts";
 import { localUserOf } from "../auth/caller.ts";
-import { OP_QUEUE, OP_RATE_LIMIT, OP_STORAGE_QUOTA } from "../commands/command.ts";
+import { OP_QUEUE, OP_RATE_LIMIT, OP_STORAGE_QUOTA, OP_WEB_SESSION } from "../commands/command.ts";
 import { expireClaims } from "../queues/claim-log.ts";
 import { readQueueCommandAt } from "../queues/queue-command.ts";
 import { readLimiterCommandAt } from "../rate-limits/limiter-command.ts";
 import { packLimiterResult } from "../rate-limits/limiter-result.ts";
-import { isOwnerKey, TYPE_LIMITER, TYPE_RANKING, WALL_TIMERS, WINDOW_TIMERS } from "../unversioned/record-format.ts";
+import {
+  isOwnerKey,
+  TYPE_LIMITER,
+  TYPE_RANKING,
+  TYPE_WEB_SESSION_STORE,
+  WALL_TIMERS,
+  WINDOW_TIMERS,
+} from "../unversioned/record-format.ts";
 import { isQuota } from "../unversioned/unversioned-store.ts";
+import { readWebSessionCommandAt, WEB_SESSION_OUTCOMES } from "../web-sessions/web-session-command.ts";
 import type { CommandContext } from "./command-context.ts";
+
+const resultWriter = new ByteWriter();
 
 export function applyQueueCommand(context: CommandContext): void {
   const { commands, queues, results } = context;
@@ -36,6 +47,22 @@ export function applyLimiterCommand(context: CommandContext): void {
   if (context.wantsResult) results.withBody(OP_RATE_LIMIT, context.revision, true, packLimiterResult(result));
 }
 
+export function applyWebSessionCommand(context: CommandContext): void {
+  const { commands, queues, results, webSessions } = context;
+  const owner = commands.key();
+  const command = commands.decodeValue(readWebSessionCommandAt);
+  if (command === undefined || !isOwnerKey(owner)) return context.reject("malformed");
+  // A touch is short but copies its session, so an entry of them could exhaust the memory. The next request repeats it.
+  const isSkipped = command.kind === "touch" && !queues.admission.mayClaim;
+  const outcome = isSkipped ? "done" : webSessions.run(owner, command, queues.store.wallMs, localUserOf(context.caller));
+  if (typeof outcome === "object") return context.wantsRejection ? results.rejectNoSpace(context.revision, outcome) : undefined;
+  if (!context.wantsResult) return;
+  resultWriter.length = 0;
+  resultWriter.u8(WEB_SESSION_OUTCOMES.indexOf(outcome));
+  resultWriter.f64(outcome === "full" ? webSessions.usageOf(owner, command.kind === "create").maxBytes : 0);
+  results.withBody(OP_WEB_SESSION, context.revision, true, resultWriter);
+}
+
 export function setStorageQuota(context: CommandContext): void {
   const bytes = context.commands.number(0);
   if (!isQuota(bytes)) return context.reject("malformed");
@@ -59,7 +86,12 @@ export function nextUpkeepAt({ data: { unversioned, times }, queues }: CommandCo
 }
 
 /** Does one bounded step of the work that is due at the current entry. Returns false if there is none. */
-export function runUpkeepStep({ data: { unversioned }, queues: { store, upkeep }, limiters }: CommandContext): boolean {
+export function runUpkeepStep({
+  data: { unversioned },
+  queues: { store, upkeep },
+  limiters,
+  webSessions,
+}: CommandContext): boolean {
   if (unversioned.bytes === 0 && !unversioned.hasStaleWorkers) return false;
   if (upkeep.step()) return true;
   if (unversioned.firstRank(WINDOW_TIMERS) <= store.windowMs) {
@@ -68,7 +100,10 @@ export function runUpkeepStep({ data: { unversioned }, queues: { store, upkeep }
     if (type === TYPE_LIMITER) limiters.counters.onTimer(due, store.windowMs);
     else if (type === TYPE_RANKING) upkeep.onGroupTimer(due);
     else expireClaims(store, due);
-  } else if (unversioned.firstRank(WALL_TIMERS) <= store.wallMs) upkeep.onTimer(unversioned.seek(WALL_TIMERS));
-  else return false;
+  } else if (unversioned.firstRank(WALL_TIMERS) <= store.wallMs) {
+    const due = unversioned.seek(WALL_TIMERS);
+    if (unversioned.header(due).type === TYPE_WEB_SESSION_STORE) webSessions.entries.onTimer(due, store.wallMs);
+    else upkeep.onTimer(due);
+  } else return false;
   return true;
 }

@@ -2,10 +2,8 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import fc from "fast-check";
 import { EXPIRY_SLACK_MS, EXPIRY_STEP_ENTRIES, UPKEEP_WRITES_MAX } from "../../limits.ts";
-import { KvMachine } from "../machine/machine.ts";
-import { SnapshotRestorer, SnapshotSerializer } from "../snapshots/snapshot-restorer.ts";
-import { createTable } from "../table/packed-table.ts";
-import { apply, newMachine } from "../test/apply-helpers.ts";
+import type { KvMachine } from "../machine/machine.ts";
+import { apply, newMachine, restore, serialize } from "../test/apply-helpers.ts";
 import { LimiterModel } from "../test/limiter-model.ts";
 import { bytesOf } from "../test/model.ts";
 import { WINDOW_TIMERS } from "../unversioned/record-format.ts";
@@ -70,20 +68,6 @@ function run(machine: KvMachine, owner: string, packed: Uint8Array, clockMs: num
   const results = apply(machine, (batch) => batch.rateLimit(bytesOf(owner), packed), clockMs, 2);
   assert.ok(results.next());
   return results.decodeBody(readLimiterResultAt);
-}
-
-function serialize(machine: KvMachine): Uint8Array {
-  const serializer = new SnapshotSerializer(machine.copy());
-  const bytes: number[] = [];
-  for (let slice; (slice = serializer.read(1_000)) !== undefined;) bytes.push(...slice);
-  return Uint8Array.from(bytes);
-}
-
-function restore(stream: Uint8Array, index: number): KvMachine | undefined {
-  const restorer = new SnapshotRestorer({ table: createTable({ hashSeed: { low: 3, high: 4 } }) });
-  restorer.write(stream);
-  const machine = restorer.finish({ index, term: 1 });
-  return machine instanceof KvMachine ? machine : undefined;
 }
 
 /** One replica is restored from its snapshots, and the other never is. */

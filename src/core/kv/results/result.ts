@@ -16,6 +16,7 @@
  *   queue            for an exchange, its result (queues/exchange-result.ts);
  *                    a flag reports whether the command had an effect
  *   rate limit       its result (rate-limits/limiter-result.ts)
+ *   web session      its outcome (web-sessions/web-session-command.ts)
  *   session open     u32 id, high word | u32 id, low word
  *   rejected         f64 max | u32 lease, high word | u32 lease, low word
  *     out of space   f64 max | f64 used

@@ -39,6 +39,7 @@ import { CAUSES } from "../table/event-queue.ts";
 import type { DeletionCause, Table } from "../table/table.ts";
 import { isQueueRecord, QueueRecordChecker } from "../queues/record-validation.ts";
 import { isLimiterRecord } from "../rate-limits/counter-records.ts";
+import { isWebSessionRecord } from "../web-sessions/web-session-machine.ts";
 import { HEADER_BYTES, isOwnerKey, headerOf, splitRecordKey } from "../unversioned/record-format.ts";
 import { readLeaseOwner, restoreAuthRecord } from "./auth-records.ts";
 
@@ -420,7 +421,7 @@ function isUnversionedRecord(key: Uint8Array, value: Uint8Array): boolean {
   if (!isOwnerKey(owner) || value.length < HEADER_BYTES) return false;
   const { list, rank, tiebreak } = headerOf(value);
   if (!isCount(list) || Number.isNaN(rank) || !isCount(tiebreak)) return false;
-  return isQueueRecord(tag, name, value) || isLimiterRecord(tag, name, value);
+  return isQueueRecord(tag, name, value) || isLimiterRecord(tag, name, value) || isWebSessionRecord(tag, name, value);
 }
 
 function isValidTime(ms: number): boolean {

@@ -4,6 +4,7 @@ import { FEATURE_LEVEL } from "../../feature-levels.ts";
 import { CommandBatch } from "../commands/command.ts";
 import { KvMachine, type KvMachineOptions, type MachineEntry } from "../machine/machine.ts";
 import { ResultReader } from "../results/result.ts";
+import { SnapshotRestorer, SnapshotSerializer } from "../snapshots/snapshot-restorer.ts";
 import { createTable } from "../table/packed-table.ts";
 
 /** Adds commands to a batch. */
@@ -50,4 +51,18 @@ export function apply(
   begin(machine, batch, clockMs);
   while (!machine.step(slice));
   return new ResultReader(machine.results());
+}
+
+export function serialize(machine: KvMachine): Uint8Array {
+  const serializer = new SnapshotSerializer(machine.copy());
+  const bytes: number[] = [];
+  for (let slice; (slice = serializer.read(1_000)) !== undefined;) bytes.push(...slice);
+  return Uint8Array.from(bytes);
+}
+
+export function restore(stream: Uint8Array, index: number): KvMachine | undefined {
+  const restorer = new SnapshotRestorer({ table: createTable({ hashSeed: { low: 3, high: 4 } }) });
+  restorer.write(stream);
+  const machine = restorer.finish({ index, term: 1 });
+  return machine instanceof KvMachine ? machine : undefined;
 }

@@ -4,7 +4,7 @@
  *   key     owner | u8 0xff | u8 tag | name
  *   value   u8 type | u8 flags | u16 0 | u32 extraBytes | f64 list | f64 rank | f64 tiebreak | body
  *
- * The owner is the prefix of a queue or a rate limiter. It is a part of the key space, so permissions and
+ * The owner is the prefix of a queue, a rate limiter or a session store. It is a part of the key space, so permissions and
  * quotas on a namespace cover its records. It never contains 0xff, so no name can reach another owner's records.
  *
  * A record is in at most one list, at the position in its header (list-index.ts). `extraBytes` is the size of other
@@ -30,6 +30,8 @@ export const TYPE_LIMITER = 9;
 export const TYPE_COUNTER = 10;
 /** A group, a deduplication key or a schedule. */
 export const TYPE_QUEUE_METADATA = 11;
+export const TYPE_WEB_SESSION_STORE = 12;
+export const TYPE_WEB_SESSION = 13;
 
 /** The lists that all owners share. */
 export const NO_LIST = 0;

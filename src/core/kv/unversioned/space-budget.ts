@@ -2,7 +2,7 @@
  * Divides the storage quota, so that no queue or rate limiter can take the space of keys, locks or its neighbors
  * (decision 139). Every member computes the same budgets, from the leader's quota.
  */
-import { QUEUE_WORKERS_GUARANTEED_SHARE, QUOTA_SHARES } from "../../limits.ts";
+import { QUEUE_WORKERS_GUARANTEED_SHARE, QUOTA_SHARES, WEB_SESSION_STORE_SHARES } from "../../limits.ts";
 import * as format from "./record-format.ts";
 import type { UnversionedStore } from "./unversioned-store.ts";
 
@@ -52,6 +52,14 @@ export class SpaceBudget {
     const store = this.#store;
     const usedBytes = store.bytesOfType(format.TYPE_COUNTER) + store.bytesOfType(format.TYPE_LIMITER);
     return Math.min(this.#share(QUOTA_SHARES.counters) - usedBytes, this.headroomBytes) - growthBytes;
+  }
+
+  /** Returns the size that a session store of `bytes` may grow to. New sessions stop first, so that a flood spares existing ones. */
+  maxWebSessionBytes(bytes: number, isNew: boolean): number {
+    const store = this.#store;
+    const usedBytes = store.bytesOfType(format.TYPE_WEB_SESSION) + store.bytesOfType(format.TYPE_WEB_SESSION_STORE);
+    const availableBytes = bytes + Math.min(this.#share(QUOTA_SHARES.webSessions) - usedBytes, this.headroomBytes);
+    return Math.max(0, Math.floor(availableBytes * WEB_SESSION_STORE_SHARES[isNew ? "new" : "existing"]));
   }
 
   /** Returns whether there is space for a worker that its queue needs, which even a full store has. */

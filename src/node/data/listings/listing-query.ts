@@ -26,6 +26,7 @@ function hasValidFields(query: ListingQuery): boolean {
     case "leases":
     case "queues":
     case "limiters":
+    case "webSessions":
       return true;
     default:
       return false;

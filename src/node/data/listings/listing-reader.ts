@@ -15,7 +15,7 @@ import { LISTING_QUIET_SLICES, LISTING_SLICE_RECORDS } from "../../limits.ts";
 import { listLeases, listLocks, listReserved } from "./coordination-listings.ts";
 import { listChildren, searchKeys } from "./key-listings.ts";
 import type { ListingPage } from "./listing-page.ts";
-import { listLimiters, listQueues } from "./owner-listings.ts";
+import { listLimiters, listQueues, listWebSessionStores } from "./owner-listings.ts";
 import { VisibleKeys, type Sliced } from "./visible-keys.ts";
 
 export interface ListingReaderOptions {
@@ -110,6 +110,8 @@ export class ListingReader {
         return listQueues(machine, keys, query);
       case "limiters":
         return listLimiters(machine, keys, query);
+      case "webSessions":
+        return listWebSessionStores(machine, keys, query);
       case "reserved":
         return listReserved(state, query);
     }

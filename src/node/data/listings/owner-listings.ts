@@ -1,4 +1,4 @@
-/** Lists the job queues and the rate limiters. It reads their current counts, whatever the listing's revision. */
+/** Lists the job queues, rate limiters and session stores. It reads their current counts, whatever the listing's revision. */
 import { mapKey, mapKeyToBytes } from "../../../core/bytes.ts";
 import { prefixSpan } from "../../../core/key-spans.ts";
 import type { KvMachine } from "../../../core/kv/machine/machine.ts";
@@ -29,6 +29,17 @@ export function listLimiters(
   return listOwners(machine, keys, query, (owner, prefix) => {
     const count = machine.unversioned.countOf(machine.limiters.counters.listOf(owner));
     return count === 0 ? undefined : { prefix, keys: count };
+  });
+}
+
+export function listWebSessionStores(
+  machine: KvMachine,
+  keys: VisibleKeys,
+  query: ListingQuery,
+): Sliced<ListingPage<ListingItems["webSessions"]>> {
+  return listOwners(machine, keys, query, (owner, prefix) => {
+    const usage = machine.webSessions.usageOf(owner);
+    return usage.sessions === 0 ? undefined : { prefix, ...usage };
   });
 }
 

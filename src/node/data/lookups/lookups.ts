@@ -24,6 +24,7 @@ import {
 } from "../../../core/kv/rate-limits/limiter-lookups.ts";
 import { packLimiterResult } from "../../../core/kv/rate-limits/limiter-result.ts";
 import { isOwnerKey } from "../../../core/kv/unversioned/record-format.ts";
+import { isWebSessionLookup, type WebSessionLookup } from "../../../core/kv/web-sessions/web-session-machine.ts";
 import { invalidArgument, overLimitError, toWire, type EngineError } from "../../../errors.ts";
 import { RETRY_AFTER_RESOURCE_MS } from "../../../host/limits.ts";
 import { decodeJson, encodeJson } from "../../../host/text.ts";
@@ -34,9 +35,11 @@ import { queueTimeoutError } from "../../shutdown.ts";
 import type { UnreadResponses } from "../unread-responses.ts";
 import { hasWorkerChanged, QueueWaits } from "./queue-waits.ts";
 
+type Lookup = QueueLookup | LimiterLookup | WebSessionLookup;
+
 interface PendingLookup {
   readonly call: Call<"lookup">;
-  readonly query: QueueLookup | LimiterLookup;
+  readonly query: Lookup;
   readonly deadline: number;
   /** 0 if the lookup does not wait, or has waited. */
   readonly waitUntil: number;
@@ -78,7 +81,11 @@ export class Lookups {
   /** Queues a call that may now read the state. */
   add(call: Call<"lookup">, now: number): void {
     const query = decodeJson(call.query) as QueueLookup | undefined;
-    if (query === undefined || !isOwnerKey(call.key) || !(isLimiterLookup(query) || isQueueLookup(query)))
+    if (
+      query === undefined ||
+      !isOwnerKey(call.key) ||
+      !(isWebSessionLookup(query) || isLimiterLookup(query) || isQueueLookup(query))
+    )
       return this.#fail(call.call, invalidArgument("query", "is malformed, or needs a newer version on this member"));
     const waitMs = Math.min(call.waitMs, call.timeoutMs - LOOKUP_WAIT_MARGIN_MS);
     this.#pending.set(call.call, { call, query, deadline: now + call.timeoutMs, waitUntil: waitMs > 0 ? now + waitMs : 0 });
@@ -139,7 +146,14 @@ export class Lookups {
     return packLimiterResult(result).written().slice();
   }
 
-  #read(call: Call<"lookup">, query: QueueLookup | LimiterLookup): Uint8Array {
+  #readWebSessions({ key }: Call<"lookup">, query: WebSessionLookup): Uint8Array {
+    const machine = this.#machine;
+    const clockMs = Math.floor(Math.max(machine.clockMs, this.#options.clockMs()));
+    return machine.webSessions.lookUp(key, query, machine.wallClockAt(clockMs) ?? clockMs);
+  }
+
+  #read(call: Call<"lookup">, query: Lookup): Uint8Array {
+    if (query.kind === "webSessions") return this.#readWebSessions(call, query);
     if (query.kind === "preview" || query.kind === "counters") return this.#readLimiter(call, query);
     const { key, waitMs } = call;
     const { queues } = this.#machine;

@@ -10,6 +10,7 @@ import type * as command from "../../../core/kv/commands/command.ts";
 import { CommandBatch, NO_SPACE_BYTES, OP_NO_SPACE } from "../../../core/kv/commands/command.ts";
 import { packQueueCommand } from "../../../core/kv/queues/queue-command.ts";
 import { packLimiterCommand } from "../../../core/kv/rate-limits/limiter-command.ts";
+import { packWebSessionCommand } from "../../../core/kv/web-sessions/web-session-command.ts";
 import { packTxn } from "../../../core/kv/commands/txn-codec.ts";
 import type { TxnCommand, TxnCommandOp } from "../../../core/kv/commands/txn-command.ts";
 import { CLIENT_SESSION_POSITION } from "../../../core/kv/limit-checks.ts";
@@ -161,6 +162,17 @@ const COMMANDS: Cases<keyof typeof command & `OP_${string}`> = {
   OP_RATE_LIMIT: [
     ["write", write((batch) => batch.rateLimit(key, packLimiterCommand({ kind: "reset", key })))],
     ["read and write", write((batch) => batch.rateLimit(key, packLimiterCommand({ kind: "refund", key, amount: 1 })))],
+  ],
+  OP_WEB_SESSION: [
+    [
+      "write",
+      write((batch) =>
+        batch.webSession(
+          key,
+          packWebSessionCommand({ kind: "destroy", id: key, ttlMs: 0, expected: key, generation: key, cookie: key, data: key }),
+        ),
+      ),
+    ],
   ],
   OP_FREE_HISTORY: [["any user", write((batch) => batch.freeHistory(2)), onlyMembers]],
   OP_NO_SPACE: [["any user", noSpace(), onlyMembers]],
