@@ -18,10 +18,11 @@ export function redisVersion(): string | undefined {
   return /v=(\S+)/.exec(spawnSync(PROGRAM, ["--version"], { encoding: "utf8" }).stdout ?? "")?.[1];
 }
 
-/** With "always", Redis syncs before it acknowledges a write, as d-engine does. */
-export async function startRedis(directoryPrefix: string, appendfsync: "always" | "everysec"): Promise<RedisServer> {
+/** With "always", Redis syncs before it acknowledges a write, as d-engine does. With "none", it stores nothing. */
+export async function startRedis(directoryPrefix: string, appendfsync: "always" | "everysec" | "none"): Promise<RedisServer> {
   const port = (await freePorts(1))[0]!;
-  const settings = { bind: "127.0.0.1", port, dir: mkdtempSync(directoryPrefix), save: "", appendonly: "yes", appendfsync };
+  const persistence = appendfsync === "none" ? { appendonly: "no" } : { appendonly: "yes", appendfsync };
+  const settings = { bind: "127.0.0.1", port, dir: mkdtempSync(directoryPrefix), save: "", ...persistence };
   const flags = Object.entries(settings).flatMap(([name, value]) => [`--${name}`, String(value)]);
   const server = spawn(PROGRAM, flags, { stdio: ["ignore", "pipe", "inherit"] });
   const exited = once(server, "exit");

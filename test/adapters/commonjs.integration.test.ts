@@ -9,7 +9,16 @@ import { repoPath } from "../support/paths.ts";
 const load = (name: string): object => createRequire(import.meta.url)(repoPath(`dist/${name}.cjs`)) as object;
 
 test("the CommonJS builds of the adapters load their libraries and have the same exports", async () => {
-  for (const name of ["express-rate-limit", "fastify", "fastify-rate-limit", "nestjs", "nestjs-throttler", "node-cron"])
+  for (const name of [
+    "express-rate-limit",
+    "express-session",
+    "fastify",
+    "fastify-rate-limit",
+    "fastify-session",
+    "nestjs",
+    "nestjs-throttler",
+    "node-cron",
+  ])
     assert.deepEqual(Object.keys(load(name)).toSorted(), Object.keys((await import(`d-engine/${name}`)) as object));
   await using storeClient = await (load("index") as typeof main).Engine.open({ dataDir: "memory:", thread: "inline" });
   const { RateLimiterDEngine } = load("rate-limiter-flexible") as typeof flexible;

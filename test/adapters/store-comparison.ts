@@ -40,7 +40,7 @@ export interface Stores {
   readonly timers: TestContext["mock"]["timers"];
 }
 
-const SHORTEN_TTLS = `
+export const SHORTEN_TTLS = `
   for _, key in ipairs(redis.call("KEYS", "*")) do
     local ttl = redis.call("PTTL", key)
     if ttl >= 0 then redis.call("PEXPIRE", key, string.format("%d", ttl - ARGV[1])) end

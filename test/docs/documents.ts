@@ -45,6 +45,7 @@ const LINKED_PACKAGES: readonly string[] = [
   "@nestjs",
   "express",
   "express-rate-limit",
+  "express-session",
   "fastify",
   "node-cron",
   "rate-limiter-flexible",

@@ -26,11 +26,13 @@ import { createRunCoordinator } from "d-engine/node-cron";
 import { RateLimiterDEngine } from "d-engine/rate-limiter-flexible";
 type Work = (...args: unknown[]) => Promise<void>;
 declare const engine: Engine, client: Client, receipts: Queue<unknown>, stage: QueueJobContext["stage"];
-declare const encryptionKey: string, user: string, order: string;
+declare const encryptionKey: string, secret: string, user: string, order: string;
 declare const transfer: Work, exportCatalog: Work, runExport: Work, sync: Work, send: Work, backUp: Work;
 `;
-const EXPRESS = 'import { rateLimit } from "express-rate-limit"; declare const app: import("express").Express;';
-const FASTIFY = 'import rateLimit from "@fastify/rate-limit"; declare const app: import("fastify").FastifyInstance;';
+const EXPRESS = `import { rateLimit } from "express-rate-limit"; import session from "express-session";
+import { createExpressSessionStore } from "d-engine/express-session"; declare const app: import("express").Express;`;
+const FASTIFY = `import rateLimit from "@fastify/rate-limit"; import fastifySession from "@fastify/session";
+import { createFastifySessionStore } from "d-engine/fastify-session"; declare const app: import("fastify").FastifyInstance;`;
 
 test("every example in the package's doc comments compiles", () => {
   const files = readdirSync(repoPath("dist/types"), { recursive: true, encoding: "utf8" }).filter((name) =>

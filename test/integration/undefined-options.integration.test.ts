@@ -68,6 +68,7 @@ import {
   type WatchOptions,
 } from "d-engine";
 import { createExpressStore, type RateLimitStoreOptions } from "d-engine/express-rate-limit";
+import { createExpressSessionStore, type SessionStoreOptions } from "d-engine/express-session";
 import { dEnginePlugin, type DEnginePluginOptions } from "d-engine/fastify";
 import { D_ENGINE, DEngineModule, type DEngineModuleOptions } from "d-engine/nestjs";
 import { NestFactory } from "@nestjs/core";
@@ -503,6 +504,8 @@ test("connect() ignores undefined options", async () => {
 test("the adapters ignore undefined options", async () => {
   await using engine = await Engine.open({ dataDir: "memory:", thread: "inline" });
   const open = () => engine.namespace("app/");
+  const sessions: Undefined<SessionStoreOptions> = { name: undefined, defaultTtlMs: undefined, timeoutMs: undefined };
+  assert.ifError(await new Promise((resolve) => createExpressSessionStore(engine, sessions).get("a", resolve)));
   const store: Undefined<RateLimitStoreOptions> = {
     name: undefined,
     maxKeys: undefined,

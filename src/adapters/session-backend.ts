@@ -1,0 +1,46 @@
+/** Adapts a WebSessionStore to the conventions that express-session and @fastify/session share. */
+import type { Client } from "../client/client.ts";
+import { checkNumber, checkOptions, checkTimeout } from "../client/validation.ts";
+import { scopeOf } from "../recipes/scope.ts";
+import { WebSessionStore, type WebSession } from "../recipes/web-sessions/web-session-store.ts";
+import { checkClient } from "./client-argument.ts";
+import { SESSION_TTL_MS_DEFAULT } from "./limits.ts";
+import type { SessionStoreOptions } from "./session-store-options.ts";
+
+export type Callback<T = void> = (error: unknown, result?: T) => void;
+
+const OPTIONS: ReadonlySet<string> = new Set(["name", "defaultTtlMs", "timeoutMs"]);
+
+export class SessionBackend extends WebSessionStore {
+  readonly #defaultTtlMs: number;
+  readonly #onUnreportedError: (error: unknown) => void;
+
+  constructor(client: Client, options: SessionStoreOptions = {}) {
+    checkClient(client);
+    checkOptions(options, OPTIONS, "options");
+    const { name = "default", defaultTtlMs = SESSION_TTL_MS_DEFAULT, timeoutMs } = options;
+    checkNumber(defaultTtlMs, "defaultTtlMs", { min: 1 });
+    checkTimeout(timeoutMs);
+    const scope = scopeOf(client);
+    super(scope, name, { timeoutMs });
+    this.#defaultTtlMs = defaultTtlMs;
+    this.#onUnreportedError = (error) =>
+      scope.host.log?.({
+        level: "warn",
+        message: `a call to the session store failed: ${String(error)}`,
+        fields: { store: name },
+      });
+  }
+
+  ttlOf({ cookie }: WebSession): number {
+    // oxlint-disable-next-line no-restricted-globals -- the library has computed `expires` from the real time
+    const ttlMs = cookie?.expires ? new Date(cookie.expires).getTime() - Date.now() : Number.NaN;
+    return Number.isNaN(ttlMs) ? this.#defaultTtlMs : Math.max(0, ttlMs);
+  }
+
+  /** Returns the promise, which need not be awaited: `request.session.destroy()` passes no callback, and must not crash. */
+  settle<T>(result: Promise<T>, callback: Callback<T> | undefined): Promise<T> {
+    void result.then((value) => callback?.(null, value), callback ?? this.#onUnreportedError);
+    return result;
+  }
+}

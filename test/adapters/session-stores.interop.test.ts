@@ -1,0 +1,152 @@
+/** The session stores in real applications: beside the libraries' own stores, and on replicas of which one is killed. */
+import assert from "node:assert/strict";
+import { EventEmitter, once } from "node:events";
+import path from "node:path";
+import { test, type TestContext } from "node:test";
+import fastifySession from "@fastify/session";
+import { RedisStore } from "connect-redis";
+import expressSession from "express-session";
+import fc from "fast-check";
+import { createClient } from "redis";
+import { redisVersion, startRedis } from "../../bench/redis.ts";
+import { createExpressSessionStore } from "../../src/adapters/express-session.ts";
+import { createFastifySessionStore } from "../../src/adapters/fastify-session.ts";
+import { createTestCluster, type TestCluster } from "../../src/testing/test-cluster.ts";
+import { ProcessCluster } from "../support/process-cluster.ts";
+import { temporaryDirectory } from "../support/temporary-directory.ts";
+import { TEST_TIMEOUT } from "./replicas.ts";
+import { Browser, MAX_AGE_MS, startExpress, startFastify, type Action, type Application } from "./session-applications.ts";
+import type { ReplicaCommand } from "./session-replica-process.ts";
+import { SHORTEN_TTLS } from "./store-comparison.ts";
+
+const RUNS = Number(process.env["D_ENGINE_STORE_RUNS"] ?? 30);
+const ACTIONS: readonly Action[] = ["view", "view", "view", "count", "count", "login", "logout"];
+/** Each exceeds a tenth of every TTL, so no touch is skipped after one. No sum of them is close to a TTL. */
+const PAUSES_MS = [0.37, 0.37, 1.07].map((share) => share * MAX_AGE_MS);
+
+type Step = number | { readonly browser: number; readonly action: Action | "steal" };
+
+async function openCluster(context: TestContext): Promise<TestCluster> {
+  // Long heartbeats make hours of virtual time cheap.
+  const cluster = await createTestCluster({ nodes: 1, seed: 1, engine: { heartbeatMs: 20_000, electionTimeoutMs: 200_000 } });
+  context.after(() => cluster.close());
+  await cluster.leader();
+  context.mock.timers.enable({ apis: ["Date"], now: 1e12 });
+  return cluster;
+}
+
+/** Returns the first sequence of steps on which the two applications differ, if any. */
+async function compare(
+  context: TestContext,
+  cluster: TestCluster,
+  applications: readonly [Application, Application],
+  actions: readonly Action[],
+  onPause?: (ms: number) => Promise<unknown>,
+): Promise<unknown> {
+  for (const application of applications) context.after(() => application.close());
+  const request = fc.record({ browser: fc.nat(1), action: fc.constantFrom(...actions, "steal" as const) });
+  const steps = fc.array<Step>(fc.oneof(request, request, fc.constantFrom(...PAUSES_MS)), { maxLength: 30, size: "max" });
+  const property = fc.asyncProperty(steps, async (sequence) => {
+    const browsers = applications.map(() => [new Browser(), new Browser()]);
+    for (const step of sequence) {
+      if (typeof step === "number") {
+        context.mock.timers.tick(step);
+        await Promise.all([cluster.clock.advance(step), onPause?.(step)]);
+      } else if (step.action === "steal") {
+        for (const pair of browsers) pair[step.browser]!.cookie = pair[1 - step.browser]!.cookie;
+      } else {
+        const action = step.action;
+        const [ours, theirs] = await Promise.all(
+          applications.map(({ url }, at) => browsers[at]![step.browser]!.send(url, action)),
+        );
+        assert.deepEqual(ours, theirs);
+      }
+    }
+  });
+  const { failed, counterexample, errorInstance } = await fc.check(property, { seed: 1, numRuns: RUNS, endOnFailure: true });
+  return failed ? `${JSON.stringify(counterexample)}\n${String(errorInstance)}` : undefined;
+}
+
+test("our store agrees with the memory store of express-session", async (context) => {
+  const cluster = await openCluster(context);
+  const ours = await startExpress(createExpressSessionStore(cluster.engine("n1")));
+  const theirs = await startExpress(new expressSession.MemoryStore());
+  assert.equal(await compare(context, cluster, [ours, theirs], [...ACTIONS, "remember"]), undefined);
+});
+
+test("the comparison detects a store whose touch does nothing", async (context) => {
+  const cluster = await openCluster(context);
+  const mutant = createExpressSessionStore(cluster.engine("n1"));
+  mutant.touch = (_id, _session, callback) => callback?.();
+  const applications = [await startExpress(mutant), await startExpress(new expressSession.MemoryStore())] as const;
+  assert.match(String(await compare(context, cluster, applications, ACTIONS)), /deep-equal/);
+});
+
+test("our store agrees with the memory store of @fastify/session", async (context) => {
+  const cluster = await openCluster(context);
+  const ours = await startFastify(createFastifySessionStore(cluster.engine("n1")));
+  const theirs = await startFastify(new fastifySession.MemoryStore());
+  assert.equal(await compare(context, cluster, [ours, theirs], [...ACTIONS, "remember"]), undefined);
+});
+
+// "remember" is left out, because connect-redis forgets a change of the cookie alone.
+test(
+  "our store agrees with connect-redis",
+  { skip: redisVersion() === undefined && "Redis is not installed" },
+  async (context) => {
+    const server = await startRedis(temporaryDirectory() + path.sep, "none");
+    const client = await createClient({ socket: { host: "127.0.0.1", port: server.port } }).connect();
+    context.after(() => client.close().then(() => server.close()));
+    const cluster = await openCluster(context);
+    const ours = await startExpress(createExpressSessionStore(cluster.engine("n1")));
+    const theirs = await startExpress(new RedisStore({ client }));
+    const onPause = (ms: number): Promise<unknown> => client.eval(SHORTEN_TTLS, { arguments: [String(ms)] });
+    assert.equal(await compare(context, cluster, [ours, theirs], ACTIONS, onPause), undefined);
+  },
+);
+
+test(
+  "sessions and logouts survive the leader's death, and a request in flight undoes no logout",
+  TEST_TIMEOUT,
+  async (context) => {
+    const events = new EventEmitter();
+    const cluster = await ProcessCluster.create<ReplicaCommand>({
+      program: new URL("session-replica-process.js", import.meta.url),
+      nodes: 3,
+      engine: { timeoutMs: 60_000 },
+      onNotification: () => events.emit("paused"),
+    });
+    context.after(() => cluster.close());
+    await cluster.start();
+    const replicas = await Promise.all(
+      cluster.nodes.map(async (node) => ({
+        node,
+        urls: await node.request<Record<"express" | "fastify", string>>({ kind: "listen" }),
+        isLeader: await node.request<boolean>({ kind: "isLeader" }),
+      })),
+    );
+    const [victim, slow, other] = replicas.toSorted((a, b) => Number(b.isLeader) - Number(a.isLeader));
+    const checks: (() => Promise<void>)[] = [];
+    for (const library of ["express", "fastify"] as const) {
+      const [staying, leaving] = [new Browser(), new Browser()];
+      for (const browser of [staying, leaving]) await browser.send(victim!.urls[library], "login");
+      for (const { urls } of replicas) await staying.send(urls[library], "count");
+      const stolen = leaving.cookie;
+      const paused = once(events, "paused");
+      const inFlight = leaving.send(slow!.urls[library], "slow");
+      await paused;
+      await leaving.send(victim!.urls[library], "logout");
+      assert.equal((await new Browser(stolen).send(other!.urls[library], "view")).user, undefined);
+      checks.push(async () => {
+        assert.equal((await inFlight).user, "ann");
+        for (const { urls } of [slow!, other!]) {
+          assert.deepEqual(await staying.send(urls[library], "view"), { user: "ann", count: 3, maxAge: 1 });
+          assert.equal((await new Browser(stolen).send(urls[library], "view")).user, undefined);
+        }
+      });
+    }
+    await victim!.node.kill();
+    await slow!.node.request({ kind: "resume" });
+    for (const check of checks) await check();
+  },
+);
