@@ -17,6 +17,7 @@ export default {
     "examples/demo/{main,node}.ts",
     "bench/{main,sequential-writes}.ts",
     "bench/{discovery-member,floor-member,lock-member,member}.ts",
+    "bench/session-member.ts",
     "bench/fixed-cost-process.ts",
     "bench/{slow,timed}/*.ts",
     "bench/{rpc,server}/*.ts",

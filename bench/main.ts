@@ -15,6 +15,7 @@ import { parseArgs } from "node:util";
 import type { Leadership } from "../test/support/process-cluster.ts";
 import { comparisons } from "./compare-builds.ts";
 import { measureAuth } from "./auth.ts";
+import { measureSessions } from "./sessions.ts";
 import { measureSharing } from "./sharing.ts";
 import { measureConnect } from "./connect.ts";
 import { measureContinuousBackup, measureDisaster } from "./continuous-backup.ts";
@@ -511,6 +512,7 @@ const sections: Readonly<Record<string, () => Promise<void>>> = {
   backlog: () => measureBacklog(context),
   groups: () => measureJobGroups(context),
   sustained: () => measureSustainedLoad(context),
+  sessions: () => measureSessions(context),
   store: compareStores,
   keys: measureManyKeys,
   increment: () => measureIncrements(context),
