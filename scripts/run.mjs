@@ -11,6 +11,7 @@ const usage = `usage: node scripts/run.mjs COMMAND [ARGUMENTS]
   start [OPTIONS]       runs d-engine serve, with its data in ./data
   dev [OPTIONS]         runs d-engine dev, a temporary cluster; --demo fills its dashboard
   demo                  runs three nodes, kills the leader, and shows that no write is lost
+  service               runs an example web application on three replicas
   build                 compiles into build/ and bundles the package into dist/
   site [OPTIONS]        builds the documentation site and serves it: --port N
   site:build            builds the documentation site into site/dist
@@ -34,6 +35,7 @@ const programs = {
   start: "dist/cli/main.js",
   dev: "dist/cli/main.js",
   demo: "build/examples/demo/main.js",
+  service: "build/examples/service/main.js",
   sim: "build/test/simulation/cli.js",
   chaos: "build/test/chaos/main.js",
   evidence: "build/test/evidence/main.js",

@@ -1,97 +1,96 @@
 /**
- * Starts three replicas of a ticket shop (replica.ts) as processes, then acts as both their
- * operator, through a remote client, and their customers. One replica is killed during the sale.
+ * Stands in for your platform: it starts three replicas, balances requests
+ * over them, and lets the page kill and restart them.
  *
- *   npm run build && node build/examples/service/main.js
+ *   npm run service
  */
 import { fork, type ChildProcess } from "node:child_process";
+import { randomUUID } from "node:crypto";
 import { once } from "node:events";
 import { mkdtempSync, rmSync } from "node:fs";
+import { request } from "node:http";
 import { createServer, type AddressInfo } from "node:net";
 import { tmpdir } from "node:os";
 import path from "node:path";
-import { setTimeout as sleep } from "node:timers/promises";
-import { connect } from "d-engine/client";
-import { createShop, type Shop } from "./shop.ts";
+import { pipeline } from "node:stream";
+import express from "express";
 
-const NAMES = ["n1", "n2", "n3"];
-const WAIT_MS = 60_000;
+const HOST = "127.0.0.1";
+const NAMES = ["amber", "birch", "coral"];
 
-async function freeAddresses(): Promise<Record<string, string>> {
-  const listeners = NAMES.map(() => createServer().listen(0, "127.0.0.1"));
-  await Promise.all(listeners.map((listener) => once(listener, "listening")));
-  const ports = listeners.map((listener) => (listener.address() as AddressInfo).port);
-  await Promise.all(listeners.map((listener) => once(listener.close(), "close")));
-  return Object.fromEntries(NAMES.map((name, index) => [name, `127.0.0.1:${ports[index]}`]));
-}
+/** The running replicas. Each has a port once it listens. */
+const replicas = new Map<string, { child: ChildProcess; port?: number }>();
 
-async function waitFor(condition: () => boolean | Promise<boolean>): Promise<void> {
-  const signal = AbortSignal.timeout(WAIT_MS);
-  while (!(await condition())) await sleep(50, undefined, { signal });
-}
-
-/**
- * Requests a ticket, retrying while the sale is not open (403) or the replica is unavailable (503).
- */
-async function buy(url: string, user: string): Promise<string> {
-  let text = "";
-  await waitFor(async () => {
-    const response = await fetch(`${url}/tickets/opera/${user}`, { method: "POST" });
-    text = await response.text();
-    return response.status !== 403 && response.status !== 503;
+async function start(name: string): Promise<void> {
+  const DATA_DIR = path.join(directory, name);
+  const child = fork(new URL("replica.js", import.meta.url), {
+    env: { ...process.env, ...settings, NAME: name, DATA_DIR },
   });
-  return text;
+  replicas.set(name, { child });
+  child.on("exit", () => replicas.delete(name));
+  const [{ port }] = (await once(child, "message")) as [AddressInfo];
+  if (replicas.has(name)) replicas.set(name, { child, port });
 }
 
-async function runSale({ client, shows }: Shop, processes: ReadonlyMap<string, ChildProcess>): Promise<void> {
-  const replicas = await client.namespace("replicas/").view({ all: true });
-  const urlOf = (index: number): string => [...replicas][index % replicas.size]!.text();
-  const deskUrl = async (): Promise<string | undefined> => (await client.election("elections/desk").leader())?.text();
-  await waitFor(async () => replicas.size === 3 && (await deskUrl()) !== undefined);
-  console.log("before the flag is set:", await (await fetch(`${urlOf(0)}/tickets/opera/ann`, { method: "POST" })).text());
-
-  await shows.create("opera", { seats: 3 });
-  await shows.update("opera", (show) => ({ seats: (show?.seats ?? 0) + 2 }));
-  await client.distribution("posters").add("opera");
-  await client.put("flags/sale", "open");
-  for (let index = 0; index < 4; index++) console.log("ann requests a ticket:", await buy(urlOf(index), "ann"));
-
-  const desk = await deskUrl();
-  const victim = [...replicas].find((replica) => replica.text() === desk)!.key;
-  processes.get(victim)!.kill("SIGKILL");
-  await waitFor(async () => !replicas.has(victim) && ![desk, undefined].includes(await deskUrl()));
-  console.log(`the front desk was killed, and one of ${replicas.size} replicas has taken over`);
-
-  const responses = await Promise.all(Array.from({ length: 10 }, (_, index) => buy(urlOf(index), `guest${index}`)));
-  console.log(`${responses.filter((response) => response === "sold").length} of 10 guests got the last 4 seats`);
-  const report = await client.view("report");
-  await waitFor(() => report.get("report")?.text().endsWith(" 5 delivered") === true);
-  console.log("report:", report.get("report")?.text());
-  await waitFor(async () => (await client.get("posters/opera"))?.text() === "sold out");
-  console.log("the poster says that the opera is sold out");
-  console.log(/^etcd_server_has_leader .*/m.exec(await (await fetch(`${urlOf(0)}/metrics`)).text())?.[0]);
+async function kill(name: string): Promise<void> {
+  const child = replicas.get(name)?.child;
+  if (child?.kill("SIGKILL")) await once(child, "exit");
 }
 
+async function findPeerAddresses(): Promise<Record<string, string>> {
+  const probes = NAMES.map(() => createServer().listen(0, HOST));
+  await Promise.all(probes.map((probe) => once(probe, "listening")));
+  const ports = probes.map((probe) => (probe.address() as AddressInfo).port);
+  await Promise.all(probes.map((probe) => once(probe.close(), "close")));
+  return Object.fromEntries(NAMES.map((n, i) => [n, `${HOST}:${ports[i]}`]));
+}
+
+const balancer = express();
+
+balancer.get("/replicas", (_req, res) => {
+  res.json(NAMES.map((name) => ({ name, isUp: replicas.has(name) })));
+});
+
+balancer.put("/replicas/:name", ({ params: { name } }, res) => {
+  if (NAMES.includes(name) && !replicas.has(name)) void start(name);
+  res.json({});
+});
+
+balancer.delete("/replicas/:name", async (req, res) => {
+  await kill(req.params.name);
+  res.json({});
+});
+
+let turn = 0;
+balancer.use((req, res) => {
+  const ports = [...replicas.values()].flatMap(({ port }) => port ?? []);
+  const port = ports[turn++ % ports.length];
+  if (port === undefined) return void res.sendStatus(503);
+  const { method, url, headers } = req;
+  const upstream = request({ host: HOST, port, method, path: url, headers });
+  upstream.on("response", (reply) =>
+    pipeline(reply, res.writeHead(reply.statusCode!, reply.headers), () => {}),
+  );
+  upstream.on("error", () => res.headersSent || res.sendStatus(502));
+  req.pipe(upstream);
+});
+
+const server = balancer.listen(Number(process.env["PORT"] ?? 3000), HOST);
+await once(server, "listening");
+
+const MEMBERS = JSON.stringify(await findPeerAddresses());
+const settings = { MEMBERS, SECRET: randomUUID() };
 const directory = mkdtempSync(path.join(tmpdir(), "d-engine-service-"));
-const members = JSON.stringify(await freeAddresses());
-const start = (name: string): ChildProcess =>
-  fork(new URL("replica.js", import.meta.url), [name, path.join(directory, name), members], {
-    stdio: ["ignore", "pipe", "inherit", "ipc"],
-  });
-const processes = new Map(NAMES.map((name) => [name, start(name)]));
-const exits = [...processes.values()].map((child) => once(child, "exit"));
-try {
-  // Each replica prints its client address.
-  const printed = [...processes.values()].map((child) => once(child.stdout!, "data", { signal: AbortSignal.timeout(WAIT_MS) }));
-  const endpoints = (await Promise.all(printed)).map((line) => String(line).trim());
-  const cluster = await connect({ endpoints, timeoutMs: WAIT_MS });
-  try {
-    await runSale(createShop(cluster), processes);
-  } finally {
-    await cluster.close();
-  }
-} finally {
-  for (const child of processes.values()) child.kill();
-  await Promise.all(exits);
-  rmSync(directory, { recursive: true });
-}
+const events = ["SIGINT", "SIGTERM", "disconnect"];
+const stopped = Promise.race(events.map((event) => once(process, event)));
+
+void Promise.all(NAMES.map(start)).then(() => {
+  const { port } = server.address() as AddressInfo;
+  console.log(`Open http://${HOST}:${port}/ and press Ctrl+C to stop.`);
+});
+
+await stopped;
+server.close().closeAllConnections();
+await Promise.all(NAMES.map(kill));
+rmSync(directory, { recursive: true, maxRetries: 5 });
+if (process.connected) process.disconnect();

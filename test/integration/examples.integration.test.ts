@@ -4,6 +4,8 @@ import { readdirSync } from "node:fs";
 import path from "node:path";
 import { test } from "node:test";
 import { examples, run } from "./examples.ts";
+import { startService } from "./service-example.ts";
+import { request, waitUntil } from "../adapters/replicas.ts";
 import { ROOT } from "../support/paths.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 
@@ -43,18 +45,23 @@ test("the bundle example builds and runs", { timeout: 60_000 }, async () => {
   assert.equal(result.code, 0);
 });
 
-test("the service sells each seat once even though one of its three replicas is killed", { timeout: 120_000 }, async () => {
-  const { code, output } = await run(path.join(examples, "service/main.js"), [], { kind: "none" }, ROOT);
-  assert.deepEqual(output.trimEnd().split("\n"), [
-    "before the flag is set: the sale is not open",
-    ...["sold", "sold", "sold", "too many requests"].map((response) => `ann requests a ticket: ${response}`),
-    "the front desk was killed, and one of 2 replicas has taken over",
-    "4 of 10 guests got the last 4 seats",
-    "report: 5 sold, 5 delivered",
-    "the poster says that the opera is sold out",
-    "etcd_server_has_leader 1",
-  ]);
-  assert.equal(code, 0);
+test("the service starts, shares a login among its three replicas, and stops", { timeout: 120_000 }, async (context) => {
+  const service = await startService();
+  context.after(() => service.stop());
+  assert.match((await request(service.url)).text, /<title>Order exports/);
+  await waitUntil(async () => (await request(`${service.url}/api/state`)).status === 200);
+  const init = { method: "POST", headers: { "content-type": "application/json" }, body: '{"user":"Ann"}' };
+  const cookie = (await request(`${service.url}/api/login`, init)).headers.get("set-cookie")!.split(";")[0]!;
+  const seen: string[] = [];
+  while (seen.length < 3) {
+    const { servedBy, user } = JSON.parse((await request(`${service.url}/api/state`, { headers: { cookie } })).text) as Record<
+      string,
+      string
+    >;
+    seen.push(`${user} on ${servedBy}`);
+  }
+  assert.deepEqual(seen.toSorted(), ["Ann on amber", "Ann on birch", "Ann on coral"]);
+  assert.deepEqual(await service.stop(), [0, ""]);
 });
 
 const demo = path.join(examples, "demo/main.js");
