@@ -22,6 +22,7 @@ const SECTIONS = [
       ["guides/distribution", "Distributing work"],
       ["guides/background-work", "Closing and errors"],
       "guides/rate-limiting",
+      "guides/sessions",
       "guides/counters",
       ["guides/feature-flags", "Feature flags"],
       "guides/service-registry",
@@ -38,6 +39,7 @@ const SECTIONS = [
     items: [
       ["migration", "etcd"],
       ["guides/from-etcd3", "The etcd3 client"],
+      ["guides/replacing-redis", "Redis"],
       ["guides/from-bullmq", "BullMQ"],
       ["guides/from-redlock", "redlock"],
       ["guides/from-postgres-advisory-locks", "Postgres advisory locks"],
