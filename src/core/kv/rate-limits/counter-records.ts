@@ -2,7 +2,7 @@
  * The records of a rate limiter (unversioned/expiring-entries.ts), by the tag in their key. Times are on the window clock.
  *
  *   l       the limiter, without a body
- *   k KEY   a window: f64 used | f64 endsAt | f64 blockedUntil
+ *   n KEY   a window: f64 used | f64 endsAt | f64 blockedUntil
  *           or, with FLAG_BUCKET, a token bucket: f64 debt | f64 updatedAt | f64 max | f64 windowMs
  *
  * A counter's tiebreak is the ID of its window.
@@ -16,7 +16,7 @@ import * as format from "../unversioned/record-format.ts";
 export const COUNTERS: ExpiringKind = {
   ownerTag: 0x6c,
   ownerType: format.TYPE_LIMITER,
-  entryTag: 0x6b,
+  entryTag: 0x6e,
   entryType: format.TYPE_COUNTER,
   timers: format.WINDOW_TIMERS,
 };

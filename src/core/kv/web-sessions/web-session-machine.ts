@@ -20,7 +20,7 @@ import {
   type WebSessionCommand,
 } from "./web-session-command.ts";
 
-const KIND: ExpiringKind = {
+export const WEB_SESSIONS: ExpiringKind = {
   ownerTag: 0x6f,
   ownerType: format.TYPE_WEB_SESSION_STORE,
   entryTag: 0x69,
@@ -43,7 +43,7 @@ export class WebSessionMachine {
 
   constructor(data: MvccStore) {
     this.#data = data;
-    this.entries = new ExpiringEntries(data.unversioned, KIND);
+    this.entries = new ExpiringEntries(data.unversioned, WEB_SESSIONS);
   }
 
   /** Returns the outcome, or the user or prefix limit that the command would exceed. */
@@ -91,8 +91,8 @@ export class WebSessionMachine {
 
   *#page(owner: Uint8Array, from: string): Generator<RecordRef> {
     const records = this.#data.unversioned;
-    const prefix = format.recordKey(owner, KIND.entryTag).slice();
-    let start = format.recordKey(owner, KIND.entryTag, mapKeyToBytes(from)).slice();
+    const prefix = format.recordKey(owner, WEB_SESSIONS.entryTag).slice();
+    let start = format.recordKey(owner, WEB_SESSIONS.entryTag, mapKeyToBytes(from)).slice();
     for (let count = 0, ref; count < WEB_SESSION_LOOKUP_MAX && (ref = records.firstWithPrefix(prefix, start)) !== 0; count++) {
       yield ref;
       start = Uint8Array.of(...records.key(ref), 0);
@@ -110,15 +110,15 @@ export class WebSessionMachine {
       (ref === 0 ? command.id.length : format.HEADER_BYTES - records.value(ref).length);
     if (bytes > 0) {
       if (usage.bytes + keys * format.recordBytes(0, 0) + bytes > usage.maxBytes) return "full";
-      const excess = this.#data.checkUsageGrowth(format.recordKey(owner, KIND.ownerTag), { keys, bytes }, user);
+      const excess = this.#data.checkUsageGrowth(format.recordKey(owner, WEB_SESSIONS.ownerTag), { keys, bytes }, user);
       if (excess !== undefined) return excess;
     }
     const rank = nowMs + command.ttlMs;
     const list = this.entries.schedule(owner, rank);
-    const header = { type: KIND.entryType, flags: 0, extraBytes: 0, list, rank, tiebreak: records.sequence + 1 };
+    const header = { type: WEB_SESSIONS.entryType, flags: 0, extraBytes: 0, list, rank, tiebreak: records.sequence + 1 };
     const writer = format.beginRecord(header);
     for (const field of fields) writer.bytes(field);
-    records.put(format.recordKey(owner, KIND.entryTag, command.id), writer.written());
+    records.put(format.recordKey(owner, WEB_SESSIONS.entryTag, command.id), writer.written());
     return "done";
   }
 }
@@ -132,7 +132,7 @@ export function isWebSessionLookup(parsed: object): parsed is WebSessionLookup {
 
 /** Returns whether a snapshot's record belongs to a store of web sessions, and is valid. */
 export function isWebSessionRecord(tag: number | undefined, name: Uint8Array, value: Uint8Array): boolean {
-  const role = classifyRecord(KIND, tag, name, value);
+  const role = classifyRecord(WEB_SESSIONS, tag, name, value);
   if (role !== "entry") return role === "owner";
   const reader = new ByteReader().open(value);
   readBody(reader);
