@@ -168,7 +168,10 @@ export class Acquisition {
       const revision = await this.cancellation.race(
         isTry === true ? checkTurn(this.#scope, candidate, name) : waitForTurn(this.#scope, candidate, name, onBlocked),
       );
-      if (revision === undefined) return void (await candidate.close());
+      if (revision === undefined) {
+        await candidate.close();
+        return undefined;
+      }
       earliest = Math.min(earliest, revision);
     }
     return earliest;
