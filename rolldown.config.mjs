@@ -114,7 +114,8 @@ const keepCommonJs = {
 
 // Relative to build/, the comment that the bundler puts before each module names its source.
 const common = { cwd: path.join(root, "build"), platform: "node", tsconfig: false };
-const output = { dir: path.join(root, "dist"), comments: false, minify: false };
+// Despite the option's name, "dce-only" is Rolldown's default: it drops dead code, and keeps names and line breaks.
+const output = { dir: path.join(root, "dist"), comments: false, minify: "dce-only" };
 // Chunks stay next to the worker bundles, which they locate by relative URL.
 const shared = { ...output, minifyInternalExports: false, postFooter: licenses };
 const codeSplitting = {
@@ -124,6 +125,31 @@ const codeSplitting = {
     priority: all.length - index,
   })),
 };
+
+/** Returns the modules that entry points import statically, at any depth, except for the adapters' own. */
+function importsOf(sources) {
+  const entries = sources.map((source) => compiled(source));
+  const modules = new Set(entries);
+  for (const file of modules)
+    for (const [, name] of readFileSync(file, "utf8").matchAll(/^(?:import|export) .*"(\.[^"]+\.js)";$/gm))
+      modules.add(path.resolve(path.dirname(file), name));
+  return new Set([...modules].filter((file) => !entries.includes(file) && !file.startsWith(compiled("src/adapters/"))));
+}
+
+/**
+ * In CommonJS, each name that one chunk takes from another costs a getter, and only test runners load that format. So it
+ * has just two large chunks: what the adapters need, and the rest.
+ */
+function commonJsGroups() {
+  const sources = Object.values(ENTRY_POINTS.library);
+  const base = importsOf(sources.filter((source) => source.startsWith("src/adapters/")));
+  const library = importsOf(sources);
+  return [
+    { name: "base", test: (id) => base.has(id), priority: 1 },
+    { name: "library", test: (id) => library.has(id) },
+  ];
+}
+
 const packages = Object.keys({ ...dependencies, ...peerDependencies });
 const external = (id) => packages.some((name) => id === name || id.startsWith(`${name}/`));
 
@@ -152,10 +178,11 @@ export default [
     external,
     makeAbsoluteExternalsRelative: false,
     plugins: [keepCommonJs],
+    checks: { ineffectiveDynamicImport: false },
     output: {
       ...shared,
       format: "cjs",
-      codeSplitting,
+      codeSplitting: { groups: commonJsGroups() },
       minifyInternalExports: true,
       strict: true,
       entryFileNames: "[name].cjs",
