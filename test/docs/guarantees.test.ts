@@ -41,8 +41,10 @@ test("every test that the guarantees cite exists", () => {
 });
 
 test("every guarantee cites tests", () => {
-  const titles = (text: string): unknown => text.match(/^## \d.*/gm);
-  assert.deepEqual(titles(tests), titles(guarantees));
+  // A section for users is numbered, or lists the guarantees that it covers in a comment.
+  const numbers = (text: string): ReadonlySet<string> =>
+    new Set(text.match(/(?<=^## )\d+|(?<=^<!-- guarantees )[\d ]+(?= -->)/gm)!.flatMap((list) => list.split(" ")));
+  assert.deepEqual(numbers(tests), numbers(guarantees));
   for (const section of tests.split(/^## /m).slice(1)) {
     const title = section.slice(0, section.indexOf("\n"));
     if (/^\d/.test(title))
