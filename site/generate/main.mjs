@@ -12,7 +12,11 @@ const { dirname, join, relative } = path.posix;
 /** A fenced block or a heading, which stay as they are; a link; or inline code. */
 const TOKEN = /^ *```[^]*?^ *```$|^#+ .*|\[(?<label>[^[\]]*)\]\((?<href>[^)\s]+)\)|`(?<code>[^`]+)`/gm;
 
-/** A list of test citations in docs/guarantees.md. */
+/** A page in the package cannot link to a file that the package omits, so it names the file, and the site restores the link. */
+const UNPACKED_PAGE = /`(docs\/[\w/-]+\.md)`\sin\sthe\srepository/g;
+const SCREENSHOT = /^<!-- screenshot (\S+): (.*) -->$/gm;
+
+/** A list of test citations in docs/guarantee-tests.md. */
 const CITATIONS = /^Tests:\n\n((?:\* `.*\n)+)/gm;
 
 /** These pages mention nearly every term, and would displace the answers from the search results. */
@@ -44,7 +48,10 @@ const files = new Set([
 ]);
 
 function read(file) {
-  const text = reference.documents.get(file) ?? readFileSync(path.join(root, file), "utf8");
+  const source = reference.documents.get(file) ?? readFileSync(path.join(root, file), "utf8");
+  const text = source.replaceAll(SCREENSHOT, "![$2]($1)").replaceAll(UNPACKED_PAGE, (_, page) => {
+    return `[${page}](${relative(dirname(file), page)})`;
+  });
   return file === "docs/reference.md" ? `${text}\n${reference.index}` : text;
 }
 

@@ -48,7 +48,10 @@ function section(command: CliCommand): string {
   if (command.path.startsWith("config "))
     return `${block(help.split("Options:")[0]!)}\nAccepts \`--output\` and the options of [serve](#serve).\n`;
   const [own = "", shared] = help.split("Client options:");
-  return block(own) + (shared === undefined ? "" : "\nAccepts the [client options](#client-options).\n");
+  if (shared === undefined) return block(own);
+  const rest = own.replace(/^ {2}-o, --output .*"text", "json"\)\n/m, "");
+  const accepts = `Accepts ${rest === own ? "" : "`--output` and "}the [client options](#client-options).`;
+  return `${block(rest.replace(/Options:\s*$/, ""))}\n${accepts}\n`;
 }
 
 const commands = leafCommands(program);
@@ -60,7 +63,7 @@ function page(): string {
 \`d-engine COMMAND --help\`.
 
 **Output.** Results go to standard output, and everything else to standard error. Text is printed verbatim, and binary data as hexadecimal with a \`0x\`
-prefix. On a terminal, control characters are escaped. With \`--output json\`, each result is one line of JSON, in which text is a string and binary
+prefix. On a terminal, control characters are escaped. With \`--output json\` (\`-o\`, \`D_ENGINE_OUTPUT\`), each result is one line of JSON, in which text is a string and binary
 data is \`{"base64": "..."}\`.
 
 **Pages.** A listing that accepts \`--cursor\` prints up to \`--limit\` entries. If there are more, it prints the next cursor to standard error, and as
@@ -91,7 +94,7 @@ ${commands.map((command) => `## ${command.path}\n\n${section(command)}`).join("\
 
 \`serve\` recognizes every flag of etcd 3.4 to 3.7, including its environment variable and configuration file key. Most etcd command lines work
 unchanged. Those that require an unsupported feature, such as \`--enable-v2\`, are rejected: the last table lists these flags, and
-[compatibility.md](compatibility.md#starting-and-logging) the other differences. A variable that etcd 3.7 ignores, such as \`ETCD_ENABLE_V2\`,
+\`docs/compatibility.md\` in the repository has the other differences. A variable that etcd 3.7 ignores, such as \`ETCD_ENABLE_V2\`,
 at most causes a warning. Settings that etcd lacks have only a \`D_ENGINE_\` variable. The flags that take effect are listed under [serve](#serve). Some have a different name:
 
 | etcd | d-engine |
