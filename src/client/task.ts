@@ -58,7 +58,8 @@ export interface SkippedRun {
  * When a schedule runs:
  *
  *   - A cron expression with five fields, or six with leading seconds. The syntax is that of the croner package, and a
- *     field can be a start with a step, such as `5/15`.
+ *     field can be a start with a step, such as `5/15`. If both the day of the month and the weekday are given, either
+ *     may match, unless the weekday starts with `+`. An expression that other libraries read differently causes a warning.
  *   - `{ everyMs }`: at every multiple of this interval since the Unix epoch. At least 10.
  */
 export type Recurrence = string | { readonly everyMs: number };

@@ -33,7 +33,7 @@ import { CALL_OPTIONS, checkChoice, checkNumber, checkOptions } from "../../clie
 import { withOptions, type CallbackLast } from "../callback-last.ts";
 import { QUEUE_NAME_LENGTH_MAX } from "../limits.ts";
 import type { Scope } from "../scope.ts";
-import { parseRecurrence, RECURRENCE_OPTIONS } from "../tasks/recurrence.ts";
+import { parseRecurrence, RECURRENCE_OPTIONS, warnIfAmbiguous } from "../tasks/recurrence.ts";
 import { encodeValue, toJobInfo } from "./job-records.ts";
 import { changeAll, JOB_STATES, listJobPage, listsOf, toJobId } from "./job-store.ts";
 import { waitForResult, watchJob } from "./job-waits.ts";
@@ -216,6 +216,7 @@ export class JobQueue implements Queue {
     const job = await this.#producer.toTemplate(name, data, policy);
     if (job.payload.length > SCHEDULE_PAYLOAD_BYTES_MAX)
       throw invalidArgument("data", `may take ${SCHEDULE_PAYLOAD_BYTES_MAX} bytes in a schedule, got ${job.payload.length}`);
+    warnIfAmbiguous(this.#queue.scope.host, name, recurrence.timetable);
     const definition = packScheduleDefinition({ timetable, allowsOverlap: recurrence.allowsOverlap, job });
     const call = { signal, timeoutMs };
     try {

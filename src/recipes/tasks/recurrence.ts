@@ -3,6 +3,8 @@ import { invalidArgument } from "../../errors.ts";
 import { parseTimetable, type NextOccurrence, type StoredTimetable, type Timetable } from "../../host/timetable.ts";
 import type { Recurrence, RecurrenceOptions } from "../../client/task.ts";
 import { checkChoice, checkNumber } from "../../client/validation.ts";
+import type { RecipeHost } from "../scope.ts";
+import { FailureLog } from "../supervision/failure-log.ts";
 
 export const RECURRENCE_OPTIONS: readonly string[] = ["timeZone", "ifMissed", "misfireGraceMs", "ifOverlapping"];
 
@@ -36,4 +38,37 @@ export function parseRecurrence(when: Recurrence, options: RecurrenceOptions): P
     nextOccurrence,
     allowsOverlap: ifOverlapping === "allow",
   };
+}
+
+const WEEKDAYS: readonly string[] = ["SUN", "MON", "TUE", "WED", "THU", "FRI", "SAT"];
+
+/**
+ * Returns how other libraries read a valid cron expression differently, and what to write instead.
+ * test/interop/migration-guides.interop.test.ts compares this with node-cron, cron and cron-parser.
+ */
+export function describeAmbiguity(cron: string): string | undefined {
+  const [day = "*", , weekday = "*"] = cron.includes(" ") ? cron.toUpperCase().split(" ").slice(-3) : [];
+  if (![day, weekday].some((field) => field === "*" || field === "?") && !weekday.startsWith("+"))
+    return (
+      "runs when either the day of the month or the weekday matches, whereas node-cron requires both; " +
+      'put "+" before the weekday to require both, or use one schedule for each'
+    );
+  for (const [, start = "", step] of weekday.matchAll(/(?<=^\+?|,)(\w+)\/(\d+)/g)) {
+    const first = WEEKDAYS.includes(start) ? WEEKDAYS.indexOf(start) : Number(start);
+    // The others count up to 7, which is also Sunday.
+    if (first > 0 && first < 7 && (7 - first) % Number(step) === 0)
+      return "excludes Sunday, whereas BullMQ and the cron package include it; list the weekdays instead";
+  }
+  return undefined;
+}
+
+/** One per client, because an application may upsert the same expression for every customer. */
+const ambiguityLogs = new WeakMap<RecipeHost, FailureLog>();
+
+/** Warns about an expression that would silently change its meaning when it is copied from another library. */
+export function warnIfAmbiguous(host: RecipeHost, name: string, { cron }: Timetable): void {
+  const ambiguity = cron === undefined ? undefined : describeAmbiguity(cron);
+  if (ambiguity === undefined) return;
+  if (!ambiguityLogs.has(host)) ambiguityLogs.set(host, new FailureLog(host.clock, host.log));
+  ambiguityLogs.get(host)!.warn(`has the cron expression "${cron}", which ${ambiguity}`, { kind: "schedule", name });
 }

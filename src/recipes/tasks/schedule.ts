@@ -8,7 +8,7 @@ import { ExclusiveTask, TASK_OPTIONS } from "./exclusive-task.ts";
 import { SCHEDULE_CONCURRENT_RUNS_MAX, SCHEDULE_MOVE_LEAD_MS } from "../limits.ts";
 import { ScheduleRunner, type SchedulePlan } from "./schedule-runner.ts";
 import { toMisfirePolicy, type NextOccurrence } from "../../host/timetable.ts";
-import { parseRecurrence, RECURRENCE_OPTIONS } from "./recurrence.ts";
+import { parseRecurrence, RECURRENCE_OPTIONS, warnIfAmbiguous } from "./recurrence.ts";
 import { traceRuns } from "./run-span.ts";
 
 const SCHEDULE_OPTIONS: ReadonlySet<string> = new Set([...TASK_OPTIONS, ...RECURRENCE_OPTIONS, "onSkipped"]);
@@ -28,6 +28,7 @@ export class ScheduledTask extends ExclusiveTask implements Schedule {
     });
     this.#clock = clock;
     this.#nextOccurrence = plan.nextOccurrence;
+    warnIfAmbiguous(scope.host, name, plan.timetable);
   }
 
   get nextAt(): Date | undefined {
