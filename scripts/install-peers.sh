@@ -43,6 +43,7 @@ rust        cargo   $peer_sources/rust
 s3          micromamba
 minio       micromamba
 redis       micromamba
+libraries   micromamba
 tinyproxy   apt-get
 dnsmasq     apt-get
 chromium    apt-get
@@ -89,6 +90,13 @@ install_redis() {
   npm install --prefix . --ignore-scripts --legacy-peer-deps --no-audit --no-fund \
     rate-limit-redis@6.0.1 express-slow-down@3.1.1 express-rate-limit@8.7.6 @nest-lab/throttler-storage-redis@1.2.0
   provide "REDIS_SERVER=$PWD/conda/bin/redis-server" "REDIS_STORES=$PWD"
+}
+
+# What the migration guides describe, besides the development dependencies.
+install_libraries() {
+  micromamba create --yes --quiet --prefix "$PWD/conda" --override-channels --channel conda-forge postgresql=18
+  npm install --prefix . --ignore-scripts --no-audit --no-fund redlock@5.0.0-beta.2 cron@4.4 pg@8
+  provide "MIGRATION_LIBRARIES=$PWD" "POSTGRES_BIN=$PWD/conda/bin"
 }
 
 install_tinyproxy() {
