@@ -93,12 +93,14 @@ const SECTIONS = [
       "errors",
       "compatibility",
       "platforms",
-      "formats",
-      "guarantee-tests",
       "glossary",
       "changelog",
       "security",
     ],
+  },
+  {
+    label: "Contributors",
+    items: ["contributing", "architecture", ["guarantee-tests", "Guarantees and their tests"], "formats", "decisions/readme"],
   },
 ];
 

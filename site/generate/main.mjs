@@ -16,11 +16,14 @@ const TOKEN = /^ *```[^]*?^ *```$|^#+ .*|\[(?<label>[^[\]]*)\]\((?<href>[^)\s]+)
 const UNPACKED_PAGE = /`(docs\/[\w/-]+\.md)`\sin\sthe\srepository/g;
 const SCREENSHOT = /^<!-- screenshot (\S+): (.*) -->$/gm;
 
+/** What only the tests read. */
+const HIDDEN = /^<!-- (?:setup|check|guarantees)\s[^]*?-->\n/gm;
+
 /** A list of test citations in docs/guarantee-tests.md. */
 const CITATIONS = /^Tests:\n\n((?:\* `.*\n)+)/gm;
 
 /** These pages mention nearly every term, and would displace the answers from the search results. */
-const UNSEARCHED = /^(?:decisions\/|changelog$)/;
+const UNSEARCHED = /^(?:decisions\/|(?:changelog|contributing|architecture|guarantee-tests)$)/;
 
 /** These pages rank below the guides that cover the same subject. */
 const SECONDARY = /^(?:reference\/(?!client$)|evidence$|formats$|guarantees$)/;
@@ -44,14 +47,20 @@ const files = new Set([
   ...docs.filter((file) => file.endsWith(".md") && !file.startsWith("docs/decisions/")),
   "CHANGELOG.md",
   "SECURITY.md",
+  "CONTRIBUTING.md",
+  "ARCHITECTURE.md",
+  "docs/decisions/README.md",
   ...reference.documents.keys(),
 ]);
 
 function read(file) {
   const source = reference.documents.get(file) ?? readFileSync(path.join(root, file), "utf8");
-  const text = source.replaceAll(SCREENSHOT, "![$2]($1)").replaceAll(UNPACKED_PAGE, (_, page) => {
-    return `[${page}](${relative(dirname(file), page)})`;
-  });
+  const text = source
+    .replaceAll(HIDDEN, "")
+    .replaceAll(SCREENSHOT, "![$2]($1)")
+    .replaceAll(UNPACKED_PAGE, (_, page) => {
+      return `[${page}](${relative(dirname(file), page)})`;
+    });
   return file === "docs/reference.md" ? `${text}\n${reference.index}` : text;
 }
 
@@ -87,7 +96,7 @@ function withSiteLinks(file, top, pageSuffix) {
 
 /** In these documents, a bare name such as `Txn` or `serve` means an RPC, a command or another library's class. */
 const isHomonym = (file, code) =>
-  code === "serve" || (/^\w+$/.test(code) && /^docs\/(?:auth|cli|compatibility|formats|guarantees|guides\/from-)/.test(file));
+  code === "serve" || (/^\w+$/.test(code) && /^docs\/(?:auth|cli|compatibility|formats|guarantee|guides\/from-)/.test(file));
 
 const toHtmlPage = (text) =>
   text

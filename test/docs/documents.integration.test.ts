@@ -1,7 +1,8 @@
 /** Runs the code of the guides and reference pages. The README's code runs in the quick tier. */
 import { test } from "node:test";
-import { DOCUMENTS, extractBlocks, runBlock } from "./documents.ts";
+import { DOCUMENTS, extractBlocks, runBlocks } from "./documents.ts";
 
-for (const block of DOCUMENTS.filter((name) => name !== "README.md").flatMap(extractBlocks))
-  if (block.isRunnable)
-    test(`the code at ${block.document}:${block.line} runs`, { timeout: 60_000 }, (context) => runBlock(context, block));
+for (const document of DOCUMENTS.filter((name) => name !== "README.md")) {
+  const blocks = extractBlocks(document).filter(({ isRunnable }) => isRunnable);
+  if (blocks.length > 0) test(`the code in ${document} runs`, { timeout: 60_000 }, (context) => runBlocks(context, blocks));
+}

@@ -6,7 +6,7 @@ import { test } from "node:test";
 import type { ErrorCode } from "d-engine";
 import { MEMBER_SETTINGS } from "../../src/engine/settings/member-settings.ts";
 import { variableName } from "../../src/engine/settings/setting.ts";
-import { DOCUMENTS, assertCompiles, extractBlocks } from "./documents.ts";
+import { DOCUMENTS, USER_PAGES, assertCompiles, extractBlocks } from "./documents.ts";
 import { ROOT, readText } from "../support/paths.ts";
 
 const blocks = DOCUMENTS.flatMap(extractBlocks);
@@ -22,6 +22,61 @@ test("each guide has code, and these tests run all of its blocks", () => {
 
 test("every TypeScript block in the documentation compiles", () => {
   assertCompiles(blocks);
+});
+
+/** Returns a page without its comments and its generated tables. */
+const visibleText = (page: string): string =>
+  readText(page).replaceAll(/<!-- \w+: written by [^]*?<!-- end of \w+ -->|<!--[^]*?-->/g, "");
+
+/** Counts prose and code, but not punctuation such as the borders of tables. */
+const countWords = (page: string): number => visibleText(page).match(/\S*[\p{L}\d]\S*/gu)!.length;
+
+test("the pages for users have at most 50,000 words, and the guarantees 3,200", () => {
+  const total = USER_PAGES.reduce((sum, page) => sum + countWords(page), 0);
+  assert.ok(total <= 50_000, `${total} words: shorten a page, or move details to doc comments or the pages for contributors`);
+  assert.ok(countWords("docs/guarantees.md") <= 3_200);
+});
+
+/** What the site's column shows without scrolling, in a window that is 1,280 pixels wide. */
+const EXAMPLE_COLUMNS_MAX = 80;
+
+/** Its half about broadcasts is being replaced. */
+const UNREVISED_PAGE = "docs/guides/idempotency-and-broadcasts.md";
+
+/** Returns the lines of code and commands that users see and that match. Configuration files are left as their tools want them. */
+function findExampleLines(matches: (line: string, page: string) => boolean): readonly string[] {
+  return USER_PAGES.filter((page) => page !== UNREVISED_PAGE).flatMap((page) =>
+    (visibleText(page).match(/^```(?:ts|js|sh|console)\b[^]*?^```$|^ {4}d-engine .*/gm) ?? [])
+      .flatMap((example) => example.split("\n"))
+      .filter((line) => matches(line, page))
+      .map((line) => `${page}: ${line}`),
+  );
+}
+
+test("every example fits the site's column", () => {
+  assert.ok(findExampleLines(() => true).length > 500);
+  assert.deepEqual(
+    findExampleLines((line) => line.length > EXAMPLE_COLUMNS_MAX),
+    [],
+  );
+});
+
+test("only the guide to testing shows assertions or a test cluster, which belong in a setup or check comment", () => {
+  assert.deepEqual(
+    findExampleLines((line, page) => /\bassert\b|createTestCluster/.test(line) && page !== "docs/guides/testing.md"),
+    [],
+  );
+});
+
+test("every setup and check comment is next to a block, and so runs", () => {
+  for (const document of USER_PAGES) {
+    const code = blocks.filter((block) => block.document === document).map((block) => block.code);
+    for (const [, hidden = ""] of readText(document).matchAll(/<!-- (?:setup|check)\s([^]*?)-->/g))
+      assert.ok(
+        code.some((each) => each.includes(hidden)),
+        `${document}: ${hidden}`,
+      );
+  }
 });
 
 test("docs/configuration.md lists exactly the variables that Engine.open reads", () => {

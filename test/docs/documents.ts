@@ -4,7 +4,7 @@ import { spawnSync } from "node:child_process";
 import { mkdirSync, readdirSync, symlinkSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import type { TestContext } from "node:test";
-import { transform } from "esbuild";
+import { transformSync } from "esbuild";
 import { CliProcess } from "../../src/cli/test/processes.ts";
 import { ROOT, readText } from "../support/paths.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
@@ -17,21 +17,48 @@ export const DOCUMENTS: readonly string[] = [
   ),
 ].filter((name) => name.endsWith(".md"));
 
+/** What is written by hand for users, as opposed to generated pages and those for contributors. */
+export const USER_PAGES: readonly string[] = DOCUMENTS.filter(
+  (name) => !/^(?:ARCHITECTURE|CONTRIBUTING|docs\/(?:cli|evidence|formats|guarantee-tests|decisions\/.*))\.md$/.test(name),
+);
+
 export interface Block {
   readonly document: string;
   readonly line: number;
+  /** The whole module, including what the page hides. */
   readonly code: string;
   /** False if the block is marked "no-run". */
   readonly isRunnable: boolean;
 }
 
+/** A block, with its optional `<!-- setup CODE -->` before it and `<!-- check CODE -->` after it. */
+const BLOCK = /(?:^<!-- setup\s((?:(?!-->)[^])*)-->\n+)?^```ts(.*)\n([^]*?)^```$(?:\n+<!-- check\s([^]*?)-->)?/gm;
+
+/** Adds the names that an example may use without declaring them. With `cluster`, `engine` is its first member. */
+function withAmbientNames(code: string): string {
+  const lacks = (name: string, use: RegExp): boolean =>
+    use.test(code) && !new RegExp(`(?:const|using|import) ${name}\\b|import \\{[^}]*\\b${name}\\b`).test(code);
+  const hasCluster = lacks("cluster", /(?<![\w.])cluster\.\w/);
+  const lines = [];
+  if (lacks("assert", /\bassert[.(]/)) lines.push('import assert from "node:assert/strict";');
+  if (lacks("Engine", /\bEngine\./)) lines.push('import { Engine } from "d-engine";');
+  if (hasCluster) lines.push('await using cluster = await (await import("d-engine/testing")).createTestCluster({ seed: 1 });');
+  if (lacks("engine", /(?<![\w.-])engine(?:\.\w|[,)]| \})/))
+    lines.push(
+      hasCluster
+        ? 'const engine = cluster.engine("n1");'
+        : 'await using engine = await (await import("d-engine")).Engine.open({ dataDir: "memory:", thread: "inline" });',
+    );
+  return `${lines.join(" ")}\n${code}`;
+}
+
 export function extractBlocks(document: string): readonly Block[] {
   const text = readText(document);
-  return [...text.matchAll(/^```ts([^\n]*)\n([\s\S]*?)^```$/gm)].map((match) => ({
+  return [...text.matchAll(BLOCK)].map(({ 1: setup = "", 2: flags = "", 3: code = "", 4: check = "", index }) => ({
     document,
-    line: text.slice(0, match.index).split("\n").length,
-    code: match[2] ?? "",
-    isRunnable: !(match[1] ?? "").includes("no-run"),
+    line: text.slice(0, index).split("\n").length,
+    code: withAmbientNames([setup, code, check].join("\n")),
+    isRunnable: !flags.includes("no-run"),
   }));
 }
 
@@ -67,10 +94,8 @@ export function createApplication(): string {
 /** Type-checks each block as a module of a strict application. */
 export function assertCompiles(blocks: readonly Omit<Block, "isRunnable">[]): void {
   const directory = createApplication();
-  for (const [i, { document, line, code }] of blocks.entries()) {
-    const imports = code.includes("import ") ? "" : 'import { Engine } from "d-engine"; ';
-    writeFileSync(path.join(directory, `block-${i}.ts`), `// ${document}:${line}\n${imports}${code}`);
-  }
+  for (const [i, { document, line, code }] of blocks.entries())
+    writeFileSync(path.join(directory, `block-${i}.ts`), `// ${document}:${line}\n${code}`);
   writeFileSync(
     path.join(directory, "tsconfig.json"),
     JSON.stringify({
@@ -93,14 +118,19 @@ export function assertCompiles(blocks: readonly Omit<Block, "isRunnable">[]): vo
   assert.equal(status, 0, `${stdout}\n${locations}`);
 }
 
-/** Runs a block in its own process, which must exit with status 0. */
-export async function runBlock(context: TestContext, { code }: Block): Promise<void> {
+/** Runs blocks one after another, each in its own directory. They share a process, which must exit by itself with status 0. */
+export async function runBlocks(context: TestContext, blocks: readonly Block[]): Promise<void> {
   const cwd = createApplication();
   const tsconfigRaw = { compilerOptions: { experimentalDecorators: true } };
-  writeFileSync(
-    path.join(cwd, "block.js"),
-    (await transform(code, { loader: "ts", format: "esm", target: "node20", tsconfigRaw })).code,
-  );
-  const program = new CliProcess(context, ["block.js"], { command: [process.execPath], cwd });
+  const steps = blocks.map(({ line, code }) => {
+    const directory = path.join(cwd, `line-${line}`);
+    mkdirSync(directory);
+    const compiled = transformSync(code, { loader: "ts", format: "esm", target: "node20", tsconfigRaw });
+    writeFileSync(path.join(directory, "block.js"), compiled.code);
+    return `process.chdir(${JSON.stringify(directory)}); await import("./line-${line}/block.js");\n`;
+  });
+  writeFileSync(path.join(cwd, "main.js"), steps.join(""));
+  const program = new CliProcess(context, ["main.js"], { command: [process.execPath], cwd });
   assert.equal(await program.exited, 0, `${program.stdout}\n${program.stderr}`);
+  assert.doesNotMatch(program.stderr, /DEngineWarning/, "background work failed");
 }

@@ -29,7 +29,7 @@ function codeBlock(heading: string, language: string): string {
 /** Returns the arguments of each `d-engine` command in a section. */
 function cliCommands(heading: string): readonly string[] {
   return codeBlock(heading, "sh")
-    .replaceAll("\\\n", " ")
+    .replaceAll(/\\\n */g, "")
     .split("\n")
     .filter((line) => line.startsWith("d-engine "))
     .map((line) => line.slice("d-engine ".length));
@@ -140,7 +140,7 @@ test(
     await machines.run(`put colour red ${client}`);
     await stop(members);
 
-    const [, restore = ""] = /^d-engine (snapshot restore .*)$/m.exec(page) ?? [];
+    const [, restore = ""] = /^d-engine (snapshot restore .*)$/m.exec(page.replaceAll(/\\\n +/g, "")) ?? [];
     for (const member of numbers) {
       const data = machines.localize("/var/lib/d-engine/member", member);
       renameSync(data, `${data}-aside`);

@@ -9,7 +9,7 @@ import { test } from "node:test";
 import { CliProcess, startServer } from "../../src/cli/test/processes.ts";
 import { freePorts } from "../../src/host/node-free-ports.ts";
 import { VERSION } from "../../src/version.ts";
-import { DOCUMENTS, extractBlocks, createApplication, runBlock } from "./documents.ts";
+import { DOCUMENTS, extractBlocks, createApplication, runBlocks } from "./documents.ts";
 import { COMMANDS, FILES, checkFailover, findWorker } from "./walkthrough.ts";
 import { readText } from "../support/paths.ts";
 
@@ -17,14 +17,14 @@ const options = { timeout: 280_000 };
 
 const runnable = extractBlocks("README.md").filter(({ isRunnable }) => isRunnable);
 
-test("the README has at most 150 lines, the two commands of a fresh clone, and code to run", () => {
+test("the README fits on two screens, and has the two commands of a fresh clone and code to run", () => {
   const readme = readText("README.md");
-  assert.ok(readme.trimEnd().split("\n").length <= 150);
+  assert.ok(readme.trimEnd().split("\n").length <= 65);
   assert.match(readme, /^npm start\b.*\nnpm test\b/m);
   assert.ok(runnable.length > 0);
 });
 
-for (const block of runnable) test(`the code at README.md:${block.line} runs`, options, (context) => runBlock(context, block));
+test("the code in README.md runs", options, (context) => runBlocks(context, runnable));
 
 test("the tutorial's replicas form one cluster, and their singleton fails over", options, async (context) => {
   const ports = await freePorts(3);

@@ -124,7 +124,9 @@ test("the commands of the undo guide restore the deleted prefix and copy it", as
     while (((await engine.maintenance.status()).backup?.restorableRevision ?? 0) < revision) await sleep(20);
   };
   await waitForBackup(1);
-  const guide = readText("docs/guides/undo.md");
+  const guide = readText("docs/guides/undo.md")
+    .replaceAll(/\\\n +/g, "")
+    .replaceAll(/^```[^]*?^```$/gm, "");
   for (const [, command] of guide.matchAll(/^ {4}(\S.*)$/gm)) {
     const [program, ...args] = command!
       .match(/"[^"]*"|\S+/g)!
