@@ -17,7 +17,7 @@ const UNPACKED_PAGE = /`(docs\/[\w/-]+\.md)`\sin\sthe\srepository/g;
 const SCREENSHOT = /^<!-- screenshot (\S+): (.*) -->$/gm;
 
 /** What only the tests read. */
-const HIDDEN = /^<!-- (?:setup|check|guarantees)\s[^]*?-->\n/gm;
+const HIDDEN = /^<!-- (?:setup|check|commands|guarantees)\s[^]*?-->\n/gm;
 
 /** A list of test citations in docs/guarantee-tests.md. */
 const CITATIONS = /^Tests:\n\n((?:\* `.*\n)+)/gm;
@@ -61,6 +61,8 @@ function read(file) {
     .replaceAll(UNPACKED_PAGE, (_, page) => {
       return `[${page}](${relative(dirname(file), page)})`;
     });
+  // Markdown would renumber a list that has gaps.
+  if (file === "docs/decisions/README.md") return text.replaceAll(/^(\d+\.) \[/gm, "* [$1 ");
   return file === "docs/reference.md" ? `${text}\n${reference.index}` : text;
 }
 
