@@ -52,7 +52,7 @@ test("no file refers to a source map, since none ships", () => {
 test("an adapter is only in its own entry point, and loads no engine", () => {
   const adapters = readdirSync(repoPath("src/adapters")).map((name) => name.replace(/\.ts$/, ""));
   const entryPoints = files.filter((file) => adapters.some((name) => new RegExp(`[\\\\/]${name}\\.c?js$`).test(file)));
-  assert.equal(entryPoints.length, 14);
+  assert.equal(entryPoints.length, 18);
   const loadedBy = (file: string): ReadonlySet<string> => {
     const loaded = new Set([file]);
     for (const each of loaded)
