@@ -24,7 +24,7 @@ export interface PostgresSession {
   end(): Promise<void>;
 }
 
-export async function startPostgres(): Promise<{ connect(): Promise<PostgresSession>; close(): Promise<void> }> {
+export async function startPostgres(): Promise<{ connect: () => Promise<PostgresSession>; close: () => Promise<void> }> {
   // Postgres does not run as root, and another user cannot enter the caller's temporary directory.
   const user = process.getuid?.() === 0 ? { uid: 65_534, gid: 65_534 } : {};
   const directory = mkdtempSync("/tmp/d-engine-postgres-");

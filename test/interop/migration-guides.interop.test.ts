@@ -1,8 +1,6 @@
 /** Runs the libraries that the migration guides describe next to d-engine, and checks what the guides say about both. */
 import assert from "node:assert/strict";
-import { execFileSync, spawn } from "node:child_process";
 import { once } from "node:events";
-import { chmodSync, mkdtempSync, rmSync } from "node:fs";
 import { createRequire } from "node:module";
 import path from "node:path";
 import { test, type TestContext } from "node:test";
@@ -14,16 +12,14 @@ import { createTestCluster } from "d-engine/testing";
 import { Etcd3 } from "etcd3";
 import { Redis } from "ioredis";
 import { createTask } from "node-cron";
+import { hasLibraries, loadLibrary, startPostgres, type PostgresSession } from "../../bench/postgres.ts";
 import { redisVersion, startRedis } from "../../bench/redis.ts";
-import { freePorts } from "../../src/host/node-free-ports.ts";
 import { DAY_MS, HOUR_MS } from "../../src/host/time-units.ts";
 import { parseTimetable } from "../../src/host/timetable.ts";
 import { describeAmbiguity } from "../../src/recipes/tasks/recurrence.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 
-const { MIGRATION_LIBRARIES, POSTGRES_BIN = "" } = process.env;
-const skip = (MIGRATION_LIBRARIES === undefined || redisVersion() === undefined) && "Redis or the libraries are not installed";
-const load = (name: string): unknown => createRequire(path.join(MIGRATION_LIBRARIES!, "index.js"))(name);
+const skip = (!hasLibraries || redisVersion() === undefined) && "Redis or the libraries are not installed";
 
 // The guides warn that the other libraries use local time.
 process.env["TZ"] = "Asia/Tokyo";
@@ -332,7 +328,7 @@ test("redlock gives up sooner, expires its locks, rejects a late release, and ta
     redis.disconnect();
     await server.close();
   });
-  const library = load("redlock") as { default: new (clients: readonly Redis[]) => Redlock };
+  const library = loadLibrary("redlock") as { default: new (clients: readonly Redis[]) => Redlock };
   const redlock = new library.default([redis]);
   const { engine, clock } = await openCluster(context);
   const HELD = { name: "ExecutionError" };
@@ -370,48 +366,14 @@ test("redlock gives up sooner, expires its locks, rejects a late release, and ta
   await assert.rejects(engine.lock(names.slice(32, 65)), INVALID);
 });
 
-interface Postgres {
-  connect(): Promise<void>;
-  end(): Promise<void>;
-  query(text: string, values?: readonly unknown[]): Promise<{ readonly rowCount: number; readonly rows: { ok: boolean }[] }>;
-}
-
-/** Starts a server, and returns a function that opens a session. */
-async function startPostgres(context: TestContext): Promise<() => Promise<Postgres>> {
-  // Postgres does not run as root, and another user cannot enter this test's temporary directory.
-  const user = process.getuid?.() === 0 ? { uid: 65_534, gid: 65_534 } : {};
-  const directory = mkdtempSync("/tmp/d-engine-postgres-");
-  chmodSync(directory, 0o777);
-  const [port] = await freePorts(1);
-  const options = { ...user, cwd: directory };
-  execFileSync(path.join(POSTGRES_BIN, "initdb"), ["-D", "data", "-U", "test", "-A", "trust", "--no-sync"], options);
-  const server = spawn(path.join(POSTGRES_BIN, "postgres"), ["-D", "data", "-p", String(port), "-k", ""], options);
-  const sessions: Postgres[] = [];
-  context.after(async () => {
-    await Promise.all(sessions.map((session) => session.end()));
-    server.kill("SIGQUIT");
-    await once(server, "exit");
-    rmSync(directory, { recursive: true });
-  });
-  let log = "";
-  server.stderr.on("data", (chunk) => (log += String(chunk)));
-  await until(() => log.includes("ready to accept connections") || assert.equal(server.exitCode, null, log));
-  return async () => {
-    const { Client: Session } = load("pg") as { Client: new (settings: object) => Postgres };
-    const session = new Session({ host: "127.0.0.1", port, user: "test", database: "postgres" });
-    sessions.push(session);
-    await session.connect();
-    return session;
-  };
-}
-
 test(
   "Postgres' advisory locks are reentrant and end with their session, and the guide's fence works",
   { skip },
   async (context) => {
-    const connect = await startPostgres(context);
+    const { connect, close } = await startPostgres();
+    context.after(close);
     const [first, second] = [await connect(), await connect()];
-    const ok = async (session: Postgres, call: string) => (await session.query(`SELECT ${call} AS ok`)).rows[0]!.ok;
+    const ok = async (session: PostgresSession, call: string) => (await session.query(`SELECT ${call} AS ok`)).rows[0]!["ok"];
     const { cluster, engine, clock } = await openCluster(context, 3);
     const other = cluster.engine("n2");
 
@@ -493,7 +455,7 @@ test("a cron expression causes a warning exactly if another library reads it dif
     for (let time = next(from); time < to; time = next(time)) times.push(time);
     return times;
   };
-  const { CronTime } = load("cron") as {
+  const { CronTime } = loadLibrary("cron") as {
     CronTime: new (text: string, zone: string) => { getNextDateFrom(after: Date, zone: string): { toMillis(): number } };
   };
   // BullMQ's own copy.
