@@ -115,12 +115,14 @@ test("a membership change is logged, as is a write whose caller does not wait fo
   const calls = new UserCalls(engineContext, authCache, createCaller({ user: "ann" }));
   const batch = new CommandBatch();
   batch.put(bytes("a"), bytes("1"));
-  const write = { kind: "write", record: batch.finish(), commands: 1, timeoutMs: 5_000 } as const;
+  batch.countingPut(bytes("lock/7"), bytes(""), "7");
+  const write = { kind: "write", record: batch.finish(), commands: 2, timeoutMs: 5_000 } as const;
   calls.cancel(calls.request(5_000, (call) => ({ ...write, call }), true).call);
   await engine.close();
   assert.deepEqual(summarizeAuditLog(readFileSync(to, "utf8")), [
     `@net MemberAdd ${member!.ID} 127.0.0.1:1 ok`,
     "ann@ Put a unknown",
+    "ann@ Put lock/7 0000000000000007 unknown",
   ]);
 });
 

@@ -260,7 +260,8 @@ function describeCommand(reader: command.CommandReader): CallDescription {
     );
     return { operation, keys: toAuditKeys(txnPermissions(txn)), writtenKeys: { success: success!, failure: failure! } };
   }
-  const keys = toAuditKeys(commandPermissions(reader));
+  // A lock's put also reads its whole queue, which it does not change.
+  const keys = toAuditKeys(commandPermissions(reader).filter(({ kind }) => kind === "write"));
   const about = (reader.flags & command.FLAG_COMMAND_LEASE) === 0 ? undefined : { lease: reader.lease! };
   if (op === command.OP_COMPARE_AND_SWAP) return { operation, keys, about, writtenKeys: { success: keys, failure: [] } };
   return { operation, keys, about };
