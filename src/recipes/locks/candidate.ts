@@ -29,7 +29,7 @@ export class Candidate {
   readonly key: string;
   /** The fencing token: the key's create revision. */
   readonly token: number;
-  /** How many keys may have blocked it when it joined the queue. */
+  /** How many keys may have blocked it when it joined the queue. Infinity if they were not counted. */
   readonly keysAhead: number;
   /** Canceled with LOST as soon as the candidate cannot rely on its key, including on release. */
   readonly cancellation: Cancellation = new Cancellation();

@@ -1,5 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import type { Client } from "../../client/client.ts";
 import { hasErrorCode } from "../../client/test/error-code.ts";
 import { isKey } from "../../client/validation.ts";
 import type { Engine } from "../../index.ts";
@@ -117,4 +118,60 @@ test("an old key that becomes a candidate goes ahead of the waiters that are you
   assert.equal(hasRun, false);
   await lease.revoke();
   await waiter;
+});
+
+test("a try that fails does not read the whole queue", async (context) => {
+  const engine = (await openCluster(context)).engine("n1");
+  const scan = context.mock.method(engine, "scan");
+  const semaphore = engine.semaphore("s", { permits: LOCK_QUEUE_PAGE_KEYS + 4 });
+  const countAcquired = async (attempt: () => Promise<unknown>): Promise<number> =>
+    (await Promise.all(Array.from({ length: WAITERS }, attempt))).filter((lock) => lock !== undefined).length;
+  assert.equal(await countAcquired(() => engine.tryLock("a")), 1);
+  assert.equal(await countAcquired(() => engine.tryLock("a", { mode: "shared" })), 0);
+  assert.equal(await countAcquired(() => semaphore.tryAcquire()), LOCK_QUEUE_PAGE_KEYS + 4);
+  assert.equal(scan.mock.callCount(), 0);
+});
+
+test("clients that are far back for several names do not watch the whole queue", async (context) => {
+  const cluster = await openCluster(context);
+  const engine = cluster.engine("n1");
+  const holder = await engine.lock("n/a");
+  const watch = context.mock.method(engine, "watch");
+  const waiters = Array.from({ length: WAITERS }, () => engine.namespace("n/").withLock(["a", "b"], () => {}));
+  await cluster.clock.advance(100);
+  assert.equal(watch.mock.calls.filter(({ arguments: [target] }) => !isKey(target)).length, LOCK_QUEUE_PAGE_KEYS);
+  await holder.release();
+  await Promise.all(waiters);
+});
+
+async function openUser(engine: Engine): Promise<Client> {
+  await engine.auth.addRole({ name: "r", permissions: [{ access: "readwrite", target: { prefix: "a/" } }] });
+  await engine.auth.addUser({ name: "u", roles: ["r"] });
+  return engine.as("u");
+}
+
+test("waiters keep their positions if a rate limit rejects the read of their queue", async (context) => {
+  const cluster = await openCluster(context);
+  const engine = cluster.engine("n1");
+  const user = await openUser(engine);
+  // Five grants and five puts use up the budget.
+  await engine.auth.setLimits({ user: "u" }, { maxOperationsPerSecond: 10 });
+  await user.get("a/k");
+  await cluster.clock.advance(1_000);
+  const { revision } = await engine.put("k", "");
+  const tokens = await Promise.all(Array.from({ length: 5 }, () => user.withLock("a", ({ token }) => token - revision)));
+  assert.deepEqual(tokens, [1, 2, 3, 4, 5]);
+});
+
+test("waiters that fail together each get their own error", async (context) => {
+  const cluster = await openCluster(context);
+  const engine = cluster.engine("n1");
+  const user = await openUser(engine);
+  await engine.lock("a");
+  const failures = Promise.all([1, 2].map(() => user.lock("a").catch((error: unknown) => error)));
+  await cluster.clock.advance(100);
+  await engine.auth.revokeRole("u", "r");
+  const errors = await failures;
+  assert.ok(errors.every(hasErrorCode("PERMISSION_DENIED")));
+  assert.notEqual(errors[0], errors[1]);
 });

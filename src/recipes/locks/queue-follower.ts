@@ -9,10 +9,11 @@
  * While even the oldest of them is far back, they watch only one key ahead, so that a release wakes few clients.
  */
 import { EngineError } from "../../errors.ts";
+import { cloneError } from "../../client/calls/calls.ts";
 import type { KeyValue, Revision } from "../../client/kv.ts";
 import type { WatchBatch } from "../../client/watch.ts";
 import { Cancellation } from "../../host/cancellation.ts";
-import { LOCK_QUEUE_PAGE_KEYS } from "../limits.ts";
+import { LOCK_QUEUE_PAGE_KEYS, OUTAGE_RETRY_DELAY_MS } from "../limits.ts";
 import { closedError } from "../recipe-errors.ts";
 import type { Scope } from "../scope.ts";
 import { KEY_LOST_REASON, type Candidate } from "./candidate.ts";
@@ -93,12 +94,24 @@ function suffixOf(candidate: Candidate, name: string): string {
 
 /** Resolves with the revision at which nothing blocks the candidate, or with undefined if something does now. Throws LOST. */
 export async function checkTurn(scope: Scope, candidate: Candidate, name: string): Promise<Revision | undefined> {
+  if (await isBlockedByOldest(scope, candidate, name)) return undefined;
   const queue = await QueueCopy.read(scope, name, candidate.token);
   const suffix = suffixOf(candidate, name);
   if (!queue.has(suffix, candidate)) candidate.markLost(KEY_LOST_REASON);
   candidate.throwIfLost();
   const admitted = queue.findAdmitted(new Map([[suffix, { candidate }]]), candidate.request.permits);
   return admitted.length > 0 ? queue.revision : undefined;
+}
+
+/** Reads only the head of the queue. Otherwise, each of n simultaneous tries would read n keys. */
+async function isBlockedByOldest({ client, host }: Scope, { token, request }: Candidate, name: string): Promise<boolean> {
+  const { isShared, permits } = request;
+  const oldest = { sortBy: "createRevision", maxCreateRevision: token - 1, limit: LOCK_QUEUE_PAGE_KEYS + permits } as const;
+  const { kvs } = await client.range(
+    { prefix: `${name}/` },
+    { ...oldest, consistency: host.cheapestConsistency, minRevision: token },
+  );
+  return kvs.filter((kv) => isCandidate(name, kv) && !(isShared && parseLockValue(kv.value).isShared)).length >= permits;
 }
 
 /**
@@ -180,7 +193,9 @@ class QueueFollower {
         if (!(await this.#waitFarBack(stage))) await this.#follow(stage);
       } catch (error) {
         if (stage.isCancelled() || EngineError.is(error, "COMPACTED")) continue;
-        for (const waiter of this.#waiters.values()) waiter.reject(error);
+        // The waiters' own puts may have used up the budget. Failing them all would let none of a burst succeed.
+        if (EngineError.is(error, "OVERLOADED")) await stage.sleep(this.#scope.host.clock, OUTAGE_RETRY_DELAY_MS);
+        else for (const waiter of this.#waiters.values()) waiter.reject(EngineError.is(error) ? cloneError(error) : error);
       } finally {
         this.#queue = this.#oldest = undefined;
       }

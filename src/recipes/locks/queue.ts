@@ -64,6 +64,6 @@ function putKeys(scope: Scope, request: LockRequest, key: string, lease: LeaseId
     .txn({ compare, success: puts, failure: [...mayJoin, ...puts] }, { timeoutMs })
     .then(({ succeeded, revision, results: [first] }) => {
       const isAdmitted = succeeded || (first !== undefined && "succeeded" in first && first.succeeded);
-      return { revision, keysAhead: isAdmitted ? 0 : 1 };
+      return { revision, keysAhead: isAdmitted ? 0 : Number.POSITIVE_INFINITY };
     });
 }
