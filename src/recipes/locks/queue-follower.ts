@@ -209,7 +209,8 @@ class QueueFollower {
     const { token, request, keysAhead } = oldest;
     if (keysAhead < LOCK_QUEUE_PAGE_KEYS || request.isShared || this.#maxPermits > 1) return false;
     this.#oldest = oldest;
-    const nearest = { sortBy: "createRevision", order: "descending", limit: LOCK_QUEUE_PAGE_KEYS, keysOnly: true } as const;
+    // Not keysOnly, with which etcd 3.7 omits the leases that identify candidates.
+    const nearest = { sortBy: "createRevision", order: "descending", limit: LOCK_QUEUE_PAGE_KEYS } as const;
     const options = {
       ...nearest,
       consistency: this.#scope.host.cheapestConsistency,
