@@ -8,8 +8,7 @@
  *
  * While even the oldest of them is far back, they watch only one key ahead, so that a release wakes few clients.
  */
-import { EngineError } from "../../errors.ts";
-import { cloneError } from "../../client/calls/calls.ts";
+import { EngineError, fromWire, toWire } from "../../errors.ts";
 import type { KeyValue, Revision } from "../../client/kv.ts";
 import type { WatchBatch } from "../../client/watch.ts";
 import { Cancellation } from "../../host/cancellation.ts";
@@ -193,9 +192,10 @@ class QueueFollower {
         if (!(await this.#waitFarBack(stage))) await this.#follow(stage);
       } catch (error) {
         if (stage.isCancelled() || EngineError.is(error, "COMPACTED")) continue;
-        // The waiters' own puts may have used up the budget. Failing them all would let none of a burst succeed.
+        // The waiters' own puts may have caused an overload, so failing on it would let none of a burst succeed.
+        // Each gets its own copy of any other error, because its stack is rewritten.
         if (EngineError.is(error, "OVERLOADED")) await stage.sleep(this.#scope.host.clock, OUTAGE_RETRY_DELAY_MS);
-        else for (const waiter of this.#waiters.values()) waiter.reject(EngineError.is(error) ? cloneError(error) : error);
+        else for (const waiter of this.#waiters.values()) waiter.reject(EngineError.is(error) ? fromWire(toWire(error)) : error);
       } finally {
         this.#queue = this.#oldest = undefined;
       }
