@@ -227,6 +227,7 @@ export type {
   TokenBucketLimiter,
   TokenBucketOptions,
 } from "./client/rate-limit.ts";
+export type { Channel, ChannelEvent, ChannelOptions, SubscribeOptions, Subscription } from "./client/channel.ts";
 export { type Watch, type WatchBatch, type WatchEvent, type WatchOptions } from "./client/watch.ts";
 export type {
   DistributeOptions,

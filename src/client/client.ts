@@ -9,6 +9,7 @@
  */
 import type { Auth } from "./auth.ts";
 import type { CloseOptions } from "./background-work.ts";
+import type { Channel, ChannelOptions } from "./channel.ts";
 import type { Members, Cluster, Maintenance } from "./cluster.ts";
 import type { LeaseOptions, Lease, Leases } from "./lease.ts";
 import type {
@@ -235,6 +236,11 @@ export interface Recipes {
    */
   rateLimiter(name: string, options: TokenBucketOptions): TokenBucketLimiter;
   rateLimiter(name: string, options: RateLimiterOptions): RateLimiter;
+  /**
+   * Returns the channel `name`, whose permissions are those of the key `__d-engine/channels/name`. Sends no
+   * request and does not need to be closed. Does not work against etcd.
+   */
+  channel<In = unknown, Out = In>(name: string, options?: ChannelOptions<In, Out>): Channel<In, Out>;
 }
 
 /** The core operations, which each kind of client implements itself. */

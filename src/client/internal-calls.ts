@@ -1,6 +1,7 @@
 /** The calls behind recipes that the public primitives cannot express. Not part of the public API. */
 import type { ListingQuery, ListingResult } from "../core/listings.ts";
 import type { CallOptions, LeaseId, Revision, Value } from "./kv.ts";
+import type { ChannelCalls } from "./channel-calls.ts";
 import type { LimiterCalls } from "./limiter-calls.ts";
 import type { QueueCalls } from "./queue-calls.ts";
 import type { WebSessionCalls } from "./web-session-calls.ts";
@@ -28,6 +29,7 @@ export interface InternalCalls {
   readonly queues: QueueCalls;
   readonly limiters: LimiterCalls;
   readonly webSessions: WebSessionCalls;
+  readonly channels: ChannelCalls;
   list<Query extends ListingQuery>(query: Query, options: ListingReadOptions): Promise<ListingResult<Query["kind"]>>;
   /** Puts a key, and counts the others that have the same prefix up to its last slash. */
   putCandidate(key: string, value: Value, lease: LeaseId, timeoutMs: number): Promise<Placement>;

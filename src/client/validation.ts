@@ -112,7 +112,7 @@ export function checkLeaseTiming(
     );
 }
 
-export function alreadyIteratedError(argument: "scan" | "snapshot" | "watch"): EngineError {
+export function alreadyIteratedError(argument: "scan" | "snapshot" | "subscription" | "watch"): EngineError {
   return new EngineError("INVALID_ARGUMENT", `a ${argument} can be iterated only once`, { argument, reason: "already iterated" });
 }
 

@@ -759,3 +759,20 @@ export const SEARCH_TEXT_BYTES_MAX = 250;
 export const LISTING_QUERY_BYTES_MAX: number = 768 * 1024;
 /** Maximum size of an encoded lookup query: a job's ID with every byte escaped. */
 export const LOOKUP_QUERY_BYTES_MAX = 8_192;
+
+// Channels
+
+/** Maximum size of one message, which is also Socket.IO's default limit. */
+export const CHANNEL_MESSAGE_BYTES_MAX: number = 1 << 20;
+/** Maximum size of a channel's key, or of a bound of a subscription. Every member stores those of all subscriptions. */
+export const CHANNEL_KEY_BYTES_MAX = 320;
+/** Maximum size of a batch of messages: the largest message, the key and their lengths. */
+export const CHANNEL_BATCH_BYTES_MAX: number = CHANNEL_MESSAGE_BYTES_MAX + CHANNEL_KEY_BYTES_MAX + 8;
+/** The most that a subscriber gets in one response, beyond its first batch. */
+export const CHANNEL_RECEIVE_BYTES_MAX: number = 1 << 20;
+/** A subscriber's long poll returns empty after this long. It must be below the limit on a remote call's timeout. */
+export const CHANNEL_POLL_MS = 30_000;
+/** The queueing delay that messages may add to a connection: half of the default heartbeat interval or less. */
+export const FLOW_DELAY_MS_TARGET = 25;
+/** The smallest flow control window on a network. It takes a quarter of a second at 128 kbit/s. */
+export const FLOW_WINDOW_BYTES_MIN = 4_096;

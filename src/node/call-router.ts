@@ -133,7 +133,7 @@ export class CallRouter {
 
   #createHandlers(): CallHandlers<NodeCall> {
     const { post, state } = this.#context;
-    const { membership, transfers, status, backup, monitor, diagnostics, parts } = this.#options;
+    const { membership, transfers, status, backup, monitor, diagnostics, channels, parts } = this.#options;
     return {
       write: (call, now) => {
         // A diverged member rejects writes too, because their results depend on its data.
@@ -167,6 +167,9 @@ export class CallRouter {
       ledgerReport: ({ report }) => membership.ledger.onReport(report),
       diagnostics: (call, now) => this.#expireBy(diagnostics.add(call, now)),
       threadReport: (call) => monitor.onThreadReport(call),
+      publish: (call) => channels.publish(call),
+      subscribe: (call) => channels.subscribe(call),
+      receive: (call, now) => channels.receive(call, now),
       inspect: (call) => this.#inspect(call),
       attach: ({ call }) => post({ kind: "opened", status: status.status, shared: state.shared?.(), firstCall: call }),
       close: ({ timeoutMs }) => this.#options.close(timeoutMs),

@@ -2,6 +2,8 @@
 import type { SnapshotMeta } from "../core/raft/message.ts";
 import type { EngineError } from "../errors.ts";
 import { CallRouter } from "./call-router.ts";
+import { ChannelHub } from "./channels/channel-hub.ts";
+import { FRAME_CHANNELS } from "./frames/channel-frames.ts";
 import { NodeSession } from "./consensus/node-session.ts";
 import { Proposals } from "./consensus/proposals.ts";
 import { RaftOutput } from "./consensus/raft-output.ts";
@@ -62,6 +64,7 @@ export interface Components {
   readonly spaceAlarms: SpaceAlarms;
   readonly status: StatusReporter;
   readonly monitor: Monitor;
+  readonly channels: ChannelHub;
   /** Unknown frames are ignored, because a newer member may send them. */
   readonly frameHandlers: FrameHandlers;
   /** All components except the applier, which exists only once Raft has started. */
@@ -78,6 +81,7 @@ export function createComponents(context: NodeContext, host: ComponentHost): Com
   const isHeld = (): boolean => state.holdsCalls === true;
 
   const monitor = new Monitor(context);
+  const channels = new ChannelHub(context);
   const spaceAlarms = new SpaceAlarms(context);
   const quota = new Quota(context, spaceAlarms);
   const backup = new BackupFeed(context, host.isBetweenEntries);
@@ -156,7 +160,7 @@ export function createComponents(context: NodeContext, host: ComponentHost): Com
     diagnostics,
     state,
   ];
-  const parts = [...beforeApplying, ...afterApplying];
+  const parts = [...beforeApplying, ...afterApplying, channels];
   const calls: CallRouter = new CallRouter(context, {
     membership,
     proposals,
@@ -167,6 +171,7 @@ export function createComponents(context: NodeContext, host: ComponentHost): Com
     status,
     monitor,
     diagnostics,
+    channels,
     parts,
     now,
     close: host.close,
@@ -192,6 +197,7 @@ export function createComponents(context: NodeContext, host: ComponentHost): Com
     [FRAME_DIAGNOSTICS_REQUEST]: (from, bytes) => diagnostics.onRequest(from, bytes),
     [FRAME_DIAGNOSTICS_RESPONSE]: (from, bytes, _raft, at) => diagnostics.onResponse(from, bytes, at),
     [FRAME_FULL_DISK]: (from, bytes, _raft, at) => spaceAlarms.onFullDisk(from, bytes, at),
+    [FRAME_CHANNELS]: (from, bytes, _raft, at) => channels.onFrame(from, bytes, at),
   };
   const getPolledComponents = (applier: PolledComponent): readonly PolledComponent[] =>
     [...beforeApplying, applier, ...afterApplying].filter(isPolled);
@@ -205,6 +211,7 @@ export function createComponents(context: NodeContext, host: ComponentHost): Com
     spaceAlarms,
     status,
     monitor,
+    channels,
     frameHandlers,
     parts,
     getPolledComponents,

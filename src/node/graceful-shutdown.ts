@@ -3,6 +3,7 @@
  *
  *   1. It waits for any member that is replacing a lost one. Stopping before that member can vote
  *      might cost the quorum, and losing this disk too might then lose acknowledged writes.
+ *      It also waits for the messages of channels to reach its peers.
  *   2. A leader transfers leadership, so that the others need not wait for an election timeout.
  */
 import type { Raft } from "../core/raft/raft.ts";
@@ -22,10 +23,10 @@ export class GracefulShutdown {
   }
 
   /** Called once per iteration. Returns true when the node may stop. */
-  poll(raft: Raft | undefined, now: number): boolean {
+  poll(raft: Raft | undefined, now: number, isSendingMessages: boolean): boolean {
     if (raft === undefined) return true;
     if (!this.#isTransferring) {
-      if (now < this.deadline && raft.isVoter() && isReplacing(raft.configuration)) return false;
+      if (now < this.deadline && (isSendingMessages || (raft.isVoter() && isReplacing(raft.configuration)))) return false;
       if (raft.role !== "leader" || raft.configuration.incoming.length === 1) return true;
       if (raft.transferLeadership(undefined) !== undefined) return true;
       this.#isTransferring = true;

@@ -9,6 +9,7 @@ import type { KvMachine } from "../core/kv/machine/machine.ts";
 import type { Membership } from "./membership/membership.ts";
 import type { BackupFeed } from "./persistence/backup-feed.ts";
 import type { Monitor } from "./diagnostics/monitor.ts";
+import type { ChannelHub } from "./channels/channel-hub.ts";
 
 export interface InspectionSources {
   readonly membership: Membership;
@@ -17,12 +18,13 @@ export interface InspectionSources {
   readonly proposals: Proposals;
   readonly backup: BackupFeed;
   readonly monitor: Monitor;
+  readonly channels: ChannelHub;
 }
 
 /** Needs neither a leader nor a quorum. All numbers are 0 before the cluster is bootstrapped. */
 export function inspect(
   { raft, state, options, storage, transport }: NodeContext,
-  { membership, quota, status, proposals, backup, monitor }: InspectionSources,
+  { membership, quota, status, proposals, backup, monitor, channels }: InspectionSources,
   limitsFor: Call<"inspect">["limitsFor"],
 ): Omit<NodeInspection, "certificates" | "peerPortWarning"> {
   return {
@@ -51,6 +53,7 @@ export function inspect(
     ...backup.lag(),
     threads: monitor.threads(),
     slowRequestCount: monitor.slowRequests.total,
+    channels: channels.stats,
   };
 }
 

@@ -629,3 +629,25 @@ export const SCHEDULE_STEPS_MAX = 128;
 export const SCHEDULE_PLANNING_MS_MAX = 2;
 /** When a leader tries again to parse a timetable that it does not understand, as a later leader may. */
 export const SCHEDULE_REPLAN_MS = 600_000;
+
+// Channels
+
+/** Maximum number of subscriptions on one member. Their announcements together fit into CHANNEL_BACKLOG_BYTES_MAX. */
+export const CHANNEL_SUBSCRIPTIONS_MAX = 16_384;
+/** A subscriber or peer that falls this far behind loses its backlog. It is twice what one publisher can have pending. */
+export const CHANNEL_BACKLOG_BYTES_MAX: number = 16 << 20;
+/** Limit on the backlogs of all subscribers, in which a shared batch counts once. The longest are dropped first. */
+export const CHANNEL_BACKLOGS_BYTES_MAX: number = 64 << 20;
+/** Charged for the objects around each queued batch, and for each further reference to it. */
+export const CHANNEL_BATCH_OVERHEAD_BYTES = 256;
+export const CHANNEL_REFERENCE_BYTES = 16;
+/** The most that is in flight to a peer, and so the most that a heartbeat waits for if the link suddenly slows down. */
+export const CHANNEL_WINDOW_BYTES_MAX: number = 256 << 10;
+/** Interval of the probes between members while either has subscribers. They reveal the loss of the last messages. */
+export const CHANNEL_TICK_MS = 500;
+/** A new subscription waits this many ticks for a peer, and not at all for one that has been silent for as long. */
+export const CHANNEL_WAIT_TICKS = 3;
+/** After this many silent ticks, subscribers are notified of a gap. It is well beyond a pause for garbage collection. */
+export const CHANNEL_SILENT_TICKS_MAX = 6;
+/** Number of remote publishers whose last batch is remembered, to keep their messages in order across a failover. */
+export const CHANNEL_PUBLISHERS_MAX = 16_384;

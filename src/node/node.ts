@@ -361,7 +361,7 @@ export class Node {
 
   #iterate(): void {
     if (this.#phase === "closed") return;
-    const { calls, status } = this.#components;
+    const { calls, status, channels } = this.#components;
     const inbox = this.#inbox;
     // 1. Gather the input, and only then read the clock.
     const frames = inbox.gather();
@@ -393,8 +393,9 @@ export class Node {
     }
     if (this.#raft !== undefined) this.#publish();
     if (this.#state.pump(now) || inbox.hasMore) this.#wake();
+    if (this.#phase === "open" || this.#phase === "closing") channels.flush(now);
     calls.expire(now);
-    if (this.#phase === "closing" && this.#shutdown!.poll(this.#raft, now)) this.#finish();
+    if (this.#phase === "closing" && this.#shutdown!.poll(this.#raft, now, channels.isSending)) this.#finish();
 
     // 4. Report to the callers, and schedule the next iteration.
     status.refresh();
@@ -411,11 +412,15 @@ export class Node {
     if (connected.length + disconnected.length + redialFailed.length > 0) {
       const followers = raft.configuration.incoming.filter((id) => id !== raft.leader);
       const roundTripMs = Math.max(0, ...followers.map((id) => this.#transport?.roundTripMs(id) ?? 0));
-      for (const peer of disconnected.splice(0)) raft.onConnectionLost(peer, roundTripMs);
+      for (const peer of disconnected.splice(0)) {
+        raft.onConnectionLost(peer, roundTripMs);
+        this.#components.channels.onDisconnected(peer);
+      }
       for (const peer of redialFailed.splice(0)) raft.onRedialFailed(peer, roundTripMs);
       for (const peer of connected.splice(0)) {
         raft.onUnreachable(peer); // Messages on the old connection may be lost, so Raft probes the peer.
         this.#components.proposals.onPeerConnected(peer, now);
+        this.#components.channels.onConnected(peer);
       }
     }
     this.#components.output.reportPersisted(raft);
@@ -464,7 +469,8 @@ export class Node {
 
   #armTimer(now: number): void {
     const raft = this.#raft;
-    let deadline = Math.min(this.#state.deadline?.() ?? Number.POSITIVE_INFINITY, this.#components.calls.expireAt);
+    const { calls, channels } = this.#components;
+    let deadline = Math.min(this.#state.deadline?.() ?? Number.POSITIVE_INFINITY, calls.expireAt, channels.tickAt);
     if (raft !== undefined) {
       deadline = Math.min(deadline, raft.nextDeadline());
       for (const component of this.#polledComponents)

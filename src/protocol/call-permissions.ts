@@ -7,6 +7,7 @@ import { txnPermissions } from "../core/kv/commands/command-permissions.ts";
 import { readTxn } from "../core/kv/commands/txn-codec.ts";
 import { unpackLeaseKeys } from "../core/kv/reads/lease-reads.ts";
 import { PointReadDecoder } from "../core/kv/reads/point-reads.ts";
+import { channelKeyOf } from "../core/message-batch.ts";
 import type { FromNode, ToNode } from "./messages.ts";
 import type { Call, CallKind } from "./call-table.ts";
 
@@ -29,6 +30,10 @@ const PERMISSIONS_BY_CALL: { readonly [K in CallKind]: (call: Call<K>) => readon
   // The node leaves out the keys that the caller may not read.
   listing: requiresUser,
   lookup: ({ key }) => [{ kind: "read", where: key }],
+  publish: ({ batch }) => [{ kind: "write", where: new Uint8Array(channelKeyOf(batch)) }],
+  subscribe: ({ interval }) => [{ kind: "read", where: interval }],
+  // A subscription ends when its permission is revoked.
+  receive: requiresUser,
   revisionAt: requiresUser,
   lease: requiresUser,
   members: requiresUser,

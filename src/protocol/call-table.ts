@@ -37,6 +37,9 @@ const CALLS: { readonly [K in CallKind]: CallRule<Call<K>> } = {
   watch: { expectsResponse: true, isLongLived: () => true },
   watchCredit: ONE_WAY,
   watchProgress: ONE_WAY,
+  publish: { expectsResponse: true, bytes: ({ batch }) => batch },
+  subscribe: { expectsResponse: true, isLongLived: () => true },
+  receive: UNARY,
   consumed: ONE_WAY,
   cancel: ONE_WAY,
   members: UNARY,
@@ -99,7 +102,7 @@ export function isLongLivedCall(call: ToNode): boolean {
 
 /** Returns whether the call is a long poll. It is idle most of the time, so it must not count against limits on calls in flight. */
 export function isWaitingCall(call: ToNode): boolean {
-  return call.kind === "lookup" && call.waitMs > 0;
+  return call.kind === "receive" || (call.kind === "lookup" && call.waitMs > 0);
 }
 
 export function getCallBytes(call: ToNode): Uint8Array | undefined {

@@ -150,6 +150,28 @@ export type ToNode =
   /** Grants each of these watches additional send credit, in bytes. */
   | { readonly kind: "watchCredit"; readonly watches: ArrayLike<number>; readonly bytes: ArrayLike<number> }
   | { readonly kind: "watchProgress"; readonly watch: CallId }
+  /**
+   * Publishes a batch (core/message-batch.ts). A remote client adds its random ID and an increasing number, because its
+   * batches can take different paths.
+   */
+  | {
+      readonly kind: "publish";
+      readonly call: CallId;
+      readonly batch: Uint8Array;
+      readonly timeoutMs: number;
+      readonly publisher?: number | undefined;
+      readonly sequence?: number | undefined;
+    }
+  /** Collects the messages of the channels whose keys are in the interval, until this call is canceled. */
+  | { readonly kind: "subscribe"; readonly call: CallId; readonly interval: KeyInterval; readonly timeoutMs: number }
+  /** A long poll for what the call `subscription` has collected. It ends only with its subscription or its response. */
+  | {
+      readonly kind: "receive";
+      readonly call: CallId;
+      readonly subscription: CallId;
+      readonly maxBytes: number;
+      readonly timeoutMs: number;
+    }
   /** The thread that owns `reader` has consumed this many bytes of read and write responses. No response. */
   | { readonly kind: "consumed"; readonly reader: CallId; readonly bytes: number }
   /**
@@ -385,9 +407,15 @@ export interface NodeInspection {
   /** Neither is reported by etcd. */
   readonly threads?: readonly ThreadDelay[];
   readonly slowRequestCount?: number;
+  readonly channels?: ChannelStats;
   /** The limits that the call requested. */
   readonly limits: readonly LimitInspection[];
 }
+
+/** One member's counters since it started. A message counts as delivered once for each subscription. */
+export type ChannelStats = Readonly<
+  Record<"subscriptions" | "publishedMessages" | "deliveredMessages" | "gaps" | "backlogBytes", number>
+>;
 
 /**
  * One member's usage counters for a limit. Operations are counted since the limit was set or the
@@ -512,6 +540,9 @@ export type FromNode =
   /** The lease that this call keeps alive is gone or can no longer be relied on. */
   | { readonly kind: "lost"; readonly call: CallId }
   | { readonly kind: "failed"; readonly call: CallId; readonly error: WireError }
+  | { readonly kind: "publish" | "subscribe"; readonly call: CallId }
+  /** Subscriptions share these bytes, so they are not transferred. */
+  | { readonly kind: "receive"; readonly call: CallId; readonly batches: readonly Uint8Array[] }
   | { readonly kind: "watchCreated"; readonly call: CallId; readonly revision: number }
   | {
       readonly kind: "watchUpdate";

@@ -248,3 +248,20 @@ export const INSPECT_SCANNED_KEYS_MAX = 100_000;
 
 /** Maximum number of session stores in the metrics. Each adds three series. */
 export const WEB_SESSION_METRICS_STORES_MAX = 100;
+
+// Channels
+
+/** Maximum size of a channel's name together with its namespace. With the reserved segment, it fits CHANNEL_KEY_BYTES_MAX. */
+export const CHANNEL_NAME_BYTES_MAX = 256;
+/** Limit on a client's messages that its member has not accepted yet. It holds a burst of 40,000 typical messages. */
+export const PUBLISHER_PENDING_BYTES_MAX: number = 8 << 20;
+/** Charged for the objects around each pending batch. */
+export const PUBLISHER_BATCH_OVERHEAD_BYTES = 256;
+/** A batch is closed at this size, at which the cost per batch no longer matters. */
+export const PUBLISHER_BATCH_BYTES_MAX: number = 64 << 10;
+/** Limits on what a publisher has in flight. The calls are a fraction of those that a connection admits. */
+export const PUBLISHER_WINDOW_BYTES_MAX: number = 256 << 10;
+export const PUBLISHER_CALLS_MAX = 256;
+/** Backoff between attempts to subscribe again. */
+export const RESUBSCRIBE_MS_MIN = 50;
+export const RESUBSCRIBE_MS_MAX = 1_000;

@@ -9,6 +9,7 @@ import type { Recurrence, ScheduleContext, ScheduleOptions, SingletonOptions } f
 import type { LockContext, Lock, LockOptions } from "../client/lock.ts";
 import type { RateLimiterOptions, TokenBucketOptions } from "../client/rate-limit.ts";
 import { withOptions, type CallbackLast } from "./callback-last.ts";
+import { NamedChannel } from "./channels/named-channel.ts";
 import { DocumentCollection } from "./data/document-collection.ts";
 import { RangeCache } from "./data/range-cache.ts";
 import { KeyView } from "./data/key-view.ts";
@@ -88,6 +89,7 @@ function createRecipes(scope: Scope): Recipes {
       (options?.algorithm === "tokenBucket"
         ? new BucketLimiter(scope, name, options)
         : new WindowLimiter(scope, name, options)) as never,
+    channel: (name, ...rest) => new NamedChannel(scope, name, optionsOrCallback(...rest)),
     register: (key, value, ...rest) => registerKey(scope, key, value, optionsOrCallback(...rest)),
   };
 }

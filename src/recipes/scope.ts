@@ -32,6 +32,8 @@ export interface RecipeHost {
   readonly maxRequestBytes: number;
   readonly minKeepAliveTtlMs: number;
   readonly isEtcd?: boolean;
+  /** Whether calls cross a network. */
+  readonly isRemote?: boolean;
   /** For reads that a `minRevision` makes safe at any level. Undefined if only the default may be used. */
   readonly cheapestConsistency: "eventual" | undefined;
   /** Totals of the queue workers by queue name, if the client has metrics. */
@@ -118,6 +120,11 @@ export class Scope implements WorkControl {
   /** True once close() has stopped waiting for background work. */
   get isClosed(): boolean {
     return this.#isClosed || this.#parent?.isClosed === true;
+  }
+
+  /** The scope of `rootClient`. */
+  get root(): Scope {
+    return this.#parent?.internalCalls === this.internalCalls ? this.#parent.root : this;
   }
 
   get isEmpty(): boolean {

@@ -189,6 +189,12 @@ function toRequestBody(call: ToNode): Request {
       return { range: toRangeBody(call) };
     case "watch":
       return { watch: toWatchBody(call) };
+    case "publish":
+      return { publish: { batch: call.batch, publisher: call.publisher } };
+    case "subscribe":
+      return { subscribe: call.interval };
+    case "receive":
+      return { receive: { subscription: call.subscription, max_bytes: call.maxBytes } };
     case "lease":
       return { lease: { id: call.lease, keys: call.keys } };
     case "authInfo":

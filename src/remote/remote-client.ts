@@ -225,6 +225,7 @@ class RemotePort implements NodePort, RouterListener {
       minKeepAliveTtlMs: context.settings.minKeepAliveTtlMs,
       tracing,
       isEtcd: protocol === "etcd",
+      isRemote: true,
       cheapestConsistency: "eventual",
       clusterId: () => this.#router.clusterId,
       keepAliveFor: (pending) => void this.#keepAliveFor(pending),

@@ -39,10 +39,11 @@ const HANDLES: ReadonlySet<string | symbol> = new Set([
   "as",
   "queue",
   "rateLimiter",
+  "channel",
   "work",
 ]);
 /** An object with one of these methods is a stream or a handle, although it is not disposable. */
-const HANDLE_METHODS = [Symbol.asyncIterator, "next", "campaign", "putOp", "addOp", "consume", "ownerOf", "withPermit"];
+const HANDLE_METHODS = [Symbol.asyncIterator, "next", "campaign", "putOp", "addOp", "consume", "ownerOf", "withPermit", "publish"];
 /** The results of isLeader(), leader() and health() after the machine has crashed. */
 const RESULTS_AFTER_CRASH: ReadonlyMap<string | symbol, unknown> = new Map<string, unknown>([
   ["isLeader", false],
@@ -51,7 +52,7 @@ const RESULTS_AFTER_CRASH: ReadonlyMap<string | symbol, unknown> = new Map<strin
 ]);
 /** Methods that return a stream. After a crash, reading from the stream rejects. */
 const STREAMS: ReadonlySet<string | symbol> = new Set([
-  ...["scan", "watch", "watchMembers", "watchState", "watchLeader", "watchChanges", "history", "export"],
+  ...["scan", "watch", "watchMembers", "watchState", "watchLeader", "watchChanges", "history", "export", "subscribe"],
   Symbol.asyncIterator,
 ]);
 

@@ -56,6 +56,8 @@ export function packRemoteResponse(response: RemoteResponse, revision: number): 
     packed.push((fields[name] as Uint8Array | undefined) ?? EMPTY);
     fields[name] = undefined;
   }
+  if (response.kind === "receive")
+    return { revision, fields: JSON.stringify({ ...fields, batches: undefined }), packed: response.batches };
   if (response.kind === "leases") Object.assign(fields, { idHigh: [...response.idHigh], idLow: [...response.idLow] });
   if (response.kind === "lease" && response.info !== undefined) {
     packed.push(response.info.keys);
@@ -69,6 +71,7 @@ export function unpackRemoteResponse({ fields, packed, written }: ProtoMessage<"
   if (written !== undefined) return { kind: "written", call: written, results: packed[0] ?? EMPTY };
   const response = JSON.parse(fields) as RemoteResponse;
   PACKED_FIELDS.get(response.kind)?.forEach((name, i) => Reflect.set(response, name, packed[i] ?? EMPTY));
+  if (response.kind === "receive") return { ...response, batches: packed };
   if (response.kind === "leases")
     return { ...response, idHigh: Uint32Array.from(response.idHigh), idLow: Uint32Array.from(response.idLow) };
   if (response.kind === "lease" && response.info !== undefined)

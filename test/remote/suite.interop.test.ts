@@ -1,6 +1,7 @@
 /** Runs the client conformance suite through connect() against real etcd servers. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { channelSuite } from "../../src/client/test/channel-suite.ts";
 import { clientSuite } from "../../src/client/test/client-suite.ts";
 import { counterSuite } from "../../src/client/test/counter-suite.ts";
 import { Servers } from "../../src/server/test/servers.ts";
@@ -26,8 +27,14 @@ if (TESTED_ETCDS.length === 0) test("connect() to etcd", { skip: skipWithout() }
 for (const { version, program } of TESTED_ETCDS) {
   test(`connect() to etcd ${version}`, async (context) => {
     const { addresses } = await Servers.start(context, program, 1, { flags: () => [...FAST_ETCD_FLAGS, "--unsafe-no-fsync"] });
+    await context.test("channels are rejected with UNSUPPORTED", async (context) => {
+      const channel = (await connectForTest(context, { endpoints: addresses, thread: "inline" })).channel("news");
+      const unsupported = { code: "UNSUPPORTED", details: { feature: "channels", server: "etcd" }, mayHaveApplied: false };
+      await assert.rejects(channel.publish(1), unsupported);
+      await assert.rejects(channel.subscribe().ready(), unsupported);
+    });
     // etcd has no counters. etcd-connection.interop.test.ts checks that they are rejected.
-    for (const { name, run } of clientSuite.filter((testCase) => !counterSuite.includes(testCase))) {
+    for (const { name, run } of clientSuite.filter((testCase) => ![...counterSuite, ...channelSuite].includes(testCase))) {
       await context.test(name, { timeout: 60_000 }, async (context) => {
         const client = await connectForTest(context, {
           endpoints: addresses,

@@ -10,6 +10,7 @@ import { toKey, toValue } from "../calls/arguments.ts";
 import { withDeniedKeys } from "../calls/auth-errors.ts";
 import type { CallOptions, LeaseId, Revision, Value } from "../kv.ts";
 import type { LeasedKey, InternalCalls, ListingReadOptions, Placement } from "../internal-calls.ts";
+import { LocalChannelCalls } from "./local-channel-calls.ts";
 import { LocalLimiterCalls } from "./local-limiter-calls.ts";
 import { LocalQueueCalls } from "./local-queue-calls.ts";
 import { LocalWebSessionCalls } from "./local-web-session-calls.ts";
@@ -26,6 +27,7 @@ export class LocalInternalCalls implements InternalCalls {
   readonly queues: LocalQueueCalls;
   readonly limiters: LocalLimiterCalls;
   readonly webSessions: LocalWebSessionCalls;
+  readonly channels: LocalChannelCalls;
   readonly #context: SenderContext;
 
   constructor(context: SenderContext) {
@@ -33,6 +35,7 @@ export class LocalInternalCalls implements InternalCalls {
     this.queues = new LocalQueueCalls(context);
     this.limiters = new LocalLimiterCalls(context);
     this.webSessions = new LocalWebSessionCalls(context);
+    this.channels = new LocalChannelCalls(context.calls);
   }
 
   async list<Query extends ListingQuery>(query: Query, options: ListingReadOptions): Promise<ListingResult<Query["kind"]>> {

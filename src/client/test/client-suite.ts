@@ -6,6 +6,7 @@ import assert from "node:assert/strict";
 import { until as eventually } from "../../host/test/until.ts";
 import type { Client } from "../client.ts";
 import type { WatchBatch } from "../watch.ts";
+import { channelSuite } from "./channel-suite.ts";
 import { counterSuite } from "./counter-suite.ts";
 import { dataSuite } from "./data-suite.ts";
 import { hasErrorCode } from "./error-code.ts";
@@ -50,6 +51,7 @@ const deletions = (server: "etcd" | undefined, cause: string, ...keys: readonly 
 export const clientSuite: readonly ClientCase[] = [
   ...transactionSuite,
   ...counterSuite,
+  ...channelSuite,
   ...dataSuite,
   ...maintenanceSuite,
   ...lockSuite,

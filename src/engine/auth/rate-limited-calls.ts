@@ -1,6 +1,6 @@
 /**
  * Decides which of a user's calls count as operations and charges them to the rate limiter. An
- * operation reads or writes keys or grants a lease. Deletes and keep-alives are exempt, so that a
+ * operation reads or writes keys, publishes a message or grants a lease. Deletes and keep-alives are exempt, so that a
  * limit never prevents freeing space or holding a lock.
  */
 import { BATCH_PREFIX_BYTES } from "../../core/batch.ts";
@@ -11,6 +11,7 @@ import { CommandReader } from "../../core/kv/commands/command.ts";
 import { withRejections } from "../../core/kv/commands/no-space.ts";
 import type { LimitExcess } from "../../core/kv/rejections.ts";
 import { FEATURE_LEVEL } from "../../core/feature-levels.ts";
+import { countMessages } from "../../core/message-batch.ts";
 import { decodeJson } from "../../host/text.ts";
 import type { ToNode } from "../../protocol/messages.ts";
 import { limitError } from "../../client/calls/limit-errors.ts";
@@ -50,6 +51,7 @@ export function applyRateLimits(
   // Fetching the values of a write's result costs one operation, like a range.
   else if (call.kind === "read")
     excess = call.modRevisions === undefined ? rateLimiter.chargeEach(caller, required) : rateLimiter.charge(caller, required);
+  else if (call.kind === "publish") excess = rateLimiter.charge(caller, required, countMessages(call.batch));
   // Later pages of a scan are part of the operation that started it.
   else if (
     call.kind === "readTxn" ||

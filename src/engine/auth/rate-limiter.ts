@@ -60,9 +60,9 @@ export class UserRateLimiter {
     return (this.#meters ??= new UsageMeters(createMeterMemory(), 0));
   }
 
-  /** Charges one operation, or returns why it is rejected, in which case nothing is charged. */
-  charge(caller: Caller, required: readonly RequiredPermission[]): LimitExcess | undefined {
-    return this.#charge(this.#findLimits(caller, required), () => 1);
+  /** Charges `count` operations, or returns why they are rejected, in which case nothing is charged. */
+  charge(caller: Caller, required: readonly RequiredPermission[], count = 1): LimitExcess | undefined {
+    return this.#charge(this.#findLimits(caller, required), () => count);
   }
 
   /** Like charge(), for a batch of reads with one operation per key. All or none are rejected. */

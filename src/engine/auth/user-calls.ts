@@ -10,6 +10,7 @@ import { asEngineError, EngineError } from "../../errors.ts";
 import { TIMER_MS_MAX, type Clock } from "../../host/clock.ts";
 import type { CallId, FromNode, ToNode } from "../../protocol/messages.ts";
 import { isLongLivedCall, isWaitingCall } from "../../protocol/call-table.ts";
+import { subscriptionLostError } from "../../protocol/subscription-lost-error.ts";
 import type { AuditLog } from "../audit/audit-log.ts";
 import { rejectWithCallerStack } from "../../host/caller-stack.ts";
 import { authError } from "../../client/calls/auth-errors.ts";
@@ -58,11 +59,13 @@ export class UserCalls extends CallSender implements WatchPermissions {
   readonly #auditedCalls = new Map<CallId, AuditedCall>();
   /** Requests waiting on the auth cache. */
   readonly #awaitingAuthorization = new Set<CallId>();
-  /** Keeps writes and snapshot chunks in order. Settles once all waiting ones have been sent. */
+  /** Keeps writes, messages and snapshot chunks in order. Settles once all waiting ones have been sent. */
   #lastOrdered: Promise<unknown> | undefined;
   readonly #cancelCallbacks = new Set<(error: EngineError) => void>();
   /** For each long poll, stops tracking its permissions. */
   readonly #trackedWaits = new Map<CallId, () => void>();
+  /** For each of this caller's subscriptions, stops tracking its permissions. */
+  readonly #subscriptions = new Map<CallId, () => void>();
   #isClosed = false;
   /** The batch into which the caller packs its command. */
   #batch: CommandBatch | undefined;
@@ -155,7 +158,7 @@ export class UserCalls extends CallSender implements WatchPermissions {
       return isWaitingCall(message) ? this.#endOnDenial(call, required, authorized) : authorized;
     };
     const mustCatchUp = requiresCatchUp(message);
-    const isOrdered = message.kind === "snapshot" || message.kind === "write";
+    const isOrdered = message.kind === "snapshot" || message.kind === "write" || message.kind === "publish";
     const previous = isOrdered ? this.#lastOrdered : undefined;
     if (previous === undefined && !mustCatchUp && this.allows(required)) return { call, reply: send() };
     this.#awaitingAuthorization.add(call);
@@ -207,6 +210,10 @@ export class UserCalls extends CallSender implements WatchPermissions {
       return { ...call, limitsFor: user === undefined ? undefined : { user } };
     }
     if (call.kind === "range" && call.pin) return { ...call, quota: getUserQuota(authCache.authStore, caller, "maxScans") };
+    if (call.kind === "receive" && !this.#subscriptions.has(call.subscription)) throw subscriptionLostError();
+    // It counts as a watch. After a revocation, the subscriber gets the denial when it subscribes again.
+    if (call.kind === "subscribe")
+      this.#subscriptions.set(call.call, this.trackWatch(required, () => this.send({ kind: "cancel", call: call.call })));
     if (call.kind === "listing" || call.kind === "lookup") return { ...call, caller };
     if (call.kind !== "write") return call;
     const isAuthChange = call.isAuthChange === true && authCache.isAdmin(caller);
@@ -214,6 +221,7 @@ export class UserCalls extends CallSender implements WatchPermissions {
   }
 
   #authorizeResponse<T extends FromNode>(message: ToNode, required: readonly RequiredPermission[], response: T): T {
+    if (message.kind === "receive" && !this.#subscriptions.has(message.subscription)) throw subscriptionLostError();
     if (this.#authCache.isUnrestricted(this.caller)) return response;
     const denial = this.#authCache.check(this.caller, required);
     // The error must not reveal a key that appears only in the response.
@@ -243,6 +251,10 @@ export class UserCalls extends CallSender implements WatchPermissions {
   }
 
   send(message: ToNode): void {
+    if (message.kind === "cancel") {
+      this.#subscriptions.get(message.call)?.();
+      this.#subscriptions.delete(message.call);
+    }
     this.#calls.send(message);
   }
 

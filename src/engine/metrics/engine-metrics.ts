@@ -19,6 +19,7 @@ export async function engineMetrics(calls: Calls, status: StatusTracker, reads: 
   return [
     ...memberMetrics(status, reads, node),
     ...nodeMetrics(node),
+    ...channelMetrics(node?.channels),
     ...redundancyMetrics(node?.redundancy),
     ...backupMetrics(node),
     ...certificateMetrics(node?.certificates ?? []),
@@ -53,6 +54,16 @@ function memberMetrics(
       { labels: { server_id, alarm_type: "CORRUPT" }, value: Number(isCorrupt) },
     ]),
     infoGauge("etcd_server_id", "Always 1. The label is this member's ID.", { server_id }),
+  ];
+}
+
+function channelMetrics(stats: NodeInspection["channels"]): string[] {
+  return [
+    gauge("d_engine_channel_subscriptions", "The number of subscriptions on this member.", stats?.subscriptions),
+    counter("d_engine_channel_published_total", "Total number of messages published on this member.", stats?.publishedMessages),
+    counter("d_engine_channel_delivered_total", "Total number of messages handed to subscribers.", stats?.deliveredMessages),
+    counter("d_engine_channel_gaps_total", "Total number of gaps that this member has reported to subscribers.", stats?.gaps),
+    gauge("d_engine_channel_backlog_bytes", "Memory of the messages that wait for subscribers.", stats?.backlogBytes),
   ];
 }
 

@@ -59,6 +59,9 @@ export type NodeCall =
   | "backupEntries"
   | "backupReport"
   | "ledgerReport"
+  | "publish"
+  | "subscribe"
+  | "receive"
   | "attach"
   | "cancel"
   | "close";

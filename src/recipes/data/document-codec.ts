@@ -2,7 +2,7 @@
 import { types } from "node:util";
 import { invalidArgument, invalidValue, messageOf, type ValueIssue } from "../../errors.ts";
 import { decodeText, encodeText } from "../../host/text.ts";
-import type { CollectionOptions, DocumentSchema, Item, ItemEvent } from "../../client/collection.ts";
+import type { CollectionOptions, DocumentSchema, Item, ItemEvent, SchemaResult } from "../../client/collection.ts";
 import { decodeUtf8OrThrow } from "../../client/decoded-kv.ts";
 import type { KeyValue } from "../../client/kv.ts";
 import type { WatchBatch } from "../../client/watch.ts";
@@ -137,17 +137,18 @@ export class DocumentCodec<In, Out> {
   async #validate(getInput: () => unknown): Promise<ValidationResult<Out>> {
     try {
       const { value, issues } = await this.#schema["~standard"].validate(getInput());
-      if (issues === undefined) return { value: value as Out };
-      return {
-        issues: Array.from(issues, ({ message, path = [] }) => ({
-          message,
-          path: Array.from(path, (step) => (typeof step === "object" ? step.key : step)),
-        })),
-      };
+      return issues === undefined ? { value: value as Out } : { issues: toValueIssues(issues) };
     } catch (error) {
       return { issues: [{ message: messageOf(error) }] };
     }
   }
+}
+
+export function toValueIssues(issues: NonNullable<SchemaResult["issues"]>): ValueIssue[] {
+  return Array.from(issues, ({ message, path = [] }) => ({
+    message,
+    path: Array.from(path, (step) => (typeof step === "object" ? step.key : step)),
+  }));
 }
 
 /**

@@ -221,6 +221,9 @@ class EtcdMemberConnection extends ConnectionEmitter implements MemberConnection
         throw unsupportedByEtcd("inspect", "only inspect.children() and inspect.locks() work against it");
       case "lookup":
         throw unversionedUnsupported();
+      case "publish":
+      case "subscribe":
+        throw unsupportedByEtcd("channels", "they require a d-engine server");
       case "revisions":
       case "revisionAt":
         throw unsupportedByEtcd("timestamps", "specify a revision instead of a time");

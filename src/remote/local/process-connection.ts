@@ -215,6 +215,7 @@ export class ProcessConnection extends ConnectionEmitter implements MemberConnec
     const id = this.#toNodeId(call.call);
     if (call.kind === "write") return { ...call, call: id, inSessions: readBatchSession(call.record) !== undefined };
     if (call.kind === "range") return { ...call, call: id, pinned: call.pinned && this.#toNodeId(call.pinned) };
+    if (call.kind === "receive") return { ...call, call: id, subscription: this.#toNodeId(call.subscription) };
     if (call.kind === "snapshot") return { ...call, call: id, snapshot: call.snapshot && this.#toNodeId(call.snapshot) };
     return { ...call, call: id };
   }

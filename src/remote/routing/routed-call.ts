@@ -49,7 +49,8 @@ export class RoutedCall implements DeadlineItem {
     this.timeoutAt = now + call.timeoutMs;
     this.deadline = this.timeoutAt;
     this.isChange = call.kind === "write" ? call.isUrgent !== true : call.kind === "moveLeader" || call.kind === "changeMember";
-    this.isRetryable = !this.isChange;
+    // A message is sent at most once, and the response to a poll may have been lost with its messages.
+    this.isRetryable = !this.isChange && call.kind !== "publish" && call.kind !== "receive";
   }
 
   /** Throws unless the response, which came over the network, matches this call's kind. */
@@ -63,13 +64,14 @@ export class RoutedCall implements DeadlineItem {
   get needsLeader(): boolean {
     const { call } = this;
     if ("consistency" in call) return call.consistency !== "eventual";
+    if (call.kind === "publish" || call.kind === "subscribe" || call.kind === "receive") return false;
     return call.kind !== "inspect" && call.kind !== "diagnostics" && call.kind !== "hash" && call.kind !== "snapshot";
   }
 
   /** Builds the failure response. A member knows only about the last attempt and its remaining time. */
   toFailure(error: EngineError): FromNode {
     const wire = toWire(withOverallTimeout(error, this.call.timeoutMs) as EngineError);
-    if (wire.mayHaveApplied || !this.isInDoubt || !(this.isChange || this.call.kind === "write"))
+    if (wire.mayHaveApplied || !this.isInDoubt || !(this.isChange || this.call.kind === "write" || this.call.kind === "publish"))
       return { kind: "failed", call: this.call.call, error: wire };
     const message = `${wire.message}; an earlier attempt was sent, so the write may have been applied`;
     return { kind: "failed", call: this.call.call, error: { ...wire, message, mayHaveApplied: true } };

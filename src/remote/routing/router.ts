@@ -68,6 +68,9 @@ export class Router implements ConnectionConsumer {
   #inFlightBytes = 0;
   #inFlightChanges = 0;
   #inFlightWaits = 0;
+  #inFlightPublishes = 0;
+  /** A random ID, under which members keep this client's messages in order. */
+  #publisher: number | undefined;
   #timer: Timer | undefined;
   #reopenTimer: Timer | undefined;
   #timerAt = Number.POSITIVE_INFINITY;
@@ -107,7 +110,7 @@ export class Router implements ConnectionConsumer {
   }
 
   get canSwitch(): boolean {
-    return this.#snapshots.size === 0 && this.#inFlightChanges === 0;
+    return this.#snapshots.size === 0 && this.#inFlightChanges + this.#inFlightPublishes === 0;
   }
 
   post(message: ToNode): void {
@@ -243,12 +246,13 @@ export class Router implements ConnectionConsumer {
   }
 
   #sendQueued(): void {
-    if (this.#isTokenRejected && this.#inFlightChanges === 0) this.#connectionManager.drop("the member rejected the auth token");
+    if (this.#isTokenRejected && this.#inFlightChanges + this.#inFlightPublishes === 0) this.#connectionManager.drop("the member rejected the auth token");
     const { connection, isSwitching } = this.#connectionManager;
     if (this.#calls.size === 0) return this.#onIdle?.();
     if (connection === undefined || connection.isDraining === true || this.#isTokenRejected) return;
     for (const routed of this.#queuedOthers) {
       if (this.#inFlight.size - this.#inFlightChanges - this.#inFlightWaits >= ROUTER_IN_FLIGHT_CALLS_MAX) break;
+      if (isSwitching && routed.call.kind === "publish") continue;
       if (this.#resetRecovery.admits(routed)) this.#send(routed, connection);
     }
     // A change that waits here for a leader can still fail with the guarantee that it was not
@@ -319,6 +323,11 @@ export class Router implements ConnectionConsumer {
     // The old connection may have reported a newer revision while this one was being dialed.
     if (connection.revision < this.revision && "minRevision" in call)
       call.minRevision = Math.max(call.minRevision, this.revision);
+    if (call.kind === "publish") {
+      const { random } = this.#options;
+      this.#inFlightPublishes++;
+      call.publisher = this.#publisher ??= random.uint32() * 2 ** 20 + (random.uint32() >>> 12) + 1;
+    }
     connection.send(call);
   }
 
@@ -328,6 +337,7 @@ export class Router implements ConnectionConsumer {
     this.#inFlightBytes -= writeBytesOf(routed);
     if (routed.isChange) this.#inFlightChanges--;
     if (isWaitingCall(routed.call)) this.#inFlightWaits--;
+    if (routed.call.kind === "publish") this.#inFlightPublishes--;
   }
 
   #remove(routed: RoutedCall, results?: Uint8Array): void {
@@ -385,10 +395,10 @@ export class Router implements ConnectionConsumer {
     });
   }
 
-  /** Watches and reads continue on the next connection automatically, but a change must be requeued. */
+  /** Watches and reads continue on the next connection automatically, but a change or message must be requeued. */
   #onTokenRejected(response: FromNode, routed: RoutedCall | undefined): void {
     this.#isTokenRejected = true;
-    if (routed?.isChange !== true) return;
+    if (routed?.isChange !== true && routed?.call.kind !== "publish") return;
     // An earlier attempt may still arrive, so the write must keep its sequence numbers. If the rejection came through the log,
     // the session has cached it under those numbers. A retry would only repeat it, so report it to the caller.
     if (routed.isInDoubt && response.kind === "written") return this.#onCallResponse(routed, response);

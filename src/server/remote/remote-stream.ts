@@ -8,6 +8,7 @@ import { REQUIRES_USER } from "../../core/kv/auth/authorizer.ts";
 import { EngineError, invalidArgument, toWire } from "../../errors.ts";
 import type { CallId, FromNode, MembersState, NodeStatus } from "../../protocol/messages.ts";
 import { getResponseBytes, isLongLivedCall, isWaitingCall, type UnaryNodeCall } from "../../protocol/call-table.ts";
+import { subscriptionLostError } from "../../protocol/subscription-lost-error.ts";
 import { ByteBudget } from "../../host/byte-budget.ts";
 import { assert } from "../../core/assert.ts";
 import { RETRY_AFTER_CALLS_MS, RETRY_AFTER_QUEUE_MS } from "../../host/limits.ts";
@@ -52,7 +53,7 @@ export interface RemoteStreamOptions {
 /** A client call relayed to the node. */
 interface RelayedCall {
   readonly call: UnaryNodeCall;
-  readonly bytes: number;
+  bytes: number;
   /** The call's ID on the node. */
   id: CallId;
   isDeferred: boolean;
@@ -76,12 +77,13 @@ export class RemoteStream implements WatchTransport {
   readonly #limits: MemberLimits;
   /** Both maps are keyed by the client's IDs. */
   readonly #calls = new Map<CallId, RelayedCall>();
-  /** The long polls among them. */
+  /** The long polls and subscriptions among them. */
   readonly #waits = new Set<RelayedCall>();
   readonly #watches = new Map<CallId, RelayedWatch>();
   /** Waiting for the stream to become writable. Only the first deferred read may be in flight on the node. */
   readonly #blockedWatches = new Set<RelayedWatch>();
   readonly #deferredReads = new Set<RelayedCall>();
+  readonly #heldMessages = new Map<RelayedCall, FromNode>();
   /** The writes that have not been passed to the node yet, in order. */
   readonly #queuedWrites = new Map<RelayedCall, QueuedWrite>();
   /** Size of the queued writes, also charged to the budget that all streams share. */
@@ -204,11 +206,12 @@ export class RemoteStream implements WatchTransport {
     const requestBytes =
       call.kind === "lookup"
         ? call.key.length + call.query.length
-        : ((request.read?.keys ?? request.range?.txn ?? request.read_txn ?? request.listing)?.length ?? 0);
+        : ((request.read?.keys ?? request.range?.txn ?? request.read_txn ?? request.listing ?? request.publish?.batch)?.length ?? 0);
     // Calls with reserved capacity bypass the budget, which other clients' reads may have
     // exhausted.
     const bytes = reserveForCall(call) === RESERVED_CALLS.none ? RELAYED_CALL_OVERHEAD_BYTES + requestBytes : 0;
-    const isFull = isWaitingCall(call)
+    const isIdle = isWaitingCall(call) || call.kind === "subscribe";
+    const isFull = isIdle
       ? this.#waits.size >= RELAYED_WAITS_MAX
       : this.#calls.size - this.#waits.size >= RELAYED_CALLS_MAX;
     if (isFull || !this.#options.budget.reserveFairly(bytes)) {
@@ -223,7 +226,7 @@ export class RemoteStream implements WatchTransport {
         : undefined;
     const relayed = { call, bytes, id: 0, isDeferred: false, resultBytes: 0, span };
     this.#calls.set(call.call, relayed);
-    if (isWaitingCall(call)) this.#waits.add(relayed);
+    if (isIdle) this.#waits.add(relayed);
     if (call.kind === "write" && call.isUrgent !== true) this.#queueWrite(relayed, call.record);
     else this.#submit(relayed).catch(this.#terminate);
   }
@@ -274,12 +277,13 @@ export class RemoteStream implements WatchTransport {
 
   async #submit(relayed: RelayedCall, timeoutMs: number = relayed.call.timeoutMs): Promise<void> {
     const { call } = relayed;
-    const isWrite = call.kind === "write" || call.kind === "moveLeader" || call.kind === "changeMember";
+    const isWrite = call.kind === "write" || call.kind === "publish" || call.kind === "moveLeader" || call.kind === "changeMember";
     try {
       const nodeCall = this.#toNodeCall(call);
       const pending = this.#userCalls.request(timeoutMs, (id) => ({ ...nodeCall, call: id, timeoutMs }), isWrite);
       relayed.id = pending.call;
       const response = await pending.reply;
+      if (response.kind === "receive" && this.#isCongested) return this.#holdMessages(relayed, response);
       if (this.#calls.get(call.call) === relayed) this.#onResponse(relayed, response);
     } catch (error) {
       if (this.#calls.get(call.call) !== relayed) return;
@@ -289,11 +293,21 @@ export class RemoteStream implements WatchTransport {
     }
   }
 
+  /** Unlike a read, a poll cannot be repeated, so its response waits. Without budget for it, the subscriber gets a gap. */
+  #holdMessages(relayed: RelayedCall, response: FromNode & { readonly kind: "receive" }): void {
+    if (this.#calls.get(relayed.call.call) !== relayed) return;
+    const bytes = response.batches.reduce((sum, { length }) => sum + length, 0);
+    if (!this.#options.budget.reserveFairly(bytes)) throw subscriptionLostError();
+    relayed.bytes += bytes;
+    this.#heldMessages.set(relayed, response);
+  }
+
   /** Translates the client's IDs to the node's, so that a client can refer only to its own calls. */
   #toNodeCall(call: UnaryNodeCall): UnaryNodeCall {
     // Copy the keys, which are transferred to the node thread but may be needed again.
     if (call.kind === "read") return { ...call, reads: call.reads.slice() };
     if (call.kind === "range") return { ...call, pinned: this.#calls.get(call.pinned)?.id ?? 0 };
+    if (call.kind === "receive") return { ...call, subscription: this.#calls.get(call.subscription)?.id ?? 0 };
     if (call.kind !== "snapshot" || call.snapshot === 0) return call;
     const first = this.#calls.get(call.snapshot);
     if (first?.call.kind === "snapshot" && first.call.snapshot === 0) return { ...call, snapshot: first.id };
@@ -369,6 +383,7 @@ export class RemoteStream implements WatchTransport {
   #removeCall(relayed: RelayedCall): void {
     assert(this.#calls.delete(relayed.call.call), "a call releases its resources once");
     this.#waits.delete(relayed);
+    this.#heldMessages.delete(relayed);
     endSpan(relayed);
     this.#options.budget.release(relayed.bytes);
     if (relayed.call.kind !== "write") return;
@@ -400,6 +415,7 @@ export class RemoteStream implements WatchTransport {
     this.#isCongested = false;
     this.#retryDeferredRead();
     this.#flushWrites();
+    for (const [relayed, response] of this.#heldMessages) if (!this.#isCongested) this.#onResponse(relayed, response);
     for (const watch of this.#blockedWatches) {
       if (this.#isCongested) break;
       this.#blockedWatches.delete(watch);

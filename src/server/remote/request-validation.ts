@@ -19,12 +19,16 @@ import { isOwnerKey } from "../../core/kv/unversioned/record-format.ts";
 import { CLIENT_SESSION_POSITION, truncateBounds } from "../../core/kv/limit-checks.ts";
 import { PointReadDecoder } from "../../core/kv/reads/point-reads.ts";
 import {
+  CHANNEL_KEY_BYTES_MAX,
+  CHANNEL_RECEIVE_BYTES_MAX,
   POINT_READS_MAX,
   REVISION_LOOKUPS_MAX,
   WALL_MS_MAX,
   LISTING_QUERY_BYTES_MAX,
   LOOKUP_QUERY_BYTES_MAX,
 } from "../../core/limits.ts";
+import { compareBytes } from "../../core/bytes.ts";
+import { countMessages } from "../../core/message-batch.ts";
 import { limitForCode, type RejectionCode } from "../../core/kv/rejections.ts";
 import { canonicalLease } from "../../core/kv/table/lease-id.ts";
 import { FEATURE_LEVEL } from "../../core/feature-levels.ts";
@@ -93,6 +97,22 @@ export function parseRemoteCall(request: RemoteRequest, limits: MemberLimits): U
     ensure(isOwnerKey(key), "lookup key is not the prefix of a queue or a rate limiter");
     ensure(query.length <= LOOKUP_QUERY_BYTES_MAX, `lookup exceeds ${LOOKUP_QUERY_BYTES_MAX} bytes`);
     return { kind: "lookup", ...readCommon, key: new Uint8Array(key), query: new Uint8Array(query), waitMs };
+  }
+  if (request.publish !== undefined) {
+    const { batch, publisher } = request.publish;
+    ensure(countMessages(batch) > 0, "malformed batch of messages");
+    ensure(batch.length <= limits.maxRequestBytes + CHANNEL_KEY_BYTES_MAX + 8, `message exceeds ${limits.maxRequestBytes} bytes`);
+    return { kind: "publish", ...common, batch: new Uint8Array(batch), publisher, sequence: request.id };
+  }
+  if (request.subscribe !== undefined) {
+    const { start, end } = request.subscribe;
+    const isValid = compareBytes(start, end) < 0 && Math.max(start.length, end.length) <= CHANNEL_KEY_BYTES_MAX;
+    ensure(isValid, `subscription must have ascending bounds of at most ${CHANNEL_KEY_BYTES_MAX} bytes`);
+    return { kind: "subscribe", ...common, interval: { start: new Uint8Array(start), end: new Uint8Array(end) } };
+  }
+  if (request.receive !== undefined) {
+    const { subscription, max_bytes: maxBytes } = request.receive;
+    return { kind: "receive", ...common, subscription, maxBytes: Math.min(maxBytes, CHANNEL_RECEIVE_BYTES_MAX) };
   }
   if (request.leases !== undefined) return { kind: "leases", ...readCommon };
   if (request.members !== undefined) return { kind: "members", ...common };

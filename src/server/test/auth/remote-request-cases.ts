@@ -207,6 +207,15 @@ const REQUESTS: Cases<Exclude<RequestKind, "write">> = {
   ],
   listing: [["any user", { listing: bytes('{"kind":"search","text":"-","prefixBytes":0,"start":"","limit":1,"revision":0}') }]],
   lookup: [["read", { lookup: { key, query: bytes('{"kind":"counts"}') } }]],
+  publish: [
+    ["write", { publish: { batch: packedKeys(KEY, "1") } }],
+    ["root", { publish: { batch: packedKeys("t", "1") } }],
+  ],
+  subscribe: [
+    ["read", { subscribe: PREFIX }],
+    ["root", { subscribe: { ...PREFIX, end: bytes("t") } }],
+  ],
+  receive: [["any user", { receive: { subscription: 1 } }, { served: /^UNAVAILABLE the subscription has ended/ }]],
   leases: [["root", { leases: true }]],
   members: [["any user", { members: true }]],
   accounts: [

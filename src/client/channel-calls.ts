@@ -1,0 +1,17 @@
+/** The calls behind channels. A batch is described in core/message-batch.ts. Not part of the public API. */
+import type { KeyInterval } from "../core/bytes.ts";
+
+/** A subscription on one member. It has one call pending at a time, and is useless once a call has failed. */
+export interface MemberSubscription {
+  readonly ready: Promise<unknown>;
+  /** Waits for batches, and may resolve with none. */
+  receive(maxBytes: number): Promise<readonly Uint8Array[]>;
+  /** A pending call never settles. */
+  close(): void;
+}
+
+export interface ChannelCalls {
+  /** Takes ownership of the batch's buffer. */
+  publish(batch: Uint8Array, timeoutMs: number): Promise<unknown>;
+  subscribe(interval: KeyInterval): MemberSubscription;
+}
