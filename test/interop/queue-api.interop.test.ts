@@ -124,10 +124,12 @@ void test("the server conforms to its OpenAPI document", unless(SCHEMATHESIS, "s
   write(directory, { "schemathesis.toml": settings.join("\n") });
   // JSON Schema cannot express some rules, such as that maxWaitMs is at least delayMs, so a request that matches may still get a 400.
   const checks = ["--checks", "all", "--exclude-checks", "positive_data_acceptance"];
+  // An event stream never ends.
+  checks.push("--exclude-operation-id", "Subscribe");
   const args = ["run", `http://${address}/v1/openapi.json`, ...checks, "--max-examples", "30", "--seed", "1", "--no-color"];
   const run = new CliProcess(context, [...args, "--phases", "coverage,fuzzing"], { command: [SCHEMATHESIS!], cwd: directory });
   assert.equal(await run.exited, 0, run.stdout + run.stderr);
   context.diagnostic(run.stdout.slice(run.stdout.indexOf("SUMMARY")));
-  assert.match(run.stdout, /Tested: 10\n/);
+  assert.match(run.stdout, /Tested: 11\n/);
   assert.equal((await queue.counts()).completed, 1);
 });

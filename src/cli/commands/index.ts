@@ -27,6 +27,7 @@ import { tree } from "./tree.ts";
 import { put } from "./put.ts";
 import { queueCommands } from "./queue.ts";
 import { rateLimitCommands } from "./rate-limit.ts";
+import { channelCommands } from "./channel.ts";
 import { recover, survivorInspect } from "./recover.ts";
 import { roleCommands } from "./role.ts";
 import { sessionStoreCommands } from "./session-store.ts";
@@ -61,6 +62,7 @@ export const promptCommands: readonly CliCommand[] = [
   ...queueCommands,
   ...rateLimitCommands,
   ...sessionStoreCommands,
+  ...channelCommands,
   bootstrap,
   ...memberCommands,
   endpointStatus,

@@ -6,9 +6,9 @@ import { RpcError } from "../../rpc/index.ts";
 import { VERSION } from "../../version.ts";
 import type { ServedMethod } from "../grpc/handlers.ts";
 import type { AdmittedRequest } from "./guarded-call.ts";
-import { JSON_TYPE } from "./http-call.ts";
+import { JSON_TYPE, type HttpCall } from "./http-call.ts";
 import type { Route } from "./route.ts";
-import { readJsonRequest, readRequest, toJsonText, toMessage, type Schema } from "../queues/api-schema.ts";
+import { readJsonRequest, readRequest, toJsonText, toMessage, type Fields, type Schema } from "../queues/api-schema.ts";
 import { object, OPERATIONS, type Operation } from "../queues/api-table.ts";
 
 /** Shared caches must not store a response that a cookie authorized. */
@@ -26,9 +26,26 @@ const ERRORS = {
   507: "The storage quota is exceeded.",
 };
 
-export function createQueueRoutes(methods: readonly ServedMethod[]): Route[] {
+export function pathPatternOf({ path }: Operation): RegExp {
+  return new RegExp(`^${path.replaceAll(/\{(\w+)\}/g, "(?<$1>[^/]+)")}$`);
+}
+
+/** Validates and returns the fields in the URL. */
+export function readParameters(operation: Operation, call: HttpCall, path: RegExp): Fields {
+  const inPath = Object.entries(path.exec(call.path)!.groups!).map(([name, text]) => [name, decodeSegment(name, text)] as const);
+  const entries = [...inPath, ...call.query];
+  const parameters = readRequest(operation.parameters, Object.fromEntries(entries), "json");
+  if (entries.length > Object.keys(parameters).length) throw invalidArgument(entries.at(-1)![0], "must be given only once");
+  return parameters;
+}
+
+/** The OpenAPI document also describes `otherOperations`. */
+export function createQueueRoutes(
+  methods: readonly ServedMethod[],
+  otherOperations: Readonly<Record<string, Operation>>,
+): Route[] {
   const routes = Object.entries(OPERATIONS).map(([name, operation]): Route => {
-    const path = new RegExp(`^${operation.path.replaceAll(/\{(\w+)\}/g, "(?<$1>[^/]+)")}$`);
+    const path = pathPatternOf(operation);
     const served = methods.find(({ method }) => method.path.startsWith("/d_engine.queues.") && method.path.endsWith(`/${name}`))!;
     return {
       operation: name,
@@ -36,7 +53,7 @@ export function createQueueRoutes(methods: readonly ServedMethod[]): Route[] {
       method: operation.method,
       // Only a user's body is parsed. The method's own rule then authorizes the request.
       rule: { mode: "write", requiredPermissions: () => REQUIRES_USER },
-      handle: (request) => serveOperation(operation, path.exec(request.call.path)!.groups!, served, request),
+      handle: (request) => serveOperation(operation, readParameters(operation, request.call, path), served, request),
     };
   });
   let document: string | undefined;
@@ -47,21 +64,18 @@ export function createQueueRoutes(methods: readonly ServedMethod[]): Route[] {
       path: /^\/v1\/openapi\.json$/,
       method: "GET",
       rule: { mode: "open", requiredPermissions: () => REQUIRES_NOTHING },
-      handle: ({ call }) => call.respond(200, JSON_TYPE, (document ??= JSON.stringify(describeApi()))),
+      handle: ({ call }) =>
+        call.respond(200, JSON_TYPE, (document ??= JSON.stringify(describeApi({ ...OPERATIONS, ...otherOperations })))),
     },
   ];
 }
 
 async function serveOperation(
   operation: Operation,
-  segments: Readonly<Record<string, string>>,
+  parameters: Fields,
   served: ServedMethod,
   { call, context }: AdmittedRequest,
 ): Promise<void> {
-  const inPath = Object.entries(segments).map(([name, segment]) => [name, decodeSegment(name, segment)] as const);
-  const entries = [...inPath, ...call.query];
-  const parameters = readRequest(operation.parameters, Object.fromEntries(entries), "json");
-  if (entries.length > Object.keys(parameters).length) throw invalidArgument(entries.at(-1)![0], "must be given only once");
   const body = readJsonRequest(operation.body, call.body.length === 0 ? "{}" : (decodeText(call.body) ?? ""));
   // A worker that dies during its poll only half-closes the connection, and must not be given a job.
   if (operation === OPERATIONS.Claim) call.onHalfClosed(() => call.abort());
@@ -81,12 +95,13 @@ function decodeSegment(name: string, segment: string): string {
   }
 }
 
-function describeApi(): object {
-  const toContent = (schema: Schema): object => ({ "application/json": { schema } });
+function describeApi(operations: Readonly<Record<string, Operation>>): object {
+  const toContent = (schema: Schema, type = "application/json"): object => ({ [type]: { schema } });
   const error = object({ error: { type: "string" } }, { code: { type: "string" }, mayHaveApplied: { type: "boolean" } });
   const content = { ...toContent(error), "text/plain": {} };
   const errors = Object.fromEntries(Object.keys(ERRORS).map((status) => [status, { $ref: `#/components/responses/${status}` }]));
-  const paths = Object.entries(OPERATIONS).map(([operationId, { summary, method, path, parameters, body, response }]) => {
+  const paths: Record<string, object> = {};
+  for (const [operationId, { summary, method, path, parameters, body, response, responseType }] of Object.entries(operations)) {
     const description = {
       operationId,
       summary,
@@ -95,15 +110,15 @@ function describeApi(): object {
         return { name, in: required ? "path" : "query", required, schema };
       }),
       requestBody: method === "GET" ? undefined : { required: body.required!.length > 0, content: toContent(body) },
-      responses: { 200: { description: "Success.", content: toContent(response) }, ...errors },
+      responses: { 200: { description: "Success.", content: toContent(response, responseType) }, ...errors },
     };
-    return [path, { [method.toLowerCase()]: description }] as const;
-  });
+    paths[path] = { ...paths[path], [method.toLowerCase()]: description };
+  }
   return {
     openapi: "3.1.0",
-    info: { title: "d-engine queues and rate limiters", version: VERSION },
+    info: { title: "d-engine queues, rate limiters and channels", version: VERSION },
     security: [{}, { token: [] }],
-    paths: Object.fromEntries(paths),
+    paths,
     components: {
       securitySchemes: { token: { type: "http", scheme: "bearer", description: "From POST /v3/auth/authenticate." } },
       responses: Object.fromEntries(Object.entries(ERRORS).map(([status, description]) => [status, { description, content }])),

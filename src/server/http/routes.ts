@@ -15,6 +15,7 @@ import type { CallContext } from "../../rpc/index.ts";
 import type { Metrics } from "../metrics.ts";
 import type { DashboardPolicy, MetricsAccess } from "../serve-options.ts";
 import { logIn, logOut } from "./browser-login.ts";
+import { CHANNEL_OPERATIONS, createChannelRoutes } from "./channel-routes.ts";
 import { DashboardRoutes } from "./dashboard-routes.ts";
 import { GuardedCall } from "./guarded-call.ts";
 import { TEXT_HEADERS, JSON_TYPE, type HttpCall } from "./http-call.ts";
@@ -87,7 +88,8 @@ function createRouteTable(dependencies: RouteDependencies): readonly Route[] {
     { operation: "Range", path: KV_PATH, method: "GET", rule: read, handle: (request) => getKey(backend, request) },
     { operation: "Put", path: KV_PATH, method: "PUT", rule: write, handle: (request) => putKey(backend, request) },
     { operation: "DeleteRange", path: KV_PATH, method: "DELETE", rule: write, handle: (request) => deleteKeys(backend, request) },
-    ...createQueueRoutes(methods),
+    ...createQueueRoutes(methods, CHANNEL_OPERATIONS),
+    ...createChannelRoutes(backend),
     {
       operation: "Authenticate",
       path: /^\/login$/,
@@ -151,7 +153,7 @@ export class Routes {
     if (candidates.length === 0) return call.respond(404, TEXT_HEADERS, "Not Found\n");
     const requestMethod = call.method === "HEAD" ? "GET" : call.method;
     const route = candidates.find(({ method, when }) => method === requestMethod && when?.(call) !== false);
-    if (route === undefined) return rejectMethod(call, candidates[0]!);
+    if (route === undefined) return rejectMethod(call, candidates);
     try {
       await route.guard.serve(call, new GuardedCall(call));
     } catch (error) {
@@ -161,8 +163,9 @@ export class Routes {
   }
 }
 
-function rejectMethod(call: HttpCall, { path, method }: Route): void {
-  if (path !== KV_PATH) return call.respond(405, { ...TEXT_HEADERS, allow: method }, "Method Not Allowed\n");
+function rejectMethod(call: HttpCall, routes: readonly Route[]): void {
+  const allow = routes.map(({ method }) => method).join(", ");
+  if (routes[0]!.path !== KV_PATH) return call.respond(405, { ...TEXT_HEADERS, allow }, "Method Not Allowed\n");
   const body = JSON.stringify({ error: "method must be GET, PUT or DELETE" });
   call.respond(405, { ...JSON_TYPE, allow: "GET, HEAD, PUT, DELETE" }, `${body}\n`);
 }

@@ -23,6 +23,8 @@ export interface Operation {
   readonly body: Schema;
   readonly request: Schema;
   readonly response: Schema;
+  /** Defaults to JSON. */
+  readonly responseType?: string;
 }
 
 type Properties = Readonly<Record<string, Schema>>;
@@ -57,10 +59,13 @@ const priority = described(integer(-JOB_PRIORITY_MAX, JOB_PRIORITY_MAX), "Lower 
 const HEARTBEAT = object({ isCanceling: described(FLAG, "If true, stop working, and complete or fail the job.") });
 const SETTLEMENT = object({ outcome: choice("completed", "retried", "failed", "snoozed", "canceled") });
 
-function operation(summary: string, route: string, body: Schema, response: Schema): Operation {
+export function operation(summary: string, route: string, body: Schema, response: Schema, query: Properties = {}): Operation {
   const [method, path] = route.split(" ") as [Operation["method"], string];
   const inPath = Array.from(path.matchAll(/\{(\w+)\}/g), ([, name]) => [name!, name === "claim" ? TEXT : NAME] as const);
-  const parameters = object(Object.fromEntries(inPath), { namespace: described(NAME, "The prefix of client.namespace().") });
+  const parameters = object(Object.fromEntries(inPath), {
+    namespace: described(NAME, "The prefix of client.namespace()."),
+    ...query,
+  });
   const properties = { ...parameters.properties, ...body.properties };
   const request = { properties, required: [...parameters.required!, ...body.required!] };
   return { summary, method, path, parameters, body, request, response };

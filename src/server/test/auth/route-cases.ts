@@ -39,6 +39,10 @@ const CASES: readonly (readonly [required: Expectation["required"], request: str
   ["read and write", `${RUN}/fail?namespace=s/`, ended],
   ["read and write", `${RUN}/snooze?namespace=s/ {"delayMs":1}`, ended],
   ["read and write", 'POST /v1/rate-limiters/l/consume?namespace=s/ {"key":"k","max":100,"windowMs":1000}'],
+  ["write", 'POST /v1/channels/c/messages?namespace=s/ {"data":1}'],
+  ["root", 'POST /v1/channels/c/messages {"data":1}'],
+  ["read", "GET /v1/channels/c/messages?namespace=s/&prefix=true"],
+  ["root", "GET /v1/channels/c/messages"],
   ["nothing", "GET /v1/openapi.json"],
   ["nothing", "GET /"],
   ["read", "POST /?call=export", reveals],
@@ -75,7 +79,7 @@ async function send(server: SeededServer, request: string, token: string | undef
   });
   let received = response.rawHeaders.join("\n");
   response.on("data", (chunk: Buffer) => (received += chunk.toString())).on("error", () => {});
-  await until(() => response.readableEnded || received.includes("event: put"));
+  await until(() => response.readableEnded || /event: put|^id: 1$/m.test(received));
   const outcome = response.statusCode === 200 ? OK : String(response.statusCode);
   return { outcome, shows: (secret) => received.includes(secret), close: () => void response.destroy() };
 }

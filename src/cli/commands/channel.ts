@@ -1,0 +1,54 @@
+/** Commands that publish to a channel and subscribe to one. */
+import { EngineError } from "../../errors.ts";
+import { doneIfInterrupted, withClient, type CommandClient } from "../client.ts";
+import { parseInteger } from "../command-line.ts";
+import { defineCommand, isJson, type CliCommand } from "../command.ts";
+import { EXIT, usageError, type ExitCode } from "../exit.ts";
+import { escapeControlChars } from "../output.ts";
+import { REQUEST_OPTIONS } from "../remote.ts";
+import { NAMESPACE_OPTION, recipeCommand } from "../result-command.ts";
+
+const publish = recipeCommand("channel publish <channel> <message>")
+  .description("Publish MESSAGE, which is JSON, to the current subscribers of a channel.")
+  .runs(async (client, line, signal) => {
+    const text = line.positional("message");
+    try {
+      JSON.parse(text);
+    } catch {
+      throw usageError(`MESSAGE must be JSON, such as '{"id":1}' or '"text"'`);
+    }
+    // The text is sent as it is, because parsing would round large integers.
+    const codec = { encode: () => Buffer.from(text), decode: () => text };
+    await client.channel(line.positional("channel"), { codec }).publish(text, { signal });
+    return { json: {}, text: "published\n" };
+  });
+
+const subscribe = defineCommand("channel subscribe <channel>", REQUEST_OPTIONS)
+  .description("Print the messages of a channel until interrupted.")
+  .notes('Each line has a channel and a message, or is "gap" if messages may have been lost.')
+  .addOption(NAMESPACE_OPTION)
+  .option("--prefix", "Subscribe to all channels whose names start with CHANNEL")
+  .option("--count <n>", "Exit after this many messages", parseInteger)
+  .runs(async (line, io) => {
+    let remaining = line.number("count") ?? Number.POSITIVE_INFINITY;
+    if (remaining < 1) throw usageError("--count must be at least 1");
+    const follow = async ({ client, signal }: CommandClient): Promise<ExitCode> => {
+      try {
+        const subscription = client.channel(line.positional("channel")).subscribe({ prefix: line.flag("prefix"), signal });
+        await subscription.ready();
+        io.printStderr("subscribed");
+        for await (const event of subscription) {
+          const data = event.kind === "message" ? JSON.stringify(event.data) : "(not JSON)";
+          const text = event.kind === "gap" ? "gap" : escapeControlChars(`${event.channel} ${data}`);
+          await io.print(`${isJson(line, io) ? JSON.stringify(event) : text}\n`);
+          if (event.kind === "message" && --remaining === 0) break;
+        }
+        return EXIT.ok;
+      } catch (error) {
+        throw EngineError.is(error, "INVALID_ARGUMENT") ? usageError(error.message) : error;
+      }
+    };
+    return withClient(line, io, follow).catch((error: unknown) => doneIfInterrupted(error, io));
+  });
+
+export const channelCommands: readonly CliCommand[] = [publish, subscribe];

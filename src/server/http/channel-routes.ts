@@ -1,0 +1,115 @@
+/**
+ * Channels for other languages: a POST publishes, and a GET subscribes with server-sent events. The caller's own client
+ * authorizes both, and counts them against its limits.
+ */
+import type { Channel, ChannelEvent } from "../../client/channel.ts";
+import { REQUIRES_USER } from "../../core/kv/auth/authorizer.ts";
+import { CHANNEL_MESSAGE_BYTES_MAX } from "../../core/limits.ts";
+import { decodeUtf8OrThrow } from "../../client/decoded-kv.ts";
+import { decodeText } from "../../host/text.ts";
+import type { Backend } from "../grpc/backend.ts";
+import { HTTP_WATCH_PROGRESS_MS } from "../limits.ts";
+import { readJsonRequest } from "../queues/api-schema.ts";
+import { object, operation, type Operation } from "../queues/api-table.ts";
+import type { AdmittedRequest } from "./guarded-call.ts";
+import { JSON_TYPE } from "./http-call.ts";
+import { toErrorBody } from "./http-errors.ts";
+import { pathPatternOf, readParameters } from "./queue-routes.ts";
+import type { Route } from "./route.ts";
+
+const PATH = "/v1/channels/{channel}/messages";
+const DATA = { description: "Any JSON value.", "x-max-bytes": CHANNEL_MESSAGE_BYTES_MAX };
+const PREFIX = { type: "string", enum: ["true", "false"], description: "Whether the name is a prefix." } as const;
+
+export const CHANNEL_OPERATIONS: Readonly<Record<"Publish" | "Subscribe", Operation>> = {
+  Publish: operation("Publish a message to the current subscribers.", `POST ${PATH}`, object({ data: DATA }), object({})),
+  Subscribe: {
+    ...operation(
+      "Subscribe. The events are message, gap, invalid and error.",
+      `GET ${PATH}`,
+      object({}),
+      { type: "string" },
+      { prefix: PREFIX },
+    ),
+    responseType: "text/event-stream",
+  },
+};
+
+/** Messages stay JSON text, because JSON.parse() would round the 64-bit integers of other languages. */
+const JSON_TEXT = {
+  encode: (text: unknown): Uint8Array => Buffer.from(text as string),
+  decode: (bytes: Uint8Array): string => {
+    const text = decodeUtf8OrThrow(bytes, "value");
+    JSON.parse(text);
+    // In valid JSON, a line break is only whitespace. In an event stream, it would start another field.
+    return text.replaceAll(/[\r\n]/g, " ");
+  },
+};
+
+export function createChannelRoutes(backend: Backend): Route[] {
+  const path = pathPatternOf(CHANNEL_OPERATIONS.Publish);
+  const open = ({ call, caller }: AdmittedRequest, name: keyof typeof CHANNEL_OPERATIONS): Channel<string> => {
+    const { channel, namespace } = readParameters(CHANNEL_OPERATIONS[name], call, path) as Record<string, string | undefined>;
+    const client = backend.clientFor(caller);
+    return (namespace === undefined ? client : client.namespace(namespace)).channel(channel!, { codec: JSON_TEXT });
+  };
+  return [
+    {
+      operation: "Publish",
+      path,
+      method: "POST",
+      rule: { mode: "write", requiredPermissions: () => REQUIRES_USER },
+      handle: async (request) => {
+        const { data } = readJsonRequest(CHANNEL_OPERATIONS.Publish.body, decodeText(request.call.body) ?? "");
+        await open(request, "Publish").publish(data as string);
+        request.call.respond(200, JSON_TYPE, "{}\n");
+      },
+    },
+    {
+      operation: "Subscribe",
+      path,
+      method: "GET",
+      rule: { mode: "continuous", requiredPermissions: () => REQUIRES_USER },
+      handle: (request) => streamMessages(open(request, "Subscribe"), request),
+    },
+  ];
+}
+
+/** Sends the response headers once the subscription is in effect. If it fails later, the last event says why. */
+async function streamMessages(channel: Channel<string>, { call, context }: AdmittedRequest): Promise<void> {
+  // While an earlier response on this connection is being sent, the subscription would only accumulate messages.
+  await call.drained();
+  const subscription = channel.subscribe({ prefix: call.query.get("prefix") === "true" });
+  let failure: unknown;
+  context.onCancel((reason) => {
+    failure = reason;
+    void subscription.close();
+  });
+  await subscription.ready().catch((error: unknown) => Promise.reject((failure ?? error) as Error));
+  call.onHalfClosed(() => void subscription.close());
+  let isCongested = false;
+  // Proxies close an idle stream.
+  const keepAlive = setInterval(() => isCongested || call.write(":\n\n"), HTTP_WATCH_PROGRESS_MS);
+  try {
+    call.writeHead(200, { "content-type": "text/event-stream", "cache-control": "no-store" });
+    // A browser reconnects by itself, and then sends this ID back.
+    call.write(`id: 1\n\n${call.header("last-event-id") === undefined ? "" : formatEvent({ kind: "gap" })}`);
+    if (call.method === "HEAD") await subscription.close();
+    for await (const event of subscription) {
+      isCongested = !call.write(formatEvent(event));
+      if (isCongested) await call.drained();
+      isCongested = false;
+    }
+  } catch (error) {
+    failure ??= error;
+  }
+  clearInterval(keepAlive);
+  await subscription.close();
+  if (failure !== undefined) call.write(`event: error\ndata: ${JSON.stringify(toErrorBody(failure))}\n\n`);
+  call.end();
+}
+
+function formatEvent(event: ChannelEvent<string>): string {
+  const channel = event.kind === "gap" ? "" : `"channel":${JSON.stringify(event.channel)}`;
+  return `event: ${event.kind}\ndata: {${channel}${event.kind === "message" ? `,"data":${event.data}` : ""}}\n\n`;
+}
