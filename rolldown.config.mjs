@@ -24,6 +24,7 @@ export const ENTRY_POINTS = {
     "nestjs-throttler": "src/adapters/nestjs-throttler.ts",
     "node-cron": "src/adapters/node-cron.ts",
     "rate-limiter-flexible": "src/adapters/rate-limiter-flexible.ts",
+    "socket.io": "src/adapters/socket-io.ts",
   },
   /** The script of the dashboard's page. */
   browser: { app: "src/dashboard/ui/main.tsx" },

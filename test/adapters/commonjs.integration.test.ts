@@ -18,6 +18,12 @@ test("the CommonJS builds of the adapters load their libraries and have the same
     "nestjs",
     "nestjs-throttler",
     "node-cron",
+    "fastify",
+    "fastify-rate-limit",
+    "nestjs",
+    "nestjs-throttler",
+    "node-cron",
+    "socket.io",
   ])
     assert.deepEqual(Object.keys(load(name)).toSorted(), Object.keys((await import(`d-engine/${name}`)) as object));
   await using storeClient = await (load("index") as typeof main).Engine.open({ dataDir: "memory:", thread: "inline" });

@@ -76,6 +76,8 @@ const LINKED_PACKAGES: readonly string[] = [
   "fastify",
   "node-cron",
   "rate-limiter-flexible",
+  "socket.io",
+  "lru-cache",
 ];
 
 /** Creates a temporary project in which "d-engine" resolves to this package. */

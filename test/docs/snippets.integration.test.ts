@@ -24,6 +24,8 @@ import { DEngineModule, D_ENGINE } from "d-engine/nestjs";
 import { createThrottlerStorage } from "d-engine/nestjs-throttler";
 import { createRunCoordinator } from "d-engine/node-cron";
 import { RateLimiterDEngine } from "d-engine/rate-limiter-flexible";
+import { createAdapter } from "d-engine/socket.io";
+import { Server } from "socket.io";
 type Work = (...args: unknown[]) => Promise<void>;
 declare const engine: Engine, client: Client, receipts: Queue<unknown>, stage: QueueJobContext["stage"];
 declare const encryptionKey: string, secret: string, user: string, order: string;

@@ -50,6 +50,8 @@ import {
   type RecurrenceOptions,
   type RateLimiterOptions,
   type TokenBucketOptions,
+  type ChannelOptions,
+  type SubscribeOptions,
   type LeaseOptions,
   type LockOptions,
   type OpenOptions,
@@ -71,6 +73,7 @@ import { createExpressStore, type RateLimitStoreOptions } from "d-engine/express
 import { createExpressSessionStore, type SessionStoreOptions } from "d-engine/express-session";
 import { dEnginePlugin, type DEnginePluginOptions } from "d-engine/fastify";
 import { D_ENGINE, DEngineModule, type DEngineModuleOptions } from "d-engine/nestjs";
+import { createAdapter, type SocketIoAdapterOptions } from "d-engine/socket.io";
 import { NestFactory } from "@nestjs/core";
 import { fastify } from "fastify";
 import { z } from "zod";
@@ -280,6 +283,12 @@ test("an engine and its calls ignore undefined options", async () => {
   assert.ok((await engine.rateLimiter("r", { ...limit, max: 1, windowMs: 1_000 }).consume("a", consume)).allowed);
   const bucket: Undefined<TokenBucketOptions> = { maxBurst: undefined, maxKeys: undefined, ifFull: undefined };
   await engine.rateLimiter("b", { ...bucket, algorithm: "tokenBucket", max: 1, windowMs: 1_000 }).wait("a");
+  const channel: Undefined<ChannelOptions> = { schema: undefined, codec: undefined };
+  const subscribe: Undefined<SubscribeOptions> = { prefix: undefined, signal: undefined };
+  await engine.channel("c", channel).subscribe(subscribe).ready(call);
+  await engine.channel("c", channel).publish(1, call);
+  const adapter: Undefined<SocketIoAdapterOptions> = { name: undefined, onGap: undefined, onError: undefined };
+  createAdapter(engine, adapter);
   const exportOptions: Undefined<ExportOptions> = { ...call, revision: undefined };
   const importOptions: Undefined<ImportOptions> = { ...call, ifExists: undefined, dryRun: undefined };
   assert.equal((await engine.import(engine.export({ all: true }, exportOptions), importOptions)).created, 0);

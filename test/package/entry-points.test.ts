@@ -48,6 +48,7 @@ test("the package has exactly these entry points", () => {
     "./nestjs-throttler",
     "./node-cron",
     "./rate-limiter-flexible",
+    "./socket.io",
     "./worker",
     "./disk-worker",
     "./package.json",

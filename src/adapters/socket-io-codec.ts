@@ -1,0 +1,63 @@
+/**
+ * Serializes the messages between Socket.IO servers. They are JSON, as for Socket.IO's clients, but keep binary data and dates.
+ * Those are listed by path, because a placeholder within the data could be forged by a client whose payload is relayed.
+ *
+ *   u32 length | JSON of [message, extras] | the binary data, in the order of the extras
+ */
+import { types } from "node:util";
+import { dateOf } from "../host/clock.ts";
+
+type Path = readonly string[];
+/** A date, or with a length, binary data. */
+type Extra = readonly [path: Path, length?: number];
+type Container = Record<string, unknown>;
+
+export function encodeClusterMessage(message: object): Buffer {
+  const extras: Extra[] = [];
+  const binaries: Uint8Array[] = [];
+  const path: string[] = [];
+  /** Copies only the containers that it changes. */
+  const extract = (original: object): unknown => {
+    if (ArrayBuffer.isView(original) || original instanceof ArrayBuffer) {
+      const view = ArrayBuffer.isView(original) ? original : new Uint8Array(original);
+      binaries.push(new Uint8Array(view.buffer, view.byteOffset, view.byteLength));
+      extras.push([[...path], view.byteLength]);
+      return null;
+    }
+    const hasToJson = "toJSON" in original && typeof original.toJSON === "function";
+    const value: unknown = hasToJson ? (original.toJSON as () => unknown)() : original;
+    if (typeof value === "string" && types.isDate(original)) extras.push([[...path]]);
+    if (typeof value !== "object" || value === null) return value;
+    let result = value as Container;
+    for (const key of Object.keys(value)) {
+      const child = (value as Container)[key];
+      if (typeof child !== "object" || child === null) continue;
+      path.push(key);
+      const extracted = extract(child);
+      path.pop();
+      if (extracted === child) continue;
+      if (result === value) result = (Array.isArray(value) ? [...(value as unknown[])] : { ...value }) as Container;
+      result[key] = extracted;
+    }
+    return result;
+  };
+  const json = JSON.stringify([extract(message), extras]);
+  const head = Buffer.allocUnsafe(4 + Buffer.byteLength(json));
+  head.writeUInt32LE(head.write(json, 4));
+  return binaries.length === 0 ? head : Buffer.concat([head, ...binaries]);
+}
+
+/** Throws if the bytes are malformed. Binary data becomes a Buffer that is a view of them. */
+export function decodeClusterMessage(bytes: Buffer): unknown {
+  let at = 4 + bytes.readUInt32LE(0);
+  const [message, extras] = JSON.parse(bytes.toString("utf8", 4, at)) as [Container, readonly Extra[]];
+  for (const [path, length] of extras) {
+    let parent = message;
+    for (const [depth, key] of path.entries()) {
+      if (!Object.hasOwn(parent, key)) throw new TypeError("malformed Socket.IO message");
+      if (depth < path.length - 1) parent = parent[key] as Container;
+      else parent[key] = length === undefined ? dateOf(parent[key] as string) : bytes.subarray(at, (at += length));
+    }
+  }
+  return message;
+}

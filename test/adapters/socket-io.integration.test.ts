@@ -1,0 +1,34 @@
+/** Socket.IO servers on an embedded engine and a remote client. socket-io.interop.test.ts compares the adapter with others. */
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { createAdapter } from "d-engine/socket.io";
+import { Server } from "socket.io";
+import { openReplicas, TEST_TIMEOUT, waitUntil } from "./replicas.ts";
+import { listen } from "./socket-io-scenarios.ts";
+
+test("servers exchange large and binary messages, and survive those that they cannot handle", TEST_TIMEOUT, async (context) => {
+  const { engine, clients } = await openReplicas(context);
+  const errors: unknown[] = [];
+  const servers = await Promise.all(
+    clients.map((client) => listen(createAdapter(client, { onError: (error) => errors.push(error) }))),
+  );
+  const [one, other] = [servers[0]!.server, servers[1]!.server];
+  context.after(() => Promise.all([one.close(), other.close()]));
+  other.on("echo", (payload, reply) => reply(payload)).on("throw", () => assert.fail("a faulty listener"));
+  await waitUntil(async () => (await one.sockets.adapter.serverCount()) === 2);
+
+  const circular: Record<string, unknown> = {};
+  circular["self"] = circular;
+  one.serverSideEmit("echo", circular);
+  one.serverSideEmit("throw");
+  await engine.channel("socket.io").publish("*".repeat(20));
+  const payload = {
+    bytes: Buffer.alloc(3 << 20, 1),
+    at: new Date(5),
+    relayed: JSON.parse('{"__proto__":{"_placeholder":true,"num":0}}'),
+  };
+  assert.deepEqual(await one.serverSideEmitWithAck("echo", payload), [payload]);
+  // The third message is reported by both servers.
+  assert.equal(errors.length, 4);
+  assert.throws(() => new Server({ adapter: createAdapter(engine), connectionStateRecovery: {} }), { code: "UNSUPPORTED" });
+});
