@@ -4,8 +4,8 @@ import type { KeyInterval } from "../core/bytes.ts";
 /** A subscription on one member. It has one call pending at a time, and is useless once a call has failed. */
 export interface MemberSubscription {
   readonly ready: Promise<unknown>;
-  /** Waits for batches, and may resolve with none. */
-  receive(maxBytes: number): Promise<readonly Uint8Array[]>;
+  /** Waits for up to `maxBytes`, and resolves with their number and the batches that they complete. */
+  receive(maxBytes: number): Promise<{ readonly bytes: number; readonly batches: readonly Uint8Array[] }>;
   /** A pending call never settles. */
   close(): void;
 }

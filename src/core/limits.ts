@@ -768,7 +768,7 @@ export const CHANNEL_MESSAGE_BYTES_MAX: number = 1 << 20;
 export const CHANNEL_KEY_BYTES_MAX = 320;
 /** Maximum size of a batch of messages: the largest message, the key and their lengths. */
 export const CHANNEL_BATCH_BYTES_MAX: number = CHANNEL_MESSAGE_BYTES_MAX + CHANNEL_KEY_BYTES_MAX + 8;
-/** The most that a subscriber gets in one response, beyond its first batch. */
+/** The most that a subscriber gets in one response. */
 export const CHANNEL_RECEIVE_BYTES_MAX: number = 1 << 20;
 /** A subscriber's long poll returns empty after this long. It must be below the limit on a remote call's timeout. */
 export const CHANNEL_POLL_MS = 30_000;

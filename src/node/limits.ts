@@ -651,3 +651,8 @@ export const CHANNEL_WAIT_TICKS = 3;
 export const CHANNEL_SILENT_TICKS_MAX = 6;
 /** Number of remote publishers whose last batch is remembered, to keep their messages in order across a failover. */
 export const CHANNEL_PUBLISHERS_MAX = 16_384;
+/**
+ * Channels may take this long between two iterations. Node.js delivers up to 1,000 messages from a port before it reads any
+ * socket, so a busy publisher could otherwise starve Raft.
+ */
+export const BYPASS_MS_MAX = 5;

@@ -32,6 +32,7 @@ import { createOpenProgressLogger } from "./context/open-progress.ts";
 import type { ReplicatedState, StateHost, StateRestorer } from "./context/replicated-state.ts";
 import { IterationTimer } from "./context/iteration-timer.ts";
 import { closeStateWithTimeout, divergedError } from "./shutdown.ts";
+import { FRAME_CHANNELS } from "./frames/channel-frames.ts";
 import { FRAME_FORWARD } from "./frames/peer-frames.ts";
 import { GracefulShutdown } from "./graceful-shutdown.ts";
 import { isReplaceable, replacementIdentity, withRepairAdvice, type Corruption } from "./membership/corrupt-member.ts";
@@ -39,7 +40,9 @@ import { levelOfEntries } from "./membership/feature-levels.ts";
 import { Membership } from "./membership/membership.ts";
 import { readClockMark, recoverMember, withAdvertised } from "./membership/member-recovery.ts";
 import { openState, type OpenedState } from "./open-state.ts";
-import { REPLICATION_BATCH_DELAY_MS } from "./limits.ts";
+import { BYPASS_MS_MAX, REPLICATION_BATCH_DELAY_MS } from "./limits.ts";
+
+const isChannelCall = ({ kind }: ToNode): boolean => kind === "publish" || kind === "receive";
 
 /** A node, independent of any thread. The worker, the inline engine and the simulator all run it. */
 export class Node {
@@ -59,6 +62,10 @@ export class Node {
   #outbox: FromNode[] = [];
   readonly #timer: IterationTimer;
   #isIterationScheduled = false;
+  /** Set while the node runs, because an inline caller may call back. */
+  #isBusy = false;
+  /** The time spent on channels since the last iteration. */
+  #bypassedMs = 0;
   /** The clock reading of the current or last iteration. */
   #iterationNow = 0;
   /** When the next iteration should start at the latest. */
@@ -240,6 +247,8 @@ export class Node {
     if (options.peer !== undefined) {
       this.#transport = await this.#membership.openTransport({
         onFrame: (from, lane, bytes) => {
+          if (bytes[0] === FRAME_CHANNELS && this.#canBypassIteration())
+            return this.#serveChannels((now) => this.#components.channels.onFrame(from, bytes, now), false);
           this.#inbox.addFrame({ from, lane, bytes });
           this.#wake();
         },
@@ -325,6 +334,8 @@ export class Node {
   }
 
   receive(messages: readonly ToNode[]): void {
+    if (messages.every(isChannelCall) && this.#canBypassIteration())
+      return this.#serveChannels((now) => messages.forEach((call) => this.#components.calls.route(call, now)), true);
     this.#inbox.addCalls(messages);
     this.#wake();
   }
@@ -336,6 +347,29 @@ export class Node {
   receiveImmediately(messages: readonly ToNode[]): void {
     this.#inbox.addCalls(messages);
     if (!this.#isIterationScheduled) this.#runIteration();
+  }
+
+  /** An iteration costs several times as much as a message of a channel, which needs nothing from Raft. */
+  #canBypassIteration(): boolean {
+    return !this.#isIterationScheduled && !this.#isBusy && this.#phase === "open" && this.#bypassedMs < BYPASS_MS_MAX;
+  }
+
+  /** Whoever waits for the message goes first: the peers for a call, and the subscribers for a frame. */
+  #serveChannels(serve: (now: number) => void, isCall: boolean): void {
+    const { channels } = this.#components;
+    const now = this.#environment.clock.now();
+    this.#isBusy = true;
+    try {
+      serve(now);
+      channels.flush(now);
+      if (isCall) this.#transport?.flush();
+      this.#flush();
+      if (channels.tickAt < this.#dueAt) this.#wake();
+    } catch (error) {
+      this.#fail(asEngineError(error));
+    }
+    this.#isBusy = false;
+    this.#bypassedMs += this.#environment.clock.now() - now;
   }
 
   #post(message: FromNode): void {
@@ -352,11 +386,14 @@ export class Node {
 
   readonly #runIteration = (): void => {
     this.#isIterationScheduled = false;
+    this.#isBusy = true;
+    this.#bypassedMs = 0;
     try {
       this.#iterate();
     } catch (error) {
       this.#fail(asEngineError(error));
     }
+    this.#isBusy = false;
   };
 
   #iterate(): void {

@@ -541,8 +541,11 @@ export type FromNode =
   | { readonly kind: "lost"; readonly call: CallId }
   | { readonly kind: "failed"; readonly call: CallId; readonly error: WireError }
   | { readonly kind: "publish" | "subscribe"; readonly call: CallId }
-  /** Subscriptions share these bytes, so they are not transferred. */
-  | { readonly kind: "receive"; readonly call: CallId; readonly batches: readonly Uint8Array[] }
+  /**
+   * Subscriptions share these bytes, so they are not transferred. With `isPartial`, there is only a part of one batch. The
+   * next response starts with more of it, or with a gap.
+   */
+  | { readonly kind: "receive"; readonly call: CallId; readonly batches: readonly Uint8Array[]; readonly isPartial: boolean }
   | { readonly kind: "watchCreated"; readonly call: CallId; readonly revision: number }
   | {
       readonly kind: "watchUpdate";

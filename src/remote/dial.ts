@@ -6,7 +6,7 @@ import { parseEndpoint } from "../rpc/grpc/address.ts";
 import { GrpcStatus, RpcError } from "../rpc/grpc/status.ts";
 import { openEtcdConnection } from "./etcd/etcd-connection.ts";
 import { EtcdMembers } from "./etcd/etcd-status.ts";
-import { Channel, readClientTls } from "./grpc/channel.ts";
+import { GrpcChannel, readClientTls } from "./grpc/channel.ts";
 import type { Credentials } from "./grpc/credentials.ts";
 import type { HostResolver } from "./host-resolver.ts";
 import type { ConnectSettings } from "./options.ts";
@@ -20,7 +20,7 @@ export function createDial(settings: ConnectSettings, credentials: Credentials, 
   if ((settings.tls.ca ?? settings.tls.cert) !== undefined) readClientTls(settings.tls);
   const members = new EtcdMembers();
   let protocol: MemberConnection["protocol"] | undefined = settings.protocol === "etcd" ? "etcd" : undefined;
-  const open = async (channel: Channel, options: DialOptions): Promise<MemberConnection> => {
+  const open = async (channel: GrpcChannel, options: DialOptions): Promise<MemberConnection> => {
     if (!channel.hasToken) await channel.renewToken();
     try {
       if (protocol !== "etcd") return await channel.withTokenRetry(() => openNative(channel, options));
@@ -34,7 +34,7 @@ export function createDial(settings: ConnectSettings, credentials: Credentials, 
       throw noEndpointError(messageOf(error), error);
     });
     if (options.signal.aborted) throw noEndpointError("the connection attempt was aborted");
-    const channel = new Channel(address, ipAddresses, settings, credentials);
+    const channel = new GrpcChannel(address, ipAddresses, settings, credentials);
     options.signal.addEventListener("abort", () => channel.close());
     try {
       const connection = await open(channel, options);
@@ -52,7 +52,7 @@ export function createDial(settings: ConnectSettings, credentials: Credentials, 
 }
 
 /** Rejects with the stream's RpcError, in which case the channel remains usable. */
-async function openNative(channel: Channel, options: DialOptions): Promise<MemberConnection> {
+async function openNative(channel: GrpcChannel, options: DialOptions): Promise<MemberConnection> {
   let isConnected = false;
   const open = (listener: CallStreamListener): CallStream => {
     const call = channel.stream(CALLS);

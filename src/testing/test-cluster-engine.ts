@@ -43,7 +43,17 @@ const HANDLES: ReadonlySet<string | symbol> = new Set([
   "work",
 ]);
 /** An object with one of these methods is a stream or a handle, although it is not disposable. */
-const HANDLE_METHODS = [Symbol.asyncIterator, "next", "campaign", "putOp", "addOp", "consume", "ownerOf", "withPermit", "publish"];
+const HANDLE_METHODS = [
+  Symbol.asyncIterator,
+  "next",
+  "campaign",
+  "putOp",
+  "addOp",
+  "consume",
+  "ownerOf",
+  "withPermit",
+  "publish",
+];
 /** The results of isLeader(), leader() and health() after the machine has crashed. */
 const RESULTS_AFTER_CRASH: ReadonlyMap<string | symbol, unknown> = new Map<string, unknown>([
   ["isLeader", false],

@@ -28,7 +28,7 @@ export function testScenarios(scenarios: Scenarios): void {
 /** `source` is the file of the scenarios, which exports them as `SCENARIOS`. */
 export function testMutants(source: string, mutants: readonly Mutant[]): void {
   for (const [name, scenario, violation, ...edits] of mutants) {
-    test(`the discovery checks detect the mutant: ${name}`, async (context) => {
+    test(`the scenarios detect the mutant: ${name}`, async (context) => {
       const mutant = await buildEdited(
         edits.map(([file, find, replace]) => ({ file, find, replace })),
         source,

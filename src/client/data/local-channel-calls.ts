@@ -25,12 +25,26 @@ export class LocalChannelCalls implements ChannelCalls {
       return { kind: "subscribe", call, interval, timeoutMs };
     });
     let lastCall = subscription;
+    const parts: Uint8Array[] = [];
     return {
       ready,
       receive: async (maxBytes) => {
-        const poll = calls.request<"receive">(timeoutMs, (call) => ({ kind: "receive", call, subscription, maxBytes, timeoutMs }));
+        const poll = calls.request<"receive">(timeoutMs, (call) => ({
+          kind: "receive",
+          call,
+          subscription,
+          maxBytes,
+          timeoutMs,
+        }));
         lastCall = poll.call;
-        return (await poll.reply).batches;
+        const { batches, isPartial } = await poll.reply;
+        const bytes = batches.reduce((sum, { length }) => sum + length, 0);
+        const [first] = batches;
+        // A gap replaces the rest of a partial batch.
+        if (first === undefined || first.length === 0) parts.length = 0;
+        else if (isPartial || parts.length > 0) parts.push(first);
+        if (isPartial) return { bytes, batches: [] };
+        return { bytes, batches: parts.length === 0 ? batches : batches.with(0, Buffer.concat(parts.splice(0))) };
       },
       close: () => {
         calls.cancel(lastCall);

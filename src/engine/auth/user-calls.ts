@@ -154,6 +154,7 @@ export class UserCalls extends CallSender implements WatchPermissions {
     const send = (): InFlightCall<K>["reply"] => {
       const { reply } = this.#calls.requestWithId<K>(call, timeoutMs, () => this.#prepareRequest(message, required), isWrite);
       if (isWrite) return reply;
+      if (message.kind === "subscribe") this.#trackSubscription(call, required);
       const authorized = reply.then((response) => this.#authorizeResponse(message, required, response));
       return isWaitingCall(message) ? this.#endOnDenial(call, required, authorized) : authorized;
     };
@@ -194,6 +195,19 @@ export class UserCalls extends CallSender implements WatchPermissions {
     });
   }
 
+  /** A subscription counts as a watch. After a revocation, the subscriber gets the denial when it subscribes again. */
+  #trackSubscription(call: CallId, required: readonly RequiredPermission[]): void {
+    try {
+      this.#subscriptions.set(
+        call,
+        this.trackWatch(required, () => this.send({ kind: "cancel", call })),
+      );
+    } catch (error) {
+      this.#calls.cancel(call);
+      throw error;
+    }
+  }
+
   #untrackWait(call: CallId): void {
     this.#trackedWaits.get(call)?.();
     this.#trackedWaits.delete(call);
@@ -211,9 +225,6 @@ export class UserCalls extends CallSender implements WatchPermissions {
     }
     if (call.kind === "range" && call.pin) return { ...call, quota: getUserQuota(authCache.authStore, caller, "maxScans") };
     if (call.kind === "receive" && !this.#subscriptions.has(call.subscription)) throw subscriptionLostError();
-    // It counts as a watch. After a revocation, the subscriber gets the denial when it subscribes again.
-    if (call.kind === "subscribe")
-      this.#subscriptions.set(call.call, this.trackWatch(required, () => this.send({ kind: "cancel", call: call.call })));
     if (call.kind === "listing" || call.kind === "lookup") return { ...call, caller };
     if (call.kind !== "write") return call;
     const isAuthChange = call.isAuthChange === true && authCache.isAdmin(caller);

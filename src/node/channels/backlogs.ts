@@ -16,6 +16,8 @@ export interface SharedBatch {
 export interface Backlog {
   readonly batches: SharedBatch[];
   bytes: number;
+  /** How much of the first batch has been delivered. */
+  offset: number;
 }
 
 export class Backlogs {
@@ -39,19 +41,23 @@ export class Backlogs {
     if (backlog.batches.at(-1) !== this.#gap) this.#push(backlog, this.#gap);
   }
 
-  /** Removes batches for delivery: the first, and more while they fit into `maxBytes`. */
-  take(backlog: Backlog, maxBytes: number): Uint8Array[] {
-    const taken: Uint8Array[] = [];
-    let takenBytes = 0;
+  /** Removes up to `maxBytes` for delivery. A batch that exceeds them by itself is delivered in parts. */
+  take(backlog: Backlog, maxBytes: number): { readonly batches: Uint8Array[]; readonly isPartial: boolean } {
+    const { offset } = backlog;
+    const first = backlog.batches[0]?.bytes;
+    if (first !== undefined && first.length - offset > maxBytes)
+      return { batches: [new Uint8Array(first.subarray(offset, (backlog.offset += maxBytes)))], isPartial: true };
+    const batches: Uint8Array[] = [];
+    let takenBytes = -offset;
     for (const { bytes, messages } of backlog.batches) {
       takenBytes += bytes.length;
-      if (takenBytes > maxBytes && taken.length > 0) break;
-      taken.push(bytes);
+      if (takenBytes > maxBytes) break;
+      batches.push(offset > 0 && batches.length === 0 ? new Uint8Array(bytes.subarray(offset)) : bytes);
       this.deliveredMessages += messages;
       if (messages === 0) this.gaps++;
     }
-    this.remove(backlog, taken.length);
-    return taken;
+    this.remove(backlog, batches.length);
+    return { batches, isPartial: false };
   }
 
   /** Removes the first `count` batches, by default all. */
@@ -60,6 +66,7 @@ export class Backlogs {
       backlog.bytes -= costOf(batch);
       this.bytes -= --batch.references === 0 ? costOf(batch) : CHANNEL_REFERENCE_BYTES;
     }
+    backlog.offset = 0;
     if (backlog.batches.length === 0) this.#nonEmpty.delete(backlog);
   }
 

@@ -106,7 +106,7 @@ export class ChannelHub implements Pick<NodeComponent, "cancel" | "failAll"> {
       const message = `too many subscriptions on this member (limit ${max}); subscribe to a prefix instead`;
       return this.#fail(call, overLimitError(message, "subscriptions", max, RETRY_AFTER_RESOURCE_MS));
     }
-    const subscription = { id: ++this.#lastSubscriptionId, call, interval, poll: undefined, batches: [], bytes: 0 };
+    const subscription = { id: ++this.#lastSubscriptionId, call, interval, poll: undefined, batches: [], bytes: 0, offset: 0 };
     this.#subscriptions.add(subscription.id, subscription);
     this.#byCall.set(call, subscription);
     this.#starting.set(subscription, this.#ticks + CHANNEL_WAIT_TICKS);
@@ -161,7 +161,7 @@ export class ChannelHub implements Pick<NodeComponent, "cancel" | "failAll"> {
     this.#peers.get(from)?.stream.onFrame(bytes, now);
   }
 
-  /** Called at the end of every iteration, even before Raft has started. */
+  /** Sends what is due. Called after each input, and at the end of every iteration, even before Raft has started. */
   flush(now: number): void {
     if (this.#byCall.size === 0 && this.#peers.size === 0) return void (this.tickAt = Number.POSITIVE_INFINITY);
     this.#updatePeers();
@@ -170,7 +170,7 @@ export class ChannelHub implements Pick<NodeComponent, "cancel" | "failAll"> {
     let isInUse = this.#byCall.size > 0;
     let confirmedId = this.#configuration === undefined ? 0 : this.#lastSubscriptionId;
     for (const peer of this.#peers.values()) {
-      peer.stream.flush(now);
+      peer.stream.flush(now, this.#context.phase === "closing");
       isInUse ||= this.#isInUse(peer);
       if (!peer.stream.isSilent) confirmedId = Math.min(confirmedId, peer.confirmedId);
     }
@@ -189,7 +189,8 @@ export class ChannelHub implements Pick<NodeComponent, "cancel" | "failAll"> {
     this.#ticks++;
     this.tickAt = now + CHANNEL_TICK_MS;
     for (const peer of this.#peers.values()) if (this.#isInUse(peer)) peer.stream.tick();
-    for (const subscription of this.#byCall.values()) if (now >= (subscription.poll?.until ?? now + 1)) this.#respond(subscription);
+    for (const subscription of this.#byCall.values())
+      if (now >= (subscription.poll?.until ?? now + 1)) this.#respond(subscription);
   }
 
   #isInUse({ stream, subscriptions }: Peer): boolean {
@@ -200,7 +201,7 @@ export class ChannelHub implements Pick<NodeComponent, "cancel" | "failAll"> {
     const { poll } = subscription;
     if (poll === undefined) return;
     subscription.poll = undefined;
-    this.#context.post({ kind: "receive", call: poll.call, batches: this.#backlogs.take(subscription, poll.maxBytes) });
+    this.#context.post({ kind: "receive", call: poll.call, ...this.#backlogs.take(subscription, poll.maxBytes) });
   }
 
   #updatePeers(): void {

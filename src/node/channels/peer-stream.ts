@@ -14,7 +14,7 @@ import {
   decodeRecord,
   encodeChannelFrameHeader,
   encodeRecordHeader,
-  RECORD_HEADER_BYTES,
+  STREAM_RECORD_HEADER_BYTES,
   type StreamRecord,
 } from "../frames/channel-frames.ts";
 import { CHANNEL_BACKLOG_BYTES_MAX, CHANNEL_SILENT_TICKS_MAX, CHANNEL_WAIT_TICKS, CHANNEL_WINDOW_BYTES_MAX } from "../limits.ts";
@@ -43,12 +43,14 @@ class StreamEnd {
   unsentBytes = 0;
   sent = 0;
   acknowledged = 0;
+  /** The position up to which an acknowledgment has been requested, and the frames that requested one. */
+  requested = 0;
   readonly inFlight: { readonly end: number; readonly inFlightBytes: number; readonly sentAt: number }[] = [];
   received = 0;
   /** The start of an incomplete record. */
   unparsed: Uint8Array[] = [];
   /** The position in the stream at which parsing can continue. */
-  parseAt = RECORD_HEADER_BYTES;
+  parseAt = STREAM_RECORD_HEADER_BYTES;
 
   constructor(id: number) {
     this.id = id;
@@ -89,7 +91,7 @@ export class PeerStream {
     const end = this.#end;
     if (!end.isOpen) return;
     end.unsent.push(encodeRecordHeader(record), record.body);
-    end.unsentBytes += RECORD_HEADER_BYTES + record.body.length;
+    end.unsentBytes += STREAM_RECORD_HEADER_BYTES + record.body.length;
     if (end.unsentBytes + end.unsent.length * PART_OVERHEAD_BYTES > CHANNEL_BACKLOG_BYTES_MAX) this.reset();
   }
 
@@ -125,9 +127,9 @@ export class PeerStream {
       this.#host.onOpen();
     }
     if (frame.offset > end.received || frame.acknowledged > end.sent) return this.reset();
+    end.acknowledged = Math.max(end.acknowledged, frame.acknowledged);
     while (end.inFlight.length > 0 && end.inFlight[0]!.end <= frame.acknowledged) {
-      const { end: acknowledged, inFlightBytes, sentAt } = end.inFlight.shift()!;
-      end.acknowledged = acknowledged;
+      const { inFlightBytes, sentAt } = end.inFlight.shift()!;
       this.#window.onAcknowledged(inFlightBytes, now - sentAt);
     }
     // A lower offset is a duplicate.
@@ -142,9 +144,9 @@ export class PeerStream {
       end.unparsed.length > 1 ? Buffer.concat(end.unparsed) : Buffer.from(payload.buffer, payload.byteOffset, payload.length);
     // A record's handler may reset the stream.
     for (let at = 0; this.#end === end;) {
-      const bodyBytes = bytes.length - at < RECORD_HEADER_BYTES ? 0 : bytes.readUInt32LE(at);
+      const bodyBytes = bytes.length - at < STREAM_RECORD_HEADER_BYTES ? 0 : bytes.readUInt32LE(at);
       if (bodyBytes > CHANNEL_BATCH_BYTES_MAX) return this.reset();
-      const next = at + RECORD_HEADER_BYTES + bodyBytes;
+      const next = at + STREAM_RECORD_HEADER_BYTES + bodyBytes;
       if (next > bytes.length) {
         end.unparsed = at === bytes.length ? [] : [bytes.subarray(at)];
         end.parseAt = end.received + next - bytes.length;
@@ -155,13 +157,14 @@ export class PeerStream {
     }
   }
 
-  /** Sends at most one frame. Called once per iteration. */
-  flush(now: number): void {
+  /** Sends at most one frame. An acknowledgment costs as much as a message, so only a closing member requests one for each. */
+  flush(now: number, isClosing = false): void {
     const end = this.#end;
     const freeBytes = Math.max(0, this.#window.bytes - (end.sent - end.acknowledged));
     const payloadBytes = this.#isBlocked ? 0 : Math.min(end.unsentBytes, freeBytes);
-    if (payloadBytes === 0 && !this.#isReplyDue && !this.#isProbeDue) return;
-    const wantsReply = payloadBytes > 0 || this.#isProbeDue || !end.isOpen;
+    const wantsAck = !this.#isBlocked && end.sent + payloadBytes - end.requested > (isClosing ? 0 : this.#window.bytes / 2);
+    if (payloadBytes === 0 && !wantsAck && !this.#isReplyDue && !this.#isProbeDue) return;
+    const wantsReply = wantsAck || this.#isProbeDue || !end.isOpen;
     this.#isReplyDue = this.#isProbeDue = false;
     const header = { wantsReply, source: end.id, destination: end.peerId, offset: end.sent, acknowledged: end.received };
     const frame = [encodeChannelFrameHeader(header)];
@@ -173,11 +176,13 @@ export class PeerStream {
     }
     if (remaining > 0) frame.push(end.unsent[wholeParts]!.subarray(0, remaining));
     this.#isBlocked = !this.#host.send(frame);
-    if (this.#isBlocked || payloadBytes === 0) return;
+    if (this.#isBlocked) return;
     end.unsent.splice(0, wholeParts);
     if (remaining > 0) end.unsent[0] = end.unsent[0]!.subarray(remaining);
     end.unsentBytes -= payloadBytes;
     end.sent += payloadBytes;
+    if (!wantsAck) return;
+    end.requested = end.sent;
     end.inFlight.push({ end: end.sent, inFlightBytes: end.sent - end.acknowledged, sentAt: now });
   }
 }

@@ -55,7 +55,7 @@ export const RECORD_SUBSCRIBE = 2;
 export const RECORD_UNSUBSCRIBE = 3;
 /** The messages after this record are for the receiver's subscription `id` too. */
 export const RECORD_CONFIRM = 4;
-export const RECORD_HEADER_BYTES = 21;
+export const STREAM_RECORD_HEADER_BYTES = 21;
 
 export interface StreamRecord {
   readonly type: number;
@@ -65,7 +65,7 @@ export interface StreamRecord {
 }
 
 export function encodeRecordHeader({ type, id, sequence, body }: StreamRecord): Uint8Array {
-  const bytes = Buffer.allocUnsafe(RECORD_HEADER_BYTES);
+  const bytes = Buffer.allocUnsafe(STREAM_RECORD_HEADER_BYTES);
   bytes.writeUInt32LE(body.length, 0);
   bytes[4] = type;
   bytes.writeDoubleLE(id, 5);
@@ -75,7 +75,7 @@ export function encodeRecordHeader({ type, id, sequence, body }: StreamRecord): 
 
 /** Copies the body, because posting a view to another thread would copy its whole buffer. */
 export function decodeRecord(bytes: Buffer, at: number, end: number): StreamRecord {
-  const body = new Uint8Array(bytes.subarray(at + RECORD_HEADER_BYTES, end));
+  const body = new Uint8Array(bytes.subarray(at + STREAM_RECORD_HEADER_BYTES, end));
   return { type: bytes[at + 4]!, id: bytes.readDoubleLE(at + 5), sequence: bytes.readDoubleLE(at + 13), body };
 }
 

@@ -120,8 +120,7 @@ export class ChannelSubscription<T> implements Subscription<T> {
     const { clock } = this.#scope.host;
     const [sentAt, maxBytes] = [clock.now(), this.#window.bytes];
     try {
-      const batches = await this.#end.race(this.#current.receive(maxBytes));
-      const bytes = batches.reduce((sum, { length }) => sum + length, 0);
+      const { bytes, batches } = await this.#end.race(this.#current.receive(maxBytes));
       // The time of a small response is mostly the wait for a message, and says nothing about the connection.
       if (bytes > maxBytes / 2) this.#window.onAcknowledged(bytes, clock.now() - sentAt);
       return batches;

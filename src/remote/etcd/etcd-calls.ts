@@ -6,7 +6,7 @@ import { messageOf } from "../../errors.ts";
 import type { Clock } from "../../host/clock.ts";
 import type { ClientCall } from "../../rpc/grpc/client-call.ts";
 import type { Method } from "../../rpc/grpc/method.ts";
-import type { Channel } from "../grpc/channel.ts";
+import type { GrpcChannel } from "../grpc/channel.ts";
 import { revisionOfResponse, type WithResponseHeader } from "./etcd-results.ts";
 import { ETCD_RETRY_MS } from "../limits.ts";
 
@@ -17,7 +17,7 @@ type ResponseOf<Row> = Row extends readonly [unknown, unknown, infer Name extend
 
 /** State shared by all calls on one connection. */
 export interface EtcdConnection {
-  readonly channel: Channel;
+  readonly channel: GrpcChannel;
   readonly clock: Clock;
   /** The latest revision seen in a response. */
   revision: number;

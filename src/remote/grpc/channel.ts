@@ -20,7 +20,7 @@ import { REMOTE_RESPONSE_BYTES_MAX, REMOTE_UNREAD_BYTES_MAX, TOKEN_ATTEMPTS_MAX 
 
 const AUTHENTICATE = clientMethod("etcdserverpb.Auth", "Authenticate");
 
-export class Channel {
+export class GrpcChannel {
   /** Called when the connection is lost. */
   onLost: (() => void) | undefined;
   /** If set, it is called instead of `onLost` for a graceful GOAWAY, and the channel stays open. */

@@ -246,7 +246,8 @@ export class Router implements ConnectionConsumer {
   }
 
   #sendQueued(): void {
-    if (this.#isTokenRejected && this.#inFlightChanges + this.#inFlightPublishes === 0) this.#connectionManager.drop("the member rejected the auth token");
+    if (this.#isTokenRejected && this.#inFlightChanges + this.#inFlightPublishes === 0)
+      this.#connectionManager.drop("the member rejected the auth token");
     const { connection, isSwitching } = this.#connectionManager;
     if (this.#calls.size === 0) return this.#onIdle?.();
     if (connection === undefined || connection.isDraining === true || this.#isTokenRejected) return;
@@ -323,9 +324,10 @@ export class Router implements ConnectionConsumer {
     // The old connection may have reported a newer revision while this one was being dialed.
     if (connection.revision < this.revision && "minRevision" in call)
       call.minRevision = Math.max(call.minRevision, this.revision);
-    if (call.kind === "publish") {
+    if (call.kind === "publish") this.#inFlightPublishes++;
+    // An attached process has only one path, and may relay the messages of remote clients under their IDs.
+    if (call.kind === "publish" && connection.protocol !== "local") {
       const { random } = this.#options;
-      this.#inFlightPublishes++;
       call.publisher = this.#publisher ??= random.uint32() * 2 ** 20 + (random.uint32() >>> 12) + 1;
     }
     connection.send(call);

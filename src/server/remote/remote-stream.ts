@@ -206,14 +206,13 @@ export class RemoteStream implements WatchTransport {
     const requestBytes =
       call.kind === "lookup"
         ? call.key.length + call.query.length
-        : ((request.read?.keys ?? request.range?.txn ?? request.read_txn ?? request.listing ?? request.publish?.batch)?.length ?? 0);
+        : ((request.read?.keys ?? request.range?.txn ?? request.read_txn ?? request.listing ?? request.publish?.batch)?.length ??
+          0);
     // Calls with reserved capacity bypass the budget, which other clients' reads may have
     // exhausted.
     const bytes = reserveForCall(call) === RESERVED_CALLS.none ? RELAYED_CALL_OVERHEAD_BYTES + requestBytes : 0;
     const isIdle = isWaitingCall(call) || call.kind === "subscribe";
-    const isFull = isIdle
-      ? this.#waits.size >= RELAYED_WAITS_MAX
-      : this.#calls.size - this.#waits.size >= RELAYED_CALLS_MAX;
+    const isFull = isIdle ? this.#waits.size >= RELAYED_WAITS_MAX : this.#calls.size - this.#waits.size >= RELAYED_CALLS_MAX;
     if (isFull || !this.#options.budget.reserveFairly(bytes)) {
       const details = { limit: "remoteCalls", max: RELAYED_CALLS_MAX, retryAfterMs: RETRY_AFTER_CALLS_MS };
       throw new EngineError("OVERLOADED", "too many remote calls in flight on this member", details);
@@ -277,7 +276,8 @@ export class RemoteStream implements WatchTransport {
 
   async #submit(relayed: RelayedCall, timeoutMs: number = relayed.call.timeoutMs): Promise<void> {
     const { call } = relayed;
-    const isWrite = call.kind === "write" || call.kind === "publish" || call.kind === "moveLeader" || call.kind === "changeMember";
+    const isWrite =
+      call.kind === "write" || call.kind === "publish" || call.kind === "moveLeader" || call.kind === "changeMember";
     try {
       const nodeCall = this.#toNodeCall(call);
       const pending = this.#userCalls.request(timeoutMs, (id) => ({ ...nodeCall, call: id, timeoutMs }), isWrite);

@@ -112,6 +112,7 @@ export function parseRemoteCall(request: RemoteRequest, limits: MemberLimits): U
   }
   if (request.receive !== undefined) {
     const { subscription, max_bytes: maxBytes } = request.receive;
+    ensure(maxBytes > 0, "max_bytes must be positive");
     return { kind: "receive", ...common, subscription, maxBytes: Math.min(maxBytes, CHANNEL_RECEIVE_BYTES_MAX) };
   }
   if (request.leases !== undefined) return { kind: "leases", ...readCommon };

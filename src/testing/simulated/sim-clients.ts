@@ -101,7 +101,7 @@ export class SimClients {
         toClient(() => {
           stream.bytesReceived++;
           listener.onMessage(decodeProto("d_engine.remote.Response", bytes));
-        });
+        }, bytes.length);
         return true;
       },
     });
@@ -109,7 +109,7 @@ export class SimClients {
       bytesReceived: 0,
       send: (request) => {
         const bytes = encodeProto("d_engine.remote.Request", request);
-        toMember(() => serverStream.receive(decodeProto("d_engine.remote.Request", bytes)));
+        toMember(() => serverStream.receive(decodeProto("d_engine.remote.Request", bytes)), bytes.length);
       },
       close: () => {
         streams.delete(hangUp);
@@ -121,20 +121,23 @@ export class SimClients {
   }
 
   /** Returns one direction of a stream. Delivery is ordered, so a lost message blocks later ones. */
-  #createChannel(from: SimProcess, to: SimProcess, onBroken: () => void): (deliver: () => void) => void {
+  #createChannel(from: SimProcess, to: SimProcess, onBroken: () => void): (deliver: () => void, bytes?: number) => void {
     const { network, scheduler } = this.#cluster;
     const pending: (() => void)[] = [];
-    let arrivesAt = 0;
+    let [arrivesAt, busyUntil, pendingBytes] = [0, 0, 0];
     const transmit = (losses: number): void => {
-      const { cut, lossRate, delayMinMs, delayMaxMs } = network.linkFaults(from.machine.name, to.machine.name);
+      const { cut, lossRate, delayMinMs, delayMaxMs, bytesPerMs } = network.linkFaults(from.machine.name, to.machine.name);
       if (cut || this.#random.chance(lossRate)) {
         scheduler.after(SIM_CLIENT_RETRANSMIT_MS, losses < SIM_CLIENT_LOSSES_MAX ? () => transmit(losses + 1) : onBroken);
         return;
       }
-      arrivesAt = Math.max(arrivesAt, scheduler.now + this.#random.between(delayMinMs, delayMaxMs));
+      busyUntil = Math.max(busyUntil, scheduler.now) + (bytesPerMs === undefined ? 0 : pendingBytes / bytesPerMs);
+      pendingBytes = 0;
+      arrivesAt = Math.max(arrivesAt, busyUntil + this.#random.between(delayMinMs, delayMaxMs));
       for (const deliver of pending.splice(0)) scheduler.at(arrivesAt, () => to.deliver(deliver));
     };
-    return (deliver) => {
+    return (deliver, bytes = 0) => {
+      pendingBytes += bytes;
       if (pending.push(deliver) === 1) transmit(0);
     };
   }

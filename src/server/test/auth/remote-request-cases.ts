@@ -215,7 +215,7 @@ const REQUESTS: Cases<Exclude<RequestKind, "write">> = {
     ["read", { subscribe: PREFIX }],
     ["root", { subscribe: { ...PREFIX, end: bytes("t") } }],
   ],
-  receive: [["any user", { receive: { subscription: 1 } }, { served: /^UNAVAILABLE the subscription has ended/ }]],
+  receive: [["any user", { receive: { subscription: 1, max_bytes: 1 } }, { served: /^UNAVAILABLE the subscription has ended/ }]],
   leases: [["root", { leases: true }]],
   members: [["any user", { members: true }]],
   accounts: [
