@@ -39,6 +39,7 @@ import { measureDashboard } from "./dashboard.ts";
 import { measureInspection } from "./inspection.ts";
 import { measureTombstones } from "./tombstones.ts";
 import { measureLocks } from "./locks.ts";
+import { measureChannels } from "./channels.ts";
 import { measureJobGroups } from "./job-groups.ts";
 import { measureBacklog, measureQueues } from "./queues.ts";
 import { measureSustainedLoad } from "./sustained-load.ts";
@@ -509,6 +510,7 @@ const sections: Readonly<Record<string, () => Promise<void>>> = {
   redis: () => measureLocksAgainstRedis(context),
   waits: () => measureLockWaits(context),
   queues: () => measureQueues(context),
+  channels: () => measureChannels(context),
   backlog: () => measureBacklog(context),
   groups: () => measureJobGroups(context),
   sustained: () => measureSustainedLoad(context),
