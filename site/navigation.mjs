@@ -13,6 +13,8 @@ const SECTIONS = [
     items: [
       "guides/keys",
       "guides/watches",
+      "guides/channels",
+      ["guides/local-caches", "Local caches"],
       "guides/locks",
       "guides/tasks",
       "queues",
@@ -33,7 +35,7 @@ const SECTIONS = [
       ["guides/state-machines", "Custom state machines"],
     ],
   },
-  { label: "Frameworks", items: ["guides/express", "guides/fastify", "guides/nestjs", "guides/nextjs"] },
+  { label: "Frameworks", items: ["guides/express", "guides/fastify", "guides/nestjs", "guides/nextjs", "guides/socket-io"] },
   {
     label: "Migration",
     items: [
