@@ -79,7 +79,7 @@ async function send(server: SeededServer, request: string, token: string | undef
   });
   let received = response.rawHeaders.join("\n");
   response.on("data", (chunk: Buffer) => (received += chunk.toString())).on("error", () => {});
-  await until(() => response.readableEnded || /event: put|^id: 1$/m.test(received));
+  await until(() => response.readableEnded || /event: put|id: 1\n\n/.test(received));
   const outcome = response.statusCode === 200 ? OK : String(response.statusCode);
   return { outcome, shows: (secret) => received.includes(secret), close: () => void response.destroy() };
 }
