@@ -18,11 +18,6 @@ test("the CommonJS builds of the adapters load their libraries and have the same
     "nestjs",
     "nestjs-throttler",
     "node-cron",
-    "fastify",
-    "fastify-rate-limit",
-    "nestjs",
-    "nestjs-throttler",
-    "node-cron",
     "socket.io",
   ])
     assert.deepEqual(Object.keys(load(name)).toSorted(), Object.keys((await import(`d-engine/${name}`)) as object));
