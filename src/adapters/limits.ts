@@ -7,7 +7,6 @@ export const PRE_CLOSE_TIMEOUT_SHARE = 0.9;
 /** The TTL of a session whose cookie has no expiry. It is that of connect-redis. */
 export const SESSION_TTL_MS_DEFAULT = 86_400_000;
 
-
 /** A Socket.IO message is published in parts of this size, because the result of fetchSockets() can exceed any limit. */
 export const SOCKET_IO_PART_BYTES: number = 64 << 10;
 /** Maximum number of servers with an incomplete message. Only one that dies while publishing leaves any behind. */
