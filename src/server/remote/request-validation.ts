@@ -178,7 +178,8 @@ function parseWrite(
     isAuthChange &&= AUTH_OPS.has(reader.op);
   }
   ensure(commands > 0, "write contains no commands");
-  const record = new Uint8Array(BATCH_PREFIX_BYTES + bytes.length);
+  // It can come from the pool, because it is copied again when its caller is added.
+  const record = Buffer.allocUnsafe(BATCH_PREFIX_BYTES + bytes.length).fill(0, 0, BATCH_PREFIX_BYTES);
   record.set(bytes, BATCH_PREFIX_BYTES);
   if (session !== undefined) {
     checkSessionOwner(session.low);

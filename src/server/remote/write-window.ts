@@ -56,19 +56,21 @@ export class WriteWindow {
   }
 }
 
+const reader = new CommandReader();
+
 /**
  * Returns the memory that the results of a batch may need. Plain writes are not counted, because their results are shorter than
  * their commands.
  */
 export function estimateResultBytes(record: Uint8Array): number {
-  const reader = new CommandReader();
   reader.open(record.subarray(BATCH_PREFIX_BYTES), FEATURE_LEVEL);
   let bytes = 0;
   while (reader.next() !== "end")
-    if (reader.op === OP_TXN || (reader.flags & FLAG_PREV_KV) !== 0 || isExchange(reader)) bytes += RESULT_BYTES_GUARANTEED;
+    if (reader.op === OP_TXN || (reader.flags & FLAG_PREV_KV) !== 0 || isExchange()) bytes += RESULT_BYTES_GUARANTEED;
+  reader.close();
   return bytes;
 }
 
-function isExchange(reader: CommandReader): boolean {
+function isExchange(): boolean {
   return reader.op === OP_QUEUE && reader.decodeValue(queueCommandKindAt) === "exchange";
 }

@@ -48,6 +48,7 @@ interface MessageLayout {
   /** Has every field set to its default, so that all messages of a type share one shape. */
   readonly empty: MessageObject;
   readonly repeated: readonly Field[];
+  readonly byName: ReadonlyMap<string, Field>;
 }
 
 const EMPTY = new Uint8Array(0);
@@ -57,6 +58,8 @@ const WIRE_TYPES: Readonly<Partial<Record<ScalarKind, number>>> = {
   message: WIRE_BYTES,
   double: WIRE_FIXED64,
 };
+/** A message type with more fields than this is assumed to set few of them. */
+const SPARSE_MESSAGE_FIELDS = 20;
 const layouts = new Map<string, MessageLayout>();
 
 function getLayout(name: string): MessageLayout {
@@ -87,7 +90,8 @@ function getLayout(name: string): MessageLayout {
     const byNumber: (Field | undefined)[] = [];
     for (const field of fields) byNumber[field.number] = field;
     const empty = Object.fromEntries(fields.map((field) => [field.name, field.explicit ? undefined : field.defaultValue]));
-    layout = { fields, byNumber, empty, repeated: fields.filter((field) => field.repeated) };
+    const byName = new Map(fields.map((field) => [field.name, field]));
+    layout = { fields, byNumber, byName, empty, repeated: fields.filter((field) => field.repeated) };
     layouts.set(name, layout);
   }
   return layout;
@@ -214,7 +218,7 @@ function createEmptyMessage({ empty, repeated }: MessageLayout): MessageObject {
 }
 
 function encode(layout: MessageLayout, message: MessageObject, writer: ProtoWriter): void {
-  const { fields } = layout;
+  const fields = layout.fields.length > SPARSE_MESSAGE_FIELDS ? presentFields(layout, message) : layout.fields;
   for (let i = fields.length - 1; i >= 0; i--) {
     const field = fields[i]!;
     const value = message[field.name];
@@ -222,6 +226,19 @@ function encode(layout: MessageLayout, message: MessageObject, writer: ProtoWrit
     if (field.repeated) encodeRepeated(field, value as readonly unknown[], writer);
     else if (field.explicit || !isDefault(field, value)) encodeField(field, value, writer);
   }
+}
+
+/** Returns the fields that a message has, in order. For a large oneof, that is much faster than looking for each. */
+function presentFields({ byName }: MessageLayout, message: MessageObject): readonly Field[] {
+  const present: Field[] = [];
+  for (const name in message) {
+    const field = byName.get(name);
+    if (field === undefined) continue;
+    let at = present.length;
+    for (; at > 0 && present[at - 1]!.number > field.number; at--) present[at] = present[at - 1]!;
+    present[at] = field;
+  }
+  return present;
 }
 
 function isDefault(field: Field, value: unknown): boolean {

@@ -569,11 +569,17 @@ export class CommandBatch {
   }
 }
 
+/** A client's sequential writes all have the same callers, whose encoding costs more than the copy. */
+let lastCallers: { readonly text: string; readonly commands: number; readonly runs: Uint8Array } | undefined;
+
 /** Copies a finished batch that has no callers, attributing all of its commands to `caller`. */
 export function withCaller(record: Uint8Array, commands: number, caller: Caller): Uint8Array<ArrayBuffer> {
-  const callers = new CallerRuns();
-  callers.add(caller, 0, commands);
-  const runs = callers.finish(commands);
+  if (lastCallers?.text !== caller.text || lastCallers.commands !== commands) {
+    const callers = new CallerRuns();
+    callers.add(caller, 0, commands);
+    lastCallers = { text: caller.text, commands, runs: callers.finish(commands) };
+  }
+  const { runs } = lastCallers;
   const copy = new Uint8Array(record.length + runs.length);
   copy.set(record);
   copy.set(runs, record.length);
