@@ -1,4 +1,5 @@
 /** The handles given to the holder of a lock or leadership. See lock.ts for their documentation. */
+import { invalidArgument } from "../../errors.ts";
 import type { CallOptions, Value } from "../../client/kv.ts";
 import type { Leadership, Lock } from "../../client/lock.ts";
 import type { Candidate } from "./candidate.ts";
@@ -21,6 +22,11 @@ export class HeldLock implements Lock {
     // Right after a pause, the signal must already be aborted even though no timer has fired yet.
     this.#candidate.isLost();
     return this.#candidate.cancellation.signal;
+  }
+
+  /** redlock passes a signal where we pass the lock. A ported `if (signal.aborted)` must not be silently false. */
+  get aborted(): never {
+    throw invalidArgument("lock", "is not an AbortSignal; use its signal, as in withLock(name, ({ signal }) => ...)");
   }
 
   readonly remainingMs: Lock["remainingMs"] = () => this.#candidate.remainingMs();

@@ -175,3 +175,9 @@ test("waiters that fail together each get their own error", async (context) => {
   assert.ok(errors.every(hasErrorCode("PERMISSION_DENIED")));
   assert.notEqual(errors[0], errors[1]);
 });
+
+test("a lock that is mistaken for its signal says so", async (context) => {
+  const engine = (await openCluster(context)).engine("n1");
+  const ported = (signal: unknown): boolean => (signal as AbortSignal).aborted;
+  await assert.rejects(engine.withLock("a", ported), { code: "INVALID_ARGUMENT", message: /\(\{ signal \}\)/ });
+});
