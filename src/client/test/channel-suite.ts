@@ -58,7 +58,8 @@ export const channelSuite: readonly ClientCase[] = [
       await subscription.ready();
       const untyped = client.channel("typed");
       await assert.rejects(typed.publish({ count: -1, at: "" }), { code: "INVALID_VALUE", mayHaveApplied: false });
-      for (const value of [undefined, 1n]) await assert.rejects(untyped.publish(value), { code: "INVALID_VALUE" });
+      for (const value of [undefined, 1n, Promise.resolve(1)])
+        await assert.rejects(untyped.publish(value), { code: "INVALID_VALUE" });
       await assert.rejects(untyped.publish("x".repeat(1 << 20)), { code: "INVALID_ARGUMENT" });
       await assert.rejects(untyped.publish(1, { signal: AbortSignal.abort() }), { code: "ABORTED", mayHaveApplied: false });
       for (const name of ["", "x".repeat(257), "\ud800"]) assert.throws(() => client.channel(name), { code: "INVALID_ARGUMENT" });

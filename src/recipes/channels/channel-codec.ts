@@ -23,6 +23,7 @@ export class ChannelCodec<T> {
 
   /** Returns JSON text or bytes. Throws whatever the codec throws. */
   encode(message: unknown): string | Buffer {
+    if (message instanceof Promise) throw new TypeError("it is a promise; await it first");
     const encoded: unknown = this.#codec === undefined ? JSON.stringify(message) : this.#codec.encode(message);
     if (this.#codec === undefined && typeof encoded === "string") return encoded;
     // A codec may reuse its buffer for the next message.
