@@ -44,7 +44,7 @@ import { measureJobGroups } from "./job-groups.ts";
 import { measureBacklog, measureQueues } from "./queues.ts";
 import { measureSustainedLoad } from "./sustained-load.ts";
 import { availability } from "./availability.ts";
-import { measureLocksAgainstRedis, measureLockWaits } from "./redis-locks.ts";
+import { measureLocksAgainstRedis, measureLockSignals, measureLockWaits } from "./redis-locks.ts";
 import { measureAuthentication } from "./authentication.ts";
 import { measure, type Measurement } from "./measure.ts";
 import { goalsTable, isGoalMet, median, round, rowsTable, summarize, type Goal, type Row } from "./report.ts";
@@ -508,6 +508,7 @@ const sections: Readonly<Record<string, () => Promise<void>>> = {
   watch: () => compareWithPuts("Three nodes, durable, with watchers", watched),
   locks: () => measureLocks(context),
   redis: () => measureLocksAgainstRedis(context),
+  signal: () => measureLockSignals(context),
   waits: () => measureLockWaits(context),
   queues: () => measureQueues(context),
   channels: () => measureChannels(context),

@@ -91,11 +91,9 @@ export function measureLocksAgainstRedis(context: BenchContext): Promise<void> {
         always: [clients, mutexOn(always)],
         everysec: [clients, mutexOn(everysec)],
       }) as const;
-    const withSignal: Cycle = (caller) => embedded.withLock(NAMES[caller]!, async ({ signal }) => signal.throwIfAborted());
-    await compare("100 callers with a lock each", { ...ownLocks(CALLERS), signal: [CALLERS, withSignal] }, [
+    await compare("100 callers with a lock each", ownLocks(CALLERS), [
       ["embedded", "always", 0.95],
       ["connect()", "always", 0.65],
-      ["signal", "embedded", 0.75],
       ["embedded", "everysec"],
       ["connect()", "everysec"],
     ]);
@@ -118,6 +116,29 @@ export function measureLocksAgainstRedis(context: BenchContext): Promise<void> {
   });
 }
 
+/** The floor is a function that creates and aborts an AbortController of its own, which is the least that a signal costs. */
+export async function measureLockSignals({ directoryPrefix, quick, print, goals }: BenchContext): Promise<void> {
+  await using engine = await Engine.open({ dataDir: mkdtempSync(directoryPrefix) });
+  const reason = new Error("released");
+  const useOwnSignal = async (): Promise<void> => {
+    const controller = new AbortController();
+    controller.signal.throwIfAborted();
+    controller.abort(reason);
+  };
+  const sides = {
+    without: [CALLERS, lockOn(engine)],
+    signal: [CALLERS, (caller) => engine.withLock(NAMES[caller]!, async ({ signal }) => signal.throwIfAborted())],
+    floor: [CALLERS, (caller) => engine.withLock(NAMES[caller]!, useOwnSignal)],
+  } satisfies Record<string, [number, Cycle]>;
+  const rounds = await takeTurns(sides, quick);
+  const ratios = (side: keyof typeof sides): number[] => rounds[side].map((rate, turn) => rate / rounds.without[turn]!);
+  print(`\n${CALLERS} callers with a lock each, embedded: ${round(median(rounds.without))} per second without a signal`);
+  print(`  relative to that: with the signal ${round(median(ratios("signal")))}; the floor ${round(median(ratios("floor")))}`);
+  goals.push(
+    summarize("withLock with its signal vs. without", ratios("signal"), { unit: "x", required: 0.75, comparison: "atLeast" }),
+  );
+}
+
 /** Returns each side's throughput per round, after a warm-up. */
 async function takeTurns<Side extends string>(
   sides: Readonly<Record<Side, readonly [clients: number, cycle: Cycle]>>,
@@ -125,7 +146,9 @@ async function takeTurns<Side extends string>(
 ): Promise<Record<Side, number[]>> {
   const rounds = Object.fromEntries(Object.keys(sides).map((side) => [side, [] as number[]])) as Record<Side, number[]>;
   for (let turn = 0; turn <= (quick ? 5 : 11); turn++) {
-    for (const side of Object.keys(sides) as Side[]) {
+    // A side inherits the garbage and the cold caches that the previous one has left.
+    const order = Object.keys(sides) as Side[];
+    for (const side of turn % 2 === 0 ? order : order.toReversed()) {
       const [clients, cycle] = sides[side];
       const result = await runLoad({ clients, seconds: (turn === 0 ? WARMUP_SECONDS : 0.8) * (quick ? 0.5 : 1) }, cycle);
       if (result.failures > 0) throw new Error(`${result.failures} calls failed on ${side}, so the measurement is invalid`);
