@@ -28,7 +28,7 @@ const SECTIONS = [
       "guides/counters",
       ["guides/feature-flags", "Feature flags"],
       "guides/service-registry",
-      ["guides/idempotency-and-broadcasts", "Idempotency and broadcasts"],
+      ["guides/idempotency", "Idempotency keys"],
       "guides/connect",
       ["guides/processes", "Several processes"],
       ["guides/testing", "Testing"],

@@ -40,12 +40,9 @@ test("the pages for users have at most 50,000 words, and the guarantees 3,200", 
 /** What the site's column shows without scrolling, in a window that is 1,280 pixels wide. */
 const EXAMPLE_COLUMNS_MAX = 80;
 
-/** Its half about broadcasts is being replaced. */
-const UNREVISED_PAGE = "docs/guides/idempotency-and-broadcasts.md";
-
 /** Returns the lines of code and commands that users see and that match. Configuration files are left as their tools want them. */
 function findExampleLines(matches: (line: string, page: string) => boolean): readonly string[] {
-  return USER_PAGES.filter((page) => page !== UNREVISED_PAGE).flatMap((page) =>
+  return USER_PAGES.flatMap((page) =>
     (visibleText(page).match(/^```(?:ts|js|sh|console)\b[^]*?^```$|^ {4}d-engine .*/gm) ?? [])
       .flatMap((example) => example.split("\n"))
       .filter((line) => matches(line, page))
