@@ -3,7 +3,7 @@
  *
  * All namespaces, requests and responses share the channel, so everything that one server sends stays in order.
  * Each message on it has a header: the IDs of the sending and, for a response, the receiving adapter, then the number of
- * this part and of all parts, each a u16.
+ * this part and of all parts, each a u16. A header with no parts reports that the sender has failed to publish something.
  */
 import {
   Adapter,
@@ -86,6 +86,8 @@ class ServerLink {
   /** The parts received so far, by sender. */
   readonly #partial = new Map<string, Buffer[]>();
   #lastPublished: Promise<void> | undefined;
+  /** Set from a failure to publish until the next message, which is at the latest a heartbeat. */
+  #isGapDue = false;
 
   constructor(channel: Channel<Buffer>, options: SocketIoAdapterOptions) {
     this.#channel = channel;
@@ -110,6 +112,10 @@ class ServerLink {
   /** Serializes the message before it returns, so that later changes to a payload do not show. Never throws. */
   publish(message: ClusterMessage | ClusterResponse, to: string): void {
     try {
+      if (this.#isGapDue) {
+        this.#isGapDue = false;
+        this.#publishPart(Buffer.from(`${message.uid}${EVERYONE}\0\0\0\0`, "latin1"));
+      }
       const bytes = encodeClusterMessage(message);
       const count = Math.ceil(bytes.length / SOCKET_IO_PART_BYTES);
       for (let index = 0; index < count; index++) {
@@ -119,13 +125,22 @@ class ServerLink {
         part.writeUInt16LE(index, 2 * ID_BYTES);
         part.writeUInt16LE(count, 2 * ID_BYTES + 2);
         bytes.copy(part, HEADER_BYTES, start);
-        // The messages of a batch share a promise, and so an error.
-        const published = this.#channel.publish(part);
-        if (published !== this.#lastPublished) (this.#lastPublished = published).catch(this.#onError);
+        this.#publishPart(part);
       }
     } catch (error) {
       this.#onError(error);
     }
+  }
+
+  #publishPart(part: Buffer): void {
+    const published = this.#channel.publish(part);
+    // The messages of a batch share a promise, and so an error.
+    if (published === this.#lastPublished) return;
+    this.#lastPublished = published;
+    published.catch((error: unknown) => {
+      this.#isGapDue = true;
+      this.#onError(error);
+    });
   }
 
   async #receiveAll(): Promise<void> {
@@ -144,6 +159,7 @@ class ServerLink {
     if (this.#byId.has(from)) return;
     if (part[ID_BYTES] !== EVERYONE.charCodeAt(0) && !this.#byId.has(part.toString("latin1", ID_BYTES, 2 * ID_BYTES))) return;
     const [index, count] = [part.readUInt16LE(2 * ID_BYTES), part.readUInt16LE(2 * ID_BYTES + 2)];
+    if (count === 0) return this.#onGap();
     let bytes = part.subarray(HEADER_BYTES);
     if (count > 1) {
       const parts = index === 0 ? [] : this.#partial.get(from);

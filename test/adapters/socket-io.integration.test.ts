@@ -32,3 +32,20 @@ test("servers exchange large and binary messages, and survive those that they ca
   assert.equal(errors.length, 4);
   assert.throws(() => new Server({ adapter: createAdapter(engine), connectionStateRecovery: {} }), { code: "UNSUPPORTED" });
 });
+
+test("an event that a server fails to publish is a gap for the others", TEST_TIMEOUT, async (context) => {
+  const { clients } = await openReplicas(context);
+  const gaps = [0, 0];
+  const servers = await Promise.all(
+    clients.map((client, at) => listen(createAdapter(client, { onGap: () => gaps[at]!++, onError: () => {} }))),
+  );
+  const [one, other] = [servers[0]!.server, servers[1]!.server];
+  context.after(() => Promise.all([one.close(), other.close()]));
+  await waitUntil(async () => (await one.sockets.adapter.serverCount()) === 2);
+  one.emit("oversized", Buffer.alloc(9 << 20));
+  await waitUntil(() => {
+    one.emit("next");
+    return gaps[1]! > 0;
+  });
+  assert.equal(gaps[0], 0);
+});
