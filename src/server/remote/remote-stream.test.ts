@@ -67,6 +67,7 @@ test("a member rejects member-only commands and truncated requests", async (cont
     { write: { commands: write(put).write!.commands!.subarray(0, -1) } },
     { read_txn: txnOf(DELETE) },
     { range: { txn: txnOf(DELETE) } },
+    { subscribe: { start: KEY, end: bytes("z") } },
     { read: READ, freshness: { consistency: 7 } },
     { lease: { id: "x" } },
     { change: { what: "add", id: "0000000000000001", peer_address: "" } },

@@ -27,7 +27,8 @@ import {
   LISTING_QUERY_BYTES_MAX,
   LOOKUP_QUERY_BYTES_MAX,
 } from "../../core/limits.ts";
-import { compareBytes } from "../../core/bytes.ts";
+import { equalBytes, prefixEnd } from "../../core/bytes.ts";
+import { isSingleKey } from "../../core/kv/table/interval-index.ts";
 import { countMessages } from "../../core/message-batch.ts";
 import { limitForCode, type RejectionCode } from "../../core/kv/rejections.ts";
 import { canonicalLease } from "../../core/kv/table/lease-id.ts";
@@ -106,8 +107,11 @@ export function parseRemoteCall(request: RemoteRequest, limits: MemberLimits): U
   }
   if (request.subscribe !== undefined) {
     const { start, end } = request.subscribe;
-    const isValid = compareBytes(start, end) < 0 && Math.max(start.length, end.length) <= CHANNEL_KEY_BYTES_MAX;
-    ensure(isValid, `subscription must have ascending bounds of at most ${CHANNEL_KEY_BYTES_MAX} bytes`);
+    ensure(Math.max(start.length, end.length) <= CHANNEL_KEY_BYTES_MAX, `subscription exceeds ${CHANNEL_KEY_BYTES_MAX} bytes`);
+    // Thousands of arbitrary intervals could contain one key, and every member would search them for each of its batches.
+    const afterPrefix = prefixEnd(start);
+    const isPrefix = afterPrefix !== undefined && equalBytes(end, afterPrefix);
+    ensure(isPrefix || isSingleKey({ start, end }), "subscription must cover one key or a prefix");
     return { kind: "subscribe", ...common, interval: { start: new Uint8Array(start), end: new Uint8Array(end) } };
   }
   if (request.receive !== undefined) {
