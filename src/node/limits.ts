@@ -641,6 +641,9 @@ export const CHANNEL_BACKLOGS_BYTES_MAX: number = 64 << 20;
 /** Charged for the objects around each queued batch, and for each further reference to it. */
 export const CHANNEL_BATCH_OVERHEAD_BYTES = 256;
 export const CHANNEL_REFERENCE_BYTES = 16;
+/** Limits on the batches added to backlogs, and on the responses to subscribers, in one iteration. Each takes milliseconds. */
+export const CHANNEL_FLUSH_DELIVERIES_MAX = 65_536;
+export const CHANNEL_FLUSH_BYTES_MAX: number = 16 << 20;
 /** The most that is in flight to a peer, and so the most that a heartbeat waits for if the link suddenly slows down. */
 export const CHANNEL_WINDOW_BYTES_MAX: number = 256 << 10;
 /** Interval of the probes between members while either has subscribers. They reveal the loss of the last messages. */

@@ -120,6 +120,7 @@ export function getUnreadBytes(response: FromNode): number {
   if (response.kind === "range") return response.kvs.length;
   if (response.kind === "listing") return response.result.length;
   if (response.kind === "lease") return response.info?.keys.length ?? 0;
+  if (response.kind === "receive") return response.batches.reduce((sum, { length }) => sum + length, 0);
   // A lease ID is eight bytes.
   return response.kind === "leases" ? 8 * response.count : 0;
 }

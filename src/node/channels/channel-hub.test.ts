@@ -132,3 +132,12 @@ test("pending messages, the backlogs of all subscribers and their number are bou
   for (let count = readers.length; count < CHANNEL_SUBSCRIPTIONS_MAX; count++) many.subscribe();
   await assert.rejects(many.subscribe().ready(), { code: "OVERLOADED", message: /subscribe to a prefix/ });
 });
+
+test("subscribers receive more than the limit on unread responses", async (context) => {
+  const engine = (await open(context, { nodes: 1 })).engine("n1");
+  const readers = await Promise.all(Array.from({ length: 70 }, () => readerOf(engine.channel("news").subscribe())));
+  const message = "x".repeat(1_000_000);
+  const received = Promise.all(readers.map((read) => read()));
+  await engine.channel("news").publish(message);
+  assert.ok((await received).every((each) => each === message));
+});

@@ -16,7 +16,7 @@ import { channelKeyOf, countMessages } from "../../core/message-batch.ts";
 import type { Configuration, MemberId } from "../../core/raft/configuration.ts";
 import { invalidArgument, overLimitError, toWire, type EngineError } from "../../errors.ts";
 import { RETRY_AFTER_RESOURCE_MS } from "../../host/limits.ts";
-import type { Call } from "../../protocol/call-table.ts";
+import { getUnreadBytes, type Call } from "../../protocol/call-table.ts";
 import type { CallId, ChannelStats } from "../../protocol/messages.ts";
 import { subscriptionLostError } from "../../protocol/subscription-lost-error.ts";
 import type { NodeComponent } from "../context/node-component.ts";
@@ -30,8 +30,16 @@ import {
   RECORD_UNSUBSCRIBE,
   type StreamRecord,
 } from "../frames/channel-frames.ts";
-import { CHANNEL_PUBLISHERS_MAX, CHANNEL_SUBSCRIPTIONS_MAX, CHANNEL_TICK_MS, CHANNEL_WAIT_TICKS } from "../limits.ts";
+import {
+  CHANNEL_BATCH_OVERHEAD_BYTES,
+  CHANNEL_FLUSH_BYTES_MAX,
+  CHANNEL_PUBLISHERS_MAX,
+  CHANNEL_SUBSCRIPTIONS_MAX,
+  CHANNEL_TICK_MS,
+  CHANNEL_WAIT_TICKS,
+} from "../limits.ts";
 import { Backlogs, type Backlog } from "./backlogs.ts";
+import { FanOutQueue } from "./fan-out-queue.ts";
 import { PeerStream } from "./peer-stream.ts";
 import { SubscriptionIndex } from "./subscription-index.ts";
 
@@ -62,6 +70,8 @@ export class ChannelHub implements Pick<NodeComponent, "cancel" | "failAll"> {
   /** The subscriptions that may have both a poll and a backlog. */
   readonly #due = new Set<LocalSubscription>();
   readonly #backlogs = new Backlogs();
+  /** Gaps pass through it too, so that they keep their position among the messages. */
+  readonly #fanOut = new FanOutQueue(() => this.#addGaps(this.#lastSubscriptionId));
   readonly #peers = new Map<MemberId, Peer>();
   /** The sequence of each remote publisher's last batch, least recently active first. */
   readonly #sequences = new Map<number, number>();
@@ -167,6 +177,7 @@ export class ChannelHub implements Pick<NodeComponent, "cancel" | "failAll"> {
     this.#updatePeers();
     if (this.#disconnected.length > 0) for (const member of this.#disconnected.splice(0)) this.#peers.get(member)?.stream.reset();
     if (now >= this.tickAt) this.#tick(now);
+    if (this.#fanOut.flush()) this.#context.wake();
     let isInUse = this.#byCall.size > 0;
     let confirmedId = this.#configuration === undefined ? 0 : this.#lastSubscriptionId;
     for (const peer of this.#peers.values()) {
@@ -180,9 +191,21 @@ export class ChannelHub implements Pick<NodeComponent, "cancel" | "failAll"> {
       this.#starting.delete(subscription);
       this.#context.post({ kind: "subscribe", call: subscription.call });
     }
-    if (this.#due.size === 0) return;
-    for (const subscription of this.#due) if (subscription.batches.length > 0) this.#respond(subscription);
-    this.#due.clear();
+    if (this.#due.size > 0) this.#respondToDue();
+  }
+
+  /** A response may be a copy, so like a read, it waits until its thread has consumed earlier ones. */
+  #respondToDue(): void {
+    const { unread } = this.#context.state;
+    let bytes = 0;
+    for (const subscription of this.#due) {
+      if (bytes >= CHANNEL_FLUSH_BYTES_MAX) return this.#context.wake();
+      if (subscription.poll !== undefined && subscription.batches.length > 0) {
+        if (unread !== undefined && unread.freeBytes(subscription.call) <= 0) continue;
+        bytes += this.#respond(subscription);
+      }
+      this.#due.delete(subscription);
+    }
   }
 
   #tick(now: number): void {
@@ -190,18 +213,22 @@ export class ChannelHub implements Pick<NodeComponent, "cancel" | "failAll"> {
     this.tickAt = now + CHANNEL_TICK_MS;
     for (const peer of this.#peers.values()) if (this.#isInUse(peer)) peer.stream.tick();
     for (const subscription of this.#byCall.values())
-      if (now >= (subscription.poll?.until ?? now + 1)) this.#respond(subscription);
+      if (subscription.batches.length === 0 && now >= (subscription.poll?.until ?? now + 1)) this.#respond(subscription);
   }
 
   #isInUse({ stream, subscriptions }: Peer): boolean {
     return this.#byCall.size > 0 || subscriptions.byId.size > 0 || stream.isSending;
   }
 
-  #respond(subscription: LocalSubscription): void {
-    const { poll } = subscription;
-    if (poll === undefined) return;
+  /** Completes the pending poll, and returns the cost of the response in bytes. */
+  #respond(subscription: LocalSubscription): number {
+    const { call, maxBytes } = subscription.poll!;
     subscription.poll = undefined;
-    this.#context.post({ kind: "receive", call: poll.call, ...this.#backlogs.take(subscription, poll.maxBytes) });
+    const response = { kind: "receive", call, ...this.#backlogs.take(subscription, maxBytes) } as const;
+    const bytes = getUnreadBytes(response);
+    this.#context.state.unread?.onSent(call, bytes);
+    this.#context.post(response);
+    return bytes + response.batches.length * CHANNEL_BATCH_OVERHEAD_BYTES;
   }
 
   #updatePeers(): void {
@@ -251,7 +278,11 @@ export class ChannelHub implements Pick<NodeComponent, "cancel" | "failAll"> {
     else if (type === RECORD_CONFIRM) {
       peer.confirmedId = id;
       const subscription = this.#subscriptions.byId.get(id);
-      if (subscription !== undefined && !this.#starting.has(subscription)) this.#addGap(subscription);
+      if (subscription !== undefined && !this.#starting.has(subscription))
+        this.#fanOut.add(0, () => {
+          if (this.#byCall.has(subscription.call)) this.#addGap(subscription);
+          return 1;
+        });
     }
   }
 
@@ -262,13 +293,19 @@ export class ChannelHub implements Pick<NodeComponent, "cancel" | "failAll"> {
   #deliver({ id: publisher, sequence, body }: StreamRecord, messages: number, lastId: number): void {
     const batch = { bytes: body, messages, references: 0 };
     const isOvertaken = publisher !== 0 && !this.#advance(publisher, sequence);
-    for (const group of this.#subscriptions.find(channelKeyOf(body)))
-      for (const subscription of group) {
-        if (subscription.id > lastId) continue;
-        if (isOvertaken) this.#backlogs.addGap(subscription);
-        else this.#backlogs.add(subscription, batch);
-        this.#due.add(subscription);
+    this.#fanOut.add(body.length, () => {
+      let visited = 0;
+      for (const group of this.#subscriptions.find(channelKeyOf(body))) {
+        visited += group.size;
+        for (const subscription of group) {
+          if (subscription.id > lastId) continue;
+          if (isOvertaken) this.#backlogs.addGap(subscription);
+          else this.#backlogs.add(subscription, batch);
+          this.#due.add(subscription);
+        }
       }
+      return visited;
+    });
   }
 
   /** Returns false if a later batch has arrived first, through the member that the publisher has failed over to. */
@@ -281,7 +318,10 @@ export class ChannelHub implements Pick<NodeComponent, "cancel" | "failAll"> {
   }
 
   #addGaps(lastId: number): void {
-    for (const subscription of this.#byCall.values()) if (subscription.id <= lastId) this.#addGap(subscription);
+    this.#fanOut.add(0, () => {
+      for (const subscription of this.#byCall.values()) if (subscription.id <= lastId) this.#addGap(subscription);
+      return this.#byCall.size;
+    });
   }
 
   #addGap(subscription: LocalSubscription): void {

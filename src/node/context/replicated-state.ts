@@ -113,6 +113,8 @@ export interface ReplicatedState extends PendingCalls {
   step(maxRecords: number): boolean;
   /** Returns the results of the entry just finished, if they were requested. May be called only once. */
   results(): Uint8Array<ArrayBuffer>;
+  /** The bytes that each thread has been sent but has not consumed. Channels share this limit with reads. */
+  readonly unread?: { freeBytes(call: CallId): number; onSent(call: CallId, bytes: number): void };
   /** Reports that results of this size are being sent to a call's thread. */
   onResultsSent?(call: CallId, bytes: number): void;
   /** Returns whether the calling thread has too many unread results to accept a large one. */

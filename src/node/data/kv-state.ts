@@ -241,6 +241,10 @@ export class KvState implements ReplicatedState {
     return this.#machine.kv.results(this.#maxValueBytes);
   }
 
+  get unread(): RangeReads["unread"] {
+    return this.#ranges.unread;
+  }
+
   onResultsSent(call: CallId, bytes: number): void {
     this.#ranges.unread.onSent(call, bytes);
     const pin = this.#machine.kv.pinOmittedValues();

@@ -7,7 +7,13 @@ import type { EngineInternals } from "../../engine/engine-internals.ts";
 import { REQUIRES_USER } from "../../core/kv/auth/authorizer.ts";
 import { EngineError, invalidArgument, toWire } from "../../errors.ts";
 import type { CallId, FromNode, MembersState, NodeStatus } from "../../protocol/messages.ts";
-import { getResponseBytes, isLongLivedCall, isWaitingCall, type UnaryNodeCall } from "../../protocol/call-table.ts";
+import {
+  getResponseBytes,
+  getUnreadBytes,
+  isLongLivedCall,
+  isWaitingCall,
+  type UnaryNodeCall,
+} from "../../protocol/call-table.ts";
 import { subscriptionLostError } from "../../protocol/subscription-lost-error.ts";
 import { ByteBudget } from "../../host/byte-budget.ts";
 import { assert } from "../../core/assert.ts";
@@ -296,7 +302,7 @@ export class RemoteStream implements WatchTransport {
   /** Unlike a read, a poll cannot be repeated, so its response waits. Without budget for it, the subscriber gets a gap. */
   #holdMessages(relayed: RelayedCall, response: FromNode & { readonly kind: "receive" }): void {
     if (this.#calls.get(relayed.call.call) !== relayed) return;
-    const bytes = response.batches.reduce((sum, { length }) => sum + length, 0);
+    const bytes = getUnreadBytes(response);
     if (!this.#options.budget.reserveFairly(bytes)) throw subscriptionLostError();
     relayed.bytes += bytes;
     this.#heldMessages.set(relayed, response);
