@@ -3,6 +3,7 @@ import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";
 import type { Subscription } from "../../client/channel.ts";
 import type { EngineError } from "../../errors.ts";
+import { RELAYED_WAITS_MAX } from "../../server/limits.ts";
 import { createTestCluster, type TestCluster, type TestClusterOptions } from "../../testing/test-cluster.ts";
 import { CHANNEL_BACKLOGS_BYTES_MAX, CHANNEL_SUBSCRIPTIONS_MAX } from "../limits.ts";
 
@@ -140,4 +141,14 @@ test("subscribers receive more than the limit on unread responses", async (conte
   const received = Promise.all(readers.map((read) => read()));
   await engine.channel("news").publish(message);
   assert.ok((await received).every((each) => each === message));
+});
+
+test("a remote client with as many subscriptions as it may have still receives their messages", async (context) => {
+  const client = await (await open(context, { nodes: 1 })).connect();
+  const read = await readerOf(client.channel("news").subscribe());
+  const idle = client.channel("idle");
+  await Promise.all(Array.from({ length: RELAYED_WAITS_MAX - 1 }, () => idle.subscribe().ready()));
+  await assert.rejects(idle.subscribe().ready(), { code: "OVERLOADED" });
+  await client.channel("news").publish(1);
+  assert.equal(await read(), 1);
 });

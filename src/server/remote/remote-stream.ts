@@ -218,7 +218,9 @@ export class RemoteStream implements WatchTransport {
     // exhausted.
     const bytes = reserveForCall(call) === RESERVED_CALLS.none ? RELAYED_CALL_OVERHEAD_BYTES + requestBytes : 0;
     const isIdle = isWaitingCall(call) || call.kind === "subscribe";
-    const isFull = isIdle ? this.#waits.size >= RELAYED_WAITS_MAX : this.#calls.size - this.#waits.size >= RELAYED_CALLS_MAX;
+    // A subscription that was admitted must be able to poll, or it would start over forever.
+    const maxWaits = call.kind === "receive" ? 2 * RELAYED_WAITS_MAX : RELAYED_WAITS_MAX;
+    const isFull = isIdle ? this.#waits.size >= maxWaits : this.#calls.size - this.#waits.size >= RELAYED_CALLS_MAX;
     if (isFull || !this.#options.budget.reserveFairly(bytes)) {
       const details = { limit: "remoteCalls", max: RELAYED_CALLS_MAX, retryAfterMs: RETRY_AFTER_CALLS_MS };
       throw new EngineError("OVERLOADED", "too many remote calls in flight on this member", details);
