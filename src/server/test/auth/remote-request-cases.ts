@@ -213,7 +213,7 @@ const REQUESTS: Cases<Exclude<RequestKind, "write">> = {
   ],
   subscribe: [
     ["read", { subscribe: PREFIX }],
-    ["root", { subscribe: { ...PREFIX, end: bytes("t") } }],
+    ["root", { subscribe: { start: bytes("s"), end: bytes("t") } }],
   ],
   receive: [["any user", { receive: { subscription: 1, max_bytes: 1 } }, { served: /^UNAVAILABLE the subscription has ended/ }]],
   leases: [["root", { leases: true }]],
