@@ -14,7 +14,12 @@ import { openStorage } from "../../../src/storage/thread/disk-client.ts";
 import { openInlineDisk } from "../../../src/storage/thread/disk-thread.ts";
 
 /** Commands that the members propose for themselves, and that change no key. */
-const INTERNAL = new Set([command.OP_SESSION_OPEN, command.OP_SESSION_CLOSE, command.OP_HISTORY_LIMITS]);
+const INTERNAL = new Set([
+  command.OP_SESSION_OPEN,
+  command.OP_SESSION_CLOSE,
+  command.OP_HISTORY_LIMITS,
+  command.OP_STORAGE_QUOTA,
+]);
 /** The framework stores a hash in place of a value of this length or more. */
 const HASHED_VALUE_LENGTH = 20;
 
