@@ -1,7 +1,10 @@
 /** Tests the completion scripts in the installed shells. */
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
+import { writeFileSync } from "node:fs";
+import { join } from "node:path";
 import { test } from "node:test";
+import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
 import { EXIT } from "../exit.ts";
 import { run } from "../test/run-cli.ts";
 import { leafCommands } from "./completion.ts";
@@ -47,8 +50,11 @@ test("zsh loads its script", { skip: skipWithoutShell("zsh") }, async () => {
 });
 
 test("fish loads its script and completes", { skip: skipWithoutShell("fish") }, async () => {
-  const source = await script("fish");
-  const { status, stdout, stderr } = spawnSync("fish", ["--no-config", "-c", `${source}\ncomplete -C 'd-engine pu'`], {
+  // The script is longer than an argument may be.
+  const cwd = temporaryDirectory();
+  writeFileSync(join(cwd, "d-engine.fish"), await script("fish"));
+  const { status, stdout, stderr } = spawnSync("fish", ["--no-config", "-c", "source d-engine.fish; complete -C 'd-engine pu'"], {
+    cwd,
     encoding: "utf8",
   });
   assert.deepEqual([status, stderr], [0, ""]);
