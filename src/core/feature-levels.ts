@@ -24,7 +24,7 @@ export interface FeatureLevel {
 /** The first item is level 1. Released levels never change. */
 const FEATURE_LEVELS: readonly FeatureLevel[] = [
   // Level 1 is the baseline: everything that the first release writes and sends.
-  { since: "0.3.0", maxOperation: 21 },
+  { since: "1.0.0-rc.1", maxOperation: 21 },
 ];
 
 /** The highest level that this build supports. */

@@ -30,7 +30,7 @@ test(
     const data = path.join(directory, "data");
     assert.match(
       program.stderr,
-      /^.*info +opened[^\n]*\nd-engine \d+\.\d+\.\d+ \(etcd API 3\.\d+\.\d+\): member n1 \([0-9a-f]{16}\) of cluster [0-9a-f]{16}\n/,
+      /^.*info +opened[^\n]*\nd-engine \d+\.\d+\.\d+(?:-[\w.]+)? \(etcd API 3\.\d+\.\d+\): member n1 \([0-9a-f]{16}\) of cluster [0-9a-f]{16}\n/,
     );
     assert.ok(program.stderr.includes(`  data     ${data} (fsync latency `), program.stderr);
     assert.match(

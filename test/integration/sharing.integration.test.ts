@@ -155,7 +155,7 @@ test("a version with another protocol cannot attach, and fails the engines that 
   const newer = await importCopy(NEXT_VERSION, ["protocol: 3,", "protocol: 4,"], ["protocol !== 3", "protocol !== 4"]);
   const dataDir = newDirectory();
   const owner = await open(t, dataDir);
-  const message = /process \d+ runs the node with d-engine [\d.]+, which cannot share a data directory with 99\.0\.0/;
+  const message = /process \d+ runs the node with d-engine \S+, which cannot share a data directory with 99\.0\.0/;
   await assert.rejects(open(t, dataDir, {}, newer), { code: "INCOMPATIBLE", message });
   // An upgrade has replaced this engine's files, so it cannot take over.
   const workerUrl = path.join(newDirectory(), "worker.mjs");
@@ -376,7 +376,7 @@ test("a build step gets an engine that touches no directory, joins no cluster an
   assert.ok(!existsSync(dataDir));
 });
 
-/** Speaks the protocol as version 0.3.0 does. A change that breaks these messages needs a new PROCESS_PROTOCOL. */
+/** Speaks the protocol as version 1.0.0-rc.1 does. A change that breaks these messages needs a new PROCESS_PROTOCOL. */
 class RawClient {
   readonly socket: Socket;
   readonly #received: Record<string, unknown>[] = [];
@@ -407,7 +407,7 @@ class RawClient {
   }
 }
 
-test("the node serves the messages of version 0.3.0, and survives those that it does not know", TIMEOUT, async (t) => {
+test("the node serves the messages of version 1.0.0-rc.1, and survives those that it does not know", TIMEOUT, async (t) => {
   const dataDir = newDirectory();
   const owner = await open(t, dataDir);
   await owner.put("k", "v");
