@@ -21,7 +21,7 @@ export const REVISION_SEPARATOR = 0x5f;
 export const TOMBSTONE_MARK = 0x74;
 
 /** The version of the extra bucket, stored in its description. */
-export const SNAPSHOT_FILE_VERSION = 3;
+export const SNAPSHOT_FILE_VERSION = 4;
 /** "dbak", the start of the files that development builds wrote. They are incompatible rather than corrupt. */
 export const DEVELOPMENT_MAGIC = 0x6b_61_62_64;
 

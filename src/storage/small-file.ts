@@ -11,7 +11,7 @@ import type { FileSystem } from "../host/file-system.ts";
 import { corruptFileError, formatVersionError } from "./storage-errors.ts";
 
 /** The identity file is read before anything is modified, so this is also the version of the whole data directory. */
-const VERSION = 3;
+const VERSION = 4;
 export const SMALL_FILE_HEADER_BYTES = 16;
 
 export interface SmallFile {

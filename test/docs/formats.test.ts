@@ -219,7 +219,7 @@ test("an identity file is decoded, and a newer version is not mistaken for corru
   const bytes = example("identity file").slice();
   writeFileSync(path, bytes);
   assert.equal(Buffer.from(loadIdentity(fileSystem, directory)!).toString(), "{}");
-  bytes[4] = 4;
+  bytes[4]! += 1;
   writeFileSync(path, bytes);
   assert.throws(() => loadIdentity(fileSystem, directory), { code: "CORRUPT" });
   new DataView(bytes.buffer).setUint32(12, crc32(bytes.subarray(16), crc32(bytes.subarray(0, 12))), true);

@@ -1,4 +1,4 @@
-/** Data from an earlier development build is rejected and left as it is (decision 124). */
+/** Data and peers of the last development build, 0.3.0, are rejected, and the data is left as it is (decision 124). */
 import assert from "node:assert/strict";
 import { existsSync, readdirSync, readFileSync, statSync, writeFileSync, mkdirSync } from "node:fs";
 import path from "node:path";
@@ -26,7 +26,7 @@ test("an older data directory is rejected untouched", async () => {
   await engine.put("key", "value");
   await engine.close();
   const identity = readFileSync(path.join(dataDir, "identity"));
-  identity.writeUInt32LE(1, 4);
+  identity.writeUInt32LE(3, 4);
   identity.writeUInt32LE(crc32(identity.subarray(16), crc32(identity.subarray(0, 12))), 12);
   writeFileSync(path.join(dataDir, "identity"), identity);
   const before = readFiles(dataDir);
@@ -43,7 +43,7 @@ test("an older snapshot file or continuous backup is rejected untouched", async 
   await using engine = await Engine.open({ dataDir: path.join(root, "source"), backup });
   await engine.put("key", "value");
   await engine.close();
-  for (const [file, bytes] of readFiles(bucket)) writeFileSync(file, bytes.fill(1, 4, 5));
+  for (const [file, bytes] of readFiles(bucket)) writeFileSync(file, bytes.fill(3, 4, 5));
   const before = readFiles(bucket);
   const [snapshot, dataDir] = [path.join(root, "snapshot"), path.join(root, "restored")];
   writeFileSync(snapshot, "dbak\x01".padEnd(544, "\0"));
@@ -57,7 +57,7 @@ test("an older discovery ledger is rejected untouched", async () => {
   const bucket = temporaryDirectory();
   const generations = path.join(bucket, "discovery", "generations");
   mkdirSync(generations, { recursive: true });
-  writeFileSync(path.join(generations, "0000000001_claim"), JSON.stringify({ version: 1 }));
+  writeFileSync(path.join(generations, "0000000001_claim"), JSON.stringify({ version: 3 }));
   const before = readFiles(bucket);
   const peer = { listen: (await freeAddresses(["a"]))["a"], joinKey: "k".repeat(40) };
   await assert.rejects(
@@ -78,12 +78,12 @@ test("an older peer can neither join nor connect", async (context) => {
   const engine = await Engine.open({ dataDir: temporaryDirectory(), name: "a", peer: { listen: address }, bootstrap });
   context.after(() => engine.close());
   await engine.waitReady();
-  const older = await new TestMember(2, { minProtocol: 1, maxProtocol: 1 }).open();
+  const older = await new TestMember(2, { minProtocol: 4, maxProtocol: 4 }).open();
   context.after(() => older.transport.close());
   const record = { id: older.id, name: "b", peerAddress: "127.0.0.1:1", incarnation: older.id, promotable: true };
   const response = await older.transport.sendRequest!(
     address,
-    Buffer.from(JSON.stringify({ record, lost: [], featureLevel: 2 })),
+    Buffer.from(JSON.stringify({ record, lost: [], featureLevel: 1, protocol: 4 })),
   );
   assert.match(JSON.stringify(decodeJoinResponse(response)), /rejected.*run its version/);
   older.transport.setPeers([{ id: engine.memberId, address }]);

@@ -152,7 +152,7 @@ test("large results that were lost with their owner are returned in full", TIMEO
 });
 
 test("a version with another protocol cannot attach, and fails the engines that it strands", TIMEOUT, async (t) => {
-  const newer = await importCopy(NEXT_VERSION, ["protocol: 3,", "protocol: 4,"], ["protocol !== 3", "protocol !== 4"]);
+  const newer = await importCopy(NEXT_VERSION, ["protocol: 4,", "protocol: 5,"], ["protocol !== 4", "protocol !== 5"]);
   const dataDir = newDirectory();
   const owner = await open(t, dataDir);
   const message = /process \d+ runs the node with d-engine \S+, which cannot share a data directory with 99\.0\.0/;
@@ -411,7 +411,7 @@ test("the node serves the messages of version 1.0.0-rc.1, and survives those tha
   const dataDir = newDirectory();
   const owner = await open(t, dataDir);
   await owner.put("k", "v");
-  const hello = { kind: "hello", protocol: 3, isSuccessor: false };
+  const hello = { kind: "hello", protocol: 4, isSuccessor: false };
   const client = await RawClient.open(dataDir);
   let call = (await client.request(hello, "opened"))["firstCall"] as number;
   const fresh = { consistency: "linearizable", minRevision: 0, timeoutMs: 60_000 };
@@ -438,7 +438,7 @@ test("the node serves the messages of version 1.0.0-rc.1, and survives those tha
   await client.request({ kind: "close" }, "closed");
 
   const newer = await RawClient.open(dataDir);
-  assert.equal((await newer.request({ ...hello, protocol: 4 }, "welcome"))["protocol"], 3);
+  assert.equal((await newer.request({ ...hello, protocol: 5 }, "welcome"))["protocol"], 4);
   await until(() => newer.socket.closed);
   const foreignId = Buffer.concat([
     encodeProcessFrame(hello),

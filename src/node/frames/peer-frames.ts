@@ -11,7 +11,7 @@ import type { SnapshotMeta } from "../../core/raft/message.ts";
 import { PEER_JSON_BYTES_MAX } from "../limits.ts";
 
 /** The version of the peer protocol. Handshakes and join requests carry it. */
-export const PEER_PROTOCOL = 4;
+export const PEER_PROTOCOL = 5;
 
 export const FRAME_FORWARD = 32;
 export const FRAME_FORWARD_ACK = 33;
