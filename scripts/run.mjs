@@ -19,6 +19,7 @@ const usage = `usage: node scripts/run.mjs COMMAND [ARGUMENTS]
   coverage [WORD...]    the tests of all tiers, and a list of the code that they do not reach
   check [NAME...]       static checks: types, lint, layers, format, dead code, api, package
   api                   regenerates the report of the public API
+  fixtures              adds the data directory, snapshot file and backup of this version to test/fixtures
   sim [ARGUMENTS]       the simulator: --seeds N, --from S, --seed S
   chaos [ARGUMENTS]     clusters of processes with faults: --minutes N, --seed S
   evidence [ARGUMENTS]  the correctness campaign, which writes docs/evidence.md: --only PARTS, --minutes N
@@ -36,6 +37,7 @@ const programs = {
   dev: "dist/cli/main.js",
   demo: "build/examples/demo/main.js",
   service: "build/examples/service/main.js",
+  fixtures: "build/test/fixtures/main.js",
   sim: "build/test/simulation/cli.js",
   chaos: "build/test/chaos/main.js",
   evidence: "build/test/evidence/main.js",
