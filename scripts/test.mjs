@@ -7,6 +7,7 @@ import path from "node:path";
 import { createInterface } from "node:readline";
 import { parseArgs } from "node:util";
 import { onNpmExit, root } from "./prepare.mjs";
+import { hangSecondsOf, recordDuration } from "./test-durations.mjs";
 import { MARKER } from "./test-reporter.mjs";
 import { TIERS, groupByDirectory, peerEnvironment, testFiles } from "./tiers.mjs";
 
@@ -16,7 +17,9 @@ const USAGE = `usage: npm test -- [WORD...] [OPTIONS]     likewise test:integrat
   --name TEXT      Runs only the top-level tests whose name contains the text.
   --verbose        Prints every test, with its duration and diagnostics.
   --serial         Runs one file at a time.
-  --seconds N      Stops after this time, including the build. Files that have not finished are listed, and do not fail.
+  --seconds N      Ends within this time, including the build. Starts a file only if three times its recorded duration
+                   is left, and fails it as hung after that. Lists the other files, which neither pass nor fail.
+  --record         Records the durations of the simulation and interop files that pass, in .ci/durations.json.
   --no-install     Runs the interop tests with the peers that are already installed.
 `;
 
@@ -52,11 +55,12 @@ const cleanups = new Set();
 process.on("exit", () => cleanups.forEach((cleanup) => cleanup()));
 
 /**
- * Runs one file or group. Resolves to its counts and failures, with `isOutOfTime` set if the deadline stopped it.
+ * Runs one file or group. Resolves to its counts and failures. It fails as hung after `hangSeconds`,
+ * unless `deadlineMs` stops it first, which sets `isOutOfTime`.
  * Each file gets its own process group and temporary directory, so that its leftovers cannot affect
  * other files. Concurrent files need different slots, which determine their ports.
  */
-export async function runFile(file, { name, verbose, deadlineMs, environment, slot, observe, keepsFailures }) {
+export async function runFile(file, { name, verbose, deadlineMs, hangSeconds, environment, slot, observe, keepsFailures }) {
   const result = { file, passed: 0, skipped: [], failures: [], isOutOfTime: false, seconds: 0 };
   const startedMs = performance.now();
   const directory = mkdtempSync(path.join(tmpdir(), "test-"));
@@ -132,14 +136,16 @@ export async function runFile(file, { name, verbose, deadlineMs, environment, sl
     else if (line.endsWith("}")) onEvent(JSON.parse(line.slice(at + 1)));
   });
 
-  const { maxFileMinutes } = TIERS[file.tier];
+  const hangMs = (hangSeconds ?? TIERS[file.tier].maxFileMinutes * 60) * 1000;
   const timeout = setTimeout(
     () => {
-      result.isOutOfTime = deadlineMs < startedMs + maxFileMinutes * 60_000;
-      if (!result.isOutOfTime) fail(`not finished after ${maxFileMinutes} minutes`, `The last test that started: ${running}`);
+      result.isOutOfTime = deadlineMs < startedMs + hangMs;
+      const advice = hangSeconds === undefined ? "" : "\nIf the file has only become longer, run it with --record.";
+      if (!result.isOutOfTime)
+        fail(`hung: not finished after ${hangMs / 1000} s`, `The last test that started: ${running}${advice}`);
       kill();
     },
-    Math.min(maxFileMinutes * 60_000, deadlineMs - startedMs),
+    Math.min(hangMs, deadlineMs - startedMs),
   );
   // An orphan outside the group may hold the pipes open, so "close" alone could take forever.
   child.on("exit", () => {
@@ -167,16 +173,23 @@ function countsOf(results) {
   return `${sum(({ passed }) => passed)} passed, ${sum(({ failures }) => failures.length)} failed`;
 }
 
-/** Runs a tier's concurrent files, then its serial ones, and prints the result of each. */
+/**
+ * Runs a tier's concurrent files, then its serial ones, and prints the result of each. A file that the deadline cut off
+ * could be slow or hung, so one starts only if there is time to find out.
+ */
 async function runTier(tier, files, options) {
   const startedMs = performance.now();
   const results = [];
   print(`Running ${files.length} ${tier} test ${files.length === 1 ? "file" : "files"} on Node.js ${process.versions.node}`);
   const drain = async (queue, slot = 0) => {
-    while (queue.length > 0 && performance.now() < options.deadlineMs) {
-      const result = await runFile(queue.shift(), { ...options, slot });
+    while (queue.length > 0) {
+      const file = queue.shift();
+      const hangSeconds = Number.isFinite(options.deadlineMs) ? hangSecondsOf(file) : undefined;
+      if (performance.now() + (hangSeconds ?? Number.POSITIVE_INFINITY) * 1000 > options.deadlineMs) continue;
+      const result = await runFile(file, { ...options, deadlineMs: Number.POSITIVE_INFINITY, hangSeconds, slot });
       results.push(result);
-      if (!result.isOutOfTime) print(`${result.seconds.toFixed(1).padStart(7)} s  ${result.file.source} (${countsOf([result])})`);
+      print(`${result.seconds.toFixed(1).padStart(7)} s  ${file.source} (${countsOf([result])})`);
+      if (options.record === true) recordDuration(result);
       if (!result.hasCrashed || result.file.members === undefined) continue;
       // The group has failed in any case. Its files run again alone, to show which one is at fault.
       Object.assign(result, { passed: 0, skipped: [] });
@@ -194,10 +207,11 @@ async function runTier(tier, files, options) {
 
   for (const { file, skipped } of results)
     if (skipped.length > 0) print(`Skipped ${skipped.length} in ${file.source}: ${[...new Set(skipped)].join("; ")}`);
-  const finished = results.filter(({ isOutOfTime }) => !isOutOfTime).flatMap(({ file }) => file.members ?? file);
-  const unfinished = files.filter((file) => !finished.includes(file));
-  const count = files.length - unfinished.length;
-  if (unfinished.length > 0) print(`Out of time for:\n${unfinished.map(({ source }) => `  ${source}`).join("\n")}`);
+  const started = results.flatMap(({ file }) => file.members ?? file);
+  const unstarted = files.filter((file) => !started.includes(file));
+  const count = files.length - unstarted.length;
+  if (unstarted.length > 0) print("Out of time for:");
+  for (const file of unstarted) print(`  ${file.source}${hangSecondsOf(file) === undefined ? " (no recorded duration)" : ""}`);
   print(`Finished ${count} ${tier} test ${count === 1 ? "file" : "files"} in ${secondsSince(startedMs).toFixed(0)} s`);
   return results;
 }
@@ -206,10 +220,11 @@ async function runTier(tier, files, options) {
 function parse(args) {
   try {
     const [text, flag] = [{ type: "string" }, { type: "boolean" }];
-    const options = { help: flag, name: text, verbose: flag, serial: flag, seconds: text, "no-install": flag };
+    const options = { help: flag, name: text, verbose: flag, serial: flag, seconds: text, record: flag, "no-install": flag };
     const { values, positionals } = parseArgs({ args, options, allowPositionals: true });
     const seconds = Number(values.seconds ?? Number.POSITIVE_INFINITY);
     if (Number.isNaN(seconds)) throw new Error(`--seconds must be a number, got "${String(values.seconds)}"`);
+    if (values.record && values.name !== undefined) throw new Error("--record measures whole files, so omit --name");
     // performance.now() counts from the start of the process, so the deadline includes the installation and the build.
     return { ...values, words: positionals, deadlineMs: seconds * 1000 };
   } catch (error) {
@@ -245,7 +260,8 @@ export async function test(tiers, args) {
     results.push(...(await runTier(tier, files, { ...options, environment: tier === "interop" ? peerEnvironment() : {} })));
   }
   const isEmpty = results.every(({ passed, skipped, failures }) => passed + skipped.length + failures.length === 0);
-  if (isEmpty && performance.now() < options.deadlineMs) {
+  const isOutOfTime = Number.isFinite(options.deadlineMs) && matching.some(({ tier }) => tiers.includes(tier));
+  if (isEmpty && !isOutOfTime) {
     const others = new Set(matching.filter(({ tier }) => !tiers.includes(tier)).map(({ tier }) => TIERS[tier].command));
     print(`No test matches.${others.size === 0 ? "" : ` Other tiers have matching files: ${[...others].join(", ")}`}`);
     return 1;

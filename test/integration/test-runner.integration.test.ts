@@ -97,7 +97,7 @@ test("the quick files of a directory share a process, and each failure names its
   assert.match(output, /\n4 passed, 5 failed\n$/);
 });
 
-test("--seconds lists the unfinished files, and Ctrl-C leaves no process behind", options, async (context) => {
+test("Ctrl-C leaves no process behind", options, async (context) => {
   const cwd = createProject({
     hangs: `import { writeFileSync } from "node:fs"; writeFileSync("pid", String(process.pid));
       test("t", () => new Promise((resolve) => setTimeout(resolve, 100_000)));`,
@@ -108,17 +108,65 @@ test("--seconds lists the unfinished files, and Ctrl-C leaves no process behind"
   interrupted.child.kill("SIGINT");
   assert.equal(await interrupted.exited, 130);
   await until(async () => !/^[^Z]/.test((await shell(context, cwd, `ps -o stat= -p ${pid()}`)).output), 60_000);
+});
 
-  const { status, output } = await shell(context, cwd, "npm test -- --seconds 1");
+/** Like createProject(), for interop files with these recorded durations in seconds. */
+function createTimedProject(files: Readonly<Record<string, readonly [seconds: number | undefined, code: string]>>): string {
+  const entries = Object.entries(files);
+  const cwd = createProject(Object.fromEntries(entries.map(([name, [, code]]) => [`${name}.interop`, code])));
+  const durations = Object.fromEntries(entries.map(([name, [seconds]]) => [`src/${name}.interop.test.ts`, seconds]));
+  write(cwd, { ".ci/durations.json": JSON.stringify(durations) });
+  return cwd;
+}
+
+const RUN_INTEROP = "node run.mjs interop --no-install";
+const PASSES = 'test("t", () => {});';
+const sleeps = (ms: number): string => `await new Promise((resolve) => setTimeout(resolve, ${ms}));`;
+
+test("with --seconds, a file fails if it hangs on import, in a test or after its tests", options, async (context) => {
+  const cwd = createTimedProject({
+    after: [0.5, 'test("t", () => void setInterval(() => {}, 1_000));'],
+    import: [0.5, `${sleeps(1e6)} ${PASSES}`],
+    spins: [0.5, 'test("t", () => { for (;;); });'],
+    waits: [0.5, `test("t", async () => { ${sleeps(1e6)} });`],
+  });
+  const { status, output } = await shell(context, cwd, `${RUN_INTEROP} --seconds 100`);
+  assert.equal(status, 1);
+  const hung = [...output.matchAll(/^Failed: src\/(\w+)\S+ hung: not finished after 1\.5 s$/gm)].map(([, name]) => name!);
+  assert.deepEqual(hung.toSorted(), ["after", "import", "spins", "waits"]);
+  assert.doesNotMatch(output, /Out of time/);
+  assert.match(output, / passed, 4 failed\n$/);
+});
+
+test("with --seconds, a slow file passes, and those that do not fit are listed and not counted", options, async (context) => {
+  const cwd = createTimedProject({
+    long: [40, PASSES],
+    new: [undefined, PASSES],
+    slow: [30, `test("t", async () => { ${sleeps(2_000)} });`],
+  });
+  const { status, output } = await shell(context, cwd, `${RUN_INTEROP} --seconds 119`);
   assert.equal(status, 0);
-  assert.match(output, /Out of time for:\n {2}src\/hangs\.test\.ts/);
+  assert.match(output, /Out of time for:\n {2}src\/long\S+\n {2}src\/new\S+ \(no recorded duration\)\n.*\n1 passed, 0 failed\n$/);
 });
 
 test("--seconds includes the time that the build takes before the tests", options, async (context) => {
-  const cwd = createProject({ a: 'test("t", () => {});' });
-  write(cwd, { "slow-build.mjs": 'await new Promise((resolve) => setTimeout(resolve, 2_000)); await import("./run.mjs");' });
-  const { output } = await shell(context, cwd, "node slow-build.mjs quick --seconds 2");
-  assert.match(output, /Out of time for:\n {2}src\/a\.test\.ts/);
+  const cwd = createTimedProject({ a: [1, PASSES] });
+  write(cwd, { "slow-build.mjs": `${sleeps(1_000)} await import("./run.mjs");` });
+  const { status, output } = await shell(context, cwd, "node slow-build.mjs interop --no-install --seconds 4");
+  assert.match(output, /Out of time for:\n {2}src\/a\.interop\.test\.ts\n.*\n0 passed, 0 failed\n$/);
+  assert.equal(status, 0);
+});
+
+test("--record measures the files that pass, however far they overrun their earlier duration", options, async (context) => {
+  const cwd = createTimedProject({
+    fails: [77, 'test("t", () => { throw new Error("no"); });'],
+    grown: [0.01, PASSES],
+    skipped: [77, 'test("t", { skip: "no peer" });'],
+  });
+  await shell(context, cwd, `${RUN_INTEROP} --record`);
+  const recorded = JSON.parse(readFileSync(path.join(cwd, ".ci/durations.json"), "utf8")) as Record<string, number>;
+  const [fails, grown, skipped] = Object.values(recorded);
+  assert.deepEqual([fails, grown! > 3, skipped], [77, true, 77]);
 });
 
 test("a process that is still writing to a temporary directory fails neither its file nor the run", options, async (context) => {
