@@ -3,7 +3,7 @@
  * integration tier runs their commands exactly as written.
  */
 import assert from "node:assert/strict";
-import { writeFileSync } from "node:fs";
+import { readdirSync, statSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { test } from "node:test";
 import { CliProcess, startServer } from "../../src/cli/test/processes.ts";
@@ -11,7 +11,7 @@ import { freePorts } from "../../src/host/node-free-ports.ts";
 import { VERSION } from "../../src/version.ts";
 import { DOCUMENTS, extractBlocks, createApplication, runBlocks } from "./documents.ts";
 import { COMMANDS, FILES, checkFailover, findWorker } from "./walkthrough.ts";
-import { readText } from "../support/paths.ts";
+import { readText, repoPath } from "../support/paths.ts";
 
 const options = { timeout: 280_000 };
 
@@ -58,13 +58,28 @@ test("the server page's commands print the documented output when run in order o
 });
 
 /** Matches a package manager's command that names the package, as opposed to a path to its file. */
-const FETCH_BY_NAME = /\b(?:npx|bunx|(?:npm|pnpm|yarn|bun) (?:i|install|add|exec|dlx))(?: +-\S+)* +d-engine(?![\w.-])/;
+const FETCH_BY_NAME =
+  /\b(?:npx|bunx|pnpx|(?:npm|pnpm|yarn|bun)(?: global)? (?:i|install|add|exec|dlx|x))(?: +-\S+)* +d-engine(?![\w.-])|\bnpm:d-engine\b/;
 
-test("no document tells its reader to fetch the unpublished package from a registry", () => {
-  for (const command of ["npm install d-engine", "npx d-engine dev", "npm i -g d-engine@1"]) assert.match(command, FETCH_BY_NAME);
-  for (const document of DOCUMENTS) {
-    const text = readText(document);
-    assert.equal(FETCH_BY_NAME.exec(text)?.[0], undefined, document);
-    for (const [file] of text.matchAll(/d-engine-[\d.]+\.tgz/g)) assert.equal(file, `d-engine-${VERSION}.tgz`, document);
+test("no document, example or deployment file fetches the unpublished package from a registry, or names another version", () => {
+  const commands = [
+    "npm install d-engine",
+    "npx d-engine dev",
+    "npm i -g d-engine@1",
+    "yarn global add d-engine",
+    "deno add npm:d-engine",
+  ];
+  for (const command of commands) assert.match(command, FETCH_BY_NAME);
+  const others = ["deploy", "examples", "site/src/pages"]
+    .flatMap((directory) =>
+      readdirSync(repoPath(directory), { recursive: true, encoding: "utf8" }).map((name) => repoPath(`${directory}/${name}`)),
+    )
+    .filter((file) => statSync(file).isFile());
+  for (const file of [...DOCUMENTS, ...others]) {
+    const text = readText(file);
+    assert.equal(FETCH_BY_NAME.exec(text)?.[0], undefined, file);
+    for (const [, tarball, image] of text.matchAll(/d-engine-(\d\S*)\.tgz|image: \S*d-engine\S*:(\d\S*)/g))
+      assert.equal(tarball ?? image, VERSION, file);
   }
+  assert.ok(readText("CHANGELOG.md").includes(`\n## ${VERSION}\n`));
 });
