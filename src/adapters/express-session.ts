@@ -2,7 +2,8 @@
 /* oxlint-disable typescript/no-misused-promises -- as with connect-redis, a call without a callback can be awaited */
 import expressSession, { type Session, type SessionData, type Store } from "express-session";
 import type { Client } from "../client/client.ts";
-import { SessionBackend, type Callback } from "./session-backend.ts";
+import { SESSION_IDS_PER_OBJECT_MAX } from "./limits.ts";
+import { CREATED, SessionBackend, type Callback, type SessionOrigin } from "./session-backend.ts";
 import type { SessionStoreOptions } from "./session-store-options.ts";
 
 export type { SessionStoreOptions } from "./session-store-options.ts";
@@ -21,10 +22,9 @@ export function createExpressSessionStore(
   return new ExpressSessionStore(new SessionBackend(client, options));
 }
 
-/** What is known about a session that has been in the store. */
-interface Origin {
-  readonly id: string;
-  readonly deadline: number | undefined;
+interface Origin extends SessionOrigin {
+  /** Known from the session's read until its next write. */
+  deadline?: number | undefined;
 }
 
 class ExpressSessionStore extends expressSession.Store {
@@ -33,7 +33,7 @@ class ExpressSessionStore extends expressSession.Store {
    * set() does not say whether a session is new. One that has been in the store may only be updated, so that a late save
    * cannot revive it. It is recognized by its identity, or by that of its cookie, which a shallow copy shares.
    */
-  readonly #origins = new WeakMap<object, Origin>();
+  readonly #origins = new WeakMap<object, readonly Origin[]>();
 
   constructor(backend: SessionBackend) {
     super();
@@ -42,37 +42,36 @@ class ExpressSessionStore extends expressSession.Store {
 
   get(id: string, callback?: Callback<SessionData | null>): Promise<SessionData | null> {
     const loaded = this.#backend.get(id).then((stored) => {
-      return stored === undefined ? null : this.#remember(stored.session as SessionData, { id, deadline: stored.deadline });
+      if (stored === undefined) return null;
+      return this.#remember(stored.session as SessionData, { id, creation: CREATED, deadline: stored.deadline });
     });
     return this.#backend.settle(loaded, callback);
   }
 
   override createSession(...[request, data]: Parameters<Store["createSession"]>): Session & SessionData {
-    const origin = this.#origins.get(data);
     const session = super.createSession(request, data);
-    return origin === undefined ? session : this.#remember(session, origin);
+    for (const origin of this.#origins.get(data) ?? []) this.#remember(session, origin);
+    return session;
   }
 
-  /** A save that has lost against a logout succeeds, as if it had come first. */
   set(id: string, session: SessionData, callback?: Callback): Promise<void> {
-    const backend = this.#backend;
-    const saved = backend.save(id, session, backend.ttlOf(session), "", this.#originOf(id, session) && "");
-    return backend.settle(
-      saved.then(() => void this.#remember(session, { id, deadline: undefined })),
-      callback,
-    );
+    const origin = this.#originOf(id, session) ?? { id, creation: undefined };
+    origin.deadline = undefined;
+    this.#remember(session, origin);
+    return this.#backend.settle(this.#backend.createOrUpdate(origin, session), callback);
   }
 
   override touch(id: string, session: SessionData, callback?: Callback): Promise<void> | void {
     const backend = this.#backend;
     const ttlMs = backend.ttlOf(session);
-    const known = this.#originOf(id, session)?.deadline;
+    const origin = this.#originOf(id, session);
+    const known = origin?.deadline;
     // If the callback is synchronous, express-session sends the response in one piece instead of two.
     if (known !== undefined && !backend.isTouchDue(known, ttlMs)) return callback?.(null);
     const touch = async (): Promise<void> => {
       const deadline = known ?? (await backend.get(id))?.deadline;
       if (deadline !== undefined && backend.isTouchDue(deadline, ttlMs)) await backend.touch(id, session, ttlMs);
-      if (known !== undefined) this.#remember(session, { id, deadline: undefined });
+      if (origin !== undefined) origin.deadline = undefined;
     };
     return backend.settle(touch(), callback);
   }
@@ -92,7 +91,7 @@ class ExpressSessionStore extends expressSession.Store {
     const collect = async (): Promise<SessionData[]> => {
       const sessions: SessionData[] = [];
       for await (const each of this.#backend.list())
-        sessions.push(this.#remember(each as unknown as SessionData, { id: each.id, deadline: undefined }));
+        sessions.push(this.#remember(each as unknown as SessionData, { id: each.id, creation: CREATED }));
       return sessions;
     };
     return this.#backend.settle(collect(), callback);
@@ -108,13 +107,15 @@ class ExpressSessionStore extends expressSession.Store {
   }
 
   #remember<T extends SessionData>(session: T, origin: Origin): T {
-    this.#origins.set(session, origin);
-    if (session.cookie instanceof Object) this.#origins.set(session.cookie, origin);
+    for (const key of session.cookie instanceof Object ? [session, session.cookie] : [session]) {
+      const others = this.#origins.get(key)?.filter(({ id }) => id !== origin.id) ?? [];
+      this.#origins.set(key, [origin, ...others.slice(0, SESSION_IDS_PER_OBJECT_MAX - 1)]);
+    }
     return session;
   }
 
   #originOf(id: string, session: SessionData): Origin | undefined {
-    const origin = this.#origins.get(session) ?? this.#origins.get(session.cookie);
-    return origin?.id === id ? origin : undefined;
+    const find = (key: object): Origin | undefined => this.#origins.get(key)?.find((origin) => origin.id === id);
+    return find(session) ?? find(session.cookie);
   }
 }

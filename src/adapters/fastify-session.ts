@@ -2,7 +2,7 @@
 import type { SessionStore } from "@fastify/session";
 import type { Client } from "../client/client.ts";
 import type { WebSession } from "../recipes/web-sessions/web-session-store.ts";
-import { SessionBackend } from "./session-backend.ts";
+import { SessionBackend, type SessionOrigin } from "./session-backend.ts";
 import type { SessionStoreOptions } from "./session-store-options.ts";
 
 export type { SessionStoreOptions } from "./session-store-options.ts";
@@ -21,6 +21,8 @@ interface FastifySession extends WebSession {
  */
 export function createFastifySessionStore(client: Client, options?: SessionStoreOptions): SessionStore {
   const backend = new SessionBackend(client, options);
+  /** The plugin calls set() until a save of the session has succeeded. */
+  const origins = new WeakMap<object, SessionOrigin>();
 
   /** The plugin has no touch. By default it saves on every request, which must not cost a write each. */
   async function replace(id: string, expected: string, session: FastifySession): Promise<boolean> {
@@ -40,8 +42,10 @@ export function createFastifySessionStore(client: Client, options?: SessionStore
         backend.get(id).then((stored) => stored?.session as never),
         callback,
       ),
-    set: (id, session, callback) =>
-      void backend.settle(backend.save(id, session, backend.ttlOf(session), generationOf(id, session)), callback),
+    set: (id, session, callback) => {
+      if (origins.get(session)?.id !== id) origins.set(session, { id, creation: undefined });
+      void backend.settle(backend.createOrUpdate(origins.get(session)!, session, generationOf(id, session)), callback);
+    },
     compareAndSet: (id, expected, session, callback) =>
       void backend.settle(replace(id, expected, session).then(checkFound), callback),
     destroy: (id, callback) => void backend.settle(backend.destroy(id), callback),

@@ -6,6 +6,8 @@ export const HEALTH_CHECK_TIMEOUT_MS = 900;
 export const PRE_CLOSE_TIMEOUT_SHARE = 0.9;
 /** The TTL of a session whose cookie has no expiry. It is that of connect-redis. */
 export const SESSION_TTL_MS_DEFAULT = 86_400_000;
+/** Number of IDs under which the Express store recognizes one object. An application may reuse a cookie for all sessions. */
+export const SESSION_IDS_PER_OBJECT_MAX = 8;
 
 /** A Socket.IO message is published in parts of this size, because the result of fetchSockets() can exceed any limit. */
 export const SOCKET_IO_PART_BYTES: number = 64 << 10;

@@ -53,6 +53,52 @@ test("a logout takes effect on a lagging replica at once, and no late save or to
   assert.deepEqual(await near.get("b"), created, "a copy under another ID is a new session");
 });
 
+test("a logout is not undone by a save that overlaps the first one, or follows a copy under another ID", async (context) => {
+  const cluster = await openCluster(context);
+  const engine = cluster.engine("n1");
+  const [store, fastifyStore] = [open(engine), createFastifySessionStore(engine)];
+  for (const set of [store.set, promisify(fastifyStore.set) as typeof store.set]) {
+    const created = session({ user: "ann" });
+    await Promise.all([set("a", created), store.destroy("a"), set("a", created)]);
+    assert.equal(await store.get("a"), null);
+  }
+  const copied = session();
+  for (const id of ["a", "b"]) await store.set(id, copied);
+  await store.clear();
+  for (const id of ["a", "b"]) await store.set(id, copied);
+  assert.equal(await store.length(), 0);
+});
+
+test("a failed first save can be repeated only if it was certainly not applied", async (context) => {
+  const cluster = await openCluster(context, { nodes: 3 });
+  const leader = await cluster.leader();
+  const store = open(leader, { timeoutMs: 100 });
+  const large = session({ padding: "x".repeat(WEB_SESSION_BYTES_MAX) });
+  const saves = [store.set("a", large), store.set("a", { ...large, padding: "" })];
+  await Promise.all(saves.map((save) => assert.rejects(save, { code: "INVALID_ARGUMENT" })));
+  await store.set("a", Object.assign(large, { padding: "" }));
+  assert.deepEqual(await store.get("a"), large);
+
+  const delay = (delayMs: number): void =>
+    cluster.engines.forEach(({ name }) => name !== leader.name && cluster.link(leader.name, name, { delayMs }));
+  const slow = session();
+  delay(200);
+  await assert.rejects(store.set("b", slow), { code: "TIMEOUT", mayHaveApplied: true });
+  delay(0);
+  await cluster.clock.advance(1_000);
+  assert.deepEqual(await store.get("b"), slow);
+  await store.destroy("b");
+  await assert.rejects(store.set("b", slow), { code: "TIMEOUT" });
+  assert.equal(await store.get("b"), null);
+});
+
+test("IDs that are long as JSON do not fail the reads that share their lookup", async (context) => {
+  const store = open(await (await openCluster(context)).connect());
+  await store.set("ann", session());
+  const others = Array.from({ length: 31 }, (_, at) => String(at).padEnd(128, "\0"));
+  assert.deepEqual(await Promise.all(["ann", ...others].map((id) => store.get(id))), [session(), ...others.map(() => null)]);
+});
+
 /** Returns how many reads saw a session after its logout had been acknowledged. */
 async function countRevivals(context: TestContext, copy: (loaded: Data) => Data): Promise<number> {
   const cluster = await openCluster(context, { nodes: 3 });

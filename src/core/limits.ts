@@ -757,8 +757,8 @@ export const LISTING_ITEMS_MAX = 10_000;
 export const SEARCH_TEXT_BYTES_MAX = 250;
 /** Maximum size of an encoded listing query: two bounds, a position and a text, with every byte escaped. */
 export const LISTING_QUERY_BYTES_MAX: number = 768 * 1024;
-/** Maximum size of an encoded lookup query: a job's ID with every byte escaped. */
-export const LOOKUP_QUERY_BYTES_MAX = 8_192;
+/** Maximum size of an encoded lookup query: WEB_SESSION_LOOKUP_MAX IDs with every byte escaped. */
+export const LOOKUP_QUERY_BYTES_MAX = 25_600;
 
 // Channels
 
