@@ -11,7 +11,9 @@ export const SESSION_IDS_PER_OBJECT_MAX = 8;
 
 /** A Socket.IO message is published in parts of this size, because the result of fetchSockets() can exceed any limit. */
 export const SOCKET_IO_PART_BYTES: number = 64 << 10;
-/** Maximum number of servers with an incomplete message. Only one that dies while publishing leaves any behind. */
-export const SOCKET_IO_PARTIAL_MESSAGES_MAX = 64;
+/** Maximum size of a Socket.IO message. Its parts are published at once, and a client can have no more pending. */
+export const SOCKET_IO_MESSAGE_BYTES_MAX: number = 8 << 20;
+/** Limit on the incomplete messages of all other servers, which holds eight of the largest. */
+export const SOCKET_IO_PARTIAL_BYTES_MAX: number = 8 * SOCKET_IO_MESSAGE_BYTES_MAX;
 /** After a gap, a server that does not respond within this time no longer counts. Socket.IO's requests time out after 5 s. */
 export const SOCKET_IO_ROLL_CALL_MS = 2_000;

@@ -22,7 +22,7 @@ import { createNodeClock } from "../host/node-clock.ts";
 import { emitProcessWarning } from "../host/node-process.ts";
 import { invokeCallback } from "../recipes/recipe-errors.ts";
 import { checkClient } from "./client-argument.ts";
-import { SOCKET_IO_PART_BYTES, SOCKET_IO_PARTIAL_MESSAGES_MAX, SOCKET_IO_ROLL_CALL_MS } from "./limits.ts";
+import { SOCKET_IO_PART_BYTES, SOCKET_IO_PARTIAL_BYTES_MAX, SOCKET_IO_ROLL_CALL_MS } from "./limits.ts";
 import { decodeClusterMessage, encodeClusterMessage } from "./socket-io-codec.ts";
 
 export interface SocketIoAdapterOptions {
@@ -84,7 +84,8 @@ class ServerLink {
   readonly #byId = new Map<string, ChannelAdapter>();
   readonly #byNamespace = new Map<string, ChannelAdapter>();
   /** The parts received so far, by sender. */
-  readonly #partial = new Map<string, Buffer[]>();
+  readonly #partial = new Map<string, { readonly parts: Buffer[]; bytes: number }>();
+  #partialBytes = 0;
   #lastPublished: Promise<void> | undefined;
   /** Set from a failure to publish until the next message, which is at the latest a heartbeat. */
   #isGapDue = false;
@@ -128,6 +129,8 @@ class ServerLink {
         this.#publishPart(part);
       }
     } catch (error) {
+      // An oversized event still reaches this server's clients, unlike one that cannot be serialized.
+      this.#isGapDue ||= EngineError.is(error);
       this.#onError(error);
     }
   }
@@ -162,12 +165,20 @@ class ServerLink {
     if (count === 0) return this.#onGap();
     let bytes = part.subarray(HEADER_BYTES);
     if (count > 1) {
-      const parts = index === 0 ? [] : this.#partial.get(from);
+      const previous = this.#partial.get(from);
       this.#partial.delete(from);
-      if (parts?.length !== index) return;
-      if (this.#partial.size >= SOCKET_IO_PARTIAL_MESSAGES_MAX) this.#partial.delete(this.#partial.keys().next().value!);
-      if (parts.push(bytes) < count) return void this.#partial.set(from, parts);
-      bytes = Buffer.concat(parts);
+      this.#partialBytes -= previous?.bytes ?? 0;
+      const partial = index === 0 ? { parts: [], bytes: 0 } : previous;
+      if (partial?.parts.length !== index) return;
+      if (partial.parts.push(bytes) < count) {
+        // A short part is charged in full, which also limits their number.
+        partial.bytes += Math.max(bytes.length, SOCKET_IO_PART_BYTES);
+        this.#partial.set(from, partial);
+        this.#partialBytes += partial.bytes;
+        if (this.#partialBytes > SOCKET_IO_PARTIAL_BYTES_MAX) this.#onGap();
+        return;
+      }
+      bytes = Buffer.concat(partial.parts);
     }
     const message = decodeClusterMessage(bytes) as ClusterMessage;
     this.#byNamespace.get(message.nsp)?.onMessage(message);
@@ -175,6 +186,7 @@ class ServerLink {
 
   #onGap(): void {
     this.#partial.clear();
+    this.#partialBytes = 0;
     for (const adapter of this.#byId.values()) adapter.callRoll();
     invokeCallback(() => this.#options.onGap?.(), this.#onError);
   }

@@ -49,3 +49,21 @@ test("an event that a server fails to publish is a gap for the others", TEST_TIM
   });
   assert.equal(gaps[0], 0);
 });
+
+test("incomplete messages beyond 64 MiB are dropped, which is a gap", TEST_TIMEOUT, async (context) => {
+  const { engine } = await openReplicas(context);
+  let gaps = 0;
+  const { server } = await listen(createAdapter(engine, { onGap: () => gaps++ }));
+  context.after(() => server.close());
+  const codec = { encode: (bytes: unknown) => bytes as Buffer, decode: () => undefined };
+  const channel = engine.channel("socket.io", { codec });
+  const part = Buffer.alloc(1_000_000, "*");
+  for (let index = 0; index < 70; index++) {
+    assert.ok(index > 64 || gaps === 0);
+    part.writeUInt16LE(index, 32);
+    await channel.publish(part);
+    // The subscriber keeps up, so its backlog causes no gap.
+    await waitUntil(async () => /^d_engine_channel_backlog_bytes 0$/m.test(await engine.metrics()));
+  }
+  await waitUntil(() => gaps > 0);
+});
