@@ -64,7 +64,10 @@ export class Metrics {
     let engineText = await this.#backend.client.metrics();
     // The names of queues and other recipes are data, which auth protects.
     if (this.#isOpen && this.#backend.mayRequireAuth)
-      engineText = engineText.replaceAll(/^d_engine_(?:queue|task|rate_limit|distribution|semaphore)_[^\n]*\n/gm, "");
+      engineText = engineText.replaceAll(
+        /^d_engine_(?:queue|task|rate_limit|web_sessions?|distribution|semaphore)[_{][^\n]*\n/gm,
+        "",
+      );
     const text = [engineText, ...processMetrics(), ...this.#callMetrics()].join("");
     return new TextEncoder().encode(text);
   }

@@ -39,6 +39,11 @@ test("operators can measure, restore and clear a session store, and see no sessi
   assert.match(await cli("session-store", "list", "--namespace", "app/"), /\nweb +1 /);
   await cli("session-store", "clear", "web", "--namespace", "app/");
   assert.equal(await store.get("secret-id"), undefined);
+  await store.save("other", session, 3_600_000);
+  await engine.auth.addUser({ name: "root", roles: ["root"] });
+  await engine.auth.enable();
+  const openMetrics = await (await fetch(`http://${server.addresses[0]}/metrics`)).text();
+  assert.ok(!openMetrics.includes("app/"), "with auth, unauthenticated clients see no names");
   await close();
 
   const audit = readFileSync(at("audit.log"), "utf8");
