@@ -527,3 +527,5 @@ export const CLAIM_POLL_BYTES = 16_384;
 export const SUSPECT_QUEUES_MAX = 1_000;
 /** Maximum length of a rate limiter's key, and of an error's message or stack trace, of which only the start is stored. */
 export const QUEUE_API_TEXT_LENGTH_MAX = 65_536;
+/** Maximum nesting of JSON in a request. Parsing deeper values is slow, and JSON.stringify() overflows the stack on them. */
+export const QUEUE_API_JSON_DEPTH_MAX = 1_000;

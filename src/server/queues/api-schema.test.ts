@@ -4,7 +4,7 @@ import fc from "fast-check";
 import { fieldsOf, fieldTypeOf } from "../../wire/schema/messages.ts";
 import { methodRows } from "../../wire/schema/services.ts";
 import { toJsonName } from "../../wire/codec/file-descriptors.ts";
-import { readJsonRequest, type Schema } from "./api-schema.ts";
+import { readJsonRequest, readRequest, type Schema } from "./api-schema.ts";
 import { OPERATIONS, type OperationName } from "./api-table.ts";
 
 const PROTO_TYPES = { string: "string", integer: "int64", number: "double", boolean: "bool" } as Record<string, string>;
@@ -44,4 +44,15 @@ void test("a payload keeps its source text, whatever surrounds it", () => {
       assert.equal(readJsonRequest(OPERATIONS.Add.body, body)["data"], source);
     }),
   );
+});
+
+void test("deep nesting is rejected before it is parsed, and brackets in strings do not count", () => {
+  const nested = (depth: number): string => "[".repeat(depth) + "]".repeat(depth);
+  const tooDeep = { code: "INVALID_ARGUMENT", message: /nested/ };
+  for (const data of [nested(1_001), "[".repeat(1_001)]) {
+    assert.throws(() => readJsonRequest(OPERATIONS.Add.body, `{"data":${data}}`), tooDeep);
+    assert.throws(() => readRequest(OPERATIONS.Add.body, { data }, "proto"), tooDeep);
+  }
+  for (const data of [nested(999), JSON.stringify(`"${nested(2_000)}`), `[${"[],".repeat(2_000)}0]`])
+    assert.equal(readJsonRequest(OPERATIONS.Add.body, `{"data":${data}}`)["data"], data);
 });

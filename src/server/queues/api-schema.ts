@@ -7,6 +7,7 @@
 import { invalidArgument } from "../../errors.ts";
 import { checkChoice, checkFlag, checkNumber, describeValue } from "../../client/validation.ts";
 import { checkName } from "../../recipes/queues/queue-options.ts";
+import { QUEUE_API_JSON_DEPTH_MAX } from "../limits.ts";
 
 export interface Schema {
   /** Undefined for any JSON value. */
@@ -72,10 +73,23 @@ function readField(schema: Schema, value: unknown, format: "json" | "proto", pat
 }
 
 function parseJson(text: string, path: string): unknown {
+  checkDepth(text, path);
   try {
     return JSON.parse(text);
   } catch {
     throw invalidArgument(path, "must be valid JSON");
+  }
+}
+
+/** The text need not be valid JSON. */
+function checkDepth(text: string, path: string): void {
+  for (let at = 0, depth = 0, isInString = false; at < text.length; at++) {
+    const character = text[at];
+    if (character === '"') isInString = !isInString;
+    else if (isInString) at += Number(character === "\\");
+    else if (character === "}" || character === "]") depth--;
+    else if ((character === "{" || character === "[") && ++depth > QUEUE_API_JSON_DEPTH_MAX)
+      throw invalidArgument(path, `must not be nested more than ${QUEUE_API_JSON_DEPTH_MAX} levels deep`);
   }
 }
 
