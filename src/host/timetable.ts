@@ -138,6 +138,11 @@ interface LocalTimes {
 const CRON_OPTIONS = { domAndDow: false, legacyMode: true } as const;
 /** croner gives each pattern a table of 10,000 years, which takes 80 KB. Our syntax has no year field, so all share one. */
 let everyYear: number[] | undefined;
+/**
+ * A table of the years 1970 to 1997, in which every calendar occurs. croner would search 400 years for an expression that never
+ * matches, and any user with a queue can make the leader evaluate one.
+ */
+const CALENDAR_CYCLE = Array.from({ length: 1_999 }, (_, year) => Number(year >= 1_970 && year < 1_998));
 
 function parseCron(expression: string): LocalTimes {
   if (typeof expression !== "string" || expression === "") throw invalidArgument("when", "must be a non-empty string");
@@ -150,9 +155,11 @@ function parseCron(expression: string): LocalTimes {
     if (expression.includes(":")) throw new Error("dates are not supported");
     const pattern = new croner.CronPattern(expression, undefined, syntax);
     pattern.year = everyYear ??= pattern.year;
-    const nextLocal: NextOccurrence = (after) =>
-      new croner.CronDate(dateOf(after), 0).increment(pattern, CRON_OPTIONS, false)?.getTime() ?? Number.POSITIVE_INFINITY;
-    if (!Number.isFinite(nextLocal(0))) throw new Error("it never matches");
+    const search = (within: CronPattern, after: number): number =>
+      new croner.CronDate(dateOf(after), 0).increment(within, CRON_OPTIONS, false)?.getTime() ?? Number.POSITIVE_INFINITY;
+    const nextLocal: NextOccurrence = (after) => search(pattern, after);
+    const oneCycle = Object.assign(Object.create(pattern) as CronPattern, { starYear: false, year: CALENDAR_CYCLE });
+    if (!Number.isFinite(search(oneCycle, 0))) throw new Error("it never matches");
     const { hour } = pattern;
     const hasPeriodicMinutes = /[*/]/.test(expression.trim().split(/\s+/).at(-5) ?? "");
     return {

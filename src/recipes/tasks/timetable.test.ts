@@ -129,3 +129,23 @@ test("occurrences in UTC are those of croner's own scheduler", () => {
       assert.equal(next(after), expected.nextRun(new Date(after))?.getTime(), `${cron} after ${after}`);
   }
 });
+
+/** The minimum of several runs, which other load on the machine hardly affects. */
+function measureMs(work: () => unknown): number {
+  const durations = Array.from({ length: 10 }, () => {
+    const startedAt = performance.now();
+    work();
+    return performance.now() - startedAt;
+  });
+  return Math.min(...durations);
+}
+
+test("an expression that never matches costs about as much as one that matches every 28 years", () => {
+  const rarest = parseTimetable({ cron: "0 0 29 2 +1#5" });
+  const after = Date.UTC(1988, 2);
+  assert.equal(rarest(after), Date.UTC(2016, 1, 29));
+  for (let weekday = 0; weekday < 7; weekday++) parseTimetable({ cron: `0 0 29 2 +${weekday}` });
+  const neverMs = measureMs(() => assert.throws(() => parseTimetable({ cron: "0 0 1 2 +1#5" }), /never matches/));
+  const rarestMs = measureMs(() => rarest(after));
+  assert.ok(neverMs < 10 * rarestMs, `${neverMs} ms against ${rarestMs} ms`);
+});
