@@ -2,6 +2,7 @@ import { decodeText } from "../host/text.ts";
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { jsonBytes, formatBytes, escapeControlChars, formatSize, formatTable } from "./output.ts";
+import { formatRows } from "./result-command.ts";
 
 const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);
 
@@ -37,4 +38,8 @@ test("sizes and tables are human-readable", () => {
     ]),
     "name    x\na       bb\nlonger\n",
   );
+});
+
+test("a job's ID or a limiter's key cannot forge a row", () => {
+  assert.equal(formatRows([["a\nb", 1]]), '"a\\nb"  1\n');
 });

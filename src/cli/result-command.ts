@@ -6,7 +6,7 @@ import { withClient } from "./client.ts";
 import type { CommandLine } from "./command-line.ts";
 import { printResult, CliCommand, type ProcessIo, OUTPUT_OPTION } from "./command.ts";
 import { EXIT, usageError, type ExitCode } from "./exit.ts";
-import { escapeControlChars, formatTable } from "./output.ts";
+import { escapeControlChars, formatCell, formatTable } from "./output.ts";
 import { REQUEST_OPTIONS, withRemote, type Remote } from "./remote.ts";
 
 export interface CommandResult {
@@ -73,5 +73,5 @@ async function report(
 }
 
 export function formatRows(rows: readonly (readonly (string | number)[])[]): string {
-  return formatTable(rows.map((row) => row.map((cell) => escapeControlChars(String(cell)))));
+  return formatTable(rows.map((row) => row.map((cell) => escapeControlChars(formatCell(String(cell))))));
 }

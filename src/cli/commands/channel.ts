@@ -1,10 +1,11 @@
 /** Commands that publish to a channel and subscribe to one. */
-import { EngineError } from "../../errors.ts";
+import type { ChannelEvent } from "../../client/channel.ts";
+import { EngineError, messageOf } from "../../errors.ts";
 import { doneIfInterrupted, withClient, type CommandClient } from "../client.ts";
 import { parseInteger } from "../command-line.ts";
 import { defineCommand, isJson, type CliCommand } from "../command.ts";
 import { EXIT, usageError, type ExitCode } from "../exit.ts";
-import { escapeControlChars } from "../output.ts";
+import { escapeControlChars, formatCell } from "../output.ts";
 import { REQUEST_OPTIONS } from "../remote.ts";
 import { NAMESPACE_OPTION, recipeCommand } from "../result-command.ts";
 
@@ -38,9 +39,7 @@ const subscribe = defineCommand("channel subscribe <channel>", REQUEST_OPTIONS)
         await subscription.ready();
         io.printStderr("subscribed");
         for await (const event of subscription) {
-          const data = event.kind === "message" ? JSON.stringify(event.data) : "(not JSON)";
-          const text = event.kind === "gap" ? "gap" : escapeControlChars(`${event.channel} ${data}`);
-          await io.print(`${isJson(line, io) ? JSON.stringify(event) : text}\n`);
+          await io.print(`${formatEvent(event, isJson(line, io))}\n`);
           if (event.kind === "message" && --remaining === 0) break;
         }
         return EXIT.ok;
@@ -50,5 +49,17 @@ const subscribe = defineCommand("channel subscribe <channel>", REQUEST_OPTIONS)
     };
     return withClient(line, io, follow).catch((error: unknown) => doneIfInterrupted(error, io));
   });
+
+function formatEvent(event: ChannelEvent, asJson: boolean): string {
+  if (event.kind === "gap") return asJson ? JSON.stringify(event) : "gap";
+  try {
+    if (asJson) return JSON.stringify(event);
+    const data = event.kind === "message" ? JSON.stringify(event.data) : "(not JSON)";
+    return escapeControlChars(`${formatCell(event.channel)} ${data}`);
+  } catch (error) {
+    // JSON.parse() accepts deeper nesting than JSON.stringify() does.
+    return formatEvent({ kind: "invalid", channel: event.channel, issues: [{ message: messageOf(error) }] }, asJson);
+  }
+}
 
 export const channelCommands: readonly CliCommand[] = [publish, subscribe];

@@ -11,6 +11,7 @@ function captureLog(
   format: "text" | "json" | undefined,
   isTerminal: boolean,
   level: "debug" | "info" | "warn" | "error" = "info",
+  message = "odd",
 ): readonly string[] {
   const lines: string[] = [];
   const world: ProcessIo = {
@@ -26,7 +27,7 @@ function captureLog(
   const log = createServerLog(world, { logLevel: level, logFormat: format, logOutputs: ["stderr"] });
   log.write("debug", "unseen");
   log.write("info", "opened", { name: "n1", term: 3 });
-  log.write("warn", "odd", { name: 'a b\n2026 error "forged"', ok: true });
+  log.write("warn", message, { name: 'a b\n2026 error "forged"', ok: true });
   return lines;
 }
 
@@ -54,6 +55,11 @@ test("messages below the level are not logged", () => {
 test("a field value cannot forge another line or field", () => {
   const [, odd = ""] = captureLog("text", false);
   assert.ok(odd.endsWith(String.raw`odd name="a b\n2026 error \"forged\"" ok=true`), odd);
+});
+
+test("a name in a message cannot forge another line", () => {
+  const [, line = ""] = captureLog("text", false, "info", "queue a\n2026 error forged\r");
+  assert.ok(line.includes("queue a\n    2026 error forged\\x0d name="), line);
 });
 
 test("logging continues in a new file after rotation, and an unwritable file is rejected", () => {

@@ -8,6 +8,7 @@ import { messageOf } from "../../errors.ts";
 import type { ProcessIo } from "../command.ts";
 import type { NodeConfig } from "../config/node-config.ts";
 import { EXIT, ExitError } from "../exit.ts";
+import { escapeControlChars } from "../output.ts";
 
 export type LogFields = Readonly<Record<string, string | number | boolean>>;
 export type LogLevel = "debug" | "info" | "warn" | "error";
@@ -50,7 +51,8 @@ function formatLine(format: LogFormat, level: LogLevel, message: string, fields:
   // The keys are those of etcd's log, so that existing parsers and alerts work.
   if (format === "json") return JSON.stringify({ level, ts, caller: "d-engine", ...fields, msg: message });
   const pairs = Object.entries(fields).map(([name, value]) => ` ${name}=${formatFieldValue(value)}`);
-  return `${ts} ${level.padEnd(5)} ${message}${pairs.join("")}`;
+  // A message can name a queue or a limiter. Its further lines are indented, so that none can pass for a record.
+  return `${ts} ${level.padEnd(5)} ${escapeControlChars(message).replaceAll("\n", "\n    ")}${pairs.join("")}`;
 }
 
 /** The default format: text on a terminal, otherwise JSON. */
