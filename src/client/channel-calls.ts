@@ -1,7 +1,7 @@
 /** The calls behind channels. A batch is described in core/message-batch.ts. Not part of the public API. */
 import type { KeyInterval } from "../core/bytes.ts";
 
-/** A subscription on one member. It has one call pending at a time, and is useless once a call has failed. */
+/** A subscription on one member. It has one call pending at a time, and is useless once a call has failed, except with OVERLOADED. */
 export interface MemberSubscription {
   readonly ready: Promise<unknown>;
   /** Waits for up to `maxBytes`, and resolves with their number and the batches that they complete. */

@@ -768,8 +768,10 @@ export const CHANNEL_MESSAGE_BYTES_MAX: number = 1 << 20;
 export const CHANNEL_KEY_BYTES_MAX = 320;
 /** Maximum size of a batch of messages: the largest message, the key and their lengths. */
 export const CHANNEL_BATCH_BYTES_MAX: number = CHANNEL_MESSAGE_BYTES_MAX + CHANNEL_KEY_BYTES_MAX + 8;
-/** The most that a subscriber gets in one response. */
-export const CHANNEL_RECEIVE_BYTES_MAX: number = 1 << 20;
+/** Maximum number of messages in a batch, and in a response to a subscriber, which decodes them without yielding. */
+export const CHANNEL_BATCH_MESSAGES_MAX = 8_192;
+/** The most that a subscriber gets in one response. Any batch fits, so that local subscribers never each hold a part of one. */
+export const CHANNEL_RECEIVE_BYTES_MAX: number = CHANNEL_BATCH_BYTES_MAX;
 /** A subscriber's long poll returns empty after this long. It must be below the limit on a remote call's timeout. */
 export const CHANNEL_POLL_MS = 30_000;
 /** The queueing delay that messages may add to a connection: half of the default heartbeat interval or less. */

@@ -262,6 +262,8 @@ export const PUBLISHER_BATCH_BYTES_MAX: number = 64 << 10;
 /** Limits on what a publisher has in flight. The calls are a fraction of those that a connection admits. */
 export const PUBLISHER_WINDOW_BYTES_MAX: number = 256 << 10;
 export const PUBLISHER_CALLS_MAX = 256;
+/** How long a subscriber waits before it repeats a poll that was rejected with OVERLOADED. */
+export const OVERLOADED_POLL_RETRY_MS = 250;
 /** Backoff between attempts to subscribe again. */
 export const RESUBSCRIBE_MS_MIN = 50;
 export const RESUBSCRIBE_MS_MAX = 1_000;

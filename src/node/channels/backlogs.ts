@@ -1,4 +1,5 @@
 /** The batches that wait for this member's subscribers. A backlog that exceeds a limit is replaced by a gap. */
+import { CHANNEL_BATCH_MESSAGES_MAX } from "../../core/limits.ts";
 import {
   CHANNEL_BACKLOG_BYTES_MAX,
   CHANNEL_BACKLOGS_BYTES_MAX,
@@ -48,10 +49,11 @@ export class Backlogs {
     if (first !== undefined && first.length - offset > maxBytes)
       return { batches: [new Uint8Array(first.subarray(offset, (backlog.offset += maxBytes)))], isPartial: true };
     const batches: Uint8Array[] = [];
-    let takenBytes = -offset;
+    let [takenBytes, takenMessages] = [-offset, 0];
     for (const { bytes, messages } of backlog.batches) {
       takenBytes += bytes.length;
-      if (takenBytes > maxBytes) break;
+      takenMessages += messages;
+      if (takenBytes > maxBytes || takenMessages > CHANNEL_BATCH_MESSAGES_MAX) break;
       batches.push(offset > 0 && batches.length === 0 ? new Uint8Array(bytes.subarray(offset)) : bytes);
       this.deliveredMessages += messages;
       if (messages === 0) this.gaps++;

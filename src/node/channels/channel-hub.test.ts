@@ -2,6 +2,7 @@
 import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";
 import type { Subscription } from "../../client/channel.ts";
+import { CHANNEL_BATCH_MESSAGES_MAX } from "../../core/limits.ts";
 import type { EngineError } from "../../errors.ts";
 import { RELAYED_WAITS_MAX } from "../../server/limits.ts";
 import { createTestCluster, type TestCluster, type TestClusterOptions } from "../../testing/test-cluster.ts";
@@ -151,4 +152,27 @@ test("a remote client with as many subscriptions as it may have still receives t
   await assert.rejects(idle.subscribe().ready(), { code: "OVERLOADED" });
   await client.channel("news").publish(1);
   assert.equal(await read(), 1);
+});
+
+test("a burst of empty messages arrives in full, and its subscriber lets other work run in between", async (context) => {
+  const cluster = await open(context, { nodes: 1 });
+  const engine = cluster.engine("n1");
+  const channel = engine.channel("news", { codec: { encode: () => new Uint8Array(0), decode: () => 0 } });
+  const read = await readerOf(channel.subscribe());
+  const count = 2 * CHANNEL_BATCH_MESSAGES_MAX + 1;
+  await Promise.all(Array.from({ length: count }, () => channel.publish(0)));
+  assert.equal(await read(), 0);
+  assert.equal(metricOf(await engine.metrics(), "delivered_total"), CHANNEL_BATCH_MESSAGES_MAX);
+  for (let received = 1; received < count; received++) assert.equal(await read(), 0);
+});
+
+test("a subscriber whose poll is rejected as overload tries again, without a gap", async (context) => {
+  const cluster = await open(context, { nodes: 1, engine: { limits: { maxPendingCalls: 4 } } });
+  const engine = cluster.engine("n1");
+  const read = await readerOf(engine.channel("news").subscribe());
+  await engine.channel("news").publish(1);
+  const blocked = Promise.allSettled([0, 1, 2, 3].map((key) => engine.get(`${key}`, { minRevision: 99, timeoutMs: 3_000 })));
+  await assert.rejects(engine.put("k", ""), { code: "OVERLOADED" });
+  assert.equal(await read(), 1);
+  await blocked;
 });

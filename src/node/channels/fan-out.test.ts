@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { singleKeyInterval } from "../../core/bytes.ts";
-import { CHANNEL_POLL_MS } from "../../core/limits.ts";
+import { CHANNEL_MESSAGE_BYTES_MAX, CHANNEL_POLL_MS, CHANNEL_RECEIVE_BYTES_MAX } from "../../core/limits.ts";
 import type { FromNode } from "../../protocol/messages.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import { UnreadResponses } from "../data/unread-responses.ts";
@@ -79,4 +79,12 @@ test("a large message for many subscribers is sent only as fast as their thread 
   assert.deepEqual(run(CHANNEL_POLL_MS), [[]]);
   unread.onConsumed(1, 32 * MIB);
   assert.equal(run(CHANNEL_POLL_MS).flat().length, 18);
+});
+
+test("the largest message reaches a local subscriber in one response, so that none holds a part of it", () => {
+  const { publish, run, hub } = open(1, 32 * MIB);
+  publish(new Uint8Array(CHANNEL_MESSAGE_BYTES_MAX));
+  hub.receive({ kind: "receive", call: 2, subscription: 1, maxBytes: CHANNEL_RECEIVE_BYTES_MAX, timeoutMs: 1 }, 0);
+  run();
+  assert.equal(hub.stats.deliveredMessages, 1);
 });

@@ -15,7 +15,7 @@ import { nextBackoff } from "../../host/backoff.ts";
 import { Cancellation } from "../../host/cancellation.ts";
 import { withUnrefTimers } from "../../host/clock.ts";
 import { closingIterator } from "../data/closing-iterator.ts";
-import { RESUBSCRIBE_MS_MAX, RESUBSCRIBE_MS_MIN } from "../limits.ts";
+import { OVERLOADED_POLL_RETRY_MS, RESUBSCRIBE_MS_MAX, RESUBSCRIBE_MS_MIN } from "../limits.ts";
 import { closedError } from "../recipe-errors.ts";
 import type { Scope } from "../scope.ts";
 import type { ChannelCodec } from "./channel-codec.ts";
@@ -31,6 +31,8 @@ interface SubscriptionSpec<T> {
 const GAP: readonly Uint8Array[] = [new Uint8Array(0)];
 
 export class ChannelSubscription<T> implements Subscription<T> {
+  /** The size of the last response, which stays in memory until the consumer has read all of its messages. */
+  heldBytes = 0;
   readonly #scope: Scope;
   readonly #spec: SubscriptionSpec<T>;
   readonly #end = new Cancellation();
@@ -123,8 +125,11 @@ export class ChannelSubscription<T> implements Subscription<T> {
       const { bytes, batches } = await this.#end.race(this.#current.receive(maxBytes));
       // The time of a small response is mostly the wait for a message, and says nothing about the connection.
       if (bytes > maxBytes / 2) this.#window.onAcknowledged(bytes, clock.now() - sentAt);
+      this.heldBytes = bytes;
       return batches;
     } catch (error) {
+      // Such a poll has not reached the backlog, so nothing is lost. A gap would make the application reload, and add to the load.
+      if (EngineError.is(error, "OVERLOADED")) return await this.#end.sleep(clock, OVERLOADED_POLL_RETRY_MS).then(() => []);
       this.#onError(error, false);
       return GAP;
     }

@@ -4,7 +4,7 @@
  */
 import type { InternalCalls } from "../../client/internal-calls.ts";
 import { FlowWindow } from "../../core/flow-window.ts";
-import { FLOW_WINDOW_BYTES_MIN } from "../../core/limits.ts";
+import { CHANNEL_BATCH_MESSAGES_MAX, FLOW_WINDOW_BYTES_MIN } from "../../core/limits.ts";
 import { EngineError, overLimitError, withOverallTimeout } from "../../errors.ts";
 import { RETRY_AFTER_QUEUE_MS } from "../../host/limits.ts";
 import {
@@ -38,6 +38,10 @@ class PendingBatch {
       this.resolve = resolve;
       this.reject = reject;
     });
+  }
+
+  hasSpace(messageBytes: number, maxBytes: number): boolean {
+    return this.bytes + 4 + messageBytes <= maxBytes && this.fields.length <= CHANNEL_BATCH_MESSAGES_MAX;
   }
 
   /** See core/message-batch.ts. The result does not come from Node's pool, because it is transferred. */
@@ -88,7 +92,7 @@ export class Publisher implements ScopedResource {
     }
     let batch = this.#queue.at(-1);
     const maxBytes = Math.min(this.#window.bytes, PUBLISHER_BATCH_BYTES_MAX, this.#scope.host.maxRequestBytes);
-    if (batch?.key !== key || batch.timeoutMs !== timeoutMs || batch.bytes + 4 + bytes > maxBytes) {
+    if (batch?.key !== key || batch.timeoutMs !== timeoutMs || !batch.hasSpace(bytes, maxBytes)) {
       this.#queue.push((batch = new PendingBatch(key, timeoutMs, this.#scope.host.clock.now())));
       this.#pendingBytes += batch.bytes + PUBLISHER_BATCH_OVERHEAD_BYTES;
     }

@@ -1,4 +1,6 @@
 import assert from "node:assert/strict";
+import { once } from "node:events";
+import { connect as connectHttp2 } from "node:http2";
 import { test } from "node:test";
 import { EXIT } from "../../cli/exit.ts";
 import { run } from "../../cli/test/run-cli.ts";
@@ -74,4 +76,28 @@ test("a remote client receives a burst on many subscriptions through one congest
   await remote.members();
   await engine.channel("news").publish("x".repeat(500_000));
   assert.deepEqual(new Set(await kinds), new Set(["message"]));
+});
+
+test("a publisher can neither forge a line of the CLI's subscriber nor stop it", TEST_TIMEOUT, async (context) => {
+  const { engine, address } = await startServed(context);
+  const subscribed = run(["channel", "subscribe", "r", "--prefix", "--count", "2", "--endpoints", address, "--timeout", "30s"]);
+  await until(async () => (await engine.metrics()).includes("\nd_engine_channel_subscriptions 1\n"));
+  const codec = { encode: () => Buffer.from("[".repeat(50_000) + "]".repeat(50_000)), decode: () => 0 };
+  await engine.channel("r\ngap\n").publish(1);
+  await engine.channel("r", { codec }).publish(0);
+  await engine.channel("r").publish(2);
+  const { code, stdout } = await subscribed;
+  assert.deepEqual([code, stdout.split("\n")[0]], [EXIT.ok, '"r\\ngap\\n" 1']);
+});
+
+test("the messages that stalled event streams hold are limited", TEST_TIMEOUT, async (context) => {
+  const { engine, address } = await startServed(context);
+  const session = connectHttp2(`http://${address}`, { settings: { initialWindowSize: 0 } });
+  context.after(() => session.destroy());
+  const streams = Array.from({ length: 80 }, () => session.request({ ":path": "/v1/channels/news/messages" }));
+  await Promise.all(streams.map((stream) => once(stream, "response")));
+  for (const stream of streams) stream.on("error", () => {});
+  // Each stream stalls on the first message, and holds the second. Together they exceed the largest budget, of 64 MiB.
+  await Promise.all([100_000, 900_000].map((bytes) => engine.channel("news").publish("x".repeat(bytes))));
+  await until(async () => Number(/^d_engine_channel_subscriptions (.+)/m.exec(await engine.metrics())![1]) < 80);
 });

@@ -6,15 +6,20 @@ import type { Channel, ChannelEvent } from "../../client/channel.ts";
 import { REQUIRES_USER } from "../../core/kv/auth/authorizer.ts";
 import { CHANNEL_MESSAGE_BYTES_MAX } from "../../core/limits.ts";
 import { decodeUtf8OrThrow } from "../../client/decoded-kv.ts";
+import { overLimitError } from "../../errors.ts";
+import { Cancellation } from "../../host/cancellation.ts";
+import { RETRY_AFTER_RESOURCE_MS } from "../../host/limits.ts";
 import { decodeText } from "../../host/text.ts";
+import type { ChannelSubscription } from "../../recipes/channels/channel-subscription.ts";
 import type { Backend } from "../grpc/backend.ts";
 import { HTTP_WATCH_PROGRESS_MS } from "../limits.ts";
 import { readJsonRequest } from "../queues/api-schema.ts";
 import { object, operation, type Operation } from "../queues/api-table.ts";
 import type { AdmittedRequest } from "./guarded-call.ts";
-import { JSON_TYPE } from "./http-call.ts";
+import { JSON_TYPE, type HttpCall } from "./http-call.ts";
 import { toErrorBody } from "./http-errors.ts";
 import { pathPatternOf, readParameters } from "./queue-routes.ts";
+import { ResponseBacklog, ResponseBacklogBudget } from "./response-backlog.ts";
 import type { Route } from "./route.ts";
 
 const PATH = "/v1/channels/{channel}/messages";
@@ -48,6 +53,7 @@ const JSON_TEXT = {
 
 export function createChannelRoutes(backend: Backend): Route[] {
   const path = pathPatternOf(CHANNEL_OPERATIONS.Publish);
+  const unsent = new ResponseBacklogBudget(backend.maxWatchesBytes);
   const open = ({ call, caller }: AdmittedRequest, name: keyof typeof CHANNEL_OPERATIONS): Channel<string> => {
     const { channel, namespace } = readParameters(CHANNEL_OPERATIONS[name], call, path) as Record<string, string | undefined>;
     const client = backend.clientFor(caller);
@@ -70,16 +76,20 @@ export function createChannelRoutes(backend: Backend): Route[] {
       path,
       method: "GET",
       rule: { mode: "continuous", requiredPermissions: () => REQUIRES_USER },
-      handle: (request) => streamMessages(open(request, "Subscribe"), request),
+      handle: (request) => streamMessages(open(request, "Subscribe"), request, unsent),
     },
   ];
 }
 
 /** Sends the response headers once the subscription is in effect. If it fails later, the last event says why. */
-async function streamMessages(channel: Channel<string>, { call, context }: AdmittedRequest): Promise<void> {
+async function streamMessages(
+  channel: Channel<string>,
+  { call, context }: AdmittedRequest,
+  unsent: ResponseBacklogBudget,
+): Promise<void> {
   // While an earlier response on this connection is being sent, the subscription would only accumulate messages.
   await call.drained();
-  const subscription = channel.subscribe({ prefix: call.query.get("prefix") === "true" });
+  const subscription = channel.subscribe({ prefix: call.query.get("prefix") === "true" }) as ChannelSubscription<string>;
   let failure: unknown;
   context.onCancel((reason) => {
     failure = reason;
@@ -96,8 +106,10 @@ async function streamMessages(channel: Channel<string>, { call, context }: Admit
     call.write(`id: 1\n\n${call.header("last-event-id") === undefined ? "" : formatEvent({ kind: "gap" })}`);
     if (call.method === "HEAD") await subscription.close();
     for await (const event of subscription) {
-      isCongested = !call.write(formatEvent(event));
-      if (isCongested) await call.drained();
+      const text = formatEvent(event);
+      isCongested = !call.write(text);
+      // What has just been written counts against the budget for responses.
+      if (isCongested) await waitForDrain(call, Math.max(0, subscription.heldBytes - text.length), unsent);
       isCongested = false;
     }
   } catch (error) {
@@ -107,6 +119,17 @@ async function streamMessages(channel: Channel<string>, { call, context }: Admit
   await subscription.close();
   if (failure !== undefined) call.write(`event: error\ndata: ${JSON.stringify(toErrorBody(failure))}\n\n`);
   call.end();
+}
+
+/** Charges the messages that the stream holds meanwhile. Rejects with OVERLOADED if it holds the most while they exceed the budget. */
+async function waitForDrain(call: HttpCall, heldBytes: number, unsent: ResponseBacklogBudget): Promise<void> {
+  const eviction = new Cancellation();
+  const backlog = new ResponseBacklog(unsent, () => {
+    const message = "the unread messages of event streams exceed their limit; read faster, and subscribe again";
+    eviction.cancel(() => overLimitError(message, "unreadMessageBytes", unsent.budget.maxBytes, RETRY_AFTER_RESOURCE_MS));
+  });
+  backlog.add(heldBytes);
+  await eviction.race(call.drained()).finally(() => backlog.release());
 }
 
 function formatEvent(event: ChannelEvent<string>): string {

@@ -3,11 +3,14 @@ import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";
 import { internalsOf } from "../../engine/engine-internals.ts";
 import { BATCH_PREFIX_BYTES } from "../../core/batch.ts";
+import { ANONYMOUS } from "../../core/kv/auth/caller.ts";
 import { CommandBatch } from "../../core/kv/commands/command.ts";
 import { packTxn } from "../../core/kv/commands/txn-codec.ts";
 import type { TxnCommandOp } from "../../core/kv/commands/txn-command.ts";
 import { packQueueCommand } from "../../core/kv/queues/queue-command.ts";
 import { addCommand, exchangeCommand, registerCommand, settlementOf } from "../../core/kv/queues/test/queue-commands.ts";
+import { CHANNEL_BATCH_MESSAGES_MAX } from "../../core/limits.ts";
+import { ByteBudget } from "../../host/byte-budget.ts";
 import { until } from "../../host/test/until.ts";
 import { bytes, startServed } from "../test/wire.ts";
 import { SimRandom } from "../../testing/simulated/sim-random.ts";
@@ -15,6 +18,8 @@ import { decodeProto, encodeProto } from "../../wire/codec/message-codec.ts";
 import type { MessageInit } from "../../wire/schema/messages.ts";
 import { CLIENT_SESSION, unpackRemoteResponse, type RemoteResponse } from "../../wire/remote-protocol.ts";
 import { REMOTE_STREAM_CALLS_MAX } from "../../wire/limits.ts";
+import { RemoteStream } from "./remote-stream.ts";
+import { WriteWindow } from "./write-window.ts";
 
 type Request = MessageInit<"d_engine.remote.Request">;
 
@@ -68,6 +73,7 @@ test("a member rejects member-only commands and truncated requests", async (cont
     { read_txn: txnOf(DELETE) },
     { range: { txn: txnOf(DELETE) } },
     { subscribe: { start: KEY, end: bytes("z") } },
+    { publish: { batch: Buffer.concat([READ.keys, Buffer.alloc(4 * (CHANNEL_BATCH_MESSAGES_MAX + 1))]) } },
     { read: READ, freshness: { consistency: 7 } },
     { lease: { id: "x" } },
     { change: { what: "add", id: "0000000000000001", peer_address: "" } },
@@ -92,6 +98,39 @@ test("a stream limits its in-flight calls and leaks nothing when it closes", asy
   stream.cancel();
   await until(() => watches.count === 0);
   for await (const _ of engine.maintenance.snapshot());
+});
+
+test("a subscription that was admitted can poll while other clients have exhausted the budget", async (context) => {
+  const { engine } = await startServed(context);
+  const budget = new ByteBudget(1 << 20);
+  const outcomes: string[] = [];
+  const stream = new RemoteStream({
+    engine: internalsOf(engine)!,
+    caller: ANONYMOUS,
+    budget,
+    writes: new WriteWindow(1 << 20, 1 << 20),
+    maxMessageBytes: 1 << 20,
+    end: (error) => outcomes.push(String(error)),
+    send: (message) => {
+      const name = "d_engine.remote.Response";
+      const response = unpackRemoteResponse(decodeProto(name, encodeProto(name, message)));
+      return outcomes.push(response.kind === "failed" ? response.error.code : response.kind) > 0;
+    },
+  });
+  const send = async (request: Request): Promise<void> => {
+    const name = "d_engine.remote.Request";
+    const { length } = outcomes;
+    stream.receive(decodeProto(name, encodeProto(name, { timeout_ms: 5_000, ...request })));
+    await until(() => outcomes.length > length);
+  };
+  await send({ id: 1, subscribe: { start: bytes("_"), end: bytes("`") } });
+  await engine.channel("news").publish(1);
+  const taken = budget.freeBytes;
+  budget.forceReserve(taken);
+  await send({ id: 2, receive: { subscription: 1, max_bytes: 1_000 } });
+  await send({ id: 3, receive: { subscription: 9, max_bytes: 1_000 } });
+  stream.close();
+  assert.deepEqual([outcomes, budget.bytes], [["subscribe", "receive", "OVERLOADED"], taken]);
 });
 
 test("a member's responses have the documented fields and expose no member secret", async (context) => {

@@ -214,11 +214,13 @@ export class RemoteStream implements WatchTransport {
         ? call.key.length + call.query.length
         : ((request.read?.keys ?? request.range?.txn ?? request.read_txn ?? request.listing ?? request.publish?.batch)?.length ??
           0);
-    // Calls with reserved capacity bypass the budget, which other clients' reads may have
-    // exhausted.
-    const bytes = reserveForCall(call) === RESERVED_CALLS.none ? RELAYED_CALL_OVERHEAD_BYTES + requestBytes : 0;
+    // Calls with reserved capacity bypass the budget, which other clients' reads may have exhausted. So do the polls of a
+    // subscription, which has paid for one.
+    const isPrepaid = call.kind === "receive" && this.#calls.get(call.subscription)?.call.kind === "subscribe";
+    const overheadBytes = (call.kind === "subscribe" ? 2 : 1) * RELAYED_CALL_OVERHEAD_BYTES;
+    const bytes = reserveForCall(call) === RESERVED_CALLS.none && !isPrepaid ? overheadBytes + requestBytes : 0;
     const isIdle = isWaitingCall(call) || call.kind === "subscribe";
-    // A subscription that was admitted must be able to poll, or it would start over forever.
+    // A subscription that was admitted must be able to poll.
     const maxWaits = call.kind === "receive" ? 2 * RELAYED_WAITS_MAX : RELAYED_WAITS_MAX;
     const isFull = isIdle ? this.#waits.size >= maxWaits : this.#calls.size - this.#waits.size >= RELAYED_CALLS_MAX;
     if (isFull || !this.#options.budget.reserveFairly(bytes)) {
