@@ -130,6 +130,7 @@ export class LocalQueueCalls implements QueueCalls {
         read,
       );
       if (command.kind === "exchange") context.calls.onCostlyWork(command.settlements.length);
+      else if (command.kind === "add") context.calls.onCostlyWork(1);
       return result;
     } catch (error) {
       return Promise.reject(error as Error);
