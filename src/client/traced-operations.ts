@@ -10,15 +10,22 @@ export type Propagate = <T>(traceparent: string, call: () => T) => T;
 /** Returns `operations` itself without `tracing`. */
 export function traceOperations(operations: Operations, tracing: Tracing | undefined, propagate?: Propagate): Operations {
   if (tracing === undefined) return operations;
-  const methods = TRACED.map((name) => {
-    const method = operations[name] as (...args: readonly unknown[]) => Promise<unknown>;
-    const options = { kind: "client", attributes: { "db.system.name": "d-engine", "db.operation.name": name } } as const;
-    const traced = (...args: readonly unknown[]): unknown => {
-      const span = tracing.startChild(`d-engine ${name}`, options);
-      if (span === undefined) return method(...args);
-      return inSpan(span, () => (propagate === undefined ? method(...args) : propagate(span.traceparent, () => method(...args))));
-    };
-    return [name, traced] as const;
-  });
+  const methods = TRACED.map((name) => [name, traceCall<never>(name, operations[name] as never, tracing, propagate)] as const);
   return { ...operations, ...Object.fromEntries(methods) };
+}
+
+/** Returns `method` itself without `tracing`. */
+export function traceCall<Arguments extends readonly unknown[], Result = unknown>(
+  name: (typeof TRACED)[number],
+  method: (...args: Arguments) => Promise<Result>,
+  tracing: Tracing | undefined,
+  propagate?: Propagate,
+): typeof method {
+  if (tracing === undefined) return method;
+  const options = { kind: "client", attributes: { "db.system.name": "d-engine", "db.operation.name": name } } as const;
+  return (...args) => {
+    const span = tracing.startChild(`d-engine ${name}`, options);
+    if (span === undefined) return method(...args);
+    return inSpan(span, () => (propagate === undefined ? method(...args) : propagate(span.traceparent, () => method(...args))));
+  };
 }

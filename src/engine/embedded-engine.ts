@@ -172,7 +172,7 @@ export class EmbeddedEngine extends NodeClient implements Engine {
       clusterId: () => this.clusterId,
       ...settings.sharing?.recipes,
     };
-    this.#scope = addRecipes(this, host, { internalCalls: new LocalInternalCalls(context) });
+    this.#scope = addRecipes(this, host, { internalCalls: new LocalInternalCalls(context, tracing) });
     exposeInternals(this, {
       settings,
       context,

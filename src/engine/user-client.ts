@@ -45,7 +45,7 @@ export function createUserClient(engine: Engine, caller: Caller): Client {
   };
   // This client may serve only a single request, so it keeps no idle leases, which would count against the user's limit.
   const scope = addRecipes(client, parent.host, {
-    internalCalls: new LocalInternalCalls(context),
+    internalCalls: new LocalInternalCalls(context, tracing),
     parent,
     user: caller.text,
     leasePool: new LeasePool(client, parent.host.clock, 0),

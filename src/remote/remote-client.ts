@@ -34,7 +34,7 @@ import { REMOTE_WATCHES_MAX, REMOTE_CLOSE_DRAIN_MS, DNS_INITIAL_LOOKUP_MS_MAX } 
 import type { RecipeHost } from "../recipes/scope.ts";
 import { LocalInternalCalls } from "../client/data/local-internal-calls.ts";
 import type { Calls } from "../client/calls/calls.ts";
-import { traceOperations } from "../client/traced-operations.ts";
+import { traceOperations, type Propagate } from "../client/traced-operations.ts";
 import type { Tracing } from "../host/tracing.ts";
 
 /** A remote client's injected environment. */
@@ -182,10 +182,11 @@ class RemotePort implements NodePort, RouterListener {
     const { context, status, reads, watches, heldLeases, lifecycle } = core;
     // etcd hashes passwords on the server. A client never switches protocols.
     const hashPassword = protocol === "etcd" ? passPlaintextPassword : undefined;
+    const propagate: Propagate = (traceparent, call) => this.#propagate(context.calls, traceparent, call);
     const operations = traceOperations(
       createOperations({ context, status, reads, watches, heldLeases, random, hashPassword }),
       tracing,
-      (traceparent, call) => this.#propagate(context.calls, traceparent, call),
+      propagate,
     );
     let closing: Promise<void> | undefined;
     const close = async (options?: CloseOptions): Promise<void> => {
@@ -230,7 +231,7 @@ class RemotePort implements NodePort, RouterListener {
       clusterId: () => this.#router.clusterId,
       keepAliveFor: (pending) => void this.#keepAliveFor(pending),
     };
-    const scope = addRecipes(client, host, { internalCalls: new LocalInternalCalls(context) });
+    const scope = addRecipes(client, host, { internalCalls: new LocalInternalCalls(context, tracing, propagate) });
     return client as RemoteClient;
   }
 

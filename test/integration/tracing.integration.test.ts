@@ -93,6 +93,10 @@ test(
       await expectSpan("b > d-engine put > d_engine.remote.Remote/write");
       await expectSpan("c > d-engine get > d_engine.remote.Remote/read");
 
+      await traced("d", () => client.withLock("l", () => {}));
+      await expectSpan("d > d-engine acquire lock > d-engine put > d_engine.remote.Remote/write");
+      await expectSpan("d > d-engine delete > d_engine.remote.Remote/write");
+
       await traced("embedded", () => engine.withLock("l", () => engine.increment("n", 0.5).catch(() => {})));
       assert.equal(attributeOf(await expectSpan("embedded > d-engine acquire lock"), "d_engine.lock.name"), "l");
       assert.equal(attributeOf(await expectSpan("embedded > d-engine increment"), "error.type"), "INVALID_ARGUMENT");

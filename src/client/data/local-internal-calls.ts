@@ -3,6 +3,7 @@ import { countingPutPermissions } from "../../core/kv/commands/command-permissio
 import type { ResultReader } from "../../core/kv/results/result.ts";
 import { EngineError } from "../../errors.ts";
 import { decodeJson, encodeJson } from "../../host/text.ts";
+import type { Tracing } from "../../host/tracing.ts";
 import { ANY_STALENESS } from "../../protocol/messages.ts";
 import type { ListingQuery, ListingResult } from "../../core/listings.ts";
 import type { SenderContext } from "../calls/client-context.ts";
@@ -10,6 +11,7 @@ import { toKey, toValue } from "../calls/arguments.ts";
 import { withDeniedKeys } from "../calls/auth-errors.ts";
 import type { CallOptions, LeaseId, Revision, Value } from "../kv.ts";
 import type { LeasedKey, InternalCalls, ListingReadOptions, Placement } from "../internal-calls.ts";
+import { traceCall, type Propagate } from "../traced-operations.ts";
 import { LocalChannelCalls } from "./local-channel-calls.ts";
 import { LocalLimiterCalls } from "./local-limiter-calls.ts";
 import { LocalQueueCalls } from "./local-queue-calls.ts";
@@ -28,10 +30,14 @@ export class LocalInternalCalls implements InternalCalls {
   readonly limiters: LocalLimiterCalls;
   readonly webSessions: LocalWebSessionCalls;
   readonly channels: LocalChannelCalls;
+  readonly putCandidate: InternalCalls["putCandidate"];
+  readonly deleteCandidate: InternalCalls["deleteCandidate"];
   readonly #context: SenderContext;
 
-  constructor(context: SenderContext) {
+  constructor(context: SenderContext, tracing?: Tracing, propagate?: Propagate) {
     this.#context = context;
+    this.putCandidate = traceCall("put", this.#putCandidate.bind(this), tracing, propagate);
+    this.deleteCandidate = traceCall("delete", this.#deleteCandidate.bind(this), tracing, propagate);
     this.queues = new LocalQueueCalls(context);
     this.limiters = new LocalLimiterCalls(context);
     this.webSessions = new LocalWebSessionCalls(context);
@@ -53,7 +59,7 @@ export class LocalInternalCalls implements InternalCalls {
     throw new EngineError("UNSUPPORTED", "the member returned a malformed listing", { feature: "inspect", server: "member" });
   }
 
-  putCandidate(key: string, value: Value, lease: LeaseId, timeoutMs: number): Promise<Placement> {
+  #putCandidate(key: string, value: Value, lease: LeaseId, timeoutMs: number): Promise<Placement> {
     const enrichError = (error: EngineError): EngineError =>
       withDeniedKeys(error, () => countingPutPermissions(Buffer.from(key), lease));
     const placement = this.#context.command(
@@ -65,7 +71,7 @@ export class LocalInternalCalls implements InternalCalls {
     return placement;
   }
 
-  deleteCandidate(key: string, createRevision: Revision, lease: LeaseId, timeoutMs: number): Promise<boolean> {
+  #deleteCandidate(key: string, createRevision: Revision, lease: LeaseId, timeoutMs: number): Promise<boolean> {
     const wasHeld = this.#context.command(
       { signal: undefined, timeoutMs },
       (batch) => batch.deleteIfHeld(toKey(key), createRevision, lease),
