@@ -102,6 +102,8 @@ export const BACKUP_INDEX_BUMP_MAX: number = 2 ** 40;
 export const S3_STALL_MS = 15_000;
 /** A body is written in pieces of this size, each of which counts as progress. */
 export const S3_WRITE_BYTES: number = 64 << 10;
+/** A piece of a response counts as at least this much toward the size limit, which covers the buffer that holds it. */
+export const S3_CHUNK_BYTES_MIN = 256;
 /** A rejected request is sent again at most this often: once each for the region, the time and the credentials. */
 export const S3_CORRECTIONS_MAX = 3;
 /** A rejection is blamed on a clock that is off by more than this. Servers tolerate 5 to 15 minutes, and report whole seconds. */

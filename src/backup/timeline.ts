@@ -43,6 +43,11 @@ export type Chain = [Upload, ...Upload[]];
 const NAME =
   /^([0-9a-f]{16})\/([1-9]\d{0,8})\/(base|log)_(\d{16})-(\d{16})_([0-9a-f]{8})_r([1-9]\d{0,15})(?:_s([1-9]\d{0,15}))?_t(0|[1-9]\d{0,14})_(plain|[0-9a-f]{8})_([0-9a-f]{12})_(0|[1-9]\d{0,5})(_end)?$/;
 
+/** Returns whether a backup wrote this object. Nothing else may be deleted, because a foreign name can lead out of the bucket. */
+export function isPartName(name: string): boolean {
+  return NAME.test(name);
+}
+
 /**
  * Distinguishes entries that have the same index in different histories, such as before and after a disk
  * was rolled back. Their lease clock readings differ.

@@ -185,6 +185,8 @@ export const LEADER_SILENCE_MS = 30_000;
 export const CLUSTER_LEASE_MS: number = 0.9 * LEADER_SILENCE_MS;
 /** A heartbeat or a tiebreak that has failed, or has not finished, is attempted again after this long. */
 export const LEDGER_RETRY_MS = 1_000;
+/** A ledger entry takes a few hundred bytes. A larger one is not parsed, because that could exhaust the application's heap. */
+export const LEDGER_ENTRY_BYTES_MAX: number = 16 << 10;
 /** Maximum heartbeats, or tiebreaks, in flight. Requests to S3 time out before that, but those to a hung mount never do. */
 export const LEDGER_ATTEMPTS_MAX = 30;
 /** A replica that is stopping lets its peer claim the tiebreaker first, for this many election timeouts. The peer needs one. */

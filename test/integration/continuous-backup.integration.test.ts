@@ -192,6 +192,13 @@ test("an upload that the server receives but never confirms fails for lack of pr
   await assert.rejects(bucket.create("name", new Uint8Array(1 << 20)), { code: "UNAVAILABLE", message: /no progress/ });
 });
 
+test("a request fails if the server switches protocols", { timeout: 30_000 }, async (context) => {
+  const bucket = await serveBucket(context, (_, response) =>
+    response.writeHead(101, { connection: "upgrade", upgrade: "h2c" }).end(),
+  );
+  await assert.rejects(bucket.get("name"), { code: "UNAVAILABLE", message: /switched protocols/ });
+});
+
 test("a PUT is path-style, with a length and a signed payload hash, and without chunking or newer checksums", async (context) => {
   const requests: IncomingMessage[] = [];
   const bucket = await serveBucket(context, (request, response) =>

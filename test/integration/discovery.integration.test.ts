@@ -1,12 +1,16 @@
 /** Discovery with real disks, sockets and threads. The simulator covers the faults (test/simulation/discovery-scenarios.ts). */
 import assert from "node:assert/strict";
-import { existsSync, writeFileSync } from "node:fs";
+import { appendFileSync, existsSync, writeFileSync } from "node:fs";
+import { createServer } from "node:net";
 import { hostname } from "node:os";
 import path from "node:path";
 import { test, type TestContext } from "node:test";
 import { pathToFileURL } from "node:url";
 import { CliProcess } from "../../src/cli/test/processes.ts";
 import { run } from "../../src/cli/test/run-cli.ts";
+import { FileBucket } from "../../src/backup/buckets/file-bucket.ts";
+import { Ledger } from "../../src/engine/discovery/ledger.ts";
+import { LEDGER_ENTRY_BYTES_MAX } from "../../src/engine/limits.ts";
 import { freePorts } from "../../src/host/node-free-ports.ts";
 import { until } from "../../src/host/test/until.ts";
 import { Engine, type EngineOptions } from "d-engine";
@@ -144,6 +148,25 @@ test("a replica with the wrong join key reports that a peer is running", async (
   await eventually(() => logs.some((line) => /^waiting for a cluster a peer is running.*same join key/.test(line)));
   abort.abort();
   await assert.rejects(opening, { code: "ABORTED" });
+});
+
+test("a replica does not dial a Unix socket that the bucket names", { skip: process.platform === "win32" }, async (context) => {
+  const { root, url, open } = await createDeployment(context);
+  const { clusterId } = await open(0);
+  let connections = 0;
+  const socketPath = path.join(root, "s");
+  const impostor = createServer((socket) => (connections++, socket.destroy())).listen(socketPath);
+  context.after(() => impostor.close());
+  await new Ledger(new FileBucket(url)).addAddress(clusterId, `127.0.0.1:1,unix:${socketPath}`);
+  await open(1);
+  assert.equal(connections, 0);
+});
+
+test("an oversized ledger entry counts as damaged", async (context) => {
+  const { root, url, open } = await createDeployment(context);
+  await (await open(0)).close();
+  appendFileSync(path.join(root, "bucket/discovery/generations/0000000001_claim"), " ".repeat(LEDGER_ENTRY_BYTES_MAX));
+  await assert.rejects(new Ledger(new FileBucket(url)).readNewest(), { code: "CORRUPT" });
 });
 
 test("a replica waits while its bucket is unreachable, until it is aborted or the bucket is back", async (context) => {

@@ -261,7 +261,9 @@ export const SCENARIOS: Readonly<Record<string, (seed: number) => Promise<void>>
     const { bucket, clusters, scheduler } = deployment;
     const expectTimelines = async (generations: readonly number[]): Promise<void> => {
       await scheduler.advance(15_000);
-      const found = clusters.flatMap((id, at) => ([...bucket.objects.keys()].some((name) => name.startsWith(id)) ? at + 1 : []));
+      const found = clusters.flatMap((id, at) =>
+        [...bucket.objects.keys()].some((name) => name.startsWith(`${id}/1/`)) ? at + 1 : [],
+      );
       assert.deepEqual(found, generations, "the wrong timelines were deleted");
     };
     // The first cluster is abandoned, so its timeline is left to the operator.
@@ -271,10 +273,13 @@ export const SCENARIOS: Readonly<Record<string, (seed: number) => Promise<void>>
     await deployment.settle();
     for (const count of [0, 1, 0, 1, 0, 1]) await deployment.scaleTo(count);
     await expectTimelines([1, 2, 3, 4, 5]);
+    const foreign = `${clusters[1]}/notes.txt`;
+    bucket.objects.set(foreign, new Uint8Array(1));
     await deployment.scaleTo(0);
     await scheduler.advance(RETENTION_MS);
     for (const count of [1, 0, 1]) await deployment.scaleTo(count);
     await expectTimelines([1, 5, 6, 7]);
+    assert.ok(bucket.objects.has(foreign), "an object that no backup wrote was deleted");
     await deployment.settle();
   },
 

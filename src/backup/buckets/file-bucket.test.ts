@@ -1,8 +1,9 @@
 import assert from "node:assert/strict";
-import { utimesSync } from "node:fs";
+import { truncateSync, utimesSync } from "node:fs";
 import { join } from "node:path";
 import { test } from "node:test";
 import { pathToFileURL } from "node:url";
+import { BACKUP_OBJECT_BYTES_MAX } from "../limits.ts";
 import type { ListedObject } from "./bucket.ts";
 import { FileBucket } from "./file-bucket.ts";
 import { uncreatableDirectory } from "../../../test/support/platform.ts";
@@ -23,6 +24,14 @@ test("a listing has each file's modification time", async () => {
   const listed: ListedObject[] = [];
   await bucket.list("", (object) => listed.push(object));
   assert.deepEqual(listed, [{ name: "a", bytes: 1, storedAtMs: 1_600_000_000_000 }]);
+});
+
+test("a file that is larger than any object is not read", async () => {
+  const directory = temporaryDirectory();
+  const bucket = new FileBucket(pathToFileURL(directory).href);
+  await bucket.create("a", new Uint8Array(1));
+  truncateSync(join(directory, "a"), BACKUP_OBJECT_BYTES_MAX + 1);
+  await assert.rejects(bucket.get("a"), { code: "DISK_FAILED", message: /at most/ });
 });
 
 test("a write fails if its directory cannot be created, as on a missing drive", { timeout: 60_000 }, async () => {

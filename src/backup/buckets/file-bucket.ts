@@ -4,6 +4,7 @@ import { mkdir, opendir, stat } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { EngineError, messageOf } from "../../errors.ts";
+import { BACKUP_OBJECT_BYTES_MAX } from "../limits.ts";
 import { type Bucket, type ListedObject } from "./bucket.ts";
 import { wallClockId } from "../../host/node-clock.ts";
 import { link, open, readFile, rename, rm, syncFile } from "../../host/node-files.ts";
@@ -35,7 +36,13 @@ export class FileBucket implements Bucket {
   }
 
   get(name: string): Promise<Uint8Array | undefined> {
-    return this.#run("read", name, (path) => unlessMissing(readFile(path)));
+    return this.#run("read", name, async (path) => {
+      const stats = await unlessMissing(stat(path));
+      if (stats === undefined) return undefined;
+      if (!stats.isFile() || stats.size > BACKUP_OBJECT_BYTES_MAX)
+        throw new Error(`not a regular file of at most ${BACKUP_OBJECT_BYTES_MAX} bytes`);
+      return unlessMissing(readFile(path));
+    });
   }
 
   has(name: string): Promise<boolean> {

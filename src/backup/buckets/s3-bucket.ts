@@ -13,6 +13,7 @@ import { type Clock, raceTimer } from "../../host/clock.ts";
 import type { ProxyVariables } from "../../host/node-proxy.ts";
 import {
   BACKUP_OBJECT_BYTES_MAX,
+  S3_CHUNK_BYTES_MIN,
   S3_CLOCK_SKEW_MS,
   S3_CONDITIONS_RECHECK_MS,
   S3_CORRECTIONS_MAX,
@@ -124,7 +125,7 @@ export class S3Bucket implements Bucket {
 
   async list(name: string, visit: (object: ListedObject) => void): Promise<void> {
     const { prefix } = this.#address;
-    const tokens = new Set<string>();
+    const tokenDigests = new Set<string>();
     for (let token: string | undefined; ;) {
       const query = { "list-type": "2", prefix: prefix + name, ...(token === undefined ? {} : { "continuation-token": token }) };
       const request: S3Request = { method: "GET", name, query };
@@ -135,13 +136,15 @@ export class S3Bucket implements Bucket {
         const key = xmlField(item, "Key") ?? "";
         const bytes = Number(xmlField(item, "Size")) || 0;
         const storedAtMs = parseTimestamp(xmlField(item, "LastModified"));
-        if (key.startsWith(prefix + name)) visit({ name: key.slice(prefix.length), bytes, storedAtMs });
+        // A substring would keep its whole page in memory.
+        if (key.startsWith(prefix + name)) visit({ name: Buffer.from(key.slice(prefix.length)).toString(), bytes, storedAtMs });
       }
-      checkListingSize(this.url, tokens.size);
+      checkListingSize(this.url, tokenDigests.size);
       if (xmlField(xml, "IsTruncated") !== "true") return;
       token = xmlField(xml, "NextContinuationToken");
-      if (token === undefined || tokens.has(token)) throw this.#unavailable(request, "the listing cannot be continued");
-      tokens.add(token);
+      const digest = token && createHash("sha256").update(token).digest("base64");
+      if (!digest || tokenDigests.has(digest)) throw this.#unavailable(request, "the listing cannot be continued");
+      tokenDigests.add(digest);
     }
   }
 
@@ -243,13 +246,18 @@ export class S3Bucket implements Bucket {
         timer.cancel();
         this.#inFlight.delete(fail);
       });
+      // Without a listener, Node.js closes the request with neither a response nor an error.
+      request.on("upgrade", (_, socket) => {
+        socket.destroy();
+        fail(new Error("the server switched protocols"));
+      });
       request.on("response", (response) => {
         const chunks: Buffer[] = [];
         let bytes = 0;
         response.on("error", fail).on("data", (chunk: Buffer) => {
           onProgress();
           chunks.push(chunk);
-          bytes += chunk.byteLength;
+          bytes += Math.max(chunk.byteLength, S3_CHUNK_BYTES_MIN);
           if (bytes > BACKUP_OBJECT_BYTES_MAX) fail(new Error(`the response exceeds ${BACKUP_OBJECT_BYTES_MAX} bytes`));
         });
         response.on("end", () => {

@@ -7,6 +7,7 @@
 import { throwIfCallAborted } from "../../client/calls/client-context.ts";
 import type { LogRecord } from "../../client/settings.ts";
 import { EngineError, messageOf } from "../../errors.ts";
+import { formatMemberEndpoints, parseMemberEndpoints } from "../../host/address.ts";
 import { nextBackoff } from "../../host/backoff.ts";
 import { randomId } from "../../host/random.ts";
 import type { Identity } from "../../node/context/node-context.ts";
@@ -366,10 +367,10 @@ class ClusterDiscovery {
     const { ledger, discovery } = this.#host;
     const published = generation === undefined ? [] : await remote(ledger!.readAddresses(generation.clusterId));
     const addresses = [
-      ...published.filter((address) => address !== this.#self.peerAddress),
+      ...published.filter((address) => address !== this.#self.peerAddress).flatMap(withoutSocketPaths),
       ...[discovery.dnsAddress ?? []].flat(),
     ];
-    return addresses.length > 0 ? addresses : [generation!.address];
+    return addresses.length > 0 ? addresses : withoutSocketPaths(generation!.address);
   }
 
   async #waitUntilReady(replica: Replica, generation: Generation | undefined, join: readonly string[]): Promise<boolean> {
@@ -487,4 +488,10 @@ function remote<T>(request: Promise<T>): Promise<T> {
   return request.catch((error: unknown) => {
     throw EngineError.is(error, "INCOMPATIBLE") ? error : new Wait(messageOf(error));
   });
+}
+
+/** A Unix socket is dialed without TLS, so whoever can write to the bucket must not choose one. Returns nothing if no endpoint is left. */
+function withoutSocketPaths(address: string): readonly string[] {
+  const endpoints = parseMemberEndpoints(address)!.filter((endpoint) => !("path" in endpoint));
+  return endpoints.length === 0 ? [] : [formatMemberEndpoints(endpoints)];
 }

@@ -12,16 +12,16 @@ import { isMemberId } from "../../core/raft/configuration-codec.ts";
 import { isWallMs } from "../../core/raft/lease-clock.ts";
 import type { Tiebreak } from "../../core/raft/tiebreak.ts";
 import { EngineError } from "../../errors.ts";
-import { areDialable } from "../../host/address.ts";
+import { areDialable, parseAddress } from "../../host/address.ts";
 import { randomId, type Random } from "../../host/random.ts";
 import { encodeJson } from "../../host/text.ts";
 import { decodeFields } from "../../node/frames/join-frames.ts";
 import type { Recovery } from "../../protocol/ledger-messages.ts";
-import { DISCOVERY_PROBE_WRITES } from "../limits.ts";
+import { DISCOVERY_PROBE_WRITES, LEDGER_ENTRY_BYTES_MAX } from "../limits.ts";
 
 export interface GenerationClaim {
   readonly clusterId: string;
-  /** The claimant's peer address. */
+  /** The claimant's peer address. Its first endpoint is "host:port". */
   readonly address: string;
   /** The revision at which the cluster started. For a cluster that discovery did not create, it is an estimate. */
   readonly revision: number;
@@ -101,6 +101,7 @@ export class Ledger {
     const { clusterId, address, revision, nonce, recovery } = await this.#read(nameOf(number, "claim"));
     if (!isMemberId(clusterId) || !areDialable(address) || !isCount(revision) || !isMemberId(nonce))
       throw this.#corruptError(nameOf(number, "claim"));
+    if (parseAddress(address.split(",")[0]!) === undefined) throw this.#corruptError(nameOf(number, "claim"));
     return { clusterId, address, revision, nonce, recovery: parseRecovery(recovery) };
   }
 
@@ -157,8 +158,8 @@ export class Ledger {
 
   /** Returns the numbers of the stored heartbeats, newest first. Only the newest one counts. */
   async listHeartbeats(clusterId: string): Promise<readonly number[]> {
-    const names = await this.#list(heartbeatPrefix(clusterId));
-    return names.flatMap((name) => (/^\d{12}$/.test(name) ? [Number(name)] : [])).sort((a, b) => b - a);
+    const names = await this.#list(heartbeatPrefix(clusterId), /^\d{12}$/);
+    return names.map(([name]) => Number(name)).sort((a, b) => b - a);
   }
 
   /** Reads the newest of the listed heartbeats. Returns undefined if there is none. */
@@ -186,9 +187,9 @@ export class Ledger {
 
   /** Returns the most up-to-date log first (Raft 5.4.1). */
   async readCopyOffers(clusterId: string): Promise<readonly CopyOffer[]> {
-    const offers = (await this.#list(`discovery/copies/${clusterId}/`)).flatMap((name) => {
-      const [, term, index, fingerprint, timeMs] = /^(\d{1,16})_(\d{1,16})_([0-9a-f]{8})_(\d{1,15})$/.exec(name) ?? [];
-      return fingerprint === undefined ? [] : [{ term: Number(term), index: Number(index), fingerprint, timeMs: Number(timeMs) }];
+    const names = await this.#list(`discovery/copies/${clusterId}/`, /^(\d{1,16})_(\d{1,16})_([0-9a-f]{8})_(\d{1,15})$/);
+    const offers = names.map(([, term, index, fingerprint, timeMs]) => {
+      return { term: Number(term), index: Number(index), fingerprint: fingerprint!, timeMs: Number(timeMs) };
     });
     return offers.sort((a, b) => b.term - a.term || b.index - a.index);
   }
@@ -213,11 +214,14 @@ export class Ledger {
     return this.#bucket.delete(addressName(clusterId, address));
   }
 
-  /** Returns the names without the prefix. */
-  async #list(prefix: string): Promise<readonly string[]> {
-    const names: string[] = [];
-    await this.#bucket.list(prefix, ({ name }) => checkListingSize(this.url, names.push(name.slice(prefix.length))));
-    return names;
+  /** Matches the names, without the prefix, against `pattern`, and ignores the others. */
+  async #list(prefix: string, pattern: RegExp): Promise<readonly RegExpExecArray[]> {
+    const matches: RegExpExecArray[] = [];
+    await this.#bucket.list(prefix, ({ name }) => {
+      const match = pattern.exec(name.slice(prefix.length));
+      if (match !== null) checkListingSize(this.url, matches.push(match));
+    });
+    return matches;
   }
 
   async #read(name: string): Promise<Readonly<Record<string, unknown>>> {
@@ -229,6 +233,7 @@ export class Ledger {
   async #readIfPresent(name: string): Promise<Readonly<Record<string, unknown>> | undefined> {
     const bytes = await this.#bucket.get(name);
     if (bytes === undefined) return undefined;
+    if (bytes.length > LEDGER_ENTRY_BYTES_MAX) throw this.#corruptError(name);
     const fields = decodeFields(bytes);
     const { version } = fields;
     if (!isCount(version)) throw this.#corruptError(name);

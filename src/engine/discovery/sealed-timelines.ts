@@ -1,5 +1,6 @@
 /** Applies the backup's retention period to the timelines that scaling to zero leaves behind. */
 import type { Bucket } from "../../backup/buckets/bucket.ts";
+import { isPartName } from "../../backup/timeline.ts";
 import { DISCOVERY_PRUNE_NAMES_MAX } from "../limits.ts";
 import type { Ledger } from "./ledger.ts";
 
@@ -37,7 +38,9 @@ export async function pruneSealedTimelines(
 
 async function listSome(bucket: Bucket, clusterId: string): Promise<readonly string[]> {
   const names: string[] = [];
-  await bucket.list(`${clusterId}/`, ({ name }) => void (names.length < DISCOVERY_PRUNE_NAMES_MAX && names.push(name)));
+  await bucket.list(`${clusterId}/`, ({ name }) => {
+    if (names.length < DISCOVERY_PRUNE_NAMES_MAX && isPartName(name)) names.push(name);
+  });
   // Bases come first, so that an interrupted deletion leaves nothing that looks restorable.
   return names.sort();
 }
