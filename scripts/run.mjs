@@ -22,6 +22,7 @@ const usage = `usage: node scripts/run.mjs COMMAND [ARGUMENTS]
   fixtures              adds the data directory, snapshot file and backup of this version to test/fixtures
   sim [ARGUMENTS]       the simulator: --seeds N, --from S, --seed S
   chaos [ARGUMENTS]     clusters of processes with faults: --minutes N, --seed S
+  soak [ARGUMENTS]      three replicas in 512 MiB each, under load and killed every three minutes: --minutes N
   evidence [ARGUMENTS]  the correctness campaign, which writes docs/evidence.md: --only PARTS, --minutes N
   bench [ARGUMENTS]     the benchmark: --quick, --json FILE, ...
   bench:rpc [N] [S]     the gRPC layer compared with grpc-js and node:http2: N rounds of S seconds
@@ -40,6 +41,7 @@ const programs = {
   fixtures: "build/test/fixtures/main.js",
   sim: "build/test/simulation/cli.js",
   chaos: "build/test/chaos/main.js",
+  soak: "build/test/soak/main.js",
   evidence: "build/test/evidence/main.js",
   bench: "build/bench/main.js",
   "bench:rpc": "build/bench/rpc/bench.js",

@@ -5,11 +5,12 @@
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { once } from "node:events";
-import { existsSync, mkdtempSync, readFileSync, rmdirSync, writeFileSync, readdirSync } from "node:fs";
+import { existsSync, readdirSync } from "node:fs";
 import { test, type TestContext } from "node:test";
 import { fileURLToPath, pathToFileURL } from "node:url";
 import type { EngineOptions } from "d-engine";
 import { freeAddresses } from "../../src/host/node-free-ports.ts";
+import { MemoryCgroup } from "../support/memory-cgroup.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 import type { Shape, Step } from "./container-process.ts";
 
@@ -20,41 +21,24 @@ const SHAPES: Readonly<Record<string, Shape>> = {
   "keys with a TTL": { valueBytes: 8, ttlMs: 3_600_000 },
 };
 
-/** Creates a cgroup v1 below this process's own. Version 2 has no such limits below a group that contains processes. */
-function createGroup(): string {
-  const own = /:memory:(.*)/.exec(readFileSync("/proc/self/cgroup", "utf8"))![1];
-  return mkdtempSync(`/sys/fs/cgroup/memory${own}/d-engine-`);
-}
-
-function skipReason(): string | false {
-  try {
-    rmdirSync(createGroup());
-    return false;
-  } catch {
-    return "requires permission to create memory cgroups of version 1";
-  }
-}
-
 async function startContainer(t: TestContext, mib: number, shape: Shape, options: EngineOptions) {
-  const group = createGroup();
-  for (const file of [`${group}/memory.limit_in_bytes`, `${group}/memory.memsw.limit_in_bytes`])
-    if (existsSync(file)) writeFileSync(file, String(mib * 2 ** 20));
+  const group = new MemoryCgroup(mib);
+  const [shell, ...launcherArgs] = group.launcher;
   const command = [
     process.execPath,
     fileURLToPath(new URL("container-process.js", import.meta.url)),
     JSON.stringify({ options, shape }),
   ];
-  const child = spawn("sh", ["-c", 'echo $$ > "$0/cgroup.procs" && exec "$@"', group, ...command], {
+  const child = spawn(shell, [...launcherArgs, ...command], {
     stdio: ["ignore", "inherit", "inherit", "ipc"],
   });
-  // Unlike the group's usage, this excludes the page cache, which the kernel reclaims.
   let peakBytes = 0;
   const sampler = setInterval(() => {
-    peakBytes = Math.max(peakBytes, Number(/^rss (\d+)/m.exec(readFileSync(`${group}/memory.stat`, "utf8"))![1]));
+    peakBytes = Math.max(peakBytes, group.residentBytes());
   }, 50);
   const exited = once(child, "exit").finally(() => {
     clearInterval(sampler);
-    rmdirSync(group);
+    group.remove();
   });
   const kill = async (): Promise<void> => {
     child.kill("SIGKILL");
@@ -74,9 +58,11 @@ async function startContainer(t: TestContext, mib: number, shape: Shape, options
   return { run, kill, peakMib: () => Math.round(peakBytes / 2 ** 20) };
 }
 
+const skip = MemoryCgroup.unavailableReason();
+
 for (const mib of SIZES_MIB) {
   for (const [name, shape] of Object.entries(SHAPES)) {
-    test(`in ${mib} MiB, a busy application survives snapshots of a store full of ${name}`, { skip: skipReason() }, async (t) => {
+    test(`in ${mib} MiB, a busy application survives snapshots of a store full of ${name}`, { skip }, async (t) => {
       const root = temporaryDirectory();
       const addresses = await freeAddresses(["leader", "follower"]);
       const start = (member: string, options: Partial<EngineOptions>) =>

@@ -1,0 +1,49 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import type { SoakEvent } from "./replica-load.ts";
+import { checkLevels, SoakHistory, type Sample } from "./soak-checks.ts";
+
+const message = (serial: number): SoakEvent => ({ kind: "message", publisher: "p", serial, sentAtMs: 0, atMs: 0 });
+const hold = (token: number, fromMs: number): SoakEvent => ({ kind: "held", name: "l", token, fromMs, toMs: fromMs + 2 });
+const allowed = (count: number): SoakEvent[] => Array.from({ length: count }, () => ({ kind: "allowed" }));
+
+const CORRECT: readonly SoakEvent[] = [
+  { kind: "added", id: "a-10" },
+  { kind: "ran", id: "a-10" },
+  hold(1, 0),
+  hold(2, 3),
+  ...allowed(20),
+  message(1),
+  { kind: "gap" },
+  message(3),
+];
+
+function check(events: readonly SoakEvent[], completions = 1): string {
+  const history = new SoakHistory();
+  history.onStart("r");
+  for (const event of events) history.record("r", event);
+  return history.check(10_000, { backup: completions }).join();
+}
+
+test("the soak accepts a correct history, and rejects each doctored one", () => {
+  assert.equal(check(CORRECT), "");
+  assert.match(check([...CORRECT, { kind: "added", id: "a-11" }]), /a-11 was acknowledged, but never ran/);
+  assert.match(check(CORRECT, 2), /backup counts 2/);
+  assert.match(check([...CORRECT, hold(3, 4)]), /two holders/);
+  assert.match(check([...CORRECT, hold(2, 9)]), /token 2 after 2/);
+  assert.match(check([...CORRECT, ...allowed(21)]), /allowed 41 hits/);
+  assert.match(check(CORRECT.filter(({ kind }) => kind !== "allowed")), /allowed 0 hits/);
+  assert.match(check([...CORRECT, message(5)]), /message 5 of p after 3/);
+  assert.match(check([...CORRECT, { kind: "gap" }, message(3)]), /message 3 of p after 3/);
+});
+
+test("the soak accepts figures that level off after an hour, but not ones that keep growing", () => {
+  const series = (growsUntil: number): Sample[] =>
+    Array.from({ length: 120 }, (_, minute) => {
+      const level = 1.02 ** Math.min(minute, growsUntil);
+      const p99Ms = { job: level, lock: level, limit: level, broadcast: level };
+      return { minute, memory: [level], disk: [level], p99Ms, kills: 0 };
+    });
+  assert.deepEqual(checkLevels(series(60)), []);
+  assert.equal(checkLevels(series(120)).length, 7);
+});
