@@ -15,6 +15,7 @@ export default {
     "examples/{bank,bundle}/*.ts",
     "examples/service/{main,replica}.ts",
     "examples/demo/{main,node}.ts",
+    "bench/page/main.ts",
     "bench/{main,sequential-writes}.ts",
     "bench/{discovery-member,floor-member,lock-member,member}.ts",
     "bench/session-member.ts",

@@ -30,7 +30,7 @@ interface Burst {
   readonly baselineP99Ms: number;
 }
 
-export async function measureAuthentication({ directoryPrefix, quick, print, goals }: BenchContext): Promise<void> {
+export async function measureAuthentication({ directoryPrefix, quick, print, goals, series }: BenchContext): Promise<void> {
   const size: Size = quick ? { logins: 100, cost: 6, baselineMs: 1_000 } : { logins: 1_000, cost: 10, baselineMs: 5_000 };
   const etcd = process.env["NEWEST_ETCD"];
   print(`\n${round(size.logins)} concurrent first logins, bcrypt cost ${size.cost}, simple tokens, one durable server`);
@@ -51,6 +51,8 @@ export async function measureAuthentication({ directoryPrefix, quick, print, goa
       );
     add("concurrent write p99 vs. baseline", own.p99Ms / own.baselineP99Ms, 1.3);
     if (other === undefined) continue;
+    series[`logins of ${population}`] = { this: [own.seconds], etcd: [other.seconds] };
+    series[`writes during logins of ${population}`] = { this: [own.p99Ms], etcd: [other.p99Ms] };
     add("concurrent write p99 vs. etcd", own.p99Ms / other.p99Ms, 1.3);
     add("duration vs. etcd", own.seconds / other.seconds, 1);
   }

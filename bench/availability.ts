@@ -83,7 +83,7 @@ const describe = (times: readonly number[]): string =>
   `${round(median(times))} ms (${round(Math.min(...times))} - ${round(Math.max(...times))})`;
 
 async function measurePairFailover(context: BenchContext): Promise<void> {
-  const { directoryPrefix, quick, print, goals } = context;
+  const { directoryPrefix, quick, print, goals, series } = context;
   const etcd = (await sampleFailovers(context, quick ? 3 : 9))?.etcd;
   print(`  three etcd members: ${etcd === undefined ? "skipped" : describe(etcd)}`);
   const measureRole = async (role: (typeof ROLES)[number]): Promise<void> => {
@@ -95,6 +95,7 @@ async function measurePairFailover(context: BenchContext): Promise<void> {
       await untilVoter(await deployment.add());
     }
     await deployment.close();
+    series[`failover of a pair's ${role}`] = { this: pauses, etcd: etcd ?? [] };
     print(`  the ${role} of a pair: ${describe(pauses)}`);
     const ratios = pauses.map((ms) => ms / median(etcd ?? []));
     if (etcd !== undefined)

@@ -60,7 +60,7 @@ export async function measureChannels(context: BenchContext): Promise<void> {
 
 /** The first two turns warm up the JIT compiler and are discarded. */
 async function compare(
-  { quick, print, goals }: BenchContext,
+  { quick, print, goals, series }: BenchContext,
   name: string,
   goal: Pick<Goal, "required" | "comparison">,
   measure: (side: Side) => Promise<number>,
@@ -68,6 +68,7 @@ async function compare(
   const turns: (readonly [ours: number, theirs: number])[] = [];
   for (let turn = 0; turn < (quick ? 5 : 7); turn++) turns.push([await measure("d-engine"), await measure("Redis")]);
   turns.splice(0, 2);
+  series[name] = { "d-engine": turns.map(([ours]) => ours), Redis: turns.map(([, theirs]) => theirs) };
   const [ours, theirs] = [0, 1].map((side) => round(median(turns.map((turn) => turn[side]!))));
   print(`  ${name}: ${ours}; Redis: ${theirs}`);
   goals.push(

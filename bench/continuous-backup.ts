@@ -77,7 +77,7 @@ async function measureExposureMs(s3: MemoryS3, work: () => Promise<unknown>): Pr
 }
 
 /** Kills all members under load, deletes their directories, and restores the backup. */
-export async function measureDisaster({ directoryPrefix, quick, print, goals }: BenchContext): Promise<void> {
+export async function measureDisaster({ directoryPrefix, quick, print, goals, series }: BenchContext): Promise<void> {
   const keys = keyCount(quick);
   const s3 = await startMemoryS3();
   const cluster = await createBackedUp(directoryPrefix, s3);
@@ -109,9 +109,11 @@ export async function measureDisaster({ directoryPrefix, quick, print, goals }: 
     const restoringAtMs = Date.now();
     const restored = await Engine.restore({ from, dataDir: cluster.directory });
     if (restored.keys !== keys) throw new Error(`restored ${restored.keys} of ${keys} keys`);
-    print(`  the restore took ${round(Date.now() - restoringAtMs)} ms`);
+    const restoreMs = Date.now() - restoringAtMs;
+    print(`  the restore took ${round(restoreMs)} ms`);
     // A write gets its timestamp before it is acknowledged, so this overestimates the loss.
     const lostMs = destroyedAtMs - restored.source.writtenAt!.getTime();
+    series["disaster"] = { lostMs: [lostMs], saturatedMs: [saturatedMs], restoreMs: [restoreMs] };
     const loss = { unit: "s", required: 5, comparison: "atMost" } as const;
     goals.push(
       summarize(`${describe(keys)}: writes lost with all disks`, [lostMs / 1e3], loss),

@@ -6,7 +6,7 @@ import { rmSync } from "node:fs";
 import path from "node:path";
 import { createMembers, startEngine } from "./engine.ts";
 import type { LoadResult } from "./load.ts";
-import { median, round, summarize, type Goal } from "./report.ts";
+import { median, round, summarize, type Goal, type Series } from "./report.ts";
 import type { Member, Members } from "./protocol.ts";
 
 /** Context that the main program passes to each part of the benchmark. */
@@ -16,6 +16,8 @@ export interface BenchContext {
   readonly print: (text: string) => void;
   /** Collects the results. */
   readonly goals: Goal[];
+  /** Collects the measurements that docs/performance.md shows. */
+  readonly series: Series;
 }
 
 const KEYS = 1_000;

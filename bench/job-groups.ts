@@ -72,7 +72,7 @@ async function onRedis(port: number, jobs: number): Promise<number> {
   });
 }
 
-async function compareThroughput({ quick, print, goals, directoryPrefix }: BenchContext, engine: Engine): Promise<void> {
+async function compareThroughput({ quick, print, goals, series, directoryPrefix }: BenchContext, engine: Engine): Promise<void> {
   const jobs = quick ? 20_000 : 40_000;
   const redis = redisVersion() === undefined ? undefined : await startRedis(directoryPrefix, "always");
   const rates = { none: [] as number[], unlimited: [] as number[], serial: [] as number[], groupmq: [] as number[] };
@@ -87,6 +87,7 @@ async function compareThroughput({ quick, print, goals, directoryPrefix }: Bench
   } finally {
     await redis?.close();
   }
+  series["job groups"] = Object.fromEntries(Object.entries(rates).map(([side, values]) => [side, values.slice(1)]));
   const ratios = (ours: number[], theirs: number[]): number[] => theirs.map((rate, turn) => ours[turn]! / rate).slice(1);
   const rate = (side: keyof typeof rates): string => String(round(median(rates[side].slice(1))));
   print(

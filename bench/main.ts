@@ -47,7 +47,7 @@ import { availability } from "./availability.ts";
 import { measureLocksAgainstRedis, measureLockSignals, measureLockWaits } from "./redis-locks.ts";
 import { measureAuthentication } from "./authentication.ts";
 import { measure, type Measurement } from "./measure.ts";
-import { goalsTable, isGoalMet, median, round, rowsTable, summarize, type Goal, type Row } from "./report.ts";
+import { goalsTable, isGoalMet, median, round, rowsTable, summarize, type Goal, type Row, type Series } from "./report.ts";
 import { compareDistantJoin, compareDistantMember, compareFailover, compareThinLinks } from "./server/network.ts";
 import type { DeleteOutcome, Member, Members, Memory, Operation, Stalls, Watchers } from "./protocol.ts";
 
@@ -123,7 +123,8 @@ const sync = measureSync(directory);
 const machine = `Node ${process.version}, ${os.cpus().length} cores (${os.cpus()[0]?.model.trim() ?? "?"}), 4 KiB sync latency ${sync.p50Ms.toFixed(2)} ms (p99 ${sync.p99Ms.toFixed(2)})`;
 
 const goals: Goal[] = [];
-const context: BenchContext = { directoryPrefix, quick, print, goals };
+const series: Series = {};
+const context: BenchContext = { directoryPrefix, quick, print, goals, series };
 const tables: { readonly title: string; readonly rows: readonly Row[] }[] = [];
 
 const toRow = (name: string, result: Measurement): Row => ({ name, ...result });
@@ -145,9 +146,12 @@ async function measureAbsolute(
 ): Promise<void> {
   const cluster = await startEngine({ directoryPrefix, ...setup, keys: KEYS });
   const rows: Row[] = [];
+  await measure(cluster.nodes, { keys: KEYS, operation: "put", clients: 1000, seconds: WARMUP_SECONDS / 4 });
   for (const load of loads) {
-    await measure(cluster.nodes, { keys: KEYS, ...load, seconds: SECONDS / 3 });
-    rows.push(toRow(load.name, await measure(cluster.nodes, { keys: KEYS, ...load, seconds: SECONDS })));
+    await measure(cluster.nodes, { keys: KEYS, ...load, seconds: SECONDS });
+    const result = await measure(cluster.nodes, { keys: KEYS, ...load, seconds: SECONDS });
+    rows.push(toRow(load.name, result));
+    series[`${title}: ${load.name}`] = { perSecond: [result.perSecond], p50Us: [result.p50Us] };
   }
   await cluster.close();
   printTable(title, rows);
@@ -420,6 +424,7 @@ async function measureManyKeys(): Promise<void> {
   await cluster.close();
   const name = `${keys.toLocaleString("en")} keys of 256 bytes, one node`;
   print(`\n${name}: ${round(loaded.residentMb)} MB resident after loading, ${round(median(sizes))} MB after reopening`);
+  series["a million keys"] = { residentMb: sizes, openMs: openTimes };
   goals.push(summarize(`${name}: resident memory after reopening`, sizes, { unit: "MB", required: 600, comparison: "atMost" }));
   goals.push(
     summarize(`${name}: from open to the first linearizable read`, openTimes, {
@@ -446,6 +451,7 @@ async function measureSteadyWrites(): Promise<void> {
   const after = await getMemoryUsage(member);
   await cluster.close();
   const name = `${keys.toLocaleString("en")} keys of 256 bytes, one node`;
+  series["a million keys, overwritten"] = { residentMb: [after.residentMb] };
   printTable(`${name}, overwritten for ${load.seconds} s`, [result]);
   print(`  node thread: ${round(waitsMs)} ms total run-queue wait; longest iteration used ${round(longestCpuMs)} ms of CPU time`);
   print(
@@ -496,7 +502,7 @@ async function measureBulkDelete(): Promise<void> {
 const sections: Readonly<Record<string, () => Promise<void>>> = {
   floor: compareWithFloor,
   one: () => measureAbsolute("One node, durable", { nodes: 1, mode: "durable" }, [...writes, ...reads, ...hot]),
-  hot: () => measureAbsolute("Three nodes, durable, hot keys", { nodes: 3, mode: "durable" }, hot),
+  three: () => measureAbsolute("Three nodes, durable", { nodes: 3, mode: "durable" }, [...writes, ...reads, ...hot]),
   relaxed: () =>
     measureAbsolute(
       "Three nodes, relaxed: nothing is synced, power loss loses acknowledged writes (unsafeNoFsync)",
@@ -571,7 +577,7 @@ async function main(): Promise<number> {
   if (flags.json !== undefined) {
     writeFileSync(
       flags.json,
-      `${JSON.stringify({ node: process.version, cores: os.cpus().length, sync, quick, tables, goals: goals.map((goal) => ({ ...goal, reached: isGoalMet(goal) })) }, undefined, 2)}\n`,
+      `${JSON.stringify({ node: process.version, cores: os.cpus().length, sync, quick, tables, series, goals: goals.map((goal) => ({ ...goal, reached: isGoalMet(goal) })) }, undefined, 2)}\n`,
     );
   }
   // A benchmark is not a test: only a failure to measure is an error, a missed goal is not.

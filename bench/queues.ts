@@ -155,7 +155,7 @@ export async function measureQueues(context: BenchContext): Promise<void> {
   }
 }
 
-async function compare({ quick, print, goals }: BenchContext, sides: Readonly<Record<string, Side>>): Promise<void> {
+async function compare({ quick, print, goals, series }: BenchContext, sides: Readonly<Record<string, Side>>): Promise<void> {
   const scale = quick ? 1 : 2;
   const onQueue = (run: (queue: BenchQueue) => Promise<number>) => async (side: Side) => {
     const queue = side.createQueue();
@@ -187,6 +187,7 @@ async function compare({ quick, print, goals }: BenchContext, sides: Readonly<Re
         await sleep(SETTLE_MS);
       }
     }
+    series[name] = Object.fromEntries(rates);
     print(`  ${name}: ${Array.from(rates, ([side, values]) => `${side} ${round(median(values))}`).join("; ")}`);
     for (const [side, required] of Object.entries({ embedded, "connect()": remote })) {
       const ratios = rates.get(side)!.map((rate, turn) => rate / rates.get("Redis")![turn]!);

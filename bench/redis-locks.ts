@@ -65,7 +65,7 @@ async function withPeers({ directoryPrefix, print }: BenchContext, measure: (pee
 }
 
 export function measureLocksAgainstRedis(context: BenchContext): Promise<void> {
-  const { print, goals, quick } = context;
+  const { print, goals, series, quick } = context;
   /** Prints each side's throughput, and its ratio to others. Those with a required value become goals. */
   const compare = async <Side extends string>(
     title: string,
@@ -73,6 +73,7 @@ export function measureLocksAgainstRedis(context: BenchContext): Promise<void> {
     ratios: readonly (readonly [NoInfer<Side>, NoInfer<Side>, required?: number])[],
   ): Promise<void> => {
     const rounds = await takeTurns(sides, quick);
+    series[title] = rounds;
     const columns = Object.entries<number[]>(rounds).map(([side, rates]) => `${side} ${round(median(rates))}`);
     print(`  ${title}: ${columns.join("; ")}`);
     for (const [side, other, required] of ratios) {
@@ -117,7 +118,7 @@ export function measureLocksAgainstRedis(context: BenchContext): Promise<void> {
 }
 
 /** The floor is a function that creates and aborts an AbortController of its own, which is the least that a signal costs. */
-export async function measureLockSignals({ directoryPrefix, quick, print, goals }: BenchContext): Promise<void> {
+export async function measureLockSignals({ directoryPrefix, quick, print, goals, series }: BenchContext): Promise<void> {
   await using engine = await Engine.open({ dataDir: mkdtempSync(directoryPrefix) });
   const reason = new Error("released");
   const useOwnSignal = async (): Promise<void> => {
@@ -131,6 +132,7 @@ export async function measureLockSignals({ directoryPrefix, quick, print, goals 
     floor: [CALLERS, (caller) => engine.withLock(NAMES[caller]!, useOwnSignal)],
   } satisfies Record<string, [number, Cycle]>;
   const rounds = await takeTurns(sides, quick);
+  series["locks with a signal"] = rounds;
   const ratios = (side: keyof typeof sides): number[] => rounds[side].map((rate, turn) => rate / rounds.without[turn]!);
   print(`\n${CALLERS} callers with a lock each, embedded: ${round(median(rounds.without))} per second without a signal`);
   print(`  relative to that: with the signal ${round(median(ratios("signal")))}; the floor ${round(median(ratios("floor")))}`);
@@ -164,7 +166,7 @@ interface Redlock {
 
 /** The libraries retry at their default intervals, but never give up, so that their longest waits can be measured. */
 export function measureLockWaits(context: BenchContext): Promise<void> {
-  const { print, quick } = context;
+  const { print, series, quick } = context;
   return withPeers(context, async ({ embedded, remote, always }) => {
     if (!hasLibraries) return print("\nredlock and Postgres are not installed; skipping the comparison of waits");
     const library = loadLibrary("redlock") as { default: new (clients: readonly Redis[], settings: object) => Redlock };
@@ -199,6 +201,7 @@ export function measureLockWaits(context: BenchContext): Promise<void> {
         await run(1);
         const { operations, seconds, p50Us, p99Us, maxUs, failures } = await run(quick ? 3 : 10);
         if (failures > 0) throw new Error(`${failures} locks failed on ${side}, so the measurement is invalid`);
+        series[`lock waits, ${side}`] = { p50Us: [p50Us], p99Us: [p99Us], maxUs: [maxUs], perSecond: [operations / seconds] };
         const [p50, p99, max] = [p50Us, p99Us, maxUs].map((us) => round(us / 1_000));
         print(`  ${side}: p50 ${p50}, p99 ${p99}, longest ${max}; ${round(operations / seconds)} holds per second`);
       }

@@ -21,6 +21,9 @@ export interface Goal {
   readonly comparison: "atLeast" | "atMost";
 }
 
+/** For each workload, the result of each turn on each side. */
+export type Series = Record<string, Readonly<Record<string, readonly number[]>>>;
+
 export function median(values: readonly number[]): number {
   const sorted = values.toSorted((a, b) => a - b);
   const middle = sorted.length >> 1;

@@ -13,7 +13,7 @@ const SIDES = ["ours", "redis", "no I/O"] as const;
 /** The goal applies to the first. The second shows the latency of replicas that are nearly idle. */
 const CONNECTIONS = [99, 1] as const;
 
-export async function measureSessions({ directoryPrefix, quick, print, goals }: BenchContext): Promise<void> {
+export async function measureSessions({ directoryPrefix, quick, print, goals, series }: BenchContext): Promise<void> {
   const version = redisVersion();
   if (version === undefined) return print("\nRedis is not installed; skipping the comparison of session stores");
   const redis = await startRedis(directoryPrefix, "none");
@@ -43,6 +43,11 @@ export async function measureSessions({ directoryPrefix, quick, print, goals }: 
       for (let turn = 0; turn < (quick || !hasGoal ? 5 : 19); turn++)
         for (const side of SIDES) results[side].push(await run(side, connections, hasGoal ? 0.5 : 0.25));
       const rates = (side: keyof SessionPorts): number[] => results[side].map(({ operations, seconds }) => operations / seconds);
+      series[`sessions, ${connections} at a time`] = {
+        "d-engine": rates("ours"),
+        Redis: rates("redis"),
+        "no I/O": rates("no I/O"),
+      };
       const describe = (side: keyof SessionPorts): string =>
         `${side} ${round(median(rates(side)))}/s, p50 ${round(median(results[side].map(({ p50Us }) => p50Us / 1_000)))} ms`;
       print(`  ${connections} at a time: ${SIDES.map(describe).join("; ")}`);

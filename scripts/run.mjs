@@ -27,6 +27,7 @@ const usage = `usage: node scripts/run.mjs COMMAND [ARGUMENTS]
   bench [ARGUMENTS]     the benchmark: --quick, --json FILE, ...
   bench:rpc [N] [S]     the gRPC layer compared with grpc-js and node:http2: N rounds of S seconds
   bench:etcd [ARGUMENTS] the server compared with a real etcd: --quick, --against DIRECTORY, --only ROWS, --json FILE
+  bench:page [OPTIONS]  records the benchmarks of docs/performance.md, and renders it: --reset, --render
   trials [ARGUMENTS]    power cuts and paused leaders: --writes N, --pauses N
   nodes [VERSION...]    the quick tests on other versions of Node.js (default 22 24 26)
   platforms [ARGUMENTS] tests on emulated macOS, Windows, musl and ARM64: see --help
@@ -46,6 +47,7 @@ const programs = {
   bench: "build/bench/main.js",
   "bench:rpc": "build/bench/rpc/bench.js",
   "bench:etcd": "build/bench/server/etcd.js",
+  "bench:page": "build/bench/page/main.js",
   trials: "build/bench/server/trials.js",
 };
 const cliCommands = { start: ["serve"], dev: ["dev"] };

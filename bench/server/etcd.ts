@@ -53,6 +53,7 @@ function measureEmbedded({ directory, report }: Comparison): void {
 async function compare(directory: string, etcd: Side): Promise<void> {
   const builds = [...(against === undefined ? [] : [createBuildSide("before", against)]), createBuildSide("this", ROOT)];
   const results: unknown[] = [];
+  const series: Record<string, Rounds> = {};
   const readStealShare = createStealTimeMeter();
   let stolen = { share: 0, atMs: 0 };
   const comparison: Comparison = {
@@ -64,8 +65,9 @@ async function compare(directory: string, etcd: Side): Promise<void> {
       // Rows that are reported together were measured together.
       if (performance.now() > stolen.atMs + 100) stolen = { share: readStealShare(), atMs: performance.now() };
       results.push({ ...heading, rounds, stolen: stolen.share });
+      series[heading.name] = rounds;
       print(formatResultRow(heading, rounds, stolen.share));
-      if (flags.json !== undefined) writeFileSync(flags.json, JSON.stringify(results, undefined, 2));
+      if (flags.json !== undefined) writeFileSync(flags.json, JSON.stringify({ results, series }, undefined, 2));
     },
   };
   const syncMs = median(Array.from({ length: 21 }, () => measureFsyncMs(directory) ?? Number.NaN));

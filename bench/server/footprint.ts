@@ -62,17 +62,24 @@ export async function measureFootprint({ sides, directory, quick, isSelected, re
         firstResponseCpuMs(cluster, keyAt(2_999), 1),
       ),
     );
-    report({ name: "the same after kill -9, with 3,000 keys of 5,000 bytes", max: 500 }, rounds);
+    report({ name: "CPU ms to restart after kill -9, with 3,000 keys of 5,000 bytes", max: 500 }, rounds);
   }
   const measureResidentMb = (keys: number, concurrency: number) => async (cluster: BenchCluster) => {
     await fill(cluster, { keys, value: VALUE, concurrency });
     return cluster.residentMb();
   };
-  if (isSelected("new"))
+  if (isSelected("new")) {
     report(
       { name: "resident MB of a new server after 1,000 puts", max: 60 },
       await measureFresh(count, measureResidentMb(1_000, 1)),
     );
+    const durations = await measureFresh(count, async (cluster) => {
+      const startedAt = performance.now();
+      await fill(cluster, { keys: 1_000, value: VALUE, concurrency: 1 });
+      return performance.now() - startedAt;
+    });
+    report({ name: "ms for the first 1,000 puts of a new server, one at a time", against: "etcd" }, durations);
+  }
   if (isSelected("memory")) {
     const rounds = await measureFresh(quick ? 1 : 3, measureResidentMb(1_000_000, 200));
     report({ name: "resident MB, 1,000,000 keys of 256 bytes", against: "etcd", max: 1 }, rounds);
@@ -90,6 +97,6 @@ export async function measureFootprint({ sides, directory, quick, isSelected, re
       return first;
     });
     report({ name: "CPU ms of a new server for the Kubernetes workload, 6,000 objects", against: "etcd", max: 0.8 }, rounds);
-    report({ name: "the same, second run on that server", against: "etcd" }, secondRuns);
+    report({ name: "CPU ms for a second run of the Kubernetes workload", against: "etcd" }, secondRuns);
   }
 }

@@ -82,7 +82,7 @@ export async function measureMigration({ sides, directory, quick, report }: Comp
     const saveMs = await measureInterleaved(lastRound, quick ? 3 : 5, ({ cluster }) => save(cluster, saved));
     const size = `${keys.toLocaleString("en")} keys of 256 bytes (${Math.round(statSync(file).size / 1e6)} MB)`;
     report({ name: `ms for etcdctl snapshot save, ${size}`, against: "etcd", max: 1 }, saveMs);
-    report({ name: "the same, directly after a restore and start", against: "etcd" }, firstSaveMs);
+    report({ name: "ms for that save directly after a restore and start", against: "etcd" }, firstSaveMs);
     report({ name: "peak additional resident MB during the save", max: 100 }, extraMb);
     report({ name: "ms to restore that file, start, and serve the first read", against: "etcd", max: 0.8 }, restoreMs);
     const startedAt = performance.now();

@@ -62,12 +62,13 @@ const describe = (values: readonly number[], unit: string): string =>
 
 /** Prints the durations of both sides, and records our share of etcd's median as a goal. */
 function reportDurations(
-  { print, goals }: BenchContext,
+  { print, goals, series }: BenchContext,
   name: string,
   { etcd, ours }: { readonly etcd: readonly number[]; readonly ours: readonly number[] },
   required: number,
 ): void {
   print(`  etcd ${describe(etcd, "ms")}, d-engine ${describe(ours, "ms")}`);
+  series[name] = { this: ours, etcd };
   const ratios = ours.map((ms) => ms / median(etcd));
   goals.push(summarize(`${name} vs. etcd`, ratios, { unit: "x", required, comparison: "atMost" }));
 }
@@ -140,6 +141,7 @@ export async function compareThinLinks(context: BenchContext): Promise<void> {
       "writes/s",
     )}, ${countFailures(side)} failed`;
   context.print(`  etcd ${format(etcd)}; d-engine ${format(ours)}; the link carries ${round(500_000 / value.length)}`);
+  context.series["thin links"] = { this: ours.map(({ perSecond }) => perSecond), etcd: etcd.map(({ perSecond }) => perSecond) };
   const ratios = ours.map(({ perSecond }, i) => perSecond / etcd[i]!.perSecond);
   context.goals.push(
     summarize("4 Mbit/s links: acknowledged writes vs. etcd", ratios, { unit: "x", required: 1, comparison: "atLeast" }),
@@ -170,6 +172,7 @@ export async function compareDistantMember(context: BenchContext): Promise<void>
   const samples = await compare(context, { title, members: 3, isShaped: true, rounds: context.quick ? 1 : 5, prepare, measure });
   if (samples === undefined) return;
   context.print(`  etcd ${describe(samples.etcd, "round trips")}, d-engine ${describe(samples.ours, "round trips")}`);
+  context.series["distant member"] = { this: samples.ours, etcd: samples.etcd };
   const goal = { unit: "round trips", required: 1.1, comparison: "atMost" } as const;
   context.goals.push(summarize(`put latency ${ROUND_TRIP_MS} ms away`, samples.ours, goal));
 }

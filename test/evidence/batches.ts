@@ -1,12 +1,15 @@
-/** Runs one batch with the test runner or the simulator's CLI. An interrupted batch has an outcome only if it has failed. */
+/** Runs one batch with the test runner or one of the other test programs. An interrupted batch has an outcome only if it has failed. */
 import { execFile } from "node:child_process";
-import { tmpdir } from "node:os";
+import { constants, setPriority, tmpdir } from "node:os";
 import { pathToFileURL } from "node:url";
+import type { SoakResult } from "../soak/replica-soak.ts";
 import { compiledPath, repoPath, ROOT } from "../support/paths.ts";
 import { sumCounts, type Counts, type Outcome } from "./results.ts";
 
 /** Only guards against a hang. */
 const SEED_MS_MAX = 120_000;
+const PROGRAM_MS_MAX = 150 * 60_000;
+const MUTANT_TEST = /mutant|simulation detects|interleavings expose|Spin finds a violation/;
 const FAILURE_CHARACTERS_MAX = 400;
 
 export interface BatchOptions {
@@ -38,7 +41,7 @@ export interface TestBatch {
   /** Part of the path of exactly one test file. */
   readonly file: string;
   readonly environment?: Environment;
-  /** The label under which passing tests are counted. */
+  /** The label under which passing tests are counted, except for those that catch a mutant. */
   readonly passed?: string;
   /** Matches tests of the harness itself, which count only if they fail. */
   readonly controls?: RegExp;
@@ -57,6 +60,7 @@ export async function runTests(
     if (kind === "note" && text.startsWith('{"')) reports.push(JSON.parse(text) as Partial<Outcome>);
     else if (controls?.test(name) === true) return;
     else if (kind === "skipped") skipped.push(`${name}: ${reason}`);
+    else if (kind === "passed" && MUTANT_TEST.test(name)) reports.push({ counts: { "mutants caught": 1 } });
     else if (kind === "passed" && passed !== undefined) reports.push({ counts: { [passed]: 1 } });
   };
   const result = await runFile(files[0]!, {
@@ -73,25 +77,82 @@ export async function runTests(
   return { counts: sum("counts"), faults: sum("faults"), failures, skipped };
 }
 
-export async function runSeeds(from: number, seeds: number, { deadlineMs }: BatchOptions): Promise<Outcome | undefined> {
-  const args = [compiledPath("test/simulation/cli.ts"), "--all", "--json", `--from=${from}`, `--seeds=${seeds}`];
+interface ProgramRun {
+  readonly stdout: string;
+  readonly stderr: string;
+  /** The JSON object that is the last line of some programs. */
+  readonly json: string | undefined;
+  /** Set unless the campaign's deadline ended the program. */
+  readonly problem: "hung" | "crashed" | undefined;
+}
+
+function runProgram(
+  args: readonly string[],
+  { deadlineMs, maxMs = PROGRAM_MS_MAX, isBackground = false }: BatchOptions & { maxMs?: number; isBackground?: boolean },
+): Promise<ProgramRun> {
   const remainingMs = Math.max(1, Math.ceil(deadlineMs - performance.now()));
-  const timeout = Math.min(seeds * SEED_MS_MAX, remainingMs);
-  const { stdout, stderr, isKilled } = await new Promise<{ stdout: string; stderr: string; isKilled: boolean }>((resolve) => {
+  const timeout = Math.min(maxMs, remainingMs);
+  return new Promise((resolve) => {
     const kill = (): void => void child.kill();
-    const child = execFile(process.execPath, args, { timeout, maxBuffer: 64 << 20 }, (error, output, errors) => {
+    const child = execFile(process.execPath, args, { cwd: ROOT, timeout, maxBuffer: 64 << 20 }, (error, stdout, stderr) => {
       process.off("exit", kill);
-      process.stderr.write(errors);
-      resolve({ stdout: output, stderr: errors, isKilled: error?.killed === true });
+      const problem = error?.killed !== true ? "crashed" : timeout < remainingMs ? "hung" : undefined;
+      resolve({ stdout, stderr, json: /^\{.*\}$/m.exec(stdout)?.[0], problem });
     });
+    child.stderr!.pipe(process.stderr, { end: false });
+    if (isBackground) setPriority(child.pid!, constants.priority.PRIORITY_LOW);
     process.on("exit", kill);
   });
-  const json = /^\{.*\}$/m.exec(stdout)?.[0];
-  if (json === undefined) {
-    const failures = [...(stderr.match(/^seed \d+ failed/gm) ?? [])];
-    if (!isKilled || timeout < remainingMs) failures.push(`the simulator ${isKilled ? "hung" : "crashed"}`);
-    return failures.length === 0 ? undefined : { counts: {}, faults: {}, failures, skipped: ["the rest of the batch"] };
-  }
+}
+
+const unfinished = (failures: readonly string[]): Outcome | undefined =>
+  failures.length === 0 ? undefined : { counts: {}, faults: {}, failures, skipped: ["the rest of the batch"] };
+
+/** Runs a command of scripts/run.mjs that ends with "N passed, N failed". */
+export async function runTestCommand(
+  args: readonly string[],
+  label: string,
+  options: BatchOptions,
+): Promise<Outcome | undefined> {
+  const { stdout, problem } = await runProgram(["scripts/run.mjs", ...args], options);
+  const [, passed, failed] = /^(\d+) passed, (\d+) failed\n$/m.exec(stdout) ?? [];
+  if (passed === undefined) return unfinished(problem === undefined ? [] : [`the tests ${problem}`]);
+  if (failed !== "0") process.stderr.write(stdout);
+  const failures = Array.from(stdout.matchAll(/^(?:\[\w+\] )?Failed: (.*)/gm), ([, what]) => summarize(what!));
+  if (failed !== "0" && failures.length === 0) failures.push(`${label}: the tests did not finish`);
+  return { counts: { [label]: Number(passed) }, faults: {}, failures, skipped: [] };
+}
+
+export async function runSoak(options: BatchOptions): Promise<Outcome | undefined> {
+  const { json, stderr, problem } = await runProgram([compiledPath("test/soak/main.ts")], options);
+  if (json !== undefined) return { ...(JSON.parse(json) as SoakResult), skipped: [] };
+  return unfinished(
+    problem === undefined ? [] : [summarize(/^(?:\w*Error|npm run soak):.*/m.exec(stderr)?.[0] ?? `the soak ${problem}`)],
+  );
+}
+
+/** Virtual time does not mind waiting, so the simulator yields to the batches that run in real time. */
+export async function runSeeds(
+  { seed, count, profile }: { readonly seed: number; readonly count: number; readonly profile?: string },
+  options: BatchOptions,
+): Promise<Outcome | undefined> {
+  const args = [
+    "--all",
+    "--json",
+    `--from=${seed}`,
+    `--seeds=${count}`,
+    ...(profile === undefined ? [] : [`--profile=${profile}`]),
+  ];
+  const { json, stderr, problem } = await runProgram([compiledPath("test/simulation/cli.ts"), ...args], {
+    ...options,
+    maxMs: count * SEED_MS_MAX,
+    isBackground: true,
+  });
+  if (json === undefined)
+    return unfinished([
+      ...(stderr.match(/^seed \d+ failed/gm) ?? []),
+      ...(problem === undefined ? [] : [`the simulator ${problem}`]),
+    ]);
   const totals = JSON.parse(json) as Pick<Outcome, "faults" | "failures"> &
     Record<"seeds" | "inconclusive" | "operations" | "simulatedMs", number>;
   const counts = {

@@ -4,6 +4,7 @@ import { readText } from "../support/paths.ts";
 import { describeStatus, renderPage } from "./page.ts";
 import { PARTS } from "./parts.ts";
 import { addRow, pendingSpans, type Results, type Row } from "./results.ts";
+import { renderSoakCharts } from "./soak-charts.ts";
 import { TRACK_RECORD } from "./track-record.ts";
 
 const PART = { size: 10, units: "seeds", batchSize: 4, retries: false };
@@ -37,6 +38,16 @@ test("the version of each third-party suite can be determined", () => {
   for (const version of PARTS.flatMap((part) => part.versions?.() ?? [])) assert.match(version, / \d+\.\d+/);
 });
 
+test("the soak's page and charts show its samples", () => {
+  const p99Ms = { job: 1, lock: 2, limit: 3, broadcast: 4 };
+  const samples = [100, 100, 200, 300].map((mib, at) => ({ minute: at + 1, memory: [mib], disk: [5], p99Ms, kills: at % 2 }));
+  const page = renderPage({ version: "1", source: "a", parts: { soak: { firstSeed: 1, rows: [row(0, 1, { samples })] } } });
+  assert.match(page, /charts\/soak-memory\.svg[^]*median memory of replica 1 \| 1\.50 /);
+  const { memory, latency } = renderSoakCharts(samples);
+  assert.match(memory, /^<svg .*aria-label="line"[^]*<path d="M[\d.,]+(L[\d.,]+){3}"/);
+  assert.equal(latency.match(/<circle/g)?.length, 8);
+});
+
 test("a resumed campaign runs exactly the missing units", () => {
   assert.deepEqual(pendingSpans([row(2, 3)], PART), [
     { from: 0, count: 2 },
@@ -66,6 +77,6 @@ test("a failure is retried only on request, and stays on the page afterwards", (
   assert.deepEqual(pendingSpans(failed, { ...PART, retries: true }), [{ from: 6, count: 4 }]);
   const rows = addRow(failed, row(6, 4));
   assert.deepEqual(pendingSpans(rows, { ...PART, retries: true }), []);
-  const page = renderPage({ simulator: { firstSeed: 100, rows } });
+  const page = renderPage({ version: "1", source: "a", parts: { simulator: { firstSeed: 100, rows } } });
   assert.match(page, /failures before a retry: 1\*\* \| passed: 10 \|[^]*a write was lost.*\n.*--from 106 --seeds 4/);
 });

@@ -1,14 +1,16 @@
 /** Entry point of `npm run evidence`. Runs the batches that have no result yet, and saves after each one. */
-import { execFileSync, spawnSync } from "node:child_process";
+import { spawnSync } from "node:child_process";
 import { randomInt } from "node:crypto";
 import { existsSync, mkdirSync, readFileSync, renameSync, writeFileSync } from "node:fs";
 import { availableParallelism, constants, cpus, type } from "node:os";
 import path from "node:path";
 import { parseArgs } from "node:util";
 import { repoPath, ROOT } from "../support/paths.ts";
+import { git, identifyShippedCode } from "../support/shipped-code.ts";
 import { describeStatus, renderPage } from "./page.ts";
 import { PARTS, type Part } from "./parts.ts";
 import { addRow, isClean, pendingSpans, type PartResults, type Results } from "./results.ts";
+import { renderSoakCharts } from "./soak-charts.ts";
 
 /** The test runner has this many port ranges. */
 const JOBS_MAX = 8;
@@ -16,13 +18,14 @@ const JOBS_MAX = 8;
 const USAGE = `usage: npm run evidence -- [OPTIONS]
 
 Continues the campaign that is recorded in docs/evidence.json, and writes docs/evidence.md.
+All its results are from one version of the shipped code.
 
   --only PART[=N],...  runs only these parts, in this order, each up to a total of N units
   --minutes M          stops after this time; 0 only rewrites the page
   --jobs N             concurrent batches (default: one per core, at most ${JOBS_MAX})
   --retry              repeats the batches that failed; the page still lists their failures
-  --reset              discards the selected parts' results, and draws new seeds
-  --output DIRECTORY   keeps both files there instead of in docs
+  --reset              discards the selected parts' results, or all if the shipped code has changed
+  --output DIRECTORY   keeps its files there instead of in docs
   --no-install         uses only the peers that are already installed
 
 Parts:
@@ -60,29 +63,43 @@ function parseOptions() {
   };
 }
 
-const git = (...args: string[]): string => execFileSync("git", args, { cwd: ROOT, encoding: "utf8", maxBuffer: 64 << 20 }).trim();
 /** Everything but the campaign's own output. */
-const SOURCES = ["--", ".", ":!docs/evidence.*"];
+const SOURCES = ["--", ".", ":!docs/evidence.*", ":!docs/charts"];
+
+/** Throws a RangeError if new results would mix with those of other code. */
+function load({ output, reset, deadlineMs }: ReturnType<typeof parseOptions>): Results {
+  const file = path.join(output, "evidence.json");
+  const recorded = existsSync(file) ? (JSON.parse(readFileSync(file, "utf8")) as Results) : undefined;
+  const { version, source } = identifyShippedCode();
+  if (recorded?.source === source || (recorded !== undefined && deadlineMs === 0 && !reset)) return recorded;
+  if (recorded !== undefined && !reset)
+    throw new RangeError(
+      "the shipped code has changed. Add the bugs that the campaign found to track-record.ts, and use --reset",
+    );
+  return { version, source, parts: {} };
+}
 
 function save(directory: string, results: Results): void {
   const file = path.join(directory, "evidence.json");
-  mkdirSync(directory, { recursive: true });
+  mkdirSync(path.join(directory, "charts"), { recursive: true });
   writeFileSync(`${file}.tmp`, `${JSON.stringify(results, undefined, 2)}\n`);
   renameSync(`${file}.tmp`, file);
   writeFileSync(path.join(directory, "evidence.md"), renderPage(results));
+  const samples = results.parts["soak"]?.rows.at(-1)?.samples;
+  for (const [name, svg] of Object.entries(samples === undefined ? {} : renderSoakCharts(samples)))
+    writeFileSync(path.join(directory, "charts", `soak-${name}.svg`), svg);
 }
 
-async function run(options: ReturnType<typeof parseOptions>): Promise<number> {
+async function run(options: ReturnType<typeof parseOptions>, campaign: Results): Promise<number> {
   const { sizes, output, deadlineMs } = options;
-  const file = path.join(output, "evidence.json");
-  const results = (existsSync(file) ? JSON.parse(readFileSync(file, "utf8")) : {}) as Record<string, PartResults>;
+  const results: Record<string, PartResults> = { ...campaign.parts };
   const queue = [...sizes].flatMap(([part, size]) => {
     if (options.reset || results[part.name] === undefined) results[part.name] = { firstSeed: randomInt(1e9, 2e9), rows: [] };
     return pendingSpans(results[part.name]!.rows, { size, batchSize: part.batchSize ?? 1, retries: options.retry }).map(
       (span) => ({ part, span }),
     );
   });
-  save(output, results);
+  save(output, { ...campaign, parts: results });
 
   const head = git("rev-parse", "--short=10", "HEAD");
   const commit = git("status", "--porcelain", ...SOURCES) === "" ? head : `${head} with uncommitted changes`;
@@ -94,9 +111,9 @@ async function run(options: ReturnType<typeof parseOptions>): Promise<number> {
     spawnSync("bash", ["scripts/install-peers.sh", ...peers], { cwd: ROOT, stdio: "inherit" });
 
   const exclusive = new Set<Part>();
-  const drain = async (slot: number): Promise<void> => {
+  const drain = async (slot: number, isAlone: boolean): Promise<void> => {
     while (performance.now() < deadlineMs) {
-      const next = queue.findIndex(({ part }) => !exclusive.has(part));
+      const next = queue.findIndex(({ part }) => !exclusive.has(part) && (isAlone || part.runsAlone !== true));
       if (next === -1) return;
       const { part, span } = queue.splice(next, 1)[0]!;
       const { firstSeed } = results[part.name]!;
@@ -112,30 +129,32 @@ async function run(options: ReturnType<typeof parseOptions>): Promise<number> {
       const date = new Date().toISOString().slice(0, 10);
       const rows = addRow(results[part.name]!.rows, { ...span, commit, date, environment, seconds, ...outcome });
       results[part.name] = { firstSeed, rows };
-      save(output, results);
+      save(output, { ...campaign, parts: results });
       process.stdout.write(`${part.name} (${seconds} s): ${describeStatus(part, rows).replaceAll("*", "")}\n`);
     }
   };
-  await Promise.all(Array.from({ length: options.jobs }, (_, slot) => drain(slot)));
+  await Promise.all(Array.from({ length: options.jobs }, (_, slot) => drain(slot, false)));
+  await drain(0, true);
 
   process.stdout.write(`\nWrote ${path.join(output, "evidence.md")}\n`);
   for (const part of PARTS)
     process.stdout.write(
-      `  ${part.name.padEnd(12)}${describeStatus(part, results[part.name]?.rows ?? []).replaceAll("*", "")}\n`,
+      `  ${part.name.padEnd(15)}${describeStatus(part, results[part.name]?.rows ?? []).replaceAll("*", "")}\n`,
     );
   const rows = [...sizes.keys()].flatMap(({ name }) => results[name]!.rows);
   return rows.every((row) => row.isSuperseded === true || isClean(row)) ? 0 : 1;
 }
 
 async function main(): Promise<number> {
-  let options;
+  let options, campaign;
   try {
     options = parseOptions();
+    if (!options.help) campaign = load(options);
   } catch (error) {
     process.stderr.write(`${(error as Error).message}\n\n${USAGE}`);
     return 2;
   }
-  if (!options.help) return run(options);
+  if (campaign !== undefined) return run(options, campaign);
   process.stdout.write(USAGE);
   return 0;
 }

@@ -1,7 +1,9 @@
 /** Renders docs/evidence.md from the recorded results. */
+import { measureGrowth, type Sample } from "../soak/soak-checks.ts";
 import { PARTS, type Part } from "./parts.ts";
 import { sumCounts, type Counts, type PartResults, type Results, type Row } from "./results.ts";
-import { TRACK_RECORD } from "./track-record.ts";
+import { SOAK_CHARTS } from "./soak-charts.ts";
+import { AREAS, TRACK_RECORD } from "./track-record.ts";
 
 const number = (value: number): string => value.toLocaleString("en-US");
 const code = (text: string): string => `\`${text.replaceAll("`", "'")}\``;
@@ -31,6 +33,12 @@ export function describeStatus({ size, units }: Pick<Part, "size" | "units">, al
   ].join("; ");
 }
 
+function renderSamples(samples: readonly Sample[]): string {
+  const charts = Object.entries(SOAK_CHARTS).map(([name, description]) => `![${description}](charts/soak-${name}.svg)`);
+  const growth = measureGrowth(samples).map(({ name, ratio, max }) => [name, ratio.toFixed(2), String(max)]);
+  return [...charts, table(["Last half hour, relative to the one before", "Measured", "Allowed"], growth)].join("\n\n");
+}
+
 function renderRuns(part: Part, { firstSeed, rows }: PartResults): string {
   const runs = rows.flatMap((row) => [
     `* Commit ${code(row.commit)}, ${row.date}, ${number(row.seconds)} s. ${row.environment}.`,
@@ -41,16 +49,21 @@ function renderRuns(part: Part, { firstSeed, rows }: PartResults): string {
     `  * ${code(part.command({ ...row, seed: firstSeed + row.from }))}`,
   ]);
   const faults = Object.entries(sumCounts(current(rows).map((row) => row.faults)))
-    .filter(([name]) => part.faultLabels === undefined || name in part.faultLabels)
+    .filter(([name, count]) => count > 0 && (part.faultLabels === undefined || name in part.faultLabels))
     .toSorted(([, a], [, b]) => b - a)
     .map(([name, count]) => [part.faultLabels?.[name] ?? name, number(count)]);
-  return [...runs, ...(faults.length === 0 ? [] : ["", table(["Fault", "Count"], faults)])].join("\n");
+  const samples = rows.at(-1)?.samples;
+  return [
+    ...(samples === undefined ? [] : [renderSamples(samples), ""]),
+    ...runs,
+    ...(faults.length === 0 ? [] : ["", table(["Fault", "Count"], faults)]),
+  ].join("\n");
 }
 
-export function renderPage(results: Results): string {
+export function renderPage({ version, source, parts: results }: Results): string {
   const summary = PARTS.map((part) => {
     const rows = results[part.name]?.rows ?? [];
-    const anchor = part.title.toLowerCase().replaceAll("'", "").replaceAll(" ", "-");
+    const anchor = part.title.toLowerCase().replaceAll(/[',]/g, "").replaceAll(" ", "-");
     return [
       `[${part.title}](#${anchor})`,
       describeStatus(part, rows),
@@ -65,29 +78,32 @@ export function renderPage(results: Results): string {
         : renderRuns(part, recorded!);
     return `## ${part.title}\n\n${part.description}\n\n${runs}`;
   });
-  const bugs = TRACK_RECORD.map(({ bug, foundBy = "Not recorded", file, test }) => [
-    `**${bug}**<br>${code(file)}: ${test}`,
-    foundBy,
-  ]);
+  const bugs = AREAS.map((area) => {
+    const rows = TRACK_RECORD.filter((each) => each.area === area).map(({ bug, foundBy = "Not recorded", file, test }) => [
+      `**${bug}**<br>${code(file)}: ${test}`,
+      foundBy,
+    ]);
+    return `### ${area}\n\n${table(["Bug and regression test", "Found by"], rows)}`;
+  });
   return `# Evidence of correctness
 
-\`npm run evidence -- --reset\` runs a correctness campaign against the [guarantees](guarantees.md), and generates this page.
-Without \`--reset\`, it resumes an interrupted campaign. Each run is listed with its
-commit, its versions and the command that repeats it. We ran these tests ourselves; no third party has audited d-engine.
-
-The checkers are tested too. A *mutant* is a bug inserted into d-engine on purpose, and a *doctored history* is a recorded one that was edited to
-violate a guarantee. Both must be detected.
+Every result in this table is from one version of the shipped code: ${version}, whose files in \`src/\` have the hash ${code(source)}.
+We ran these tests of the [guarantees](guarantees.md) ourselves; no third party has audited d-engine. What earlier versions got wrong is in
+[our track record](#our-own-track-record).
 
 ${table(["Part", "Status", "Totals"], summary)}
+
+The checkers are tested too. A *mutant* is a bug inserted into d-engine on purpose, and a *doctored history* is a recorded one that was edited to
+violate a guarantee. Both must be detected. \`npm run evidence -- --reset\` repeats the campaign, and generates this page.
 
 ${sections.join("\n\n")}
 
 ## Our own track record
 
-These bugs lost or misreported data, stalled a cluster, exhausted its resources, or weakened its security. All are fixed. \`npm run test:all -- FILE\` runs a regression test.
+These bugs lost or misreported data, stalled a cluster, exhausted its resources, or weakened its security. All are fixed, and each has a regression test.
 "Black-box testing" combined etcd's test suites, fault injection, hostile clients, cases from other systems' bug reports, and Kubernetes.
 The table does not distinguish between them.
 
-${table(["Bug and regression test", "Found by"], bugs)}
+${bugs.join("\n\n")}
 `;
 }

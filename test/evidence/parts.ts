@@ -1,8 +1,9 @@
 /** The parts of the campaign, in the order in which they run. */
 import { existsSync, readdirSync } from "node:fs";
 import { OMITTED_ISSUES, SCENARIOS } from "../simulation/etcd-bugs/scenarios.ts";
+import { PROFILES } from "../simulation/profiles.ts";
 import { repoPath, readText } from "../support/paths.ts";
-import { runSeeds, runTests, type BatchOptions } from "./batches.ts";
+import { runSeeds, runSoak, runTestCommand, runTests, type BatchOptions } from "./batches.ts";
 import type { Outcome, Span } from "./results.ts";
 import { SIMULATOR_FAULTS } from "./simulator-faults.ts";
 
@@ -20,6 +21,8 @@ export interface Part {
   readonly batchSize?: number;
   /** Whether its batches use the same ports, and so must not overlap. */
   readonly isSerial?: boolean;
+  /** Whether its batches use the ports of every slot, and so run after all others. */
+  readonly runsAlone?: boolean;
   readonly peers?: readonly string[];
   /** Selects and names the fault counters. Default: all, as they were recorded. */
   readonly faultLabels?: Readonly<Record<string, string>>;
@@ -29,6 +32,21 @@ export interface Part {
 }
 
 const ETCD_SHARDS = 16;
+const SEEDS_PER_PROFILE = 20;
+const SEEDS_PER_SCENARIO = 10;
+const PROFILE_NAMES = Object.keys(PROFILES);
+/** The label, and the arguments of scripts/run.mjs. */
+const PLATFORM_RUNS = [
+  ["macOS, imitated: core and process tests", "platforms", "macos"],
+  ["macOS, imitated: quick tier", "platforms", "macos", "--quick"],
+  ["Windows, on Wine: core and process tests", "platforms", "windows"],
+  ["Windows, on Wine: quick tier", "platforms", "windows", "--quick"],
+  ["musl: core and process tests", "platforms", "musl"],
+  ["ARM64, on QEMU: core tests", "platforms", "arm64"],
+  ["Node.js 22: quick tier", "nodes", "22"],
+  ["Node.js 24: quick tier", "nodes", "24"],
+  ["Node.js 26: quick tier", "nodes", "26"],
+] as const;
 
 /** Returns the first version number after a dependency's name in the file that pins it. */
 const pinned = (file: string, name: string): string => /\d+\.\d+\.\d+/.exec(readText(file).split(name)[1]!)![0];
@@ -49,18 +67,125 @@ function pythonVersions(): readonly string[] {
 
 function testFiles(
   files: readonly string[],
-  counting: { readonly passed?: string; readonly controls?: RegExp } = {},
+  {
+    hasScenarios = false,
+    ...counting
+  }: { readonly passed?: string; readonly controls?: RegExp; readonly hasScenarios?: boolean } = {},
 ): Pick<Part, "units" | "size" | "command" | "run"> {
-  const tier = files[0]!.split(".").at(-1);
+  const seedsOf = (seed: number): string => `${seed}-${seed + SEEDS_PER_SCENARIO - 1}`;
   return {
     units: "test files",
     size: files.length,
-    command: ({ from, count }) => `npm run test:${tier} -- ${files.slice(from, from + count).join(" ")}`,
-    run: ({ from }, options) => runTests({ file: files[from]!, ...counting }, options),
+    // All files get the same seeds, so that one command repeats several.
+    command: ({ from, count, seed }) =>
+      `${hasScenarios ? `D_ENGINE_SEEDS=${seedsOf(seed - from)} ` : ""}npm run test:all -- ${files.slice(from, from + count).join(" ")}`,
+    run: ({ from, seed }, options) =>
+      runTests(
+        { file: files[from]!, environment: hasScenarios ? { D_ENGINE_SEEDS: seedsOf(seed - from) } : {}, ...counting },
+        options,
+      ),
   };
 }
 
 export const PARTS: readonly Part[] = [
+  {
+    name: "soak",
+    title: "Soak",
+    description: `Three replicas of an application run for two hours, each in a cgroup of 512 MiB, with default settings. They find each other through an S3 server in
+memory that takes 30 ms per request, and keep an encrypted backup there. Together they start about 100 jobs, locks, rate-limit hits and broadcasts
+of each kind per second. Every three minutes, replica 2 or 3 is killed and replaced after five seconds: as leader or follower, with or without its disk.
+Replica 1 is spared, because a restart would hide a leak.
+
+Every acknowledged job must run, and its staged write must be applied once, also in the restored backup. Holds of a lock must not overlap, the
+limiter must keep its limit, and a subscriber may miss messages only after a gap. Other parts of the campaign share the two cores.`,
+    units: "runs",
+    size: 1,
+    command: () => "npm run soak",
+    run: (_, options) => runSoak(options),
+  },
+  {
+    name: "simulator",
+    title: "Fresh simulator seeds",
+    description: `The [simulator](guides/testing.md) runs the shipped code in virtual time, so a seed reproduces a run exactly on the same commit. The first
+seed is drawn at random. Every history is checked for linearizability by its revisions. A second check searches for a valid order on each key,
+and is inconclusive if it reaches its step limit.`,
+    units: "seeds",
+    size: 3_000,
+    batchSize: 50,
+    faultLabels: SIMULATOR_FAULTS,
+    command: ({ seed, count }) => `npm run sim -- --from ${seed} --seeds ${count} --all`,
+    run: runSeeds,
+  },
+  {
+    name: "profiles",
+    title: "Fault profiles",
+    description: `Each profile concentrates the simulator on one kind of fault or load, such as queues, backups or permissions, and runs ${SEEDS_PER_PROFILE} fresh seeds.
+Only a profile removes members. The seeds above change their roles, and replace those that have lost their disks.`,
+    units: "profiles",
+    size: PROFILE_NAMES.length,
+    faultLabels: SIMULATOR_FAULTS,
+    command: ({ from, count, seed }) =>
+      `for p in ${PROFILE_NAMES.slice(from, from + count).join(" ")}; do npm run sim -- --from ${seed - from} --seeds ${SEEDS_PER_PROFILE} --profile $p --all; done`,
+    run: ({ from, seed }, options) =>
+      runSeeds({ seed: seed - from, count: SEEDS_PER_PROFILE, profile: PROFILE_NAMES[from]! }, options),
+  },
+  {
+    name: "mutants",
+    title: "Simulator mutants",
+    description:
+      "The simulator must detect each mutant. These runs use seeds and fault profiles that were chosen for the mutant, not fresh ones.",
+    ...testFiles(["simulation/permissions.simulation", "simulation/mutants.simulation"], {
+      controls: /^(?!the simulator detects the mutant)/,
+    }),
+  },
+  {
+    name: "queues",
+    title: "Queues, rate limits and channels",
+    description: `Queues are compared with a reference model, and their decoders are fuzzed. They run through a simulated day, as do rate limiters, and on real processes that
+are killed, paused and partitioned. The scenarios of backups, restores and channels each run with ${SEEDS_PER_SCENARIO} fresh seeds.`,
+    peers: ["tools"],
+    ...testFiles(
+      [
+        "queue-model.simulation",
+        "simulation/queues.simulation",
+        "soak/queue.simulation",
+        "soak/rate-limiter.simulation",
+        "chaos/queue.simulation",
+        "simulation/channels.simulation",
+      ],
+      { passed: "tests passed", hasScenarios: true },
+    ),
+  },
+  {
+    name: "pairs",
+    title: "Two replicas and discovery",
+    description: `Simulated deployments fail over between two replicas, scale to zero, seal their backup and recover, each scenario with ${SEEDS_PER_SCENARIO} fresh seeds.
+Spin searches every state of our models of the tiebreaker and of the lease in the bucket.`,
+    peers: ["spin"],
+    ...testFiles(["availability.simulation", "simulation/discovery.simulation", "sealing.simulation", "models/models.interop"], {
+      passed: "tests passed",
+      hasScenarios: true,
+    }),
+  },
+  {
+    name: "orchestrator",
+    title: "The orchestrator model",
+    description: `A model of an orchestrator deploys, scales and kills simulated replicas, among crash loops, partitions and bucket outages. No deployment may have two
+serving clusters, lack an acknowledged write, or need an operator without cause.`,
+    units: "seeds",
+    size: 1_000,
+    batchSize: 100,
+    command: ({ seed, count }) => `D_ENGINE_SEEDS=${seed}-${seed + count - 1} npm run test:simulation -- orchestrator`,
+    run: ({ seed, count }, options) =>
+      runTests({ file: "orchestrator.simulation", environment: { D_ENGINE_SEEDS: `${seed}-${seed + count - 1}` } }, options),
+  },
+  {
+    name: "interleavings",
+    title: "Thread interleavings",
+    description: `The simulator has one thread. A model checker therefore runs the shipped code of a read from shared memory against a concurrent write,
+in every interleaving with up to a fixed number of races.`,
+    ...testFiles(["shared-reader.interleavings.test", "shared-reader.interleavings.simulation"]),
+  },
   {
     name: "etcd-bugs",
     title: "Bugs from etcd's track record",
@@ -172,26 +297,16 @@ A seed reproduces the faults, but not the timing.`,
     run: ({ seed }, options) => runTests({ file: "porcupine.interop", environment: { D_ENGINE_CHAOS_SEED: seed } }, options),
   },
   {
-    name: "mutants",
-    title: "Simulator mutants",
-    description:
-      "The simulator must detect each mutant. These runs use seeds and fault profiles that were chosen for the mutant, not fresh ones.",
-    ...testFiles(["simulation/permissions.simulation", "simulation/mutants.simulation"], {
-      passed: "mutants caught",
-      controls: /^(?!the simulator detects the mutant)/,
-    }),
-  },
-  {
-    name: "simulator",
-    title: "Fresh simulator seeds",
-    description: `The [simulator](guides/testing.md) runs the shipped code in virtual time, so a seed reproduces a run exactly on the same commit. The first
-seed is drawn at random. Every history is checked for linearizability by its revisions. A second check searches for a valid order on each key,
-and is inconclusive if it reaches its step limit.`,
-    units: "seeds",
-    size: 3_000,
-    batchSize: 50,
-    faultLabels: SIMULATOR_FAULTS,
-    command: ({ seed, count }) => `npm run sim -- --from ${seed} --seeds ${count} --all`,
-    run: ({ seed, count }, options) => runSeeds(seed, count, options),
+    name: "platforms",
+    title: "Platforms",
+    description: `[The platforms page](platforms.md) says what each emulation covers, and what it cannot.`,
+    units: "runs",
+    size: PLATFORM_RUNS.length,
+    runsAlone: true,
+    command: ({ from, count }) =>
+      PLATFORM_RUNS.slice(from, from + count)
+        .map(([, script, ...args]) => `npm run test:${script} -- ${args.join(" ")}`)
+        .join(" && "),
+    run: ({ from }, options) => runTestCommand(PLATFORM_RUNS[from]!.slice(1), PLATFORM_RUNS[from]![0], options),
   },
 ];

@@ -1,4 +1,5 @@
 /** The contents of docs/evidence.json, in which a campaign accumulates over several runs. */
+import type { Sample } from "../soak/soak-checks.ts";
 
 export type Counts = Readonly<Record<string, number>>;
 
@@ -14,6 +15,8 @@ export interface Outcome {
   readonly failures: readonly string[];
   /** The reason for each skipped test. */
   readonly skipped: readonly string[];
+  /** The soak's measurements. */
+  readonly samples?: readonly Sample[];
 }
 
 export interface Row extends Span, Outcome {
@@ -34,7 +37,12 @@ export interface PartResults {
   readonly rows: readonly Row[];
 }
 
-export type Results = Readonly<Record<string, PartResults>>;
+export interface Results {
+  readonly version: string;
+  /** A hash of the shipped code in src/. The tests, and so the commit, may change during a campaign. */
+  readonly source: string;
+  readonly parts: Readonly<Record<string, PartResults>>;
+}
 
 export function sumCounts(all: readonly Counts[]): Counts {
   const sums: Record<string, number> = {};

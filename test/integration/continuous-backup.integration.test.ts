@@ -9,6 +9,8 @@ import path from "node:path";
 import { test, type TestContext } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { pathToFileURL } from "node:url";
+import { setFlagsFromString } from "node:v8";
+import { runInNewContext } from "node:vm";
 import { Engine, type BucketRestoreOptions } from "d-engine";
 import { createCredentialsLoader, resolveBucketAddress } from "../../src/backup/buckets/bucket-environment.ts";
 import { openBucket } from "../../src/backup/buckets/open-bucket.ts";
@@ -230,6 +232,29 @@ test("a listing has the server's timestamps, unless they are missing or have no 
   const times: (number | undefined)[] = [];
   await bucket.list("", ({ storedAtMs }) => times.push(storedAtMs));
   assert.deepEqual(times, [Date.UTC(2026, 0, 2, 3, 4, 5), undefined, undefined]);
+});
+
+test("a listing retains neither its pages nor its continuation tokens", async (context) => {
+  const [pages, padding] = [20, " ".repeat(2 << 20)];
+  let served = 0;
+  const bucket = await serveBucket(context, (_, response) => {
+    const next = `<IsTruncated>${++served < pages}</IsTruncated><NextContinuationToken>the token of page ${served}</NextContinuationToken>`;
+    response.end(
+      `<ListBucketResult>${next}<Contents><Key>a b/the name of object ${served}</Key></Contents>${padding}</ListBucketResult>`,
+    );
+  });
+  setFlagsFromString("--expose-gc");
+  const collectGarbage = runInNewContext("gc") as () => void;
+  const names: string[] = [];
+  const heapBytes: number[] = [];
+  await bucket.list("", ({ name }) => {
+    names.push(name);
+    collectGarbage();
+    // Node.js keeps a large string outside the heap.
+    heapBytes.push(process.memoryUsage().heapUsed + process.memoryUsage().external);
+  });
+  assert.equal(names.length, pages);
+  assert.ok(heapBytes.at(-1)! - heapBytes[1]! < 5 * padding.length, heapBytes.join());
 });
 
 test("without credentials in the environment, the AWS provider chain reads a profile", async () => {

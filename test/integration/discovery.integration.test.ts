@@ -162,11 +162,14 @@ test("a replica does not dial a Unix socket that the bucket names", { skip: proc
   assert.equal(connections, 0);
 });
 
-test("an oversized ledger entry counts as damaged", async (context) => {
+test("a ledger entry counts as damaged if it is oversized, or has only a Unix socket to dial", async (context) => {
   const { root, url, open } = await createDeployment(context);
   await (await open(0)).close();
   appendFileSync(path.join(root, "bucket/discovery/generations/0000000001_claim"), " ".repeat(LEDGER_ENTRY_BYTES_MAX));
-  await assert.rejects(new Ledger(new FileBucket(url)).readNewest(), { code: "CORRUPT" });
+  const ledger = new Ledger(new FileBucket(url));
+  await assert.rejects(ledger.readNewest(), { code: "CORRUPT" });
+  await ledger.claim(2, { clusterId: "1".repeat(16), nonce: "2".repeat(16), revision: 1, address: "unix:/run/peer" });
+  await assert.rejects(ledger.readClaim(2), { code: "CORRUPT" });
 });
 
 test("a replica waits while its bucket is unreachable, until it is aborted or the bucket is back", async (context) => {

@@ -135,7 +135,7 @@ for (const { name, model, flags, mutants = {}, reachable = {} } of CONFIGURATION
     assert.match(report, /errors: 0\n/);
     // The verifier also reports no errors when it runs out of memory or depth.
     assert.doesNotMatch(report, /not completed|too small|out of memory|MEMLIM/);
-    context.diagnostic(`${/\d+ states, stored/.exec(report)?.[0]}; ${/elapsed time .*/.exec(report)?.[0]}`);
+    context.diagnostic(JSON.stringify({ counts: { "states checked by Spin": Number(/(\S+) states, stored/.exec(report)![1]) } }));
   });
 
   for (const [flag, mutant] of Object.entries(mutants)) {

@@ -1,9 +1,9 @@
-/** Deployments under the orchestrator model. Set D_ENGINE_ORCHESTRATOR_SEEDS to a range such as 1-1000 for more. */
+/** Deployments under the orchestrator model. Set D_ENGINE_SEEDS to a range such as 1-1000 for more. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { requestedSeeds } from "../support/seeds.ts";
 import { MODES, simulate, type Outcome } from "./orchestrator.ts";
 
-const [first = 1, last = first] = (process.env["D_ENGINE_ORCHESTRATOR_SEEDS"] ?? "1-30").split("-").map(Number);
 /**
  * Seeds that have found bugs: a dead voter that was kept in a promotion, a learner that never forgot its leader, and
  * one that never became ready because it had the leader's name.
@@ -12,14 +12,21 @@ const REGRESSIONS = [15, 50, 397];
 
 test("no deployment has two serving clusters, lacks an acknowledged write, or needs an operator without cause", async (context) => {
   const outcomes: Outcome[] = [];
-  const seeds = new Set([...Array.from({ length: last - first + 1 }, (_, at) => first + at), ...REGRESSIONS]);
+  const seeds = new Set(requestedSeeds() ?? [...Array.from({ length: 30 }, (_, at) => at + 1), ...REGRESSIONS]);
   for (const seed of seeds) outcomes.push(await simulate(seed));
   const total = (field: "writes" | "tiebreaks" | "recoveries" | "hasWaited", of = outcomes): number =>
     of.reduce((sum, outcome) => sum + Number(outcome[field]), 0);
   for (const mode of MODES) {
     const of = outcomes.filter((outcome) => outcome.mode === mode);
-    const counts = `${total("writes", of)} writes, ${total("tiebreaks", of)} tiebreaks, ${total("recoveries", of)} recoveries`;
-    context.diagnostic(`${mode}: ${of.length} seeds, ${counts}, ${total("hasWaited", of)} waited for old disks`);
+    const summary = `${total("writes", of)} writes, ${total("tiebreaks", of)} tiebreaks, ${total("recoveries", of)} recoveries`;
+    context.diagnostic(`${mode}: ${of.length} seeds, ${summary}, ${total("hasWaited", of)} waited for old disks`);
   }
+  const counts = {
+    deployments: seeds.size,
+    writes: total("writes"),
+    tiebreaks: total("tiebreaks"),
+    recoveries: total("recoveries"),
+  };
+  context.diagnostic(JSON.stringify({ counts }));
   if (seeds.size >= 30) assert.ok(total("tiebreaks") > 0 && total("recoveries") > 0 && total("hasWaited") > 0);
 });

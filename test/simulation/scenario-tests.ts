@@ -2,6 +2,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { pathToFileURL } from "node:url";
+import { requestedSeeds } from "../support/seeds.ts";
 import { buildEdited } from "./mutants/mutant-bundle.ts";
 
 export type Scenarios = Readonly<Record<string, (seed: number) => Promise<void>>>;
@@ -10,17 +11,19 @@ type Edit = readonly [file: string, find: string, replace: string];
 /** `scenario` is the start of a scenario's name. */
 type Mutant = readonly [name: string, scenario: string, violation: RegExp, ...edits: Edit[]];
 
-/** Set D_ENGINE_DISCOVERY_SEEDS for more. */
-// oxlint-disable-next-line no-restricted-globals, node/no-process-env -- this file defines tests
-const SEEDS = Array.from({ length: Number(process.env["D_ENGINE_DISCOVERY_SEEDS"] ?? 2) }, (_, i) => i + 1);
+const SEEDS = requestedSeeds() ?? [1, 2];
 
 export function testScenarios(scenarios: Scenarios): void {
   for (const [name, run] of Object.entries(scenarios)) {
     test(name, async (context) => {
       for (const seed of SEEDS) {
-        context.diagnostic(`seed ${seed}`);
-        await run(seed);
+        try {
+          await run(seed);
+        } catch (error) {
+          throw new Error(`seed ${seed}: ${String(error)}`, { cause: error });
+        }
       }
+      context.diagnostic(JSON.stringify({ counts: { "simulated scenarios": SEEDS.length } }));
     });
   }
 }

@@ -16,6 +16,7 @@ if (problem !== false) {
   process.exit(2);
 }
 
+for (const signal of ["SIGINT", "SIGTERM"]) process.on(signal, () => process.exit(130));
 const result = await runSoak({
   sampleCount: minutes,
   sampleMs: 60_000,

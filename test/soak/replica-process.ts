@@ -74,7 +74,7 @@ const calls: Readonly<Record<CallKind, (serial: number) => Promise<void>>> = {
   async lock(serial) {
     // Most locks are uncontended, and many are used only once.
     const name =
-      serial % 10 === 0 ? "locks/shared" : serial % 2 === 0 ? `locks/${randomInt(LOCK_NAMES)}` : `locks/${self}-${serial}`;
+      serial % 50 === 0 ? "locks/shared" : serial % 2 === 0 ? `locks/${randomInt(LOCK_NAMES)}` : `locks/${self}-${serial}`;
     await engine.withLock(name, async ({ token }) => {
       const fromMs = now();
       await sleep(1);

@@ -24,7 +24,7 @@ async function build(...edits: Edit[]): Promise<typeof simulate> {
 const explore = await build();
 for (const scenario of SCENARIO_NAMES)
   test(`a read is linearizable in every interleaving while ${scenario}`, (context) => {
-    context.diagnostic(`${explore(scenario, RACES_MAX)} executions`);
+    context.diagnostic(JSON.stringify({ counts: { interleavings: explore(scenario, RACES_MAX) } }));
   });
 
 const ABSENT = /read as absent/;

@@ -1,0 +1,257 @@
+/** Renders docs/performance.md. Every figure in it comes from the recording. */
+import { median, type Series } from "../report.ts";
+import type { Recording } from "./recording.ts";
+import { formatRatio, renderSpeedChart, type Bar } from "./speed-chart.ts";
+
+export interface Page {
+  readonly markdown: string;
+  /** Keyed by file name, without the extension. */
+  readonly charts: ReadonlyMap<string, () => string>;
+}
+
+/** The label, the start of the workload's name, and the unit. Every unit but "/s" is a cost. */
+type Workload = readonly [label: string, name: string, unit: string];
+/** Maps the page's name of each side to the recording's. */
+type Sides = Readonly<Record<string, string>>;
+
+const figure = (value: number): string => Number(value.toPrecision(3)).toLocaleString("en-US", { maximumFractionDigits: 3 });
+const withUnit = (value: number, unit: string): string => `${figure(value)}${unit === "/s" ? "" : " "}${unit}`;
+const table = (header: readonly string[], rows: readonly (readonly string[])[]): string =>
+  [header, header.map(() => "---"), ...rows].map((cells) => `| ${cells.join(" | ")} |`).join("\n");
+
+/** Throws if the recording lacks a measurement. */
+export class Figures {
+  readonly charts: Map<string, () => string> = new Map();
+  readonly #series: Series;
+
+  constructor({ parts }: Recording) {
+    this.#series = Object.assign({}, ...Object.values(parts)) as Series;
+  }
+
+  median(workload: string, side: string): number {
+    return median(this.#turns(workload, side));
+  }
+
+  /** Sides that took turns are compared turn by turn, which cancels changes in the machine's speed. */
+  ratio(workload: string, side: string, other: string): number {
+    const [ours, theirs] = [this.#turns(workload, side), this.#turns(workload, other)];
+    return ours.length === theirs.length
+      ? median(ours.map((value, turn) => value / theirs[turn]!))
+      : median(ours) / median(theirs);
+  }
+
+  /** Returns a chart of the ratios, and a table of the medians. Only the first two of `ours` are charted. */
+  compare(chart: string, description: string, workloads: readonly Workload[], ours: Sides, theirs: Sides): string {
+    const charted = Object.entries(ours).slice(0, 2);
+    const bars = workloads.flatMap(([label, name, unit]) =>
+      charted.flatMap(([how, side]) =>
+        Object.entries(theirs).map(([alternative, other]): Bar => {
+          const ratio = unit === "/s" ? this.ratio(name, side, other) : this.ratio(name, other, side);
+          return { label: charted.length > 1 ? `${label}, ${how}` : label, alternative: `vs. ${alternative}`, ratio };
+        }),
+      ),
+    );
+    this.charts.set(chart, () => renderSpeedChart(description, bars));
+    return `![${description}](charts/${chart}.svg)\n\n${this.tabulate(workloads, { ...ours, ...theirs })}`;
+  }
+
+  tabulate(workloads: readonly Workload[], sides: Sides): string {
+    const rows = workloads.map(([label, name, unit]) => [
+      label,
+      ...Object.values(sides).map((side) => withUnit(this.median(name, side), unit)),
+    ]);
+    return table(["", ...Object.keys(sides)], rows);
+  }
+
+  #turns(workload: string, side: string): readonly number[] {
+    const name = workload in this.#series ? workload : Object.keys(this.#series).find((each) => each.startsWith(workload));
+    const turns = this.#series[name ?? ""]?.[side] ?? [];
+    if (turns.length === 0) throw new Error(`the recording has no results of "${workload}" for ${side}`);
+    return turns;
+  }
+}
+
+const EMBEDDED_AND_REMOTE = { embedded: "embedded", "connect()": "connect()" };
+const OURS_AND_ETCD = [{ "d-engine": "this" }, { etcd: "etcd" }] as const;
+
+function renderLocks(figures: Figures): string {
+  const waits = ["embedded", "connect()", "redis-semaphore", "redlock", "Postgres"].map((side) => [
+    side === "Postgres" ? "Postgres advisory locks, which are not durable" : side,
+    ...["p50Us", "p99Us", "maxUs"].map((field) => withUnit(figures.median(`lock waits, ${side}`, field) / 1_000, "ms")),
+    withUnit(figures.median(`lock waits, ${side}`, "perSecond"), "/s"),
+  ]);
+  const workloads: readonly Workload[] = [
+    ["100 callers", "100 callers with a lock each", "/s"],
+    ["one caller", "one caller with a lock", "/s"],
+  ];
+  return `## Locks
+
+Each caller repeatedly acquires and releases a lock of its own, with \`withLock\` on one node or with redis-semaphore.
+
+${figures.compare("locks", "Lock throughput relative to Redis", workloads, EMBEDDED_AND_REMOTE, { "Redis, always": "always", "Redis, everysec": "everysec" })}
+
+A function that uses its \`signal\` gets ${formatRatio(figures.ratio("locks with a signal", "signal", "without"))} of that throughput, because the \`AbortController\` of Node.js 20 is slow.
+
+When 100 callers want the same lock, and each holds it for a millisecond, d-engine serves them in order. The Redis libraries poll, so most
+callers are quick, but some starve for the whole run of ten seconds:
+
+${table(["from request to release", "p50", "p99", "longest", "throughput"], waits)}`;
+}
+
+function renderQueues(figures: Figures): string {
+  const workloads: readonly Workload[] = [
+    ["jobs, concurrency 100", "jobs processed, concurrency 100", "/s"],
+    ["jobs, 32 workers of 4", "jobs processed, 32 workers", "/s"],
+    ["jobs, concurrency 1", "jobs processed, concurrency 1", "/s"],
+    ["adds, 100 callers", "jobs added", "/s"],
+    ["hits, 100 callers", "rate-limit hits", "/s"],
+  ];
+  const ours = { ...EMBEDDED_AND_REMOTE, "connect(), three nodes": "connect(), three nodes" };
+  const groups = (side: string): string => figure(figures.median("job groups", side));
+  return `## Queues and rate limits
+
+One node is compared with BullMQ and rate-limiter-flexible. Payloads are 200 bytes, handlers are empty, and both keep the last 1,000 completed jobs.
+The hits are on 10,000 keys, and none is denied.
+
+${figures.compare("queues", "Throughput of queues and rate limits relative to Redis", workloads, ours, { "Redis, always": "Redis", "Redis, everysec": "Redis, everysec" })}
+
+With 10,000 [groups](guides/job-groups.md) that each run one job at a time, an embedded node processes ${groups("serial")} jobs per second, against
+${groups("none")} without groups, and ${groups("groupmq")} for groupmq on Redis with \`always\`.`;
+}
+
+function renderWebWorkloads(figures: Figures): string {
+  const workloads: readonly Workload[] = [
+    ["requests with a session, 99 at a time", "sessions, 99 at a time", "/s"],
+    ["requests with a session, one at a time", "sessions, 1 at a time", "/s"],
+    ["messages delivered", "messages delivered per second", "/s"],
+    ["p50 latency of a message", "p50 latency at 1,000 messages", "µs"],
+    ["Socket.IO broadcasts", "Socket.IO broadcasts", "/s"],
+  ];
+  return `## Sessions and channels
+
+Three embedded replicas are compared with three that use connect-redis, ioredis and \`@socket.io/redis-adapter\`, on a Redis without persistence.
+Sessions and messages are 200 bytes, and the Express requests leave their sessions unchanged.
+
+${figures.compare("sessions", "Speed of sessions and channels relative to Redis", workloads, { "d-engine": "d-engine" }, { Redis: "Redis" })}
+
+Reading a [session](guides/sessions.md) waits for a quorum, so that a logout takes effect everywhere at once. Concurrent requests share that round trip.`;
+}
+
+function renderKeys(figures: Figures): string {
+  const loads = {
+    "put, one caller": "write, 1 client",
+    "put, 100 callers": "write, 100 clients",
+    "put, 1,000 callers": "write, 1,000 clients",
+    "linearizable get, 100 callers": "linearizable read, 100 clients",
+    "lease get, 100 callers": "lease read, 100 clients",
+    "eventual get, one caller": "eventual read, 1 client",
+  };
+  const rows = Object.entries(loads).map(([label, load]) => [
+    label,
+    ...["One node", "Three nodes"].flatMap((size) => [
+      withUnit(figures.median(`${size}, durable: ${load}`, "perSecond"), "/s"),
+      withUnit(figures.median(`${size}, durable: ${load}`, "p50Us"), "µs"),
+    ]),
+  ]);
+  const [keys, disaster] = [
+    (side: string) => figures.median("a million keys", side),
+    (side: string) => figure(figures.median("disaster", side) / 1_000),
+  ];
+  return `## Keys
+
+The callers run in the leader's process, with values of 256 bytes. [Consistency](concepts/consistency.md) explains the kinds of read.
+
+${table(["", "one node", "p50", "three nodes", "p50"], rows)}
+
+Through \`connect()\`, one caller's puts have ${formatRatio(figures.ratio("one at a time", "connect() puts", "SET"))} of the throughput of \`SET\` on Redis with \`always\`.
+
+A million such keys take ${figure(keys("residentMb"))} MB of memory, and ${figure(keys("openMs") / 1_000)} s to open. After a minute of 50,000 overwrites per second, their history raises that to
+${figure(figures.median("a million keys, overwritten", "residentMb"))} MB. See [capacity planning](operations/capacity.md).
+
+When three nodes with those keys lost all their disks at 10,000 writes per second, the [continuous backup](guides/backups.md) lacked the last ${disaster("lostMs")} s,
+and took ${disaster("restoreMs")} s to restore. While writers saturated the CPUs, it fell up to ${disaster("saturatedMs")} s behind.`;
+}
+
+function renderFailover(figures: Figures): string {
+  const workloads: readonly Workload[] = [
+    ["the leader of three", "failover after kill -9", "ms"],
+    ["the leader of two", "failover of a pair's leader", "ms"],
+    ["the follower of two", "failover of a pair's follower", "ms"],
+  ];
+  return `## Failover
+
+This is the time from \`kill -9\` to the next acknowledged write, with default settings. [Two replicas](guides/discovery.md#two-replicas) use a bucket that takes
+30 ms per request. etcd cannot fail over with two members, so its figure is always for the leader of three.
+
+${figures.tabulate(workloads, { ...OURS_AND_ETCD[0], ...OURS_AND_ETCD[1] })}
+
+A killed process refuses connections, so its peers need no timeout. One that hangs, or whose machine is gone, takes one or two election timeouts
+to detect, as with etcd.`;
+}
+
+function renderEtcd(figures: Figures): string {
+  const serving: readonly Workload[] = [
+    ["puts, three members, 1,000 in flight", "puts per second, three members, 10 by 100", "/s"],
+    ["linearizable gets, 1,000 in flight", "linearizable gets per second, one member", "/s"],
+    ["events to 1,000 watchers of a key", "events per second", "/s"],
+    ["p50 of sequential puts", "one put at a time, one member", "µs"],
+    ["p50 of sequential puts, three members", "one put at a time, three members", "µs"],
+    ["CPU time per put at 100/s", "CPU us per put at 100 per second, warm", "µs"],
+    ["CPU time for a Kubernetes workload", "CPU ms for a second run", "ms"],
+    ["memory with a million keys", "resident MB, 1,000,000 keys", "MB"],
+    ["64 KiB puts over links of 4 Mbit/s", "thin links", "/s"],
+    ["a put on a member 150 ms away", "distant member", "round trips"],
+  ];
+  const starting: readonly Workload[] = [
+    ["CPU time until the first response", "CPU ms from startup", "ms"],
+    ["memory after 1,000 puts", "resident MB of a new server", "MB"],
+    ["the first 1,000 sequential puts", "ms for the first 1,000 puts", "ms"],
+    ["CPU time per put at 100/s, cold", "CPU us per put at 100 per second, on a new", "µs"],
+    ["CPU time for Kubernetes, cold", "CPU ms of a new server for the Kubernetes", "ms"],
+    ["saving a snapshot of a million keys", "ms for etcdctl snapshot save", "ms"],
+    ["saving it right after a restore", "ms for that save directly", "ms"],
+    ["restoring it and starting", "ms to restore that file", "ms"],
+    ["a new member fetches 100 MB, 150 ms away", "fetching 100 MB", "ms"],
+    ["first logins of 1,000 users at once", "logins of distinct users", "s"],
+  ];
+  const duringLogins = (side: string): string => figure(figures.median("writes during logins of distinct users", side));
+  return `## Compared with etcd
+
+Both run as servers, with one member unless noted, and get the same gRPC requests. The Kubernetes workload replays recorded calls, in which 16 clients
+create, list, update and delete 6,000 objects of 2 KiB under one watch.
+
+${figures.compare("etcd-serving", "A warm server relative to etcd", serving, ...OURS_AND_ETCD)}
+
+etcd starts faster and smaller, and needs no time to warm up a JIT compiler. It also sends its database as a file, whereas d-engine encodes and
+rebuilds its state in memory:
+
+${figures.compare("etcd-starting", "Startup, snapshots and logins relative to etcd", starting, ...OURS_AND_ETCD)}
+
+Passwords are hashed at low priority. During those logins, another client's p99 write latency was ${duringLogins("this")} ms, against ${duringLogins("etcd")} ms on etcd.`;
+}
+
+export function renderPage(recording: Recording): Page {
+  const { version, commit, date, machine, peers } = recording;
+  const figures = new Figures(recording);
+  const sections = [renderLocks, renderQueues, renderWebWorkloads, renderKeys, renderFailover, renderEtcd].map((render) =>
+    render(figures),
+  );
+  const markdown = `# Performance
+
+**With many concurrent callers, d-engine keeps up with Redis or beats it. A single caller that waits for each result is usually slower.** Every
+write is synced before it is acknowledged, and concurrent calls share a sync and a trip between threads.
+
+In the charts, a bar to the right means that d-engine is that many times as fast, or as frugal. A bar to the left is a comparison that it loses.
+
+* **Embedded** callers run in the node's process. Those that use **\`connect()\`** reach a server over loopback, as the callers of Redis do.
+* With **\`appendfsync always\`**, Redis also syncs before it acknowledges. With **\`everysec\`**, a crash can lose its last second of writes.
+* All servers and clients share one small virtual machine, so three nodes are slower than they would be on three. Single turns vary by a third.
+  Tables have medians, and charts the median ratio of alternating turns, which can differ from the quotient of two columns.
+
+\`npm run bench:page\` measured everything here on ${date}, at commit \`${commit}\` of version ${version}. It ran on ${machine},
+beside Redis ${peers.Redis}, BullMQ ${peers.BullMQ} and etcd ${peers.etcd}. \`d-engine check perf\` measures your own cluster.
+
+${sections.join("\n\n")}
+`;
+  return { markdown, charts: figures.charts };
+}
