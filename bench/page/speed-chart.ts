@@ -35,12 +35,12 @@ export function renderSpeedChart(description: string, bars: readonly Bar[]): str
     );
   return renderChart(description, {
     height: 44 + 24 * labels.length,
-    marginLeft: 16 + 6.6 * Math.max(...labels.map(({ length }) => length)),
+    marginLeft: 16 + 7.2 * Math.max(...labels.map(({ length }) => length)),
     marginTop: 34,
     marginBottom: 10,
     x: { type: "log", axis: null, domain: [low / padding, high * padding] },
     y: { domain: labels, label: null, tickSize: 0, padding: 0.25 },
-    fx: { domain: alternatives, label: null },
+    fx: { domain: alternatives, label: null, axis: "top" },
     marks: [
       barX(bars, { ...channels, x1: 1, x2: "ratio", fill: ({ ratio }: Bar) => COLORS[ratio >= 1 ? 0 : 1] }),
       ruleX([1]),

@@ -32,7 +32,7 @@ function renderPanels(name: keyof typeof SOAK_CHARTS, points: readonly Point[], 
   const kills = points.filter(({ hasKill }) => hasKill === true);
   return renderChart(SOAK_CHARTS[name], {
     height: 70 + 125 * names.length,
-    marginLeft: 52,
+    marginLeft: 64,
     marginTop: 48,
     marginBottom: 40,
     x: { label: "minutes", zero: true },

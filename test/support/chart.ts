@@ -15,9 +15,9 @@ interface SvgElement {
 /** `options` must not ask for a title or a legend, which Plot renders as HTML. */
 export function renderChart(description: string, options: PlotOptions): string {
   const { document } = parseHTML("<html></html>") as unknown as { readonly document: never };
-  const style = "background: white; color: #24292f; font-size: 13px";
-  const svg = plot({ width: WIDTH, style, ariaLabel: description, document, ...options }) as unknown as SvgElement;
+  const svg = plot({ width: WIDTH, ariaLabel: description, document, ...options }) as unknown as SvgElement;
   svg.setAttribute("xmlns", "http://www.w3.org/2000/svg");
+  svg.setAttribute("style", "background: white; color: #24292f; font-size: 13px");
   svg.setAttribute("role", "img");
   return `${svg.outerHTML.replaceAll(/(?<=\d\.\d\d)\d{3,}/g, "")}\n`;
 }
