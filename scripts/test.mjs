@@ -17,9 +17,10 @@ const USAGE = `usage: npm test -- [WORD...] [OPTIONS]     likewise test:integrat
   --name TEXT      Runs only the top-level tests whose name contains the text.
   --verbose        Prints every test, with its duration and diagnostics.
   --serial         Runs one file at a time.
-  --seconds N      Ends within this time, including the build. Starts a file only if three times its recorded duration
-                   is left, and fails it as hung after that. Lists the other files, which neither pass nor fail.
-  --record         Records the durations of the simulation and interop files that pass, in .ci/durations.json.
+  --seconds N      Stops after this time, including the build. A file fails as hung if it reports nothing for three times
+                   the recorded duration of its longest test, and starts only if that much time is left. Files that have
+                   not started, or are still making progress, are listed and do not fail.
+  --record         Records those durations for the simulation and interop files that pass, in .ci/durations.json.
   --no-install     Runs the interop tests with the peers that are already installed.
 `;
 
@@ -55,13 +56,13 @@ const cleanups = new Set();
 process.on("exit", () => cleanups.forEach((cleanup) => cleanup()));
 
 /**
- * Runs one file or group. Resolves to its counts and failures. It fails as hung after `hangSeconds`,
+ * Runs one file or group. Resolves to its counts and failures. It fails as hung after a silence of `hangSeconds`,
  * unless `deadlineMs` stops it first, which sets `isOutOfTime`.
  * Each file gets its own process group and temporary directory, so that its leftovers cannot affect
  * other files. Concurrent files need different slots, which determine their ports.
  */
 export async function runFile(file, { name, verbose, deadlineMs, hangSeconds, environment, slot, observe, keepsFailures }) {
-  const result = { file, passed: 0, skipped: [], failures: [], isOutOfTime: false, seconds: 0 };
+  const result = { file, passed: 0, skipped: [], failures: [], isOutOfTime: false, seconds: 0, longestSilenceMs: 0 };
   const startedMs = performance.now();
   const directory = mkdtempSync(path.join(tmpdir(), "test-"));
   // Some tests run a program as another user.
@@ -115,7 +116,21 @@ export async function runFile(file, { name, verbose, deadlineMs, hangSeconds, en
     });
     print(`\nFAILED ${source}: ${what}\n${error.trimEnd()}\n`);
   };
+  const failAsHung = (what, advice = "") => {
+    fail(`hung: ${what}`, `The last test that started: ${running}${advice}`);
+    kill();
+  };
+  const onSilent = () =>
+    failAsHung(`no progress for ${hangSeconds} s`, "\nIf a test has only become longer, run it with --record.");
+  const watchdog = hangSeconds === undefined ? undefined : setTimeout(onSilent, hangSeconds * 1000);
+  let progressMs = startedMs;
+  const onProgress = () => {
+    result.longestSilenceMs = Math.max(result.longestSilenceMs, performance.now() - progressMs);
+    progressMs = performance.now();
+    watchdog?.refresh();
+  };
   const onEvent = (event) => {
+    onProgress();
     observe?.(event);
     if (event.kind === "started") running = event.name;
     else if (event.kind === "finished") isFinished = true;
@@ -136,16 +151,14 @@ export async function runFile(file, { name, verbose, deadlineMs, hangSeconds, en
     else if (line.endsWith("}")) onEvent(JSON.parse(line.slice(at + 1)));
   });
 
-  const hangMs = (hangSeconds ?? TIERS[file.tier].maxFileMinutes * 60) * 1000;
+  const { maxFileMinutes } = TIERS[file.tier];
   const timeout = setTimeout(
     () => {
-      result.isOutOfTime = deadlineMs < startedMs + hangMs;
-      const advice = hangSeconds === undefined ? "" : "\nIf the file has only become longer, run it with --record.";
-      if (!result.isOutOfTime)
-        fail(`hung: not finished after ${hangMs / 1000} s`, `The last test that started: ${running}${advice}`);
-      kill();
+      result.isOutOfTime = deadlineMs < startedMs + maxFileMinutes * 60_000;
+      if (result.isOutOfTime) kill();
+      else failAsHung(`not finished after ${maxFileMinutes} minutes`);
     },
-    Math.min(hangMs, deadlineMs - startedMs),
+    Math.min(maxFileMinutes * 60_000, deadlineMs - startedMs),
   );
   // An orphan outside the group may hold the pipes open, so "close" alone could take forever.
   child.on("exit", () => {
@@ -154,6 +167,8 @@ export async function runFile(file, { name, verbose, deadlineMs, hangSeconds, en
   });
   child.on("error", (error) => capture(String(error)));
   const status = await new Promise((resolve) => child.on("close", (code, signal) => resolve(code ?? signal)));
+  onProgress();
+  clearTimeout(watchdog);
   clearTimeout(timeout);
   if (result.failures.length > 0 && output !== "") print(`Output of ${file.source}:\n${output.trimEnd()}\n`);
   if (result.failures.length === 0 && !result.isOutOfTime && (status !== 0 || !isFinished)) {
@@ -174,8 +189,8 @@ function countsOf(results) {
 }
 
 /**
- * Runs a tier's concurrent files, then its serial ones, and prints the result of each. A file that the deadline cut off
- * could be slow or hung, so one starts only if there is time to find out.
+ * Runs a tier's concurrent files, then its serial ones, and prints the result of each. With a deadline, a file starts only if there
+ * is time to find out whether it hangs.
  */
 async function runTier(tier, files, options) {
   const startedMs = performance.now();
@@ -186,8 +201,9 @@ async function runTier(tier, files, options) {
       const file = queue.shift();
       const hangSeconds = Number.isFinite(options.deadlineMs) ? hangSecondsOf(file) : undefined;
       if (performance.now() + (hangSeconds ?? Number.POSITIVE_INFINITY) * 1000 > options.deadlineMs) continue;
-      const result = await runFile(file, { ...options, deadlineMs: Number.POSITIVE_INFINITY, hangSeconds, slot });
+      const result = await runFile(file, { ...options, hangSeconds, slot });
       results.push(result);
+      if (result.isOutOfTime) continue;
       print(`${result.seconds.toFixed(1).padStart(7)} s  ${file.source} (${countsOf([result])})`);
       if (options.record === true) recordDuration(result);
       if (!result.hasCrashed || result.file.members === undefined) continue;
@@ -207,11 +223,15 @@ async function runTier(tier, files, options) {
 
   for (const { file, skipped } of results)
     if (skipped.length > 0) print(`Skipped ${skipped.length} in ${file.source}: ${[...new Set(skipped)].join("; ")}`);
-  const started = results.flatMap(({ file }) => file.members ?? file);
-  const unstarted = files.filter((file) => !started.includes(file));
-  const count = files.length - unstarted.length;
-  if (unstarted.length > 0) print("Out of time for:");
-  for (const file of unstarted) print(`  ${file.source}${hangSecondsOf(file) === undefined ? " (no recorded duration)" : ""}`);
+  const finished = results.filter(({ isOutOfTime }) => !isOutOfTime).flatMap(({ file }) => file.members ?? file);
+  const unfinished = files.filter((file) => !finished.includes(file));
+  const count = files.length - unfinished.length;
+  if (unfinished.length > 0) print("Out of time for:");
+  for (const file of unfinished) {
+    const passed = results.find((result) => result.file === file)?.passed;
+    const unstarted = hangSecondsOf(file) === undefined ? "no recorded duration" : "not started";
+    print(`  ${file.source} (${passed === undefined ? unstarted : `still making progress, after ${passed} passed`})`);
+  }
   print(`Finished ${count} ${tier} test ${count === 1 ? "file" : "files"} in ${secondsSince(startedMs).toFixed(0)} s`);
   return results;
 }

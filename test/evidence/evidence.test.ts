@@ -44,7 +44,7 @@ test("the soak's page and charts show its samples", () => {
   const page = renderPage({ version: "1", source: "a", parts: { soak: { firstSeed: 1, rows: [row(0, 1, { samples })] } } });
   assert.match(page, /charts\/soak-memory\.svg[^]*median memory of replica 1 \| 1\.50 /);
   const { memory, latency } = renderSoakCharts(samples);
-  assert.match(memory, /^<svg .*aria-label="line"[^]*<path d="M[\d.,]+(L[\d.,]+){3}"/);
+  assert.match(memory, /^<svg [^]*aria-label="line"[^]*<path d="M[\d.,]+(L[\d.,]+){3}"/);
   assert.equal(latency.match(/<circle/g)?.length, 8);
 });
 

@@ -132,7 +132,7 @@ test("with --seconds, a file fails if it hangs on import, in a test or after its
   });
   const { status, output } = await shell(context, cwd, `${RUN_INTEROP} --seconds 100`);
   assert.equal(status, 1);
-  const hung = [...output.matchAll(/^Failed: src\/(\w+)\S+ hung: not finished after 1\.5 s$/gm)].map(([, name]) => name!);
+  const hung = [...output.matchAll(/^Failed: src\/(\w+)\S+ hung: no progress for 1\.5 s$/gm)].map(([, name]) => name!);
   assert.deepEqual(hung.toSorted(), ["after", "import", "spins", "waits"]);
   assert.doesNotMatch(output, /Out of time/);
   assert.match(output, / passed, 4 failed\n$/);
@@ -146,14 +146,30 @@ test("with --seconds, a slow file passes, and those that do not fit are listed a
   });
   const { status, output } = await shell(context, cwd, `${RUN_INTEROP} --seconds 119`);
   assert.equal(status, 0);
-  assert.match(output, /Out of time for:\n {2}src\/long\S+\n {2}src\/new\S+ \(no recorded duration\)\n.*\n1 passed, 0 failed\n$/);
+  assert.match(
+    output,
+    /Out of time for:\n {2}src\/long\S+ \(not started\)\n {2}src\/new\S+ \(no recorded duration\)\n.*\n1 passed, 0 failed\n$/,
+  );
 });
+
+test(
+  "with --seconds, a file that still makes progress at the deadline is listed, and does not fail",
+  options,
+  async (context) => {
+    const cwd = createTimedProject({
+      steady: [2, `for (let at = 0; at < 1_000; at++) test(String(at), async () => { ${sleeps(100)} });`],
+    });
+    const { status, output } = await shell(context, cwd, `${RUN_INTEROP} --seconds 12`);
+    assert.match(output, /Out of time for:\n {2}src\/steady\S+ \(still making progress, after [1-9]\d* passed\)\n/);
+    assert.equal(status, 0);
+  },
+);
 
 test("--seconds includes the time that the build takes before the tests", options, async (context) => {
   const cwd = createTimedProject({ a: [1, PASSES] });
   write(cwd, { "slow-build.mjs": `${sleeps(1_000)} await import("./run.mjs");` });
   const { status, output } = await shell(context, cwd, "node slow-build.mjs interop --no-install --seconds 4");
-  assert.match(output, /Out of time for:\n {2}src\/a\.interop\.test\.ts\n.*\n0 passed, 0 failed\n$/);
+  assert.match(output, /Out of time for:\n {2}src\/a\.interop\.test\.ts .*\n.*\n0 passed, 0 failed\n$/);
   assert.equal(status, 0);
 });
 
