@@ -160,6 +160,7 @@ export class EmbeddedEngine extends NodeClient implements Engine {
       random,
       timeoutMs: settings.timeoutMs,
       log: settings.log && (({ level, message, fields }) => status.log(level, message, fields)),
+      usesAuth: () => status.node.isAuthEnabled === true,
       keepsAlive: (lease) => heldLeases.has(lease),
       heartbeat: () => heldLeases.onPost(),
       maxTxnOps: settings.maxTxnOps,

@@ -48,7 +48,7 @@ export function createUserClient(engine: Engine, caller: Caller): Client {
     internalCalls: new LocalInternalCalls(context, tracing),
     parent,
     user: caller.text,
-    leasePool: new LeasePool(client, parent.host.clock, 0),
+    leasePool: new LeasePool(client, parent.host.clock, () => false),
   });
   return client as Client;
 }

@@ -83,3 +83,40 @@ test("a client that is created per request leaves no idle lease that counts towa
   await engine.auth.enable();
   for (let request = 0; request < 5; request++) await leaseOfHold(engine.as("ann"), "a");
 });
+
+test("a user who grants a released lease again with a shorter TTL cannot give another lock two holders", async (context) => {
+  const cluster = await openCluster(context, { nodes: 3 });
+  const leader = await cluster.leader();
+  const [victim, third] = cluster.engines.filter(({ name }) => name !== leader.name);
+  await leader.auth.addUser({ name: "root", roles: ["root"] });
+  await leader.auth.addUser({ name: "mallory" });
+  await leader.auth.enable();
+  const mallory = leader.as("mallory");
+  const id = await leaseOfHold(victim!, "public");
+  await cluster.clock.advance(50);
+  await assert.rejects(mallory.get("private/"), hasErrorCode("PERMISSION_DENIED"));
+  await mallory.leases.revoke(id).catch((error: unknown) => assert.ok(hasErrorCode("NOT_FOUND")(error)));
+  await mallory.lease({ id, ttlMs: 500, keepAlive: false });
+  await victim!.withLock("private", async (lock) => {
+    cluster.partition([victim!.name], [leader.name, third!.name]);
+    await cluster.clock.advance(2_000);
+    lock.throwIfLost();
+    const second = await leader.tryLock("private");
+    cluster.heal();
+    assert.ok(second === undefined, "the lock has two holders");
+  });
+});
+
+test("no lease is reused by a client with credentials, or once auth is enabled", async (context) => {
+  const cluster = await openCluster(context);
+  for (const auth of [undefined, { token: "secret" }]) {
+    const client = await cluster.connect({ auth });
+    assert.equal((await leaseOfHold(client, "a")) === (await leaseOfHold(client, "a")), auth === undefined);
+  }
+  const engine = cluster.engine("n1");
+  await engine.auth.addUser({ name: "root", roles: ["root"] });
+  const idle = await leaseOfHold(engine, "a");
+  await engine.auth.enable();
+  await cluster.clock.advance(10);
+  assert.notEqual(await leaseOfHold(engine, "a"), idle);
+});

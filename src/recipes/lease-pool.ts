@@ -2,6 +2,9 @@
  * Lets successive locks reuse a lease, because granting, keeping alive and revoking one costs
  * several times as much as the lock itself. A lease serves one lock at a time, and returns to the
  * pool only once the cluster has confirmed that the lock's key is gone.
+ *
+ * An idle lease has no key to protect it. As in etcd, any user may then revoke it and grant its ID again with a
+ * shorter TTL, and the next lock would expire before its holder's deadline. With auth, no lease is reused.
  */
 import type { Clock, Timer } from "../host/clock.ts";
 import type { Primitives } from "../client/client.ts";
@@ -41,17 +44,19 @@ export class LeasePool {
   readonly client: Primitives;
   readonly #clock: Clock;
   readonly #idle = new Map<number | string, ObservedLease[]>();
-  readonly #maxIdle: number;
+  readonly #canReuse: () => boolean;
   #idleCount = 0;
   #timer: Timer | undefined;
 
-  constructor(client: Primitives, clock: Clock, maxIdle: number = LEASE_POOL_IDLE_MAX) {
-    this.#maxIdle = maxIdle;
+  constructor(client: Primitives, clock: Clock, canReuse: () => boolean) {
+    this.#canReuse = canReuse;
     this.client = client;
     this.#clock = clock;
   }
 
   take(settings: LeaseSettings): ObservedLease | undefined {
+    // Auth may have been enabled while a lease was idle.
+    if (!this.#canReuse()) return undefined;
     const observed = this.#idle.get(poolKey(settings))?.shift();
     if (observed === undefined) return undefined;
     this.#idleCount--;
@@ -60,7 +65,8 @@ export class LeasePool {
 
   /** Keeps a lease that has no keys for reuse. Returns false if the caller must revoke it instead. */
   offer(observed: ObservedLease): boolean {
-    if (this.#idleCount >= this.#maxIdle || this.#clock.now() - observed.grantedAt >= LEASE_POOL_REUSE_MS) return false;
+    if (!this.#canReuse()) return false;
+    if (this.#idleCount >= LEASE_POOL_IDLE_MAX || this.#clock.now() - observed.grantedAt >= LEASE_POOL_REUSE_MS) return false;
     observed.onLost = undefined;
     const key = poolKey(observed.settings);
     if (this.#idle.get(key)?.push(observed) === undefined) this.#idle.set(key, [observed]);

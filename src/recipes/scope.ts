@@ -46,6 +46,8 @@ export interface RecipeHost {
   loadBackupReader(): Promise<{ readonly readBackupAt: ReadBackupAt }>;
   /** Returns the cluster ID, or "" while it is unknown. A restore changes it. */
   clusterId(): string;
+  /** Returns whether auth is enabled or, for a remote client, whether it has credentials. */
+  usesAuth(): boolean;
   /** Returns whether this client keeps the lease alive. */
   keepsAlive(lease: LeaseId): boolean;
   /** Shows that the application's thread is not hung, even though it has not returned to the event loop. */
@@ -108,7 +110,7 @@ export class Scope implements WorkControl {
   constructor(client: Primitives, host: RecipeHost, { internalCalls, parent, leasePool, namespace = "", user }: ScopeOptions) {
     this.namespace = namespace;
     this.internalCalls = internalCalls;
-    this.leasePool = leasePool ?? new LeasePool(client, host.clock);
+    this.leasePool = leasePool ?? new LeasePool(client, host.clock, () => !host.usesAuth());
     this.#parent = parent;
     this.rootClient = parent?.internalCalls === internalCalls ? parent.rootClient : client;
     this.#user = user ?? (parent && parent.#user);

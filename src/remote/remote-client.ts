@@ -219,6 +219,7 @@ class RemotePort implements NodePort, RouterListener {
       timeoutMs: this.#settings.timeoutMs,
       log: this.#settings.hasLog ? this.#settings.log : undefined,
       declarations: this.#host.declarations,
+      usesAuth: () => this.#settings.auth !== undefined || this.#settings.tls.cert !== undefined,
       keepsAlive: (lease) => heldLeases.has(lease),
       heartbeat: () => heldLeases.onPost(),
       maxTxnOps: context.settings.maxTxnOps,
