@@ -252,3 +252,5 @@ export const HELP_COLUMNS = 150;
 export const JOB_KILL_DELAY_MS = 500;
 /** How much of a failed program's stderr is stored. It fits into the message of a stored error. */
 export const JOB_STDERR_TAIL_BYTES = 400;
+/** Maximum nesting of a job's value that is printed. JSON.stringify() overflows the stack at a few thousand levels. */
+export const PRINTED_JSON_DEPTH_MAX = 1_000;

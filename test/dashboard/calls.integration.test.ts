@@ -24,6 +24,7 @@ import {
 } from "../../src/dashboard/protocol.ts";
 import { freePorts } from "../../src/host/node-free-ports.ts";
 import { until } from "../../src/host/test/until.ts";
+import { EncodedValue } from "../../src/recipes/queues/job-records.ts";
 import { fetchAuthToken, startWithUsers } from "../../src/server/test/http-users.ts";
 import { startServed } from "../../src/server/test/wire.ts";
 import { APPLICATIONS, listen, openMemoryEngine } from "./applications.ts";
@@ -427,4 +428,20 @@ test("writes apply only what was previewed, and never make a leased key permanen
   await lease.close();
   assert.match((await post(url, "restore", { key: "a/2", revision: leased.revision, modRevision: 0 })).body, /had a lease/);
   assert.equal(await engine.get("a/2"), undefined);
+});
+
+test("a deeply nested payload or result fails no call", async (context) => {
+  const { engine, address } = await startServed(context, { http: { dashboard: "on" } });
+  const url = `http://${address}/`;
+  const nested = new EncodedValue(Buffer.from("[".repeat(20_000) + "]".repeat(20_000)));
+  const queue = engine.namespace("z/").queue("mail");
+  const worker = queue.work(() => nested);
+  await queue.add(nested, { id: "1" });
+  await queue.waitForResult("1");
+  await worker.close();
+  await queue.add(nested);
+  await queue.upsertSchedule("rare", "0 0 29 2 *", nested);
+  for (const name of ["jobs", "job", "failures", "previewJobs", "jobSchedules"] as const)
+    assert.equal((await post(url, name, READS[name])).status, 200, name);
+  assert.equal((await call(url, "jobs", QUEUE)).jobs.length, 2);
 });

@@ -5,6 +5,7 @@ import { messageOf } from "../../errors.ts";
 import { EncodedValue } from "../../recipes/queues/job-records.ts";
 import type { CommandLine } from "../command-line.ts";
 import { usageError } from "../exit.ts";
+import { PRINTED_JSON_DEPTH_MAX } from "../limits.ts";
 
 export function queueOf(client: Client, line: CommandLine): Queue {
   return client.queue(line.positional("queue"));
@@ -12,6 +13,20 @@ export function queueOf(client: Client, line: CommandLine): Queue {
 
 export function formatTime(time: Date | undefined): string {
   return time?.toISOString() ?? "";
+}
+
+/** Returns a copy of a job or a schedule, with a placeholder for each value that is too deep to print. */
+export function toPrintable<T extends object>(record: T): T {
+  const entries = Object.entries(record).map(([name, value]) => [
+    name,
+    isDeeperThan(value, PRINTED_JSON_DEPTH_MAX) ? "(nested too deeply to show)" : value,
+  ]);
+  return Object.fromEntries(entries) as T;
+}
+
+function isDeeperThan(value: unknown, levels: number): boolean {
+  if (typeof value !== "object" || value === null) return false;
+  return levels === 0 || Object.values(value).some((member) => isDeeperThan(member, levels - 1));
 }
 
 function parseJson(text: string, what: string, reviver?: (key: string, value: unknown) => unknown): unknown {

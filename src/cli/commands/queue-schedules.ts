@@ -5,7 +5,7 @@ import { EXIT, ExitError } from "../exit.ts";
 import { escapeControlChars } from "../output.ts";
 import { PAGE_OPTIONS, pageOf, pageWarning } from "../paging.ts";
 import { formatRows, recipeCommand } from "../result-command.ts";
-import { formatTime, parsePayload, queueOf } from "./queue-arguments.ts";
+import { formatTime, parsePayload, queueOf, toPrintable } from "./queue-arguments.ts";
 
 export const jobScheduleCommands: readonly CliCommand[] = [
   recipeCommand("queue list-schedules <queue>")
@@ -21,7 +21,7 @@ export const jobScheduleCommands: readonly CliCommand[] = [
         skipped === 0 ? "" : `${skipped} (${lastSkipReason})`,
       ]);
       const text = formatRows([["SCHEDULE", "WHEN", "NEXT", "LAST JOB", "SKIPPED"], ...rows]);
-      return { json: page, text, warning: pageWarning(page) };
+      return { json: { ...page, schedules: page.schedules.map(toPrintable) }, text, warning: pageWarning(page) };
     }),
   recipeCommand("queue upsert-schedule <queue> <name> <when> <json>")
     .description("Create or replace a schedule that adds jobs whose payload is JSON.")

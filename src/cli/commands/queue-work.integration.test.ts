@@ -1,6 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { until } from "../../host/test/until.ts";
+import { EncodedValue } from "../../recipes/queues/job-records.ts";
 import { startServed } from "../../server/test/wire.ts";
 import { CliProcess } from "../test/processes.ts";
 
@@ -59,4 +60,14 @@ void test("queue work uses no attempt if its program is missing or it is interru
   }
   const { state, attemptsMade, stalls } = (await queue.get(id))!;
   assert.deepEqual([state, attemptsMade, stalls], ["waiting", 0, 0]);
+});
+
+void test("a job's ID cannot forge a line in the stderr of queue work, nor its payload end the command", async (context) => {
+  const { engine, address } = await startServed(context);
+  const queue = engine.queue("q", { defaults: { maxAttempts: 1 } });
+  await queue.add(new EncodedValue(Buffer.from("[".repeat(20_000) + "]".repeat(20_000))));
+  await queue.add("process.exitCode = 3", { id: "a\nforged" });
+  const cli = new CliProcess(context, ["queue", "work", "q", "--endpoints", address, "--", ...PROGRAM]);
+  await cli.waitForOutput(/status 3/);
+  assert.match(cli.stderr, /^d-engine: job "a\\nforged": /m);
 });

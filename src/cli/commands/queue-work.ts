@@ -14,6 +14,7 @@ import { defineCommand, type CliCommand, type ProcessIo } from "../command.ts";
 import { EXIT, usageError } from "../exit.ts";
 import { TTL_OPTION } from "../holding.ts";
 import { CLI_LEASE_TTL_SECONDS_DEFAULT, JOB_KILL_DELAY_MS, JOB_STDERR_TAIL_BYTES } from "../limits.ts";
+import { escapeControlChars, formatCell } from "../output.ts";
 import { REQUEST_OPTIONS } from "../remote.ts";
 import { NAMESPACE_OPTION } from "../result-command.ts";
 import { queueOf } from "./queue-arguments.ts";
@@ -43,7 +44,9 @@ export const workCommand: CliCommand = defineCommand("queue work <queue> [comman
     const [concurrency, ttl = CLI_LEASE_TTL_SECONDS_DEFAULT] = [line.number("concurrency"), line.number("ttl")];
     if (concurrency === 0 || ttl === 0) throw usageError("--concurrency and --ttl must be at least 1");
     const onError = (error: unknown, { jobId }: { readonly jobId?: string }): void =>
-      io.printStderr(`d-engine: ${jobId === undefined ? "" : `job ${jobId}: `}${messageOf(error).split("\n", 1)[0]}`);
+      io.printStderr(
+        `d-engine: ${jobId === undefined ? "" : `job ${escapeControlChars(formatCell(jobId))}: `}${messageOf(error).split("\n", 1)[0]}`,
+      );
     const children = new Set<ChildProcess>();
     // A second interrupt exits at once.
     const killAll = (): void => children.forEach((child) => signalGroup(child, "SIGKILL"));

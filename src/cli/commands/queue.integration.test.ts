@@ -132,3 +132,31 @@ test("the CLI cancels and promotes jobs, and manages groups and schedules", { ti
   const { stdout } = await run(["lock-holder", "list", "-o", "json", "--endpoints", address, "--timeout", "30s"]);
   assert.deepEqual((JSON.parse(stdout) as { locks: unknown[] }).locks, []);
 });
+
+test("a deeply nested payload is shown as a placeholder, and harms neither a worker nor the server", async (context) => {
+  const { engine, address } = await open(context);
+  const cli = async (...words: readonly string[]): Promise<string> => {
+    const { code, stdout, stderr } = await run(["queue", ...words, "--endpoints", address]);
+    assert.equal(code, EXIT.ok, stderr);
+    return stdout;
+  };
+  const nested = "[".repeat(20_000) + "]".repeat(20_000);
+  await cli("add", "q", nested, "--id", "deep");
+  await cli("upsert-schedule", "q", "hourly", "1h", nested);
+  for (const words of [
+    ["get", "q", "deep"],
+    ["get", "q", "deep", "-o", "json"],
+    ["list-jobs", "q", "-o", "json"],
+    ["list-schedules", "q", "-o", "json"],
+  ])
+    assert.match(await cli(...words), /"\(nested too deeply to show\)"/);
+  const response = await fetch(`http://${address}/v1/queues/q/jobs/deep`);
+  assert.ok((await response.text()).includes(nested));
+  const queue = engine.queue("q");
+  await queue.add(1, { id: "next" });
+  const client = await connect({ endpoints: [address] });
+  context.after(() => client.close());
+  client.queue("q").work(({ data }) => data);
+  await queue.waitForResult("deep");
+  assert.equal(await queue.waitForResult("next"), 1);
+});

@@ -9,7 +9,7 @@ import { EXIT, ExitError, usageError } from "../exit.ts";
 import { escapeControlChars } from "../output.ts";
 import { formatRows, recipeCommand } from "../result-command.ts";
 import { PAGE_OPTIONS, pageOf, pageWarning } from "../paging.ts";
-import { formatTime, parsePayload, parseSettings, queueOf } from "./queue-arguments.ts";
+import { formatTime, parsePayload, parseSettings, queueOf, toPrintable } from "./queue-arguments.ts";
 import { groupCommands } from "./queue-groups.ts";
 import { jobScheduleCommands } from "./queue-schedules.ts";
 import { workCommand } from "./queue-work.ts";
@@ -59,7 +59,7 @@ const jobs = recipeCommand("queue list-jobs <queue> [state]")
       describeStoredError(job.errors.at(-1)),
     ]);
     return {
-      json: page,
+      json: { ...page, jobs: page.jobs.map(toPrintable) },
       text: formatRows([["ID", "STATE", "ADDED", "ATTEMPTS", "LAST ERROR"], ...rows]),
       warning: pageWarning(page),
     };
@@ -92,7 +92,8 @@ const get = recipeCommand("queue get <queue> <id>")
   .runs(async (client, line) => {
     const job = await queueOf(client, line).get(line.positional("id"));
     if (job === undefined) throw notFound("job", line);
-    return { json: job, text: describeJob(job) };
+    const json = toPrintable(job);
+    return { json, text: describeJob(json) };
   });
 
 const add = recipeCommand("queue add <queue> <json>")
