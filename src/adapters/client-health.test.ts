@@ -45,3 +45,23 @@ test("a replica with a full disk is unready only while the others continue witho
   );
   await until(cluster, () => engines.every((engine) => engine.health().ready));
 });
+
+test("a member that restarts on a full disk is not ready until it serves reads", async (context) => {
+  // In a pair, the other member cannot continue alone, so a full disk is no reason to be unready.
+  const cluster = await openCluster(context, { nodes: 2 });
+  const leader = await cluster.leader();
+  const { name } = cluster.engines.find((engine) => engine.name !== leader.name)!;
+  await leader.put("a", "1");
+  await cluster.clock.advance(3_000);
+  cluster.disk(name, "full");
+  // Delays the read index that its first read waits for.
+  cluster.link(name, leader.name, { delayMs: 200 });
+  const member = await cluster.restart(name);
+  let isServed = false;
+  const read = member.get("a", { consistency: "eventual" }).then(() => (isServed = true));
+  await until(cluster, () => member.state.kind === "full");
+  assert.deepEqual({ isServed, isReady: member.health().ready }, { isServed: false, isReady: false });
+  await read;
+  await until(cluster, () => member.health().ready);
+  assert.equal(member.state.kind, "full");
+});

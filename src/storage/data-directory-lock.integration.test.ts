@@ -109,6 +109,19 @@ test("the record of another host means that the directory is in use, except on a
   assert.deepEqual(readdirSync(directory), []);
 });
 
+test("a host record that cannot be read means that the directory is in use, unlike a missing or torn one", () => {
+  const directory = newDirectory();
+  const file = `${directory}/lock-00000000deadbeef.host`;
+  mkdirSync(directory, { recursive: true });
+  checkLockHost(directory, file);
+  writeFileSync(file, '{"host":');
+  checkLockHost(directory, file);
+  rmSync(file);
+  // Not even root can read a directory as a file.
+  mkdirSync(file);
+  assert.throws(() => checkLockHost(directory, file), { code: "IN_USE", message: /host unknown \(E[A-Z]+\)/ });
+});
+
 test("the error names the process that holds the directory, and killing that process unlocks it", async (t) => {
   const directory = newDirectory();
   // Its child outlives it, and must not have inherited the lock.

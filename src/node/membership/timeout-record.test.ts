@@ -28,3 +28,19 @@ test("members restarted with a lower election timeout keep their earlier promise
   await scheduler.advance(100);
   assert.deepEqual(recorded(), [2_000, 2_000, 2_000]);
 });
+
+test("a member that cannot record a higher election timeout does not start Raft", async () => {
+  const electionTimeoutsMs = [500, 500];
+  const cluster = new SimCluster({ seed: 1, nodes: 2, engine: { heartbeatMs: 30 }, electionTimeoutsMs });
+  const node = cluster.node("n1");
+  for (const each of cluster.nodes) cluster.start(each);
+  await cluster.scheduler.advance(3_000);
+  cluster.crash(node);
+  electionTimeoutsMs.fill(4_000);
+  node.disk.fileSystem.fail({ operation: "write", errno: "EIO", pathPart: "identity" });
+  cluster.start(node);
+  await cluster.scheduler.advance(1_000);
+  assert.match(String(node.openError), /identity/);
+  assert.ok(cluster.inspect(node)?.raft === undefined);
+  assert.equal(cluster.identity(node)?.electionTimeoutMs, 500);
+});

@@ -54,6 +54,18 @@ test("bull 308 and 484: maxHoldMs moves a hung job and notifies its host, which 
   assert.ok(sim.now - startedAt < 10_000);
 });
 
+test("a value with an unreadable name that is thrown after maxHoldMs is reported, and crashes nothing", async (context) => {
+  const sim = await Replicas.open(context);
+  const thrown = Object.defineProperty(new Error("rollback failed"), "name", { get: () => assert.fail("unreadable") });
+  const errors: unknown[] = [];
+  sim.engines[0].singleton("job", { maxHoldMs: 1_000, onError: (error) => errors.push(error) }, async ({ signal }) => {
+    await whenAborted(signal);
+    throw thrown;
+  });
+  await sim.advance(1_500);
+  assert.ok(errors.includes(thrown));
+});
+
 test("a run's signal aborts when its function settles, stopping anything that it started", async (context) => {
   const sim = await Replicas.open(context);
   const signals: AbortSignal[] = [];

@@ -1,0 +1,24 @@
+import assert from "node:assert/strict";
+import { readdirSync, symlinkSync, writeFileSync } from "node:fs";
+import path from "node:path";
+import { test } from "node:test";
+import { createNodeClock } from "../host/node-clock.ts";
+import { openCluster, until } from "../recipes/test/queue-fixture.ts";
+import { LeaseReaper } from "./process-leases.ts";
+import { temporaryDirectory } from "../../test/support/temporary-directory.ts";
+
+const skip = process.platform === "win32" && "symbolic links need a privilege on Windows";
+
+test("a process's record is kept while it cannot be read, and dropped if it is empty", { skip }, async (context) => {
+  const cluster = await openCluster(context);
+  const directory = temporaryDirectory();
+  const [unreadable, empty] = ["a", "b"].map((digit) => `leases-${digit.repeat(32)}.json`) as [string, string];
+  // Not even root can read a link to itself.
+  symlinkSync(unreadable, path.join(directory, unreadable));
+  writeFileSync(path.join(directory, empty), "");
+  const reaper = new LeaseReaper(directory, cluster.engine("n1"), createNodeClock(), () => {});
+  context.after(() => reaper.close());
+  reaper.wake();
+  await until(cluster, () => !readdirSync(directory).includes(empty));
+  assert.deepEqual(readdirSync(directory), [unreadable]);
+});
