@@ -111,7 +111,8 @@ test("no lease is reused by a client with credentials, or once auth is enabled",
   const cluster = await openCluster(context);
   for (const auth of [undefined, { token: "secret" }]) {
     const client = await cluster.connect({ auth });
-    assert.equal((await leaseOfHold(client, "a")) === (await leaseOfHold(client, "a")), auth === undefined);
+    const first = await leaseOfHold(client, "a");
+    assert.equal((await leaseOfHold(client, "a")) === first, auth === undefined);
   }
   const engine = cluster.engine("n1");
   await engine.auth.addUser({ name: "root", roles: ["root"] });
