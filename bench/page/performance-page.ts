@@ -91,6 +91,7 @@ Each caller repeatedly acquires and releases a lock of its own, with \`withLock\
 ${figures.compare("locks", "Lock throughput relative to Redis", workloads, EMBEDDED_AND_REMOTE, { "Redis, always": "always", "Redis, everysec": "everysec" })}
 
 A function that uses its \`signal\` gets ${formatRatio(figures.ratio("locks with a signal", "signal", "without"))} of that throughput, because the \`AbortController\` of Node.js 20 is slow.
+With [auth](auth.md) enabled, locks are slower than shown, because each one also grants and revokes a lease.
 
 When 100 callers want the same lock, and each holds it for a millisecond, d-engine serves them in order. The Redis libraries poll, so most
 callers are quick, but some starve for the whole run of ten seconds:

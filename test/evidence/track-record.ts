@@ -118,8 +118,8 @@ export const TRACK_RECORD: readonly Bug[] = [
     area: "Storage and replication",
     bug: "A follower acknowledged entries to a deposed leader after the next leader had replaced them.",
     foundBy: "Simulator seed 1464469666",
-    file: "test/simulation/regressions.ts",
-    test: "a follower acknowledged entries to a deposed leader",
+    file: "src/node/consensus/raft-output.test.ts",
+    test: "does not acknowledge entries that a newer leader replaced",
   },
   {
     area: "Storage and replication",
@@ -148,6 +148,18 @@ export const TRACK_RECORD: readonly Bug[] = [
     foundBy: BLACK_BOX,
     file: "test/integration/sharing-takeover.integration.test.ts",
     test: "a takeover fails on older files, and applies no pending write to them",
+  },
+  {
+    area: "Storage and replication",
+    bug: "A member started although it had failed to record a higher election timeout.",
+    file: "src/node/membership/timeout-record.test.ts",
+    test: "cannot record a higher election timeout",
+  },
+  {
+    area: "Storage and replication",
+    bug: "A directory lock's record that could not be read counted as absent.",
+    file: "src/storage/data-directory-lock.integration.test.ts",
+    test: "a host record that cannot be read",
   },
   {
     area: "Keys, watches and clients",
@@ -250,6 +262,12 @@ export const TRACK_RECORD: readonly Bug[] = [
     bug: "One stalled client could keep other watches waiting for a large revision.",
     file: "src/server/watches/stream-watch.integration.test.ts",
     test: "a watch gets its large revision even if the one ahead of it cannot use the free slot",
+  },
+  {
+    area: "Keys, watches and clients",
+    bug: "A server could label a read with a revision that was older than its value.",
+    file: "src/client/data/reads.revision.test.ts",
+    test: "is never older than its value",
   },
   {
     area: "Discovery and backup",
@@ -394,6 +412,19 @@ export const TRACK_RECORD: readonly Bug[] = [
     test: "waiters keep their positions if a rate limit rejects the read of their queue",
   },
   {
+    area: "Locks and tasks",
+    bug: "A user could replace an idle lease with a shorter one, which gave another user's lock two holders.",
+    foundBy: SECURITY_REVIEW,
+    file: "src/recipes/lease-pool.test.ts",
+    test: "cannot give another lock two holders",
+  },
+  {
+    area: "Locks and tasks",
+    bug: "A task that threw an unusual value after `maxHoldMs` crashed the process.",
+    file: "src/recipes/tasks/singleton.test.ts",
+    test: "an unreadable name that is thrown after maxHoldMs",
+  },
+  {
     area: "Queues and rate limits",
     bug: "A job whose handler succeeded with a result that could not be stored ran three times, and then failed.",
     foundBy: BLACK_BOX,
@@ -512,6 +543,13 @@ export const TRACK_RECORD: readonly Bug[] = [
     test: "an event that a server fails to publish is a gap for the others",
   },
   {
+    area: "Channels and sessions",
+    bug: "A save that overlapped a session's first one could undo a logout.",
+    foundBy: SECURITY_REVIEW,
+    file: "src/adapters/session-stores.test.ts",
+    test: "a logout is not undone by a save that overlaps the first one",
+  },
+  {
     area: "Security and resources",
     bug: "A client could crash the server.",
     foundBy: BLACK_BOX,
@@ -622,5 +660,32 @@ export const TRACK_RECORD: readonly Bug[] = [
     foundBy: SECURITY_REVIEW,
     file: "test/integration/continuous-backup.integration.test.ts",
     test: "a request fails if the server switches protocols",
+  },
+  {
+    area: "Security and resources",
+    bug: "Any user could fill the store with leases that had no keys.",
+    file: "src/node/persistence/quota.test.ts",
+    test: "leases without keys do not use up the quota",
+  },
+  {
+    area: "Security and resources",
+    bug: "A small Socket.IO event could take gigabytes of memory when it was relayed.",
+    foundBy: SECURITY_REVIEW,
+    file: "src/adapters/socket-io-codec.test.ts",
+    test: "a small value whose encoding would exceed the limit is rejected",
+  },
+  {
+    area: "Security and resources",
+    bug: "Stalled event streams held messages outside every budget.",
+    foundBy: SECURITY_REVIEW,
+    file: "src/server/http/channel-routes.integration.test.ts",
+    test: "the messages that stalled event streams hold are limited",
+  },
+  {
+    area: "Security and resources",
+    bug: "With auth enabled, open metrics revealed the names of session stores.",
+    foundBy: SECURITY_REVIEW,
+    file: "src/cli/commands/session-store.integration.test.ts",
+    test: "operators can measure, restore and clear a session store",
   },
 ];
