@@ -9,7 +9,7 @@ export default {
     "test/simulation/{cli,*-simulation}.ts",
     "test/**/*-process.ts",
     "test/support/faulty/*.ts",
-    "test/{chaos,evidence,fixtures,soak}/main.ts",
+    "test/{chaos,evidence,fixtures,chaos/soak}/main.ts",
     "scripts/{bundle,check-layers,check-mutants,kubernetes-schema,schema,test-group}.mjs",
     "examples/*.ts",
     "examples/{bank,bundle}/*.ts",

@@ -42,7 +42,7 @@ const programs = {
   fixtures: "build/test/fixtures/main.js",
   sim: "build/test/simulation/cli.js",
   chaos: "build/test/chaos/main.js",
-  soak: "build/test/soak/main.js",
+  soak: "build/test/chaos/soak/main.js",
   evidence: "build/test/evidence/main.js",
   bench: "build/bench/main.js",
   "bench:rpc": "build/bench/rpc/bench.js",

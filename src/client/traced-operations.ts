@@ -1,14 +1,19 @@
 /** Gives each call of a client a span, if it is made within a sampled trace. Keys and values are not recorded. */
 import { inSpan, type Tracing } from "../host/tracing.ts";
-import type { Operations } from "./operations.ts";
 
 const TRACED = ["get", "getMany", "range", "count", "put", "delete", "compareAndSwap", "increment", "txn", "lease"] as const;
+
+type TracedName = (typeof TRACED)[number];
 
 /** Calls `call`, and has the requests that it makes carry `traceparent` to the server. */
 export type Propagate = <T>(traceparent: string, call: () => T) => T;
 
 /** Returns `operations` itself without `tracing`. */
-export function traceOperations(operations: Operations, tracing: Tracing | undefined, propagate?: Propagate): Operations {
+export function traceOperations<Operations extends Readonly<Record<TracedName, (...args: never) => Promise<unknown>>>>(
+  operations: Operations,
+  tracing: Tracing | undefined,
+  propagate?: Propagate,
+): Operations {
   if (tracing === undefined) return operations;
   const methods = TRACED.map((name) => [name, traceCall<never>(name, operations[name] as never, tracing, propagate)] as const);
   return { ...operations, ...Object.fromEntries(methods) };
@@ -16,7 +21,7 @@ export function traceOperations(operations: Operations, tracing: Tracing | undef
 
 /** Returns `method` itself without `tracing`. */
 export function traceCall<Arguments extends readonly unknown[], Result = unknown>(
-  name: (typeof TRACED)[number],
+  name: TracedName,
   method: (...args: Arguments) => Promise<Result>,
   tracing: Tracing | undefined,
   propagate?: Propagate,

@@ -2,7 +2,7 @@
 import { execFile } from "node:child_process";
 import { constants, setPriority, tmpdir } from "node:os";
 import { pathToFileURL } from "node:url";
-import type { SoakResult } from "../soak/replica-soak.ts";
+import type { SoakResult } from "../chaos/soak/replica-soak.ts";
 import { compiledPath, repoPath, ROOT } from "../support/paths.ts";
 import { sumCounts, type Counts, type Outcome } from "./results.ts";
 
@@ -124,7 +124,7 @@ export async function runTestCommand(
 }
 
 export async function runSoak(options: BatchOptions): Promise<Outcome | undefined> {
-  const { json, stderr, problem } = await runProgram([compiledPath("test/soak/main.ts")], options);
+  const { json, stderr, problem } = await runProgram([compiledPath("test/chaos/soak/main.ts")], options);
   if (json !== undefined) return { ...(JSON.parse(json) as SoakResult), skipped: [] };
   return unfinished(
     problem === undefined ? [] : [summarize(/^(?:\w*Error|npm run soak):.*/m.exec(stderr)?.[0] ?? `the soak ${problem}`)],

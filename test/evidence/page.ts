@@ -1,5 +1,5 @@
 /** Renders docs/evidence.md from the recorded results. */
-import { measureGrowth, type Sample } from "../soak/soak-checks.ts";
+import { measureGrowth, type Sample } from "../chaos/soak/soak-checks.ts";
 import { PARTS, type Part } from "./parts.ts";
 import { sumCounts, type Counts, type PartResults, type Results, type Row } from "./results.ts";
 import { SOAK_CHARTS } from "./soak-charts.ts";

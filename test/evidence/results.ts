@@ -1,5 +1,5 @@
 /** The contents of docs/evidence.json, in which a campaign accumulates over several runs. */
-import type { Sample } from "../soak/soak-checks.ts";
+import type { Sample } from "../chaos/soak/soak-checks.ts";
 
 export type Counts = Readonly<Record<string, number>>;
 

@@ -1,7 +1,7 @@
 /** Charts the samples of the soak. */
 import { dot, line, ruleY, text, type PlotOptions } from "@observablehq/plot";
-import { CALL_KINDS, type CallKind } from "../soak/replica-load.ts";
-import type { Sample } from "../soak/soak-checks.ts";
+import { CALL_KINDS, type CallKind } from "../chaos/soak/replica-load.ts";
+import type { Sample } from "../chaos/soak/soak-checks.ts";
 import { COLORS, renderChart } from "../support/chart.ts";
 
 export const SOAK_CHARTS = {

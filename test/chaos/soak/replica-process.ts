@@ -6,7 +6,7 @@
 import { randomBytes, randomInt } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Engine, EngineError, type EngineOptions } from "d-engine";
-import { serveCommands, tell } from "../support/process-cluster.ts";
+import { serveCommands, tell } from "../../support/process-cluster.ts";
 import {
   CALL_INTERVAL_MS,
   COMPLETIONS_KEY,

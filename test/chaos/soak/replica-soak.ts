@@ -4,12 +4,12 @@ import { readdirSync, rmSync, statSync } from "node:fs";
 import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Engine } from "d-engine";
-import { freePorts } from "../../src/host/node-free-ports.ts";
-import { until } from "../../src/host/test/until.ts";
-import { MemoryCgroup } from "../support/memory-cgroup.ts";
-import { S3_ENVIRONMENT, startMemoryS3 } from "../support/memory-s3.ts";
-import { NodeProcess, type Leadership } from "../support/process-cluster.ts";
-import { temporaryDirectory } from "../support/temporary-directory.ts";
+import { freePorts } from "../../../src/host/node-free-ports.ts";
+import { until } from "../../../src/host/test/until.ts";
+import { MemoryCgroup } from "../../support/memory-cgroup.ts";
+import { S3_ENVIRONMENT, startMemoryS3 } from "../../support/memory-s3.ts";
+import { NodeProcess, type Leadership } from "../../support/process-cluster.ts";
+import { temporaryDirectory } from "../../support/temporary-directory.ts";
 import { CALL_KINDS, COMPLETIONS_KEY, type CallKind, type SoakCommand, type SoakEvent } from "./replica-load.ts";
 import { quantile, SoakHistory, type Sample } from "./soak-checks.ts";
 

@@ -1,6 +1,6 @@
 /** Entry point of `npm run soak`. Prints a sample per minute, and then the result as one line of JSON. */
 import { parseArgs } from "node:util";
-import { MemoryCgroup } from "../support/memory-cgroup.ts";
+import { MemoryCgroup } from "../../support/memory-cgroup.ts";
 import { runSoak } from "./replica-soak.ts";
 import { checkLevels } from "./soak-checks.ts";
 

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { MemoryCgroup } from "../support/memory-cgroup.ts";
+import { MemoryCgroup } from "../../support/memory-cgroup.ts";
 import { runSoak } from "./replica-soak.ts";
 
 test("three replicas keep their guarantees through a short soak", { skip: MemoryCgroup.unavailableReason() }, async () => {
