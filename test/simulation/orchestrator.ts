@@ -89,7 +89,10 @@ class Orchestrator {
       else await this.#pass(random.between(0, random.chance(0.7) ? 3_000 : 40_000));
     }
     this.#heal();
-    const hasWaited = this.mode === "hostile" && !(await this.#until(() => this.#isServing, 20_000));
+    // Replicas whose voters have just been killed stay ready until they notice, so only a later write shows a quorum.
+    const healedAt = deployment.scheduler.now;
+    const hasResumed = (): boolean => this.#isServing && this.#pods.every(({ replica }) => replica.wroteAt > healedAt);
+    const hasWaited = this.mode === "hostile" && !(await this.#until(hasResumed, 20_000));
     if (hasWaited) {
       // New replicas have had the time to start a second cluster, if they were going to.
       await this.#pass(25_000);
