@@ -262,6 +262,7 @@ export class EmbeddedEngine extends NodeClient implements Engine {
     const { clock, settings } = this.#core.context;
     let flushMs = settings.closeTimeoutMs / 2;
     let elapsedMs = 0;
+    this.#core.status.isLeaving = leave;
     try {
       if (leave && this.#departure !== undefined) {
         // The time until the process is killed also ran while background work was closing.

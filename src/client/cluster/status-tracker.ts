@@ -21,11 +21,14 @@ export class StatusTracker {
   readonly members: LatestValue<Members>;
   /** Called after each update from the node. */
   onUpdate: (() => void) | undefined;
+  /** Set once close() has asked the cluster to remove this member. */
+  isLeaving = false;
   readonly #context: ClientContext;
   readonly #asyncResource = new AsyncResource("d-engine");
   #status: NodeStatus;
   /** Whether there has ever been a leader to lose. */
   #hadLeader = false;
+  #isMembershipLogDue = false;
   #electionTimer: Timer | undefined;
   /** When the node last lost its leader. */
   #leaderLostAt: number | undefined;
@@ -66,7 +69,9 @@ export class StatusTracker {
       if (state.kind === "failed") this.log("error", message, { code: state.error.code, reason: state.error.message });
       else if (state.kind === "corrupt") this.log("error", message, {});
       else if (state.kind === "full") this.log("warn", message, { reason: state.error.message });
-      else this.log(state.kind === "removed" || hasLostLeader ? "warn" : "info", message, {});
+      else if (state.kind !== "removed") this.log(hasLostLeader ? "warn" : "info", message, {});
+      else if (this.isLeaving) this.log("info", "left the cluster", {});
+      else this.log("warn", message, {});
       if (state.kind === "failed") failure = fromWire(state.error);
       this.#electionTimer?.cancel();
       if (state.kind === "noQuorum" && this.#hadLeader && !hasLostLeader) this.#checkElection();
@@ -82,13 +87,16 @@ export class StatusTracker {
       this.log("info", "raised cluster feature level", { featureLevel: status.members.featureLevel });
     if (previous.members.index !== status.members.index) {
       this.members.set(toMembers(status.members));
-      const members = formatRoles(status.members);
-      if (previous.members.index > 0 && members !== formatRoles(previous.members))
-        this.log("info", "membership changed", { members });
+      this.#isMembershipLogDue ||= previous.members.index > 0 && formatRoles(status.members) !== formatRoles(previous.members);
       const leader = toLeaderInfo(status);
       // Same leader, new addresses.
       if (leader?.clientAddresses.join(" ") !== this.leader.value?.clientAddresses.join(" ")) this.leader.set(leader);
     } else if (previous.leader !== status.leader) this.members.setSilently(toMembers(status.members));
+    // A member that catches up replays past memberships, which would read as current events.
+    if (this.#isMembershipLogDue && status.hasCaughtUp === true) {
+      this.#isMembershipLogDue = false;
+      this.log("info", "membership changed", { members: formatRoles(status.members) });
+    }
     this.onUpdate?.();
     return failure;
   }
