@@ -84,7 +84,7 @@ export class Attempt {
     const isExhausted = claim.stalls > claim.maxStalls;
     let outcome: HandlerOutcome = { kind: "skipped" };
     try {
-      if (claim.wasStalled && !isExhausted) this.#reportStall("");
+      if (claim.wasStalled && !isExhausted) this.#reportStall("it runs again");
       if (!isExhausted && !this.cancellation.isCancelled())
         outcome = await this.#invoke(claim.payload === undefined ? await this.#readInput() : (claim as RunInput));
     } finally {
@@ -107,7 +107,7 @@ export class Attempt {
       case "mismatch":
         return await this.#defer(outcome.error);
       case "skipped":
-        this.#reportStall(", so the job has failed");
+        this.#reportStall("the job has failed");
         await this.#settle("giveUp");
     }
   }
@@ -131,7 +131,8 @@ export class Attempt {
   #reportStall(consequence: string): void {
     const { stalls, token } = this.claim;
     this.#worker.count("stalled");
-    this.#report(records.stallError(this.id, `its worker died or lost its lease (${stalls} times so far)${consequence}`, token));
+    const times = stalls === 1 ? "once" : `${stalls} times`;
+    this.#report(records.stallError(this.id, `its worker died or lost its lease (${times} so far), so ${consequence}`, token));
   }
 
   async #readInput(): Promise<RunInput> {

@@ -89,6 +89,7 @@ test("a job that keeps crashing its worker ends up failed, and is reported", asy
     await cluster.crash("n1");
   }
   assert.equal(runs, 3);
+  assert.match(errors[0]!, /\(once so far\), so it runs again/);
   assert.match(errors.at(-1)!, /3 times so far\), so the job has failed/);
   await assert.rejects(cluster.engine("n1").queue("q").waitForResult(id), /its worker died/);
 });
