@@ -175,6 +175,10 @@ export const DISCOVERY_REMOVE_AFTER_MS_DEFAULT = 600_000;
 /** Delays between a waiting replica's looks at the ledger, and between attempts to leave or seal. */
 export const DISCOVERY_POLL_MS_MIN = 250;
 export const DISCOVERY_POLL_MS_MAX = 2_000;
+/** How long a second replica waits for its vote, in election timeouts. That takes a few round trips, or the leader is withholding it. */
+export const DISCOVERY_VOTE_WAIT_TIMEOUTS = 2;
+/** How often it checks its own status meanwhile. */
+export const DISCOVERY_VOTE_POLL_MS = 10;
 /** After this long, a replica that has not found its cluster logs what it knows. */
 export const DISCOVERY_PATIENCE_MS = 10_000;
 /** How often the leader records a heartbeat in the ledger. Each is a PUT, 260,000 per month. */

@@ -192,6 +192,7 @@ export class StatusReporter {
       unreachableMembers: peers.unreachable,
       isAuthEnabled,
       ...(raft?.configuration.isSealed === true ? { isSealed: true } : {}),
+      ...(raft !== undefined && awaitsVote(raft) ? { awaitsVote: true } : {}),
       ...(ledgerRequests === undefined ? {} : { ledgerRequests }),
     };
     this.#context.post({ kind: "status", status: this.#status });
@@ -211,6 +212,13 @@ export class StatusReporter {
       return { kind: "full", error: toWire(quota.error()) };
     return hasCaughtUp ? { kind: "ready" } : { kind: "starting", phase: "catchingUp", progress: 0 };
   }
+}
+
+/** A joint configuration still needs its outgoing voter, so the wait ends only with the entry that follows it. */
+function awaitsVote({ id: self, configuration: { incoming, outgoing, members } }: Raft): boolean {
+  const voters = outgoing.length > 0 ? outgoing : incoming;
+  if (voters.length !== 1 || voters[0] === self) return false;
+  return incoming.includes(self) || members.some(({ id, promotable }) => id === self && promotable);
 }
 
 function toMembersState({ configuration, configurationIndex: index, leader }: Raft): MembersState {

@@ -339,6 +339,8 @@ export interface NodeStatus {
   readonly caughtUpRevision?: number | undefined;
   /** Set once the log has the cluster's seal, which may not be committed yet. */
   readonly isSealed?: true;
+  /** Set while the cluster depends on a single other voter, and this member may become the second. */
+  readonly awaitsVote?: true;
   readonly members: MembersState;
   readonly durable: boolean;
   readonly listening: string | undefined;

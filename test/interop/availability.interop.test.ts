@@ -126,8 +126,8 @@ describe("unattended operation", { skip, concurrency: true }, () => {
     let client = await connectTo([first]);
     assert.equal(await client.increment("count"), 1);
     const replicas = [first, await startReady(["--name=app"])];
-    assert.match(await statusOf(replicas[1]!), /learner app is on probation/);
     replicas.push(await startReady(["--name=app"]));
+    assert.match(await statusOf(replicas[2]!), /learner app-\S+ is on probation/);
     await untilVoters(client, 3);
     for (const count of [2, 3, 4]) {
       replicas.push(await startReady());

@@ -138,7 +138,7 @@ const QUORUM: Scenarios = {
   },
 
   "a replacement skips probation, but a crash loop does so only once": async (seed) => {
-    const deployment = await deployVoters(2, withBucket(seed));
+    const deployment = await deployVoters(3, withBucket(seed));
     const survivor = deployment.leader;
     deployment.crash(followerOf(deployment));
     const promoted: boolean[] = [];
@@ -228,6 +228,45 @@ async function expectHealthyCluster(deployment: SimDeployment, waiting: SimRepli
 }
 
 const PAIRS: Scenarios = {
+  "either of two replicas may be killed as soon as both are ready, in any order": async (seed) => {
+    const deployment = await deploy(1, withBucket(seed));
+    let [survivor] = deployment.running as [SimReplica];
+    let start: Parameters<SimDeployment["start"]>[0];
+    // Killing a newcomer, and then the survivor after its return, must not count as a crash loop.
+    for (const [round, victim] of ["old", "new", "old", "new", "new", "old", "old"].entries()) {
+      const added = deployment.start(start);
+      await deployment.scheduler.run(() => added.engine !== undefined);
+      const lost = victim === "old" ? survivor : added;
+      if (victim === "old") survivor = added;
+      deployment.crash(lost);
+      await expectWrite(deployment, survivor, 1_000);
+      start = (seed + round) % 2 === 0 ? { disk: lost.disk } : undefined;
+    }
+    await deployment.settle();
+    assert.equal(deployment.clusters.length, 1);
+  },
+
+  "a second replica that cannot get a vote serves as a learner": async (seed) => {
+    const deployment = await deploy(1, withBucket(seed, false));
+    deployment.bucket.cutOff.add(deployment.leader.process);
+    await deployment.scheduler.advance(60_000);
+    const added = deployment.start();
+    await expectWrite(deployment, added, 5_000);
+    await expectRoles(deployment, 1, 1);
+  },
+
+  "a replica logs neither the memberships that it replays nor its own departure as a problem": async (seed) => {
+    const deployment = await deployVoters(2, withBucket(seed));
+    const lost = followerOf(deployment);
+    deployment.crash(lost);
+    await deployment.scheduler.advance(2_000);
+    const added = await startReady(deployment);
+    assert.doesNotMatch(added.logs.join("\n"), new RegExp(`${lost.name} voter`));
+    deployment.stop(added);
+    await deployment.settle();
+    assert.doesNotMatch(added.logs.join("\n"), /state removed/);
+  },
+
   "a pair survives the loss of either replica, with the survivor's lock and watch": async (seed) => {
     for (const role of ["leader", "follower"]) {
       const deployment = await deployVoters(2, withBucket(seed));

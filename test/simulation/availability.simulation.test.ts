@@ -30,6 +30,13 @@ testMutants("test/simulation/availability-scenarios.ts", [
     ["node/membership/zone-balancer.ts", "isPromotable(raft, id, this.#liveness, now)", "true"],
   ],
   ["newcomers vote at once", "newcomers of a bad version", /no progress/, [PROBATION, "newcomers === 0 ||", "true ||"]],
+  ["a second replica waits for its probation", "either of two replicas", /no progress/, [PROBATION, " || isPair", ""]],
+  [
+    "a second replica is ready before it votes",
+    "either of two replicas",
+    /no progress/,
+    ["engine/discovery/cluster-discovery.ts", "await replica.waitForVote();", ""],
+  ],
   ["a replacement waits for its probation", "a replacement skips", /wrong replicas/, [PROBATION, " || fillsVacancy", ""]],
   [
     "an unproven voter leaves a vacancy",

@@ -379,6 +379,7 @@ class ClusterDiscovery {
     for (let delayMs = 0; ;) {
       delayMs = nextBackoff(delayMs, DISCOVERY_POLL_MS_MIN, DISCOVERY_POLL_MS_MAX);
       await engine.waitReady({ timeoutMs: delayMs, signal }).catch(() => {}); // The state says why.
+      await replica.waitForVote();
       throwIfCallAborted(this.#host.discovery.signal);
       const { state } = engine;
       if (state.kind === "failed") throw state.error;

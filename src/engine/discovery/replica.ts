@@ -19,6 +19,8 @@ import {
   DISCOVERY_FIRST_BASE_WAIT_MS,
   DISCOVERY_POLL_MS_MIN,
   DISCOVERY_PRUNE_INTERVAL_MS,
+  DISCOVERY_VOTE_POLL_MS,
+  DISCOVERY_VOTE_WAIT_TIMEOUTS,
   LEAVING_TIEBREAK_DELAY_TIMEOUTS,
 } from "../limits.ts";
 import { LedgerAgent } from "./ledger-agent.ts";
@@ -78,6 +80,14 @@ export class Replica implements Departure {
   get hasResigned(): boolean {
     const self = this.status.members.members.find(({ id }) => id === this.engine.memberId);
     return this.status.state.kind === "ready" && self?.role === "learner" && !self.promotable && !this.#context.node.staysLearner;
+  }
+
+  /** Once a second replica is ready, its platform may kill the first, so it should be able to continue alone by then. */
+  async waitForVote(): Promise<void> {
+    if (this.#agent === undefined) return;
+    const deadline = this.#clock.now() + DISCOVERY_VOTE_WAIT_TIMEOUTS * this.#context.node.electionTimeoutMs;
+    while (this.status.state.kind === "ready" && this.status.awaitsVote === true && this.#clock.now() < deadline)
+      await this.#wakeup.wait(DISCOVERY_VOTE_POLL_MS);
   }
 
   /** Lets the first base precede the application's writes, which cannot be restored one by one otherwise. */

@@ -3,7 +3,9 @@
  * enlarges the quorum, like a server in Consul's autopilot. Otherwise two replicas of a bad version would become voters,
  * crash, and take the healthy one's quorum with them.
  *
- * A replacement is not delayed. It takes the vote of a dead or departing voter directly (autopilot.ts, departures.ts).
+ * A second voter is not delayed. The tiebreaker lets the first survive its crash, whereas a sole voter's crash stops the cluster.
+ *
+ * Nor is a replacement. It takes the vote of a dead or departing voter directly (autopilot.ts, departures.ts).
  * If it arrives later, it fills the vacancy here, provided that the proven voters remain a quorum without it.
  */
 import type { MemberId } from "../../core/raft/configuration.ts";
@@ -70,13 +72,14 @@ export class Probation implements PolledComponent {
     const { incoming, tiebreaker } = raft.configuration;
     const oldestFirst = candidates.toSorted((a, b) => this.remainingMs(a, now) - this.remainingMs(b, now));
     for (let count = Math.min(AUTO_PROMOTE_VOTERS_MAX, incoming.length + candidates.length); count > incoming.length; count--) {
-      if (count % 2 === 0 && !(count === 2 && this.#ledger.canBreakTies)) continue;
+      const isPair = count === 2 && this.#ledger.canBreakTies;
+      if (count % 2 === 0 && !isPair) continue;
       const promoted = oldestFirst.slice(0, count - incoming.length);
       const newcomers = promoted.filter((id) => this.remainingMs(id, now) > 0).length;
       const keepsQuorum = promoted.length === 1 && incoming.length % 2 === 0 && tiebreaker === undefined;
       const proven = count - newcomers - incoming.filter((id) => this.#isUnproven(id, now)).length;
       const fillsVacancy = count <= this.#vacantUpTo(now) && proven >= Math.ceil(count / 2);
-      if (newcomers === 0 || keepsQuorum || fillsVacancy) return promoted;
+      if (newcomers === 0 || keepsQuorum || isPair || fillsVacancy) return promoted;
     }
     return [];
   }
