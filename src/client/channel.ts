@@ -42,7 +42,7 @@ export interface Subscription<T = unknown> extends AsyncIterable<ChannelEvent<T>
  *
  * @example
  * const news = client.channel<string>("news");
- * await using subscription = news.subscribe();
+ * const subscription = news.subscribe();
  * await subscription.ready();
  * await news.publish("hello");
  * for await (const event of subscription) {

@@ -65,6 +65,13 @@ test("only the guide to testing shows assertions or a test cluster, which belong
   );
 });
 
+test("no example has `using` at the top level, where it would close its resource as soon as the module has loaded", () => {
+  assert.deepEqual(
+    findExampleLines((line) => /^(?:await )?using /.test(line)),
+    [],
+  );
+});
+
 test("every setup and check comment is next to a block, and so runs", () => {
   for (const document of USER_PAGES) {
     const code = blocks.filter((block) => block.document === document).map((block) => block.code);
