@@ -49,8 +49,8 @@ test("replicas form one cluster, and continue its revisions and history after sc
   const [a, b] = await Promise.all([open(0), open(1)]);
   assert.equal(a.clusterId, b.clusterId);
   assert.ok(a.name.endsWith(`-${ports[0]}`) && (a.name.startsWith(hostname()) || hostname().startsWith("localhost")));
-  assert.match((await b.maintenance.status()).warnings.join(), /no failure is tolerated/);
-  assert.match(await a.metrics(), /^d_engine_failures_tolerated 0$/m);
+  await until(async () => /^d_engine_failures_tolerated 1$/m.test(await a.metrics()));
+  assert.doesNotMatch((await b.maintenance.status()).warnings.join(), /on probation/);
   const first = await a.put("k", "1");
   const second = await b.put("k", "2");
   await Promise.all([a.close(), b.close()]);
