@@ -292,6 +292,13 @@ export const TRACK_RECORD: readonly Bug[] = [
   },
   {
     area: "Discovery and backup",
+    bug: "Killing the first of two replicas within ten seconds of the second's start stopped the cluster.",
+    foundBy: "A review or a new-user trial",
+    file: "test/simulation/availability-scenarios.ts",
+    test: "either of two replicas may be killed as soon as both are ready",
+  },
+  {
+    area: "Discovery and backup",
     bug: "A replica could never join if another member had its name.",
     foundBy: BLACK_BOX,
     file: "test/simulation/availability-scenarios.ts",
