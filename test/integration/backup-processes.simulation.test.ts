@@ -49,7 +49,9 @@ async function startCluster(context: TestContext, count: number) {
       await program.waitForOutput(/ready to serve client requests/);
       const status = async (): Promise<string> => (await run(["status", "--endpoints", url])).stdout;
       const isBackedUp = async (revision: number): Promise<boolean> =>
-        new RegExp(`backup +s3://bucket, restorable through revision ${revision}, last success \\d{4}-`).test(await status());
+        new RegExp(`backup +s3://bucket, restorable through revision ${revision} and \\S+, last success \\d{4}-`).test(
+          await status(),
+        );
       return { url, s3, dataDir, program, status, isBackedUp };
     }),
   );
