@@ -61,10 +61,18 @@ for (const [victim, deploy] of Object.entries(DEPLOYMENTS)) {
     await assert.rejects(first.request({ kind: "write", file, text: "three", dies: true }), { code: "GONE" });
     await waitUntil(async () => (await readAll()) === "three,three");
     await waitUntil(() => [bob, cy].every(({ events }) => events.includes("reload")));
+    // That gap may mark the start of the outage, during which a request can be lost like any message.
+    for (const [from, to] of [
+      [bob, cy],
+      [cy, bob],
+    ] as const) {
+      await waitUntil(() => {
+        from.socket.emit("say", `back with ${from.socket.id}`);
+        return to.events.includes(`back with ${from.socket.id}`);
+      });
+    }
     // The dead replica has not expired yet, but the request must not time out.
     assert.deepEqual(await bob.socket.emitWithAck("who"), ["bob", "cy"]);
-    bob.socket.emit("say", "still here");
-    await waitUntil(() => cy.events.includes("still here"));
     await survivors[0]!.request({ kind: "write", file, text: "four" });
     await waitUntil(async () => (await readAll()) === "four,four");
   });

@@ -10,6 +10,7 @@ import { CliProcess } from "../../src/cli/test/processes.ts";
 import { freePorts } from "../../src/host/node-free-ports.ts";
 import { until } from "../../src/host/test/until.ts";
 import { VERSION } from "../../src/version.ts";
+import { PROCESS_PROTOCOL } from "../../src/protocol/processes/process-messages.ts";
 import { editBundles, NEXT_VERSION, type BundleEdit } from "../support/edited-package.ts";
 import { install, write } from "../support/toolchain.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
@@ -162,7 +163,7 @@ process.send("ready");
 /** A later release, which extends the protocol between processes in each way that process-messages.ts allows. */
 const NEXT_RELEASE: readonly BundleEdit[] = [
   NEXT_VERSION,
-  ["protocol: 2,", "protocol: 2, extensions: [1],"],
+  [`protocol: ${PROCESS_PROTOCOL},`, `protocol: ${PROCESS_PROTOCOL}, extensions: [1],`],
   ['kind: "welcome",', 'kind: "notice" }, { kind: "welcome",'],
   ["inSessions: readBatchSession(", "priority: 1, inSessions: readBatchSession("],
 ];
