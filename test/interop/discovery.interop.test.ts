@@ -5,6 +5,7 @@ import path from "node:path";
 import { test, type TestContext } from "node:test";
 import type { EngineOptions } from "d-engine";
 import { CliProcess } from "../../src/cli/test/processes.ts";
+import { freePorts } from "../../src/host/node-free-ports.ts";
 import { namespacesUnavailableReason } from "../chaos/namespace-network.ts";
 import { NamespaceRouter } from "../chaos/namespaces.ts";
 import { compiledPath } from "../support/paths.ts";
@@ -30,11 +31,12 @@ async function createDeployment(context: TestContext, kind: "bucket" | "dns") {
   const runService = (...command: readonly string[]): CliProcess =>
     new CliProcess(context, [], { command: [...services.namespace.launcher, "env", "--chdir", root, ...command] });
   mkdirSync(path.join(root, "store"));
-  const ports = Array.from({ length: 8 }, (_, i) => 9000 + i);
+  // SeaweedFS names sockets in /tmp after its ports, so fixed ones would collide with another run's, even in another network namespace.
+  const ports = await freePorts(8);
   runService(S3_SEAWEEDFS!, ...seaweedArguments(root, ports, services.ip));
   const endpoint = `http://${services.ip}:${ports[0]}`;
   const setup = runService(process.execPath, compiledPath("test/interop/discovery-bucket-process.ts"), `${endpoint}/bucket`);
-  assert.equal(await setup.exited, 0);
+  assert.equal(await setup.exited, 0, setup.stderr);
   const [hosts, resolvConf] = [path.join(root, "hosts"), path.join(root, "resolv.conf")];
   writeFileSync(hosts, "");
   writeFileSync(resolvConf, `nameserver ${services.ip}\n`);
