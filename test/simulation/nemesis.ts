@@ -43,6 +43,7 @@ export class Nemesis<E extends SimNodeClient = Engine> {
   #hasImpostor = false;
   /** A member is shutting down, and its files will be corrupted next. */
   #isCorrupting = false;
+  readonly #closingEngines = new WeakSet<E>();
 
   constructor(cluster: ObservedCluster<E>, plan: SwarmPlan) {
     this.#cluster = cluster;
@@ -88,6 +89,11 @@ export class Nemesis<E extends SimNodeClient = Engine> {
    */
   hasSeenFailure(from: number, through: number): boolean {
     return this.#failuresSeenAt.some((at) => at >= from && at <= through + FAILURE_POLL_MS);
+  }
+
+  /** Such an engine stays ready, and accepts calls until its workers have drained. */
+  isClosing(engine: E): boolean {
+    return this.#closingEngines.has(engine);
   }
 
   get #diskSpeed(): DiskSpeed {
@@ -438,6 +444,7 @@ export class Nemesis<E extends SimNodeClient = Engine> {
       if (this.#isStopped) this.#cluster.start(node);
       else this.#scheduleRecovery(() => this.#cluster.start(node));
     };
+    this.#closingEngines.add(engine);
     engine.close().then(
       () => this.#cluster.scheduler.after(0, done),
       () => this.#cluster.scheduler.after(0, done),

@@ -3,7 +3,7 @@
  * seed may no longer reach its original bug, but it is still run. Each bug also has its own test
  * next to the code.
  */
-import { FULL_MAJORITIES, MEMBERSHIP, IMPOSTORS } from "./profiles.ts";
+import { FULL_MAJORITIES, MEMBERSHIP, IMPOSTORS, QUEUES } from "./profiles.ts";
 import type { SwarmProfile } from "./fault-plan.ts";
 
 export interface Regression {
@@ -45,4 +45,9 @@ export const REGRESSIONS: readonly Regression[] = [
   { seed: 239_746_597, bug: "the last write of a run went to an engine that was closing, and was retried forever" },
   { seed: 140_001_012, bug: "a follower kept rewriting the same snapshot, and so rejected every snapshot from its leader" },
   { seed: 1_464_469_666, bug: "a follower acknowledged entries to a deposed leader after the next leader had replaced them" },
+  {
+    seed: 1_839_834_803,
+    profile: QUEUES,
+    bug: "the simulator expected a member to stay up while its workers were draining before a shutdown",
+  },
 ];

@@ -26,7 +26,6 @@ import { TxnWorkload } from "./workloads/txn-workload.ts";
 import { generatePlan, type SwarmPlan, type SwarmProfile } from "./fault-plan.ts";
 import { checkWatch } from "./checkers/watch-checker.ts";
 import { TTL_PREFIX, Workload, type WorkloadCounts } from "./workloads/workload.ts";
-import { internalsOf } from "../../src/engine/engine-internals.ts";
 
 /** The cluster did not recover after everything had healed. */
 export class LivenessFailure extends Error {
@@ -298,8 +297,7 @@ class Simulation {
 
   async #recover(): Promise<void> {
     if (this.#plan.removesMembers) await this.#waitUntil("all removed members have rejoined", () => this.#removals.isStable);
-    // An engine that the last fault is still closing also has the state "ready".
-    const isReady = ({ engine }: SimNode): boolean => engine?.state.kind === "ready" && !internalsOf(engine)!.context.isClosed;
+    const isReady = ({ engine }: SimNode): boolean => engine?.state.kind === "ready" && !this.#nemesis.isClosing(engine);
     await this.#waitUntil("all members are ready", () => this.#healthy().every(isReady));
     if ((this.#plan.joiners > 0 || this.#plan.replacesLostDisks) && this.#plan.membershipEveryMs === undefined)
       await this.#waitUntil("all members are voters", () =>
