@@ -70,6 +70,20 @@ function split(deployment: SimDeployment): void {
 }
 
 const QUORUM: Scenarios = {
+  "a new leader does not leave the quorum to voters that it has never heard from": async (seed) => {
+    const deployment = await deployVoters(5, { ...withBucket(seed, false), maxRequestGapMs: 600 });
+    for (const { process } of [deployment.leader, followerOf(deployment)]) process.pause();
+    const others = deployment.running.filter(({ process }) => !process.isPaused);
+    const findLeader = (): SimReplica | undefined => others.find(({ raft }) => raft()!.role === "leader" && raft()!.ready);
+    await deployment.until("there is a new leader", () => findLeader() !== undefined);
+    const leader = findLeader()!;
+    const crashed = others.filter((replica) => replica !== leader);
+    for (const replica of crashed) deployment.crash(replica);
+    await deployment.scheduler.advance(2_000);
+    for (const { disk, name } of crashed) deployment.start({ disk, name });
+    await expectWrite(deployment, leader, 20_000);
+  },
+
   "replicas that never close are replaced one at a time, each as soon as the last is ready": async (seed) => {
     for (const options of [withBucket(seed), { seed, discovery: "dns", hasBackup: false } as const]) {
       const deployment = await deployVoters(3, options);
@@ -529,6 +543,20 @@ const PAIRS: Scenarios = {
       () => healthy.raft()!.configuration.incoming.length === 2,
       STALLED_VOTER_BACKOFF_MS_MAX,
     );
+  },
+
+  "a replica that is cut off repeatedly gets its vote back at once each time": async (seed) => {
+    const deployment = await deployVoters(2, withBucket(seed));
+    const [healthy, unlucky] = [deployment.leader, followerOf(deployment)];
+    const countVoters = (): number => healthy.raft()!.configuration.incoming.length;
+    for (let round = 0; round < 4; round++) {
+      isolate(deployment, [unlucky]);
+      await deployment.until("the other goes on alone", () => countVoters() === 1);
+      deployment.network.heal();
+      deployment.bucket.cutOff.clear();
+      await deployment.until("it votes again", () => countVoters() === 2, 15_000);
+      await deployment.scheduler.advance(2_000);
+    }
   },
 };
 

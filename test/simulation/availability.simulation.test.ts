@@ -24,6 +24,18 @@ testMutants("test/simulation/availability-scenarios.ts", [
     ["node/membership/member-activity.ts", " || liveness.isBackingOff(id, now)", ""],
   ],
   [
+    "every loser of a tiebreak counts as a slow disk",
+    "a replica that is cut off repeatedly",
+    /until it votes again/,
+    [AUTOPILOT, " && this.#ledger.wasPeerStalled", ""],
+  ],
+  [
+    "a new leader counts on peers that have not responded",
+    "a new leader does not leave the quorum",
+    /no progress/,
+    [AUTOPILOT, " && raft.progressOf(id)?.matchIndex !== 0", ""],
+  ],
+  [
     "zones are balanced with a full disk",
     "a learner in another zone",
     /was promoted/,

@@ -1,5 +1,9 @@
 /** What can happen to a deployment of identical replicas. Each scenario rejects if a guarantee is violated. */
 import assert from "node:assert/strict";
+import type { Identity } from "../../src/node/context/node-context.ts";
+import { decodeIdentity } from "../../src/node/membership/identity.ts";
+import { loadIdentity } from "../../src/storage/identity-file.ts";
+import { DISK_DIRECTORY } from "../../src/testing/simulated/sim-disk.ts";
 import { explainClosed } from "../../src/transport/socket-errors.ts";
 import { RETENTION_MS, SimDeployment, type DeploymentOptions, type SimReplica } from "./discovery-deployment.ts";
 
@@ -41,6 +45,17 @@ export async function expectWaiting(deployment: SimDeployment, replicas: readonl
     assert.ok(engine === undefined, `${name} started although it had to wait`);
     assert.match(logs.join("\n"), reason);
   }
+}
+
+/** Stops before the next message arrives. */
+async function untilJust({ scheduler }: SimDeployment, condition: () => boolean): Promise<void> {
+  for (const deadline = scheduler.now + 20_000; !condition(); await scheduler.advance(0.1))
+    assert.ok(scheduler.now < deadline, "no progress");
+}
+
+function identityOf({ disk: { fileSystem } }: SimReplica): Identity | undefined {
+  const bytes = loadIdentity(fileSystem, DISK_DIRECTORY);
+  return bytes && decodeIdentity(bytes);
 }
 
 /** Runs `scenario` with a crash after 1, 2, 3... bucket requests and then disk operations, until it finishes without one. */
@@ -182,6 +197,69 @@ export const SCENARIOS: Readonly<Record<string, (seed: number) => Promise<void>>
       await deployment.scaleTo(4);
       assert.equal(deployment.clusters.length, 1);
     }
+  },
+
+  "a replica whose join was confirmed by another newcomer keeps its disk after all have crashed": async (seed) => {
+    const deployment = await deploy(1, { seed, discovery: "dns", hasBackup: false });
+    const { leader, network, scheduler } = deployment;
+    const late = deployment.start();
+    // The leader admits it, but its next requests reach only the newcomer, which has no entries yet.
+    deployment.resolve = (asker) => [
+      asker === late && leader.raft()!.configuration.members.length > 1 ? "newcomer" : leader.name,
+    ];
+    await deployment.until("it is admitted", () => leader.raft()!.configuration.members.length > 1);
+    const admittedIndex = leader.raft()!.configurationIndex;
+    const newcomer = deployment.start({ name: "newcomer" });
+    await untilJust(deployment, () => newcomer.raft() !== undefined);
+    network.partition([leader.name, newcomer.name], []);
+    await deployment.until("it has joined", () => late.raft() !== undefined);
+    assert.ok(identityOf(late)!.joinedIndex! >= admittedIndex, "it recorded too early an admission");
+    network.heal();
+    deployment.resolve = () => [leader.name];
+    await expectRoles(deployment, 3, 0);
+    const { memberId } = late.engine!;
+    for (const replica of deployment.running) deployment.crash(replica);
+    deployment.start({ disk: leader.disk, name: leader.name });
+    await scheduler.advance(500);
+    const restarted = deployment.start({ disk: late.disk });
+    await scheduler.advance(5_000);
+    assert.equal(restarted.engine?.memberId, memberId, "a voter discarded its disk");
+  },
+
+  "a replica that was admitted twice keeps its disk, although a peer saw only its removal": async (seed) => {
+    const deployment = await deploy(1, { seed, discovery: "dns", hasBackup: false, maxRequestGapMs: 600 });
+    const { leader, network, scheduler } = deployment;
+    const connect = (...groups: (readonly string[])[]): void => network.partition(["r1", "early", "twice", "namesake"], groups);
+    const isListed = (): boolean => leader.raft()!.configuration.members.some(({ id }) => id === identityOf(twice)?.memberId);
+    deployment.resolve = () => ["r1"];
+    deployment.start({ name: "early", role: "learner" });
+    await deployment.settle();
+    // Only "early" learns of the first admission, and only the namesake of the removal.
+    const twice = deployment.start({ name: "twice", memberName: "app" });
+    await untilJust(deployment, isListed);
+    connect(["r1", "early"]);
+    await scheduler.advance(500);
+    connect(["r1", "namesake"]);
+    await scheduler.advance(12_000);
+    const namesake = deployment.start({ name: "namesake", memberName: "app" });
+    await deployment.until("the namesake has replaced it", () => namesake.engine !== undefined && !isListed());
+    connect(["r1", "twice"]);
+    await untilJust(deployment, isListed);
+    connect(["early", "twice"]);
+    deployment.resolve = () => ["early"];
+    await deployment.until("it has joined", () => twice.raft() !== undefined);
+    connect(["r1", "early", "twice"]);
+    deployment.resolve = () => ["r1"];
+    const third = deployment.start();
+    const { memberId } = identityOf(twice)!;
+    await deployment.until("it votes", () => twice.raft()!.configuration.incoming.includes(memberId));
+    await scheduler.advance(1_000);
+    for (const replica of [leader, twice, third]) deployment.crash(replica);
+    connect(["twice", "namesake"]);
+    deployment.resolve = () => ["namesake"];
+    deployment.start({ name: "twice", disk: twice.disk });
+    await scheduler.advance(8_000);
+    assert.equal(identityOf(twice)?.memberId, memberId, "a voter discarded its disk");
   },
 
   "the last replica crashes at every step of sealing": (seed) =>

@@ -109,6 +109,18 @@ testMutants("test/simulation/discovery-scenarios.ts", [
     [DISCOVERY, 'generation !== undefined && identity?.phase === "active"', "false"],
   ],
   [
+    "a new member dates another's admission by its join base",
+    "a replica whose join was confirmed",
+    /too early an admission/,
+    ["node/membership/joining.ts", "identity.joinedIndex ?? 0", "0"],
+  ],
+  [
+    "a stray member asks about its first admission",
+    "a replica that was admitted twice",
+    /discarded its disk/,
+    ["node/membership/stray-member.ts", "raft.previousConfigurationIndex", "0"],
+  ],
+  [
     "the timeline that reaches into the retention period is deleted",
     "the timelines of sealed clusters age out",
     /wrong timelines/,

@@ -5,10 +5,10 @@ import { requestedSeeds } from "../support/seeds.ts";
 import { MODES, simulate, type Outcome } from "./orchestrator.ts";
 
 /**
- * Seeds that have found bugs: a dead voter that was kept in a promotion, a learner that never forgot its leader, and
- * one that never became ready because it had the leader's name.
+ * Seeds that have found bugs: a dead voter that was kept in a promotion, a learner that never forgot its leader,
+ * one that never became ready because it had the leader's name, and a silent voter that was taken for a slow disk.
  */
-const REGRESSIONS = [15, 50, 397];
+const REGRESSIONS = [15, 50, 397, 1_850_821_311];
 
 test("no deployment has two serving clusters, lacks an acknowledged write, or needs an operator without cause", async (context) => {
   const outcomes: Outcome[] = [];

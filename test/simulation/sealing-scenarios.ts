@@ -206,18 +206,24 @@ export const SCENARIOS: Readonly<Record<string, (seed: number) => Promise<void>>
   },
 
   "the disk that sealed a cluster repairs its backup": async (seed) => {
-    for (const damage of [...DAMAGES, corruptBase]) {
-      const deployment = await deploy(seed);
-      await deployment.scaleTo(0);
-      damage(deployment.bucket);
-      const waiting = deployment.start();
-      await deployment.scheduler.advance(3_000);
-      assert.ok(waiting.engine === undefined, "a replica started from a damaged backup");
-      deployment.bucket.failureRate = 0.1;
-      deployment.start({ disk: deployment.replicas[0]!.disk });
-      await deployment.until("the repair is done", () => waiting.engine !== undefined, 40_000);
-      await deployment.settle();
-      assert.equal(deployment.clusters.length, 2);
+    // A step of discovery starts over if any of its requests fails, so with failures the time has a long tail.
+    for (const [failureRate, timeoutMs] of [
+      [0, 10_000],
+      [0.1, 300_000],
+    ] as const) {
+      for (const damage of [...DAMAGES, corruptBase]) {
+        const deployment = await deploy(seed);
+        await deployment.scaleTo(0);
+        damage(deployment.bucket);
+        const waiting = deployment.start();
+        await deployment.scheduler.advance(3_000);
+        assert.ok(waiting.engine === undefined, "a replica started from a damaged backup");
+        deployment.bucket.failureRate = failureRate;
+        deployment.start({ disk: deployment.replicas[0]!.disk });
+        await deployment.until("the repair is done", () => waiting.engine !== undefined, timeoutMs);
+        await deployment.settle();
+        assert.equal(deployment.clusters.length, 2);
+      }
     }
   },
 

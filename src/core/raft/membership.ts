@@ -198,6 +198,11 @@ export class ConfigurationHistory {
     return (this.#items[this.#items.length - 1] as IndexedConfiguration).index;
   }
 
+  /** The index of the configuration before the one in effect, or else of the base. */
+  get previousIndex(): number {
+    return this.#items.at(-2)?.index ?? this.latestIndex;
+  }
+
   /** The configuration before the one in effect, or undefined if it has been discarded. */
   get previous(): Configuration | undefined {
     return this.#items[this.#items.length - 2]?.configuration;

@@ -140,6 +140,11 @@ export class Raft {
     return this.#state.configurations.latestIndex;
   }
 
+  /** Committed even if `commitIndex` is lower, as after a restart, because a leader makes one change at a time. */
+  get previousConfigurationIndex(): number {
+    return this.#state.configurations.previousIndex;
+  }
+
   /** The voters that this member counts quorums from. They differ from the configuration's after a tiebreak. */
   get voters(): Voters {
     return this.#state.voters;

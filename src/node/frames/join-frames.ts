@@ -37,7 +37,7 @@ export interface JoinRequest {
 export interface MembershipQuery {
   readonly clusterId: string;
   readonly memberId: MemberId;
-  /** See Identity. */
+  /** A committed index. The member's absence from earlier configurations does not mean that it was removed. */
   readonly joinedIndex: number;
   readonly peerAddress: string;
 }

@@ -35,14 +35,14 @@ import type { PeerLiveness } from "./peer-liveness.ts";
 export class Autopilot implements PolledComponent {
   readonly #context: NodeContext;
   readonly #liveness: PeerLiveness;
-  readonly #ledger: Pick<LedgerLink, "canBreakTies">;
+  readonly #ledger: Pick<LedgerLink, "canBreakTies" | "wasPeerStalled">;
   #term = 0;
   #checkedAt = 0;
   #nextCheckAt = 0;
   /** Unresponsive members, and how long each has been unreachable from this leader. */
   #unreachableMs: ReadonlyMap<MemberId, number> = new Map();
 
-  constructor(context: NodeContext, liveness: PeerLiveness, ledger: Pick<LedgerLink, "canBreakTies">) {
+  constructor(context: NodeContext, liveness: PeerLiveness, ledger: Pick<LedgerLink, "canBreakTies" | "wasPeerStalled">) {
     this.#context = context;
     this.#liveness = liveness;
     this.#ledger = ledger;
@@ -94,8 +94,9 @@ export class Autopilot implements PolledComponent {
     return configuration.tiebreaker !== undefined && this.#liveness.hasFullDisk(id) && !this.#context.storage.full;
   }
 
+  /** A new leader presumes that every peer is active, so the peer must also have acknowledged an entry. */
   #isReachable(raft: Raft, id: MemberId): boolean {
-    return isMemberActive(raft, id) && !this.#liveness.isDown(id);
+    return isMemberActive(raft, id) && raft.progressOf(id)?.matchIndex !== 0 && !this.#liveness.isDown(id);
   }
 
   deadline(): number {
@@ -157,7 +158,8 @@ export class Autopilot implements PolledComponent {
     const isPair = voters.length === 2 && this.#ledger.canBreakTies;
     if (!goesAlone && !isPair && (voters.length < AUTOPILOT_VOTERS_MIN || voters.length % 2 === 0)) return false;
     const change = { voters, learners: [...learners, ...demoted] };
-    const stalled = demoted.filter((id) => this.#isReachable(raft, id) && !this.#liveness.hasFullDisk(id));
+    const isStalled = goesAlone && this.#ledger.wasPeerStalled;
+    const stalled = demoted.filter((id) => isStalled && !this.#liveness.hasFullDisk(id));
     if (!this.#propose(raft, change, demoted, "demoting unreachable voters", { voters: voters.length })) return false;
     for (const id of stalled) this.#liveness.onStalled(id, this.#context.environment.clock.now());
     return true;

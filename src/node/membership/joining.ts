@@ -114,7 +114,8 @@ export class JoinRequests implements PolledComponent {
         kind: "joined",
         clusterId: identity.clusterId,
         id: existing.id,
-        index: raft.configurationIndex,
+        // A member that has just joined knows the others only from its join base, whose index precedes their admission.
+        index: Math.max(raft.configurationIndex, identity.joinedIndex ?? 0),
         initialBase: createJoinBase(raft),
       };
     }

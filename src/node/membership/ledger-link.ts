@@ -34,6 +34,10 @@ export class LedgerLink implements PolledComponent {
     return this.state !== undefined && this.state.problem === undefined;
   }
 
+  get wasPeerStalled(): boolean {
+    return this.#detector.wasPeerStalled;
+  }
+
   onReport(report: LedgerReport): void {
     const { raft } = this.#context;
     if (report.kind === "state") this.state = report;

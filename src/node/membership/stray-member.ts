@@ -3,8 +3,8 @@
  * were all replaced while it was down. It asks the discovered addresses. If it was removed, it stops.
  * Otherwise the leader records its current address and dials it.
  *
- * One response proves a removal, because IDs are never reused: a committed configuration that is at least
- * as new as the member's admission lacks it only if it was removed.
+ * One response proves a removal: a committed configuration that is at least as new as the member's last
+ * admission lacks it only if it was removed.
  */
 import type { MemberId } from "../../core/raft/configuration.ts";
 import type { Raft } from "../../core/raft/raft.ts";
@@ -59,11 +59,13 @@ export class StrayMember implements PolledComponent {
     return this.#dueAt;
   }
 
-  poll(_raft: Raft, now: number): void {
+  poll(raft: Raft, now: number): void {
     if (now < this.#dueAt) return;
     this.#dueAt = now + JOIN_RETRY_MS;
     const { identity, options, transport, defer } = this.#context;
-    const { clusterId, memberId, joinedIndex = 0 } = identity;
+    const { clusterId, memberId } = identity;
+    // A node that was removed before it learned of its admission is admitted again, but may have recorded the first time.
+    const joinedIndex = Math.max(identity.joinedIndex ?? 0, raft.previousConfigurationIndex);
     const query = encodeMembershipQuery({ clusterId, memberId, joinedIndex, peerAddress: options.peer!.advertise });
     for (const address of options.join) {
       transport?.sendRequest?.(address, query).then(

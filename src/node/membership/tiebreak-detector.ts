@@ -15,6 +15,8 @@ export function hasTiebreaker({ configuration }: Raft): boolean {
 
 /** One per node. */
 export class TiebreakDetector {
+  /** Whether the latest claim was against a peer that responded but persisted nothing, rather than a silent one. */
+  wasPeerStalled = false;
   readonly #context: NodeContext;
   readonly #liveness: PeerLiveness;
   /** When each peer counts as silent. */
@@ -48,7 +50,9 @@ export class TiebreakDetector {
         !(isStalled && (raft.progressOf(id)?.matchIndex ?? 0) <= raft.commitIndex));
     // Followers do not hear from each other, so only the leader knows whether it has a quorum.
     if (raft.role !== "leader" && raft.leader !== undefined && isAlive(raft.leader)) return undefined;
-    return raft.neededTiebreak(isAlive);
+    const claim = raft.neededTiebreak(isAlive);
+    if (claim !== undefined) this.wasPeerStalled = isStalled;
+    return claim;
   }
 
   /** A peer whose disk hangs still responds to heartbeats, but nothing commits. */
