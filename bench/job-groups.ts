@@ -157,15 +157,13 @@ function memoryOf(create: string, dataDir: string): number {
   return Number(execFileSync(process.execPath, ["--expose-gc", "--input-type=module", "-e", program, dataDir], options)) / 1e6;
 }
 
-function compareScheduleMemory({ directoryPrefix, print, goals }: BenchContext): void {
-  const stored = memoryOf("queue.upsertSchedule(name, when, { name })", mkdtempSync(directoryPrefix));
-  const declared = memoryOf("engine.schedule(name, when, () => {})", mkdtempSync(directoryPrefix));
-  print(`10,000 stored schedules take ${round(stored)} MB, and 10,000 schedule() calls ${round(declared)} MB`);
-  goals.push(
-    summarize("memory of stored schedules vs. schedule()", [stored / declared], {
-      unit: "x",
-      required: 0.1,
-      comparison: "atMost",
-    }),
+function compareScheduleMemory({ directoryPrefix, quick, print, goals }: BenchContext): void {
+  // So small a growth varies by a factor of two, with what the allocator happens to retain.
+  const samples = Array.from({ length: quick ? 1 : 5 }, () =>
+    memoryOf("queue.upsertSchedule(name, when, { name })", mkdtempSync(directoryPrefix)),
   );
+  const declared = memoryOf("engine.schedule(name, when, () => {})", mkdtempSync(directoryPrefix));
+  print(`10,000 stored schedules take ${round(median(samples))} MB, and 10,000 schedule() calls ${round(declared)} MB`);
+  const ratios = samples.map((stored) => stored / declared);
+  goals.push(summarize("memory of stored schedules vs. schedule()", ratios, { unit: "x", required: 0.1, comparison: "atMost" }));
 }

@@ -239,17 +239,18 @@ export function renderPage(recording: Recording): Page {
   );
   const markdown = `# Performance
 
-**With many concurrent callers, d-engine keeps up with Redis or beats it. A single caller that waits for each result is usually slower.** Every
-write is synced before it is acknowledged, and concurrent calls share a sync and a trip between threads.
+**With many concurrent callers, one node is about as fast as Redis at locks and rate limits, and faster at queues. A single caller that waits for
+each result is usually slower, and three nodes on one machine have roughly half the throughput.** Every write is synced before it is acknowledged,
+and concurrent calls share a sync and a trip between threads.
 
 In the charts, a bar to the right means that d-engine is that many times as fast, or as frugal. A bar to the left is a comparison that it loses.
 
 * **Embedded** callers run in the node's process. Those that use **\`connect()\`** reach a server over loopback, as the callers of Redis do.
 * With **\`appendfsync always\`**, Redis also syncs before it acknowledges. With **\`everysec\`**, a crash can lose its last second of writes.
-* All servers and clients share one small virtual machine, so three nodes are slower than they would be on three. Single turns vary by a third.
+* All servers and clients share one small virtual machine, so three nodes compete for its cores. Single turns vary by a third.
   Tables have medians, and charts the median ratio of alternating turns, which can differ from the quotient of two columns.
 
-\`npm run bench:page\` measured everything here on ${date}, at commit \`${commit}\` of version ${version}. It ran on ${machine},
+\`npm run bench:page\` measured everything here on ${date}, with version ${version} as of commit \`${commit}\`. It ran on ${machine},
 beside Redis ${peers.Redis}, BullMQ ${peers.BullMQ} and etcd ${peers.etcd}. \`d-engine check perf\` measures your own cluster.
 
 ${sections.join("\n\n")}

@@ -6,7 +6,7 @@ import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 import { REVISION_PART_EVENTS } from "../../src/core/kv/watches/hub.ts";
 
-/** A million keys need no more memory than this. See docs/performance.md. */
+/** A million keys need no more memory than this. */
 const KEYS = 100_000;
 const GROWTH_MB_MAX = 64;
 const HEAP_MB = 100;
