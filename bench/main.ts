@@ -403,7 +403,7 @@ async function measureBackups(): Promise<void> {
 /** Returns the memory usage of a member process, in MB. */
 async function getMemoryUsage(member: Member): Promise<{ readonly residentMb: number; readonly dataMb: number }> {
   const { rssBytes, dataBytes } = await member.request<Memory>({ kind: "memory" });
-  return { residentMb: rssBytes / 2 ** 20, dataMb: dataBytes / 2 ** 20 };
+  return { residentMb: rssBytes / 1e6, dataMb: dataBytes / 1e6 };
 }
 
 /** Measures the memory footprint and reopen time of a single node with many keys. */

@@ -86,7 +86,8 @@ function renderLocks(figures: Figures): string {
   ];
   return `## Locks
 
-Each caller repeatedly acquires and releases a lock of its own, with \`withLock\` on one node or with redis-semaphore.
+Each caller repeatedly acquires and releases a lock of its own, with \`withLock\` on one node or with redis-semaphore. A replicated lock is slower,
+like any [write to three nodes](#keys).
 
 ${figures.compare("locks", "Lock throughput relative to Redis", workloads, EMBEDDED_AND_REMOTE, { "Redis, always": "always", "Redis, everysec": "everysec" })}
 
@@ -94,7 +95,7 @@ A function that uses its \`signal\` gets ${formatRatio(figures.ratio("locks with
 With [auth](auth.md) enabled, locks are slower than shown, because each one also grants and revokes a lease.
 
 When 100 callers want the same lock, and each holds it for a millisecond, d-engine serves them in order. The Redis libraries poll, so most
-callers are quick, but some starve for the whole run of ten seconds:
+callers are quick, but some starve for most or all of the ten-second run. Here they use \`always\`, and are set to retry forever:
 
 ${table(["from request to release", "p50", "p99", "longest", "throughput"], waits)}`;
 }
@@ -102,7 +103,7 @@ ${table(["from request to release", "p50", "p99", "longest", "throughput"], wait
 function renderQueues(figures: Figures): string {
   const workloads: readonly Workload[] = [
     ["jobs, concurrency 100", "jobs processed, concurrency 100", "/s"],
-    ["jobs, 32 workers of 4", "jobs processed, 32 workers", "/s"],
+    ["jobs, 32 workers × 4", "jobs processed, 32 workers", "/s"],
     ["jobs, concurrency 1", "jobs processed, concurrency 1", "/s"],
     ["adds, 100 callers", "jobs added", "/s"],
     ["hits, 100 callers", "rate-limit hits", "/s"],
@@ -112,7 +113,7 @@ function renderQueues(figures: Figures): string {
   return `## Queues and rate limits
 
 One node is compared with BullMQ and rate-limiter-flexible. Payloads are 200 bytes, handlers are empty, and both keep the last 1,000 completed jobs.
-The hits are on 10,000 keys, and none is denied.
+The rows of jobs drain a backlog that was added beforehand. The hits are on 10,000 keys, and none is denied.
 
 ${figures.compare("queues", "Throughput of queues and rate limits relative to Redis", workloads, ours, { "Redis, always": "Redis", "Redis, everysec": "Redis, everysec" })}
 
@@ -131,7 +132,8 @@ function renderWebWorkloads(figures: Figures): string {
   return `## Sessions and channels
 
 Three embedded replicas are compared with three that use connect-redis, ioredis and \`@socket.io/redis-adapter\`, on a Redis without persistence.
-Sessions and messages are 200 bytes, and the Express requests leave their sessions unchanged.
+Sessions and messages are 200 bytes, and the Express requests leave their sessions unchanged. A message counts once for each of its three
+subscribers, and Socket.IO has one client per replica.
 
 ${figures.compare("sessions", "Speed of sessions and channels relative to Redis", workloads, { "d-engine": "d-engine" }, { Redis: "Redis" })}
 
@@ -154,7 +156,8 @@ function renderKeys(figures: Figures): string {
       withUnit(figures.median(`${size}, durable: ${load}`, "p50Us"), "µs"),
     ]),
   ]);
-  const [keys, disaster] = [
+  const [puts, keys, disaster] = [
+    (side: string) => formatRatio(figures.ratio("one at a time", side, "SET")),
     (side: string) => figures.median("a million keys", side),
     (side: string) => figure(figures.median("disaster", side) / 1_000),
   ];
@@ -164,13 +167,14 @@ The callers run in the leader's process, with values of 256 bytes. [Consistency]
 
 ${table(["", "one node", "p50", "three nodes", "p50"], rows)}
 
-Through \`connect()\`, one caller's puts have ${formatRatio(figures.ratio("one at a time", "connect() puts", "SET"))} of the throughput of \`SET\` on Redis with \`always\`.
+On one node, a single caller's puts have ${puts("embedded puts")} of the throughput of \`SET\` on Redis with \`always\`, and ${puts("connect() puts")} through \`connect()\`.
 
-A million such keys take ${figure(keys("residentMb"))} MB of memory, and ${figure(keys("openMs") / 1_000)} s to open. After a minute of 50,000 overwrites per second, their history raises that to
+A million such keys take ${figure(keys("residentMb"))} MB of memory in an embedded node, and ${figure(keys("openMs") / 1_000)} s to open. After a minute of 50,000 overwrites per second, their history raises that to
 ${figure(figures.median("a million keys, overwritten", "residentMb"))} MB. See [capacity planning](operations/capacity.md).
 
 When three nodes with those keys lost all their disks at 10,000 writes per second, the [continuous backup](guides/backups.md) lacked the last ${disaster("lostMs")} s,
-and took ${disaster("restoreMs")} s to restore. While writers saturated the CPUs, it fell up to ${disaster("saturatedMs")} s behind.`;
+and took ${disaster("restoreMs")} s to restore. While writers saturated the CPUs, it fell up to ${disaster("saturatedMs")} s behind. The bucket was in memory on the same machine,
+so a real one adds the time for uploads and downloads.`;
 }
 
 function renderFailover(figures: Figures): string {
@@ -182,7 +186,7 @@ function renderFailover(figures: Figures): string {
   return `## Failover
 
 This is the time from \`kill -9\` to the next acknowledged write, with default settings. [Two replicas](guides/discovery.md#two-replicas) use a bucket that takes
-30 ms per request. etcd cannot fail over with two members, so its figure is always for the leader of three.
+30 ms per request. etcd cannot fail over with two members, so its figure is always for the leader of three, measured again beside the pairs.
 
 ${figures.tabulate(workloads, { ...OURS_AND_ETCD[0], ...OURS_AND_ETCD[1] })}
 
@@ -240,15 +244,16 @@ export function renderPage(recording: Recording): Page {
   const markdown = `# Performance
 
 **With many concurrent callers, one node is about as fast as Redis at locks and rate limits, and faster at queues. A single caller that waits for
-each result is usually slower, and three nodes on one machine have roughly half the throughput.** Every write is synced before it is acknowledged,
-and concurrent calls share a sync and a trip between threads.
+each result is usually slower. Three nodes on one machine have a third to a half of one node's write throughput under load, and as little as a sixth for
+a single caller.** Every write is synced before it is acknowledged, and concurrent calls share a sync and a trip between threads.
 
 In the charts, a bar to the right means that d-engine is that many times as fast, or as frugal. A bar to the left is a comparison that it loses.
 
 * **Embedded** callers run in the node's process. Those that use **\`connect()\`** reach a server over loopback, as the callers of Redis do.
 * With **\`appendfsync always\`**, Redis also syncs before it acknowledges. With **\`everysec\`**, a crash can lose its last second of writes.
-* All servers and clients share one small virtual machine, so three nodes compete for its cores. Single turns vary by a third.
-  Tables have medians, and charts the median ratio of alternating turns, which can differ from the quotient of two columns.
+* All servers and clients share one small virtual machine, so three nodes compete for its cores.
+* The products alternate in short runs, which can differ from their median by half. Tables have the medians, and charts the median ratio of adjacent runs,
+  which can differ from the quotient of two columns. Key throughput, contended locks, backups, logins and slow links were measured once.
 
 \`npm run bench:page\` measured everything here on ${date}, with version ${version} as of commit \`${commit}\`. It ran on ${machine},
 beside Redis ${peers.Redis}, BullMQ ${peers.BullMQ} and etcd ${peers.etcd}. \`d-engine check perf\` measures your own cluster.

@@ -1,5 +1,6 @@
 /** The parts of the campaign, in the order in which they run. */
 import { existsSync, readdirSync } from "node:fs";
+import { CONTENDED_LIMIT } from "../chaos/soak/replica-load.ts";
 import { OMITTED_ISSUES, SCENARIOS } from "../simulation/etcd-bugs/scenarios.ts";
 import { PROFILES } from "../simulation/profiles.ts";
 import { repoPath, readText } from "../support/paths.ts";
@@ -96,8 +97,9 @@ memory that takes 30 ms per request, and keep an encrypted backup there. Togethe
 of each kind per second. Every three minutes, replica 2 or 3 is killed and replaced after five seconds: as leader or follower, with or without its disk.
 Replica 1 is spared, because a restart would hide a leak.
 
-Every acknowledged job must run, and its staged write must be applied once, also in the restored backup. Holds of a lock must not overlap, the
-limiter must keep its limit, and a subscriber may miss messages only after a gap. Other parts of the campaign share the two cores.`,
+Every acknowledged job must run, and a kill can make it run again. Every tenth job increments a counter as it completes, and the total must be exact, also in
+the restored backup. Holds of a lock must not overlap, and a contended key must stay within ${CONTENDED_LIMIT.max} hits per ${CONTENDED_LIMIT.windowMs / 1_000} s. A subscriber may miss messages only if it is
+notified of a gap. Other parts of the campaign share the two cores.`,
     units: "runs",
     size: 1,
     command: () => "npm run soak",
@@ -160,7 +162,8 @@ are killed, paused and partitioned. The scenarios of backups, restores and chann
     name: "pairs",
     title: "Two replicas and discovery",
     description: `Simulated deployments fail over between two replicas, scale to zero, seal their backup and recover, each scenario with ${SEEDS_PER_SCENARIO} fresh seeds.
-Spin searches every state of our models of the tiebreaker and of the lease in the bucket.`,
+Spin searches our models of the tiebreaker and of the lease in the bucket exhaustively, within small bounds: at most three members, four terms and
+two membership changes. About a quarter of the mutants are in those models, not in the shipped code.`,
     peers: ["spin"],
     ...testFiles(["availability.simulation", "simulation/discovery.simulation", "sealing.simulation", "models/models.interop"], {
       passed: "tests passed",
@@ -195,7 +198,7 @@ through the embedded API. It passes only if it also detects a mutant.
 | etcd issue | Test |
 | --- | --- |
 ${SCENARIOS.map(({ issue, name }) => `| ${issueLink(issue)} | ${name} |`).join("\n")}
-| ${OMITTED_ISSUES.map((issue) => `#${issue}`).join(", ")} | Omitted, because the reproductions crash etcd. |`,
+| ${OMITTED_ISSUES.map((issue) => `#${issue}`).join(", ")} | Omitted. These are panics in etcd, for which it lists no reproduction. |`,
     ...testFiles(["etcd-bugs.simulation"], { passed: "tests passed" }),
   },
   {
@@ -299,7 +302,8 @@ A seed reproduces the faults, but not the timing.`,
   {
     name: "platforms",
     title: "Platforms",
-    description: `[The platforms page](platforms.md) says what each emulation covers, and what it cannot.`,
+    description: `[The platforms page](platforms.md) says what each emulation covers, and what it cannot. The figures count the tests that passed, and leave out
+those that do not apply to a platform. Windows, musl and ARM64 use Node.js 24; the version below is the host's.`,
     units: "runs",
     size: PLATFORM_RUNS.length,
     runsAlone: true,

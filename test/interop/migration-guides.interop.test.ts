@@ -27,6 +27,7 @@ process.env["TZ"] = "Asia/Tokyo";
 const INVALID = { code: "INVALID_ARGUMENT" };
 const ignore = (): void => {};
 const fail = (): never => assert.fail("on purpose");
+const hang = (): Promise<never> => new Promise(ignore);
 
 async function until(condition: () => unknown): Promise<void> {
   while (!(await condition())) await sleep(10);
@@ -157,6 +158,89 @@ test("BullMQ", { skip, timeout: 120_000 }, async (outer) => {
     const early = async (job: string) => HOUR_MS - (Number((await ours.get(job))!.dueAt) - Number(clock.now()));
     assert.ok((await early("exact")) < 1_000);
     assert.ok((await early("default")) > 1_000 && (await early("default")) <= HOUR_MS / 4 + 1_000);
+  });
+
+  await outer.test("a retry has no delay there, and about a second here", async (context) => {
+    const { theirs, work, reach, ours, clock } = await open(context);
+    const job = await theirs.add("a", 1, { attempts: 2 });
+    work(fail);
+    await reach("failed");
+    const { attemptsMade, delay } = (await theirs.getJob(job.id!))!;
+    assert.deepEqual([attemptsMade, delay], [2, 0]);
+    const runs: number[] = [];
+    await ours.add(1);
+    ours.work({ onError: ignore }, () => runs.push(Number(clock.now())) && fail());
+    await clock.advance(5_000);
+    assert.ok(runs[1]! - runs[0]! >= 750 && runs[2]! - runs[1]! >= 1_500, runs.join());
+  });
+
+  await outer.test("an exponential backoff doubles in both, but stops at an hour here without maxDelayMs", async (context) => {
+    const { theirs, work, ours, clock } = await open(context);
+    const job = await theirs.add("a", 1, { attempts: 3, backoff: { type: "exponential", delay: HOUR_MS } });
+    const worker = work(fail);
+    await once(worker, "failed");
+    await Promise.all([once(worker, "failed"), job.promote()]);
+    assert.equal((await theirs.getJob(job.id!))!.delay, 2 * HOUR_MS);
+    ours.work({ onError: ignore }, fail);
+    for (const [maxDelayMs, hours] of [
+      [undefined, 1],
+      [DAY_MS, 2],
+    ] as const) {
+      const { id } = await ours.add(1, { backoff: { delayMs: HOUR_MS, jitter: 0, maxDelayMs } });
+      await clock.advance(100);
+      assert.ok(await ours.promote(id));
+      await clock.advance(100);
+      assert.equal(Math.round((Number((await ours.get(id))!.dueAt) - Number(clock.now())) / HOUR_MS), hours);
+    }
+  });
+
+  await outer.test("a schedule overlaps its running job there, and here only if that is allowed", async (context) => {
+    const { theirs, work, engine, clock } = await open(context);
+    await theirs.upsertJobScheduler("s", { every: 100 });
+    work(hang, { concurrency: 2 });
+    await until(async () => (await theirs.getActiveCount()) === 2);
+    for (const [ifOverlapping, active] of [
+      [undefined, 1],
+      ["allow", 2],
+    ] as const) {
+      const ours = engine.queue(`q${active}`);
+      await ours.upsertSchedule("s", { everyMs: 1_000 }, 1, { ifOverlapping });
+      ours.work({ concurrency: 2 }, (_job, { signal }) => once(signal, "abort"));
+      await clock.advance(5_000);
+      assert.equal((await ours.counts()).active, active);
+    }
+  });
+
+  await outer.test("a crashed worker's job runs again, and fails after one more stall than is allowed", async (context) => {
+    const { theirs, work, reach } = await open(context);
+    const stalling = { lockDuration: 1_000, stalledInterval: 100, maxStalledCount: 1 };
+    const job = await theirs.add("a", 1);
+    for (let crashes = 0; crashes < 2; crashes++) {
+      const worker = work(hang, stalling);
+      await once(worker, "active");
+      // A forced close abandons the job, as a crash does.
+      await worker.close(true);
+    }
+    work(hang, stalling);
+    await reach("failed");
+    assert.match((await theirs.getJob(job.id!))!.failedReason, /stalled/);
+
+    const { cluster, clock } = await openCluster(context, 5);
+    const queueOn = (name: string) => cluster.engine(name).queue("q");
+    const { id } = await queueOn("n1").add(1, { maxStalls: 1 });
+    const state = async () => (await queueOn("n1").get(id))!.state;
+    for (const name of ["n2", "n3"]) {
+      queueOn(name).work({ onError: ignore }, hang);
+      await clock.advance(100);
+      await cluster.crash(name);
+      await clock.advance(5_000);
+      assert.equal(await state(), "active");
+      await clock.advance(8_000);
+      assert.equal(await state(), "waiting");
+    }
+    queueOn("n1").work({ onError: ignore }, hang);
+    await clock.advance(1_000);
+    assert.equal(await state(), "failed");
   });
 
   await outer.test("schedules use local time and start now there, and use UTC and the epoch here", async (context) => {

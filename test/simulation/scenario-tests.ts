@@ -23,7 +23,7 @@ export function testScenarios(scenarios: Scenarios): void {
           throw new Error(`seed ${seed}: ${String(error)}`, { cause: error });
         }
       }
-      context.diagnostic(JSON.stringify({ counts: { "simulated scenarios": SEEDS.length } }));
+      context.diagnostic(JSON.stringify({ counts: { "scenario runs": SEEDS.length } }));
     });
   }
 }

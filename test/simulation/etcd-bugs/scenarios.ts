@@ -17,7 +17,7 @@ export interface Scenario {
   run(): Promise<void>;
 }
 
-/** These have no scenario, because their reproductions crash etcd. */
+/** These have no scenario. They are panics in etcd, for which it lists no reproduction. */
 export const OMITTED_ISSUES: readonly number[] = [18_055, 20_271];
 
 const CRASH_POINTS_MAX = 1_000;
